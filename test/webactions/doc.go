@@ -1,0 +1,3 @@
+// Package webactions tests that each action of the web console sends the same requests as the
+// clusteradm command that the console shows for it. The cases are in testdata/cases.ts.
+package webactions

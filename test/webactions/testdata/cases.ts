@@ -1,0 +1,171 @@
+// The cases for run.ts. Each names an action, the objects that it applies to, and what the user enters.
+
+import * as a from "../../../webui/app/actions";
+
+/** Options describes the surroundings of a command. See the type action in actions_test.go. */
+interface Options {
+  replies?: Record<string, unknown>;
+  typed?: string;
+  files?: Record<string, string>;
+  adminOnly?: boolean;
+}
+
+type Make = (...args: never[]) => a.Action;
+
+function of(make: Make, args: unknown[], values: a.Values = {}, options: Options = {}) {
+  return { make, args: args as never[], values, ...options };
+}
+
+/** notCommands lists the exports that are not actions, and the actions that only the console has. */
+export const notCommands = [
+  ...["initialValues", "visibleFields", "validate", "quote", "commandLine", "perform", "diskVolume", "methodText"],
+  ...["integrityField", "createVolumeStep", "createTargetStep", "createLUNStep", "allowStep"],
+];
+
+// These texts have a special meaning to a shell, to a flag parser or in a URL.
+const text = `it's "$HOME" \`echo x\` $(echo y); a\\b * ~ <b>#ü & !`;
+const name = "-a b/c?d#e%20'$f";
+
+const volume = { name, uuid: "0b5e", size: 2 ** 30, epoch: 7, labels: { app: "db", old: "x" }, members: [{ node: "n1" }] };
+const db = { ...volume, name: "db", limits: { iops: 100, bytes: 1536, burst_ns: 90e9 } };
+const node = { name: "n2", labels: { rack: "r1" } };
+const iqn = "iqn.2026-11.example:disks";
+const service = { name: "web", node: "n1", nodes: ["n1", "n2"] };
+const fs = { name: "shared", volume_size: 2 ** 30 };
+const credential = { id: "3f9a61c20b7d48e5", kind: "host", name: "web1" };
+const problem = { code: "volume.single-replica", name };
+const disks = (hosts: unknown[] = []) => ({ hosts, storageNodes: 3 });
+const host = (state: string, restricted: boolean) => disks([{ name: "web1", restricted, credential: { state } }]);
+const twice = (secret: string) => `${secret}\n${secret}\n`;
+const getService = { replies: { "GET /v1/services/web": service } };
+
+/** cases has at least one case for each action, and one for each branch of its command. */
+export const cases = [
+  of(a.createVolume, [], { name: "db", size: "100G" }),
+  of(a.createVolume, [3], { name, size: "1.5 tib", integrity: "on", block_size: "4096", nodes: "n1,n2,n3" }),
+  of(a.resizeVolume, [volume], { size: "2G" }),
+  of(a.renameVolume, [db], { name }),
+  of(a.labelVolume, [volume], { labels: `app=${text}\n\n tier=a=b,c ` }),
+  of(a.labelVolume, [db], { labels: "" }),
+  of(a.limitVolume, [db]),
+  of(a.limitVolume, [db], { iops: "", rate: "" }),
+  of(a.setVolumeCache, [volume], { mode: "write-through" }),
+  of(a.scrubVolume, [volume], { rate: "50M" }),
+  of(a.stopScrub, [volume]),
+  of(a.verifyVolume, [volume]),
+  of(a.stopVerify, [volume]),
+  of(a.handoverVolume, [volume], { stay: "on" }),
+  of(a.handoverVolume, [volume], { to: "n2", stay: "on" }),
+  of(a.forcePromote, [db], { node: "n1", reason: text, give_up: "n2,n3" }, { replies: { "GET /v1/volumes/db": db } }),
+  of(a.deleteVolume, [volume]),
+  of(a.undeleteVolume, [volume], { as: "db2" }),
+  of(a.eraseVolume, [volume], {}, { replies: { "DELETE /v1/volumes/0b5e": null } }),
+  of(a.addReplica, [volume]),
+  of(a.addReplica, [volume], { node: "n3" }),
+  of(a.replaceReplica, [volume, "n1"], { node: "n3" }),
+  of(a.removeReplica, [volume, "n1"]),
+
+  of(a.addNode, []),
+  of(a.addNode, [], { uses: "2", ttl: "1h30m", roles: "voter,witness" }),
+  of(a.drainNode, [node]),
+  of(a.undrainNode, [node]),
+  of(a.evacuateNode, [node], {}, { replies: { "GET /v1/nodes/n2/evacuation": { state: "idle" } } }),
+  of(a.standbyNode, [node]),
+  of(a.standbyNode, [{ ...node, standby: true }]),
+  of(a.labelNode, [node], { labels: "zone=a" }),
+  of(a.removeNode, [node]),
+  of(a.rebalance, [{ plan: "p1" }], {}, { replies: { "GET /v1/rebalance": {}, "GET /v1/rebalance/plan": { plan: "p1", moves: [{}] } } }),
+  of(a.stopRebalance, []),
+  of(a.configureSelfHealing, [{ enabled: true, delay_ns: 900e9, parallel: 2 }]),
+  of(a.configureSelfHealing, [{ delay_ns: 3601e9, parallel: 4 }]),
+  of(a.addPortal, [node], { address: "[2001:db8::11]:3261" }),
+  of(a.removePortal, [{ node: "n2", address: "[2001:db8::11]:3261" }]),
+  of(a.activateFormat, [{ possible: 3 }, "demo"]),
+  of(a.restartWorkers, [node], { pause: "on" }, { replies: { "GET /v1/upgrade/workers": { nodes: ["n2"] } } }),
+
+  of(a.createTarget, [], { name: "disks", alias: text }),
+  of(a.deleteTarget, [{ iqn }]),
+  of(a.deleteTarget, [{ iqn, luns: [{}] }], { force: "on" }),
+  of(a.createLUN, [{ target: iqn }], { volume: "db" }),
+  of(a.createLUN, [{ volume: name }], { target: iqn, lun: "0", read_only: "on" }),
+  of(a.deleteLUN, [{ target: iqn, lun: 3, volume: "db" }]),
+  of(a.allowInitiator, [{ initiator: "IQN.2026-01.x:<img/src='x'>" }], { target: iqn, account: "ann" }),
+  of(a.allowInitiator, [{ target: iqn }], { initiator: "192.0.2.77/26, 192.0.2.1\n2001:DB8:0:0:1::f/68 ::1 0.0.0.0/0", account: "ann" }),
+  of(a.disallowInitiator, [iqn, "192.0.2.0/24"]),
+  of(a.disallowInitiator, [iqn, text]),
+  of(a.openTarget, [iqn, true]),
+  of(a.openTarget, [iqn, false]),
+  of(a.createAccount, [], { name, secret: " twelve'chars " }, { typed: twice(" twelve'chars ") }),
+  of(a.bindAccount, [{ target: iqn }], { account: name, outgoing: "on" }),
+  of(a.bindAccount, [{ account: "ann" }], { target: "discovery" }),
+  of(a.unbindAccount, ["ann", iqn, true]),
+  of(a.deleteAccount, [{ name }], { force: "on" }),
+  of(a.closeSession, [{ node: "n1", tsih: 258 }]),
+
+  of(a.giveDisk, ["token", disks()], { host: "web1", size: "100G" }),
+  of(a.giveDisk, ["token", host("valid", true)], { host: "web1", size: "1G", name: "logs" }),
+  of(a.giveDisk, ["token", host("revoked", true)], { host: "web1", existing: "on", volume: "db" }),
+  of(a.giveDisk, ["script", disks()], { host: "web1", size: "1G", integrity: "on" }),
+  of(a.giveDisk, ["target", disks()], { host: "ESX1", size: "1T", initiator: "iqn.1998-01.com.vmware:ESX1" }),
+  of(a.replaceHostToken, [{ name: "web1" }]),
+  of(a.setHostVolumes, [{ name: "web1", restricted: true, volumes: ["db", "logs"] }]),
+  of(a.setHostVolumes, [{ name: "web1", restricted: true, volumes: ["db"] }], { any: "on" }),
+  of(a.removeHost, [{ name: "web1" }]),
+  of(a.detachDisk, [{ volume: "db", host: "web1" }]),
+  of(a.renewCredential, [credential], { valid: "5y" }),
+  of(a.revokeCredential, [credential], {}, { replies: { "GET /v1/credentials": { items: [credential] } } }),
+
+  of(a.createDatabase, [], { name: "db", size: "20G", ip: "192.0.2.50/24" }),
+  of(a.createDatabase, [], { name: "db", server: "mysql", existing: "on", ip: "2001:db8::50/64", directory: "/my db/", mkfs: "xfs", only: "n1,n2" }),
+  of(a.createService, [], { name: "web", unit: "nginx", ip: "192.0.2.51/24", volume: "www", directory: "/srv/www" }),
+  of(a.createService, [], { name: "web", kind: "script", script: "/opt/my app/fs", volume: "www", directory: "/srv/www" }),
+  of(a.createService, [], { name: "vip", kind: "none", ip: "192.0.2.51/24" }),
+  of(a.editService, [service], { failback: "on", recovery: "relocate" }, getService),
+  of(a.editService, [service], { only: "n2, n1" }, getService),
+  of(a.editService, [service], { only: "" }, getService),
+  of(a.startService, [service]),
+  of(a.stopService, [service]),
+  of(a.restartService, [service], {}, getService),
+  of(a.freezeService, [service]),
+  of(a.freezeService, [{ ...service, frozen: true }]),
+  of(a.moveService, [service], { node: "n2" }),
+  of(a.removeService, [service]),
+  of(a.releaseService, [service], { reason: text }),
+  of(a.lockServices, [true]),
+  of(a.lockServices, [false]),
+
+  of(a.createFilesystem, [], { name: "shared", size: "100G", mount: "/srv/shared" }),
+  of(a.createFilesystem, [], { name: "shared", size: "1T", mount: "/a b", hosts: "n1,n2", replicas: "3", options: "" }),
+  of(a.growFilesystem, [fs], { size: "2G" }),
+  of(a.mountFilesystem, [fs], { node: "n3" }),
+  of(a.unmountFilesystem, [fs, "n3"]),
+  of(a.removeFilesystem, [fs], { keep: "on" }, { replies: { "GET /v1/managed-filesystems/shared": fs } }),
+
+  of(a.confirmFence, [{ node: "n3", epoch: 8 }], { reason: text }, { typed: "absolutely\n", replies: { "GET /v1/fence": { items: [{ node: "n3", epoch: 8 }] } } }),
+  of(a.fenceNode, [node], { reason: "--hangs", keep_out: "on" }),
+  of(a.testFence, [node]),
+  of(a.unfenceNode, [node]),
+  of(a.setFenceDevice, [], { name: "bmc2", agent: "fence_ipmilan", params: `ip=192.0.2.102\nusername=${text}`, password: "s3cret", from: "n1,n3", timeout: "90s" }, { files: { "password.txt": "s3cret\n" } }),
+  of(a.setFenceDevice, [{ name: "bmc2", agent: "fence_dummy", params: {} }]),
+  of(a.removeFenceDevice, [{ name: "bmc2" }]),
+  of(a.setFenceMethods, ["n2"], { methods: "ipmi=bmc2\npdu=pdu1:4,pdu2:a:b", off: "on" }),
+  of(a.setFenceMethods, ["n2", { off: true, methods: [{ name: "ipmi", uses: [{ device: "bmc2" }] }] }], { methods: "" }),
+
+  of(a.acknowledgeProblem, [problem], { comment: text, for: "7d" }),
+  of(a.acknowledgeProblem, [{ code: "cluster.x" }]),
+  of(a.unacknowledgeProblem, [problem]),
+
+  of(a.addWebhook, [], { name: "chat", url: "https://chat.example/hook?a=b" }, { typed: "https://chat.example/hook?a=b\n" }),
+  of(a.addWebhook, [], { name: "chat", url: "https://chat.example", token: "t0ken", severity: "faulted", delay: "2m", replace: "on" }, { typed: "https://chat.example\n", files: { "token.txt": "t0ken" } }),
+  of(a.addEmail, [], { name: "ops", server: "smtp.example", from: "SAN <san@example.com>", to: "a@example.com\nb@example.com", tls: "none" }),
+  of(a.addEmail, [], { name: "ops", server: "smtp.example", from: "san@example.com", to: "a@example.com", user: "san", password: "s3cret" }, { typed: twice("s3cret") }),
+  of(a.testReceiver, [{ name: "chat" }]),
+  of(a.removeReceiver, [{ name: "chat" }]),
+
+  of(a.scheduleScrub, [], { name: "scrub", when: "30 2 * * 1-5", zone: "Europe/Berlin", rate: "50M", volumes: "db\nlogs" }),
+  of(a.scheduleSave, [], { name: "save", dir: "/backup", file: "/root/pass phrase" }, { adminOnly: true }),
+  of(a.runSchedule, [{ name: "scrub", job: "scrub" }]),
+  of(a.runSchedule, [{ name: "save", job: "save" }], {}, { adminOnly: true }),
+  of(a.stopSchedule, [{ name: "scrub", job: "scrub" }]),
+  of(a.removeSchedule, [{ name: "scrub", job: "scrub" }]),
+];

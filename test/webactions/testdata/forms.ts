@@ -1,0 +1,62 @@
+// Checks what actions do with invalid input and after a failure. An assertion ends the script with an error.
+
+import assert from "node:assert/strict";
+import * as a from "../../../webui/app/actions";
+import { parseSize, sizeText } from "../../../webui/app/actions/parse";
+
+function invalidFields(action: a.Action, values: a.Values): string[] {
+  return Object.keys(a.validate(action, { ...a.initialValues(action), ...values }));
+}
+
+assert.deepEqual(invalidFields(a.createVolume(), { name: " " }), ["name", "size"]);
+for (const size of ["10", "10GB", "1,5G", "-1G", "0G", "0.0001K", "1e3G", "8P", "G", "1.G"]) {
+  assert.deepEqual(invalidFields(a.createVolume(), { name: "v", size }), ["size"], size);
+}
+for (const bytes of [512, 1024, 4608, 3 * 2 ** 29, 2 ** 40 + 512, 2 ** 50]) assert.equal(parseSize(sizeText(bytes)), bytes);
+for (const initiator of ["web1", "ALL", "192.0.2", "192.0.2.256", "192.0.2.01", "192.0.2.1/33", "192.0.2.1/", "::1::", "fe80::1%eth0", ","]) {
+  assert.deepEqual(invalidFields(a.allowInitiator({ target: "t" }), { initiator }), ["initiator"], initiator);
+}
+assert.deepEqual(invalidFields(a.createLUN({ volume: "v", target: "t" }), { lun: "010" }), ["lun"]);
+assert.deepEqual(invalidFields(a.addNode(), { ttl: "7d" }), ["ttl"]);
+assert.deepEqual(invalidFields(a.createService(), { name: "s", kind: "none" }), ["kind"]);
+for (const params of ["ip", "ip=a\nip=b", "password=x"]) {
+  assert.deepEqual(invalidFields(a.setFenceDevice(), { name: "d", agent: "f", params }), ["params"], params);
+}
+for (const confirm of ["", "yes", "Absolutely"]) {
+  assert.deepEqual(invalidFields(a.confirmFence({ node: "n3", epoch: 8 }), { reason: "reset", confirm }), ["confirm"], confirm);
+}
+
+// After a failure, an action skips the finished steps and repeats the failed step with the same ID.
+const database = a.createDatabase();
+const values = { ...a.initialValues(database), name: "db", size: "1G", ip: "192.0.2.50/24" };
+const sent: a.Request[] = [];
+const failSecond: a.Send = async (request) => {
+  if (sent.push(request) === 2) throw new Error("timeout");
+  return {} as never;
+};
+await assert.rejects(a.perform(database, values, failSecond), /volume db was created/);
+await a.perform(database, values, failSecond);
+assert.deepEqual(
+  sent.map((r) => r.path),
+  ["/v1/volumes", "/v1/services", "/v1/services"],
+);
+assert.deepEqual(sent[1], sent[2]);
+
+// The token that the user downloads has the key of the request, and a host keeps a valid token.
+const wizard = async (hosts: a.DiskContext["hosts"]) => {
+  const action = a.giveDisk("token", { hosts, storageNodes: 3 });
+  const requests: a.Request[] = [];
+  const record: a.Send = async (request) => ({ number: requests.push(request) }) as never;
+  return { requests, ...(await a.perform(action, { ...a.initialValues(action), host: "web1", size: "1G" }, record)) };
+};
+const { createPublicKey } = await import("node:crypto");
+const fresh = await wizard([]);
+const publicKey = createPublicKey(JSON.parse(fresh.outputs?.[0].text ?? "").key).export({ type: "spki", format: "der" });
+const { csr } = fresh.requests[1].body as { csr: string };
+assert.ok(Buffer.from(csr.replace(/-----.*-----/g, ""), "base64").includes(publicKey));
+assert.doesNotMatch(JSON.stringify(fresh.requests), /PRIVATE KEY/);
+const known = await wizard([{ name: "web1", restricted: true, credential: { state: "valid" } }] as never);
+assert.deepEqual(
+  known.requests.map((r) => r.path),
+  ["/v1/volumes", "/v1/hosts/web1"],
+);

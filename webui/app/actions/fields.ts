@@ -1,0 +1,97 @@
+// Fields and lists of choices that several actions share.
+
+import type { Node } from "../api.gen";
+import type { Field, Option, Source } from "./action";
+import { checkPairs, checkSize, lines, pairsText, parsePairs } from "./parse";
+
+/** Named is any object that the API identifies by its name. */
+export interface Named {
+  name: string;
+}
+
+/** choices returns options whose labels are their values. */
+export function choices(values: string[]): Option[] {
+  return values.map((value) => ({ value, label: value }));
+}
+
+/** namesOf returns the source for a list of named objects. */
+export function namesOf(path: string): Source {
+  return { path: `${path}?fields=name`, option: (item: Named) => ({ value: item.name, label: item.name }) };
+}
+
+/** targetNames is the source for the IQNs of all targets. */
+export const targetNames: Source = {
+  path: "/v1/targets?fields=iqn",
+  option: (t: { iqn: string }) => ({ value: t.iqn, label: t.iqn }),
+};
+
+/** nodesWith returns the source for the nodes that have a role, without the excluded nodes. */
+export function nodesWith(role: string, excluded: string[] = []): Source {
+  return {
+    path: "/v1/nodes",
+    option: (n: Node) =>
+      n.roles?.includes(role) && !excluded.includes(n.name)
+        ? { value: n.name, label: n.state === "online" ? n.name : `${n.name} (${n.state})` }
+        : undefined,
+  };
+}
+
+/** automatic is the choice that leaves a decision to the cluster. */
+export const automatic: Option = { value: "", label: "Automatic" };
+
+/** nameField returns the field for the name of a new object. */
+export function nameField(placeholder: string): Field {
+  return { name: "name", label: "Name", kind: "text", required: true, placeholder };
+}
+
+/** sizeField is the field for the size of a new volume. */
+export const sizeField: Field = {
+  name: "size",
+  label: "Size",
+  kind: "text",
+  required: true,
+  placeholder: "100G",
+  help: "Units are binary (M, G, T). A volume uses disk space only for the data that is written to it.",
+  check: checkSize,
+};
+
+/** replicasField returns the field for the replicas of a new volume, for this many storage nodes. */
+export function replicasField(storageNodes = 2): Field {
+  return {
+    name: "replicas",
+    label: "Replicas",
+    kind: "select",
+    initial: String(Math.max(1, Math.min(3, storageNodes))),
+    options: [
+      { value: "1", label: "1 (no redundancy)" },
+      { value: "2", label: "2 (survives the loss of one replica)" },
+      { value: "3", label: "3 (survives the loss of two replicas)" },
+    ],
+    help: "Each replica is stored on a different node.",
+  };
+}
+
+/** reasonField returns the required field for a reason that the cluster records. */
+export function reasonField(label: string, placeholder: string): Field {
+  return { name: "reason", label, kind: "text", required: true, placeholder, help: "The cluster records this text with your name." };
+}
+
+/** labelsField returns the field that edits the labels of an object. */
+export function labelsField(labels: Record<string, string> | undefined, placeholder: string): Field {
+  return {
+    name: "labels",
+    label: "Labels",
+    kind: "lines",
+    initial: pairsText(labels),
+    required: pairsText(labels) === "",
+    placeholder,
+    help: "Enter one KEY=VALUE on each line. Delete a line to remove its label.",
+    check: checkPairs,
+  };
+}
+
+/** labelChange returns the operands and the request body that turn the old labels into those of text. */
+export function labelChange(old: Record<string, string> | undefined, text: string) {
+  const set = parsePairs(text);
+  return { operands: lines(text), set, remove: Object.keys(old ?? {}).filter((key) => !Object.keys(set).includes(key)) };
+}

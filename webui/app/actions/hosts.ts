@@ -1,0 +1,288 @@
+// The actions on hosts, their disks and credentials.
+
+import type * as api from "../api.gen";
+import { type Action, type Field, type Output, quote, type Values } from "./action";
+import { newKeyRequest } from "./csr";
+import { args, type Definition, define, del, post, route, type Step } from "./define";
+import { choices, type Named, namesOf, replicasField, sizeField } from "./fields";
+import { checkLongDuration, checkPath, isInitiatorName, parseDuration, words } from "./parse";
+import { allowStep, createLUNStep, createTargetStep } from "./targets";
+import { createVolumeStep, integrityField } from "./volumes";
+
+/** tokenStep returns the step that creates a host's token. defineWithKey fills in its csr. */
+function tokenStep(name: string, volumes: string[]): Step {
+  return {
+    args: args("host token create", [name, `${name}.token`], { volume: volumes }),
+    request: post<api.HostCreate>("/v1/hosts", { name, csr: "", volumes: volumes.length > 0 ? volumes : undefined }),
+  };
+}
+
+/** defineWithKey is like define, but generates the key for a tokenStep and adds it to the returned token. */
+function defineWithKey<R>(d: Definition<R>): Action {
+  const action = define(d);
+  return {
+    ...action,
+    run: (values, send) =>
+      action.run(values, async (request) => {
+        const body = request.body as { csr?: string } | undefined;
+        if (body?.csr !== "") return send(request);
+        const { csr, key } = await newKeyRequest();
+        return { ...(await send<object>({ ...request, body: { ...body, csr } })), key } as never;
+      }),
+  };
+}
+
+function tokenOutput(name: string, token: unknown): Output {
+  return { label: `Copy this token to ${name}, and keep it secret`, text: `${JSON.stringify(token, null, 2)}\n`, filename: `${name}.token` };
+}
+
+const hostField: Field = {
+  name: "host",
+  label: "Host",
+  kind: "text",
+  required: true,
+  placeholder: "web1",
+  help: "Choose any short name for a new host.",
+  check: (text) => (/^[a-z\d][a-z\d.-]*$/i.test(text) ? undefined : "Use only letters, digits, dots and hyphens, and begin with a letter or a digit."),
+};
+
+/** DiskMethod is the way in which a host attaches its disk. */
+export type DiskMethod = "token" | "script" | "target";
+
+/** DiskContext is what giveDisk needs to know about the cluster, and what the user has already chosen. */
+export interface DiskContext {
+  hosts: api.Host[];
+  storageNodes: number;
+  volume?: string;
+  host?: string;
+  initiator?: string;
+}
+
+/** diskVolume returns the name of the volume in the values of giveDisk. */
+export function diskVolume(v: Values): string {
+  return (v.existing ? v.volume : v.name || `${v.host}-data`).trim();
+}
+
+function diskFields(context: DiskContext): Field[] {
+  const isNew = (v: Values) => !v.existing;
+  return [
+    { ...hostField, initial: context.host, source: namesOf("/v1/hosts") },
+    { name: "existing", label: "Use an existing volume", kind: "checkbox", initial: context.volume ? "on" : "" },
+    { name: "volume", label: "Volume", kind: "select", required: true, initial: context.volume, source: namesOf("/v1/volumes"), when: (v) => !isNew(v) },
+    { ...sizeField, when: isNew },
+    { name: "name", label: "Volume name", kind: "text", placeholder: "HOST-data", when: isNew },
+    { ...replicasField(context.storageNodes), advanced: true, when: isNew },
+    { ...integrityField, when: isNew },
+  ];
+}
+
+function volumeSteps(v: Values): Step[] {
+  return v.existing ? [] : [createVolumeStep(diskVolume(v), v)];
+}
+
+const diskTexts = { title: "Give a host a disk", label: "Create disk" };
+const installLine = "apt-get install -y open-iscsi multipath-tools";
+
+function diskByToken(context: DiskContext): Action {
+  // A new token would invalidate the one that the host uses.
+  const withToken = (name: string) => context.hosts.find((h) => h.name === name && ["valid", "expiring"].includes(h.credential?.state ?? ""));
+  return defineWithKey({
+    ...diskTexts,
+    description: "The host gets a token, logs in to every replica, and follows replicas that move.",
+    role: "admin",
+    fields: [
+      ...diskFields(context),
+      { name: "mount", label: "Mount on", kind: "text", initial: "/srv/data", help: "Leave the field empty for a raw block device.", check: checkPath },
+      { name: "mkfs", label: "Filesystem for an empty disk", kind: "select", initial: "ext4", advanced: true, options: choices(["ext4", "xfs"]), when: (v) => v.mount.trim() !== "" },
+    ],
+    steps(v) {
+      const volume = diskVolume(v);
+      const known = context.hosts.find((h) => h.name === v.host);
+      const steps = volumeSteps(v);
+      if (known?.restricted) {
+        steps.push({
+          args: args("host set", [v.host], { "add-volume": volume }),
+          request: post<api.HostSet>(route`/v1/hosts/${v.host}`, { add_volumes: [volume] }),
+        });
+      }
+      return withToken(v.host) ? steps : [...steps, tokenStep(v.host, known ? [] : [volume])];
+    },
+    outcome(v, token) {
+      const isNew = !withToken(v.host);
+      const attach = args("disk attach", [diskVolume(v)], { token: isNew && `${v.host}.token`, mount: v.mount, mkfs: v.mkfs });
+      const command = { label: `Run these commands as root on ${v.host}`, text: `${installLine}\nclusteradm ${attach.map(quote).join(" ")}` };
+      return { message: `Host ${v.host} may attach volume ${diskVolume(v)}.`, outputs: isNew ? [tokenOutput(v.host, token), command] : [command] };
+    },
+  });
+}
+
+function diskByScript(context: DiskContext): Action {
+  return define<api.DiskGrant>({
+    ...diskTexts,
+    description: "You get a script that configures open-iscsi and multipath-tools. Run a new script after a replica has moved.",
+    role: "operator",
+    fields: diskFields(context),
+    steps: (v) => [
+      ...volumeSteps(v),
+      {
+        args: args("disk attach", [diskVolume(v)], { print: v.host }),
+        request: post<api.DiskAttach>("/v1/disks", { volume: diskVolume(v), host: v.host }),
+      },
+    ],
+    outcome(v, grant) {
+      const filename = `attach-${diskVolume(v)}.sh`;
+      return {
+        message: `Volume ${diskVolume(v)} is reserved for host ${v.host}.`,
+        outputs: [
+          { label: `Copy this script to ${v.host}. It contains the CHAP secret`, text: grant.script ?? "", filename },
+          { label: `Run these commands as root on ${v.host}`, text: `${installLine}\nsh ${quote(filename)}` },
+        ],
+      };
+    },
+  });
+}
+
+function diskByTarget(context: DiskContext): Action {
+  const [host, ...volume] = diskFields(context);
+  return define<api.Target>({
+    ...diskTexts,
+    description: "The disk gets a target of its own, to which only this initiator may log in.",
+    role: "operator",
+    fields: [
+      host,
+      {
+        name: "initiator",
+        label: "Initiator name",
+        kind: "text",
+        required: true,
+        initial: context.initiator,
+        placeholder: "iqn.1991-05.com.microsoft:web1",
+        check: (text) => (isInitiatorName(text) ? undefined : "An initiator name begins with iqn., eui. or naa."),
+      },
+      ...volume,
+    ],
+    steps(v) {
+      const target = diskVolume(v).toLowerCase().replaceAll("_", "-");
+      return [...volumeSteps(v), createTargetStep(target), createLUNStep(diskVolume(v), target), allowStep(target, [v.initiator])];
+    },
+    outcome: (v, target) => ({
+      message: `Host ${v.host} may log in to the new target.`,
+      outputs: [
+        { label: "Add these portals to the initiator, and enable multipath", text: (target.portals ?? []).map((p) => p.split(",")[0]).join("\n") },
+        { label: "Log in to this target through each portal", text: target.iqn },
+      ],
+    }),
+  });
+}
+
+/** giveDisk creates a volume, or takes an existing one, and lets one host use it. */
+export function giveDisk(method: DiskMethod, context: DiskContext): Action {
+  return { token: diskByToken, script: diskByScript, target: diskByTarget }[method](context);
+}
+
+/** replaceHostToken creates a new token for a host. */
+export function replaceHostToken(host: Named): Action {
+  return defineWithKey({
+    title: `Replace the token of host ${host.name}`,
+    label: "Replace token",
+    description: "The previous token becomes invalid immediately. The disks stay attached, and get new CHAP secrets when the host uses the new token.",
+    role: "admin",
+    steps: () => tokenStep(host.name, []),
+    outcome: (_, token) => ({
+      message: "The token was created. It is shown only once.",
+      outputs: [
+        tokenOutput(host.name, token),
+        { label: `Run this command on ${host.name} for one of its volumes`, text: `clusteradm disk attach VOLUME --token ${quote(`${host.name}.token`)}` },
+      ],
+    }),
+  });
+}
+
+/** setHostVolumes changes which volumes a host may attach. */
+export function setHostVolumes(host: api.Host): Action {
+  return define({
+    title: `Volumes that host ${host.name} may attach`,
+    label: "Set allowed volumes",
+    description: "The host keeps its token and its disks.",
+    role: "admin",
+    fields: [
+      { name: "any", label: "Allow any free volume", kind: "checkbox", initial: host.restricted ? "" : "on" },
+      {
+        name: "volumes",
+        label: "Volumes",
+        kind: "lines",
+        required: true,
+        initial: (host.volumes ?? []).join("\n"),
+        help: "Enter one name on each line.",
+        when: (v) => !v.any,
+      },
+    ],
+    steps: (v) => ({
+      args: args("host set", [host.name], { "any-volume": !!v.any, volume: words(v.volumes) }),
+      request: post<api.HostSet>(route`/v1/hosts/${host.name}`, { any_volume: !!v.any, volumes: words(v.volumes) }),
+    }),
+    outcome: () => `The allowed volumes of host ${host.name} were saved.`,
+  });
+}
+
+/** removeHost removes a host that has no disks. */
+export function removeHost(host: Named): Action {
+  return define({
+    title: `Remove host ${host.name}`,
+    label: "Remove host",
+    description: "The host must have no disks.",
+    role: "admin",
+    danger: true,
+    confirm: { word: host.name, warning: "The token of the host is revoked." },
+    steps: () => ({ args: args("host remove", [host.name]), request: del(route`/v1/hosts/${host.name}`) }),
+    outcome: () => `Host ${host.name} was removed.`,
+  });
+}
+
+/** detachDisk takes a disk away from a host. */
+export function detachDisk(disk: Pick<api.Disk, "volume" | "host">): Action {
+  return define({
+    title: `Detach ${disk.volume} from host ${disk.host}`,
+    label: "Detach",
+    description: "Use this for a host that is down. On a running host, use clusteradm disk detach, which unmounts the disk first.",
+    role: "operator",
+    danger: true,
+    confirm: { word: disk.volume, warning: "The targets revoke the host's access, so data that the host has not written yet is lost." },
+    steps: () => ({ args: args("disk detach", [disk.volume], { host: disk.host }), request: del(route`/v1/disks/${disk.volume}/${disk.host}`) }),
+    outcome: () => `Volume ${disk.volume} was detached from host ${disk.host}.`,
+  });
+}
+
+/** renewCredential extends the validity of a certificate or a token. */
+export function renewCredential(credential: api.Credential): Action {
+  return define({
+    title: `Renew the credential of ${credential.kind} ${credential.name ?? credential.id}`,
+    label: "Renew",
+    description: "The holder keeps using the same file.",
+    role: "admin",
+    fields: [{ name: "valid", label: "Valid for", kind: "text", required: true, initial: "1y", help: "The maximum is 5y.", check: checkLongDuration }],
+    steps: (v) => ({
+      args: args("credential renew", [credential.id], { valid: v.valid }),
+      request: post<api.CredentialRenew>(route`/v1/credentials/${credential.id}/renew`, { valid_for_ns: parseDuration(v.valid) }),
+    }),
+    outcome: () => "The credential was renewed.",
+  });
+}
+
+/** revokeCredential revokes a certificate or a token permanently. */
+export function revokeCredential(credential: api.Credential): Action {
+  const name = credential.name ?? credential.id;
+  return define({
+    title: `Revoke the credential of ${credential.kind} ${name}`,
+    label: "Revoke",
+    description: "The credential becomes invalid immediately and permanently.",
+    role: "admin",
+    danger: true,
+    confirm: {
+      word: credential.id,
+      warning: credential.kind === "host" ? "All disks of the host are detached, so its I/O stops." : "Its holder can no longer use it.",
+    },
+    steps: () => ({ args: args("credential revoke", [credential.id]), request: del(route`/v1/credentials/${credential.id}`) }),
+    outcome: () => "The credential was revoked.",
+  });
+}

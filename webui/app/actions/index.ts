@@ -1,0 +1,13 @@
+// Every action of the console. test/webactions compares each of them with its clusteradm command.
+
+export * from "./action";
+export * from "./fencing";
+export * from "./filesystems";
+export * from "./hosts";
+export * from "./nodes";
+export * from "./notifications";
+export * from "./problems";
+export * from "./schedules";
+export * from "./services";
+export * from "./targets";
+export * from "./volumes";

@@ -1,0 +1,128 @@
+// The actions on schedules.
+
+import type * as api from "../api.gen";
+import type { Action, Field, Role } from "./action";
+import { args, define, del, post, route } from "./define";
+import { choices, nameField } from "./fields";
+import { between, checkPath, checkSize, parseSize, words } from "./parse";
+
+function whenFields(initial: string): Field[] {
+  return [
+    {
+      name: "when",
+      label: "When",
+      kind: "text",
+      required: true,
+      initial,
+      options: choices(["daily 02:30", "sunday 03:00", "monthly 03:00", "every 6h"]),
+      help: 'Enter "daily 02:30", "sunday 03:00", "monthly", "every 6h" or a cron expression.',
+    },
+    { name: "zone", label: "Time zone", kind: "text", required: true, initial: Intl.DateTimeFormat().resolvedOptions().timeZone },
+  ];
+}
+
+/** scheduleScrub adds a schedule that scrubs volumes. */
+export function scheduleScrub(): Action {
+  return define({
+    title: "Schedule scrubs",
+    label: "Schedule scrubs",
+    description: "Each run verifies the checksums of the volumes, or compares their replicas, and repairs damaged blocks.",
+    role: "operator",
+    fields: [
+      nameField("monthly-scrub"),
+      ...whenFields("monthly 03:00"),
+      { name: "rate", label: "Rate limit per second and volume", kind: "text", placeholder: "No limit", help: "Enter a size such as 50M.", check: checkSize },
+      { name: "volumes", label: "Volumes", kind: "lines", advanced: true, placeholder: "All volumes", help: "Enter one name on each line." },
+      { name: "parallel", label: "Volumes at a time", kind: "text", advanced: true, required: true, initial: "2", check: between(1, 1000) },
+    ],
+    steps: (v) => ({
+      args: args("schedule add scrub", [v.name], { when: v.when, "time-zone": v.zone, rate: v.rate, volume: words(v.volumes), parallel: v.parallel }),
+      request: post<api.ScheduleCreate>("/v1/schedules", {
+        name: v.name,
+        when: v.when,
+        time_zone: v.zone,
+        scrub: { volumes: words(v.volumes), parallel: Number(v.parallel), rate: parseSize(v.rate) },
+      }),
+    }),
+    outcome: (v) => `Schedule ${v.name} was added.`,
+  });
+}
+
+/** scheduleSave adds a schedule that backs up the cluster's configuration. */
+export function scheduleSave(): Action {
+  return define({
+    title: "Schedule backups of the configuration",
+    label: "Schedule backups",
+    description: "Each voter writes an encrypted file with the cluster's configuration and keys. The file does not contain the data of volumes.",
+    role: "admin",
+    fields: [
+      nameField("nightly-backup"),
+      ...whenFields("daily 02:30"),
+      { name: "dir", label: "Directory on each node", kind: "text", required: true, placeholder: "/backup", check: checkPath },
+      {
+        name: "file",
+        label: "Passphrase file on each node",
+        kind: "text",
+        required: true,
+        placeholder: "/root/passphrase",
+        help: "Keep the passphrase outside the cluster too, because a restore needs it.",
+        check: checkPath,
+      },
+      { name: "keep", label: "Files to keep", kind: "text", advanced: true, required: true, initial: "14", check: between(1, 100000) },
+    ],
+    steps: (v) => ({
+      args: args("schedule add save", [v.name], { when: v.when, "time-zone": v.zone, dir: v.dir, "passphrase-file": v.file, keep: v.keep }),
+      request: post<api.ScheduleCreate>("/v1/schedules", {
+        name: v.name,
+        when: v.when,
+        time_zone: v.zone,
+        save: { directory: v.dir, passphrase_file: v.file, keep: Number(v.keep) },
+      }),
+    }),
+    outcome: (v) => `Schedule ${v.name} was added.`,
+  });
+}
+
+type Schedule = Pick<api.Schedule, "name" | "job">;
+
+function roleFor(schedule: Schedule): Role {
+  return schedule.job === "save" ? "admin" : "operator";
+}
+
+/** runSchedule starts a run of a schedule now. */
+export function runSchedule(schedule: Schedule): Action {
+  return define({
+    title: `Run schedule ${schedule.name} now`,
+    label: "Run now",
+    description: "The regular runs are not affected.",
+    role: roleFor(schedule),
+    steps: () => ({ args: args("schedule run", [schedule.name]), request: post(route`/v1/schedules/${schedule.name}/run`) }),
+    outcome: () => `Schedule ${schedule.name} is running.`,
+  });
+}
+
+/** stopSchedule stops the current run of a schedule. */
+export function stopSchedule(schedule: Schedule): Action {
+  return define({
+    title: `Stop the run of schedule ${schedule.name}`,
+    label: "Stop run",
+    description: "The next run starts at its regular time.",
+    role: roleFor(schedule),
+    steps: () => ({ args: args("schedule stop", [schedule.name]), request: post(route`/v1/schedules/${schedule.name}/stop`) }),
+    outcome: () => `The run of schedule ${schedule.name} was stopped.`,
+  });
+}
+
+/** removeSchedule removes a schedule. */
+export function removeSchedule(schedule: Schedule): Action {
+  return define({
+    title: `Remove schedule ${schedule.name}`,
+    label: "Remove",
+    description: "A run in progress is stopped. Saved files are kept.",
+    role: roleFor(schedule),
+    danger: true,
+    confirm: { word: schedule.name, warning: "The job no longer runs." },
+    steps: () => ({ args: args("schedule remove", [schedule.name]), request: del(route`/v1/schedules/${schedule.name}`) }),
+    outcome: () => `Schedule ${schedule.name} was removed.`,
+  });
+}
