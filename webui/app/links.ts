@@ -12,9 +12,15 @@ export function objectPage(kind: string | undefined, name: string | undefined): 
     case "filesystem":
       return name ? href(`${kind}s`, name) : `/${kind}s`;
     case "host":
-      return "/hosts";
+      return name ? href("hosts", "host", name) : "/hosts";
     case "fence":
       return "/fencing";
+    case "receiver":
+      return "/settings/notifications";
+    case "schedule":
+      return "/settings/schedules";
+    case "credential":
+      return "/settings/credentials";
     case "lockspace":
       return "/filesystems";
     default:

@@ -2,6 +2,14 @@
 
 import type { ComponentType } from "preact";
 import type { IconName } from "./components/icon";
+import { EventsPage } from "./pages/events";
+import { FencingPage } from "./pages/fencing";
+import { FilesystemsPage } from "./pages/filesystems";
+import { HostsPage } from "./pages/hosts";
+import { ServicesPage } from "./pages/services";
+import { SettingsPage } from "./pages/settings";
+import { TargetsPage } from "./pages/targets";
+import { TasksPage } from "./pages/tasks";
 import { VolumesPage } from "./pages/volumes";
 
 /** Route is one entry of the navigation, with all pages below its path. */
@@ -19,4 +27,12 @@ export interface Route {
 /** routes lists all pages. */
 export const routes: Route[] = [
   { path: "volumes", label: "Volumes", icon: "volume", group: "Storage", page: VolumesPage },
+  { path: "targets", label: "Targets", icon: "target", group: "Storage", page: TargetsPage },
+  { path: "hosts", label: "Hosts", icon: "host", group: "Storage", page: HostsPage },
+  { path: "filesystems", label: "Filesystems", icon: "filesystem", group: "Storage", page: FilesystemsPage },
+  { path: "services", label: "Services", icon: "service", group: "Cluster", page: ServicesPage },
+  { path: "fencing", label: "Fencing", icon: "fence", group: "Cluster", page: FencingPage },
+  { path: "tasks", label: "Tasks", icon: "task", group: "System", page: TasksPage },
+  { path: "events", label: "Events and audit", icon: "event", group: "System", page: EventsPage },
+  { path: "settings", label: "Settings", icon: "settings", group: "System", page: SettingsPage },
 ];

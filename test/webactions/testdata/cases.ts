@@ -20,6 +20,7 @@ function of(make: Make, args: unknown[], values: a.Values = {}, options: Options
 export const notCommands = [
   ...["initialValues", "visibleFields", "validate", "quote", "commandLine", "perform", "diskVolume", "methodText"],
   ...["integrityField", "createVolumeStep", "createTargetStep", "createLUNStep", "allowStep"],
+  ...["changePassword", "enableSecondFactor", "disableSecondFactor"],
 ];
 
 // These texts have a special meaning to a shell, to a flag parser or in a URL.
@@ -37,6 +38,7 @@ const problem = { code: "volume.single-replica", name };
 const disks = (hosts: unknown[] = []) => ({ hosts, storageNodes: 3 });
 const host = (state: string, restricted: boolean) => disks([{ name: "web1", restricted, credential: { state } }]);
 const twice = (secret: string) => `${secret}\n${secret}\n`;
+const webStatus = { replies: { "GET /v1/web/status": {} } };
 const getService = { replies: { "GET /v1/services/web": service } };
 
 /** cases has at least one case for each action, and one for each branch of its command. */
@@ -168,4 +170,13 @@ export const cases = [
   of(a.runSchedule, [{ name: "save", job: "save" }], {}, { adminOnly: true }),
   of(a.stopSchedule, [{ name: "scrub", job: "scrub" }]),
   of(a.removeSchedule, [{ name: "scrub", job: "scrub" }]),
+
+  of(a.addUser, [""], { name: "ann", valid: "7d" }, webStatus),
+  of(a.resetPassword, [{ name: "ann" }, ""], {}, webStatus),
+  of(a.setRole, [{ name: "ann", role: "viewer" }], { role: "admin" }),
+  of(a.removeUser, [{ name: "ann" }]),
+  of(a.resetSecondFactor, [{ name: "ann" }]),
+  of(a.closeLogin, [{ id: "3f9a61c20b7d48e5" }]),
+  of(a.addConsoleName, [], { name: "san.example.com" }),
+  of(a.removeConsoleName, [{ name: "san.example.com" }]),
 ];

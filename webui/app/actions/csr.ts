@@ -33,7 +33,9 @@ export async function newKeyRequest(): Promise<KeyRequest> {
   const pair = await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, true, ["sign"]);
   const publicKey = new Uint8Array(await crypto.subtle.exportKey("spki", pair.publicKey));
   const info = der(sequence, der(0x02, [0]), der(sequence), publicKey, der(0xa0));
-  const raw = new Uint8Array(await crypto.subtle.sign({ name: "ECDSA", hash: "SHA-256" }, pair.privateKey, new Uint8Array(info)));
+  const raw = new Uint8Array(
+    await crypto.subtle.sign({ name: "ECDSA", hash: "SHA-256" }, pair.privateKey, new Uint8Array(info)),
+  );
   const signature = der(sequence, integer(raw.subarray(0, 32)), integer(raw.subarray(32)));
   return {
     key: pem("PRIVATE KEY", new Uint8Array(await crypto.subtle.exportKey("pkcs8", pair.privateKey))),

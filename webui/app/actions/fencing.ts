@@ -21,7 +21,12 @@ export function confirmFence(fence: Pick<api.Fence, "node" | "epoch">): Action {
     },
     steps: (v) => ({
       args: args("fence_manual", [fence.node], { reason: v.reason }),
-      request: post<api.FenceAck>("/v1/fence/ack", { node: fence.node, epoch: fence.epoch, reason: v.reason, confirm: v.confirm }),
+      request: post<api.FenceAck>("/v1/fence/ack", {
+        node: fence.node,
+        epoch: fence.epoch,
+        reason: v.reason,
+        confirm: v.confirm,
+      }),
     }),
     outcome: () => `The fence of ${fence.node} is confirmed.`,
   });
@@ -32,21 +37,32 @@ export function fenceNode(node: Named): Action {
   return define({
     title: `Fence node ${node.name}`,
     label: "Fence",
-    description: "The cluster evicts the node and fences it like a failed node. For planned maintenance, drain the node instead.",
+    description:
+      "The cluster evicts the node and fences it like a failed node. For planned maintenance, drain the node instead.",
     role: "admin",
     danger: true,
-    fields: [reasonField("Reason", "The node hangs"), { name: "keep_out", label: "Keep the node out until it is unfenced", kind: "checkbox" }],
+    fields: [
+      reasonField("Reason", "The node hangs"),
+      { name: "keep_out", label: "Keep the node out until it is unfenced", kind: "checkbox" },
+    ],
     confirm: { word: node.name, warning: "Everything that runs on the node is stopped." },
     steps: (v) => ({
       args: args("fence run", [node.name], { confirm: node.name, reason: v.reason, "keep-out": !!v.keep_out }),
-      request: post<api.FenceRun>("/v1/fence/run", { node: node.name, reason: v.reason, confirm: v.confirm, keep_out: !!v.keep_out }),
+      request: post<api.FenceRun>("/v1/fence/run", {
+        node: node.name,
+        reason: v.reason,
+        confirm: v.confirm,
+        keep_out: !!v.keep_out,
+      }),
     }),
     outcome: () => `Node ${node.name} is evicted and being fenced.`,
   });
 }
 
 function deviceResults(tested: api.FenceTested, success: string): Outcome {
-  const text = (tested.results ?? []).map((r) => `${r.ok ? "ok    " : "FAILED"} ${[r.method, r.device].filter(Boolean).join(" ")}: ${r.text}`).join("\n");
+  const text = (tested.results ?? [])
+    .map((r) => `${r.ok ? "ok    " : "FAILED"} ${[r.method, r.device].filter(Boolean).join(" ")}: ${r.text}`)
+    .join("\n");
   return {
     message: tested.ok ? success : `The check of ${tested.node} has finished.`,
     warning: tested.ok ? undefined : "At least one fence method has failed.",
@@ -61,7 +77,10 @@ export function testFence(node: Named): Action {
     label: "Test",
     description: "Another node queries the status of each fence device. The node keeps running.",
     role: "admin",
-    steps: () => ({ args: args("fence test", [node.name]), request: post<api.FenceTest>("/v1/fence/test", { node: node.name }) }),
+    steps: () => ({
+      args: args("fence test", [node.name]),
+      request: post<api.FenceTest>("/v1/fence/test", { node: node.name }),
+    }),
     outcome: (_, tested) => deviceResults(tested, `All fence methods of ${node.name} passed the test.`),
   });
 }
@@ -71,9 +90,13 @@ export function unfenceNode(node: Named): Action {
   return define<api.FenceTested>({
     title: `Unfence node ${node.name}`,
     label: "Unfence",
-    description: "A node that was kept out may rejoin. A member switches on those of its fence devices that require unfencing.",
+    description:
+      "A node that was kept out may rejoin. A member switches on those of its fence devices that require unfencing.",
     role: "admin",
-    steps: () => ({ args: args("fence unfence", [node.name]), request: post<api.Unfence>("/v1/fence/unfence", { node: node.name }) }),
+    steps: () => ({
+      args: args("fence unfence", [node.name]),
+      request: post<api.Unfence>("/v1/fence/unfence", { node: node.name }),
+    }),
     outcome: (_, tested) => deviceResults(tested, `Node ${node.name} may use the storage.`),
   });
 }
@@ -83,7 +106,8 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
   return define({
     title: old ? `Edit fence device ${old.name}` : "Add a fence device",
     label: old ? "Edit device" : "Add device",
-    description: "The agent must be installed on every node. A device is used only after you add it to the fence methods of a node.",
+    description:
+      "The agent must be installed on every node. A device is used only after you add it to the fence methods of a node.",
     role: "admin",
     fields: [
       ...(old ? [] : [nameField("bmc2")]),
@@ -94,7 +118,14 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
         required: true,
         initial: old?.agent,
         placeholder: "fence_ipmilan",
-        options: choices(["fence_ipmilan", "fence_redfish", "fence_apc_snmp", "fence_virsh", "fence_vmware_rest", "fence_pve"]),
+        options: choices([
+          "fence_ipmilan",
+          "fence_redfish",
+          "fence_apc_snmp",
+          "fence_virsh",
+          "fence_vmware_rest",
+          "fence_pve",
+        ]),
       },
       {
         name: "params",
@@ -103,9 +134,16 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
         initial: pairsText(old?.params),
         placeholder: "ip=192.0.2.102\nusername=admin\nlanplus=1",
         help: "Enter one KEY=VALUE on each line, with the names in the agent's man page.",
-        check: (text) => checkPairs(text) ?? (/^\s*passw(or)?d=/m.test(text) ? "Enter the password in its own field." : undefined),
+        check: (text) =>
+          checkPairs(text) ?? (/^\s*passw(or)?d=/m.test(text) ? "Enter the password in its own field." : undefined),
       },
-      { name: "password", label: "Password", kind: "password", required: old?.has_secrets, help: "The cluster stores the password encrypted, and never shows it." },
+      {
+        name: "password",
+        label: "Password",
+        kind: "password",
+        required: old?.has_secrets,
+        help: "The cluster stores the password encrypted, and never shows it.",
+      },
       {
         name: "from",
         label: "Reachable only from",
@@ -114,7 +152,15 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
         initial: old?.executors?.join(","),
         source: { path: "/v1/nodes", option: (n: Named) => ({ value: n.name, label: n.name }) },
       },
-      { name: "timeout", label: "Timeout of one action", kind: "text", advanced: true, placeholder: "60s", initial: durationText(old?.timeout_ns), check: checkDuration },
+      {
+        name: "timeout",
+        label: "Timeout of one action",
+        kind: "text",
+        advanced: true,
+        placeholder: "60s",
+        initial: durationText(old?.timeout_ns),
+        check: checkDuration,
+      },
     ],
     steps: (v) => ({
       args: args("fence device add", [old?.name ?? v.name, v.agent], {
@@ -146,7 +192,10 @@ export function removeFenceDevice(device: Named): Action {
     role: "admin",
     danger: true,
     confirm: { word: device.name, warning: "The options and the password of the device are lost." },
-    steps: () => ({ args: args("fence device rm", [device.name]), request: del(route`/v1/fence/devices/${device.name}`) }),
+    steps: () => ({
+      args: args("fence device rm", [device.name]),
+      request: del(route`/v1/fence/devices/${device.name}`),
+    }),
     outcome: () => `Fence device ${device.name} was removed.`,
   });
 }
@@ -170,7 +219,9 @@ export function setFenceMethods(node: string, old?: api.FenceMethods): Action {
     label: "Set methods",
     description:
       "The methods are tried in order, after target-level fencing. All devices of a method must succeed." +
-      (imported ? " The current methods have further options from a cluster.conf, which are lost if you save them here." : ""),
+      (imported
+        ? " The current methods have further options from a cluster.conf, which are lost if you save them here."
+        : ""),
     role: "admin",
     danger: imported,
     fields: [
@@ -186,11 +237,21 @@ export function setFenceMethods(node: string, old?: api.FenceMethods): Action {
           return invalid && `The line "${invalid}" must have the form NAME=DEVICE or NAME=DEVICE:PLUG,DEVICE:PLUG.`;
         },
       },
-      { name: "off", label: "Leave the node powered off", kind: "checkbox", initial: old?.off ? "on" : "", when: (v) => v.methods.trim() !== "" },
+      {
+        name: "off",
+        label: "Leave the node powered off",
+        kind: "checkbox",
+        initial: old?.off ? "on" : "",
+        when: (v) => v.methods.trim() !== "",
+      },
     ],
     steps: (v) => ({
       args: args(v.methods ? "fence method set" : "fence method clear", [node, ...lines(v.methods)], { off: !!v.off }),
-      request: post<api.FenceMethods>("/v1/fence/methods", { node, methods: lines(v.methods).map(parseMethod), off: !!v.off }),
+      request: post<api.FenceMethods>("/v1/fence/methods", {
+        node,
+        methods: lines(v.methods).map(parseMethod),
+        off: !!v.off,
+      }),
     }),
     outcome: () => `The fence methods of ${node} were saved.`,
   });

@@ -73,7 +73,14 @@ export function replicasField(storageNodes = 2): Field {
 
 /** reasonField returns the required field for a reason that the cluster records. */
 export function reasonField(label: string, placeholder: string): Field {
-  return { name: "reason", label, kind: "text", required: true, placeholder, help: "The cluster records this text with your name." };
+  return {
+    name: "reason",
+    label,
+    kind: "text",
+    required: true,
+    placeholder,
+    help: "The cluster records this text with your name.",
+  };
 }
 
 /** labelsField returns the field that edits the labels of an object. */
@@ -93,5 +100,9 @@ export function labelsField(labels: Record<string, string> | undefined, placehol
 /** labelChange returns the operands and the request body that turn the old labels into those of text. */
 export function labelChange(old: Record<string, string> | undefined, text: string) {
   const set = parsePairs(text);
-  return { operands: lines(text), set, remove: Object.keys(old ?? {}).filter((key) => !Object.keys(set).includes(key)) };
+  return {
+    operands: lines(text),
+    set,
+    remove: Object.keys(old ?? {}).filter((key) => !Object.keys(set).includes(key)),
+  };
 }

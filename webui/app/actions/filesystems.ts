@@ -19,13 +19,33 @@ export function createFilesystem(): Action {
     fields: [
       nameField("shared"),
       sizeField,
-      { name: "mount", label: "Mount on", kind: "text", required: true, placeholder: "/srv/shared", help: "The directory must be empty or missing.", check: checkPath },
-      { name: "hosts", label: "Nodes", kind: "multi", source: nodesWith("host"), help: "All of these nodes mount the filesystem unless you select some." },
+      {
+        name: "mount",
+        label: "Mount on",
+        kind: "text",
+        required: true,
+        placeholder: "/srv/shared",
+        help: "The directory must be empty or missing.",
+        check: checkPath,
+      },
+      {
+        name: "hosts",
+        label: "Nodes",
+        kind: "multi",
+        source: nodesWith("host"),
+        help: "All of these nodes mount the filesystem unless you select some.",
+      },
       { ...replicas, advanced: true, initial: "", options: [automatic, ...(replicas.options ?? [])] },
       { name: "options", label: "Mount options", kind: "text", advanced: true, initial: "noatime" },
     ],
     steps: (v) => ({
-      args: args("fs create", [v.name], { size: v.size, mount: v.mount, hosts: v.hosts, replicas: v.replicas, options: v.options !== "noatime" && [v.options] }),
+      args: args("fs create", [v.name], {
+        size: v.size,
+        mount: v.mount,
+        hosts: v.hosts,
+        replicas: v.replicas,
+        options: v.options !== "noatime" && [v.options],
+      }),
       request: post<api.FilesystemCreate>("/v1/managed-filesystems", {
         name: v.name,
         size: parseSize(v.size),
@@ -61,7 +81,8 @@ export function mountFilesystem(fs: api.ManagedFilesystem): Action {
   return define({
     title: `Mount filesystem ${fs.name} on a node`,
     label: "Mount on a node",
-    description: "The node mounts the filesystem now and after every boot. The cluster adds a journal if the node needs one.",
+    description:
+      "The node mounts the filesystem now and after every boot. The cluster adds a journal if the node needs one.",
     role: "admin",
     fields: [{ name: "node", label: "Node", kind: "select", required: true, source: nodesWith("host", mounted) }],
     steps: (v) => ({
@@ -104,7 +125,9 @@ export function removeFilesystem(fs: Named): Action {
     confirm: { word: fs.name, warning: "The volume is deleted with all files, unless you keep it." },
     commands: (v) => [args("fs remove", [fs.name], { "keep-volume": !!v.keep })],
     async run(v, send) {
-      let now = await send<api.ManagedFilesystem>(post<api.FilesystemRetire>(`${path}/retire`, { keep_volume: !!v.keep }));
+      let now = await send<api.ManagedFilesystem>(
+        post<api.FilesystemRetire>(`${path}/retire`, { keep_volume: !!v.keep }),
+      );
       // If a host does not finish, the server refuses the deletion and names the host.
       for (let i = 0; i < unmountPolls && now.hosts?.length; i++) {
         await new Promise((resolve) => setTimeout(resolve, 1000));

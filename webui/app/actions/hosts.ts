@@ -33,7 +33,11 @@ function defineWithKey<R>(d: Definition<R>): Action {
 }
 
 function tokenOutput(name: string, token: unknown): Output {
-  return { label: `Copy this token to ${name}, and keep it secret`, text: `${JSON.stringify(token, null, 2)}\n`, filename: `${name}.token` };
+  return {
+    label: `Copy this token to ${name}, and keep it secret`,
+    text: `${JSON.stringify(token, null, 2)}\n`,
+    filename: `${name}.token`,
+  };
 }
 
 const hostField: Field = {
@@ -43,7 +47,10 @@ const hostField: Field = {
   required: true,
   placeholder: "web1",
   help: "Choose any short name for a new host.",
-  check: (text) => (/^[a-z\d][a-z\d.-]*$/i.test(text) ? undefined : "Use only letters, digits, dots and hyphens, and begin with a letter or a digit."),
+  check: (text) =>
+    /^[a-z\d][a-z\d.-]*$/i.test(text)
+      ? undefined
+      : "Use only letters, digits, dots and hyphens, and begin with a letter or a digit.",
 };
 
 /** DiskMethod is the way in which a host attaches its disk. */
@@ -68,7 +75,15 @@ function diskFields(context: DiskContext): Field[] {
   return [
     { ...hostField, initial: context.host, source: namesOf("/v1/hosts") },
     { name: "existing", label: "Use an existing volume", kind: "checkbox", initial: context.volume ? "on" : "" },
-    { name: "volume", label: "Volume", kind: "select", required: true, initial: context.volume, source: namesOf("/v1/volumes"), when: (v) => !isNew(v) },
+    {
+      name: "volume",
+      label: "Volume",
+      kind: "select",
+      required: true,
+      initial: context.volume,
+      source: namesOf("/v1/volumes"),
+      when: (v) => !isNew(v),
+    },
     { ...sizeField, when: isNew },
     { name: "name", label: "Volume name", kind: "text", placeholder: "HOST-data", when: isNew },
     { ...replicasField(context.storageNodes), advanced: true, when: isNew },
@@ -85,15 +100,31 @@ const installLine = "apt-get install -y open-iscsi multipath-tools";
 
 function diskByToken(context: DiskContext): Action {
   // A new token would invalidate the one that the host uses.
-  const withToken = (name: string) => context.hosts.find((h) => h.name === name && ["valid", "expiring"].includes(h.credential?.state ?? ""));
-  return defineWithKey({
+  const withToken = (name: string) =>
+    context.hosts.find((h) => h.name === name && ["valid", "expiring"].includes(h.credential?.state ?? ""));
+  return defineWithKey<Partial<api.HostToken> | undefined>({
     ...diskTexts,
     description: "The host gets a token, logs in to every replica, and follows replicas that move.",
     role: "admin",
     fields: [
       ...diskFields(context),
-      { name: "mount", label: "Mount on", kind: "text", initial: "/srv/data", help: "Leave the field empty for a raw block device.", check: checkPath },
-      { name: "mkfs", label: "Filesystem for an empty disk", kind: "select", initial: "ext4", advanced: true, options: choices(["ext4", "xfs"]), when: (v) => v.mount.trim() !== "" },
+      {
+        name: "mount",
+        label: "Mount on",
+        kind: "text",
+        initial: "/srv/data",
+        help: "Leave the field empty for a raw block device.",
+        check: checkPath,
+      },
+      {
+        name: "mkfs",
+        label: "Filesystem for an empty disk",
+        kind: "select",
+        initial: "ext4",
+        advanced: true,
+        options: choices(["ext4", "xfs"]),
+        when: (v) => v.mount.trim() !== "",
+      },
     ],
     steps(v) {
       const volume = diskVolume(v);
@@ -108,10 +139,20 @@ function diskByToken(context: DiskContext): Action {
       return withToken(v.host) ? steps : [...steps, tokenStep(v.host, known ? [] : [volume])];
     },
     outcome(v, token) {
-      const isNew = !withToken(v.host);
-      const attach = args("disk attach", [diskVolume(v)], { token: isNew && `${v.host}.token`, mount: v.mount, mkfs: v.mkfs });
-      const command = { label: `Run these commands as root on ${v.host}`, text: `${installLine}\nclusteradm ${attach.map(quote).join(" ")}` };
-      return { message: `Host ${v.host} may attach volume ${diskVolume(v)}.`, outputs: isNew ? [tokenOutput(v.host, token), command] : [command] };
+      const isNew = !!token?.key;
+      const attach = args("disk attach", [diskVolume(v)], {
+        token: isNew && `${v.host}.token`,
+        mount: v.mount,
+        mkfs: v.mkfs,
+      });
+      const command = {
+        label: `Run these commands as root on ${v.host}`,
+        text: `${installLine}\nclusteradm ${attach.map(quote).join(" ")}`,
+      };
+      return {
+        message: `Host ${v.host} may attach volume ${diskVolume(v)}.`,
+        outputs: isNew ? [tokenOutput(v.host, token), command] : [command],
+      };
     },
   });
 }
@@ -119,7 +160,8 @@ function diskByToken(context: DiskContext): Action {
 function diskByScript(context: DiskContext): Action {
   return define<api.DiskGrant>({
     ...diskTexts,
-    description: "You get a script that configures open-iscsi and multipath-tools. Run a new script after a replica has moved.",
+    description:
+      "You get a script that configures open-iscsi and multipath-tools. Run a new script after a replica has moved.",
     role: "operator",
     fields: diskFields(context),
     steps: (v) => [
@@ -163,12 +205,20 @@ function diskByTarget(context: DiskContext): Action {
     ],
     steps(v) {
       const target = diskVolume(v).toLowerCase().replaceAll("_", "-");
-      return [...volumeSteps(v), createTargetStep(target), createLUNStep(diskVolume(v), target), allowStep(target, [v.initiator])];
+      return [
+        ...volumeSteps(v),
+        createTargetStep(target),
+        createLUNStep(diskVolume(v), target),
+        allowStep(target, [v.initiator]),
+      ];
     },
     outcome: (v, target) => ({
       message: `Host ${v.host} may log in to the new target.`,
       outputs: [
-        { label: "Add these portals to the initiator, and enable multipath", text: (target.portals ?? []).map((p) => p.split(",")[0]).join("\n") },
+        {
+          label: "Add these portals to the initiator, and enable multipath",
+          text: (target.portals ?? []).map((p) => p.split(",")[0]).join("\n"),
+        },
         { label: "Log in to this target through each portal", text: target.iqn },
       ],
     }),
@@ -185,14 +235,18 @@ export function replaceHostToken(host: Named): Action {
   return defineWithKey({
     title: `Replace the token of host ${host.name}`,
     label: "Replace token",
-    description: "The previous token becomes invalid immediately. The disks stay attached, and get new CHAP secrets when the host uses the new token.",
+    description:
+      "The previous token becomes invalid immediately. The disks stay attached, and get new CHAP secrets when the host uses the new token.",
     role: "admin",
     steps: () => tokenStep(host.name, []),
     outcome: (_, token) => ({
       message: "The token was created. It is shown only once.",
       outputs: [
         tokenOutput(host.name, token),
-        { label: `Run this command on ${host.name} for one of its volumes`, text: `clusteradm disk attach VOLUME --token ${quote(`${host.name}.token`)}` },
+        {
+          label: `Run this command on ${host.name} for one of its volumes`,
+          text: `clusteradm disk attach VOLUME --token ${quote(`${host.name}.token`)}`,
+        },
       ],
     }),
   });
@@ -244,11 +298,18 @@ export function detachDisk(disk: Pick<api.Disk, "volume" | "host">): Action {
   return define({
     title: `Detach ${disk.volume} from host ${disk.host}`,
     label: "Detach",
-    description: "Use this for a host that is down. On a running host, use clusteradm disk detach, which unmounts the disk first.",
+    description:
+      "Use this for a host that is down. On a running host, use clusteradm disk detach, which unmounts the disk first.",
     role: "operator",
     danger: true,
-    confirm: { word: disk.volume, warning: "The targets revoke the host's access, so data that the host has not written yet is lost." },
-    steps: () => ({ args: args("disk detach", [disk.volume], { host: disk.host }), request: del(route`/v1/disks/${disk.volume}/${disk.host}`) }),
+    confirm: {
+      word: disk.volume,
+      warning: "The targets revoke the host's access, so data that the host has not written yet is lost.",
+    },
+    steps: () => ({
+      args: args("disk detach", [disk.volume], { host: disk.host }),
+      request: del(route`/v1/disks/${disk.volume}/${disk.host}`),
+    }),
     outcome: () => `Volume ${disk.volume} was detached from host ${disk.host}.`,
   });
 }
@@ -260,10 +321,22 @@ export function renewCredential(credential: api.Credential): Action {
     label: "Renew",
     description: "The holder keeps using the same file.",
     role: "admin",
-    fields: [{ name: "valid", label: "Valid for", kind: "text", required: true, initial: "1y", help: "The maximum is 5y.", check: checkLongDuration }],
+    fields: [
+      {
+        name: "valid",
+        label: "Valid for",
+        kind: "text",
+        required: true,
+        initial: "1y",
+        help: "The maximum is 5y.",
+        check: checkLongDuration,
+      },
+    ],
     steps: (v) => ({
       args: args("credential renew", [credential.id], { valid: v.valid }),
-      request: post<api.CredentialRenew>(route`/v1/credentials/${credential.id}/renew`, { valid_for_ns: parseDuration(v.valid) }),
+      request: post<api.CredentialRenew>(route`/v1/credentials/${credential.id}/renew`, {
+        valid_for_ns: parseDuration(v.valid),
+      }),
     }),
     outcome: () => "The credential was renewed.",
   });
@@ -280,9 +353,15 @@ export function revokeCredential(credential: api.Credential): Action {
     danger: true,
     confirm: {
       word: credential.id,
-      warning: credential.kind === "host" ? "All disks of the host are detached, so its I/O stops." : "Its holder can no longer use it.",
+      warning:
+        credential.kind === "host"
+          ? "All disks of the host are detached, so its I/O stops."
+          : "Its holder can no longer use it.",
     },
-    steps: () => ({ args: args("credential revoke", [credential.id]), request: del(route`/v1/credentials/${credential.id}`) }),
+    steps: () => ({
+      args: args("credential revoke", [credential.id]),
+      request: del(route`/v1/credentials/${credential.id}`),
+    }),
     outcome: () => "The credential was revoked.",
   });
 }

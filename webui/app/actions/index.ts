@@ -10,4 +10,5 @@ export * from "./problems";
 export * from "./schedules";
 export * from "./services";
 export * from "./targets";
+export * from "./users";
 export * from "./volumes";

@@ -11,11 +11,20 @@ export function addNode(): Action {
   return define<api.Token>({
     title: "Add a node",
     label: "Add node",
-    description: "Install the Blockhouse package on the new machine. You then get a token and the command with which it joins.",
+    description:
+      "Install the Blockhouse package on the new machine. You then get a token and the command with which it joins.",
     role: "admin",
     fields: [
       { name: "uses", label: "Number of nodes", kind: "text", initial: "1", required: true, check: between(1, 64) },
-      { name: "ttl", label: "Token lifetime", kind: "text", initial: "1h", required: true, advanced: true, check: checkDuration },
+      {
+        name: "ttl",
+        label: "Token lifetime",
+        kind: "text",
+        initial: "1h",
+        required: true,
+        advanced: true,
+        check: checkDuration,
+      },
       {
         name: "roles",
         label: "Allowed roles",
@@ -27,7 +36,11 @@ export function addNode(): Action {
     ],
     steps: (v) => ({
       args: args("token create", [], { uses: v.uses, ttl: v.ttl, roles: v.roles }),
-      request: post<api.TokenCreate>("/v1/tokens", { uses: Number(v.uses), ttl_ns: parseDuration(v.ttl), roles: words(v.roles) }),
+      request: post<api.TokenCreate>("/v1/tokens", {
+        uses: Number(v.uses),
+        ttl_ns: parseDuration(v.ttl),
+        roles: words(v.roles),
+      }),
     }),
     outcome: (_, token) => ({
       message: "The join token was created. It is shown only once.",
@@ -45,7 +58,8 @@ export function drainNode(node: Named): Action {
   return define({
     title: `Drain node ${node.name}`,
     label: "Drain",
-    description: "The primaries, the services and the Raft leadership move to other nodes. The node keeps its replicas and its vote.",
+    description:
+      "The primaries, the services and the Raft leadership move to other nodes. The node keeps its replicas and its vote.",
     role: "operator",
     steps: () => ({
       args: args("node drain", [node.name]),
@@ -75,9 +89,13 @@ export function evacuateNode(node: Named): Action {
   return define({
     title: `Evacuate node ${node.name}`,
     label: "Evacuate",
-    description: "The node is drained, and each of its replicas moves to another node. A replica is removed only when its replacement is in sync.",
+    description:
+      "The node is drained, and each of its replicas moves to another node. A replica is removed only when its replacement is in sync.",
     role: "operator",
-    steps: () => ({ args: args("node evacuate", [node.name], { "no-wait": true }), request: post(route`/v1/nodes/${node.name}/evacuation`) }),
+    steps: () => ({
+      args: args("node evacuate", [node.name], { "no-wait": true }),
+      request: post(route`/v1/nodes/${node.name}/evacuation`),
+    }),
     outcome: () => `Node ${node.name} is being evacuated. The Tasks page shows the progress.`,
   });
 }
@@ -88,7 +106,9 @@ export function standbyNode(node: Named & { standby?: boolean }): Action {
   return define({
     title: on ? `Put node ${node.name} in standby` : `End the standby of node ${node.name}`,
     label: on ? "Standby" : "End standby",
-    description: on ? "The services of the node move to other nodes. The node keeps serving its volumes." : "The node can run services again.",
+    description: on
+      ? "The services of the node move to other nodes. The node keeps serving its volumes."
+      : "The node can run services again.",
     role: "operator",
     steps: () => ({
       args: args("node standby", [node.name], { off: !on }),
@@ -103,7 +123,8 @@ export function labelNode(node: api.Node): Action {
   return define({
     title: `Labels of node ${node.name}`,
     label: "Edit labels",
-    description: "The labels zone and rack define the failure domain. The cluster spreads the replicas of a volume across domains.",
+    description:
+      "The labels zone and rack define the failure domain. The cluster spreads the replicas of a volume across domains.",
     role: "operator",
     fields: [labelsField(node.labels, "zone=a\nrack=r1")],
     steps(v) {
@@ -127,7 +148,8 @@ export function removeNode(node: Named): Action {
     danger: true,
     confirm: {
       word: node.name,
-      warning: "The cluster no longer admits the node. Its disk still has the cluster's keys, so erase the disk or rotate the keys.",
+      warning:
+        "The cluster no longer admits the node. Its disk still has the cluster's keys, so erase the disk or rotate the keys.",
     },
     steps: () => ({ args: args("node remove", [node.name]), request: del(route`/v1/nodes/${node.name}`) }),
     outcome: () => `Node ${node.name} was removed.`,
@@ -166,10 +188,16 @@ export function configureSelfHealing(now: api.SelfHealing): Action {
   return define({
     title: "Configure self-healing",
     label: "Configure",
-    description: "The cluster rebuilds a lost replica on another node. It removes the lost replica only when the new one is in sync.",
+    description:
+      "The cluster rebuilds a lost replica on another node. It removes the lost replica only when the new one is in sync.",
     role: "admin",
     fields: [
-      { name: "enabled", label: "Rebuild lost replicas automatically", kind: "checkbox", initial: now.enabled ? "on" : "" },
+      {
+        name: "enabled",
+        label: "Rebuild lost replicas automatically",
+        kind: "checkbox",
+        initial: now.enabled ? "on" : "",
+      },
       {
         name: "delay",
         label: "Delay",
@@ -191,7 +219,11 @@ export function configureSelfHealing(now: api.SelfHealing): Action {
     ],
     steps: (v) => ({
       args: args("cluster self-heal", [v.enabled ? "on" : "off"], { delay: v.delay, parallel: v.parallel }),
-      request: post<api.SelfHealingSet>("/v1/self-healing", { enabled: !!v.enabled, delay_ns: parseDuration(v.delay), parallel: Number(v.parallel) }),
+      request: post<api.SelfHealingSet>("/v1/self-healing", {
+        enabled: !!v.enabled,
+        delay_ns: parseDuration(v.delay),
+        parallel: Number(v.parallel),
+      }),
     }),
     outcome: (v) => `Self-healing is ${v.enabled ? "on" : "off"}.`,
   });
@@ -241,7 +273,10 @@ export function activateFormat(format: api.Format, cluster: string): Action {
     description: "The features of the new version become available.",
     role: "admin",
     danger: true,
-    confirm: { word: cluster, warning: "This step cannot be undone. The cluster then no longer admits a node that runs an older version." },
+    confirm: {
+      word: cluster,
+      warning: "This step cannot be undone. The cluster then no longer admits a node that runs an older version.",
+    },
     steps: () => ({ args: args("upgrade run"), request: post("/v1/upgrade") }),
     outcome: () => `Cluster format ${format.possible} is active.`,
   });

@@ -16,7 +16,15 @@ const sharedFields: Field[] = [
       { value: "faulted", label: "Only outages" },
     ],
   },
-  { name: "delay", label: "Delay", kind: "text", advanced: true, placeholder: "30s", help: "A problem is reported when it has lasted this long.", check: checkDuration },
+  {
+    name: "delay",
+    label: "Delay",
+    kind: "text",
+    advanced: true,
+    placeholder: "30s",
+    help: "A problem is reported when it has lasted this long.",
+    check: checkDuration,
+  },
   { name: "replace", label: "Replace an existing receiver with this name", kind: "checkbox", advanced: true },
 ];
 
@@ -25,7 +33,12 @@ function sharedFlags(v: Values) {
 }
 
 function sharedBody(v: Values): api.ReceiverAdd {
-  return { name: v.name, min_severity: v.severity ? "faulted" : undefined, delay_ns: parseDuration(v.delay), replace: !!v.replace };
+  return {
+    name: v.name,
+    min_severity: v.severity ? "faulted" : undefined,
+    delay_ns: parseDuration(v.delay),
+    replace: !!v.replace,
+  };
 }
 
 /** addWebhook adds a webhook as a receiver. */
@@ -33,17 +46,29 @@ export function addWebhook(): Action {
   return define({
     title: "Add a webhook",
     label: "Add webhook",
-    description: "The cluster posts each notification as JSON, which also suits Slack and Mattermost. The command prompts for the URL.",
+    description:
+      "The cluster posts each notification as JSON, which also suits Slack and Mattermost. The command prompts for the URL.",
     role: "admin",
     fields: [
       nameField("chat"),
-      { name: "url", label: "URL", kind: "password", required: true, help: "The URL is a secret, and is never shown again." },
+      {
+        name: "url",
+        label: "URL",
+        kind: "password",
+        required: true,
+        help: "The URL is a secret, and is never shown again.",
+      },
       { name: "token", label: "Bearer token", kind: "password", advanced: true },
       ...sharedFields,
     ],
     steps: (v) => ({
       args: args("notify add webhook", [v.name], { "token-file": v.token && "token.txt", ...sharedFlags(v) }),
-      request: post<api.ReceiverAdd>("/v1/receivers", { ...sharedBody(v), type: "webhook", url: v.url, token: v.token }),
+      request: post<api.ReceiverAdd>("/v1/receivers", {
+        ...sharedBody(v),
+        type: "webhook",
+        url: v.url,
+        token: v.token,
+      }),
     }),
     outcome: (v) => `Receiver ${v.name} was added. Send a test notification to check it.`,
   });
@@ -60,7 +85,14 @@ export function addEmail(): Action {
       nameField("ops"),
       { name: "server", label: "SMTP server", kind: "text", required: true, placeholder: "smtp.example.com:587" },
       { name: "from", label: "Sender", kind: "text", required: true, placeholder: "san@example.com" },
-      { name: "to", label: "Recipients", kind: "lines", required: true, placeholder: "ops@example.com", help: "Enter one address on each line." },
+      {
+        name: "to",
+        label: "Recipients",
+        kind: "lines",
+        required: true,
+        placeholder: "ops@example.com",
+        help: "Enter one address on each line.",
+      },
       { name: "user", label: "User name", kind: "text" },
       { name: "password", label: "Password", kind: "password", required: true, when: (v) => v.user.trim() !== "" },
       {
@@ -78,7 +110,14 @@ export function addEmail(): Action {
       ...sharedFields,
     ],
     steps: (v) => ({
-      args: args("notify add email", [v.name], { server: v.server, from: v.from, to: lines(v.to), user: v.user, tls: v.tls, ...sharedFlags(v) }),
+      args: args("notify add email", [v.name], {
+        server: v.server,
+        from: v.from,
+        to: lines(v.to),
+        user: v.user,
+        tls: v.tls,
+        ...sharedFlags(v),
+      }),
       request: post<api.ReceiverAdd>("/v1/receivers", {
         ...sharedBody(v),
         type: "email",
@@ -97,7 +136,10 @@ export function testReceiver(receiver: Named): Action {
     label: "Send test",
     description: "The leader sends the notification, and waits until the receiver has accepted it.",
     role: "admin",
-    steps: () => ({ args: args("notify test", [receiver.name]), request: post(route`/v1/receivers/${receiver.name}/test`) }),
+    steps: () => ({
+      args: args("notify test", [receiver.name]),
+      request: post(route`/v1/receivers/${receiver.name}/test`),
+    }),
     outcome: () => `Receiver ${receiver.name} has accepted the test notification.`,
   });
 }
@@ -111,7 +153,10 @@ export function removeReceiver(receiver: Named): Action {
     role: "admin",
     danger: true,
     confirm: { word: receiver.name, warning: "The receiver no longer learns of problems." },
-    steps: () => ({ args: args("notify remove", [receiver.name]), request: del(route`/v1/receivers/${receiver.name}`) }),
+    steps: () => ({
+      args: args("notify remove", [receiver.name]),
+      request: del(route`/v1/receivers/${receiver.name}`),
+    }),
     outcome: () => `Receiver ${receiver.name} was removed.`,
   });
 }

@@ -122,7 +122,9 @@ export function parseNetwork(text: string): string {
   const [address, length] = cut(text, "/");
   const v6 = address.includes(":");
   const [count, width] = v6 ? [8, 16] : [4, 8];
-  const groups = v6 ? ipv6Groups(address) : address.split(".").map((g) => (between(0, 255)(g) ? Number.NaN : Number(g)));
+  const groups = v6
+    ? ipv6Groups(address)
+    : address.split(".").map((g) => (between(0, 255)(g) ? Number.NaN : Number(g)));
   if (groups.length !== count || groups.some(Number.isNaN)) return "";
   if (text.includes("/") && between(0, count * width)(length)) return "";
   const bits = length === "" ? count * width : Number(length);

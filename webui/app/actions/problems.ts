@@ -10,15 +10,28 @@ export function acknowledgeProblem(problem: api.Problem): Action {
   return define({
     title: `Acknowledge: ${problem.what}`,
     label: "Acknowledge",
-    description: "An acknowledged problem causes no notification and does not affect the cluster's health, unless it gets worse.",
+    description:
+      "An acknowledged problem causes no notification and does not affect the cluster's health, unless it gets worse.",
     role: "operator",
     fields: [
       { name: "comment", label: "Comment", kind: "text", placeholder: "Why is the problem accepted?" },
-      { name: "for", label: "Expires after", kind: "text", placeholder: "When the problem clears", help: "Enter a duration such as 4h or 7d.", check: checkLongDuration },
+      {
+        name: "for",
+        label: "Expires after",
+        kind: "text",
+        placeholder: "When the problem clears",
+        help: "Enter a duration such as 4h or 7d.",
+        check: checkLongDuration,
+      },
     ],
     steps: (v) => ({
       args: args("problem ack", [problem.code ?? "", problem.name ?? ""], { comment: v.comment, for: v.for }),
-      request: post<api.ProblemAck>("/v1/problems/ack", { code: problem.code, name: problem.name, comment: v.comment, for_ns: parseDuration(v.for) }),
+      request: post<api.ProblemAck>("/v1/problems/ack", {
+        code: problem.code,
+        name: problem.name,
+        comment: v.comment,
+        for_ns: parseDuration(v.for),
+      }),
     }),
     outcome: () => "The problem was acknowledged.",
   });

@@ -17,7 +17,13 @@ function whenFields(initial: string): Field[] {
       options: choices(["daily 02:30", "sunday 03:00", "monthly 03:00", "every 6h"]),
       help: 'Enter "daily 02:30", "sunday 03:00", "monthly", "every 6h" or a cron expression.',
     },
-    { name: "zone", label: "Time zone", kind: "text", required: true, initial: Intl.DateTimeFormat().resolvedOptions().timeZone },
+    {
+      name: "zone",
+      label: "Time zone",
+      kind: "text",
+      required: true,
+      initial: Intl.DateTimeFormat().resolvedOptions().timeZone,
+    },
   ];
 }
 
@@ -26,17 +32,46 @@ export function scheduleScrub(): Action {
   return define({
     title: "Schedule scrubs",
     label: "Schedule scrubs",
-    description: "Each run verifies the checksums of the volumes, or compares their replicas, and repairs damaged blocks.",
+    description:
+      "Each run verifies the checksums of the volumes, or compares their replicas, and repairs damaged blocks.",
     role: "operator",
     fields: [
       nameField("monthly-scrub"),
       ...whenFields("monthly 03:00"),
-      { name: "rate", label: "Rate limit per second and volume", kind: "text", placeholder: "No limit", help: "Enter a size such as 50M.", check: checkSize },
-      { name: "volumes", label: "Volumes", kind: "lines", advanced: true, placeholder: "All volumes", help: "Enter one name on each line." },
-      { name: "parallel", label: "Volumes at a time", kind: "text", advanced: true, required: true, initial: "2", check: between(1, 1000) },
+      {
+        name: "rate",
+        label: "Rate limit per second and volume",
+        kind: "text",
+        placeholder: "No limit",
+        help: "Enter a size such as 50M.",
+        check: checkSize,
+      },
+      {
+        name: "volumes",
+        label: "Volumes",
+        kind: "lines",
+        advanced: true,
+        placeholder: "All volumes",
+        help: "Enter one name on each line.",
+      },
+      {
+        name: "parallel",
+        label: "Volumes at a time",
+        kind: "text",
+        advanced: true,
+        required: true,
+        initial: "2",
+        check: between(1, 1000),
+      },
     ],
     steps: (v) => ({
-      args: args("schedule add scrub", [v.name], { when: v.when, "time-zone": v.zone, rate: v.rate, volume: words(v.volumes), parallel: v.parallel }),
+      args: args("schedule add scrub", [v.name], {
+        when: v.when,
+        "time-zone": v.zone,
+        rate: v.rate,
+        volume: words(v.volumes),
+        parallel: v.parallel,
+      }),
       request: post<api.ScheduleCreate>("/v1/schedules", {
         name: v.name,
         when: v.when,
@@ -53,12 +88,20 @@ export function scheduleSave(): Action {
   return define({
     title: "Schedule backups of the configuration",
     label: "Schedule backups",
-    description: "Each voter writes an encrypted file with the cluster's configuration and keys. The file does not contain the data of volumes.",
+    description:
+      "Each voter writes an encrypted file with the cluster's configuration and keys. The file does not contain the data of volumes.",
     role: "admin",
     fields: [
       nameField("nightly-backup"),
       ...whenFields("daily 02:30"),
-      { name: "dir", label: "Directory on each node", kind: "text", required: true, placeholder: "/backup", check: checkPath },
+      {
+        name: "dir",
+        label: "Directory on each node",
+        kind: "text",
+        required: true,
+        placeholder: "/backup",
+        check: checkPath,
+      },
       {
         name: "file",
         label: "Passphrase file on each node",
@@ -68,10 +111,24 @@ export function scheduleSave(): Action {
         help: "Keep the passphrase outside the cluster too, because a restore needs it.",
         check: checkPath,
       },
-      { name: "keep", label: "Files to keep", kind: "text", advanced: true, required: true, initial: "14", check: between(1, 100000) },
+      {
+        name: "keep",
+        label: "Files to keep",
+        kind: "text",
+        advanced: true,
+        required: true,
+        initial: "14",
+        check: between(1, 100000),
+      },
     ],
     steps: (v) => ({
-      args: args("schedule add save", [v.name], { when: v.when, "time-zone": v.zone, dir: v.dir, "passphrase-file": v.file, keep: v.keep }),
+      args: args("schedule add save", [v.name], {
+        when: v.when,
+        "time-zone": v.zone,
+        dir: v.dir,
+        "passphrase-file": v.file,
+        keep: v.keep,
+      }),
       request: post<api.ScheduleCreate>("/v1/schedules", {
         name: v.name,
         when: v.when,
@@ -96,7 +153,10 @@ export function runSchedule(schedule: Schedule): Action {
     label: "Run now",
     description: "The regular runs are not affected.",
     role: roleFor(schedule),
-    steps: () => ({ args: args("schedule run", [schedule.name]), request: post(route`/v1/schedules/${schedule.name}/run`) }),
+    steps: () => ({
+      args: args("schedule run", [schedule.name]),
+      request: post(route`/v1/schedules/${schedule.name}/run`),
+    }),
     outcome: () => `Schedule ${schedule.name} is running.`,
   });
 }
@@ -108,7 +168,10 @@ export function stopSchedule(schedule: Schedule): Action {
     label: "Stop run",
     description: "The next run starts at its regular time.",
     role: roleFor(schedule),
-    steps: () => ({ args: args("schedule stop", [schedule.name]), request: post(route`/v1/schedules/${schedule.name}/stop`) }),
+    steps: () => ({
+      args: args("schedule stop", [schedule.name]),
+      request: post(route`/v1/schedules/${schedule.name}/stop`),
+    }),
     outcome: () => `The run of schedule ${schedule.name} was stopped.`,
   });
 }
@@ -122,7 +185,10 @@ export function removeSchedule(schedule: Schedule): Action {
     role: roleFor(schedule),
     danger: true,
     confirm: { word: schedule.name, warning: "The job no longer runs." },
-    steps: () => ({ args: args("schedule remove", [schedule.name]), request: del(route`/v1/schedules/${schedule.name}`) }),
+    steps: () => ({
+      args: args("schedule remove", [schedule.name]),
+      request: del(route`/v1/schedules/${schedule.name}`),
+    }),
     outcome: () => `Schedule ${schedule.name} was removed.`,
   });
 }

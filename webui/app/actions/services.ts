@@ -13,7 +13,8 @@ const addressField: Field = {
   kind: "text",
   placeholder: "192.0.2.50/24",
   help: "Clients connect to this unused address, which moves with the service.",
-  check: (text) => (parseNetwork(text) ? undefined : "Enter an IP address with its prefix length, such as 192.0.2.50/24."),
+  check: (text) =>
+    parseNetwork(text) ? undefined : "Enter an IP address with its prefix length, such as 192.0.2.50/24.",
 };
 
 const nodesField: Field = {
@@ -25,14 +26,30 @@ const nodesField: Field = {
   help: "Every node with the host role may run the service unless you select some.",
 };
 
-const mkfsField: Field = { name: "mkfs", label: "Filesystem for an empty volume", kind: "select", initial: "ext4", advanced: true, options: choices(["ext4", "xfs"]) };
+const mkfsField: Field = {
+  name: "mkfs",
+  label: "Filesystem for an empty volume",
+  kind: "select",
+  initial: "ext4",
+  advanced: true,
+  options: choices(["ext4", "xfs"]),
+};
 
 /** addServiceStep returns the step that adds a service, with the resources in the order and with the names of clusteradm. */
-function addServiceStep(v: Values, volume: string, directory: string, flags: Flags, program?: api.ServiceResource): Step {
+function addServiceStep(
+  v: Values,
+  volume: string,
+  directory: string,
+  flags: Flags,
+  program?: api.ServiceResource,
+): Step {
   const resources: api.ServiceResource[] = [];
   if (v.ip) resources.push({ type: "ip", name: `ip-${v.ip.replace(/[/:]/g, "-")}`, params: { address: v.ip } });
   if (volume) resources.push({ type: "fs", name: "fs", params: { directory, volume, mkfs: v.mkfs } });
-  if (program) resources.push(resources.some((r) => r.name === program.name) ? { ...program, name: `${program.name}-2` } : program);
+  if (program)
+    resources.push(
+      resources.some((r) => r.name === program.name) ? { ...program, name: `${program.name}-2` } : program,
+    );
   return {
     args: args("service add", [v.name], { volume, mkfs: v.mkfs, fs: directory, ip: v.ip, ...flags, nodes: v.only }),
     request: post<api.ServiceAdd>("/v1/services", { name: v.name, resources, nodes: words(v.only), request_id: "" }),
@@ -64,14 +81,27 @@ export function createDatabase(storageNodes?: number): Action {
       { ...addressField, required: true },
       { ...replicasField(storageNodes), advanced: true, when: (v) => !v.existing },
       { name: "existing", label: "The volume exists already", kind: "checkbox", advanced: true },
-      { name: "directory", label: "Mount on", kind: "text", advanced: true, placeholder: "/srv/NAME", check: checkPath },
+      {
+        name: "directory",
+        label: "Mount on",
+        kind: "text",
+        advanced: true,
+        placeholder: "/srv/NAME",
+        check: checkPath,
+      },
       mkfsField,
       nodesField,
     ],
     steps(v) {
       const directory = v.directory || `/srv/${v.name}`;
       const params = { datadir: `${directory.replace(/\/$/, "")}/mysql`, "bind-address": cut(v.ip, "/")[0] };
-      const service = addServiceStep(v, v.name, directory, { [v.server]: true }, { type: v.server, name: v.server, params });
+      const service = addServiceStep(
+        v,
+        v.name,
+        directory,
+        { [v.server]: true },
+        { type: v.server, name: v.server, params },
+      );
       return v.existing ? service : [createVolumeStep(v.name, v), service];
     },
     outcome: (v) => `Database ${v.name} is starting. It will accept connections at ${cut(v.ip, "/")[0]}.`,
@@ -82,7 +112,9 @@ export function createDatabase(storageNodes?: number): Action {
 export function createService(): Action {
   const program = (v: Values): api.ServiceResource | undefined => {
     if (v.unit) return { type: "ocf:blockhouse:systemd", name: v.unit, params: { unit: v.unit } };
-    return v.script ? { type: "script", name: v.script.slice(v.script.lastIndexOf("/") + 1), params: { path: v.script } } : undefined;
+    return v.script
+      ? { type: "script", name: v.script.slice(v.script.lastIndexOf("/") + 1), params: { path: v.script } }
+      : undefined;
   };
   return define({
     title: "Create a service",
@@ -101,13 +133,44 @@ export function createService(): Action {
           { value: "script", label: "An init script" },
           { value: "none", label: "None" },
         ],
-        check: (text, v) => (text === "none" && !v.ip && !v.volume ? "A service needs a program, an address or a volume." : undefined),
+        check: (text, v) =>
+          text === "none" && !v.ip && !v.volume ? "A service needs a program, an address or a volume." : undefined,
       },
-      { name: "unit", label: "Unit", kind: "text", required: true, placeholder: "nginx", help: "The unit must not be enabled at boot.", when: (v) => v.kind === "systemd" },
-      { name: "script", label: "Script", kind: "text", required: true, placeholder: "/opt/app/init", check: checkPath, when: (v) => v.kind === "script" },
+      {
+        name: "unit",
+        label: "Unit",
+        kind: "text",
+        required: true,
+        placeholder: "nginx",
+        help: "The unit must not be enabled at boot.",
+        when: (v) => v.kind === "systemd",
+      },
+      {
+        name: "script",
+        label: "Script",
+        kind: "text",
+        required: true,
+        placeholder: "/opt/app/init",
+        check: checkPath,
+        when: (v) => v.kind === "script",
+      },
       addressField,
-      { name: "volume", label: "Volume", kind: "select", options: [{ value: "", label: "None" }], source: namesOf("/v1/volumes") },
-      { name: "directory", label: "Mount on", kind: "text", required: true, placeholder: "/srv/web", check: checkPath, when: (v) => v.volume !== "" },
+      {
+        name: "volume",
+        label: "Volume",
+        kind: "select",
+        options: [{ value: "", label: "None" }],
+        source: namesOf("/v1/volumes"),
+      },
+      {
+        name: "directory",
+        label: "Mount on",
+        kind: "text",
+        required: true,
+        placeholder: "/srv/web",
+        check: checkPath,
+        when: (v) => v.volume !== "",
+      },
       { ...mkfsField, when: (v) => v.volume !== "" },
       nodesField,
     ],
@@ -118,7 +181,10 @@ export function createService(): Action {
 
 /** editService changes where a service may run and how it recovers. */
 export function editService(service: api.Service): Action {
-  const old = { nodes: service.policy?.prefer ? "" : (service.nodes ?? []).join(","), recovery: service.policy?.recovery || "restart" };
+  const old = {
+    nodes: service.policy?.prefer ? "" : (service.nodes ?? []).join(","),
+    recovery: service.policy?.recovery || "restart",
+  };
   return define({
     title: `Placement and recovery of service ${service.name}`,
     label: "Edit policy",
@@ -134,7 +200,12 @@ export function editService(service: api.Service): Action {
         placeholder: "Any node",
         help: "Enter the nodes in order of preference, separated by commas.",
       },
-      { name: "failback", label: "Move back when a more preferred node returns", kind: "checkbox", initial: service.failback ? "on" : "" },
+      {
+        name: "failback",
+        label: "Move back when a more preferred node returns",
+        kind: "checkbox",
+        initial: service.failback ? "on" : "",
+      },
       {
         name: "recovery",
         label: "After a failed health check",
@@ -152,7 +223,11 @@ export function editService(service: api.Service): Action {
       const nodes = words(v.only);
       const changed = nodes.join(",") !== old.nodes;
       return {
-        args: args("service edit", [service.name], { nodes: changed && [nodes.join(",")], [`failback=${!!v.failback}`]: true, recovery: v.recovery }),
+        args: args("service edit", [service.name], {
+          nodes: changed && [nodes.join(",")],
+          [`failback=${!!v.failback}`]: true,
+          recovery: v.recovery,
+        }),
         request: post<api.ServiceEdit>(route`/v1/services/${service.name}/edit`, {
           nodes: changed ? nodes : undefined,
           failback: !!v.failback,
@@ -165,7 +240,13 @@ export function editService(service: api.Service): Action {
   });
 }
 
-function change(service: Named, verb: string, body: api.ServiceChange, texts: [label: string, description: string, state: string], flags: Flags = {}): Action {
+function change(
+  service: Named,
+  verb: string,
+  body: api.ServiceChange,
+  texts: [label: string, description: string, state: string],
+  flags: Flags = {},
+): Action {
   const [label, description, state] = texts;
   return define({
     title: `${label} service ${service.name}`,
@@ -173,30 +254,51 @@ function change(service: Named, verb: string, body: api.ServiceChange, texts: [l
     description,
     role: "operator",
     danger: body.disabled || body.restart,
-    steps: () => ({ args: args(`service ${verb}`, [service.name], flags), request: post(route`/v1/services/${service.name}`, body) }),
+    steps: () => ({
+      args: args(`service ${verb}`, [service.name], flags),
+      request: post(route`/v1/services/${service.name}`, body),
+    }),
     outcome: () => `Service ${service.name} is ${state}.`,
   });
 }
 
 /** startService starts a stopped service. */
 export function startService(service: Named): Action {
-  return change(service, "start", { disabled: false }, ["Start", "This also clears the record of the nodes on which the service has failed.", "starting"]);
+  return change(service, "start", { disabled: false }, [
+    "Start",
+    "This also clears the record of the nodes on which the service has failed.",
+    "starting",
+  ]);
 }
 
 /** stopService stops a service and keeps it stopped. */
 export function stopService(service: Named): Action {
-  return change(service, "stop", { disabled: true }, ["Stop", "The service stays stopped until you start it.", "stopping"]);
+  return change(service, "stop", { disabled: true }, [
+    "Stop",
+    "The service stays stopped until you start it.",
+    "stopping",
+  ]);
 }
 
 /** restartService restarts a service on its node. */
 export function restartService(service: Named): Action {
-  return change(service, "restart", { restart: true }, ["Restart", "The service stops, and starts again on the same node.", "restarting"]);
+  return change(service, "restart", { restart: true }, [
+    "Restart",
+    "The service stops, and starts again on the same node.",
+    "restarting",
+  ]);
 }
 
 /** freezeService freezes a service, or unfreezes a frozen one. */
 export function freezeService(service: Named & { frozen?: boolean }): Action {
   if (service.frozen) {
-    return change(service, "freeze", { frozen: false }, ["Unfreeze", "The cluster manages the service again.", "no longer frozen"], { off: true });
+    return change(
+      service,
+      "freeze",
+      { frozen: false },
+      ["Unfreeze", "The cluster manages the service again.", "no longer frozen"],
+      { off: true },
+    );
   }
   return change(service, "freeze", { frozen: true }, [
     "Freeze",
@@ -212,7 +314,9 @@ export function moveService(service: api.Service): Action {
     label: "Move",
     description: "The service stops, and starts on the other node. The move does not create a placement constraint.",
     role: "operator",
-    fields: [{ name: "node", label: "Node", kind: "select", required: true, source: nodesWith("host", [service.node ?? ""]) }],
+    fields: [
+      { name: "node", label: "Node", kind: "select", required: true, source: nodesWith("host", [service.node ?? ""]) },
+    ],
     steps: (v) => ({
       args: args("service move", [service.name, v.node]),
       request: post<api.ServiceChange>(route`/v1/services/${service.name}`, { to: v.node }),
@@ -248,7 +352,10 @@ export function releaseService(service: api.Service): Action {
     confirm: { word: node, warning: "Two running instances of a service corrupt its data, so check the node first." },
     steps: (v) => ({
       args: args("service release", [service.name], { confirm: node, reason: v.reason }),
-      request: post<api.ServiceRelease>(route`/v1/services/${service.name}/release`, { confirm: v.confirm, reason: v.reason }),
+      request: post<api.ServiceRelease>(route`/v1/services/${service.name}/release`, {
+        confirm: v.confirm,
+        reason: v.reason,
+      }),
     }),
     outcome: () => `Service ${service.name} can start on another node.`,
   });
@@ -259,9 +366,14 @@ export function lockServices(locked: boolean): Action {
   return define({
     title: locked ? "Lock all services" : "Unlock all services",
     label: locked ? "Lock services" : "Unlock services",
-    description: locked ? "Running services keep running, but no service starts or fails over until you unlock them." : "Services can start and fail over again.",
+    description: locked
+      ? "Running services keep running, but no service starts or fails over until you unlock them."
+      : "Services can start and fail over again.",
     role: "operator",
-    steps: () => ({ args: args(locked ? "service lock" : "service unlock"), request: post<api.ServiceLock>("/v1/service-lock", { locked }) }),
+    steps: () => ({
+      args: args(locked ? "service lock" : "service unlock"),
+      request: post<api.ServiceLock>("/v1/service-lock", { locked }),
+    }),
     outcome: () => (locked ? "Services are locked." : "Services are unlocked."),
   });
 }

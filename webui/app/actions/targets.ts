@@ -41,7 +41,10 @@ export function deleteTarget(target: api.Target): Action {
     role: "admin",
     danger: true,
     fields: hasLUNs ? [{ name: "force", label: "Also delete the LUNs of the target", kind: "checkbox" }] : [],
-    confirm: { word: target.iqn, warning: "All sessions of the target are closed, so its initiators lose their disks." },
+    confirm: {
+      word: target.iqn,
+      warning: "All sessions of the target are closed, so its initiators lose their disks.",
+    },
     steps: (v) => ({
       args: args("target delete", [target.iqn], { force: !!v.force }),
       request: del(route`/v1/targets/${target.iqn}` + (v.force ? "?force=1" : "")),
@@ -71,7 +74,13 @@ const targetField: Field = { name: "target", label: "Target", kind: "select", re
 
 /** createLUN exports a volume as a LUN. The form asks for the volume and the target unless they are given. */
 export function createLUN(given: { volume?: string; target?: string } = {}): Action {
-  const volumeField: Field = { name: "volume", label: "Volume", kind: "select", required: true, source: namesOf("/v1/volumes") };
+  const volumeField: Field = {
+    name: "volume",
+    label: "Volume",
+    kind: "select",
+    required: true,
+    source: namesOf("/v1/volumes"),
+  };
   return define<api.LUN>({
     title: given.volume ? `Export volume ${given.volume} as a LUN` : "Add a LUN",
     label: given.volume ? "Export as LUN" : "Add LUN",
@@ -81,7 +90,14 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
       ...(given.volume ? [] : [volumeField]),
       ...(given.target ? [] : [targetField]),
       { name: "read_only", label: "Read-only", kind: "checkbox" },
-      { name: "lun", label: "LUN number", kind: "text", advanced: true, placeholder: "Next free number", check: between(0, 16383) },
+      {
+        name: "lun",
+        label: "LUN number",
+        kind: "text",
+        advanced: true,
+        placeholder: "Next free number",
+        check: between(0, 16383),
+      },
     ],
     steps: (v) => createLUNStep(given.volume ?? v.volume, given.target ?? v.target, v.lun, !!v.read_only),
     outcome: (_, lun) => `Volume ${lun.volume} is LUN ${lun.lun} of ${lun.target}.`,
@@ -97,7 +113,10 @@ export function deleteLUN(lun: Pick<api.LUN, "target" | "lun" | "volume">): Acti
     role: "admin",
     danger: true,
     confirm: { word: lun.volume, warning: "Initiators lose access to the volume immediately." },
-    steps: () => ({ args: args("lun delete", [`${lun.target}/${lun.lun}`]), request: del(route`/v1/luns/${lun.target}/${lun.lun}`) }),
+    steps: () => ({
+      args: args("lun delete", [`${lun.target}/${lun.lun}`]),
+      request: del(route`/v1/luns/${lun.target}/${lun.lun}`),
+    }),
     outcome: () => `LUN ${lun.lun} was deleted.`,
   });
 }
@@ -164,7 +183,10 @@ export function disallowInitiator(target: string, entry: string): Action {
     description: `Initiators that depend on this entry can no longer log in to ${target}.`,
     role: "operator",
     danger: true,
-    steps: () => ({ args: args("acl remove", [target, entry]), request: post<api.ACLChange>("/v1/acls", { target, remove: aclOf([entry]) }) }),
+    steps: () => ({
+      args: args("acl remove", [target, entry]),
+      request: post<api.ACLChange>("/v1/acls", { target, remove: aclOf([entry]) }),
+    }),
     outcome: () => `${entry} was removed from the ACL.`,
   });
 }
@@ -179,7 +201,10 @@ export function openTarget(target: string, open: boolean): Action {
       : "Only the initiators in the ACL can log in.",
     role: "operator",
     danger: true,
-    steps: () => ({ args: args("acl open", [target], { off: !open }), request: post<api.ACLChange>("/v1/acls", { target, open }) }),
+    steps: () => ({
+      args: args("acl open", [target], { off: !open }),
+      request: post<api.ACLChange>("/v1/acls", { target, open }),
+    }),
     outcome: () => (open ? "The target is open to all initiators." : "The target is restricted to its ACL."),
   });
 }
@@ -211,7 +236,13 @@ export function createAccount(): Action {
 
 /** bindAccount binds a CHAP account to a target. The form asks for whichever is not given. */
 export function bindAccount(given: { account?: string; target?: string }): Action {
-  const accountField: Field = { name: "account", label: "Account", kind: "select", required: true, source: namesOf("/v1/accounts") };
+  const accountField: Field = {
+    name: "account",
+    label: "Account",
+    kind: "select",
+    required: true,
+    source: namesOf("/v1/accounts"),
+  };
   return define({
     title: "Bind a CHAP account to a target",
     label: "Bind account",
@@ -220,7 +251,12 @@ export function bindAccount(given: { account?: string; target?: string }): Actio
     fields: [
       ...(given.account ? [] : [accountField]),
       ...(given.target ? [] : [{ ...targetField, options: [{ value: "discovery", label: "Discovery sessions" }] }]),
-      { name: "outgoing", label: "Outgoing", kind: "checkbox", help: "The target authenticates itself with this account (mutual CHAP)." },
+      {
+        name: "outgoing",
+        label: "Outgoing",
+        kind: "checkbox",
+        help: "The target authenticates itself with this account (mutual CHAP).",
+      },
     ],
     steps(v) {
       const [account, target] = [given.account ?? v.account, given.target ?? v.target];
@@ -272,7 +308,8 @@ export function closeSession(session: api.Session): Action {
   return define({
     title: `Close the session of ${session.initiator} on ${session.node}`,
     label: "Close session",
-    description: "The commands of the session are aborted. The initiator logs in again unless you remove it from the ACL first.",
+    description:
+      "The commands of the session are aborted. The initiator logs in again unless you remove it from the ACL first.",
     role: "operator",
     danger: true,
     steps: () => ({

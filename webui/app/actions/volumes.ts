@@ -3,7 +3,17 @@
 import type * as api from "../api.gen";
 import type { Action, Field, Values } from "./action";
 import { args, define, del, post, route, type Step } from "./define";
-import { automatic, choices, labelChange, labelsField, nameField, nodesWith, reasonField, replicasField, sizeField } from "./fields";
+import {
+  automatic,
+  choices,
+  labelChange,
+  labelsField,
+  nameField,
+  nodesWith,
+  reasonField,
+  replicasField,
+  sizeField,
+} from "./fields";
 import { between, checkDuration, checkSize, durationText, parseDuration, parseSize, sizeText, words } from "./parse";
 
 /** integrityField is the field that enables the checksums of a new volume. */
@@ -143,8 +153,20 @@ export function limitVolume(volume: api.Volume): Action {
     description: "I/O above a limit is delayed and does not fail. Leave the fields empty to remove the limits.",
     role: "operator",
     fields: [
-      { name: "iops", label: "IOPS", kind: "text", placeholder: "No limit", initial: String(volume.limits?.iops ?? ""), check: between(1, 1e9) },
-      { ...rateField, label: "Throughput per second", help: "Enter a size such as 50M.", initial: sizeText(volume.limits?.bytes) },
+      {
+        name: "iops",
+        label: "IOPS",
+        kind: "text",
+        placeholder: "No limit",
+        initial: String(volume.limits?.iops ?? ""),
+        check: between(1, 1e9),
+      },
+      {
+        ...rateField,
+        label: "Throughput per second",
+        help: "Enter a size such as 50M.",
+        initial: sizeText(volume.limits?.bytes),
+      },
       {
         name: "burst",
         label: "Burst",
@@ -157,7 +179,12 @@ export function limitVolume(volume: api.Volume): Action {
       },
     ],
     steps: (v) => ({
-      args: args("volume limit", [volume.name], { iops: v.iops, rate: v.rate, burst: v.burst, none: !v.iops && !v.rate }),
+      args: args("volume limit", [volume.name], {
+        iops: v.iops,
+        rate: v.rate,
+        burst: v.burst,
+        none: !v.iops && !v.rate,
+      }),
       request: post<api.VolumeLimits>(route`/v1/volumes/${volume.name}/limit`, {
         iops: Number(v.iops),
         bytes: parseSize(v.rate),
@@ -189,7 +216,9 @@ export function setVolumeCache(volume: api.Volume): Action {
     ],
     steps: (v) => ({
       args: args("volume cache", [volume.name], { mode: v.mode }),
-      request: post<api.VolumeCache>(route`/v1/volumes/${volume.name}/cache`, { write_through: v.mode === "write-through" }),
+      request: post<api.VolumeCache>(route`/v1/volumes/${volume.name}/cache`, {
+        write_through: v.mode === "write-through",
+      }),
     }),
     outcome: (v) => `Volume ${volume.name} is now ${v.mode}.`,
   });
@@ -226,7 +255,12 @@ function stopCheck(verb: string, noun: string, name: string): Action {
 
 /** scrubVolume verifies all checksums of a volume in the background. */
 export function scrubVolume(volume: { name: string }): Action {
-  return startCheck("scrub", "Scrub", volume.name, "A scrub verifies all checksums in the background, and repairs damaged blocks from another replica.");
+  return startCheck(
+    "scrub",
+    "Scrub",
+    volume.name,
+    "A scrub verifies all checksums in the background, and repairs damaged blocks from another replica.",
+  );
 }
 
 /** stopScrub stops the scrub of a volume. */
@@ -236,7 +270,12 @@ export function stopScrub(volume: { name: string }): Action {
 
 /** verifyVolume compares the replicas of a volume in the background. */
 export function verifyVolume(volume: { name: string }): Action {
-  return startCheck("verify", "Verify", volume.name, "The cluster compares the in-sync replicas in the background. Where they differ, the data of the majority wins.");
+  return startCheck(
+    "verify",
+    "Verify",
+    volume.name,
+    "The cluster compares the in-sync replicas in the background. Where they differ, the data of the majority wins.",
+  );
 }
 
 /** stopVerify stops the comparison of a volume's replicas. */
@@ -252,8 +291,19 @@ export function handoverVolume(volume: api.Volume): Action {
     description: "Another node becomes the primary. Hosts with multipath see a pause of less than a second.",
     role: "operator",
     fields: [
-      { name: "to", label: "New primary", kind: "select", options: [automatic, ...choices((volume.isr ?? []).filter((n) => n !== volume.primary))] },
-      { name: "stay", label: "Prefer this node", kind: "checkbox", help: "The primary returns to this node after a failover.", when: (v) => v.to !== "" },
+      {
+        name: "to",
+        label: "New primary",
+        kind: "select",
+        options: [automatic, ...choices((volume.isr ?? []).filter((n) => n !== volume.primary))],
+      },
+      {
+        name: "stay",
+        label: "Prefer this node",
+        kind: "checkbox",
+        help: "The primary returns to this node after a failover.",
+        when: (v) => v.to !== "",
+      },
     ],
     steps: (v) => ({
       args: args("volume handover", [volume.name], { to: v.to, stay: !!v.stay }),
@@ -278,7 +328,10 @@ export function forcePromote(volume: api.Volume): Action {
         label: "Replica",
         kind: "select",
         required: true,
-        options: replicas.map((r) => ({ value: r.node, label: `${r.node} (${r.lacks ? `is missing ${r.lacks}` : r.state})` })),
+        options: replicas.map((r) => ({
+          value: r.node,
+          label: `${r.node} (${r.lacks ? `is missing ${r.lacks}` : r.state})`,
+        })),
       },
       reasonField("Reason", "The other server room has burned down"),
       {
@@ -290,9 +343,17 @@ export function forcePromote(volume: api.Volume): Action {
         help: "Writes that only these running nodes have are lost.",
       },
     ],
-    confirm: { word: volume.name, warning: "All writes that were acknowledged after this replica fell behind are lost permanently." },
+    confirm: {
+      word: volume.name,
+      warning: "All writes that were acknowledged after this replica fell behind are lost permanently.",
+    },
     steps: (v) => ({
-      args: args("volume force-promote", [volume.name], { node: v.node, reason: v.reason, "give-up": v.give_up, confirm: volume.name }),
+      args: args("volume force-promote", [volume.name], {
+        node: v.node,
+        reason: v.reason,
+        "give-up": v.give_up,
+        confirm: volume.name,
+      }),
       request: post<api.VolumeForce>(route`/v1/volumes/${volume.name}/force`, {
         node: v.node,
         reason: v.reason,
@@ -313,7 +374,11 @@ export function deleteVolume(volume: { name: string }): Action {
     description: "The volume must have no LUN and must not be attached to a host.",
     role: "admin",
     danger: true,
-    confirm: { word: volume.name, warning: "The data is erased after the retention time, which is one day by default, or sooner if a node needs the space." },
+    confirm: {
+      word: volume.name,
+      warning:
+        "The data is erased after the retention time, which is one day by default, or sooner if a node needs the space.",
+    },
     steps: () => ({ args: args("volume delete", [volume.name]), request: del(route`/v1/volumes/${volume.name}`) }),
     outcome: () => `Volume ${volume.name} was deleted.`,
   });
@@ -326,10 +391,21 @@ export function undeleteVolume(volume: api.DeletedVolume): Action {
     label: "Undelete",
     description: "The volume gets back its data and its WWID, but not its LUNs.",
     role: "operator",
-    fields: [{ name: "as", label: "New name", kind: "text", placeholder: volume.name, help: "Leave the field empty to keep the name." }],
+    fields: [
+      {
+        name: "as",
+        label: "New name",
+        kind: "text",
+        placeholder: volume.name,
+        help: "Leave the field empty to keep the name.",
+      },
+    ],
     steps: (v) => ({
       args: args("volume undelete", [volume.uuid], { as: v.as }),
-      request: post<api.VolumeUndelete>(route`/v1/deleted-volumes/${volume.uuid}/undelete`, { as: v.as, request_id: "" }),
+      request: post<api.VolumeUndelete>(route`/v1/deleted-volumes/${volume.uuid}/undelete`, {
+        as: v.as,
+        request_id: "",
+      }),
     }),
     outcome: (v) => `Volume ${v.as || volume.name} was restored.`,
   });
@@ -344,13 +420,22 @@ export function eraseVolume(volume: api.DeletedVolume): Action {
     role: "admin",
     danger: true,
     confirm: { word: volume.uuid, warning: "The data is lost permanently, and the volume can no longer be undeleted." },
-    steps: () => ({ args: args("volume delete", [volume.uuid], { now: true }), request: del(route`/v1/deleted-volumes/${volume.uuid}`) }),
+    steps: () => ({
+      args: args("volume delete", [volume.uuid], { now: true }),
+      request: del(route`/v1/deleted-volumes/${volume.uuid}`),
+    }),
     outcome: () => `Volume ${volume.name} was erased.`,
   });
 }
 
 function newReplicaField(volume: api.Volume): Field {
-  return { name: "node", label: "Node", kind: "select", options: [automatic], source: nodesWith("storage", volume.replicas ?? []) };
+  return {
+    name: "node",
+    label: "Node",
+    kind: "select",
+    options: [automatic],
+    source: nodesWith("storage", volume.replicas ?? []),
+  };
 }
 
 /** addReplica adds a replica to a volume. */
@@ -393,7 +478,10 @@ export function removeReplica(volume: api.Volume, node: string): Action {
     description: "To keep the redundancy, move the replica instead.",
     role: "operator",
     danger: true,
-    confirm: { word: volume.name, warning: `The replica on ${node} is erased, so the volume survives one failure less.` },
+    confirm: {
+      word: volume.name,
+      warning: `The replica on ${node} is erased, so the volume survives one failure less.`,
+    },
     steps: () => ({
       args: args("volume replica remove", [volume.name, node]),
       request: del(route`/v1/volumes/${volume.name}/replicas/${node}`),

@@ -1,0 +1,38 @@
+// Checks how the Hosts page finds missing paths. An assertion ends the script with an error.
+
+import assert from "node:assert/strict";
+import { hostRecords, stateOf } from "../../../webui/app/pages/hosts/model";
+
+const disk = (host: string, lost = false) => ({ host, lost, initiator: `iqn.${host}`, target: "iqn.db", volume: "db" });
+const sessions = (initiator: string, target: string, ...nodes: string[]) =>
+  nodes.map((node) => ({ initiator, target, node, address: "[2001:db8::7]:40000" }));
+
+const records = hostRecords(
+  [{ name: "web1" }, { name: "unused" }] as never,
+  [disk("web1"), disk("web2"), disk("off"), disk("fenced", true)] as never,
+  [
+    ...sessions("iqn.web1", "iqn.db", "n1", "n2"),
+    ...sessions("iqn.web2", "iqn.db", "n1", "n1", "n3"), // neither a second session nor another node replaces n2
+    ...sessions("iqn.esx", "iqn.vm", "n1", "n2"),
+    ...sessions("iqn.discovering", "", "n1"),
+  ] as never,
+  [
+    { name: "db", replicas: ["n1", "n2"], luns: ["iqn.db/1"] },
+    { name: "vm1", replicas: ["n1", "n2"], luns: ["iqn.vm/1"] },
+    { name: "vm2", replicas: ["n3"], luns: ["iqn.vm/2", "iqn.vm/3"] },
+    { name: "spare", replicas: ["n4"], luns: null },
+  ] as never,
+);
+
+const states = records.map((h) => [h.name, stateOf(h.connections, false).tone, ...stateOf(h.connections, false).missing]);
+assert.deepEqual(states, [
+  ["web1", "ok"],
+  ["unused", "off"],
+  ["web2", "warn", "n2"],
+  ["off", "off"],
+  ["fenced", "bad"],
+  ["iqn.esx", "warn", "n3"],
+]);
+assert.deepEqual(records.at(-1)?.connections[0].volumes, ["vm1", "vm2"]);
+assert.deepEqual(records[0].addresses, ["[2001:db8::7]"]);
+assert.ok(records.every((h) => stateOf(h.connections, true).tone === "unknown"));

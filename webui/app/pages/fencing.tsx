@@ -1,0 +1,230 @@
+// Pending fences, the fence methods of the nodes, the fence devices and the history.
+
+import * as act from "../actions";
+import type { Fence, FenceDevice, FenceEvent, FenceMethods, Node } from "../api.gen";
+import { ActionButton } from "../components/action";
+import { Card, Empty, Facts, Notice, Page } from "../components/layout";
+import { Loaded } from "../components/result";
+import { Badge, None, Tags, Time, type Tone } from "../components/status";
+import { type Column, ListTable, Table } from "../components/table";
+import { useList, useSummary } from "../data/hooks";
+import { literal } from "../data/topic";
+import { sentence } from "../format";
+import { combine, Detail, LinkTo, menuColumn, ResultTable } from "./parts";
+
+const tabs = [
+  { href: "/fencing", label: "Nodes" },
+  { href: "/fencing/devices", label: "Devices" },
+  { href: "/fencing/history", label: "History" },
+];
+
+function PendingFence({ fence }: { fence: Fence }) {
+  const q = `node=${literal(fence.node)} incarnation=${fence.incarnation} event=end`;
+  const tried = useList<FenceEvent>("/v1/fence/history", { q, sort: "-index", limit: 3 }).data?.items ?? [];
+  return (
+    <Notice tone="bad" title={`Node ${fence.node} is lost, and its fence is not confirmed`}>
+      <p>
+        Its locks, journals and services are not recovered until the cluster knows that the node can no longer write.
+      </p>
+      <Facts
+        items={[
+          ["Lost since", <Time key="" value={fence.since} />],
+          ["Cause", fence.reason],
+          ["Waiting for", fence.waiting],
+          ["Attempts", fence.attempts],
+          [
+            "Latest attempts",
+            tried.length > 0 &&
+              tried.map((e) => (
+                <p key={e.index}>
+                  <Time value={e.time} /> {e.method}: {e.reason}
+                </p>
+              )),
+          ],
+          ["Epoch", fence.epoch],
+        ]}
+      />
+      <div>
+        <ActionButton primary action={act.confirmFence(fence)}>
+          Confirm that {fence.node} was reset…
+        </ActionButton>
+      </div>
+    </Notice>
+  );
+}
+
+function PendingFences({ fences }: { fences: Fence[] }) {
+  const stale = useSummary().data?.stale;
+  if (fences.length > 0) return fences.map((fence) => <PendingFence key={fence.node} fence={fence} />);
+  return stale ? (
+    <Notice tone="unknown">No node can be fenced while the cluster has no quorum.</Notice>
+  ) : (
+    <Notice tone="ok">No fence is pending.</Notice>
+  );
+}
+
+function Watchdog({ node: { self_fence: f } }: { node: Node }) {
+  if (!f) return <None text="–" />;
+  const tone: Tone = f.error ? "bad" : f.watchdog === "armed" ? "ok" : "off";
+  return (
+    <Detail note={f.error ?? (f.sbd && `SBD: ${f.sbd}`)}>
+      <Badge state={f.watchdog === "waits" ? "waiting" : f.watchdog} tone={tone} />
+    </Detail>
+  );
+}
+
+function NodeMethods({ fences }: { fences: Fence[] }) {
+  const lists = combine(
+    useList<Node>("/v1/nodes", { fields: "name,state,stopped,reason,self_fence" }),
+    useList<FenceMethods>("/v1/fence/methods"),
+  );
+  const methodsOf = (n: Node) => lists.data?.[1].items.find((m) => m.node === n.name);
+  const columns: Column<Node>[] = [
+    { header: "Node", cell: (n) => <LinkTo page="nodes" name={n.name} /> },
+    { header: "State", cell: (n) => <Badge state={n.stopped ? "stopped" : n.state} /> },
+    {
+      header: "Fence methods",
+      cell(n) {
+        const set = methodsOf(n);
+        if (!set?.methods?.length) return <None text="no device" />;
+        return (
+          <Detail note={set.off && "The node stays powered off."}>
+            <Tags items={set.methods.map(act.methodText)} />
+          </Detail>
+        );
+      },
+    },
+    { header: "Watchdog", optional: true, cell: (n) => <Watchdog node={n} /> },
+    menuColumn(
+      (n) => `the fencing of ${n.name}`,
+      (n) => {
+        const fence = fences.find((f) => f.node === n.name);
+        return [
+          fence && act.confirmFence(fence),
+          act.setFenceMethods(n.name, methodsOf(n)),
+          act.testFence(n),
+          act.unfenceNode(n),
+          act.fenceNode(n),
+        ];
+      },
+    ),
+  ];
+  return (
+    <>
+      <Card flush>
+        <Loaded result={lists}>
+          {([nodes]) => <Table label="Fence methods" rows={nodes.items} columns={columns} rowKey={(n) => n.name} />}
+        </Loaded>
+      </Card>
+      <Card title="How a lost node is fenced">
+        <ol class="steps">
+          <li>
+            <strong>Target-level fencing.</strong> Every target revokes the node's access. This needs no setup.
+          </li>
+          <li>
+            <strong>Fence methods.</strong> If that is not sufficient, the cluster tries the node's{" "}
+            <a href="/fencing/devices">devices</a> in order.
+          </li>
+          <li>
+            <strong>Manual confirmation.</strong> An admin can confirm at any time that the node was reset.
+          </li>
+        </ol>
+      </Card>
+    </>
+  );
+}
+
+const deviceColumns: Column<FenceDevice>[] = [
+  { header: "Device", sort: "name", cell: (d) => <Detail note={d.agent}>{d.name}</Detail> },
+  {
+    header: "Options",
+    cell: (d) => (
+      <Tags
+        items={[...Object.entries(d.params ?? {}).map((p) => p.join("=")), ...(d.has_secrets ? ["(secrets)"] : [])]}
+      />
+    ),
+  },
+  { header: "Reachable from", optional: true, cell: (d) => d.executors?.join(", ") || "all nodes" },
+  menuColumn(
+    (d) => `fence device ${d.name}`,
+    (d) => [act.setFenceDevice(d), act.removeFenceDevice(d)],
+  ),
+];
+
+function Devices() {
+  return (
+    <ResultTable
+      label="Fence devices"
+      result={useList<FenceDevice>("/v1/fence/devices")}
+      columns={deviceColumns}
+      rowKey={(d) => d.name}
+      empty={
+        <Empty
+          icon="fence"
+          title="There are no fence devices yet"
+          action={<ActionButton action={act.setFenceDevice()} />}
+        >
+          With a device such as a BMC or a switched power outlet, the cluster resets a lost node without waiting for
+          you.
+        </Empty>
+      }
+    />
+  );
+}
+
+const events: Record<string, [label: string, tone: Tone]> = {
+  evict: ["evicted", "bad"],
+  start: ["attempt started", "busy"],
+  end: ["attempt ended", "info"],
+  fenced: ["fenced", "warn"],
+  admit: ["admitted", "ok"],
+};
+
+const historyColumns: Column<FenceEvent>[] = [
+  { header: "Time", sort: "index", cell: (e) => <Time value={e.time} /> },
+  { header: "Node", sort: "node", cell: (e) => e.node },
+  {
+    header: "Event",
+    cell: (e) => <Badge state={events[e.event]?.[0] ?? e.event} tone={events[e.event]?.[1] ?? "info"} />,
+  },
+  {
+    header: "Method",
+    optional: true,
+    cell: (e) => <Detail note={e.operator && `by ${e.operator}`}>{e.method}</Detail>,
+  },
+  { header: "Reason", cell: (e) => <Detail note={e.evidence}>{sentence(e.reason ?? "")}</Detail> },
+];
+
+/** FencingPage shows the pending fences above the methods, the devices or the history. */
+export function FencingPage({ path: [tab] }: { path: string[] }) {
+  const pending = useList<Fence>("/v1/fence");
+  const fences = pending.data?.items ?? [];
+  return (
+    <Page
+      title="Fencing"
+      description="Fencing ensures that a lost node can no longer write."
+      tabs={tabs}
+      actions={<ActionButton icon="plus" action={act.setFenceDevice()} />}
+    >
+      {(!tab || fences.length > 0) && <Loaded result={pending}>{() => <PendingFences fences={fences} />}</Loaded>}
+      {tab === "devices" ? (
+        <Card flush>
+          <Devices />
+        </Card>
+      ) : tab === "history" ? (
+        <Card flush>
+          <ListTable
+            label="Fence history"
+            path="/v1/fence/history"
+            sort="-index"
+            columns={historyColumns}
+            rowKey={(e) => `${e.index} ${e.node} ${e.event}`}
+            empty={<Empty icon="fence" title="No node has been fenced yet" />}
+          />
+        </Card>
+      ) : (
+        <NodeMethods fences={fences} />
+      )}
+    </Page>
+  );
+}

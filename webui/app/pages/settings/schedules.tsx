@@ -1,0 +1,83 @@
+// The scheduled scrubs and backups.
+
+import * as act from "../../actions";
+import type { Schedule } from "../../api.gen";
+import { ActionButton } from "../../components/action";
+import { Card, Empty } from "../../components/layout";
+import { Badge, None, Time } from "../../components/status";
+import type { Column } from "../../components/table";
+import { useList } from "../../data/hooks";
+import { Detail, menuColumn, ResultTable } from "../parts";
+
+function LastRun({ schedule }: { schedule: Schedule }) {
+  const run = schedule.runs?.[0];
+  if (!run) return <None text="never" />;
+  const notes = (run.items ?? []).filter((item) => item.state !== "ok" && item.detail);
+  const note = (
+    <>
+      <Time value={run.began} />, {run.done} of {run.total} done
+      {notes.length > 0 && (
+        <details>
+          <summary>Skipped, damaged or failed</summary>
+          {notes.map((item) => (
+            <p key={item.name}>
+              {item.name}: {item.detail}
+            </p>
+          ))}
+        </details>
+      )}
+    </>
+  );
+  return (
+    <Detail note={note}>
+      <Badge state={run.state} tone={run.state === "running" ? "busy" : undefined} />
+    </Detail>
+  );
+}
+
+const columns: Column<Schedule>[] = [
+  {
+    header: "Schedule",
+    sort: "name",
+    cell: (s) => (
+      <Detail
+        note={s.save ? `Back up to ${s.save.directory}` : `Scrub ${s.scrub?.volumes?.join(", ") || "all volumes"}`}
+      >
+        {s.name}
+      </Detail>
+    ),
+  },
+  { header: "When", optional: true, cell: (s) => <Detail note={s.time_zone}>{s.when}</Detail> },
+  { header: "Next run", sort: "next", optional: true, cell: (s) => <Time value={s.next} /> },
+  { header: "Last run", cell: (s) => <LastRun schedule={s} /> },
+  menuColumn(
+    (s) => `schedule ${s.name}`,
+    (s) => [s.runs?.[0]?.state === "running" ? act.stopSchedule(s) : act.runSchedule(s), act.removeSchedule(s)],
+  ),
+];
+
+/** Schedules lists the schedules. */
+export function Schedules() {
+  const actions = (
+    <>
+      <ActionButton small icon="plus" action={act.scheduleScrub()} />
+      <ActionButton small icon="plus" action={act.scheduleSave()} />
+    </>
+  );
+  return (
+    <Card flush title="Schedules" actions={actions}>
+      <ResultTable
+        label="Schedules"
+        result={useList<Schedule>("/v1/schedules")}
+        columns={columns}
+        rowKey={(s) => s.name}
+        empty={
+          <Empty icon="event" title="There are no schedules yet">
+            A monthly scrub finds damaged blocks before a host reads them. A nightly backup lets you restore the
+            cluster's configuration.
+          </Empty>
+        }
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,117 @@
+// The long-running operations.
+
+import * as act from "../actions";
+import type { Task } from "../api.gen";
+import { ActionButton } from "../components/action";
+import { Card, Empty, Page } from "../components/layout";
+import { Badge, Meter, None, Time, type Tone } from "../components/status";
+import { type Column, ListTable } from "../components/table";
+import { byteRate, bytes, duration, sentence } from "../format";
+import { objectPage } from "../links";
+import { Detail } from "./parts";
+
+const tones: Record<string, Tone> = { running: "busy", waiting: "warn" };
+const finished = "done|stopped|failed";
+
+function stopAction({ kind, name = "", stop }: Task): act.Action | undefined {
+  if (!stop) return undefined;
+  if (kind === "scrub") return act.stopScrub({ name });
+  if (kind === "verify") return act.stopVerify({ name });
+  if (kind === "evacuation") return act.undrainNode({ name });
+  return kind === "rebalance" ? act.stopRebalance() : undefined;
+}
+
+function Progress({ task: { what, done = 0, size, rate, eta_ns: eta } }: { task: Task }) {
+  if (!size) return <None text="not measured" />;
+  const parts = [`${bytes(done)} of ${bytes(size)}`, rate && byteRate(rate), eta && `${duration(eta)} left`];
+  return (
+    <Detail note={parts.filter(Boolean).join(" · ")}>
+      <Meter value={done} max={size} label={what} />
+    </Detail>
+  );
+}
+
+const common: Column<Task>[] = [
+  {
+    header: "Task",
+    cell(t) {
+      const text = sentence(t.what).replace(/\.$/, "");
+      const page = objectPage(t.object, t.name);
+      return <Detail note={t.why && sentence(t.why)}>{page ? <a href={page}>{text}</a> : text}</Detail>;
+    },
+  },
+  {
+    header: "State",
+    sort: "state",
+    cell: (t) => <Badge state={t.state} tone={t.state === "done" && t.why ? "warn" : tones[t.state]} />,
+  },
+];
+
+const began: Column<Task> = { header: "Began", sort: "began", optional: true, cell: (t) => <Time value={t.began} /> };
+
+const activeColumns: Column<Task>[] = [
+  ...common,
+  { header: "Progress", cell: (t) => <Progress task={t} /> },
+  began,
+  {
+    header: "Actions",
+    kind: "actions",
+    cell(t) {
+      const action = stopAction(t);
+      return action && <ActionButton small action={action} />;
+    },
+  },
+];
+
+const finishedColumns: Column<Task>[] = [
+  ...common,
+  { header: "Size", kind: "numeric", optional: true, cell: (t) => (t.size ? bytes(t.size) : "") },
+  began,
+  { header: "Ended", sort: "ended", cell: (t) => <Time value={t.ended} /> },
+];
+
+/** TasksPage lists the unfinished and the latest finished tasks. */
+export function TasksPage() {
+  const description = (
+    <>
+      Long-running operations. The <a href="/events/audit">audit log</a> shows who started them.
+    </>
+  );
+  return (
+    <Page title="Tasks" description={description}>
+      <Card flush title="In progress">
+        <ListTable
+          label="Tasks in progress"
+          path="/v1/tasks"
+          where={`state!=${finished}`}
+          columns={activeColumns}
+          rowKey={(t) => t.id}
+          pageSize={25}
+          empty={
+            <Empty icon="task" title="No task is in progress">
+              Resyncs, scrubs, resizes, handovers, evacuations and rebalances appear here while they run.
+            </Empty>
+          }
+        />
+      </Card>
+      <Card flush title="Finished">
+        <ListTable
+          label="Finished tasks"
+          path="/v1/tasks"
+          param="finished"
+          where={`state=${finished}`}
+          sort="-ended"
+          columns={finishedColumns}
+          rowKey={(t) => t.id}
+          pageSize={25}
+          empty={
+            <Empty title="There are no results yet">
+              The latest scrub of each volume stays here. <a href="/settings/schedules">Schedule scrubs</a> to find
+              damaged blocks early.
+            </Empty>
+          }
+        />
+      </Card>
+    </Page>
+  );
+}
