@@ -62,7 +62,8 @@ var Routes = []Route{
 
 	{"GET", PathStatus, ForReaders, nil, Status{}, ""},
 	{"GET", PathEvents, ForReaders, nil, Event{},
-		"streams the node's recent events and then new ones as server-sent events; ?follow=0 returns only the recent events"},
+		"streams the node's recent events and then new ones as server-sent events; ?follow=0 returns only the recent events; " +
+			"?last=N limits the recent events to the newest N"},
 	{"GET", PathStats, ForReaders, nil, Stats{}, "queries all storage nodes; ?node=NAME queries only that node"},
 
 	{"POST", PathInit, ForOwner, Init{}, Done{}, "the node must not be a member of a cluster"},

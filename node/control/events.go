@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -58,15 +59,26 @@ func (e *events) subscribe() (past []api.Event, c chan api.Event, cancel func())
 }
 
 // serve streams server-sent events. It sends the stored events first and then, unless follow=0, new
-// events until the client disconnects.
+// events until the client disconnects. With last=N, it sends only the newest N stored events.
 func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 	f, ok := w.(http.Flusher)
 	if !ok {
 		httpapi.WriteError(w, api.Errorf(api.CodeInternal, "", "this connection does not support streaming responses"))
 		return
 	}
+	last := keepEvents
+	if query := r.URL.Query(); query.Has("last") {
+		n, err := strconv.Atoi(query.Get("last"))
+		if err != nil || n < 0 {
+			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "",
+				"invalid value %q for last: must be a non-negative integer", query.Get("last")))
+			return
+		}
+		last = n
+	}
 	past, c, cancel := e.subscribe()
 	defer cancel()
+	past = past[max(0, len(past)-last):]
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.WriteHeader(http.StatusOK)
 	send := func(ev api.Event) bool {
