@@ -55,3 +55,8 @@ export function withQuery(path: string, query: Query): string {
 export function literal(text: string): string {
   return `"${text.replace(/["\\]/g, "\\$&")}"`;
 }
+
+/** anyOf returns the filter for items whose field equals one of the values, or undefined if there are none. */
+export function anyOf(field: string, values: string[]): string | undefined {
+  return values.length ? `${field}=${values.map(literal).join("|")}` : undefined;
+}

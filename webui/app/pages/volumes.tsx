@@ -1,33 +1,196 @@
-// The list of volumes.
+// The lists of volumes and of deleted volumes.
 
-import type { Volume } from "../api.gen";
-import { Card, Empty, Page } from "../components/layout";
-import { Badge } from "../components/status";
+import { useState } from "preact/hooks";
+import * as actions from "../actions";
+import type { DeletedVolume, Disk, List, Node, Volume, VolumeRates } from "../api.gen";
+import { Measured } from "../charts/performance";
+import { total } from "../charts/series";
+import { ActionButton, ActionForm, ActionMenu } from "../components/action";
+import { Icon } from "../components/icon";
+import { Card, Empty, Page, Segments } from "../components/layout";
+import { None, Tags, Time, Unknown } from "../components/status";
 import { type Column, ListTable } from "../components/table";
-import { bytes } from "../format";
-import { href } from "../router";
+import { toast } from "../components/toast";
+import { useGet, useList, useSummary } from "../data/hooks";
+import { anyOf } from "../data/topic";
+import { bytes, compact, latency, plural, sentence } from "../format";
+import { href, navigate, useParam } from "../router";
+import { replicaState } from "../topology/diagram";
+import { VolumeBadge, VolumePage, volumeActions } from "./volume";
 
-const columns: Column<Volume>[] = [
-  { header: "Name", sort: "name", cell: (v) => <a href={href("volumes", v.name)}>{v.name}</a> },
-  { header: "Health", sort: "health", cell: (v) => <Badge state={v.health} /> },
+function Replicas({ volume }: { volume: Volume }) {
+  return (
+    <span class="replicas">
+      {volume.replicas?.toSorted().map((node) => {
+        const [word, tone] = replicaState(volume, node);
+        return (
+          <span key={node} class={`replica tone-${tone}`} title={word}>
+            {node}
+            <span class={tone === "ok" || tone === "unknown" ? "visually-hidden" : "small"}> {word}</span>
+          </span>
+        );
+      })}
+    </span>
+  );
+}
+
+/** VolumeTable lists volumes with their current rates. where is a filter in addition to the user's. */
+export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where" | "tools" | "empty" | "pageSize">) {
+  const [names, setNames] = useState<string[]>([]);
+  const selection = names.map((name) => `volume=${encodeURIComponent(name)}`).join("&");
+  const rates = useGet<List<VolumeRates>>(selection ? `/v1/rates?${selection}` : undefined, 10).data?.items;
+  const q = anyOf("volume", names);
+  const disks = useList<Disk>(q && "/v1/disks", { q, fields: "volume,host" }).data?.items;
+  const rate = (v: Volume) => rates?.find((r) => r.uuid === v.uuid);
+  const usedBy = (v: Volume) => {
+    const hosts = disks?.filter((d) => d.volume === v.name).map((d) => d.host) ?? [];
+    if (hosts.length > 0) return hosts.length > 3 ? plural(hosts.length, "host") : hosts.join(", ");
+    return v.luns?.length ? plural(v.luns.length, "LUN") : <None text="not exported" />;
+  };
+  const columns: Column<Volume>[] = [
+    { header: "Name", sort: "name", cell: (v) => <a href={href("volumes", v.name)}>{v.name}</a> },
+    { header: "Health", sort: "health", cell: (v) => <VolumeBadge volume={v} /> },
+    { header: "Size", sort: "size", kind: "numeric", cell: (v) => bytes(v.size) },
+    { header: "Used", kind: "numeric", optional: true, cell: (v) => <Measured value={rate(v)?.used} format={bytes} /> },
+    { header: "Replicas", sort: "isr", optional: true, cell: (v) => <Replicas volume={v} /> },
+    { header: "Primary", sort: "primary", optional: true, cell: (v) => v.primary || <None /> },
+    {
+      header: "Next",
+      sort: "next",
+      optional: true,
+      cell: (v) => v.next ?? (v.health === "no-quorum" ? <Unknown reason="The cluster has no quorum." /> : <None />),
+    },
+    {
+      header: "IOPS",
+      kind: "numeric",
+      optional: true,
+      cell: (v) => <Measured value={total(rate(v)?.read_iops, rate(v)?.write_iops)} format={compact} />,
+    },
+    {
+      header: "Write p99",
+      kind: "numeric",
+      optional: true,
+      cell: (v) =>
+        rate(v)?.write_iops === 0 ? <None text="idle" /> : <Measured value={rate(v)?.write_p99_ns} format={latency} />,
+    },
+    { header: "Used by", optional: true, cell: usedBy },
+    {
+      header: "Actions",
+      kind: "actions",
+      cell: (v) => (
+        <ActionMenu
+          small
+          of={`volume ${v.name}`}
+          entries={() => [actions.resizeVolume(v), !!v.next && actions.handoverVolume(v), ...volumeActions(v)]}
+        />
+      ),
+    },
+  ];
+  return (
+    <ListTable
+      {...props}
+      label="Volumes"
+      path="/v1/volumes"
+      hint="Filter, such as db or primary=n1"
+      sort="-health,name"
+      columns={columns}
+      rowKey={(v) => v.uuid}
+      onRows={(rows) => setNames(rows.map((v) => v.name).sort())}
+    />
+  );
+}
+
+const deletedColumns: Column<DeletedVolume>[] = [
+  { header: "Name", sort: "name", cell: (v) => v.name },
   { header: "Size", sort: "size", kind: "numeric", cell: (v) => bytes(v.size) },
+  { header: "Replicas", optional: true, cell: (v) => <Tags items={v.replicas} /> },
+  { header: "Deleted", sort: "deleted", optional: true, cell: (v) => <Time value={v.deleted} /> },
+  { header: "Kept until", sort: "until", cell: (v) => (v.until ? <Time value={v.until} /> : "you erase it") },
+  {
+    header: "Actions",
+    kind: "actions",
+    cell: (v) => (
+      <div class="row">
+        <ActionButton small action={actions.undeleteVolume(v)} disabled={v.cause && sentence(v.cause)} />
+        <ActionButton small action={actions.eraseVolume(v)} />
+      </div>
+    ),
+  },
 ];
 
-/** VolumesPage lists the volumes. */
-export function VolumesPage() {
+const views: [string, string][] = [
+  ["all", "All"],
+  ["unhealthy", "Unhealthy"],
+  ["deleted", "Deleted"],
+];
+
+function VolumeList() {
+  const [view] = useParam("view", "all");
+  const none = useSummary().data?.volumes.total === 0;
+  const nodes = useList<Node>("/v1/nodes", { q: "roles=storage state=online", fields: "name" }).data?.total;
+  const create = actions.createVolume(nodes);
+  // The two lists have different fields, so the filter and the order do not carry over.
+  const tools = (
+    <Segments label="Show" options={views} value={view} onChange={(next) => navigate(`/volumes?view=${next}`, true)} />
+  );
+
+  let empty = <Empty icon="ok" title="All volumes are healthy" />;
+  if (view !== "unhealthy") {
+    empty = (
+      <>
+        <Empty icon="volume" title="Create the first volume" />
+        <div class="narrow-form">
+          {nodes !== undefined && (
+            <ActionForm
+              action={create}
+              onDone={({ message, warning }) => {
+                toast(sentence(message));
+                if (warning) toast(sentence(warning), "warn");
+              }}
+            />
+          )}
+        </div>
+      </>
+    );
+  }
   return (
-    <Page title="Volumes" description="Virtual disks, each with up to three replicas on different nodes.">
+    <Page
+      title="Volumes"
+      description="Virtual disks, each with up to three replicas on different nodes."
+      actions={
+        <>
+          <a class="button" href="/hosts/new-disk">
+            <Icon name="host" />
+            Disk for a host
+          </a>
+          {!none && <ActionButton primary icon="plus" action={create} />}
+        </>
+      }
+    >
       <Card flush>
-        <ListTable
-          label="Volumes"
-          path="/v1/volumes"
-          fields="name,health,size"
-          sort="-health,name"
-          columns={columns}
-          rowKey={(v) => v.name}
-          empty={<Empty icon="volume" title="There are no volumes yet" />}
-        />
+        {view === "deleted" ? (
+          <ListTable
+            label="Deleted volumes"
+            path="/v1/deleted-volumes"
+            sort="-deleted"
+            columns={deletedColumns}
+            rowKey={(v) => v.uuid}
+            tools={tools}
+            empty={
+              <Empty icon="volume" title="There are no deleted volumes">
+                A deleted volume stays here for a while, so that you can undelete it.
+              </Empty>
+            }
+          />
+        ) : (
+          <VolumeTable where={view === "unhealthy" ? "health!=ok" : undefined} tools={tools} empty={empty} />
+        )}
       </Card>
     </Page>
   );
+}
+
+/** VolumesPage shows /volumes and /volumes/NAME. */
+export function VolumesPage({ path: [name] }: { path: string[] }) {
+  return name === undefined ? <VolumeList /> : <VolumePage name={name} />;
 }

@@ -75,7 +75,7 @@ export function Sidebar({ active }: { active: Route | undefined }) {
           {[...new Set(routes.map((route) => route.group))].map((group) => (
             <div key={group}>
               {group && <p class="nav-group">{group}</p>}
-              <ul>{routes.filter((route) => route.group === group).map(link)}</ul>
+              <ul>{routes.filter((route) => route.group === group && !route.hidden).map(link)}</ul>
             </div>
           ))}
         </div>

@@ -1,0 +1,181 @@
+// The list of nodes: who votes, leads and serves, and what the loss of each node would cost.
+
+import * as actions from "../actions";
+import type { Node, Relocation, SelfHealing, Summary } from "../api.gen";
+import { ActionButton, ActionMenu } from "../components/action";
+import { Card, Facts, Notice, Page } from "../components/layout";
+import { Loaded } from "../components/result";
+import { Badge, Meter, None, Tags, Unknown } from "../components/status";
+import { type Column, Table } from "../components/table";
+import { useGet, useList, useLive, useSummary } from "../data/hooks";
+import { bytes, count, duration, plural, sentence } from "../format";
+import { href } from "../router";
+import { NodeBadge, Topology } from "../topology/diagram";
+import { DiskSpace, IfItFails, NodePage, nodeActions, useImpact } from "./node";
+
+function NodeTable({ nodes }: { nodes: Node[] }) {
+  const impact = useImpact();
+  const columns: Column<Node>[] = [
+    { header: "Name", sort: "name", cell: (n) => <a href={href("nodes", n.name)}>{n.name}</a> },
+    {
+      header: "State",
+      sort: "state",
+      cell: (n) => (
+        <>
+          <NodeBadge node={n} /> {n.standby && <Badge state="standby" />}
+        </>
+      ),
+    },
+    { header: "Vote", sort: "vote", cell: (n) => n.vote },
+    { header: "Roles", optional: true, cell: (n) => <Tags items={n.roles} /> },
+    { header: "Portals", optional: true, cell: (n) => n.portals?.join(", ") || <None /> },
+    {
+      header: "Serves",
+      kind: "numeric",
+      optional: true,
+      cell: (n) => {
+        const primaries = impact(n)?.primaries;
+        return primaries === undefined ? (
+          <Unknown reason="The volumes are loading, or the cluster has no quorum." />
+        ) : (
+          plural(primaries, "volume")
+        );
+      },
+    },
+    { header: "Disk", optional: true, cell: (n) => <DiskSpace node={n} /> },
+    { header: "If it fails", optional: true, cell: (n) => <IfItFails node={n} impact={impact(n)} /> },
+    {
+      header: "Actions",
+      kind: "actions",
+      cell: (n) => (
+        <ActionMenu
+          small
+          of={`node ${n.name}`}
+          entries={() => [n.drained ? actions.undrainNode(n) : actions.drainNode(n), ...nodeActions(n)]}
+        />
+      ),
+    },
+  ];
+  return (
+    <Table
+      label="Nodes"
+      columns={columns}
+      rows={nodes}
+      rowKey={(n) => n.name}
+      sort="name"
+      searchText={nodes.length > 8 ? (n) => [n.name, n.state, n.roles, n.portals].join(" ") : undefined}
+    />
+  );
+}
+
+function QuorumCard({ summary: { quorum: q, stale } }: { summary: Summary }) {
+  const unknown = stale && <Unknown reason="The cluster has no quorum." />;
+  return (
+    <Card
+      title="Quorum"
+      actions={<Badge state={q.quorate ? "ok" : "no-quorum"} label={q.quorate ? "quorate" : undefined} />}
+    >
+      <Facts
+        items={[
+          ["Leader", q.leader || <None />],
+          ["Votes", `${q.online?.length ?? 0} of ${q.voters?.length ?? 0} online, ${q.needed} needed`],
+          ["Tolerates", unknown || (q.survives > 0 ? `the loss of ${plural(q.survives, "voter")}` : "no further loss")],
+          ["Arbiter", q.arbiter && `${q.arbiter.address} (${q.arbiter.state})`],
+          ["Tiebreak", q.race],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function PlacementCard({ stale }: { stale: boolean }) {
+  const healing = useLive<SelfHealing>("/v1/self-healing");
+  const progress = useLive<Relocation>("/v1/rebalance").data;
+  const running = progress?.state === "running";
+  const plan = useGet<Relocation>(running || stale ? undefined : "/v1/rebalance/plan", 30);
+  const moves = plan.data?.moves?.length ?? 0;
+  const unknown = (error?: { message: string }) => (
+    <Unknown reason={stale ? "The cluster has no quorum." : sentence(error?.message ?? "the value is loading")} />
+  );
+  const h = healing.data;
+  return (
+    <Card title="Placement">
+      <Facts
+        items={[
+          [
+            "Self-healing",
+            !h ? unknown(healing.error) : h.enabled ? `rebuilds a lost replica after ${duration(h.delay_ns)}` : "off",
+          ],
+          ["Lost replicas", !!h?.rebuilds?.length && count(h.rebuilds.length)],
+          [
+            "Balance",
+            running ? (
+              <div class="progress">
+                <Meter label="Rebalance" value={progress.copied} max={progress.size} />
+                {`${bytes(progress.copied)} of ${bytes(progress.size)} moved`}
+              </div>
+            ) : !plan.data ? (
+              unknown(plan.error)
+            ) : moves > 0 ? (
+              `${plural(moves, "move")} would improve it`
+            ) : (
+              "no move would improve it"
+            ),
+          ],
+        ]}
+      />
+      <div class="row">
+        {running && <ActionButton small action={actions.stopRebalance()} />}
+        {plan.data && (
+          <ActionButton
+            small
+            action={actions.rebalance(plan.data)}
+            disabled={moves === 0 && "No move would improve the balance."}
+          />
+        )}
+        {h && (
+          <ActionButton small action={actions.configureSelfHealing(h)}>
+            Configure self-healing
+          </ActionButton>
+        )}
+      </div>
+    </Card>
+  );
+}
+
+function NodeList() {
+  const summary = useSummary().data;
+  const nodes = useList<Node>("/v1/nodes", {
+    fields: "name,state,vote,roles,portals,space,labels,stopped,drained,standby,old_workers",
+  });
+  return (
+    <Page
+      title="Nodes"
+      description="The machines that run clusterd and are members of the cluster."
+      actions={<ActionButton primary icon="plus" action={actions.addNode()} />}
+    >
+      {nodes.data?.total === 1 && (
+        <Notice tone="info" title="The cluster has only one node, so it cannot survive a failure.">
+          Install Blockhouse on two more machines. Then choose Add node, which shows the command to run on each.
+        </Notice>
+      )}
+      <Card flush>
+        <Loaded result={nodes}>{({ items }) => <NodeTable nodes={items} />}</Loaded>
+      </Card>
+      <div class="split">
+        <Topology />
+        {summary && (
+          <div class="stack">
+            <QuorumCard summary={summary} />
+            <PlacementCard stale={summary.stale} />
+          </div>
+        )}
+      </div>
+    </Page>
+  );
+}
+
+/** NodesPage shows /nodes and /nodes/NAME. */
+export function NodesPage({ path: [name] }: { path: string[] }) {
+  return name === undefined ? <NodeList /> : <NodePage name={name} />;
+}

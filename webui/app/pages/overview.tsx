@@ -1,0 +1,201 @@
+// The first page: what is wrong and what to do, what would fail next, and how fast and full the cluster is.
+
+import type { Count, History, List, Summary, VolumeRates } from "../api.gen";
+import { Forecast, Performance, RateStats, useHistory } from "../charts/performance";
+import { Icon } from "../components/icon";
+import { Card, Facts, Notice, Page, Stat } from "../components/layout";
+import { Loaded } from "../components/result";
+import { None, Time, type Tone, Unknown } from "../components/status";
+import { useGet, useSummary } from "../data/hooks";
+import { outage } from "../data/stream";
+import { withQuery } from "../data/topic";
+import { bytes, count, duration, latency, plural } from "../format";
+import { href } from "../router";
+import { useStore } from "../store";
+import { Topology } from "../topology/diagram";
+import { ProblemList } from "./problems";
+import { RecentEvents } from "./recent-events";
+
+const shownProblems = 4;
+
+function Problems({ summary }: { summary: Summary }) {
+  const down = useStore(outage);
+  const { total } = summary.problem_count;
+  const others = [
+    summary.advice_count > 0 && plural(summary.advice_count, "recommendation"),
+    summary.acknowledged_count > 0 && plural(summary.acknowledged_count, "acknowledged problem"),
+  ].filter(Boolean);
+  if (total === 0) {
+    return (
+      <Notice tone={down ? "unknown" : "ok"}>
+        <p>
+          <strong>{down ? "The cluster was healthy at the last contact." : "The cluster is healthy."}</strong>{" "}
+          {others.length > 0 ? <a href="/problems">See {others.join(" and ")}</a> : "There are no known problems."}
+        </p>
+      </Notice>
+    );
+  }
+  const all = (
+    <a class="button small quiet" href="/problems">
+      {total > shownProblems ? `Show all ${count(total)} problems` : "Show details"}
+    </a>
+  );
+  return (
+    <Card title={plural(total, "problem")} actions={all} flush>
+      <ProblemList problems={(summary.problems ?? []).slice(0, shownProblems)} />
+    </Card>
+  );
+}
+
+/** exceptions describes the objects that are not in the good state. */
+function exceptions(objects: Count, good: string, bad: string): { note: string; tone?: Tone } {
+  const states = Object.entries(objects.by_state ?? {}).filter(([state]) => state !== good);
+  if (objects.total === 0) return { note: "none yet" };
+  if (states.length === 0) return { note: `all ${good === "ok" ? "healthy" : good}`, tone: "ok" };
+  const note = states.map(([state, n]) => `${count(n)} ${state === "no-quorum" ? "unknown" : state}`).join(", ");
+  return { note, tone: objects.by_state?.[bad] ? "bad" : "warn" };
+}
+
+function Inventory({ summary: { nodes, volumes, space } }: { summary: Summary }) {
+  return (
+    <>
+      <Stat label="Nodes" value={<a href="/nodes">{count(nodes.total)}</a>} {...exceptions(nodes, "online", "lost")} />
+      <Stat
+        label="Volumes"
+        value={<a href="/volumes">{count(volumes.total)}</a>}
+        {...exceptions(volumes, "ok", "faulted")}
+      />
+      <Stat
+        label="Free space"
+        value={space ? bytes(space.free) : <Unknown reason="No storage node has reported its disk to the leader." />}
+        note={space ? `of ${bytes(space.size)} on ${plural(space.nodes, "node")}` : "not reported"}
+      />
+    </>
+  );
+}
+
+function nextFailure({ quorum, stale, last_replica: last }: Summary) {
+  if (stale) return <Unknown reason="The cluster has no quorum." />;
+  const tone = quorum.survives > 0 && last === 0 ? "ok" : "warn";
+  return (
+    <>
+      <span class={`toned tone-${tone}`}>
+        <Icon name={tone} />
+      </span>{" "}
+      {quorum.survives > 0
+        ? `Quorum survives the loss of ${plural(quorum.survives, "voter")}.`
+        : "The loss of a voter stops the cluster."}
+      {last > 0 && ` ${plural(last, "volume has", "volumes have")} only one in-sync replica left.`}
+    </>
+  );
+}
+
+function Outlook({ summary }: { summary: Summary }) {
+  const query = { q: "write_p99_ns>0", sort: "-write_p99_ns", limit: 1 };
+  const rates = useGet<List<VolumeRates>>(withQuery("/v1/rates", query), 10);
+  const day = useGet<History>("/v1/history?range=24h", 30);
+  const slowest = rates.data?.items[0];
+  const pause = day.data?.longest_failover;
+  const running = (summary.tasks.by_state?.running ?? 0) + (summary.tasks.by_state?.waiting ?? 0);
+  const unknown = (error?: { message: string }) => <Unknown reason={error?.message ?? "The value is loading."} />;
+  return (
+    <Card title="At a glance">
+      <Facts
+        items={[
+          ["Next failure", nextFailure(summary)],
+          [
+            "Slowest",
+            slowest?.write_p99_ns ? (
+              <>
+                <a href={href("volumes", slowest.name)}>{slowest.name}</a>, write p99 {latency(slowest.write_p99_ns)}
+              </>
+            ) : rates.data ? (
+              <None text="No writes were measured." />
+            ) : (
+              unknown(rates.error)
+            ),
+          ],
+          [
+            "Longest pause",
+            pause ? (
+              <>
+                <a href={href("volumes", pause.volume)}>{pause.volume}</a>, {duration(pause.pause_ns)} at{" "}
+                <Time value={pause.time} />
+              </>
+            ) : day.data ? (
+              <None text="None in 24 hours." />
+            ) : (
+              unknown(day.error)
+            ),
+          ],
+          ["Provisioned", `${bytes(summary.provisioned)} in ${plural(summary.volumes.total, "volume")}`],
+          ["Forecast", <Forecast key="forecast" />],
+          [
+            "Hosts",
+            summary.initiators === undefined ? (
+              <Unknown reason="The cluster has no quorum." />
+            ) : (
+              `${count(summary.initiators)} logged in, with ${plural(summary.sessions ?? 0, "session")}`
+            ),
+          ],
+          ["Tasks", running > 0 && <a href="/tasks">{count(running)} in progress</a>],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function FirstSteps() {
+  return (
+    <Card title="Get started">
+      <p class="muted">The cluster has no volumes yet. Choose what you want to set up first.</p>
+      <div class="row">
+        <a class="button primary" href="/hosts/new-disk">
+          <Icon name="host" />
+          Give a host a disk
+        </a>
+        <a class="button" href="/volumes">
+          <Icon name="volume" />
+          Create a volume
+        </a>
+        <a class="button" href="/filesystems">
+          <Icon name="filesystem" />
+          Create a shared filesystem
+        </a>
+        <a class="button" href="/nodes">
+          <Icon name="node" />
+          Add a node
+        </a>
+      </div>
+    </Card>
+  );
+}
+
+/** OverviewPage is the first page. */
+export function OverviewPage() {
+  const history = useHistory({});
+  return (
+    <Page title="Overview">
+      <Loaded result={useSummary()}>
+        {(summary) => (
+          <>
+            <Problems summary={summary} />
+            {summary.volumes.total === 0 && <FirstSteps />}
+            <div class="stats six">
+              <Inventory summary={summary} />
+              <RateStats history={history} />
+            </div>
+            <div class="split">
+              <Topology />
+              <div class="stack">
+                <Outlook summary={summary} />
+                <RecentEvents />
+              </div>
+            </div>
+            <Performance history={history} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
