@@ -394,3 +394,23 @@ func (s *Server) Stats() ServerStats {
 	}
 	return out
 }
+
+// VolumeStats returns the sum of the statistics of each volume's LUNs, by volume UUID. It is
+// cheaper than Stats, because it locks no session.
+func (s *Server) VolumeStats() map[string]*IOStats {
+	s.mu.Lock()
+	luns := slices.Collect(maps.Values(s.stats))
+	s.mu.Unlock()
+	out := map[string]*IOStats{}
+	for _, l := range luns {
+		if out[l.volume] == nil {
+			out[l.volume] = &IOStats{}
+		}
+		io := l.snapshot()
+		out[l.volume].add(&io)
+	}
+	for _, sum := range out {
+		sum.settle()
+	}
+	return out
+}

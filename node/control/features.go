@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/disks"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
+	"github.com/blockhouse-san/blockhouse/node/feature/history"
 	"github.com/blockhouse-san/blockhouse/node/feature/isns"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
@@ -102,6 +103,7 @@ func (m *member) makeFeatures() {
 		disks.New(deps),
 		filesystems.New(deps, m.admin, m.d.bootID),
 		capacity.New(deps, &m.meter),
+		history.New(deps, &m.meter),
 		lockspaces.New(deps),
 		schedules.New(deps, m.admin, m.backups),
 		services.New(deps),

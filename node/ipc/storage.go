@@ -68,6 +68,14 @@ func LeasesLeft(vols []VolumeReport, now env.Boot) {
 	}
 }
 
+// StatsQuery is the body of a TStats request to the storage worker.
+type StatsQuery struct {
+	// ByVolume requests only the counters of the volumes that have had reads or writes. Each entry
+	// of api.NodeStats.LUNs then has only a UUID and the sum of that volume's LUNs. A worker of an
+	// earlier release ignores the field.
+	ByVolume bool `json:"by_volume,omitempty"`
+}
+
 // CutAck is the request with which a target confirms target-level fencing. It states that an
 // evicted node's access to volumes that the target serves has been revoked, and that none of the
 // node's I/O to them is still in flight. The body is a CutAcked.

@@ -14,6 +14,13 @@ import (
 func (w *worker) Answer(t ipc.Type, body func(any) error) (any, error) {
 	switch t {
 	case ipc.TStats:
+		var q ipc.StatsQuery
+		if err := body(&q); err != nil {
+			return nil, err
+		}
+		if q.ByVolume {
+			return w.statsByVolume(), nil
+		}
 		return w.stats(), nil
 	case ipc.TEvents:
 		var q ipc.EventsAfter
@@ -61,6 +68,17 @@ func (w *worker) stats() api.NodeStats {
 		a.DigestErrors, a.Retransmits, a.Rejects = x.DigestErrors, x.Retransmits, x.Rejects
 		a.Params = paramsOf(x)
 		out.Sessions = append(out.Sessions, a)
+	}
+	return out
+}
+
+// statsByVolume returns the response for ipc.StatsQuery.ByVolume.
+func (w *worker) statsByVolume() api.NodeStats {
+	out := api.NodeStats{Time: w.clock.Wall(), Worker: w.incarnation}
+	for id, io := range w.srv.VolumeStats() {
+		if io.Reads()+io.Writes() > 0 {
+			out.LUNs = append(out.LUNs, api.LUNStats{UUID: id, IOStats: ioOf(io)})
+		}
 	}
 	return out
 }
