@@ -28,7 +28,9 @@ type ListQuery struct {
 	Filter string `json:"q,omitempty"`
 	// Sort is ?sort=, a comma-separated list of fields. A field with the prefix "-" sorts in
 	// descending order. Numbers within a text sort by value, a Health sorts from best to worst, and
-	// an array sorts by its length. Pages without Sort are in the order of the items' key.
+	// an array sorts by its length. Pages without Sort are in the order of the items' names, except
+	// that problems, tasks, refused logins and fence events keep their order. Without Sort, a Limit
+	// selects the newest entries of the audit log.
 	Sort string `json:"sort,omitempty"`
 	// After is ?after=, the List.Next of the previous page. Sort must be the same for both pages.
 	After string `json:"after,omitempty"`

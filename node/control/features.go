@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/netcheck"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
@@ -24,6 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
 	"github.com/blockhouse-san/blockhouse/node/feature/maintenance"
 	"github.com/blockhouse-san/blockhouse/node/feature/notify"
+	"github.com/blockhouse-san/blockhouse/node/feature/overview"
 	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/relocation"
@@ -32,6 +34,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/feature/watch"
 )
 
 // features holds the features of a member.
@@ -51,6 +54,7 @@ type features struct {
 	netChecks  *netcheck.Checker
 	restarts   *upgrade.Restarts
 	sessions   *targets.Sessions
+	refusals   *targets.RefusedLogins
 }
 
 // deps returns the dependencies from which the features are built.
@@ -71,6 +75,7 @@ func (m *member) makeFeatures() {
 	m.admin = &volumes.Admin{Deps: deps, RefuseRename: filesystems.RefuseRename}
 	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, View: m.view, BootID: m.d.bootID}
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
+	m.refusals = &targets.RefusedLogins{Deps: deps}
 	fences := fencing.New(deps, m.fencer)
 	m.joins = join.New(deps, self, accounts, fences, m.admin)
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
@@ -95,6 +100,9 @@ func (m *member) makeFeatures() {
 		cmanconf.New(deps, fences, m.mayCall).Feature(),
 		{Routes: accounts.Routes},
 		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},
+		m.refusals.Feature(),
+		overview.New(deps, m.status, func() []feature.Feature { return m.features.all }),
+		watch.New(deps, m.mayCall),
 	}, m.admin.Features(), []feature.Feature{
 		targets.New(deps, m.admin),
 		upgrade.New(deps),
@@ -132,6 +140,7 @@ func keyFeature(keys *keyring.Ring) feature.Feature {
 	return feature.Feature{
 		Routes:     keys.Routes,
 		NodeRoutes: keyring.NodeRoutes,
+		Tasks:      func(status.View) []api.Task { return keys.Tasks() },
 		Loops:      feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.KeepServerCertificate, keys.Follow),
 		LeaderTasks: []leader.Task{
 			{Name: "rotate the cluster's keys", Every: leader.SlowInterval, Limit: 15 * time.Second, Run: keys.AdvanceRotation},

@@ -43,6 +43,7 @@ func (m *member) fetchEvents(ctx context.Context) {
 		for _, e := range got.Events {
 			e.Index = m.cluster.Index()
 			m.d.events.add(e)
+			m.refusals.Record(e)
 		}
 		got.Events = nil
 		have = got

@@ -56,6 +56,10 @@ type Feature struct {
 	// Problems returns the feature's problems for status. An entry with the severity api.HealthOK
 	// is advice, which does not affect the cluster's health.
 	Problems func(p status.View) []api.Problem
+	// Tasks returns the feature's long-running operations, in any order.
+	Tasks func(p status.View) []api.Task
+	// Summarize adds the numbers of the feature's objects to the summary.
+	Summarize func(p status.View, s *api.Summary)
 }
 
 // WorkerHandler applies the change that a worker on the node from has requested, and returns its

@@ -120,12 +120,16 @@ func CallerOf(r *http.Request) Caller {
 	return c
 }
 
-// Handler is an HTTP handler whose result or error is written as JSON.
+// Handler is an HTTP handler whose result or error is written as JSON. If the result is an
+// api.List, the request's api.ListQuery is applied to it.
 type Handler func(r *http.Request) (any, error)
 
 func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, MaxBody)
 	v, err := h(r)
+	if err == nil {
+		v, err = applyListQuery(r, v)
+	}
 	if err != nil {
 		WriteError(w, err)
 		return

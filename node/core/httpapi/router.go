@@ -13,6 +13,7 @@ type Router struct {
 	Handlers  map[string]http.Handler                                   // by pattern
 	Routes    map[string]api.Route                                      // the routes that are served, by pattern
 	mux       *http.ServeMux
+	reads     *http.ServeMux // the handlers for ReadLocal
 
 	// OnLeader wraps a handler so that it runs on the leader. A read that no leader can serve is
 	// served locally.
@@ -35,7 +36,7 @@ type RequestGuard interface {
 // caller but refuses the request, it returns the request together with the error.
 func NewRouter(letIn func(*http.Request, api.Who) (*http.Request, error)) *Router {
 	return &Router{authorize: letIn, Handlers: map[string]http.Handler{}, Routes: map[string]api.Route{},
-		mux: http.NewServeMux()}
+		mux: http.NewServeMux(), reads: http.NewServeMux()}
 }
 
 // Handle registers the handler for a route in the tables.
@@ -84,13 +85,15 @@ func AsksForSecrets(r *http.Request) bool { return r.URL.Query().Get("secrets") 
 // Read registers the handler for a GET. It runs on the leader if there is one, so that all nodes
 // give the same response.
 func (t *Router) Read(path string, h Handler) {
-	t.Handle("GET "+path, t.OnLeader(true, Handler(func(r *http.Request) (any, error) {
+	read := func(r *http.Request) (any, error) {
 		v, err := h(r)
 		if err != nil && api.AsError(err).Code == api.CodeNotFound {
 			err = t.Missing(r, err)
 		}
 		return v, err
-	})))
+	}
+	t.Handle("GET "+path, t.OnLeader(true, Handler(read)))
+	t.reads.Handle("GET "+path, localRead(read))
 }
 
 // Change registers a handler that makes a change. It runs only on the leader.

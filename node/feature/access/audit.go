@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"math"
 	"net/http"
 	"os"
 	"os/user"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/listquery"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -203,8 +205,10 @@ func parseAuditFilter(r *http.Request) (auditFilter, error) {
 			f.since, err = time.Parse(time.RFC3339Nano, value)
 		case "principal":
 			f.principal = value
+		case "q", "sort", "after", "fields":
 		default:
-			return f, api.Errorf(api.CodeUsage, "", "unknown parameter %q: use limit, before, since or principal", key)
+			return f, api.Errorf(api.CodeUsage, "",
+				"unknown parameter %q: use limit, before, since, principal, q, sort, after or fields", key)
 		}
 		if len(values) > 1 {
 			return f, api.Errorf(api.CodeUsage, "", "the parameter %s is given more than once", key)
@@ -212,6 +216,9 @@ func parseAuditFilter(r *http.Request) (auditFilter, error) {
 		if err != nil {
 			return f, api.Errorf(api.CodeUsage, "", "invalid %s %q: must be %s", key, value, want)
 		}
+	}
+	if listquery.Given(r.URL.Query()) { // package httpapi counts the entries and selects the page
+		f.limit = math.MaxInt
 	}
 	return f, nil
 }

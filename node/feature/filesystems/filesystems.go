@@ -56,6 +56,8 @@ func New(deps feature.Deps, admin *volumes.Admin, bootID string) feature.Feature
 		NodeReport: f.agent.report,
 		Loops:      feature.Loops(f.agent.run),
 		Stopping:   f.awaitOtherHosts,
+		Tasks:      f.tasks,
+		Summarize:  f.summarize,
 		Problems: func(p status.View) []api.Problem {
 			all, err := stored.Get(f)
 			if err != nil || len(all) == 0 || p.Stale || p.Leases == nil {

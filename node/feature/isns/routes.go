@@ -28,22 +28,33 @@ import (
 func (s *server) routes(mux *httpapi.Router) {
 	mux.Handle("POST "+pathCall, httpapi.Handler(s.handleCall)) // other nodes call the leader directly
 	mux.Read(api.PathISNS, func(r *http.Request) (any, error) {
-		return list("ISNSServerList", servers(s.View(r.Context()), s.settings().On)), nil
+		p := s.View(r.Context())
+		return list(p, "ISNSServerList", servers(p, s.settings().On)), nil
 	})
-	mux.Read(api.PathISNSControl, func(*http.Request) (any, error) {
-		return list("ISNSControlList", s.settings().Control), nil
+	mux.Read(api.PathISNSControl, func(r *http.Request) (any, error) {
+		return list(s.View(r.Context()), "ISNSControlList", s.settings().Control), nil
 	})
 	mux.Change("POST "+api.PathISNS, s.set)
-	mux.Read(api.PathISNSClients, func(*http.Request) (any, error) { return list("ISNSClientList", s.registered()), nil })
+	mux.Read(api.PathISNSClients, func(r *http.Request) (any, error) {
+		return list(s.View(r.Context()), "ISNSClientList", s.registered()), nil
+	})
 	mux.Change("DELETE "+api.PathISNSClients+"/{id}", s.clientRemove)
-	mux.Read(api.PathISNSDomains, func(*http.Request) (any, error) { return list("ISNSDomainList", s.domains()), nil })
+	mux.Read(api.PathISNSDomains, func(r *http.Request) (any, error) {
+		return list(s.View(r.Context()), "ISNSDomainList", s.domains()), nil
+	})
 	mux.Change("POST "+api.PathISNSDomains, s.domainSet)
 	mux.Change("DELETE "+api.PathISNSDomains+"/{name}", s.domainRemove)
 	mux.Read(api.PathISNSRegistration, s.externalShow)
 	mux.Change("POST "+api.PathISNSRegistration, s.externalSet)
 }
 
-func list[T any](kind string, items []T) api.List[T] { return httpapi.List(kind, api.Status{}, items) }
+// list returns the response of a list route. It has an index only if it is stale.
+func list[T any](p status.View, kind string, items []T) api.List[T] {
+	if !p.Stale {
+		p.Index = 0
+	}
+	return httpapi.List(kind, api.Status{Stale: p.Stale, Index: p.Index}, items)
+}
 
 // servers returns the nodes that serve iSNS, or should, with their state.
 func servers(p status.View, on bool) []api.ISNSServer {

@@ -45,6 +45,7 @@ func New(deps feature.Deps) feature.Feature {
 	return feature.Feature{
 		Routes:      r.routes,
 		Problems:    r.problems,
+		Tasks:       r.tasks,
 		LeaderTasks: []leader.Task{{Name: "relocate replicas", Every: time.Second, Limit: time.Minute, Run: r.run}},
 	}
 }

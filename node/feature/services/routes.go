@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 	"github.com/blockhouse-san/blockhouse/service/secret"
@@ -31,13 +32,25 @@ func (s *services) routes(mux *httpapi.Router) {
 
 func (s *services) list(r *http.Request) (any, error) {
 	p := s.View(r.Context())
+	return httpapi.List("ServiceList", api.Status{Stale: p.Stale, Index: p.Index}, s.all()), nil
+}
+
+// summarize counts the services.
+func (s *services) summarize(_ status.View, summary *api.Summary) {
+	for _, x := range s.all() {
+		summary.Services.Add(x.State)
+	}
+}
+
+// all returns the services, sorted by name.
+func (s *services) all() []api.Service {
 	c := s.cluster()
 	left, warnings := plan.Next(c), s.warnings(c)
 	out := []api.Service{}
 	for _, n := range slices.Sorted(maps.Keys(c.Services.Services)) {
 		out = append(out, toAPI(c.Services.Services[n], left, c.Nodes, warnings[n]))
 	}
-	return httpapi.List("ServiceList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
+	return out
 }
 
 func (s *services) show(name string) (any, error) {

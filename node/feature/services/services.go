@@ -73,6 +73,7 @@ func New(n feature.Deps) feature.Feature {
 		Stopping:       s.evacuate,
 		NodeReport:     s.report,
 		Loops:          []func(context.Context){s.findStrays},
+		Summarize:      s.summarize,
 		Problems: func(p status.View) []api.Problem {
 			if p.Stale {
 				return nil // there is no quorum, which is reported separately

@@ -17,8 +17,8 @@ func (m *Admin) getVolume(r *http.Request) (any, error) {
 	return showVolume(m.View(r.Context()), principalOf(r), r.PathValue("name"))
 }
 
-// listVolumes lists the caller's volumes by name. It computes the health of the requested page
-// only.
+// listVolumes lists the caller's volumes by name. Unless the request filters or sorts them by their
+// fields, it computes the health of the requested page only.
 func (m *Admin) listVolumes(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "selector", "tenant", "limit")
 	if err != nil {
@@ -46,6 +46,9 @@ func (m *Admin) listVolumes(r *http.Request) (any, error) {
 	p := m.View(r.Context())
 	var page []*storage.Volume
 	total, after := 0, q.Get("after")
+	if q.Get("q") != "" || q.Has("sort") { // package httpapi selects the page
+		limit, after = 0, ""
+	}
 	for _, v := range p.Storage.Volumes {
 		if (tenant == "" || v.Owner == tenant) && selector.Matches(v.Labels) {
 			if total++; v.Name > after {
