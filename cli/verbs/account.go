@@ -174,8 +174,8 @@ discovery sessions.`
 	})
 	del.Flags().BoolVar(&force, "force", false, "delete the account even if this leaves a target without CHAP authentication")
 	del.ValidArgsFunction = accounts
-	list := a.verb("list", "List the CHAP accounts", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Account]](ctx, a, api.PathAccounts)
+	list := a.listVerb("list", "List the CHAP accounts", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Account](ctx, a, api.PathAccounts)
 		if err != nil {
 			return err
 		}

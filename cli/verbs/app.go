@@ -68,6 +68,7 @@ type app struct {
 	noColor, yes        bool
 	anyNode             bool // addr comes from the token in certs, and the client may use any of its nodes
 	timeout             time.Duration
+	list                api.ListQuery // the flags of listVerb
 
 	cl *api.Client
 }

@@ -47,6 +47,7 @@ func (a *app) auditCmd() *cobra.Command {
 		c                *cobra.Command
 		limit            int
 		since, principal string
+		filter           string
 	)
 	c = a.verb("audit", "Show the audit log of changes to the cluster", func(ctx context.Context, _ []string) error {
 		if limit < 1 {
@@ -59,6 +60,12 @@ func (a *app) auditCmd() *cobra.Command {
 			return usagef("", "audit: --who needs a name")
 		}
 		q := url.Values{"limit": {strconv.Itoa(limit)}, "principal": {principal}}
+		if err := refuseEmptyFlags(c, "filter"); err != nil {
+			return err
+		}
+		if filter != "" {
+			q.Set("q", filter)
+		}
 		if c.Flags().Changed("since") {
 			t, err := parseSince(since, a.Now())
 			if err != nil {
@@ -86,7 +93,8 @@ message "audit".`
 	c.Flags().IntVarP(&limit, "limit", "n", 100, "show at most this many entries")
 	c.Flags().StringVar(&since, "since", "", "show only entries after this time, such as 2h, 7d or 2027-01-31 (UTC)")
 	c.Flags().StringVar(&principal, "who", "", "show only the entries of this user, host, tenant, node or login account")
-	onlyOnce(c, "since", "who")
+	c.Flags().StringVar(&filter, "filter", "", filterHelp)
+	onlyOnce(c, "since", "who", "filter")
 	return c
 }
 

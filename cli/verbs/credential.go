@@ -99,8 +99,8 @@ func credentialView() view[api.Credential] {
 }
 
 func (a *app) credentialCmd() *cobra.Command {
-	list := a.verb("list", "List user certificates and all tokens", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Credential]](ctx, a, api.PathCredentials)
+	list := a.listVerb("list", "List user certificates and all tokens", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Credential](ctx, a, api.PathCredentials)
 		if err != nil {
 			return err
 		}

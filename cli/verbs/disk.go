@@ -44,8 +44,8 @@ func either(b bool, yes, no string) string {
 }
 
 func (a *app) diskCmd() *cobra.Command {
-	list := a.verb("list", "List the volumes that are attached to each host", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Disk]](ctx, a, api.PathDisks)
+	list := a.listVerb("list", "List the volumes that are attached to each host", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Disk](ctx, a, api.PathDisks)
 		if err != nil {
 			return err
 		}

@@ -55,15 +55,15 @@ func fenceEventView() view[api.FenceEvent] {
 }
 
 func (a *app) fenceCmd() *cobra.Command {
-	list := a.verb("list", "List the nodes whose fencing is not confirmed yet", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Fence]](ctx, a, api.PathFence)
+	list := a.listVerb("list", "List the nodes whose fencing is not confirmed yet", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Fence](ctx, a, api.PathFence)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, a.fenceView())
 	})
-	history := a.verb("history", "List all past fencing events", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.FenceEvent]](ctx, a, api.PathFenceHistory)
+	history := a.listVerb("history", "List all past fencing events", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.FenceEvent](ctx, a, api.PathFenceHistory)
 		if err != nil {
 			return err
 		}

@@ -158,8 +158,8 @@ fence method set".`
 	f.StringSliceVar(&from, "from", nil, "run the agent only on these nodes, which can reach the device; may be repeated")
 	f.DurationVar(&timeout, "timeout", 0, "time limit for one action of the agent (default 60s)")
 	f.BoolVar(&replace, "replace", false, "replace an existing device with the same name")
-	list := a.verb("list", "List the fence devices", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.FenceDevice]](ctx, a, api.PathFenceDevices)
+	list := a.listVerb("list", "List the fence devices", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.FenceDevice](ctx, a, api.PathFenceDevices)
 		if err != nil {
 			return err
 		}
@@ -208,8 +208,8 @@ pdu=pdu1:4,pdu2:4. Both outlets are turned off before either is turned on again.
   clusteradm fence method set n2 ipmi=bmc2 pdu=pdu1:4,pdu2:4`
 	set.Args = cobra.MinimumNArgs(2)
 	set.Flags().BoolVar(&off, "off", false, "leave the node powered off after fencing instead of restarting it")
-	list := a.verb("list", "List the fence methods of each node", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.FenceMethods]](ctx, a, api.PathFenceMethods)
+	list := a.listVerb("list", "List the fence methods of each node", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.FenceMethods](ctx, a, api.PathFenceMethods)
 		if err != nil {
 			return err
 		}

@@ -194,8 +194,8 @@ existing volume, and it is safe to repeat after an interruption.`
 }
 
 func (a *app) fsListCmd() *cobra.Command {
-	return a.verb("list", "List the filesystems that \"fs create\" has created", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.ManagedFilesystem]](ctx, a, api.PathManagedFilesystems)
+	return a.listVerb("list", "List the filesystems that \"fs create\" has created", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.ManagedFilesystem](ctx, a, api.PathManagedFilesystems)
 		if err != nil {
 			return err
 		}

@@ -42,8 +42,8 @@ func (a *app) fsStatusCmd() *cobra.Command {
 			}},
 		},
 	}
-	c := a.verb("status", "List the shared GFS2 filesystems that are mounted", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Filesystem]](ctx, a, api.PathFilesystems)
+	c := a.listVerb("status", "List the shared GFS2 filesystems that are mounted", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Filesystem](ctx, a, api.PathFilesystems)
 		if err != nil {
 			return err
 		}

@@ -59,9 +59,9 @@ func volumeWords(c *cobra.Command, flag string, names []string) (api.Words, erro
 }
 
 func (a *app) hostCmd() *cobra.Command {
-	list := a.verb("list", "List the hosts outside the cluster that may attach disks",
+	list := a.listVerb("list", "List the hosts outside the cluster that may attach disks",
 		func(ctx context.Context, _ []string) error {
-			l, err := get[api.List[api.Host]](ctx, a, api.PathHosts)
+			l, err := getList[api.Host](ctx, a, api.PathHosts)
 			if err != nil {
 				return err
 			}

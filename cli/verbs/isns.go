@@ -125,8 +125,8 @@ control access to its data.`
 	disable := a.verb("disable", "Stop the iSNS server on all nodes", func(ctx context.Context, _ []string) error {
 		return a.isnsSet(ctx, api.ISNSSet{Enabled: &no}, "the iSNS server is disabled on all nodes")
 	})
-	clients := a.verb("clients", "List the registered iSNS clients", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.ISNSClient]](ctx, a, api.PathISNSClients)
+	clients := a.listVerb("clients", "List the registered iSNS clients", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.ISNSClient](ctx, a, api.PathISNSClients)
 		if err != nil {
 			return err
 		}
@@ -185,8 +185,8 @@ control which initiators may log in.`
 }
 
 func (a *app) isnsControlCmd() *cobra.Command {
-	list := a.verb("list", "List the iSNS control nodes", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.ISNSControl]](ctx, a, api.PathISNSControl)
+	list := a.listVerb("list", "List the iSNS control nodes", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.ISNSControl](ctx, a, api.PathISNSControl)
 		if err != nil {
 			return err
 		}
@@ -209,8 +209,8 @@ identified by both its NAME and the ADDRESS or network that it connects from.`
 }
 
 func (a *app) isnsDomainCmd() *cobra.Command {
-	list := a.verb("list", "List the discovery domains", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.ISNSDomain]](ctx, a, api.PathISNSDomains)
+	list := a.listVerb("list", "List the discovery domains", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.ISNSDomain](ctx, a, api.PathISNSDomains)
 		if err != nil {
 			return err
 		}

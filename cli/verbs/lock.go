@@ -40,8 +40,8 @@ func (a *app) lockCmd() *cobra.Command {
 			{head: "NEXT", cell: func(l api.Lockspace) string { return dash(l.Next) }},
 		},
 	}
-	list := a.verb("spaces", "List the lockspaces and their member nodes", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Lockspace]](ctx, a, api.PathLockspaces)
+	list := a.listVerb("spaces", "List the lockspaces and their member nodes", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Lockspace](ctx, a, api.PathLockspaces)
 		if err != nil {
 			return err
 		}

@@ -160,8 +160,8 @@ Specify a size as ` + size.Help + `.`
 	_ = create.RegisterFlagCompletionFunc("target", a.targets())
 	create.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 
-	list := a.verb("list", "List the LUNs", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
+	list := a.listVerb("list", "List the LUNs", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.LUN](ctx, a, api.PathLUNs)
 		if err != nil {
 			return err
 		}

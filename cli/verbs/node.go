@@ -97,8 +97,8 @@ func lease(n api.Node) string {
 }
 
 func (a *app) nodeCmd() *cobra.Command {
-	list := a.verb("list", "List the nodes of the cluster", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Node]](ctx, a, api.PathNodes)
+	list := a.listVerb("list", "List the nodes of the cluster", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Node](ctx, a, api.PathNodes)
 		if err != nil {
 			return err
 		}

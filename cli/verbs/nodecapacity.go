@@ -15,8 +15,8 @@ import (
 func init() { subcommand("node", (*app).nodeCapacityCmd) }
 
 func (a *app) nodeCapacityCmd() *cobra.Command {
-	c := a.verb("capacity", "Show the used, provisioned and free space of each node", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.NodeCapacity]](ctx, a, api.PathNodeCapacity)
+	c := a.listVerb("capacity", "Show the used, provisioned and free space of each node", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.NodeCapacity](ctx, a, api.PathNodeCapacity)
 		if err != nil {
 			return err
 		}

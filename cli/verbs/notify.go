@@ -54,8 +54,8 @@ func receiverView() view[api.Receiver] {
 func receiverPath(name string) string { return api.PathReceivers + "/" + url.PathEscape(name) }
 
 func (a *app) notifyCmd() *cobra.Command {
-	list := a.verb("list", "List the receivers of notifications", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Receiver]](ctx, a, api.PathReceivers)
+	list := a.listVerb("list", "List the receivers of notifications", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Receiver](ctx, a, api.PathReceivers)
 		if err != nil {
 			return err
 		}

@@ -48,6 +48,7 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 		for _, it := range l.Items {
 			fmt.Fprintln(a.Out, clean(v.name(it)))
 		}
+		a.noteNextPage(len(l.Items), l.Total, l.Next)
 		return nil
 	}
 	if l.Stale {
@@ -58,10 +59,15 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 			fmt.Fprintf(a.Err, "this node knows of no %s, but the cluster may have some\n", pluralKind(v.kind))
 			return nil
 		}
+		if a.list.Filter != "" || a.list.After != "" {
+			fmt.Fprintf(a.Err, "no matching %s\n", pluralKind(v.kind))
+			return nil
+		}
 		fmt.Fprintf(a.Err, "no %s\n", pluralKind(v.kind))
 		return nil
 	}
 	tableOf(a, l.Items, v).write(a.Out, "")
+	a.noteNextPage(len(l.Items), l.Total, l.Next)
 	return nil
 }
 

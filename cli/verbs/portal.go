@@ -29,7 +29,7 @@ func portalView() view[api.Portal] {
 }
 
 func (a *app) portalCmd() *cobra.Command {
-	list := a.verb("list [NODE]", "List the addresses on which nodes accept iSCSI logins",
+	list := a.listVerb("list [NODE]", "List the addresses on which nodes accept iSCSI logins",
 		func(ctx context.Context, args []string) error {
 			l, err := get[api.List[api.Portal]](ctx, a, api.PathPortals)
 			if err != nil {
@@ -47,6 +47,9 @@ func (a *app) portalCmd() *cobra.Command {
 						"portal list: storage node %q not found", args[0])
 				}
 				l.Items = items
+			}
+			if l, err = selectItems(a, l); err != nil {
+				return err
 			}
 			return printList(a, l, portalView())
 		})

@@ -42,8 +42,8 @@ func problemView() view[api.Problem] {
 }
 
 func (a *app) problemCmd() *cobra.Command {
-	list := a.verb("list", "List the current problems and their acknowledgments", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Problem]](ctx, a, api.PathProblems)
+	list := a.listVerb("list", "List the current problems and their acknowledgments", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Problem](ctx, a, api.PathProblems)
 		if err != nil {
 			return err
 		}

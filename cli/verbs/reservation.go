@@ -73,9 +73,9 @@ func (a *app) reservationCmd() *cobra.Command {
 			}},
 		},
 	}
-	list := a.verb("list", "List the SCSI registrations and reservations of each volume",
+	list := a.listVerb("list", "List the SCSI registrations and reservations of each volume",
 		func(ctx context.Context, _ []string) error {
-			l, err := get[api.List[api.Reservation]](ctx, a, api.PathReservations)
+			l, err := getList[api.Reservation](ctx, a, api.PathReservations)
 			if err != nil {
 				return err
 			}

@@ -110,8 +110,8 @@ func printRuns(w io.Writer, a *app, s api.Schedule) {
 }
 
 func (a *app) scheduleCmd() *cobra.Command {
-	list := a.verb("list", "List the schedules with their last and next runs", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Schedule]](ctx, a, api.PathSchedules)
+	list := a.listVerb("list", "List the schedules with their last and next runs", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Schedule](ctx, a, api.PathSchedules)
 		if err != nil {
 			return err
 		}

@@ -133,8 +133,8 @@ func isRunning(s api.Service) bool { return s.State == api.ServiceStarted }
 
 func (a *app) serviceCmd() *cobra.Command {
 	yes, no := true, false
-	list := a.verb("list", "List the services and their states", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Service]](ctx, a, api.PathServices)
+	list := a.listVerb("list", "List the services and their states", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Service](ctx, a, api.PathServices)
 		if err != nil {
 			return err
 		}

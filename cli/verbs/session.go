@@ -48,8 +48,8 @@ func (a *app) sessionCmd() *cobra.Command {
 			{head: "TSIH", wide: true, right: true, cell: func(s api.Session) string { return strconv.Itoa(int(s.TSIH)) }},
 		},
 	}
-	list := a.verb("list", "List the iSCSI sessions of every node", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Session]](ctx, a, api.PathSessions)
+	list := a.listVerb("list", "List the iSCSI sessions of every node", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Session](ctx, a, api.PathSessions)
 		if err != nil {
 			return err
 		}

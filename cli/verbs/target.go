@@ -70,8 +70,8 @@ No initiator can log in to a new target until you run "clusteradm acl add" or
 	f.IntVar(&req.TID, "tid", 0, "target ID for tgtadm (default: the next free ID)")
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the target already exists")
 
-	list := a.verb("list", "List the targets", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Target]](ctx, a, api.PathTargets)
+	list := a.listVerb("list", "List the targets", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Target](ctx, a, api.PathTargets)
 		if err != nil {
 			return err
 		}

@@ -61,8 +61,8 @@ func quotaFlag(c *cobra.Command) func() (int64, error) {
 func tenantPath(name string) string { return api.PathTenants + "/" + url.PathEscape(name) }
 
 func (a *app) tenantCmd() *cobra.Command {
-	list := a.verb("list", "List the tenants with their quotas and usage", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Tenant]](ctx, a, api.PathTenants)
+	list := a.listVerb("list", "List the tenants with their quotas and usage", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Tenant](ctx, a, api.PathTenants)
 		if err != nil {
 			return err
 		}

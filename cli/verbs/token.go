@@ -80,8 +80,8 @@ Keep the token secret. Anyone who has it can join a node, with the roles in
 		"roles that the joining nodes may have: voter, storage, host, witness (default all)")
 	create.Flags().BoolVarP(&quiet, "quiet", "q", false, "print only the token")
 
-	list := a.verb("list", "List the valid join tokens", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Token]](ctx, a, api.PathTokens)
+	list := a.listVerb("list", "List the valid join tokens", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.Token](ctx, a, api.PathTokens)
 		if err != nil {
 			return err
 		}

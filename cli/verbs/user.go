@@ -50,8 +50,8 @@ func roleFlag(c *cobra.Command) func() (api.Role, error) {
 func userPath(name string) string { return api.PathUsers + "/" + url.PathEscape(name) }
 
 func (a *app) userCmd() *cobra.Command {
-	list := a.verb("list", "List the users and their roles", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.User]](ctx, a, api.PathUsers)
+	list := a.listVerb("list", "List the users and their roles", func(ctx context.Context, _ []string) error {
+		l, err := getList[api.User](ctx, a, api.PathUsers)
 		if err != nil {
 			return err
 		}

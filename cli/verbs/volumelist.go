@@ -18,7 +18,7 @@ func (a *app) volumeListCmd() *cobra.Command {
 		selectors []string
 		c         *cobra.Command
 	)
-	c = a.verb("list", "List the volumes", func(ctx context.Context, _ []string) (err error) {
+	c = a.listVerb("list", "List the volumes", func(ctx context.Context, _ []string) (err error) {
 		if err := refuseEmptyFlags(c, "tenant"); err != nil {
 			return err
 		}
@@ -42,9 +42,12 @@ func (a *app) volumeListCmd() *cobra.Command {
 				return err
 			}
 			l.Items = slices.DeleteFunc(l.Items, func(v api.DeletedVolume) bool { return excluded(v.Tenant, v.Labels) })
+			if l, err = selectItems(a, l); err != nil {
+				return err
+			}
 			return printList(a, l, deletedView())
 		}
-		l, err := get[api.List[api.Volume]](ctx, a, strings.TrimSuffix(api.PathVolumes+"?"+query.Encode(), "?"))
+		l, err := getList[api.Volume](ctx, a, strings.TrimSuffix(api.PathVolumes+"?"+query.Encode(), "?"))
 		if err != nil {
 			return err
 		}
@@ -52,6 +55,7 @@ func (a *app) volumeListCmd() *cobra.Command {
 		l.Items = slices.DeleteFunc(l.Items, func(v api.Volume) bool { return excluded(v.Tenant, v.Labels) })
 		return printList(a, l, volumeView(l.Items...))
 	})
+	c.Example = "  clusteradm volume list --filter 'health!=ok primary=n1'\n  clusteradm volume list --sort=-size --limit 10"
 	f := c.Flags()
 	f.BoolVar(&deleted, "deleted", false, "list the deleted volumes that can still be undeleted")
 	f.StringVar(&tenant, "tenant", "", "list only the volumes of this tenant")

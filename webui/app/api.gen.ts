@@ -503,6 +503,11 @@ export interface DiskGrant {
    * grant. The host has not lost the disk, so it may log in again under a mounted filesystem.
    */
   secret_replaced?: boolean;
+  /**
+   * Script is a shell script that attaches the disk on a host without clusteradm. It contains
+   * Secret, and is set only for an operator who names the host in DiskAttach.Host.
+   */
+  script?: string;
 }
 
 /** DiskPortal is one path to a disk. */
@@ -889,6 +894,75 @@ export interface Histogram {
   sum_ns: number;
 }
 
+/**
+ * History is the performance of the cluster, a volume or a node over time. The numbers describe the
+ * commands of initiators, so they include neither replication nor scrubs. A new step is recorded
+ * every 10 seconds, and polling more often returns nothing new.
+ */
+export interface History {
+  apiVersion: string;
+  /** Volume or Node names the object. Both are empty for the whole cluster. */
+  volume?: string;
+  node?: string;
+  range: HistoryRange;
+  /** Step is the length of one step. */
+  step_ns: number;
+  series: HistorySeries;
+  /** Current describes the last 10 seconds, in every range. */
+  current: Rates;
+  /**
+   * Failovers lists the changes of primary in the range, the newest first, and at most 200. For a
+   * node, it lists the volumes that moved to or from that node.
+   */
+  failovers: HistoryFailover[] | null;
+  /** FailoverCount and LongestFailover also cover the changes that Failovers omits. */
+  failover_count: number;
+  longest_failover?: HistoryFailover;
+}
+
+/** HistoryFailover is one change of a volume's primary, after a failure or a handover. */
+export interface HistoryFailover {
+  /** Time is when the new primary began to serve the volume, accurate to one second. */
+  time: string;
+  /** Volume is the volume's current name, or its last name if it was deleted. */
+  volume: string;
+  uuid: string;
+  from: string;
+  to: string;
+  /**
+   * Pause is how long the new primary needed to take over, as in Volume.Failover. A host also
+   * waits until the failure is detected and until it has switched paths.
+   */
+  pause_ns: number;
+}
+
+/** HistoryRange is the period that a History covers. Each range has its own resolution. */
+export type HistoryRange =
+  | "1h"
+  | "24h"
+  | "30d";
+
+/**
+ * HistorySeries holds one array for each quantity. All arrays have one element for each step of the
+ * range, the oldest first. An element is null if it is unknown, and Rates describes the quantities.
+ * In the ranges 24h and 30d, the last step is still in progress.
+ */
+export interface HistorySeries {
+  /** Time is the start of each step, in seconds since 1970. */
+  time: number[] | null;
+  read_iops: (number | null)[] | null;
+  write_iops: (number | null)[] | null;
+  read_bytes_per_second: (number | null)[] | null;
+  write_bytes_per_second: (number | null)[] | null;
+  read_p50_ns: (number | null)[] | null;
+  read_p99_ns: (number | null)[] | null;
+  write_p50_ns: (number | null)[] | null;
+  write_p99_ns: (number | null)[] | null;
+  used: (number | null)[] | null;
+  size: (number | null)[] | null;
+  provisioned: (number | null)[] | null;
+}
+
 /** Host is a host outside the cluster that may attach disks, and do nothing else. */
 export interface Host {
   name: string;
@@ -1223,7 +1297,9 @@ export interface ListQuery {
   /**
    * Sort is ?sort=, a comma-separated list of fields. A field with the prefix "-" sorts in
    * descending order. Numbers within a text sort by value, a Health sorts from best to worst, and
-   * an array sorts by its length. Pages without Sort are in the order of the items' key.
+   * an array sorts by its length. Pages without Sort are in the order of the items' names, except
+   * that problems, tasks, refused logins and fence events keep their order. Without Sort, a Limit
+   * selects the newest entries of the audit log.
    */
   sort?: string;
   /** After is ?after=, the List.Next of the previous page. Sort must be the same for both pages. */
@@ -1873,6 +1949,41 @@ export interface QuorumDisk {
 }
 
 /**
+ * Rates describes the I/O and the capacity of an object during one step. A value that was not
+ * measured is null, and 0 always means that the object was idle.
+ */
+export interface Rates {
+  /**
+   * ReadIOPS, WriteIOPS, ReadBytes and WriteBytes are averages per second over the measured part
+   * of the step.
+   */
+  read_iops: number | null;
+  write_iops: number | null;
+  read_bytes_per_second: number | null;
+  write_bytes_per_second: number | null;
+  /**
+   * ReadP50, ReadP99, WriteP50 and WriteP99 are latency percentiles in nanoseconds, accurate to
+   * 25%. They are also null if the step had no such command.
+   */
+  read_p50_ns: number | null;
+  read_p99_ns: number | null;
+  write_p50_ns: number | null;
+  write_p99_ns: number | null;
+  /**
+   * Used and Size are in bytes, at the end of the step. For a volume, they are the space that the
+   * primary's replica occupies and the volume's size. For a node, they describe the filesystem of
+   * its replicas. For the cluster, they are the sums over the storage nodes.
+   */
+  used: number | null;
+  size: number | null;
+  /**
+   * Provisioned is the total size of the replicas on a node or in the cluster. It is null for a
+   * volume.
+   */
+  provisioned: number | null;
+}
+
+/**
  * Reason is the machine-readable cause of an error, where its Code has several causes. Reasons are
  * only ever appended.
  */
@@ -1887,7 +1998,14 @@ export type Reason =
   | "role"
   | "revoked"
   | "expired"
-  | "rate_limit";
+  | "rate_limit"
+  | "no_session"
+  | "password_required"
+  | "confirm_required"
+  | "not_for_browsers"
+  | "login_failed"
+  | "code_required"
+  | "link_invalid";
 
 /** RebalanceStart starts a rebalance. */
 export interface RebalanceStart {
@@ -3189,6 +3307,40 @@ export interface VolumeLimitsInput {
   burst_ns?: number;
 }
 
+/** VolumeRates describes a volume during the last 10 seconds. */
+export interface VolumeRates {
+  name: string;
+  uuid: string;
+  /**
+   * ReadIOPS, WriteIOPS, ReadBytes and WriteBytes are averages per second over the measured part
+   * of the step.
+   */
+  read_iops: number | null;
+  write_iops: number | null;
+  read_bytes_per_second: number | null;
+  write_bytes_per_second: number | null;
+  /**
+   * ReadP50, ReadP99, WriteP50 and WriteP99 are latency percentiles in nanoseconds, accurate to
+   * 25%. They are also null if the step had no such command.
+   */
+  read_p50_ns: number | null;
+  read_p99_ns: number | null;
+  write_p50_ns: number | null;
+  write_p99_ns: number | null;
+  /**
+   * Used and Size are in bytes, at the end of the step. For a volume, they are the space that the
+   * primary's replica occupies and the volume's size. For a node, they describe the filesystem of
+   * its replicas. For the cluster, they are the sums over the storage nodes.
+   */
+  used: number | null;
+  size: number | null;
+  /**
+   * Provisioned is the total size of the replicas on a node or in the cluster. It is null for a
+   * volume.
+   */
+  provisioned: number | null;
+}
+
 /** VolumeRename changes the name of a volume. Its UUID and SCSI identity stay the same. */
 export interface VolumeRename {
   to?: string;
@@ -3287,6 +3439,173 @@ export interface WatchRow {
   item: unknown;
 }
 
+/** WebCertificate describes the TLS certificate of a node's web console. */
+export interface WebCertificate {
+  /** Fingerprint is the SHA-256 of the certificate, as pairs of hex digits separated by colons. */
+  fingerprint: string;
+  expires: string;
+  /**
+   * File is the path of the certificate on the node. It is empty for a self-signed certificate
+   * that the node has generated.
+   */
+  file?: string;
+  /** Error is the reason why the node cannot use the present contents of the configured files. */
+  error?: string;
+}
+
+/**
+ * WebCertificateSet names the PEM files that contain a node's certificate chain and key. The node
+ * reloads the files when they change. If both paths are empty, it uses a self-signed certificate.
+ */
+export interface WebCertificateSet {
+  cert_file?: string;
+  key_file?: string;
+}
+
+/** WebConsole is the web console of one node, as that node has last reported it. */
+export interface WebConsole {
+  node: string;
+  /** URL is the console's origin, such as https://192.0.2.11:7426. */
+  url: string;
+  /** Online reports whether the node is an active member, according to the responding node. */
+  online: boolean;
+  /** Error is the reason why the node does not serve the console. It is empty if the node does. */
+  error?: string;
+  certificate?: WebCertificate;
+}
+
+/** WebLink is a one-time link. It is a secret, and the cluster stores only its hash. */
+export interface WebLink {
+  apiVersion: string;
+  /** Path completes the URL of any node's console to the link. */
+  path: string;
+  user?: string;
+  role: Role;
+  expires: string;
+  /**
+   * URL and Fingerprint are the complete link to one node and the fingerprint of that node's
+   * certificate. Only clusteradm sets them.
+   */
+  url?: string;
+  fingerprint?: string;
+}
+
+/** WebLinkCreate requests a one-time link. */
+export interface WebLinkCreate {
+  /**
+   * User is the user whose password the link sets. If the user does not exist, the link creates
+   * it. If User is empty, the person who opens the link chooses the name of a new user.
+   */
+  user?: string;
+  /**
+   * Role is the role of a new user. It defaults to admin if User is empty, and is required for a
+   * User that does not exist.
+   */
+  role?: Role;
+  /** ValidFor is the lifetime of the link. 0 means ten minutes, and the maximum is seven days. */
+  valid_for_ns?: number;
+}
+
+/** WebLock is the reason why a session can only read. */
+export type WebLock =
+  | "idle"
+  | "moved"
+  | "no_quorum";
+
+/** WebLogin is an open session of the web console, as an administrator sees it. */
+export interface WebLogin {
+  /** ID is also the credential in the session's audit entries. */
+  id: string;
+  user: string;
+  /** Address is the IP address from which the user has logged in. */
+  address: string;
+  created: string;
+  last_active: string;
+  expires: string;
+}
+
+/**
+ * WebName is a host name under which browsers may open the web console. IP addresses and the names
+ * of the nodes are always accepted.
+ */
+export interface WebName {
+  name: string;
+  /** Node, if it is set, makes Name the host in the URL of that node's console. */
+  node?: string;
+}
+
+/**
+ * WebName is a host name under which browsers may open the web console. IP addresses and the names
+ * of the nodes are always accepted.
+ */
+export interface WebNameInput {
+  name?: string;
+  /** Node, if it is set, makes Name the host in the URL of that node's console. */
+  node?: string;
+}
+
+/** WebPeer is the web console of another node. */
+export interface WebPeer {
+  node: string;
+  /** URL is the console's origin. */
+  url: string;
+  /** Online reports whether the node is an active member, according to the responding node. */
+  online: boolean;
+  /**
+   * Continue, followed by a percent-encoded path such as %2Fvolumes%2Fdb, is a link that opens
+   * that page on the other node without a new login. It contains a secret that grants read access.
+   */
+  continue: string;
+}
+
+/** WebSession describes the session of the calling browser. */
+export interface WebSession {
+  apiVersion: string;
+  /** ID identifies the session in the list of sessions and in the audit log. */
+  id: string;
+  user: string;
+  role: Role;
+  totp: boolean;
+  /** Locked is set if the session can only read until the user enters the password. */
+  locked?: WebLock;
+  /**
+   * LocksAt is when the session becomes locked unless the user is active. It is zero if the
+   * session is locked.
+   */
+  locks_at?: string;
+  expires: string;
+  /** Now is the node's time, so that a page need not trust the browser's clock. */
+  now: string;
+  /** Cluster and Node are the names of the cluster and of the node that serves the page. */
+  cluster: string;
+  node: string;
+  /** Others lists the consoles of the other nodes. */
+  others: WebPeer[] | null;
+}
+
+/** WebStatus describes the web console of the cluster. */
+export interface WebStatus {
+  apiVersion: string;
+  /** Enabled reports whether the nodes serve the console. */
+  enabled: boolean;
+  /** Node is the node that has responded. */
+  node: string;
+  /** Consoles has one entry for each node that serves the console or has failed to. */
+  consoles: WebConsole[] | null;
+  /** Names lists the host names that an administrator has added. */
+  names: WebName[] | null;
+}
+
+/** WebUser is a user that can log in to the web console. */
+export interface WebUser {
+  name: string;
+  role: Role;
+  /** TOTP reports whether a login also needs a one-time code (RFC 6238). */
+  totp: boolean;
+  sessions: number;
+  last_login: string;
+}
+
 /**
  * Who names the callers of a route. Root on a member counts as an administrator. Root on a witness
  * or on an evicted node counts as a viewer, so that people there can see what is wrong.
@@ -3348,7 +3667,7 @@ export interface Routes {
   /** returns metrics in the Prometheus format */
   "GET /metrics": { request: undefined; response: undefined };
   "GET /v1/status": { request: undefined; response: Status };
-  /** streams the node's recent events and then new ones as server-sent events; ?follow=0 returns only the recent events */
+  /** streams the node's recent events and then new ones as server-sent events; ?follow=0 returns only the recent events; ?last=N limits the recent events to the newest N */
   "GET /v1/events": { request: undefined; response: Event };
   /** queries all storage nodes; ?node=NAME queries only that node */
   "GET /v1/stats": { request: undefined; response: Stats };
@@ -3514,6 +3833,10 @@ export interface Routes {
   "POST /v1/managed-filesystems/{name}/retire": { request: FilesystemRetire; response: ManagedFilesystem };
   /** the filesystem must be retired and have no hosts left */
   "DELETE /v1/managed-filesystems/{name}": { request: undefined; response: Done };
+  /** describes the cluster, or one object with ?volume=NAME or ?node=NAME; ?range=1h (default), 24h or 30d; works without quorum */
+  "GET /v1/history": { request: undefined; response: History };
+  /** covers the last 10 seconds; ?volume=NAME, which may be repeated, selects volumes; works without quorum */
+  "GET /v1/rates": { request: undefined; response: List<VolumeRates> };
   "GET /v1/hosts": { request: undefined; response: List<Host> };
   /** replaces the host's previous token */
   "POST /v1/hosts": { request: HostCreate; response: HostToken };
@@ -3622,6 +3945,31 @@ export interface Routes {
   "GET /v1/tasks": { request: undefined; response: List<Task> };
   /** streams the content and then the changes of each ?topic=URL as server-sent events; the header Last-Event-ID or ?resume=ID continues an earlier stream */
   "GET /v1/watch": { request: undefined; response: WatchEvent };
+  /** returns the address and state of each node's web console */
+  "GET /v1/web/status": { request: undefined; response: WebStatus };
+  /** creates a one-time link that sets a password; the first link enables the web console */
+  "POST /v1/web/links": { request: WebLinkCreate; response: WebLink };
+  /** stops the web console on all nodes and closes all sessions; the next link enables it again */
+  "POST /v1/web/disable": { request: undefined; response: Done };
+  /** returns the caller's session; only for browsers */
+  "GET /v1/web/session": { request: undefined; response: WebSession };
+  /** lists the open sessions of the web console */
+  "GET /v1/web/sessions": { request: undefined; response: List<WebLogin> };
+  /** closes a session of the web console */
+  "DELETE /v1/web/sessions/{id}": { request: undefined; response: Done };
+  /** lists the users that have a password */
+  "GET /v1/web/users": { request: undefined; response: List<WebUser> };
+  /** deletes the user's password, second factor and sessions; the user keeps its certificates */
+  "DELETE /v1/web/users/{name}": { request: undefined; response: Done };
+  /** closes all sessions of the user */
+  "DELETE /v1/web/users/{name}/sessions": { request: undefined; response: Done };
+  /** deletes the user's second factor */
+  "DELETE /v1/web/users/{name}/totp": { request: undefined; response: Done };
+  /** adds a host name under which browsers may open the web console */
+  "POST /v1/web/names": { request: WebNameInput; response: Done };
+  "DELETE /v1/web/names/{name}": { request: undefined; response: Done };
+  /** selects the TLS certificate of the receiving node's web console */
+  "POST /v1/web/certificate": { request: WebCertificateSet; response: WebCertificate };
 }
 
 /** WatchableRoute is a route that can be a topic of /v1/watch. */
@@ -3789,6 +4137,8 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/managed-filesystems/{name}/hosts": "admins",
   "POST /v1/managed-filesystems/{name}/retire": "admins",
   "DELETE /v1/managed-filesystems/{name}": "admins",
+  "GET /v1/history": "readers",
+  "GET /v1/rates": "readers",
   "GET /v1/hosts": "readers+tenants",
   "POST /v1/hosts": "admins",
   "POST /v1/hosts/{name}": "admins",
@@ -3851,6 +4201,19 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/summary": "readers",
   "GET /v1/tasks": "readers",
   "GET /v1/watch": "readers",
+  "GET /v1/web/status": "readers",
+  "POST /v1/web/links": "admins",
+  "POST /v1/web/disable": "admins",
+  "GET /v1/web/session": "readers",
+  "GET /v1/web/sessions": "admins",
+  "DELETE /v1/web/sessions/{id}": "admins",
+  "GET /v1/web/users": "readers",
+  "DELETE /v1/web/users/{name}": "admins",
+  "DELETE /v1/web/users/{name}/sessions": "admins",
+  "DELETE /v1/web/users/{name}/totp": "admins",
+  "POST /v1/web/names": "admins",
+  "DELETE /v1/web/names/{name}": "admins",
+  "POST /v1/web/certificate": "root",
 };
 
 /** Paths of users, tenants and credentials. */
@@ -3925,6 +4288,12 @@ export const Version = "blockhouse/v1";
 
 /** PathManagedFilesystems is the path of the GFS2 filesystems that the cluster creates and mounts. */
 export const PathManagedFilesystems = "/v1/managed-filesystems";
+
+/** PathHistory is the path of the recorded latency, IOPS, throughput, capacity and failovers. */
+export const PathHistory = "/v1/history";
+
+/** PathRates is the path of the current I/O rates of the volumes. */
+export const PathRates = "/v1/rates";
 
 /** PathHosts is the path of the hosts outside the cluster that may attach disks. */
 export const PathHosts = "/v1/hosts";
@@ -4287,3 +4656,36 @@ export const PathUpgrade = "/v1/upgrade";
 
 /** PathWatch is the path of the stream of changes. WatchEvent describes the protocol. */
 export const PathWatch = "/v1/watch";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWeb = "/v1/web";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebStatus = "/v1/web/status";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebSession = "/v1/web/session";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebSessions = "/v1/web/sessions";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebLinks = "/v1/web/links";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebUsers = "/v1/web/users";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebNames = "/v1/web/names";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebCertificate = "/v1/web/certificate";
+
+/** Paths of the web console. Package webui describes the further requests that only a browser makes. */
+export const PathWebDisable = "/v1/web/disable";
+
+/**
+ * HeaderConfirm carries the name that a user of the web console has typed to confirm a destructive
+ * request, percent-encoded.
+ */
+export const HeaderConfirm = "X-Blockhouse-Confirm";
