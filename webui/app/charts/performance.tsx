@@ -32,20 +32,23 @@ export function useHistory(subject: Subject): Result<History> {
 /** RateStats shows the current IOPS, throughput and latency as three tiles. */
 export function RateStats({ history }: { history: Result<History> }) {
   const now = history.data?.current;
-  const parts = (read: number | null | undefined, write: number | null | undefined, format: (n: number) => string) =>
-    read != null && write != null ? `${format(read)} read, ${format(write)} write` : "not measured";
+  const share = (read: number | null | undefined, write: number | null | undefined) => {
+    if (read == null || write == null) return "not measured";
+    const percent = Math.round((read / (read + write)) * 100);
+    return read + write === 0 ? "idle" : `${percent}% read, ${100 - percent}% write`;
+  };
   const [read, write] = [now?.read_bytes_per_second, now?.write_bytes_per_second];
   return (
     <>
       <Stat
         label="IOPS"
         value={<Measured value={total(now?.read_iops, now?.write_iops)} format={compact} />}
-        note={parts(now?.read_iops, now?.write_iops, compact)}
+        note={share(now?.read_iops, now?.write_iops)}
       />
       <Stat
         label="Throughput"
         value={<Measured value={total(read, write)} format={byteRate} />}
-        note={parts(read, write, bytes)}
+        note={share(read, write)}
       />
       <Stat
         label="Write latency (p99)"

@@ -63,7 +63,7 @@ function options(element: HTMLElement, props: () => ChartProps, onCursor: (index
   return {
     width: element.clientWidth,
     height: element.clientHeight,
-    padding: [em * 0.7, em, 0, 0],
+    padding: [em * 0.7, em * 1.5, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: "page" } },
     scales: { y: { range: (_, __, max) => [0, Math.max(floor, (max ?? 0) * 1.1)] } },
@@ -79,7 +79,7 @@ function options(element: HTMLElement, props: () => ChartProps, onCursor: (index
       {
         ...axis,
         grid: { stroke: grid, width: 1 },
-        size: em * 4.9,
+        size: em * (binary ? 5.3 : 4),
         space: em * 2,
         ...(binary && { incrs: powersOfTwo }),
         values: (_, ticks) => ticks.map((value) => (value === 0 ? "0" : format(value))),

@@ -27,13 +27,25 @@ export function Command({ text, label, filename }: { text: string; label?: strin
     announce(`Copied ${label ?? text}`);
     setTimeout(() => setCopied(false), 2000);
   };
+  // A browser would otherwise break a line between the hyphens of a flag.
+  const parts = text.split(/((?<= )--?[a-z][\w-]{0,24})/);
   const long = text.length > 400 || text.split("\n").length > 8;
   return (
     <div>
       {label && <span class="label">{label}</span>}
       <div class={long ? "command long" : "command"}>
         <pre tabIndex={long ? 0 : undefined}>
-          <code>{text}</code>
+          <code>
+            {parts.map((part, i) =>
+              i % 2 ? (
+                <span key={String(i)} class="nowrap">
+                  {part}
+                </span>
+              ) : (
+                part
+              ),
+            )}
+          </code>
         </pre>
         {filename && (
           <button type="button" class="button small" onClick={() => download(filename, text)}>

@@ -4,7 +4,7 @@ import type { Role, WebSession } from "../api.gen";
 import { Store, useStore } from "../store";
 import { changes, get, sendOnce } from "./client";
 import { useSummary } from "./hooks";
-import { outage } from "./stream";
+import { isRefusal, outage } from "./stream";
 
 /** session is the user's session. It is undefined until the node has responded. */
 export const session = new Store<WebSession | undefined>(undefined);
@@ -63,7 +63,8 @@ export function useBlocked(): (role: Role) => string | undefined {
   const down = useStore(outage);
   const stale = useSummary().data?.stale;
   return (role) => {
-    if (down) return `Changes are disabled because node ${user?.node ?? location.hostname} does not respond.`;
+    if (down)
+      return `Changes are disabled because node ${user?.node ?? location.hostname} ${isRefusal(down) ? "refuses to send updates" : "does not respond"}.`;
     if (stale) return "Changes are disabled because the cluster has no quorum.";
     if (user && !hasRole(user, role)) return `This needs the role ${role}, and your role is ${user.role}.`;
     return undefined;

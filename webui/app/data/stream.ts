@@ -31,6 +31,11 @@ export interface Outage {
 /** outage is set while the data on the screen is not being updated. */
 export const outage = new Store<Outage | undefined>(undefined);
 
+/** isRefusal reports whether the node is running but refuses the stream, for example because of a limit. */
+export function isRefusal({ error }: Outage): boolean {
+  return !!error && error.code !== "unreachable";
+}
+
 const topics = new Map<string, Topic>();
 let current: { query: string; abort: AbortController; started: number } | undefined;
 let resume = { query: "", id: "" };
@@ -77,6 +82,9 @@ async function connect(): Promise<void> {
     .map((url) => `topic=${encodeURIComponent(url)}`)
     .join("&");
   if (query === current?.query) return;
+  // An old error, such as that of a volume that did not exist yet, must not appear on the next visit.
+  for (const [, topic] of unused) if (!topic.state.value.data) topic.state.set({});
+  if (resume.query !== query) resume = { query, id: "" };
   current?.abort.abort();
   const attempt = { query, abort: new AbortController(), started: Date.now() };
   current = attempt;
@@ -84,11 +92,10 @@ async function connect(): Promise<void> {
   let delay = 1000;
   try {
     const headers: Record<string, string> = { Accept: "text/event-stream" };
-    if (resume.query === query && resume.id) headers["Last-Event-ID"] = resume.id;
+    if (resume.id) headers["Last-Event-ID"] = resume.id;
     // Unlike EventSource, fetch reveals why the server refuses a stream.
     const response = await fetch(`/v1/watch?${query}`, { headers, signal: attempt.abort.signal, cache: "no-store" });
     if (response.ok && response.body) {
-      resume = { query, id: resume.query === query ? resume.id : "" };
       await read(response.body);
     } else {
       refusal = await responseError(response);

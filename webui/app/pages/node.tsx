@@ -48,12 +48,12 @@ export function useImpact(): (node: Node) => Impact | undefined {
 /** IfItFails says what the loss of a node would cost. */
 export function IfItFails({ node, impact }: { node: Node; impact: Impact | undefined }) {
   if (!impact) return <Unknown reason="The volumes are loading, or the cluster has no quorum." />;
-  if (!isRunning(node)) return <None text="It is not running." />;
+  if (!isRunning(node)) return <None text="It is not an active member." />;
   let [tone, text]: ["ok" | "warn" | "bad", string] = ["ok", "All volumes stay available."];
   if (impact.quorum) [tone, text] = ["bad", "The cluster loses quorum and stops."];
   else if (impact.down > 0) [tone, text] = ["bad", `${plural(impact.down, "volume goes", "volumes go")} down.`];
   else if (impact.single > 0)
-    [tone, text] = ["warn", `${plural(impact.single, "volume keeps", "volumes keep")} one replica.`];
+    [tone, text] = ["warn", `${plural(impact.single, "volume is", "volumes are")} left with one replica.`];
   return (
     <>
       <span class={`toned tone-${tone}`}>
@@ -183,8 +183,7 @@ function Details({ node: n, impact }: { node: Node; impact: Impact | undefined }
           ["Workers", workers.length > 0 ? <div class="progress">{workers}</div> : notReported],
           ["Old workers", n.old_workers?.join(", ")],
           ["Watchdog", n.self_fence && [n.self_fence.watchdog, n.self_fence.error].filter(Boolean).join(": ")],
-          ["Disk", <DiskSpace key="disk" node={n} />],
-          ["Forecast", isStorage(n) && <Forecast node={n.name} />],
+
           ["Mounts", n.mounts?.join(", ")],
           ["Labels", <Tags key="labels" items={Object.entries(n.labels ?? {}).map((label) => label.join("="))} />],
           ["API address", n.api],
@@ -226,6 +225,14 @@ function Content({ node: n }: { node: Node }) {
         <div class="stack">
           {isRunning(n) && <Maintenance node={n} />}
           <Portals node={n} />
+          {isStorage(n) && (
+            <Card title="Disk space">
+              <DiskSpace node={n} />
+              <p>
+                <Forecast node={n.name} />
+              </p>
+            </Card>
+          )}
         </div>
         <Details node={n} impact={impact} />
       </div>

@@ -1,6 +1,6 @@
 // The first page: what is wrong and what to do, what would fail next, and how fast and full the cluster is.
 
-import type { Count, History, List, Summary, VolumeRates } from "../api.gen";
+import type { Count, History, List, Problem, Summary, VolumeRates } from "../api.gen";
 import { Forecast, Performance, RateStats, useHistory } from "../charts/performance";
 import { Icon } from "../components/icon";
 import { Card, Facts, Notice, Page, Stat } from "../components/layout";
@@ -35,14 +35,19 @@ function Problems({ summary }: { summary: Summary }) {
       </Notice>
     );
   }
+  // The loss of one node degrades many volumes, which would push everything else off the screen.
+  const problems = summary.problems ?? [];
+  const alike = (a: Problem, b: Problem) =>
+    a === b || (a.kind === "volume" && a.code === b.code && a.cause === b.cause);
+  const shown = problems.filter((p) => problems.find((other) => alike(p, other)) === p).slice(0, shownProblems);
   const all = (
     <a class="button small quiet" href="/problems">
-      {total > shownProblems ? `Show all ${count(total)} problems` : "Show details"}
+      {total > shown.length ? `Show all ${count(total)} problems` : "Show details"}
     </a>
   );
   return (
     <Card title={plural(total, "problem")} actions={all} flush>
-      <ProblemList problems={(summary.problems ?? []).slice(0, shownProblems)} />
+      <ProblemList problems={shown} similar={(p) => problems.filter((other) => other !== p && alike(p, other))} />
     </Card>
   );
 }
@@ -185,14 +190,23 @@ export function OverviewPage() {
               <Inventory summary={summary} />
               <RateStats history={history} />
             </div>
-            <div class="split">
-              <Topology />
-              <div class="stack">
-                <Outlook summary={summary} />
+            {summary.volumes.total === 0 ? (
+              <div class="split">
+                <Topology />
                 <RecentEvents />
               </div>
-            </div>
-            <Performance history={history} />
+            ) : (
+              <div class="dashboard">
+                <div class="split">
+                  <Topology />
+                  <div class="stack">
+                    <Outlook summary={summary} />
+                    <RecentEvents />
+                  </div>
+                </div>
+                <Performance history={history} />
+              </div>
+            )}
           </>
         )}
       </Loaded>

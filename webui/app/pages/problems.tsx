@@ -34,7 +34,8 @@ function Buttons({ problem, fence }: { problem: Problem; fence?: Fence }) {
   );
 }
 
-function Explanation({ problem }: { problem: Problem }) {
+function Explanation({ problem, similar = [] }: { problem: Problem; similar?: Problem[] }) {
+  const names = similar.slice(0, 8).map((p) => p.name);
   const ack = problem.acknowledgment;
   return (
     <div class="problem-body">
@@ -52,6 +53,11 @@ function Explanation({ problem }: { problem: Problem }) {
             ),
           ],
           [
+            "Also",
+            names.length > 0 &&
+              `The same applies to ${names.join(", ")}${similar.length > names.length ? " and others" : ""}.`,
+          ],
+          [
             "Note",
             ack && (
               <>
@@ -66,8 +72,8 @@ function Explanation({ problem }: { problem: Problem }) {
   );
 }
 
-/** ProblemList shows problems with their buttons. */
-export function ProblemList({ problems }: { problems: Problem[] }) {
+/** ProblemList shows problems with their buttons. similar returns the problems that one entry also stands for. */
+export function ProblemList({ problems, similar }: { problems: Problem[]; similar?(problem: Problem): Problem[] }) {
   const needsFence = (p: Problem) => p.kind === "node" && !!p.command?.includes("fence_manual");
   const fences = useList<Fence>(problems.some(needsFence) ? "/v1/fence" : undefined).data?.items;
   return (
@@ -79,7 +85,7 @@ export function ProblemList({ problems }: { problems: Problem[] }) {
             <Icon name={tone} />
             <div>
               <span class="visually-hidden">{isAdvice(problem) ? "advice" : problem.severity}: </span>
-              <Explanation problem={problem} />
+              <Explanation problem={problem} similar={similar?.(problem)} />
             </div>
             <Buttons problem={problem} fence={fences?.find((f) => needsFence(problem) && f.node === problem.name)} />
           </li>

@@ -5,7 +5,7 @@ import type { WebSession } from "../api.gen";
 import { Notice } from "../components/layout";
 import { useSummary } from "../data/hooks";
 import { useSession } from "../data/session";
-import { outage } from "../data/stream";
+import { isRefusal, outage } from "../data/stream";
 import { dateTime, sentence } from "../format";
 import { useLocation } from "../router";
 import { useStore } from "../store";
@@ -39,11 +39,11 @@ export function Banners() {
   let banner = null;
   if (down) {
     banner = (
-      <Notice tone="bad" title={`Node ${node} does not respond.`}>
+      <Notice tone="bad" title={`Node ${node} ${isRefusal(down) ? "refuses to send updates" : "does not respond"}.`}>
         <p>
           {down.error && `${sentence(down.error.message)} `}
-          This page is stale. It shows data as of {dateTime(down.since)}, and changes are disabled until the node
-          responds again.
+          This page is stale. It shows data as of {dateTime(down.since)}, and changes are disabled until updates arrive
+          again.
         </p>
         <OtherNodes session={session} />
       </Notice>

@@ -13,7 +13,7 @@ import { href } from "../router";
 import { type HostPaths, hostPaths, replicationLinks, targetOf } from "./model";
 
 const maxHosts = 6;
-const maxVolumes = 5;
+const maxVolumes = 6;
 
 /** NodeBadge shows the state of a node. A node that was shut down cleanly is stopped, not fenced. */
 export function NodeBadge({ node }: { node: Pick<Node, "state" | "stopped" | "drained"> }) {
@@ -150,12 +150,13 @@ function Diagram({ nodes, volumes, total }: { nodes: Node[]; volumes: Volume[]; 
           </ul>
         </div>
       </div>
-      <div class="legend">
+      <div class="legend" hidden={total === 0}>
         {[
           ["read solid", "active path"],
           ["muted dashed", "standby path"],
           ["bad dotted", "missing path"],
           ["ok solid", "replication"],
+          ["warn dotted", "replica behind"],
         ].map(([swatch, text]) => (
           <span key={text}>
             <i class={`swatch ${swatch}`} />
