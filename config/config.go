@@ -40,6 +40,7 @@ type Config struct {
 	SBD      SBD      `toml:"sbd" comment:"Storage-based death (SBD): other nodes fence this node with a message on a shared disk."`
 	QDisk    QDisk    `toml:"qdisk" comment:"The quorum disk distinguishes a failed node from a node that has only lost its network."`
 	Lease    Lease    `toml:"lease" comment:"Node lease timing. The profile sets these values, and they rarely need to be changed."`
+	Web      Web      `toml:"web" comment:"The web console. It starts after the first clusteradm web link."`
 	Log      Log      `toml:"log" comment:"Logging."`
 	Priority Priority `toml:"priority" comment:"Scheduling priority of the control process, which must keep running under heavy load."`
 }
@@ -53,6 +54,7 @@ type Listen struct {
 	ISCSI     []string `toml:"iscsi" comment:"Portals of the iSCSI target."`
 	Replica   string   `toml:"replica" comment:"Replication traffic between the replicas of volumes (mTLS). Empty: port 7424 on the raft address."`
 	Locks     string   `toml:"locks" comment:"Traffic between hosts for cluster locks and for POSIX locks on shared filesystems (mTLS). Empty: port 7425 on the raft address."`
+	Web       string   `toml:"web" comment:"The web console (HTTPS). Nothing listens here until the first clusteradm web link. Empty: port 7426 on the api address. off: this node never serves the console."`
 	Arbiter   string   `toml:"arbiter" comment:"Used only by clusterd --arbiter, which breaks ties between two voters on other machines (TLS with token authentication)."`
 }
 
@@ -212,6 +214,7 @@ func Default() Config {
 		Watchdog: Watchdog{Timeout: Duration(5 * time.Second)},
 		SBD:      SBD{Devices: []string{}},
 		Lease:    Lease{TOrphan: Duration(10 * time.Second)},
+		Web:      Web{Idle: Duration(15 * time.Minute), Session: Duration(12 * time.Hour)},
 		Log:      Log{Level: "info", Format: "console"},
 		Priority: Priority{Nice: -15},
 	}
@@ -438,6 +441,7 @@ func (c *Config) check() (errs []*Error) {
 		bad("iscsi.iqn_prefix", "invalid prefix %q: must start with iqn.YYYY-MM.", c.ISCSI.IQNPrefix)
 	}
 	c.checkSelfFence(bad)
+	c.checkWeb(bad)
 	if c.Priority.Nice < -20 || c.Priority.Nice > 0 {
 		bad("priority.nice", "invalid value %d: must be between -20 and 0", c.Priority.Nice)
 	}
@@ -465,6 +469,9 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 	addr("listen.arbiter", c.Listen.Arbiter)
 	addr("listen.replica", c.ReplicaAddr())
 	addr("listen.locks", c.LocksAddr())
+	if c.Listen.Web != "" && c.Listen.Web != webOff {
+		addr("listen.web", c.Listen.Web)
+	}
 	for _, a := range c.Listen.ISCSI {
 		addr("listen.iscsi", a)
 	}
@@ -475,6 +482,9 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 			bad(l.key, "address %q is already used by %s", l.v, o)
 		}
 		seen[l.v] = l.key
+	}
+	if o := seen[c.Listen.Web]; o != "" && c.Listen.Web != "" {
+		bad("listen.web", "address %q is already used by %s", c.Listen.Web, o)
 	}
 	if why := advertiseProblem(c.Listen.Advertise); why != "" {
 		bad("listen.advertise", "%q: %s", c.Listen.Advertise, why)

@@ -15,9 +15,11 @@ type ports struct {
 	// Replica is 0 in demos created before this port existed. The port is then derived from the
 	// Raft port.
 	Replica int `json:"replica,omitempty"`
+	// Web is 0 in demos created before the web console existed. Their nodes use the default port.
+	Web int `json:"web,omitempty"`
 }
 
-var defaultPorts = ports{API: 7420, Raft: 7421, Gossip: 7422, ISCSI: 3260, Replica: 7424}
+var defaultPorts = ports{API: 7420, Raft: 7421, Gossip: 7422, ISCSI: 3260, Replica: 7424, Web: 7426}
 
 // listenConfig describes where the nodes listen. Their addresses are Prefix + ".11", ".12" and so
 // on.
@@ -32,7 +34,7 @@ func (p listenConfig) addr(i int) string { return p.Prefix + "." + strconv.Itoa(
 // free returns an error unless all addresses and ports can be bound now.
 func (p listenConfig) free() error {
 	for i := range nodeNames {
-		for _, port := range []int{p.Ports.API, p.Ports.Raft, p.Ports.Gossip, p.Ports.ISCSI, p.Ports.Replica} {
+		for _, port := range []int{p.Ports.API, p.Ports.Raft, p.Ports.Gossip, p.Ports.ISCSI, p.Ports.Replica, p.Ports.Web} {
 			l, err := net.Listen("tcp4", net.JoinHostPort(p.addr(i), strconv.Itoa(port)))
 			if err != nil {
 				return err
@@ -56,6 +58,7 @@ func chooseAddresses() (listenConfig, error) {
 	for _, shift := range []int{0, 10000, 20000, 30000, 40000} {
 		p := defaultPorts
 		p.API, p.Raft, p.Gossip, p.ISCSI, p.Replica = p.API+shift, p.Raft+shift, p.Gossip+shift, p.ISCSI+shift, p.Replica+shift
+		p.Web += shift
 		for net := range 32 {
 			pl := listenConfig{Prefix: fmt.Sprintf("127.0.%d", net), Ports: p}
 			err := pl.free()

@@ -326,6 +326,7 @@ type fileListen struct {
 	Raft    string   `toml:"raft"`
 	Gossip  string   `toml:"gossip"`
 	Replica string   `toml:"replica,omitempty"`
+	Web     string   `toml:"web,omitempty"`
 	ISCSI   []string `toml:"iscsi"`
 }
 
@@ -341,6 +342,9 @@ func (d *Demo) configure(p listenConfig, i int) error {
 	}
 	if p.Ports.Replica != 0 {
 		c.Listen.Replica = at(p.Ports.Replica)
+	}
+	if p.Ports.Web != 0 {
+		c.Listen.Web = at(p.Ports.Web)
 	}
 	for _, m := range []string{dir, c.DataDir, c.RunDir} {
 		if err := os.MkdirAll(m, 0o700); err != nil {
@@ -609,6 +613,7 @@ func (d *Demo) show(ctx context.Context, st *state) error {
 		return fmt.Errorf("show the demo's status: %w", err)
 	}
 	d.printNextSteps(st, said)
+	d.printConsoleLink(ctx, socket)
 	return nil
 }
 

@@ -60,7 +60,7 @@ func (a *app) demoCmd() *cobra.Command {
 	up.Long = `Start a cluster on this machine as an ordinary user. The demo has three nodes on
 loopback addresses, and a LUN with a replica on each node and a GFS2 filesystem.
 Each command is printed before it runs. If the setup fails, the demo is removed
-again.
+again. The last line is a link that opens the web console.
 
 If the demo already exists, the command restarts the nodes that were killed.`
 	kill := long(a.verb("kill NODE", "Kill all processes of a node to simulate a power failure", nil),

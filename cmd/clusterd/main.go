@@ -6,6 +6,7 @@
 //	clusterd worker locks --config FILE        lock manager
 //	clusterd worker dlm-keeper RUN_DIR         keeps the kernel dlm open for the locks worker
 //	clusterd worker services --config FILE     services that are placed on the node
+//	clusterd worker web                        web console
 //	clusterd worker hold DIR INCARNATION       supervisor of one service
 //	clusterd worker finish-stop --config FILE  completes a stop unless a start follows
 //	clusterd worker filesystem-step FILE       formats, mounts, grows or unmounts a filesystem
@@ -41,6 +42,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/worker/locks"
 	"github.com/blockhouse-san/blockhouse/node/worker/services"
 	"github.com/blockhouse-san/blockhouse/node/worker/storage"
+	"github.com/blockhouse-san/blockhouse/node/worker/web"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
@@ -131,6 +133,12 @@ func root() *cobra.Command {
 			RunE: func(*cobra.Command, []string) error {
 				return work(file, services.Run)
 			},
+		},
+		&cobra.Command{
+			Use:   "web",
+			Short: "Serve the web console, without privileges and without the cluster's keys",
+			Args:  cobra.NoArgs,
+			RunE:  func(*cobra.Command, []string) error { return web.Run(os.Stdin) },
 		},
 		&cobra.Command{
 			Use:   control.FinishStopWorker,

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/users"
 )
 
 // Only members may act, and only under their own identity. authorizeRequest checks this for every
@@ -109,7 +110,7 @@ func asksForHistory(r *http.Request, id pki.Identity) bool {
 // identify determines the caller from the connection and from the headers that only the calling
 // node can supply.
 func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusal) {
-	if c := httpapi.CallerOf(r); c.Local {
+	if c := httpapi.CallerOf(r); c.Local || c.Browser && c.Certificate.Key != "" {
 		return c, nil
 	}
 	var chain []*x509.Certificate
@@ -167,6 +168,9 @@ func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 	may, me := accessRules[who], m.identity().Node
 	if who == api.ForAnyone {
 		return nil
+	}
+	if c.Browser && (who == api.ForRoot || who == api.ForOwner) {
+		return &refusal{"not-for-browsers", users.NotForBrowsers(me)}
 	}
 	if c.Certificate.Key != "" {
 		if no := allowsPrincipal(c.Principal, who, me); no != nil || c.ID.Role != pki.Node {

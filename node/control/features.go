@@ -2,6 +2,7 @@ package control
 
 import (
 	"maps"
+	"net/http"
 	"slices"
 	"time"
 
@@ -33,6 +34,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
+	"github.com/blockhouse-san/blockhouse/node/feature/users"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/feature/watch"
 )
@@ -55,6 +57,7 @@ type features struct {
 	restarts   *upgrade.Restarts
 	sessions   *targets.Sessions
 	refusals   *targets.RefusedLogins
+	users      *users.Users
 }
 
 // deps returns the dependencies from which the features are built.
@@ -74,6 +77,7 @@ func (m *member) makeFeatures() {
 	m.keys.Ended = m.access.EndedByRotation
 	m.admin = &volumes.Admin{Deps: deps, RefuseRename: filesystems.RefuseRename}
 	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, View: m.view, BootID: m.d.bootID}
+	m.users = users.New(deps, m.access, m.admin, m.apiHosts, func() http.Handler { return m.handler })
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
 	m.refusals = &targets.RefusedLogins{Deps: deps}
 	fences := fencing.New(deps, m.fencer)
@@ -95,6 +99,7 @@ func (m *member) makeFeatures() {
 		m.backups.Feature(),
 		fences.Feature(),
 		m.access.Feature(),
+		m.users.Feature(),
 		m.acks.Feature(),
 		notify.New(deps, m.acks.Snapshot),
 		cmanconf.New(deps, fences, m.mayCall).Feature(),

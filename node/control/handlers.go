@@ -14,7 +14,7 @@ import (
 // itself.
 func (m *member) routes() *httpapi.Router {
 	mux := httpapi.NewRouter(m.authorizeRequest)
-	mux.OnLeader, mux.Guard = m.onLeader, m.access
+	mux.OnLeader, mux.Guard = m.onLeader, m.users
 	mux.Missing = func(r *http.Request, err error) error { return notFoundIn(m.view(r.Context()), err) }
 	for _, p := range m.features.all {
 		if p.Routes != nil {

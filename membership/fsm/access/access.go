@@ -1,5 +1,6 @@
-// Package access is sub-machine 9: users, tenants, their credentials, and the audit log. It is pure.
-// The tokens of hosts are stored with the disks that they protect, in membership/fsm/storage.
+// Package access is sub-machine 9: users, tenants, their credentials, the logins of the web console,
+// and the audit log. It is pure. The tokens of hosts are stored with the disks that they protect, in
+// membership/fsm/storage.
 package access
 
 import (
@@ -27,6 +28,7 @@ type State struct {
 // section is the snapshot section of the machine.
 type section struct {
 	State
+	Console
 	Audit auditLog `json:"audit"`
 }
 
@@ -47,7 +49,8 @@ func New(s Storage) *Machine { return &Machine{s: newSection(), storage: s} }
 
 func newSection() *section {
 	return &section{State: State{Users: map[string]User{}, Tenants: map[string]Tenant{},
-		Credentials: map[string]Credential{}, RemovedUsers: map[string]bool{}}}
+		Credentials: map[string]Credential{}, RemovedUsers: map[string]bool{}},
+		Console: Console{Logins: map[string]Login{}, Sessions: map[string]Session{}, Links: map[string]Link{}}}
 }
 
 // State returns a copy of the principals and credentials.
@@ -79,6 +82,9 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 		if s.Users == nil || s.Tenants == nil || s.Credentials == nil || s.RemovedUsers == nil {
 			return fmt.Errorf("the users, tenants or credentials field is missing")
 		}
+		fsm.InitMap(&s.Logins)
+		fsm.InitMap(&s.Sessions)
+		fsm.InitMap(&s.Links)
 		return nil
 	})
 }
@@ -93,6 +99,13 @@ const (
 	kindTenantSet
 	kindTenantRemove
 	kindAuditAppend
+	kindLinkAdd
+	kindLinkUse
+	kindSessionOpen
+	kindSessionExtend
+	kindSessionClose
+	kindLoginSet
+	kindConsoleDisable
 )
 
 // Kinds implements fsm.Machine.
@@ -106,6 +119,13 @@ func (*Machine) Kinds() []fsm.Kind {
 		kind[TenantSet](kindTenantSet, "tenant-set"),
 		kind[TenantRemove](kindTenantRemove, "tenant-remove"),
 		kind[AuditAppend](kindAuditAppend, "audit-append"),
+		kind[LinkAdd](kindLinkAdd, "link-add"),
+		kind[LinkUse](kindLinkUse, "link-use"),
+		kind[SessionOpen](kindSessionOpen, "session-open"),
+		kind[SessionExtend](kindSessionExtend, "session-extend"),
+		kind[SessionClose](kindSessionClose, "session-close"),
+		kind[LoginSet](kindLoginSet, "login-set"),
+		kind[ConsoleDisable](kindConsoleDisable, "console-disable"),
 	}
 }
 

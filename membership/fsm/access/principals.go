@@ -83,10 +83,17 @@ func (TenantRemove) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Access, kind
 
 // Validate implements fsm.Validator.
 func (c *UserSet) Validate() error {
-	if c.Role != RoleViewer && c.Role != RoleOperator && c.Role != RoleAdmin {
-		return fmt.Errorf("invalid role %q: must be viewer, operator or admin", c.Role)
+	if err := validRole(c.Role); err != nil {
+		return err
 	}
 	return ValidName(KindUser, c.Name)
+}
+
+func validRole(role string) error {
+	if role != RoleViewer && role != RoleOperator && role != RoleAdmin {
+		return fmt.Errorf("invalid role %q: must be viewer, operator or admin", role)
+	}
+	return nil
 }
 
 // Validate implements fsm.Validator.
@@ -122,6 +129,9 @@ func (c *UserSet) apply(m *Machine) (any, error) {
 		return nil, notFound("change user", KindUser, c.Name)
 	}
 	m.s.Users[c.Name] = User(*c)
+	if c.Role != RoleAdmin { // a link must not grant what its creator may no longer grant
+		maps.DeleteFunc(m.s.Links, func(_ string, l Link) bool { return l.By == c.Name })
+	}
 	return User(*c), nil
 }
 
@@ -130,6 +140,7 @@ func (c *UserRemove) apply(m *Machine) (any, error) {
 	delete(m.s.Users, c.Name)
 	m.s.RemovedUsers[c.Name] = true
 	m.deleteCredentials(KindUser, c.Name)
+	m.s.forgetUser(c.Name)
 	return existed, nil
 }
 

@@ -41,6 +41,9 @@ type Caller struct {
 	Principal api.Principal
 	// Certificate is that of the principal. It is zero for root.
 	Certificate Certificate
+	// Browser reports that the web worker of this node has passed on the request. Certificate then
+	// describes the browser's session.
+	Browser bool
 	// Who is the class of callers that the requested route allows.
 	Who api.Who
 }
@@ -55,7 +58,14 @@ type Certificate struct {
 	// Authority and Trusted are the results of pki.Files.Issuer.
 	Authority string `json:"authority,omitempty"`
 	Trusted   bool   `json:"trusted,omitempty"`
+	// Stamp is set for a session that a node has opened without quorum, so that the cluster has no
+	// record of it. It is the stamp of the user's login at that time.
+	Stamp string `json:"stamp,omitempty"`
 }
+
+// RoleSession is the Role of a Certificate that stands for a session of the web console. Its Key is
+// the ID of the session. No real certificate has this role.
+const RoleSession pki.Role = "session"
 
 // WithCaller returns r with the caller c.
 func WithCaller(r *http.Request, c Caller) *http.Request {
@@ -65,6 +75,9 @@ func WithCaller(r *http.Request, c Caller) *http.Request {
 func (c Caller) String() string {
 	if c.Local {
 		return "local"
+	}
+	if c.Browser {
+		return "browser of user " + c.Certificate.Name
 	}
 	if c.ID.Name == "" {
 		return "unauthenticated client"

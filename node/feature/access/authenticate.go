@@ -121,6 +121,9 @@ func resolveHost(v machines.View, c httpapi.Certificate, now time.Time) verdict 
 }
 
 func (a *Access) resolve(c httpapi.Certificate) (out verdict) {
+	if c.Role == httpapi.RoleSession {
+		return a.resolveSession(c)
+	}
 	now := a.Clock.Wall()
 	a.Cluster().Read(func(v machines.View) { out = resolve(v, c, now) })
 	return out

@@ -1,0 +1,53 @@
+package demo
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// printConsoleLink prints a link that opens the web console. The rest of the demo works without the
+// console, so a failure is only reported.
+func (d *Demo) printConsoleLink(ctx context.Context, socket string) {
+	url, firstVisit, err := d.consoleLink(ctx, socket)
+	if err != nil {
+		d.printf("\nThe web console is not available: %v", err)
+		return
+	}
+	d.printf("\nOpen the web console with this link, and accept its self-signed certificate.")
+	if firstVisit {
+		d.printf("The link works once, and lets you choose a user name and a password.")
+	}
+	fmt.Fprintln(d.Out, url)
+}
+
+// consoleLink returns a one-time link, or the console's address if a user already has a password.
+func (d *Demo) consoleLink(ctx context.Context, socket string) (url string, oneTime bool, err error) {
+	c := api.Dial(socket)
+	defer c.Close()
+	users, usersErr := api.Get[api.List[api.WebUser]](ctx, c, api.PathWebUsers)
+	status, statusErr := api.Get[api.WebStatus](ctx, c, api.PathWebStatus)
+	if usersErr == nil && statusErr == nil && len(users.Items) > 0 {
+		for _, console := range status.Consoles {
+			if console.Online && console.Error == "" {
+				return console.URL + "/", false, nil
+			}
+		}
+	}
+	cmd := exec.CommandContext(ctx, d.Clusteradm, "--socket", socket, "web", "link", "--valid", "1d", "-o", "json")
+	var output bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &output, &output
+	if err := cmd.Run(); err != nil {
+		return "", false, fmt.Errorf("clusteradm web link: %w: %s", err, strings.TrimSpace(output.String()))
+	}
+	var link api.WebLink
+	if err := json.Unmarshal(output.Bytes(), &link); err != nil {
+		return "", false, fmt.Errorf("read the output of clusteradm web link: %w", err)
+	}
+	return link.URL, true, nil
+}

@@ -1,0 +1,172 @@
+package users
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+// The lifetime of a link.
+const (
+	defaultLinkLife = 10 * time.Minute
+	maxLinkLife     = 7 * 24 * time.Hour
+)
+
+func (u *Users) adminRoutes(mux *httpapi.Router) {
+	feature.ReadList(u.View, mux, api.PathWebUsers, "WebUserList", u.listUsers)
+	feature.ReadList(u.View, mux, api.PathWebSessions, "WebLoginList", u.listSessions)
+	mux.Change("POST "+api.PathWebLinks, u.linkCreate)
+	mux.Change("POST "+api.PathWebDisable, u.disable)
+	mux.Change("DELETE "+api.PathWebSessions+"/{id}", u.sessionClose)
+	mux.Change("DELETE "+api.PathWebUsers+"/{name}", u.loginDelete)
+	mux.Change("DELETE "+api.PathWebUsers+"/{name}/sessions", u.userLogout)
+	mux.Change("DELETE "+api.PathWebUsers+"/{name}/totp", u.totpReset)
+}
+
+// snapshot returns the console's records without the sessions that are no longer valid.
+func (u *Users) snapshot() (c records.Console) {
+	now, rotations := u.now(), u.access.CompletedRotations()
+	u.Cluster().Read(func(v machines.View) { c = v.Access.Console() })
+	maps.DeleteFunc(c.Sessions, func(_ string, s records.Session) bool {
+		return !now.Before(s.Expires) || s.Rotation < rotations
+	})
+	return c
+}
+
+func (u *Users) listUsers(status.View) (out []api.WebUser) {
+	c, sessions := u.snapshot(), map[string]int{}
+	for _, s := range c.Sessions {
+		sessions[s.User]++
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Logins)) {
+		user, _ := u.user(name)
+		out = append(out, api.WebUser{Name: name, Role: api.Role(user.Role), TOTP: c.Logins[name].TOTP,
+			Sessions: sessions[name], LastLogin: c.Logins[name].Last})
+	}
+	return out
+}
+
+func (u *Users) listSessions(status.View) (out []api.WebLogin) {
+	for id, s := range u.snapshot().Sessions {
+		out = append(out, api.WebLogin{ID: publicID(s.User, id), User: s.User, Address: s.Address, Created: s.Created,
+			LastActive: s.Active, Expires: s.Expires})
+	}
+	slices.SortFunc(out, func(a, b api.WebLogin) int {
+		return cmp.Or(cmp.Compare(a.User, b.User), a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
+	})
+	return out
+}
+
+func (u *Users) linkCreate(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.WebLinkCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	if err := u.require(); err != nil {
+		return nil, err
+	}
+	if q.ValidFor < 0 || q.ValidFor > maxLinkLife {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid lifetime %s: must be more than 0 and at most 7 days", q.ValidFor)
+	}
+	now := u.now()
+	link := records.Link{User: q.User, Role: string(q.Role), Expires: now.Add(cmp.Or(q.ValidFor, defaultLinkLife)),
+		Rotation: u.access.CompletedRotations()}
+	if p := httpapi.CallerOf(r).Principal; p.Kind == api.KindUser {
+		link.By = p.Name
+	}
+	user, exists := u.user(q.User)
+	switch {
+	case q.User == "":
+		link.Role = cmp.Or(link.Role, records.RoleAdmin)
+	case exists && link.Role != "" && link.Role != user.Role:
+		return nil, api.Errorf(api.CodeExists, "clusteradm user set "+q.User+" --role ROLE, or create the link without a role",
+			"user %s already exists with the role %s", q.User, user.Role).WithReason(api.ReasonMismatch)
+	case exists:
+		link.Role = ""
+	case link.Role == "":
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm user list, or add --role to create the user",
+			"user %q not found", q.User)
+	}
+	secret := newSecret()
+	add := records.LinkAdd{ID: hashOf(secret), Link: link, Now: now}
+	if err := add.Validate(); err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	if _, err := u.Apply(r.Context(), add); err != nil {
+		return nil, err
+	}
+	return api.WebLink{APIVersion: api.Version, Path: "/enter#" + secret, User: q.User,
+		Role: api.Role(cmp.Or(link.Role, user.Role)), Expires: link.Expires}, nil
+}
+
+func (u *Users) disable(r *http.Request) (any, error) {
+	if _, err := httpapi.Decode[struct{}](r); err != nil {
+		return nil, err
+	}
+	if err := u.require(); err != nil {
+		return nil, err
+	}
+	res, err := u.Apply(r.Context(), records.ConsoleDisable{})
+	return httpapi.Done(res, err, "the web console is disabled, and its sessions and links are invalid")
+}
+
+func (u *Users) sessionClose(r *http.Request) (any, error) {
+	for id, s := range u.snapshot().Sessions {
+		if publicID(s.User, id) == r.PathValue("id") {
+			res, err := u.Apply(r.Context(), records.SessionClose{Family: s.Family})
+			return httpapi.Done(res, err, "the session of user "+s.User+" is closed")
+		}
+	}
+	return nil, api.Errorf(api.CodeNotFound, "clusteradm web user sessions", "session %q not found", r.PathValue("id"))
+}
+
+// namedLogin returns the user in the path of r, and the user's login.
+func (u *Users) namedLogin(r *http.Request) (string, records.Login, error) {
+	name := r.PathValue("name")
+	login, ok := u.loginOf(name)
+	if !ok {
+		return name, login, api.Errorf(api.CodeNotFound, "clusteradm web user list", "user %q has no login to the web console", name)
+	}
+	return name, login, nil
+}
+
+func (u *Users) loginDelete(r *http.Request) (any, error) {
+	name, login, err := u.namedLogin(r)
+	if err != nil {
+		return nil, err
+	}
+	res, err := u.Apply(r.Context(), records.LoginSet{User: name, Stamp: login.Stamp(), Delete: true})
+	return httpapi.Done(res, err, "user "+name+" can no longer log in to the web console")
+}
+
+func (u *Users) userLogout(r *http.Request) (any, error) {
+	name, _, err := u.namedLogin(r)
+	if err != nil {
+		return nil, err
+	}
+	res, err := u.Apply(r.Context(), records.SessionClose{User: name})
+	closed, _ := res.Value.(int)
+	return httpapi.Done(res, err, fmt.Sprintf("all sessions of user %s are closed (%d)", name, closed))
+}
+
+func (u *Users) totpReset(r *http.Request) (any, error) {
+	name, login, err := u.namedLogin(r)
+	if err != nil {
+		return nil, err
+	}
+	if !login.TOTP {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm web user list", "user %s has no second factor", name)
+	}
+	res, err := u.Apply(r.Context(), records.LoginSet{User: name, Stamp: login.Stamp(), TOTP: new(false)})
+	return httpapi.Done(res, err, "the second factor of user "+name+" is deleted, and the user's sessions are closed")
+}

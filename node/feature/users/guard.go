@@ -1,0 +1,249 @@
+package users
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/manual"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+// recentPassword is how long a password authorizes the requests in needsRecentPassword.
+const recentPassword = 10 * time.Minute
+
+// notForBrowsers has the routes whose result would outlive the session: the cluster's keys, or the
+// certificate of a user.
+var notForBrowsers = map[string]bool{
+	"POST " + api.PathSave:                           true,
+	"POST " + api.PathCertificate:                    true,
+	"POST " + api.PathUsers:                          true,
+	"POST " + api.PathUsers + "/{name}/certificates": true,
+}
+
+// harmlessDeletes has the DELETE routes that need no typed confirmation. Every other one does.
+var harmlessDeletes = map[string]bool{
+	api.PathSessions + "/{node}/{tsih}":   true,
+	api.PathTokens + "/{id}":              true,
+	api.PathRebalance:                     true,
+	api.PathISNSClients + "/{id}":         true,
+	api.PathWebSessions + "/{id}":         true,
+	api.PathWebNames + "/{name}":          true,
+	api.PathWebUsers + "/{name}/sessions": true,
+}
+
+// browserRoutes returns the patterns of the routes that a browser may request.
+func browserRoutes() map[string]bool {
+	out := map[string]bool{}
+	for _, r := range api.Routes {
+		out[r.Pattern()] = strings.HasPrefix(r.Path, "/v1/") && !notForBrowsers[r.Pattern()] &&
+			r.Who != api.ForRoot && r.Who != api.ForOwner && r.Who != api.ForAnyone
+	}
+	return out
+}
+
+// needsRecentPassword reports whether a change overrides a safety rule or grants access.
+func needsRecentPassword(route api.Route) bool {
+	switch route.Path {
+	case api.PathFenceAck, api.PathVolumes + "/{name}/force", api.PathServices + "/{name}/release",
+		api.PathTokens, api.PathWebLinks:
+		return true
+	}
+	return strings.HasPrefix(route.Path, api.PathUsers) || strings.HasPrefix(route.Path, api.PathWebUsers)
+}
+
+// NotForBrowsers returns the error for a request that is never allowed in the web console.
+func NotForBrowsers(node string) *api.Error {
+	return api.Errorf(api.CodeDenied, "run the command with clusteradm on "+node,
+		"refused: this request is not allowed in the web console").WithReason(api.ReasonNotForBrowsers)
+}
+
+func errLocked(lock api.WebLock) error {
+	why := map[api.WebLock]string{
+		api.WebLockIdle:     "the session was idle",
+		api.WebLockMoved:    "the session began on another node",
+		api.WebLockNoQuorum: "you logged in while this node had no quorum",
+	}[lock]
+	return api.Errorf(api.CodeDenied, "enter your password", "%s, so a change needs your password", why).
+		WithReason(api.ReasonPasswordRequired)
+}
+
+func (u *Users) requireRecentPassword(s *session) error {
+	if s.lock != "" {
+		return errLocked(s.lock)
+	}
+	if u.now().Sub(s.Verified) > recentPassword {
+		return api.Errorf(api.CodeDenied, "enter your password",
+			"this request needs a password that was entered within the last ten minutes").WithReason(api.ReasonPasswordRequired)
+	}
+	return nil
+}
+
+// Denied implements httpapi.RequestGuard.
+func (u *Users) Denied(r *http.Request, route api.Route, err error) { u.access.Denied(r, route, err) }
+
+// Serve implements httpapi.RequestGuard. It applies the rules for browsers, and then passes the
+// request on to the guard of package access.
+func (u *Users) Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler) {
+	var err error
+	switch c := httpapi.CallerOf(r); {
+	case c.Browser && route.Path != "": // a request without a route gets the router's error
+		err = u.checkBrowser(w, r, route)
+	case c.Certificate.Stamp != "" && route.Method != http.MethodGet: // forwarded by another node
+		err = errLocked(api.WebLockNoQuorum)
+	}
+	if err != nil {
+		u.access.Denied(r, route, err)
+		httpapi.WriteError(w, err)
+		return
+	}
+	u.access.Serve(w, r, route, h)
+}
+
+// checkBrowser returns an error if the session may not make the request. It replaces the body of r.
+func (u *Users) checkBrowser(w http.ResponseWriter, r *http.Request, route api.Route) error {
+	s := sessionOf(r)
+	switch {
+	case !u.browserRoutes[route.Pattern()], route.Path == api.PathClusterConf && httpapi.AsksForSecrets(r):
+		return NotForBrowsers(u.Self().Node)
+	case route.Method == http.MethodGet:
+		return nil
+	case s.lock != "":
+		return errLocked(s.lock)
+	}
+	want, err := u.confirmation(r, route)
+	if err != nil {
+		return err
+	}
+	if typed, _ := url.PathUnescape(r.Header.Get(api.HeaderConfirm)); want != "" && typed != want {
+		w.Header().Set(api.HeaderConfirm, url.PathEscape(want))
+		return errUnconfirmed("type %q to confirm this request", want)
+	}
+
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxBody))
+	if err == nil {
+		body, err = withOperator(route, body, s.User)
+	}
+	if err != nil {
+		return api.Errorf(api.CodeUsage, "", "read the request: %v", err)
+	}
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	if route.Path == api.PathFenceAck {
+		if err := checkFenceAck(body); err != nil {
+			return err
+		}
+	}
+	if needsRecentPassword(route) {
+		if err := u.requireRecentPassword(s); err != nil {
+			return err
+		}
+	}
+	u.keepAlive(r.Context(), s, true)
+	return nil
+}
+
+func errUnconfirmed(format string, args ...any) error {
+	return api.Errorf(api.CodeRefused, "", format, args...).WithReason(api.ReasonConfirmRequired)
+}
+
+// confirmation returns the name that the user must type to confirm a request, or "" if the request
+// needs no confirmation.
+func (u *Users) confirmation(r *http.Request, route api.Route) (string, error) {
+	params := pathParameters(route, r.URL.EscapedPath())
+	switch {
+	case route.Method == http.MethodDelete && harmlessDeletes[route.Path]:
+		return "", nil
+	case route.Method == http.MethodDelete && route.Path == api.PathLUNs+"/{iqn}/{n}" && len(params) == 2:
+		return u.volumeOfLUN(params[0], params[1])
+	case route.Method == http.MethodDelete, route.Path == api.PathManagedFilesystems+"/{name}/retire":
+		if len(params) > 0 && params[0] != "" {
+			return params[0], nil
+		}
+		return u.Identity.Get().Cluster, nil
+	case route.Path == api.PathUpgrade, route.Path == api.PathKeys:
+		return u.Identity.Get().Cluster, nil
+	}
+	return "", nil
+}
+
+// pathParameters returns the values of the route's parameters in path.
+func pathParameters(route api.Route, path string) (out []string) {
+	segments := strings.Split(path, "/")
+	for i, name := range strings.Split(route.Path, "/") {
+		if strings.HasPrefix(name, "{") && i < len(segments) {
+			value, _ := url.PathUnescape(segments[i]) // EscapedPath is always valid
+			out = append(out, value)
+		}
+	}
+	return out
+}
+
+func (u *Users) volumeOfLUN(target, number string) (name string, err error) {
+	iqn, err := u.targets.TargetIQN(target)
+	if err != nil {
+		return "", err
+	}
+	if n, err := strconv.Atoi(number); err == nil {
+		u.Cluster().Read(func(v machines.View) {
+			s := v.Storage.Shared()
+			if t := s.Targets[iqn]; t != nil && t.LUNs[n] != nil && s.Volumes[t.LUNs[n].Volume] != nil {
+				name = s.Volumes[t.LUNs[n].Volume].Name
+			}
+		})
+	}
+	if name == "" {
+		return "", api.Errorf(api.CodeNotFound, "clusteradm lun list", "LUN %q of target %s not found", number, iqn)
+	}
+	return name, nil
+}
+
+// withOperator returns the body with user in the field that records who has made the request, if
+// the route's document has such a field.
+func withOperator(route api.Route, body []byte, user string) ([]byte, error) {
+	if route.In == nil {
+		return body, nil
+	}
+	field := "operator"
+	if _, lock := route.In.(api.ServiceLock); lock {
+		field = "by"
+	} else if _, has := reflect.TypeOf(route.In).FieldByName("Operator"); !has {
+		return body, nil
+	}
+	var given map[string]json.RawMessage
+	if len(body) > 0 {
+		if err := json.Unmarshal(body, &given); err != nil {
+			return nil, err
+		}
+	}
+	doc := map[string]any{field: user}
+	for name, value := range given {
+		if !strings.EqualFold(name, field) { // encoding/json matches names in the same way
+			doc[name] = value
+		}
+	}
+	return json.Marshal(doc)
+}
+
+// checkFenceAck refuses the shortcuts that the API offers to scripts.
+func checkFenceAck(body []byte) error {
+	var q api.FenceAck
+	switch err := json.Unmarshal(body, &q); {
+	case err != nil:
+		return api.Errorf(api.CodeUsage, "", "read the request: %v", err)
+	case q.Confirm != manual.Word:
+		return errUnconfirmed("type %q to confirm that the node was reset", manual.Word)
+	case q.Epoch == 0:
+		return errUnconfirmed("the confirmation must name the epoch of the fence that you have seen")
+	case strings.TrimSpace(q.Reason) == "":
+		return errUnconfirmed("describe how you have reset the node")
+	}
+	return nil
+}
