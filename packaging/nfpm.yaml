@@ -16,6 +16,8 @@ description: |-
   the GFS2 cluster filesystem. Volume definitions, reservations and membership
   are replicated with Raft. Each node runs one daemon, and the clusteradm
   command manages the whole cluster.
+depends:
+  - passwd
 recommends:
   - ca-certificates
   - open-iscsi
