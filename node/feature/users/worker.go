@@ -35,7 +35,7 @@ type workerState struct {
 	pid atomic.Int32 // 0 if no worker is running
 	// ready is the pid of the last worker that has begun to serve.
 	ready atomic.Int32
-	// report is nil while the console is disabled, and until the first worker is ready or has failed.
+	// report is nil while the console is disabled, and until a worker is ready or has failed repeatedly.
 	report atomic.Pointer[report]
 }
 
@@ -117,6 +117,9 @@ func (u *Users) runWorker(ctx context.Context) error {
 		_ = cmd.Wait() // cmd.ProcessState has the result
 	}()
 	defer func() {
+		if r := u.worker.report.Load(); r != nil && r.Error == "" {
+			u.worker.report.Store(nil) // a new link must wait for the next worker
+		}
 		_ = input.Close() // the worker then finishes its responses and exits
 		select {
 		case <-exited:
