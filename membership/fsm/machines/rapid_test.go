@@ -142,7 +142,9 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	inSpace := lockspace.Member{Node: node, Incarnation: max(1, inc), Space: "fs" + string("12"[r.IntN(2)])}
 	var change uint64
 	c.Read(func(v machines.View) { change = v.Locks.State().Last })
-	switch r.IntN(122) {
+	switch r.IntN(136) {
+	case 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133, 134, 135:
+		return genConsole(c, r, now)
 	case 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121:
 		return genAccess(c, r, now)
 	case 96, 97, 98, 99, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109:

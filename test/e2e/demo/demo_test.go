@@ -215,7 +215,10 @@ func TestDemo(t *testing.T) {
 		}
 	}
 	if !strings.Contains(up.out, "cluster: demo") || !strings.Contains(up.out, "errors: ") {
-		t.Error("up did not end with the status")
+		t.Error("up did not print the status")
+	}
+	if !regexp.MustCompile(`\nhttps://127\.\S+/enter#\w+\n$`).MatchString(up.out) {
+		t.Error("up did not end with a link to the web console")
 	}
 	// On a busy machine a lease renewal may be late at that moment, which status reports.
 	for begin, out := time.Now(), up.out; !strings.Contains(out, "errors: no known problems"); out = d.adm("status").out {
