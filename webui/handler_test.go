@@ -139,11 +139,13 @@ func TestLoginForm(t *testing.T) {
 		t.Errorf("the login sets %v: %v", w.Header(), err)
 	}
 	w = submit(`"><img src=x>`, "/")
-	if page := w.Body.String(); w.Code != 403 || !strings.Contains(page, "&lt;img src=x&gt;") || !strings.Contains(page, "&lt;i&gt;wrong") ||
+	if page := w.Body.String(); w.Code != 403 || !strings.Contains(page, "&lt;img src=x&gt;") ||
+		!strings.Contains(page, "&lt;i&gt;wrong") ||
 		strings.Contains(page, "hunter") {
 		t.Errorf("the failed login has status %d and the page\n%s", w.Code, page)
 	}
-	for _, next := range []string{"", "https://other.example", "//other.example", `/\other.example`, `/./\other.example`, "/\t/other.example"} {
+	for _, next := range []string{"", "https://other.example", "//other.example", `/\other.example`,
+		`/./\other.example`, "/\t/other.example"} {
 		if got := localPath(next); got != "/" {
 			t.Errorf("the login continues at %q", got)
 		}

@@ -59,7 +59,8 @@ node, on port 7426.
 Without --user, the person also chooses the name of a new user, who is an
 administrator unless you give --role. With the name of an existing user, the
 link replaces that user's password. Treat the link like a password.`
-	c.Example = "  clusteradm web link\n  clusteradm web link --user ann --role operator --valid 1d\n  clusteradm web link --user ann"
+	c.Example = "  clusteradm web link\n  clusteradm web link --user ann --role operator --valid 1d\n" +
+		"  clusteradm web link --user ann"
 	f := c.Flags()
 	f.StringVar(&q.User, "user", "", "set the password of this user, and create the user if it does not exist")
 	f.StringVar(&role, "role", "", "role of the new user: viewer, operator or admin")
@@ -250,7 +251,8 @@ func (a *app) deleteVerb(use, short, prefix, suffix string) *cobra.Command {
 
 func (a *app) webNameCmd() *cobra.Command {
 	var node string
-	add := a.verb("add NAME", "Accept a host name in the address of the web console", func(ctx context.Context, args []string) error {
+	add := a.verb("add NAME", "Accept a host name in the address of the web console", func(ctx context.Context,
+		args []string) error {
 		d, err := post[api.Done](ctx, a, api.PathWebNames, api.WebName{Name: args[0], Node: node})
 		if err != nil {
 			return err

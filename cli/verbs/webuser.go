@@ -45,7 +45,8 @@ func (a *app) webUserCmd() *cobra.Command {
 	logout := a.deleteVerb("logout NAME", "Close all sessions of a user", api.PathWebUsers, "/sessions")
 	resetTOTP := a.deleteVerb("reset-totp NAME", "Delete the second factor of a user who has lost the device",
 		api.PathWebUsers, "/totp")
-	remove := a.deleteVerb("remove NAME", "Delete the password, the second factor and the sessions of a user", api.PathWebUsers, "")
+	remove := a.deleteVerb("remove NAME", "Delete the password, the second factor and the sessions of a user",
+		api.PathWebUsers, "")
 	remove.Long = `Delete the password, the second factor and the sessions of a user, who can then
 no longer log in to the web console. The user keeps its role and its
 certificates. "user remove" deletes those too.`

@@ -135,7 +135,8 @@ func (u *Users) namedLogin(r *http.Request) (string, records.Login, error) {
 	name := r.PathValue("name")
 	login, ok := u.loginOf(name)
 	if !ok {
-		return name, login, api.Errorf(api.CodeNotFound, "clusteradm web user list", "user %q has no login to the web console", name)
+		return name, login, api.Errorf(api.CodeNotFound, "clusteradm web user list",
+			"user %q has no login to the web console", name)
 	}
 	return name, login, nil
 }

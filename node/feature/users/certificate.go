@@ -142,7 +142,8 @@ func (s *certificateStore) load(files api.WebCertificateSet) (*keyPair, error) {
 	for _, file := range clusterKeys {
 		if other, err := readPEM(file); err == nil {
 			if _, err := tls.X509KeyPair(cert, other); err == nil {
-				return nil, fmt.Errorf("load %s: this is one of the cluster's keys, which the web worker must not have", files.KeyFile)
+				return nil,
+					fmt.Errorf("load %s: this is one of the cluster's keys, which the web worker must not have", files.KeyFile)
 			}
 		}
 	}

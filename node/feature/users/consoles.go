@@ -184,7 +184,8 @@ func (u *Users) nameAdd(r *http.Request) (any, error) {
 	}
 	_, err = hostNames.Update(r.Context(), u, func(all *map[string]string) error {
 		if _, exists := (*all)[name]; !exists && len(*all) >= maxNames {
-			return api.Errorf(api.CodeRefused, "clusteradm web name remove NAME", "the web console already has %d names", maxNames)
+			return api.Errorf(api.CodeRefused, "clusteradm web name remove NAME",
+				"the web console already has %d names", maxNames)
 		}
 		fsm.InitMap(all)
 		for other, node := range *all {

@@ -245,7 +245,8 @@ func (u *Users) unlock(c *call) (any, error) {
 	}
 	if s.lock != api.WebLockMoved && s.lock != api.WebLockNoQuorum {
 		now := u.now()
-		if err := u.commit(c.Context(), change{Extend: &records.SessionExtend{ID: s.id, Verified: now, Active: now}}); err != nil {
+		if err := u.commit(c.Context(), change{Extend: &records.SessionExtend{ID: s.id, Verified: now,
+			Active: now}}); err != nil {
 			return nil, err
 		}
 		return u.useToken(c, c.token)

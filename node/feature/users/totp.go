@@ -58,7 +58,8 @@ func (u *Users) verifyCode(ctx context.Context, user string, login records.Login
 		return 0, nil
 	}
 	if code == "" {
-		return 0, api.Errorf(api.CodeDenied, "if you have lost your device, run clusteradm web user reset-totp "+user+" on a node",
+		return 0, api.Errorf(api.CodeDenied,
+			"if you have lost your device, run clusteradm web user reset-totp "+user+" on a node",
 			"enter the one-time code from your authenticator app").WithReason(api.ReasonCodeRequired)
 	}
 	var sealed settings.Sealed

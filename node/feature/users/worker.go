@@ -190,7 +190,8 @@ func workerAccount(name string) (uid, gid int, err error) {
 	uid, uidErr := strconv.Atoi(account.Uid)
 	gid, gidErr := strconv.Atoi(account.Gid)
 	if uidErr != nil || gidErr != nil || uid == 0 || gid == 0 {
-		return 0, 0, fmt.Errorf("invalid account %s for the web worker: neither its user nor its group may be root", account.Username)
+		return 0, 0, fmt.Errorf("invalid account %s for the web worker: neither its user nor its group may be root",
+			account.Username)
 	}
 	return uid, gid, nil
 }

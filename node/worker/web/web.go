@@ -137,8 +137,9 @@ func (w *worker) newServer(ln *listener, log *connlimit.Log) (*http.Server, erro
 	// There is no WriteTimeout, because streams stay open. HTTP/2 lets any number of tabs share one
 	// connection, and its pings detect a browser that has vanished.
 	return &http.Server{Handler: handler, ConnContext: withConn, ErrorLog: stdlog.New(log, "", 0),
-		ReadHeaderTimeout: handshakeTimeout, ReadTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10,
-		HTTP2: &http.HTTP2Config{SendPingTimeout: 30 * time.Second, WriteByteTimeout: 30 * time.Second},
+		ReadHeaderTimeout: handshakeTimeout, ReadTimeout: 30 * time.Second, IdleTimeout: 2 * time.Minute,
+		MaxHeaderBytes: 32 << 10,
+		HTTP2:          &http.HTTP2Config{SendPingTimeout: 30 * time.Second, WriteByteTimeout: 30 * time.Second},
 		TLSConfig: &tls.Config{MinVersion: tls.VersionTLS12,
 			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &w.settings.Load().certificate, nil }},
 	}, nil

@@ -27,7 +27,8 @@ func TestLinksAndPasswords(t *testing.T) {
 	ann := newBrowser(t, n)
 	enter(ann, token, "ann", "too short").refused(http.StatusBadRequest, "")
 	enter(ann, token, "<b>", password).refused(http.StatusBadRequest, "")
-	if s := decode[api.WebSession](enter(ann, token, "Ann ", password)); s.User != "ann" || s.Role != api.RoleAdmin || s.Locked != "" {
+	if s := decode[api.WebSession](enter(ann, token, "Ann ", password)); s.User != "ann" || s.Role != api.RoleAdmin ||
+		s.Locked != "" {
 		t.Errorf("the first session is %+v", s)
 	}
 	other := newBrowser(t, n)
@@ -153,7 +154,8 @@ func TestEveryRoute(t *testing.T) {
 			continue
 		}
 		path := strings.NewReplacer("{", "", "}", "").Replace(r.Path)
-		anonymous.do(r.Method, path, nil, "Cookie", "__Host-blockhouse=guess").refused(http.StatusUnauthorized, api.ReasonNoSession)
+		anonymous.do(r.Method, path, nil, "Cookie", "__Host-blockhouse=guess").refused(http.StatusUnauthorized,
+			api.ReasonNoSession)
 		switch {
 		case r.Who == api.ForRoot || r.Who == api.ForOwner:
 			ann.do(r.Method, path, nil).refused(http.StatusForbidden, api.ReasonNotForBrowsers)

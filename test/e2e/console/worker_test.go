@@ -84,7 +84,8 @@ func TestWorkerLifeCycle(t *testing.T) {
 
 	pid := workerPID(n)
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil || regexp.MustCompile(`(?m)^[UG]id:.*\b0\b`).Match(status) || !strings.Contains(string(status), "CapEff:\t0000000000000000") {
+	if err != nil || regexp.MustCompile(`(?m)^[UG]id:.*\b0\b`).Match(status) ||
+		!strings.Contains(string(status), "CapEff:\t0000000000000000") {
 		t.Errorf("the worker has privileges: %v\n%s", err, status)
 	}
 	if priority, err := syscall.Getpriority(syscall.PRIO_PROCESS, pid); err != nil || priority > 20 {
@@ -92,7 +93,8 @@ func TestWorkerLifeCycle(t *testing.T) {
 	}
 	other := api.Dial(filepath.Join(n.Run, "web", "control.sock"))
 	defer other.Close()
-	if _, err := api.Post[api.Done](t.Context(), other, "/worker/ready", nil); err == nil || api.AsError(err).Code != api.CodeDenied {
+	if _, err := api.Post[api.Done](t.Context(), other, "/worker/ready", nil); err == nil ||
+		api.AsError(err).Code != api.CodeDenied {
 		t.Errorf("another process uses the worker's socket: %v", err)
 	}
 	redirect, err := ann.client.Get("http://" + address(n) + "/volumes?q=a")
