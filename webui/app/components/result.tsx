@@ -12,7 +12,11 @@ import { Notice } from "./layout";
 /** NextStep shows the server's advice, which is either a command or a sentence. */
 export function NextStep({ text }: { text: string | undefined }) {
   if (!text) return null;
-  return /^(clusteradm|clusterd|systemctl|journalctl) /.test(text) ? <Command text={text} /> : <p>{sentence(text)}</p>;
+  return /^(clusteradm|clusterd|systemctl|journalctl) /.test(text) ? (
+    <Command label="Next step" text={text} />
+  ) : (
+    <p>{sentence(text)}</p>
+  );
 }
 
 /** ErrorNotice shows what has failed, why, and what to do next. */

@@ -1,7 +1,7 @@
 // One node: its state, whether it can be stopped, its portals, its volumes and its performance.
 
 import * as actions from "../actions";
-import type { Node, NodeDrain, Obstacle, Portal, Volume } from "../api.gen";
+import type { Node, NodeCapacity, NodeDrain, Obstacle, Portal, Volume } from "../api.gen";
 import { Forecast, Performance, RateStats, useHistory } from "../charts/performance";
 import { ActionButton, ActionMenu, type MenuEntry } from "../components/action";
 import { Icon } from "../components/icon";
@@ -11,7 +11,7 @@ import { Badge, Meter, None, Tags, Time, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { anyOf } from "../data/topic";
-import { bytes, count, duration, plural, sentence } from "../format";
+import { bytes, count, duration, isSet, plural, sentence } from "../format";
 import { href, navigate } from "../router";
 import { NodeBadge } from "../topology/diagram";
 import { type Impact, impactOf } from "../topology/model";
@@ -66,12 +66,20 @@ export function IfItFails({ node, impact }: { node: Node; impact: Impact | undef
 
 /** DiskSpace shows how full the filesystem of a node's replicas is. */
 export function DiskSpace({ node }: { node: Node }) {
+  // Unlike node.space, the capacity leaves out the blocks that are reserved for root, as the charts do.
+  const usage = useList<NodeCapacity>("/v1/capacity/nodes").data?.items.find((c) => c.node === node.name)?.volumes;
   if (!isStorage(node)) return <None text="no storage role" />;
-  if (!node.space) return notReported;
-  const { free, size } = node.space;
+  const space = usage ?? node.space;
+  if (!space) return notReported;
+  const { free, size } = space;
   return (
     <div class="progress">
-      <Meter label={`Used space on ${node.name}`} value={size - free} max={size} />
+      <Meter
+        label={`Used space on ${node.name}`}
+        value={size - free}
+        max={size}
+        tone={usage?.filling ? "warn" : "info"}
+      />
       <span class="small nowrap">{`${bytes(free)} free of ${bytes(size)}`}</span>
     </div>
   );
@@ -84,7 +92,7 @@ const obstacleColumns: Column<Obstacle>[] = [
     cell: (o) => (
       <>
         {sentence(o.why)}
-        <NextStep text={o.next} />
+        {!o.temporary && <NextStep text={o.next} />}
       </>
     ),
   },
@@ -96,6 +104,8 @@ function Maintenance({ node }: { node: Node }) {
     <Card title="Maintenance" flush>
       <Loaded result={result}>
         {({ safe, drained, obstacles }) => {
+          // Before a drain, only the obstacles that the drain will not remove are of interest.
+          const shown = (obstacles ?? []).filter((o) => drained || !["leader", "primary", "service"].includes(o.kind));
           if (safe) return <Notice tone="ok">You can stop this node safely now.</Notice>;
           return (
             <>
@@ -107,7 +117,8 @@ function Maintenance({ node }: { node: Node }) {
               <Table
                 label="Obstacles to stopping the node"
                 columns={obstacleColumns}
-                rows={obstacles ?? []}
+                rows={shown}
+                empty={false}
                 rowKey={(o) => `${o.kind} ${o.name} ${o.why}`}
                 pageSize={5}
               />
@@ -177,7 +188,7 @@ function Details({ node: n, impact }: { node: Node; impact: Impact | undefined }
       <Facts
         items={[
           ["If it fails", <IfItFails key="impact" node={n} impact={impact} />],
-          ["Since", <Time key="since" value={n.since} />],
+          ["Since", isSet(n.since) && <Time value={n.since} />],
           ["Reason", n.reason],
           ["Roles", <Tags key="roles" items={n.roles} />],
           ["Workers", workers.length > 0 ? <div class="progress">{workers}</div> : notReported],
@@ -217,7 +228,7 @@ function Content({ node: n }: { node: Node }) {
         <Stat
           label="Free space"
           value={n.space ? bytes(n.space.free) : notReported}
-          note={n.space ? `of ${bytes(n.space.size)}` : "not reported"}
+          note={n.space ? "for replicas" : "not reported"}
         />
         <RateStats history={history} />
       </div>

@@ -73,7 +73,7 @@ function Inventory({ summary: { nodes, volumes, space } }: { summary: Summary })
       <Stat
         label="Free space"
         value={space ? bytes(space.free) : <Unknown reason="No storage node has reported its disk to the leader." />}
-        note={space ? `of ${bytes(space.size)} on ${plural(space.nodes, "node")}` : "not reported"}
+        note={space ? `on ${plural(space.nodes, "node")}` : "not reported"}
       />
     </>
   );
@@ -143,7 +143,7 @@ function Outlook({ summary }: { summary: Summary }) {
               `${count(summary.initiators)} logged in, with ${plural(summary.sessions ?? 0, "session")}`
             ),
           ],
-          ["Tasks", running > 0 && <a href="/tasks">{count(running)} in progress</a>],
+          ["Tasks", running > 0 && <a href="/tasks">{count(running)} unfinished</a>],
         ]}
       />
     </Card>

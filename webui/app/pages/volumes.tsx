@@ -12,7 +12,7 @@ import { None, Tags, Time, Unknown } from "../components/status";
 import { type Column, ListTable } from "../components/table";
 import { toast } from "../components/toast";
 import { useGet, useList, useSummary } from "../data/hooks";
-import { anyOf } from "../data/topic";
+import { anyOf, withQuery } from "../data/topic";
 import { bytes, compact, latency, plural, sentence } from "../format";
 import { href, navigate, useParam } from "../router";
 import { replicaState } from "../topology/diagram";
@@ -37,8 +37,9 @@ function Replicas({ volume }: { volume: Volume }) {
 /** VolumeTable lists volumes with their current rates. where is a filter in addition to the user's. */
 export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where" | "tools" | "empty" | "pageSize">) {
   const [names, setNames] = useState<string[]>([]);
-  const selection = names.map((name) => `volume=${encodeURIComponent(name)}`).join("&");
-  const rates = useGet<List<VolumeRates>>(selection ? `/v1/rates?${selection}` : undefined, 10).data?.items;
+  // Unlike ?volume=, a filter does not fail if one of the volumes has just been deleted.
+  const selection = anyOf("name", names);
+  const rates = useGet<List<VolumeRates>>(selection && withQuery("/v1/rates", { q: selection }), 10).data?.items;
   const q = anyOf("volume", names);
   const disks = useList<Disk>(q && "/v1/disks", { q, fields: "volume,host" }).data?.items;
   const rate = (v: Volume) => rates?.find((r) => r.uuid === v.uuid);

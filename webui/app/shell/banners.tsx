@@ -1,10 +1,10 @@
 // The banners that say why the page is not current, and where the user can continue.
 
-import { useRef } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import type { WebSession } from "../api.gen";
 import { Notice } from "../components/layout";
 import { useSummary } from "../data/hooks";
-import { useSession } from "../data/session";
+import { refreshSession, useSession } from "../data/session";
 import { isRefusal, outage } from "../data/stream";
 import { dateTime, sentence } from "../format";
 import { useLocation } from "../router";
@@ -19,6 +19,7 @@ function OtherNodes({ session }: { session: WebSession | undefined }) {
       {others.map((peer) => (
         <a key={peer.node} class="button small" href={peer.continue + encodeURIComponent(pathname + search)}>
           Open this page on {peer.node}
+          {!peer.online && " (was offline)"}
         </a>
       ))}
     </div>
@@ -31,6 +32,10 @@ export function Banners() {
   const down = useStore(outage);
   const { data: summary, error, time } = useSummary();
   const node = session?.node ?? location.hostname;
+
+  // The links to the other nodes must be current before this node fails.
+  const nodeStates = JSON.stringify(summary?.nodes);
+  useEffect(() => void (session && refreshSession()), [nodeStates]);
 
   // The cluster state stops changing when quorum is lost, so the first stale read dates it.
   const staleSince = useRef<string | undefined>(undefined);
