@@ -77,6 +77,8 @@ func runScript(t *testing.T, name string) []byte {
 
 func TestFormsValidateAndResume(t *testing.T) { runScript(t, "forms.ts") }
 
+func TestHostsWithMissingPaths(t *testing.T) { runScript(t, "hosts.ts") }
+
 func TestCommandsSendTheSameRequests(t *testing.T) {
 	var actions []action
 	if err := json.Unmarshal(runScript(t, "run.ts"), &actions); err != nil || len(actions) == 0 {

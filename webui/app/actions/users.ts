@@ -130,7 +130,7 @@ export function closeLogin(login: api.WebLogin): Action {
     label: "Close session",
     description: "The user must log in again in that browser.",
     role: "admin",
-    steps: () => ({ args: args("web session close", [login.id]), request: del(route`/v1/web/sessions/${login.id}`) }),
+    steps: () => ({ args: args("web user close-session", [login.id]), request: del(route`/v1/web/sessions/${login.id}`) }),
     outcome: () => "The session was closed.",
   });
 }
