@@ -122,7 +122,7 @@ function diskByToken(context: DiskContext): Action {
         kind: "select",
         initial: "ext4",
         advanced: true,
-        options: choices(["ext4", "xfs"]),
+        options: [...choices(["ext4", "xfs"]), { value: "", label: "None: the volume has a filesystem" }],
         when: (v) => v.mount.trim() !== "",
       },
     ],

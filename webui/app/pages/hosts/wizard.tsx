@@ -104,7 +104,9 @@ export function DiskWizard() {
   const lists = combine(useList<Host>("/v1/hosts"), useList<Node>("/v1/nodes", { fields: "name,roles,state,drained" }));
   const [done, setDone] = useState<{ outcome: Outcome; values: Values }>();
   useEffect(() => {
-    if (done) document.querySelector("main")?.focus();
+    if (!done) return;
+    document.querySelector("main")?.focus({ preventScroll: true });
+    scrollTo(0, 0);
   }, [done]);
   return (
     <Page title="Give a host a disk" parent={{ href: "/hosts", label: "Hosts" }}>
