@@ -42,7 +42,7 @@ export function addUser(origin: string): Action {
   return define<api.WebLink>({
     title: "Add a user",
     label: "Add user",
-    description: "You get a one-time link, with which the user chooses a password.",
+    description: "You get a one-time link. The user appears in the list after choosing a password with it.",
     role: "admin",
     fields: [nameField("ann"), roleField("operator"), validField],
     steps: (v) => ({
@@ -130,7 +130,10 @@ export function closeLogin(login: api.WebLogin): Action {
     label: "Close session",
     description: "The user must log in again in that browser.",
     role: "admin",
-    steps: () => ({ args: args("web user close-session", [login.id]), request: del(route`/v1/web/sessions/${login.id}`) }),
+    steps: () => ({
+      args: args("web user close-session", [login.id]),
+      request: del(route`/v1/web/sessions/${login.id}`),
+    }),
     outcome: () => "The session was closed.",
   });
 }

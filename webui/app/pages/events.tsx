@@ -133,22 +133,32 @@ function Events() {
   );
 }
 
+function caller(e: AuditEntry) {
+  return <span class="nowrap">{e.kind === "root" ? `root on ${e.name}` : `${e.kind} ${e.name}`}</span>;
+}
+
 const auditColumns: Column<AuditEntry>[] = [
-  { header: "Time", sort: "seq", cell: (e) => <Time value={e.time} /> },
+  {
+    header: "Time",
+    sort: "seq",
+    cell: (e) => (
+      <>
+        <Time value={e.time} />
+        <div class="detail-note phone-only">{caller(e)}</div>
+      </>
+    ),
+  },
   {
     header: "Caller",
     sort: "name",
-    cell: (e) => (
-      <Detail note={e.address === "local" ? e.login && `as ${e.login}` : e.address}>
-        <span class="nowrap">{e.kind === "root" ? `root on ${e.name}` : `${e.kind} ${e.name}`}</span>
-      </Detail>
-    ),
+    optional: true,
+    cell: (e) => <Detail note={e.address === "local" ? e.login && `as ${e.login}` : e.address}>{caller(e)}</Detail>,
   },
   {
     header: "Request",
     sort: "path",
     cell: (e) => (
-      <Detail note={e.request && <code>{e.request}</code>}>
+      <Detail note={e.request && <code class="optional">{e.request}</code>}>
         {e.method} {e.path}
       </Detail>
     ),

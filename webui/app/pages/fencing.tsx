@@ -53,6 +53,27 @@ function PendingFence({ fence }: { fence: Fence }) {
   );
 }
 
+/** FencedNode offers the manual confirmation for a node that is only known to have lost its storage access. */
+function FencedNode({ node }: { node: Node }) {
+  const q = `node=${literal(node.name)} incarnation=${node.incarnation} event=fenced`;
+  const fenced = useList<FenceEvent>("/v1/fence/history", { q, sort: "-index", limit: 1 }).data?.items[0];
+  if (!fenced) return null;
+  return (
+    <Notice tone="info" title={`Node ${node.name} is fenced and has not rejoined`}>
+      <p>
+        The method {fenced.method} fenced it at <Time value={fenced.time} />.
+        {fenced.method === "target" &&
+          " Its processes may still run, so a volume or a service may wait until you confirm that it was reset."}
+      </p>
+      {fenced.method !== "manual" && (
+        <div>
+          <ActionButton action={act.confirmFence(fenced)}>Confirm that {node.name} was reset…</ActionButton>
+        </div>
+      )}
+    </Notice>
+  );
+}
+
 function PendingFences({ fences }: { fences: Fence[] }) {
   const stale = useSummary().data?.stale;
   if (fences.length > 0) return fences.map((fence) => <PendingFence key={fence.node} fence={fence} />);
@@ -64,7 +85,7 @@ function PendingFences({ fences }: { fences: Fence[] }) {
 }
 
 function Watchdog({ node: { self_fence: f } }: { node: Node }) {
-  if (!f) return <None text="–" />;
+  if (!f) return <None />;
   const tone: Tone = f.error ? "bad" : f.watchdog === "armed" ? "ok" : "off";
   return (
     <Detail note={f.error ?? (f.sbd && `SBD: ${f.sbd}`)}>
@@ -75,7 +96,7 @@ function Watchdog({ node: { self_fence: f } }: { node: Node }) {
 
 function NodeMethods({ fences }: { fences: Fence[] }) {
   const lists = combine(
-    useList<Node>("/v1/nodes", { fields: "name,state,stopped,reason,self_fence" }),
+    useList<Node>("/v1/nodes", { fields: "name,state,incarnation,stopped,self_fence" }),
     useList<FenceMethods>("/v1/fence/methods"),
   );
   const methodsOf = (n: Node) => lists.data?.[1].items.find((m) => m.node === n.name);
@@ -111,6 +132,11 @@ function NodeMethods({ fences }: { fences: Fence[] }) {
   ];
   return (
     <>
+      {lists.data?.[0].items
+        .filter((n) => n.state === "fenced" && !n.stopped)
+        .map((n) => (
+          <FencedNode key={n.name} node={n} />
+        ))}
       <Card flush>
         <Loaded result={lists}>
           {([nodes]) => <Table label="Fence methods" rows={nodes.items} columns={columns} rowKey={(n) => n.name} />}

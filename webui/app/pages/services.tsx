@@ -112,24 +112,33 @@ function Plan({ nodes }: { nodes: string[] }) {
 }
 
 const resourceColumns: Column<ServiceResource>[] = [
-  { header: "Resource", cell: (r) => <Detail note={r.type}>{r.name}</Detail> },
+  { header: "Resource", cell: (r) => <Detail note={r.type !== r.name && r.type}>{r.name}</Detail> },
   { header: "Parameters", cell: (r) => <Tags items={Object.entries(r.params ?? {}).map((p) => p.join("="))} /> },
 ];
+
+/** remedies has the action that ends the wait of a service, by Service.waits_for. */
+const remedies: Record<string, ((s: Service) => act.Action) | undefined> = {
+  person: act.releaseService,
+  start: act.startService,
+  unfreeze: act.freezeService,
+  unlock: () => act.lockServices(false),
+};
 
 function ServiceDetails({ service: s }: { service: Service }) {
   const database = s.resources?.find((r) => r.type === "mariadb" || r.type === "mysql")?.type;
   const { policy = {} } = s;
+  const remedy = remedies[s.waits_for ?? ""];
   return (
     <>
       {s.why && (
         <Notice tone={s.state === "started" ? "warn" : toneOf(s)}>
           <p>{sentence(s.why)}</p>
-          {s.waits_for === "fence" && <a href="/fencing">Open Fencing</a>}
-          {s.waits_for === "person" && (
+          {remedy && (
             <div>
-              <ActionButton action={act.releaseService(s)} />
+              <ActionButton action={remedy(s)} />
             </div>
           )}
+          {(s.waits_for === "fence" || s.waits_for === "person") && <a href="/fencing">Open Fencing</a>}
           <NextStep text={s.next} />
         </Notice>
       )}

@@ -14,7 +14,7 @@ import { literal } from "../data/topic";
 import { plural } from "../format";
 import { href, navigate } from "../router";
 import { SessionTable } from "./hosts/sessions";
-import { Detail, LinkTo, menuColumn, ResultTable } from "./parts";
+import { Detail, Links, LinkTo, menuColumn, ResultTable } from "./parts";
 
 const tabs = [
   { href: "/targets", label: "Targets" },
@@ -48,8 +48,12 @@ const targetColumns: Column<Target>[] = [
       </Detail>
     ),
   },
-  { header: "LUNs", sort: "luns", kind: "numeric", cell: (t) => t.luns?.length ?? 0 },
-  { header: "Sessions", sort: "sessions", kind: "numeric", cell: (t) => <SessionCount target={t} /> },
+  {
+    header: "Volumes",
+    sort: "luns",
+    cell: (t) => <Links page="volumes" names={[...new Set(t.luns?.map((l) => l.volume))]} />,
+  },
+  { header: "Sessions", sort: "sessions", kind: "numeric", optional: true, cell: (t) => <SessionCount target={t} /> },
   { header: "Allowed", optional: true, cell: (t) => <Access target={t} /> },
   {
     header: "CHAP",
@@ -73,7 +77,14 @@ function LUNTable({ target }: { target?: string }) {
     { header: "LUN", sort: "lun", kind: "numeric", cell: (l) => l.lun },
     ...(target
       ? []
-      : [{ header: "Target", sort: "target", cell: (l: LUN) => <LinkTo page="targets" name={l.target} /> }]),
+      : [
+          {
+            header: "Target",
+            sort: "target",
+            optional: true,
+            cell: (l: LUN) => <LinkTo page="targets" name={l.target} />,
+          },
+        ]),
     { header: "Health", sort: "state", cell: (l) => <Badge state={l.state} /> },
     {
       header: "Access",

@@ -59,11 +59,22 @@ export function SessionTable({ target, initiator }: { target?: string; initiator
   );
 }
 
+/** statusCauses explains the login status codes of RFC 7143, section 11.13.5. */
+const statusCauses: Record<string, string> = {
+  "(2/2)": "The target does not allow this initiator. Check its ACL.",
+  "(2/3)": "The target does not exist.",
+};
+
+/** refusalCause returns the cause of a refused login, in plain words if it is only a status code. */
+export function refusalCause({ cause, auth_failed: chap }: RefusedLogin): string {
+  return (!chap && statusCauses[cause.slice(-5)]) || sentence(cause);
+}
+
 const refusedColumns: Column<RefusedLogin>[] = [
   { header: "Initiator", sort: "initiator", cell: (r) => <Detail note={r.address}>{r.initiator}</Detail> },
   {
     header: "Cause",
-    cell: (r) => <Detail note={r.target ? `Target ${r.target}` : "Discovery"}>{sentence(r.cause)}</Detail>,
+    cell: (r) => <Detail note={r.target ? `Target ${r.target}` : "Discovery"}>{refusalCause(r)}</Detail>,
   },
   { header: "Attempts", sort: "count", kind: "numeric", optional: true, cell: (r) => count(r.count) },
   { header: "Latest", sort: "last", optional: true, cell: (r) => <Time value={r.last} /> },

@@ -15,6 +15,7 @@ import { href, useLocation } from "../../router";
 import { combine } from "../parts";
 import { missingPaths, targetOf } from "./model";
 import { Paths } from "./paths";
+import { refusalCause } from "./sessions";
 
 const methods: [DiskMethod, string, string][] = [
   ["token", "Linux with clusteradm", "One command attaches, formats and mounts the disk."],
@@ -83,7 +84,7 @@ function Progress({ values }: { values: Values }) {
       )}
       {refused && (
         <Notice tone="bad" title="A login was refused">
-          {sentence(refused.cause)}
+          {refusalCause(refused)}
         </Notice>
       )}
       <div class="row">

@@ -105,7 +105,7 @@ export function Cluster() {
   const conf = useGet<ClusterConfExport>("/v1/cluster-conf");
   return (
     <>
-      <Loaded result={useLive<Upgrade>("/v1/upgrade")}>
+      <Loaded result={useGet<Upgrade>("/v1/upgrade", 10)}>
         {(upgrade) => (
           <>
             <UpgradeState upgrade={upgrade} />
