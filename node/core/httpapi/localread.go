@@ -24,6 +24,10 @@ func (h localRead) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// HandleLocal registers the handler that ReadLocal calls for a GET. Read does that already, so only
+// a watchable route that is served in another way needs it.
+func (t *Router) HandleLocal(path string, h Handler) { t.reads.Handle("GET "+path, localRead(h)) }
+
 // localRequest returns the GET request for target, which is a path with a query, and its route.
 func (t *Router) localRequest(ctx context.Context, target string) (*http.Request, api.Route, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, target, http.NoBody)
@@ -42,7 +46,7 @@ func (t *Router) ReadRoute(target string) (api.Route, error) {
 	return route, err
 }
 
-// ReadLocal calls the handler that Read has registered for target, which is a path with a query.
+// ReadLocal calls the handler that is registered for target, which is a path with a query.
 // The handler runs on this node and on behalf of a viewer. No api.ListQuery is applied to its result.
 func (t *Router) ReadLocal(ctx context.Context, target string) (any, error) {
 	r, _, err := t.localRequest(ctx, target)

@@ -93,7 +93,7 @@ func (t *Router) Read(path string, h Handler) {
 		return v, err
 	}
 	t.Handle("GET "+path, t.OnLeader(true, Handler(read)))
-	t.reads.Handle("GET "+path, localRead(read))
+	t.HandleLocal(path, read)
 }
 
 // Change registers a handler that makes a change. It runs only on the leader.

@@ -70,6 +70,7 @@ func (kr *Ring) Routes(mux *httpapi.Router) {
 	mux.Handle("POST "+pathNewKeys, httpapi.Handler(kr.accept))
 	mux.Handle("POST "+pathSealingKey, httpapi.Handler(kr.sealingKeyHandler))
 	mux.Change("GET "+api.PathKeys, kr.getChange)
+	mux.HandleLocal(api.PathKeys, kr.getChange)
 	mux.Change("POST "+api.PathKeys, kr.rotate)
 }
 

@@ -98,7 +98,8 @@ func (rl *RefusedLogins) list(r *http.Request) (any, error) {
 			}
 		}
 	})
-	ctx, cancel := context.WithTimeout(r.Context(), statsTimeout)
+	// A follower that has forwarded the request waits for only two lease periods.
+	ctx, cancel := context.WithTimeout(r.Context(), min(statsTimeout, rl.Config.Times().TTL))
 	defer cancel()
 	byNode := localnode.AskAll(peers, func(peer localnode.Peer) ([]api.RefusedLogin, error) {
 		return api.Get[[]api.RefusedLogin](ctx, rl.Client(peer), pathNodeRefusals)

@@ -179,6 +179,7 @@ func tooOld(u api.Upgrade) error {
 // have these routes, so the node that receives the request reports that itself.
 func (up *upgrades) routes(mux *httpapi.Router) {
 	mux.Handle("GET "+api.PathUpgrade, httpapi.Handler(up.show))
+	mux.HandleLocal(api.PathUpgrade, up.show)
 	run := mux.OnLeader(false, httpapi.Handler(up.run))
 	mux.HandleFunc("POST "+api.PathUpgrade, func(w http.ResponseWriter, r *http.Request) {
 		if p, us := up.Leader(); !us && p.Name != "" {
