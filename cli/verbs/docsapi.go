@@ -33,7 +33,8 @@ func writeAPI(w io.Writer) error {
 	b.WriteString("# The HTTP API\n\nThe API uses JSON. Each node serves it on a Unix socket, " +
 		"and with mutual TLS on port 7420:\n\n")
 	fmt.Fprintf(&b, "```\ncurl --unix-socket %s http://clusterd%s\n```\n\n", DefaultSocket, api.PathStatus)
-	b.WriteString("Package `api` defines the request and response types. `clusteradm -o json` prints the same documents.\n\n")
+	b.WriteString("Package `api` defines the request and response types. `clusteradm -o json` prints the same documents.\n" +
+		"Every route that returns a List can [filter, sort and page](queries.md#filtering-sorting-and-paging) it.\n\n")
 	for _, c := range callers {
 		fmt.Fprintf(&b, "- **%s**: %s\n", c.who, c.text)
 	}
