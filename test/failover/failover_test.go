@@ -85,6 +85,7 @@ func (r *rig) handover(to string) {
 func TestFailover(t *testing.T) {
 	runs := testproc.Count(t, 4*len(kinds))
 	r := newRig(t, 3, 3)
+	r.openStreams()
 	gaps, judged := map[string][]time.Duration{}, map[string][]time.Duration{}
 	for i := range runs {
 		k := kinds[i%len(kinds)]

@@ -1,0 +1,416 @@
+package watch
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// fakeCluster is a backend with a real router, whose volumes a test can change.
+type fakeCluster struct {
+	*httpapi.Router
+	hub *hub
+
+	mu       sync.Mutex
+	volumes  []api.Volume
+	luns     []api.LUN
+	reads    int
+	noLeader bool
+	denied   error
+	view     uint64
+}
+
+func newFakeCluster(t testing.TB, names ...string) *fakeCluster {
+	c := &fakeCluster{Router: httpapi.NewRouter(nil)}
+	for _, name := range names {
+		c.volumes = append(c.volumes, api.Volume{Name: name})
+	}
+	c.OnLeader = func(_ bool, h http.Handler) http.Handler { return h }
+	c.Missing = func(_ *http.Request, err error) error { return err }
+	read := func(path string, h httpapi.Handler) {
+		c.Read(path, func(r *http.Request) (v any, err error) {
+			c.change(func() { c.reads++; v, err = h(r) })
+			return v, err
+		})
+	}
+	read(api.PathVolumes, func(*http.Request) (any, error) {
+		volumes := slices.Clone(c.volumes)
+		for i := range volumes {
+			volumes[i].LeaseLeft = time.Duration(c.reads)
+		}
+		return httpapi.List("VolumeList", api.Status{Index: uint64(c.reads)}, volumes), nil
+	})
+	read(api.PathVolumes+"/{name}", func(r *http.Request) (any, error) {
+		if i := slices.IndexFunc(c.volumes, func(v api.Volume) bool { return v.Name == r.PathValue("name") }); i >= 0 {
+			return c.volumes[i], nil
+		}
+		return nil, api.Errorf(api.CodeNotFound, "", "not found")
+	})
+	read(api.PathLUNs, func(*http.Request) (any, error) { return httpapi.List("LUNList", api.Status{}, c.luns), nil })
+	read(api.PathAccounts, func(*http.Request) (any, error) { return api.List[api.Account]{}, nil })
+	c.Serve(api.Routes)
+
+	c.hub = newHub(c, func(*http.Request) (err error) { c.change(func() { err = c.denied }); return err })
+	var wg sync.WaitGroup
+	wg.Go(func() { c.hub.run(t.Context()) })
+	t.Cleanup(wg.Wait)
+	return c
+}
+
+func (c *fakeCluster) change(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+func (c *fakeCluster) readCount() (n int) { c.change(func() { n = c.reads }); return n }
+func (c *fakeCluster) phase() (p phase)   { c.change(func() { p.view = c.view }); return p }
+
+func (c *fakeCluster) readLeader(ctx context.Context, target string, _ api.Route) (any, error) {
+	var noLeader bool
+	if c.change(func() { noLeader = c.noLeader }); noLeader {
+		return nil, errNoLeader
+	}
+	return c.ReadLocal(ctx, target)
+}
+
+// pipeWriter is a response without any buffer, so that a client that does not read blocks the server.
+type pipeWriter struct{ net.Conn }
+
+func (pipeWriter) Header() http.Header { return http.Header{} }
+func (pipeWriter) WriteHeader(int)     {}
+func (pipeWriter) Flush()              {}
+
+// client is one stream.
+type client struct {
+	conn  net.Conn
+	ended chan struct{}
+	stop  func()
+
+	mu     sync.Mutex
+	id     string
+	events []api.WatchEvent
+}
+
+// connect opens a stream whose client does not read yet.
+func (c *fakeCluster) connect(t *testing.T, resume string, topics ...string) *client {
+	ctx, cancel := context.WithCancel(t.Context())
+	r := httptest.NewRequestWithContext(ctx, "GET", "/?"+url.Values{"topic": topics}.Encode(), nil)
+	r.Header.Set("Last-Event-ID", resume)
+	near, far := net.Pipe()
+	cl := &client{conn: near, ended: make(chan struct{})}
+	cl.stop = func() { cancel(); _ = near.Close(); <-cl.ended }
+	t.Cleanup(cl.stop)
+	go func() {
+		defer close(cl.ended)
+		defer far.Close()
+		c.hub.ServeHTTP(pipeWriter{far}, r)
+	}()
+	return cl
+}
+
+func (c *fakeCluster) watch(t *testing.T, resume string, topics ...string) *client {
+	cl := c.connect(t, resume, topics...)
+	go cl.read(t)
+	return cl
+}
+
+func (cl *client) read(t *testing.T) {
+	for lines := bufio.NewScanner(cl.conn); lines.Scan(); {
+		cl.mu.Lock()
+		switch name, value, _ := strings.Cut(lines.Text(), ": "); name {
+		case "id":
+			cl.id = value
+		case "data":
+			var e api.WatchEvent
+			if err := json.Unmarshal([]byte(value), &e); err != nil {
+				t.Error(err)
+			}
+			cl.events = append(cl.events, e)
+		}
+		cl.mu.Unlock()
+	}
+}
+
+// expect lets some time pass, and compares the events other than heartbeats with their descriptions.
+func (cl *client) expect(t *testing.T, wait time.Duration, want ...string) (heartbeats int) {
+	t.Helper()
+	time.Sleep(wait)
+	synctest.Wait()
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	var got []string
+	for _, e := range cl.events {
+		if e.Type == api.WatchHeartbeat {
+			heartbeats++
+		} else {
+			got = append(got, describe(e))
+		}
+	}
+	if cl.events = nil; !slices.Equal(got, want) {
+		t.Fatalf("got the events %q, want %q", got, want)
+	}
+	return heartbeats
+}
+
+func describe(e api.WatchEvent) string {
+	text := string(e.Type)
+	if e.Keys != nil {
+		text += " keys=" + strings.Join(e.Keys, ",")
+	}
+	for _, row := range e.Rows {
+		text += " " + row.Key
+	}
+	if e.Total > 0 {
+		text += fmt.Sprint(" total=", e.Total)
+	}
+	if e.Error != nil {
+		text += " " + string(e.Error.Code)
+	}
+	if e.Stale {
+		text += " stale"
+	}
+	return text
+}
+
+func (cl *client) hasEnded() bool {
+	synctest.Wait()
+	select {
+	case <-cl.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+func TestOnlyChangesOfThePageAreSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "a", "b", "c")
+		cl := c.watch(t, "", "/v1/volumes?limit=2")
+		cl.expect(t, 0, "reload keys=a,b a b total=3")
+		c.change(func() { c.volumes[2].Size = 1 })
+		if n := cl.expect(t, 10*time.Second); n != 5 {
+			t.Errorf("%d heartbeats in 10 seconds", n)
+		}
+		c.change(func() { c.volumes[1].Size = 1 })
+		cl.expect(t, time.Second, "rows b total=3")
+		c.change(func() { c.volumes = c.volumes[1:] })
+		cl.expect(t, time.Second, "rows keys=b,c c total=2")
+		c.change(func() { c.volumes = nil })
+		cl.expect(t, time.Second, "rows keys=")
+	})
+}
+
+func TestDocumentsAndFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t)
+		cl := c.watch(t, "", "/v1/volumes/a")
+		cl.expect(t, 3*time.Second, "failure not_found")
+		c.change(func() { c.volumes = []api.Volume{{Name: "a"}} })
+		cl.expect(t, 3*time.Second, "reload")
+		c.change(func() { c.volumes[0].Size = 1 })
+		cl.expect(t, 3*time.Second, "reload")
+	})
+}
+
+func TestOneReadingServesAllStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "a")
+		var clients []*client
+		for i := range 20 {
+			clients = append(clients, c.watch(t, "", fmt.Sprint("/v1/volumes?limit=", 1+i%5)))
+		}
+		for range 50 { // reconnecting must not cause readings either
+			cl := c.watch(t, "", "/v1/volumes")
+			cl.expect(t, 200*time.Millisecond, "reload keys=a a total=1")
+			cl.stop()
+		}
+		if n := c.readCount(); n != 11 {
+			t.Errorf("%d readings in 10 seconds", n)
+		}
+		for _, cl := range clients {
+			cl.stop()
+		}
+		time.Sleep(2 * idleTime)
+		synctest.Wait()
+		c.hub.mu.Lock()
+		defer c.hub.mu.Unlock()
+		if n := c.readCount(); n != 11 || len(c.hub.topics)+len(c.hub.sources) > 0 {
+			t.Errorf("without streams: %d readings, %d topics and %d sources", n-11, len(c.hub.topics), len(c.hub.sources))
+		}
+	})
+}
+
+func TestResume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const topic, all = "/v1/volumes", "reload keys=a,b a b total=2"
+		c := newFakeCluster(t, "a", "b")
+		first := c.watch(t, "", topic)
+		first.expect(t, 0, all)
+		first.stop()
+		time.Sleep(10 * time.Second)
+		c.change(func() { c.volumes[1].Size = 1 })
+		for id, want := range map[string]string{first.id: "rows b total=2", "x" + first.id: all, first.id + "99": all} {
+			cl := c.watch(t, id, topic)
+			cl.expect(t, 0, want)
+			cl.stop()
+		}
+		other := c.watch(t, first.id, topic+"?limit=5")
+		other.expect(t, 0, all)
+		other.stop()
+		newFakeCluster(t, "a", "b").watch(t, first.id, topic).expect(t, 0, all)
+		time.Sleep(2 * idleTime)
+		c.watch(t, first.id, topic).expect(t, 0, all)
+	})
+}
+
+func TestSlowClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const topic = "/v1/volumes"
+		c := newFakeCluster(t, "a", "b")
+		fast, slow, stuck := c.watch(t, "", topic), c.connect(t, "", topic), c.connect(t, "", topic)
+		fast.expect(t, 0, "reload keys=a,b a b total=2")
+		for i := range 5 {
+			c.change(func() { c.volumes[0].Size = int64(i + 1) })
+			fast.expect(t, time.Second, "rows a total=2")
+		}
+		go slow.read(t)
+		slow.expect(t, 0, "reload keys=a,b a b total=2")
+		if time.Sleep(writeTimeout); !stuck.hasEnded() || slow.hasEnded() {
+			t.Errorf("ended: the stuck client %v, the slow client %v", stuck.hasEnded(), slow.hasEnded())
+		}
+	})
+}
+
+func TestFailoverAndLossOfQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "a")
+		cl := c.watch(t, "", "/v1/volumes")
+		cl.expect(t, 0, "reload keys=a a total=1")
+
+		// A change of the membership postpones one reading, but constant changes do not starve the stream.
+		c.change(func() { c.view++; c.volumes[0].Size = 1 })
+		cl.expect(t, time.Second)
+		c.change(func() { c.view++ })
+		cl.expect(t, time.Second, "rows a total=1")
+
+		c.change(func() { c.noLeader = true })
+		cl.expect(t, electionGrace)
+		cl.expect(t, 5*time.Second, "rows total=1 stale")
+		c.watch(t, "", "/v1/volumes/a").expect(t, 0, "reload stale")
+		c.change(func() { c.noLeader = false })
+		cl.expect(t, time.Second, "rows total=1")
+	})
+}
+
+func TestStreamEndsWithItsAuthorization(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "a")
+		cl := c.watch(t, "", "/v1/volumes")
+		cl.expect(t, 0, "reload keys=a a total=1")
+		c.change(func() { c.denied, c.volumes[0].Size = errors.New("revoked"), 1 })
+		if cl.expect(t, time.Second); !cl.hasEnded() {
+			t.Error("the stream is still open")
+		}
+	})
+}
+
+func TestInvalidRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t)
+		status := func(query string) int {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			w := httptest.NewRecorder()
+			c.hub.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "/?"+query, nil))
+			return w.Code
+		}
+		many := url.Values{}
+		for i := range api.MaxWatchTopics + 1 {
+			many.Add("topic", fmt.Sprint("/v1/volumes/v", i))
+		}
+		for _, query := range []string{"", "topics=/v1/volumes", "topic=/v1/nothing", "topic=/v1/accounts", "topic=v1/volumes",
+			"topic=/v1/volumes/../accounts", "topic=/v1/volumes%3Fsort=nothing", "topic=/v1/volumes%23x", "topic=%zz", many.Encode()} {
+			if code := status(query); code != api.CodeUsage.HTTP() {
+				t.Errorf("%.60s: status %d", query, code)
+			}
+		}
+		var last *client
+		for range maxStreams {
+			last = c.watch(t, "", "/v1/volumes")
+		}
+		synctest.Wait()
+		if code := status("topic=/v1/volumes"); code != api.CodeConflict.HTTP() {
+			t.Errorf("one stream too many: status %d", code)
+		}
+		last.stop()
+		if code := status("topic=/v1/volumes"); code != http.StatusOK {
+			t.Errorf("after another stream has ended: status %d", code)
+		}
+	})
+}
+
+// BenchmarkRound measures one reading and the events of 20 streams, with 500 volumes and 5,000 LUNs.
+// Every tenth volume changes in each round.
+func BenchmarkRound(b *testing.B) {
+	for _, text := range []string{"/v1/volumes?limit=50&sort=-health", "/v1/volumes", "/v1/luns?limit=50&q=v12", "/v1/luns"} {
+		b.Run(strings.TrimPrefix(text, "/v1/"), func(b *testing.B) {
+			c := newFakeCluster(b)
+			for i := range 500 {
+				c.volumes = append(c.volumes, api.Volume{Name: fmt.Sprint("v", i), Health: api.HealthOK, Primary: "n1",
+					Members: []api.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}})
+			}
+			for i := range 5000 {
+				iqn := fmt.Sprint("iqn.2026-11.example:t", i/10)
+				c.luns = append(c.luns, api.LUN{Target: iqn, LUN: i % 10, Volume: fmt.Sprint("v", i%500),
+					URLs: slices.Repeat([]string{"iscsi://192.0.2.1:3260/" + iqn}, 3)})
+			}
+			t, err := parseTopic(c, text)
+			if err != nil {
+				b.Fatal(err)
+			}
+			s := &source{}
+			subs := slices.Repeat([]subscription{{topic: t, source: s}}, 20)
+			round := func() (bytes int) {
+				for i := 0; i < len(c.volumes); i += 10 {
+					c.volumes[i].Epoch++
+				}
+				v, err := c.ReadLocal(b.Context(), t.target)
+				s.latest.Store(newReading(v, err, false))
+				for i := range subs {
+					event, err := c.hub.update(&subs[i])
+					if err != nil {
+						b.Fatal(err)
+					}
+					bytes = len(event)
+				}
+				return bytes
+			}
+			first, later := round(), 0
+			for b.Loop() {
+				later = round()
+			}
+			b.ReportMetric(float64(first), "B/reload")
+			b.ReportMetric(float64(later), "B/event")
+		})
+	}
+}

@@ -1,0 +1,165 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+)
+
+// watcher keeps the latest event of each topic of a stream.
+type watcher struct {
+	ended  chan struct{}
+	mu     sync.Mutex
+	latest map[string]api.WatchEvent
+}
+
+func watchTopics(t *testing.T, c *api.Client, topics ...string) *watcher {
+	w := &watcher{ended: make(chan struct{}), latest: map[string]api.WatchEvent{}}
+	go func() {
+		defer close(w.ended)
+		_, err := c.Watch(t.Context(), topics, "", func(e api.WatchEvent) error {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.latest[e.Topic] = e
+			return nil
+		})
+		if err != nil {
+			t.Errorf("watch %q: %v", topics, err)
+		}
+	}()
+	t.Cleanup(func() { <-w.ended })
+	return w
+}
+
+func (w *watcher) await(c *cluster.Cluster, topic string, ok func(api.WatchEvent) bool) {
+	c.Wait("the expected event of "+topic, 3*time.Minute, func() (bool, string) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		e, seen := w.latest[topic]
+		return seen && ok(e), cluster.JSON(e)
+	})
+}
+
+// TestReadAPI reads the summary, tasks, refused logins, pages and streams from a follower, first with
+// quorum and then without.
+func TestReadAPI(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, 3).Up()
+	leader := c.Leader()
+	others := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *cluster.Node) bool { return n == leader })
+	follower, victim := others[0], others[1]
+	world := &accessWorld{t: t, root: follower.API()}
+	for _, name := range []string{"v1", "v2", "v10"} {
+		must[api.Volume](world, api.PathVolumes, api.VolumeCreate{Name: name, Size: 1 << 20, Replicas: 3, RequestID: name})
+	}
+	read := func(path string) api.List[map[string]any] {
+		t.Helper()
+		l, err := retryIfUnknown(t, func(ctx context.Context) (api.List[map[string]any], error) {
+			return api.Get[api.List[map[string]any]](ctx, follower.API(), path)
+		})
+		if err != nil {
+			t.Fatalf("GET %s: %v", path, err)
+		}
+		return l
+	}
+
+	first := read("/v1/volumes?sort=-name&limit=2&fields=size")
+	second := read("/v1/volumes?sort=-name&fields=size&after=" + first.Next)
+	if got := fmt.Sprintln(first.Total, first.Items[1]["name"], len(first.Items[1]), second.Items[0]["name"]); got != "3 v2 2 v1\n" {
+		t.Errorf("the pages are %s and %s", cluster.JSON(first), cluster.JSON(second))
+	}
+	const audit = "/v1/audit?q=path%3D/v1/volumes&sort=-seq&limit=1"
+	if l := read(audit); len(l.Items) != 1 || l.Total < 3 || l.Next == "" {
+		t.Errorf("the page of the audit log is %s", cluster.JSON(l))
+	}
+	document, err := api.Get[api.RawBody](t.Context(), follower.API(), api.PathOpenAPI)
+	if err != nil || string(document) != api.OpenAPI() {
+		t.Errorf("the OpenAPI document has %d bytes: %v", len(document), err)
+	}
+
+	// Every watchable route has content on the leader and on a follower.
+	var lists, topics []string
+	for _, r := range api.Routes {
+		if r.Watchable() && !strings.Contains(r.Path, "{") {
+			topics = append(topics, r.Path)
+			if strings.HasPrefix(fmt.Sprintf("%T", r.Out), "api.List[") {
+				lists = append(lists, r.Path)
+			}
+		}
+	}
+	for _, n := range []*cluster.Node{leader, follower} {
+		for some := range slices.Chunk(topics, api.MaxWatchTopics) {
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+			missing := slices.Clone(some)
+			_, err := n.API().Watch(ctx, some, "", func(e api.WatchEvent) error {
+				missing = slices.DeleteFunc(missing, func(s string) bool { return s == e.Topic && e.Type == api.WatchReload })
+				if len(missing) == 0 {
+					cancel()
+				}
+				return nil
+			})
+			if cancel(); err != nil || len(missing) > 0 {
+				t.Fatalf("%s sent no content for %q: %v", n.Name, missing, err)
+			}
+		}
+	}
+
+	// A stream ends when its user is removed.
+	viewer := api.DialTLS(follower.IP+":7420", world.user("vera", api.RoleViewer).ClientTLS(time.Now, pki.Want{Role: pki.Node}))
+	defer viewer.Close()
+	revoked := watchTopics(t, viewer, audit)
+	revoked.await(c, audit, func(e api.WatchEvent) bool { return len(e.Rows) == 1 && e.Total >= 3 })
+	if _, err := api.Delete(t.Context(), follower.API(), api.PathUsers+"/vera"); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-revoked.ended:
+	case <-time.After(time.Minute):
+		t.Error("the stream of a removed user is still open")
+	}
+
+	resyncs := api.PathTasks + "?q=" + url.QueryEscape("kind=resync state!=running node="+victim.Name)
+	w := watchTopics(t, follower.API(), api.PathSummary, api.PathRefusedLogins, resyncs)
+	closed := must[api.Target](world, api.PathTargets, api.TargetCreate{Name: "closed", IfNotExists: true})
+	const stranger = "iqn.2026-11.test:stranger"
+	c.Wait("a refused login is listed", 3*time.Minute, func() (bool, string) {
+		if _, err := initiator.Login(t.Context(), victim.IP+":3260", closed.IQN, initiator.Config{InitiatorName: stranger}); err == nil {
+			t.Fatal("the login succeeded")
+		}
+		l := read(api.PathRefusedLogins + "?q=nodes%3D" + victim.Name)
+		return len(l.Items) == 1 && l.Items[0]["initiator"] == stranger && l.Items[0]["target"] == closed.IQN, cluster.JSON(l)
+	})
+	w.await(c, api.PathRefusedLogins, func(e api.WatchEvent) bool { return e.Total == 1 })
+
+	summary := func(ok func(api.Summary) bool) {
+		w.await(c, api.PathSummary, func(e api.WatchEvent) bool {
+			var s api.Summary
+			return json.Unmarshal(e.Document, &s) == nil && s.Stale == e.Stale && s.Volumes.Total == 3 && ok(s)
+		})
+	}
+	victim.Kill()
+	summary(func(s api.Summary) bool {
+		return !s.Stale && slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Name == victim.Name })
+	})
+	w.await(c, resyncs, func(e api.WatchEvent) bool { return e.Total == 3 && !e.Stale })
+
+	leader.Kill()
+	summary(func(s api.Summary) bool { return s.Stale && s.Health == api.HealthNoQuorum && s.Sessions == nil })
+	w.await(c, resyncs, func(e api.WatchEvent) bool { return e.Total == 3 && e.Stale })
+	for _, path := range lists {
+		if l := read(path + "?limit=1"); !l.Stale || len(l.Items) != min(1, l.Total) {
+			t.Errorf("without quorum, %s is %s", path, cluster.JSON(l))
+		}
+	}
+}
