@@ -62,7 +62,7 @@ func needsRecentPassword(route api.Route) bool {
 
 // NotForBrowsers returns the error for a request that is never allowed in the web console.
 func NotForBrowsers(node string) *api.Error {
-	return api.Errorf(api.CodeDenied, "run the command with clusteradm on "+node,
+	return api.Errorf(api.CodeDenied, "run the corresponding command in a shell on "+node,
 		"refused: this request is not allowed in the web console").WithReason(api.ReasonNotForBrowsers)
 }
 
