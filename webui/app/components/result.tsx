@@ -10,10 +10,10 @@ import { Command } from "./command";
 import { Notice } from "./layout";
 
 /** NextStep shows the server's advice, which is either a command or a sentence. */
-export function NextStep({ text }: { text: string | undefined }) {
+export function NextStep({ text, label }: { text: string | undefined; label?: string }) {
   if (!text) return null;
   return /^(clusteradm|clusterd|systemctl|journalctl) /.test(text) ? (
-    <Command label="Next step" text={text} />
+    <Command label={label} text={text} />
   ) : (
     <p>{sentence(text)}</p>
   );
@@ -26,7 +26,7 @@ export function ErrorNotice({ error, children }: { error: ErrorBody["error"]; ch
       <p role="alert" data-code={error.code} data-reason={error.reason}>
         {sentence(error.message)}
       </p>
-      <NextStep text={error.next} />
+      <NextStep label="Next step" text={error.next} />
       {children}
     </Notice>
   );

@@ -86,15 +86,10 @@ export function DiskSpace({ node }: { node: Node }) {
 }
 
 const obstacleColumns: Column<Obstacle>[] = [
-  { header: "Obstacle", cell: (o) => o.kind.replace("_", " ") },
+  { header: "Obstacle", cell: (o) => <span class="prose">{sentence(o.why)}</span> },
   {
-    header: "Details",
-    cell: (o) => (
-      <>
-        {sentence(o.why)}
-        {!o.temporary && <NextStep text={o.next} />}
-      </>
-    ),
+    header: "Next step",
+    cell: (o) => (o.temporary ? <None text="Wait for the cluster." /> : <NextStep text={o.next} />),
   },
 ];
 

@@ -1,8 +1,10 @@
 // The list of nodes: who votes, leads and serves, and what the loss of each node would cost.
 
+import { useState } from "preact/hooks";
 import * as actions from "../actions";
-import type { Node, Relocation, SelfHealing, Summary } from "../api.gen";
+import type { ForcePlan, Node, Relocation, SelfHealing, Summary } from "../api.gen";
 import { ActionButton, ActionMenu } from "../components/action";
+import { Command } from "../components/command";
 import { Card, Facts, Notice, Page } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Badge, Meter, None, Tags, Unknown } from "../components/status";
@@ -143,6 +145,40 @@ function PlacementCard({ stale }: { stale: boolean }) {
   );
 }
 
+/** ForcedQuorum previews a forced quorum. Only root on the node can force it. */
+function ForcedQuorum() {
+  // The node contacts every member to make the plan, so the page requests it only on demand.
+  const [open, setOpen] = useState(false);
+  const result = useGet<ForcePlan>(open ? "/v1/quorum/force" : undefined, 30);
+  return (
+    <Card>
+      <details class="advanced" onToggle={(event) => setOpen(event.currentTarget.open)}>
+        <summary>If the other voters are permanently lost</summary>
+        <div class="stack">
+          <Loaded result={result}>
+            {(plan) => (
+              <>
+                <Notice tone="warn">
+                  A forced quorum continues with the state of {plan.node}, and discards changes that only the lost nodes
+                  have. {sentence(plan.warning ?? "")}
+                </Notice>
+                <Facts
+                  items={[
+                    ["Must be powered off", [...(plan.lost ?? []), ...(plan.silent ?? [])].join(", ")],
+                    ["Stay in the cluster", plan.survivors?.join(", ")],
+                    ["May lose recent writes", plan.outdated?.join(", ")],
+                  ]}
+                />
+                <Command label={`Run as root on ${plan.node}`} text="clusteradm cluster force-quorum" />
+              </>
+            )}
+          </Loaded>
+        </div>
+      </details>
+    </Card>
+  );
+}
+
 function NodeList() {
   const summary = useSummary().data;
   const nodes = useList<Node>("/v1/nodes", {
@@ -154,6 +190,7 @@ function NodeList() {
       description="The machines that run clusterd and are members of the cluster."
       actions={<ActionButton primary icon="plus" action={actions.addNode()} />}
     >
+      {summary?.stale && <ForcedQuorum />}
       {nodes.data?.total === 1 && (
         <Notice tone="info" title="The cluster has only one node, so it cannot survive a failure.">
           Install Blockhouse on two more machines. Then choose Add node, which shows the command to run on each.

@@ -38,7 +38,12 @@ function useHosts(volumes: Volume[]): { hosts: HostPaths[]; more: boolean; note?
   const sessions = useList<Session>(q && "/v1/sessions", { ...query, fields: "node,target,initiator" });
   const disks = useList<Disk>(q && "/v1/disks", { ...query, fields: "host,target,initiator" });
   const none = (note: string) => ({ hosts: [], more: false, note });
-  if (!q) return none(volumes.length ? "No host has access yet." : "There are no volumes yet.");
+  if (!q)
+    return none(
+      volumes.length
+        ? `${volumes.length > 1 ? "These volumes are" : "The volume is"} not exported.`
+        : "There are no volumes yet.",
+    );
   if (stale) return none("The paths of hosts are unknown without quorum.");
   if (!sessions.data) return none(sessions.error ? `The paths are unknown: ${sessions.error.message}.` : "Loading…");
 
