@@ -1895,7 +1895,9 @@ export type ProblemCode =
   | "cluster.rebalancing"
   | "node.evacuating"
   | "schedule.failed"
-  | "schedule.overdue";
+  | "schedule.overdue"
+  | "web.unavailable"
+  | "web.certificate";
 
 /** ProblemSelector selects problems by their code and object. */
 export interface ProblemSelector {
