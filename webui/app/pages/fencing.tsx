@@ -26,6 +26,11 @@ function PendingFence({ fence }: { fence: Fence }) {
       <p>
         Its locks, journals and services are not recovered until the cluster knows that the node can no longer write.
       </p>
+      <div>
+        <ActionButton primary action={act.confirmFence(fence)}>
+          Confirm that {fence.node} was reset…
+        </ActionButton>
+      </div>
       <Facts
         items={[
           ["Lost since", <Time key="" value={fence.since} />],
@@ -44,11 +49,6 @@ function PendingFence({ fence }: { fence: Fence }) {
           ["Epoch", fence.epoch],
         ]}
       />
-      <div>
-        <ActionButton primary action={act.confirmFence(fence)}>
-          Confirm that {fence.node} was reset…
-        </ActionButton>
-      </div>
     </Notice>
   );
 }
@@ -61,9 +61,10 @@ function FencedNode({ node }: { node: Node }) {
   return (
     <Notice tone="info" title={`Node ${node.name} is fenced and has not rejoined`}>
       <p>
-        The method {fenced.method} fenced it at <Time value={fenced.time} />.
-        {fenced.method === "target" &&
-          " Its processes may still run, so a volume or a service may wait until you confirm that it was reset."}
+        It was fenced at <Time value={fenced.time} />
+        {fenced.method === "target"
+          ? " by the targets. Its processes may still run, so a volume or a service may wait until you confirm that it was reset."
+          : ` with the method ${fenced.method}.`}
       </p>
       {fenced.method !== "manual" && (
         <div>

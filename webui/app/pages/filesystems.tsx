@@ -28,13 +28,13 @@ function State({ fs, mounted }: { fs: ManagedFilesystem; mounted?: Filesystem })
 }
 
 function Blocked({ mounted }: { mounted: Filesystem[] }) {
-  const fences = useSummary().data?.fences;
+  const nodes = useSummary().data?.nodes.by_state;
   return mounted
     .filter((fs) => fs.waits?.length)
     .map((fs) => (
       <Notice key={fs.table} tone="bad" title={`I/O on ${fs.table} is blocked`}>
-        <p>The filesystem is waiting for: {fs.waits?.join("; ")}.</p>
-        {!!fences && <a href="/fencing">Open Fencing</a>}
+        <p>The filesystem is waiting for {fs.waits?.join("; ")}.</p>
+        {(nodes?.lost || nodes?.fenced) && <a href="/fencing">Open Fencing</a>}
       </Notice>
     ));
 }
@@ -66,9 +66,17 @@ const lockspaceColumns: Column<Lockspace>[] = [
   {
     header: "State",
     cell: (l) => (
-      <Detail note={l.waits?.join("; ")}>
+      <Detail
+        note={
+          l.waits && (
+            <>
+              <p>Waiting for {l.waits.join("; ")}</p>
+              <NextStep text={l.next} />
+            </>
+          )
+        }
+      >
         <Badge state={l.state} />
-        <NextStep text={l.next} />
       </Detail>
     ),
   },

@@ -201,7 +201,7 @@ function ServicePage({ name }: { name: string }) {
   const s = result.data;
   const actions = s && (
     <>
-      <ActionButton action={s.node ? act.moveService(s) : act.startService(s)} />
+      {s.state !== "lost" && <ActionButton action={s.node ? act.moveService(s) : act.startService(s)} />}
       <ActionMenu of={`service ${name}`} entries={() => entries(s, () => navigate("/services"))} />
     </>
   );

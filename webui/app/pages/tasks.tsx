@@ -6,6 +6,7 @@ import { ActionButton } from "../components/action";
 import { Card, Empty, Page } from "../components/layout";
 import { Badge, Meter, None, Time, type Tone } from "../components/status";
 import { type Column, ListTable } from "../components/table";
+import { useSummary } from "../data/hooks";
 import { byteRate, bytes, duration, sentence } from "../format";
 import { objectPage } from "../links";
 import { Detail } from "./parts";
@@ -72,6 +73,7 @@ const finishedColumns: Column<Task>[] = [
 
 /** TasksPage lists the unfinished and the latest finished tasks. */
 export function TasksPage() {
+  const stale = useSummary().data?.stale;
   const description = (
     <>
       Long-running operations. The <a href="/events/audit">audit log</a> shows who started them.
@@ -88,7 +90,10 @@ export function TasksPage() {
           rowKey={(t) => t.id}
           pageSize={25}
           empty={
-            <Empty icon="task" title="No task is in progress">
+            <Empty
+              icon="task"
+              title={stale ? "Scrubs and verifications are unknown without quorum" : "No task is in progress"}
+            >
               Resyncs, scrubs, resizes, handovers, evacuations and rebalances appear here while they run.
             </Empty>
           }
@@ -105,7 +110,7 @@ export function TasksPage() {
           rowKey={(t) => t.id}
           pageSize={25}
           empty={
-            <Empty title="There are no results yet">
+            <Empty title={stale ? "The results are unknown without quorum" : "There are no results yet"}>
               The latest scrub of each volume stays here. <a href="/settings/schedules">Schedule scrubs</a> to find
               damaged blocks early.
             </Empty>
