@@ -576,6 +576,17 @@ export interface Event {
   kind: string;
   text: string;
   data?: Record<string, unknown>;
+  /** Node is the node that recorded the event. It is set only in an EventHistory. */
+  node?: string;
+}
+
+/** EventHistory holds the recent events of all active members. */
+export interface EventHistory {
+  apiVersion: string;
+  /** Events is sorted by time, oldest first. Each event names the node that recorded it. */
+  events: Event[] | null;
+  /** Missing maps each member whose events are not included to the reason. */
+  missing?: Record<string, string>;
 }
 
 /** ExpectedVotes sets the desired number of voters: 1, 3 or 5. */
@@ -2114,6 +2125,8 @@ export interface Relocation {
    * degraded, are already moving, or have a replica on a drained node or on their own backing store.
    */
   excluded?: number;
+  /** Partial is set if a rebalance plan has reached its size limit, so another one should follow. */
+  partial?: boolean;
 }
 
 /** RelocationState is the state of a Relocation. */
@@ -3823,6 +3836,8 @@ export interface Routes {
   "POST /v1/disks": { request: DiskAttach; response: DiskGrant };
   /** host "-" is the caller; ?process=NAME detaches the disk only if that process holds it */
   "DELETE /v1/disks/{volume}/{host}": { request: undefined; response: Done };
+  /** queries all active members for their recent events, including those of former leaders */
+  "GET /v1/event-history": { request: undefined; response: EventHistory };
   "GET /v1/managed-filesystems": { request: undefined; response: List<ManagedFilesystem> };
   "GET /v1/managed-filesystems/{name}": { request: undefined; response: ManagedFilesystem };
   /** returns when the volume exists; GET reports the progress of formatting and mounting */
@@ -4132,6 +4147,7 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/disks": "readers+tokens",
   "POST /v1/disks": "hosts",
   "DELETE /v1/disks/{volume}/{host}": "hosts",
+  "GET /v1/event-history": "readers",
   "GET /v1/managed-filesystems": "readers",
   "GET /v1/managed-filesystems/{name}": "readers",
   "POST /v1/managed-filesystems": "admins",
@@ -4287,6 +4303,9 @@ export const PathDisks = "/v1/disks";
 
 /** Version is the value of apiVersion in every JSON document. */
 export const Version = "blockhouse/v1";
+
+/** PathEventHistory returns the recent events of all members. */
+export const PathEventHistory = "/v1/event-history";
 
 /** PathManagedFilesystems is the path of the GFS2 filesystems that the cluster creates and mounts. */
 export const PathManagedFilesystems = "/v1/managed-filesystems";
