@@ -24,7 +24,8 @@ func (a *app) historyCmd() *cobra.Command {
 		limit                int
 		failovers            bool
 	)
-	c = a.verb("history", "Show past latency, IOPS, throughput, capacity and failovers", func(ctx context.Context, _ []string) error {
+	const short = "Show past latency, IOPS, throughput, capacity and failovers"
+	c = a.verb("history", short, func(ctx context.Context, _ []string) error {
 		q := url.Values{"range": {period}}
 		for flag, name := range map[string]string{"volume": volume, "node": node} {
 			if name != "" {
