@@ -80,7 +80,7 @@ COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./node/core/backup ./membership/f
 # These packages start many daemons that have leases to renew. Too many of them at once starve each
 # other, so they have a queue of their own, with the longest first.
 CLUSTERS := ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
-  ./test/monitoring ./test/e2e/notify ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
+  ./test/monitoring ./test/e2e/notify ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke ./test/web
 # JOBS is the number of packages that each of the two queues tests at the same time.
 JOBS ?= 2
 # Each of these tests keeps every processor busy, so they run one after the other at the end.
@@ -179,6 +179,14 @@ ui: ## rebuild webui/dist, the web console's committed bundle; needs only Go
 .PHONY: ui-check
 ui-check: ## check the web console's types, lint it, and compare webui/dist with its source; needs npm
 	GO='$(GO)' tools/ui/check
+	tools/ui/check-tests
+
+.PHONY: screenshots
+screenshots: ## take screenshots of the web console into bin/screenshots, and update the one in the README
+	rm -rf bin/screenshots
+	BLOCKHOUSE_TIER=system BLOCKHOUSE_SCREENSHOTS='$(CURDIR)/bin/screenshots' \
+	  $(GO) test -count=1 -timeout 1h -run 'TestScreenshots$$' -v ./test/web
+	install -D -m 644 bin/screenshots/readme.png docs/images/console.png
 
 .PHONY: api
 api: ## check that the Go API of the last release still exists
@@ -259,6 +267,10 @@ bench-dlm: build ## cluster locks compared with those of etcd, three members eac
 bench-services: ## a service's downtime after the loss of its node, compared with corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']
 	$(GO) test -c -tags bench -o bin/tools/bench-services ./test/bench/services
 	BLOCKHOUSE_TIER=system bin/tools/bench-services -test.run TestBench -test.v -test.timeout 1h $(BENCHARGS)
+
+.PHONY: bench-web
+bench-web: ## the web console with 500 volumes, and its effect on failover, about 35 minutes: make bench-web [WEB_MINUTES=10] [WEB_RUNS=11]
+	$(GO) test -run '^$$' -bench '$(RUN)' -benchtime 1x -timeout 4h ./test/web
 
 .PHONY: deb
 deb: build ## build the Debian package in dist/; RELEASE=1 refuses a Go with known vulnerabilities

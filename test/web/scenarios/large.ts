@@ -1,0 +1,121 @@
+// The budgets for a cluster with 500 volumes, 5,000 LUNs and 5,000 sessions.
+
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { BrowserContext, Page } from "playwright-core";
+import * as ui from "./browser";
+import { metrics, originOf, type Suite } from "./harness";
+
+const listPages = ["/", "/volumes", "/targets", "/targets/luns", "/hosts", "/hosts/sessions", "/nodes"];
+
+/** withProfile runs a scenario in a profile with a session. The fake control process accepts any cookie. */
+function withProfile(scenario: (page: Page, profile: BrowserContext) => Promise<void>): () => Promise<void> {
+  return async () => {
+    const profile = await ui.newProfile();
+    await profile.addCookies([{ name: "__Host-blockhouse", value: "any", url: originOf("n1") }]);
+    await scenario(await profile.newPage(), profile);
+    await profile.close();
+  };
+}
+
+async function load(page: Page, path: string): Promise<void> {
+  await page.goto(originOf("n1") + path);
+  await ui.loaded(page);
+}
+
+/** large has the budgets that do not depend on the machine's speed. */
+export const large: Suite = {
+  "no page has more than 2000 elements": withProfile(async (page) => {
+    await load(page, "/");
+    for (const path of listPages) {
+      await ui.open(page, path);
+      await ui.checkNoError(page, path);
+      const elements = await page.evaluate(() => document.querySelectorAll("*").length);
+      if (elements > 2000) ui.fault(`${path} has ${elements} elements`);
+    }
+  }),
+
+  "the pager, the filter and the search reach every object": withProfile(async (page) => {
+    await load(page, "/targets/luns");
+    await page.getByText("1–50 of 5,000").waitFor();
+    await ui.button(page, "Next").click();
+    await page.getByText("51–100 of 5,000").waitFor();
+    await page.getByRole("searchbox", { name: "Filter LUNs" }).fill("t499 vol499");
+    await page.getByRole("row", { name: /^vol499 10 .*t499/ }).waitFor();
+    assert.equal(await page.getByRole("rowheader").count(), 1);
+
+    await page.getByRole("button", { name: "Search" }).click();
+    await page.getByRole("combobox", { name: "Search" }).fill("vol49");
+    await page.getByRole("option", { name: /vol490/ }).waitFor();
+  }),
+};
+
+/** budget reports a measurement, and makes the benchmark fail if it exceeds its limit. */
+function budget(unit: string, value: number, limit: number): void {
+  metrics.set(unit, value);
+  if (value > limit) ui.fault(`${value.toFixed(1)} ${unit} exceeds the budget of ${limit}`);
+}
+
+/** elapsed returns how many ms the steps take. */
+async function elapsed(steps: () => Promise<unknown>): Promise<number> {
+  const began = performance.now();
+  await steps();
+  return performance.now() - began;
+}
+
+/** largeSpeed has the benchmarks. WEB_MINUTES sets how long the traffic and the heap are watched. */
+export const largeSpeed: Suite = {
+  search: withProfile(async (page, profile) => {
+    await (await profile.newCDPSession(page)).send("Emulation.setCPUThrottlingRate", { rate: 4 });
+    const took = await elapsed(async () => {
+      await page.goto(originOf("n1"), { waitUntil: "commit" });
+      await page.waitForFunction(() => document.querySelector("[aria-keyshortcuts='/']"));
+      await page.keyboard.press("/");
+      await page.keyboard.press("v");
+      await page.waitForFunction(() => (document.activeElement as HTMLInputElement).value === "v");
+    });
+    budget("ms-to-first-key", took, 1000);
+  }),
+
+  luns: withProfile(async (page) => {
+    await load(page, "/targets");
+    budget("ms/list", await elapsed(() => ui.open(page, "/targets/luns")), 1000);
+    await page.getByRole("searchbox", { name: "Filter LUNs" }).focus();
+    const keys: number[] = [];
+    for (const key of "vol499") keys.push(await elapsed(() => page.keyboard.press(key).then(() => ui.painted(page))));
+    budget("ms/key", keys.sort((a, b) => a - b)[keys.length / 2], 100);
+    await page.waitForFunction(() => document.querySelectorAll("tbody tr").length === 10);
+  }),
+
+  busy: withProfile(async (page, profile) => {
+    const seconds = 60 * Number(process.env.WEB_MINUTES ?? 10);
+    const devtools = await profile.newCDPSession(page);
+    const heap = async () => {
+      await devtools.send("HeapProfiler.collectGarbage");
+      return (await devtools.send("Runtime.getHeapUsage")).usedSize;
+    };
+    // A stream reports its compressed size late, so this counts the bytes after decompression.
+    let bytes = 0;
+    devtools.on("Network.dataReceived", (chunk) => {
+      bytes += chunk.dataLength;
+    });
+    await devtools.send("Network.enable", { maxTotalBufferSize: 0, maxResourceBufferSize: 0 });
+    for (const [name, path] of Object.entries({ overview: "/", volumes: "/volumes" })) {
+      await load(page, path);
+      await sleep(seconds * 100);
+      const [heapBefore, bytesBefore] = [await heap(), bytes];
+      await sleep(seconds * 1000);
+      budget(`${name}-KB/s`, (bytes - bytesBefore) / 1000 / seconds, 20);
+      budget(`${name}-heap-growth-KB`, ((await heap()) - heapBefore) / 1000, 1000);
+    }
+  }),
+
+  tabs: withProfile(async (first, profile) => {
+    const tabs = [first];
+    while (tabs.length < 20) tabs.push(await profile.newPage());
+    for (const tab of tabs) await load(tab, "/volumes");
+    await sleep(10_000);
+    const stale = await Promise.all(tabs.map((tab) => ui.banner(tab).isVisible()));
+    budget("stale-tabs", stale.filter(Boolean).length, 0);
+  }),
+};
