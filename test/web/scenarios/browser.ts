@@ -153,6 +153,7 @@ export function painted(page: Page): Promise<unknown> {
 export async function loaded(page: Page): Promise<void> {
   await painted(page);
   await page.waitForFunction(
+    // biome-ignore lint/performance/useDomNodeTextContent: a collapsed section loads only when it is opened
     () => document.querySelector("h1") && !document.querySelector("main")?.innerText.includes("Loading…"),
     undefined,
     { polling: 100 },
