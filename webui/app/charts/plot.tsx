@@ -1,10 +1,11 @@
 // One time chart, drawn by uPlot, with a table that has the same values.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import uPlot from "uplot";
+import type uPlot from "uplot";
 import { Card } from "../components/layout";
 import { type Column, Table } from "../components/table";
 import { clock, dateTime, day } from "../format";
+import { Part, WithPart } from "../parts/load";
 import { useStore } from "../store";
 import { colors } from "../theme";
 
@@ -36,6 +37,8 @@ export interface ChartProps {
   empty: string;
 }
 
+const library = new Part(() => import("../parts/charts"));
+
 const dashes = { area: [], solid: [], bars: [], dashed: [6, 4], dotted: [2, 3] };
 const powersOfTwo = Array.from({ length: 63 }, (_, i) => 2 ** i);
 
@@ -45,7 +48,12 @@ function resolve(element: HTMLElement, name: string): string {
   return getComputedStyle(element).color;
 }
 
-function options(element: HTMLElement, props: () => ChartProps, onCursor: (index?: number) => void): uPlot.Options {
+function options(
+  UPlot: typeof uPlot,
+  element: HTMLElement,
+  props: () => ChartProps,
+  onCursor: (index?: number) => void,
+): uPlot.Options {
   const { lines, format, binary, floor } = props();
   const [grid, text, warn] = ["line", "muted", "warn"].map((name) => resolve(element, name));
   const style = getComputedStyle(element);
@@ -90,7 +98,7 @@ function options(element: HTMLElement, props: () => ChartProps, onCursor: (index
       ...lines.map((line): uPlot.Series => {
         const stroke = resolve(element, line.color);
         if (line.shape === "bars") {
-          return { stroke, fill: stroke, points: { show: false }, paths: uPlot.paths.bars?.({ size: [0.8, 10, 4] }) };
+          return { stroke, fill: stroke, points: { show: false }, paths: UPlot.paths.bars?.({ size: [0.8, 10, 4] }) };
         }
         // A value between two gaps has no line, so it needs a point.
         const isolated = (plot: uPlot, series: number) => {
@@ -113,7 +121,7 @@ function options(element: HTMLElement, props: () => ChartProps, onCursor: (index
   };
 }
 
-function Plot(props: ChartProps) {
+function Plot({ UPlot, ...props }: ChartProps & { UPlot: typeof uPlot }) {
   const { title, time, lines, format } = props;
   const element = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | undefined>(undefined);
@@ -125,8 +133,8 @@ function Plot(props: ChartProps) {
   useEffect(() => {
     const target = element.current;
     if (!target) return;
-    const created = new uPlot(
-      options(target, () => latest.current, setCursor),
+    const created = new UPlot(
+      options(UPlot, target, () => latest.current, setCursor),
       data(),
       target,
     );
@@ -196,9 +204,14 @@ export function Chart(props: ChartProps) {
       <span class="visually-hidden"> of {props.title}</span>
     </button>
   );
+  const plot = (
+    <WithPart part={library} what="The chart" frame={(text) => <div class="chart-pending">{text}</div>}>
+      {({ UPlot }) => <Plot UPlot={UPlot} {...props} />}
+    </WithPart>
+  );
   return (
     <Card title={props.title} actions={hasData && toggle} flush>
-      {!hasData ? <p class="chart-empty">{props.empty}</p> : table ? <Values {...props} /> : <Plot {...props} />}
+      {!hasData ? <p class="chart-empty">{props.empty}</p> : table ? <Values {...props} /> : plot}
     </Card>
   );
 }

@@ -1,0 +1,3 @@
+// The part with the chart library.
+
+export { default as UPlot } from "uplot";
