@@ -179,7 +179,6 @@ ui: ## rebuild webui/dist, the web console's committed bundle; needs only Go
 .PHONY: ui-check
 ui-check: ## check the web console's types, lint it, and compare webui/dist with its source; needs npm
 	GO='$(GO)' tools/ui/check
-	tools/ui/check-tests
 
 .PHONY: screenshots
 screenshots: ## take screenshots of the web console into bin/screenshots, and update the one in the README

@@ -1,9 +1,16 @@
 // The script of the login pages. The secret of a link follows the # of its URL, so that no proxy or
 // log sees it, and only a script can pass it on.
 
-const element = (id) => document.getElementById(id);
+/** @param {string} id */
+const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+/** @param {string} id */
+const input = (id) => /** @type {HTMLInputElement} */ (element(id));
 
-/** post sends a request of the console, and returns its response or its error. */
+/**
+ * post sends a request of the console, and returns its response or its error.
+ * @param {string} name
+ * @param {object} body
+ */
 async function post(name, body) {
   try {
     const response = await fetch(`/v1/web/${name}`, {
@@ -24,6 +31,7 @@ function takeFragment() {
   return text;
 }
 
+/** @param {{ message: string, next?: string }} error */
 function showError({ message, next }) {
   element("error-message").textContent = `${message[0].toUpperCase()}${message.slice(1)}.`;
   element("error-advice").textContent = next ? `Next: ${next}` : "";
@@ -32,19 +40,19 @@ function showError({ message, next }) {
 
 async function login() {
   if ("checkSession" in document.body.dataset && (await fetch("/v1/web/session")).ok) {
-    location.replace(element("next").value);
+    location.replace(input("next").value);
   }
 }
 
 async function enter() {
   addEventListener("hashchange", () => location.reload());
-  const token = element("token");
+  const token = input("token");
   token.value = location.hash.slice(1) || token.value;
   if (!token.value) return;
   element("token-field").hidden = true;
   const compare = () =>
-    element("repeat").setCustomValidity(
-      element("repeat").value === element("password").value ? "" : "The two passwords are not the same.",
+    input("repeat").setCustomValidity(
+      input("repeat").value === input("password").value ? "" : "The two passwords are not the same.",
     );
   element("form").addEventListener("input", compare);
 
@@ -82,4 +90,6 @@ try {
 } catch {
   // The browser blocks storage, so the system's colors apply.
 }
-await { login, enter, continue: continueSession }[document.body.dataset.page]();
+/** @type {Record<string, () => Promise<void>>} */
+const pages = { login, enter, continue: continueSession };
+await pages[document.body.dataset.page ?? ""]();
