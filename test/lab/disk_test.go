@@ -15,22 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// disksUp starts udevd and multipathd, which a host runs in addition to open-iscsi when it attaches
-// disks.
-func (g *Guest) disksUp() {
-	g.t.Helper()
-	// multipathd finds disks through udev's database. Without SYSTEMD_IGNORE_CHROOT, udevd does
-	// nothing in a chroot.
-	g.MustRun(`export SYSTEMD_IGNORE_CHROOT=1
-rm -rf /etc/multipath.conf /etc/multipath /run/systemd/system
-/lib/systemd/systemd-udevd --daemon
-udevadm trigger --subsystem-match=block --action=add
-udevadm settle -t 30
-multipathd -d -s >/run/multipathd.log 2>&1 &
-for i in $(seq 1200); do grep -q storage/multipathd /proc/net/unix && exit 0; sleep 0.05; done
-cat /run/multipathd.log; exit 1`)
-}
-
 // traces is a script that lists everything that an attached disk creates on a host.
 const traces = `set +e
 ls -d /sys/class/iscsi_session/* /dev/disk/by-id/*mpath* /sys/block/dm-* /srv/* /run/blockhouse-disks 2>/dev/null
@@ -65,7 +49,7 @@ func (l *Lab) tokens(t *testing.T, c *cluster.Cluster, br *testnet.Bridge, n int
 		}
 		h.StartInitiator("iqn.1993-08.org.debian:01:" + name)
 		h.MustRun("mkdir -p /etc/blockhouse; cp /lab/" + name + " /etc/blockhouse/host.json")
-		h.disksUp()
+		h.StartMultipath()
 	}
 	return hs
 }
@@ -180,7 +164,7 @@ func TestDiskAfterReboot(t *testing.T) {
 	br := l.Bridge("10.99.0.1/24")
 	c := twoPortals(t, l, br)
 	one := l.hosts(t, c, br, 1, 1, Config{Modules: multipathModules, Lifetime: 3 * DefaultLifetime})[0]
-	one.disksUp()
+	one.StartMultipath()
 	before := one.MustRun(traces)
 	one.MustRun(attachDB + "; echo hello >/srv/db/file; sync")
 	if out := one.MustRun(attachDB + "; clusteradm disk check"); strings.Contains(out, "new") ||
@@ -203,7 +187,7 @@ func (h *host) reboots(t *testing.T, c *cluster.Cluster) {
 	h.MustRun("tar c --one-file-system -f /lab/" + h.cfg.Name + ".tar " + kept)
 	h.Guest = h.Reboot()
 	h.start()
-	h.disksUp()
+	h.StartMultipath()
 	h.MustRun("tar xf /lab/" + h.cfg.Name + ".tar -C /")
 	h.online(c)
 }

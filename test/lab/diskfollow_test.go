@@ -102,7 +102,7 @@ func TestDiskFollowsItsVolume(t *testing.T) {
 	h := l.guests(t, br, 1, 1, Config{Modules: multipathModules, Timeout: 12 * time.Minute, Lifetime: 25 * time.Minute})[0]
 	h.StartInitiator("iqn.1993-08.org.debian:01:web1")
 	h.MustRun("mkdir -p /etc/blockhouse; cp /lab/web1 /etc/blockhouse/host.json")
-	h.disksUp()
+	h.StartMultipath()
 	h.MustRun(vendorMultipathConf + `sed -i 's/^overrides {/&\n\tfast_io_fail_tmo 1/' /etc/multipath.conf`)
 	before := h.MustRun(traces)
 

@@ -43,7 +43,7 @@ node.session.auth.password_in = another-secret
 node.session.nr_sessions = 2
 node.session.scan = manual
 X`)
-	h.disksUp()
+	h.StartMultipath()
 	before := h.MustRun(traces)
 	inSync(c, 3)
 	step("a volume with three replicas, and a host with a token")

@@ -29,6 +29,22 @@ done
 cat /run/iscsid.log; exit 1`)
 }
 
+// StartMultipath starts udevd and multipathd, which a host runs in addition to open-iscsi when it
+// attaches disks.
+func (g *Guest) StartMultipath() {
+	g.t.Helper()
+	// multipathd finds disks through udev's database. Without SYSTEMD_IGNORE_CHROOT, udevd does
+	// nothing in a chroot.
+	g.MustRun(`export SYSTEMD_IGNORE_CHROOT=1
+rm -rf /etc/multipath.conf /etc/multipath /run/systemd/system
+/lib/systemd/systemd-udevd --daemon
+udevadm trigger --subsystem-match=block --action=add
+udevadm settle -t 30
+multipathd -d -s >/run/multipathd.log 2>&1 &
+for i in $(seq 1200); do grep -q storage/multipathd /proc/net/unix && exit 0; sleep 0.05; done
+cat /run/multipathd.log; exit 1`)
+}
+
 // Discover runs a SendTargets discovery at the portal, which is an address with an optional port.
 // It returns iscsiadm's output lines, each of the form "ADDRESS:PORT,GROUP NAME".
 func (g *Guest) Discover(portal string) []string {

@@ -168,10 +168,10 @@ func (p *programs) build(pkg string) (string, error) {
 	return out, nil
 }
 
-// clean removes what was built. TestMain calls it at the end.
-func (p *programs) clean() {
-	if p.dir != "" {
-		_ = os.RemoveAll(p.dir)
+// Clean removes the binaries that the labs have built. TestMain calls it at the end.
+func Clean() {
+	if built.dir != "" {
+		_ = os.RemoveAll(built.dir)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		cluster.Clean()
-		built.clean()
+		Clean()
 		os.Exit(code)
 	}))
 }

@@ -67,7 +67,7 @@ func TestServicePoweroff(t *testing.T) {
 		}
 	})
 	h.MustRun(systemdNode)
-	h.disksUp()
+	h.StartMultipath()
 	h.MustRun(vendorMultipathConf)
 	h.MustRun(strings.Replace(unitHost, `DefaultDependencies=no\n`,
 		`DefaultDependencies=no\nWants=clusterd.service iscsid.socket blk-availability.service\n`, 1))

@@ -44,7 +44,7 @@ mount /dev/ubda /var/lib/blockhouse
 for i in 1 2 3; do echo "192.0.2.$i n$i" >>/etc/hosts; done
 ` + smallMariaDB)
 		g.StartInitiator("iqn.1993-08.org.debian:01:" + g.Name())
-		g.disksUp()
+		g.StartMultipath()
 	}
 	return b
 }
