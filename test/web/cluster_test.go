@@ -30,6 +30,8 @@ type request struct {
 	IOPS      int    `json:"iops"`
 	Initiator string `json:"initiator"`
 	Target    string `json:"target"`
+	Lines     string `json:"lines"`
+	Uneven    bool   `json:"uneven"`
 }
 
 // site is a real cluster with the hosts that use it.
@@ -45,11 +47,15 @@ func startSuite(t testing.TB, s setup, profile string) *driver {
 	t.Helper()
 	testproc.Need(t, "chromium", "node")
 	c := cluster.New(t, 3, cluster.Profile(profile), cluster.Config("[fence]\nhold_out = \"0s\"")).Up()
-	s.Bin = cluster.Bin(t)
-	for _, n := range c.Nodes {
-		s.Nodes = append(s.Nodes, nodeInfo{n.Name, "https://" + n.IP + ":7426", filepath.Join(n.Run, "clusterd.sock")})
-	}
+	s.Bin, s.Nodes = cluster.Bin(t), nodesOf(c)
 	return startDriver(t, s, (&site{Cluster: c, owner: t}).handle)
+}
+
+func nodesOf(c *cluster.Cluster) (nodes []nodeInfo) {
+	for _, n := range c.Nodes {
+		nodes = append(nodes, nodeInfo{n.Name, "https://" + n.IP + ":7426", filepath.Join(n.Run, "clusterd.sock")})
+	}
+	return nodes
 }
 
 func (s *site) handle(t testing.TB, r request) (any, error) {
@@ -108,7 +114,7 @@ func (s *site) attach(ctx context.Context, r request) error {
 	}
 	var wg sync.WaitGroup
 	if r.IOPS > 0 {
-		wg.Go(func() { s.load(s.owner.Context(), disk, r.IOPS) })
+		wg.Go(func() { s.load(s.owner.Context(), disk, r.IOPS, r.Uneven) })
 	}
 	s.owner.Cleanup(func() {
 		wg.Wait()
@@ -118,12 +124,16 @@ func (s *site) attach(ctx context.Context, r request) error {
 }
 
 // load reads and writes the first 16 MiB of a disk until ctx is done. It ignores errors, because the
-// scenarios kill nodes, and other tests verify the data.
-func (s *site) load(ctx context.Context, disk *multipath.Device, iops int) {
+// scenarios kill nodes, and other tests verify the data. An uneven load changes its rate every few
+// seconds, as that of an application does.
+func (s *site) load(ctx context.Context, disk *multipath.Device, iops int, uneven bool) {
 	tick := time.NewTicker(time.Second / time.Duration(iops))
 	defer tick.Stop()
 	block := make([]byte, 32<<10)
 	for i := 0; ctx.Err() == nil; i++ {
+		if uneven && i%(7*iops) == 0 {
+			tick.Reset(time.Duration((0.6 + rand.Float64()) * float64(time.Second) / float64(iops)))
+		}
 		began, offset := time.Now(), rand.Int64N(512)*int64(len(block))
 		if i%3 != 0 {
 			_ = disk.ReadAt(ctx, block, offset)

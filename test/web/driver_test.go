@@ -23,8 +23,11 @@ type setup struct {
 	Bin       string     `json:"bin"`
 	Nodes     []nodeInfo `json:"nodes"`
 	Routes    []route    `json:"routes"`
-	// Output is the directory for the screenshots.
+	// Output is the directory for the screenshots, or for the files that a guest needs.
 	Output string `json:"output"`
+
+	// start, if it is set, starts the browser in the network namespace of the nodes.
+	start func(testproc.Spec) *testproc.Proc
 }
 
 type nodeInfo struct {
@@ -96,7 +99,10 @@ func startDriver(t testing.TB, s setup, handle handler) *driver {
 	}
 	childIn, in := pipe()
 	out, childOut := pipe()
-	process := testproc.Start(t, testproc.Spec{Name: "browser", Args: []string{"node", "--enable-source-maps", script},
+	if s.start == nil {
+		s.start = func(spec testproc.Spec) *testproc.Proc { return testproc.Start(t, spec) }
+	}
+	process := s.start(testproc.Spec{Name: "browser", Args: []string{"node", "--enable-source-maps", script},
 		Env: []string{"NODE_PATH=" + modules, "NO_PROXY=*", "no_proxy=*"}, Stdin: childIn, ExtraFiles: []*os.File{childOut}})
 	childIn.Close()
 	childOut.Close()

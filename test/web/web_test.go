@@ -6,11 +6,13 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/lab"
 )
 
 func TestMain(m *testing.M) {
 	code := m.Run()
 	cluster.Clean()
+	lab.Clean()
 	os.Exit(code)
 }
 
@@ -30,6 +32,9 @@ func TestEveryPage(t *testing.T) {
 // TestLargeCluster checks the budgets that do not depend on time, with 500 volumes and 5,000 LUNs.
 func TestLargeCluster(t *testing.T) { startFakeSuite(t, "large").runTests(t) }
 
+// TestLoading checks the size of a cold load, and what happens if a part of the code cannot be loaded.
+func TestLoading(t *testing.T) { startFakeSuite(t, "loading").runTests(t) }
+
 // TestScreenshots is `make screenshots`.
 func TestScreenshots(t *testing.T) {
 	dir := os.Getenv("BLOCKHOUSE_SCREENSHOTS")
@@ -40,6 +45,11 @@ func TestScreenshots(t *testing.T) {
 // BenchmarkLargeCluster measures the budgets for time, traffic and memory, with 500 volumes and 5,000
 // LUNs.
 func BenchmarkLargeCluster(b *testing.B) { startFakeSuite(b, "largeSpeed").runBenchmarks(b) }
+
+// BenchmarkLostNode measures how soon the pages show that a node has lost its power.
+func BenchmarkLostNode(b *testing.B) {
+	startSuite(b, setup{Suite: "lostNodeSpeed"}, "normal").runBenchmarks(b)
+}
 
 // BenchmarkFailover compares the pause of a failover with and without open consoles.
 func BenchmarkFailover(b *testing.B) {

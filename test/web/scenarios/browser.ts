@@ -5,7 +5,7 @@ import { join } from "node:path";
 import axe from "axe-core";
 import { type Browser, type BrowserContext, chromium, type Locator, type Page } from "playwright-core";
 import type { ErrorBody, WebLink } from "../../../webui/app/api.gen";
-import { adm, originOf, patience, setup } from "./harness";
+import { adm, metrics, originOf, patience, setup, until } from "./harness";
 
 let browser: Browser;
 
@@ -17,6 +17,12 @@ export function fault(text: string): void {
   faults.add(text);
 }
 
+/** budget reports a measurement, and makes the benchmark fail if it exceeds its limit. */
+export function budget(unit: string, value: number, limit: number): void {
+  metrics.set(unit, value);
+  if (value > limit) fault(`${value.toFixed(1)} ${unit} exceeds the budget of ${limit}`);
+}
+
 /** takeFaults returns the faults since its last call. */
 export function takeFaults(): string[] {
   const found = [...faults];
@@ -24,8 +30,9 @@ export function takeFaults(): string[] {
   return found;
 }
 
-/** startBrowser starts Chromium so that it can reach only the loopback network. */
+/** startBrowser starts Chromium so that it can reach only the nodes and the loopback network. */
 export async function startBrowser(): Promise<void> {
+  const nodes = setup.nodes.map((node) => `, EXCLUDE ${new URL(node.origin).hostname}`).join("");
   browser = await chromium.launch({
     executablePath: setup.chromium,
     timeout: 5 * patience,
@@ -36,7 +43,7 @@ export async function startBrowser(): Promise<void> {
       "--no-first-run",
       "--no-proxy-server",
       "--disable-gpu",
-      "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*",
+      `--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*${nodes}`,
     ],
   });
 }
@@ -74,8 +81,10 @@ export async function newProfile(): Promise<BrowserContext> {
 }
 
 /** unwatchedProfile returns a profile for pages that are not part of the console. */
-export function unwatchedProfile(): Promise<BrowserContext> {
-  return browser.newContext({ ignoreHTTPSErrors: true });
+export async function unwatchedProfile(): Promise<BrowserContext> {
+  const profile = await browser.newContext({ ignoreHTTPSErrors: true });
+  profile.setDefaultTimeout(patience);
+  return profile;
 }
 
 /** saveEvidence saves the accessibility tree and a screenshot of each open page. */
@@ -128,10 +137,18 @@ export async function acceptLink(page: Page, name: string): Promise<void> {
   await heading(page, "Overview").waitFor();
 }
 
+/** listening waits until the console of a node accepts connections. */
+export async function listening(profile: BrowserContext, node: string): Promise<void> {
+  await until(`the console of ${node} is running`, async () =>
+    (await profile.request.get(`${originOf(node)}/login`)).ok(),
+  );
+}
+
 /** newUser creates a user, and returns a page on which that user is logged in to a node. */
 export async function newUser(name: string, role: string, node = "n1"): Promise<Page> {
   const link = await adm<WebLink>(`web link --role ${role}`, node);
   const page = await (await newProfile()).newPage();
+  await listening(page.context(), node);
   await page.goto(originOf(node) + link.path);
   await acceptLink(page, name);
   return page;
@@ -201,27 +218,36 @@ export function errorOf(within: Page | Locator): Locator {
 
 /** checkNoError reports a fault if the page shows an error instead of its content. */
 export async function checkNoError(page: Page, where: string): Promise<void> {
+  // A busy node can miss a deadline. The page must then recover by itself.
+  const passing = page.locator("[data-code=unreachable], [data-code=timeout]");
+  await until(`${where} has recovered from a slow response`, async () => (await passing.count()) === 0);
+  await loaded(page);
   for (const text of await errorOf(page).allTextContents()) fault(`${where} shows the error: ${text}`);
 }
 
 const wcag22AA = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"];
 
-async function runAxe(page: Page, where: string, scope: string, runOnly: axe.RunOnly): Promise<void> {
+async function runAxe(page: Page, where: string, scope: string, options: axe.RunOptions): Promise<void> {
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
   const found = await page.evaluate(
-    async ([include, only]) => {
+    async ([include, rules]) => {
       const engine = (window as unknown as { axe: typeof axe }).axe;
-      const { violations } = await engine.run(include, { runOnly: only, resultTypes: ["violations"], preload: false });
+      const { violations } = await engine.run(include, { ...rules, resultTypes: ["violations"], preload: false });
       return violations.map((v) => `${v.id} (${v.nodes.length}): ${v.nodes[0].html} ${v.nodes[0].failureSummary}`);
     },
-    [scope, runOnly] as const,
+    [scope, options] as const,
   );
   for (const text of found) fault(`axe on ${where}: ${text}`);
 }
 
 /** checkAccessible reports a fault for each violation of WCAG 2.2 AA within the selector scope. */
 export function checkAccessible(page: Page, where: string, scope = "html"): Promise<void> {
-  return runAxe(page, where, scope, { type: "tag", values: wcag22AA });
+  return runAxe(page, where, scope, { runOnly: wcag22AA });
+}
+
+/** checkForcedColors is checkAccessible for a page that is shown with forced colors. */
+export function checkForcedColors(page: Page, where: string): Promise<void> {
+  return runAxe(page, `${where} (forced colors)`, "html", { runOnly: wcag22AA });
 }
 
 /** checkBothThemes is checkAccessible, and also checks the rules for colors in the dark theme. */
@@ -229,7 +255,7 @@ export async function checkBothThemes(page: Page, where: string, scope = "html")
   await checkAccessible(page, where, scope);
   await page.emulateMedia({ colorScheme: "dark" });
   await painted(page);
-  await runAxe(page, `${where} (dark)`, scope, { type: "rule", values: ["color-contrast", "link-in-text-block"] });
+  await runAxe(page, `${where} (dark)`, scope, { runOnly: ["color-contrast", "link-in-text-block"] });
   await page.emulateMedia({ colorScheme: "light" });
 }
 
@@ -246,8 +272,11 @@ export function hasFocus(element: Locator): Promise<boolean> {
 
 /** tabTo presses Tab until the element has the focus. */
 export async function tabTo(element: Locator): Promise<void> {
-  const handle = await element.elementHandle();
-  for (let presses = 0; !(await handle?.evaluate((e) => e === document.activeElement)); presses++) {
+  let handle = await element.elementHandle();
+  for (let presses = 0; ; presses++) {
+    const state = await handle?.evaluate((e) => (e.isConnected ? e === document.activeElement : "replaced"));
+    if (state === true) return;
+    if (state === "replaced") handle = await element.elementHandle();
     if (presses === 80) throw new Error(`the keyboard cannot reach ${element}`);
     await element.page().keyboard.press("Tab");
   }
@@ -260,10 +289,28 @@ export async function typeInto(input: Locator, text: string): Promise<void> {
   await input.page().keyboard.insertText(text);
 }
 
+/**
+ * enter presses Enter while the page accepts changes. A page disables changes when a busy node is silent
+ * for a few seconds, so enter repeats the key if it has arrived at such a time.
+ */
+export async function enter(page: Page): Promise<void> {
+  for (let ignored = true; ignored; ) {
+    await page.locator("main:not(.stale)").waitFor();
+    const seen = await page.evaluateHandle(() => {
+      const state = { stale: false };
+      const note = () => Object.assign(state, { stale: !!document.querySelector("main.stale") });
+      addEventListener("keydown", note, { once: true, capture: true });
+      return state;
+    });
+    await page.keyboard.press("Enter");
+    ignored = (await seen.jsonValue()).stale;
+  }
+}
+
 /** press activates a button, using only the keyboard. */
 export async function press(target: Locator): Promise<void> {
   await tabTo(target);
-  await target.page().keyboard.press("Enter");
+  await enter(target.page());
 }
 
 /** Call is a request that a script in the page sends. */
@@ -291,4 +338,10 @@ export function fetchAll(page: Page, calls: Call[]): Promise<Reply[]> {
     }
     return replies;
   }, calls);
+}
+
+/** unlock gives the password again, which dangerous changes require if it was last given long ago. */
+export async function unlock(page: Page): Promise<void> {
+  const [reply] = await fetchAll(page, [{ method: "POST", path: "/v1/web/unlock", body: { password } }]);
+  if (reply.status !== 200) throw new Error(`cannot unlock the session: ${JSON.stringify(reply)}`);
 }

@@ -68,7 +68,9 @@ const access: Suite = {
     const validFor = Date.parse(link.expires) - Date.now();
     assert.ok(validFor > 5 * 60_000 && validFor <= 10 * 60_000, `the link is valid for ${validFor} ms`);
     const page = await (await ui.newProfile()).newPage();
+    await ui.listening(page.context(), "n3");
     await page.goto(link.url ?? "");
+    await page.getByText(/Your role is/).waitFor();
     await ui.checkBothThemes(page, "the page of a link");
     await ui.acceptLink(page, "admin");
     adminPage = page;
@@ -104,23 +106,6 @@ const access: Suite = {
     await page.context().close();
   },
 
-  async "a cold load has at most 6 requests and 100 KB of code"() {
-    const profile = await ui.newProfile();
-    await profile.addCookies(await (await admin("/")).context().cookies());
-    const page = await profile.newPage();
-    await page.goto(originOf("n3"));
-    await ui.loaded(page);
-    const files = await page.evaluate(() =>
-      [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
-        .map((entry) => ({ url: entry.name, bytes: (entry as PerformanceResourceTiming).encodedBodySize }))
-        .filter(({ url }) => !url.includes("/v1/")),
-    );
-    // As in tools/ui/check, the code is the scripts and the style sheets.
-    const bytes = files.filter(({ url }) => /\.(js|css)$/.test(url)).reduce((sum, file) => sum + file.bytes, 0);
-    assert.ok(files.length <= 6 && bytes > 10_000 && bytes <= 100_000, `${bytes} bytes in ${JSON.stringify(files)}`);
-    await profile.close();
-  },
-
   async "other sites can neither post to the console nor embed it"() {
     const origin = originOf("n3");
     const foreign = createServer((_, response) => {
@@ -133,7 +118,7 @@ const access: Suite = {
     try {
       await profile.addCookies(await (await admin("/")).context().cookies());
       const page = await profile.newPage();
-      await page.goto(`http://127.0.0.1:${(foreign.address() as AddressInfo).port}/`, { timeout: 0 });
+      await page.goto(`http://127.0.0.1:${(foreign.address() as AddressInfo).port}/`);
       assert.deepEqual(
         page.frames().filter((frame) => frame.url().startsWith(origin)),
         [],
@@ -157,27 +142,28 @@ const access: Suite = {
 const dailyWork: Suite = {
   async "an invalid form keeps its input and says what is wrong"() {
     const page = await admin("/volumes");
+    await allInSync();
     const [name, size] = [ui.field(page, "Name"), ui.field(page, "Size")];
     await name.fill(html);
     await size.fill("large");
-    await ui.button(page, "Create volume").click();
+    await ui.press(ui.button(page, "Create volume"));
     await page.locator("[aria-invalid=true]:focus").waitFor();
     assert.equal(await size.getAttribute("aria-invalid"), "true");
     await size.fill("16M");
-    await ui.button(page, "Create volume").click();
+    await ui.press(ui.button(page, "Create volume"));
     await ui.errorOf(page).filter({ hasText: html }).waitFor();
     assert.deepEqual([await name.inputValue(), await size.inputValue()], [html, "16M"]);
     await ui.checkBothThemes(page, "a form with an error");
 
     await name.fill("clicked");
     await ui.field(page, "Replicas").selectOption("2");
-    await ui.button(page, "Create volume").click();
+    await ui.press(ui.button(page, "Create volume"));
     await page.getByRole("rowheader", { name: "clicked" }).waitFor();
   },
 
   async "the command in a dialog does the same as the dialog"() {
     const page = await admin("/volumes");
-    await ui.button(page, "Create volume").click();
+    await ui.press(ui.button(page, "Create volume"));
     const dialog = page.getByRole("dialog", { name: "Create a volume" });
     await ui.field(dialog, "Name").fill("pasted");
     await ui.field(dialog, "Replicas").selectOption("2");
@@ -191,7 +177,9 @@ const dailyWork: Suite = {
   },
 
   async "the wizard gives a host a disk, by keyboard"() {
+    await allInSync();
     const page = await admin("/hosts/new-disk");
+    await ui.unlock(page);
     await ui.typeInto(ui.field(page, "Host"), "web1");
     await ui.typeInto(ui.field(page, "Size"), "32M");
     await ui.press(ui.button(page, "Create disk"));
@@ -211,9 +199,10 @@ const dailyWork: Suite = {
 
   async "a volume in use cannot be deleted"() {
     const page = await admin("/volumes/web1-data");
+    await ui.unlock(page);
     const { dialog, menu } = await openDeleteDialog(page, "web1-data");
     await ui.typeInto(ui.field(dialog, "Type web1-data to confirm"), "web1-data");
-    await page.keyboard.press("Enter");
+    await ui.enter(page);
     assert.match(await ui.errorOf(dialog).innerText(), /\bweb1\b(?!-)/);
     await ui.checkBothThemes(page, "a dialog with an error", "dialog");
     await page.keyboard.press("Escape");
@@ -223,6 +212,7 @@ const dailyWork: Suite = {
 
   async "the page and the server demand the name of a volume to delete"() {
     const page = await admin("/volumes/pasted");
+    await ui.unlock(page);
     const calls = [undefined, "Pasted", "clicked"].map((confirm) => ({
       method: "DELETE",
       path: "/v1/volumes/pasted",
@@ -233,11 +223,11 @@ const dailyWork: Suite = {
     const { dialog } = await openDeleteDialog(page, "pasted");
     const confirmation = ui.field(dialog, "Type pasted to confirm");
     await ui.typeInto(confirmation, "paste");
-    await page.keyboard.press("Enter");
+    await ui.enter(page);
     await confirmation.and(page.locator("[aria-invalid=true]")).waitFor();
     assert.ok((await volumeNames()).includes("pasted"));
     await ui.typeInto(confirmation, "pasted");
-    await page.keyboard.press("Enter");
+    await ui.enter(page);
     await ui.heading(page, "Volumes").waitFor();
     assert.ok(!(await volumeNames()).includes("pasted"));
   },
@@ -265,7 +255,10 @@ const dailyWork: Suite = {
     const row = page.getByRole("row", { name: /web1-data/ });
     await row.getByRole("cell", { name: /^[\d.]+\s?(µs|ms|s)$/ }).waitFor();
     await row.getByRole("link", { name: "web1-data" }).click();
-    await page.getByRole("img", { name: /^Chart: Latency\..*\d/ }).waitFor();
+    await page
+      .getByRole("img", { name: /^Chart: Latency\..*\d/ })
+      .locator("canvas")
+      .waitFor();
   },
 
   async "the main pages are accessible and fit a phone"() {
@@ -314,7 +307,8 @@ const lostNode: Suite = {
       return session.others?.length === 2;
     });
     await page.reload();
-    await ui.loaded(page);
+    await page.getByText("Served by node n3").waitFor();
+    await page.getByRole("button", { name: "Drain", disabled: false }).waitFor();
     await request({ kind: "kill", node: "n3" });
     await ui.banner(page).filter({ hasText: "n3 does not respond" }).waitFor();
     await page.getByRole("button", { name: "Drain", disabled: true }).waitFor();
@@ -335,7 +329,9 @@ const lostNode: Suite = {
     for (const size of [ui.phone, { width: 640, height: 450 }]) {
       await page.setViewportSize(size);
       await ui.painted(page);
-      const box = await page.getByRole("main").getByRole("term").filter({ hasText: "Action" }).first().boundingBox();
+      // The locator waits for a moment without the banner that a busy node can cause.
+      const action = page.locator("main:not(.stale)").getByRole("term").filter({ hasText: "Action" }).first();
+      const box = await action.boundingBox();
       if (!box || box.y + box.height > size.height) ui.fault(`the first action is at ${box?.y} of ${size.height} px`);
       await ui.checkFits(page, "the overview with problems");
     }
@@ -351,20 +347,17 @@ const lostNode: Suite = {
     const [reason, word] = [ui.field(dialog, "What did you do?"), ui.field(dialog, "Type absolutely to confirm")];
     const invalid = page.locator("[aria-invalid=true]:focus");
     await ui.typeInto(word, "absolutely");
-    await page.keyboard.press("Enter");
+    await ui.enter(page);
     await reason.and(invalid).waitFor();
     await ui.typeInto(reason, `Pulled the plug ${html}`);
     for (const wrong of ["yes", "Absolutely"]) {
       await ui.typeInto(word, wrong);
-      await page.keyboard.press("Enter");
+      await ui.enter(page);
       await word.and(invalid).waitFor();
     }
 
     // The session came from n3, so it is locked. The requests below must fail for their own reasons.
-    const [unlocked] = await ui.fetchAll(page, [
-      { method: "POST", path: "/v1/web/unlock", body: { password: ui.password } },
-    ]);
-    assert.equal(unlocked.status, 200);
+    await ui.unlock(page);
     const valid = { node, epoch, reason: "Pulled the plug", confirm: "absolutely" };
     const changes = [
       { confirm: "yes" },
@@ -380,7 +373,7 @@ const lostNode: Suite = {
     assert.equal((await pendingFence()).epoch, epoch);
 
     await ui.typeInto(word, "absolutely");
-    await page.keyboard.press("Enter");
+    await ui.enter(page);
     await page.getByText("No fence is pending.").waitFor();
     await ui.open(page, "/fencing/history");
     await page.getByRole("row").filter({ hasText: "by admin" }).filter({ hasText: html }).first().waitFor();

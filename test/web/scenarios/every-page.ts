@@ -157,7 +157,7 @@ export const everyPage: Suite = {
         await page.evaluate(() => document.getAnimations().filter((a) => a.playState === "running").length),
         0,
       );
-      // axe-core computes contrast from the style sheet's colors, which the browser has replaced here.
+      await ui.checkForcedColors(page, path);
       const unforced = await page.evaluate(() =>
         [...document.querySelectorAll("body *")]
           .filter((e) => [...e.childNodes].some((child) => child instanceof Text && child.data.trim() !== ""))

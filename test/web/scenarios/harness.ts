@@ -25,7 +25,9 @@ export type Request =
   // These cut a node's power, and start the node again.
   | { kind: "kill" | "start"; node: string }
   // A host uses its token to attach a volume through all paths, and then sends iops commands a second.
-  | { kind: "attach"; token: string; volume: string; iops?: number }
+  | { kind: "attach"; token: string; volume: string; iops?: number; uneven?: boolean }
+  // The guest of TestRealHost runs the lines in a shell. The result is their output.
+  | { kind: "paste"; lines: string }
   // An initiator logs in to one node.
   | { kind: "login"; node: string; initiator: string; target: string }
   // The result is the duration of the hosts' slowest command since the last such request, in ms.

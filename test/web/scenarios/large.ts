@@ -4,12 +4,12 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { BrowserContext, Page } from "playwright-core";
 import * as ui from "./browser";
-import { metrics, originOf, type Suite } from "./harness";
+import { originOf, type Suite } from "./harness";
 
 const listPages = ["/", "/volumes", "/targets", "/targets/luns", "/hosts", "/hosts/sessions", "/nodes"];
 
 /** withProfile runs a scenario in a profile with a session. The fake control process accepts any cookie. */
-function withProfile(scenario: (page: Page, profile: BrowserContext) => Promise<void>): () => Promise<void> {
+export function withProfile(scenario: (page: Page, profile: BrowserContext) => Promise<void>): () => Promise<void> {
   return async () => {
     const profile = await ui.newProfile();
     await profile.addCookies([{ name: "__Host-blockhouse", value: "any", url: originOf("n1") }]);
@@ -18,7 +18,8 @@ function withProfile(scenario: (page: Page, profile: BrowserContext) => Promise<
   };
 }
 
-async function load(page: Page, path: string): Promise<void> {
+/** load opens a page with a full page load. */
+export async function load(page: Page, path: string): Promise<void> {
   await page.goto(originOf("n1") + path);
   await ui.loaded(page);
 }
@@ -50,12 +51,6 @@ export const large: Suite = {
   }),
 };
 
-/** budget reports a measurement, and makes the benchmark fail if it exceeds its limit. */
-function budget(unit: string, value: number, limit: number): void {
-  metrics.set(unit, value);
-  if (value > limit) ui.fault(`${value.toFixed(1)} ${unit} exceeds the budget of ${limit}`);
-}
-
 /** elapsed returns how many ms the steps take. */
 async function elapsed(steps: () => Promise<unknown>): Promise<number> {
   const began = performance.now();
@@ -74,16 +69,16 @@ export const largeSpeed: Suite = {
       await page.keyboard.press("v");
       await page.waitForFunction(() => (document.activeElement as HTMLInputElement).value === "v");
     });
-    budget("ms-to-first-key", took, 1000);
+    ui.budget("ms-to-first-key", took, 1000);
   }),
 
   luns: withProfile(async (page) => {
     await load(page, "/targets");
-    budget("ms/list", await elapsed(() => ui.open(page, "/targets/luns")), 1000);
+    ui.budget("ms/list", await elapsed(() => ui.open(page, "/targets/luns")), 1000);
     await page.getByRole("searchbox", { name: "Filter LUNs" }).focus();
     const keys: number[] = [];
     for (const key of "vol499") keys.push(await elapsed(() => page.keyboard.press(key).then(() => ui.painted(page))));
-    budget("ms/key", keys.sort((a, b) => a - b)[keys.length / 2], 100);
+    ui.budget("ms/key", keys.sort((a, b) => a - b)[keys.length / 2], 100);
     await page.waitForFunction(() => document.querySelectorAll("tbody tr").length === 10);
   }),
 
@@ -105,8 +100,8 @@ export const largeSpeed: Suite = {
       await sleep(seconds * 100);
       const [heapBefore, bytesBefore] = [await heap(), bytes];
       await sleep(seconds * 1000);
-      budget(`${name}-KB/s`, (bytes - bytesBefore) / 1000 / seconds, 20);
-      budget(`${name}-heap-growth-KB`, ((await heap()) - heapBefore) / 1000, 1000);
+      ui.budget(`${name}-KB/s`, (bytes - bytesBefore) / 1000 / seconds, 20);
+      ui.budget(`${name}-heap-growth-KB`, ((await heap()) - heapBefore) / 1000, 1000);
     }
   }),
 
@@ -116,6 +111,6 @@ export const largeSpeed: Suite = {
     for (const tab of tabs) await load(tab, "/volumes");
     await sleep(10_000);
     const stale = await Promise.all(tabs.map((tab) => ui.banner(tab).isVisible()));
-    budget("stale-tabs", stale.filter(Boolean).length, 0);
+    ui.budget("stale-tabs", stale.filter(Boolean).length, 0);
   }),
 };

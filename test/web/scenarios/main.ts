@@ -3,12 +3,25 @@
 import { closeBrowser, saveEvidence, startBrowser, takeFaults } from "./browser";
 import { mainPaths } from "./console";
 import { everyPage } from "./every-page";
-import { failoverSpeed } from "./failover";
+import { failoverSpeed, lostNodeSpeed } from "./failover";
 import { metrics, receive, type Setup, type Suite, send, setup } from "./harness";
+import { binaryAlone, realHost } from "./installed";
 import { large, largeSpeed } from "./large";
+import { loading } from "./loading";
 import { screenshots } from "./screenshots";
 
-const suites: Record<string, Suite> = { console: mainPaths, everyPage, large, largeSpeed, failoverSpeed, screenshots };
+const suites: Record<string, Suite> = {
+  console: mainPaths,
+  everyPage,
+  large,
+  loading,
+  realHost,
+  binaryAlone,
+  largeSpeed,
+  lostNodeSpeed,
+  failoverSpeed,
+  screenshots,
+};
 
 async function run(name: string): Promise<void> {
   metrics.clear();

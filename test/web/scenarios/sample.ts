@@ -18,11 +18,11 @@ esac
 `;
 
 /** attachNewHost creates a host with a token, and connects it to its volumes. */
-export async function attachNewHost(host: string, iopsByVolume: Record<string, number>): Promise<void> {
+export async function attachNewHost(host: string, iopsByVolume: Record<string, number>, uneven = false): Promise<void> {
   const volumes = Object.keys(iopsByVolume).map((volume) => `--volume ${volume}`);
   await shell(`clusteradm --timeout 2m host token create ${host} ${host}.token ${volumes.join(" ")}`);
   for (const [volume, iops] of Object.entries(iopsByVolume)) {
-    await request({ kind: "attach", token: join(setup.artifacts, `${host}.token`), volume, iops });
+    await request({ kind: "attach", token: join(setup.artifacts, `${host}.token`), volume, iops, uneven });
   }
 }
 
@@ -64,9 +64,9 @@ export async function createSample(): Promise<void> {
     adm service add reports --script ${script}
     adm volume handover web-assets
     echo $target`);
-  await attachNewHost("db1", { "orders-db": 60, "orders-wal": 15 });
-  await attachNewHost("web1", { "web-assets": 20 });
-  await attachNewHost("mx1", { mail: 5 });
+  await attachNewHost("db1", { "orders-db": 60, "orders-wal": 15 }, true);
+  await attachNewHost("web1", { "web-assets": 20 }, true);
+  await attachNewHost("mx1", { mail: 5 }, true);
   for (const { name } of setup.nodes) {
     const login = { kind: "login", node: name, initiator: "iqn.1998-01.com.vmware:esx1", target } as const;
     await until(`esx1 is logged in to ${name}`, () => request(login).then(() => true));
@@ -85,10 +85,14 @@ export async function refuseLogin(initiator: string, target: string): Promise<vo
   pdu.writeUIntBE(text.length, 5, 3);
   pdu[8] = 0x80; // the type of the ISID
   text.copy(pdu, 48);
-  const socket = connect(3260, new URL(originOf("n1")).hostname);
-  socket.write(pdu);
-  const [response] = await once(socket, "data", { signal: AbortSignal.timeout(patience) }).finally(() =>
-    socket.destroy(),
-  );
-  assert.equal(response[36], 2, "the status class must be an initiator error");
+  // Until the storage worker has applied a new target, it refuses the login for another reason.
+  await until("the target refuses the initiator", async () => {
+    const socket = connect(3260, new URL(originOf("n1")).hostname);
+    socket.write(pdu);
+    const [response] = await once(socket, "data", { signal: AbortSignal.timeout(patience) }).finally(() =>
+      socket.destroy(),
+    );
+    assert.equal(response.readUInt16BE(36), 0x0202, "the status must be an authorization failure");
+    return true;
+  });
 }

@@ -1,10 +1,10 @@
 // Screenshots of every page, for the README and for reviewing the design.
 
 import { join } from "node:path";
-import type { Page, Route } from "playwright-core";
-import type { History } from "../../../webui/app/api.gen";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Page } from "playwright-core";
 import * as ui from "./browser";
-import { adm, originOf, type Suite, setup, until } from "./harness";
+import { originOf, type Suite, setup } from "./harness";
 import { createSample, degrade } from "./sample";
 
 const looks = {
@@ -14,23 +14,6 @@ const looks = {
 } as const;
 
 let page: Page;
-
-/** withEarlierSteps replaces all but the last two steps with values near the last one, to fill the charts. */
-async function withEarlierSteps(route: Route): Promise<void> {
-  const response = await route.fetch();
-  if (!response.ok()) return route.fulfill({ response });
-  const history: History = await response.json();
-  for (const [seed, [name, values]] of Object.entries(history.series).entries()) {
-    const steps = (values ?? []) as (number | null)[];
-    const last = steps.findLastIndex((value) => value !== null);
-    const typical = steps[last] ?? 0;
-    for (let i = 0; i < last - 1; i++) {
-      const wave = 0.2 * Math.sin(i / 41 + (seed % 2)) + 0.08 * Math.sin(i / 7 + seed) + 0.05 * Math.sin(i * i + seed);
-      if (name !== "time") steps[i] = typical * (/^(used|size|provisioned)$/.test(name) ? 1 : 1 + wave);
-    }
-  }
-  await route.fulfill({ json: history });
-}
 
 /** photograph saves every page in each look, as STATE/PAGE-LOOK.png. */
 async function photograph(state: string): Promise<void> {
@@ -57,11 +40,8 @@ export const screenshots: Suite = {
   async readme() {
     page ??= await ui.newUser("admin", "admin");
     await createSample();
-    await until("the history has three steps with all hosts", async () => {
-      const steps = (await adm<History>("history --volume mail")).series.write_iops;
-      return (steps?.filter(Boolean).length ?? 0) >= 3;
-    });
-    await page.route(/\/v1\/history\b/, withEarlierSteps);
+    // The charts show at least five minutes, so the hosts must run for that long to fill them.
+    await sleep(5 * 60_000);
     await page.goto(originOf("n1"));
     await page.getByText("The cluster is healthy.").waitFor();
     await page
