@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// The audit log keeps this many entries in each of its two parts. Tokens and denied requests have a
-// part of their own, so that they cannot push out the changes that users and root have made.
+// The audit log keeps this many entries in each of its two parts. Tokens, viewers and denied requests
+// have a part of their own, so that they cannot push out the changes that users and root have made.
 const (
 	KeptUserEntries  = 10000
 	KeptOtherEntries = 5000
@@ -38,11 +38,13 @@ type AuditEntry struct {
 	Request    string    `json:"request,omitempty"`
 	Result     string    `json:"result"`
 	Reason     string    `json:"reason,omitempty"`
+	// Viewer reports that the user had the role viewer, which can only log in and change its own account.
+	Viewer bool `json:"viewer,omitempty"`
 }
 
 // byUser reports whether the entry belongs to the part of users and root.
 func (e *AuditEntry) byUser() bool {
-	return (e.Kind == KindUser || e.Kind == "root") && e.Result != "denied"
+	return (e.Kind == KindUser || e.Kind == "root") && e.Result != "denied" && !e.Viewer
 }
 
 // auditLog has the entries, oldest first. A stored entry is never modified, so readers may share

@@ -108,6 +108,13 @@ func (m *Machine) Link(id string) (Link, bool) {
 	return l, ok
 }
 
+// RollBack deletes all sessions and links for a new Raft log (machines.Cluster.RollBack), because
+// the discarded entries may have closed or used them.
+func (m *Machine) RollBack() {
+	clear(m.s.Sessions)
+	clear(m.s.Links)
+}
+
 // closeSessions closes all sessions of a user except keep.
 func (c *Console) closeSessions(user, keep string) {
 	maps.DeleteFunc(c.Sessions, func(id string, s Session) bool { return s.User == user && id != keep })

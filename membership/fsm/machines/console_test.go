@@ -111,3 +111,38 @@ func TestConsoleRules(t *testing.T) {
 	expect(fsm.ErrRefused, addLink("more", access.Link{Role: access.RoleViewer}, now))
 	expect(nil, addLink("more", access.Link{Role: access.RoleViewer}, now.Add(time.Hour)))
 }
+
+func TestRollbackClosesSessionsAndLinks(t *testing.T) {
+	t.Parallel()
+	for _, saved := range []bool{false, true} {
+		c, apply := accessCluster(t)
+		if err := errors.Join(apply(addLink("first", access.Link{Role: access.RoleAdmin}, epochStart)),
+			apply(access.LinkUse{Link: digest("first"), Password: testPassword, Open: openSession(c, "a", "ann", epochStart)}),
+			apply(addLink("second", access.Link{Role: access.RoleAdmin}, epochStart)),
+			c.RollBack(machines.Rollback{Now: epochStart, Saved: saved}, 0)); err != nil {
+			t.Fatal(err)
+		}
+		if s := consoleOf(c); len(s.Sessions)+len(s.Links) != 0 || len(s.Logins) != 1 || !s.Enabled {
+			t.Errorf("saved %t: the rollback leaves %+v", saved, s)
+		}
+	}
+}
+
+func TestViewerCannotDisplaceAuditEntries(t *testing.T) {
+	t.Parallel()
+	c, apply := accessCluster(t)
+	entries := []access.AuditEntry{{Nonce: "change", Kind: access.KindUser, Name: "ann", Result: "ok"}}
+	for i := range access.KeptUserEntries {
+		entries = append(entries, access.AuditEntry{Nonce: fmt.Sprint(i), Kind: access.KindUser, Result: "ok", Viewer: true})
+	}
+	for batch := range slices.Chunk(entries, access.MaxAuditBatch) {
+		if err := apply(access.AuditAppend{Entries: batch}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.Read(func(v machines.View) {
+		if len(v.Access.Audit(1, func(e *access.AuditEntry) bool { return e.Name == "ann" })) != 1 {
+			t.Error("the logins of a viewer have displaced the change")
+		}
+	})
+}

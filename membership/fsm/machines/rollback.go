@@ -49,6 +49,7 @@ func (c *Cluster) RollBack(r Rollback, lastIndex uint64) error {
 		c.v.Settings.RollBack(raise)
 		c.v.Services.RollBack(raise)
 		c.v.Locks.RollBack(index, raise)
+		c.v.Access.RollBack()
 		if r.RevokeReservations && !mutation.Off(mutation.RollbackRevokes) {
 			c.v.PR.Revoke(index)
 		}

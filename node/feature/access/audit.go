@@ -58,7 +58,8 @@ func (q *AuditQueue) add(r *http.Request, at Origin, doc document, failure *api.
 	e := records.AuditEntry{Nonce: rand.Text()[:12], Time: at.Clock.Wall().UTC(),
 		Kind: string(c.Principal.Kind), Name: c.Principal.Name, Credential: credentialID(c.Principal),
 		Address: localnode.WithoutPort(r.RemoteAddr), Node: at.Node,
-		Method: r.Method, Path: auditText(r.URL.RequestURI()), Request: doc.redacted(), Result: api.AuditOK}
+		Method: r.Method, Path: auditText(r.URL.RequestURI()), Request: doc.redacted(), Result: api.AuditOK,
+		Viewer: c.Principal.Role == api.RoleViewer}
 	if c.Local {
 		e.Address, e.Login = "local", loginOf(r)
 	}
