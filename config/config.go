@@ -483,7 +483,8 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 		}
 		seen[l.v] = l.key
 	}
-	if o := seen[c.Listen.Web]; o != "" && c.Listen.Web != "" {
+	// A file from before the web console may use its default port, and must stay valid.
+	if o := c.WebConflict(); o != "" && c.Listen.Web != "" {
 		bad("listen.web", "address %q is already used by %s", c.Listen.Web, o)
 	}
 	if why := advertiseProblem(c.Listen.Advertise); why != "" {

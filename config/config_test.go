@@ -48,6 +48,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"port", "name = \"n1\"\n[listen]\napi = \":0\"\n", "f:3: listen.api"},
 		{"web port", "name = \"n1\"\n[listen]\nweb = \"7426\"\n", "f:3: listen.web"},
 		{"web port in use", "name = \"n1\"\n[listen]\nweb = \":7420\"\n", "f:3: listen.web"},
+		{"web port of a portal", "name = \"n1\"\n[listen]\nweb = \":3260\"\n", "f:3: listen.web"},
+		{"web port with an address", "name = \"n1\"\n[listen]\nweb = \"192.0.2.1:7424\"\n", "f:3: listen.web"},
 		{"web idle", "name = \"n1\"\n[web]\nidle = \"13h\"\n", "f:3: web.idle"},
 		{"web session", "name = \"n1\"\n[web]\nsession = \"0s\"\n", "f:3: web.session"},
 		{"web user", "name = \"n1\"\n[web]\nuser = \"root\"\n", "f:3: web.user"},

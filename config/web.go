@@ -1,6 +1,11 @@
 package config
 
-import "time"
+import (
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+)
 
 // Web configures the web console.
 type Web struct {
@@ -24,6 +29,35 @@ func (c *Config) WebAddr() string {
 		return c.Listen.Web
 	}
 	return withPort(c.Listen.API, webPort)
+}
+
+// WebConflict returns the key of another listener that needs the port of the web console, or "".
+func (c *Config) WebConflict() string {
+	for _, l := range []struct {
+		key       string
+		addresses []string
+	}{{"listen.api", []string{c.Listen.API}}, {"listen.raft", []string{c.Listen.Raft}},
+		{"listen.gossip", []string{c.Listen.Gossip}}, {"listen.replica", []string{c.ReplicaAddr()}},
+		{"listen.locks", []string{c.LocksAddr()}}, {"listen.iscsi", c.Listen.ISCSI}} {
+		for _, address := range l.addresses {
+			if mayOverlap(c.WebAddr(), address) {
+				return l.key
+			}
+		}
+	}
+	return ""
+}
+
+// mayOverlap reports whether two listeners have the same port, unless each has its own IP address.
+func mayOverlap(a, b string) bool {
+	x, errA := netip.ParseAddrPort(a)
+	y, errB := netip.ParseAddrPort(b)
+	if errA == nil && errB == nil && !x.Addr().IsUnspecified() && !y.Addr().IsUnspecified() {
+		return x.Port() == y.Port() && x.Addr().Unmap() == y.Addr().Unmap()
+	}
+	_, portA, errA := net.SplitHostPort(a)
+	_, portB, errB := net.SplitHostPort(b)
+	return errA == nil && errB == nil && strings.TrimLeft(portA, "0") == strings.TrimLeft(portB, "0")
 }
 
 func (c *Config) checkWeb(bad func(key, format string, a ...any)) {
