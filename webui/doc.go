@@ -78,9 +78,9 @@
 // that the page has shown, and a reason.
 //
 // These requests also need a password that the user has entered within the last ten minutes:
-// POST /v1/fence/ack, /v1/volumes/{name}/force, /v1/services/{name}/release, /v1/tokens and
-// /v1/web/links; every change under /v1/users and /v1/web/users; and the requests under
-// /v1/web/totp.
+// POST /v1/fence/ack, /v1/volumes/{name}/force, /v1/services/{name}/release, /v1/tokens,
+// /v1/web/links, /v1/credentials/{id}/renew and /v1/tenants/{name}/tokens; every change under
+// /v1/users and /v1/web/users; and the requests under /v1/web/totp.
 //
 // These requests are never allowed: the routes for api.ForRoot and api.ForOwner, saving a backup,
 // GET /v1/cluster-conf?secrets=1, and the routes that issue a user's certificate. To create a user
@@ -103,6 +103,7 @@
 //	412     refused      confirm_required   The typed confirmation is missing or wrong.
 //	415     usage                           The body is not application/json.
 //	421     denied                          The host name is unknown (clusteradm web name add).
+//	429                                     The address has too many open requests. There is no body.
 //	503     no_quorum                       The cluster cannot make changes.
 //	503     unreachable                     The node's control process does not respond.
 package webui

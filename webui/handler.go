@@ -91,6 +91,12 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for name, value := range securityHeaders {
 		w.Header().Set(name, value)
 	}
+	running := &h.limits.sourceOf(addressOf(r)).running
+	defer running.Add(-1)
+	if running.Add(1) > addressRunning {
+		w.WriteHeader(http.StatusTooManyRequests) // a body would wait for a client that does not read
+		return
+	}
 	if host := hostOf(r); !h.knowsHost(host) {
 		// A page of the foreign name can read this response, so it has nothing about the cluster.
 		next := "clusteradm web name add NAME"

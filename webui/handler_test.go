@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -186,5 +187,33 @@ func TestOneAddressCannotFloodTheControlProcess(t *testing.T) {
 	}
 	if err := l.admit(t.Context(), addressOf(&http.Request{RemoteAddr: "192.0.2.1:1"})); err != nil {
 		t.Errorf("another address is refused: %v", err)
+	}
+}
+
+func TestOneAddressCannotHoldAllConnections(t *testing.T) {
+	t.Parallel()
+	var arrived, finished sync.WaitGroup
+	finish := make(chan struct{})
+	h := newTestHandler(t, func(http.ResponseWriter, *http.Request) {
+		arrived.Done()
+		<-finish
+	})
+	arrived.Add(addressRunning)
+	for range addressRunning {
+		finished.Go(func() { send(h, "GET", api.PathEvents, "", "Cookie", testCookie) })
+	}
+	arrived.Wait()
+	if w := send(h, "GET", "/login", ""); w.Code != http.StatusTooManyRequests {
+		t.Errorf("a further request has status %d", w.Code)
+	}
+	other, w := httptest.NewRequest("GET", "https://n1/login", nil), httptest.NewRecorder()
+	other.RemoteAddr = "192.0.2.2:1"
+	if h.ServeHTTP(w, other); w.Code != http.StatusOK {
+		t.Errorf("another address gets status %d", w.Code)
+	}
+	close(finish)
+	finished.Wait()
+	if w := send(h, "GET", "/login", ""); w.Code != http.StatusOK {
+		t.Errorf("after the requests have ended, the status is %d", w.Code)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -19,6 +20,9 @@ const (
 	addressBurst = 500
 	totalRate    = 500 // requests per second from all addresses
 	totalBurst   = 1000
+	// addressRunning limits the requests of one address that are in progress, including streams. It is
+	// well below the number of connections to the control process.
+	addressRunning = 256
 	// longestWait is how long a request may wait for the total rate, or for a password to be hashed.
 	longestWait = 30 * time.Second
 )
@@ -36,6 +40,7 @@ type limits struct {
 // source is what one IPv4 address or one IPv6 network may still use.
 type source struct {
 	requests *rate.Limiter
+	running  atomic.Int32
 	// hashing admits one password at a time to the common queue, so that a flood from one address
 	// delays the other addresses by only one hash.
 	hashing chan struct{}
@@ -53,7 +58,7 @@ func (l *limits) sourceOf(address netip.Addr) *source {
 	if now := time.Now(); now.Sub(l.swept) > 10*time.Second {
 		l.swept = now
 		maps.DeleteFunc(l.sources, func(_ netip.Prefix, s *source) bool {
-			return s.requests.Tokens() >= addressBurst && len(s.hashing) == 0
+			return s.requests.Tokens() >= addressBurst && len(s.hashing) == 0 && s.running.Load() == 0
 		})
 	}
 	s := l.sources[key]
