@@ -67,6 +67,8 @@ type WebStatus struct {
 	Enabled bool `json:"enabled" yaml:"enabled"`
 	// Node is the node that has responded.
 	Node string `json:"node" yaml:"node"`
+	// Stale reports that the node has no quorum, so the other nodes may no longer be as described.
+	Stale bool `json:"stale,omitempty" yaml:"stale,omitempty"`
 	// Consoles has one entry for each node that serves the console or has failed to.
 	Consoles []WebConsole `json:"consoles" yaml:"consoles"`
 	// Names lists the host names that an administrator has added.

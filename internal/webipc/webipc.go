@@ -8,6 +8,11 @@
 // the worker itself, for a login or a change to the caller's own account.
 package webipc
 
+import "time"
+
+// Heartbeat is how often the worker repeats the request Ready.
+const Heartbeat = time.Second
+
 // SocketName is the name of the control process's socket in the worker's working directory.
 const SocketName = "control.sock"
 

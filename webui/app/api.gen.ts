@@ -3605,6 +3605,8 @@ export interface WebStatus {
   enabled: boolean;
   /** Node is the node that has responded. */
   node: string;
+  /** Stale reports that the node has no quorum, so the other nodes may no longer be as described. */
+  stale?: boolean;
   /** Consoles has one entry for each node that serves the console or has failed to. */
   consoles: WebConsole[] | null;
   /** Names lists the host names that an administrator has added. */

@@ -2,6 +2,7 @@ package users
 
 import (
 	"bytes"
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -24,6 +25,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -40,6 +43,10 @@ const (
 	selfSignedLife = 800 * 24 * time.Hour
 	renewBefore    = 30 * 24 * time.Hour
 	maxPEM         = 32 << 10 // bytes
+	// expiryWarning is how long before its expiry status mentions a certificate, at most.
+	expiryWarning = 14 * 24 * time.Hour
+	// longestRead is how long the store waits for a selected file.
+	longestRead = 5 * time.Second
 )
 
 // keyPair is a valid certificate chain and its key.
@@ -62,10 +69,18 @@ func (p *keyPair) describe() api.WebCertificate {
 		Fingerprint: strings.ReplaceAll(fmt.Sprintf("% X", sha256.Sum256(p.leaf.Raw)), " ", ":")}
 }
 
+// overdue returns the time by which the certificate should have been renewed. ACME clients renew a
+// certificate when a third of its lifetime is left, which may be only two days.
+func (p *keyPair) overdue() time.Time {
+	return p.leaf.NotAfter.Add(-min(expiryWarning, p.leaf.NotAfter.Sub(p.leaf.NotBefore)/6)).UTC()
+}
+
 // certificateStore provides the TLS certificate of this node's console. It is never signed by the
 // cluster's authority, because nobody should make a browser trust that authority.
 type certificateStore struct {
 	dataDir string
+	read    func(path string) ([]byte, error) // reads a selected file
+	reads   singleflight.Group
 
 	mu         sync.Mutex
 	selfSigned *keyPair
@@ -83,10 +98,10 @@ func (s *certificateStore) write(file string, contents []byte) error {
 
 // current returns the certificate to serve. While the selected files are invalid, for example in
 // the middle of a renewal, it returns the previous certificate or a self-signed one.
-func (s *certificateStore) current(hosts []string, now time.Time) (*keyPair, api.WebCertificate, error) {
+func (s *certificateStore) current(ctx context.Context, hosts []string, now time.Time) (*keyPair, api.WebCertificate, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	problem := s.reloadSelected()
+	problem := s.reloadSelected(ctx)
 	pair := s.selected
 	if pair == nil {
 		if err := s.renewSelfSigned(hosts, now); err != nil {
@@ -101,7 +116,7 @@ func (s *certificateStore) current(hosts []string, now time.Time) (*keyPair, api
 	return pair, about, nil
 }
 
-func (s *certificateStore) reloadSelected() error {
+func (s *certificateStore) reloadSelected(ctx context.Context) error {
 	text, err := os.ReadFile(s.path(selectionFile))
 	var files api.WebCertificateSet
 	if err == nil {
@@ -114,20 +129,34 @@ func (s *certificateStore) reloadSelected() error {
 		s.selected = nil
 		return nil
 	}
-	pair, err := s.load(files)
+	pair, err := s.load(ctx, files)
 	if err == nil {
 		s.selected = pair
 	}
 	return err
 }
 
+// readSelected reads a selected file, but does not wait for long. The file may be on a shared
+// filesystem that is blocked until a tiebreak ends, and a tiebreak waits for this feature to stop.
+func (s *certificateStore) readSelected(ctx context.Context, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, longestRead)
+	defer cancel()
+	select {
+	case result := <-s.reads.DoChan(path, func() (any, error) { return s.read(path) }):
+		contents, _ := result.Val.([]byte)
+		return contents, result.Err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("read %s: the filesystem does not respond", path)
+	}
+}
+
 // load reads and validates the files.
-func (s *certificateStore) load(files api.WebCertificateSet) (*keyPair, error) {
-	cert, err := readPEM(files.CertFile)
+func (s *certificateStore) load(ctx context.Context, files api.WebCertificateSet) (*keyPair, error) {
+	cert, err := s.readSelected(ctx, files.CertFile)
 	if err != nil {
 		return nil, err
 	}
-	key, err := readPEM(files.KeyFile)
+	key, err := s.readSelected(ctx, files.KeyFile)
 	if err != nil {
 		return nil, err
 	}
@@ -220,14 +249,14 @@ func selfSign(hosts []string, now time.Time) ([]byte, error) {
 }
 
 // selectFiles validates the files and stores their paths.
-func (s *certificateStore) selectFiles(files api.WebCertificateSet, now time.Time) error {
+func (s *certificateStore) selectFiles(ctx context.Context, files api.WebCertificateSet, now time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if files != (api.WebCertificateSet{}) {
 		if !filepath.IsAbs(files.CertFile) || !filepath.IsAbs(files.KeyFile) {
 			return api.Errorf(api.CodeUsage, "", "the paths of the certificate and of the key must both be absolute")
 		}
-		pair, err := s.load(files)
+		pair, err := s.load(ctx, files)
 		if err != nil {
 			return api.Errorf(api.CodeUsage, "", "%v", err)
 		}
@@ -252,10 +281,10 @@ func (u *Users) certificateSet(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm web status",
 			"%s never serves the web console, because it is a witness or listen.web is off", u.Self().Node)
 	}
-	if err := u.certificates.selectFiles(q, u.now()); err != nil {
+	if err := u.certificates.selectFiles(r.Context(), q, u.now()); err != nil {
 		return nil, err
 	}
 	own, _ := u.hosts()
-	_, about, err := u.certificates.current(own, u.now())
+	_, about, err := u.certificates.current(r.Context(), own, u.now())
 	return about, err
 }

@@ -87,6 +87,14 @@ func (u *Users) commit(ctx context.Context, c change) error {
 	}
 }
 
+// commitFor is like commit, for a change that a user can repeat at will.
+func (u *Users) commitFor(ctx context.Context, user string, c change) error {
+	if err := u.limits.admitAccountChange(user); err != nil {
+		return err
+	}
+	return u.commit(ctx, c)
+}
+
 // leaderUnavailable reports whether e means that no leader has decided about a change. A denial
 // without a reason is the leader's refusal of an evicted node.
 func leaderUnavailable(e *api.Error) bool {
@@ -102,11 +110,9 @@ func (u *Users) refresh(ctx context.Context) bool {
 }
 
 // closeEventually closes the sessions of a browser that has logged out without quorum, as soon as
-// the cluster accepts changes again. Until then, only this node refuses them.
+// the cluster accepts changes again. Until then, only this node refuses them, because the caller has
+// added the family to u.closing.
 func (u *Users) closeEventually(family string) {
-	if _, running := u.closing.LoadOrStore(family, true); running {
-		return
-	}
 	u.Go(func() {
 		for u.Clock.Sleep(u.Context, time.Second) == nil {
 			if u.tryCommit(u.Context, change{Close: &records.SessionClose{Family: family}}) == nil {

@@ -38,6 +38,8 @@ type report struct {
 	Address     string             `json:"address,omitempty"`
 	Error       string             `json:"error,omitempty"`
 	Certificate api.WebCertificate `json:"certificate,omitzero"`
+	// Overdue is when status begins to mention that the certificate expires.
+	Overdue time.Time `json:"overdue,omitzero"`
 }
 
 var (
@@ -93,11 +95,10 @@ func (u *Users) names() []api.WebName {
 	return out
 }
 
-// consoles returns the consoles of all nodes, sorted by node.
-func (u *Users) consoles() []api.WebConsole {
-	out := []api.WebConsole{}
+// reports returns the last report of each node.
+func (u *Users) reports() map[string]report {
 	if !u.enabled() {
-		return out
+		return nil
 	}
 	all, err := recordedConsoles.Get(u)
 	if err != nil {
@@ -107,6 +108,15 @@ func (u *Users) consoles() []api.WebConsole {
 	delete(all, u.Self().Node) // the record may be from before the console was disabled
 	if own := u.worker.report.Load(); own != nil && own.Address != "" {
 		all[u.Self().Node] = *own
+	}
+	return all
+}
+
+// consoles returns the consoles that have sent the reports, sorted by node.
+func (u *Users) consoles(all map[string]report) []api.WebConsole {
+	out := []api.WebConsole{}
+	if len(all) == 0 {
+		return out
 	}
 	known, names := u.memberRecords(), u.names()
 	for _, node := range slices.Sorted(maps.Keys(all)) {
@@ -123,8 +133,8 @@ func (u *Users) consoles() []api.WebConsole {
 
 // status is served from the local state, because the response names the node that has responded.
 func (u *Users) status(*http.Request) (any, error) {
-	return api.WebStatus{APIVersion: api.Version, Enabled: u.enabled(), Node: u.Self().Node, Consoles: u.consoles(),
-		Names: u.names()}, nil
+	return api.WebStatus{APIVersion: api.Version, Enabled: u.enabled(), Node: u.Self().Node, Stale: u.LeaseLeft() <= 0,
+		Consoles: u.consoles(u.reports()), Names: u.names()}, nil
 }
 
 // publicAddress returns the address at which browsers reach this node's console.
@@ -211,12 +221,10 @@ func (u *Users) nameRemove(r *http.Request) (any, error) {
 	return httpapi.Done(fsm.Result{Index: u.Cluster().Index()}, err, "the name "+name+" is removed from the web console")
 }
 
-// expiryWarning is how long before its expiry status mentions a certificate.
-const expiryWarning = 14 * 24 * time.Hour
-
 // problems returns only advice, because the console's state does not affect the storage.
 func (u *Users) problems(status.View) (out []api.Problem) {
-	for _, c := range u.consoles() {
+	reports := u.reports()
+	for _, c := range u.consoles(reports) {
 		p := api.Problem{Severity: api.HealthOK, Code: api.ProblemWebCertificate, Kind: "node", Name: c.Node,
 			What:    "the certificate of the web console on node " + c.Node + " needs to be replaced",
 			Action:  "replace the files, or select other files with clusteradm web cert set on " + c.Node,
@@ -229,7 +237,7 @@ func (u *Users) problems(status.View) (out []api.Problem) {
 			p.Action = "remove the cause, or change listen.web in clusterd.toml on " + c.Node + " and restart clusterd"
 		case cert.Error != "":
 			p.Cause = cert.Error
-		case cert.File != "" && cert.Expires.Sub(u.now()) < expiryWarning:
+		case cert.File != "" && u.now().After(reports[c.Node].Overdue):
 			p.Cause = cert.File + " is valid only until " + cert.Expires.UTC().Format(time.RFC3339)
 		default:
 			continue

@@ -2,6 +2,7 @@ package users
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -54,7 +55,7 @@ func browserRoutes() map[string]bool {
 func needsRecentPassword(route api.Route) bool {
 	switch route.Path {
 	case api.PathFenceAck, api.PathVolumes + "/{name}/force", api.PathServices + "/{name}/release",
-		api.PathTokens, api.PathWebLinks:
+		api.PathTokens, api.PathWebLinks, api.PathCredentials + "/{id}/renew", api.PathTenants + "/{name}/tokens":
 		return true
 	}
 	return strings.HasPrefix(route.Path, api.PathUsers) || strings.HasPrefix(route.Path, api.PathWebUsers)
@@ -88,24 +89,58 @@ func (u *Users) requireRecentPassword(s *session) error {
 }
 
 // Denied implements httpapi.RequestGuard.
-func (u *Users) Denied(r *http.Request, route api.Route, err error) { u.access.Denied(r, route, err) }
+func (u *Users) Denied(r *http.Request, route api.Route, err error) {
+	if c := httpapi.CallerOf(r); !c.Browser || u.limits.of(c.Certificate.Name).denials.Allow() {
+		u.access.Denied(r, route, err)
+	}
+}
 
 // Serve implements httpapi.RequestGuard. It applies the rules for browsers, and then passes the
 // request on to the guard of package access.
 func (u *Users) Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler) {
+	c := httpapi.CallerOf(r)
+	if c.Browser {
+		release, err := u.limits.admit(c.Principal.Name, route.Method != http.MethodGet)
+		if err != nil {
+			httpapi.WriteError(w, err)
+			return
+		}
+		defer release()
+	}
 	var err error
-	switch c := httpapi.CallerOf(r); {
+	switch {
 	case c.Browser && route.Path != "": // a request without a route gets the router's error
 		err = u.checkBrowser(w, r, route)
 	case c.Certificate.Stamp != "" && route.Method != http.MethodGet: // forwarded by another node
 		err = errLocked(api.WebLockNoQuorum)
 	}
 	if err != nil {
-		u.access.Denied(r, route, err)
+		u.Denied(r, route, err)
 		httpapi.WriteError(w, err)
 		return
 	}
+	switch {
+	case c.Browser && route.Streams():
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		s := sessionOf(r)
+		u.Go(func() { u.cancelAtLogout(ctx, s, cancel) })
+		r = r.WithContext(ctx)
+	case c.Certificate.Role == httpapi.RoleSession && route.Method == http.MethodGet && route.Path != api.PathWebSession:
+		h = u.limits.queueRead(c.Principal.Name, h) // also on the leader, to which other nodes forward reads
+	}
 	u.access.Serve(w, r, route, h)
+}
+
+// cancelAtLogout closes a stream after a logout that is not in the cluster state. Package access
+// closes the streams of all other invalid sessions.
+func (u *Users) cancelAtLogout(ctx context.Context, s *session, cancel func()) {
+	for u.Clock.Sleep(ctx, time.Second) == nil {
+		_, closing := u.closing.Load(s.Family)
+		if _, open := u.unrecorded.get(s.id); closing || s.lock == api.WebLockNoQuorum && !open {
+			cancel()
+		}
+	}
 }
 
 // checkBrowser returns an error if the session may not make the request. It replaces the body of r.

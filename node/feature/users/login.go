@@ -120,7 +120,7 @@ func (u *Users) login(c *call) (any, error) {
 			return errLoginFailed("if you have forgotten the password, run clusteradm web link --user NAME on a node",
 				"the user name or the password is wrong")
 		}
-		step, err = u.verifyCode(c.Context(), c.Name, login, c.Code)
+		step, err = u.verifyCode(c, c.Name, login)
 		return err
 	})
 	if err != nil {
@@ -128,7 +128,7 @@ func (u *Users) login(c *call) (any, error) {
 	}
 	token, open := u.newSession(c.Name, c.address, login.Stamp())
 	open.Step = step
-	if err := u.commit(c.Context(), change{Open: &open}); err != nil {
+	if err := u.commitFor(c.Context(), c.Name, change{Open: &open}); err != nil {
 		if httpapi.Error(err).Code != api.CodeNoQuorum {
 			return nil, err
 		}
@@ -191,7 +191,7 @@ func (u *Users) enter(c *call) (any, error) {
 	var step uint64
 	if link.Role == "" {
 		if login, err = u.throttled(c, name, func(login records.Login) (err error) {
-			step, err = u.verifyCode(c.Context(), name, login, c.Code)
+			step, err = u.verifyCode(c, name, login)
 			return err
 		}); err != nil {
 			return nil, err
@@ -225,11 +225,20 @@ func (u *Users) logout(c *call) (any, error) {
 	s := c.session
 	if s.lock == api.WebLockNoQuorum {
 		u.unrecorded.remove(s.id)
-	} else if err := u.commit(c.Context(), change{Close: &records.SessionClose{Family: s.Family}}); err != nil {
-		if httpapi.Error(err).Code != api.CodeNoQuorum {
-			return nil, err
+	}
+	// A login that got no response from the leader may have been recorded nevertheless.
+	var recorded bool
+	u.Cluster().Read(func(v machines.View) { _, recorded = v.Access.Session(s.id) })
+	if recorded {
+		if _, repeated := u.closing.LoadOrStore(s.Family, true); repeated {
+			return nil, errNoSession()
 		}
-		u.closeEventually(s.Family)
+		// The worker has deleted the cookie, so the browser cannot repeat a logout that has failed.
+		if u.commit(c.Context(), change{Close: &records.SessionClose{Family: s.Family}}) == nil {
+			u.closing.Delete(s.Family)
+		} else {
+			u.closeEventually(s.Family)
+		}
 	}
 	u.access.Audit(c.Request, s.principal, api.PathWeb+"/"+c.name)
 	return api.Done{APIVersion: api.Version, Message: "you are logged out"}, nil
@@ -245,15 +254,21 @@ func (u *Users) unlock(c *call) (any, error) {
 	}
 	if s.lock != api.WebLockMoved && s.lock != api.WebLockNoQuorum {
 		now := u.now()
-		if err := u.commit(c.Context(), change{Extend: &records.SessionExtend{ID: s.id, Verified: now,
+		if err := u.commitFor(c.Context(), s.User, change{Extend: &records.SessionExtend{ID: s.id, Verified: now,
 			Active: now}}); err != nil {
 			return nil, err
 		}
 		return u.useToken(c, c.token)
 	}
 	token, open := u.newSession(s.User, c.address, login.Stamp())
-	open.Session.Family = s.Family
-	if err := u.commit(c.Context(), change{Open: &open}); err != nil {
+	// A node without quorum could neither check that a one-time code was unused, nor record it.
+	local, _ := u.unrecorded.get(s.id)
+	open.Session.Family, open.Step = s.Family, local.Step
+	if err := u.commitFor(c.Context(), s.User, change{Open: &open}); err != nil {
+		if local.Step != 0 && httpapi.Error(err).Reason == api.ReasonLoginFailed {
+			u.unrecorded.remove(s.id)
+			return nil, errNoSession() // the login page asks for a new code
+		}
 		return nil, err
 	}
 	u.unrecorded.remove(s.id)
@@ -278,7 +293,7 @@ func (u *Users) setPassword(c *call) (any, error) {
 		return nil, err
 	}
 	set := records.LoginSet{User: c.session.User, Stamp: login.Stamp(), Password: &password, Keep: c.session.id}
-	if err := u.commit(c.Context(), change{Login: &set}); err != nil {
+	if err := u.commitFor(c.Context(), set.User, change{Login: &set}); err != nil {
 		return nil, err
 	}
 	return u.useToken(c, c.token)

@@ -146,6 +146,10 @@ func (u *Users) keepAlive(ctx context.Context, s *session, active bool) {
 	} else if extend.Expires.Sub(s.Expires) < life/12 {
 		return
 	}
+	if _, running := u.extending.LoadOrStore(s.id, true); running { // concurrent requests share one entry
+		return
+	}
+	defer u.extending.Delete(s.id)
 	if err := u.tryCommit(ctx, change{Extend: &extend}); err != nil {
 		u.Log.Debug("cannot extend a session of the web console", zap.Error(err))
 		return
@@ -175,7 +179,7 @@ func (u *Users) describe(s *session) api.WebSession {
 	if s.lock == "" {
 		out.LocksAt = u.locksAt(s.Session)
 	}
-	for _, c := range u.consoles() {
+	for _, c := range u.consoles(u.reports()) {
 		if c.Node != out.Node && c.Error == "" {
 			out.Others = append(out.Others, api.WebPeer{Node: c.Node, URL: c.URL, Online: c.Online,
 				Continue: c.URL + "/continue#" + s.readToken + ":"})

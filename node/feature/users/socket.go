@@ -64,6 +64,7 @@ func (u *Users) serveWorker(w http.ResponseWriter, r *http.Request) {
 	}
 	s, err := u.authenticate(r.Context(), token)
 	if err != nil {
+		w.Header().Set("Connection", "close") // otherwise net/http waits for the whole body before it responds
 		httpapi.WriteJSON(w, http.StatusUnauthorized, api.ErrorBody{APIVersion: api.Version, Error: httpapi.Error(err)})
 		return
 	}

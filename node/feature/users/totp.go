@@ -53,11 +53,11 @@ func errCodeWrong() error {
 }
 
 // verifyCode returns the time step of a user's one-time code, or 0 if the user has no second factor.
-func (u *Users) verifyCode(ctx context.Context, user string, login records.Login, code string) (uint64, error) {
+func (u *Users) verifyCode(c *call, user string, login records.Login) (uint64, error) {
 	if !login.TOTP {
 		return 0, nil
 	}
-	if code == "" {
+	if c.Code == "" {
 		return 0, api.Errorf(api.CodeDenied,
 			"if you have lost your device, run clusteradm web user reset-totp "+user+" on a node",
 			"enter the one-time code from your authenticator app").WithReason(api.ReasonCodeRequired)
@@ -69,7 +69,7 @@ func (u *Users) verifyCode(ctx context.Context, user string, login records.Login
 		return 0, api.Errorf(api.CodeInternal, "clusteradm web user reset-totp "+user,
 			"the secret of the second factor of user %s is missing", user)
 	}
-	key, err := u.Keys.SealingKey(ctx, sealed.Key)
+	key, err := u.Keys.SealingKey(c.Context(), sealed.Key)
 	if err != nil {
 		return 0, err
 	}
@@ -77,13 +77,20 @@ func (u *Users) verifyCode(ctx context.Context, user string, login records.Login
 	if err != nil {
 		return 0, fmt.Errorf("decrypt the second factor of user %s: %w", user, err)
 	}
-	step := stepOf(string(secret), code, u.now())
+	correct, ok := u.limits.admitCode(user, login.Stamp(), c.name)
+	if !ok {
+		return 0, api.Errorf(api.CodeConflict,
+			"wait ten minutes; if you did not enter these codes, run clusteradm web link --user "+user+" on a node for a new password",
+			"there were too many wrong one-time codes for this user").WithReason(api.ReasonRateLimit)
+	}
+	step := stepOf(string(secret), c.Code, u.now())
 	if step == 0 {
 		return 0, errCodeWrong()
 	}
 	if step <= max(login.Step, u.unrecorded.lastStep(user)) {
 		return 0, errCodeUsed()
 	}
+	correct()
 	return step, nil
 }
 
@@ -147,7 +154,7 @@ func (u *Users) totpEnable(c *call) (any, error) {
 		return nil, errCodeWrong()
 	}
 	set := records.LoginSet{User: c.session.User, Stamp: login.Stamp(), TOTP: new(true), Step: step, Keep: c.session.id}
-	if err := u.commit(c.Context(), change{Login: &set, Secret: c.Secret}); err != nil {
+	if err := u.commitFor(c.Context(), set.User, change{Login: &set, Secret: c.Secret}); err != nil {
 		return nil, err
 	}
 	return u.useToken(c, c.token)
@@ -159,7 +166,7 @@ func (u *Users) totpDisable(c *call) (any, error) {
 		return nil, err
 	}
 	set := records.LoginSet{User: c.session.User, Stamp: login.Stamp(), TOTP: new(false), Keep: c.session.id}
-	if err := u.commit(c.Context(), change{Login: &set}); err != nil {
+	if err := u.commitFor(c.Context(), set.User, change{Login: &set}); err != nil {
 		return nil, err
 	}
 	return u.useToken(c, c.token)

@@ -38,9 +38,11 @@ type Users struct {
 
 	browserRoutes map[string]bool // the patterns that a browser may request
 	guesses       throttle
+	limits        limits
 	failureEvents *rate.Limiter
 	refreshes     *rate.Limiter // limits how often unknown links make this node query the leader
-	closing       sync.Map      // the families of the sessions that closeEventually is closing
+	closing       sync.Map      // the families of the sessions that a logout is closing
+	extending     sync.Map      // the IDs of the sessions that keepAlive is extending
 	unrecorded    unrecordedSessions
 	certificates  certificateStore
 	worker        workerState
@@ -52,7 +54,7 @@ type Users struct {
 func New(deps feature.Deps, a *access.Access, targets Targets, ownHosts func() []string, router func() http.Handler) *Users {
 	return &Users{Deps: deps, access: a, targets: targets, ownHosts: ownHosts, router: router,
 		browserRoutes: browserRoutes(), failureEvents: rate.NewLimiter(rate.Every(time.Minute), 10),
-		refreshes: rate.NewLimiter(5, 20), certificates: certificateStore{dataDir: deps.Config.DataDir}}
+		refreshes: rate.NewLimiter(5, 20), certificates: certificateStore{dataDir: deps.Config.DataDir, read: readPEM}}
 }
 
 // Feature returns what the feature adds to the control process.

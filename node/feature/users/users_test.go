@@ -104,7 +104,8 @@ func TestRecentPassword(t *testing.T) {
 			t.Errorf("after %v: %v", age, err)
 		}
 	}
-	for _, path := range []string{api.PathFenceAck, api.PathTokens, api.PathWebLinks, api.PathUsers + "/{name}"} {
+	for _, path := range []string{api.PathFenceAck, api.PathTokens, api.PathWebLinks, api.PathUsers + "/{name}",
+		api.PathCredentials + "/{id}/renew", api.PathTenants + "/{name}/tokens"} {
 		if !needsRecentPassword(api.Route{Path: path}) {
 			t.Errorf("%s needs no recent password", path)
 		}
@@ -153,7 +154,7 @@ func TestSelfSignedCertificateIsKept(t *testing.T) {
 	t.Parallel()
 	dir, now := t.TempDir(), time.Now()
 	fingerprint := func(at time.Time, hosts ...string) string {
-		_, about, err := (&certificateStore{dataDir: dir}).current(hosts, at)
+		_, about, err := (&certificateStore{dataDir: dir}).current(t.Context(), hosts, at)
 		if err != nil {
 			t.Fatal(err)
 		}

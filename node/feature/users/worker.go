@@ -35,23 +35,28 @@ type workerState struct {
 	pid atomic.Int32 // 0 if no worker is running
 	// ready is the pid of the last worker that has begun to serve.
 	ready atomic.Int32
+	// responded is set by each heartbeat of the worker, and cleared by runWorker.
+	responded atomic.Bool
 	// report is nil while the console is disabled, and until a worker is ready or has failed repeatedly.
 	report atomic.Pointer[report]
 }
 
+// How long a worker may be silent before it is replaced.
+const (
+	startupLimit   = time.Minute
+	heartbeatLimit = 10 * webipc.Heartbeat
+)
+
 func (u *Users) workerReady(*call) (any, error) {
+	u.worker.responded.Store(true)
 	u.worker.ready.Store(u.worker.pid.Load())
 	return api.Done{APIVersion: api.Version}, nil
 }
 
 // superviseWorker runs the web worker whenever the console is enabled, until ctx is canceled.
 func (u *Users) superviseWorker(ctx context.Context) {
-	// The state that Raft has restored may be missing recent sessions, whose users would be sent to
-	// the login page. Without quorum, that state has to do.
-	for end := u.Clock.Now().Add(5 * time.Second); !u.CaughtUp() && u.Clock.Now() < end; {
-		if u.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
-			return
-		}
+	if !u.awaitUsableState(ctx) {
+		return
 	}
 	const firstRetry = 100 * time.Millisecond
 	for retry := firstRetry; u.awaitEnabled(ctx); {
@@ -76,6 +81,37 @@ func (u *Users) superviseWorker(ctx context.Context) {
 	}
 }
 
+// awaitUsableState waits until the local cluster state may be used to verify logins. It returns
+// false if ctx is canceled.
+func (u *Users) awaitUsableState(ctx context.Context) bool {
+	// The state that Raft has restored may be missing recent sessions, whose users would be sent to
+	// the login page.
+	for end := u.Clock.Now().Add(5 * time.Second); !u.CaughtUp() && u.Clock.Now() < end; {
+		if u.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
+			return false
+		}
+	}
+	// Without quorum, the state is that of the last snapshot. After a crash, that snapshot may be
+	// months old, and have users and passwords that were removed long ago.
+	if u.CaughtUp() || u.Config.WebAddr() == "" {
+		return true
+	}
+	if log := u.Raft.Stats(); log.Last <= log.Snapshot {
+		return true
+	}
+	if u.enabled() {
+		u.worker.report.Store(&report{Address: u.publicAddress(), Error: "the node has had no quorum since it started, " +
+			"so it does not know the present users; the console starts when quorum returns"})
+		defer u.worker.report.Store(nil)
+	}
+	for !u.CaughtUp() {
+		if u.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
+			return false
+		}
+	}
+	return true
+}
+
 // awaitEnabled waits until the console is enabled. It returns false if ctx is canceled.
 func (u *Users) awaitEnabled(ctx context.Context) bool {
 	for ctx.Err() == nil {
@@ -95,6 +131,9 @@ func (u *Users) awaitEnabled(ctx context.Context) bool {
 
 // runWorker runs one worker process. It returns nil when the console is disabled or ctx is canceled.
 func (u *Users) runWorker(ctx context.Context) error {
+	if key := u.Config.WebConflict(); key != "" { // the console must not take the port while its owner restarts
+		return fmt.Errorf("open the port of the web console: %s is already used by %s", u.Config.WebAddr(), key)
+	}
 	uid, gid, err := workerAccount(u.Config.Web.User)
 	if err != nil {
 		return err
@@ -132,9 +171,10 @@ func (u *Users) runWorker(ctx context.Context) error {
 	}()
 
 	var sent []byte
+	var silent time.Duration // counts polls, so that a pause of this process is not blamed on the worker
 	for u.enabled() {
-		message, state, err := u.workerSettings(uid, gid)
-		if err != nil {
+		message, state, err := u.workerSettings(ctx, uid, gid)
+		if err != nil || ctx.Err() != nil {
 			return err
 		}
 		if !bytes.Equal(message, sent) {
@@ -144,10 +184,15 @@ func (u *Users) runWorker(ctx context.Context) error {
 			}
 			sent = message
 		}
-		poll := 50 * time.Millisecond
+		poll, limit := 50*time.Millisecond, startupLimit
 		if u.worker.ready.Load() == u.worker.pid.Load() {
-			poll = time.Second
+			poll, limit = time.Second, heartbeatLimit
 			u.worker.report.Store(state)
+		}
+		if silent += poll; u.worker.responded.Swap(false) {
+			silent = 0
+		} else if silent > limit {
+			return fmt.Errorf("the web worker has not responded for %v", limit)
 		}
 		select {
 		case <-exited:
@@ -161,16 +206,16 @@ func (u *Users) runWorker(ctx context.Context) error {
 }
 
 // workerSettings returns the encoded settings of the worker, and the report of a worker that has them.
-func (u *Users) workerSettings(uid, gid int) ([]byte, *report, error) {
+func (u *Users) workerSettings(ctx context.Context, uid, gid int) ([]byte, *report, error) {
 	own, accepted := u.hosts()
-	pair, certificate, err := u.certificates.current(own, u.now())
+	pair, certificate, err := u.certificates.current(ctx, own, u.now())
 	if err != nil {
 		return nil, nil, err
 	}
 	message, err := json.Marshal(webipc.Settings{UID: uid, GID: gid,
 		LogLevel: u.Config.Log.Level, LogFormat: u.Config.Log.Format, Cluster: u.Identity.Get().Cluster, Node: u.Self().Node,
 		Hosts: accepted, Cert: pair.cert, Key: pair.key})
-	return message, &report{Address: u.publicAddress(), Certificate: certificate}, err
+	return message, &report{Address: u.publicAddress(), Certificate: certificate, Overdue: pair.overdue()}, err
 }
 
 // workerAccount returns the identity of the worker, given the value of web.user.

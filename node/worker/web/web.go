@@ -88,7 +88,12 @@ func Run(input io.Reader) error {
 			log.Fatal("the web server failed", zap.Error(err))
 		}
 	})
-	if err = reportReady(); err == nil {
+	control := api.Dial(webipc.SocketName)
+	defer control.Close()
+	running, stop := context.WithCancel(context.Background())
+	defer stop()
+	if err = reportReady(running, control); err == nil {
+		wg.Go(func() { sendHeartbeats(running, control) })
 		log.Info("the web console is listening", zap.Stringer("address", port.Addr()), zap.Int("uid", os.Geteuid()))
 		err = w.follow(updates)
 	}
@@ -100,10 +105,20 @@ func Run(input io.Reader) error {
 	return err
 }
 
-func reportReady() error {
-	control := api.Dial(webipc.SocketName)
-	defer control.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+// sendHeartbeats shows the control process that this process is not frozen, until ctx is canceled.
+func sendHeartbeats(ctx context.Context, control *api.Client) {
+	for {
+		select {
+		case <-time.After(webipc.Heartbeat):
+			_ = reportReady(ctx, control) // the control process replaces a worker that stays silent
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func reportReady(ctx context.Context, control *api.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	return control.Do(ctx, http.MethodPost, webipc.Prefix+webipc.Ready, nil, nil)
 }
