@@ -13,8 +13,8 @@ import (
 // object. The API omits secrets from those documents.
 func Cluster(client *api.Client) (out []Source) {
 	viewer := []api.Who{api.ForReaders, api.ForReadersAndTenants, api.ForReadersAndTokens}
-	// These routes describe the caller or preview an action, and say nothing about the cluster.
-	skipped := []string{api.PathSelf, api.PathForce, "/readyz"}
+	// These routes describe the caller or the API, preview an action, or repeat other routes.
+	skipped := []string{api.PathSelf, api.PathWebSession, api.PathOpenAPI, api.PathForce, api.PathWatch, "/readyz"}
 	queries := map[string]string{api.PathEvents: "?follow=0", api.PathAudit: "?limit=1000"}
 	for _, route := range api.Routes {
 		if route.Method != http.MethodGet || !slices.Contains(viewer, route.Who) ||
