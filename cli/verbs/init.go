@@ -2,6 +2,7 @@ package verbs
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -15,8 +16,14 @@ func (a *app) initCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printDone(d,
-			"cluster "+args[0]+" is created; add nodes with the command that \"clusteradm token create\" prints")
+		if err := a.printDone(d,
+			"cluster "+args[0]+" is created; add nodes with the command that \"clusteradm token create\" prints"); err != nil {
+			return err
+		}
+		if a.format != "json" && a.format != "yaml" {
+			fmt.Fprintln(a.Err, "to manage the cluster in a browser, run: clusteradm web link")
+		}
+		return nil
 	})
 	c.Long = `Create a cluster on this host, which becomes its first voter.
 

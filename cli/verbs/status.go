@@ -44,7 +44,7 @@ needs attention, and 5 if there is no quorum.`
 		if err != nil {
 			return err
 		}
-		if err := a.printStatus(a.Out, st); err != nil {
+		if err := a.printStatus(ctx, a.Out, st); err != nil {
 			return err
 		}
 		if check {
@@ -90,7 +90,7 @@ func (a *app) watchStatus(ctx context.Context, every time.Duration) error {
 				return err
 			}
 		default:
-			if err := a.screen(st, err); err != nil {
+			if err := a.screen(ctx, st, err); err != nil {
 				return err
 			}
 		}
@@ -102,7 +102,7 @@ func (a *app) watchStatus(ctx context.Context, every time.Duration) error {
 	}
 }
 
-func (a *app) screen(st api.Status, failed error) error {
+func (a *app) screen(ctx context.Context, st api.Status, failed error) error {
 	var b bytes.Buffer
 	tty := isTerminal(a.Out)
 	if tty {
@@ -114,7 +114,7 @@ func (a *app) screen(st api.Status, failed error) error {
 		// The daemon may only be restarting. Show the error, so that an old state is not mistaken
 		// for the current one.
 		fmt.Fprintf(&b, "%s: %s\n", a.Now().UTC().Format("15:04:05Z"), clean(api.AsError(failed).Message))
-	} else if err := a.printStatus(&b, st); err != nil {
+	} else if err := a.printStatus(ctx, &b, st); err != nil {
 		return err
 	}
 	if !tty {
@@ -124,18 +124,18 @@ func (a *app) screen(st api.Status, failed error) error {
 	return err
 }
 
-func (a *app) printStatus(w io.Writer, st api.Status) error {
+func (a *app) printStatus(ctx context.Context, w io.Writer, st api.Status) error {
 	if a.format == "json" || a.format == "yaml" {
 		st.APIVersion = api.Version
 		return a.writeDoc(w, st)
 	}
-	a.statusText(w, st)
+	a.statusText(w, st, a.consoleHint(ctx, st))
 	return nil
 }
 
 // statusText prints the status in the style of zpool status: each problem with its cause and
-// remedy, followed by the components.
-func (a *app) statusText(w io.Writer, st api.Status) {
+// remedy, followed by the components. The argument console is the result of consoleHint.
+func (a *app) statusText(w io.Writer, st api.Status, console string) {
 	c := a.colors(a.Out)
 	line := func(label, text string) {
 		for i, l := range strings.Split(text, "\n") {
@@ -156,6 +156,9 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		line("status", "this host is not a member of a cluster")
 		line("action", "create a cluster:  clusteradm init NAME\n"+
 			"or join one:       clusteradm join HOST:PORT   (for a token, run clusteradm token create on a member)")
+	}
+	if console != "" {
+		line("console", console)
 	}
 	if st.Stale {
 		line("note", staleNote("node "+clean(st.Node), st.Index))

@@ -87,7 +87,7 @@ func (a *app) bundleSources() ([]supportbundle.Source, error) {
 			var text bytes.Buffer
 			wide := *a
 			wide.Out, wide.format = &text, "wide"
-			wide.statusText(&text, st)
+			wide.statusText(&text, st, "")
 			return text.Bytes(), nil
 		}},
 		supportbundle.Source{Name: "version.txt", Read: func(context.Context) ([]byte, error) {

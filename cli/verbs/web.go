@@ -16,6 +16,9 @@ import (
 
 func init() { noun((*app).webCmd) }
 
+// consoleFormat is the cluster format that the web console needs.
+const consoleFormat = 3
+
 func (a *app) webCmd() *cobra.Command {
 	disable := a.verb("disable", "Stop the web console on all nodes", func(ctx context.Context, _ []string) error {
 		d, err := post[api.Done](ctx, a, api.PathWebDisable, nil)
@@ -129,9 +132,37 @@ func (a *app) awaitConsole(ctx context.Context) (api.WebConsole, error) {
 	}
 }
 
-func consoleState(c api.WebConsole) string {
+// consoleHint returns the address of the web console, or the command that starts it. It returns ""
+// unless the output is a terminal, because scripts search the text of status for words such as "web".
+func (a *app) consoleHint(ctx context.Context, st api.Status) string {
+	if !isTerminal(a.Out) || st.Format.InForce < consoleFormat {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	s, err := get[api.WebStatus](ctx, a, api.PathWebStatus)
 	switch {
-	case !c.Online:
+	case err != nil, s.Stale && !s.Enabled: // the rest of the status does not depend on the console
+		return ""
+	case !s.Enabled:
+		return "not enabled; to manage the cluster in a browser, run: clusteradm web link"
+	}
+	hint := "no node is known to serve it; for the reason, run: clusteradm web status"
+	for _, c := range slices.Backward(s.Consoles) {
+		if consoleState(s, c) == "serving" {
+			if hint = clean(c.URL); c.Node == s.Node {
+				break
+			}
+		}
+	}
+	return hint
+}
+
+func consoleState(s api.WebStatus, c api.WebConsole) string {
+	switch {
+	case s.Stale && c.Node != s.Node:
+		return "unknown"
+	case !c.Online && c.Node != s.Node:
 		return "offline"
 	case c.Error != "":
 		return "failed"
@@ -154,6 +185,9 @@ func (a *app) webStatusCmd() *cobra.Command {
 			return err
 		case a.format == "json" || a.format == "yaml":
 			return a.writeDoc(a.Out, s)
+		case s.Stale && !s.Enabled:
+			fmt.Fprintf(a.Out, "The web console is not running on %s, which has no quorum. Next: clusteradm status\n", clean(s.Node))
+			return nil
 		case !s.Enabled:
 			fmt.Fprintln(a.Out, "The web console is not enabled. Start it with: clusteradm web link")
 			return nil
@@ -163,12 +197,15 @@ func (a *app) webStatusCmd() *cobra.Command {
 			name: func(c console) string { return c.Node },
 			cols: []col[console]{
 				{head: "NODE", cell: func(c console) string { return c.Node }},
-				{head: "STATE", state: true, cell: consoleState},
+				{head: "STATE", state: true, cell: func(c console) string { return consoleState(s, c) }},
 				{head: "URL", cell: func(c console) string { return c.URL }},
 				{head: "CERTIFICATE", cell: func(c console) string { return certificateSource(c.Certificate) }},
 				{head: "EXPIRES", cell: func(c console) string { return when(c.Certificate.Expires) }},
 				{head: "FINGERPRINT", wide: true, cell: func(c console) string { return dash(c.Certificate.Fingerprint) }},
 			}})
+		if s.Stale {
+			a.warn(s.Node + " has no quorum, so it does not know the state of the other nodes")
+		}
 		for _, c := range s.Consoles {
 			for _, problem := range []string{c.Error, c.Certificate.Error} {
 				if problem != "" {
