@@ -197,3 +197,20 @@ func TestCertificatesAndNames(t *testing.T) {
 	adm(t, n, "web name remove san.example.org")
 	awaitStatus("san.example.org:7426", http.StatusMisdirectedRequest)
 }
+
+func TestFrozenWorkerIsReplaced(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, 1).Up()
+	n := c.Nodes[0]
+	link, _ := newLink(t, n, "")
+	frozen, err := os.FindProcess(workerPID(n))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = frozen.Kill() }) // fails if the node has killed it
+	if err := frozen.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	c.Wait("a new worker", 45*time.Second, func() (bool, string) { return workerPID(n) != frozen.Pid, "" })
+	awaitServed(c, n, "the new worker", link.Fingerprint)
+}
