@@ -16,10 +16,9 @@ description: |-
   the GFS2 cluster filesystem. Volume definitions, reservations and membership
   are replicated with Raft. Each node runs one daemon, and the clusteradm
   command manages the whole cluster.
-depends:
-  - passwd
 recommends:
   - ca-certificates
+  - passwd
   - open-iscsi
 suggests:
   - gfs2-utils
