@@ -131,7 +131,8 @@ export const everyPage: Suite = {
     await degrade();
     await page.waitForFunction((texts) => texts.some((text) => text.includes("n3")), announced);
     await sleep(10_000);
-    const texts = await announced.jsonValue();
+    // Screen readers read nothing for an empty region.
+    const texts = (await announced.jsonValue()).filter(Boolean);
     assert.deepEqual(texts, [...new Set(texts)]);
   },
 
