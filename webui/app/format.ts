@@ -58,16 +58,19 @@ export function isSet(time: string | undefined): time is string {
   return !!time && !time.startsWith("0001-");
 }
 
-const clockFormat = new Intl.DateTimeFormat("en-US", { timeStyle: "medium", hourCycle: "h23" });
-const dayFormat = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric" });
+// The first formatter loads the browser's locale data, which would delay the first screen.
+let clockFormat: Intl.DateTimeFormat | undefined;
+let dayFormat: Intl.DateTimeFormat | undefined;
 
 /** day formats the day of a time, such as "Dec 3". */
 export function day(time: string | number): string {
+  dayFormat ??= new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric" });
   return dayFormat.format(new Date(time));
 }
 
 /** clock formats the time of day in the browser's time zone, such as "14:02:09". */
 export function clock(time: string | number): string {
+  clockFormat ??= new Intl.DateTimeFormat("en-US", { timeStyle: "medium", hourCycle: "h23" });
   return clockFormat.format(new Date(time));
 }
 
