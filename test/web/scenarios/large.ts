@@ -58,16 +58,29 @@ async function elapsed(steps: () => Promise<unknown>): Promise<number> {
   return performance.now() - began;
 }
 
+/**
+ * appears waits for an element. Playwright's own ways to wait first run a large script in the page,
+ * which a slowed processor would add to the measurement.
+ */
+function appears(page: Page, selector: string): Promise<void> {
+  return page.evaluate(async (wanted) => {
+    while (!document.querySelector(wanted)) {
+      if (performance.now() > 60_000) throw new Error(`the page has no ${wanted}`);
+      await new Promise((done) => setTimeout(done, 10));
+    }
+  }, selector);
+}
+
 /** largeSpeed has the benchmarks. WEB_MINUTES sets how long the traffic and the heap are watched. */
 export const largeSpeed: Suite = {
   search: withProfile(async (page, profile) => {
     await (await profile.newCDPSession(page)).send("Emulation.setCPUThrottlingRate", { rate: 4 });
     const took = await elapsed(async () => {
       await page.goto(originOf("n1"), { waitUntil: "commit" });
-      await page.waitForFunction(() => document.querySelector("[aria-keyshortcuts='/']"));
+      await appears(page, "[aria-keyshortcuts='/']");
       await page.keyboard.press("/");
       await page.keyboard.press("v");
-      await page.waitForFunction(() => (document.activeElement as HTMLInputElement).value === "v");
+      assert.equal(await page.evaluate(() => (document.activeElement as HTMLInputElement).value), "v");
     });
     ui.budget("ms-to-first-key", took, 1000);
   }),
