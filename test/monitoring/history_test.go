@@ -19,7 +19,13 @@ import (
 // node, and the loss of quorum. The fourth node has no storage role and records nothing.
 func TestHistory(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, 3, cluster.Profile("wan")).Up()
+	const step = time.Second
+	env := []string{fmt.Sprint("BLOCKHOUSE_HISTORY_INTERVAL=", step)}
+	c := cluster.New(t, 3)
+	for _, n := range c.Nodes {
+		n.Env = env
+	}
+	c.Up()
 	n1, n2, n3, host := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Add("host")
 	host.WriteConfig("[roles]\nvoter = false\nstorage = false\n")
 	host.Start()
@@ -44,7 +50,7 @@ func TestHistory(t *testing.T) {
 			if h, err = api.Get[api.History](ctx, n.API(), api.PathHistory+"?"+query); err == nil && ok(h) {
 				return true, ""
 			}
-			time.Sleep(300 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond)
 			return false, fmt.Sprint(err, cluster.JSON(h.Current), cluster.JSON(h.Failovers))
 		})
 		return h
@@ -63,12 +69,13 @@ func TestHistory(t *testing.T) {
 	s := h.Series
 	before := s.Time[359]
 	if perWrite := *s.WriteBytes[359] / *s.WriteIOPS[359]; perWrite < 3000 || perWrite > 5000 || *s.Size[359] != 8<<20 ||
-		*s.WriteP50[359] <= 0 || *s.WriteP99[359] < *s.WriteP50[359] || s.WriteIOPS[0] != nil || h.Step != 10*time.Second {
+		*s.WriteP50[359] <= 0 || *s.WriteP99[359] < *s.WriteP50[359] || s.WriteIOPS[0] != nil || h.Step != step {
 		t.Errorf("the history of writes of 4 KiB is %s", cluster.JSON(h.Current))
 	}
-	for _, query := range []string{"range=1h", "node=n3&range=24h", "range=30d&volume=db"} {
-		await("the writes appear in "+query, host, query, busyAt(before))
-	}
+	await("the writes appear in the long range", host, "range=30d&volume=db", busyAt(before))
+	// The sum of the cluster has a gap wherever one node was late, so any step may be the first.
+	busy := func(h api.History) bool { return slices.ContainsFunc(h.Series.WriteIOPS, positive) }
+	await("the writes appear in the sum", host, "range=1h", busy)
 	c.Wait("the rates tell the busy volume from the idle one", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.VolumeRates]](ctx, host.API(), api.PathRates)
 		return err == nil && len(l.Items) == 2 && l.Items[0].Name == "db" && positive(l.Items[0].WriteIOPS) &&
@@ -84,6 +91,15 @@ func TestHistory(t *testing.T) {
 		}
 	}
 
+	// On a busy machine, the primary may have moved away since the volume was created.
+	c.Wait("n3 is the primary", time.Minute, func() (bool, string) {
+		v, err := api.Get[api.Volume](ctx, n1.API(), api.PathVolumes+"/db")
+		if err == nil && v.Primary != "n3" {
+			_, err = api.Post[api.Volume](ctx, n1.API(), api.PathVolumes+"/db/handover", api.VolumeHandover{To: "n3"})
+		}
+		return err == nil && v.Primary == "n3" && v.Health == api.HealthOK, fmt.Sprint(err, cluster.JSON(v))
+	})
+	await("the writes appear on n3", host, "node=n3&range=24h", busy)
 	n3.Kill()
 	killed := time.Now().Unix()
 	failedOver := func(h api.History) bool {
@@ -94,9 +110,9 @@ func TestHistory(t *testing.T) {
 	var during int64 // a step in which n3 was down
 	await("the history continues on the new primary", n1, "volume=db", func(h api.History) bool {
 		during = h.Series.Time[359]
-		return failedOver(h) && busyAt(before)(h) && during+10 > killed+1 && busyAt(during)(h)
+		return failedOver(h) && busyAt(before)(h) && during > killed && busyAt(during)(h)
 	})
-	h = await("the node's history is readable", n2, "node=n3", busyAt(before))
+	h = await("the node's history is readable", n2, "node=n3", busy)
 	if v := h.Series.WriteIOPS[slices.Index(h.Series.Time, during)]; v != nil {
 		t.Errorf("the dead node has %v IOPS, want an unknown value", *v)
 	}
@@ -107,7 +123,9 @@ func TestHistory(t *testing.T) {
 	})
 	n1.Kill()
 	n2.Kill()
-	await("the node has kept its own records, and responds without quorum", n3, "volume=db", busyAt(before))
+	await("the node has kept its own records, and responds without quorum", n3, "volume=db", func(h api.History) bool {
+		return slices.ContainsFunc(h.Series.WriteIOPS[:max(0, slices.Index(h.Series.Time, during))], positive)
+	})
 	if out, err := n3.Command(ctx, "clusteradm history --failovers"); err != nil || !strings.Contains(out, " db ") {
 		t.Errorf("clusteradm history: %v\n%s", err, out)
 	}

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/crc32"
 	"math"
@@ -9,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// interval is the time between two measurements.
-const interval = 10 * time.Second
+// interval is the time between two measurements, in whole seconds. Only tests shorten it.
+var interval = cmp.Or(testInterval(), 10*time.Second)
 
 // tier is one resolution of the history. Step number n begins n times length after 1970.
 type tier struct {

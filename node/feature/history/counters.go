@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/latency"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -45,20 +47,27 @@ type ioCounters struct {
 const (
 	// countersTimeout limits a request for a node's counters.
 	countersTimeout = 3 * time.Second
-	// countersMaxAge lets all nodes share one query to the worker, because they ask at the same time.
-	countersMaxAge = time.Second
 	// recentFailovers is the period for which nodes repeat a failover to each other.
 	recentFailovers = 2 * time.Minute
 )
 
-func (h *history) getCounters(r *http.Request) (any, error) {
+// countersMaxAge lets all nodes share one query to the worker, because they ask at the same time.
+var countersMaxAge = interval / 10
+
+// serveCounters responds without indentation, which would make the histograms five times as large.
+func (h *history) serveCounters(w http.ResponseWriter, r *http.Request) {
 	c, err := h.localCounters(r.Context())
+	if err != nil {
+		httpapi.WriteError(w, err)
+		return
+	}
 	since := h.Clock.Wall().Add(-recentFailovers)
 	if r.URL.Query().Get("failovers") == "all" {
 		since = time.Time{}
 	}
 	c.Failovers = h.failovers.since(since)
-	return c, err
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(c) // fails only if the client is gone
 }
 
 // localCounters returns the counters of this node. The caller must not change their volumes.

@@ -6,6 +6,10 @@
 // moves or fails. A node fills the gaps in its own records from other nodes when it handles a
 // query. Nothing is written to the Raft log, no file with samples is ever synced, and no decision
 // depends on the history.
+//
+// A node records even if the web console is off, because clusteradm history reads the records too,
+// and because a history is needed for the time before someone thinks of it. BenchmarkStep measures
+// the cost.
 package history
 
 import (
@@ -68,11 +72,11 @@ func New(deps feature.Deps, meter *capacity.Meter) feature.Feature {
 		Routes: func(mux *httpapi.Router) {
 			for path, handler := range map[string]httpapi.Handler{
 				api.PathHistory: h.getHistory, api.PathRates: h.getRates,
-				pathHistory: h.getLocalHistory, pathRates: h.getLocalRates,
-				pathCounters: h.getCounters, pathCells: h.getCells,
+				pathHistory: h.getLocalHistory, pathRates: h.getLocalRates, pathCells: h.getCells,
 			} {
 				mux.Handle("GET "+path, handler)
 			}
+			mux.HandleFunc("GET "+pathCounters, h.serveCounters)
 		},
 		NodeRoutes: []api.Route{
 			{Method: "GET", Path: pathCounters, Who: api.ForMembers, Out: nodeCounters{}},

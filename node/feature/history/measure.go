@@ -74,8 +74,8 @@ func (c ioCounters) since(old ioCounters, elapsed time.Duration) (traffic, bool)
 
 // Two readings of a node's counters describe one step only if the time between them is within
 // these limits.
-const (
-	minElapsed = time.Second
+var (
+	minElapsed = interval / 10
 	maxElapsed = 2 * interval
 )
 

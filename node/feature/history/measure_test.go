@@ -1,6 +1,8 @@
 package history
 
 import (
+	"encoding/json"
+	"fmt"
 	"testing"
 	"time"
 
@@ -106,4 +108,31 @@ func TestLUNsOfAnOldWorkerAreSummed(t *testing.T) {
 	if a := got["a"]; len(got) != 1 || a.Read.Bytes != 2048 || a.Read.Latency.Count() != 4 || a.Write.Latency.Count() != 0 {
 		t.Errorf("got %+v", got)
 	}
+}
+
+// BenchmarkStep measures what a storage node does every 10 seconds for 500 busy volumes: it encodes,
+// decodes and measures the counters, and writes the step.
+func BenchmarkStep(b *testing.B) {
+	state, s, w := twoNodes(), sampler{}, &writer{store: store{b.TempDir()}}
+	counters := serving(0, "a", 0, 0)
+	for i := range 500 {
+		v := &storage.Volume{Name: fmt.Sprint("v", i)}
+		v.Config.UUID, v.Config.Primary = v.Name, "n1"
+		state.storage.Volumes[v.Name] = v
+	}
+	var size int
+	for step := 1; b.Loop(); step++ {
+		io := ioCounters{uint64(step) << 20, commands(step, 20*time.Millisecond)}
+		for id := range state.storage.Volumes {
+			counters.Volumes[id] = volumeCounters{Serving: true, Read: io, Write: io}
+		}
+		counters.At = counters.At.Add(interval)
+		var received nodeCounters
+		text, err := json.Marshal(counters)
+		if size = len(text); err != nil || json.Unmarshal(text, &received) != nil {
+			b.Fatalf("encode and decode the counters: %v", err)
+		}
+		mustWrite(b, w, firstStep+int64(step), s.measure(state, map[string]nodeCounters{"n1": received}))
+	}
+	b.ReportMetric(float64(size), "B/counters")
 }

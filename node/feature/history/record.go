@@ -57,7 +57,7 @@ func (h *history) record(ctx context.Context) {
 
 func (h *history) recordStep(ctx context.Context, state *clusterState, s *sampler, w *writer) error {
 	now := h.Clock.Wall()
-	fine := lastCompleteStep(now.Add(time.Second)) // the timer and the wall clock may differ slightly
+	fine := lastCompleteStep(now.Add(interval / 10)) // the timer and the wall clock may differ slightly
 	counters := localnode.AskAll(h.recorders(state), func(p localnode.Peer) (nodeCounters, error) {
 		if p.Name == h.Self().Node {
 			return h.localCounters(ctx)

@@ -203,13 +203,3 @@ func TestCellFormat(t *testing.T) {
 		t.Errorf("decoded %+v", got)
 	}
 }
-
-func BenchmarkWrite500Volumes(b *testing.B) {
-	w, measured := &writer{store: store{b.TempDir()}}, map[string]measurement{}
-	for i := range 500 {
-		measured[fmt.Sprint("volume", i)] = writes(10, time.Millisecond)
-	}
-	for step := int64(firstStep); b.Loop(); step++ {
-		mustWrite(b, w, step, measured)
-	}
-}
