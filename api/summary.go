@@ -50,7 +50,8 @@ type Summary struct {
 	LastReplica int `json:"last_replica"`
 	// Provisioned is the total size of all volumes in bytes, without their additional replicas.
 	Provisioned int64 `json:"provisioned"`
-	// Space is missing if no storage node has reported its disk, and if Stale is set.
+	// Space is missing if no storage node has reported its disk, before cluster format 3, and if
+	// Stale is set.
 	Space *TotalSpace `json:"space,omitempty"`
 }
 
@@ -70,7 +71,8 @@ func (c *Count) Add(state string) {
 	c.ByState[state]++
 }
 
-// TotalSpace is the sum of the filesystems that hold the replicas.
+// TotalSpace is the sum of the filesystems that hold the replicas, as in NodeCapacity.Volumes. It
+// leaves out the blocks that are reserved for root.
 type TotalSpace struct {
 	Nodes int   `json:"nodes"` // storage nodes that have reported their disk
 	Size  int64 `json:"size"`  // bytes

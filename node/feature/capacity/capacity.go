@@ -34,7 +34,8 @@ func New(deps feature.Deps, meter *Meter) feature.Feature {
 		Routes: func(mux *httpapi.Router) {
 			feature.ReadList(deps.View, mux, api.PathNodeCapacity, "NodeCapacityList", nodes)
 		},
-		Problems: problems,
+		Problems:  problems,
+		Summarize: summarize,
 	}
 }
 
@@ -70,6 +71,19 @@ func nodes(p status.View) (out []api.NodeCapacity) {
 		out = append(out, c)
 	}
 	return out
+}
+
+// summarize adds up the filesystems for volumes that the nodes have reported.
+func summarize(p status.View, s *api.Summary) {
+	var total api.TotalSpace
+	for _, n := range nodes(p) {
+		if u := n.Volumes; u != nil {
+			total = api.TotalSpace{Nodes: total.Nodes + 1, Size: total.Size + u.Size, Free: total.Free + u.Free}
+		}
+	}
+	if total.Nodes > 0 {
+		s.Space = &total
+	}
 }
 
 // problems reports the disks that are filling, and gives advice about overprovisioned nodes. A disk

@@ -82,3 +82,25 @@ func TestProblems(t *testing.T) {
 		}
 	}
 }
+
+// The sizes in lease.DiskSpace include the blocks that are reserved for root.
+func TestSummaryAgreesWithNodeCapacity(t *testing.T) {
+	t.Parallel()
+	p := status.View{Leases: map[string]lease.Seen{}, Members: &members.State{Members: map[string]*members.Record{}},
+		Storage: &storage.State{}}
+	for node, left := range map[string]time.Duration{"n1": time.Second, "n2": time.Second, "silent": 0} {
+		seen := lease.Seen{Renewed: true, Left: left}
+		seen.Room.Volumes = api.Space{Size: 100 * gib, Free: 40 * gib}
+		seen.Renewal.Reports.Add(reportName, Report{Volumes: &api.DiskUsage{Size: 95 * gib, Free: 40 * gib}})
+		p.Leases[node], p.Members.Members[node] = seen, &members.Record{Name: node, Status: members.Member}
+	}
+	var fresh, stale api.Summary
+	summarize(p, &fresh)
+	if want := (api.TotalSpace{Nodes: 2, Size: 190 * gib, Free: 80 * gib}); fresh.Space == nil || *fresh.Space != want {
+		t.Errorf("got %+v, want %+v", fresh.Space, want)
+	}
+	p.Stale = true
+	if summarize(p, &stale); stale.Space != nil {
+		t.Errorf("without quorum: got %+v", stale.Space)
+	}
+}

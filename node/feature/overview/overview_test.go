@@ -116,6 +116,23 @@ func TestTasks(t *testing.T) {
 	}
 }
 
+// The last report of a primary that has lost power still shows its work as running.
+func TestTasksOfALostPrimaryWait(t *testing.T) {
+	running := &api.Scrub{State: "running", Began: time.Now().Add(-time.Minute), Done: 1 << 30, Size: 2 << 30}
+	volumes := []api.Volume{{Name: "db", Health: api.HealthFaulted, Cause: "n1 is not responding", Primary: "n1",
+		ISR: []string{"n1"}, Members: []api.Replica{{Node: "n1"}, {Node: "n2", State: "resyncing", Rate: 5, ETA: time.Second}},
+		Compared: running, Checksums: &api.Checksums{Scrub: running}}}
+	tasks := tasksOf(status.View{}, volumes, nil)
+	for _, x := range tasks {
+		if x.State != api.TaskWaiting || x.Why != volumes[0].Cause || x.ETA != 0 || x.Rate != 0 {
+			t.Errorf("got %+v, want a waiting task without an estimate", x)
+		}
+	}
+	if len(tasks) != 3 {
+		t.Errorf("got %d tasks, want 3", len(tasks))
+	}
+}
+
 // BenchmarkReads measures the requests of a page with 500 volumes and 5,000 LUNs, next to status.
 func BenchmarkReads(b *testing.B) {
 	p := largeCluster()

@@ -45,7 +45,6 @@ func summarize(s *api.Status, p status.View, features []feature.Feature) (api.Su
 		out.Tasks.Add(string(t.State))
 	}
 	if !out.Stale {
-		out.Space = totalSpace(s.Nodes)
 		out.Sessions, out.Initiators = countSessions(p)
 	}
 	for _, f := range features {
@@ -55,19 +54,6 @@ func summarize(s *api.Status, p status.View, features []feature.Feature) (api.Su
 	}
 	err := addProblems(&out, s.Problems)
 	return out, err
-}
-
-func totalSpace(nodes []api.Node) *api.TotalSpace {
-	var total api.TotalSpace
-	for i := range nodes {
-		if n := &nodes[i]; n.Space != nil && slices.Contains(n.Roles, "storage") {
-			total = api.TotalSpace{Nodes: total.Nodes + 1, Size: total.Size + n.Space.Size, Free: total.Free + n.Space.Free}
-		}
-	}
-	if total.Nodes == 0 {
-		return nil
-	}
-	return &total
 }
 
 // countSessions counts the sessions on the nodes that hold a lease.

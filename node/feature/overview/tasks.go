@@ -56,6 +56,10 @@ func volumeTasks(p *status.View, v *api.Volume) (out []api.Task) {
 				t.State, t.Why = api.TaskWaiting, v.Cause
 			}
 		}
+		// The progress comes from the primary's last report, which stays until the primary is evicted.
+		if t.State == api.TaskRunning && v.Health == api.HealthFaulted && p.Leases[v.Primary].Left <= 0 {
+			t.State, t.Why, t.Rate, t.ETA = api.TaskWaiting, v.Cause, 0, 0
+		}
 		out = append(out, t)
 	}
 	for _, r := range v.Members {
