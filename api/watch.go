@@ -54,7 +54,8 @@ const (
 	// WatchRows has the changes of a list since the topic's previous event.
 	WatchRows WatchEventType = "rows"
 	// WatchFailure has the error that a GET of the topic returns now, such as CodeNotFound. The
-	// stream continues, and WatchReload follows when the topic can be read again.
+	// stream continues, and WatchReload follows when the topic can be read again. A reading that
+	// takes more than eight seconds is reported with CodeTimeout.
 	WatchFailure WatchEventType = "failure"
 	// WatchHeartbeat has no topic. It shows that the node is still responding.
 	WatchHeartbeat WatchEventType = "heartbeat"
@@ -86,7 +87,8 @@ const MaxWatchTopics = 32
 // also ends when its credential is revoked.
 //
 // The items of /v1/volumes omit lease_left_ns, because it changes all the time. Use ?fields= to
-// leave out other such fields, for example the counters of sessions.
+// leave out other such fields, for example the counters of sessions. The items of /v1/sessions are
+// those of ?brief=1.
 type WatchEvent struct {
 	Type WatchEventType `json:"type"`
 	// Topic is the topic exactly as the request spelled it.

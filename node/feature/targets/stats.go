@@ -88,12 +88,22 @@ func (se *Sessions) getStats(r *http.Request) (any, error) {
 }
 
 func (se *Sessions) getSessions(r *http.Request) (any, error) {
+	brief := r.URL.Query()["brief"]
+	if len(brief) > 0 && !slices.Equal(brief, []string{"1"}) {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid query: brief must have the value 1")
+	}
 	p := se.View(r.Context())
 	var renewed []api.Session
 	for _, l := range p.Leases {
-		renewed = append(renewed, l.Sessions...)
+		if l.Left > 0 || brief == nil { // the report of a node without a lease may be arbitrarily old
+			renewed = append(renewed, l.Sessions...)
+		}
 	}
-	out := status.Sessions(renewed, se.all(r.Context(), ""))
+	var asked []api.NodeStats
+	if brief == nil || p.Stale { // only a leader has the reports
+		asked = se.all(r.Context(), "")
+	}
+	out := status.Sessions(renewed, asked)
 	slices.SortFunc(out, func(a, b api.Session) int {
 		return strings.Compare(a.Node+a.Target+a.Initiator+a.ISID, b.Node+b.Target+b.Initiator+b.ISID)
 	})

@@ -8,15 +8,17 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// These limits apply to one node.
+// These limits apply to one node. A user who is not an administrator gets half of the first three.
 const (
 	maxStreams = 256
 	maxTopics  = 512 // topics with subscribers
 	maxSources = 96
-	maxReads   = 4 // reads in progress
+	maxReads   = 4 // reads in progress, in addition to that of the summary
 	// Up to maxIdleTopics topics without subscribers are kept for idleTime, so that streams can resume.
 	maxIdleTopics = 64
 	idleTime      = time.Minute
@@ -26,6 +28,7 @@ const (
 type hub struct {
 	backend   backend
 	authorize func(*http.Request) error
+	log       *zap.Logger
 	// nonce is part of each event ID, so that the IDs of other nodes and processes do not match.
 	nonce string
 
@@ -40,16 +43,22 @@ type hub struct {
 	version uint64 // the newest version of any topic; guarded by work
 
 	mu      sync.Mutex
-	streams int
+	streams map[chan struct{}]subscriber // by the channel that wakes the stream
 	sources map[string]*source
 	topics  map[string]*topic
 	idle    []*topic    // oldest first
 	expiry  *time.Timer // drops the idle topics
 }
 
-func newHub(b backend, authorize func(*http.Request) error) *hub {
-	h := &hub{backend: b, authorize: authorize, nonce: rand.Text(), reads: make(chan struct{}, maxReads),
-		sources: map[string]*source{}, topics: map[string]*topic{}}
+// subscriber describes an open stream.
+type subscriber struct {
+	who    api.Principal
+	topics []*topic
+}
+
+func newHub(b backend, authorize func(*http.Request) error, log *zap.Logger) *hub {
+	h := &hub{backend: b, authorize: authorize, log: log, nonce: rand.Text(), reads: make(chan struct{}, maxReads),
+		streams: map[chan struct{}]subscriber{}, sources: map[string]*source{}, topics: map[string]*topic{}}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
 }
@@ -75,7 +84,7 @@ type subscription struct {
 
 // subscribe registers a stream, whose channel wake then receives a value after each reading. The
 // stream shares the topics that the hub has already.
-func (h *hub) subscribe(wanted []*topic, wake chan struct{}) ([]subscription, error) {
+func (h *hub) subscribe(who api.Principal, wanted []*topic, wake chan struct{}) ([]subscription, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ctx.Err() != nil {
@@ -84,7 +93,10 @@ func (h *hub) subscribe(wanted []*topic, wake chan struct{}) ([]subscription, er
 	if err := h.checkLimits(wanted); err != nil {
 		return nil, err
 	}
-	h.streams++
+	if err := h.checkShare(who, wanted); err != nil {
+		return nil, err
+	}
+	h.streams[wake] = subscriber{who, wanted}
 	subs := make([]subscription, len(wanted))
 	for i, t := range wanted {
 		if known := h.topics[t.url]; known != nil {
@@ -113,7 +125,7 @@ func (h *hub) checkLimits(wanted []*topic) error {
 			added[t.target] = true
 		}
 	}
-	if h.streams >= maxStreams || topics > maxTopics || len(h.sources)+len(added) > maxSources {
+	if len(h.streams) >= maxStreams || topics > maxTopics || len(h.sources)+len(added) > maxSources {
 		return api.Errorf(api.CodeConflict, "close other streams, or use another node",
 			"watch: a node serves at most %d streams, with %d topics that read %d paths", maxStreams, maxTopics, maxSources).
 			WithReason(api.ReasonRateLimit)
@@ -121,10 +133,37 @@ func (h *hub) checkLimits(wanted []*topic) error {
 	return nil
 }
 
+// checkShare returns an error if another stream would give one user more than half of a limit, so
+// that a viewer cannot lock the others out. The caller holds h.mu.
+func (h *hub) checkShare(who api.Principal, wanted []*topic) error {
+	if who.Role == api.RoleAdmin {
+		return nil
+	}
+	streams, topics, paths := 0, map[string]bool{}, map[string]bool{}
+	count := func(all []*topic) {
+		streams++
+		for _, t := range all {
+			topics[t.url], paths[t.target] = true, true
+		}
+	}
+	count(wanted)
+	for _, s := range h.streams {
+		if s.who.Kind == who.Kind && s.who.Name == who.Name {
+			count(s.topics)
+		}
+	}
+	if streams > maxStreams/2 || len(topics) > maxTopics/2 || len(paths) > maxSources/2 {
+		return api.Errorf(api.CodeConflict, "close other streams or browser tabs, or use another node",
+			"watch: a node serves one user at most %d streams, with %d topics that read %d paths",
+			maxStreams/2, maxTopics/2, maxSources/2).WithReason(api.ReasonRateLimit)
+	}
+	return nil
+}
+
 func (h *hub) unsubscribe(subs []subscription, wake chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.streams--
+	delete(h.streams, wake)
 	for _, sub := range subs {
 		delete(sub.source.streams, wake)
 		if sub.topic.subscribers--; sub.topic.subscribers == 0 {

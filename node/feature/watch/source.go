@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
@@ -23,6 +25,10 @@ const (
 // electionGrace is how long a source keeps its last reading while no leader responds. Without it,
 // every election would send each row twice, as stale and as current.
 const electionGrace = 2 * time.Second
+
+// overdueAfter is how long a reading may take before the streams report a failure. Their heartbeats
+// would otherwise let a client take its last content for current.
+const overdueAfter = 8 * time.Second
 
 // source reads one path for all topics that select from it.
 type source struct {
@@ -86,13 +92,41 @@ func (h *hub) poll(s *source) {
 	}
 }
 
-// read publishes a new reading of s, unless the previous one is still within electionGrace.
+// read publishes a new reading of s, and before that a failure if the reading is overdue.
 func (h *hub) read(s *source, leaderless *time.Time) {
-	select {
-	case h.reads <- struct{}{}:
-		defer func() { <-h.reads }()
-	case <-h.ctx.Done():
-		return
+	reported := make(chan struct{})
+	overdue := time.AfterFunc(overdueAfter, func() {
+		defer close(reported)
+		h.publish(s, newReading(nil, api.Errorf(api.CodeTimeout, "clusteradm status",
+			"read %s: no response within %v", s.route.Path, overdueAfter), false))
+	})
+	r := h.fetch(s, leaderless)
+	if !overdue.Stop() {
+		<-reported
+	}
+	if r != nil && h.ctx.Err() == nil {
+		h.publish(s, r)
+	}
+}
+
+// fetch returns a new reading of s. It returns nil if the hub is closed, or if the previous reading
+// is still within electionGrace.
+func (h *hub) fetch(s *source, leaderless *time.Time) (r *reading) {
+	// An HTTP server would contain the panic of a handler. Here it would end the control process.
+	defer func() {
+		if cause := recover(); cause != nil {
+			h.log.Error("panic while reading a topic", zap.String("path", s.target), zap.Any("cause", cause), zap.Stack("stack"))
+			r = newReading(nil, api.Errorf(api.CodeInternal, "journalctl -u clusterd", "read %s: %v", s.route.Path, cause), false)
+		}
+	}()
+	// The summary carries the cluster's health, so it never waits behind other paths.
+	if s.route.Path != api.PathSummary {
+		select {
+		case h.reads <- struct{}{}:
+			defer func() { <-h.reads }()
+		case <-h.ctx.Done():
+			return nil
+		}
 	}
 	ctx, cancel := context.WithTimeout(h.ctx, httpapi.Timeout)
 	defer cancel()
@@ -107,15 +141,16 @@ func (h *hub) read(s *source, leaderless *time.Time) {
 	}
 	if stale {
 		if last := s.latest.Load(); last != nil && !last.stale && time.Since(*leaderless) < electionGrace {
-			return
+			return nil
 		}
 		v, err = h.backend.ReadLocal(ctx, s.target)
 	}
-	if h.ctx.Err() != nil {
-		return
-	}
-	s.latest.Store(newReading(v, err, stale))
+	return newReading(v, err, stale)
+}
 
+// publish makes r the latest reading of s, and wakes the streams of s.
+func (h *hub) publish(s *source, r *reading) {
+	s.latest.Store(r)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for wake := range s.streams {

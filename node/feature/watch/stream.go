@@ -30,7 +30,7 @@ func (h *hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	wake := make(chan struct{}, 1)
-	subs, err := h.subscribe(topics, wake)
+	subs, err := h.subscribe(httpapi.CallerOf(r).Principal, topics, wake)
 	if err != nil {
 		httpapi.WriteError(w, err)
 		return

@@ -26,6 +26,15 @@ type topic struct {
 	state       atomic.Pointer[state]
 }
 
+// routeParameters lists what a topic may have in its query in addition to an api.ListQuery. A route
+// would ignore any other parameter, and each variant would be read separately.
+var routeParameters = map[string][]string{
+	api.PathAudit:       {"before", "since", "principal"},
+	api.PathCapacity:    {"replicas", "tenant"},
+	api.PathServicePlan: {"if"},
+	api.PathVolumes:     {"selector", "tenant"},
+}
+
 // parseTopic validates the URL of a topic.
 func parseTopic(b backend, text string) (*topic, error) {
 	invalid := func(format string, args ...any) error {
@@ -41,7 +50,20 @@ func parseTopic(b backend, text string) (*topic, error) {
 		return nil, invalid("%v", err)
 	}
 	t := &topic{url: text, target: path, route: route}
-	if l, ok := httpapi.ListingOf(route.Out); ok {
+	if !strings.Contains(route.Path, "{") {
+		t.target = route.Path // without escapes, so that all spellings share a source
+	}
+	l, isList := httpapi.ListingOf(route.Out)
+	for name := range values {
+		if !slices.Contains(routeParameters[route.Path], name) && (!isList || !slices.Contains(listquery.Parameters, name)) {
+			return nil, invalid("the route has no parameter %.40q", name)
+		}
+	}
+	if route.Path == api.PathSessions {
+		// The details would make every storage worker collect all of its statistics once a second.
+		values.Set("brief", "1")
+	}
+	if isList {
 		if t.query, err = l.ParseQuery(values); err != nil {
 			return nil, invalid("%v", err)
 		}

@@ -22,7 +22,7 @@ import (
 // routes of a class.
 func New(deps feature.Deps, mayCall func(httpapi.Caller, api.Who) error) feature.Feature {
 	c := &cluster{Deps: deps}
-	h := newHub(c, func(r *http.Request) error { return mayCall(httpapi.CallerOf(r), api.ForReaders) })
+	h := newHub(c, func(r *http.Request) error { return mayCall(httpapi.CallerOf(r), api.ForReaders) }, deps.Log)
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
 			c.Router = mux

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -37,6 +38,9 @@ type fakeCluster struct {
 	noLeader bool
 	denied   error
 	view     uint64
+	// before runs at the start of each request to the leader.
+	before func(ctx context.Context, target string)
+	caller httpapi.Caller // of the next streams
 }
 
 func newFakeCluster(t testing.TB, names ...string) *fakeCluster {
@@ -44,6 +48,7 @@ func newFakeCluster(t testing.TB, names ...string) *fakeCluster {
 	for _, name := range names {
 		c.volumes = append(c.volumes, api.Volume{Name: name})
 	}
+	c.caller.Principal.Role = api.RoleAdmin
 	c.OnLeader = func(_ bool, h http.Handler) http.Handler { return h }
 	c.Missing = func(_ *http.Request, err error) error { return err }
 	read := func(path string, h httpapi.Handler) {
@@ -66,10 +71,11 @@ func newFakeCluster(t testing.TB, names ...string) *fakeCluster {
 		return nil, api.Errorf(api.CodeNotFound, "", "not found")
 	})
 	read(api.PathLUNs, func(*http.Request) (any, error) { return httpapi.List("LUNList", api.Status{}, c.luns), nil })
+	read(api.PathSummary, func(*http.Request) (any, error) { return api.Summary{Targets: len(c.volumes)}, nil })
 	read(api.PathAccounts, func(*http.Request) (any, error) { return api.List[api.Account]{}, nil })
 	c.Serve(api.Routes)
 
-	c.hub = newHub(c, func(*http.Request) (err error) { c.change(func() { err = c.denied }); return err })
+	c.hub = newHub(c, func(*http.Request) (err error) { c.change(func() { err = c.denied }); return err }, zap.NewNop())
 	var wg sync.WaitGroup
 	wg.Go(func() { c.hub.run(t.Context()) })
 	t.Cleanup(wg.Wait)
@@ -87,8 +93,12 @@ func (c *fakeCluster) phase() (p phase)   { c.change(func() { p.view = c.view })
 
 func (c *fakeCluster) readLeader(ctx context.Context, target string, _ api.Route) (any, error) {
 	var noLeader bool
-	if c.change(func() { noLeader = c.noLeader }); noLeader {
+	var before func(context.Context, string)
+	if c.change(func() { noLeader, before = c.noLeader, c.before }); noLeader {
 		return nil, errNoLeader
+	}
+	if before != nil {
+		before(ctx, target)
 	}
 	return c.ReadLocal(ctx, target)
 }
@@ -116,6 +126,7 @@ func (c *fakeCluster) connect(t *testing.T, resume string, topics ...string) *cl
 	ctx, cancel := context.WithCancel(t.Context())
 	r := httptest.NewRequestWithContext(ctx, "GET", "/?"+url.Values{"topic": topics}.Encode(), nil)
 	r.Header.Set("Last-Event-ID", resume)
+	r = httpapi.WithCaller(r, c.caller)
 	near, far := net.Pipe()
 	cl := &client{conn: near, ended: make(chan struct{})}
 	cl.stop = func() { cancel(); _ = near.Close(); <-cl.ended }
@@ -322,6 +333,95 @@ func TestFailoverAndLossOfQuorum(t *testing.T) {
 	})
 }
 
+// hang makes the readings of the paths with a prefix wait until the returned function is called.
+func (c *fakeCluster) hang(prefix string) (release func()) {
+	released := make(chan struct{})
+	c.change(func() {
+		c.before = func(ctx context.Context, target string) {
+			if strings.HasPrefix(target, prefix) {
+				select {
+				case <-released:
+				case <-ctx.Done():
+				}
+			}
+		}
+	})
+	return func() { close(released) }
+}
+
+// Heartbeats alone would let a client take its last content for current.
+func TestOverdueReadingIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "a")
+		cl := c.watch(t, "", "/v1/volumes")
+		cl.expect(t, 0, "reload keys=a a total=1")
+		release := c.hang("/v1/volumes")
+		cl.expect(t, 5*time.Second)
+		cl.expect(t, 5*time.Second, "failure timeout")
+		release()
+		cl.expect(t, 0, "reload keys=a a total=1")
+	})
+}
+
+func TestSlowPathsDoNotDelayTheSummary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t)
+		summary := c.watch(t, "", "/v1/summary")
+		summary.expect(t, 0, "reload")
+		c.hang("/v1/volumes/")
+		for i := range maxReads {
+			c.watch(t, "", fmt.Sprint("/v1/volumes/v", i))
+		}
+		synctest.Wait()
+		queued := c.watch(t, "", "/v1/luns")
+		c.change(func() { c.volumes = []api.Volume{{Name: "a"}} })
+		summary.expect(t, time.Second, "reload")
+		queued.expect(t, 10*time.Second, "failure timeout")
+	})
+}
+
+// An HTTP server contains the panic of a handler, so a stream must not turn it into a lost node.
+func TestPanicOfAHandlerFailsOnlyItsTopic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "a")
+		c.before = func(context.Context, string) { panic("a bug") }
+		cl := c.watch(t, "", "/v1/volumes")
+		cl.expect(t, 0, "failure internal")
+		c.change(func() { c.before = nil })
+		cl.expect(t, time.Second, "reload keys=a a total=1")
+	})
+}
+
+func TestOneUserCannotExhaustTheLimits(t *testing.T) {
+	for name, topic := range map[string]func(i int) string{
+		"streams": func(int) string { return "/v1/volumes" },
+		"topics":  func(i int) string { return fmt.Sprint("/v1/volumes?limit=", i+1) },
+		"paths":   func(i int) string { return fmt.Sprint("/v1/volumes/v", i) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newFakeCluster(t)
+				as := func(user string) {
+					c.caller.Principal = api.Principal{Kind: api.KindUser, Name: user, Role: api.RoleViewer}
+				}
+				as("greedy")
+				var clients []*client
+				for i := 0; i == 0 || !clients[len(clients)-1].hasEnded(); i += 4 {
+					clients = append(clients, c.watch(t, "", topic(i), topic(i+1), topic(i+2), topic(i+3)))
+				}
+				as("other")
+				c.watch(t, "", "/v1/summary").expect(t, 0, "reload")
+
+				for _, cl := range clients {
+					cl.stop()
+				}
+				as("greedy")
+				c.watch(t, "", "/v1/luns").expect(t, 0, "reload keys=")
+			})
+		})
+	}
+}
+
 func TestStreamEndsWithItsAuthorization(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "a")
@@ -341,7 +441,7 @@ func TestInvalidRequests(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			w := httptest.NewRecorder()
-			c.hub.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "/?"+query, nil))
+			c.hub.ServeHTTP(w, httpapi.WithCaller(httptest.NewRequestWithContext(ctx, "GET", "/?"+query, nil), c.caller))
 			return w.Code
 		}
 		many := url.Values{}
@@ -349,7 +449,8 @@ func TestInvalidRequests(t *testing.T) {
 			many.Add("topic", fmt.Sprint("/v1/volumes/v", i))
 		}
 		for _, query := range []string{"", "topics=/v1/volumes", "topic=/v1/nothing", "topic=/v1/accounts", "topic=v1/volumes",
-			"topic=/v1/volumes/../accounts", "topic=/v1/volumes%3Fsort=nothing", "topic=/v1/volumes%23x", "topic=%zz", many.Encode()} {
+			"topic=/v1/volumes/../accounts", "topic=/v1/volumes%3Fsort=nothing", "topic=/v1/volumes%23x", "topic=%zz", many.Encode(),
+			"topic=/v1/summary%3Fx=1", "topic=/v1/summary%3Flimit=1", "topic=/v1/volumes%3Ffilter=db"} {
 			if code := status(query); code != api.CodeUsage.HTTP() {
 				t.Errorf("%.60s: status %d", query, code)
 			}
