@@ -147,7 +147,11 @@ func (c *Client) answerError(resp *http.Response) error {
 	if json.Unmarshal(b, &eb) == nil && eb.Error != nil {
 		return eb.Error
 	}
-	return Errorf(CodeInternal, "", "unexpected response from %s: %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
+	next := ""
+	if resp.StatusCode == http.StatusNotFound { // a missing object has an ErrorBody, so the route is missing
+		next = "if that node runs an older version, which does not know this request, upgrade clusterd there"
+	}
+	return Errorf(CodeInternal, next, "unexpected response from %s: %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
 }
 
 func (c *Client) transportError(ctx context.Context, err error) error {
@@ -213,6 +217,12 @@ func (c *Client) Events(ctx context.Context, fn func(Event) error) error {
 // RecentEvents calls fn for each event that the daemon has retained, and then returns.
 func (c *Client) RecentEvents(ctx context.Context, fn func(Event) error) error {
 	return c.events(ctx, PathEvents+"?follow=0", fn)
+}
+
+// LastEvents is like RecentEvents for the newest n events. A daemon of release 0.2.0 or earlier sends
+// all of its events.
+func (c *Client) LastEvents(ctx context.Context, n int, fn func(Event) error) error {
+	return c.events(ctx, PathEvents+"?follow=0&last="+strconv.Itoa(n), fn)
 }
 
 func (c *Client) events(ctx context.Context, path string, fn func(Event) error) error {

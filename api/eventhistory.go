@@ -5,7 +5,8 @@ const PathEventHistory = "/v1/event-history"
 
 func init() {
 	serve(Route{"GET", PathEventHistory, ForReaders, nil, EventHistory{},
-		"queries all active members for their recent events, including those of former leaders"})
+		"queries all active members for their recent events, including those of former leaders; " +
+			"?last=N returns only the newest N events of each member"})
 }
 
 // EventHistory holds the recent events of all active members.

@@ -19,6 +19,10 @@ const eventQueryTimeout = 5 * time.Second
 
 // eventHistory merges the recent events of all active members.
 func (m *member) eventHistory(r *http.Request) (any, error) {
+	last, err := lastEvents(r)
+	if err != nil {
+		return nil, err
+	}
 	self := m.identity().Node
 	history := api.EventHistory{APIVersion: api.Version, Events: []api.Event{}, Missing: map[string]string{}}
 	var peers []localnode.Peer
@@ -42,7 +46,7 @@ func (m *member) eventHistory(r *http.Request) (any, error) {
 			history.Missing[node] = err.Error()
 			return
 		}
-		for _, event := range events {
+		for _, event := range events[max(0, len(events)-last):] { // a node of an earlier release sends all events
 			event.Node = node
 			history.Events = append(history.Events, event)
 		}
@@ -51,7 +55,7 @@ func (m *member) eventHistory(r *http.Request) (any, error) {
 	var wg sync.WaitGroup
 	for _, peer := range peers {
 		wg.Go(func() {
-			events, err := recentEventsOf(r.Context(), m.client(peer))
+			events, err := recentEventsOf(r.Context(), m.client(peer), last)
 			add(peer.Name, events, err)
 		})
 	}
@@ -62,14 +66,14 @@ func (m *member) eventHistory(r *http.Request) (any, error) {
 	return history, nil
 }
 
-// recentEventsOf returns the events that another node has kept.
-func recentEventsOf(ctx context.Context, client *api.Client) (events []api.Event, err error) {
+// recentEventsOf returns the last events that another node has kept.
+func recentEventsOf(ctx context.Context, client *api.Client, last int) (events []api.Event, err error) {
 	ctx, cancel := context.WithTimeout(ctx, eventQueryTimeout)
 	defer cancel()
-	err = client.RecentEvents(ctx, func(event api.Event) error {
+	err = client.LastEvents(ctx, last, func(event api.Event) error {
 		events = append(events, event)
 		return nil
 	})
-	// RecentEvents returns nil if the deadline cuts the list short.
+	// LastEvents returns nil if the deadline cuts the list short.
 	return events, cmp.Or(err, ctx.Err())
 }

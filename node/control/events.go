@@ -58,6 +58,19 @@ func (e *events) subscribe() (past []api.Event, c chan api.Event, cancel func())
 	}
 }
 
+// lastEvents returns how many of a node's stored events a request asks for.
+func lastEvents(r *http.Request) (int, error) {
+	query := r.URL.Query()
+	if !query.Has("last") {
+		return keepEvents, nil
+	}
+	n, err := strconv.Atoi(query.Get("last"))
+	if err != nil || n < 0 || len(query["last"]) > 1 {
+		return 0, api.Errorf(api.CodeUsage, "", "invalid value %.40q for last: must be one non-negative integer", query.Get("last"))
+	}
+	return n, nil
+}
+
 // serve streams server-sent events. It sends the stored events first and then, unless follow=0, new
 // events until the client disconnects. With last=N, it sends only the newest N stored events.
 func (e *events) serve(w http.ResponseWriter, r *http.Request) {
@@ -66,15 +79,10 @@ func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 		httpapi.WriteError(w, api.Errorf(api.CodeInternal, "", "this connection does not support streaming responses"))
 		return
 	}
-	last := keepEvents
-	if query := r.URL.Query(); query.Has("last") {
-		n, err := strconv.Atoi(query.Get("last"))
-		if err != nil || n < 0 {
-			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "",
-				"invalid value %q for last: must be a non-negative integer", query.Get("last")))
-			return
-		}
-		last = n
+	last, err := lastEvents(r)
+	if err != nil {
+		httpapi.WriteError(w, err)
+		return
 	}
 	past, c, cancel := e.subscribe()
 	defer cancel()

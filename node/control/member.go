@@ -266,7 +266,7 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 		err = client.Do(ctx, r.Method, path, in, &out)
 	}
 	if err == nil {
-		httpapi.WriteJSON(w, http.StatusOK, out)
+		httpapi.WriteForwarded(w, r, out)
 		return true, nil
 	}
 	if read && ctx.Err() != nil {

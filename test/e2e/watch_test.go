@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
 // watcher keeps the latest event of each topic of a stream.
@@ -88,6 +89,24 @@ func TestReadAPI(t *testing.T) {
 		t.Errorf("the OpenAPI document has %d bytes: %v", len(document), err)
 	}
 
+	c.Wait("the summary has the size that node capacity shows", time.Minute, func() (bool, string) {
+		s, err := api.Get[api.Summary](t.Context(), follower.API(), api.PathSummary)
+		nodes, _ := api.Get[api.List[api.NodeCapacity]](t.Context(), follower.API(), api.PathNodeCapacity)
+		var size int64
+		for _, n := range nodes.Items {
+			if n.Volumes != nil {
+				size += n.Volumes.Size
+			}
+		}
+		return err == nil && s.Space != nil && s.Space.Nodes == 3 && s.Space.Size == size,
+			fmt.Sprint(err, cluster.JSON(s.Space), size)
+	})
+	c.Wait("the event history has the newest event of the leader", time.Minute, func() (bool, string) {
+		h, err := api.Get[api.EventHistory](t.Context(), follower.API(), api.PathEventHistory+"?last=1")
+		ofLeader := slices.ContainsFunc(h.Events, func(e api.Event) bool { return e.Node == leader.Name })
+		return err == nil && len(h.Events) <= len(c.Nodes) && ofLeader, fmt.Sprint(err, cluster.JSON(h))
+	})
+
 	// Every watchable route has content on the leader and on a follower.
 	var lists, topics []string
 	for _, r := range api.Routes {
@@ -142,6 +161,26 @@ func TestReadAPI(t *testing.T) {
 	})
 	w.await(c, api.PathRefusedLogins, func(e api.WatchEvent) bool { return e.Total == 1 })
 
+	// A stream of the sessions must not make the storage workers collect their statistics.
+	open := follower.OpenTarget(t.Context(), "open")
+	var session *initiator.Session
+	c.Wait("an initiator logs in", time.Minute, func() (bool, string) {
+		session, err = initiator.Login(t.Context(), victim.IP+":3260", open, initiator.Config{InitiatorName: stranger})
+		return err == nil, fmt.Sprint(err)
+	})
+	defer session.Close()
+	sessions := watchTopics(t, follower.API(), api.PathSessions)
+	sessions.await(c, api.PathSessions, func(e api.WatchEvent) bool {
+		var s api.Session
+		if len(e.Rows) != 1 || json.Unmarshal(e.Rows[0].Item, &s) != nil || e.Stale {
+			return false
+		}
+		if s.IO != nil || s.Node != victim.Name || s.Initiator != stranger {
+			t.Errorf("the stream has the session %s", e.Rows[0].Item)
+		}
+		return true
+	})
+
 	summary := func(ok func(api.Summary) bool) {
 		w.await(c, api.PathSummary, func(e api.WatchEvent) bool {
 			var s api.Summary
@@ -153,6 +192,7 @@ func TestReadAPI(t *testing.T) {
 		return !s.Stale && slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Name == victim.Name })
 	})
 	w.await(c, resyncs, func(e api.WatchEvent) bool { return e.Total == 3 && !e.Stale })
+	sessions.await(c, api.PathSessions, func(e api.WatchEvent) bool { return e.Total == 0 })
 
 	leader.Kill()
 	summary(func(s api.Summary) bool { return s.Stale && s.Health == api.HealthNoQuorum && s.Sessions == nil })
@@ -162,4 +202,41 @@ func TestReadAPI(t *testing.T) {
 			t.Errorf("without quorum, %s is %s", path, cluster.JSON(l))
 		}
 	}
+}
+
+// TestReadAPIUnderAnOldLeader reads from an upgraded node while the leader still runs a release that
+// ignores list queries and has no summary.
+func TestReadAPIUnderAnOldLeader(t *testing.T) {
+	t.Parallel()
+	release.Each(t, func(t *testing.T, r release.Release) {
+		c := cluster.New(t, 2)
+		old, upgraded := c.Nodes[0], c.Nodes[1]
+		old.Programs = r.Bin(t)
+		c.Start()
+		old.Init()
+		upgraded.Join(old) // the second node gets no vote, so the first stays the leader
+		for _, name := range []string{"keep", "tmp1", "tmp2"} {
+			old.OpenTarget(t.Context(), name)
+		}
+
+		const topic = api.PathTargets + "?q=iqn:tmp&sort=-iqn&limit=1"
+		var page api.List[api.Target]
+		c.Wait("the leader responds", time.Minute, func() (bool, string) {
+			var err error
+			page, err = api.Get[api.List[api.Target]](t.Context(), upgraded.API(), topic)
+			return err == nil && !page.Stale, fmt.Sprint(err)
+		})
+		if len(page.Items) != 1 || !strings.HasSuffix(page.Items[0].IQN, "tmp2") || page.Total != 2 || page.Next == "" {
+			t.Errorf("the page is %s", cluster.JSON(page))
+		}
+
+		w := watchTopics(t, upgraded.API(), topic, api.PathSummary)
+		w.await(c, topic, func(e api.WatchEvent) bool { return e.Total == 2 && !e.Stale })
+		w.await(c, api.PathSummary, func(e api.WatchEvent) bool {
+			if e.Error != nil && !strings.Contains(e.Error.Next, "upgrade") {
+				t.Errorf("the error does not advise an upgrade: %s", cluster.JSON(e.Error))
+			}
+			return e.Type == api.WatchFailure
+		})
+	})
 }

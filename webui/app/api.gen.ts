@@ -2904,7 +2904,10 @@ export interface Summary {
   last_replica: number;
   /** Provisioned is the total size of all volumes in bytes, without their additional replicas. */
   provisioned: number;
-  /** Space is missing if no storage node has reported its disk, and if Stale is set. */
+  /**
+   * Space is missing if no storage node has reported its disk, before cluster format 3, and if
+   * Stale is set.
+   */
   space?: TotalSpace;
 }
 
@@ -3080,7 +3083,10 @@ export interface TokenCreate {
   roles?: string[];
 }
 
-/** TotalSpace is the sum of the filesystems that hold the replicas. */
+/**
+ * TotalSpace is the sum of the filesystems that hold the replicas, as in NodeCapacity.Volumes. It
+ * leaves out the blocks that are reserved for root.
+ */
 export interface TotalSpace {
   /** storage nodes that have reported their disk */
   nodes: number;
@@ -3408,7 +3414,8 @@ export interface VolumeUndelete {
  * also ends when its credential is revoked.
  *
  * The items of /v1/volumes omit lease_left_ns, because it changes all the time. Use ?fields= to
- * leave out other such fields, for example the counters of sessions.
+ * leave out other such fields, for example the counters of sessions. The items of /v1/sessions are
+ * those of ?brief=1.
  */
 export interface WatchEvent {
   type: WatchEventType;
@@ -3777,6 +3784,7 @@ export interface Routes {
   /** ?force=1 deletes the account even if this leaves a target without CHAP authentication */
   "DELETE /v1/accounts/{name}": { request: undefined; response: Done };
   "POST /v1/bindings": { request: AccountBind; response: Account };
+  /** ?brief=1 returns the sessions that the nodes have last reported, without their details, and queries no node */
   "GET /v1/sessions": { request: undefined; response: List<Session> };
   /** the initiator may log in again */
   "DELETE /v1/sessions/{node}/{tsih}": { request: undefined; response: Done };
@@ -3838,7 +3846,7 @@ export interface Routes {
   "POST /v1/disks": { request: DiskAttach; response: DiskGrant };
   /** host "-" is the caller; ?process=NAME detaches the disk only if that process holds it */
   "DELETE /v1/disks/{volume}/{host}": { request: undefined; response: Done };
-  /** queries all active members for their recent events, including those of former leaders */
+  /** queries all active members for their recent events, including those of former leaders; ?last=N returns only the newest N events of each member */
   "GET /v1/event-history": { request: undefined; response: EventHistory };
   "GET /v1/managed-filesystems": { request: undefined; response: List<ManagedFilesystem> };
   "GET /v1/managed-filesystems/{name}": { request: undefined; response: ManagedFilesystem };

@@ -2,9 +2,11 @@ package httpapi
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -54,6 +56,42 @@ func (l Listing) Select(q *listquery.Query) listquery.Page {
 		page.Indexes = append(page.Indexes, i)
 	}
 	return page
+}
+
+// WriteForwarded writes the leader's response to a request that this node has forwarded. A leader of
+// an earlier release ignores an api.ListQuery, so this node then applies the query itself.
+func WriteForwarded(w http.ResponseWriter, r *http.Request, response json.RawMessage) {
+	v, err := completeList(r, response)
+	if err != nil {
+		WriteError(w, err)
+		return
+	}
+	WriteJSON(w, http.StatusOK, v)
+}
+
+func completeList(r *http.Request, response json.RawMessage) (any, error) {
+	if r.Method != http.MethodGet || r.URL.RawQuery == "" {
+		return response, nil
+	}
+	i := slices.IndexFunc(api.Routes, func(route api.Route) bool { return route.Pattern() == r.Pattern })
+	if i < 0 {
+		return response, nil
+	}
+	values, malformed := url.ParseQuery(r.URL.RawQuery)
+	if _, isList := ListingOf(api.Routes[i].Out); !isList || malformed == nil && !listquery.Given(values) {
+		return response, nil
+	}
+	var head struct {
+		Total int `json:"total"`
+	}
+	if json.Unmarshal(response, &head) == nil && head.Total > 0 {
+		return response, nil
+	}
+	list := reflect.New(reflect.TypeOf(api.Routes[i].Out))
+	if err := json.Unmarshal(response, list.Interface()); err != nil {
+		return nil, fmt.Errorf("decode the leader's response to %s: %w", r.Pattern, err)
+	}
+	return applyListQuery(r, list.Elem().Interface())
 }
 
 // applyListQuery applies the api.ListQuery of a request to its response v. It returns v itself if v
