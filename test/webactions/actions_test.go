@@ -79,6 +79,10 @@ func TestFormsValidateAndResume(t *testing.T) { runScript(t, "forms.ts") }
 
 func TestHostsWithMissingPaths(t *testing.T) { runScript(t, "hosts.ts") }
 
+func TestStreamClientMarksOldData(t *testing.T) { runScript(t, "stream.ts") }
+
+func TestActionsRefuseAReplacedObject(t *testing.T) { runScript(t, "subjects.ts") }
+
 func TestCommandsSendTheSameRequests(t *testing.T) {
 	var actions []action
 	if err := json.Unmarshal(runScript(t, "run.ts"), &actions); err != nil || len(actions) == 0 {

@@ -53,7 +53,20 @@ export interface Request {
 }
 
 /** Send makes a request and returns the response's document. It rejects with the API's error. */
-export type Send = <T>(request: Request) => Promise<T>;
+export type Send = <T>(request: Request, verify?: Verify) => Promise<T>;
+
+/** Verify returns why a request must not be sent, or undefined. */
+export type Verify = () => Promise<string | undefined>;
+
+/** Subject is the object that the user saw. Its name may pass to another object while a dialog is open. */
+export interface Subject {
+  /** path reads the object that has the name now. */
+  path: string;
+  /** same reports whether the response describes the object that the user saw. */
+  same(now: never): boolean;
+  /** change says what has happened otherwise, such as "volume db was replaced". */
+  change: string;
+}
 
 /** Outcome is the result of an action. */
 export interface Outcome {
@@ -89,6 +102,8 @@ export interface Action {
   role: Role;
   /** danger marks an action that destroys data or interrupts I/O. */
   danger?: boolean;
+  /** subject is read again immediately before the first request. */
+  subject?: Subject;
   fields: Field[];
   /** confirm makes the dialog ask for a word, and pass the typed text as the value "confirm". */
   confirm?: Confirmation;
@@ -158,5 +173,15 @@ export function commandLine(action: Action, values: Values): string {
 
 /** perform runs an action whose values validate has accepted. */
 export function perform(action: Action, values: Values, send: Send): Promise<Outcome> {
-  return action.run(effectiveValues(action, values), send);
+  let unverified = action.subject;
+  return action.run(effectiveValues(action, values), (request) => {
+    const subject = unverified;
+    unverified = undefined;
+    if (!subject) return send(request);
+    return send(request, async () =>
+      subject.same(await send<never>({ method: "GET", path: subject.path }))
+        ? undefined
+        : `nothing was changed, because ${subject.change} since this dialog was opened`,
+    );
+  });
 }

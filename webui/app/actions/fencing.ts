@@ -33,13 +33,18 @@ export function confirmFence(fence: Pick<api.Fence, "node" | "epoch">): Action {
 }
 
 /** fenceNode evicts a running node and fences it. */
-export function fenceNode(node: Named): Action {
+export function fenceNode(node: Pick<api.Node, "name" | "incarnation">): Action {
   return define({
     title: `Fence node ${node.name}`,
     label: "Fence",
     description:
       "The cluster evicts the node and fences it like a failed node. For planned maintenance, drain the node instead.",
     role: "admin",
+    subject: {
+      path: route`/v1/nodes/${node.name}`,
+      same: (now: api.Node) => now.incarnation === node.incarnation,
+      change: `node ${node.name} has rejoined the cluster`,
+    },
     danger: true,
     fields: [
       reasonField("Reason", "The node hangs"),

@@ -1,10 +1,19 @@
 // The actions on shared GFS2 filesystems.
 
 import type * as api from "../api.gen";
-import type { Action } from "./action";
+import type { Action, Subject } from "./action";
 import { args, define, del, post, route } from "./define";
 import { automatic, type Named, nameField, nodesWith, replicasField, sizeField } from "./fields";
 import { checkPath, parseSize, sizeText, words } from "./parse";
+
+/** sameFilesystem compares the device, whose path has the WWID of the volume. It is empty without a volume. */
+function sameFilesystem({ name, device }: api.ManagedFilesystem): Subject {
+  return {
+    path: route`/v1/managed-filesystems/${name}`,
+    same: (now: api.ManagedFilesystem) => !now.device || now.device === device,
+    change: `filesystem ${name} has got another volume`,
+  };
+}
 
 /** createFilesystem creates a GFS2 filesystem and mounts it on the hosts. */
 export function createFilesystem(): Action {
@@ -66,6 +75,7 @@ export function growFilesystem(fs: api.ManagedFilesystem): Action {
     label: "Grow",
     description: "The filesystem stays mounted while it grows. GFS2 cannot shrink.",
     role: "operator",
+    subject: sameFilesystem(fs),
     fields: [{ ...sizeField, label: "New size", initial: sizeText(fs.volume_size) }],
     steps: (v) => ({
       args: args("fs grow", [fs.name], { size: v.size }),
@@ -113,13 +123,14 @@ export function unmountFilesystem(fs: Named, node: string): Action {
 const unmountPolls = 60;
 
 /** removeFilesystem unmounts a filesystem on all hosts and then deletes it. */
-export function removeFilesystem(fs: Named): Action {
+export function removeFilesystem(fs: api.ManagedFilesystem): Action {
   const path = route`/v1/managed-filesystems/${fs.name}`;
   return {
     title: `Remove filesystem ${fs.name}`,
     label: "Remove",
     description: "Every node unmounts the filesystem first. Nothing is deleted while a node still uses it.",
     role: "admin",
+    subject: sameFilesystem(fs),
     danger: true,
     fields: [{ name: "keep", label: "Keep the volume and its data", kind: "checkbox" }],
     confirm: { word: fs.name, warning: "The volume is deleted with all files, unless you keep it." },

@@ -347,6 +347,11 @@ export function releaseService(service: api.Service): Action {
     label: "Release",
     description: "The service can then start on another node.",
     role: "admin",
+    subject: {
+      path: route`/v1/services/${service.name}`,
+      same: (now: api.Service) => now.run === service.run,
+      change: `service ${service.name} has been started again`,
+    },
     danger: true,
     fields: [reasonField("How did you verify it?", "The node is powered off")],
     confirm: { word: node, warning: "Two running instances of a service corrupt its data, so check the node first." },

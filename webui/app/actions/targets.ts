@@ -34,11 +34,17 @@ export function createTarget(): Action {
 /** deleteTarget deletes a target and keeps its volumes. */
 export function deleteTarget(target: api.Target): Action {
   const hasLUNs = (target.luns?.length ?? 0) > 0;
+  const identity = (t: api.Target) => JSON.stringify([t.tid, t.luns?.map((l) => [l.lun, l.volume]) ?? []]);
   return define({
     title: `Delete target ${target.iqn}`,
     label: "Delete target",
     description: "The volumes of the target keep their data.",
     role: "admin",
+    subject: {
+      path: route`/v1/targets/${target.iqn}`,
+      same: (now: api.Target) => identity(now) === identity(target),
+      change: "the target or its LUNs have changed",
+    },
     danger: true,
     fields: hasLUNs ? [{ name: "force", label: "Also delete the LUNs of the target", kind: "checkbox" }] : [],
     confirm: {
@@ -311,6 +317,12 @@ export function closeSession(session: api.Session): Action {
     description:
       "The commands of the session are aborted. The initiator logs in again unless you remove it from the ACL first.",
     role: "operator",
+    subject: {
+      // A storage worker that restarts gives the same handles to other sessions.
+      path: `/v1/sessions?q=tsih%3D${session.tsih}&fields=since`,
+      same: (now: api.List<api.Session>) => now.items.some((s) => s.node === session.node && s.since === session.since),
+      change: "the session has ended",
+    },
     danger: true,
     steps: () => ({
       args: args("session kill", [session.node, String(session.tsih)]),

@@ -1,7 +1,7 @@
 // The actions on volumes and their replicas.
 
 import type * as api from "../api.gen";
-import type { Action, Field, Values } from "./action";
+import type { Action, Field, Subject, Values } from "./action";
 import { args, define, del, post, route, type Step } from "./define";
 import {
   automatic,
@@ -33,6 +33,16 @@ const rateField: Field = {
   help: "Enter a size such as 50M to leave bandwidth for the hosts.",
   check: checkSize,
 };
+
+type Identity = Pick<api.Volume, "name" | "uuid">;
+
+function sameVolume({ name, uuid }: Identity): Subject {
+  return {
+    path: route`/v1/volumes/${name}`,
+    same: (now: api.Volume) => now.uuid === uuid,
+    change: `another volume has taken the name ${name}`,
+  };
+}
 
 /** createVolumeStep returns the step that creates a volume from the values size, replicas and integrity. */
 export function createVolumeStep(name: string, v: Values): Step {
@@ -101,6 +111,7 @@ export function resizeVolume(volume: api.Volume): Action {
     label: "Resize",
     description: "The volume grows while it is in use. A volume cannot shrink.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [{ ...sizeField, label: "New size", initial: sizeText(volume.size) }],
     steps: (v) => ({
       args: args("volume resize", [volume.name], { size: v.size }),
@@ -117,6 +128,7 @@ export function renameVolume(volume: api.Volume): Action {
     label: "Rename",
     description: "The LUNs of the volume stay online and keep their WWID.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [{ ...nameField(volume.name), label: "New name" }],
     steps: (v) => ({
       args: args("volume rename", [volume.name, v.name]),
@@ -133,6 +145,7 @@ export function labelVolume(volume: api.Volume): Action {
     label: "Edit labels",
     description: "Labels help you to find volumes, and have no other effect.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [labelsField(volume.labels, "app=db")],
     steps(v) {
       const { operands, set, remove } = labelChange(volume.labels, v.labels);
@@ -152,6 +165,7 @@ export function limitVolume(volume: api.Volume): Action {
     label: "Set limits",
     description: "I/O above a limit is delayed and does not fail. Leave the fields empty to remove the limits.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [
       {
         name: "iops",
@@ -202,6 +216,7 @@ export function setVolumeCache(volume: api.Volume): Action {
     label: "Set cache mode",
     description: "You cannot return to write-back while a host is logged in.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [
       {
         name: "mode",
@@ -224,12 +239,14 @@ export function setVolumeCache(volume: api.Volume): Action {
   });
 }
 
-function startCheck(verb: string, label: string, name: string, description: string): Action {
+function startCheck(verb: string, label: string, volume: Identity, description: string): Action {
+  const { name } = volume;
   return define({
     title: `${label} volume ${name}`,
     label,
     description,
     role: "operator",
+    subject: sameVolume(volume),
     fields: [rateField],
     steps: (v) => ({
       args: args(`volume ${verb}`, [name], { rate: v.rate }),
@@ -254,11 +271,11 @@ function stopCheck(verb: string, noun: string, name: string): Action {
 }
 
 /** scrubVolume verifies all checksums of a volume in the background. */
-export function scrubVolume(volume: { name: string }): Action {
+export function scrubVolume(volume: Identity): Action {
   return startCheck(
     "scrub",
     "Scrub",
-    volume.name,
+    volume,
     "A scrub verifies all checksums in the background, and repairs damaged blocks from another replica.",
   );
 }
@@ -269,11 +286,11 @@ export function stopScrub(volume: { name: string }): Action {
 }
 
 /** verifyVolume compares the replicas of a volume in the background. */
-export function verifyVolume(volume: { name: string }): Action {
+export function verifyVolume(volume: Identity): Action {
   return startCheck(
     "verify",
     "Verify",
-    volume.name,
+    volume,
     "The cluster compares the in-sync replicas in the background. Where they differ, the data of the majority wins.",
   );
 }
@@ -290,6 +307,7 @@ export function handoverVolume(volume: api.Volume): Action {
     label: "Hand over",
     description: "Another node becomes the primary. Hosts with multipath see a pause of less than a second.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [
       {
         name: "to",
@@ -321,6 +339,7 @@ export function forcePromote(volume: api.Volume): Action {
     label: "Force-promote",
     description: "Use this only if no in-sync replica will return.",
     role: "admin",
+    subject: sameVolume(volume),
     danger: true,
     fields: [
       {
@@ -367,12 +386,13 @@ export function forcePromote(volume: api.Volume): Action {
 }
 
 /** deleteVolume deletes a volume, which can be undeleted for a while. */
-export function deleteVolume(volume: { name: string }): Action {
+export function deleteVolume(volume: Identity): Action {
   return define({
     title: `Delete volume ${volume.name}`,
     label: "Delete",
     description: "The volume must have no LUN and must not be attached to a host.",
     role: "admin",
+    subject: sameVolume(volume),
     danger: true,
     confirm: {
       word: volume.name,
@@ -445,6 +465,7 @@ export function addReplica(volume: api.Volume): Action {
     label: "Add replica",
     description: "The volume stays available while the new replica is synchronized.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [newReplicaField(volume)],
     steps: (v) => ({
       args: args("volume replica add", [volume.name, v.node]),
@@ -461,6 +482,7 @@ export function replaceReplica(volume: api.Volume, node: string): Action {
     label: "Move replica",
     description: "The old replica is removed only after the new one is in sync.",
     role: "operator",
+    subject: sameVolume(volume),
     fields: [newReplicaField(volume)],
     steps: (v) => ({
       args: args("volume replica replace", [volume.name, node, v.node]),
@@ -477,6 +499,7 @@ export function removeReplica(volume: api.Volume, node: string): Action {
     label: "Remove replica",
     description: "To keep the redundancy, move the replica instead.",
     role: "operator",
+    subject: sameVolume(volume),
     danger: true,
     confirm: {
       word: volume.name,

@@ -6,7 +6,7 @@ import { Card, Segments, Stat } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Time, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
-import { useGet } from "../data/hooks";
+import { useCurrent, useGet } from "../data/hooks";
 import { type Result, withQuery } from "../data/topic";
 import { byteRate, bytes, compact, duration, latency, plural } from "../format";
 import { href, useParam } from "../router";
@@ -31,7 +31,7 @@ export function useHistory(subject: Subject): Result<History> {
 
 /** RateStats shows the current IOPS, throughput and latency as three tiles. */
 export function RateStats({ history }: { history: Result<History> }) {
-  const now = history.data?.current;
+  const now = useCurrent(history)?.current;
   const share = (read: number | null | undefined, write: number | null | undefined) => {
     if (read == null || write == null) return "not measured";
     const percent = Math.round((read / (read + write)) * 100);

@@ -68,7 +68,7 @@ export function ActionForm({ action, onDone, onCancel }: { action: Action; onDon
     if (Object.keys(validate(action, values)).length > 0) return;
     setBusy(true);
     try {
-      onDone(await perform(action, values, (request) => send(request, values.confirm?.trim())), values);
+      onDone(await perform(action, values, (request, verify) => send(request, values.confirm?.trim(), verify)), values);
     } catch (caught) {
       const error = toAPIError(caught);
       setFailure(error);

@@ -2,7 +2,9 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
+import { outdated } from "../data/stream";
 import { useLocation } from "../router";
+import { useStore } from "../store";
 import { Icon, type IconName } from "./icon";
 import type { Tone } from "./status";
 
@@ -30,6 +32,7 @@ export function Page({ title, status, description, parent, actions, tabs, childr
   useEffect(() => {
     document.title = `${title} · Blockhouse`;
   }, [title]);
+  const cause = useStore(outdated);
   return (
     <div class="page">
       <div class="page-head">
@@ -49,6 +52,11 @@ export function Page({ title, status, description, parent, actions, tabs, childr
         {actions && <div class="row">{actions}</div>}
       </div>
       {tabs && <Tabs label={`Sections of ${title}`} tabs={tabs} />}
+      {cause && (
+        <Notice tone="warn" title="A part of this page is out of date.">
+          {cause}
+        </Notice>
+      )}
       {children}
     </div>
   );

@@ -238,9 +238,11 @@ export function ListTable<T>(props: ListTableProps<T>) {
   const result = useList<T>(path, { q, sort, fields, limit: pageSize, after: cursors.at(-1) });
 
   // The previous rows stay while the next ones load, so that the table and the focus do not jump.
-  const shown = useRef<{ rows: Rows<T>; page: number; filtered: boolean } | undefined>(undefined);
-  if (result.data) shown.current = { rows: result.data, page: cursors.length, filtered: filter !== "" };
-  else if (result.error) shown.current = undefined;
+  // The rows of another list do not, because they would appear under the wrong heading.
+  const list = `${path} ${where}`;
+  const shown = useRef<{ list: string; rows: Rows<T>; page: number; filtered: boolean } | undefined>(undefined);
+  if (result.data) shown.current = { list, rows: result.data, page: cursors.length, filtered: filter !== "" };
+  else if (result.error || shown.current?.list !== list) shown.current = undefined;
   const turn = (step: 1 | -1) => {
     if (step < 0) setPaging({ view, cursors: cursors.slice(0, -1) });
     else if (result.data?.next) setPaging({ view, cursors: [...cursors, result.data.next] });

@@ -1,6 +1,6 @@
 // Requests to the API. The package comment of webui describes the session, confirmations and errors.
 
-import type { Request } from "../actions/action";
+import type { Request, Verify } from "../actions/action";
 import type { Code, ErrorBody, Reason } from "../api.gen";
 import { Store } from "../store";
 
@@ -43,7 +43,7 @@ export async function responseError(response: Response): Promise<APIError> {
   return error;
 }
 
-/** changes counts the requests that may have changed something, so that polled data is read again. */
+/** changes increases when polled data must be read again, for example after a request that changes something. */
 export const changes = new Store(0);
 
 /** passwordPrompt is set while a request waits for the password. Its argument reports success. */
@@ -84,13 +84,19 @@ export async function sendOnce<T>({ method, path, body }: Request, confirm?: str
 /**
  * send makes a request and returns the response's document. If the server requires the password,
  * send prompts for it and repeats the request. confirm is the name that the user has typed.
+ * verify runs before each attempt.
  */
-export async function send<T>(request: Request, confirm?: string): Promise<T> {
+export async function send<T>(request: Request, confirm?: string, verify?: Verify): Promise<T> {
+  const attempt = async () => {
+    const message = await verify?.();
+    if (message) throw new APIError({ code: "conflict", message, next: "close this dialog, and check the page" });
+    return sendOnce<T>(request, confirm);
+  };
   try {
-    return await sendOnce<T>(request, confirm);
+    return await attempt();
   } catch (error) {
     if (toAPIError(error).reason !== "password_required" || !(await promptForPassword())) throw error;
-    return await sendOnce<T>(request, confirm);
+    return await attempt();
   } finally {
     if (request.method !== "GET") changes.set(changes.value + 1);
   }

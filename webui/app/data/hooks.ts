@@ -4,7 +4,7 @@ import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import type { Summary } from "../api.gen";
 import { Store, useStore } from "../store";
 import { changes, get, toAPIError, unreachable } from "./client";
-import { outage, topicState, watch } from "./stream";
+import { outage, summaryTopic, topicState, watch } from "./stream";
 import { type Query, type Result, type Rows, type TopicState, withQuery } from "./topic";
 
 const nothing = new Store<TopicState>({});
@@ -24,8 +24,19 @@ export function useList<T>(path: string | undefined, query: Query = {}): Result<
 
 /** useSummary returns the cluster's summary, which is always being watched. */
 export function useSummary(): Result<Summary> {
-  return useLive("/v1/summary");
+  return useLive(summaryTopic);
 }
+
+/**
+ * useCurrent returns the data of a result for a place that cannot show an error. After a failed read,
+ * it returns undefined, unless the banner of an outage says how old the data is.
+ */
+export function useCurrent<T>({ data, error }: Result<T>): T | undefined {
+  return useStore(outage) || !error ? data : undefined;
+}
+
+// A hidden tab does not poll, so its data may be hours old when the user returns.
+document.addEventListener("visibilitychange", () => document.hidden || changes.set(changes.value + 1));
 
 /**
  * useGet returns a document from any route. It reads the document again after each change that this

@@ -1,7 +1,8 @@
 // The tab's single stream of changes. It carries the topics that are on the screen, and its
 // heartbeats show whether the node still responds.
 
-import type { WatchEvent } from "../api.gen";
+import type { ErrorBody, WatchEvent } from "../api.gen";
+import { dateTime, sentence } from "../format";
 import { Store } from "../store";
 import { type APIError, get, responseError, toAPIError } from "./client";
 import { applyEvent, type TopicState } from "./topic";
@@ -12,28 +13,46 @@ const silenceLimit = 4000;
 const reconnectAfter = 10_000;
 /** This many topics that left the screen are kept, so that a page can show them if the node is gone. */
 const keptTopics = 40;
+/** A node refuses a stream with more topics, or with a longer URL in bytes. */
+const maxTopics = 32;
+const maxURL = 4096;
+
+/** summaryTopic is the topic with the cluster's health, which is always being watched. */
+export const summaryTopic = "/v1/summary";
+
+const tooLarge: ErrorBody["error"] = {
+  code: "usage",
+  reason: "too_large",
+  message: "the page needs more updates than one request can name",
+  next: "shorten the filter, or use clusteradm",
+};
 
 interface Topic {
   state: Store<TopicState>;
   watchers: number;
   /** invalid is set if the server rejects the topic, which would fail the whole stream. */
   invalid?: boolean;
+  /** kept is the state in which the topic left the screen. It is shown only during an outage. */
+  kept?: TopicState;
 }
 
 /** Outage describes a stream that delivers no events. */
 export interface Outage {
   /** since is the time of the last event, in ms. */
   since: number;
-  /** error is the node's response, if it still responds but refuses the stream. */
-  error?: APIError;
+  /** error is the node's response, if it still responds but refuses the stream or cannot read the summary. */
+  error?: ErrorBody["error"];
 }
 
 /** outage is set while the data on the screen is not being updated. */
 export const outage = new Store<Outage | undefined>(undefined);
 
+/** outdated explains why a part of the screen is not current, unless the banner of the whole page does. */
+export const outdated = new Store<string | undefined>(undefined);
+
 /** isRefusal reports whether the node is running but refuses the stream, for example because of a limit. */
 export function isRefusal({ error }: Outage): boolean {
-  return !!error && error.code !== "unreachable";
+  return !!error && error.code !== "unreachable" && error.code !== "timeout";
 }
 
 const topics = new Map<string, Topic>();
@@ -60,6 +79,7 @@ function topicFor(url: string): Topic {
 export function watch(url: string): () => void {
   const topic = topicFor(url);
   topic.watchers++;
+  if (outage.value) showKept();
   connectIn(20);
   return () => {
     if (--topic.watchers === 0) topic.invalid = false;
@@ -72,18 +92,71 @@ function connectIn(ms: number): void {
   timer = setTimeout(connect, ms);
 }
 
-async function connect(): Promise<void> {
+function watched(): [string, Topic][] {
+  return [...topics].filter(([, topic]) => topic.watchers > 0);
+}
+
+/** showKept gives each topic that has no data the state of its last visit. */
+function showKept(): void {
+  for (const [, { state, kept }] of watched()) if (kept && !state.value.data) state.set(kept);
+}
+
+/** whyOutdated returns why the state of a topic is not current, or undefined. */
+function whyOutdated({ state: { value }, kept }: Topic): string | undefined {
+  const { error, stale, time = "" } = value;
+  if (value === kept) return `Some data is from an earlier visit, at ${dateTime(time)}.`;
+  if (outage.value || topics.get(summaryTopic)?.state.value.stale) return undefined;
+  // A missing object and an invalid filter are results, which the page shows in their place.
+  if (error && error !== tooLarge && (error.code === "not_found" || error.code === "usage")) return undefined;
+  if (error) return sentence(error.message);
+  return stale ? "The leader did not respond, so some data is from the last state that this node knows." : undefined;
+}
+
+function reportOutdated(): void {
+  outdated.set(
+    watched()
+      .map(([, topic]) => whyOutdated(topic))
+      .find(Boolean),
+  );
+}
+
+/** putAside clears the topics that have left the screen, so that the next visit does not take old data for current. */
+function putAside(): void {
   const unused = [...topics].filter(([, topic]) => topic.watchers === 0);
   for (const [url] of unused.slice(0, -keptTopics)) topics.delete(url);
+  for (const [, topic] of unused) {
+    const { value } = topic.state;
+    const time = value.error ? value.time : new Date(lastEvent).toISOString();
+    if (value.data && value !== topic.kept) topic.kept = { data: value.data, time };
+    topic.state.set({});
+  }
+}
 
-  const urls = [...topics].filter(([, topic]) => topic.watchers > 0 && !topic.invalid).map(([url]) => url);
-  const query = urls
+function queryOf(urls: string[]): string {
+  return [...urls]
     .sort()
     .map((url) => `topic=${encodeURIComponent(url)}`)
-    .join("&");
+    .join("&")
+    .replaceAll("'", "%27"); // as the browser would, which makes the URL longer
+}
+
+/** wantedURLs returns the topics of the stream. If they exceed the node's limits, the longest fail alone. */
+function wantedURLs(): string[] {
+  const urls = watched()
+    .filter(([, topic]) => !topic.invalid)
+    .map(([url]) => url)
+    .sort((a, b) => a.length - b.length || a.localeCompare(b));
+  while (urls.length > maxTopics || `/v1/watch?${queryOf(urls)}`.length > maxURL)
+    topics.get(urls.pop() ?? "")?.state.set({ error: tooLarge });
+  return urls;
+}
+
+async function connect(): Promise<void> {
+  putAside();
+  const urls = wantedURLs();
+  const query = queryOf(urls);
+  reportOutdated();
   if (query === current?.query) return;
-  // An old error, such as that of a volume that did not exist yet, must not appear on the next visit.
-  for (const [, topic] of unused) if (!topic.state.value.data) topic.state.set({});
   if (resume.query !== query) resume = { query, id: "" };
   current?.abort.abort();
   const attempt = { query, abort: new AbortController(), started: Date.now() };
@@ -133,18 +206,30 @@ async function read(body: ReadableStream<Uint8Array<ArrayBuffer>>): Promise<void
     const lines = chunk.value.split("\n");
     lines[0] = rest + lines[0];
     rest = lines.pop() ?? "";
+    // A part of a long event also shows that the node responds, but the start of a stream does not.
+    if (rest.startsWith("data: ")) lastEvent = Date.now();
     for (const line of lines) {
       if (line.startsWith("id: ")) id = line.slice(4);
       if (!line.startsWith("data: ")) continue;
-      const event: WatchEvent = JSON.parse(line.slice(6));
-      const state = topics.get(event.topic ?? "")?.state;
-      state?.set(applyEvent(state.value, event));
-      resume.id = id;
+      receive(JSON.parse(line.slice(6)));
+      if (id) resume.id = id;
     }
-    lastEvent = Date.now();
-    refusal = undefined;
-    outage.set(undefined);
   }
+}
+
+function receive(event: WatchEvent): void {
+  const topic = topics.get(event.topic ?? "");
+  if (topic) {
+    topic.state.set(applyEvent(topic.state.value, event));
+    topic.kept = undefined;
+  }
+  lastEvent = Date.now();
+  refusal = undefined;
+  // Without a current summary, the page must not show the cluster's last health as its present one.
+  const { error, time } = topics.get(summaryTopic)?.state.value ?? {};
+  if (!error) outage.set(undefined);
+  else if (outage.value?.error !== error) outage.set({ since: time ? Date.parse(time) : lastEvent, error });
+  reportOutdated();
 }
 
 let lastCheck = Date.now();
@@ -155,8 +240,11 @@ function checkSilence(): void {
   const overslept = now - lastCheck > 2000;
   lastCheck = now;
   if (overslept || now - lastEvent < silenceLimit) return;
-  if (!outage.value || outage.value.error?.message !== refusal?.message)
-    outage.set({ since: lastEvent, error: refusal });
+  if (!outage.value || outage.value.error?.message !== refusal?.message) {
+    outage.set({ since: outage.value?.since ?? lastEvent, error: refusal });
+    showKept();
+    reportOutdated();
+  }
   if (current && now - Math.max(lastEvent, current.started) > reconnectAfter) current.abort.abort();
 }
 

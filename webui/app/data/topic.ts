@@ -24,6 +24,8 @@ export interface Result<T> {
 /** TopicState is the result of a topic, with the rows of a list by their keys. */
 export interface TopicState extends Result<unknown> {
   rows?: Map<string, unknown>;
+  /** stale is set if no leader has confirmed the data. */
+  stale?: boolean;
 }
 
 /** applyEvent returns the state of a topic after an event. */
@@ -31,13 +33,13 @@ export function applyEvent(state: TopicState, event: WatchEvent): TopicState {
   if (event.type === "failure") {
     return event.error?.code === "not_found" ? { error: event.error } : { ...state, error: event.error };
   }
-  if (event.type === "reload" && !event.keys) return { data: event.document, time: event.time };
+  if (event.type === "reload" && !event.keys) return { data: event.document, time: event.time, stale: event.stale };
   if (event.type !== "reload" && event.type !== "rows") return state;
   const changed = new Map(event.rows?.map((row) => [row.key, row.item]));
   const keys = event.keys ?? [...(state.rows?.keys() ?? [])];
   const rows = new Map(keys.map((key) => [key, changed.get(key) ?? state.rows?.get(key)]));
   const data: Rows<unknown> = { items: [...rows.values()], total: event.total ?? rows.size, next: event.next };
-  return { data, rows, time: event.time };
+  return { data, rows, time: event.time, stale: event.stale };
 }
 
 /** Query holds the parameters of a list. Empty parameters are left out. */
@@ -59,4 +61,16 @@ export function literal(text: string): string {
 /** anyOf returns the filter for items whose field equals one of the values, or undefined if there are none. */
 export function anyOf(field: string, values: string[]): string | undefined {
   return values.length ? `${field}=${values.map(literal).join("|")}` : undefined;
+}
+
+/**
+ * fitting returns as many of the first values as a filter from anyOf can name with this many bytes in
+ * the URL of a stream. A node accepts only 4,096 bytes for all topics together.
+ */
+export function fitting(values: string[], bytes: number): string[] {
+  let used = 0;
+  return values.filter((value) => {
+    used += encodeURIComponent(encodeURIComponent(`${literal(value)}|`)).length;
+    return used <= bytes;
+  });
 }

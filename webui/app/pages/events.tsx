@@ -1,63 +1,51 @@
 // The events of the cluster and the audit log.
 
 import { useEffect, useState } from "preact/hooks";
-import type { AuditEntry, Event as ClusterEvent, List } from "../api.gen";
+import type { AuditEntry, Event as ClusterEvent, EventHistory, List } from "../api.gen";
 import { download } from "../components/command";
 import { Icon } from "../components/icon";
-import { Card, Empty, Page, Segments } from "../components/layout";
+import { Card, Empty, Notice, Page, Segments } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Badge, Time, type Tone } from "../components/status";
 import { type Column, ListTable, Table } from "../components/table";
 import { toast } from "../components/toast";
-import { get, toAPIError, unreachable } from "../data/client";
-import { useSession } from "../data/session";
+import { get, toAPIError } from "../data/client";
+import { eventKey, mergeEvents } from "../data/events";
 import { type Result, withQuery } from "../data/topic";
 import { sentence } from "../format";
 import { useParam } from "../router";
 import { Detail } from "./parts";
 
-/** keptEvents is the number of events that a node keeps, and keptAudit that of the audit log. */
-const keptEvents = 1000;
+/** keptAudit is the number of entries in the audit log. */
 const keptAudit = 10_000;
+/** After its first read, the page asks each node for only this many events. */
+const polledEvents = 20;
 
 type NumberedEvent = ClusterEvent & { number: number };
 
-/** useEvents follows the events of the node that serves the page. The newest event is first. */
-function useEvents(): Result<NumberedEvent[]> {
-  const [result, setResult] = useState<Result<NumberedEvent[]>>({});
+/** useEvents polls the events of all nodes. The newest event is first. */
+function useEvents(): Result<{ events: NumberedEvent[]; missing: EventHistory["missing"] }> {
+  const [result, setResult] = useState<ReturnType<typeof useEvents>>({});
   useEffect(() => {
-    let source: EventSource;
-    let events: NumberedEvent[] = [];
+    let active = true;
     let timer: number | undefined;
-    const publishSoon = () => {
-      timer ??= setTimeout(() => {
-        timer = undefined;
-        events = events.slice(-keptEvents);
-        setResult({ data: events.toReversed(), time: new Date().toISOString() });
-      }, 200);
+    let known: ClusterEvent[] | undefined;
+    const read = async (last?: number): Promise<void> => {
+      const { events, missing } = await get<EventHistory>(withQuery("/v1/event-history", { last }));
+      const merged = mergeEvents(known ?? [], events ?? [], last);
+      if (!merged) return read();
+      known = merged;
+      const numbered = merged.map((event, number) => ({ ...event, number })).reverse();
+      setResult({ data: { events: numbered, missing }, time: new Date().toISOString() });
     };
-    const connect = () => {
-      timer = undefined;
-      source = new EventSource("/v1/events");
-      source.onopen = () => {
-        events = []; // every stream begins with all stored events
-        publishSoon();
-      };
-      source.onmessage = (message) => {
-        events.push({ ...JSON.parse(message.data), number: (events.at(-1)?.number ?? 0) + 1 });
-        publishSoon();
-      };
-      // The browser does not reconnect after an error response, so the page does.
-      source.onerror = () => {
-        source.close();
-        clearTimeout(timer);
-        timer = setTimeout(connect, 3000);
-        setResult((old) => ({ ...old, error: unreachable }));
-      };
+    const poll = async () => {
+      if (!known || !document.hidden)
+        await read(known && polledEvents).catch((error) => setResult((old) => ({ ...old, error: toAPIError(error) })));
+      if (active) timer = setTimeout(poll, 3000);
     };
-    connect();
+    void poll();
     return () => {
-      source.close();
+      active = false;
       clearTimeout(timer);
     };
   }, []);
@@ -86,6 +74,7 @@ function ExportButton({ filename, read }: { filename: string; read(): Promise<un
 
 const eventColumns: Column<NumberedEvent>[] = [
   { header: "Time", sort: "number", cell: (e) => <Time value={e.time} /> },
+  { header: "Node", sort: "node", optional: true, cell: (e) => e.node },
   { header: "Kind", sort: "kind", optional: true, cell: (e) => <Badge state={e.kind} tone={toneOf(e)} /> },
   { header: "Event", cell: (e) => <span class="detail">{e.text}</span> },
 ];
@@ -94,7 +83,7 @@ function Events() {
   const [show, setShow] = useParam("show", "all");
   return (
     <Loaded result={useEvents()}>
-      {(all) => {
+      {({ events: all, missing = {} }) => {
         const events = show === "all" ? all : all.filter((e) => ["bad", "warn"].includes(toneOf(e)));
         const options: [string, string][] = [
           ["all", "All"],
@@ -110,23 +99,30 @@ function Events() {
           </>
         );
         return (
-          <Table
-            label="Events"
-            rows={events}
-            columns={eventColumns}
-            sort="-number"
-            rowKey={(e) => String(e.number)}
-            searchText={(e) => `${e.kind} ${e.text}`}
-            tools={tools}
-            empty={
-              <Empty
-                icon="event"
-                title={show === "all" ? "There are no events yet" : "There are no warnings or errors"}
-              >
-                A node keeps its events until it restarts. New events appear here automatically.
-              </Empty>
-            }
-          />
+          <>
+            {Object.entries(missing).map(([node, cause]) => (
+              <Notice key={node} tone="warn" title={`The events of ${node} cannot be read.`}>
+                {sentence(cause)}
+              </Notice>
+            ))}
+            <Table
+              label="Events"
+              rows={events}
+              columns={eventColumns}
+              sort="-number"
+              rowKey={eventKey}
+              searchText={(e) => `${e.node} ${e.kind} ${e.text}`}
+              tools={tools}
+              empty={
+                <Empty
+                  icon="event"
+                  title={show === "all" ? "There are no events yet" : "There are no warnings or errors"}
+                >
+                  New events appear here automatically.
+                </Empty>
+              }
+            />
+          </>
         );
       }}
     </Loaded>
@@ -194,11 +190,10 @@ const tabs = [
 
 /** EventsPage shows the events or the audit log. */
 export function EventsPage({ path: [tab] }: { path: string[] }) {
-  const node = useSession()?.node ?? "this node";
   const description =
     tab === "audit"
       ? "Every request that changes something or returns a secret, including denied requests. Secrets are masked."
-      : `The latest events of the cluster. Events about sessions and backing stores are only those of ${node}.`;
+      : "The latest events of all nodes. Each node keeps 1,000 events until it restarts.";
   return (
     <Page title="Events and audit" description={description} tabs={tabs}>
       <Card flush>{tab === "audit" ? <Audit /> : <Events />}</Card>

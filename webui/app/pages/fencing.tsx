@@ -8,8 +8,9 @@ import { Loaded } from "../components/result";
 import { Badge, None, Tags, Time, type Tone } from "../components/status";
 import { type Column, ListTable, Table } from "../components/table";
 import { useList, useSummary } from "../data/hooks";
-import { literal } from "../data/topic";
+import { outage } from "../data/stream";
 import { sentence } from "../format";
+import { useStore } from "../store";
 import { combine, Detail, LinkTo, menuColumn, ResultTable } from "./parts";
 
 const tabs = [
@@ -18,9 +19,15 @@ const tabs = [
   { href: "/fencing/history", label: "History" },
 ];
 
+/** useFenceEvents returns the events of one incarnation, the newest first. All nodes share one topic. */
+function useFenceEvents(event: string, node: string, incarnation: number): FenceEvent[] {
+  const query = { q: `event=${event}`, sort: "-index", limit: 500 };
+  const all = useList<FenceEvent>("/v1/fence/history", query).data?.items ?? [];
+  return all.filter((e) => e.node === node && e.incarnation === incarnation);
+}
+
 function PendingFence({ fence }: { fence: Fence }) {
-  const q = `node=${literal(fence.node)} incarnation=${fence.incarnation} event=end`;
-  const tried = useList<FenceEvent>("/v1/fence/history", { q, sort: "-index", limit: 3 }).data?.items ?? [];
+  const tried = useFenceEvents("end", fence.node, fence.incarnation).slice(0, 3);
   return (
     <Notice tone="bad" title={`Node ${fence.node} is lost, and its fence is not confirmed`}>
       <p>
@@ -55,8 +62,7 @@ function PendingFence({ fence }: { fence: Fence }) {
 
 /** FencedNode offers the manual confirmation for a node that is only known to have lost its storage access. */
 function FencedNode({ node }: { node: Node }) {
-  const q = `node=${literal(node.name)} incarnation=${node.incarnation} event=fenced`;
-  const fenced = useList<FenceEvent>("/v1/fence/history", { q, sort: "-index", limit: 1 }).data?.items[0];
+  const [fenced] = useFenceEvents("fenced", node.name, node.incarnation);
   if (!fenced) return null;
   return (
     <Notice tone="info" title={`Node ${node.name} is fenced and has not rejoined`}>
@@ -75,9 +81,11 @@ function FencedNode({ node }: { node: Node }) {
   );
 }
 
-function PendingFences({ fences }: { fences: Fence[] }) {
+function PendingFences({ fences, failed }: { fences: Fence[]; failed: boolean }) {
   const stale = useSummary().data?.stale;
+  const down = useStore(outage);
   if (fences.length > 0) return fences.map((fence) => <PendingFence key={fence.node} fence={fence} />);
+  if (down || failed) return <Notice tone="unknown">No fence was pending at the last update.</Notice>;
   return stale ? (
     <Notice tone="unknown">No node can be fenced while the cluster has no quorum.</Notice>
   ) : (
@@ -233,7 +241,9 @@ export function FencingPage({ path: [tab] }: { path: string[] }) {
       tabs={tabs}
       actions={<ActionButton icon="plus" action={act.setFenceDevice()} />}
     >
-      {(!tab || fences.length > 0) && <Loaded result={pending}>{() => <PendingFences fences={fences} />}</Loaded>}
+      {(!tab || fences.length > 0) && (
+        <Loaded result={pending}>{() => <PendingFences fences={fences} failed={!!pending.error} />}</Loaded>
+      )}
       {tab === "devices" ? (
         <Card flush>
           <Devices />

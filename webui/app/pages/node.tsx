@@ -10,9 +10,11 @@ import { Loaded, NextStep } from "../components/result";
 import { Badge, Meter, None, Tags, Time, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
+import { outage } from "../data/stream";
 import { anyOf } from "../data/topic";
 import { bytes, count, duration, isSet, plural, sentence } from "../format";
 import { href, navigate } from "../router";
+import { useStore } from "../store";
 import { NodeBadge } from "../topology/diagram";
 import { type Impact, impactOf } from "../topology/model";
 import { ObjectProblems } from "./problems";
@@ -95,12 +97,15 @@ const obstacleColumns: Column<Obstacle>[] = [
 
 function Maintenance({ node }: { node: Node }) {
   const result = useLive<NodeDrain>(href("v1", "nodes", node.name, "drain"));
+  const current = !useStore(outage) && !result.error;
   return (
     <Card title="Maintenance" flush>
       <Loaded result={result}>
         {({ safe, drained, obstacles }) => {
           // Before a drain, only the obstacles that the drain will not remove are of interest.
           const shown = (obstacles ?? []).filter((o) => drained || !["leader", "primary", "service"].includes(o.kind));
+          if (safe && !current)
+            return <Notice tone="unknown">It is not known whether you can stop this node now.</Notice>;
           if (safe) return <Notice tone="ok">You can stop this node safely now.</Notice>;
           return (
             <>

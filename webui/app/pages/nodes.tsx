@@ -182,7 +182,7 @@ function ForcedQuorum() {
 function NodeList() {
   const summary = useSummary().data;
   const nodes = useList<Node>("/v1/nodes", {
-    fields: "name,state,vote,roles,portals,space,labels,stopped,drained,standby,old_workers",
+    fields: "name,state,incarnation,vote,roles,portals,space,labels,stopped,drained,standby,old_workers",
   });
   return (
     <Page

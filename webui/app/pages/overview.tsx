@@ -6,7 +6,7 @@ import { Icon } from "../components/icon";
 import { Card, Facts, Notice, Page, Stat } from "../components/layout";
 import { Loaded } from "../components/result";
 import { None, Time, type Tone, Unknown } from "../components/status";
-import { useGet, useSummary } from "../data/hooks";
+import { useCurrent, useGet, useSummary } from "../data/hooks";
 import { outage } from "../data/stream";
 import { withQuery } from "../data/topic";
 import { bytes, count, duration, latency, plural } from "../format";
@@ -99,8 +99,9 @@ function Outlook({ summary }: { summary: Summary }) {
   const query = { q: "write_p99_ns>0", sort: "-write_p99_ns", limit: 1 };
   const rates = useGet<List<VolumeRates>>(withQuery("/v1/rates", query), 10);
   const day = useGet<History>("/v1/history?range=24h", 30);
-  const slowest = rates.data?.items[0];
-  const pause = day.data?.longest_failover;
+  const [measured, recorded] = [useCurrent(rates), useCurrent(day)];
+  const slowest = measured?.items[0];
+  const pause = recorded?.longest_failover;
   const running = (summary.tasks.by_state?.running ?? 0) + (summary.tasks.by_state?.waiting ?? 0);
   const unknown = (error?: { message: string }) => <Unknown reason={error?.message ?? "The value is loading."} />;
   return (
@@ -114,7 +115,7 @@ function Outlook({ summary }: { summary: Summary }) {
               <>
                 <a href={href("volumes", slowest.name)}>{slowest.name}</a>, write p99 {latency(slowest.write_p99_ns)}
               </>
-            ) : rates.data ? (
+            ) : measured ? (
               <None text="No writes were measured." />
             ) : (
               unknown(rates.error)
@@ -127,7 +128,7 @@ function Outlook({ summary }: { summary: Summary }) {
                 <a href={href("volumes", pause.volume)}>{pause.volume}</a>, {duration(pause.pause_ns)} at{" "}
                 <Time value={pause.time} />
               </>
-            ) : day.data ? (
+            ) : recorded ? (
               <None text="None in 24 hours." />
             ) : (
               unknown(day.error)

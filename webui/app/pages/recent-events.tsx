@@ -1,42 +1,17 @@
-// The newest events of the node that serves the page.
+// The newest events of the cluster.
 
-import { useEffect, useState } from "preact/hooks";
-import type { Event } from "../api.gen";
+import type { EventHistory } from "../api.gen";
 import { Card } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Time } from "../components/status";
-import { responseError, unreachable } from "../data/client";
-import { useSummary } from "../data/hooks";
-import type { Result } from "../data/topic";
+import { eventKey } from "../data/events";
+import { useGet } from "../data/hooks";
 import { sentence } from "../format";
 
-async function readEvents(): Promise<Result<Event[]>> {
-  try {
-    const response = await fetch("/v1/events?follow=0&last=4", { signal: AbortSignal.timeout(30_000) });
-    if (!response.ok) return { error: await responseError(response) };
-    const lines = (await response.text()).split("\n").filter((line) => line.startsWith("data: "));
-    const data = lines.map((line): Event => JSON.parse(line.slice(6))).reverse();
-    return { data, error: undefined, time: new Date().toISOString() };
-  } catch {
-    return { error: unreachable };
-  }
-}
+const shown = 4;
 
 /** RecentEvents is a card with the newest events. */
 export function RecentEvents() {
-  const [result, setResult] = useState<Result<Event[]>>({});
-  // Most events change the summary, so the timer only has to catch the others.
-  useEffect(() => {
-    let active = true;
-    const read = () => readEvents().then((next) => active && setResult((old) => ({ ...old, ...next })));
-    void read();
-    const timer = setInterval(() => document.hidden || read(), 10_000);
-    return () => {
-      active = false;
-      clearInterval(timer);
-    };
-  }, [useSummary().data]);
-
   const all = (
     <a class="button small quiet" href="/events">
       Show all<span class="visually-hidden"> events</span>
@@ -44,21 +19,27 @@ export function RecentEvents() {
   );
   return (
     <Card title="Recent events" actions={all} flush>
-      <Loaded result={result}>
-        {(events) =>
-          events.length === 0 ? (
-            <p class="card-note">The node has recorded no events since it started.</p>
-          ) : (
-            <ul class="items">
-              {events.map((event) => (
-                <li key={event.time + event.text} class="event">
-                  <Time value={event.time} />
-                  <span title={event.text}>{sentence(event.text)}</span>
-                </li>
-              ))}
-            </ul>
-          )
-        }
+      <Loaded result={useGet<EventHistory>(`/v1/event-history?last=${shown}`, 5)}>
+        {({ events, missing }) => (
+          <>
+            {events?.length ? (
+              <ul class="items">
+                {events
+                  .slice(-shown)
+                  .reverse()
+                  .map((event) => (
+                    <li key={eventKey(event)} class="event">
+                      <Time value={event.time} />
+                      <span title={event.text}>{sentence(event.text)}</span>
+                    </li>
+                  ))}
+              </ul>
+            ) : (
+              <p class="card-note">The nodes have recorded no events since they started.</p>
+            )}
+            {missing && <p class="card-note">The events of {Object.keys(missing).join(", ")} are missing.</p>}
+          </>
+        )}
       </Loaded>
     </Card>
   );

@@ -306,7 +306,7 @@ export function TargetsPage({ path: [first = ""] }: { path: string[] }) {
           <ListTable
             label="Targets"
             path="/v1/targets"
-            fields="iqn,alias,luns,sessions,acl,incoming,outgoing,offline"
+            fields="iqn,tid,alias,luns,sessions,acl,incoming,outgoing,offline"
             sort="iqn"
             pageSize={25}
             columns={targetColumns}

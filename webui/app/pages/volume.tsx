@@ -8,7 +8,7 @@ import { Card, Empty, Facts, Page, Stat } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Badge, Meter, None, Tags, Time, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
-import { useList, useLive } from "../data/hooks";
+import { useCurrent, useList, useLive } from "../data/hooks";
 import { anyOf } from "../data/topic";
 import { byteRate, bytes, count, duration, plural, sentence } from "../format";
 import { href, navigate } from "../router";
@@ -187,7 +187,7 @@ function Details({ volume: v }: { volume: Volume }) {
 
 function Content({ volume: v }: { volume: Volume }) {
   const history = useHistory({ volume: v.name });
-  const used = history.data?.current.used;
+  const used = useCurrent(history)?.current.used;
   const unknown = v.health === "no-quorum" && <Unknown reason="The cluster has no quorum." />;
   return (
     <>

@@ -11,8 +11,8 @@ import { Card, Empty, Page, Segments } from "../components/layout";
 import { None, Tags, Time, Unknown } from "../components/status";
 import { type Column, ListTable } from "../components/table";
 import { toast } from "../components/toast";
-import { useGet, useList, useSummary } from "../data/hooks";
-import { anyOf, withQuery } from "../data/topic";
+import { useCurrent, useGet, useList, useSummary } from "../data/hooks";
+import { anyOf, fitting, withQuery } from "../data/topic";
 import { bytes, compact, latency, plural, sentence } from "../format";
 import { href, navigate, useParam } from "../router";
 import { replicaState } from "../topology/diagram";
@@ -38,10 +38,14 @@ function Replicas({ volume }: { volume: Volume }) {
 export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where" | "tools" | "empty" | "pageSize">) {
   const [names, setNames] = useState<string[]>([]);
   // Unlike ?volume=, a filter does not fail if one of the volumes has just been deleted.
-  const selection = anyOf("name", names);
-  const rates = useGet<List<VolumeRates>>(selection && withQuery("/v1/rates", { q: selection }), 10).data?.items;
-  const q = anyOf("volume", names);
-  const disks = useList<Disk>(q && "/v1/disks", { q, fields: "volume,host" }).data?.items;
+  // If the names are too long for a URL, the page reads the whole list.
+  const select = (field: string, bytes: number) =>
+    fitting(names, bytes).length === names.length ? anyOf(field, names) : undefined;
+  const some = names.length > 0;
+  const query = { q: select("name", 3500), fields: "uuid,used,read_iops,write_iops,write_p99_ns" };
+  const rates = useCurrent(useGet<List<VolumeRates>>(some ? withQuery("/v1/rates", query) : undefined, 10))?.items;
+  const disks = useList<Disk>(some ? "/v1/disks" : undefined, { q: select("volume", 1500), fields: "volume,host" }).data
+    ?.items;
   const rate = (v: Volume) => rates?.find((r) => r.uuid === v.uuid);
   const usedBy = (v: Volume) => {
     const hosts = disks?.filter((d) => d.volume === v.name).map((d) => d.host) ?? [];

@@ -7,7 +7,7 @@ import { Card } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Badge, type Tone, toneOf } from "../components/status";
 import { useList, useSummary } from "../data/hooks";
-import { anyOf } from "../data/topic";
+import { anyOf, fitting } from "../data/topic";
 import { count, plural } from "../format";
 import { href } from "../router";
 import { type HostPaths, hostPaths, replicationLinks, targetOf } from "./model";
@@ -32,8 +32,10 @@ export function replicaState(volume: Pick<Volume, "members" | "health">, node: s
 
 function useHosts(volumes: Volume[]): { hosts: HostPaths[]; more: boolean; note?: string } {
   const stale = useSummary().data?.stale;
-  const targets = [...new Set(volumes.flatMap((v) => (v.luns ?? []).map(targetOf)))].sort();
-  const q = anyOf("target", targets.slice(0, 30));
+  const targets = [...new Set(volumes.flatMap((v) => (v.luns ?? []).map(targetOf)))];
+  const selected = fitting(targets, 1200).sort();
+  const partial = selected.length < targets.length;
+  const q = anyOf("target", selected);
   const query = { q, sort: "initiator", limit: 200 };
   const sessions = useList<Session>(q && "/v1/sessions", { ...query, fields: "node,target,initiator" });
   const disks = useList<Disk>(q && "/v1/disks", { ...query, fields: "host,target,initiator" });
@@ -52,8 +54,9 @@ function useHosts(volumes: Volume[]): { hosts: HostPaths[]; more: boolean; note?
   const complete = new Set(items.map((s) => s.initiator));
   if (next && complete.size > 1) complete.delete(items[items.length - 1].initiator);
   const hosts = hostPaths(volumes, items, disks.data?.items ?? []).filter((h) => !next || complete.has(h.initiator));
-  if (hosts.length === 0) return none("No host is logged in.");
-  return { hosts: hosts.slice(0, maxHosts), more: hosts.length > maxHosts || !!next || targets.length > 30 };
+  if (hosts.length === 0)
+    return none(`No host is logged in${partial ? ` to the first ${plural(selected.length, "target")}` : ""}.`);
+  return { hosts: hosts.slice(0, maxHosts), more: hosts.length > maxHosts || !!next || partial };
 }
 
 function Host({ host }: { host: HostPaths }) {
