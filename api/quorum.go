@@ -55,6 +55,9 @@ type ForcePlan struct {
 	// state that stays knows. That replica may be newer than the one that will serve, and is
 	// overwritten.
 	Outdated []string `json:"outdated,omitempty" yaml:"outdated,omitempty"`
+	// Unavailable are the volumes whose replicas are all on nodes that do not answer. They stay down
+	// until one of those nodes returns, and are lost if none does.
+	Unavailable []string `json:"unavailable,omitempty" yaml:"unavailable,omitempty"`
 	// Reserved are the volumes that have persistent registrations in the state that stays.
 	Reserved []string `json:"reserved,omitempty" yaml:"reserved,omitempty"`
 	// HostDisks are the disks that hosts other than nodes have in that state, as "VOLUME (HOST)".

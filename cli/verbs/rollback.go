@@ -65,6 +65,10 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 		risks = append(risks, "these nodes must also be powered off, because the lost nodes may have readmitted them: "+
 			strings.Join(p.Silent, ", "))
 	}
+	if len(p.Unavailable) > 0 {
+		risks = append(risks, "these volumes have replicas only on the lost nodes, so they stay down, and their data is "+
+			"lost unless one of those nodes returns: "+strings.Join(p.Unavailable, ", "))
+	}
 	which := "a replicated volume"
 	if len(p.Outdated) > 0 {
 		which += " (" + strings.Join(p.Outdated, ", ") + ")"

@@ -19,12 +19,16 @@ func TestSurvivorServesAfterAForcedQuorum(t *testing.T) {
 	w.must(w.Nodes[0], "lun create solo --target disks --size 4M --lun 2 --replicas 1 --node n5")
 	w.rewrite("solo")
 	w.must(w.Nodes[0], "volume create shared --size 1M --replicas 2 --node n1,n5")
+	w.must(w.Nodes[0], "volume create stranded --size 1M --replicas 1 --node n1")
 	w.must(w.Nodes[0], "token create") // a later entry commits that one
 	w.awaitApplied(w.Nodes[3:]...)
 	w.powerOff(w.Nodes[:3]...)
-	if out := w.confirmed(w.forceable(), "cluster force-quorum"); !strings.Contains(out,
-		"(shared) may lose acknowledged writes") {
+	out := w.confirmed(w.forceable(), "cluster force-quorum")
+	if !strings.Contains(out, "(shared) may lose acknowledged writes") {
 		t.Errorf("the command does not name the volume that has a replica on a lost node:\n%s", out)
+	}
+	if !strings.Contains(out, "one of those nodes returns: stranded\n") {
+		t.Errorf("the command does not name the volume that has its only replica on a lost node:\n%s", out)
 	}
 	w.rewrite("v")
 	w.rewrite("solo")

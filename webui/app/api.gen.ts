@@ -876,6 +876,11 @@ export interface ForcePlan {
    * overwritten.
    */
   outdated?: string[];
+  /**
+   * Unavailable are the volumes whose replicas are all on nodes that do not answer. They stay down
+   * until one of those nodes returns, and are lost if none does.
+   */
+  unavailable?: string[];
   /** Reserved are the volumes that have persistent registrations in the state that stays. */
   reserved?: string[];
   /** HostDisks are the disks that hosts other than nodes have in that state, as "VOLUME (HOST)". */
@@ -2244,6 +2249,11 @@ export interface RestorePlan {
    * overwritten.
    */
   outdated?: string[];
+  /**
+   * Unavailable are the volumes whose replicas are all on nodes that do not answer. They stay down
+   * until one of those nodes returns, and are lost if none does.
+   */
+  unavailable?: string[];
   /** Reserved are the volumes that have persistent registrations in the state that stays. */
   reserved?: string[];
   /** HostDisks are the disks that hosts other than nodes have in that state, as "VOLUME (HOST)". */

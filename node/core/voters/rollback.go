@@ -42,6 +42,18 @@ func Outdated(v machines.View, absent []string) (volumes []string) {
 	return volumes
 }
 
+// Unavailable returns api.ForcePlan.Unavailable for a state that is to be rolled back without the
+// nodes in absent.
+func Unavailable(v machines.View, absent []string) (volumes []string) {
+	present := func(node string) bool { return !slices.Contains(absent, node) }
+	for _, x := range v.Storage.Shared().ListVolumes() {
+		if !x.Reaches() && !slices.ContainsFunc(x.Config.Members(), present) {
+			volumes = append(volumes, x.Name)
+		}
+	}
+	return volumes
+}
+
 // HostAccess returns api.ForcePlan.Reserved and HostDisks for a state that is to be rolled back.
 func HostAccess(v machines.View) (reserved, disks []string) {
 	for _, x := range v.Storage.Shared().ListVolumes() {

@@ -114,7 +114,8 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 	p.Silent = silent
 	pa.Cluster().Read(func(v machines.View) {
 		p.Reserved, p.HostDisks = voters.HostAccess(v)
-		p.Outdated = voters.Outdated(v, slices.Concat(lost, silent))
+		absent := slices.Concat(lost, silent)
+		p.Outdated, p.Unavailable = voters.Outdated(v, absent), voters.Unavailable(v, absent)
 	})
 	if o := pa.Standing.Get().Other; o != nil { // ignore the nodes of the other partition
 		maps.DeleteFunc(alive, func(_ string, s voters.LogReport) bool { return s.Life == o.Life })

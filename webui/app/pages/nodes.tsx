@@ -166,6 +166,7 @@ function ForcedQuorum() {
                   items={[
                     ["Must be powered off", [...(plan.lost ?? []), ...(plan.silent ?? [])].join(", ")],
                     ["Stay in the cluster", plan.survivors?.join(", ")],
+                    ["Stay down, with no replica on the remaining nodes", plan.unavailable?.join(", ")],
                     ["May lose recent writes", plan.outdated?.join(", ")],
                   ]}
                 />
