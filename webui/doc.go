@@ -12,7 +12,8 @@
 //	GET any other path      dist/index.html, or a redirect to /login if the request has no cookie
 //
 // The fields of the forms have the labels "User name", "Password", "One-time code", "New password"
-// and "Repeat the password". Their buttons are "Log in" and "Set password and log in".
+// and "Repeat the password". Their buttons are "Log in" and "Set password and log in". The login
+// form asks for the one-time code in a second step, if the user has a second factor.
 //
 // Every response has this content security policy, so pages cannot use inline scripts, style
 // attributes in markup, data: URLs or innerHTML:

@@ -56,6 +56,7 @@ type handler struct {
 	pages   *template.Template
 	origins http.CrossOriginProtection
 	limits  *limits
+	steps   secondSteps
 	mux     http.ServeMux
 }
 

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -215,5 +216,57 @@ func TestOneAddressCannotHoldAllConnections(t *testing.T) {
 	finished.Wait()
 	if w := send(h, "GET", "/login", ""); w.Code != http.StatusOK {
 		t.Errorf("after the requests have ended, the status is %d", w.Code)
+	}
+}
+
+func TestLoginAsksForTheCodeInASecondStep(t *testing.T) {
+	t.Parallel()
+	var key atomic.Value
+	h := newTestHandler(t, func(w http.ResponseWriter, r *http.Request) {
+		var c webipc.Credentials
+		switch err := json.NewDecoder(r.Body).Decode(&c); {
+		case err != nil:
+			t.Error(err)
+		case r.URL.Path == webipc.Prefix+webipc.Salt:
+			_ = json.NewEncoder(w).Encode(webipc.Password{Scheme: webipc.Scheme, Salt: make([]byte, webipc.SaltSize)})
+		case c.Code == "":
+			key.Store(string(c.Key))
+			writeError(w, api.Errorf(api.CodeDenied, "", "no code").WithReason(api.ReasonCodeRequired))
+		case c.Code == "123456" && c.Name == "ann" && key.Load() == string(c.Key):
+			w.Header().Set(webipc.HeaderSession, "new")
+		default:
+			writeError(w, api.Errorf(api.CodeDenied, "", "wrong").WithReason(api.ReasonLoginFailed))
+		}
+	})
+	// submit returns the status, and the ticket if the response asks for the code.
+	submit := func(form url.Values) (status int, ticket string) {
+		w := send(h, "POST", "/login", form.Encode(), "Content-Type", "application/x-www-form-urlencoded")
+		if strings.Contains(w.Body.String(), "hunter") {
+			t.Error("the page contains the password")
+		}
+		if m := regexp.MustCompile(`name="token" value="(\w+)"`).FindStringSubmatch(w.Body.String()); m != nil {
+			ticket = m[1]
+		}
+		return w.Code, ticket
+	}
+	status, ticket := submit(url.Values{"name": {"Ann"}, "password": {"hunter2"}})
+	if status != http.StatusOK || ticket == "" {
+		t.Fatalf("the first step has status %d and ticket %q", status, ticket)
+	}
+	for i, c := range []struct {
+		name, ticket, code string
+		status             int
+		again              string
+	}{
+		{"ann", "another", "123456", 403, ""},
+		{"bob", ticket, "123456", 403, ""},
+		{"ann", ticket, "000000", 403, ticket},
+		{"ann", ticket, "123456", 303, ""},
+		{"ann", ticket, "123456", 403, ""},
+	} {
+		status, again := submit(url.Values{"name": {c.name}, "token": {c.ticket}, "code": {c.code}})
+		if status != c.status || again != c.again {
+			t.Errorf("attempt %d has status %d and ticket %q", i, status, again)
+		}
 	}
 }

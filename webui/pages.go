@@ -17,8 +17,10 @@ type page struct {
 	Site
 	Kind, Title string
 	// Next is the path to open after the login.
-	Next        string
-	Name, Token string
+	Next string
+	Name string
+	// Token is the secret of a link, or the ticket of a login that needs only its one-time code.
+	Token string
 	// NeedsCode shows the field for a one-time code in the form of a link.
 	NeedsCode bool
 	// CheckSession makes the script look for a session whose cookie the browser has not sent.
@@ -86,16 +88,30 @@ func (h *handler) readForm(w http.ResponseWriter, r *http.Request) (*exchange, e
 
 func (h *handler) loginForm(w http.ResponseWriter, r *http.Request) {
 	x, err := h.readForm(w, r)
+	prepare := (*exchange).login
+	if x.Token != "" {
+		prepare = h.steps.resume
+	}
+	var given webipc.Credentials
 	if err == nil {
-		_, err = x.run(webipc.Login, (*exchange).login)
+		_, err = x.run(webipc.Login, func(x *exchange) (_ webipc.Credentials, err error) {
+			given, err = prepare(x)
+			return given, err
+		})
 	}
 	p := newLoginPage(r.PostForm.Get("next"))
-	if err != nil {
-		p.Name = x.Name
-		h.render(w, p, err)
+	p.Name = x.Name
+	switch {
+	case err == nil:
+		h.steps.end(x.Name)
+		http.Redirect(w, r, p.Next, http.StatusSeeOther)
 		return
+	case x.Token != "" && given.Key != nil: // the user may try another code
+		p.Token = x.Token
+	case api.AsError(err).Reason == api.ReasonCodeRequired:
+		p.Token, err = h.steps.begin(given), nil
 	}
-	http.Redirect(w, r, p.Next, http.StatusSeeOther)
+	h.render(w, p, err)
 }
 
 func (h *handler) enterForm(w http.ResponseWriter, r *http.Request) {
