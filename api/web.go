@@ -119,8 +119,8 @@ type WebLinkCreate struct {
 	// User is the user whose password the link sets. If the user does not exist, the link creates
 	// it. If User is empty, the person who opens the link chooses the name of a new user.
 	User string `json:"user,omitempty"`
-	// Role is the role of a new user. It defaults to admin if User is empty, and is required for a
-	// User that does not exist.
+	// Role is the role of a new user. It defaults to admin if User is empty, is required for a User
+	// that does not exist, and is refused for one that does.
 	Role Role `json:"role,omitempty"`
 	// ValidFor is the lifetime of the link. 0 means ten minutes, and the maximum is seven days.
 	ValidFor time.Duration `json:"valid_for_ns,omitempty"`

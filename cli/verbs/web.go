@@ -61,7 +61,8 @@ node, on port 7426.
 
 Without --user, the person also chooses the name of a new user, who is an
 administrator unless you give --role. With the name of an existing user, the
-link replaces that user's password. Treat the link like a password.`
+link replaces that user's password. Treat the link like a password. A new link
+for a user invalidates the previous link for that user.`
 	c.Example = "  clusteradm web link\n  clusteradm web link --user ann --role operator --valid 1d\n" +
 		"  clusteradm web link --user ann"
 	f := c.Flags()

@@ -3530,8 +3530,8 @@ export interface WebLinkCreate {
    */
   user?: string;
   /**
-   * Role is the role of a new user. It defaults to admin if User is empty, and is required for a
-   * User that does not exist.
+   * Role is the role of a new user. It defaults to admin if User is empty, is required for a User
+   * that does not exist, and is refused for one that does.
    */
   role?: Role;
   /** ValidFor is the lifetime of the link. 0 means ten minutes, and the maximum is seven days. */

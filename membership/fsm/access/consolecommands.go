@@ -15,7 +15,8 @@ const (
 	reasonLinkInvalid = "link_invalid"
 )
 
-// LinkAdd records a one-time link and enables the web console. Value: nil.
+// LinkAdd records a one-time link and enables the web console. The link replaces an earlier one that
+// names the same user. Value: nil.
 type LinkAdd struct {
 	ID   string    `json:"id"`
 	Link Link      `json:"link"`
@@ -143,9 +144,10 @@ func (c *LinkAdd) apply(m *Machine) (any, error) {
 	case !exists && c.Link.Role == "":
 		return nil, notFound(op, KindUser, c.Link.User)
 	}
+	replaced := func(id string, l Link) bool { return id == c.ID || l.User != "" && l.User == c.Link.User }
 	unused := 0
 	for id, l := range m.s.Links {
-		if id != c.ID && c.Now.Before(l.Expires) {
+		if !replaced(id, l) && c.Now.Before(l.Expires) {
 			unused++
 		}
 	}
@@ -154,6 +156,7 @@ func (c *LinkAdd) apply(m *Machine) (any, error) {
 			Next: "wait until a link is used or expires"}
 	}
 	m.s.dropExpired(c.Now)
+	maps.DeleteFunc(m.s.Links, replaced)
 	m.s.Enabled, m.s.Links[c.ID] = true, c.Link
 	return nil, nil
 }

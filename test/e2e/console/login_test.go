@@ -38,6 +38,7 @@ func TestLinksAndPasswords(t *testing.T) {
 	enter(other, token, "eve", password).refused(http.StatusForbidden, api.ReasonLinkInvalid)
 
 	// A link for a new user cannot take over an existing one.
+	ann.post(api.PathWebLinks, fields{"user": "ann", "role": "admin"}).refused(http.StatusConflict, "")
 	_, token = newLink(t, n, "--role viewer")
 	enter(other, token, "ann", password).refused(http.StatusConflict, "")
 	other.login("eve", password, "").refused(http.StatusForbidden, api.ReasonLoginFailed)
@@ -49,7 +50,9 @@ func TestLinksAndPasswords(t *testing.T) {
 		refused(http.StatusForbidden, api.ReasonLoginFailed)
 	ann.post("/v1/web/password", fields{"password": password, "new_password": password + "2"}).ok()
 	other.get(api.PathNodes).refused(http.StatusUnauthorized, api.ReasonNoSession)
+	_, replaced := newLink(t, n, "--user ann")
 	_, token = newLink(t, n, "--user ann")
+	enter(other, replaced, "", password).refused(http.StatusForbidden, api.ReasonLinkInvalid)
 	enter(other, token, "", password).ok()
 	ann.get(api.PathNodes).refused(http.StatusUnauthorized, api.ReasonNoSession)
 
