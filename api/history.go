@@ -112,7 +112,10 @@ type HistoryFailover struct {
 	UUID   string `json:"uuid" yaml:"uuid"`
 	From   string `json:"from" yaml:"from"`
 	To     string `json:"to" yaml:"to"`
-	// Pause is how long the new primary needed to take over, as in Volume.Failover. A host also
-	// waits until the failure is detected and until it has switched paths.
+	// Pause is how long no node served the volume. A host also waits until it has switched paths.
 	Pause time.Duration `json:"pause_ns" yaml:"pause_ns"`
+	// Failure is set if the old primary fell silent. Pause then begins at its last message to the new
+	// primary. Otherwise Pause is the time to take over, as in Volume.Failover, which is all of a
+	// handover, but only a part of an outage during which the new primary has restarted.
+	Failure bool `json:"failure,omitempty" yaml:"failure,omitempty"`
 }

@@ -37,7 +37,7 @@ func (v *Volume) updateState() {
 	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd,
 		Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit,
 		Mended:    blocks(c.Repaired),
-		PowerLost: old.PowerLost, LastFailover: old.LastFailover, Verify: v.mu.verify}
+		PowerLost: old.PowerLost, LastFailover: old.LastFailover, LastOutage: old.LastOutage, Verify: v.mu.verify}
 	all := st.Mended
 	for _, p := range c.Peers {
 		q := Peer{Node: p.Node, InSync: p.InSync, Connected: p.Connected, Syncing: p.Syncing, Dirty: p.Dirty,
@@ -55,6 +55,9 @@ func (v *Volume) updateState() {
 	switch {
 	case began:
 		st.LastFailover = v.o.Clock.Now().Sub(v.mu.since)
+		if st.LastOutage = 0; c.LastBeacon > v.mu.beacon {
+			st.LastOutage, v.mu.beacon = v.o.Clock.Now().Sub(c.LastBeacon), c.LastBeacon
+		}
 		st.PowerLost, v.mu.lost = v.mu.lost, false
 	case !serves && (old.Role == core.Serving || old.Role == core.Standby || old.Role == "") && c.Role != old.Role:
 		v.mu.since = v.o.Clock.Now()

@@ -152,6 +152,12 @@ func historyFailoverView() view[api.HistoryFailover] {
 			{head: "FROM", cell: func(f failover) string { return f.From }},
 			{head: "TO", cell: func(f failover) string { return f.To }},
 			{head: "PAUSE", right: true, cell: func(f failover) string { return span(f.Pause) }},
+			{head: "CAUSE", cell: func(f failover) string {
+				if f.Failure {
+					return "failure"
+				}
+				return "handover or restart"
+			}},
 			{head: "UUID", wide: true, cell: func(f failover) string { return f.UUID }},
 		},
 	}

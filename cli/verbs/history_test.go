@@ -25,7 +25,7 @@ func TestHistory(t *testing.T) {
 			Used: sizes(61 << 30), Size: sizes(100 << 30), Provisioned: make([]*int64, 4)},
 		FailoverCount: 2, Failovers: []api.HistoryFailover{
 			{Time: now, Volume: "db", From: "n3", To: "n1", Pause: 410 * time.Millisecond},
-			{Time: now.Add(-time.Minute), Volume: "db", From: "n1", To: "n3", Pause: 2 * time.Second}}}
+			{Time: now.Add(-time.Minute), Volume: "db", From: "n1", To: "n3", Pause: 2 * time.Second, Failure: true}}}
 	f := newFake(t, map[string]any{"GET /v1/history?range=1h&volume=db": h})
 
 	var transcript strings.Builder

@@ -104,13 +104,28 @@ func TestHistory(t *testing.T) {
 	killed := time.Now().Unix()
 	failedOver := func(h api.History) bool {
 		return slices.ContainsFunc(h.Failovers, func(f api.HistoryFailover) bool {
-			return f.Volume == "db" && f.From == "n3" && f.To != "n3" && f.Pause > 0 && f.Time.Unix() >= killed
+			return f.Volume == "db" && f.From == "n3" && f.To != "n3" && f.Failure && f.Time.Unix() >= killed
 		})
 	}
 	var during int64 // a step in which n3 was down
 	await("the history continues on the new primary", n1, "volume=db", func(h api.History) bool {
 		during = h.Series.Time[359]
 		return failedOver(h) && busyAt(before)(h) && during > killed && busyAt(during)(h)
+	})
+	// The pause of a failure includes its detection, and the pause of a handover has none.
+	var db api.Volume
+	c.Wait("the pause is longer than the takeover", time.Minute, func() (bool, string) {
+		db, _ = api.Get[api.Volume](ctx, n1.API(), api.PathVolumes+"/db")
+		h, err := api.Get[api.History](ctx, n1.API(), api.PathHistory+"?volume=db")
+		return err == nil && db.Failover > 0 && h.LongestFailover != nil && h.LongestFailover.Pause > db.Failover,
+			fmt.Sprint(err, db.Failover, cluster.JSON(h.Failovers))
+	})
+	c.Wait("the volume is handed over", time.Minute, func() (bool, string) {
+		_, err := api.Post[api.Volume](ctx, n1.API(), api.PathVolumes+"/db/handover", api.VolumeHandover{})
+		return err == nil, fmt.Sprint(err)
+	})
+	await("the handover is recorded", n1, "volume=db", func(h api.History) bool {
+		return slices.ContainsFunc(h.Failovers, func(f api.HistoryFailover) bool { return f.From == db.Primary && !f.Failure })
 	})
 	h = await("the node's history is readable", n2, "node=n3", busy)
 	if v := h.Series.WriteIOPS[slices.Index(h.Series.Time, during)]; v != nil {

@@ -328,6 +328,9 @@ type State struct {
 	Failed   bool  // the backing store failed; needs a new process or another replica
 	Repaired int64 // damaged or differing bytes of this replica that were replaced from another
 	Peers    []PeerState
+	// LastBeacon is when this replica last granted a lease. It is 0 if the primary has given that lease
+	// up, and serves only to measure outages.
+	LastBeacon env.Boot
 }
 
 // PeerState is the primary's view of another replica.

@@ -68,7 +68,7 @@ func (m *Member) handleBeacon(p *peer, msg *Message) {
 	if i == len(m.secondary.grants) {
 		m.secondary.grants = append(m.secondary.grants, grant{Holder: Holder{p.node, p.incarnation}})
 	}
-	m.secondary.grants[i].last = m.now
+	m.secondary.grants[i].last, m.lastBeacon = m.now, m.now
 	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own)})
 }
 
@@ -198,6 +198,7 @@ func (m *Member) handleRelease(p *peer, msg *Message) {
 			m.secondary.grants[i].dead = true
 		}
 	}
+	m.lastBeacon = 0
 	r := *msg
 	m.promotion.release, m.promotion.notBefore, m.needControl = &r, 0, true
 }

@@ -155,7 +155,8 @@ func findFailovers(former map[string]string, self string, state *storage.State, 
 		delete(former, r.UUID)
 		if r.Replica != nil { // only replicated volumes measure their pause
 			found = append(found, api.HistoryFailover{Time: now.Truncate(time.Millisecond), Volume: v.Name, UUID: r.UUID,
-				From: from, To: self, Pause: r.Replica.LastFailover})
+				From: from, To: self, Pause: max(r.Replica.LastFailover, r.Replica.LastOutage),
+				Failure: r.Replica.LastOutage > 0})
 		}
 	}
 	return found

@@ -73,3 +73,12 @@ func TestFailoverLogIsBoundedAndSurvivesARestart(t *testing.T) {
 			h.Failovers[0], h.LongestFailover)
 	}
 }
+
+func TestPauseIncludesTheDetectionOfAFailure(t *testing.T) {
+	state := twoNodes().storage
+	got := findFailovers(map[string]string{"a": "n2"}, "n1", state, []ipc.VolumeReport{
+		{UUID: "a", State: "serving", Replica: &replica.State{LastFailover: time.Millisecond, LastOutage: time.Minute}}}, noon)
+	if len(got) != 1 || got[0].Pause != time.Minute || !got[0].Failure {
+		t.Errorf("got %+v, want a failure with a pause of one minute", got)
+	}
+}

@@ -68,6 +68,8 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 		}
 		if r.Engine = engineOf(v.dev()); want.format >= fsmstorage.FormatWithCacheMode {
 			r.PageCache = whyCached(v.dev())
+		} else if r.Replica != nil {
+			r.Replica.LastOutage = 0
 		}
 	}
 	if err := v.unreachableDisks(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
