@@ -48,6 +48,8 @@ type Summary struct {
 	Initiators *int `json:"initiators,omitempty"`
 	// LastReplica counts the replicated volumes that have only one in-sync replica left.
 	LastReplica int `json:"last_replica"`
+	// Unreplicated counts the volumes that have one replica, and so go down with their node.
+	Unreplicated int `json:"unreplicated"`
 	// Provisioned is the total size of all volumes in bytes, without their additional replicas.
 	Provisioned int64 `json:"provisioned"`
 	// Space is missing if no storage node has reported its disk, before cluster format 3, and if

@@ -126,6 +126,9 @@ type Node struct {
 	Standby bool `json:"standby,omitempty" yaml:"standby,omitempty"`
 	// Stopped is set if the node's State is fenced only because the node was shut down cleanly.
 	Stopped bool `json:"stopped,omitempty" yaml:"stopped,omitempty"`
+	// Reset is set for a fenced storage node if a fence device or an operator has confirmed that the
+	// node was reset.
+	Reset bool `json:"reset,omitempty" yaml:"reset,omitempty"`
 }
 
 // Space is the size and free space of a filesystem.

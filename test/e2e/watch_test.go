@@ -181,10 +181,13 @@ func TestReadAPI(t *testing.T) {
 		return true
 	})
 
+	must[api.Volume](world, api.PathVolumes, api.VolumeCreate{Name: "solo", Size: 1 << 20, Replicas: 1, Node: victim.Name,
+		RequestID: "solo"})
 	summary := func(ok func(api.Summary) bool) {
 		w.await(c, api.PathSummary, func(e api.WatchEvent) bool {
 			var s api.Summary
-			return json.Unmarshal(e.Document, &s) == nil && s.Stale == e.Stale && s.Volumes.Total == 3 && ok(s)
+			return json.Unmarshal(e.Document, &s) == nil && s.Stale == e.Stale && s.Volumes.Total == 4 &&
+				s.Unreplicated == 1 && ok(s)
 		})
 	}
 	victim.Kill()
@@ -193,10 +196,22 @@ func TestReadAPI(t *testing.T) {
 	})
 	w.await(c, resyncs, func(e api.WatchEvent) bool { return e.Total == 3 && !e.Stale })
 	sessions.await(c, api.PathSessions, func(e api.WatchEvent) bool { return e.Total == 0 })
+	c.Wait("a confirmation that the fenced node was reset is visible", 3*time.Minute, func() (bool, string) {
+		n, err := api.Get[api.Node](t.Context(), follower.API(), api.PathNodes+"/"+victim.Name)
+		if err == nil && !n.Reset {
+			_, err = api.Post[api.Done](t.Context(), follower.API(), api.PathFenceAck,
+				api.FenceAck{Node: victim.Name, Confirm: victim.Name, Operator: "ann"})
+		}
+		return err == nil && n.Reset, fmt.Sprint(err, cluster.JSON(n))
+	})
 
 	leader.Kill()
 	summary(func(s api.Summary) bool { return s.Stale && s.Health == api.HealthNoQuorum && s.Sessions == nil })
 	w.await(c, resyncs, func(e api.WatchEvent) bool { return e.Total == 3 && e.Stale })
+	c.Wait("the plan of a forced quorum names the volume without a replica", time.Minute, func() (bool, string) {
+		plan, err := api.Get[api.ForcePlan](t.Context(), follower.API(), "/v1/quorum/force")
+		return err == nil && slices.Equal(plan.Unavailable, []string{"solo"}), fmt.Sprint(err, cluster.JSON(plan))
+	})
 	for _, path := range lists {
 		if l := read(path + "?limit=1"); !l.Stale || len(l.Items) != min(1, l.Total) {
 			t.Errorf("without quorum, %s is %s", path, cluster.JSON(l))

@@ -945,11 +945,14 @@ export interface HistoryFailover {
   uuid: string;
   from: string;
   to: string;
-  /**
-   * Pause is how long the new primary needed to take over, as in Volume.Failover. A host also
-   * waits until the failure is detected and until it has switched paths.
-   */
+  /** Pause is how long no node served the volume. A host also waits until it has switched paths. */
   pause_ns: number;
+  /**
+   * Failure is set if the old primary fell silent. Pause then begins at its last message to the new
+   * primary. Otherwise Pause is the time to take over, as in Volume.Failover, which is all of a
+   * handover, but only a part of an outage during which the new primary has restarted.
+   */
+  failure?: boolean;
 }
 
 /** HistoryRange is the period that a History covers. Each range has its own resolution. */
@@ -1526,6 +1529,11 @@ export interface Node {
   standby?: boolean;
   /** Stopped is set if the node's State is fenced only because the node was shut down cleanly. */
   stopped?: boolean;
+  /**
+   * Reset is set for a fenced storage node if a fence device or an operator has confirmed that the
+   * node was reset.
+   */
+  reset?: boolean;
 }
 
 /** NodeAddress gives the current address of a node to another node that cannot reach it. */
@@ -2912,6 +2920,8 @@ export interface Summary {
   initiators?: number;
   /** LastReplica counts the replicated volumes that have only one in-sync replica left. */
   last_replica: number;
+  /** Unreplicated counts the volumes that have one replica, and so go down with their node. */
+  unreplicated: number;
   /** Provisioned is the total size of all volumes in bytes, without their additional replicas. */
   provisioned: number;
   /**

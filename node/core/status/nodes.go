@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -91,6 +92,10 @@ func Nodes(p View) []api.Node {
 		}
 		_, held := p.Held[r.Name]
 		n.Stopped = n.State == api.NodeFenced && fencing.StoppedInOrder(n.Reason) && !held
+		if n.State == api.NodeFenced && p.Storage != nil {
+			w := p.Storage.Workers[r.Name]
+			n.Reset = w != nil && w.Node == r.Incarnation && w.Control == math.MaxUint64
+		}
 		n.DrainedSince, n.Drained = p.Drained[r.Name]
 		n.Standby = p.Standby[r.Name]
 		out = append(out, n)

@@ -66,6 +66,7 @@ func TestSummaryOfALargeCluster(t *testing.T) {
 		t.Errorf("the summary has %d bytes", w.Body.Len())
 	}
 	if got.Volumes.ByState["degraded"] != 500 || got.LUNs.Total != 5000 || got.Targets != 500 || *got.Sessions != 5000 ||
+		got.Unreplicated != 500 || got.LastReplica != 0 ||
 		*got.Initiators != 10 || got.Provisioned != 500<<30 || got.ProblemCount.Total != len(s.Problems) || got.Services.Total != 1 {
 		t.Errorf("wrong numbers: %s", w.Body)
 	}

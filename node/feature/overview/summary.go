@@ -34,8 +34,12 @@ func summarize(s *api.Status, p status.View, features []feature.Feature) (api.Su
 		v := &s.Volumes[i]
 		out.Volumes.Add(string(v.Health))
 		out.Provisioned += v.Size
-		if len(v.Replicas) > 1 && len(v.ISR) == 1 {
+		switch {
+		case len(v.ISR) != 1 || v.LV != "": // any node that reaches its disks can serve a logical volume
+		case len(v.Replicas) > 1:
 			out.LastReplica++
+		default:
+			out.Unreplicated++
 		}
 	}
 	for i := range s.Nodes {
