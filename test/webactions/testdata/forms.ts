@@ -60,3 +60,19 @@ assert.deepEqual(
   known.requests.map((r) => r.path),
   ["/v1/volumes", "/v1/hosts/web1"],
 );
+
+// The wizard refuses a volume that others use, and a node as the host of a token, before it changes anything.
+const inUse: a.DiskContext = {
+  hosts: [],
+  storageNodes: 3,
+  nodes: ["n2"],
+  volumes: [{ name: "gfs", luns: ["iqn.x:demo.disks/1"] }, { name: "own", luns: ["iqn.x:disk.own/1"] }, { name: "free", luns: [] }],
+  disks: [{ volume: "own", host: "web1", target: "iqn.x:disk.own" }],
+};
+for (const method of ["token", "script", "target"] as const) {
+  const refused = (host: string, volume: string) =>
+    invalidFields(a.giveDisk(method, inUse), { host, volume, existing: "on", initiator: "iqn.x" });
+  assert.deepEqual([refused("web2", "gfs"), refused("web2", "own"), refused("web2", "free")], [["volume"], ["volume"], []], method);
+  assert.deepEqual(refused("web1", "own"), method === "target" ? ["volume"] : [], method);
+}
+assert.deepEqual(invalidFields(a.giveDisk("token", inUse), { host: "n2", size: "1G" }), ["host"]);

@@ -60,6 +60,9 @@ export type DiskMethod = "token" | "script" | "target";
 export interface DiskContext {
   hosts: api.Host[];
   storageNodes: number;
+  nodes?: string[];
+  volumes?: Pick<api.Volume, "name" | "luns">[];
+  disks?: Pick<api.Disk, "volume" | "host" | "target">[];
   volume?: string;
   host?: string;
   initiator?: string;
@@ -70,10 +73,36 @@ export function diskVolume(v: Values): string {
   return (v.existing ? v.volume : v.name || `${v.host}-data`).trim();
 }
 
-function diskFields(context: DiskContext): Field[] {
+/** ownTarget returns the short name of the target that the method "target" creates. */
+function ownTarget(v: Values): string {
+  return diskVolume(v).toLowerCase().replaceAll("_", "-");
+}
+
+/** checkUnused returns who else uses a volume. Two hosts that write to one disk corrupt its filesystem. */
+function checkUnused(context: DiskContext, method: DiskMethod, v: Values): string | undefined {
+  const disks = context.disks?.filter((d) => d.volume === v.volume) ?? [];
+  const other = disks.find((d) => d.host !== v.host || method === "target");
+  if (other) return `The volume is attached to host ${other.host}. Detach it there first.`;
+  // An earlier attempt of this form may have created the volume's own target.
+  const own = (iqn: string) =>
+    disks.some((d) => d.target === iqn) || (method === "target" && iqn.endsWith(`.${ownTarget(v)}`));
+  const luns = context.volumes?.find((volume) => volume.name === v.volume)?.luns ?? [];
+  const target = luns.map((lun) => lun.slice(0, lun.lastIndexOf("/"))).find((iqn) => !own(iqn));
+  return target && `The volume is a LUN of ${target}. To share it on purpose, allow the initiator on that target.`;
+}
+
+function diskFields(context: DiskContext, method: DiskMethod): Field[] {
   const isNew = (v: Values) => !v.existing;
   return [
-    { ...hostField, initial: context.host, source: namesOf("/v1/hosts") },
+    {
+      ...hostField,
+      initial: context.host,
+      source: namesOf("/v1/hosts"),
+      check: (text, v) =>
+        method === "token" && context.nodes?.includes(text)
+          ? `${text} is a node, which needs no token. Create a volume, and run clusteradm disk attach on ${text}.`
+          : hostField.check?.(text, v),
+    },
     { name: "existing", label: "Use an existing volume", kind: "checkbox", initial: context.volume ? "on" : "" },
     {
       name: "volume",
@@ -81,7 +110,11 @@ function diskFields(context: DiskContext): Field[] {
       kind: "select",
       required: true,
       initial: context.volume,
-      source: namesOf("/v1/volumes"),
+      source: {
+        path: "/v1/volumes?fields=luns",
+        option: ({ name, luns }: api.Volume) => ({ value: name, label: luns?.length ? `${name} (in use)` : name }),
+      },
+      check: (_, v) => checkUnused(context, method, v),
       when: (v) => !isNew(v),
     },
     { ...sizeField, when: isNew },
@@ -107,13 +140,13 @@ function diskByToken(context: DiskContext): Action {
     description: "The host gets a token, logs in to every replica, and follows replicas that move.",
     role: "admin",
     fields: [
-      ...diskFields(context),
+      ...diskFields(context, "token"),
       {
         name: "mount",
         label: "Mount on",
         kind: "text",
         initial: "/srv/data",
-        help: "Leave the field empty for a raw block device.",
+        help: "Each disk of a host needs a directory of its own. Leave the field empty for a raw block device.",
         check: checkPath,
       },
       {
@@ -163,7 +196,7 @@ function diskByScript(context: DiskContext): Action {
     description:
       "You get a script that configures open-iscsi and multipath-tools. Run a new script after a replica has moved.",
     role: "operator",
-    fields: diskFields(context),
+    fields: diskFields(context, "script"),
     steps: (v) => [
       ...volumeSteps(v),
       {
@@ -185,7 +218,7 @@ function diskByScript(context: DiskContext): Action {
 }
 
 function diskByTarget(context: DiskContext): Action {
-  const [host, ...volume] = diskFields(context);
+  const [host, ...volume] = diskFields(context, "target");
   return define<api.Target>({
     ...diskTexts,
     description: "The disk gets a target of its own, to which only this initiator may log in.",
@@ -204,7 +237,7 @@ function diskByTarget(context: DiskContext): Action {
       ...volume,
     ],
     steps(v) {
-      const target = diskVolume(v).toLowerCase().replaceAll("_", "-");
+      const target = ownTarget(v);
       return [
         ...volumeSteps(v),
         createTargetStep(target),

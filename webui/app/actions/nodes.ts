@@ -59,13 +59,13 @@ export function drainNode(node: Named): Action {
     title: `Drain node ${node.name}`,
     label: "Drain",
     description:
-      "The primaries, the services and the Raft leadership move to other nodes. The node keeps its replicas and its vote.",
+      "The primaries, the services and the Raft leadership move to other nodes. The node keeps its replicas and its vote. A volume whose only replica is on the node stays there, and goes down if you stop the node.",
     role: "operator",
     steps: () => ({
       args: args("node drain", [node.name]),
       request: post<api.NodeDrainSet>(route`/v1/nodes/${node.name}/drain`, { on: true }),
     }),
-    outcome: () => `Node ${node.name} is being drained. Stop it only when it is reported as safe to stop.`,
+    outcome: () => `Node ${node.name} is being drained. Stop it only when its own page says that this is safe.`,
   });
 }
 

@@ -15,7 +15,7 @@ export function parseSize(text: string): number {
 /** checkSize returns what is wrong with a size. */
 export function checkSize(text: string): string | undefined {
   if (parseSize(text) > 0) return undefined;
-  return "Enter a size with a binary unit, such as 500M, 100G or 1.5T. It must be a whole number of bytes below 8P.";
+  return "Enter a size with a binary unit, such as 500M, 100 GiB or 1.5T. Decimal units (MB, GB) and fractions of a byte are not allowed.";
 }
 
 /** sizeText returns a text that parseSize turns into exactly these bytes, or "" for 0. */

@@ -79,8 +79,13 @@ export function createDatabase(storageNodes?: number): Action {
       },
       { ...sizeField, placeholder: "20G", when: (v) => !v.existing },
       { ...addressField, required: true },
-      { ...replicasField(storageNodes), advanced: true, when: (v) => !v.existing },
-      { name: "existing", label: "The volume exists already", kind: "checkbox", advanced: true },
+      { ...replicasField(storageNodes), advanced: storageNodes !== 1, when: (v) => !v.existing },
+      {
+        name: "existing",
+        label: "The volume exists already",
+        kind: "checkbox",
+        help: "Select this if an earlier attempt has created the volume.",
+      },
       {
         name: "directory",
         label: "Mount on",

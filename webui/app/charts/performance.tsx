@@ -16,7 +16,7 @@ import { daysUntilFull, firstShown, longestPauses, total, type Values } from "./
 /** Subject selects a volume or a node. Without either, it is the whole cluster. */
 export type Subject = { volume?: string; node?: string };
 
-const notMeasured = "No node has reported a measurement for the last 10 seconds.";
+const notMeasured = "The value is loading, or no node has measured it in the last 10 seconds.";
 
 /** Measured shows a measurement, which is unknown if it is null or undefined. */
 export function Measured({ value, format }: { value: number | null | undefined; format(n: number): string }) {
@@ -137,7 +137,7 @@ function charts(history: History): ChartProps[] {
       lines: [
         line("Used", "read", "area", s.used),
         line("Size", "muted", "dashed", s.size),
-        ...(history.volume ? [] : [line("Provisioned", "write", "dotted", s.provisioned)]),
+        ...(history.volume ? [] : [line("Provisioned with replicas", "write", "dotted", s.provisioned)]),
       ],
     },
     {
@@ -156,6 +156,7 @@ const failoverColumns: Column<HistoryFailover>[] = [
   { header: "Time", cell: (f) => <Time value={f.time} /> },
   { header: "Primary", cell: (f) => <span class="nowrap">{`${f.from || "none"} → ${f.to}`}</span> },
   { header: "Pause", kind: "numeric", cell: (f) => duration(f.pause_ns) },
+  { header: "Cause", optional: true, cell: (f) => (f.failure ? "failure" : "handover or restart") },
 ];
 
 function Charts({ history }: { history: History }) {

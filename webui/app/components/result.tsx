@@ -9,13 +9,16 @@ import { useStore } from "../store";
 import { Command } from "./command";
 import { Notice } from "./layout";
 
+const command = /^(apt|clusteradm|clusterd|systemctl|journalctl) /;
+
 /** NextStep shows the server's advice, which is either a command or a sentence. */
 export function NextStep({ text, label }: { text: string | undefined; label?: string }) {
   if (!text) return null;
-  return /^(clusteradm|clusterd|systemctl|journalctl) /.test(text) ? (
+  // Advice such as "clusteradm disk attach VOLUME, on n2" cannot be pasted into a shell.
+  return command.test(text) && !/, | with the /.test(text) ? (
     <Command label={label} text={text} />
   ) : (
-    <p>{sentence(text)}</p>
+    <p>{command.test(text) ? `In a shell, run ${text}.` : sentence(text)}</p>
   );
 }
 

@@ -11,6 +11,7 @@ import { useList, useSummary } from "../data/hooks";
 import { outage } from "../data/stream";
 import { sentence } from "../format";
 import { useStore } from "../store";
+import { NodeBadge } from "../topology/diagram";
 import { combine, Detail, LinkTo, menuColumn, ResultTable } from "./parts";
 
 const tabs = [
@@ -68,11 +69,13 @@ function FencedNode({ node }: { node: Node }) {
     <Notice tone="info" title={`Node ${node.name} is fenced and has not rejoined`}>
       <p>
         It was fenced at <Time value={fenced.time} />
-        {fenced.method === "target"
-          ? " by the targets. Its processes may still run, so a volume or a service may wait until you confirm that it was reset."
-          : ` with the method ${fenced.method}.`}
+        {fenced.method === "target" && node.reset
+          ? " by the targets, and its reset is confirmed. The audit log shows by whom."
+          : fenced.method === "target"
+            ? " by the targets. Its processes may still run, so a volume or a service may wait until you confirm that it was reset."
+            : ` with the method ${fenced.method}.`}
       </p>
-      {fenced.method !== "manual" && (
+      {fenced.method !== "manual" && !node.reset && (
         <div>
           <ActionButton action={act.confirmFence(fenced)}>Confirm that {node.name} was reset…</ActionButton>
         </div>
@@ -105,13 +108,13 @@ function Watchdog({ node: { self_fence: f } }: { node: Node }) {
 
 function NodeMethods({ fences }: { fences: Fence[] }) {
   const lists = combine(
-    useList<Node>("/v1/nodes", { fields: "name,state,incarnation,stopped,self_fence" }),
+    useList<Node>("/v1/nodes", { fields: "name,state,incarnation,stopped,drained,reset,self_fence" }),
     useList<FenceMethods>("/v1/fence/methods"),
   );
   const methodsOf = (n: Node) => lists.data?.[1].items.find((m) => m.node === n.name);
   const columns: Column<Node>[] = [
     { header: "Node", cell: (n) => <LinkTo page="nodes" name={n.name} /> },
-    { header: "State", cell: (n) => <Badge state={n.stopped ? "stopped" : n.state} /> },
+    { header: "State", cell: (n) => <NodeBadge node={n} /> },
     {
       header: "Fence methods",
       cell(n) {

@@ -20,6 +20,7 @@ function hostTone(h: FilesystemHost): Tone {
 
 /** State shows a filesystem as blocked while its lockspace grants no locks. */
 function State({ fs, mounted }: { fs: ManagedFilesystem; mounted?: Filesystem }) {
+  if (useSummary().data?.stale) return <Badge state="unknown" />;
   return mounted?.waits?.length ? (
     <Badge state="blocked" tone="bad" />
   ) : (

@@ -224,7 +224,11 @@ function Content({ node: n }: { node: Node }) {
                 : "no lease"
           }
         />
-        <Stat label="Serves" value={impact ? count(impact.primaries) : notReported} note="volumes as their primary" />
+        <Stat
+          label="Serves"
+          value={impact ? count(impact.primaries) : notReported}
+          note={impact?.primaries === 1 ? "volume as its primary" : "volumes as their primary"}
+        />
         <Stat
           label="Free space"
           value={n.space ? bytes(n.space.free) : notReported}

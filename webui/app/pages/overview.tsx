@@ -79,9 +79,9 @@ function Inventory({ summary: { nodes, volumes, space } }: { summary: Summary })
   );
 }
 
-function nextFailure({ quorum, stale, last_replica: last }: Summary) {
+function nextFailure({ quorum, stale, last_replica: last, unreplicated }: Summary) {
   if (stale) return <Unknown reason="The cluster has no quorum." />;
-  const tone = quorum.survives > 0 && last === 0 ? "ok" : "warn";
+  const tone = quorum.survives > 0 && last === 0 && !unreplicated ? "ok" : "warn";
   return (
     <>
       <span class={`toned tone-${tone}`}>
@@ -91,6 +91,7 @@ function nextFailure({ quorum, stale, last_replica: last }: Summary) {
         ? `Quorum survives the loss of ${plural(quorum.survives, "voter")}.`
         : "The loss of a voter stops the cluster."}
       {last > 0 && ` ${plural(last, "volume has", "volumes have")} only one in-sync replica left.`}
+      {unreplicated > 0 && ` ${plural(unreplicated, "volume has", "volumes have")} no second replica.`}
     </>
   );
 }
@@ -186,6 +187,9 @@ export function OverviewPage() {
         {(summary) => (
           <>
             <Problems summary={summary} />
+            {summary.stale && (
+              <Notice tone="bad">A node without quorum stops its services, and soon afterward its I/O.</Notice>
+            )}
             {summary.volumes.total === 0 && <FirstSteps />}
             <div class="stats six">
               <Inventory summary={summary} />

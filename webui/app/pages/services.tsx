@@ -22,6 +22,8 @@ function toneOf(s: Service): Tone {
 }
 
 function State({ service }: { service: Service }) {
+  // The cluster state still has the last owner, which has stopped the service if it has no quorum either.
+  if (useSummary().data?.stale && service.node) return <Badge state="unknown" />;
   return (
     <span class="tags">
       <Badge state={service.state} tone={toneOf(service)} />

@@ -172,7 +172,6 @@ function Details({ volume: v }: { volume: Volume }) {
           ],
           ["Last scrub", v.integrity && <Check label="Scrub" scrub={v.checksums?.scrub} />],
           ["Last verify", (v.replicas?.length ?? 0) > 1 && <Check label="Verification" scrub={v.compared} />],
-          ["Last pause", v.failover_ns ? duration(v.failover_ns) : undefined],
           ["Backing store", v.store],
           ["Page cache", v.page_cache],
           ["Tenant", v.tenant],

@@ -10,7 +10,7 @@ import { useList, useSummary } from "../data/hooks";
 import { anyOf, fitting } from "../data/topic";
 import { count, plural } from "../format";
 import { href } from "../router";
-import { type HostPaths, hostPaths, replicationLinks, targetOf } from "./model";
+import { type HostPaths, hostPaths, slotLinks, targetOf } from "./model";
 
 const maxHosts = 6;
 const maxVolumes = 6;
@@ -96,8 +96,8 @@ function Paths({ hosts, columns }: { hosts: HostPaths[]; columns: string[] }) {
 
 function Slot({ volume, columns, column }: { volume: Volume; columns: string[]; column: number }) {
   const node = columns[column];
-  const links = replicationLinks(volume, columns);
-  const className = `topology-slot left-${links[column - 1] ?? "none"} right-${links[column] ?? "none"}`;
+  const [left, right] = slotLinks(volume, columns, column);
+  const className = `topology-slot left-${left} right-${right}`;
   if (!volume.replicas?.includes(node)) return <li class={className} aria-hidden="true" />;
   const [word, tone] = replicaState(volume, node);
   return (

@@ -1,6 +1,6 @@
 import { deepStrictEqual as equal } from "node:assert";
 import { test } from "node:test";
-import { hostPaths, impactOf, type Placement, replicationLinks } from "./model";
+import { hostPaths, impactOf, type Placement, replicationLinks, slotLinks } from "./model";
 
 const db: Placement = { name: "db", primary: "n1", replicas: ["n1", "n2", "n3"], isr: ["n1", "n2"], luns: ["t/1"] };
 const sessions = (initiator: string, target: string, ...nodes: string[]) =>
@@ -35,6 +35,12 @@ test("a session to one target does not hide a missing path to another", () => {
 test("a replication line is broken only where no in-sync replica follows", () => {
   equal(replicationLinks(db, ["n1", "n2", "n3", "n4"]), ["synced", "broken", undefined, undefined]);
   equal(replicationLinks(db, ["n1", "n3", "n2"]), ["synced", "synced", undefined]);
+});
+
+test("no solid line touches a replica that is out of sync", () => {
+  equal(slotLinks(db, ["n1", "n3", "n2"], 1), ["broken", "broken"]);
+  equal(slotLinks(db, ["n1", "n4", "n2"], 1), ["synced", "synced"]);
+  equal(slotLinks(db, ["n1", "n3", "n2"], 0), ["none", "synced"]);
 });
 
 test("the impact of a failure counts only in-sync replicas and online voters", () => {

@@ -65,6 +65,16 @@ export function replicationLinks(volume: Placement, columns: string[]): ("synced
   return columns.map((_, i) => (spans(volume.isr, i) ? "synced" : spans(volume.replicas, i) ? "broken" : undefined));
 }
 
+/**
+ * slotLinks returns the lines to the left and to the right of one column. A line between two in-sync
+ * replicas is broken where it touches a replica that is not in sync.
+ */
+export function slotLinks(volume: Placement, columns: string[], column: number): ("synced" | "broken" | "none")[] {
+  const links = replicationLinks(volume, columns);
+  const behind = volume.replicas?.includes(columns[column]) && !volume.isr?.includes(columns[column]);
+  return [links[column - 1], links[column]].map((link) => (link && behind ? "broken" : (link ?? "none")));
+}
+
 /** Impact is what the loss of a node would cost now. */
 export interface Impact {
   /** quorum is set if the cluster would lose its quorum. */

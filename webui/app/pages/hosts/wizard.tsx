@@ -102,7 +102,12 @@ function Progress({ values }: { values: Values }) {
 /** DiskWizard gives a host a disk. The URL's parameters volume, host and initiator fill in the form. */
 export function DiskWizard() {
   const params = useLocation().searchParams;
-  const lists = combine(useList<Host>("/v1/hosts"), useList<Node>("/v1/nodes", { fields: "name,roles,state,drained" }));
+  const lists = combine(
+    useList<Host>("/v1/hosts"),
+    useList<Node>("/v1/nodes", { fields: "name,roles,state,drained" }),
+    useList<Volume>("/v1/volumes", { fields: "luns" }),
+    useList<Disk>("/v1/disks", { fields: "target" }),
+  );
   const [done, setDone] = useState<{ outcome: Outcome; values: Values }>();
   useEffect(() => {
     if (!done) return;
@@ -115,7 +120,9 @@ export function DiskWizard() {
         {done ? (
           <>
             <Card title={`2. Set up ${done.values.host}`}>
-              <p>{done.outcome.message} Keep this page open until you have finished.</p>
+              <p>
+                {done.outcome.message} Keep this page open until you have finished, because it cannot be shown again.
+              </p>
               {done.outcome.warning && <Notice tone="warn">{sentence(done.outcome.warning)}</Notice>}
               {done.outcome.outputs?.map((output) => (
                 <Command key={output.label} {...output} />
@@ -127,10 +134,13 @@ export function DiskWizard() {
           </>
         ) : (
           <Loaded result={lists}>
-            {([hosts, nodes]) => (
+            {([hosts, nodes, volumes, disks]) => (
               <Choose
                 context={{
                   hosts: hosts.items,
+                  nodes: nodes.items.map((n) => n.name),
+                  volumes: volumes.items,
+                  disks: disks.items,
                   storageNodes: nodes.items.filter(
                     (n) => n.roles?.includes("storage") && n.state === "online" && !n.drained,
                   ).length,
