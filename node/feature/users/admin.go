@@ -89,7 +89,8 @@ func (u *Users) linkCreate(r *http.Request) (any, error) {
 	case q.User == "":
 		link.Role = cmp.Or(link.Role, records.RoleAdmin)
 	case exists && link.Role != "": // an invitation must not hand over another person's account
-		return nil, api.Errorf(api.CodeExists, "choose another name; to set that user's password, run clusteradm web link --user "+q.User,
+		return nil, api.Errorf(api.CodeExists,
+			"choose another name; to set that user's password, run clusteradm web link --user "+q.User,
 			"user %s already exists with the role %s", q.User, user.Role)
 	case !exists && link.Role == "":
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm user list, or add --role to create the user",

@@ -239,6 +239,7 @@ func (u *Users) problems(status.View) (out []api.Problem) {
 			p.Cause = cert.Error
 		case cert.File != "" && u.now().After(reports[c.Node].Overdue):
 			p.Cause = cert.File + " is valid only until " + cert.Expires.UTC().Format(time.RFC3339)
+			p.What += " by " + cert.Expires.UTC().Format(time.DateOnly) // status prints no cause for advice
 		default:
 			continue
 		}

@@ -80,7 +80,7 @@ func (u *Users) verifyCode(c *call, user string, login records.Login) (uint64, e
 	correct, ok := u.limits.admitCode(user, login.Stamp(), c.name)
 	if !ok {
 		return 0, api.Errorf(api.CodeConflict,
-			"wait ten minutes; if you did not enter these codes, run clusteradm web link --user "+user+" on a node for a new password",
+			"wait ten minutes; if you did not enter these codes, get a new password with clusteradm web link --user "+user,
 			"there were too many wrong one-time codes for this user").WithReason(api.ReasonRateLimit)
 	}
 	step := stepOf(string(secret), c.Code, u.now())
