@@ -51,6 +51,7 @@ export const screenshots: Suite = {
     await page.setViewportSize({ ...ui.desktop, height: 1220 });
     await page.getByRole("list", { name: "Hosts" }).getByText("mx1").waitFor();
     await ui.loaded(page);
+    await page.mouse.move(0, 0);
     await page.screenshot({ path: join(setup.output, "readme.png") });
     await page.setViewportSize(ui.desktop);
   },
