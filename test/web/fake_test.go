@@ -121,12 +121,6 @@ func newFakeControl() *fakeControl {
 	}
 	f.mux.Handle("POST /worker/touch", session)
 	f.mux.HandleFunc("GET "+api.PathWatch, f.watch)
-	f.mux.HandleFunc("GET "+api.PathEvents, func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "text/event-stream")
-		if http.NewResponseController(w).Flush() == nil && r.URL.Query().Get("follow") != "0" {
-			<-r.Context().Done()
-		}
-	})
 	return f
 }
 

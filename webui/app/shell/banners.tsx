@@ -30,7 +30,7 @@ function OtherNodes({ session }: { session: WebSession | undefined }) {
 export function Banners() {
   const session = useSession();
   const down = useStore(outage);
-  const { data: summary, error, time } = useSummary();
+  const { data: summary, time } = useSummary();
   const node = session?.node ?? location.hostname;
 
   // The links to the other nodes must be current before this node fails.
@@ -58,15 +58,11 @@ export function Banners() {
       <Notice tone="bad" title={`Node ${node} has no quorum.`}>
         <p>
           This page is stale. It shows what {node} knows as of {dateTime(staleSince.current ?? Date.now())}, at Raft
-          index {summary.index}. Changes are disabled until a majority of the voters can reach each other.
+          index {summary.index}. This node serves no I/O, and changes are disabled, until it can reach a majority of the
+          voters.
         </p>
+        <p>Another node can show current data only if that node is running and has quorum.</p>
         <OtherNodes session={session} />
-      </Notice>
-    );
-  } else if (error && time) {
-    banner = (
-      <Notice tone="warn" title="The cluster's health cannot be read.">
-        {sentence(error.message)} The health shown is stale, as of {dateTime(time)}.
       </Notice>
     );
   }

@@ -43,6 +43,9 @@ function useProblemAnnouncements(summary: Summary | undefined): void {
       announce(`New problem: ${added[0]}${added.length > 1 ? ` The overview lists ${added.length - 1} more.` : ""}`);
     } else if (problems.size === 0 && known.current?.size) {
       announce("The cluster has no problems now.");
+    } else if (problems.size < (known.current?.size ?? 0)) {
+      // The last announcement can still be read, and its problem may have cleared.
+      announce("");
     }
     known.current = new Set(problems.keys());
   }, [summary]);
