@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -153,6 +154,11 @@ func (u *Users) checkBrowser(w http.ResponseWriter, r *http.Request, route api.R
 		return nil
 	case s.lock != "":
 		return errLocked(s.lock)
+	case route.Path == api.PathUsers+"/{name}" && slices.Contains(pathParameters(route, r.URL.EscapedPath()), s.User):
+		// The last administrator could otherwise leave the console without one.
+		return api.Errorf(api.CodeDenied, "ask another administrator, or run the command in a shell on "+u.Self().Node,
+			"refused: you cannot remove your own user or change its role in the web console").
+			WithReason(api.ReasonNotForBrowsers)
 	}
 	want, err := u.confirmation(r, route)
 	if err != nil {

@@ -27,7 +27,7 @@ func confine(uid, gid int, log *zap.Logger) error {
 	_ = os.WriteFile("/proc/self/comm", []byte("clusterd"), 0) // otherwise ps shows "exe"
 	runtime.GOMAXPROCS(max(1, min(runtime.GOMAXPROCS(0)/2, 4)))
 	debug.SetMemoryLimit(256 << 20)
-	time.Now().Zone() // loads the time zone for the log while its file is still visible
+	_ = time.Local.String() // loads the time zone for the log while its file is still visible
 
 	// A binary with cgo, such as one with the race detector, cannot make a call on all threads.
 	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0); errno != 0 &&

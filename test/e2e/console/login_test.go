@@ -169,6 +169,9 @@ func TestEveryRoute(t *testing.T) {
 	for _, path := range []string{api.PathSave, api.PathCertificate, api.PathUsers, api.PathUsers + "/ann/certificates"} {
 		ann.post(path, nil).refused(http.StatusForbidden, api.ReasonNotForBrowsers)
 	}
+	ann.post(api.PathUsers+"/ann", fields{"role": "viewer"}).refused(http.StatusForbidden, api.ReasonNotForBrowsers)
+	ann.do(http.MethodDelete, api.PathUsers+"/ann", nil, api.HeaderConfirm, "ann").refused(http.StatusForbidden,
+		api.ReasonNotForBrowsers)
 	ann.get(api.PathClusterConf+"?secrets=1").refused(http.StatusForbidden, api.ReasonNotForBrowsers)
 	ann.post("/v1/cluster/web-login", nil).refused(http.StatusForbidden, api.ReasonRole)
 
