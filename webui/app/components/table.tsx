@@ -1,7 +1,7 @@
 // Tables. Both kinds show one page at a time, so the size of the DOM does not depend on the list.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useList } from "../data/hooks";
 import type { Rows } from "../data/topic";
 import { count } from "../format";
@@ -136,18 +136,38 @@ function Toolbar({ label, hint, filter, onFilter, children }: ToolbarProps) {
   );
 }
 
+/** typingPause is how many ms DelayedToolbar waits for another key. */
+const typingPause = 150;
+
+/** DelayedToolbar applies its filter when the typing pauses, because each filter is a new request. */
+function DelayedToolbar(props: ToolbarProps) {
+  const [typed, setTyped] = useState<string | undefined>(undefined);
+  useLayoutEffect(() => {
+    if (typed === undefined) return;
+    const timer = setTimeout(() => {
+      props.onFilter(typed);
+      setTyped(undefined);
+    }, typingPause);
+    return () => clearTimeout(timer);
+  }, [typed]);
+  return <Toolbar {...props} filter={typed ?? props.filter} onFilter={setTyped} />;
+}
+
 const noMatch = <Empty icon="search" title="Nothing matches the filter" />;
 const noItems = <Empty title="There is nothing to show" />;
-const collator = new Intl.Collator("en", { numeric: true });
+// Creating a collator loads locale data, which would delay the first screen.
+let collator: Intl.Collator | undefined;
 
 function sorted<T>(rows: T[], sort: string | undefined): T[] {
   if (!sort) return rows;
   const sign = sort.startsWith("-") ? -1 : 1;
   const field = sort.replace(/^-/, "") as keyof T;
   const value = (row: T) => (Array.isArray(row[field]) ? row[field].length : (row[field] ?? ""));
+  collator ??= new Intl.Collator("en", { numeric: true });
+  const { compare } = collator;
   return rows.toSorted((a, b) => {
     const [x, y] = [value(a), value(b)];
-    return sign * (typeof x === "number" && typeof y === "number" ? x - y : collator.compare(String(x), String(y)));
+    return sign * (typeof x === "number" && typeof y === "number" ? x - y : compare(String(x), String(y)));
   });
 }
 
@@ -257,9 +277,9 @@ export function ListTable<T>(props: ListTableProps<T>) {
   return (
     <>
       {!unused && (
-        <Toolbar label={label} hint={hint} filter={filter} onFilter={setFilter}>
+        <DelayedToolbar label={label} hint={hint} filter={filter} onFilter={setFilter}>
           {tools}
-        </Toolbar>
+        </DelayedToolbar>
       )}
       <Loaded result={{ ...result, data: shown.current }}>
         {({ rows, page, filtered }) => {
