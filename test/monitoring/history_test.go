@@ -120,12 +120,16 @@ func TestHistory(t *testing.T) {
 		return err == nil && db.Failover > 0 && h.LongestFailover != nil && h.LongestFailover.Pause > db.Failover,
 			fmt.Sprint(err, db.Failover, cluster.JSON(h.Failovers))
 	})
+	// The nodes look at the primaries once a second, so From may still be n3 after so short a term.
+	asked := time.Now().Truncate(time.Millisecond)
 	c.Wait("the volume is handed over", time.Minute, func() (bool, string) {
 		_, err := api.Post[api.Volume](ctx, n1.API(), api.PathVolumes+"/db/handover", api.VolumeHandover{})
 		return err == nil, fmt.Sprint(err)
 	})
 	await("the handover is recorded", n1, "volume=db", func(h api.History) bool {
-		return slices.ContainsFunc(h.Failovers, func(f api.HistoryFailover) bool { return f.From == db.Primary && !f.Failure })
+		return slices.ContainsFunc(h.Failovers, func(f api.HistoryFailover) bool {
+			return f.To != db.Primary && !f.Time.Before(asked) && !f.Failure
+		})
 	})
 	h = await("the node's history is readable", n2, "node=n3", busy)
 	if v := h.Series.WriteIOPS[slices.Index(h.Series.Time, during)]; v != nil {
