@@ -83,6 +83,10 @@ func TestStreamClientMarksOldData(t *testing.T) { runScript(t, "stream.ts") }
 
 func TestActionsRefuseAReplacedObject(t *testing.T) { runScript(t, "subjects.ts") }
 
+func TestVolumesAreSharedOnlyOnPurpose(t *testing.T) { runScript(t, "sharing.ts") }
+
+func TestProblemsAreMergedAsInStatus(t *testing.T) { runScript(t, "problems.ts") }
+
 func TestCommandsSendTheSameRequests(t *testing.T) {
 	var actions []action
 	if err := json.Unmarshal(runScript(t, "run.ts"), &actions); err != nil || len(actions) == 0 {

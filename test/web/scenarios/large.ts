@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { BrowserContext, Page } from "playwright-core";
+import type { BrowserContext, Locator, Page } from "playwright-core";
 import * as ui from "./browser";
-import { originOf, type Suite } from "./harness";
+import { originOf, type Suite, until } from "./harness";
 
 const listPages = ["/", "/volumes", "/targets", "/targets/luns", "/hosts", "/hosts/sessions", "/nodes"];
 
@@ -24,7 +24,15 @@ export async function load(page: Page, path: string): Promise<void> {
   await ui.loaded(page);
 }
 
-/** large has the budgets that do not depend on the machine's speed. */
+/** isUncovered reports whether the center of an element is on the screen, with nothing in front of it. */
+function isUncovered(element: Locator): Promise<boolean> {
+  return element.evaluate((e) => {
+    const { x, y, width, height } = e.getBoundingClientRect();
+    return e.contains(document.elementFromPoint(x + width / 2, y + height / 2));
+  });
+}
+
+/** large has the budgets that do not depend on the machine's speed, and the checks that need no real cluster. */
 export const large: Suite = {
   "no page has more than 2000 elements": withProfile(async (page) => {
     await load(page, "/");
@@ -48,6 +56,38 @@ export const large: Suite = {
     await page.getByRole("button", { name: "Search" }).click();
     await page.getByRole("combobox", { name: "Search" }).fill("vol49");
     await page.getByRole("option", { name: /vol490/ }).waitFor();
+  }),
+
+  "a phone shows the cost of a failure, and the buttons and errors of a long form": withProfile(async (page) => {
+    await page.setViewportSize(ui.phone);
+    await load(page, "/nodes");
+    await page.getByRole("row", { name: /^n1 .*If it fails/ }).waitFor();
+    await ui.checkFits(page, "the nodes");
+
+    const error = { code: "exists", message: "the volume exists" };
+    await page.route("**/v1/volumes", (route) => route.fulfill({ status: 409, json: { error } }));
+    await ui.open(page, "/services");
+    await ui.press(ui.button(page, "Create database").first());
+    const dialog = page.getByRole("dialog");
+    const submit = ui.button(dialog, "Create database");
+    assert.ok(await isUncovered(submit), "the button is off the screen");
+    const values = { Name: "db", Size: "1G", "Floating IP address": "192.0.2.5/24" };
+    for (const [label, text] of Object.entries(values)) await ui.field(dialog, label).fill(text);
+    await ui.enter(page);
+    assert.ok(await isUncovered(ui.errorOf(dialog)), "the error is off the screen");
+  }),
+
+  "a reload asks before it drops a token that was not saved": withProfile(async (page) => {
+    await page.route(/\/v1\/(volumes|hosts)$/, (route) => route.fulfill({ json: {} }));
+    await load(page, "/hosts/new-disk");
+    await ui.field(page, "Host").fill("web1");
+    await ui.field(page, "Size").fill("1G");
+    await ui.enter(page);
+    const asks = () => page.evaluate(() => !dispatchEvent(new Event("beforeunload", { cancelable: true })));
+    await ui.button(page, "Download web1.token").waitFor();
+    assert.ok(await asks());
+    await ui.button(page, "Download web1.token").click();
+    await until("the page may be left", async () => !(await asks()));
   }),
 };
 

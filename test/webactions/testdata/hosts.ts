@@ -36,3 +36,20 @@ assert.deepEqual(states, [
 assert.deepEqual(records.at(-1)?.connections[0].volumes, ["vm1", "vm2"]);
 assert.deepEqual(records[0].addresses, ["[2001:db8::7]"]);
 assert.ok(records.every((h) => stateOf(h.connections, true).tone === "unknown"));
+
+// An initiator that an ACL admits is a host before its first login. The ACL adds nothing to a known host.
+const allowed = hostRecords(
+  [],
+  [disk("web1")] as never,
+  sessions("iqn.esx", "iqn.db", "n1") as never,
+  [{ name: "win1-data", replicas: ["n1"], luns: ["iqn.win/1"] }] as never,
+  [
+    { iqn: "iqn.win", acl: { initiators: ["iqn.win1", "iqn.web1", "iqn.esx"] } },
+    { iqn: "iqn.open", acl: { initiators: null } },
+  ] as never,
+);
+assert.deepEqual(
+  allowed.map((h) => [h.name, h.initiator, ...h.connections.flatMap((c) => c.volumes)]),
+  [["web1", "iqn.web1"], ["iqn.esx", "iqn.esx"], ["iqn.win1", "iqn.win1", "win1-data"]],
+);
+assert.equal(stateOf(allowed[2].connections, false).label, "not logged in");

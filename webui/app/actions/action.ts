@@ -83,6 +83,8 @@ export interface Output {
   label: string;
   text: string;
   filename?: string;
+  /** unique marks a text that exists only in this page, so the browser asks before it drops the text. */
+  unique?: boolean;
 }
 
 /** Confirmation is a word that the user must type before a destructive action. */

@@ -8,6 +8,8 @@ export interface Step {
   request: Request;
   /** done says what this step has achieved. It is shown if a later step fails. */
   done?: string;
+  /** ifExists replaces the server's advice if the step's object exists already. */
+  ifExists?: string;
 }
 
 /** Definition describes an action as a list of steps. R is the response to the last step. */
@@ -76,6 +78,9 @@ export function define<R = unknown>(d: Definition<R>): Action {
         } catch (error) {
           if (error instanceof Error && achieved.length > 0) {
             error.message += ` (${achieved.join(", and ")}; submit the form again to continue from there)`;
+          }
+          if (step.ifExists && error instanceof Error && "code" in error && error.code === "exists") {
+            Object.assign(error, { next: step.ifExists });
           }
           throw error;
         }

@@ -71,6 +71,12 @@ export function replicasField(storageNodes = 2): Field {
   };
 }
 
+/** optionalReplicasField is a replicasField that is collapsed, unless its default has no redundancy. */
+export function optionalReplicasField(storageNodes?: number): Field {
+  const field = replicasField(storageNodes);
+  return { ...field, advanced: field.initial !== "1" };
+}
+
 /** reasonField returns the required field for a reason that the cluster records. */
 export function reasonField(label: string, placeholder: string): Field {
   return {

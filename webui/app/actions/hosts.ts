@@ -4,7 +4,7 @@ import type * as api from "../api.gen";
 import { type Action, type Field, type Output, quote, type Values } from "./action";
 import { newKeyRequest } from "./csr";
 import { args, type Definition, define, del, post, route, type Step } from "./define";
-import { choices, type Named, namesOf, replicasField, sizeField } from "./fields";
+import { choices, type Named, namesOf, optionalReplicasField, sizeField } from "./fields";
 import { checkLongDuration, checkPath, isInitiatorName, parseDuration, words } from "./parse";
 import { allowStep, createLUNStep, createTargetStep } from "./targets";
 import { createVolumeStep, integrityField } from "./volumes";
@@ -37,6 +37,7 @@ function tokenOutput(name: string, token: unknown): Output {
     label: `Copy this token to ${name}, and keep it secret`,
     text: `${JSON.stringify(token, null, 2)}\n`,
     filename: `${name}.token`,
+    unique: true,
   };
 }
 
@@ -61,7 +62,8 @@ export interface DiskContext {
   hosts: api.Host[];
   storageNodes: number;
   nodes?: string[];
-  volumes?: Pick<api.Volume, "name" | "luns">[];
+  volumes?: Pick<api.Volume, "name" | "uuid" | "luns">[];
+  services?: Pick<api.Service, "name" | "resources">[];
   disks?: Pick<api.Disk, "volume" | "host" | "target">[];
   volume?: string;
   host?: string;
@@ -78,20 +80,30 @@ function ownTarget(v: Values): string {
   return diskVolume(v).toLowerCase().replaceAll("_", "-");
 }
 
-/** checkUnused returns who else uses a volume. Two hosts that write to one disk corrupt its filesystem. */
-function checkUnused(context: DiskContext, method: DiskMethod, v: Values): string | undefined {
+/**
+ * checkUnused returns who else uses a volume. Two hosts that write to one disk corrupt its filesystem.
+ * created has the IQN of the target that an earlier attempt of the form has created, by its short name.
+ */
+function checkUnused(
+  context: DiskContext,
+  method: DiskMethod,
+  v: Values,
+  created?: Map<string, string>,
+): string | undefined {
+  const volume = context.volumes?.find(({ name }) => name === v.volume);
+  // A stopped service has no disk, but it could not start again.
+  const isVolume = (name?: string) => !!name && (name === v.volume || name === volume?.uuid);
+  const service = context.services?.find((s) => s.resources?.some((r) => isVolume(r.params?.volume)));
+  if (service) return `The volume belongs to service ${service.name}. Choose another volume.`;
   const disks = context.disks?.filter((d) => d.volume === v.volume) ?? [];
   const other = disks.find((d) => d.host !== v.host || method === "target");
   if (other) return `The volume is attached to host ${other.host}. Detach it there first.`;
-  // An earlier attempt of this form may have created the volume's own target.
-  const own = (iqn: string) =>
-    disks.some((d) => d.target === iqn) || (method === "target" && iqn.endsWith(`.${ownTarget(v)}`));
-  const luns = context.volumes?.find((volume) => volume.name === v.volume)?.luns ?? [];
-  const target = luns.map((lun) => lun.slice(0, lun.lastIndexOf("/"))).find((iqn) => !own(iqn));
+  const own = (iqn: string) => disks.some((d) => d.target === iqn) || iqn === created?.get(ownTarget(v));
+  const target = volume?.luns?.map((lun) => lun.slice(0, lun.lastIndexOf("/"))).find((iqn) => !own(iqn));
   return target && `The volume is a LUN of ${target}. To share it on purpose, allow the initiator on that target.`;
 }
 
-function diskFields(context: DiskContext, method: DiskMethod): Field[] {
+function diskFields(context: DiskContext, method: DiskMethod, created?: Map<string, string>): Field[] {
   const isNew = (v: Values) => !v.existing;
   return [
     {
@@ -114,18 +126,19 @@ function diskFields(context: DiskContext, method: DiskMethod): Field[] {
         path: "/v1/volumes?fields=luns",
         option: ({ name, luns }: api.Volume) => ({ value: name, label: luns?.length ? `${name} (in use)` : name }),
       },
-      check: (_, v) => checkUnused(context, method, v),
+      check: (_, v) => checkUnused(context, method, v, created),
       when: (v) => !isNew(v),
     },
     { ...sizeField, when: isNew },
     { name: "name", label: "Volume name", kind: "text", placeholder: "HOST-data", when: isNew },
-    { ...replicasField(context.storageNodes), advanced: true, when: isNew },
+    { ...optionalReplicasField(context.storageNodes), when: isNew },
     { ...integrityField, when: isNew },
   ];
 }
 
 function volumeSteps(v: Values): Step[] {
-  return v.existing ? [] : [createVolumeStep(diskVolume(v), v)];
+  const ifExists = 'enter another volume name, or select "Use an existing volume"';
+  return v.existing ? [] : [{ ...createVolumeStep(diskVolume(v), v), ifExists }];
 }
 
 const diskTexts = { title: "Give a host a disk", label: "Create disk" };
@@ -182,8 +195,9 @@ function diskByToken(context: DiskContext): Action {
         label: `Run these commands as root on ${v.host}`,
         text: `${installLine}\nclusteradm ${attach.map(quote).join(" ")}`,
       };
+      const kept = isNew ? "" : ` It keeps its token. If that token is lost, choose Replace token on the host's page.`;
       return {
-        message: `Host ${v.host} may attach volume ${diskVolume(v)}.`,
+        message: `Host ${v.host} may attach volume ${diskVolume(v)}.${kept}`,
         outputs: isNew ? [tokenOutput(v.host, token), command] : [command],
       };
     },
@@ -218,8 +232,9 @@ function diskByScript(context: DiskContext): Action {
 }
 
 function diskByTarget(context: DiskContext): Action {
-  const [host, ...volume] = diskFields(context, "target");
-  return define<api.Target>({
+  const created = new Map<string, string>();
+  const [host, ...volume] = diskFields(context, "target", created);
+  const action = define<api.Target>({
     ...diskTexts,
     description: "The disk gets a target of its own, to which only this initiator may log in.",
     role: "operator",
@@ -256,6 +271,19 @@ function diskByTarget(context: DiskContext): Action {
       ],
     }),
   });
+  // The short name is ambiguous if the IQN of another target ends with it, so the later steps use the IQN.
+  return {
+    ...action,
+    run: (v, send) =>
+      action.run(v, async (request) => {
+        const name = ownTarget(v);
+        const body = request.body as { target?: string };
+        if (body.target) return send({ ...request, body: { ...body, target: created.get(name) ?? name } });
+        const response = await send<api.Target>(request);
+        if (request.path === "/v1/targets") created.set(name, response.iqn);
+        return response as never;
+      }),
+  };
 }
 
 /** giveDisk creates a volume, or takes an existing one, and lets one host use it. */

@@ -3,7 +3,16 @@
 import type * as api from "../api.gen";
 import type { Action, Field, Values } from "./action";
 import { args, define, del, type Flags, post, route, type Step } from "./define";
-import { choices, type Named, nameField, namesOf, nodesWith, reasonField, replicasField, sizeField } from "./fields";
+import {
+  choices,
+  type Named,
+  nameField,
+  namesOf,
+  nodesWith,
+  optionalReplicasField,
+  reasonField,
+  sizeField,
+} from "./fields";
 import { checkPath, cut, parseNetwork, words } from "./parse";
 import { createVolumeStep } from "./volumes";
 
@@ -79,7 +88,7 @@ export function createDatabase(storageNodes?: number): Action {
       },
       { ...sizeField, placeholder: "20G", when: (v) => !v.existing },
       { ...addressField, required: true },
-      { ...replicasField(storageNodes), advanced: storageNodes !== 1, when: (v) => !v.existing },
+      { ...optionalReplicasField(storageNodes), when: (v) => !v.existing },
       {
         name: "existing",
         label: "The volume exists already",
@@ -107,7 +116,8 @@ export function createDatabase(storageNodes?: number): Action {
         { [v.server]: true },
         { type: v.server, name: v.server, params },
       );
-      return v.existing ? service : [createVolumeStep(v.name, v), service];
+      const ifExists = 'choose another name, or select "The volume exists already" to continue an earlier attempt';
+      return v.existing ? service : [{ ...createVolumeStep(v.name, v), ifExists }, service];
     },
     outcome: (v) => `Database ${v.name} is starting. It will accept connections at ${cut(v.ip, "/")[0]}.`,
   });

@@ -1,7 +1,8 @@
 // The actions on targets, LUNs, ACLs, CHAP accounts and sessions.
 
 import type * as api from "../api.gen";
-import type { Action, Field } from "./action";
+import { APIError } from "../data/client";
+import type { Action, Field, Send } from "./action";
 import { args, define, del, post, route, type Step } from "./define";
 import { type Named, nameField, namesOf, targetNames } from "./fields";
 import { between, isInitiatorName, parseNetwork, words } from "./parse";
@@ -78,6 +79,26 @@ export function createLUNStep(volume: string, target: string, lun = "", readOnly
 
 const targetField: Field = { name: "target", label: "Target", kind: "select", required: true, source: targetNames };
 
+const shareField: Field = {
+  name: "share",
+  label: "Share with other targets",
+  kind: "checkbox",
+  help: "Hosts that write to the same volume corrupt it, unless they use a cluster filesystem.",
+  when: (v) => !v.read_only,
+};
+
+/** refuseSecondTarget rejects if another target exports the volume. That includes the disk of a host. */
+async function refuseSecondTarget(volume: string, target: string, send: Send): Promise<void> {
+  const { luns } = await send<api.Volume>({ method: "GET", path: route`/v1/volumes/${volume}` });
+  const other = luns?.find((lun) => !lun.startsWith(`${target}/`));
+  if (!other) return;
+  throw new APIError({
+    code: "conflict",
+    message: `volume ${volume} is already LUN ${other}, where other hosts may be using it`,
+    next: `choose another volume, or select "${shareField.label}"`,
+  });
+}
+
 /** createLUN exports a volume as a LUN. The form asks for the volume and the target unless they are given. */
 export function createLUN(given: { volume?: string; target?: string } = {}): Action {
   const volumeField: Field = {
@@ -87,7 +108,7 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
     required: true,
     source: namesOf("/v1/volumes"),
   };
-  return define<api.LUN>({
+  const action = define<api.LUN>({
     title: given.volume ? `Export volume ${given.volume} as a LUN` : "Add a LUN",
     label: given.volume ? "Export as LUN" : "Add LUN",
     description: "Every initiator that may log in to the target sees the volume as a disk.",
@@ -96,6 +117,7 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
       ...(given.volume ? [] : [volumeField]),
       ...(given.target ? [] : [targetField]),
       { name: "read_only", label: "Read-only", kind: "checkbox" },
+      shareField,
       {
         name: "lun",
         label: "LUN number",
@@ -108,6 +130,13 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
     steps: (v) => createLUNStep(given.volume ?? v.volume, given.target ?? v.target, v.lun, !!v.read_only),
     outcome: (_, lun) => `Volume ${lun.volume} is LUN ${lun.lun} of ${lun.target}.`,
   });
+  return {
+    ...action,
+    async run(v, send) {
+      if (!v.share && !v.read_only) await refuseSecondTarget(given.volume ?? v.volume, given.target ?? v.target, send);
+      return action.run(v, send);
+    },
+  };
 }
 
 /** deleteLUN removes a LUN from its target and keeps the volume. */

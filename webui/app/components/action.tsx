@@ -57,7 +57,10 @@ export function ActionForm({ action, onDone, onCancel }: { action: Action; onDon
     invalid?.focus();
   }, [attempts]);
   useLayoutEffect(() => {
-    if (failure) form.current?.querySelector(".form-buttons")?.scrollIntoView({ block: "nearest" });
+    if (!failure) return;
+    form.current?.querySelector(".form-buttons")?.scrollIntoView({ block: "nearest" });
+    // On a phone, the buttons are always visible, so they do not bring the error into view.
+    form.current?.querySelector(".notice:has([role=alert])")?.scrollIntoView({ block: "nearest" });
   }, [failure]);
 
   const submit = async (event: Event) => {

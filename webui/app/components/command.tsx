@@ -1,6 +1,7 @@
 // Text that the user copies into a shell or saves as a file.
 
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
+import type { Output } from "../actions/action";
 import { Icon } from "./icon";
 import { announce, toast } from "./toast";
 
@@ -14,8 +15,19 @@ export function download(filename: string, text: string): void {
 }
 
 /** Command shows a command or another text with a button that copies it. A filename adds a download button. */
-export function Command({ text, label, filename }: { text: string; label?: string; filename?: string }) {
+export function Command({ text, label, filename, unique }: Partial<Output> & { text: string }) {
   const [copied, setCopied] = useState(false);
+  const [saved, setSaved] = useState(false);
+  useLayoutEffect(() => {
+    if (!unique || saved) return;
+    const ask = (event: Event) => event.preventDefault();
+    addEventListener("beforeunload", ask);
+    return () => removeEventListener("beforeunload", ask);
+  }, [unique, saved]);
+  const save = (name: string) => {
+    download(name, text);
+    setSaved(true);
+  };
   const copy = async () => {
     try {
       await navigator.clipboard.writeText(text);
@@ -24,6 +36,7 @@ export function Command({ text, label, filename }: { text: string; label?: strin
       return;
     }
     setCopied(true);
+    setSaved(true);
     announce(`Copied ${label ?? text}`);
     setTimeout(() => setCopied(false), 2000);
   };
@@ -48,7 +61,7 @@ export function Command({ text, label, filename }: { text: string; label?: strin
           </code>
         </pre>
         {filename && (
-          <button type="button" class="button small" onClick={() => download(filename, text)}>
+          <button type="button" class="button small" onClick={() => save(filename)}>
             <Icon name="download" />
             Download<span class="visually-hidden"> {filename}</span>
           </button>

@@ -25,10 +25,14 @@ function NodeTable({ nodes }: { nodes: Node[] }) {
       cell: (n) => (
         <>
           <NodeBadge node={n} /> {n.standby && <Badge state="standby" />}
+          <div class="detail detail-note phone-only">
+            If it fails: <IfItFails node={n} impact={impact(n)} />
+            <DiskSpace node={n} />
+          </div>
         </>
       ),
     },
-    { header: "Vote", sort: "vote", cell: (n) => n.vote },
+    { header: "Vote", sort: "vote", optional: true, cell: (n) => n.vote },
     { header: "Roles", optional: true, cell: (n) => <Tags items={n.roles} /> },
     { header: "Portals", optional: true, cell: (n) => n.portals?.join(", ") || <None /> },
     {

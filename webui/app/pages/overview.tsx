@@ -1,12 +1,13 @@
 // The first page: what is wrong and what to do, what would fail next, and how fast and full the cluster is.
 
-import type { Count, History, List, Problem, Summary, VolumeRates } from "../api.gen";
+import type { Count, History, List, Summary, VolumeRates } from "../api.gen";
 import { Forecast, Performance, RateStats, useHistory } from "../charts/performance";
 import { Icon } from "../components/icon";
 import { Card, Facts, Notice, Page, Stat } from "../components/layout";
 import { Loaded } from "../components/result";
 import { None, Time, type Tone, Unknown } from "../components/status";
 import { useCurrent, useGet, useSummary } from "../data/hooks";
+import { groupProblems } from "../data/problems";
 import { outage } from "../data/stream";
 import { withQuery } from "../data/topic";
 import { bytes, count, duration, latency, plural } from "../format";
@@ -36,18 +37,19 @@ function Problems({ summary }: { summary: Summary }) {
     );
   }
   // The loss of one node degrades many volumes, which would push everything else off the screen.
-  const problems = summary.problems ?? [];
-  const alike = (a: Problem, b: Problem) =>
-    a === b || (a.kind === "volume" && a.code === b.code && a.cause === b.cause);
-  const shown = problems.filter((p) => problems.find((other) => alike(p, other)) === p).slice(0, shownProblems);
+  const groups = groupProblems(summary.problems);
+  const complete = summary.problems?.length === total;
   const all = (
     <a class="button small quiet" href="/problems">
-      {total > shown.length ? `Show all ${count(total)} problems` : "Show details"}
+      {complete && groups.length <= shownProblems ? "Show details" : "Show all"}
     </a>
   );
   return (
-    <Card title={plural(total, "problem")} actions={all} flush>
-      <ProblemList problems={shown} similar={(p) => problems.filter((other) => other !== p && alike(p, other))} />
+    <Card title={`${complete ? "" : "At least "}${plural(groups.length, "problem")}`} actions={all} flush>
+      <ProblemList
+        problems={groups.slice(0, shownProblems).map(([first]) => first)}
+        similar={(p) => groups.find(([first]) => first === p)?.slice(1) ?? []}
+      />
     </Card>
   );
 }

@@ -125,7 +125,7 @@ export function ProblemsPage() {
     <Page
       title="Problems"
       parent={{ href: "/", label: "Overview" }}
-      description="Advice and acknowledged problems do not affect the cluster's health."
+      description="Each affected object has a row of its own. Advice and acknowledged problems do not affect the cluster's health."
     >
       <Card flush>
         <ListTable

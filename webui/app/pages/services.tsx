@@ -226,7 +226,7 @@ function ServiceList() {
     nodes.filter((n) => n.state === "online" && n.roles?.includes(role)).map((n) => n.name);
   const total = useSummary().data?.services.total;
   const open: Done = (_, values) => navigate(href("services", values.name.trim()));
-  const database = act.createDatabase(online("storage").length);
+  const database = act.createDatabase(online("storage").length || undefined);
   const actions = (
     <>
       <ActionButton primary icon="plus" action={database} onDone={open} />

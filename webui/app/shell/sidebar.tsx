@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { Count, Summary } from "../api.gen";
 import { Icon } from "../components/icon";
 import { useSummary } from "../data/hooks";
+import { groupProblems } from "../data/problems";
 import { useSession } from "../data/session";
 import { count } from "../format";
 import { useLocation } from "../router";
@@ -17,7 +18,7 @@ function sum(objects: Count, ...states: string[]): number {
 function attention(path: string, s: Summary): [all: number, down: number] {
   switch (path) {
     case "":
-      return [s.problem_count.total, s.problem_count.total - sum(s.problem_count, "degraded")];
+      return [groupProblems(s.problems).length, s.problem_count.total - sum(s.problem_count, "degraded")];
     case "volumes":
       return [sum(s.volumes, "degraded", "faulted"), sum(s.volumes, "faulted")];
     case "nodes":

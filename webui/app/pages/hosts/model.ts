@@ -1,6 +1,6 @@
-// Combines tokens, disks and sessions into one record for each host, with the paths that it should have.
+// Combines tokens, disks, sessions and ACLs into one record for each host, with the paths that it should have.
 
-import type { Disk, Host, Session, Volume } from "../../api.gen";
+import type { Disk, Host, Session, Target, Volume } from "../../api.gen";
 import type { Tone } from "../../components/status";
 
 /** Connection is the use of one target by one host. */
@@ -40,7 +40,13 @@ export function targetOf(lun: string): string {
 }
 
 /** hostRecords returns the hosts. Its time is proportional to the length of the lists. */
-export function hostRecords(tokens: Host[], disks: Disk[], sessions: Session[], volumes: Volume[]): HostRecord[] {
+export function hostRecords(
+  tokens: Host[],
+  disks: Disk[],
+  sessions: Session[],
+  volumes: Volume[],
+  acls: Pick<Target, "iqn" | "acl">[] = [],
+): HostRecord[] {
   const targets = new Map<string, Pick<Connection, "volumes" | "expected">>();
   const target = (iqn: string) => entry(targets, iqn, () => ({ volumes: [], expected: [] }));
   for (const volume of volumes) {
@@ -71,6 +77,14 @@ export function hostRecords(tokens: Host[], disks: Disk[], sessions: Session[], 
     h.initiator = session.initiator;
     add(h.addresses, session.address.replace(/:\d+$/, ""));
     add(connection(h, session.target).connected, session.node);
+  }
+  // An ACL is the only record of an initiator that has no disk and is not logged in.
+  const known = new Set([...names.keys(), ...[...hosts.values()].map((h) => h.initiator)]);
+  for (const { iqn, acl } of acls) {
+    for (const initiator of (acl.initiators ?? []).filter((name) => !known.has(name))) {
+      host(initiator).initiator = initiator;
+      connection(host(initiator), iqn);
+    }
   }
   return [...hosts.values()];
 }

@@ -2,7 +2,7 @@
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { type DiskContext, type DiskMethod, diskVolume, giveDisk, type Outcome, type Values } from "../../actions";
-import type { Disk, Host, Node, RefusedLogin, Session, Volume } from "../../api.gen";
+import type { Disk, Host, Node, RefusedLogin, Service, Session, Volume } from "../../api.gen";
 import { ActionForm } from "../../components/action";
 import { Command } from "../../components/command";
 import { Card, Notice, Page } from "../../components/layout";
@@ -105,8 +105,9 @@ export function DiskWizard() {
   const lists = combine(
     useList<Host>("/v1/hosts"),
     useList<Node>("/v1/nodes", { fields: "name,roles,state,drained" }),
-    useList<Volume>("/v1/volumes", { fields: "luns" }),
+    useList<Volume>("/v1/volumes", { fields: "uuid,luns" }),
     useList<Disk>("/v1/disks", { fields: "target" }),
+    useList<Service>("/v1/services", { fields: "resources" }),
   );
   const [done, setDone] = useState<{ outcome: Outcome; values: Values }>();
   useEffect(() => {
@@ -134,13 +135,14 @@ export function DiskWizard() {
           </>
         ) : (
           <Loaded result={lists}>
-            {([hosts, nodes, volumes, disks]) => (
+            {([hosts, nodes, volumes, disks, services]) => (
               <Choose
                 context={{
                   hosts: hosts.items,
                   nodes: nodes.items.map((n) => n.name),
                   volumes: volumes.items,
                   disks: disks.items,
+                  services: services.items,
                   storageNodes: nodes.items.filter(
                     (n) => n.roles?.includes("storage") && n.state === "online" && !n.drained,
                   ).length,

@@ -1,0 +1,88 @@
+// Checks that no form gives a volume to a second user by accident, and that a refusal has a way out.
+
+import { check, replies, requests } from "./node";
+
+import assert from "node:assert/strict";
+import * as a from "../../../webui/app/actions";
+import { send } from "../../../webui/app/data/client";
+
+const filled = (action: a.Action, values: a.Values) => ({ ...a.initialValues(action), ...values });
+const invalid = (action: a.Action, values: a.Values) => Object.keys(a.validate(action, filled(action, values)));
+const changes = () => requests.filter((r) => !r.startsWith("GET"));
+
+function submit(action: a.Action, values: a.Values): Promise<a.Outcome> {
+  requests.length = 0;
+  return a.perform(action, filled(action, values), (request, verify) => send(request, undefined, verify));
+}
+
+await check("a second target gets write access only on purpose", async () => {
+  replies.set("GET /v1/volumes/db", () => [200, { luns: ["iqn.x:demo.disk.db/1"] }]);
+  const chosen = { volume: "db", target: "iqn.x:demo.win" };
+  for (const given of [{}, { volume: chosen.volume }, { target: chosen.target }]) {
+    await assert.rejects(submit(a.createLUN(given), chosen), { code: "conflict" });
+    assert.deepEqual(changes(), []);
+  }
+  for (const values of [{ share: "on" }, { read_only: "on" }, { target: "iqn.x:demo.disk.db" }, { volume: "free" }]) {
+    await submit(a.createLUN(), { ...chosen, ...values });
+    assert.deepEqual(changes(), ["POST /v1/luns"]);
+  }
+});
+
+const existing = { host: "win2", existing: "on", volume: "db", initiator: "iqn.x" };
+
+await check("the wizard refuses the volume of a stopped service", () => {
+  for (const volume of ["db", "0b5e"]) {
+    const context = {
+      hosts: [],
+      storageNodes: 3,
+      volumes: [{ name: "db", uuid: "0b5e", luns: [] }, { name: "free", uuid: "77aa", luns: [] }],
+      services: [{ name: "sql", resources: [{ type: "ip" }, { type: "fs", params: { volume } }] }],
+    };
+    for (const method of ["token", "script", "target"] as const) {
+      assert.deepEqual(invalid(a.giveDisk(method, context as never), existing), ["volume"], method);
+      assert.deepEqual(invalid(a.giveDisk(method, context as never), { ...existing, volume: "free" }), [], method);
+    }
+  }
+});
+
+await check("the wizard does not take a target with a similar name for its own", () => {
+  for (const lun of ["iqn.x:demo.db/1", "iqn.x:demo.prod.db/1"]) {
+    const action = a.giveDisk("target", { hosts: [], storageNodes: 3, volumes: [{ name: "db", uuid: "1", luns: [lun] }] });
+    assert.deepEqual(invalid(action, existing), ["volume"], lun);
+  }
+});
+
+await check("the wizard names its new target by the IQN, and continues with it after a failure", async () => {
+  const [iqn, luns, targets] = ["iqn.x:demo.db", [] as string[], [] as unknown[]];
+  const action = a.giveDisk("target", { hosts: [], storageNodes: 3, volumes: [{ name: "db", uuid: "1", luns }] });
+  const run = () =>
+    a.perform(action, filled(action, existing), async ({ path, body }) => {
+      if (path === "/v1/luns") luns.push(`${iqn}/1`);
+      if (path !== "/v1/targets" && targets.push((body as { target: string }).target) === 2) throw new Error("timeout");
+      return { iqn } as never;
+    });
+  await assert.rejects(run());
+  assert.deepEqual(invalid(action, existing), []);
+  await run();
+  assert.deepEqual(targets, [iqn, iqn, iqn]);
+});
+
+await check("a volume that is left from an earlier attempt leads to the checkbox for it", async () => {
+  replies.set("POST /v1/volumes", () => [409, { error: { code: "exists", message: "", next: "clusteradm volume show db" } }]);
+  for (const action of [a.createDatabase(3), a.giveDisk("script", { hosts: [], storageNodes: 3 })]) {
+    const label = action.fields.find((f) => f.name === "existing")?.label ?? "a checkbox";
+    await assert.rejects(submit(action, { name: "db", host: "h", size: "1G", ip: "192.0.2.5/24" }), {
+      code: "exists",
+      next: new RegExp(label),
+    });
+  }
+});
+
+await check("a default without redundancy is never hidden", () => {
+  for (const storageNodes of [0, 1, 2, 3]) {
+    for (const action of [a.createDatabase(storageNodes), a.giveDisk("token", { hosts: [], storageNodes })]) {
+      const replicas = action.fields.find((f) => f.name === "replicas");
+      assert.equal(replicas?.advanced, replicas?.initial !== "1", `${action.title} with ${storageNodes} nodes`);
+    }
+  }
+});
