@@ -77,9 +77,22 @@ export const large: Suite = {
     assert.ok(await isUncovered(ui.errorOf(dialog)), "the error is off the screen");
   }),
 
+  "the last rates are not shown as current without quorum": withProfile(async (page) => {
+    const iops = page.locator(".stat").filter({ hasText: "IOPS" });
+    await load(page, "/");
+    await iops.filter({ hasText: /\d/ }).waitFor();
+    const summary = await page.evaluate(async () => (await fetch("/v1/summary")).json());
+    const event = { type: "reload", topic: "/v1/summary", stale: true, document: { ...summary, stale: true } };
+    await page.route(/\/v1\/watch/, (route) => route.fulfill({ body: `data: ${JSON.stringify(event)}\n\n` }));
+    await page.reload();
+    await page.getByRole("heading", { name: "Failovers and handovers" }).waitFor();
+    assert.doesNotMatch(await iops.innerText(), /\d/);
+  }),
+
   "a reload asks before it drops a token that was not saved": withProfile(async (page) => {
     await page.route(/\/v1\/(volumes|hosts)$/, (route) => route.fulfill({ json: {} }));
     await load(page, "/hosts/new-disk");
+    await page.getByText("Served by node n1").waitFor(); // the role of the session selects the type of host
     await ui.field(page, "Host").fill("web1");
     await ui.field(page, "Size").fill("1G");
     await ui.enter(page);

@@ -76,3 +76,9 @@ for (const method of ["token", "script", "target"] as const) {
   assert.deepEqual(refused("web1", "own"), method === "target" ? ["volume"] : [], method);
 }
 assert.deepEqual(invalidFields(a.giveDisk("token", inUse), { host: "n2", size: "1G" }), ["host"]);
+
+// An evacuation that cannot finish says so.
+const evacuate = (...moves: object[]) => a.perform(a.evacuateNode({ name: "n3" }), {}, async () => ({ moves }) as never);
+const blocked = await evacuate({ volume: "logs", state: "pending" }, { volume: "db", state: "blocked", reason: "no free node" });
+assert.match(blocked.warning ?? "", /db.*no free node/);
+assert.equal((await evacuate({ volume: "logs", state: "pending" })).warning, undefined);

@@ -19,7 +19,7 @@ const groups = groupProblems([
   of("node", "n1"),
   of("node", "n2"),
   of("volume", "a"),
-  of("volume", "down", { severity: "faulted" }),
+  of("volume", "down", { code: "volume.down" }),
   of("volume", "b", { what: "volume b (LUN 1) is broken" }),
   of("volume", "c", { command: "clusteradm volume force-promote c" }),
   of("service", "web"),
@@ -29,4 +29,11 @@ const groups = groupProblems([
 assert.deepEqual(
   groups.map((group) => group.map((p) => p.name).join()),
   ["n1", "n2", "a,b", "down", "c", "web,mail", "db"],
+);
+
+// The overview shows only the first groups, so an outage must not stand behind lesser problems.
+const mixed = [of("node", "n1"), of("volume", "a"), of("volume", "down", { severity: "faulted" })];
+assert.deepEqual(
+  groupProblems([...mixed, of("cluster", "", { severity: "no-quorum" })] as never).map(([p]) => p.name),
+  ["", "down", "n1", "a"],
 );

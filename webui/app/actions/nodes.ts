@@ -86,7 +86,7 @@ export function undrainNode(node: Named): Action {
 
 /** evacuateNode drains a node and moves its replicas away. */
 export function evacuateNode(node: Named): Action {
-  return define({
+  return define<api.Relocation>({
     title: `Evacuate node ${node.name}`,
     label: "Evacuate",
     description:
@@ -96,7 +96,15 @@ export function evacuateNode(node: Named): Action {
       args: args("node evacuate", [node.name], { "no-wait": true }),
       request: post(route`/v1/nodes/${node.name}/evacuation`),
     }),
-    outcome: () => `Node ${node.name} is being evacuated. The Tasks page shows the progress.`,
+    outcome(_, { moves }) {
+      const message = `Node ${node.name} is being evacuated. The Tasks page shows the progress.`;
+      const blocked = moves?.find((m) => m.state === "blocked");
+      if (!blocked) return message;
+      return {
+        message,
+        warning: `the evacuation cannot finish yet, because of volume ${blocked.volume}: ${blocked.reason}`,
+      };
+    },
   });
 }
 

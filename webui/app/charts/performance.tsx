@@ -6,7 +6,7 @@ import { Card, Segments, Stat } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Time, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
-import { useCurrent, useGet } from "../data/hooks";
+import { useGet, useMeasured } from "../data/hooks";
 import { type Result, withQuery } from "../data/topic";
 import { byteRate, bytes, compact, duration, latency, plural } from "../format";
 import { href, useParam } from "../router";
@@ -16,7 +16,8 @@ import { daysUntilFull, firstShown, longestPauses, total, type Values } from "./
 /** Subject selects a volume or a node. Without either, it is the whole cluster. */
 export type Subject = { volume?: string; node?: string };
 
-const notMeasured = "The value is loading, or no node has measured it in the last 10 seconds.";
+const notMeasured = "The value is loading, the cluster has no quorum, or no node has measured the value recently.";
+const noFailover = "No volume with several replicas has changed its primary in this period.";
 
 /** Measured shows a measurement, which is unknown if it is null or undefined. */
 export function Measured({ value, format }: { value: number | null | undefined; format(n: number): string }) {
@@ -31,7 +32,7 @@ export function useHistory(subject: Subject): Result<History> {
 
 /** RateStats shows the current IOPS, throughput and latency as three tiles. */
 export function RateStats({ history }: { history: Result<History> }) {
-  const now = useCurrent(history)?.current;
+  const now = useMeasured(history)?.current;
   const share = (read: number | null | undefined, write: number | null | undefined) => {
     if (read == null || write == null) return "not measured";
     const percent = Math.round((read / (read + write)) * 100);
@@ -145,8 +146,8 @@ function charts(history: History): ChartProps[] {
       title: "Failover pauses",
       format: duration,
       floor: 1e7,
-      empty: "No primary has changed in this period.",
-      lines: [line("Longest pause", "write", "bars", pauses)],
+      empty: noFailover,
+      lines: [line("Longest failover", "write", "bars", pauses)],
     },
   ];
 }
@@ -180,7 +181,7 @@ function Charts({ history }: { history: History }) {
           rows={failovers}
           rowKey={(f) => `${f.uuid} ${f.time} ${f.from} ${f.to}`}
           pageSize={4}
-          empty={<p class="chart-empty">No primary has changed in this period.</p>}
+          empty={<p class="chart-empty">{noFailover}</p>}
         />
       </Card>
     </div>
@@ -209,6 +210,9 @@ export function Performance({ history }: { history: Result<History> }) {
         <Segments label="Period" options={ranges} value={range} onChange={setRange} />
       </div>
       <Loaded result={history}>{(data) => <Charts history={data} />}</Loaded>
+      <p class="muted small">
+        Only a change of primary counts as a failover. I/O also pauses when another replica or the quorum is lost.
+      </p>
     </section>
   );
 }

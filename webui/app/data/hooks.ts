@@ -35,6 +35,12 @@ export function useCurrent<T>({ data, error }: Result<T>): T | undefined {
   return useStore(outage) || !error ? data : undefined;
 }
 
+/** useMeasured is useCurrent for present rates. Without quorum, they are from before the I/O stopped. */
+export function useMeasured<T>(result: Result<T>): T | undefined {
+  const data = useCurrent(result);
+  return useSummary().data?.stale ? undefined : data;
+}
+
 // A hidden tab does not poll, so its data may be hours old when the user returns.
 document.addEventListener("visibilitychange", () => document.hidden || changes.set(changes.value + 1));
 

@@ -11,7 +11,11 @@ function masked(text: string | undefined, { kind, name }: Problem): string {
     .join(" ");
 }
 
-/** groupProblems returns the problems in their order, with those together that differ only in their object. */
+function rank({ severity }: Problem): number {
+  return severity === "degraded" ? 1 : severity === "faulted" ? 2 : 3;
+}
+
+/** groupProblems groups the problems that differ only in their object. The most severe group comes first. */
 export function groupProblems(problems: Problem[] | null): Problem[][] {
   const groups = new Map<unknown, Problem[]>();
   for (const p of problems ?? []) {
@@ -20,5 +24,5 @@ export function groupProblems(problems: Problem[] | null): Problem[][] {
     const key = p.kind === "node" || !p.name ? p : JSON.stringify([p.severity, p.code, p.kind, texts]);
     groups.set(key, [...(groups.get(key) ?? []), p]);
   }
-  return [...groups.values()];
+  return [...groups.values()].sort(([a], [b]) => rank(b) - rank(a));
 }

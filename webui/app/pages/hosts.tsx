@@ -11,6 +11,7 @@ import { Badge, None, Tags, Time, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList, useSummary } from "../data/hooks";
 import { type Result, withQuery } from "../data/topic";
+import { plural } from "../format";
 import { href } from "../router";
 import { type Connection, type HostRecord, type HostState, hostRecords, missingPaths, stateOf } from "./hosts/model";
 import { Paths } from "./hosts/paths";
@@ -65,6 +66,13 @@ function volumesOf(host: HostRecord): string[] {
   return host.connections.flatMap((c) => c.volumes);
 }
 
+/** notAttached names the volumes that the host's token allows, but that the host does not use yet. */
+function notAttached(host: HostRecord): string | false {
+  const used = new Set(volumesOf(host));
+  const names = (host.token?.volumes ?? []).filter((name) => !used.has(name));
+  return names.length > 0 && `May attach ${names.length > 3 ? plural(names.length, "volume") : names.join(", ")}`;
+}
+
 function pathCount(host: Row) {
   if (host.tone === "unknown") return <Unknown reason="The cluster has no quorum." />;
   if (host.connections.length === 0) return <None text="–" />;
@@ -89,7 +97,15 @@ const hostColumns: Column<Row>[] = [
   },
   { header: "State", sort: "rank", cell: (h) => <Badge state={h.label} tone={h.tone} /> },
   { header: "Paths", optional: true, cell: pathCount },
-  { header: "Volumes", optional: true, cell: (h) => <Links page="volumes" names={volumesOf(h)} /> },
+  {
+    header: "Volumes",
+    optional: true,
+    cell: (h) => (
+      <Detail note={notAttached(h)}>
+        <Links page="volumes" names={volumesOf(h)} />
+      </Detail>
+    ),
+  },
   {
     header: "Token",
     optional: true,

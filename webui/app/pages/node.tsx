@@ -43,7 +43,7 @@ export function nodeActions(n: Node): MenuEntry[] {
 /** useImpact returns a function that returns what the loss of a node would cost, or undefined if that is unknown. */
 export function useImpact(): (node: Node) => Impact | undefined {
   const summary = useSummary().data;
-  const volumes = useList<Volume>("/v1/volumes", { fields: "primary,isr,lv" }).data?.items;
+  const volumes = useList<Volume>("/v1/volumes", { fields: "primary,isr,lv,health" }).data?.items;
   return (node) => (summary && !summary.stale && volumes ? impactOf(node, summary.quorum, volumes) : undefined);
 }
 

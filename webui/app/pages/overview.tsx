@@ -6,7 +6,7 @@ import { Icon } from "../components/icon";
 import { Card, Facts, Notice, Page, Stat } from "../components/layout";
 import { Loaded } from "../components/result";
 import { None, Time, type Tone, Unknown } from "../components/status";
-import { useCurrent, useGet, useSummary } from "../data/hooks";
+import { useCurrent, useGet, useMeasured, useSummary } from "../data/hooks";
 import { groupProblems } from "../data/problems";
 import { outage } from "../data/stream";
 import { withQuery } from "../data/topic";
@@ -101,12 +101,14 @@ function nextFailure({ quorum, stale, last_replica: last, unreplicated }: Summar
 function Outlook({ summary }: { summary: Summary }) {
   const query = { q: "write_p99_ns>0", sort: "-write_p99_ns", limit: 1 };
   const rates = useGet<List<VolumeRates>>(withQuery("/v1/rates", query), 10);
-  const day = useGet<History>("/v1/history?range=24h", 30);
-  const [measured, recorded] = [useCurrent(rates), useCurrent(day)];
+  const day = useGet<History>("/v1/history?range=24h", 10);
+  const [measured, recorded] = [useMeasured(rates), useCurrent(day)];
   const slowest = measured?.items[0];
   const pause = recorded?.longest_failover;
   const running = (summary.tasks.by_state?.running ?? 0) + (summary.tasks.by_state?.waiting ?? 0);
-  const unknown = (error?: { message: string }) => <Unknown reason={error?.message ?? "The value is loading."} />;
+  const unknown = (error?: { message: string }) => (
+    <Unknown reason={error?.message ?? (summary.stale ? "The cluster has no quorum." : "The value is loading.")} />
+  );
   return (
     <Card title="At a glance">
       <Facts
@@ -125,7 +127,7 @@ function Outlook({ summary }: { summary: Summary }) {
             ),
           ],
           [
-            "Longest pause",
+            "Longest failover",
             pause ? (
               <>
                 <a href={href("volumes", pause.volume)}>{pause.volume}</a>, {duration(pause.pause_ns)} at{" "}

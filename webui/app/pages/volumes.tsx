@@ -11,7 +11,7 @@ import { Card, Empty, Page, Segments } from "../components/layout";
 import { None, Tags, Time, Unknown } from "../components/status";
 import { type Column, ListTable } from "../components/table";
 import { toast } from "../components/toast";
-import { useCurrent, useGet, useList, useSummary } from "../data/hooks";
+import { useGet, useList, useMeasured, useSummary } from "../data/hooks";
 import { anyOf, fitting, withQuery } from "../data/topic";
 import { bytes, compact, latency, plural, sentence } from "../format";
 import { href, navigate, useParam } from "../router";
@@ -43,7 +43,7 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
     fitting(names, bytes).length === names.length ? anyOf(field, names) : undefined;
   const some = names.length > 0;
   const query = { q: select("name", 3500), fields: "uuid,used,read_iops,write_iops,write_p99_ns" };
-  const rates = useCurrent(useGet<List<VolumeRates>>(some ? withQuery("/v1/rates", query) : undefined, 10))?.items;
+  const rates = useMeasured(useGet<List<VolumeRates>>(some ? withQuery("/v1/rates", query) : undefined, 10))?.items;
   const disks = useList<Disk>(some ? "/v1/disks" : undefined, { q: select("volume", 1500), fields: "volume,host" }).data
     ?.items;
   const rate = (v: Volume) => rates?.find((r) => r.uuid === v.uuid);

@@ -49,3 +49,8 @@ test("the impact of a failure counts only in-sync replicas and online voters", (
   equal(impactOf({ name: "n1" }, quorum, volumes), { quorum: true, down: 1, single: 1, primaries: 3 });
   equal(impactOf({ name: "n3" }, quorum, volumes), { quorum: false, down: 0, single: 0, primaries: 0 });
 });
+
+test("a node does not serve a volume that is down", () => {
+  const volumes = [db, { ...db, health: "faulted" as const }];
+  equal(impactOf({ name: "n1" }, { online: [], survives: 0 }, volumes).primaries, 1);
+});

@@ -91,7 +91,7 @@ export interface Impact {
 export function impactOf(
   node: Pick<Node, "name">,
   quorum: Pick<Quorum, "online" | "survives">,
-  volumes: Pick<Volume, "primary" | "isr" | "lv">[],
+  volumes: Partial<Pick<Volume, "primary" | "isr" | "lv" | "health">>[],
 ): Impact {
   // Any storage node that reaches the disks can serve a shared logical volume.
   const held = volumes.filter((v) => !v.lv && v.isr?.includes(node.name));
@@ -99,6 +99,6 @@ export function impactOf(
     quorum: quorum.survives === 0 && !!quorum.online?.includes(node.name),
     down: held.filter((v) => v.isr?.length === 1).length,
     single: held.filter((v) => v.isr?.length === 2).length,
-    primaries: volumes.filter((v) => v.primary === node.name).length,
+    primaries: volumes.filter((v) => v.primary === node.name && v.health !== "faulted").length,
   };
 }

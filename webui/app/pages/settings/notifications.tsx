@@ -16,7 +16,13 @@ const columns: Column<Receiver>[] = [
     header: "State",
     cell: (r) => (
       <Detail note={r.error}>
-        <Badge state={r.error ? "failing" : "ok"} tone={r.error ? "bad" : "ok"} />
+        {r.error ? (
+          <Badge state="failing" tone="bad" />
+        ) : r.last_delivered ? (
+          <Badge state="ok" />
+        ) : (
+          <Badge state="no delivery yet" tone="off" />
+        )}
       </Detail>
     ),
   },
