@@ -86,3 +86,22 @@ await check("a default without redundancy is never hidden", () => {
     }
   }
 });
+
+await check("the wizard leaves a volume to the host whose token names it", () => {
+  const context = { hosts: [{ name: "pve1", restricted: true, volumes: ["db"] }], storageNodes: 3 } as never;
+  for (const method of ["token", "script", "target"] as const) {
+    assert.deepEqual(invalid(a.giveDisk(method, context), existing), ["volume"], method);
+    assert.deepEqual(invalid(a.giveDisk(method, context), { ...existing, host: "pve1" }), [], method);
+  }
+});
+
+await check("a service does not get a volume that is in use", async () => {
+  replies.set("GET /v1/volumes/db", () => [200, { luns: ["iqn.x:demo.disks/1"] }]);
+  const common = { existing: "on", unit: "nginx", directory: "/srv", ip: "192.0.2.5/24" };
+  for (const action of [a.createService(), a.createDatabase()]) {
+    await assert.rejects(submit(action, { ...common, name: "db", volume: "db" }), { code: "conflict" });
+    assert.deepEqual(changes(), []);
+    await submit(action, { ...common, name: "free", volume: "free" });
+    assert.deepEqual(changes(), ["POST /v1/services"]);
+  }
+});

@@ -7,6 +7,7 @@ import { args, type Definition, define, del, post, route, type Step } from "./de
 import { choices, type Named, namesOf, optionalReplicasField, sizeField } from "./fields";
 import { checkLongDuration, checkPath, isInitiatorName, parseDuration, words } from "./parse";
 import { allowStep, createLUNStep, createTargetStep } from "./targets";
+import { volumesWithUse } from "./usage";
 import { createVolumeStep, integrityField } from "./volumes";
 
 /** tokenStep returns the step that creates a host's token. defineWithKey fills in its csr. */
@@ -98,6 +99,9 @@ function checkUnused(
   const disks = context.disks?.filter((d) => d.volume === v.volume) ?? [];
   const other = disks.find((d) => d.host !== v.host || method === "target");
   if (other) return `The volume is attached to host ${other.host}. Detach it there first.`;
+  const allowed = context.hosts.filter((h) => h.volumes?.includes(v.volume)).map((h) => h.name);
+  if (allowed.length > 0 && !allowed.includes(v.host) && disks.length === 0)
+    return `Host ${allowed[0]} may attach the volume. Change the allowed volumes of that host first, or remove the host.`;
   const own = (iqn: string) => disks.some((d) => d.target === iqn) || iqn === created?.get(ownTarget(v));
   const target = volume?.luns?.map((lun) => lun.slice(0, lun.lastIndexOf("/"))).find((iqn) => !own(iqn));
   return target && `The volume is a LUN of ${target}. To share it on purpose, allow the initiator on that target.`;
@@ -122,10 +126,7 @@ function diskFields(context: DiskContext, method: DiskMethod, created?: Map<stri
       kind: "select",
       required: true,
       initial: context.volume,
-      source: {
-        path: "/v1/volumes?fields=luns",
-        option: ({ name, luns }: api.Volume) => ({ value: name, label: luns?.length ? `${name} (in use)` : name }),
-      },
+      source: volumesWithUse,
       check: (_, v) => checkUnused(context, method, v, created),
       when: (v) => !isNew(v),
     },

@@ -3,17 +3,9 @@
 import type * as api from "../api.gen";
 import type { Action, Field, Values } from "./action";
 import { args, define, del, type Flags, post, route, type Step } from "./define";
-import {
-  choices,
-  type Named,
-  nameField,
-  namesOf,
-  nodesWith,
-  optionalReplicasField,
-  reasonField,
-  sizeField,
-} from "./fields";
+import { choices, type Named, nameField, nodesWith, optionalReplicasField, reasonField, sizeField } from "./fields";
 import { checkPath, cut, parseNetwork, words } from "./parse";
+import { exclusive, volumesWithUse } from "./usage";
 import { createVolumeStep } from "./volumes";
 
 const addressField: Field = {
@@ -67,7 +59,7 @@ function addServiceStep(
 
 /** createDatabase creates a volume and a service that runs MariaDB or MySQL on it. */
 export function createDatabase(storageNodes?: number): Action {
-  return define({
+  const action = define({
     title: "Create a highly available database",
     label: "Create database",
     description:
@@ -121,6 +113,7 @@ export function createDatabase(storageNodes?: number): Action {
     },
     outcome: (v) => `Database ${v.name} is starting. It will accept connections at ${cut(v.ip, "/")[0]}.`,
   });
+  return exclusive((v) => ({ volume: !!v.existing && v.name }), "choose another name", action);
 }
 
 /** createService creates a service from a systemd unit or an init script, an address and a volume. */
@@ -131,7 +124,7 @@ export function createService(): Action {
       ? { type: "script", name: v.script.slice(v.script.lastIndexOf("/") + 1), params: { path: v.script } }
       : undefined;
   };
-  return define({
+  const action = define({
     title: "Create a service",
     label: "Create service",
     description: "A service runs on one node at a time, and fails over if that node is lost.",
@@ -175,7 +168,7 @@ export function createService(): Action {
         label: "Volume",
         kind: "select",
         options: [{ value: "", label: "None" }],
-        source: namesOf("/v1/volumes"),
+        source: volumesWithUse,
       },
       {
         name: "directory",
@@ -192,6 +185,7 @@ export function createService(): Action {
     steps: (v) => addServiceStep(v, v.volume, v.directory, { systemd: v.unit, script: v.script }, program(v)),
     outcome: (v) => `Service ${v.name} is starting.`,
   });
+  return exclusive((v) => ({ volume: v.volume }), "choose another volume", action);
 }
 
 /** editService changes where a service may run and how it recovers. */

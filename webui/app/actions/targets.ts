@@ -1,11 +1,11 @@
 // The actions on targets, LUNs, ACLs, CHAP accounts and sessions.
 
 import type * as api from "../api.gen";
-import { APIError } from "../data/client";
-import type { Action, Field, Send } from "./action";
+import type { Action, Field } from "./action";
 import { args, define, del, post, route, type Step } from "./define";
 import { type Named, nameField, namesOf, targetNames } from "./fields";
 import { between, isInitiatorName, parseNetwork, words } from "./parse";
+import { exclusive, volumesWithUse } from "./usage";
 
 /** createTargetStep returns the step that creates a target. */
 export function createTargetStep(name: string, alias = ""): Step {
@@ -87,18 +87,6 @@ const shareField: Field = {
   when: (v) => !v.read_only,
 };
 
-/** refuseSecondTarget rejects if another target exports the volume. That includes the disk of a host. */
-async function refuseSecondTarget(volume: string, target: string, send: Send): Promise<void> {
-  const { luns } = await send<api.Volume>({ method: "GET", path: route`/v1/volumes/${volume}` });
-  const other = luns?.find((lun) => !lun.startsWith(`${target}/`));
-  if (!other) return;
-  throw new APIError({
-    code: "conflict",
-    message: `volume ${volume} is already LUN ${other}, where other hosts may be using it`,
-    next: `choose another volume, or select "${shareField.label}"`,
-  });
-}
-
 /** createLUN exports a volume as a LUN. The form asks for the volume and the target unless they are given. */
 export function createLUN(given: { volume?: string; target?: string } = {}): Action {
   const volumeField: Field = {
@@ -106,7 +94,7 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
     label: "Volume",
     kind: "select",
     required: true,
-    source: namesOf("/v1/volumes"),
+    source: volumesWithUse,
   };
   const action = define<api.LUN>({
     title: given.volume ? `Export volume ${given.volume} as a LUN` : "Add a LUN",
@@ -130,13 +118,11 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
     steps: (v) => createLUNStep(given.volume ?? v.volume, given.target ?? v.target, v.lun, !!v.read_only),
     outcome: (_, lun) => `Volume ${lun.volume} is LUN ${lun.lun} of ${lun.target}.`,
   });
-  return {
-    ...action,
-    async run(v, send) {
-      if (!v.share && !v.read_only) await refuseSecondTarget(given.volume ?? v.volume, given.target ?? v.target, send);
-      return action.run(v, send);
-    },
-  };
+  return exclusive(
+    (v) => ({ volume: !v.share && !v.read_only && (given.volume ?? v.volume), target: given.target ?? v.target }),
+    `choose another volume, or select "${shareField.label}"`,
+    action,
+  );
 }
 
 /** deleteLUN removes a LUN from its target and keeps the volume. */
