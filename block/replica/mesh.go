@@ -211,6 +211,8 @@ func (m *Mesh) acceptHello(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error
 		why = "the volume is not open on " + m.o.Node
 	case !v.isMember(node) && !(v.o.Shown && h.Ask != nil):
 		why = fmt.Sprintf("node %s does not have a replica of the volume", node)
+	case h.Ask == nil && v.excludes(node):
+		why = fmt.Sprintf("node %s is excluded from the volume's replication", node)
 	case h.Ask != nil && m.o.Answer == nil:
 		why = "the storage worker does not accept requests from other nodes"
 	default:
@@ -373,6 +375,27 @@ func (v *Volume) isMember(node string) bool {
 	return slices.Contains(v.inbox.cfg.Members(), node)
 }
 
+// Exclude closes the stream to a node and refuses new streams to it, until it is called with another
+// node or with "". To both replicas, this looks like a network partition. Exclude reports whether
+// it has closed a stream.
+func (v *Volume) Exclude(node string) bool {
+	v.mu.Lock()
+	changed, s := v.mu.excluded != node, v.mu.streams[node]
+	v.mu.excluded = node
+	v.mu.Unlock()
+	if !changed || s == nil {
+		return false
+	}
+	s.kill()
+	return true
+}
+
+func (v *Volume) excludes(node string) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.mu.excluded == node
+}
+
 // dial maintains a stream to every other replica whose node name sorts after this node's.
 func (v *Volume) dial(cfg *Config) {
 	if v.o.Mesh == nil {
@@ -405,6 +428,10 @@ func (v *Volume) maintainStream(ctx context.Context, node string) {
 	r := m.route(node)
 	said := ""
 	for ctx.Err() == nil {
+		if v.excludes(node) {
+			_ = v.o.Clock.Sleep(ctx, redial)
+			continue
+		}
 		r.mu.Lock()
 		down := r.down
 		r.mu.Unlock()
@@ -476,7 +503,7 @@ func (v *Volume) install(s *stream, incarnation string, answer *wire.Hello) bool
 	now := v.o.Clock.Now()
 	v.mu.Lock()
 	defer v.release()
-	if v.mu.closing {
+	if v.mu.closing || v.mu.excluded == s.peer {
 		return false
 	}
 	v.mu.streams[s.peer] = s

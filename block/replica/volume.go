@@ -65,6 +65,7 @@ type Volume struct {
 		running  int              // store actions and other work that Close waits for
 		quiet    *sync.Cond       // signaled when running reaches 0
 		closing  bool
+		excluded string // see Exclude
 		timer    *time.Timer
 		wake     env.Boot // when timer fires, or 0 if it is not set
 

@@ -191,6 +191,7 @@ type worker struct {
 	lastErr         error
 	draining        []string // volumes with aborted commands still in a disk, as of given
 	hung            hungDisks
+	evicted         evictedNodes
 	lastTargetError string // last error reported by emitTargetEvent
 	retryAt         env.Boot
 
@@ -443,6 +444,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		began := w.clock.Now()
 		if want != nil {
 			w.reconcile(ctx, want, state)
+			w.excludeEvictedPrimaries(want, state == "serving")
 		}
 		if state != last {
 			w.log.Info("I/O gate state changed", zap.String("state", state))

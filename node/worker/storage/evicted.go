@@ -1,0 +1,73 @@
+package storage
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+)
+
+// The storage worker of an evicted node can keep running, for example if only its control process
+// hangs, or if an operator keeps the node out. Its target stops serving, but its primaries keep
+// renewing their leases with the other replicas, which then never take over (SAFETY §2.15).
+
+// evictedNodes tracks how long members have been inactive.
+type evictedNodes struct {
+	since     map[incarnationOf]env.Boot
+	excluding bool // some replica may be excluding a node
+}
+
+type incarnationOf struct {
+	node        string
+	incarnation uint64
+}
+
+// longerThan returns the nodes that every call during the given time has found inactive.
+func (e *evictedNodes) longerThan(limit time.Duration, s *members.State, now env.Boot) map[string]bool {
+	since, nodes := map[incarnationOf]env.Boot{}, map[string]bool{}
+	for name, r := range s.Members {
+		if r.Active() {
+			continue
+		}
+		key := incarnationOf{name, r.Incarnation}
+		began, known := e.since[key]
+		if !known {
+			began = now
+		}
+		if since[key] = began; now.Sub(began) >= limit {
+			nodes[name] = true
+		}
+	}
+	e.since = since
+	return nodes
+}
+
+// excludeEvictedPrimaries disconnects each in-sync replica from a primary whose node has been
+// evicted for so long that its target no longer serves. The replicas then fail over as they do
+// after a network partition. A node without a lease excludes no node, because its membership state
+// may be outdated.
+func (w *worker) excludeEvictedPrimaries(want *desired, hasLease bool) {
+	times := w.cfg.Times()
+	stopped := w.evicted.longerThan(times.TTL+times.TOrphan, &want.members, w.clock.Now())
+	if len(stopped) == 0 && !w.evicted.excluding {
+		return
+	}
+	w.evicted.excluding = false
+	for id, v := range w.vols {
+		rec := want.storage.Volumes[id]
+		if v.member == nil || rec == nil {
+			continue
+		}
+		node := rec.Config.Primary
+		if !hasLease || !stopped[node] || node == want.node || !rec.Config.InSync(want.node) {
+			node = ""
+		}
+		if v.member.rep.Exclude(node) {
+			w.log.Warn("disconnected from the primary because its node is evicted", zap.String("name", rec.Name),
+				zap.String("node", node))
+		}
+		w.evicted.excluding = w.evicted.excluding || node != ""
+	}
+}
