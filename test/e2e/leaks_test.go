@@ -452,7 +452,10 @@ func (s *leakSearch) searchRoutes() {
 		names = append(names, fmt.Sprint(target["iqn"]))
 	}
 	for _, route := range api.Routes {
-		if route.Method != http.MethodGet || route.Path == api.PathNodeSecret {
+		// searchStream covers PathWatch. PathWebSession responds only to a browser's session, so
+		// the tests of package console search it.
+		if route.Method != http.MethodGet ||
+			slices.Contains([]string{api.PathNodeSecret, api.PathWatch, api.PathWebSession}, route.Path) {
 			continue
 		}
 		paths := map[string]bool{}
@@ -465,12 +468,31 @@ func (s *leakSearch) searchRoutes() {
 			for _, n := range s.c.Nodes {
 				status, _ := s.request(n, http.MethodGet, path+query, nil)
 				answered = answered || status == http.StatusOK
+				if status == http.StatusOK && route.Watchable() && n == s.node {
+					s.searchStream(path)
+				}
 			}
 		}
 		if !answered && len(paths) == 1 && route.Path != api.PathForce { // it is refused while there is a quorum
 			s.t.Errorf("no node has answered %s, so it was not searched", route.Pattern())
 		}
 	}
+}
+
+// searchStream reads the content of a topic from the stream of changes.
+func (s *leakSearch) searchStream(topic string) {
+	s.c.Wait("the stream sends "+topic, time.Minute, func() (sent bool, _ string) {
+		ctx, cancel := context.WithTimeout(s.t.Context(), 20*time.Second)
+		defer cancel()
+		_, err := s.node.API().Watch(ctx, []string{topic}, "", func(e api.WatchEvent) error {
+			s.check("the stream of "+topic, []byte(cluster.JSON(e)))
+			if sent = sent || e.Type == api.WatchReload; sent {
+				cancel()
+			}
+			return nil
+		})
+		return sent, fmt.Sprint(err)
+	})
 }
 
 // searchCommands runs the commands that show the cluster in every format. It finds the verbs list

@@ -106,6 +106,16 @@ func TestSecondFactorAndKeyRotation(t *testing.T) {
 	if s := decode[api.WebSession](ann.post("/v1/web/totp/enable", fields{"secret": secret, "code": first})); !s.TOTP {
 		t.Errorf("the session is %+v", s)
 	}
+	session := ann.get(api.PathWebSession).ok()
+	cookies := ann.client.Jar.Cookies(session.Request.URL)
+	if len(cookies) != 1 {
+		t.Fatalf("the browser has %d cookies", len(cookies))
+	}
+	for _, hidden := range []string{password, secret, cookies[0].Value} {
+		if strings.Contains(string(session.body), hidden) {
+			t.Errorf("the session's document has the secret %q", hidden)
+		}
+	}
 
 	// A key rotation closes the sessions, invalidates the links, and reseals the secret.
 	_, token := newLink(t, n, "")
