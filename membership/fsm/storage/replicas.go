@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -106,6 +107,10 @@ type WorkerSet struct {
 	Seq         uint64 `json:"seq"`         // sequence number within the control process
 	Worker      string `json:"worker"`      // incarnation of the worker process
 }
+
+// ControlOfResetNode is the WorkerSet.Control that records a confirmed reset of a node. As the maximum
+// value, it supersedes any late report from a process of that incarnation.
+const ControlOfResetNode = math.MaxUint64
 
 // FSMKind implements fsm.Command.
 func (VolumePrefer) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Storage, kindVolumePrefer, 1 }

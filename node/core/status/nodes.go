@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"net"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
@@ -94,7 +94,7 @@ func Nodes(p View) []api.Node {
 		n.Stopped = n.State == api.NodeFenced && fencing.StoppedInOrder(n.Reason) && !held
 		if n.State == api.NodeFenced && p.Storage != nil {
 			w := p.Storage.Workers[r.Name]
-			n.Reset = w != nil && w.Node == r.Incarnation && w.Control == math.MaxUint64
+			n.Reset = w != nil && w.Node == r.Incarnation && w.Control == storage.ControlOfResetNode
 		}
 		n.DrainedSince, n.Drained = p.Drained[r.Name]
 		n.Standby = p.Standby[r.Name]

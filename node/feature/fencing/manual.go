@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 
 	"go.uber.org/zap"
@@ -107,8 +106,8 @@ func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d any,
 
 // WorkerDead records that the evicted incarnation of a node has no live storage worker.
 func (fe *Fences) WorkerDead(ctx context.Context, rec *members.Record) (fsm.Result, error) {
-	// The maximum Control value supersedes any late report from a process of that incarnation.
-	return fe.Apply(ctx, storage.WorkerSet{Node: rec.Name, Incarnation: rec.Incarnation, Control: math.MaxUint64, Seq: 1})
+	return fe.Apply(ctx,
+		storage.WorkerSet{Node: rec.Name, Incarnation: rec.Incarnation, Control: storage.ControlOfResetNode, Seq: 1})
 }
 
 // owned returns the services that the fenced incarnation of a node may still be running.
