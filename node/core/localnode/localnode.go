@@ -79,6 +79,16 @@ func (b *Base) Format() (format uint32) {
 	return format
 }
 
+// RequireFormat returns an error if the active cluster format is older than the one that is needed
+// for what, such as "tenants".
+func RequireFormat(active, needed uint32, what string) error {
+	if active >= needed {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+		"the cluster uses format %d, but format %d is required for %s", active, needed, what)
+}
+
 // Peer returns the addresses at which another member is currently tried.
 func (b *Base) Peer(node string) (Peer, error) {
 	for _, p := range b.Peers() {

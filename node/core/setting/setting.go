@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -70,9 +69,8 @@ func (k *Key[T]) Update(ctx context.Context, h localnode.Host, change func(*T) e
 			stored, _ = v.Settings.Get(k.Name)
 			format = v.Settings.Format()
 		})
-		if format < Format {
-			return zero, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-				"the cluster uses format %d, but format %d is required for %s", format, Format, k.Purpose)
+		if err := localnode.RequireFormat(format, Format, k.Purpose); err != nil {
+			return zero, err
 		}
 		value, err := k.decode(stored.Value)
 		if err != nil {

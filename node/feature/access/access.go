@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
@@ -67,11 +68,7 @@ func (a *Access) enabled() bool { return a.Format() >= records.Format }
 
 // require returns an error if the cluster format is too old for what, such as "tenants".
 func (a *Access) require(what string) error {
-	if a.enabled() {
-		return nil
-	}
-	return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-		"the cluster uses format %d, but format %d is required for %s", a.Format(), records.Format, what)
+	return localnode.RequireFormat(a.Format(), records.Format, what)
 }
 
 // apply replicates a command and returns its value.

@@ -63,15 +63,11 @@ func passOn[T any](ctx context.Context, h *history, path string) (any, error) {
 // queryState returns the local cluster state, or an error if the cluster has no history.
 func (h *history) queryState() (clusterState, error) {
 	state := h.state()
-	switch {
-	case state.uuid == "":
+	if state.uuid == "" {
 		return state, api.Errorf(api.CodeNoQuorum, "clusteradm status",
 			"read the performance history: this node has had no quorum since it started")
-	case state.format < firstFormat:
-		return state, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"the cluster uses format %d, but format %d is required for the performance history", state.format, firstFormat)
 	}
-	return state, nil
+	return state, localnode.RequireFormat(state.format, firstFormat, "the performance history")
 }
 
 // lookUp calls find with the cluster state. If find reports a missing object, lookUp waits for the

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -56,9 +57,8 @@ func (n *notifier) add(req *http.Request) (any, error) {
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm notify add --help", "add receiver: %v", err)
 	}
-	if format := n.Format(); format < setting.Format {
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"the cluster uses format %d, but format %d is required for notifications", format, setting.Format)
+	if err := localnode.RequireFormat(n.Format(), setting.Format, "notifications"); err != nil {
+		return nil, err
 	}
 	n.configuring.Lock()
 	defer n.configuring.Unlock()

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 )
 
@@ -113,9 +114,9 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 	if err := rec.plan(s.Clock.Wall()); err != nil {
 		return nil, usage("%v", err)
 	}
-	if format := s.Format(); format < setting.Format { // prepare may send requests that old nodes do not know
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"the cluster uses format %d, but format %d is required for schedules", format, setting.Format)
+	// prepare may send requests that old nodes do not know.
+	if err := localnode.RequireFormat(s.Format(), setting.Format, "schedules"); err != nil {
+		return nil, err
 	}
 	params, warning, err := s.jobs[rec.Job].prepare(ctx, q.ScheduleJob)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 )
@@ -93,11 +94,7 @@ func (u *Users) enabled() (on bool) {
 
 // require returns an error if the cluster format is too old for the web console.
 func (u *Users) require() error {
-	if u.Format() >= records.Format {
-		return nil
-	}
-	return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-		"the cluster uses format %d, but format %d is required for the web console", u.Format(), records.Format)
+	return localnode.RequireFormat(u.Format(), records.Format, "the web console")
 }
 
 func (u *Users) loginOf(user string) (l records.Login, ok bool) {

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -19,9 +20,8 @@ func (m *Admin) volumeRename(r *http.Request, v *storage.Volume, q api.VolumeRen
 	if c.To == c.From {
 		return showVolume(p, who, c.UUID)
 	}
-	if p.Format < storage.FormatWithRename {
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"the cluster uses format %d, but format %d is required for renaming a volume", p.Format, storage.FormatWithRename)
+	if err := localnode.RequireFormat(p.Format, storage.FormatWithRename, "renaming a volume"); err != nil {
+		return nil, err
 	}
 	var refusal error
 	m.Cluster().Read(func(view machines.View) { refusal = m.RefuseRename(view, v, c.To) })
