@@ -225,21 +225,36 @@ func (c *Client) LastEvents(ctx context.Context, n int, fn func(Event) error) er
 	return c.events(ctx, PathEvents+"?follow=0&last="+strconv.Itoa(n), fn)
 }
 
-func (c *Client) events(ctx context.Context, path string, fn func(Event) error) error {
+// openStream requests server-sent events, and returns the body of the response. If resume is not
+// empty, the stream continues after the event with that ID. The argument op names the request in an
+// error.
+func (c *Client) openStream(ctx context.Context, op, path, resume string) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
 	if err != nil {
-		return Errorf(CodeUsage, "", "request events: %v", err)
+		return nil, Errorf(CodeUsage, "", "%s: %v", op, err)
 	}
 	maps.Copy(req.Header, c.head)
+	if resume != "" {
+		req.Header.Set("Last-Event-ID", resume)
+	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return c.transportError(ctx, err)
+		return nil, c.transportError(ctx, err)
 	}
-	defer resp.Body.Close()
-	if resp.StatusCode != 200 {
-		return c.answerError(resp)
+	if resp.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		return nil, c.answerError(resp)
 	}
-	dec := newLineReader(resp.Body)
+	return resp.Body, nil
+}
+
+func (c *Client) events(ctx context.Context, path string, fn func(Event) error) error {
+	body, err := c.openStream(ctx, "request events", path, "")
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	dec := newLineReader(body)
 	for {
 		line, err := dec()
 		if err != nil {

@@ -128,25 +128,12 @@ type WatchRow struct {
 // returns an error. It returns the ID of the last event that fn accepted. To continue the stream,
 // pass that ID as resume, which is otherwise empty.
 func (c *Client) Watch(ctx context.Context, topics []string, resume string, fn func(WatchEvent) error) (string, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+PathWatch+"?"+url.Values{"topic": topics}.Encode(), nil)
+	body, err := c.openStream(ctx, "watch", PathWatch+"?"+url.Values{"topic": topics}.Encode(), resume)
 	if err != nil {
-		return resume, Errorf(CodeUsage, "", "watch: %v", err)
+		return resume, err
 	}
-	for name, values := range c.head {
-		req.Header[name] = values
-	}
-	if resume != "" {
-		req.Header.Set("Last-Event-ID", resume)
-	}
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return resume, c.transportError(ctx, err)
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return resume, c.answerError(resp)
-	}
-	for next, id := newLineReader(resp.Body), resume; ; {
+	defer body.Close()
+	for next, id := newLineReader(body), resume; ; {
 		line, err := next()
 		if errors.Is(err, io.EOF) || ctx.Err() != nil {
 			return resume, nil
