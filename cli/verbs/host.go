@@ -67,14 +67,7 @@ func (a *app) hostCmd() *cobra.Command {
 			}
 			return printList(a, l, hostView())
 		})
-	remove := a.verb("remove NAME", "Remove a host that has no disks, and revoke its token",
-		func(ctx context.Context, args []string) error {
-			d, err := a.delete(ctx, api.PathHosts+"/"+url.PathEscape(args[0]))
-			if err != nil {
-				return err
-			}
-			return a.printDone(d, "")
-		})
+	remove := a.deleteVerb("remove NAME", "Remove a host that has no disks, and revoke its token", api.PathHosts, "")
 	set, revoke := a.hostSetCmd(), a.hostTokenRevokeCmd()
 	for _, c := range []*cobra.Command{remove, set, revoke} {
 		c.ValidArgsFunction = complete(a, api.PathHosts, func(h api.Host) string { return h.Name })

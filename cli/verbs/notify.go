@@ -68,13 +68,7 @@ func (a *app) notifyCmd() *cobra.Command {
 		}
 		return printOne(a, r, receiverView())
 	})
-	remove := a.verb("remove NAME", "Remove a receiver and its queued notifications", func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, receiverPath(args[0]))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "")
-	})
+	remove := a.deleteVerb("remove NAME", "Remove a receiver and its queued notifications", api.PathReceivers, "")
 	test := a.verb("test NAME", "Send a test notification from the leader", func(ctx context.Context, args []string) error {
 		d, err := post[api.Done](ctx, a, receiverPath(args[0])+"/test", nil)
 		if err != nil {

@@ -132,14 +132,7 @@ func (a *app) scheduleCmd() *cobra.Command {
 		}
 		return a.printDone(d, "")
 	})
-	remove := a.verb("remove NAME", "Remove a schedule and stop its run; saved files are kept",
-		func(ctx context.Context, args []string) error {
-			d, err := a.delete(ctx, schedulePath(args[0]))
-			if err != nil {
-				return err
-			}
-			return a.printDone(d, "")
-		})
+	remove := a.deleteVerb("remove NAME", "Remove a schedule and stop its run; saved files are kept", api.PathSchedules, "")
 	run := a.scheduleRunCmd()
 	for _, c := range []*cobra.Command{show, run, stop, remove} {
 		c.ValidArgsFunction = complete(a, api.PathSchedules, func(s api.Schedule) string { return s.Name })

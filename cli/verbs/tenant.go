@@ -87,14 +87,7 @@ func (a *app) tenantCmd() *cobra.Command {
 	set.Example = "  clusteradm tenant set k8s --quota 20T"
 	quota = quotaFlag(set)
 
-	remove := a.verb("remove NAME", "Remove a tenant that owns nothing, and revoke its tokens",
-		func(ctx context.Context, args []string) error {
-			d, err := a.delete(ctx, tenantPath(args[0]))
-			if err != nil {
-				return err
-			}
-			return a.printDone(d, "")
-		})
+	remove := a.deleteVerb("remove NAME", "Remove a tenant that owns nothing, and revoke its tokens", api.PathTenants, "")
 
 	another := a.tenantTokenCreateCmd()
 	for _, c := range []*cobra.Command{set, remove, another} {

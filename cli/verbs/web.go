@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -274,17 +273,6 @@ ACME client can renew them. Add the certificate's name with "web name add".`
 		return api.Errorf(api.CodeNotFound, "clusteradm web status", "%s does not serve the web console", s.Node)
 	})
 	return a.group(&cobra.Command{Use: "cert", Short: "Manage the TLS certificate of this node's web console"}, show, set, reset)
-}
-
-// deleteVerb returns a command that deletes the object at prefix/ARGUMENT followed by suffix.
-func (a *app) deleteVerb(use, short, prefix, suffix string) *cobra.Command {
-	return a.verb(use, short, func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, prefix+"/"+url.PathEscape(args[0])+suffix)
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "")
-	})
 }
 
 func (a *app) webNameCmd() *cobra.Command {
