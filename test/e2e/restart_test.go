@@ -35,9 +35,7 @@ func retryIfUnknown[T any](t *testing.T, f func(context.Context) (T, error)) (T,
 		if err == nil {
 			return v, nil
 		}
-		switch api.AsError(err).Code {
-		case api.CodeTimeout, api.CodeNoQuorum, api.CodeUnreachable, api.CodeNotFound:
-		default:
+		if !cluster.OutcomeUnknown(err) {
 			return v, err
 		}
 		select {

@@ -458,6 +458,16 @@ func (n *Node) OpenTarget(ctx context.Context, name string) string {
 	return tg.IQN
 }
 
+// OutcomeUnknown reports whether a request that has failed with err should be repeated, because a
+// busy machine can cause that error.
+func OutcomeUnknown(err error) bool {
+	switch api.AsError(err).Code {
+	case api.CodeTimeout, api.CodeNoQuorum, api.CodeUnreachable, api.CodeNotFound:
+		return true
+	}
+	return false
+}
+
 // CreateLUN creates a LUN through the leader. It repeats the request if the leader changes, and
 // while a leader of an earlier release refuses it. Such a leader counts a node as offline as soon
 // as one lease renewal is late, which happens on a busy machine.
@@ -472,10 +482,8 @@ func (c *Cluster) CreateLUN(q api.LUNCreate) (l api.LUN) {
 		if l, err = api.Post[api.LUN](ctx, leader.API(), api.PathLUNs, q); err == nil {
 			return true, ""
 		}
-		switch code := api.AsError(err).Code; {
-		case code == api.CodeTimeout, code == api.CodeNoQuorum, code == api.CodeUnreachable, code == api.CodeNotFound:
-		case code == api.CodeRefused && leader.Programs != "":
-		default:
+		refusedByOld := api.AsError(err).Code == api.CodeRefused && leader.Programs != ""
+		if !refusedByOld && !OutcomeUnknown(err) {
 			c.t.Fatal(err)
 		}
 		return false, err.Error()
