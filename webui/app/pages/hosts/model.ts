@@ -2,6 +2,7 @@
 
 import type { Disk, Host, Session, Target, Volume } from "../../api.gen";
 import type { Tone } from "../../components/status";
+import { targetOf } from "../../topology/model";
 
 /** Connection is the use of one target by one host. */
 export interface Connection {
@@ -32,11 +33,6 @@ function add<T>(list: T[], ...items: T[]): void {
 function entry<T>(map: Map<string, T>, key: string, create: () => T): T {
   if (!map.has(key)) map.set(key, create());
   return map.get(key) as T;
-}
-
-/** targetOf returns the IQN in an element of Volume.luns. */
-export function targetOf(lun: string): string {
-  return lun.slice(0, lun.lastIndexOf("/"));
 }
 
 /** hostRecords returns the hosts. Its time is proportional to the length of the lists. */
