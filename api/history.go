@@ -105,17 +105,20 @@ type VolumeRates struct {
 
 // HistoryFailover is one change of a volume's primary, after a failure or a handover.
 type HistoryFailover struct {
-	// Time is when the new primary began to serve the volume, accurate to one second.
+	// Time is when the new primary began to serve the volume.
 	Time time.Time `json:"time" yaml:"time"`
 	// Volume is the volume's current name, or its last name if it was deleted.
 	Volume string `json:"volume" yaml:"volume"`
 	UUID   string `json:"uuid" yaml:"uuid"`
 	From   string `json:"from" yaml:"from"`
 	To     string `json:"to" yaml:"to"`
-	// Pause is how long no node served the volume. A host also waits until it has switched paths.
+	// Pause is how long no node served the volume. It begins with the old primary's last message, or
+	// with the eviction of its node if that was earlier. A host also waits until it has switched paths.
 	Pause time.Duration `json:"pause_ns" yaml:"pause_ns"`
-	// Failure is set if the old primary fell silent. Pause then begins at its last message to the new
-	// primary. Otherwise Pause is the time to take over, as in Volume.Failover, which is all of a
-	// handover, but only a part of an outage during which the new primary has restarted.
+	// Failure is set if the old primary's node, process or disk failed. Otherwise the change was a
+	// handover.
 	Failure bool `json:"failure,omitempty" yaml:"failure,omitempty"`
+	// AtLeast is set if the start of the pause is unknown, so that the pause was longer than Pause.
+	// That is the case on shared disks, and if the new primary has restarted during the outage.
+	AtLeast bool `json:"at_least,omitempty" yaml:"at_least,omitempty"`
 }

@@ -22,6 +22,9 @@ func TestHandoverThereAndBack(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
+		if last := l.serving().v.LastPrimary(); last.Node == to || !last.HandedOver {
+			t.Errorf("handover %d to %s: the last primary is %+v", i, to, last)
+		}
 	}
 }
 

@@ -92,6 +92,9 @@ func TestStalledPrimary(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- a.v.Device().WriteAt(ctx, fill(7, 4096), 0, 0) }()
 	wait(t, "b serves", func() bool { return b.v.State().Role == core.Serving })
+	if last := b.v.LastPrimary(); last.Node != "a" || last.HandedOver {
+		t.Errorf("the last primary is %+v, want a failure of a", last)
+	}
 	if err := b.v.Device().WriteAt(ctx, fill(8, 4096), 0, 0); err != nil {
 		t.Error(err)
 	}

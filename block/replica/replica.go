@@ -110,10 +110,6 @@ type State struct {
 	// LastFailover is the duration of this replica's last promotion, from its request for the role
 	// until it could serve the first command.
 	LastFailover time.Duration `json:"last_failover,omitempty"`
-	// LastOutage is like LastFailover, but begins at the last beacon of the previous primary, so it
-	// includes the time to detect that primary's failure. It is 0 after a handover, and if this
-	// process has received no beacon. It is reported since cluster format 3.
-	LastOutage time.Duration `json:"last_outage,omitempty"`
 	// Repaired counts the damaged or differing 4 KiB blocks that this node has replaced from
 	// another replica, on all replicas. Mended counts those on the local replica.
 	Repaired int64  `json:"repaired"`

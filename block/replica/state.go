@@ -29,6 +29,13 @@ func (v *Volume) State() State {
 	return st
 }
 
+// LastPrimary returns the last other replica that this process has seen serving.
+func (v *Volume) LastPrimary() core.LastPrimary {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.mu.m.State().LastPrimary
+}
+
 // updateState updates the cached State from core and signals changes. The caller holds mu. It reads
 // the clock, which is a system call, only when something has changed.
 func (v *Volume) updateState() {
@@ -37,7 +44,7 @@ func (v *Volume) updateState() {
 	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd,
 		Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit,
 		Mended:    blocks(c.Repaired),
-		PowerLost: old.PowerLost, LastFailover: old.LastFailover, LastOutage: old.LastOutage, Verify: v.mu.verify}
+		PowerLost: old.PowerLost, LastFailover: old.LastFailover, Verify: v.mu.verify}
 	all := st.Mended
 	for _, p := range c.Peers {
 		q := Peer{Node: p.Node, InSync: p.InSync, Connected: p.Connected, Syncing: p.Syncing, Dirty: p.Dirty,
@@ -55,9 +62,6 @@ func (v *Volume) updateState() {
 	switch {
 	case began:
 		st.LastFailover = v.o.Clock.Now().Sub(v.mu.since)
-		if st.LastOutage = 0; c.LastBeacon > v.mu.beacon {
-			st.LastOutage, v.mu.beacon = v.o.Clock.Now().Sub(c.LastBeacon), c.LastBeacon
-		}
 		st.PowerLost, v.mu.lost = v.mu.lost, false
 	case !serves && (old.Role == core.Serving || old.Role == core.Standby || old.Role == "") && c.Role != old.Role:
 		v.mu.since = v.o.Clock.Now()

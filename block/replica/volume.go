@@ -75,7 +75,6 @@ type Volume struct {
 
 		st       State
 		since    env.Boot // when the current promotion began
-		beacon   env.Boot // core.State.LastBeacon at the last promotion
 		lost     bool     // the next term follows a power loss
 		peers    map[string]*progress
 		sampled  env.Boot

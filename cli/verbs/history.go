@@ -151,12 +151,17 @@ func historyFailoverView() view[api.HistoryFailover] {
 			{head: "VOLUME", cell: func(f failover) string { return f.Volume }},
 			{head: "FROM", cell: func(f failover) string { return f.From }},
 			{head: "TO", cell: func(f failover) string { return f.To }},
-			{head: "PAUSE", right: true, cell: func(f failover) string { return span(f.Pause) }},
+			{head: "PAUSE", right: true, cell: func(f failover) string {
+				if f.AtLeast {
+					return ">" + span(f.Pause)
+				}
+				return span(f.Pause)
+			}},
 			{head: "CAUSE", cell: func(f failover) string {
 				if f.Failure {
 					return "failure"
 				}
-				return "handover or restart"
+				return "handover"
 			}},
 			{head: "UUID", wide: true, cell: func(f failover) string { return f.UUID }},
 		},

@@ -49,9 +49,21 @@ type VolumeReport struct {
 	Draining bool `json:"draining,omitempty"`
 	// Replica is set for volumes with several replicas.
 	Replica *replica.State `json:"replica,omitempty"`
+	// Failover describes how this node last replaced another primary. It is reported since cluster
+	// format 3.
+	Failover Failover `json:"failover,omitzero"`
 	// LeaseLeft is the time that remained of the volume's lease when the control process received
 	// the report. The worker does not set it.
 	LeaseLeft time.Duration `json:"lease_left,omitempty"`
+}
+
+// Failover is one change of a volume's primary. api.HistoryFailover describes the fields.
+type Failover struct {
+	UnixMilli int64         `json:"unix_milli"`
+	From      string        `json:"from"`
+	Pause     time.Duration `json:"pause"`
+	Failure   bool          `json:"failure,omitempty"`
+	AtLeast   bool          `json:"at_least,omitempty"`
 }
 
 // Shut reports whether the node is running but cannot open its replica, which implies that none of

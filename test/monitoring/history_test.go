@@ -120,7 +120,6 @@ func TestHistory(t *testing.T) {
 		return err == nil && db.Failover > 0 && h.LongestFailover != nil && h.LongestFailover.Pause > db.Failover,
 			fmt.Sprint(err, db.Failover, cluster.JSON(h.Failovers))
 	})
-	// The nodes look at the primaries once a second, so From may still be n3 after so short a term.
 	asked := time.Now().Truncate(time.Millisecond)
 	c.Wait("the volume is handed over", time.Minute, func() (bool, string) {
 		_, err := api.Post[api.Volume](ctx, n1.API(), api.PathVolumes+"/db/handover", api.VolumeHandover{})
@@ -128,8 +127,16 @@ func TestHistory(t *testing.T) {
 	})
 	await("the handover is recorded", n1, "volume=db", func(h api.History) bool {
 		return slices.ContainsFunc(h.Failovers, func(f api.HistoryFailover) bool {
-			return f.To != db.Primary && !f.Time.Before(asked) && !f.Failure
+			return f.From == db.Primary && !f.Time.Before(asked) && !f.Failure && !f.AtLeast
 		})
+	})
+	// A single replica moves through a second one, which is gone again at once.
+	c.CreateLUN(api.LUNCreate{Target: target, Volume: "single", Size: 8 << 20, LUN: -1, Replicas: 1, Node: "n1"})
+	if out, err := n1.Command(ctx, "clusteradm volume replica replace single n1 n2"); err != nil {
+		t.Fatalf("move the replica: %v\n%s", err, out)
+	}
+	await("the move of a single replica is recorded", n1, "volume=single", func(h api.History) bool {
+		return len(h.Failovers) == 1 && h.Failovers[0].From == "n1" && h.Failovers[0].To == "n2" && !h.Failovers[0].Failure
 	})
 	h = await("the node's history is readable", n2, "node=n3", busy)
 	if v := h.Series.WriteIOPS[slices.Index(h.Series.Time, during)]; v != nil {

@@ -938,21 +938,28 @@ export interface History {
 
 /** HistoryFailover is one change of a volume's primary, after a failure or a handover. */
 export interface HistoryFailover {
-  /** Time is when the new primary began to serve the volume, accurate to one second. */
+  /** Time is when the new primary began to serve the volume. */
   time: string;
   /** Volume is the volume's current name, or its last name if it was deleted. */
   volume: string;
   uuid: string;
   from: string;
   to: string;
-  /** Pause is how long no node served the volume. A host also waits until it has switched paths. */
+  /**
+   * Pause is how long no node served the volume. It begins with the old primary's last message, or
+   * with the eviction of its node if that was earlier. A host also waits until it has switched paths.
+   */
   pause_ns: number;
   /**
-   * Failure is set if the old primary fell silent. Pause then begins at its last message to the new
-   * primary. Otherwise Pause is the time to take over, as in Volume.Failover, which is all of a
-   * handover, but only a part of an outage during which the new primary has restarted.
+   * Failure is set if the old primary's node, process or disk failed. Otherwise the change was a
+   * handover.
    */
   failure?: boolean;
+  /**
+   * AtLeast is set if the start of the pause is unknown, so that the pause was longer than Pause.
+   * That is the case on shared disks, and if the new primary has restarted during the outage.
+   */
+  at_least?: boolean;
 }
 
 /** HistoryRange is the period that a History covers. Each range has its own resolution. */

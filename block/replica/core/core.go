@@ -328,9 +328,17 @@ type State struct {
 	Failed   bool  // the backing store failed; needs a new process or another replica
 	Repaired int64 // damaged or differing bytes of this replica that were replaced from another
 	Peers    []PeerState
-	// LastBeacon is when this replica last granted a lease. It is 0 if the primary has given that lease
-	// up, and serves only to measure outages.
-	LastBeacon env.Boot
+	// LastPrimary is used only to measure failovers.
+	LastPrimary LastPrimary
+}
+
+// LastPrimary is the last other replica that this process has seen serving, or the zero value.
+type LastPrimary struct {
+	Node string
+	// Seen is when its last beacon or its release arrived.
+	Seen env.Boot
+	// HandedOver is set if it gave the volume up although its store was working.
+	HandedOver bool
 }
 
 // PeerState is the primary's view of another replica.

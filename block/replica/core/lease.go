@@ -68,7 +68,10 @@ func (m *Member) handleBeacon(p *peer, msg *Message) {
 	if i == len(m.secondary.grants) {
 		m.secondary.grants = append(m.secondary.grants, grant{Holder: Holder{p.node, p.incarnation}})
 	}
-	m.secondary.grants[i].last, m.lastBeacon = m.now, m.now
+	m.secondary.grants[i].last = m.now
+	if msg.Commit.Epoch != 0 { // the primary serves; see visibleCommit
+		m.secondary.lastPrimary = LastPrimary{Node: p.node, Seen: m.now}
+	}
 	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own)})
 }
 
@@ -198,7 +201,9 @@ func (m *Member) handleRelease(p *peer, msg *Message) {
 			m.secondary.grants[i].dead = true
 		}
 	}
-	m.lastBeacon = 0
+	if msg.Commit.Epoch != 0 {
+		m.secondary.lastPrimary = LastPrimary{Node: p.node, Seen: m.now, HandedOver: msg.Flags&flagBroken == 0}
+	}
 	r := *msg
 	m.promotion.release, m.promotion.notBefore, m.needControl = &r, 0, true
 }

@@ -23,7 +23,6 @@ type Member struct {
 
 	now             env.Boot // now is the time of the current event
 	lastTick        env.Boot // lastTick is the time of the last Tick
-	lastBeacon      env.Boot // lastBeacon is State.LastBeacon
 	noTimeoutBefore env.Boot // noTimeoutBefore suspends peer timeouts after this process was paused
 
 	out         [2]Ready // out holds two Readys, which are filled and returned alternately

@@ -451,7 +451,7 @@ func (m *Member) State() State {
 		Failed:   m.health.failure != "" && !m.health.temporary,
 		Repaired: m.verification.repaired,
 	}
-	s.LastBeacon = m.lastBeacon
+	s.LastPrimary = m.secondary.lastPrimary
 	if s.Role, s.Why = m.role(); s.Role == Suspended {
 		s.Commit = m.writes.commit
 	}

@@ -24,6 +24,8 @@ type secondaryState struct {
 	primary  *peer     // primary is the replica being followed, or nil if its stream is closed
 	deferred []Message // deferred holds messages from primary until its Install has completed
 	grants   []grant   // grants lists the leases granted by this replica that may still be valid
+
+	lastPrimary LastPrimary // lastPrimary is State.LastPrimary
 }
 
 // promise is an epoch that this replica is about to promise, after which it rejects older epochs.

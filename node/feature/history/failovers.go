@@ -51,7 +51,9 @@ func (l *failoverLog) add(now time.Time, entries ...api.HistoryFailover) {
 	defer l.mu.Unlock()
 	all := l.entries
 	for _, e := range entries {
-		if _, found := slices.BinarySearchFunc(l.entries, e, newestFirst); !found {
+		// An entry that the limits have dropped is still reported, and must not count as a change.
+		i, found := slices.BinarySearchFunc(l.entries, e, newestFirst)
+		if !found && i < keepFailovers && now.Sub(e.Time) <= keepFailoversFor {
 			all = append(all, e)
 		}
 	}
@@ -116,47 +118,26 @@ func (l *failoverLog) save(dir, cluster string) error {
 	return err
 }
 
-// watchFailovers adds an entry whenever this node begins to serve a volume that had another
-// primary, until ctx is done.
+// watchFailovers adds the failovers that the local storage worker reports, until ctx is done.
 func (h *history) watchFailovers(ctx context.Context) {
-	formerPrimaries := map[string]string{}
 	for h.Clock.Sleep(ctx, time.Second) == nil {
 		report, ok := h.Workers.Storage()
-		if !ok || !h.CaughtUp() { // a node that replays the Raft log sees old primaries
+		if !ok {
 			continue
 		}
 		var state *storage.State
 		h.Cluster().Read(func(v machines.View) { state = v.Storage.Shared() })
-		now := h.Clock.Wall()
-		h.failovers.add(now, findFailovers(formerPrimaries, h.Self().Node, state, report.Volumes, now)...)
+		h.failovers.add(h.Clock.Wall(), reportedFailovers(h.Self().Node, state, report.Volumes)...)
 	}
 }
 
-// findFailovers returns the volumes that the node self has begun to serve. It keeps former up to
-// date, which holds the last other primary of each volume that self does not serve yet.
-func findFailovers(former map[string]string, self string, state *storage.State, reports []ipc.VolumeReport,
-	now time.Time) (found []api.HistoryFailover) {
-	for id := range former {
-		if state.Volumes[id] == nil {
-			delete(former, id)
-		}
-	}
-	for id, v := range state.Volumes {
-		if p := v.Config.Primary; p != self && p != "" {
-			former[id] = p
-		}
-	}
+// reportedFailovers returns the last failover of each volume to the node self.
+func reportedFailovers(self string, state *storage.State, reports []ipc.VolumeReport) (found []api.HistoryFailover) {
 	for i := range reports {
-		r := &reports[i]
-		from, v := former[r.UUID], state.Volumes[r.UUID]
-		if from == "" || v.Config.Primary != self || r.State != "serving" {
-			continue
-		}
-		delete(former, r.UUID)
-		if r.Replica != nil { // only replicated volumes measure their pause
-			found = append(found, api.HistoryFailover{Time: now.Truncate(time.Millisecond), Volume: v.Name, UUID: r.UUID,
-				From: from, To: self, Pause: max(r.Replica.LastFailover, r.Replica.LastOutage),
-				Failure: r.Replica.LastOutage > 0})
+		id, f := reports[i].UUID, &reports[i].Failover
+		if v := state.Volumes[id]; v != nil && f.From != "" {
+			found = append(found, api.HistoryFailover{Time: time.UnixMilli(f.UnixMilli).UTC(), Volume: v.Name, UUID: id,
+				From: f.From, To: self, Pause: f.Pause, Failure: f.Failure, AtLeast: f.AtLeast})
 		}
 	}
 	return found

@@ -7,34 +7,29 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 var noon = time.Date(2027, 1, 12, 12, 0, 0, 0, time.UTC)
 
-func TestEachChangeOfPrimaryIsFoundOnce(t *testing.T) {
-	state, former := twoNodes().storage, map[string]string{}
-	find := func(primary, stateOfB string) []api.HistoryFailover {
-		state.Volumes["b"].Config.Primary = primary
-		return findFailovers(former, "n1", state, []ipc.VolumeReport{
-			{UUID: "a", State: "serving", Replica: &replica.State{LastFailover: time.Hour}},
-			{UUID: "b", State: stateOfB, Replica: &replica.State{LastFailover: time.Second}},
-			{UUID: "deleted", State: "serving"},
-		}, noon)
+func TestEachReportedFailoverIsAddedOnce(t *testing.T) {
+	state := twoNodes().storage
+	failover := ipc.Failover{UnixMilli: noon.UnixMilli(), From: "n2", Pause: time.Second, Failure: true, AtLeast: true}
+	// This node no longer serves b, because its term was shorter than the interval between two reports.
+	reports := []ipc.VolumeReport{{UUID: "a", State: "serving"}, {UUID: "b", State: "standby", Failover: failover},
+		{UUID: "deleted", State: "serving", Failover: failover}}
+	var log failoverLog
+	log.add(noon, reportedFailovers("n1", state, reports)...)
+	log.unsaved = false
+	log.add(noon.Add(time.Second), reportedFailovers("n1", state, reports)...)
+	want := []api.HistoryFailover{{Time: noon, Volume: "b", UUID: "b", From: "n2", To: "n1", Pause: time.Second,
+		Failure: true, AtLeast: true}}
+	if diff := cmp.Diff(want, log.since(time.Time{})); diff != "" || log.unsaved {
+		t.Errorf("the log must be saved again: %v\n%s", log.unsaved, diff)
 	}
-	want := []api.HistoryFailover{{Time: noon, Volume: "b", UUID: "b", From: "n2", To: "n1", Pause: time.Second}}
-	for i, step := range []struct {
-		primary, state string
-		want           []api.HistoryFailover
-	}{
-		{"n2", "standby", nil}, {"n1", "opening", nil}, {"n1", "serving", want}, {"n1", "serving", nil},
-		{"n1", "opening", nil}, {"n1", "serving", nil}, // the worker restarts
-		{"n2", "serving", nil}, {"n2", "standby", nil}, {"n1", "serving", want},
-	} {
-		if diff := cmp.Diff(step.want, find(step.primary, step.state)); diff != "" {
-			t.Errorf("step %d:\n%s", i, diff)
-		}
+	var later failoverLog
+	if later.add(noon.Add(2*keepFailoversFor), reportedFailovers("n1", state, reports)...); later.unsaved {
+		t.Error("an expired failover has changed the log")
 	}
 }
 
@@ -71,14 +66,5 @@ func TestFailoverLogIsBoundedAndSurvivesARestart(t *testing.T) {
 		h.Failovers[0].Volume != "b" || h.LongestFailover.Pause != keepFailovers-1 {
 		t.Errorf("got %d of %d failovers; the first is %+v, and the longest is %+v", len(h.Failovers), h.FailoverCount,
 			h.Failovers[0], h.LongestFailover)
-	}
-}
-
-func TestPauseIncludesTheDetectionOfAFailure(t *testing.T) {
-	state := twoNodes().storage
-	got := findFailovers(map[string]string{"a": "n2"}, "n1", state, []ipc.VolumeReport{
-		{UUID: "a", State: "serving", Replica: &replica.State{LastFailover: time.Millisecond, LastOutage: time.Minute}}}, noon)
-	if len(got) != 1 || got[0].Pause != time.Minute || !got[0].Failure {
-		t.Errorf("got %+v, want a failure with a pause of one minute", got)
 	}
 }

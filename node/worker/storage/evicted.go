@@ -44,6 +44,14 @@ func (e *evictedNodes) longerThan(limit time.Duration, s *members.State, now env
 	return nodes
 }
 
+// evictedAt returns when a node was first found inactive, or 0 if it was active at the last check.
+func (e *evictedNodes) evictedAt(s *members.State, node string) env.Boot {
+	if r := s.Members[node]; r != nil {
+		return e.since[incarnationOf{node, r.Incarnation}]
+	}
+	return 0
+}
+
 // excludeEvictedPrimaries disconnects each in-sync replica from a primary whose node has been
 // evicted for so long that its target no longer serves. The replicas then fail over as they do
 // after a network partition. A node without a lease excludes no node, because its membership state

@@ -68,9 +68,10 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 		}
 		if r.Engine = engineOf(v.dev()); want.format >= fsmstorage.FormatWithCacheMode {
 			r.PageCache = whyCached(v.dev())
-		} else if r.Replica != nil {
-			r.Replica.LastOutage = 0
 		}
+	}
+	if want.format >= fsmstorage.FormatWithCacheMode {
+		r.Failover = v.failovers.last
 	}
 	if err := v.unreachableDisks(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
 		r.Lost = true

@@ -98,6 +98,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		if v.gate.SetRole(role) {
 			reset = append(reset, v.uuid)
 		}
+		w.measureFailover(want, v, rec)
 	}
 	for id, v := range w.vols {
 		if v.stays(want) {

@@ -124,6 +124,7 @@ type volume struct {
 	drained chan struct{} // closed when running commands complete or time out
 	freed   atomic.Uint64 // epoch in which this node released its lock
 
+	failovers failoverMeter
 	label     labelUpdate
 	lastCheck lastCheck
 	// unproven reports that the record was unproven when the worker last read it.
