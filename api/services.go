@@ -11,6 +11,9 @@ const PathServiceLock = "/v1/service-lock"
 // PathServicePlan is the path that simulates service placement after a hypothetical event.
 const PathServicePlan = "/v1/service-plan"
 
+// PathServiceCheck is the path that validates a new service without creating it.
+const PathServiceCheck = "/v1/service-check"
+
 // PathServiceEvacuation is the path that stops the services of the receiving node before it shuts
 // down.
 const PathServiceEvacuation = "/v1/service-evacuation"
@@ -20,6 +23,8 @@ func init() {
 		Route{"GET", PathServices, ForReaders, nil, List[Service]{}, ""},
 		Route{"GET", PathServices + "/{name}", ForReaders, nil, Service{}, ""},
 		Route{"POST", PathServices, ForAdmins, ServiceAdd{}, Service{}, ""},
+		Route{"POST", PathServiceCheck, ForAdmins, ServiceAdd{}, Done{},
+			"changes nothing; checks the name, parameters and packages of a service whose volumes may not exist yet"},
 		Route{"POST", PathServices + "/{name}", ForOperators, ServiceChange{}, Service{},
 			"returns when the change is recorded; GET reports the progress"},
 		Route{"POST", PathServices + "/{name}/edit", ForAdmins, ServiceEdit{}, Service{},

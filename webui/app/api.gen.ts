@@ -3977,6 +3977,8 @@ export interface Routes {
   "GET /v1/services": { request: undefined; response: List<Service> };
   "GET /v1/services/{name}": { request: undefined; response: Service };
   "POST /v1/services": { request: ServiceAdd; response: Service };
+  /** changes nothing; checks the name, parameters and packages of a service whose volumes may not exist yet */
+  "POST /v1/service-check": { request: ServiceAdd; response: Done };
   /** returns when the change is recorded; GET reports the progress */
   "POST /v1/services/{name}": { request: ServiceChange; response: Service };
   /** returns when the edit is recorded; the service has `editing` until its node has applied it */
@@ -4244,6 +4246,7 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/services": "readers",
   "GET /v1/services/{name}": "readers",
   "POST /v1/services": "admins",
+  "POST /v1/service-check": "admins",
   "POST /v1/services/{name}": "operators",
   "POST /v1/services/{name}/edit": "admins",
   "DELETE /v1/services/{name}": "admins",
@@ -4633,6 +4636,9 @@ export const PathServiceLock = "/v1/service-lock";
 
 /** PathServicePlan is the path that simulates service placement after a hypothetical event. */
 export const PathServicePlan = "/v1/service-plan";
+
+/** PathServiceCheck is the path that validates a new service without creating it. */
+export const PathServiceCheck = "/v1/service-check";
 
 /**
  * PathServiceEvacuation is the path that stops the services of the receiving node before it shuts

@@ -29,35 +29,69 @@ func checkName(name string) error {
 		"clusteradm service add", name))
 }
 
-func (s *services) add(r *http.Request) (any, error) {
+// decodeAdd returns the command that an api.ServiceAdd requests, and the edit to apply to it.
+func decodeAdd(r *http.Request) (service.Define, *api.ServiceEdit, error) {
 	q, err := httpapi.Decode[api.ServiceAdd](r)
 	if err != nil {
-		return nil, err
+		return service.Define{}, nil, err
 	}
 	if err := checkName(q.Name); err != nil {
-		return nil, err
+		return service.Define{}, nil, err
 	}
 	if len(q.Nodes) > 0 {
 		q.Settings.Nodes = &q.Nodes
 	}
 	if err := checkRequestSize(q.RequestID, q.Resources, &q.Settings); err != nil {
-		return nil, err
+		return service.Define{}, nil, err
 	}
 	spec := service.Spec{Name: q.Name, Domain: service.Domain{Failback: q.Failback}}
 	for _, x := range q.Resources {
 		spec.Resources = append(spec.Resources, resourceOf(x))
 	}
+	return service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: spec, Disabled: q.Disabled}, &q.Settings, nil
+}
+
+func (s *services) add(r *http.Request) (any, error) {
+	c, settings, err := decodeAdd(r)
+	if err != nil {
+		return nil, err
+	}
 	s.defining.Lock()
 	defer s.defining.Unlock()
-	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: spec, Disabled: q.Disabled}
-	if old := s.state().Services[q.Name]; old != nil {
+	if old := s.state().Services[c.Spec.Name]; old != nil {
 		if old.Request == c.Request {
-			return s.show(q.Name)
+			return s.show(old.Name)
 		}
 		// The command is not proposed, because the Raft log would keep its unsealed secrets.
-		return nil, service.NameTaken(q.Name)
+		return nil, service.NameTaken(old.Name)
 	}
-	return s.define(r.Context(), c, &q.Settings, nil)
+	return s.define(r.Context(), c, settings, nil)
+}
+
+// check makes those checks of add that need neither the service's volumes nor its agents, so that a
+// caller can find a mistake before it creates the volumes.
+func (s *services) check(r *http.Request) (any, error) {
+	c, settings, err := decodeAdd(r)
+	if err != nil {
+		return nil, err
+	}
+	name := c.Spec.Name
+	if s.state().Services[name] != nil {
+		return nil, service.NameTaken(name)
+	}
+	if c.Spec, err = edited(c.Spec, settings); err == nil {
+		err = cmp.Or(c.ValidateOpen(), resource.CheckNew(&c.Spec))
+	}
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm service add --help", "service %s: %v", name, err)
+	}
+	if err := cmp.Or(s.checkReferences(settings), s.checkFormat(&c), s.checkUnique(&c.Spec)); err != nil {
+		return nil, err
+	}
+	if err := s.inspect(r.Context(), &c.Spec, false); err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version, Message: "the checks of service " + name + " have passed"}, nil
 }
 
 func (s *services) edit(r *http.Request) (any, error) {

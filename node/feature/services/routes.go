@@ -21,6 +21,7 @@ func (s *services) routes(mux *httpapi.Router) {
 	mux.Read(api.PathServices+"/{name}", func(r *http.Request) (any, error) { return s.show(r.PathValue("name")) })
 	mux.Read(api.PathServicePlan, s.plan)
 	mux.Change("POST "+api.PathServices, s.add)
+	mux.Change("POST "+api.PathServiceCheck, s.check)
 	mux.Handle("POST "+pathNeeds, s.preflightRoute(false))
 	mux.Handle("POST "+pathProbe, s.preflightRoute(true))
 	mux.Change("POST "+api.PathServices+"/{name}/edit", s.edit)
