@@ -1,6 +1,6 @@
 import { deepStrictEqual as equal } from "node:assert";
 import { test } from "node:test";
-import { bytes, compact, duration, isSet, latency, sentence } from "./format";
+import { bytes, compact, count, duration, isSet, latency, sentence } from "./format";
 
 test("a number that rounds up moves to the next unit", () => {
   equal([0, 1023, 1536, 1048575, 100 * 2 ** 30].map(bytes), ["0 B", "1023 B", "1.5 KiB", "1 MiB", "100 GiB"]);
@@ -14,6 +14,10 @@ test("a number that rounds up moves to the next unit", () => {
     "1 d 1 h",
   ]);
   equal(latency(41_234_567), "41 ms");
+});
+
+test("a count has thousands separators", () => {
+  equal([0, 999, 5000, 1234567].map(count), ["0", "999", "5,000", "1,234,567"]);
 });
 
 test("the zero time of Go is not set", () => {

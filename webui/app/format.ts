@@ -20,7 +20,8 @@ export function byteRate(n: number): string {
 
 /** count formats a whole number with thousands separators. */
 export function count(n: number): string {
-  return n.toLocaleString("en-US");
+  // toLocaleString loads the browser's locale data, which would delay the first screen.
+  return String(Math.round(n)).replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
 /** compact formats a rate briefly, such as "12.4k". */

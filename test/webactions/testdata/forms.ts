@@ -30,17 +30,31 @@ for (const confirm of ["", "yes", "Absolutely"]) {
 const database = a.createDatabase();
 const values = { ...a.initialValues(database), name: "db", size: "1G", ip: "192.0.2.50/24" };
 const sent: a.Request[] = [];
-const failSecond: a.Send = async (request) => {
-  if (sent.push(request) === 2) throw new Error("timeout");
+const failService: a.Send = async (request) => {
+  if (sent.push(request) === 3) throw new Error("timeout");
   return {} as never;
 };
-await assert.rejects(a.perform(database, values, failSecond), /volume db was created/);
-await a.perform(database, values, failSecond);
+await assert.rejects(a.perform(database, values, failService), /volume db was created/);
+await a.perform(database, values, failService);
 assert.deepEqual(
   sent.map((r) => r.path),
-  ["/v1/volumes", "/v1/services", "/v1/services"],
+  ["/v1/service-check", "/v1/volumes", "/v1/services", "/v1/services"],
 );
-assert.deepEqual(sent[1], sent[2]);
+assert.deepEqual(sent[2], sent[3]);
+
+// A database that cannot be added leaves no volume behind.
+const tried: string[] = [];
+const refuse: a.Send = async (request) => {
+  tried.push(request.path);
+  throw new Error("n2 is missing mariadb-server");
+};
+await assert.rejects(a.perform(a.createDatabase(), values, refuse), /mariadb-server$/);
+assert.deepEqual(tried, ["/v1/service-check"]);
+
+// The dialog of a fence states what the loss of the node costs.
+const fenceWarning = (cost?: string) => a.fenceNode({ name: "n2", incarnation: 1 }, cost).confirm?.warning ?? "";
+assert.match(fenceWarning("The cluster loses quorum and stops."), /is stopped\. The cluster loses quorum and stops\.$/);
+assert.match(fenceWarning(), /is stopped\.$/);
 
 // The token that the user downloads has the key of the request, and a host keeps a valid token.
 const wizard = async (hosts: a.DiskContext["hosts"]) => {

@@ -19,7 +19,7 @@ for (const { make, args, values: entered, replies = {}, typed = "y\n", ...rest }
 
   const requests: actions.Request[] = [];
   await actions.perform(action, values, async (request) => {
-    if (request.method !== "GET") requests.push(request);
+    if (request.method !== "GET" && request.path !== "/v1/service-check") requests.push(request);
     return (replies[`${request.method} ${request.path}`] ?? {}) as never;
   });
   const secrets = action.fields.filter((f) => f.kind === "password" && values[f.name]).map((f) => values[f.name]);

@@ -10,6 +10,8 @@ export interface Step {
   done?: string;
   /** ifExists replaces the server's advice if the step's object exists already. */
   ifExists?: string;
+  /** check changes nothing. It is sent before the first step, and fails if this step would be refused. */
+  check?: Request;
 }
 
 /** Definition describes an action as a list of steps. R is the response to the last step. */
@@ -71,7 +73,10 @@ export function define<R = unknown>(d: Definition<R>): Action {
       const achieved: string[] = [];
       const warnings: string[] = [];
       let last: { warning?: string } | undefined;
-      for (const step of [steps(values)].flat()) {
+      const all = [steps(values)].flat();
+      // After a partial success, a check could be refused because of the action's own changes.
+      for (const { check } of finished.size > 0 ? [] : all) if (check) await send(check);
+      for (const step of all) {
         const key = JSON.stringify(step.request);
         try {
           if (!finished.has(key)) finished.set(key, await send(withID(step.request, key)));

@@ -32,8 +32,8 @@ export function confirmFence(fence: Pick<api.Fence, "node" | "epoch">): Action {
   });
 }
 
-/** fenceNode evicts a running node and fences it. */
-export function fenceNode(node: Pick<api.Node, "name" | "incarnation">): Action {
+/** fenceNode evicts a running node and fences it. cost says in one sentence what the loss of the node costs. */
+export function fenceNode(node: Pick<api.Node, "name" | "incarnation">, cost = ""): Action {
   return define({
     title: `Fence node ${node.name}`,
     label: "Fence",
@@ -50,7 +50,7 @@ export function fenceNode(node: Pick<api.Node, "name" | "incarnation">): Action 
       reasonField("Reason", "The node hangs"),
       { name: "keep_out", label: "Keep the node out until it is unfenced", kind: "checkbox" },
     ],
-    confirm: { word: node.name, warning: "Everything that runs on the node is stopped." },
+    confirm: { word: node.name, warning: `Everything that runs on the node is stopped. ${cost}`.trim() },
     steps: (v) => ({
       args: args("fence run", [node.name], { confirm: node.name, reason: v.reason, "keep-out": !!v.keep_out }),
       request: post<api.FenceRun>("/v1/fence/run", {

@@ -109,7 +109,12 @@ export function createDatabase(storageNodes?: number): Action {
         { type: v.server, name: v.server, params },
       );
       const ifExists = 'choose another name, or select "The volume exists already" to continue an earlier attempt';
-      return v.existing ? service : [{ ...createVolumeStep(v.name, v), ifExists }, service];
+      if (v.existing) return service;
+      const check = post("/v1/service-check", service.request.body);
+      return [
+        { ...createVolumeStep(v.name, v), ifExists },
+        { ...service, check },
+      ];
     },
     outcome: (v) => `Database ${v.name} is starting. It will accept connections at ${cut(v.ip, "/")[0]}.`,
   });

@@ -152,12 +152,17 @@ function charts(history: History): ChartProps[] {
   ];
 }
 
+/** pauseText returns the pause of a failover, and marks a pause whose start is unknown. */
+export function pauseText(failover: HistoryFailover): string {
+  return `${failover.at_least ? "over " : ""}${duration(failover.pause_ns)}`;
+}
+
 const failoverColumns: Column<HistoryFailover>[] = [
   { header: "Volume", cell: (f) => <a href={href("volumes", f.volume)}>{f.volume}</a> },
   { header: "Time", cell: (f) => <Time value={f.time} /> },
   { header: "Primary", cell: (f) => <span class="nowrap">{`${f.from || "none"} → ${f.to}`}</span> },
-  { header: "Pause", kind: "numeric", cell: (f) => duration(f.pause_ns) },
-  { header: "Cause", optional: true, cell: (f) => (f.failure ? "failure" : "handover or restart") },
+  { header: "Pause", kind: "numeric", cell: pauseText },
+  { header: "Cause", optional: true, cell: (f) => (f.failure ? "failure" : "handover") },
 ];
 
 function Charts({ history }: { history: History }) {

@@ -12,6 +12,7 @@ import { outage } from "../data/stream";
 import { sentence } from "../format";
 import { useStore } from "../store";
 import { NodeBadge } from "../topology/diagram";
+import { costOf, useImpact } from "./node";
 import { combine, Detail, LinkTo, menuColumn, ResultTable } from "./parts";
 
 const tabs = [
@@ -111,6 +112,7 @@ function NodeMethods({ fences }: { fences: Fence[] }) {
     useList<Node>("/v1/nodes", { fields: "name,state,incarnation,stopped,drained,reset,self_fence" }),
     useList<FenceMethods>("/v1/fence/methods"),
   );
+  const impactOf = useImpact();
   const methodsOf = (n: Node) => lists.data?.[1].items.find((m) => m.node === n.name);
   const columns: Column<Node>[] = [
     { header: "Node", cell: (n) => <LinkTo page="nodes" name={n.name} /> },
@@ -132,12 +134,13 @@ function NodeMethods({ fences }: { fences: Fence[] }) {
       (n) => `the fencing of ${n.name}`,
       (n) => {
         const fence = fences.find((f) => f.node === n.name);
+        const impact = impactOf(n);
         return [
           fence && act.confirmFence(fence),
           act.setFenceMethods(n.name, methodsOf(n)),
           act.testFence(n),
           act.unfenceNode(n),
-          act.fenceNode(n),
+          act.fenceNode(n, impact && costOf(impact).text),
         ];
       },
     ),

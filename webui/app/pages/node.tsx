@@ -25,7 +25,7 @@ const isStorage = (n: Node) => !!n.roles?.includes("storage");
 const notReported = <Unknown reason="The node has not reported this value to the leader." />;
 
 /** nodeActions returns the less common actions of a node. */
-export function nodeActions(n: Node): MenuEntry[] {
+export function nodeActions(n: Node, impact: Impact | undefined): MenuEntry[] {
   const leave = () => location.pathname === href("nodes", n.name) && navigate("/nodes", true);
   return [
     isStorage(n) && actions.evacuateNode(n),
@@ -34,7 +34,7 @@ export function nodeActions(n: Node): MenuEntry[] {
     !!n.old_workers?.length && actions.restartWorkers(n),
     actions.testFence(n),
     n.state === "lost" && { href: "/fencing", label: "Show the pending fence" },
-    isRunning(n) && actions.fenceNode(n),
+    isRunning(n) && actions.fenceNode(n, impact && costOf(impact).text),
     n.state === "fenced" && actions.unfenceNode(n),
     (n.state === "fenced" || n.state === "left") && { action: actions.removeNode(n), onDone: leave },
   ];
@@ -47,15 +47,19 @@ export function useImpact(): (node: Node) => Impact | undefined {
   return (node) => (summary && !summary.stale && volumes ? impactOf(node, summary.quorum, volumes) : undefined);
 }
 
+/** costOf describes the worst consequence of the loss of a node. */
+export function costOf({ quorum, down, single }: Impact): { tone: "ok" | "warn" | "bad"; text: string } {
+  if (quorum) return { tone: "bad", text: "The cluster loses quorum and stops." };
+  if (down > 0) return { tone: "bad", text: `${plural(down, "volume goes", "volumes go")} down.` };
+  if (single > 0) return { tone: "warn", text: `${plural(single, "volume is", "volumes are")} left with one replica.` };
+  return { tone: "ok", text: "All volumes stay available." };
+}
+
 /** IfItFails says what the loss of a node would cost. */
 export function IfItFails({ node, impact }: { node: Node; impact: Impact | undefined }) {
   if (!impact) return <Unknown reason="The volumes are loading, or the cluster has no quorum." />;
   if (!isRunning(node)) return <None text="It is not an active member." />;
-  let [tone, text]: ["ok" | "warn" | "bad", string] = ["ok", "All volumes stay available."];
-  if (impact.quorum) [tone, text] = ["bad", "The cluster loses quorum and stops."];
-  else if (impact.down > 0) [tone, text] = ["bad", `${plural(impact.down, "volume goes", "volumes go")} down.`];
-  else if (impact.single > 0)
-    [tone, text] = ["warn", `${plural(impact.single, "volume is", "volumes are")} left with one replica.`];
+  const { tone, text } = costOf(impact);
   return (
     <>
       <span class={`toned tone-${tone}`}>
@@ -271,6 +275,7 @@ function Content({ node: n }: { node: Node }) {
 export function NodePage({ name }: { name: string }) {
   const result = useLive<Node>(href("v1", "nodes", name));
   const n = result.data;
+  const impact = useImpact();
   return (
     <Page
       title={name}
@@ -286,7 +291,7 @@ export function NodePage({ name }: { name: string }) {
         n && (
           <>
             <ActionButton action={n.drained ? actions.undrainNode(n) : actions.drainNode(n)} />
-            <ActionMenu of={`node ${name}`} entries={() => nodeActions(n)} />
+            <ActionMenu of={`node ${name}`} entries={() => nodeActions(n, impact(n))} />
           </>
         )
       }

@@ -57,7 +57,7 @@ function NodeTable({ nodes }: { nodes: Node[] }) {
         <ActionMenu
           small
           of={`node ${n.name}`}
-          entries={() => [n.drained ? actions.undrainNode(n) : actions.drainNode(n), ...nodeActions(n)]}
+          entries={() => [n.drained ? actions.undrainNode(n) : actions.drainNode(n), ...nodeActions(n, impact(n))]}
         />
       ),
     },

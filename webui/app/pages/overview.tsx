@@ -1,7 +1,7 @@
 // The first page: what is wrong and what to do, what would fail next, and how fast and full the cluster is.
 
 import type { Count, History, List, Summary, VolumeRates } from "../api.gen";
-import { Forecast, Performance, RateStats, useHistory } from "../charts/performance";
+import { Forecast, Performance, pauseText, RateStats, useHistory } from "../charts/performance";
 import { Icon } from "../components/icon";
 import { Card, Facts, Notice, Page, Stat } from "../components/layout";
 import { Loaded } from "../components/result";
@@ -10,7 +10,7 @@ import { useCurrent, useGet, useMeasured, useSummary } from "../data/hooks";
 import { groupProblems } from "../data/problems";
 import { outage } from "../data/stream";
 import { withQuery } from "../data/topic";
-import { bytes, count, duration, latency, plural } from "../format";
+import { bytes, count, latency, plural } from "../format";
 import { href } from "../router";
 import { useStore } from "../store";
 import { Topology } from "../topology/diagram";
@@ -130,7 +130,7 @@ function Outlook({ summary }: { summary: Summary }) {
             "Longest failover",
             pause ? (
               <>
-                <a href={href("volumes", pause.volume)}>{pause.volume}</a>, {duration(pause.pause_ns)} at{" "}
+                <a href={href("volumes", pause.volume)}>{pause.volume}</a>, {pauseText(pause)} at{" "}
                 <Time value={pause.time} />
               </>
             ) : recorded ? (
