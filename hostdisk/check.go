@@ -87,6 +87,10 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		return d, append(faults, Fault{"the disk has no multipath device", again}), nil
 	}
 	d.Device = byID(g.WWID)
+	for _, sd := range pathsWithoutFlushes(&g) {
+		faults = append(faults, Fault{"the kernel sends no flushes to " + sd + ", so a power failure can lose synced writes",
+			again})
+	}
 	if has := sizeOf(dm); has < g.Size {
 		faults = append(faults, Fault{fmt.Sprintf("the volume has grown, but its device still has %d bytes", has), again})
 	}
@@ -130,6 +134,8 @@ func checkPath(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []str
 		switch sd := s.disk(g.LUN); {
 		case sd == "":
 			return bad("the iSCSI session has no SCSI disk for this LUN", again)
+		case unusable(sd):
+			return bad("the kernel or udev failed to read the size or the identifier of "+sd, again)
 		case !contains(in, sd):
 			return bad("multipathd ignores "+sd+": check find_multipaths and the blacklist on this host",
 				"multipath -v3 /dev/"+sd+" | grep "+sd)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -130,6 +129,9 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 		return nil, accessChanged(volume)
 	}
 	h.raiseRecoveryTimeouts(&g)
+	if len(pathsWithoutFlushes(&g)) > 0 {
+		return func(ctx context.Context) error { return h.restoreFlushes(ctx, &g) }, nil
+	}
 	missing, obsolete := missingPaths(ctx, &g, dm), obsoletePortals(&g)
 	var grow []string
 	if g.Service != "" && !was.Manual && was.Grown < g.Size {
@@ -168,14 +170,14 @@ func sameGrant(g *api.DiskGrant, was *runtimeRecord) bool {
 	return false
 }
 
-// missingPaths returns the portals that are reachable but are not a path of the multipath map. It
-// omits sessions that iscsid is recovering.
+// missingPaths returns the portals that are reachable but are not a usable path of the multipath
+// map. It omits sessions that iscsid is recovering.
 func missingPaths(ctx context.Context, g *api.DiskGrant, dm string) (missing []api.DiskPortal) {
 	all, paths := sessions(g.Target), pathsOf(dm)
 	for _, p := range g.Portals {
 		s := all[p.Address]
 		if s == nil && probePortal(ctx, p.Address) == "" ||
-			s != nil && s.state == "LOGGED_IN" && !contains(paths, s.disk(g.LUN)) {
+			s != nil && s.state == "LOGGED_IN" && (!contains(paths, s.disk(g.LUN)) || s.needsProbe(g.LUN)) {
 			missing = append(missing, p)
 		}
 	}
@@ -207,8 +209,8 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 	old := sessions(g.Target)
 	for _, p := range portals {
 		h.log("adding a path to %s through %s (%s)", g.Volume, p.Node, p.Address)
-		if s := old[p.Address]; s != nil && s.disk(g.LUN) == "" { // the session was opened before the node had the LUN
-			_, _ = run(ctx, "iscsiadm", "-m", "session", "-r", filepath.Base(s.dir)[len("session"):], "--rescan") // checked below
+		if s := old[p.Address]; s != nil && s.needsProbe(g.LUN) { // for example, the node got the LUN after the login
+			h.probeAgain(ctx, g, s)
 		}
 		changed, failed := ensureNodeRecord(ctx, g, p)
 		if failed != nil {

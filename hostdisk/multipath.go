@@ -72,11 +72,25 @@ func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, err
 	why := "the kernel has no SCSI disk for the iSCSI session"
 	var there time.Time            // when the device first became usable
 	next := map[string]time.Time{} // when each path may be added to multipathd again
+	probed := map[string]time.Time{}
 	for {
 		dm := mapOf(g.WWID)
 		var missing []string // block devices of sessions that are not in the map yet
-		for _, s := range sessions(g.Target) {
-			if sd := s.disk(g.LUN); sd != "" && !contains(pathsOf(dm), sd) {
+		incomplete := false  // a session has a disk that must be probed again
+		for at, s := range sessions(g.Target) {
+			sd := s.disk(g.LUN)
+			if s.needsProbe(g.LUN) {
+				if sd == "" && probed[at].IsZero() {
+					probed[at] = time.Now() // the first scan may still be running
+				}
+				if time.Since(probed[at]) > probeInterval {
+					h.probeAgain(ctx, g, s)
+					probed[at] = time.Now()
+				}
+				if sd != "" {
+					why, incomplete = "the kernel or udev failed to read the size or the identifier of "+sd, true
+				}
+			} else if sd != "" && !contains(pathsOf(dm), sd) {
 				missing = append(missing, sd)
 			}
 		}
@@ -86,8 +100,8 @@ func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, err
 			if there.IsZero() {
 				there = time.Now()
 			}
-			if len(missing) == 0 || time.Since(there) > 5*time.Second {
-				return byID(g.WWID), nil
+			if len(missing) == 0 && !incomplete || time.Since(there) > 5*time.Second {
+				return byID(g.WWID), h.restoreFlushes(ctx, g)
 			}
 		} else if dm != "" {
 			why = "udev has not created the /dev/disk/by-id link for " + dm

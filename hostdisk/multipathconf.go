@@ -71,10 +71,11 @@ multipaths {
 `, wwid)
 }
 
-// configure writes the drop-ins that a disk needs, and makes multipathd read them if they have
-// changed.
+// configure writes the drop-ins that a disk needs, and makes udev and multipathd read them if they
+// have changed.
 func configure(ctx context.Context, wwid string) error {
-	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(wwid): multipathDisk(wwid)}
+	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(wwid): multipathDisk(wwid),
+		flushRuleFile: flushRule}
 	return writeDropIns(files, lockDir+"/reconfigure", func() error { return reconfigure(ctx) })
 }
 
@@ -113,15 +114,16 @@ func unconfigure(ctx context.Context) error {
 	if err != nil || !exists(multipathFile) {
 		return err
 	}
-	for _, path := range append(files, multipathFile) {
+	for _, path := range append(files, flushRuleFile, multipathFile) {
 		if err := remove(path); err != nil {
-			return fmt.Errorf("remove a multipathd drop-in: %w", err)
+			return fmt.Errorf("remove a drop-in: %w", err)
 		}
 	}
 	return reconfigure(ctx)
 }
 
 func reconfigure(ctx context.Context) error {
+	reloadUdev(ctx)
 	if !listens(multipathdSocket) {
 		return nil
 	}

@@ -50,15 +50,18 @@ func Script(g *api.DiskGrant) string {
 # Attaches disk %s to host %s. Run it on that host as root. Requires open-iscsi and multipath-tools.
 set -e
 umask 077
-mkdir -p /etc/multipath/conf.d
+mkdir -p /etc/multipath/conf.d /etc/udev/rules.d
 cat >%s <<'END'
 %sEND
 cat >%[7]s <<'END'
 %[8]sEND
+cat >%[9]s <<'END'
+%[10]sEND
+udevadm control --reload || true
 iscsiadm -m iface -I %[5]s -o new >/dev/null 2>&1 || true
 iscsiadm -m iface -I %[5]s -o update -n iface.initiatorname -v %[6]s
 `, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Initiator,
-		multipathFileOf(g.WWID), multipathDisk(g.WWID))
+		multipathFileOf(g.WWID), multipathDisk(g.WWID), flushRuleFile, flushRule)
 	loop := "for portal in"
 	for _, p := range g.Portals {
 		loop += fmt.Sprintf(" %s,%d", p.Address, p.Group)

@@ -18,7 +18,8 @@ import (
 // traces is a script that lists everything that an attached disk creates on a host.
 const traces = `set +e
 ls -d /sys/class/iscsi_session/* /dev/disk/by-id/*mpath* /sys/block/dm-* /srv/* /run/blockhouse-disks 2>/dev/null
-find /etc/iscsi/nodes /etc/iscsi/ifaces /var/lib/iscsi /etc/multipath/conf.d /etc/blockhouse/disks 2>/dev/null -type f
+find /etc/iscsi/nodes /etc/iscsi/ifaces /var/lib/iscsi /etc/multipath/conf.d /etc/udev/rules.d \
+	/etc/blockhouse/disks 2>/dev/null -type f
 grep -v '^#' /etc/multipath/wwids 2>/dev/null; grep /srv /proc/mounts; echo done`
 
 // awaitNoTraces waits until the host's output of traces equals before. It polls because udev removes device

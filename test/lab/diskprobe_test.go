@@ -1,0 +1,73 @@
+package lab
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+)
+
+// TestDiskAfterInterruptedProbe cuts the network while the kernel reads the properties of a new
+// disk. The disk must still get its size, and flushes must reach it.
+func TestDiskAfterInterruptedProbe(t *testing.T) {
+	t.Parallel()
+	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "blkid", "nft")
+	l := New(t)
+	br := l.Bridge("10.99.0.1/24")
+	c := cluster.New(t, 1, cluster.Within(l.Net.Hub(), br.IP()), slow("10s")).Up()
+	mustAdminister(t, c, "volume create db --size 64M")
+	h := l.tokens(t, c, br, 1)[0]
+	const (
+		readCapacity16 = 0x9e
+		modeSense6     = 0x1a
+		flushes        = "cat /sys/block/{dm-,sd}*/queue/write_cache | xargs"
+	)
+
+	for opcode, effect := range map[int]string{
+		readCapacity16: "grep -qx 0 /sys/block/sd*/size",
+		modeSense6:     "grep -qx 0 /sys/block/sd*/device/scsi_disk/*/FUA",
+	} {
+		restore := l.cutAtCommand(t, opcode)
+		attach := h.Start("clusteradm disk attach db")
+		h.MustRun("until " + effect + " 2>/dev/null; do sleep 0.2; done")
+		restore()
+		if out, err := attach.Wait(3 * time.Minute); err != nil {
+			t.Fatalf("attach after command %#x has failed: %v\n%s", opcode, err, out)
+		} else if strings.Contains(out, "has sent no flushes") {
+			t.Errorf("after command %#x has failed, the path was usable without flushes:\n%s", opcode, out)
+		}
+		h.prints("cat /sys/block/dm-*/size; "+flushes+"; clusteradm disk check", "131072", "write back write back", "db: ok")
+		if opcode == modeSense6 {
+			// An earlier release has no udev rule, and leaves the disk in this state.
+			h.MustRun(`rm /etc/udev/rules.d/59-blockhouse-flush.rules; SYSTEMD_IGNORE_CHROOT=1 udevadm control --reload
+echo "temporary write through" >$(echo /sys/class/scsi_disk/*/cache_type); multipathd reload maps || multipath -r`)
+			if out, err := h.Run("clusteradm disk check"); err == nil || !strings.Contains(out, "sends no flushes") {
+				t.Errorf("a path without flushes: %v\n%s", err, out)
+			}
+			h.prints("clusteradm disk attach db; "+flushes+"; clusteradm disk check", "write back write back", "db: ok")
+		}
+		h.MustRun("clusteradm disk detach db")
+	}
+}
+
+// cutAtCommand stops all iSCSI traffic to the hub from the first SCSI command with the given
+// operation code until restore is called.
+func (l *Lab) cutAtCommand(t *testing.T, opcode int) (restore func()) {
+	t.Helper()
+	nft := func(commands string) {
+		t.Helper()
+		if _, err := l.Net.Hub().Run("nft", commands); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The TCP header has 32 bytes with timestamps, and the CDB begins at byte 32 of the PDU.
+	nft(fmt.Sprintf(`add table ip probe
+add set ip probe cut { type ipv4_addr; flags dynamic; }
+add chain ip probe in { type filter hook input priority 0; }
+add rule ip probe in tcp dport 3260 @th,258,6 1 @th,512,8 %d add @cut { ip saddr }
+add rule ip probe in tcp dport 3260 ip saddr @cut drop`, opcode))
+	return func() { nft("delete table ip probe") }
+}
