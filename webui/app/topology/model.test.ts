@@ -54,3 +54,10 @@ test("a node does not serve a volume that is down", () => {
   const volumes = [db, { ...db, health: "faulted" as const }];
   equal(impactOf({ name: "n1" }, { online: [], survives: 0 }, volumes).primaries, 1);
 });
+
+test("a volume on shared disks waits for the reset of its primary", () => {
+  const volumes = [{ primary: "n1", isr: ["n1"], lv: "shared" }];
+  const impact = (name: string) => impactOf({ name }, { online: ["n1", "n2", "n3"], survives: 1 }, volumes);
+  equal(impact("n1"), { quorum: false, down: 0, shared: 1, single: 0, primaries: 1 });
+  equal(impact("n2"), { quorum: false, down: 0, shared: 0, single: 0, primaries: 0 });
+});
