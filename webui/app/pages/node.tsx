@@ -48,9 +48,14 @@ export function useImpact(): (node: Node) => Impact | undefined {
 }
 
 /** costOf describes the worst consequence of the loss of a node. */
-export function costOf({ quorum, down, single }: Impact): { tone: "ok" | "warn" | "bad"; text: string } {
+export function costOf({ quorum, down, shared, single }: Impact): { tone: "ok" | "warn" | "bad"; text: string } {
   if (quorum) return { tone: "bad", text: "The cluster loses quorum and stops." };
   if (down > 0) return { tone: "bad", text: `${plural(down, "volume goes", "volumes go")} down.` };
+  if (shared > 0)
+    return {
+      tone: "warn",
+      text: `${plural(shared, "volume on shared disks is", "volumes on shared disks are")} down until the node is reset.`,
+    };
   if (single > 0) return { tone: "warn", text: `${plural(single, "volume is", "volumes are")} left with one replica.` };
   return { tone: "ok", text: "All volumes stay available." };
 }

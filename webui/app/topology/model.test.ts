@@ -46,8 +46,8 @@ test("no solid line touches a replica that is out of sync", () => {
 test("the impact of a failure counts only in-sync replicas and online voters", () => {
   const volumes = [db, { primary: "n1", isr: ["n1"] }, { primary: "n1", isr: ["n1"], lv: "shared" }];
   const quorum = { online: ["n1", "n2"], survives: 0 };
-  equal(impactOf({ name: "n1" }, quorum, volumes), { quorum: true, down: 1, single: 1, primaries: 3 });
-  equal(impactOf({ name: "n3" }, quorum, volumes), { quorum: false, down: 0, single: 0, primaries: 0 });
+  equal(impactOf({ name: "n1" }, quorum, volumes), { quorum: true, down: 1, shared: 1, single: 1, primaries: 3 });
+  equal(impactOf({ name: "n3" }, quorum, volumes), { quorum: false, down: 0, shared: 0, single: 0, primaries: 0 });
 });
 
 test("a node does not serve a volume that is down", () => {

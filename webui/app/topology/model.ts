@@ -81,6 +81,8 @@ export interface Impact {
   quorum: boolean;
   /** down counts the volumes that have no in-sync replica on another node. */
   down: number;
+  /** shared counts the volumes on shared disks that the node serves. They move only after it was reset. */
+  shared: number;
   /** single counts the volumes that would be left with one in-sync replica. */
   single: number;
   /** primaries counts the volumes that the node serves. */
@@ -98,6 +100,7 @@ export function impactOf(
   return {
     quorum: quorum.survives === 0 && !!quorum.online?.includes(node.name),
     down: held.filter((v) => v.isr?.length === 1).length,
+    shared: volumes.filter((v) => v.lv && v.primary === node.name).length,
     single: held.filter((v) => v.isr?.length === 2).length,
     primaries: volumes.filter((v) => v.primary === node.name && v.health !== "faulted").length,
   };
