@@ -96,3 +96,8 @@ const evacuate = (...moves: object[]) => a.perform(a.evacuateNode({ name: "n3" }
 const blocked = await evacuate({ volume: "logs", state: "pending" }, { volume: "db", state: "blocked", reason: "no free node" });
 assert.match(blocked.warning ?? "", /db.*no free node/);
 assert.equal((await evacuate({ volume: "logs", state: "pending" })).warning, undefined);
+
+// The API does not return the secret options of a fence device, so an edit drops those that are not entered again.
+const pdu = { name: "pdu", agent: "fence_apc_snmp", params: { ip: "192.0.2.9" } };
+assert.match(a.setFenceDevice({ ...pdu, has_secrets: true } as never).confirm?.warning ?? "", /secret options/);
+assert.equal(a.setFenceDevice(pdu as never).confirm, undefined);
