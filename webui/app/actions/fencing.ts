@@ -167,6 +167,13 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
         check: checkDuration,
       },
     ],
+    confirm: old?.has_secrets
+      ? {
+          word: old.name,
+          warning:
+            "All stored secret options are replaced. If the device has others than the password, such as community or snmp_priv_passwd, enter them again under Options, or fencing will fail.",
+        }
+      : undefined,
     steps: (v) => ({
       args: args("fence device add", [old?.name ?? v.name, v.agent], {
         set: lines(v.params),
