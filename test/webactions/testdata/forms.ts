@@ -101,3 +101,7 @@ assert.equal((await evacuate({ volume: "logs", state: "pending" })).warning, und
 const pdu = { name: "pdu", agent: "fence_apc_snmp", params: { ip: "192.0.2.9" } };
 assert.match(a.setFenceDevice({ ...pdu, has_secrets: true } as never).confirm?.warning ?? "", /secret options/);
 assert.equal(a.setFenceDevice(pdu as never).confirm, undefined);
+
+// Release 0.2.0 stored a password inside an option in cleartext, and the API masks it.
+const masked = a.setFenceDevice({ ...pdu, params: { url: "https://admin:***@pdu.example" } } as never);
+assert.deepEqual(invalidFields(masked, {}), ["params"]);
