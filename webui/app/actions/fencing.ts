@@ -139,8 +139,11 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
         initial: pairsText(old?.params),
         placeholder: "ip=192.0.2.102\nusername=admin\nlanplus=1",
         help: "Enter one KEY=VALUE on each line, with the names in the agent's man page.",
-        check: (text) =>
-          checkPairs(text) ?? (/^\s*passw(or)?d=/m.test(text) ? "Enter the password in its own field." : undefined),
+        check(text) {
+          if (/^\s*passw(or)?d=/m.test(text)) return "Enter the password in its own field.";
+          if (/[=:%]\*\*\*/.test(text)) return "Replace *** with the password that it hides.";
+          return checkPairs(text);
+        },
       },
       {
         name: "password",
