@@ -148,6 +148,7 @@ export const cases = [
   of(a.testFence, [node]),
   of(a.unfenceNode, [node]),
   of(a.setFenceDevice, [], { name: "bmc2", agent: "fence_ipmilan", params: `ip=192.0.2.102\nusername=${text}`, password: "s3cret", from: "n1,n3", timeout: "90s" }, { files: { "password.txt": "s3cret\n" } }),
+  of(a.setFenceDevice, [], { name: "pdu", agent: "fence_apc_snmp", params: "community=s3cret\npassword_script=/bin/x" }, { files: { "community.txt": "s3cret\n" } }),
   of(a.setFenceDevice, [{ name: "bmc2", agent: "fence_dummy", params: {} }]),
   of(a.removeFenceDevice, [{ name: "bmc2" }]),
   of(a.setFenceMethods, ["n2"], { methods: "ipmi=bmc2\npdu=pdu1:4,pdu2:a:b", off: "on" }),
