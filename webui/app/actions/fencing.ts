@@ -106,6 +106,11 @@ export function unfenceNode(node: Named): Action {
   });
 }
 
+/** isSecret reports whether an option of a fence agent is secret, as Secret in package fence/agent does. */
+function isSecret(option: string): boolean {
+  return /passw|secret|token|community|_kg|api_?key|private_key/i.test(option) && !/_(script|file)$/i.test(option);
+}
+
 /** setFenceDevice adds a fence device, or replaces the given device. */
 export function setFenceDevice(old?: api.FenceDevice): Action {
   return define({
@@ -179,8 +184,10 @@ export function setFenceDevice(old?: api.FenceDevice): Action {
       : undefined,
     steps: (v) => ({
       args: args("fence device add", [old?.name ?? v.name, v.agent], {
-        set: lines(v.params),
-        "secret-file": v.password && "password=password.txt",
+        set: lines(v.params).filter((line) => !isSecret(cut(line, "=")[0])),
+        "secret-file": [...Object.keys(parsePairs(v.params)).filter(isSecret), ...(v.password ? ["password"] : [])].map(
+          (name) => `${name}=${name}.txt`,
+        ),
         from: v.from,
         timeout: v.timeout,
         replace: !!old,
