@@ -105,3 +105,14 @@ assert.equal(a.setFenceDevice(pdu as never).confirm, undefined);
 // Release 0.2.0 stored a password inside an option in cleartext, and the API masks it.
 const masked = a.setFenceDevice({ ...pdu, params: { url: "https://admin:***@pdu.example" } } as never);
 assert.deepEqual(invalidFields(masked, {}), ["params"]);
+
+// A database is checked again if the form is about to create another volume.
+const renamed = a.createDatabase();
+const paths: string[] = [];
+const refuseService: a.Send = async ({ path }) => {
+  if (paths.push(path) > 1 && path !== "/v1/volumes") throw new Error("refused");
+  return {} as never;
+};
+await assert.rejects(a.perform(renamed, values, refuseService));
+await assert.rejects(a.perform(renamed, { ...values, name: "db2" }, refuseService));
+assert.deepEqual(paths, ["/v1/service-check", "/v1/volumes", "/v1/services", "/v1/service-check"]);
