@@ -75,7 +75,8 @@ export function define<R = unknown>(d: Definition<R>): Action {
       let last: { warning?: string } | undefined;
       const all = [steps(values)].flat();
       // After a partial success, a check could be refused because of the action's own changes.
-      for (const { check } of finished.size > 0 ? [] : all) if (check) await send(check);
+      const resumes = all.some((step) => finished.has(JSON.stringify(step.request)));
+      for (const { check } of resumes ? [] : all) if (check) await send(check);
       for (const step of all) {
         const key = JSON.stringify(step.request);
         try {
