@@ -52,3 +52,19 @@ func TestFailoverCauseAndPause(t *testing.T) {
 		}
 	}
 }
+
+// The old primary kept serving after it had dropped this replica, so its last beacon says nothing
+// about the start of the outage.
+func TestPauseBeforeAForcedPromotionIsUnknown(t *testing.T) {
+	t.Parallel()
+	dropped, forced := env.Boot(time.Second), env.Boot(72*time.Hour)
+	var m failoverMeter
+	rec := &fsmstorage.Volume{State: fsmstorage.Ready, Config: core.Config{Primary: "n2", ISR: []string{"n2"}}}
+	m.follow("n1", rec, dropped)
+	rec.Config = core.Config{Primary: "n1", ISR: []string{"n1"}}
+	m.follow("n1", rec, forced)
+	m.finish(core.LastPrimary{Node: "n2", Seen: dropped}, forced.Add(time.Second), time.UnixMilli(7))
+	if want := (ipc.Failover{UnixMilli: 7, From: "n2", Pause: time.Second, Failure: true, AtLeast: true}); m.last != want {
+		t.Errorf("got %+v, want %+v", m.last, want)
+	}
+}
