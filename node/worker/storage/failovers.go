@@ -17,6 +17,7 @@ type failoverMeter struct {
 	named     env.Boot // named is when the record first named this node after former
 	evicted   env.Boot // evicted is when the node of former was evicted, or 0
 	requested bool     // requested is set if the record asked former to hand over to this node
+	behind    bool     // behind is set if the local replica was out of sync under former
 
 	servedAt env.Boot     // servedAt is when this node last began to serve
 	last     ipc.Failover // last is the newest result
@@ -41,6 +42,7 @@ func (m *failoverMeter) follow(self string, rec *fsmstorage.Volume, now env.Boot
 	case c.Primary != self:
 		// The replicas of other volumes tell each other about a handover.
 		m.former, m.named, m.requested = c.Primary, 0, rec.Reaches() && c.Preferred == self
+		m.behind = !c.InSync(self)
 	case m.named == 0:
 		m.named = now
 	}
@@ -51,7 +53,8 @@ func (m *failoverMeter) follow(self string, rec *fsmstorage.Volume, now env.Boot
 func (m *failoverMeter) finish(seen core.LastPrimary, now env.Boot, wall time.Time) {
 	f := ipc.Failover{UnixMilli: wall.UnixMilli(), From: m.former, Failure: !m.requested, AtLeast: true}
 	began := m.named
-	if seen.Seen > m.servedAt {
+	// A primary keeps serving after it has dropped a replica, which can later be force-promoted.
+	if seen.Seen > m.servedAt && !m.behind {
 		f.From, f.Failure, f.AtLeast, began = seen.Node, !seen.HandedOver, false, seen.Seen
 	}
 	// The primary on an evicted node sends beacons long after its target has stopped.

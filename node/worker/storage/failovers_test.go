@@ -41,6 +41,7 @@ func TestFailoverCauseAndPause(t *testing.T) {
 	} {
 		m := c.meter
 		rec := &fsmstorage.Volume{State: fsmstorage.Ready, LV: c.lv, Config: core.Config{Primary: "n2", Preferred: c.preferred}}
+		rec.Config.ISR = []string{"n1", "n2"}
 		m.follow("n1", rec, at(20))
 		rec.Config.Primary = "n1"
 		m.follow("n1", rec, at(99))
