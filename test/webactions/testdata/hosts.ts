@@ -53,3 +53,14 @@ assert.deepEqual(
   [["web1", "iqn.web1"], ["iqn.esx", "iqn.esx"], ["iqn.win1", "iqn.win1", "win1-data"]],
 );
 assert.equal(stateOf(allowed[2].connections, false).label, "not logged in");
+
+// Any storage node may have to serve a volume on shared disks, although only its primary has a replica.
+const [shared] = hostRecords(
+  [],
+  [],
+  sessions("iqn.esx", "iqn.vm", "n1") as never,
+  [{ name: "vm", lv: "uuid", replicas: ["n1"], luns: ["iqn.vm/1"] }] as never,
+  [],
+  [{ name: "n1", roles: ["storage"] }, { name: "n2", roles: ["storage"] }, { name: "n3", roles: ["voter"] }],
+);
+assert.deepEqual(stateOf(shared.connections, false).missing, ["n2"]);
