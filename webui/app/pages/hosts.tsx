@@ -2,7 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import * as act from "../actions";
-import type { Disk, Host, RefusedLogin, Session, Target, Volume } from "../api.gen";
+import type { Disk, Host, Node, RefusedLogin, Session, Target, Volume } from "../api.gen";
 import { ActionMenu, type MenuEntry } from "../components/action";
 import { Icon } from "../components/icon";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
@@ -28,16 +28,17 @@ function useHosts(): Result<Row[]> {
     useList<Host>("/v1/hosts"),
     useList<Disk>("/v1/disks"),
     useList<Session>("/v1/sessions", { fields: "node,target,initiator,address" }),
-    useList<Volume>("/v1/volumes", { fields: "name,replicas,luns" }),
+    useList<Volume>("/v1/volumes", { fields: "name,replicas,lv,luns" }),
     useList<Target>("/v1/targets", { fields: "iqn,acl" }),
+    useList<Node>("/v1/nodes", { fields: "name,roles" }),
   );
   const data = useMemo(() => {
     if (!lists.data) return undefined;
-    const [tokens, disks, sessions, volumes, targets] = lists.data;
-    return hostRecords(tokens.items, disks.items, sessions.items, volumes.items, targets.items)
+    const [tokens, disks, sessions, volumes, targets, nodes] = lists.data;
+    return hostRecords(tokens.items, disks.items, sessions.items, volumes.items, targets.items, nodes.items)
       .map((h) => ({ ...h, ...stateOf(h.connections, stale) }))
       .sort((a, b) => (a.name < b.name ? -1 : 1));
-  }, [stale, ...(lists.data ?? [0, 0, 0, 0, 0])]);
+  }, [stale, ...(lists.data ?? [0, 0, 0, 0, 0, 0])]);
   return { ...lists, data };
 }
 

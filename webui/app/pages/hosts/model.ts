@@ -1,6 +1,6 @@
 // Combines tokens, disks, sessions and ACLs into one record for each host, with the paths that it should have.
 
-import type { Disk, Host, Session, Target, Volume } from "../../api.gen";
+import type { Disk, Host, Node, Session, Target, Volume } from "../../api.gen";
 import type { Tone } from "../../components/status";
 import { targetOf } from "../../topology/model";
 
@@ -10,7 +10,7 @@ export interface Connection {
   volumes: string[];
   /** disk is set if the volume was attached with "disk attach". */
   disk?: Disk;
-  /** expected lists the nodes that have a replica of one of the volumes, and so may have to serve it. */
+  /** expected lists the nodes that may have to serve one of the volumes. */
   expected: string[];
   /** connected lists the nodes on which the host has a session. */
   connected: string[];
@@ -35,6 +35,13 @@ function entry<T>(map: Map<string, T>, key: string, create: () => T): T {
   return map.get(key) as T;
 }
 
+type NodeRoles = Pick<Node, "name" | "roles">;
+
+/** pathNodes returns the nodes that may have to serve a volume. On shared disks, these are all storage nodes. */
+export function pathNodes(volume: Volume, nodes: NodeRoles[]): string[] {
+  return volume.lv ? nodes.filter((n) => n.roles?.includes("storage")).map((n) => n.name) : (volume.replicas ?? []);
+}
+
 /** hostRecords returns the hosts. Its time is proportional to the length of the lists. */
 export function hostRecords(
   tokens: Host[],
@@ -42,13 +49,14 @@ export function hostRecords(
   sessions: Session[],
   volumes: Volume[],
   acls: Pick<Target, "iqn" | "acl">[] = [],
+  nodes: NodeRoles[] = [],
 ): HostRecord[] {
   const targets = new Map<string, Pick<Connection, "volumes" | "expected">>();
   const target = (iqn: string) => entry(targets, iqn, () => ({ volumes: [], expected: [] }));
   for (const volume of volumes) {
     for (const iqn of new Set(volume.luns?.map(targetOf))) {
       target(iqn).volumes.push(volume.name);
-      add(target(iqn).expected, ...(volume.replicas ?? []));
+      add(target(iqn).expected, ...pathNodes(volume, nodes));
     }
   }
 
@@ -85,7 +93,7 @@ export function hostRecords(
   return [...hosts.values()];
 }
 
-/** missingPaths returns the nodes with a replica on which the host has no session. */
+/** missingPaths returns the expected nodes on which the host has no session. */
 export function missingPaths(c: Pick<Connection, "expected" | "connected">): string[] {
   return c.expected.filter((node) => !c.connected.includes(node));
 }

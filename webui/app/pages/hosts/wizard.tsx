@@ -14,7 +14,7 @@ import { plural, sentence } from "../../format";
 import { href, useLocation } from "../../router";
 import { targetOf } from "../../topology/model";
 import { combine } from "../parts";
-import { missingPaths } from "./model";
+import { missingPaths, pathNodes } from "./model";
 import { Paths } from "./paths";
 import { refusalCause } from "./sessions";
 
@@ -64,7 +64,8 @@ function Progress({ values }: { values: Values }) {
     targets.includes(r.target),
   );
   const connected = [...new Set(sessions.filter((s) => targets.includes(s.target)).map((s) => s.node))];
-  const paths = { expected: volume?.replicas ?? [], connected };
+  const nodes = useList<Node>("/v1/nodes", { fields: "name,roles" }).data?.items ?? [];
+  const paths = { expected: volume ? pathNodes(volume, nodes) : [], connected };
   const missing = missingPaths(paths);
   return (
     <div role="status" class="stack">
