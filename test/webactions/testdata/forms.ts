@@ -116,3 +116,12 @@ const refuseService: a.Send = async ({ path }) => {
 await assert.rejects(a.perform(renamed, values, refuseService));
 await assert.rejects(a.perform(renamed, { ...values, name: "db2" }, refuseService));
 assert.deepEqual(paths, ["/v1/service-check", "/v1/volumes", "/v1/services", "/v1/service-check"]);
+
+// Any storage node can take a volume on shared disks, although the volume has no second replica.
+const sharedVolume = { name: "db", uuid: "u", lv: "lv", primary: "n1", isr: ["n1"] };
+const handover = a.handoverVolume(sharedVolume as never);
+assert.deepEqual(
+  ["n1", "n2"].map((name) => handover.fields[0].source?.option({ name, state: "online", roles: ["storage"] } as never)?.value),
+  [undefined, "n2"],
+);
+assert.deepEqual(a.visibleFields(handover, { to: "n2" }), [handover.fields[0]]);
