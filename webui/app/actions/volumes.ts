@@ -314,13 +314,14 @@ export function handoverVolume(volume: api.Volume): Action {
         label: "New primary",
         kind: "select",
         options: [automatic, ...choices((volume.isr ?? []).filter((n) => n !== volume.primary))],
+        source: volume.lv ? nodesWith("storage", [volume.primary]) : undefined,
       },
       {
         name: "stay",
         label: "Prefer this node",
         kind: "checkbox",
         help: "The primary returns to this node after a failover.",
-        when: (v) => v.to !== "",
+        when: (v) => v.to !== "" && !volume.lv,
       },
     ],
     steps: (v) => ({

@@ -213,7 +213,9 @@ function Content({ volume: v }: { volume: Volume }) {
               ? `${v.primary} was the last primary`
               : v.next
                 ? `${v.next} takes over next`
-                : "no node can take over"
+                : v.lv
+                  ? "any node with access to the disks takes over"
+                  : "no node can take over"
           }
         />
         <Stat
@@ -248,7 +250,10 @@ export function VolumePage({ name }: { name: string }) {
       actions={
         v && (
           <>
-            <ActionButton action={actions.handoverVolume(v)} disabled={!v.next && "No other replica is in sync."} />
+            <ActionButton
+              action={actions.handoverVolume(v)}
+              disabled={!v.next && !v.lv && "No other replica is in sync."}
+            />
             <ActionButton action={actions.resizeVolume(v)} />
             <ActionMenu of={`volume ${v.name}`} entries={() => volumeActions(v)} />
           </>

@@ -86,7 +86,11 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
         <ActionMenu
           small
           of={`volume ${v.name}`}
-          entries={() => [actions.resizeVolume(v), !!v.next && actions.handoverVolume(v), ...volumeActions(v)]}
+          entries={() => [
+            actions.resizeVolume(v),
+            !!(v.next || v.lv) && actions.handoverVolume(v),
+            ...volumeActions(v),
+          ]}
         />
       ),
     },
