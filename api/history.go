@@ -115,10 +115,11 @@ type HistoryFailover struct {
 	// Pause is how long no node served the volume. It begins with the old primary's last message, or
 	// with the eviction of its node if that was earlier. A host also waits until it has switched paths.
 	Pause time.Duration `json:"pause_ns" yaml:"pause_ns"`
-	// Failure is set if the old primary's node, process or disk failed. Otherwise the change was a
-	// handover.
+	// Failure is set if the old primary's node, process or replica failed. Otherwise the change was a
+	// handover, which the leader also requests if the primary has lost access to shared disks.
 	Failure bool `json:"failure,omitempty" yaml:"failure,omitempty"`
 	// AtLeast is set if the start of the pause is unknown, so that the pause was longer than Pause.
-	// That is the case on shared disks, and if the new primary has restarted during the outage.
+	// That is the case on shared disks, and if the new primary was out of sync or has restarted
+	// during the outage.
 	AtLeast bool `json:"at_least,omitempty" yaml:"at_least,omitempty"`
 }

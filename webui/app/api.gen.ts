@@ -951,13 +951,14 @@ export interface HistoryFailover {
    */
   pause_ns: number;
   /**
-   * Failure is set if the old primary's node, process or disk failed. Otherwise the change was a
-   * handover.
+   * Failure is set if the old primary's node, process or replica failed. Otherwise the change was a
+   * handover, which the leader also requests if the primary has lost access to shared disks.
    */
   failure?: boolean;
   /**
    * AtLeast is set if the start of the pause is unknown, so that the pause was longer than Pause.
-   * That is the case on shared disks, and if the new primary has restarted during the outage.
+   * That is the case on shared disks, and if the new primary was out of sync or has restarted
+   * during the outage.
    */
   at_least?: boolean;
 }

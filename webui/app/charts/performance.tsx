@@ -17,7 +17,7 @@ import { daysUntilFull, firstShown, longestPauses, total, type Values } from "./
 export type Subject = { volume?: string; node?: string };
 
 const notMeasured = "The value is loading, the cluster has no quorum, or no node has measured the value recently.";
-const noFailover = "No volume with several replicas has changed its primary in this period.";
+const noFailover = "No volume has changed its primary in this period.";
 
 /** Measured shows a measurement, which is unknown if it is null or undefined. */
 export function Measured({ value, format }: { value: number | null | undefined; format(n: number): string }) {

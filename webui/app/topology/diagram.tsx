@@ -10,7 +10,7 @@ import { useList, useSummary } from "../data/hooks";
 import { anyOf, fitting } from "../data/topic";
 import { count, plural } from "../format";
 import { href } from "../router";
-import { type HostPaths, hostPaths, slotLinks, targetOf } from "./model";
+import { type HostPaths, hostPaths, pathNodes, slotLinks, targetOf } from "./model";
 
 const maxHosts = 6;
 const maxVolumes = 6;
@@ -30,7 +30,7 @@ export function replicaState(volume: Pick<Volume, "members" | "health">, node: s
   return [word, toneOf(state)];
 }
 
-function useHosts(volumes: Volume[]): { hosts: HostPaths[]; more: boolean; note?: string } {
+function useHosts(volumes: Volume[], nodes: Node[]): { hosts: HostPaths[]; more: boolean; note?: string } {
   const stale = useSummary().data?.stale;
   const targets = [...new Set(volumes.flatMap((v) => (v.luns ?? []).map(targetOf)))];
   const selected = fitting(targets, 1200).sort();
@@ -53,7 +53,8 @@ function useHosts(volumes: Volume[]): { hosts: HostPaths[]; more: boolean; note?
   const { items, next } = sessions.data;
   const complete = new Set(items.map((s) => s.initiator));
   if (next && complete.size > 1) complete.delete(items[items.length - 1].initiator);
-  const hosts = hostPaths(volumes, items, disks.data?.items ?? []).filter((h) => !next || complete.has(h.initiator));
+  const found = hostPaths(volumes, items, disks.data?.items ?? [], nodes);
+  const hosts = found.filter((h) => !next || complete.has(h.initiator));
   if (hosts.length === 0)
     return none(`No host is logged in${partial ? ` to the first ${plural(selected.length, "target")}` : ""}.`);
   return { hosts: hosts.slice(0, maxHosts), more: hosts.length > maxHosts || !!next || partial };
@@ -113,7 +114,7 @@ function Slot({ volume, columns, column }: { volume: Volume; columns: string[]; 
 }
 
 function Diagram({ nodes, volumes, total }: { nodes: Node[]; volumes: Volume[]; total: number }) {
-  const { hosts, more, note } = useHosts(volumes);
+  const { hosts, more, note } = useHosts(volumes, nodes);
   const columns = nodes.map((n) => n.name);
   const omitted = [
     total > volumes.length && `${volumes.length} of ${count(total)} volumes`,
@@ -181,9 +182,9 @@ function Diagram({ nodes, volumes, total }: { nodes: Node[]; volumes: Volume[]; 
 
 /** Topology is the diagram of one volume, or of the cluster with its least healthy volumes. */
 export function Topology({ volume }: { volume?: Volume }) {
-  const nodes = useList<Node>("/v1/nodes", { fields: "name,state,vote,stopped,drained", sort: "name" });
+  const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state,vote,stopped,drained", sort: "name" });
   const volumes = useList<Volume>(volume ? undefined : "/v1/volumes", {
-    fields: "name,health,primary,replicas,isr,luns,members",
+    fields: "name,health,primary,replicas,isr,luns,lv,members",
     sort: "-health,-luns,name",
     limit: maxVolumes,
   });
@@ -192,7 +193,7 @@ export function Topology({ volume }: { volume?: Volume }) {
       <Loaded result={nodes}>
         {({ items }) =>
           volume ? (
-            <Diagram nodes={items.filter((n) => volume.replicas?.includes(n.name))} volumes={[volume]} total={1} />
+            <Diagram nodes={items.filter((n) => pathNodes(volume, items).includes(n.name))} volumes={[volume]} total={1} />
           ) : (
             <Loaded result={volumes}>
               {(rows) => <Diagram nodes={items} volumes={rows.items} total={rows.total} />}

@@ -32,6 +32,17 @@ test("a session to one target does not hide a missing path to another", () => {
   equal([...host.paths.values()], ["active", "active", "missing"]);
 });
 
+test("a volume on shared disks needs a path to every storage node", () => {
+  const shared = { ...db, replicas: ["n1"], isr: ["n1"], lv: "vg/db" };
+  const nodes = [
+    { name: "n1", roles: ["storage"] },
+    { name: "n2", roles: ["storage"] },
+    { name: "n3", roles: [] },
+  ];
+  const [host] = hostPaths([shared], sessions("a", "t", "n1"), [], nodes);
+  equal([...host.paths.values()], ["active", "missing"]);
+});
+
 test("a replication line is broken only where no in-sync replica follows", () => {
   equal(replicationLinks(db, ["n1", "n2", "n3", "n4"]), ["synced", "broken", undefined, undefined]);
   equal(replicationLinks(db, ["n1", "n3", "n2"]), ["synced", "synced", undefined]);

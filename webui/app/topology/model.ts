@@ -3,9 +3,12 @@
 import type { Disk, Node, Quorum, Session, Volume } from "../api.gen";
 
 /** Placement holds the fields of a volume that the diagram needs. */
-export type Placement = Pick<Volume, "name" | "primary" | "replicas" | "isr" | "luns">;
+export type Placement = Pick<Volume, "name" | "primary" | "replicas" | "isr" | "luns" | "lv">;
 
-/** PathState is the state of a host's path to one node. A missing path has a replica but no session. */
+/** NodeRoles holds the fields of a node that pathNodes needs. */
+export type NodeRoles = Pick<Node, "name" | "roles">;
+
+/** PathState is the state of a host's path to one node. A missing path is needed but has no session. */
 export type PathState = "active" | "standby" | "missing";
 
 /** HostPaths is a host with its paths, by the name of the node. */
@@ -21,6 +24,11 @@ export function targetOf(lun: string): string {
   return lun.slice(0, lun.lastIndexOf("/"));
 }
 
+/** pathNodes returns the nodes that may have to serve a volume. On shared disks, these are all storage nodes. */
+export function pathNodes(volume: Placement, nodes: NodeRoles[]): string[] {
+  return volume.lv ? nodes.filter((n) => n.roles?.includes("storage")).map((n) => n.name) : (volume.replicas ?? []);
+}
+
 /**
  * hostPaths returns the hosts that use the volumes, those with missing paths first. A host that
  * has a disk but no session is included, with all of its paths missing.
@@ -29,6 +37,7 @@ export function hostPaths(
   volumes: Placement[],
   sessions: Pick<Session, "node" | "target" | "initiator">[],
   disks: Pick<Disk, "host" | "initiator" | "target">[],
+  nodes: NodeRoles[] = [],
 ): HostPaths[] {
   const open = new Set(sessions.map((s) => JSON.stringify([s.initiator, s.target, s.node])));
   const uses = new Map([...sessions, ...disks].map((use) => [JSON.stringify([use.initiator, use.target]), use]));
@@ -38,7 +47,7 @@ export function hostPaths(
       const name = disks.find((d) => d.initiator === initiator)?.host ?? (initiator.split(":").at(-1) || initiator);
       const host = hosts.get(initiator) ?? { initiator, name, paths: new Map(), missing: 0 };
       hosts.set(initiator, host);
-      for (const node of volume.replicas ?? []) {
+      for (const node of pathNodes(volume, nodes)) {
         const before = host.paths.get(node);
         if (before === "missing") continue;
         if (open.has(JSON.stringify([initiator, target, node]))) {

@@ -1,8 +1,8 @@
 // Combines tokens, disks, sessions and ACLs into one record for each host, with the paths that it should have.
 
-import type { Disk, Host, Node, Session, Target, Volume } from "../../api.gen";
+import type { Disk, Host, Session, Target, Volume } from "../../api.gen";
 import type { Tone } from "../../components/status";
-import { targetOf } from "../../topology/model";
+import { type NodeRoles, pathNodes, targetOf } from "../../topology/model";
 
 /** Connection is the use of one target by one host. */
 export interface Connection {
@@ -33,13 +33,6 @@ function add<T>(list: T[], ...items: T[]): void {
 function entry<T>(map: Map<string, T>, key: string, create: () => T): T {
   if (!map.has(key)) map.set(key, create());
   return map.get(key) as T;
-}
-
-type NodeRoles = Pick<Node, "name" | "roles">;
-
-/** pathNodes returns the nodes that may have to serve a volume. On shared disks, these are all storage nodes. */
-export function pathNodes(volume: Volume, nodes: NodeRoles[]): string[] {
-  return volume.lv ? nodes.filter((n) => n.roles?.includes("storage")).map((n) => n.name) : (volume.replicas ?? []);
 }
 
 /** hostRecords returns the hosts. Its time is proportional to the length of the lists. */

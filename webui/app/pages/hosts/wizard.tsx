@@ -12,9 +12,9 @@ import { hasRole, useSession } from "../../data/session";
 import { literal } from "../../data/topic";
 import { plural, sentence } from "../../format";
 import { href, useLocation } from "../../router";
-import { targetOf } from "../../topology/model";
+import { pathNodes, targetOf } from "../../topology/model";
 import { combine } from "../parts";
-import { missingPaths, pathNodes } from "./model";
+import { missingPaths } from "./model";
 import { Paths } from "./paths";
 import { refusalCause } from "./sessions";
 
