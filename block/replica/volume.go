@@ -90,6 +90,8 @@ type Volume struct {
 		ages    map[string]uint64
 		dialers map[string]context.CancelFunc // by node
 		asked   uint64                        // number of linearizable reads requested by core
+
+		handoverSuspended bool
 	}
 }
 
@@ -237,6 +239,18 @@ func (v *Volume) Recall(ages map[string]uint64) {
 	}
 }
 
+// SuspendHandover sets whether the primary keeps the volume although the record prefers another
+// replica. Call it before the Configure from the same cluster state.
+func (v *Volume) SuspendHandover(on bool) {
+	v.inbox.Lock()
+	news := v.inbox.handoverSuspended != on
+	v.inbox.handoverSuspended = on
+	v.inbox.Unlock()
+	if news {
+		notify(v.news)
+	}
+}
+
 func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -254,6 +268,7 @@ func (v *Volume) control() {
 		}
 		v.inbox.Lock()
 		cfg, alive, ages := v.inbox.cfg.Clone(), v.inbox.alive, v.inbox.ages
+		suspended := v.inbox.handoverSuspended
 		v.inbox.Unlock()
 		if len(cfg.Members()) > 1 {
 			v.leaveDirect()
@@ -263,6 +278,7 @@ func (v *Volume) control() {
 			v.mu.Unlock()
 		}
 		v.event(func(now env.Boot) {
+			v.mu.m.SuspendHandover(suspended)
 			v.mu.m.Configure(cfg, now)
 			v.mu.m.Recall(ages, now)
 			if alive != nil {

@@ -40,6 +40,8 @@ type promotionState struct {
 	handedOver bool
 	// retryHandoverAt is the earliest time to retry a handover that was not accepted.
 	retryHandoverAt env.Boot
+	// handoverSuspended is set while no handover may begin; see SuspendHandover.
+	handoverSuspended bool
 }
 
 // phase is the stage that a term has reached.
@@ -368,6 +370,10 @@ func (m *Member) stepDown() bool {
 	return true
 }
 
+// SuspendHandover sets whether the primary keeps the volume although the record prefers another
+// replica. It takes effect at the next event, and does not stop a handover that has begun.
+func (m *Member) SuspendHandover(on bool) { m.promotion.handoverSuspended = on }
+
 // handover transfers the volume to the preferred primary. This replica stops accepting requests,
 // completes those in progress, and sends a release. The new primary then does not have to wait for
 // leases to expire.
@@ -376,7 +382,7 @@ func (m *Member) handover() {
 	to := m.record.Preferred
 	if tm.phase == serving {
 		if to == "" || to == m.opts.Node || !m.record.InSync(to) || m.peer(to).mode != inSync || m.pendingCAS != nil ||
-			m.now < m.promotion.retryHandoverAt {
+			m.now < m.promotion.retryHandoverAt || m.promotion.handoverSuspended {
 			return
 		}
 		// Do not retry a declined handover immediately, because each attempt resets the sessions.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 // The storage worker of an evicted node can keep running, for example if only its control process
@@ -78,4 +79,12 @@ func (w *worker) excludeEvictedPrimaries(want *desired, hasLease bool) {
 		}
 		w.evicted.excluding = w.evicted.excluding || node != ""
 	}
+}
+
+// prefersInactiveNode reports whether the preferred primary of a volume is not an active member.
+// The replica on such a node can be in sync, but the leader refuses its promotion, so a handover
+// would only interrupt I/O.
+func prefersInactiveNode(want *desired, rec *fsmstorage.Volume) bool {
+	r := want.members.Members[rec.Config.Preferred]
+	return r != nil && !r.Active()
 }

@@ -71,6 +71,14 @@ type localReplica struct {
 type replicaInput struct {
 	rec   *fsmstorage.Volume
 	alive *map[string]string
+
+	preferredInactive bool // the record prefers a node that is not an active member
+}
+
+// inputFor returns the input for the replica of a volume.
+func inputFor(want *desired, uuid string, alive *map[string]string) replicaInput {
+	rec := want.storage.Volumes[uuid]
+	return replicaInput{rec, alive, rec != nil && prefersInactiveNode(want, rec)}
 }
 
 // replicaALPN names the replication protocol.
@@ -173,7 +181,7 @@ func (s *replicas) update(want *desired) {
 	}
 	var list []*localReplica
 	for _, m := range s.list {
-		if m.input != (replicaInput{want.storage.Volumes[m.uuid], s.alive}) {
+		if m.input != inputFor(want, m.uuid, s.alive) {
 			list = append(list, m)
 		}
 	}
@@ -207,10 +215,12 @@ func (s *replicas) configure(m *localReplica) {
 	s.mu.Lock()
 	busy := m.handing != 0 && !m.handed
 	s.mu.Unlock()
-	if !busy && !s.handover(m, want.node, rec) {
+	if !busy && !s.handover(m, want, rec) {
+		input := inputFor(want, m.uuid, alive)
+		m.rep.SuspendHandover(input.preferredInactive)
 		m.rep.Configure(rec.Config)
 		s.mu.Lock()
-		m.input = replicaInput{rec, alive}
+		m.input = input
 		s.mu.Unlock()
 	}
 }
@@ -227,9 +237,9 @@ func generationsFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
 
 // handover reports whether a record requests that a serving replica hand over to a peer that could
 // take the volume now, and that handover has not started yet.
-func (s *replicas) handover(m *localReplica, node string, rec *fsmstorage.Volume) bool {
+func (s *replicas) handover(m *localReplica, want *desired, rec *fsmstorage.Volume) bool {
 	to := rec.Config.Preferred
-	if to == "" || to == node || !rec.Config.InSync(to) {
+	if to == "" || to == want.node || !rec.Config.InSync(to) || prefersInactiveNode(want, rec) {
 		return false
 	}
 	s.mu.Lock()
@@ -256,7 +266,7 @@ const (
 // running command is left without a status. The work runs in the background.
 func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
 	m := v.member
-	if m == nil || !w.reps.handover(m, want.node, rec) {
+	if m == nil || !w.reps.handover(m, want, rec) {
 		return
 	}
 	w.reps.mu.Lock()
@@ -271,6 +281,7 @@ func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fs
 	w.wg.Go(func() {
 		m.gate.Hold(true)
 		m.gate.drain(ctx, handDrain)
+		m.rep.SuspendHandover(false)
 		m.rep.Configure(rec.Config)
 		for end := w.clock.Now().Add(handBegin); m.rep.State().Role == core.Serving && w.clock.Now() < end; {
 			if w.clock.Sleep(ctx, time.Millisecond) != nil {
