@@ -113,7 +113,8 @@ type HistoryFailover struct {
 	From   string `json:"from" yaml:"from"`
 	To     string `json:"to" yaml:"to"`
 	// Pause is how long no node served the volume. It begins with the old primary's last message, or
-	// with the eviction of its node if that was earlier. A host also waits until it has switched paths.
+	// lease.t_orphan after the eviction of its node if that was earlier. A host also waits until it has
+	// switched paths.
 	Pause time.Duration `json:"pause_ns" yaml:"pause_ns"`
 	// Failure is set if the old primary's node, process or replica failed. Otherwise the change was a
 	// handover, which the leader also requests if the primary has lost access to shared disks.

@@ -947,7 +947,8 @@ export interface HistoryFailover {
   to: string;
   /**
    * Pause is how long no node served the volume. It begins with the old primary's last message, or
-   * with the eviction of its node if that was earlier. A host also waits until it has switched paths.
+   * lease.t_orphan after the eviction of its node if that was earlier. A host also waits until it has
+   * switched paths.
    */
   pause_ns: number;
   /**

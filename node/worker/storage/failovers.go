@@ -31,7 +31,7 @@ func (w *worker) measureFailover(want *desired, v *volume, rec *fsmstorage.Volum
 	}
 	m.evicted = w.evicted.evictedAt(&want.members, m.former)
 	if v.serving && rec.Config.Primary == want.node { // a replaced primary learns of it from the record
-		m.finish(v.member.rep.LastPrimary(), w.clock.Now(), w.clock.Wall())
+		m.finish(v.member.rep.LastPrimary(), w.cfg.Times().TOrphan, w.clock.Now(), w.clock.Wall())
 	}
 }
 
@@ -49,17 +49,22 @@ func (m *failoverMeter) follow(self string, rec *fsmstorage.Volume, now env.Boot
 }
 
 // finish records that this node has begun to serve. seen is the last primary that the local replica
-// has followed. Without it, the start of the pause is unknown.
-func (m *failoverMeter) finish(seen core.LastPrimary, now env.Boot, wall time.Time) {
+// has followed. Without it, the start of the pause is unknown. orphan is how long the target of an
+// evicted node keeps serving.
+func (m *failoverMeter) finish(seen core.LastPrimary, orphan time.Duration, now env.Boot, wall time.Time) {
 	f := ipc.Failover{UnixMilli: wall.UnixMilli(), From: m.former, Failure: !m.requested, AtLeast: true}
 	began := m.named
 	// A primary keeps serving after it has dropped a replica, which can later be force-promoted.
 	if seen.Seen > m.servedAt && !m.behind {
 		f.From, f.Failure, f.AtLeast, began = seen.Node, !seen.HandedOver, false, seen.Seen
 	}
-	// The primary on an evicted node sends beacons long after its target has stopped.
+	// The primary on an evicted node can send beacons after its target has stopped.
 	if m.evicted != 0 && m.evicted < began && f.From == m.former {
-		f.Failure, began = true, m.evicted
+		stopped := m.evicted
+		if !f.AtLeast { // it was still running after its eviction
+			stopped = min(began, m.evicted.Add(orphan))
+		}
+		f.Failure, began = true, stopped
 	}
 	f.Pause = now.Sub(began)
 	*m = failoverMeter{servedAt: now, last: f}

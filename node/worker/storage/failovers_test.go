@@ -26,7 +26,7 @@ func TestFailoverCauseAndPause(t *testing.T) {
 		"lost primary": {seen: core.LastPrimary{Node: "n2", Seen: at(96)}, evicted: at(98),
 			want: ipc.Failover{From: "n2", Pause: 4 * time.Second, Failure: true}},
 		"evicted primary that keeps running": {seen: core.LastPrimary{Node: "n2", Seen: at(97)}, evicted: at(5),
-			want: ipc.Failover{From: "n2", Pause: 95 * time.Second, Failure: true}},
+			want: ipc.Failover{From: "n2", Pause: 85 * time.Second, Failure: true}},
 		"successor that never served": {seen: core.LastPrimary{Node: "n3", Seen: at(90)},
 			want: ipc.Failover{From: "n3", Pause: 10 * time.Second, Failure: true}},
 		"restart during the outage": {preferred: "n1",
@@ -47,7 +47,7 @@ func TestFailoverCauseAndPause(t *testing.T) {
 		m.follow("n1", rec, at(99))
 		m.follow("n1", rec, at(100))
 		m.evicted = c.evicted
-		m.finish(c.seen, at(100), time.UnixMilli(7))
+		m.finish(c.seen, 10*time.Second, at(100), time.UnixMilli(7))
 		if c.want.UnixMilli = 7; m.last != c.want || m.former != "" {
 			t.Errorf("%s: got %+v, want %+v", name, m, c.want)
 		}
