@@ -100,6 +100,7 @@ func (t *Table) Lead() {
 	t.t.Lead(t.since)
 	t.probers, t.lostMembers = nil, nil
 	clear(t.last)
+	clear(t.reports)
 	clear(t.hints)
 	clear(t.stays)
 	clear(t.arrivedAt)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Once an eviction is decided, its victim gets no lease. A node that has renewed since the last
@@ -50,5 +51,21 @@ func TestNoLeaseDuringEviction(t *testing.T) {
 	}
 	if tb.EndEviction(n1); !granted() {
 		t.Fatal("the eviction failed, and it gets no lease any more")
+	}
+}
+
+// A node that has rebooted reports no volumes at first. A leader in its second term must not look
+// them up in the index of its first term.
+func TestNewTermForgetsTheReportIndex(t *testing.T) {
+	tb := NewTable(detect.Default(time.Second), env.NewManual(env.Boot(time.Hour)))
+	tb.Lead()
+	tb.RecordRenewal(Renewal{Node: "n1", Incarnation: 1, Volumes: []ipc.VolumeReport{{UUID: "v"}}}, 1, nil)
+	if tb.Leases()["n1"].Report("v") == nil {
+		t.Fatal("the report is missing")
+	}
+	tb.Lead()
+	tb.RecordRenewal(Renewal{Node: "n1", Incarnation: 2}, 2, nil)
+	if r := tb.Leases()["n1"].Report("v"); r != nil {
+		t.Errorf("a node without volumes has the report %+v", r)
 	}
 }
