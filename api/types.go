@@ -184,7 +184,7 @@ type Volume struct {
 	Members []Replica `json:"members" yaml:"members"`
 	// remaining time of the primary's lease
 	LeaseLeft time.Duration `json:"lease_left_ns,omitempty" yaml:"lease_left_ns,omitempty"`
-	// how long I/O paused at the last change of primary
+	// how long the last promotion took, without the time until the failure was detected
 	Failover time.Duration `json:"failover_ns,omitempty" yaml:"failover_ns,omitempty"`
 	// node that takes over if the primary fails, if any
 	Next string `json:"next,omitempty" yaml:"next,omitempty"`

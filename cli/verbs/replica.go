@@ -177,7 +177,7 @@ func (a *app) replicaCmds() []*cobra.Command {
   BEHIND        how much data the other replicas are missing
   READY-IN      the estimated time until all replicas are in sync
   LEASE         the remaining time of the primary's lease
-  FAILOVER      how long I/O paused when the primary last changed`
+  FAILOVER      how long the last promotion took; clusteradm history has the whole pause`
 
 	var to api.VolumeHandover
 	handover := a.verb("handover NAME", "Move the primary of a volume to another in-sync node",

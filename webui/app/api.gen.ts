@@ -3207,7 +3207,7 @@ export interface Volume {
   members: Replica[] | null;
   /** remaining time of the primary's lease */
   lease_left_ns?: number;
-  /** how long I/O paused at the last change of primary */
+  /** how long the last promotion took, without the time until the failure was detected */
   failover_ns?: number;
   /** node that takes over if the primary fails, if any */
   next?: string;
