@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { BrowserContext, Locator, Page } from "playwright-core";
+import type { Summary } from "../../../webui/app/api.gen";
 import * as ui from "./browser";
 import { originOf, type Suite, until } from "./harness";
 
@@ -22,6 +23,14 @@ export function withProfile(scenario: (page: Page, profile: BrowserContext) => P
 export async function load(page: Page, path: string): Promise<void> {
   await page.goto(originOf("n1") + path);
   await ui.loaded(page);
+}
+
+/** showSummary reloads the page with a stream that has only the summary, with some fields changed. */
+async function showSummary(page: Page, changed: Partial<Summary>): Promise<void> {
+  const summary = await page.evaluate(async () => (await fetch("/v1/summary")).json());
+  const event = { type: "reload", topic: "/v1/summary", stale: changed.stale, document: { ...summary, ...changed } };
+  await page.route(/\/v1\/watch/, (route) => route.fulfill({ body: `data: ${JSON.stringify(event)}\n\n` }));
+  await page.reload();
 }
 
 /** isUncovered reports whether the center of an element is on the screen, with nothing in front of it. */
@@ -81,12 +90,23 @@ export const large: Suite = {
     const iops = page.locator(".stat").filter({ hasText: "IOPS" });
     await load(page, "/");
     await iops.filter({ hasText: /\d/ }).waitFor();
-    const summary = await page.evaluate(async () => (await fetch("/v1/summary")).json());
-    const event = { type: "reload", topic: "/v1/summary", stale: true, document: { ...summary, stale: true } };
-    await page.route(/\/v1\/watch/, (route) => route.fulfill({ body: `data: ${JSON.stringify(event)}\n\n` }));
-    await page.reload();
+    await showSummary(page, { stale: true });
     await page.getByRole("heading", { name: "Failovers and handovers" }).waitFor();
     assert.doesNotMatch(await iops.innerText(), /\d/);
+  }),
+
+  "a stale summary is never shown as healthy": withProfile(async (page) => {
+    await load(page, "/");
+    await showSummary(page, { stale: true });
+    await ui
+      .banner(page)
+      .filter({ hasText: /waiting for a leader|no quorum/ })
+      .waitFor();
+    const healthy = page.getByText(/^(healthy|The cluster is healthy\.)$/);
+    assert.equal(await healthy.count(), 0);
+    await ui.banner(page).filter({ hasText: "no quorum" }).waitFor();
+    assert.equal(await healthy.count(), 0);
+    await ui.checkAccessible(page, "a page without quorum");
   }),
 
   "a reload asks before it drops a token that was not saved": withProfile(async (page) => {

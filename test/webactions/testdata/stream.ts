@@ -56,6 +56,21 @@ await check("a topic that fails or is stale by itself is reported", async () => 
   assert.equal(stream.outdated.value, undefined);
 });
 
+await check("only a summary that stays stale means a loss of quorum", async () => {
+  const staleFor = async (seconds: number) => {
+    await healthy(true);
+    for (let i = 0; i < seconds; i++) await pass(950).then(() => emit({ type: "heartbeat" }));
+    return stream.quorumLost.value;
+  };
+  await visit([]);
+  assert.equal(await staleFor(3), false);
+  await healthy();
+  assert.equal(await staleFor(3), false, "two changes of leader do not add up");
+  assert.equal(await staleFor(2), true);
+  await healthy();
+  assert.equal(stream.quorumLost.value, false);
+});
+
 await check("the data of an earlier visit appears only during an outage, with its age", async () => {
   const topic = "/v1/nodes/n1/drain";
   await visit([topic]);

@@ -4,7 +4,7 @@ import type { Role, WebSession } from "../api.gen";
 import { Store, useStore } from "../store";
 import { changes, get, sendOnce } from "./client";
 import { useSummary } from "./hooks";
-import { isRefusal, outage } from "./stream";
+import { isRefusal, outage, quorumLost } from "./stream";
 
 /** session is the user's session. It is undefined until the node has responded. */
 export const session = new Store<WebSession | undefined>(undefined);
@@ -62,10 +62,11 @@ export function useBlocked(): (role: Role) => string | undefined {
   const user = useSession();
   const down = useStore(outage);
   const stale = useSummary().data?.stale;
+  const lost = useStore(quorumLost);
   return (role) => {
     if (down)
       return `Changes are disabled because node ${user?.node ?? location.hostname} ${isRefusal(down) ? "refuses to send updates" : "does not respond"}.`;
-    if (stale) return "Changes are disabled because the cluster has no quorum.";
+    if (stale) return `Changes are disabled ${lost ? "because the cluster has no quorum" : "until a leader responds"}.`;
     if (user && !hasRole(user, role)) return `This needs the role ${role}, and your role is ${user.role}.`;
     return undefined;
   };

@@ -11,6 +11,8 @@ import { applyEvent, type TopicState } from "./topic";
 const silenceLimit = 4000;
 /** A connection that stays silent for this many ms is replaced. */
 const reconnectAfter = 10_000;
+/** A change of leader takes less than this many ms, so a summary that stays stale for longer means a loss of quorum. */
+const electionLimit = 4000;
 /** This many topics that left the screen are kept, so that a page can show them if the node is gone. */
 const keptTopics = 40;
 /** A node refuses a stream with more topics, or with a longer URL in bytes. */
@@ -47,6 +49,9 @@ export interface Outage {
 /** outage is set while the data on the screen is not being updated. */
 export const outage = new Store<Outage | undefined>(undefined);
 
+/** quorumLost is set while the summary has been stale for longer than a change of leader takes. */
+export const quorumLost = new Store(false);
+
 /** outdated explains why a part of the screen is not current, unless the banner of the whole page does. */
 export const outdated = new Store<string | undefined>(undefined);
 
@@ -61,6 +66,7 @@ let resume = { query: "", id: "" };
 let lastEvent = Date.now();
 let refusal: APIError | undefined;
 let timer: number | undefined;
+let staleSince: number | undefined;
 
 /** topicState returns the state of a topic. It changes only while the topic is watched. */
 export function topicState(url: string): Store<TopicState> {
@@ -230,6 +236,13 @@ function receive(event: WatchEvent): void {
   if (!error) outage.set(undefined);
   else if (outage.value?.error !== error) outage.set({ since: time ? Date.parse(time) : lastEvent, error });
   reportOutdated();
+  reportQuorum();
+}
+
+/** reportQuorum updates quorumLost from the time for which the summary has been stale. */
+function reportQuorum(): void {
+  staleSince = topics.get(summaryTopic)?.state.value.stale ? (staleSince ?? Date.now()) : undefined;
+  quorumLost.set(staleSince !== undefined && Date.now() - staleSince >= electionLimit);
 }
 
 let lastCheck = Date.now();
@@ -249,3 +262,4 @@ function checkSilence(): void {
 }
 
 setInterval(checkSilence, 250);
+setInterval(reportQuorum, 250);

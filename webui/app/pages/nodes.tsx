@@ -10,8 +10,10 @@ import { Loaded } from "../components/result";
 import { Badge, Meter, None, Tags, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useGet, useList, useLive, useSummary } from "../data/hooks";
+import { quorumLost } from "../data/stream";
 import { bytes, count, duration, plural, sentence } from "../format";
 import { href } from "../router";
+import { useStore } from "../store";
 import { NodeBadge, Topology } from "../topology/diagram";
 import { DiskSpace, IfItFails, NodePage, nodeActions, useImpact } from "./node";
 
@@ -76,11 +78,10 @@ function NodeTable({ nodes }: { nodes: Node[] }) {
 
 function QuorumCard({ summary: { quorum: q, stale } }: { summary: Summary }) {
   const unknown = stale && <Unknown reason="The cluster has no quorum." />;
+  const lost = useStore(quorumLost);
+  const state = lost ? "no-quorum" : q.quorate && !stale ? "ok" : "unknown";
   return (
-    <Card
-      title="Quorum"
-      actions={<Badge state={q.quorate ? "ok" : "no-quorum"} label={q.quorate ? "quorate" : undefined} />}
-    >
+    <Card title="Quorum" actions={<Badge state={state} label={state === "ok" ? "quorate" : undefined} />}>
       <Facts
         items={[
           ["Leader", q.leader || <None />],
@@ -186,6 +187,7 @@ function ForcedQuorum() {
 
 function NodeList() {
   const summary = useSummary().data;
+  const lost = useStore(quorumLost);
   const nodes = useList<Node>("/v1/nodes", {
     fields: "name,state,incarnation,vote,roles,portals,space,labels,stopped,drained,standby,old_workers",
   });
@@ -195,7 +197,7 @@ function NodeList() {
       description="The machines that run clusterd and are members of the cluster."
       actions={<ActionButton primary icon="plus" action={actions.addNode()} />}
     >
-      {summary?.stale && <ForcedQuorum />}
+      {lost && <ForcedQuorum />}
       {nodes.data?.total === 1 && (
         <Notice tone="info" title="The cluster has only one node, so it cannot survive a failure.">
           Install Blockhouse on two more machines. Then choose Add node, which shows the command to run on each.

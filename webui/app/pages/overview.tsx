@@ -8,7 +8,7 @@ import { Loaded } from "../components/result";
 import { None, Time, type Tone, Unknown } from "../components/status";
 import { useCurrent, useGet, useMeasured, useSummary } from "../data/hooks";
 import { groupProblems } from "../data/problems";
-import { outage } from "../data/stream";
+import { outage, quorumLost } from "../data/stream";
 import { withQuery } from "../data/topic";
 import { bytes, count, latency, plural } from "../format";
 import { href } from "../router";
@@ -21,7 +21,11 @@ const shownProblems = 4;
 
 function Problems({ summary }: { summary: Summary }) {
   const down = useStore(outage);
+  const lost = useStore(quorumLost);
   const { total } = summary.problem_count;
+  if (summary.stale && (!lost || total === 0)) {
+    return <Notice tone="unknown">The health of the cluster is unknown until a leader responds.</Notice>;
+  }
   const others = [
     summary.advice_count > 0 && plural(summary.advice_count, "recommendation"),
     summary.acknowledged_count > 0 && plural(summary.acknowledged_count, "acknowledged problem"),
@@ -185,15 +189,14 @@ function FirstSteps() {
 /** OverviewPage is the first page. */
 export function OverviewPage() {
   const history = useHistory({});
+  const lost = useStore(quorumLost);
   return (
     <Page title="Overview">
       <Loaded result={useSummary()}>
         {(summary) => (
           <>
             <Problems summary={summary} />
-            {summary.stale && (
-              <Notice tone="bad">A node without quorum stops its services, and soon afterward its I/O.</Notice>
-            )}
+            {lost && <Notice tone="bad">A node without quorum stops its services, and soon afterward its I/O.</Notice>}
             {summary.volumes.total === 0 && <FirstSteps />}
             <div class="stats six">
               <Inventory summary={summary} />

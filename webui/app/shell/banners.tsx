@@ -5,7 +5,7 @@ import type { WebSession } from "../api.gen";
 import { Notice } from "../components/layout";
 import { useSummary } from "../data/hooks";
 import { refreshSession, useSession } from "../data/session";
-import { isRefusal, outage } from "../data/stream";
+import { isRefusal, outage, quorumLost } from "../data/stream";
 import { dateTime, sentence } from "../format";
 import { useLocation } from "../router";
 import { useStore } from "../store";
@@ -26,10 +26,11 @@ function OtherNodes({ session }: { session: WebSession | undefined }) {
   );
 }
 
-/** Banners shows the banner for a node that does not respond or has no quorum. */
+/** Banners shows the banner for a node that does not respond, waits for a leader or has no quorum. */
 export function Banners() {
   const session = useSession();
   const down = useStore(outage);
+  const lost = useStore(quorumLost);
   const { data: summary, time } = useSummary();
   const node = session?.node ?? location.hostname;
 
@@ -53,13 +54,19 @@ export function Banners() {
         <OtherNodes session={session} />
       </Notice>
     );
+  } else if (summary?.stale && !lost) {
+    banner = (
+      <Notice tone="info" title={`Node ${node} is waiting for a leader.`}>
+        A change of leader takes a few seconds. Until a leader responds, this page is stale and changes are disabled.
+      </Notice>
+    );
   } else if (summary?.stale) {
     banner = (
       <Notice tone="bad" title={`Node ${node} has no quorum.`}>
         <p>
           This page is stale. It shows what {node} knows as of {dateTime(staleSince.current ?? Date.now())}, at Raft
-          index {summary.index}. This node serves no I/O, and changes are disabled, until it can reach a majority of the
-          voters.
+          index {summary.index}. Changes are disabled until the node can reach a majority of the voters. The node stops
+          serving I/O at the latest when its lease and the grace period <code>lease.t_orphan</code> have expired.
         </p>
         <p>Another node can show current data only if that node is running and has quorum.</p>
         <OtherNodes session={session} />

@@ -1,6 +1,6 @@
 // The bar above each page, with the cluster's health, the search and the user's menu.
 
-import type { Quorum } from "../api.gen";
+import type { Quorum, Summary } from "../api.gen";
 import { Menu } from "../components/dialog";
 import { Icon } from "../components/icon";
 import { Badge } from "../components/status";
@@ -8,7 +8,7 @@ import { toast } from "../components/toast";
 import { sendOnce, toAPIError } from "../data/client";
 import { useSummary } from "../data/hooks";
 import { useSession } from "../data/session";
-import { outage } from "../data/stream";
+import { outage, quorumLost } from "../data/stream";
 import { plural, sentence } from "../format";
 import { useStore } from "../store";
 import { setTheme } from "../theme";
@@ -27,6 +27,13 @@ function votes(quorum: Quorum): string {
   return `${quorum.online?.length ?? 0} of ${plural(quorum.voters?.length ?? 0, "voter")} online`;
 }
 
+/** Health shows the cluster's health. A summary from a change of leader can be both stale and healthy. */
+function Health({ summary: { stale, health } }: { summary: Summary }) {
+  const lost = useStore(quorumLost);
+  if (stale) return <Badge state={lost ? "no-quorum" : "unknown"} />;
+  return <Badge state={health} label={health === "ok" ? "healthy" : undefined} />;
+}
+
 /** TopBar is the bar above each page. */
 export function TopBar() {
   const summary = useSummary().data;
@@ -36,11 +43,7 @@ export function TopBar() {
     <header class="topbar">
       <div class="topbar-cluster">
         <strong>{summary?.cluster ?? session?.cluster}</strong>
-        {down ? (
-          <Badge state="unknown" />
-        ) : (
-          summary && <Badge state={summary.health} label={summary.health === "ok" ? "healthy" : undefined} />
-        )}
+        {down ? <Badge state="unknown" /> : summary && <Health summary={summary} />}
         {summary && !summary.stale && !down && <span class="muted small">{votes(summary.quorum)}</span>}
       </div>
       <Search />

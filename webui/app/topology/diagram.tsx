@@ -193,7 +193,11 @@ export function Topology({ volume }: { volume?: Volume }) {
       <Loaded result={nodes}>
         {({ items }) =>
           volume ? (
-            <Diagram nodes={items.filter((n) => pathNodes(volume, items).includes(n.name))} volumes={[volume]} total={1} />
+            <Diagram
+              nodes={items.filter((n) => pathNodes(volume, items).includes(n.name))}
+              volumes={[volume]}
+              total={1}
+            />
           ) : (
             <Loaded result={volumes}>
               {(rows) => <Diagram nodes={items} volumes={rows.items} total={rows.total} />}
