@@ -32,7 +32,7 @@ export function confirmFence(fence: Pick<api.Fence, "node" | "epoch">): Action {
   });
 }
 
-/** fenceNode evicts a running node and fences it. cost says in one sentence what the loss of the node costs. */
+/** fenceNode evicts a running node and fences it. cost says what the loss of the node costs. */
 export function fenceNode(node: Pick<api.Node, "name" | "incarnation">, cost = ""): Action {
   return define({
     title: `Fence node ${node.name}`,

@@ -11,8 +11,9 @@ import { useList, useSummary } from "../data/hooks";
 import { outage } from "../data/stream";
 import { sentence } from "../format";
 import { useStore } from "../store";
+import { costOf } from "../topology/cost";
 import { NodeBadge } from "../topology/diagram";
-import { costOf, useImpact } from "./node";
+import { useImpact } from "./node";
 import { combine, Detail, LinkTo, menuColumn, ResultTable } from "./parts";
 
 const tabs = [

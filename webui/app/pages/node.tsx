@@ -1,7 +1,7 @@
 // One node: its state, whether it can be stopped, its portals, its volumes and its performance.
 
 import * as actions from "../actions";
-import type { Node, NodeCapacity, NodeDrain, Obstacle, Portal, Volume } from "../api.gen";
+import type { Node, NodeCapacity, NodeDrain, Obstacle, Portal, Service, Volume } from "../api.gen";
 import { Forecast, Performance, RateStats, useHistory } from "../charts/performance";
 import { ActionButton, ActionMenu, type MenuEntry } from "../components/action";
 import { Icon } from "../components/icon";
@@ -12,11 +12,12 @@ import { type Column, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { outage } from "../data/stream";
 import { anyOf } from "../data/topic";
-import { bytes, count, duration, isSet, plural, sentence } from "../format";
+import { bytes, count, duration, isSet, sentence } from "../format";
 import { href, navigate } from "../router";
 import { useStore } from "../store";
+import { costOf, type NodeImpact, servicesOn } from "../topology/cost";
 import { NodeBadge } from "../topology/diagram";
-import { type Impact, impactOf } from "../topology/model";
+import { impactOf } from "../topology/model";
 import { ObjectProblems } from "./problems";
 import { VolumeTable } from "./volumes";
 
@@ -25,7 +26,7 @@ const isStorage = (n: Node) => !!n.roles?.includes("storage");
 const notReported = <Unknown reason="The node has not reported this value to the leader." />;
 
 /** nodeActions returns the less common actions of a node. */
-export function nodeActions(n: Node, impact: Impact | undefined): MenuEntry[] {
+export function nodeActions(n: Node, impact: NodeImpact | undefined): MenuEntry[] {
   const leave = () => location.pathname === href("nodes", n.name) && navigate("/nodes", true);
   return [
     isStorage(n) && actions.evacuateNode(n),
@@ -41,28 +42,17 @@ export function nodeActions(n: Node, impact: Impact | undefined): MenuEntry[] {
 }
 
 /** useImpact returns a function that returns what the loss of a node would cost, or undefined if that is unknown. */
-export function useImpact(): (node: Node) => Impact | undefined {
+export function useImpact(): (node: Node) => NodeImpact | undefined {
   const summary = useSummary().data;
   const volumes = useList<Volume>("/v1/volumes", { fields: "primary,isr,lv,health" }).data?.items;
-  return (node) => (summary && !summary.stale && volumes ? impactOf(node, summary.quorum, volumes) : undefined);
-}
-
-/** costOf describes the worst consequence of the loss of a node. */
-export function costOf({ quorum, down, shared, single }: Impact): { tone: "ok" | "warn" | "bad"; text: string } {
-  if (quorum) return { tone: "bad", text: "The cluster loses quorum and stops." };
-  if (down > 0) return { tone: "bad", text: `${plural(down, "volume goes", "volumes go")} down.` };
-  if (shared > 0)
-    return {
-      tone: "warn",
-      text: `${plural(shared, "volume on shared disks is", "volumes on shared disks are")} down until the node is reset.`,
-    };
-  if (single > 0) return { tone: "warn", text: `${plural(single, "volume is", "volumes are")} left with one replica.` };
-  return { tone: "ok", text: "All volumes stay available." };
+  const services = useList<Service>("/v1/services", { fields: "name,node,state" }).data?.items;
+  if (!summary || summary.stale || !volumes || !services) return () => undefined;
+  return (node) => ({ ...impactOf(node, summary.quorum, volumes), services: servicesOn(node, services) });
 }
 
 /** IfItFails says what the loss of a node would cost. */
-export function IfItFails({ node, impact }: { node: Node; impact: Impact | undefined }) {
-  if (!impact) return <Unknown reason="The volumes are loading, or the cluster has no quorum." />;
+export function IfItFails({ node, impact }: { node: Node; impact: NodeImpact | undefined }) {
+  if (!impact) return <Unknown reason="The volumes or services are loading, or the cluster has no quorum." />;
   if (!isRunning(node)) return <None text="It is not an active member." />;
   const { tone, text } = costOf(impact);
   return (
@@ -186,7 +176,7 @@ function Portals({ node }: { node: Node }) {
   );
 }
 
-function Details({ node: n, impact }: { node: Node; impact: Impact | undefined }) {
+function Details({ node: n, impact }: { node: Node; impact: NodeImpact | undefined }) {
   const workers = Object.values(n.workers ?? {}).map((w) => (
     <div key={w.kind}>
       {w.kind} <Badge state={w.state} /> {w.error}
