@@ -194,7 +194,7 @@ const dailyWork: Suite = {
     ]);
     await download.saveAs(token);
     await request({ kind: "attach", token, volume: "web1-data", iops: 10 });
-    await page.getByText("Host web1 is logged in through 3 paths").waitFor();
+    await page.getByText("Host web1 is logged in through 2 paths").waitFor();
   },
 
   async "a volume in use cannot be deleted"() {

@@ -12,6 +12,8 @@ export const realHost: Suite = {
     await ui.open(page, "/hosts/new-disk");
     await ui.field(page, "Host").fill("web1");
     await ui.field(page, "Size").fill("64M");
+    await page.getByText("More options").click();
+    await ui.field(page, "Replicas").selectOption("3");
     await ui.press(ui.button(page, "Create disk"));
     await page.getByText("Waiting for web1").waitFor();
     const [download] = await Promise.all([

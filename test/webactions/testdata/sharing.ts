@@ -4,6 +4,7 @@ import { check, replies, requests } from "./node";
 
 import assert from "node:assert/strict";
 import * as a from "../../../webui/app/actions";
+import { countStorageNodes } from "../../../webui/app/actions/fields";
 import { send } from "../../../webui/app/data/client";
 
 const filled = (action: a.Action, values: a.Values) => ({ ...a.initialValues(action), ...values });
@@ -85,6 +86,18 @@ await check("a default without redundancy is never hidden", () => {
       assert.equal(replicas?.advanced, replicas?.initial !== "1", `${action.title} with ${storageNodes} nodes`);
     }
   }
+});
+
+await check("every form has the same default number of replicas, even while a node is away", () => {
+  const defaults = (...states: string[]) => {
+    const storageNodes = countStorageNodes(states.map((state) => ({ state, roles: ["storage"] })) as never);
+    const forms = [a.createVolume(storageNodes), a.createDatabase(storageNodes), a.giveDisk("token", { hosts: [], storageNodes })];
+    return forms.map((form) => /--replicas (\d)/.exec(a.commandLine(form, a.initialValues(form)))?.[1]).join();
+  };
+  assert.equal(defaults("online", "online", "online"), "2,2,2");
+  assert.equal(defaults("online", "online", "joining"), "2,2,2");
+  assert.equal(defaults("online", "fenced"), "2,2,2");
+  assert.equal(defaults("online", "left"), "1,1,1");
 });
 
 await check("the wizard leaves a volume to the host whose token names it", () => {

@@ -55,13 +55,21 @@ export const sizeField: Field = {
   check: checkSize,
 };
 
+/** defaultReplicas is the default of every form, and of clusteradm fs create, unless there are fewer storage nodes. */
+export const defaultReplicas = 2;
+
+/** countStorageNodes counts the members with the storage role, including those that are away or drained. */
+export function countStorageNodes(nodes: Pick<Node, "roles" | "state">[]): number {
+  return nodes.filter((n) => n.roles?.includes("storage") && n.state !== "left").length;
+}
+
 /** replicasField returns the field for the replicas of a new volume, for this many storage nodes. */
-export function replicasField(storageNodes = 2): Field {
+export function replicasField(storageNodes = defaultReplicas): Field {
   return {
     name: "replicas",
     label: "Replicas",
     kind: "select",
-    initial: String(Math.max(1, Math.min(3, storageNodes))),
+    initial: String(Math.max(1, Math.min(defaultReplicas, storageNodes))),
     options: [
       { value: "1", label: "1 (no redundancy)" },
       { value: "2", label: "2 (survives the loss of one replica)" },

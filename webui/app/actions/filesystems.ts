@@ -44,7 +44,12 @@ export function createFilesystem(): Action {
         source: nodesWith("host"),
         help: "All of these nodes mount the filesystem unless you select some.",
       },
-      { ...replicas, advanced: true, initial: "", options: [automatic, ...(replicas.options ?? [])] },
+      {
+        ...replicas,
+        advanced: true,
+        initial: "",
+        options: [{ ...automatic, label: "Automatic (2, or 1 with one storage node)" }, ...(replicas.options ?? [])],
+      },
       { name: "options", label: "Mount options", kind: "text", advanced: true, initial: "noatime" },
     ],
     steps: (v) => ({

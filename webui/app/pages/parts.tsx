@@ -1,10 +1,13 @@
 // Small parts that the pages share.
 
 import type { ComponentChildren } from "preact";
+import { countStorageNodes, defaultReplicas } from "../actions/fields";
+import type { Node } from "../api.gen";
 import { ActionMenu, type MenuEntry } from "../components/action";
 import { Loaded } from "../components/result";
 import { None } from "../components/status";
 import { type Column, Table } from "../components/table";
+import { useList } from "../data/hooks";
 import type { Result } from "../data/topic";
 import { href } from "../router";
 
@@ -58,4 +61,13 @@ export function combine<T extends unknown[]>(...results: { [K in keyof T]: Resul
   const failed = results.find((r) => r.error);
   const data = results.every((r) => r.data !== undefined) ? (results.map((r) => r.data) as T) : undefined;
   return { data, error: failed?.error, time: failed?.time };
+}
+
+/**
+ * useStorageNodes returns the number of storage nodes for the default of a form, or undefined while
+ * the nodes are loading. If the nodes cannot be read, the number selects the usual default.
+ */
+export function useStorageNodes(): number | undefined {
+  const { data, error } = useList<Node>("/v1/nodes", { fields: "name,roles,state" });
+  return data ? countStorageNodes(data.items) : error && defaultReplicas;
 }

@@ -12,7 +12,7 @@ import { type Column, ListTable, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { sentence } from "../format";
 import { href, navigate } from "../router";
-import { Detail, Links, LinkTo, menuColumn, ResultTable } from "./parts";
+import { Detail, Links, LinkTo, menuColumn, ResultTable, useStorageNodes } from "./parts";
 
 const tones: Record<string, Tone> = { started: "ok", starting: "busy", stopping: "busy", disabled: "off" };
 
@@ -222,14 +222,14 @@ function ServicePage({ name }: { name: string }) {
 function ServiceList() {
   const lock = useLive<ServiceLock>("/v1/service-lock").data;
   const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state" }).data?.items ?? [];
-  const online = (role: string) =>
-    nodes.filter((n) => n.state === "online" && n.roles?.includes(role)).map((n) => n.name);
+  const hosts = nodes.filter((n) => n.state === "online" && n.roles?.includes("host")).map((n) => n.name);
   const total = useSummary().data?.services.total;
   const open: Done = (_, values) => navigate(href("services", values.name.trim()));
-  const database = act.createDatabase(online("storage").length || undefined);
+  const storageNodes = useStorageNodes();
+  const database = storageNodes === undefined ? undefined : act.createDatabase(storageNodes);
   const actions = (
     <>
-      <ActionButton primary icon="plus" action={database} onDone={open} />
+      {database && <ActionButton primary icon="plus" action={database} onDone={open} />}
       <ActionButton action={act.createService()} onDone={open} />
       <ActionMenu of="all services" entries={() => [act.lockServices(!lock?.locked)]} />
     </>
@@ -261,14 +261,14 @@ function ServiceList() {
             <Empty
               icon="service"
               title="There are no services yet"
-              action={<ActionButton action={database} onDone={open} />}
+              action={database && <ActionButton action={database} onDone={open} />}
             >
               The cluster can keep MariaDB, MySQL or any systemd unit running when a node fails.
             </Empty>
           }
         />
       </Card>
-      {!!total && online("host").length > 0 && <Plan nodes={online("host")} />}
+      {!!total && hosts.length > 0 && <Plan nodes={hosts} />}
     </Page>
   );
 }

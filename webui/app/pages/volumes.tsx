@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import * as actions from "../actions";
-import type { DeletedVolume, Disk, List, Node, Volume, VolumeRates } from "../api.gen";
+import type { DeletedVolume, Disk, List, Volume, VolumeRates } from "../api.gen";
 import { Measured } from "../charts/performance";
 import { total } from "../charts/series";
 import { ActionButton, ActionForm, ActionMenu } from "../components/action";
@@ -16,6 +16,7 @@ import { anyOf, fitting, withQuery } from "../data/topic";
 import { bytes, compact, latency, plural, sentence } from "../format";
 import { href, navigate, useParam } from "../router";
 import { replicaState } from "../topology/diagram";
+import { useStorageNodes } from "./parts";
 import { VolumeBadge, VolumePage, volumeActions } from "./volume";
 
 function Replicas({ volume }: { volume: Volume }) {
@@ -136,7 +137,7 @@ const views: [string, string][] = [
 function VolumeList() {
   const [view] = useParam("view", "all");
   const none = useSummary().data?.volumes.total === 0;
-  const nodes = useList<Node>("/v1/nodes", { q: "roles=storage state=online", fields: "name" }).data?.total;
+  const nodes = useStorageNodes();
   const create = actions.createVolume(nodes);
   // The two lists have different fields, so the filter and the order do not carry over.
   const tools = (
@@ -172,7 +173,7 @@ function VolumeList() {
             <Icon name="host" />
             Disk for a host
           </a>
-          {!none && <ActionButton primary icon="plus" action={create} />}
+          {!none && nodes !== undefined && <ActionButton primary icon="plus" action={create} />}
         </>
       }
     >

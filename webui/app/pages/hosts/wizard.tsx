@@ -2,6 +2,7 @@
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { type DiskContext, type DiskMethod, diskVolume, giveDisk, type Outcome, type Values } from "../../actions";
+import { countStorageNodes } from "../../actions/fields";
 import type { Disk, Host, Node, RefusedLogin, Service, Session, Volume } from "../../api.gen";
 import { ActionForm } from "../../components/action";
 import { Command } from "../../components/command";
@@ -106,7 +107,7 @@ export function DiskWizard() {
   const params = useLocation().searchParams;
   const lists = combine(
     useList<Host>("/v1/hosts"),
-    useList<Node>("/v1/nodes", { fields: "name,roles,state,drained" }),
+    useList<Node>("/v1/nodes", { fields: "name,roles,state" }),
     useList<Volume>("/v1/volumes", { fields: "uuid,luns" }),
     useList<Disk>("/v1/disks", { fields: "target" }),
     useList<Service>("/v1/services", { fields: "resources" }),
@@ -145,9 +146,7 @@ export function DiskWizard() {
                   volumes: volumes.items,
                   disks: disks.items,
                   services: services.items,
-                  storageNodes: nodes.items.filter(
-                    (n) => n.roles?.includes("storage") && n.state === "online" && !n.drained,
-                  ).length,
+                  storageNodes: countStorageNodes(nodes.items),
                   volume: params.get("volume") ?? undefined,
                   host: params.get("host") ?? undefined,
                   initiator: params.get("initiator") ?? undefined,
