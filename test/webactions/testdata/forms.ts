@@ -125,3 +125,6 @@ assert.deepEqual(
   [undefined, "n2"],
 );
 assert.deepEqual(a.visibleFields(handover, { to: "n2" }), [handover.fields[0]]);
+
+// An unmount is permanent, and its dialog says so.
+assert.match(a.unmountFilesystem({ name: "shared" }, "n1").description, /n1 leaves .* host list.* after a reboot/);

@@ -113,7 +113,10 @@ export function unmountFilesystem(fs: Named, node: string): Action {
   return define({
     title: `Unmount filesystem ${fs.name} on ${node}`,
     label: "Unmount",
-    description: "The unmount is never forced, so stop the processes that use the filesystem first.",
+    description:
+      `Node ${node} leaves the filesystem's host list, so it will not mount the filesystem after a reboot. ` +
+      'To add the node again, choose "Mount on a node". ' +
+      "The unmount is never forced, so stop the processes that use the filesystem first.",
     role: "admin",
     danger: true,
     steps: () => ({
