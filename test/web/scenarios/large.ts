@@ -109,6 +109,14 @@ export const large: Suite = {
     await ui.checkAccessible(page, "a page without quorum");
   }),
 
+  "the overview and the navigation count the services that start or stop": withProfile(async (page) => {
+    await load(page, "/");
+    await showSummary(page, { services: { total: 7, by_state: { started: 4, starting: 1, stopping: 2 } } });
+    await page.getByText("1 service is starting, and 2 services are stopping.").waitFor();
+    await page.getByRole("link", { name: "Services", exact: true }).filter({ hasText: "3" }).waitFor();
+    await ui.checkAccessible(page, "the overview with busy services");
+  }),
+
   "a reload asks before it drops a token that was not saved": withProfile(async (page) => {
     await page.route(/\/v1\/(volumes|hosts)$/, (route) => route.fulfill({ json: {} }));
     await load(page, "/hosts/new-disk");

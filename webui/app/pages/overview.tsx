@@ -58,6 +58,23 @@ function Problems({ summary }: { summary: Summary }) {
   );
 }
 
+/** BusyServices counts the services that are starting or stopping. A service that moves does both in turn. */
+function BusyServices({ services }: { services: Count }) {
+  const counts = ["starting", "stopping"].flatMap((state) => {
+    const n = services.by_state?.[state];
+    return n ? `${plural(n, "service is", "services are")} ${state}` : [];
+  });
+  if (counts.length === 0) return null;
+  return (
+    <Notice tone="busy">
+      <p>
+        <strong>{counts.join(", and ")}.</strong> Clients cannot use a service until it has started.{" "}
+        <a href="/services">See the services</a>
+      </p>
+    </Notice>
+  );
+}
+
 /** exceptions describes the objects that are not in the good state. */
 function exceptions(objects: Count, good: string, bad: string): { note: string; tone?: Tone } {
   const states = Object.entries(objects.by_state ?? {}).filter(([state]) => state !== good);
@@ -196,6 +213,7 @@ export function OverviewPage() {
         {(summary) => (
           <>
             <Problems summary={summary} />
+            {!summary.stale && <BusyServices services={summary.services} />}
             {lost && <Notice tone="bad">A node without quorum stops its services, and soon afterward its I/O.</Notice>}
             {summary.volumes.total === 0 && <FirstSteps />}
             <div class="stats six">

@@ -24,7 +24,10 @@ function attention(path: string, s: Summary): [all: number, down: number] {
     case "nodes":
       return [sum(s.nodes, "suspect", "lost", "fenced"), sum(s.nodes, "lost")];
     case "services":
-      return [sum(s.services, "failed", "stuck", "lost"), sum(s.services, "failed", "stuck", "lost")];
+      return [
+        sum(s.services, "failed", "stuck", "lost", "starting", "stopping"),
+        sum(s.services, "failed", "stuck", "lost"),
+      ];
     case "fencing":
       return [s.fences, s.fences];
     default:
