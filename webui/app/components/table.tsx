@@ -175,11 +175,13 @@ interface TableProps<T> extends CommonProps<T> {
   rows: T[];
   /** searchText adds a filter, which looks for each of its words in the returned text. */
   searchText?(row: T): string;
+  /** hint is the placeholder of the filter. */
+  hint?: string;
 }
 
 /** Table shows rows that the page already has, and sorts, filters and pages them in the browser. */
 export function Table<T>(props: TableProps<T>) {
-  const { label, rows, searchText, tools, empty = noItems, pageSize = 50 } = props;
+  const { label, rows, searchText, hint, tools, empty = noItems, pageSize = 50 } = props;
   const [sort, setSort] = useState(props.sort);
   const [filter, setFilter] = useState("");
   const [wanted, setPage] = useState(0);
@@ -198,7 +200,7 @@ export function Table<T>(props: TableProps<T>) {
   return (
     <>
       {searchText && (rows.length > 0 || filter || tools) ? (
-        <Toolbar label={label} filter={filter} onFilter={restarting(setFilter)}>
+        <Toolbar label={label} hint={hint} filter={filter} onFilter={restarting(setFilter)}>
           {tools}
         </Toolbar>
       ) : (

@@ -112,6 +112,7 @@ function Events() {
               sort="-number"
               rowKey={eventKey}
               searchText={(e) => `${e.node} ${e.kind} ${e.text}`}
+              hint="Filter by words, such as n1 service"
               tools={tools}
               empty={
                 <Empty
@@ -193,7 +194,7 @@ export function EventsPage({ path: [tab] }: { path: string[] }) {
   const description =
     tab === "audit"
       ? "Every request that changes something or returns a secret, including denied requests. Secrets are masked."
-      : "The latest events of all nodes. Each node keeps 1,000 events until it restarts.";
+      : "The latest events of all nodes. Each node keeps 1,000 events in memory. A restart of clusterd loses them, except those of the storage worker, so the list can have gaps.";
   return (
     <Page title="Events and audit" description={description} tabs={tabs}>
       <Card flush>{tab === "audit" ? <Audit /> : <Events />}</Card>
