@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import * as a from "../../../webui/app/actions";
-import { parseSize, sizeText } from "../../../webui/app/actions/parse";
+import { checkSize, parseSize, sizeText } from "../../../webui/app/actions/parse";
 
 function invalidFields(action: a.Action, values: a.Values): string[] {
   return Object.keys(a.validate(action, { ...a.initialValues(action), ...values }));
@@ -12,6 +12,8 @@ assert.deepEqual(invalidFields(a.createVolume(), { name: " " }), ["name", "size"
 for (const size of ["10", "10GB", "1,5G", "-1G", "0G", "0.0001K", "1e3G", "8P", "G", "1.G"]) {
   assert.deepEqual(invalidFields(a.createVolume(), { name: "v", size }), ["size"], size);
 }
+const sizeFaults = { "0": /zero/, "0.0G": /zero/, "-5G": /negative/, "8P": /too large/, "99999999999T": /too large/, "10GB": /binary unit/, "0.0001K": /fractions/ };
+for (const [size, message] of Object.entries(sizeFaults)) assert.match(checkSize(size) ?? "", message, size);
 for (const bytes of [512, 1024, 4608, 3 * 2 ** 29, 2 ** 40 + 512, 2 ** 50]) assert.equal(parseSize(sizeText(bytes)), bytes);
 for (const initiator of ["web1", "ALL", "192.0.2", "192.0.2.256", "192.0.2.01", "192.0.2.1/33", "192.0.2.1/", "::1::", "fe80::1%eth0", ","]) {
   assert.deepEqual(invalidFields(a.allowInitiator({ target: "t" }), { initiator }), ["initiator"], initiator);

@@ -1,12 +1,19 @@
 // Parsers for the texts of fields. They accept a subset of what clusteradm accepts, and give the
 // same values. A parser returns 0 for an invalid text, and its check function explains the fault.
 
+const sizeSyntax = /^(\d+)(?:\.(\d{1,16}))? ?([KMGTP])(?:iB?)?$/i;
+
+/** unitBits returns the power of two that a unit stands for. */
+function unitBits(unit: string): number {
+  return 10 * ("KMGTP".indexOf(unit.toUpperCase()) + 1);
+}
+
 /** parseSize returns the bytes in a size with a binary unit, such as 100G or 1.5 TiB. */
 export function parseSize(text: string): number {
-  const m = /^(\d{1,16})(?:\.(\d{1,16}))? ?([KMGTP])(?:iB?)?$/i.exec(text);
+  const m = sizeSyntax.exec(text);
   if (!m) return 0;
   const fraction = m[2] ?? "";
-  const scaled = BigInt(m[1] + fraction) << BigInt(10 * ("KMGTP".indexOf(m[3].toUpperCase()) + 1));
+  const scaled = BigInt(m[1] + fraction) << BigInt(unitBits(m[3]));
   const divisor = BigInt(10) ** BigInt(fraction.length);
   const bytes = Number(scaled / divisor);
   return scaled % divisor === BigInt(0) && Number.isSafeInteger(bytes) ? bytes : 0;
@@ -15,6 +22,12 @@ export function parseSize(text: string): number {
 /** checkSize returns what is wrong with a size. */
 export function checkSize(text: string): string | undefined {
   if (parseSize(text) > 0) return undefined;
+  const number = Number.parseFloat(text);
+  if (number === 0) return "The size must be greater than zero.";
+  if (number < 0) return "The size must not be negative.";
+  const unit = sizeSyntax.exec(text)?.[3];
+  if (unit && number * 2 ** unitBits(unit) > Number.MAX_SAFE_INTEGER)
+    return "The size is too large. It must be less than 8 PiB.";
   return "Enter a size with a binary unit, such as 500M, 100 GiB or 1.5T. Decimal units (MB, GB) and fractions of a byte are not allowed.";
 }
 
