@@ -126,8 +126,29 @@ const remedies: Record<string, ((s: Service) => act.Action) | undefined> = {
   unlock: () => act.lockServices(false),
 };
 
+/** Connect shows the client commands for a database that has a node. */
+function Connect({ service: s }: { service: Service }) {
+  const database = s.resources?.find((r) => r.type === "mariadb" || r.type === "mysql");
+  if (!database || !s.node) return null;
+  const [address] = addressesOf(s);
+  const port = database.params?.port ?? "3306";
+  return (
+    <Card title="Connect">
+      <Command
+        label={`Log in as root on ${s.node} to create accounts`}
+        text={`${database.type} -S ${act.quote(`/run/mysqld/${s.name}.sock`)}`}
+      />
+      {address && (
+        <Command
+          label="Connect from a client with one of those accounts"
+          text={[database.type, "-h", address, "-P", port, "-u", "USER", "-p"].map(act.quote).join(" ")}
+        />
+      )}
+    </Card>
+  );
+}
+
 function ServiceDetails({ service: s }: { service: Service }) {
-  const database = s.resources?.find((r) => r.type === "mariadb" || r.type === "mysql")?.type;
   const { policy = {} } = s;
   const remedy = remedies[s.waits_for ?? ""];
   return (
@@ -177,14 +198,7 @@ function ServiceDetails({ service: s }: { service: Service }) {
       <Card flush title="Resources in start order">
         <Table label="Resources" rows={s.resources ?? []} columns={resourceColumns} rowKey={(r) => r.name} />
       </Card>
-      {database && s.node && (
-        <Card title="Connect">
-          <Command
-            label={`Log in as root on ${s.node} to create accounts`}
-            text={`${database} -S ${act.quote(`/run/mysqld/${s.name}.sock`)}`}
-          />
-        </Card>
-      )}
+      <Connect service={s} />
       {!!s.failures?.length && (
         <Card title="Recent failures">
           {s.failures.toReversed().map((text) => (
