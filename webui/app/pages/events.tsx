@@ -9,6 +9,7 @@ import { Loaded } from "../components/result";
 import { Badge, Time, type Tone } from "../components/status";
 import { type Column, ListTable, Table } from "../components/table";
 import { toast } from "../components/toast";
+import { describeRequest } from "../data/audit";
 import { get, toAPIError } from "../data/client";
 import { eventKey, mergeEvents } from "../data/events";
 import { type Result, withQuery } from "../data/topic";
@@ -134,6 +135,28 @@ function caller(e: AuditEntry) {
   return <span class="nowrap">{e.kind === "root" ? `root on ${e.name}` : `${e.kind} ${e.name}`}</span>;
 }
 
+/** AuditRequest shows a request in words if it has a description, and always as it was recorded. */
+function AuditRequest({ entry }: { entry: AuditEntry }) {
+  const words = describeRequest(entry);
+  const line = `${entry.method} ${entry.path}`;
+  const body = entry.request && <code class="optional">{entry.request}</code>;
+  return (
+    <Detail
+      note={
+        words ? (
+          <>
+            {line} {body}
+          </>
+        ) : (
+          body
+        )
+      }
+    >
+      {words ?? line}
+    </Detail>
+  );
+}
+
 const auditColumns: Column<AuditEntry>[] = [
   {
     header: "Time",
@@ -154,11 +177,7 @@ const auditColumns: Column<AuditEntry>[] = [
   {
     header: "Request",
     sort: "path",
-    cell: (e) => (
-      <Detail note={e.request && <code class="optional">{e.request}</code>}>
-        {e.method} {e.path}
-      </Detail>
-    ),
+    cell: (e) => <AuditRequest entry={e} />,
   },
   {
     header: "Result",
