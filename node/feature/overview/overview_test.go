@@ -75,6 +75,9 @@ func TestSummaryOfALargeCluster(t *testing.T) {
 	}
 
 	p.Stale, p.Leases = true, nil
+	if got, err = summarize(&s, p, nil); err != nil || !got.Stale || got.Health != api.HealthNoQuorum {
+		t.Errorf("leadership is lost after the status was computed: health %s, stale %v, %v", got.Health, got.Stale, err)
+	}
 	s = status.Of(p)
 	if got, err = summarize(&s, p, nil); err != nil || !got.Stale || got.Sessions != nil || got.Volumes.Total != 500 {
 		t.Errorf("without quorum: %+v, %v", got, err)

@@ -24,6 +24,9 @@ func summarize(s *api.Status, p status.View, features []feature.Feature) (api.Su
 	out := api.Summary{APIVersion: api.Version, Health: s.Health, Stale: s.Stale || p.Stale, Index: s.Index,
 		Cluster: s.Cluster, UUID: s.UUID, Node: s.Node, Version: s.Version, Quorum: s.Quorum, Format: s.Format,
 		AdviceCount: len(s.Advice), AcknowledgedCount: len(s.Acknowledged), Targets: len(s.Targets), Fences: len(s.Fences)}
+	if out.Stale { // leadership may have been lost after s was computed
+		out.Health = api.HealthNoQuorum
+	}
 	for i := range s.Problems {
 		out.ProblemCount.Add(string(s.Problems[i].Severity))
 	}
