@@ -117,3 +117,21 @@ func (m *Machine) attachedByHand(all []service.Claim) error {
 	}
 	return nil
 }
+
+// Mount describes a filesystem that a service mounts.
+type Mount struct {
+	Directory string
+	Device    string // as the configuration spells it, or "" if Volume is mounted
+	Volume    string // name or UUID
+	Type      string // the filesystem type, or "" if the configuration does not state it
+}
+
+// Mounts returns the filesystems that a service mounts.
+func Mounts(s *service.Spec) (out []Mount) {
+	for _, r := range ordered(s.Resources, "") {
+		if dir := r.Params["directory"]; dir != "" && (r.Mounts() || r.Type == "volume") {
+			out = append(out, Mount{dir, r.Params["device"], cmp.Or(r.Params["volume"], r.volume), r.Params["fstype"]})
+		}
+	}
+	return out
+}

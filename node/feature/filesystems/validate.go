@@ -90,8 +90,7 @@ func checkHosts(all records, c *cluster, name, mount string, nodes []string) err
 		for _, other := range slices.Sorted(maps.Keys(all)) {
 			r := all[other]
 			_, isHost := r.Hosts[node]
-			nested := strings.HasPrefix(mount+"/", r.Mount+"/") || strings.HasPrefix(r.Mount, mount+"/")
-			if other != name && nested && (isHost || r.isLeaving(node)) {
+			if other != name && overlap(mount, r.Mount) && (isHost || r.isLeaving(node)) {
 				return api.Errorf(api.CodeConflict, "clusteradm fs list",
 					"mount point %s overlaps with %s, where %s mounts filesystem %s", mount, r.Mount, node, other)
 			}

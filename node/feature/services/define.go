@@ -85,7 +85,8 @@ func (s *services) check(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm service add --help", "service %s: %v", name, err)
 	}
-	if err := cmp.Or(s.checkReferences(settings), s.checkFormat(&c), s.checkUnique(&c.Spec)); err != nil {
+	if err := cmp.Or(s.checkReferences(settings), s.checkFormat(&c), s.checkUnique(&c.Spec),
+		s.checkNodeConflicts(&c.Spec, nil)); err != nil {
 		return nil, err
 	}
 	if err := s.inspect(r.Context(), &c.Spec, false); err != nil {
@@ -151,7 +152,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, help, "%v", err)
 	}
-	if err := s.checkFormat(&c); err != nil {
+	if err := cmp.Or(s.checkFormat(&c), s.checkNodeConflicts(&c.Spec, before)); err != nil {
 		return nil, err
 	}
 	if changed {

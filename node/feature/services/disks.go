@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
@@ -50,6 +51,15 @@ func (s *services) checkUnique(spec *service.Spec) (err error) {
 		return api.Errorf(api.CodeRefused, "clusteradm service list", "service %s: %v", spec.Name, err)
 	}
 	return nil
+}
+
+// checkNodeConflicts refuses a service that claims something that the nodes use themselves. before is
+// the stored configuration of the service, or nil.
+func (s *services) checkNodeConflicts(spec, before *service.Spec) (err error) {
+	s.Cluster().Read(func(v machines.View) {
+		err = filesystems.RefuseService(v, spec, before)
+	})
+	return err
 }
 
 // byPath returns the parameters of a resource with its device written as a path. LABEL= and UUID=,
