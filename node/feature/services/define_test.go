@@ -43,7 +43,8 @@ func newLoneLeader(t *testing.T, existing *service.Service) *services {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n2 := &members.Record{Name: "n2", Index: 2, Status: members.Member, Incarnation: 1, Roles: members.Roles{Host: true}}
+	n2 := &members.Record{Name: "n2", Index: 2, Status: members.Member, Incarnation: 1, Roles: members.Roles{Host: true},
+		Addresses: members.Addresses{Raft: "192.0.2.2:7421", ISCSI: []string{"[2001:db8::2]:3260"}}}
 	cluster.Read(func(v machines.View) {
 		for m, state := range map[fsm.Machine]any{
 			v.Members:  members.State{Name: "demo", Members: map[string]*members.Record{"n2": n2}},

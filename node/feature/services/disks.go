@@ -3,10 +3,13 @@ package services
 import (
 	"cmp"
 	"maps"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/service/resource"
@@ -57,9 +60,27 @@ func (s *services) checkUnique(spec *service.Spec) (err error) {
 // the stored configuration of the service, or nil.
 func (s *services) checkNodeConflicts(spec, before *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
-		err = filesystems.RefuseService(v, spec, before)
+		err = cmp.Or(filesystems.RefuseService(v, spec, before), refuseNodeAddress(v.Members.State(), spec, before))
 	})
 	return err
+}
+
+// refuseNodeAddress returns an error if a service gets an address on which a node listens. An address
+// that before already has is accepted, so that the service can still be edited.
+func refuseNodeAddress(nodes *members.State, spec, before *service.Spec) error {
+	claims := spec.Claims()
+	for _, r := range nodes.List() {
+		a := r.Addresses
+		for _, listen := range append([]string{a.Raft, a.API, a.Gossip, a.Replica, a.Locks}, a.ISCSI...) {
+			own, err := netip.ParseAddrPort(listen)
+			c := service.Claim{Kind: "address", Name: own.Addr().Unmap().String()}
+			if err == nil && slices.Contains(claims, c) && (before == nil || !slices.Contains(before.Claims(), c)) {
+				return api.Errorf(api.CodeRefused, "give the service an unused address",
+					"service %s: %s is the address of node %s", spec.Name, c.Name, r.Name)
+			}
+		}
+	}
+	return nil
 }
 
 // byPath returns the parameters of a resource with its device written as a path. LABEL= and UUID=,

@@ -49,3 +49,15 @@ func TestMountPointOfAManagedFilesystemIsRefused(t *testing.T) {
 		t.Errorf("an edit that keeps an existing overlap: %v", err)
 	}
 }
+
+func TestAddressOfANodeIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newLoneLeader(t, &service.Service{Spec: service.Spec{Name: "web"}})
+	for address, want := range map[string]string{"192.0.2.2/24": "192.0.2.2", "2001:db8:0::2/64": "2001:db8::2"} {
+		for _, got := range checkAndAdd(t, s, `{"type":"ip","name":"ip","params":{"address":"`+address+`"}}`) {
+			if !strings.Contains(got, want+" is the address of node n2") {
+				t.Errorf("%s: %s", address, got)
+			}
+		}
+	}
+}
