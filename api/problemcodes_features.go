@@ -56,6 +56,9 @@ const (
 	// ProblemServiceFailed means that a health check of a service has failed, and the cluster is
 	// recovering the service.
 	ProblemServiceFailed ProblemCode = "service.failed"
+	// ProblemServiceStarting means that a service is not available yet, because it is starting
+	// after a failure, or because its start or move is taking long.
+	ProblemServiceStarting ProblemCode = "service.starting"
 	// ProblemServiceAwaitingFence means that a service cannot start elsewhere until its last node
 	// is fenced.
 	ProblemServiceAwaitingFence ProblemCode = "service.awaiting-fence"

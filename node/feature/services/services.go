@@ -34,6 +34,8 @@ type services struct {
 	waits map[owner]env.Boot
 	term  uint64 // the Raft term to which waits belongs
 
+	outages outages
+
 	placing sync.RWMutex // read-locked to place a service, write-locked to lock all services
 
 	evacuating atomic.Bool                       // this node is shutting down and takes no services
@@ -79,7 +81,8 @@ func New(n feature.Deps) feature.Feature {
 				return nil // there is no quorum, which is reported separately
 			}
 			c := s.cluster()
-			return append(problemsOf(c, s.locked()), warningProblems(c.Services, s.warnings(c))...)
+			return slices.Concat(problemsOf(c, s.locked()), s.outages.problems(s.Clock.Now(), c),
+				warningProblems(c.Services, s.warnings(c)))
 		},
 		LeaderTasks: []leader.Task{
 			{Name: "place services", Every: planInterval, Limit: 5 * n.Config.Times().TTL, Run: s.advance},
@@ -118,6 +121,8 @@ func (s *services) commitReport(ctx context.Context, from string, q ipc.Request)
 // committed.
 func (s *services) advance(ctx context.Context) {
 	c := s.cluster()
+	next := plan.Next(c)
+	s.outages.observe(s.Raft.Term(), s.Clock.Now(), c.Services, next)
 	if len(c.Services.Services) == 0 {
 		return
 	}
@@ -128,7 +133,7 @@ func (s *services) advance(ctx context.Context) {
 	}
 	var starts sync.WaitGroup // commit the placements of a lost node's services together
 	defer starts.Wait()
-	for _, x := range plan.Next(c).Steps {
+	for _, x := range next.Steps {
 		switch x.Do {
 		case plan.Start:
 			i := slices.IndexFunc(c.Nodes, func(n plan.Node) bool { return n.Name == x.Node })
