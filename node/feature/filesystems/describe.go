@@ -97,7 +97,7 @@ func (r *record) remountFirst() string {
 // already reports those nodes.
 func problemsOf(all records, c *cluster) (out []api.Problem) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		for _, p := range all[name].problems(all[name].describe(name, c)) {
+		for _, p := range all[name].problems(all[name].describe(name, c), c) {
 			p.Severity, p.Kind, p.Name = api.HealthDegraded, "filesystem", name
 			out = append(out, p)
 		}
@@ -105,13 +105,16 @@ func problemsOf(all records, c *cluster) (out []api.Problem) {
 	return out
 }
 
-func (r *record) problems(x api.ManagedFilesystem) (out []api.Problem) {
+func (r *record) problems(x api.ManagedFilesystem, c *cluster) (out []api.Problem) {
 	remove := "clusteradm fs remove " + x.Name + " --yes"
 	if r.KeepVolume {
 		remove += " --keep-volume"
 	}
 	switch x.State {
 	case api.FilesystemCreating:
+		if c.recent(x.Name, "") {
+			return nil
+		}
 		return []api.Problem{{Code: api.ProblemFilesystemIncomplete, What: "filesystem " + x.Name + " has no volume yet",
 			Cause:  "fs create is still running, or was interrupted",
 			Action: "repeat the fs create command, or remove the empty filesystem", Command: remove}}
@@ -138,6 +141,11 @@ func (r *record) problems(x api.ManagedFilesystem) (out []api.Problem) {
 	for _, h := range x.Hosts {
 		switch h.State {
 		case api.MountMounting, api.MountUnmounted:
+			needsRemount := len(r.Outdated) > 0 && h.Why == r.remountFirst()
+			automatic := h.State == api.MountMounting && !needsRemount
+			if automatic && h.Error == nil && c.recent(x.Name, h.Node) {
+				continue
+			}
 			p := api.Problem{Code: api.ProblemFilesystemNotMounted,
 				What:  fmt.Sprintf("filesystem %s is not mounted on %s", x.Name, h.Node),
 				Cause: cmp.Or(h.Why, "the node is mounting the filesystem"), Action: "mount the filesystem",
@@ -145,7 +153,10 @@ func (r *record) problems(x api.ManagedFilesystem) (out []api.Problem) {
 			switch {
 			case r.Size == 0:
 				p.Action = "wait until the volume is formatted; the node then mounts the filesystem automatically"
-			case len(r.Outdated) == 0 || h.Why != r.remountFirst():
+			case automatic:
+				p.Action = "wait for the mount; if it does not finish, check the clusterd log on " + h.Node +
+					" and retry with this command"
+			case !needsRemount:
 			case r.isLeaving(r.Outdated[0]):
 				p.Action = "on " + r.Outdated[0] + ", stop the processes that use " + r.Mount + "; then finish the removal"
 				p.Command = "clusteradm fs host remove " + x.Name + " " + r.Outdated[0]

@@ -39,6 +39,8 @@ type filesystems struct {
 	agent   *agent
 	// changing is a lock for the requests that change both a record and its volume.
 	changing chan struct{}
+	// steps has the start of each unfinished creation and mount, as the leader has observed it.
+	steps status.FailureTracker
 }
 
 // New returns the feature of the control process that manages filesystems.
@@ -63,7 +65,9 @@ func New(deps feature.Deps, admin *volumes.Admin, bootID string) feature.Feature
 			if err != nil || len(all) == 0 || p.Stale || p.Leases == nil {
 				return nil
 			}
-			return problemsOf(all, f.observe(p.Leases))
+			c := f.observe(p.Leases)
+			c.inGrace = graceAt(&f.steps, f.Clock.Now())
+			return problemsOf(all, c)
 		},
 		LeaderTasks: []leader.Task{
 			{Name: "advance filesystems", Every: leader.SlowInterval, Limit: time.Minute, Run: f.advance},
@@ -105,7 +109,10 @@ func (f *filesystems) update(ctx context.Context, change func(records) error) (r
 // are down and so cannot detach their disks.
 func (f *filesystems) advance(ctx context.Context) {
 	all, err := stored.Get(f)
-	if err == nil && len(all) > 0 {
+	if len(all) == 0 {
+		f.steps.Retain(nil)
+	} else {
+		trackSteps(&f.steps, f.Clock.Now(), all, f.observe(f.Table.Leases()))
 		all, err = f.update(ctx, func(records) error { return nil })
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {

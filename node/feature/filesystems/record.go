@@ -91,6 +91,8 @@ type cluster struct {
 	members *members.State
 	storage *storage.State
 	reports map[string]nodeReport // by node; only the leader has them
+	// inGrace reports whether a step has just begun. If it is nil, no step has.
+	inGrace func(key string) bool
 }
 
 func (c *cluster) active(node string) bool {
