@@ -86,6 +86,9 @@ const (
 	// ProblemNodeDLMUnreachable means that the kernel lock manager (DLM) of another node has no
 	// connection to this node.
 	ProblemNodeDLMUnreachable ProblemCode = "node.dlm-unreachable"
+	// ProblemNodeWorkerStarting means that the node has just joined, and a worker process is not
+	// running yet.
+	ProblemNodeWorkerStarting ProblemCode = "node.worker-starting"
 	// ProblemNodeWorkerDown means that a worker process of the node has exited or cannot start.
 	ProblemNodeWorkerDown ProblemCode = "node.worker-down"
 	// ProblemNodeWorkerNotServing means that a worker process of the node is running but has been

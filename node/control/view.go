@@ -71,6 +71,7 @@ func (m *member) view(ctx context.Context) status.View {
 		p.FenceWhy = m.leader.FenceWaits()
 		p.Leases, p.Hangs = m.table.Leases(), m.leader.StuckTasks()
 		p.Restored = m.backups.Verdicts()
+		p.Now = m.d.clock.Wall()
 		p.Ills, p.Stopping = m.leader.NodeHealth(), m.leader.Stopping()
 		if patience := 2 * m.d.cfg.Times().TTL; m.table.TimeAsLeader() > patience {
 			p.Hears = m.raft.Hears(patience)

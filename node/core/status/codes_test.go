@@ -22,6 +22,10 @@ func TestNodeProblemCodes(t *testing.T) {
 	worker := func(w api.Worker) api.Node {
 		return api.Node{State: api.NodeOnline, Workers: map[string]api.Worker{"storage": w}}
 	}
+	admitted := func(ago time.Duration) View {
+		at := time.Unix(1e9, 0)
+		return View{Now: at.Add(ago), History: []fencing.Record{{Node: "n2", Event: fencing.EventAdmit, At: at}}}
+	}
 	for name, c := range map[string]struct {
 		view View
 		node api.Node
@@ -46,6 +50,10 @@ func TestNodeProblemCodes(t *testing.T) {
 		"heuristics": {
 			node: api.Node{State: api.NodeOnline, QuorumDisk: &api.QuorumDisk{State: api.QDiskAlive, Score: 1, MinScore: 2}},
 			want: degraded(api.ProblemNodeHeuristicsFailing, "n2", "")},
+		"worker starting": {admitted(5 * time.Second), worker(api.Worker{State: "down"}),
+			degraded(api.ProblemNodeWorkerStarting, "n2", "")},
+		"worker did not start": {admitted(time.Minute), worker(api.Worker{State: "down"}),
+			faulted(api.ProblemNodeWorkerDown, "n2", "")},
 		"worker down":  {node: worker(api.Worker{State: "down"}), want: faulted(api.ProblemNodeWorkerDown, "n2", "")},
 		"worker error": {node: worker(api.Worker{Error: "ERROR"}), want: faulted(api.ProblemNodeWorkerError, "n2", "")},
 	} {

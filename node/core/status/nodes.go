@@ -258,6 +258,25 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 	return out
 }
 
+// workerStartGrace is how long after its admission a node may take to start its workers.
+const workerStartGrace = 30 * time.Second
+
+// justJoined reports whether a node was admitted less than workerStartGrace ago.
+func (p *View) justJoined(node string) bool {
+	h, found := p.lastEvent(node, fencing.EventAdmit)
+	return found && p.Now.Sub(h.At).Abs() < workerStartGrace
+}
+
+// lastEvent returns the newest record of an event of a node in the fence history.
+func (p *View) lastEvent(node string, event fencing.Event) (fencing.Record, bool) {
+	for _, h := range slices.Backward(p.History) {
+		if h.Node == node && h.Event == event {
+			return h, true
+		}
+	}
+	return fencing.Record{}, false
+}
+
 // onlineNodeProblems reports the problems that a node lists in its own lease renewals.
 func onlineNodeProblems(p *View, n *api.Node) problems {
 	out := diskSpaceProblems(p.Leases[n.Name].Room, n.Name)
@@ -276,7 +295,12 @@ func onlineNodeProblems(p *View, n *api.Node) problems {
 			Command: "clusteradm fence unfence " + n.Name})
 	}
 	for _, k := range []string{"storage", "locks", "services"} {
-		if w, ok := n.Workers[k]; ok && w.State == "down" {
+		if w, ok := n.Workers[k]; ok && w.State == "down" && p.justJoined(n.Name) {
+			out.add(api.ProblemNodeWorkerStarting, n.Name, api.Problem{Severity: api.HealthDegraded,
+				What:   "the " + k + " worker on " + n.Name + " is not running yet",
+				Cause:  "the node has just joined the cluster and is starting its workers",
+				Action: "wait a few seconds"})
+		} else if ok && w.State == "down" {
 			out.add(api.ProblemNodeWorkerDown, n.Name, api.Problem{Severity: api.HealthFaulted,
 				What:   "the " + k + " worker on " + n.Name + " is down",
 				Cause:  "the worker process has exited or cannot start",

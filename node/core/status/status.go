@@ -72,6 +72,8 @@ type View struct {
 	Hears []string
 	// Resets is the time left until this node resets itself, or 0 if no reset is pending.
 	Resets time.Duration
+	// Now is the wall clock. It is set only on the leader.
+	Now time.Time
 }
 
 // Raft holds the Raft configuration and state.
