@@ -31,6 +31,7 @@ func TestEvents(t *testing.T) {
 		{"change@/fs/gfs2/demo:fs1\x00ACTION=change\x00JID=2\x00RECOVERY=Done\x00",
 			Event{Kind: Replayed, Space: "demo:fs1", Journal: 2, Done: true}},
 		{"change@/fs/gfs2/demo:fs1\x00JID=2\x00RECOVERY=Failed", Event{Kind: Replayed, Space: "demo:fs1", Journal: 2}},
+		{"online@/fs/gfs2/demo:fs1\x00ACTION=online\x00RDONLY=0", Event{Kind: Mounted, Space: "demo:fs1"}},
 		{"offline@/fs/gfs2/demo:fs1\x00ACTION=offline", Event{Kind: Withdrawn, Space: "demo:fs1"}},
 		{"remove@/fs/gfs2/demo:fs1\x00ACTION=remove", Event{Kind: Unmounted, Space: "demo:fs1"}},
 		{"change@/fs/gfs2/demo:fs1\x00FIRSTMOUNT=Done", Event{}},

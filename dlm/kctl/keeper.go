@@ -171,6 +171,7 @@ const (
 	Replayed                       // gfs2 has replayed a journal
 	Withdrawn                      // gfs2 has withdrawn from a filesystem after an error
 	Unmounted                      // gfs2 has released a filesystem
+	Mounted                        // gfs2 has completed a mount, including its check of the journals
 )
 
 // Next waits for the oldest event and returns it. The event stays queued until Done is called, so
@@ -218,7 +219,7 @@ func (e *Events) recv(flags int) ([]byte, error) {
 func (e *Events) Close() error { return e.f.Close() }
 
 // parseEvent parses the uevents "online@/kernel/dlm/LS", "offline@…", "change@/fs/gfs2/TABLE",
-// "offline@…" and "remove@…", each of which is followed by its variables.
+// "online@…", "offline@…" and "remove@…", each of which is followed by its variables.
 func parseEvent(b []byte) (Event, bool) {
 	head, vars, _ := bytes.Cut(b, []byte{0})
 	what, path, _ := strings.Cut(string(head), "@")
@@ -243,6 +244,8 @@ func parseEvent(b []byte) (Event, bool) {
 	switch {
 	case what == "offline":
 		return Event{Kind: Withdrawn, Space: table}, true
+	case what == "online":
+		return Event{Kind: Mounted, Space: table}, true
 	case what == "remove":
 		return Event{Kind: Unmounted, Space: table}, true
 	case what == "change" && env["RECOVERY"] != "":

@@ -24,6 +24,8 @@ import (
 // engine (dlm/control) decides the next step, and the driver proposes the engine's requests to the
 // Raft log.
 type driver struct {
+	mounting mountsInProgress
+
 	w       *worker
 	srv     *ipc.Server
 	foreign *foreignDisks
@@ -151,7 +153,13 @@ func (d *driver) stopAll() error {
 
 // handleEvent handles a kernel event.
 func (d *driver) handleEvent(ctx context.Context, x kctl.Event) error {
+	if d.mounting.observe(x) {
+		d.note("%s: journal %d was checked during the mount", x.Space, x.Journal)
+		return nil
+	}
 	switch x.Kind {
+	case kctl.Mounted:
+		d.note("%s: the filesystem is mounted", x.Space)
 	case kctl.Opens:
 		d.note("%s: the kernel is joining the lockspace", x.Space)
 		return d.e.Opened(x.Space)
