@@ -34,7 +34,7 @@ func TestForeignDisksAreRecorded(t *testing.T) {
 	t.Parallel()
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 	localnodetest.Populate(t, h.Raft, "n2")
-	lo := &lockspaces{feature.Deps{Base: h.Base(), Raft: h.Raft}}
+	lo := &lockspaces{Deps: feature.Deps{Base: h.Base(), Raft: h.Raft}}
 	says := func(incarnation uint64, group string, luns ...string) error {
 		body, err := json.Marshal(ipc.LockspaceRequest{Incarnation: incarnation, Why: group, LUNs: luns})
 		if err != nil {
@@ -122,7 +122,7 @@ func TestJoinWaitsForALostWriter(t *testing.T) {
 			Epoch: 1, Lineage: "l1", Primary: "n2", ISR: []string{"n2"}}}})
 	needs := feature.Deps{Base: h.Base(), Raft: h.Raft}
 	needs.Lead = leader.New(t.Context(), leader.Deps{Base: needs.Base, Raft: h.Raft})
-	lo := &lockspaces{needs}
+	lo := &lockspaces{Deps: needs}
 	join := func(group string) error {
 		body, err := json.Marshal(ipc.LockspaceRequest{Incarnation: 1, Space: lockspace.Own(lockd.Space(group))})
 		if err != nil {

@@ -5,9 +5,9 @@ package lockspaces
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 
 	"go.uber.org/zap"
 
@@ -25,11 +25,14 @@ import (
 )
 
 // lockspaces holds the dependencies of the handlers.
-type lockspaces struct{ feature.Deps }
+type lockspaces struct {
+	feature.Deps
+	replaying sync.Mutex // held from the check of a replay until it is committed
+}
 
 // New returns the lockspace feature for the control process.
 func New(n feature.Deps) feature.Feature {
-	lo := &lockspaces{n}
+	lo := &lockspaces{Deps: n}
 	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.handleRequest, kinds()...)}
 }
 
@@ -60,10 +63,7 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 		}
 	case cmd != nil:
 	case q.Kind == ipc.LocksReplayed:
-		cmd = lockspace.Replayed{Member: lockspace.Member{Node: from, Incarnation: b.Incarnation, Space: b.Space},
-			Journal: b.Journal, Now: lo.Clock.Wall(), Done: b.Done}
-		lo.Event("gfs.replayed", fmt.Sprintf("node %s replayed journal %d of filesystem %s", from, b.Journal, b.Space),
-			map[string]any{"node": from, "journal": b.Journal, "lockspace": b.Space, "done": b.Done})
+		return lo.recordReplay(ctx, from, b)
 	case q.Kind == ipc.LocksLost:
 		return lo.evictLockless(ctx, from, b)
 	case q.Kind == ipc.LocksBeyond:
