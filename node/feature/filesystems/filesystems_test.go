@@ -272,3 +272,14 @@ func TestCommonFaultIsNamedOnce(t *testing.T) {
 		t.Errorf("%q, %q", what, next)
 	}
 }
+
+func TestGrowingToTheSameSizeChangesNothing(t *testing.T) {
+	s := newScene(t)
+	s.mountBoth()
+	if w := s.r.sameSizeWarning("shared", 100); !strings.Contains(w, "nothing changes") {
+		t.Errorf("the filesystem fills its volume: %q", w)
+	}
+	if w := s.r.sameSizeWarning("shared", 200); w != "" {
+		t.Errorf("the filesystem is smaller than its volume: %q", w)
+	}
+}

@@ -276,6 +276,7 @@ func (f *filesystems) grow(req *http.Request, all records) (any, error) {
 		err = api.Errorf(api.CodeRefused, "clusteradm fs show "+name,
 			"GFS2 cannot shrink: the volume of filesystem %s already has %s", name, status.Bytes(v.Config.Size))
 	case q.Size == v.Config.Size:
+		warning = r.sameSizeWarning(name, q.Size)
 	case q.Size-r.Size < ondisk.MinRGMB<<20:
 		err = api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
 			"filesystem %s has %s, and GFS2 grows by at least %d MiB", name, status.Bytes(r.Size), ondisk.MinRGMB)
@@ -286,6 +287,15 @@ func (f *filesystems) grow(req *http.Request, all records) (any, error) {
 		return nil, err
 	}
 	return f.request(req.Context(), name, func(*record) {}, warning)
+}
+
+// sameSizeWarning returns the warning for a request to grow to the size that the volume already has.
+// It returns "" if the filesystem still has to grow, because the request then retries that.
+func (r *record) sameSizeWarning(name string, size int64) string {
+	if r.Size < size || r.Journals < r.journalsNeeded() {
+		return ""
+	}
+	return "filesystem " + name + " already has " + status.Bytes(size) + ", so nothing changes"
 }
 
 func (f *filesystems) changeHost(req *http.Request, all records) (any, error) {
