@@ -299,8 +299,20 @@ func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
 	case v.Health == api.HealthFaulted:
 		state = "the volume is not available: " + v.Cause
 	case len(v.ISR) < len(v.Replicas):
-		state = fmt.Sprintf("the volume is degraded: %d of its %d replicas are in sync, "+
-			"and the others will be synchronized when their nodes are online", len(v.ISR), len(v.Replicas))
+		state = syncWarning(v, status.Nodes(p))
 	}
 	return warnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
+}
+
+// syncWarning returns the warning for a new volume whose replicas are not all in sync.
+func syncWarning(v *api.Volume, nodes []api.Node) string {
+	others := "are being synchronized"
+	for _, node := range v.Replicas {
+		online := slices.ContainsFunc(nodes, func(n api.Node) bool { return n.Name == node && n.State == api.NodeOnline })
+		if !online && !slices.Contains(v.ISR, node) {
+			others = "will be synchronized when their nodes are online"
+		}
+	}
+	return fmt.Sprintf("the volume is degraded: %d of its %d replicas are in sync, and the others %s",
+		len(v.ISR), len(v.Replicas), others)
 }
