@@ -53,6 +53,20 @@ func (s *services) cluster() plan.Cluster {
 	return out
 }
 
+// excludeSuspects makes a prediction count on no node that has stopped renewing its lease, even if
+// the lease has not expired yet.
+func excludeSuspects(c *plan.Cluster, nodes []api.Node) {
+	for _, n := range nodes {
+		if n.State != api.NodeSuspect {
+			continue
+		}
+		c.Site.Up[n.Name] = false
+		if i := slices.IndexFunc(c.Nodes, func(x plan.Node) bool { return x.Name == n.Name }); i >= 0 {
+			c.Nodes[i].Down = cmp.Or(c.Nodes[i].Down, n.Name+" is not renewing its lease")
+		}
+	}
+}
+
 // targetFencing reports whether the targets can fence a node. Only a prediction needs to know.
 func (s *services) targetFencing() (possible bool) {
 	s.Cluster().Read(func(v machines.View) { possible = drive.TargetsCanFence(v) })

@@ -80,6 +80,7 @@ func (s *services) plan(r *http.Request) (any, error) {
 	p := s.View(r.Context())
 	c := s.cluster()
 	c.Site.TargetFencing = s.targetFencing()
+	excludeSuspects(&c, status.Nodes(p))
 	then := c
 	if what := r.URL.Query().Get("if"); what != "" {
 		var err error
