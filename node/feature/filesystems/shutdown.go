@@ -2,6 +2,7 @@ package filesystems
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net/http"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
@@ -62,4 +64,18 @@ func (f *filesystems) awaitOtherHosts(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// StopAdvice returns how to stop a node that has the filesystem with a lock table mounted. It returns
+// "" if the filesystem is not managed, or if the node is not one of its hosts.
+func StopAdvice(view machines.View, table, node string) string {
+	all, _ := stored.In(view) // the leader task logs a setting that cannot be decoded
+	for name, r := range all {
+		if _, isHost := r.Hosts[node]; isHost && r.Format.Table == table {
+			return fmt.Sprintf("reboot or shut down %[1]s normally, which unmounts the filesystem safely and mounts it again "+
+				"at the next boot; to stop only clusterd, first unmount %[2]s on %[1]s, and afterwards run "+
+				"clusteradm fs host add %[3]s %[1]s", node, r.Mount, name)
+		}
+	}
+	return ""
 }

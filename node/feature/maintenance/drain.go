@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -12,9 +13,11 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 )
 
@@ -85,11 +88,21 @@ func (m *maintenance) showDrain(r *http.Request) (any, error) {
 			}
 		}
 		m.mu.Unlock()
+		m.Cluster().Read(func(v machines.View) { adviseOnMounts(v, found, node) })
 		found = slices.Concat(found, services.Obstacles(m.Deps, node), m.locksOn(ctx, p, node))
 	}
 	since, drained := p.Drained[node]
 	return api.NodeDrain{APIVersion: api.Version, Node: node, Drained: drained, Since: since, Safe: len(found) == 0,
 		Obstacles: append([]api.Obstacle{}, found...)}, nil
+}
+
+// adviseOnMounts replaces the advice of the obstacles that are managed filesystems.
+func adviseOnMounts(v machines.View, found []api.Obstacle, node string) {
+	for i, b := range found {
+		if b.Kind == api.ObstacleMount {
+			found[i].Next = cmp.Or(filesystems.StopAdvice(v, b.Name, node), b.Next)
+		}
+	}
 }
 
 func (m *maintenance) forgetRemoved(ctx context.Context) {
