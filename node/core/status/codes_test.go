@@ -36,6 +36,8 @@ func TestNodeProblemCodes(t *testing.T) {
 			degraded(api.ProblemNodeLost, "n2", "clusteradm fence_manual n2")},
 		"fenced": {node: api.Node{State: api.NodeFenced, Reason: "REASON"},
 			want: degraded(api.ProblemNodeFenced, "n2", remove)},
+		"evicted and fenced": {View{History: []fencing.Record{{Node: "n2", Event: fencing.EventEvicted, Text: "WHY"}}},
+			api.Node{State: api.NodeFenced, Reason: "REASON"}, degraded(api.ProblemNodeFenced, "n2", remove)},
 		"stopped": {node: api.Node{State: api.NodeFenced, Reason: "clean: stopped in order, and DETAILS"},
 			want: degraded(api.ProblemNodeStopped, "n2", "")},
 		"kept out": {View{Held: map[string]fencing.Held{"n2": {By: "alice", Since: time.Unix(0, 0)}}},

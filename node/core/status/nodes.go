@@ -211,7 +211,7 @@ func nodeProblems(p View, s *api.Status) (out problems) {
 			out.add(api.ProblemNodeLost, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What:    "node " + n.Name + " is lost and has not been fenced yet",
 				Cause:   cause,
-				Action:  "start the node again, or reset it manually and then confirm the reset" + newAddressAdvice(n),
+				Action:  "power the node on, or reset it manually and then confirm the reset" + newAddressAdvice(n),
 				Command: "clusteradm fence_manual " + n.Name})
 		case api.NodeFenced:
 			out = append(out, fencedNodeProblems(&p, n)...)
@@ -242,7 +242,10 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		return out
 	}
 	code, x := api.ProblemNodeFenced, api.Problem{Severity: api.HealthDegraded, Cause: n.Reason,
-		Action: "start clusterd on the node" + newAddressAdvice(n)}
+		Action: "power the node on, or start clusterd if the node is running" + newAddressAdvice(n)}
+	if h, _ := p.lastEvent(n.Name, fencing.EventEvicted); h.Text != "" && h.Text != n.Reason && !fencing.StoppedInOrder(n.Reason) {
+		x.Cause = "the node was evicted (" + h.Text + "); " + n.Reason
+	}
 	switch {
 	case fencing.StoppedInOrder(n.Reason):
 		code, x.What = api.ProblemNodeStopped, "node "+n.Name+" was shut down cleanly and has not rejoined"
