@@ -37,6 +37,10 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 			w.For != plan.ForFence && w.For != plan.ForPerson {
 			p.Severity, p.What = api.HealthDegraded, fmt.Sprintf("service %s remains on %s", n, o.Node)
 		}
+		if o := x.Owner; o != nil && o.Fenced && w.For == plan.ForFence {
+			p.Action = "wait until the lease has expired, and the service then fails over automatically; to skip the wait, " +
+				"make sure that " + o.Node + " is off and confirm that with clusteradm fence_manual " + o.Node
+		}
 		out = append(out, p)
 	}
 

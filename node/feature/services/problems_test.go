@@ -125,3 +125,14 @@ func TestEveryWaitHasACodeAndAnAction(t *testing.T) {
 		seen[r.code] = true
 	}
 }
+
+func TestAdviceDoesNotWaitForAFenceThatIsComplete(t *testing.T) {
+	t.Parallel()
+	db := &service.Service{Spec: service.Spec{Name: "db"},
+		Owner: &service.Owner{Node: "n2", Incarnation: 1, Phase: service.Started, Fenced: true}}
+	ps := problemsOf(plan.Cluster{Services: &service.State{Services: map[string]*service.Service{"db": db}}}, api.ServiceLock{})
+	if len(ps) != 1 || !strings.HasPrefix(ps[0].Action, "wait until the lease") ||
+		!strings.Contains(ps[0].Action, "fence_manual n2") {
+		t.Errorf("problems: %+v", ps)
+	}
+}
