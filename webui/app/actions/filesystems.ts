@@ -86,7 +86,7 @@ export function growFilesystem(fs: api.ManagedFilesystem): Action {
       args: args("fs grow", [fs.name], { size: v.size }),
       request: post<api.FilesystemGrow>(route`/v1/managed-filesystems/${fs.name}/grow`, { size: parseSize(v.size) }),
     }),
-    outcome: () => `Filesystem ${fs.name} is growing.`,
+    outcome: (v) => `Filesystem ${fs.name} is ${parseSize(v.size) === fs.volume_size ? "not resized" : "growing"}.`,
   });
 }
 
