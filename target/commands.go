@@ -255,6 +255,24 @@ func runWriteAtomic(x *exec) error {
 	return nil
 }
 
+// unmapSpan returns the smallest range of blocks that contains all descriptors of an UNMAP. It
+// returns the whole unit if runUnmap will reject the descriptors.
+func (t *task) unmapSpan() (lo, hi uint64) {
+	b, err := (&exec{task: t}).params()
+	rs, bad := scsi.ParseUnmap(b)
+	if err != nil || bad != nil || len(rs) == 0 {
+		return 0, wholeUnit
+	}
+	lo = wholeUnit
+	for _, r := range rs {
+		if r.LBA > wholeUnit-uint64(r.Blocks) {
+			return 0, wholeUnit
+		}
+		lo, hi = min(lo, r.LBA), max(hi, r.LBA+uint64(r.Blocks))
+	}
+	return lo, hi
+}
+
 // runUnmap validates all descriptors before it unmaps anything.
 func runUnmap(x *exec) error {
 	b, err := x.params()

@@ -344,6 +344,10 @@ func (t *task) span() (lo, hi uint64, excl, need bool) {
 	default:
 		return 0, 0, false, false
 	}
+	if t.cdb.Cmd.Op == scsi.OpUnmap {
+		lo, hi = t.unmapSpan()
+		return lo, hi, excl, true
+	}
 	if t.h.whole || !t.cdb.Cmd.Has(scsi.FLBA) {
 		return 0, wholeUnit, excl, true
 	}
@@ -484,14 +488,18 @@ func (t *task) starter() block.Starter {
 	return nil
 }
 
+// maxOnReader is the longest transfer that the reader runs synchronously. The reader does not read
+// ahead behind a longer data segment, so such a command would always appear to be alone, and the
+// network and the disk would take turns.
+const maxOnReader = 32 << 10
+
 // runsOnReader reports whether the reader should run the command synchronously. That is the case if
-// the command depends only on the backing store, no other command of the unit is running, and no
-// further PDU has arrived.
+// the command is short and depends only on the backing store, no other command of the unit is
+// running, and no further PDU has arrived.
 func (t *task) runsOnReader() bool {
 	d, ok := t.lu.dev.(block.ReadStarter)
 	return ok && d.StartsReads() && (t.cdb.Cmd.Effect == scsi.EffectRead || !d.Waits()) && t.c.started == nil &&
-		t.lu.begun.Load() == 0 &&
-		!t.c.src.Whole(t.c.r.HeaderDigest, t.c.r.DataDigest)
+		t.edtl <= maxOnReader && t.lu.begun.Load() == 0 && !t.c.src.Whole(t.c.r.HeaderDigest, t.c.r.DataDigest)
 }
 
 // Ended completes an asynchronous command (block.Ender). Work that may take long is left to another
