@@ -230,7 +230,7 @@ bench-target: $(if $(BENCHARGS),,bench-volumes) ## bench-volumes, then the bare 
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench $(BENCHARGS)
 
-# BENCHARGS: -rows REGEXP, -time 1s, -reps 5, -size 512, -beside DIR with the binaries of an earlier release; -help lists the other options.
+# BENCHARGS: -rows REGEXP, -columns REGEXP, -time 2s, -reps 5, -size 8192, -sessions 1, -beside DIR with the binaries of an earlier release; -help lists the other options.
 .PHONY: bench-volumes
 bench-volumes: build ## volumes of a running cluster compared with tgtd and fio: make bench-volumes [BENCHARGS='-rows qd32']
 	$(GO) build -o bin/tools/bench ./test/bench

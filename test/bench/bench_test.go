@@ -123,11 +123,12 @@ func TestVolumes(t *testing.T) {
 	}
 	var log strings.Builder
 	err := run([]string{"volumes", "-time", "200ms", "-warm", "10ms", "-reps", "1", "-size", "8", "-rows",
-		"^randread 4k qd32$", "-programs", bin, "-dir", t.TempDir()}, nil, &log)
+		"^randread 4k qd32$|^commit 4k qd1$|discard", "-programs", bin, "-dir", t.TempDir()}, nil, &log)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, log.String())
 	}
-	for _, want := range []string{srvVolume + " : " + srvDefault, srvVolume + " : " + srvFio, srvThree + " : " + srvTwo} {
+	for _, want := range []string{srvVolume + " : " + srvDefault, srvVolume + " : " + srvFio, srvThree + " : " + srvVolume,
+		srvSparse64G + " : " + srvSparse1G, "ms per GiB"} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("no line %q:\n%s", want, log.String())
 		}

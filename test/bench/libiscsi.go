@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os/exec"
 	"regexp"
 	"strconv"
@@ -16,8 +17,8 @@ import (
 
 var qemuTook = regexp.MustCompile(`completed in ([0-9.]+) seconds`)
 
-// libiscsi runs the pattern with qemu-img at widely spaced offsets, for about the duration of one
-// run.
+// libiscsi runs the pattern with qemu-img, for about the duration of one run. Widely spaced offsets
+// stand in for random ones.
 func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
 	prog, err := testproc.Find("qemu-img")
 	if err != nil {
@@ -27,9 +28,18 @@ func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
 	if s.Pattern.Depth == 1 {
 		n /= 6
 	}
-	const apart = 7919 // stride in blocks; prime, so that no offset repeats
+	step := s.Pattern.Size
+	if s.Pattern.Random {
+		step *= 7919 // a prime, so that no offset repeats
+	} else {
+		n = max(1, n*4096/s.Pattern.Size*8)
+	}
+	first := rand.Int64N(c.t.Size/int64(s.Pattern.Size)) * int64(s.Pattern.Size)
 	args := []string{"bench", "-f", "raw", "-t", "none", "-c", strconv.Itoa(n), "-d", strconv.Itoa(s.Pattern.Depth),
-		"-s", strconv.Itoa(s.Pattern.Size), "-S", strconv.Itoa(apart * s.Pattern.Size)}
+		"-s", strconv.Itoa(s.Pattern.Size), "-S", strconv.Itoa(step), "-o", strconv.FormatInt(first, 10)}
+	if s.Pattern.Flush {
+		args = append(args, "--flush-interval=1")
+	}
 	if s.Pattern.Write {
 		args = append(args, "-w")
 	}

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,31 +15,54 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 
-// The configurations that the volume benchmark compares.
+// The columns of the volume benchmark.
 const (
 	srvVolume    = "volume"
 	srvTwo       = "two replicas"
 	srvThree     = "three replicas"
-	srvOldVolume = "volume, earlier release"
-	srvOldTwo    = "two replicas, earlier release"
-	srvOldThree  = "three replicas, earlier release"
-	srvAIO       = "tgtd aio"
+	srvChecksums = "checksums"
+	srvSparse1G  = "sparse 1 GiB"
+	srvSparse64G = "sparse 64 GiB"
+	srvSparse1T  = "sparse 1 TiB"
+	srvAIO       = "tgtd aio" // this backing store of tgtd uses direct I/O
 	srvFio       = "fio io_uring"
+
+	earlier = ", earlier release" // suffix for the volumes of -beside
 )
 
-// halfway lists the additional rows of the volume benchmark. The cost of a second replica is
-// reported at this queue depth.
-var halfway = []pattern{
-	{"randread 4k qd16", load.Pattern{Random: true, Size: 4 << 10, Depth: 16}},
-	{"randwrite 4k qd16", load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: 16}},
+// volumeKind describes the volume of one column.
+type volumeKind struct {
+	name      string
+	replicas  int
+	checksums bool
+	// sparse is the size of a volume that is not filled first, and is therefore only written to.
+	sparse int64
+}
+
+var volumeKinds = []volumeKind{
+	{name: srvVolume, replicas: 1},
+	{name: srvTwo, replicas: 2},
+	{name: srvThree, replicas: 3},
+	{name: srvChecksums, replicas: 1, checksums: true},
+	{name: srvSparse1G, replicas: 3, sparse: 1 << 30},
+	{name: srvSparse64G, replicas: 3, sparse: 64 << 30},
+	{name: srvSparse1T, replicas: 3, sparse: 1 << 40},
+}
+
+// ratios lists the pairs of columns that are compared, besides each volume and its earlier release.
+var ratios = [][2]string{{srvVolume, srvDefault}, {srvVolume, srvAIO}, {srvVolume, srvFio}, {srvTwo, srvVolume},
+	{srvThree, srvVolume}, {srvChecksums, srvVolume}, {srvSparse64G, srvSparse1G}, {srvSparse1T, srvSparse1G},
+	{srvSparse64G + earlier, srvSparse1G + earlier}, {srvSparse1T + earlier, srvSparse1G + earlier}}
+
+// volumePatterns lists the additional rows of the volume benchmark.
+var volumePatterns = []pattern{
+	{"commit 4k qd1", load.Pattern{Write: true, Random: true, Flush: true, Size: 4 << 10, Depth: 1}},
 }
 
 // volumes benchmarks what users get from `lun create` in a running cluster. It compares that with
@@ -48,13 +71,14 @@ var halfway = []pattern{
 func volumes(args []string, w io.Writer) error {
 	fl := flag.NewFlagSet("bench volumes", flag.ContinueOnError)
 	o := options{}
-	fl.DurationVar(&o.time, "time", time.Second, "measured duration of each run")
-	fl.DurationVar(&o.warm, "warm", 150*time.Millisecond, "warm-up time before each run, which is not measured")
+	fl.DurationVar(&o.time, "time", 2*time.Second, "measured duration of each run")
+	fl.DurationVar(&o.warm, "warm", time.Second, "warm-up time before each run, which is not measured")
 	fl.IntVar(&o.reps, "reps", 5, "number of runs per row; the median is reported")
 	fl.StringVar(&o.dir, "dir", "", "directory for the nodes and backing files (default: a new directory in $TMPDIR)")
-	size := fl.Int64("size", 512, "size of each volume in MiB")
-	rows := fl.String("rows", "4k", "run only the rows that match this regular expression")
+	size := fl.Int64("size", 8192, "size of each filled volume in MiB; all columns together need ten times as much space")
+	rows := fl.String("rows", "4k|1M|discard", "run only the rows that match this regular expression")
 	columns := fl.String("columns", ".", "measure only the targets that match this regular expression")
+	sessions := fl.Int("sessions", 1, "number of sessions of our own client, each with the row's queue depth")
 	bin := fl.String("programs", "bin", "directory that contains clusterd and clusteradm")
 	before := fl.String("beside", "", "directory that contains the binaries of an earlier release, for comparison")
 	if err := fl.Parse(args); err != nil {
@@ -74,59 +98,77 @@ func volumes(args []string, w io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	ctx := context.Background()
 
 	g, err := startTgtd(dir)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = g.stop() }()
-	cells := []*cell{}
-	for i, s := range []string{srvDefault, srvAIO, srvFio} {
-		path := filepath.Join(dir, strings.ReplaceAll(s, " ", "-"))
-		if err := fill(path, o.size); err != nil {
-			return err
-		}
-		if s == srvFio {
-			cells = append(cells, &cell{name: s, file: path})
-			continue
-		}
-		iqn := "iqn.2026-01.org.blockhouse:" + filepath.Base(path)
-		if err := g.target(i+1, iqn, path, nil, []string{"rdwr", "aio"}[i]); err != nil {
-			return err
-		}
-		cells = append(cells, &cell{name: s, pids: func() []int { return []int{g.pid()} },
-			t: load.Target{Portal: g.portal, IQN: iqn, LUN: 1, Size: o.size}})
+	cells, err := peerCells(g, dir, o.size, only)
+	if err != nil {
+		return err
 	}
-	for k, p := range []struct {
-		dir   string
-		names []string // column names for one, two and three replicas
-	}{
-		{*bin, []string{srvVolume, srvTwo, srvThree}},
-		{*before, []string{srvOldVolume, srvOldTwo, srvOldThree}},
-	} {
+	for k, p := range []struct{ dir, suffix string }{{*bin, ""}, {*before, earlier}} {
 		if p.dir == "" {
 			continue
 		}
-		c, err := startCluster(filepath.Join(dir, fmt.Sprint("c", k)), p.dir, k, len(p.names))
+		c, err := startCluster(filepath.Join(dir, fmt.Sprint("c", k)), p.dir, k, 3)
 		if err != nil {
 			return err
 		}
 		defer c.stop()
-		for n, name := range p.names {
-			t, err := c.volume(fmt.Sprint("v", n+1), n+1, o.size)
-			if err != nil {
-				return err
-			}
-			x := &cell{name: name, t: t, pids: c.workers}
-			for i := range n {
-				x.others = append(x.others, fmt.Sprintf("%s.%d:3260", c.net, i+2))
-			}
-			cells = append(cells, x)
+		own, err := volumeCells(c, p.suffix, o.size, only)
+		if err != nil {
+			return err
 		}
+		cells = append(cells, own...)
 	}
-	cells = slices.DeleteFunc(cells, func(c *cell) bool { return !only.MatchString(c.name) })
-	return compare(ctx, &o, cells, w)
+	for _, c := range cells {
+		c.t.Sessions = *sessions
+	}
+	return compare(context.Background(), &o, cells, w)
+}
+
+// peerCells returns the selected columns of tgtd and fio.
+func peerCells(g *tgtd, dir string, size int64, only *regexp.Regexp) (cells []*cell, err error) {
+	for i, name := range []string{srvDefault, srvAIO, srvFio} {
+		if !only.MatchString(name) {
+			continue
+		}
+		path := filepath.Join(dir, strings.ReplaceAll(name, " ", "-"))
+		if err := fill(path, size); err != nil {
+			return nil, err
+		}
+		if name == srvFio {
+			cells = append(cells, &cell{name: name, file: path})
+			continue
+		}
+		iqn := "iqn.2026-01.org.blockhouse:" + filepath.Base(path)
+		if err := g.target(i+1, iqn, path, nil, []string{"rdwr", "aio"}[i]); err != nil {
+			return nil, err
+		}
+		cells = append(cells, &cell{name: name, pids: func() []int { return []int{g.pid()} },
+			t: load.Target{Portal: g.portal, IQN: iqn, LUN: 1, Size: size}})
+	}
+	return cells, nil
+}
+
+// volumeCells creates the selected volumes in a cluster.
+func volumeCells(c *cluster, suffix string, size int64, only *regexp.Regexp) (cells []*cell, err error) {
+	for i, v := range volumeKinds {
+		x := &cell{name: v.name + suffix, pids: c.workers, sparse: v.sparse > 0}
+		if !only.MatchString(x.name) {
+			continue
+		}
+		if x.t, err = c.volume(i+1, v, cmp.Or(v.sparse, size)); err != nil {
+			return nil, err
+		}
+		for n := 2; n <= v.replicas; n++ {
+			x.others = append(x.others, fmt.Sprintf("%s.%d:3260", c.net, n))
+		}
+		cells = append(cells, x)
+	}
+	return cells, nil
 }
 
 // cell is one column: a target, or a file for fio.
@@ -135,6 +177,7 @@ type cell struct {
 	t      load.Target
 	pids   func() []int
 	file   string
+	sparse bool
 	client *load.Client
 	others []string // portals of the nodes with the other replicas
 }
@@ -144,17 +187,22 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 		if c.file != "" {
 			continue
 		}
-		c.t.Sessions = 1
 		if c.client, err = load.Open(ctx, c.t); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 		defer func() { _ = c.client.Close() }()
+		if c.sparse {
+			continue
+		}
 		fill := func(*cell, context.Context, *options, *series) error { return c.client.Fill(ctx) }
 		if err := c.patiently(ctx, o, nil, fill); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
-	for _, row := range slices.Concat(patterns, halfway) {
+	if err := discardEmpty(ctx, o, cells, w); err != nil {
+		return err
+	}
+	for _, row := range slices.Concat(patterns, volumePatterns) {
 		for _, by := range clients {
 			name := row.name + by.name
 			if !o.rows.MatchString(name) {
@@ -164,12 +212,12 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 			for i := range o.reps {
 				for k := range cells {
 					c := cells[(k+i)%len(cells)] // rotate, so that no column is always first
-					if c.file != "" && by.name != "" {
+					if c.file != "" && by.name != "" || c.sparse && !row.p.Write {
 						continue
 					}
 					s := all[c.name]
 					if s == nil {
-						s = &series{Row: name, Pattern: row.p, Server: c.name, Sessions: 1}
+						s = &series{Row: name, Pattern: row.p, Server: c.name, Sessions: c.t.Sessions}
 						all[c.name] = s
 					}
 					if err := c.patiently(ctx, o, s, by.run); err != nil {
@@ -179,6 +227,28 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 			}
 			show(w, name, cells, all)
 		}
+	}
+	return nil
+}
+
+// discardEmpty measures the discard of the 64 GiB volumes, before anything is written to them.
+func discardEmpty(ctx context.Context, o *options, cells []*cell, w io.Writer) error {
+	const row = "discard empty"
+	cells = slices.DeleteFunc(slices.Clone(cells), func(c *cell) bool {
+		return !strings.HasPrefix(c.name, srvSparse64G) || !o.rows.MatchString(row)
+	})
+	perGiB := make([][]time.Duration, len(cells))
+	for range o.reps {
+		for i, c := range cells {
+			took, err := c.client.Discard(ctx)
+			if err != nil {
+				return fmt.Errorf("%s, %s: %w", row, c.name, err)
+			}
+			perGiB[i] = append(perGiB[i], took/time.Duration(c.t.Size>>30))
+		}
+	}
+	for i, c := range cells {
+		fmt.Fprintf(w, "%-18s %s: %.1f ms per GiB\n", row, c.name, us(median(perGiB[i]))/1000)
 	}
 	return nil
 }
@@ -208,13 +278,14 @@ func (c *cell) patiently(ctx context.Context, o *options, s *series,
 
 // show prints the result of each column of a row, and the ratios between columns.
 func show(w io.Writer, row string, cells []*cell, all map[string]*series) {
+	pairs := slices.Clone(ratios)
 	for _, c := range cells {
 		if s := all[c.name]; s != nil {
 			fmt.Fprintln(w, s.line())
+			pairs = append(pairs, [2]string{c.name, c.name + earlier})
 		}
 	}
-	for _, pair := range [][2]string{{srvVolume, srvDefault}, {srvVolume, srvAIO}, {srvVolume, srvFio},
-		{srvVolume, srvOldVolume}, {srvTwo, srvOldTwo}, {srvThree, srvOldThree}, {srvThree, srvTwo}} {
+	for _, pair := range pairs {
 		a, b := all[pair[0]], all[pair[1]]
 		if a == nil || b == nil {
 			continue
@@ -278,7 +349,9 @@ func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	}
 	rw := map[[2]bool]string{{false, false}: "read", {true, false}: "write", {false, true}: "randread",
 		{true, true}: "randwrite"}[[2]bool{s.Pattern.Write, s.Pattern.Random}]
-	out, err := exec.CommandContext(ctx, prog, "--name=x", "--filename="+c.file, "--direct=1", "--ioengine=io_uring",
+	flushEvery := map[bool]string{false: "0", true: "1"}[s.Pattern.Flush]
+	out, err := exec.CommandContext(ctx, prog, "--name=x", "--fdatasync="+flushEvery, "--norandommap", "--randrepeat=0",
+		"--filename="+c.file, "--direct=1", "--ioengine=io_uring",
 		"--rw="+rw, "--bs="+strconv.Itoa(s.Pattern.Size), "--iodepth="+strconv.Itoa(s.Pattern.Depth), "--time_based",
 		fmt.Sprintf("--runtime=%dms", o.time.Milliseconds()), "--output-format=json").Output()
 	if err != nil {
@@ -308,144 +381,4 @@ func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 		P50: time.Duration(x.Lat.P["50.000000"]), P99: time.Duration(x.Lat.P["99.000000"]),
 		CPU: (f.Jobs[0].Usr + f.Jobs[0].Sys) / 100 * 1e6 / x.IOPS})
 	return nil
-}
-
-// cluster is a cluster of real clusterd processes.
-type cluster struct {
-	bin, dir, net string
-	cmds          []*exec.Cmd
-}
-
-// startCluster creates a cluster of n nodes on dedicated loopback addresses.
-func startCluster(dir, bin string, k, n int) (_ *cluster, err error) {
-	c := &cluster{bin: bin, dir: dir, net: fmt.Sprintf("127.%d.%d", 100+k, 1+os.Getpid()%250)}
-	defer func() {
-		if err != nil {
-			c.stop()
-		}
-	}()
-	for i := 1; i <= n; i++ {
-		if err := c.start(i); err != nil {
-			return nil, err
-		}
-	}
-	if _, err := c.adm(1, "init", "bench"); err != nil {
-		return nil, err
-	}
-	for i := 2; i <= n; i++ {
-		t, err := c.adm(1, "token", "create", "-q")
-		if err != nil {
-			return nil, err
-		}
-		if _, err := c.adm(i, "join", strings.TrimSpace(t)+"@"+c.net+".1:7420"); err != nil {
-			return nil, err
-		}
-	}
-	if _, err := c.adm(1, "target", "create", c.iqn()); err != nil {
-		return nil, err
-	}
-	_, err = c.adm(1, "acl", "open", c.iqn())
-	return c, err
-}
-
-func (c *cluster) iqn() string { return "iqn.2026-01.org.blockhouse:volumes" }
-
-func (c *cluster) node(i int) string { return filepath.Join(c.dir, fmt.Sprint("n", i)) }
-
-func (c *cluster) start(i int) error {
-	d := c.node(i)
-	if err := errors.Join(os.MkdirAll(d+"/data", 0o700), os.MkdirAll(d+"/run", 0o700)); err != nil {
-		return err
-	}
-	conf := fmt.Sprintf("name = \"n%d\"\ndata_dir = %q\nrun_dir = %q\n[listen]\n", i, d+"/data", d+"/run")
-	for j, l := range []string{"api", "raft", "gossip"} {
-		conf += fmt.Sprintf("%s = \"%s.%d:%d\"\n", l, c.net, i, 7420+j)
-	}
-	conf += fmt.Sprintf("iscsi = [\"%s.%d:3260\"]\n", c.net, i)
-	if err := os.WriteFile(d+"/clusterd.toml", []byte(conf), 0o600); err != nil {
-		return err
-	}
-	log, err := os.Create(d + "/log")
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	cmd := exec.Command(filepath.Join(c.bin, "clusterd"), "--config", d+"/clusterd.toml")
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	c.cmds = append(c.cmds, cmd)
-	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		_, err := c.adm(i, "status")
-		var x *exec.ExitError
-		if err == nil || errors.As(err, &x) && x.ExitCode() != 8 { // 8 means unreachable
-			return nil
-		}
-		if time.Now().After(end) {
-			return err
-		}
-	}
-}
-
-func (c *cluster) adm(i int, args ...string) (string, error) {
-	cmd := exec.Command(filepath.Join(c.bin, "clusteradm"), args...)
-	cmd.Env = append(os.Environ(), "BLOCKHOUSE_SOCKET="+c.node(i)+"/run/clusterd.sock")
-	var errs strings.Builder
-	cmd.Stderr = &errs
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("clusteradm %s: %w: %s", strings.Join(args, " "), err, errs.String())
-	}
-	return string(out), nil
-}
-
-// volume creates a volume with the command that users run. The first node serves it.
-func (c *cluster) volume(name string, copies int, size int64) (load.Target, error) {
-	nodes := []string{"n1", "n1,n2", "n1,n2,n3"}[copies-1]
-	_, err := c.adm(1, "lun", "create", name, "--target", c.iqn(), "--size", strconv.FormatInt(size, 10), "--replicas",
-		strconv.Itoa(copies), "--node", nodes, "--lun", strconv.Itoa(copies))
-	t := load.Target{Portal: c.net + ".1:3260", IQN: c.iqn(), LUN: scsi.LUN(copies), Size: size, Path: uint16(copies * 10)}
-	for end := time.Now().Add(time.Minute); err == nil; time.Sleep(100 * time.Millisecond) {
-		var x *load.Client
-		t.Sessions = 1
-		if x, err = load.Open(context.Background(), t); err == nil {
-			return t, x.Close()
-		}
-		if time.Now().Before(end) {
-			err = nil
-		}
-	}
-	return t, err
-}
-
-// workers returns the PIDs of the storage workers.
-func (c *cluster) workers() (pids []int) {
-	all, _ := filepath.Glob("/proc/[0-9]*/stat")
-	for _, p := range all {
-		b, _ := os.ReadFile(p)
-		f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-		if len(f) < 2 || !slices.ContainsFunc(c.cmds, func(x *exec.Cmd) bool { return strconv.Itoa(x.Process.Pid) == f[1] }) {
-			continue
-		}
-		line, _ := os.ReadFile(filepath.Join(filepath.Dir(p), "cmdline"))
-		if n, err := strconv.Atoi(filepath.Base(filepath.Dir(p))); err == nil &&
-			bytes.Contains(line, []byte("worker\x00storage")) {
-			pids = append(pids, n)
-		}
-	}
-	return pids
-}
-
-// stop stops the nodes and their workers. It addresses each node by PID.
-func (c *cluster) stop() {
-	for _, cmd := range c.cmds {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-	}
-	for _, cmd := range c.cmds {
-		t := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
-		_ = cmd.Wait()
-		t.Stop()
-	}
 }

@@ -37,6 +37,7 @@ type Pattern struct {
 	Random bool // otherwise sequential, each session from a different offset
 	Size   int  // bytes per command, a multiple of 512
 	Depth  int  // commands in flight on each session
+	Flush  bool // each write is followed by a flush, as when a database commits
 }
 
 // Result is the work that all sessions together completed in Took.
@@ -135,6 +136,26 @@ func (c *Client) Fill(ctx context.Context) error {
 	return nil
 }
 
+// Discard unmaps all blocks, and returns how long that took.
+func (c *Client) Discard(ctx context.Context) (time.Duration, error) {
+	d, err := c.sessions[0].OpenLUN(ctx, c.t.LUN)
+	if err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	err = d.Unmap(ctx, 0, c.t.Size)
+	return time.Since(began), errors.Join(err, d.Close())
+}
+
+func (c *Client) flush(ctx context.Context, s *initiator.Session) error {
+	cdb := scsi.SynchronizeCache(0, 0)
+	res, err := s.Exec(ctx, c.t.LUN, cdb.Bytes(), scsi.DirNone, nil, nil)
+	if err != nil {
+		return err
+	}
+	return res.Err()
+}
+
 // Run warms up and then measures. It calls begin and end at the start and end of the measured
 // interval, for the caller's own measurements. If no command completes within that interval, Run
 // measures until one does, for at most another minute.
@@ -157,7 +178,7 @@ func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration
 		for k := range p.Depth {
 			i := si*p.Depth + k
 			wg.Go(func() {
-				r := rand.New(rand.NewPCG(uint64(i), 1))
+				r := rand.New(rand.NewPCG(rand.Uint64(), 1)) // a repeated sequence would find its blocks allocated
 				buf := make([]byte, p.Size)
 				for j := range buf {
 					buf[j] = byte(i + j)
@@ -188,6 +209,9 @@ func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration
 					}
 					if err == nil && res.N != p.Size {
 						err = fmt.Errorf("%d bytes moved of %d", res.N, p.Size)
+					}
+					if err == nil && p.Flush {
+						err = c.flush(ctx, s)
 					}
 					var se *initiator.StatusError
 					if errors.As(err, &se) && se.Sense != nil && se.Sense.Key == scsi.UnitAttention {

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/scsi"
+	"github.com/blockhouse-san/blockhouse/test/bench/load"
+)
+
+// cluster is a cluster of real clusterd processes.
+type cluster struct {
+	bin, dir, net string
+	cmds          []*exec.Cmd
+}
+
+// startCluster creates a cluster of n nodes on dedicated loopback addresses.
+func startCluster(dir, bin string, k, n int) (_ *cluster, err error) {
+	c := &cluster{bin: bin, dir: dir, net: fmt.Sprintf("127.%d.%d", 100+k, 1+os.Getpid()%250)}
+	defer func() {
+		if err != nil {
+			c.stop()
+		}
+	}()
+	for i := 1; i <= n; i++ {
+		if err := c.start(i); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := c.adm(1, "init", "bench"); err != nil {
+		return nil, err
+	}
+	for i := 2; i <= n; i++ {
+		t, err := c.adm(1, "token", "create", "-q")
+		if err != nil {
+			return nil, err
+		}
+		if _, err := c.adm(i, "join", strings.TrimSpace(t)+"@"+c.net+".1:7420"); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := c.adm(1, "target", "create", c.iqn()); err != nil {
+		return nil, err
+	}
+	_, err = c.adm(1, "acl", "open", c.iqn())
+	return c, err
+}
+
+func (c *cluster) iqn() string { return "iqn.2026-01.org.blockhouse:volumes" }
+
+func (c *cluster) node(i int) string { return filepath.Join(c.dir, fmt.Sprint("n", i)) }
+
+func (c *cluster) start(i int) error {
+	d := c.node(i)
+	if err := errors.Join(os.MkdirAll(d+"/data", 0o700), os.MkdirAll(d+"/run", 0o700)); err != nil {
+		return err
+	}
+	conf := fmt.Sprintf("name = \"n%d\"\ndata_dir = %q\nrun_dir = %q\n[listen]\n", i, d+"/data", d+"/run")
+	for j, l := range []string{"api", "raft", "gossip"} {
+		conf += fmt.Sprintf("%s = \"%s.%d:%d\"\n", l, c.net, i, 7420+j)
+	}
+	conf += fmt.Sprintf("iscsi = [\"%s.%d:3260\"]\n", c.net, i)
+	if err := os.WriteFile(d+"/clusterd.toml", []byte(conf), 0o600); err != nil {
+		return err
+	}
+	log, err := os.Create(d + "/log")
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	cmd := exec.Command(filepath.Join(c.bin, "clusterd"), "--config", d+"/clusterd.toml")
+	cmd.Stdout, cmd.Stderr = log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	c.cmds = append(c.cmds, cmd)
+	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		_, err := c.adm(i, "status")
+		var x *exec.ExitError
+		if err == nil || errors.As(err, &x) && x.ExitCode() != 8 { // 8 means unreachable
+			return nil
+		}
+		if time.Now().After(end) {
+			return err
+		}
+	}
+}
+
+func (c *cluster) adm(i int, args ...string) (string, error) {
+	cmd := exec.Command(filepath.Join(c.bin, "clusteradm"), args...)
+	cmd.Env = append(os.Environ(), "BLOCKHOUSE_SOCKET="+c.node(i)+"/run/clusterd.sock")
+	var errs strings.Builder
+	cmd.Stderr = &errs
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("clusteradm %s: %w: %s", strings.Join(args, " "), err, errs.String())
+	}
+	return string(out), nil
+}
+
+// volume creates a volume with the command that users run. The first node serves it.
+func (c *cluster) volume(lun int, v volumeKind, size int64) (load.Target, error) {
+	args := []string{"lun", "create", fmt.Sprint("v", lun), "--target", c.iqn(), "--size", strconv.FormatInt(size, 10),
+		"--replicas", strconv.Itoa(v.replicas), "--node", []string{"n1", "n1,n2", "n1,n2,n3"}[v.replicas-1],
+		"--lun", strconv.Itoa(lun)}
+	if v.checksums {
+		args = append(args, "--integrity")
+	}
+	_, err := c.adm(1, args...)
+	t := load.Target{Portal: c.net + ".1:3260", IQN: c.iqn(), LUN: scsi.LUN(lun), Size: size, Path: uint16(lun * 100)}
+	for end := time.Now().Add(time.Minute); err == nil; time.Sleep(100 * time.Millisecond) {
+		var x *load.Client
+		t.Sessions = 1
+		if x, err = load.Open(context.Background(), t); err == nil {
+			return t, x.Close()
+		}
+		if time.Now().Before(end) {
+			err = nil
+		}
+	}
+	return t, err
+}
+
+// workers returns the PIDs of the storage workers.
+func (c *cluster) workers() (pids []int) {
+	all, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, p := range all {
+		b, _ := os.ReadFile(p)
+		f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
+		if len(f) < 2 || !slices.ContainsFunc(c.cmds, func(x *exec.Cmd) bool { return strconv.Itoa(x.Process.Pid) == f[1] }) {
+			continue
+		}
+		line, _ := os.ReadFile(filepath.Join(filepath.Dir(p), "cmdline"))
+		if n, err := strconv.Atoi(filepath.Base(filepath.Dir(p))); err == nil &&
+			bytes.Contains(line, []byte("worker\x00storage")) {
+			pids = append(pids, n)
+		}
+	}
+	return pids
+}
+
+// stop stops the nodes and their workers. It addresses each node by PID.
+func (c *cluster) stop() {
+	for _, cmd := range c.cmds {
+		_ = cmd.Process.Signal(syscall.SIGTERM)
+	}
+	for _, cmd := range c.cmds {
+		t := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
+		_ = cmd.Wait()
+		t.Stop()
+	}
+}
