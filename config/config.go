@@ -73,6 +73,8 @@ type Storage struct {
 	// KeepDeleted is applied only by the leader.
 	KeepDeleted Duration `toml:"keep_deleted" comment:"How long a deleted volume can be undeleted, unless its space is needed earlier. 0s disables undelete. Use the same value on every node."`
 	WarnPercent int      `toml:"warn_percent" comment:"Fill level, in percent, at which status warns about the filesystem of dir or of data_dir. 0 disables the warning."`
+	// ActivityLogGiB has the limits of core.MinLogSize and core.MaxLogSize.
+	ActivityLogGiB int `toml:"activity_log_gib" comment:"Most data, from 16 to 240 GiB, that a replica compares after a crash. Random writes are fastest over at most three quarters of this size. Use the same value on every node."`
 }
 
 // ISCSI holds the defaults for iSCSI sessions.
@@ -207,7 +209,7 @@ func Default() Config {
 		Listen: Listen{API: ":7420", Raft: ":7421", Gossip: ":7422",
 			ISCSI: []string{":3260"}, Arbiter: ":7423"},
 		Roles:   Roles{Storage: true, Host: true, Voter: true},
-		Storage: Storage{Cache: "direct", KeepDeleted: Duration(24 * time.Hour), WarnPercent: 80},
+		Storage: Storage{Cache: "direct", KeepDeleted: Duration(24 * time.Hour), WarnPercent: 80, ActivityLogGiB: 128},
 		ISCSI: ISCSI{IQNPrefix: "iqn.2026-11.io.blockhouse",
 			NopInterval: Duration(time.Second), NopTimeout: Duration(time.Second)},
 		Fence:    Fence{AgentDirs: []string{"/usr/local/sbin", "/usr/sbin", "/sbin"}, HoldOut: Duration(10 * time.Second)},
@@ -506,6 +508,9 @@ func (c *Config) checkTimes(bad func(key, format string, a ...any)) {
 	}
 	if w := c.Storage.WarnPercent; w < 0 || w > 99 {
 		bad("storage.warn_percent", "invalid value %d: must be between 1 and 99, or 0 to disable the warning", w)
+	}
+	if n := c.Storage.ActivityLogGiB; n != 0 && (n < 16 || n > 240) {
+		bad("storage.activity_log_gib", "invalid value %d: must be between 16 and 240, or 0 for the default", n)
 	}
 	if k := c.Storage.KeepDeleted.D(); k < 0 || k > 366*24*time.Hour {
 		bad("storage.keep_deleted", "invalid value %v: must be between 0s and 8784h (one year)", k)

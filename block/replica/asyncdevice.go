@@ -98,7 +98,7 @@ func (d *device) begin(x *directCommand) {
 	if x.write {
 		k = core.Write
 	}
-	d.v.start(k, x.p, x.off, x.fl, x.end)
+	d.v.start(k, x.p, x.off, int64(len(x.p)), x.fl, x.end)
 	d.handed.Store(true) // only now, or a concurrent Push could consume the flag too early
 }
 

@@ -26,6 +26,8 @@ type device struct {
 	starter block.ReadStarter // the backing store, if it implements ReadStarter
 	local   directBatch
 	handed  atomic.Bool // core has requests that were started but not yet pushed
+
+	batch atomic.Int64 // number of pieces that deallocate may submit together
 }
 
 func newDevice(v *Volume, store block.Device) *device {
@@ -154,7 +156,7 @@ func (d *device) Unmap(ctx context.Context, off, n int64) error {
 	if err != nil || n == 0 {
 		return err
 	}
-	return d.each(core.Unmap, nil, off, n, 0)
+	return d.deallocate(ctx, core.Unmap, off, n, 0)
 }
 
 func (d *device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
@@ -165,6 +167,9 @@ func (d *device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 	}
 	if err != nil || n == 0 {
 		return err
+	}
+	if fl&block.MayUnmap != 0 {
+		return d.deallocate(ctx, core.Zero, off, n, fl)
 	}
 	return d.each(core.Zero, nil, off, n, fl)
 }

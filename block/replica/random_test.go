@@ -153,9 +153,9 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	epoch := l.cfg.Epoch
 	l.mu.Unlock()
 
-	// Writes wait for space in the log at MaxExtents on the primary, and at twice that on the
+	// Writes wait for space in the log at MaxExtents on the primary, and somewhat later on the
 	// secondaries, where the writes in flight come on top.
-	others := 2*o.MaxExtents + depth
+	others := 2*o.MaxExtents - o.Extents + depth
 	most := map[string]int{"a": o.MaxExtents, "b": others, "c": others}
 	// An extent takes less than 512 bytes for its entries in core and meta. A write in flight is
 	// held by each replica and by the primary's two streams, with as much again for bookkeeping.
@@ -243,6 +243,16 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		nodes[n].stop()
 		f, err := meta.Open(filepath.Join(l.dir, n+".rep"), l.cfg.UUID)
 		if err != nil {
+			t.Fatal(err)
+		}
+		if k := len(f.Durable().Active); k > 0 && n == "a" {
+			t.Errorf("a clean shutdown leaves %d extents in the log", k)
+		}
+		crash := &core.Persist{Sync: true} // a crash would have left a full log
+		for _, e := range rand.Perm(places)[:o.Extents] {
+			crash.Add = append(crash.Add, uint32(e))
+		}
+		if err := f.Apply(crash); err != nil {
 			t.Fatal(err)
 		}
 		for _, e := range f.Durable().Active {

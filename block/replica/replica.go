@@ -68,6 +68,8 @@ type Options struct {
 	// ConfirmReads makes the other in-sync replicas confirm every read before it completes.
 	// Otherwise clock rates are trusted (SAFETY §1.16).
 	ConfirmReads bool
+	// LogSize limits the activity log, in bytes of the volume. 0 = core.DefaultLogSize.
+	LogSize int64
 	// Shown means that nodes without a replica also have target ports for the volume, and may query
 	// its state (Mesh.Ask).
 	Shown bool

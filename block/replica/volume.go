@@ -144,8 +144,12 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v.inbox.dialers = map[string]context.CancelFunc{}
 	v.mu.timer = time.AfterFunc(time.Hour, v.tick)
 	now := o.Clock.Now()
-	v.mu.m = core.New(core.Options{Node: o.Node, Incarnation: o.Incarnation, Boot: o.Boot, New: o.New || fresh,
-		Sync: !o.Store.Info().Caps.WriteCache, ConfirmReads: o.ConfirmReads, Extents: o.extents}, known, now)
+	member := core.Options{Node: o.Node, Incarnation: o.Incarnation, Boot: o.Boot, New: o.New || fresh,
+		Sync: !o.Store.Info().Caps.WriteCache, ConfirmReads: o.ConfirmReads, Extents: o.extents}
+	if o.LogSize > 0 {
+		member = member.WithLogSize(o.LogSize)
+	}
+	v.mu.m = core.New(member, known, now)
 	v.mu.since = now
 	// A sole replica has no activity log, so core cannot detect whether it has lost writes.
 	v.mu.lost = len(o.Config.Members()) == 1 && known.MayHaveLostWrites(o.Boot) && o.Store.Info().Caps.WriteCache
@@ -479,6 +483,7 @@ func (v *Volume) submit(k core.Kind, p []byte, off, n int64, fl block.Flags) (di
 	if err != nil {
 		return 0, err
 	}
+	v.mu.m.Push()
 	var one [1]core.Action
 	own := v.pump(one[:0])
 	for len(own) > 0 && !o.over {
@@ -517,9 +522,9 @@ func (v *Volume) result(o *op) (differ int64, err error) {
 	return differ, err
 }
 
-// start submits a read or write to core. A later push sends and executes it.
-func (v *Volume) start(k core.Kind, p []byte, off int64, fl block.Flags, end block.Ender) {
-	if _, err := v.begin(k, p, off, int64(len(p)), fl, end); err != nil {
+// start submits an operation to core. A later push sends and executes it.
+func (v *Volume) start(k core.Kind, p []byte, off, n int64, fl block.Flags, end block.Ender) {
+	if _, err := v.begin(k, p, off, n, fl, end); err != nil {
 		end.Ended(err, v.o.Clock.Now())
 		end.Told()
 		return
@@ -535,6 +540,8 @@ func (v *Volume) start(k core.Kind, p []byte, off int64, fl block.Flags, end blo
 // push sends the started requests to the peers and runs them on the local backing store.
 func (v *Volume) push() {
 	v.mu.Lock()
+	v.mu.m.Push()
+	v.pump(nil)
 	var some [16]core.Action
 	own := append(some[:0], v.mu.begun...)
 	clear(v.mu.begun)
@@ -659,11 +666,16 @@ func (v *Volume) persister() {
 		if err != nil {
 			v.log.Error("cannot write the replica's metadata; marking the replica as failed", zap.Error(err))
 		}
+		var released []core.Action
 		v.event(func(now env.Boot) {
 			for _, a := range as {
 				v.mu.m.Done(a.ID, core.Result{Err: err}, now)
 			}
+			released = v.pump(make([]core.Action, 0, 64))
 		})
+		if len(released) > 0 { // these writes waited for the activity log, and are submitted together
+			go v.runActionChain(released)
+		}
 	}
 }
 

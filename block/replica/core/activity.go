@@ -1,9 +1,6 @@
 package core
 
 import (
-	"slices"
-	"time"
-
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
@@ -15,17 +12,17 @@ import (
 // therefore has to compare only these extents.
 //
 // The log is bounded to limit the recovery time. Old extents are evicted as fast as new ones are
-// needed, and a write that would exceed MaxExtents waits for an eviction. The primary delays such a
-// write before assigning its LSN, because no replica's timeout is running yet.
-
-// extentIdleTime is how long an extent stays in the log without a write. An idle volume therefore
-// has an empty log and recovers immediately from any failure.
-const extentIdleTime = 10 * time.Second
+// needed (evict.go), and a write that would exceed MaxExtents waits for an eviction. The primary
+// delays such a write before assigning its LSN, because no replica's timeout is running yet.
+//
+// An extent that is in the log without need costs only recovery time, so the log may grow ahead of
+// the writes (logahead.go).
 
 type extent struct {
 	id         uint32
 	busy       int32 // number of uncommitted writes
-	pinned     bool  // contains a range in doubt (ring.go); not in the LRU list
+	written    int64 // bytes written since the extent entered the log
+	pinned     bool  // contains a range in doubt (ring.go); not in an LRU list
 	adding     bool  // is being added to the durable log
 	durable    bool
 	closing    bool // the primary delays writes to it until it has been evicted
@@ -36,23 +33,52 @@ type extent struct {
 }
 
 type activityLog struct {
-	extents  map[uint32]*extent
-	lru      extent   // head of the circular LRU list; next is the most recently used
-	pins     int      // number of pinned extents
-	adding   []uint32 // new extents not yet submitted in a Persist
-	touches  uint64
-	evicting bool    // the flush that precedes an eviction is in progress
-	delayed  []*task // writes on the primary that wait for space in the log
+	extents map[uint32]*extent
+	// lru and filled are the heads of two circular LRU lists, in which next is the most recently
+	// used. filled has the extents that have received at least ExtentSize bytes.
+	lru, filled extent
+	pins        int      // number of pinned extents
+	adding      []uint32 // new extents not yet submitted in a Persist
+	touches     uint64
+	touchedAt   env.Boot // time of the last write
+	evicting    bool     // the flush that precedes an eviction is in progress
+	delayed     []*task  // writes on the primary that wait for space in the log
+	misses      missRate
+}
+
+// logLimits holds the sizes that control the activity log, in extents that are not pinned.
+type logLimits struct {
+	target  int // above this size, the least recently used extents are evicted
+	primary int // at this size, the primary delays writes to new extents
+	any     int // at this size, a secondary delays them too
+}
+
+// logLimits returns the limits for the active cluster format. An older secondary has a smaller log,
+// and relies on the primary to delay writes before that log is full.
+func (m *Member) logLimits() logLimits {
+	target, primary := m.opts.Extents, m.opts.MaxExtents
+	if m.format < FormatWithHoles {
+		target, primary = min(target, 1024), min(primary, 8192)
+	}
+	return logLimits{target: target, primary: primary, any: 2*primary - target}
 }
 
 func (a *activityLog) init() {
 	a.extents = map[uint32]*extent{}
 	a.lru.next, a.lru.prev = &a.lru, &a.lru
+	a.filled.next, a.filled.prev = &a.filled, &a.filled
 }
 
 func (a *activityLog) moveToFront(e *extent) {
+	head := &a.lru
+	if e.written >= ExtentSize {
+		head = &a.filled
+	}
+	if head.next == e {
+		return
+	}
 	a.unlink(e)
-	e.prev, e.next = &a.lru, a.lru.next
+	e.prev, e.next = head, head.next
 	e.prev.next, e.next.prev = e, e
 }
 
@@ -117,8 +143,9 @@ func (a *activityLog) hold(off, end int64, t *task, now env.Boot) {
 		}
 		a.touches++
 		e.busy++
-		e.touched, e.last = a.touches, now
-		if !e.pinned && a.lru.next != e {
+		e.touched, e.last, a.touchedAt = a.touches, now, now
+		e.written += min(end, int64(id+1)*ExtentSize) - max(off, int64(id)*ExtentSize)
+		if !e.pinned {
 			a.moveToFront(e)
 		}
 		if !e.durable && t != nil {
@@ -143,7 +170,7 @@ func (a *activityLog) release(off, end int64) {
 // whether it did so.
 func (m *Member) delayIfLogFull(t *task) bool {
 	a := &m.writes.log
-	if a.unpinned() < m.opts.MaxExtents || m.health.failure != "" || mutation.Off(mutation.ReplicaBoundsLog) {
+	if a.unpinned() < m.logLimits().primary || m.health.failure != "" || mutation.Off(mutation.ReplicaBoundsLog) {
 		return false // a failed store evicts nothing, so waiting is pointless
 	}
 	first, last := extents(t.off, t.end)
@@ -170,13 +197,14 @@ func (m *Member) persistNewExtents() {
 	if len(a.adding) == 0 {
 		return
 	}
-	if a.unpinned() > 2*m.opts.MaxExtents {
+	if a.unpinned() > m.logLimits().any {
 		// This replica evicts extents more slowly than the primary, which throttles its writes at a
 		// lower threshold. The primary's timeout limits this wait.
 		if m.evictExtents(); a.evicting {
 			return
 		}
 	}
+	m.logAhead()
 	ids := a.adding
 	a.adding = nil
 	m.persist(&Persist{Add: ids, Sync: true}, func(r Result) {
@@ -207,76 +235,4 @@ func (m *Member) persistNewExtents() {
 			}
 		}
 	})
-}
-
-// evictExtents evicts idle extents, and the least recently used ones if the log is too large. It
-// evicts them in a batch with one flush and one Persist, because nearly every random write to a
-// large volume needs a new extent.
-func (m *Member) evictExtents() {
-	a := &m.writes.log
-	if m.health.failure != "" {
-		m.retryDelayedWrites()
-		return
-	}
-	if a.evicting {
-		return
-	}
-	var old []*extent
-	over := a.unpinned() - m.opts.Extents
-	if len(a.delayed) > 0 {
-		over = max(over, 1)
-	}
-	if over > 0 {
-		over += m.opts.Extents / 8
-	}
-	for e := a.lru.prev; e != &a.lru && (over > 0 || m.now.Sub(e.last) >= extentIdleTime); e = e.prev {
-		if e.busy == 0 && e.durable {
-			old = append(old, e)
-			over--
-		}
-	}
-	if len(old) == 0 {
-		return
-	}
-	for _, e := range old {
-		// Block writes to the victims. If all extents stayed hot, a new one would wait
-		// indefinitely.
-		e.closing = len(a.delayed) > 0
-	}
-	a.evicting = true
-	at := a.touches
-	// Allow extra time, because the cache may hold much data and no client requested this flush.
-	slow := m.now.Add(3 * m.opts.FlushTimeout)
-	m.startAction(Action{Kind: Flush}, job{at: slow, then: func(r Result) {
-		a.evicting = false
-		m.retryDelayedWrites()
-		for _, e := range old {
-			e.closing = false
-		}
-		if r.Err != nil {
-			m.failFlush(r.Err)
-			return
-		}
-		p := &Persist{Commit: m.writes.commit, Sync: true}
-		for _, e := range old {
-			if e.touched <= at && e.busy == 0 && !e.pinned && a.extents[e.id] == e {
-				p.Drop = append(p.Drop, e.id)
-				a.remove(e)
-			}
-		}
-		if len(p.Drop) == 0 {
-			return
-		}
-		slices.Sort(p.Drop)
-		// The dirty bits of these extents have not been written yet. After a crash, New treats
-		// every active extent as entirely dirty, which costs some comparing but saves a Persist per
-		// write.
-		for peer, d := range m.resync.dirtyMaps {
-			if rs := d.within(p.Drop); len(rs) > 0 {
-				p.Mark = append(p.Mark, Mark{Peer: peer, Since: d.since, Ranges: rs})
-			}
-		}
-		sortMarks(p.Mark)
-		m.persist(p, nil)
-	}})
 }

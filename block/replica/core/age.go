@@ -217,12 +217,17 @@ func (m *Member) Recall(ages map[string]uint64, now env.Boot) {
 	m.runPending()
 }
 
-// Last returns the final metadata update to apply on a clean shutdown, after all others.
+// Last returns the final metadata update to apply on a clean shutdown, after all others. The runner
+// must first let the Actions in the backing store complete, flush the store, and report a failure
+// of that flush with Unflushed.
 func (m *Member) Last() *Persist {
 	p := &Persist{Age: m.ages.own, Ages: maps.Clone(m.ages.known), Sync: true}
-	if m.health.flushErr != nil {
-		p.Boot = bootFlushFailed // in case failFlush ran too late to persist it
+	// A clean shutdown does not bring back the writes that were lost before it (SAFETY §1.43), and
+	// failFlush may have run too late to persist its update.
+	if m.health.flushErr != nil || m.health.suspect && !mutation.Off(mutation.ReplicaStaysSuspect) {
+		p.Boot = bootFlushFailed
 	}
+	m.dropAtShutdown(p)
 	return p
 }
 

@@ -274,16 +274,34 @@ type Options struct {
 	// power loss loses no data (SAFETY §1.20).
 	Sync bool
 	// ConfirmReads delays the completion of a read until every other in-sync replica has responded
-	// to a beacon sent after the read (SAFETY §1.16). Otherwise clock rates are trusted.
+	// to a beacon sent after the read arrived (SAFETY §1.16). Otherwise clock rates are trusted.
 	ConfirmReads bool
 	TTL          time.Duration // lease duration; default 2 s
 	Beacon       time.Duration // interval between beacons; default 250 ms
 	Timeout      time.Duration // for a replica's ack; default 1.5 s
 	FlushTimeout time.Duration // for a replica's flush; default 5 s
-	Extents      int           // target size of the activity log; default 1024
-	MaxExtents   int           // log size at which writes to new extents wait; default 8 x Extents
+	Extents      int           // target size of the activity log; see WithLogSize
+	MaxExtents   int           // log size at which writes to new extents wait on the primary; default 8 x Extents
+	IdleTime     time.Duration // how long the log of a busy volume keeps an extent without a write; default 1 min
 	Copied       int           // ranges resynced before their dirty bits are cleared; default 64
 	AgeEvery     time.Duration // interval for increasing and recording the age during writes; default 10 s
+}
+
+// The sizes of the activity log that WithLogSize accepts, in bytes of the volume. A smaller log
+// would make writes wait for every eviction, and a larger one does not fit in the metadata file.
+const (
+	MinLogSize     = 16 << 30
+	DefaultLogSize = 128 << 30
+	MaxLogSize     = 240 << 30
+)
+
+// WithLogSize returns o with the limits that keep the activity log of every replica within size
+// bytes. The log normally covers three quarters of that. The rest takes the new extents that
+// arrive during an eviction.
+func (o Options) WithLogSize(size int64) Options {
+	n := int(size / ExtentSize)
+	o.Extents, o.MaxExtents = n*3/4, n*7/8
+	return o
 }
 
 // WithDefaults returns o with zero values replaced by the defaults.
@@ -298,11 +316,15 @@ func (o Options) WithDefaults() Options {
 	def(&o.Timeout, 1500*time.Millisecond)
 	def(&o.FlushTimeout, 5*time.Second)
 	def(&o.AgeEvery, 10*time.Second)
+	def(&o.IdleTime, time.Minute)
 
 	count := func(v *int, n int) {
 		if *v == 0 {
 			*v = n
 		}
+	}
+	if o.Extents == 0 && o.MaxExtents == 0 {
+		o = o.WithLogSize(DefaultLogSize)
 	}
 	count(&o.Extents, 1024)
 	count(&o.MaxExtents, 8*o.Extents)

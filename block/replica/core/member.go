@@ -59,9 +59,10 @@ type Member struct {
 
 // actionTable tracks the Actions that were passed to the runner and are not done yet.
 type actionTable struct {
-	jobs      []job   // jobs has one slot for each Action; the Action's ID contains the index
-	freeSlots []int32 // freeSlots lists the unused indexes of jobs
-	writing   int     // writing is the number of Actions that modify the backing store
+	jobs       []job   // jobs has one slot for each Action; the Action's ID contains the index
+	freeSlots  []int32 // freeSlots lists the unused indexes of jobs
+	writing    int     // writing is the number of Actions that modify the backing store
+	persisting int     // persisting is the number of Actions that update the metadata
 }
 
 // peer is another replica of the volume.
@@ -111,6 +112,7 @@ type job struct {
 	used   bool
 	writes bool
 	flush  bool
+	meta   bool     // it is a Persist
 	at     env.Boot // start time, or a later time for slow Actions (stall.go)
 	t      *task
 	done   func(*Member, *task, Result) // used for tasks, to avoid a closure per write
@@ -144,6 +146,9 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	}
 	m.markLogInDoubt(d.Config.Size)
 	m.markInDoubt(d.Unsure)
+	if len(d.Active) > quickRecovery && d.Config.Primary == o.Node && len(d.Config.ISR) > 1 {
+		m.promotion.notBefore = now.Add(yieldTime)
+	}
 	for _, x := range d.Dirty {
 		t := &dirtyMap{since: x.Since}
 		for w, b := range x.Map {
@@ -314,8 +319,7 @@ func (m *Member) Submit(op Op, now env.Boot) {
 	case op.Len == 0:
 		m.answer(t, nil)
 	case op.Kind == Read:
-		t.run = (*Member).read
-		m.lock(t)
+		m.startRead(t)
 	case op.Kind == Verify:
 		t.run = (*Member).verify
 		m.lock(t)
@@ -345,6 +349,9 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 		if m.actions.writing--; m.actions.writing == 0 && m.pendingPromise != nil {
 			m.needControl = true
 		}
+	}
+	if j.meta {
+		m.actions.persisting--
 	}
 	switch {
 	case j.t != nil:
@@ -465,6 +472,9 @@ func (m *Member) startAction(a Action, j job) {
 	j.writes, j.flush = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap, a.Kind == Flush
 	if j.writes {
 		m.actions.writing++
+	}
+	if j.meta = a.Persist != nil; j.meta {
+		m.actions.persisting++
 	}
 	m.actions.jobs[i] = j
 	a.ID = uint64(j.gen)<<32 | uint64(i+1)

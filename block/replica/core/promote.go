@@ -23,6 +23,14 @@ import (
 // replica has usually won before the next one tries.
 const promotionStagger = 300 * time.Millisecond
 
+// A restarted primary must compare its whole activity log before it serves, but a replica that kept
+// running can serve at once. With more than quickRecovery extents in its log, the primary
+// therefore gives the other replicas yieldTime to take over.
+const (
+	quickRecovery = 256
+	yieldTime     = time.Second
+)
+
 // promotionState determines when this replica requests promotion, and when it hands over.
 type promotionState struct {
 	// primarySeenAt is when a primary was last seen. The takeover timeout counts from this time.
@@ -83,6 +91,7 @@ type term struct {
 	beacon       uint64   // sequence number of the last beacon
 	beaconSentAt env.Boot // when the last beacon was sent
 	ackedBeacon  uint64   // latest beacon that all replicas acknowledged
+	neededBeacon uint64   // lowest beacon that confirms all reads so far
 	leaseEnd     env.Boot
 
 	grown      int64  // size reached by the stores of the replicas in sized

@@ -3,12 +3,41 @@ package core
 import (
 	"cmp"
 	"errors"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The primary reads from its local store once no write overlaps the range. The data is known to be
-// current because the lease is checked after the read (SAFETY §1.16).
+// current because the lease is checked after the read.
+//
+// Where clocks cannot be trusted, the other replicas also grant a beacon that was sent after the
+// read arrived (SAFETY §1.16). Such a grant shows that no other primary had acknowledged a write by
+// then, so the local store has every write that the read must return. The beacon travels while the
+// store reads. One beacon is outstanding at a time, and the next one confirms all reads that have
+// arrived in the meantime.
+
+// startRead starts a read that has just arrived.
+func (m *Member) startRead(t *task) {
+	t.seq, t.run = m.term.beacon+1, (*Member).read
+	if m.confirmsReads() {
+		m.term.neededBeacon = t.seq
+	}
+	m.lock(t)
+}
+
+// confirmsReads reports whether reads wait for a beacon.
+func (m *Member) confirmsReads() bool {
+	return m.term.effective != self && m.opts.ConfirmReads && !mutation.Off(mutation.ReplicaConfirmsReads)
+}
+
+// Push reports that the runner has submitted all Ops that arrived together, so that one beacon can
+// confirm the reads among them. Without the call, the beacon is sent when a read has completed.
+func (m *Member) Push() {
+	if tm := m.term; tm != nil && tm.neededBeacon > tm.beacon && tm.ackedBeacon == tm.beacon {
+		m.sendBeacon()
+	}
+}
 
 // read submits a read once no write overlaps it.
 func (m *Member) read(t *task) {
@@ -30,18 +59,13 @@ func (m *Member) readDone(t *task, r Result) {
 		m.answer(t, ErrNotServing)
 		return
 	}
-	if tm.effective == self || !m.opts.ConfirmReads || mutation.Off(mutation.ReplicaConfirmsReads) {
+	if !m.confirmsReads() || t.seq <= tm.ackedBeacon {
 		m.answer(t, nil)
 		m.freeTask(t)
 		return
 	}
-	// Only a beacon sent after this point can confirm the read. One beacon is outstanding at a
-	// time, and the next one confirms all reads that completed in the meantime.
-	t.seq = tm.beacon + 1
-	tm.reads = append(tm.reads, t)
-	if tm.ackedBeacon == tm.beacon {
-		m.sendBeacon()
-	}
+	tm.reads, tm.neededBeacon = append(tm.reads, t), max(tm.neededBeacon, t.seq)
+	m.Push()
 }
 
 // readRepairs is the maximum number of times that a read is retried after a repair.
@@ -68,25 +92,22 @@ func (m *Member) readFailed(t *task, err error) {
 // completeConfirmedReads completes the reads that all replicas have confirmed.
 func (m *Member) completeConfirmedReads() {
 	tm := m.term
-	if tm == nil || len(tm.reads) == 0 || tm.phase < serving || !m.hasLease() {
+	if tm == nil || tm.phase < serving || !m.hasLease() {
 		return
 	}
-	n := 0
-	for n < len(tm.reads) && (tm.reads[n].seq <= tm.ackedBeacon || tm.effective == self) {
-		m.answer(tm.reads[n], nil)
-		m.freeTask(tm.reads[n])
-		n++
-	}
-	if n == 0 {
-		return
-	}
-	k := copy(tm.reads, tm.reads[n:])
-	clear(tm.reads[k:])
-	if tm.reads = tm.reads[:k]; k > 0 && tm.ackedBeacon == tm.beacon {
-		m.sendBeacon()
-	} else if k == 0 && tm.phase == handingOver {
+	waiting := len(tm.reads)
+	tm.reads = slices.DeleteFunc(tm.reads, func(t *task) bool {
+		if t.seq > tm.ackedBeacon && tm.effective != self {
+			return false
+		}
+		m.answer(t, nil)
+		m.freeTask(t)
+		return true
+	})
+	if waiting > 0 && len(tm.reads) == 0 && tm.phase == handingOver {
 		m.needControl = true
 	}
+	m.Push()
 }
 
 // repair fetches the unreadable data from another in-sync replica, rewrites it (see localDigests),

@@ -27,7 +27,7 @@ type ring struct {
 // until its extents are durable.
 func (m *Member) trackWrite(t *task) {
 	m.writes.log.hold(t.off, t.end, t, m.now)
-	if !m.writes.log.evicting && m.writes.log.unpinned() > 2*m.opts.Extents {
+	if l := m.logLimits(); !m.writes.log.evicting && m.writes.log.unpinned() > min(2*l.target, (l.target+l.primary)/2) {
 		m.needControl = true // some extents must be evicted
 	}
 	m.writes.ring.q = append(m.writes.ring.q, ringEntry{t.lsn, t.off, t.end})

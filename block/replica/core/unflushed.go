@@ -9,7 +9,7 @@ import (
 
 // bootFlushFailed replaces the boot ID in the metadata of a replica whose store failed a flush. The
 // next process cannot learn about the failure from the store, so this value makes it recover as
-// after a power loss.
+// after a power loss. The value is also stored when a replica stops before it has recovered.
 const bootFlushFailed = "a flush failed"
 
 // Unflushed reports the failure of a flush that core did not request.

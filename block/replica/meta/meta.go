@@ -39,7 +39,7 @@ import (
 //	byte 0  magic "BHREPD\x00\x01"     8  checksum of everything from byte 12
 //	    12  length of the JSON(4)     16  generation(8)
 //	    24  extents in the activity log(4)
-//	    28  0(4)                      32  JSON, then the extents(4 each, ascending)
+//	    28  0(4)                      32  JSON, then the extents(4 each, in any order)
 //
 // An entry with the highest bit set represents all extents from the previous entry up to its own
 // number. See encodeActivityLog.
@@ -86,6 +86,19 @@ type disk interface {
 	Close() error
 }
 
+// dataSyncFile is a file whose Sync omits the timestamps. Syncing them would commit the
+// filesystem's journal for every update.
+type dataSyncFile struct{ *os.File }
+
+// Sync makes the file's contents and its length durable.
+func (f dataSyncFile) Sync() error {
+	for {
+		if err := unix.Fdatasync(int(f.Fd())); !errors.Is(err, unix.EINTR) {
+			return os.NewSyscallError("fdatasync", err)
+		}
+	}
+}
+
 // state is the JSON of a slot.
 type state struct {
 	UUID     string            `json:"uuid"`
@@ -122,6 +135,13 @@ type File struct {
 	path   string
 	st     state
 	active map[uint32]bool
+	// entries is the encoded activity log, or nil if it must be encoded again. New extents are
+	// appended, so that the rest of a long log stays where it is.
+	entries []byte
+	// written holds the contents of each state slot, if this process has written the slot.
+	written [states][]byte
+	spare   []byte // spare is a buffer for the next state
+
 	gen    uint64
 	last   int // state slot of gen
 	synced int // slot of the newest state that survives a power loss
@@ -151,7 +171,7 @@ func Create(path, uuid string) (*File, error) {
 	var f *File
 	if err = lock(w); err == nil {
 		reserve(w)
-		f, err = create(w, path, uuid)
+		f, err = create(dataSyncFile{w}, path, uuid)
 	}
 	if err == nil {
 		err = os.Rename(tmp, path)
@@ -198,7 +218,7 @@ func Open(path, uuid string) (*File, error) {
 		var st fs.FileInfo
 		if st, err = w.Stat(); err == nil {
 			var f *File
-			if f, err = open(w, path, uuid, st.Size()); err == nil {
+			if f, err = open(dataSyncFile{w}, path, uuid, st.Size()); err == nil {
 				reserve(w)
 				return f, nil
 			}
@@ -289,7 +309,8 @@ func parse(b []byte) (st state, active []uint32, gen uint64, ok bool) {
 		}
 		active = append(active, e)
 	}
-	return st, active, be.Uint64(b[16:]), true
+	slices.Sort(active)
+	return st, slices.Compact(active), be.Uint64(b[16:]), true
 }
 
 // load reads a dirty map. Unreadable sectors count as dirty.
@@ -433,10 +454,14 @@ func (f *File) change(p *core.Persist) (changed bool) {
 		s.Boot, s.Clean, changed = p.Boot, false, true
 	}
 	for _, e := range p.Add {
+		if f.entries != nil && !f.active[e] {
+			f.entries = be.AppendUint32(f.entries, e)
+		}
 		f.active[e] = true
 	}
 	for _, e := range p.Drop {
 		delete(f.active, e)
+		f.entries = nil
 	}
 	changed = changed || len(p.Add)+len(p.Drop) > 0
 	for _, peer := range p.Forget {
@@ -605,63 +630,6 @@ func (f *File) sync() error {
 		return err
 	}
 	f.loose, f.synced, f.freed = false, f.last, nil
-	return nil
-}
-
-// encodeActivityLog encodes the activity log in at most room entries. The log fits unchanged unless
-// the store was very slow to evict extents. In that case, nearby extents are merged into runs that
-// include the gaps. This costs extra comparing, whereas a state that cannot be written would fail
-// the replica.
-func (f *File) encodeActivityLog(room int) []uint32 {
-	ids := slices.Sorted(maps.Keys(f.active))
-	for gap := uint32(1); len(ids) > max(room, 2); gap *= 2 {
-		var runs []uint32
-		for i := 0; i < len(ids); {
-			first := ids[i] &^ upTo
-			last := first
-			for i++; i < len(ids) && (ids[i]&upTo != 0 || ids[i]-last <= gap); i++ {
-				last = ids[i] &^ upTo
-			}
-			if runs = append(runs, first); last > first {
-				runs = append(runs, last|upTo)
-			}
-		}
-		ids = runs
-	}
-	return ids
-}
-
-// write writes the state to the slot that is not needed to recover from a power loss.
-func (f *File) write(sync bool) error {
-	to := 1 - f.synced
-	j, err := json.Marshal(&f.st)
-	if err != nil {
-		return err
-	}
-	active := f.encodeActivityLog((f.slot - slotHead - len(j)) / 4)
-	b := make([]byte, slotHead, slotHead+len(j)+4*len(active))
-	copy(b, magic[:])
-	be.PutUint32(b[12:], uint32(len(j)))
-	be.PutUint64(b[16:], f.gen+1)
-	be.PutUint32(b[24:], uint32(len(active)))
-	b = append(b, j...)
-	for _, e := range active {
-		b = be.AppendUint32(b, e)
-	}
-	if len(b) > f.slot {
-		return fmt.Errorf("state of %d bytes does not fit in a metadata slot", len(b))
-	}
-	be.PutUint32(b[8:], crc32.Checksum(b[12:], castagnoli))
-	for c := range int64(2) {
-		if _, err := f.f.WriteAt(b, (c*states+int64(to))*slotSize); err != nil {
-			return err
-		}
-	}
-	f.gen++
-	f.last = to
-	if sync {
-		return f.sync()
-	}
 	return nil
 }
 

@@ -75,7 +75,7 @@ func readReplica(dir, boot, id string, own bool) (Replica, error) {
 		return Replica{}, errors.New("its replica was never in sync")
 	}
 	c := Replica{Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
-		Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}
+		Suspect: d.MayHaveLostWrites(boot) && len(d.Active) > 0}
 	if mark, err := os.Stat(filepath.Join(dir, id+ipc.DiscardedSuffix)); err == nil && mark.Size() > 0 {
 		c.Error = errDiscarded
 	}

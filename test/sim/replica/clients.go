@@ -213,6 +213,9 @@ func (c *cluster) submit(o *op, p *proc) {
 				o.others = c.inSyncWith(p)
 			}
 			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: o.off * block, Len: n, Flags: fl, Data: o.data}, p.now())
+			if o.id%4 > 0 { // the runner may also submit several operations before it pushes them
+				p.m.Push()
+			}
 		})
 	})
 }

@@ -101,7 +101,10 @@ func (n *node) start() {
 	n.proc, n.failed = p, n.disk.dying != nil
 	o := core.Options{Node: n.name, Incarnation: p.inc, Boot: fmt.Sprintf("%s-boot%d", n.name, n.boots),
 		New: n.part.durable.Boot == "", ConfirmReads: c.o.Confirm, Extents: c.o.Active, Copied: c.o.Copied,
-		AgeEvery: time.Second}
+		MaxExtents: c.o.MaxActive, IdleTime: 3 * time.Second, AgeEvery: time.Second}
+	if !c.o.Stops {
+		o.IdleTime = 10 * time.Second
+	}
 	if d := n.part.read(); n.marked {
 		n.part.write(core.SyncInterrupted(&d))
 		n.marked = false

@@ -48,6 +48,8 @@ var mutations = []struct {
 	{off: mutation.ReplicaSendsHoles},
 	{off: mutation.ReplicaStopsWhenLossy, from: 52, with: "late"},
 	{off: mutation.ReplicaMarksSyncs, from: 40, with: "late"},
+	{off: mutation.ReplicaStaysSuspect, with: "stops"},
+	{off: mutation.ReplicaDropsInOrder, with: "stops"},
 }
 
 // TestMutations disables each rule in turn and checks that the simulation then fails. Rules can be

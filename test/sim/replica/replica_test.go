@@ -58,6 +58,17 @@ func TestRolledBackDiskAfterARejoin(t *testing.T) {
 	})
 }
 
+// TestCleanStops adds clean shutdowns to the faults, with an activity log that grows ahead of the
+// writes.
+func TestCleanStops(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n/3, func(seed uint64) Options {
+		o := Shape(seed)
+		o.stops()
+		return o
+	})
+}
+
 func runs(t *testing.T, from, n int, shape func(uint64) Options) {
 	t.Helper()
 	var mu sync.Mutex

@@ -28,6 +28,7 @@ type Options struct {
 	Faults      time.Duration // duration of the fault phase
 	Extents     int64         // volume size in extents; the volume ends inside a chunk
 	Active      int           // target size of the activity log
+	MaxActive   int           // size of the activity log at which writes wait; 0 = the default
 	Copied      int           // ranges resynced before their dirty bits are cleared
 	Slot        int           // maximum extents allowed in a primary's activity log
 	Sums        bool          // disks have checksums
@@ -39,6 +40,7 @@ type Options struct {
 	Together    bool          // a disk fails, and the other nodes immediately lose power
 	Late        bool          // flushes hang, then fail and lose their data
 	Rejoin      bool          // a disk is rolled back right after another replica has rejoined
+	Stops       bool          // workers shut down cleanly
 	Breaks      float64       // probability of interrupting a resync, per range compared
 	Format      uint32        // the active cluster format
 	Loud        bool
@@ -98,6 +100,9 @@ func Shape(seed uint64) Options {
 	if os.Getenv("SIM_WITH") == "late" {
 		o.delay()
 	}
+	if os.Getenv("SIM_WITH") == "stops" {
+		o.stops()
+	}
 	return o
 }
 
@@ -153,6 +158,9 @@ func Run(o Options) Result {
 	}
 	if o.Late {
 		c.lateFlushes()
+	}
+	if o.Stops {
+		c.cleanStops()
 	}
 	c.run(o.Faults)
 	if c.broken == "" {

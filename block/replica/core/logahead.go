@@ -1,0 +1,51 @@
+package core
+
+import (
+	"math/bits"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+)
+
+// Each addition to the activity log makes writes wait for a sync. While additions are frequent,
+// the neighbors of each new extent are therefore added too. This keeps the log ahead of sequential
+// writes, and fills it in a few hundred syncs when random writes begin.
+
+const (
+	// maxLogAhead is the largest number of extents that enter the log for one write.
+	maxLogAhead = 64
+	// missHalfLife makes the groups grow until there are about ten additions per second.
+	missHalfLife = 100 * time.Millisecond
+)
+
+// missRate counts the recent additions to the log.
+type missRate struct {
+	count uint
+	last  env.Boot
+}
+
+// observe counts one addition, and returns the size of the aligned group of extents to add.
+func (r *missRate) observe(now env.Boot) uint32 {
+	r.count = min(r.count>>(now.Sub(r.last)/missHalfLife)+1, maxLogAhead)
+	r.last = now
+	return 1 << (bits.Len(r.count) - 1)
+}
+
+// logAhead adds the neighbors of the extents that are about to enter the log. It stops well below
+// the size at which evictions begin, so that it never displaces an extent that is in use.
+func (m *Member) logAhead() {
+	a := &m.writes.log
+	group := a.misses.observe(m.now)
+	room := m.logLimits().target*3/4 - a.unpinned()
+	for _, needed := range a.adding {
+		first := needed &^ (group - 1)
+		for id := first; id < first+group && room > 0 && int64(id)*ExtentSize < m.installedConfig.Size; id++ {
+			if a.extents[id] == nil {
+				e := &extent{id: id, adding: true, touched: a.touches, last: m.now}
+				a.extents[id], a.adding = e, append(a.adding, id)
+				a.moveToFront(e)
+				room--
+			}
+		}
+	}
+}
