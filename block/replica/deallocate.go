@@ -21,10 +21,14 @@ const (
 // deallocate runs an Unmap, or a Zero that may unmap, in pieces of core.MaxLen. Every piece is
 // replicated. The pieces that are holes in the local store cost the disks almost nothing, so they
 // are submitted together and share the updates of the activity log. The other pieces run one at a
-// time, because freeing their blocks all at once could exceed a replica's timeout.
+// time, because freeing their blocks all at once could exceed a replica's timeout. For the same
+// reason, concurrent calls take turns.
 func (d *device) deallocate(ctx context.Context, k core.Kind, off, n int64, fl block.Flags) error {
 	if n <= core.MaxLen {
-		return d.each(k, nil, off, n, fl)
+		if k == core.Zero {
+			return d.each(k, nil, off, n, fl) // hosts use short ones like writes
+		}
+		return d.alone(k, core.Range{Off: off, Len: n}, fl)
 	}
 	for end := off + n; off < end; {
 		span := core.Range{Off: off, Len: min(max(d.batch.Load(), 1)*core.MaxLen, end-off)}
@@ -38,7 +42,7 @@ func (d *device) deallocate(ctx context.Context, k core.Kind, off, n int64, fl b
 			return err
 		}
 		for _, r := range allocated {
-			if err := d.each(k, nil, r.Off, r.Len, fl); err != nil {
+			if err := d.alone(k, r, fl); err != nil {
 				return err
 			}
 		}
@@ -63,12 +67,21 @@ func splitByAllocation(span core.Range, holes []core.Range) (empty, allocated []
 	return empty, allocated
 }
 
+// alone runs one operation without data while no other step of deallocate is in progress.
+func (d *device) alone(k core.Kind, r core.Range, fl block.Flags) error {
+	d.deallocating.Lock()
+	defer d.deallocating.Unlock()
+	return d.each(k, nil, r.Off, r.Len, fl)
+}
+
 // together runs one operation without data for each range. It waits for all of them, and returns
 // the first error.
 func (d *device) together(k core.Kind, ranges []core.Range, fl block.Flags) (err error) {
 	if len(ranges) == 0 {
 		return nil
 	}
+	d.deallocating.Lock()
+	defer d.deallocating.Unlock()
 	began, done := time.Now(), make(results, len(ranges))
 	for _, r := range ranges {
 		d.v.start(k, nil, r.Off, r.Len, fl, done)

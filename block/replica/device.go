@@ -27,7 +27,8 @@ type device struct {
 	local   directBatch
 	handed  atomic.Bool // core has requests that were started but not yet pushed
 
-	batch atomic.Int64 // number of pieces that deallocate may submit together
+	deallocating sync.Mutex   // held for each step of deallocate
+	batch        atomic.Int64 // number of pieces that deallocate may submit together
 }
 
 func newDevice(v *Volume, store block.Device) *device {
