@@ -42,6 +42,8 @@ type activityLog struct {
 	touches     uint64
 	touchedAt   env.Boot // time of the last write
 	evicting    bool     // the flush that precedes an eviction is in progress
+	evictingAt  env.Boot // when that flush began
+	heldAt      env.Boot // since when adding has waited for that flush, or 0
 	delayed     []*task  // writes on the primary that wait for space in the log
 	misses      missRate
 }
@@ -191,6 +193,18 @@ func (m *Member) retryDelayedWrites() {
 	m.writes.log.delayed = m.writes.log.delayed[:0]
 }
 
+// holdsNewExtents reports whether new extents must keep waiting for the eviction in progress. A
+// flush may take longer than the primary waits for a write, so the waiting writes are admitted
+// before they time out. Once the flush itself is late, they wait until the primary drops this
+// replica.
+func (m *Member) holdsNewExtents() bool {
+	a := &m.writes.log
+	if a.heldAt == 0 {
+		a.heldAt = m.now
+	}
+	return m.now.Sub(a.heldAt) < m.opts.Timeout/3 || m.now.Sub(a.evictingAt) > m.opts.FlushTimeout
+}
+
 // persistNewExtents makes new extents durable, using one Persist for all extents of an event.
 func (m *Member) persistNewExtents() {
 	a := &m.writes.log
@@ -199,11 +213,12 @@ func (m *Member) persistNewExtents() {
 	}
 	if a.unpinned() > m.logLimits().any {
 		// This replica evicts extents more slowly than the primary, which throttles its writes at a
-		// lower threshold. The primary's timeout limits this wait.
-		if m.evictExtents(); a.evicting {
+		// lower threshold.
+		if m.evictExtents(); a.evicting && m.holdsNewExtents() {
 			return
 		}
 	}
+	a.heldAt = 0
 	m.logAhead()
 	ids := a.adding
 	a.adding = nil

@@ -37,7 +37,7 @@ func (m *Member) evictExtents() {
 		// indefinitely.
 		e.closing = len(a.delayed) > 0
 	}
-	a.evicting = true
+	a.evicting, a.evictingAt = true, m.now
 	at := a.touches
 	// Allow extra time, because the cache may hold much data and no client requested this flush.
 	slow := m.now.Add(3 * m.opts.FlushTimeout)
