@@ -31,7 +31,11 @@ func (d *device) deallocate(ctx context.Context, k core.Kind, off, n int64, fl b
 		return d.alone(k, core.Range{Off: off, Len: n}, fl)
 	}
 	for end := off + n; off < end; {
-		span := core.Range{Off: off, Len: min(max(d.batch.Load(), 1)*core.MaxLen, end-off)}
+		pieces := max(d.batch.Load(), 1)
+		if d.v.o.ClusterFormat() < core.FormatWithHoles {
+			pieces = 1 // an older secondary evicts extents too slowly for more
+		}
+		span := core.Range{Off: off, Len: min(pieces*core.MaxLen, end-off)}
 		off += span.Len
 		unallocated, err := holes(ctx, d.store, span.Off, span.Len)
 		if err != nil {
