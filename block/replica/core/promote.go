@@ -299,11 +299,29 @@ func (m *Member) handleInstalled(p *peer, msg *Message) {
 			m.dropPeer(p, why, 0)
 			return
 		}
+		if m.servesSoonerWithout(msg.Ranges) {
+			m.dropPeer(p, "the replica has restarted and is compared in the background", 0)
+			return
+		}
 		p.mode = inSync
 		tm.doubts = append(tm.doubts, msg.Ranges...)
 	}
 	tm.installed |= p.bit
 	m.recheckWaiting()
+}
+
+// servesSoonerWithout reports whether this replica is healthy and has little to compare, whereas an
+// in-sync replica with the given ranges in doubt would add a long comparison.
+func (m *Member) servesSoonerWithout(doubts []Range) bool {
+	long := func(rs []Range) bool {
+		var n int64
+		for _, r := range rs {
+			n += r.Len
+		}
+		return n > quickRecovery*ExtentSize
+	}
+	own := m.uncommittedRanges()
+	return m.statusFlags() == 0 && m.health.failure == "" && !long(own) && long(subtract(doubts, own))
 }
 
 // reconcile starts to resolve all possible differences between the in-sync replicas before the
