@@ -33,3 +33,19 @@ func TestRestartedSecondaryDoesNotDelayThePrimary(t *testing.T) {
 	l.pass(time.Second)
 	l.serves("a")
 }
+
+// The cluster needs more than a second to register the restarted primary's process. The other
+// replica learns of the old process's death only then.
+func TestRestartedPrimaryYieldsAfterALateRegistration(t *testing.T) {
+	l, a, b := busyPair(t)
+	l.apart = b
+	l.kill(a)
+	l.start(a)
+	l.link(a, b)
+	a.m.Configure(l.rec.Clone(), l.now)
+	l.pass(1200 * time.Millisecond)
+	l.apart = nil
+	l.deliverRecord()
+	l.pass(time.Second)
+	l.serves("b")
+}
