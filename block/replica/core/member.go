@@ -146,9 +146,7 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	}
 	m.markLogInDoubt(d.Config.Size)
 	m.markInDoubt(d.Unsure)
-	if len(d.Active) > quickRecovery && d.Config.Primary == o.Node && len(d.Config.ISR) > 1 {
-		m.promotion.notBefore = now.Add(yieldTime)
-	}
+	m.promotion.yields = len(d.Active) > quickRecovery && d.Config.Primary == o.Node && len(d.Config.ISR) > 1
 	for _, x := range d.Dirty {
 		t := &dirtyMap{since: x.Since}
 		for w, b := range x.Map {
@@ -190,6 +188,9 @@ func (m *Member) advanceClock(now env.Boot) { m.now = max(m.now, now) }
 func (m *Member) Attest(alive map[string]string, now env.Boot) {
 	m.advanceClock(now)
 	m.attested = m.attested || alive[m.opts.Node] == m.opts.Incarnation
+	if m.attested && m.promotion.yields { // only now can the others know that the old process is dead
+		m.promotion.yields, m.promotion.notBefore = false, m.now.Add(yieldTime)
+	}
 	if m.recordCurrent {
 		m.attest(alive)
 	}

@@ -41,6 +41,8 @@ type promotionState struct {
 	release *Message
 	// notBefore is the earliest time to request promotion.
 	notBefore env.Boot
+	// yields is set if yieldTime has yet to begin, which it does when Attest lists this process.
+	yields bool
 	// lastEpochLed is the highest epoch in which this process acted as the primary. A new term
 	// needs a higher epoch.
 	lastEpochLed uint64
