@@ -300,8 +300,8 @@ const (
 	// ReplicaStaysSuspect keeps a replica that has lost writes suspect across a clean shutdown
 	// (SAFETY §1.43).
 	ReplicaStaysSuspect Rule = "replica-stays-suspect"
-	// ReplicaDropsInOrder keeps the activity log at a shutdown if an earlier update of the metadata
-	// is incomplete (SAFETY §1.44).
+	// ReplicaDropsInOrder keeps the activity log at a shutdown if an earlier update of the
+	// configuration or of a dirty map is incomplete (SAFETY §1.44).
 	ReplicaDropsInOrder Rule = "replica-drops-in-order"
 	// ReplicaKeepsLiving prevents a manual confirmation that other nodes are dead from removing a
 	// running replica from the in-sync set (SAFETY §1.29).

@@ -117,8 +117,9 @@ func (m *Member) completeDrop(p *Persist) {
 
 // dropAtShutdown adds to the final update p the extents that the runner's last flush has made
 // unnecessary, so that a planned restart compares only the writes that were in progress. It adds
-// nothing while an earlier update is incomplete, because the runner may have discarded that update,
-// and the marks in p would then start a dirty map without its initial ranges (SAFETY §1.44).
+// nothing while an update of the configuration or of a dirty map is incomplete, because the runner
+// may have discarded that update, and the marks in p would then start a dirty map without its
+// initial ranges (SAFETY §1.44).
 func (m *Member) dropAtShutdown(p *Persist) {
 	if m.health.failure != "" || m.actions.persisting > 0 && !mutation.Off(mutation.ReplicaDropsInOrder) {
 		return

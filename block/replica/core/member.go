@@ -62,7 +62,7 @@ type actionTable struct {
 	jobs       []job   // jobs has one slot for each Action; the Action's ID contains the index
 	freeSlots  []int32 // freeSlots lists the unused indexes of jobs
 	writing    int     // writing is the number of Actions that modify the backing store
-	persisting int     // persisting is the number of Actions that update the metadata
+	persisting int     // persisting is the number of Actions that update the configuration or a dirty map
 }
 
 // peer is another replica of the volume.
@@ -112,7 +112,7 @@ type job struct {
 	used   bool
 	writes bool
 	flush  bool
-	meta   bool     // it is a Persist
+	meta   bool     // it counts in actionTable.persisting
 	at     env.Boot // start time, or a later time for slow Actions (stall.go)
 	t      *task
 	done   func(*Member, *task, Result) // used for tasks, to avoid a closure per write
@@ -474,7 +474,8 @@ func (m *Member) startAction(a Action, j job) {
 	if j.writes {
 		m.actions.writing++
 	}
-	if j.meta = a.Persist != nil; j.meta {
+	if p := a.Persist; p != nil && (p.Config != nil || len(p.Mark)+len(p.Forget) > 0) {
+		j.meta = true
 		m.actions.persisting++
 	}
 	m.actions.jobs[i] = j
