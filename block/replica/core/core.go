@@ -283,16 +283,18 @@ type Options struct {
 	Extents      int           // target size of the activity log; see WithLogSize
 	MaxExtents   int           // log size at which writes to new extents wait on the primary; default 8 x Extents
 	IdleTime     time.Duration // how long the log of a busy volume keeps an extent without a write; default 1 min
+	ShortLog     int           // number of extents that can be compared without a noticeable pause; default 256
 	Copied       int           // ranges resynced before their dirty bits are cleared; default 64
 	AgeEvery     time.Duration // interval for increasing and recording the age during writes; default 10 s
 }
 
-// The sizes of the activity log that WithLogSize accepts, in bytes of the volume. A smaller log
-// would make writes wait for every eviction, and a larger one does not fit in the metadata file.
+// The sizes of the activity log that WithLogSize is meant for, in bytes of the volume. A smaller log
+// would make writes wait for every eviction. A larger one does not fit in the metadata file next to
+// the pinned log of a resync.
 const (
 	MinLogSize     = 16 << 30
 	DefaultLogSize = 128 << 30
-	MaxLogSize     = 240 << 30
+	MaxLogSize     = 160 << 30
 )
 
 // WithLogSize returns o with the limits that keep the activity log of every replica within size
@@ -329,6 +331,7 @@ func (o Options) WithDefaults() Options {
 	count(&o.Extents, 1024)
 	count(&o.MaxExtents, 8*o.Extents)
 	count(&o.Copied, 64)
+	count(&o.ShortLog, 256)
 
 	return o
 }

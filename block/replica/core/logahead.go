@@ -14,20 +14,22 @@ import (
 const (
 	// maxLogAhead is the largest number of extents that enter the log for one write.
 	maxLogAhead = 64
-	// missHalfLife makes the groups grow until there are about ten additions per second.
+	// missHalfLife is the time after which an addition counts half. Groups therefore stay small
+	// below about twenty additions per second.
 	missHalfLife = 100 * time.Millisecond
 )
 
 // missRate counts the recent additions to the log.
 type missRate struct {
 	count uint
-	last  env.Boot
+	last  env.Boot // when count was last halved
 }
 
 // observe counts one addition, and returns the size of the aligned group of extents to add.
 func (r *missRate) observe(now env.Boot) uint32 {
-	r.count = min(r.count>>(now.Sub(r.last)/missHalfLife)+1, maxLogAhead)
-	r.last = now
+	halvings := now.Sub(r.last) / missHalfLife
+	r.count = min(r.count>>halvings+1, maxLogAhead)
+	r.last = r.last.Add(halvings * missHalfLife)
 	return 1 << (bits.Len(r.count) - 1)
 }
 

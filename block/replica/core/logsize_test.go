@@ -60,7 +60,7 @@ func TestRandomWritesStopSyncing(t *testing.T) {
 	write(5)
 	first := *additions
 	write(30)
-	if first > 400 || *additions > first+30_000/200 {
+	if first > 5_000/7 || *additions > first+30_000/100 {
 		t.Errorf("the first 5,000 writes needed %d additions to the log, and the next 30,000 needed %d", first, *additions-first)
 	}
 	l.pass(11 * time.Second)
@@ -69,7 +69,7 @@ func TestRandomWritesStopSyncing(t *testing.T) {
 	}
 }
 
-// A sequential writer rarely waits for the log, and leaves only the last seconds in it.
+// A sequential writer finds most extents in the log already, and leaves only the last seconds in it.
 func TestSequentialWritesKeepTheLogShort(t *testing.T) {
 	const perSecond = 100
 	l, additions := largeLab(t, 40*perSecond, core.Options{})
@@ -78,7 +78,7 @@ func TestSequentialWritesKeepTheLogShort(t *testing.T) {
 			l.pass(50 * time.Millisecond)
 		}
 	}
-	if n := l.node("a").logged(); *additions > 30*25 || n > 12*perSecond {
+	if n := l.node("a").logged(); *additions > 3_000/3 || n > 12*perSecond {
 		t.Errorf("3,000 extents needed %d additions, and %d are still in the log", *additions, n)
 	}
 }

@@ -23,13 +23,10 @@ import (
 // replica has usually won before the next one tries.
 const promotionStagger = 300 * time.Millisecond
 
-// A restarted primary must compare its whole activity log before it serves, but a replica that kept
-// running can serve at once. With more than quickRecovery extents in its log, the primary
-// therefore gives the other replicas yieldTime to take over.
-const (
-	quickRecovery = 256
-	yieldTime     = time.Second
-)
+// yieldTime is how long a restarted primary with more than Options.ShortLog extents in its log lets
+// the other replicas take over. It would have to compare its whole log before it serves, whereas a
+// replica that kept running can serve at once.
+const yieldTime = time.Second
 
 // promotionState determines when this replica requests promotion, and when it hands over.
 type promotionState struct {
@@ -320,7 +317,7 @@ func (m *Member) servesSoonerWithout(doubts []Range) bool {
 		for _, r := range rs {
 			n += r.Len
 		}
-		return n > quickRecovery*ExtentSize
+		return n > int64(m.opts.ShortLog)*ExtentSize
 	}
 	own := m.uncommittedRanges()
 	return m.statusFlags() == 0 && m.health.failure == "" && !long(own) && long(subtract(doubts, own))

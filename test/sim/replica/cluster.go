@@ -102,7 +102,9 @@ func (n *node) start() {
 	o := core.Options{Node: n.name, Incarnation: p.inc, Boot: fmt.Sprintf("%s-boot%d", n.name, n.boots),
 		New: n.part.durable.Boot == "", ConfirmReads: c.o.Confirm, Extents: c.o.Active, Copied: c.o.Copied,
 		MaxExtents: c.o.MaxActive, IdleTime: 3 * time.Second, AgeEvery: time.Second}
-	if !c.o.Stops {
+	if c.o.Stops {
+		o.ShortLog = 8
+	} else {
 		o.IdleTime = 10 * time.Second
 	}
 	if d := n.part.read(); n.marked {
