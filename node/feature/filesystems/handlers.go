@@ -184,6 +184,9 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	if err := checkHosts(all, c, q.Name, q.Mount, hosts); err != nil {
 		return nil, "", err
 	}
+	if err := f.checkServices(&record{Mount: q.Mount}, nil, hosts); err != nil {
+		return nil, "", err
+	}
 	var lockspaceExists bool
 	f.Cluster().Read(func(v machines.View) { lockspaceExists = v.Locks.State().Spaces[q.Name] != nil })
 	switch {
@@ -318,6 +321,9 @@ func (f *filesystems) changeHost(req *http.Request, all records) (any, error) {
 		return nil, api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s has no volume", name)
 	}
 	if err := checkHosts(all, c, name, r.Mount, []string{q.Add}); err != nil {
+		return nil, err
+	}
+	if err := f.checkServices(r, c.volume(r), []string{q.Add}); err != nil {
 		return nil, err
 	}
 	warning, err := f.checkPrerequisites(ctx, c, []string{q.Add}, checkRequest{WWID: wwidOf(c.volume(r)), Mount: r.Mount})

@@ -39,6 +39,28 @@ func RefuseService(view machines.View, spec, before *service.Spec) error {
 	return nil
 }
 
+// checkServices is the reverse of RefuseService. It returns an error if a filesystem would be mounted
+// at, above or below the mount point of a service, on a new host that may run the service.
+func (f *filesystems) checkServices(r *record, v *storage.Volume, nodes []string) error {
+	var all []*service.Service
+	f.Cluster().Read(func(view machines.View) { all = view.Services.State().List() })
+	return r.refuseHosts(v, all, nodes)
+}
+
+// refuseHosts implements checkServices for the given services.
+func (r *record) refuseHosts(v *storage.Volume, all []*service.Service, nodes []string) error {
+	for _, s := range all {
+		dirs := r.overlappingMounts(v, &s.Spec)
+		for _, node := range nodes {
+			if _, isHost := r.Hosts[node]; len(dirs) > 0 && !isHost && s.Domain.Allows(node) {
+				return api.Errorf(api.CodeConflict, "clusteradm service show "+s.Name,
+					"mount point %s overlaps with %s, which service %s mounts when it runs on %s", r.Mount, dirs[0], s.Name, node)
+			}
+		}
+	}
+	return nil
+}
+
 // overlappingMounts returns the mount points of a service that overlap with r.Mount, except those
 // on which the service mounts this same filesystem. v is the volume of the filesystem, or nil.
 func (r *record) overlappingMounts(v *storage.Volume, spec *service.Spec) (dirs []string) {

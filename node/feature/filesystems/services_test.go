@@ -29,3 +29,14 @@ func TestOverlappingMountsOfAService(t *testing.T) {
 		}
 	}
 }
+
+func TestMountPointOfAServiceIsRefused(t *testing.T) {
+	db := &service.Service{Spec: service.Spec{Name: "db",
+		Resources: []service.Resource{{Type: "fs", Name: "fs", Params: map[string]string{"directory": "/srv/db", "volume": "db"}}}}}
+	for mount, refused := range map[string]bool{"/srv": true, "/srv/db": true, "/srv/db/a": true, "/srv/db2": false} {
+		r := &record{Mount: mount}
+		if err := r.refuseHosts(nil, []*service.Service{db}, []string{"n1"}); (err != nil) != refused {
+			t.Errorf("%s: %v", mount, err)
+		}
+	}
+}
