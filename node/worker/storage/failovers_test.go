@@ -64,7 +64,7 @@ func TestPauseBeforeAForcedPromotionIsUnknown(t *testing.T) {
 	m.follow("n1", rec, dropped)
 	rec.Config = core.Config{Primary: "n1", ISR: []string{"n1"}}
 	m.follow("n1", rec, forced)
-	m.finish(core.LastPrimary{Node: "n2", Seen: dropped}, forced.Add(time.Second), time.UnixMilli(7))
+	m.finish(core.LastPrimary{Node: "n2", Seen: dropped}, 10*time.Second, forced.Add(time.Second), time.UnixMilli(7))
 	if want := (ipc.Failover{UnixMilli: 7, From: "n2", Pause: time.Second, Failure: true, AtLeast: true}); m.last != want {
 		t.Errorf("got %+v, want %+v", m.last, want)
 	}
