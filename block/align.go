@@ -11,9 +11,11 @@ const Align = 4096
 
 // Alloc returns n zero bytes aligned to Align, so that a backing store can use them for direct I/O
 // without copying.
-func Alloc(n int) []byte {
-	b := make([]byte, n+Align)
-	o := int(-uintptr(unsafe.Pointer(unsafe.SliceData(b))) & (Align - 1))
+func Alloc(n int) []byte { return allocAligned(n, Align) }
+
+func allocAligned(n, align int) []byte {
+	b := make([]byte, n+align)
+	o := int(-uintptr(unsafe.Pointer(unsafe.SliceData(b))) & uintptr(align-1))
 	return b[o : o+n : o+n]
 }
 
@@ -50,7 +52,7 @@ func Get(n int) *Buf {
 		b.B = b.B[:n]
 		return b
 	}
-	return &Buf{B: Alloc(1 << c)[:n], class: int8(c - minClass)}
+	return &Buf{B: hugeSlabs.alloc(1 << c)[:n], class: int8(c - minClass)}
 }
 
 // Free returns the buffer to the pool; b and b.B must not be used afterwards.

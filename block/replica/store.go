@@ -51,7 +51,7 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 	case core.Read:
 		p := a.Data
 		if p == nil {
-			p = block.Get(int(a.Len)).B // left to the garbage collector, because it is unknown when it has been sent
+			p = block.Alloc(int(a.Len)) // not pooled, because it is unknown when it has been sent
 			r.Data = p
 		}
 		r.Err = d.ReadAt(ctx, p, a.Off)
