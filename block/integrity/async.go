@@ -42,7 +42,8 @@ type asyncRequest struct {
 	write bool
 	end   block.Ender
 
-	locks lockSet
+	lock  unitLock
+	ended bool  // Ended has completed the request
 	err   error // result from the underlying store
 	now   env.Boot
 }
@@ -101,30 +102,13 @@ func (f *asyncRequest) begin() bool {
 	if n > piece || d.starter == nil || from != f.off || to != f.off+n {
 		return false
 	}
-	f.locks = d.locks(u, k)
-	if !d.tryLock(f.locks, f.write) {
+	f.lock = unitLock{first: u, end: u + k, write: f.write}
+	if !d.units.tryLock(&f.lock) {
 		return false
 	}
 	if f.write && !d.beginAtOnce(f.off, n) {
-		d.unlock(f.locks, true)
+		d.units.unlock(&f.lock)
 		return false
-	}
-	return true
-}
-
-func (d *Device) tryLock(s lockSet, write bool) bool {
-	for i, r := range s {
-		for k := r[0]; k < r[1]; k++ {
-			if write && d.units[k].TryLock() || !write && d.units[k].TryRLock() {
-				continue
-			}
-			s[i][1] = k
-			if i == 0 {
-				s[1] = [2]int64{}
-			}
-			d.unlock(s, write)
-			return false
-		}
 	}
 	return true
 }
@@ -146,12 +130,27 @@ func (f *asyncRequest) complete(err error) {
 // Ended implements block.Ender for the underlying store.
 func (f *asyncRequest) Ended(err error, now env.Boot) {
 	f.err, f.now = err, now
+	if f.ended = err == nil && !f.write && f.d.matchesCached(f.off/unit, f.p); f.ended {
+		f.release(nil)
+		return
+	}
 	f.d.done.add(f)
 }
 
-// Told implements block.Ender. It handles the checksums in a goroutine, because they are read from
-// a file and the underlying store must not wait for that.
+// release unlocks the units and reports the result.
+func (f *asyncRequest) release(err error) {
+	f.d.units.unlock(&f.lock)
+	f.b.Leave()
+	f.end.Ended(err, f.now)
+}
+
+// Told implements block.Ender. It handles the remaining checksums in a goroutine, because they may
+// need the disk and the underlying store must not wait for that.
 func (f *asyncRequest) Told() {
+	if f.ended {
+		f.end.Told()
+		return
+	}
 	if fs := f.d.done.take(); len(fs) > 0 { // otherwise an earlier call has handled the whole batch
 		go finish(fs)
 	}
@@ -159,10 +158,7 @@ func (f *asyncRequest) Told() {
 
 func finish(fs []*asyncRequest) {
 	for _, f := range fs {
-		err := f.sums()
-		f.d.unlock(f.locks, f.write)
-		f.b.Leave()
-		f.end.Ended(err, f.now)
+		f.release(f.sums())
 	}
 	for _, f := range fs {
 		f.end.Told()

@@ -52,7 +52,7 @@ func onDisk(tb testing.TB, size int64) *Device {
 // Some requests in one Push need the same lock. The later one must wait without deadlocking.
 func TestManyAtOnce(t *testing.T) {
 	t.Parallel()
-	const n = 2048 // more than there are locks
+	const n = 2048
 	d := onDisk(t, n*unit)
 	bufs, ends := make([]*block.Buf, n), make([]*blocktest.End, n)
 	mark := func(i int) []byte { return bytes.Repeat([]byte{byte(i), byte(i >> 8), 1, 2}, unit/4) }

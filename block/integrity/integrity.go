@@ -17,7 +17,7 @@
 // A unit that is known to be damaged is never accepted in this way (damaged.go), and a failed write
 // makes only its own units uncertain (failed.go). See docs/formats/integrity.md.
 //
-// Lock order: units (ascending) → judging → io → st. The sector locks of the checksum file are
+// Lock order: units → judging → io → st. The sector locks of the checksum file are
 // leaves.
 package integrity
 
@@ -68,14 +68,15 @@ const (
 type Device struct {
 	data, side block.Device
 	starter    block.ReadStarter // data, if it implements ReadStarter
+	cached     pageCached        // side, if it implements pageCached
 	started    requestQueue      // started but not yet pushed
 	done       requestQueue      // completed by the store, with checksum handling pending
 	o          Options
 	g          atomic.Pointer[geometry] // changed with life held, like info
 	info       atomic.Pointer[block.Info]
 
-	units [1024]sync.RWMutex // striped by unit number; keeps a unit's data and entry consistent
-	secs  [64]sync.Mutex     // striped by sector of entries; guards read-modify-write
+	units unitLocks
+	secs  [64]sync.Mutex // striped by sector of entries; guards read-modify-write
 
 	judging sync.Mutex // held while a mismatch is handled
 	io      sync.Mutex // held while intents or the list of damaged units are written
@@ -89,6 +90,7 @@ type Device struct {
 		gen     uint64 // incremented by each flush
 		flushed uint64 // writes up to this generation are durable, with their entries
 		tick    uint64
+		stream  sequentialRun
 		flushes uint64         // number of flushes, to detect whether the caller flushes
 		bad     map[int64]bool // offsets of damaged units, for Stats
 		damaged damagedList
@@ -107,7 +109,6 @@ type Device struct {
 	life     sync.RWMutex
 	closed   bool // guarded by life
 	stop     context.CancelFunc
-	kick     chan struct{}
 	repaired chan struct{} // wakes watchMerged
 	wg       sync.WaitGroup
 }
@@ -150,8 +151,9 @@ func Open(ctx context.Context, data, side block.Device, o Options) (*Device, err
 	if o.Tick == 0 {
 		o.Tick = 5 * time.Second
 	}
-	d := &Device{data: data, side: side, o: o, kick: make(chan struct{}, 1), repaired: make(chan struct{}, 1)}
+	d := &Device{data: data, side: side, o: o, repaired: make(chan struct{}, 1)}
 	d.starter, _ = data.(block.ReadStarter)
+	d.cached, _ = side.(pageCached)
 	g, info := geometryOf(data.Info().Size), data.Info()
 	d.g.Store(&g)
 	d.info.Store(&info)
@@ -296,49 +298,6 @@ func (d *Device) checkAllowed(off, n int64, write bool) error {
 	return nil
 }
 
-// lockSet is a set of unit locks, given as two ascending index ranges.
-type lockSet [2][2]int64
-
-// locks returns the locks that cover the units [u, u+n).
-func (d *Device) locks(u, n int64) lockSet {
-	const m = int64(len(d.units))
-	switch {
-	case n >= m:
-		return lockSet{{0, m}}
-	case u%m+n > m:
-		return lockSet{{0, u%m + n - m}, {u % m, m}}
-	default:
-		return lockSet{{u % m, u%m + n}}
-	}
-}
-
-// lock locks the units [u, u+n), always in ascending lock order.
-func (d *Device) lock(u, n int64, write bool) (unlock func()) {
-	s := d.locks(u, n)
-	for _, r := range s {
-		for k := r[0]; k < r[1]; k++ {
-			if write {
-				d.units[k].Lock()
-			} else {
-				d.units[k].RLock()
-			}
-		}
-	}
-	return func() { d.unlock(s, write) }
-}
-
-func (d *Device) unlock(s lockSet, write bool) {
-	for _, r := range s {
-		for k := r[0]; k < r[1]; k++ {
-			if write {
-				d.units[k].Unlock()
-			} else {
-				d.units[k].RUnlock()
-			}
-		}
-	}
-}
-
 // span returns the k units from unit u that overlap a range, and their byte range [from, to).
 func (d *Device) span(off, n int64) (u, k, from, to int64) {
 	u = off / unit
@@ -388,6 +347,9 @@ func sectorLocks(s0, s1, m int64) []int64 {
 // put writes the sums of the whole units in p, which begins at unit u.
 func (d *Device) put(u int64, p []byte) error {
 	n := (int64(len(p)) + unit - 1) / unit
+	if err := d.putCached(u, n, p); !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
 	return d.entries(background, u, n, true, func(e []byte) (changed bool) {
 		for k := range n {
 			v := sum(p[k*unit : min((k+1)*unit, int64(len(p)))])

@@ -3,7 +3,6 @@ package integrity
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -17,9 +16,36 @@ type activeRegion struct {
 	tick     uint64 // of the last write
 }
 
-// maxHot is the number of regions with an intent bit above which bits are cleared as soon as
-// possible. It corresponds to 4 GiB that a crash may leave in doubt.
+// maxHot is the number of regions with an intent bit above which ticks come twice as often, so that
+// less is in doubt after a crash. It corresponds to 4 GiB.
 const maxHot = 1024
+
+// maxAhead is the largest number of regions whose bits are set ahead of a sequential writer.
+const maxAhead = 32
+
+// sequentialRun detects a writer that enters one region after the other. Without bits that are set
+// ahead of it, such a writer would wait for a sync every 4 MiB.
+type sequentialRun struct{ first, end int64 }
+
+// enter records that region r needs its bit, and returns the end of the regions to set with it.
+func (s *sequentialRun) enter(r int64) int64 {
+	if r != s.end {
+		s.first = r
+	}
+	s.end = r + 1 + min((r-s.first)/4, maxAhead)
+	return s.end
+}
+
+// activate makes region r active if it is not. The caller holds d.st.
+func (d *Device) activate(r int64) {
+	if d.st.hot[r] != nil {
+		return
+	}
+	d.st.hot[r] = &activeRegion{tick: d.st.tick}
+	if !d.st.bits[r/perSector].get(r % perSector) {
+		d.st.pending[r] = true
+	}
+}
 
 // beginAtOnce is a nonblocking begin. It does nothing and returns false unless all the required
 // intents are already durable.
@@ -46,26 +72,20 @@ func (d *Device) begin(off, n int64) error {
 	d.st.Lock()
 	wait := false
 	for r := r0; r <= r1; r++ {
-		h := d.st.hot[r]
-		if h == nil {
-			h = &activeRegion{}
-			d.st.hot[r] = h
-			if !d.st.bits[r/perSector].get(r % perSector) {
-				d.st.pending[r] = true
+		if d.st.hot[r] == nil {
+			d.activate(r)
+			if d.st.pending[r] {
+				for next := min(d.st.stream.enter(r), d.g.Load().regions) - 1; next > r; next-- {
+					d.activate(next)
+				}
 			}
 		}
+		h := d.st.hot[r]
 		h.inflight++
 		h.gen, h.tick = d.st.gen, d.st.tick
 		wait = wait || d.st.pending[r]
 	}
-	full := len(d.st.hot) > maxHot
 	d.st.Unlock()
-	if full {
-		select {
-		case d.kick <- struct{}{}:
-		default:
-		}
-	}
 	if !wait {
 		return nil
 	}
@@ -165,8 +185,6 @@ func (d *Device) clearIdleIntents(idle func(*activeRegion) bool, fl block.Flags)
 // runMaintenance runs in the background to clear the intent bits of idle regions and to resolve
 // doubts.
 func (d *Device) runMaintenance(ctx context.Context) {
-	t := time.NewTicker(d.o.Tick)
-	defer t.Stop()
 	var seen, tried, triedAt uint64
 	for {
 		d.st.Lock()
@@ -179,14 +197,8 @@ func (d *Device) runMaintenance(ctx context.Context) {
 			d.resolveDoubts(ctx)
 		}
 		d.saveDamagedOrWarn()
-		select {
-		case <-ctx.Done():
+		if !d.awaitTick(ctx) {
 			return
-		case <-t.C:
-			d.st.Lock()
-			d.st.tick++
-			d.st.Unlock()
-		case <-d.kick:
 		}
 		if ctx.Err() != nil || d.Failed() != nil {
 			continue
@@ -206,10 +218,25 @@ func (d *Device) runMaintenance(ctx context.Context) {
 			}
 			seen++
 		}
-		if err := d.clearIdleIntents(func(h *activeRegion) bool {
-			return full && h.tick < now || h.tick+2 <= now
-		}, 0); err != nil && ctx.Err() == nil {
+		idle := func(h *activeRegion) bool { return h.tick+2 <= now }
+		if err := d.clearIdleIntents(idle, 0); err != nil && ctx.Err() == nil {
 			d.o.Logger.Warn("cannot clear the write-intent bits of idle regions", zap.Error(err))
 		}
 	}
+}
+
+// awaitTick waits for the next tick and counts it. It returns false if ctx is done first.
+func (d *Device) awaitTick(ctx context.Context) bool {
+	for half := 0; pause(ctx, d.o.Tick/2); half++ {
+		d.st.Lock()
+		due := half > 0 || len(d.st.hot) > maxHot
+		if due {
+			d.st.tick++
+		}
+		d.st.Unlock()
+		if due {
+			return true
+		}
+	}
+	return false
 }
