@@ -11,12 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// progress is the sampled progress of a resync.
-type progress struct {
-	done int64 // at the last sample
-	rate int64
-}
-
 // State returns the status of the replica.
 func (v *Volume) State() State {
 	v.mu.Lock()
@@ -121,49 +115,4 @@ func (v *Volume) leaveDirect() {
 		v.log.Error("cannot flush the backing store", zap.Error(err))
 		v.event(func(now env.Boot) { v.mu.m.Unflushed(err, now) })
 	}
-}
-
-// Resync windows, in bytes. A resync uses the capacity that foreground I/O leaves. It has a large
-// window when the volume is idle, and copies one unit at a time under load.
-const (
-	windowIdle = 4 << 20
-	windowBusy = 256 << 10
-)
-
-// paceResync sets the resync window and measures the resync rate. It is called at every tick.
-func (v *Volume) paceResync(now env.Boot) {
-	dt := now.Sub(v.mu.sampled)
-	if dt < 200*time.Millisecond {
-		return
-	}
-	v.mu.sampled = now
-	syncing := false
-	for _, p := range v.mu.m.State().Peers {
-		s := v.mu.peers[p.Node]
-		if !p.Syncing {
-			delete(v.mu.peers, p.Node)
-			continue
-		}
-		syncing = true
-		if s == nil || p.Done < s.done {
-			s = &progress{}
-			v.mu.peers[p.Node] = s
-		}
-		r := int64(float64(p.Done-s.done) / dt.Seconds())
-		if s.rate == 0 {
-			s.rate = r
-		}
-		s.rate, s.done = (3*s.rate+r)/4, p.Done
-	}
-	ops := v.mu.busy
-	v.mu.busy = 0
-	if !syncing {
-		return
-	}
-	if ops > uint64(dt/(20*time.Millisecond)) {
-		v.mu.m.SetResync(windowBusy, now)
-	} else {
-		v.mu.m.SetResync(windowIdle, now)
-	}
-	v.pump(nil)
 }

@@ -80,7 +80,7 @@ type Volume struct {
 		sampled  env.Boot
 		verify   Verify
 		stopping context.CancelFunc // cancels the running verification
-		busy     uint64             // foreground operations since the last sample
+		pacer    pacer
 	}
 
 	inbox struct { // latest input from the control process
@@ -110,6 +110,7 @@ type op struct {
 	loose  bool // its data may still be in a stream's queue
 	err    error
 	differ int64
+	began  time.Time // set only during a resync
 }
 
 var opPool = sync.Pool{New: func() any { return &op{done: make(chan struct{}, 1)} }}
@@ -360,6 +361,9 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		v.mu.ops[a.ID-1] = nil
 		v.mu.idle = append(v.mu.idle, int(a.ID-1))
 		o.over, o.err, o.differ = true, a.Err, a.Differ
+		if !o.began.IsZero() {
+			v.mu.pacer.observe(time.Since(o.began))
+		}
 		o.loose = a.Err != nil || len(v.mu.leaving) > 0
 		v.completeOp(o)
 	}
@@ -462,7 +466,10 @@ func (v *Volume) begin(k core.Kind, p []byte, off, n int64, fl block.Flags, end 
 	}
 	o := opPool.Get().(*op)
 	o.end, o.data = end, p
-	v.mu.busy++
+	v.mu.pacer.begun++
+	if len(v.mu.peers) > 0 {
+		o.began = time.Now()
+	}
 	id := len(v.mu.ops)
 	if k := len(v.mu.idle); k > 0 {
 		id = v.mu.idle[k-1]

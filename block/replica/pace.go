@@ -1,0 +1,114 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+)
+
+// A resync uses the capacity that foreground I/O leaves. Its window, which is the number of bytes
+// in flight, grows until the latency of foreground I/O rises above the latency that was measured
+// with the smallest window.
+const (
+	minWindow = 256 << 10
+	maxWindow = 4 << 20
+
+	// Below minResyncRate bytes per second, the window grows to starvedWindow whatever the latency.
+	minResyncRate = 4 << 20
+	starvedWindow = 1 << 20
+
+	paceInterval = 200 * time.Millisecond
+	// idleIOPS is the foreground load up to which a volume counts as idle.
+	idleIOPS = 50
+	// baselineSamples is the number of intervals over which the baseline latency is measured.
+	baselineSamples = 5
+	// cycleSamples is the number of intervals after which the baseline is measured again, because
+	// the workload may have changed.
+	cycleSamples = 50
+)
+
+// pacer chooses the resync window. The zero value is ready to use.
+type pacer struct {
+	// begun, ended and waited describe the foreground operations of the current interval.
+	begun, ended int64
+	waited       time.Duration
+
+	window   int64
+	samples  int           // samples counts the intervals since the window was last reset.
+	baseline time.Duration // baseline is the mean latency with minWindow.
+}
+
+// observe records the latency of a foreground operation.
+func (p *pacer) observe(took time.Duration) {
+	p.ended++
+	p.waited += took
+}
+
+// next ends an interval of length dt, in which the resync ran at rate bytes per second, and returns
+// the window for the next interval.
+func (p *pacer) next(dt time.Duration, rate int64) int64 {
+	idle := float64(p.begun) <= idleIOPS*dt.Seconds()
+	latency := dt
+	if p.ended > 0 {
+		latency = p.waited / time.Duration(p.ended)
+	}
+	p.begun, p.ended, p.waited = 0, 0, 0
+	p.samples++
+	switch {
+	case idle:
+		*p = pacer{}
+		return maxWindow
+	case p.window == 0, p.samples > cycleSamples:
+		*p = pacer{window: minWindow}
+	case p.samples <= baselineSamples:
+		p.baseline += latency / baselineSamples
+	case latency <= p.baseline*5/4:
+		p.window = min(2*p.window, maxWindow)
+	case rate < minResyncRate:
+		p.window = min(2*p.window, starvedWindow)
+	case p.window > 2*minWindow:
+		p.window /= 4
+	default:
+		*p = pacer{window: minWindow}
+	}
+	return p.window
+}
+
+// progress is the sampled progress of a resync.
+type progress struct {
+	done int64 // at the last sample
+	rate int64
+}
+
+// paceResync sets the resync window and measures the resync rate. It is called at every tick.
+func (v *Volume) paceResync(now env.Boot) {
+	dt := now.Sub(v.mu.sampled)
+	if dt < paceInterval {
+		return
+	}
+	v.mu.sampled = now
+	syncing, rate := false, int64(0)
+	for _, p := range v.mu.m.State().Peers {
+		s := v.mu.peers[p.Node]
+		if !p.Syncing {
+			delete(v.mu.peers, p.Node)
+			continue
+		}
+		if s == nil || p.Done < s.done {
+			s = &progress{}
+			v.mu.peers[p.Node] = s
+		}
+		r := int64(float64(p.Done-s.done) / dt.Seconds())
+		if s.rate == 0 {
+			s.rate = r
+		}
+		s.rate, s.done = (3*s.rate+r)/4, p.Done
+		syncing, rate = true, rate+s.rate
+	}
+	if !syncing {
+		v.mu.pacer = pacer{}
+		return
+	}
+	v.mu.m.SetResync(v.mu.pacer.next(dt, rate), now)
+	v.pump(nil)
+}

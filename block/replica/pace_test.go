@@ -1,0 +1,40 @@
+package replica
+
+import (
+	"testing"
+	"time"
+)
+
+func TestPacer(t *testing.T) {
+	unaffected := func(int64) time.Duration { return time.Millisecond }
+	saturated := func(window int64) time.Duration { return time.Duration(window/minWindow) * time.Millisecond }
+	for _, x := range []struct {
+		name        string
+		ops         int
+		latency     func(window int64) time.Duration
+		rate        int64
+		least, most int64 // of the mean window
+	}{
+		{"idle volume", 5, saturated, 100 << 20, maxWindow, maxWindow},
+		{"disk with spare capacity", 1000, unaffected, 100 << 20, maxWindow * 3 / 4, maxWindow},
+		{"saturated disk", 1000, saturated, 100 << 20, minWindow, minWindow * 5 / 4},
+		{"starved resync", 1000, saturated, 1 << 20, starvedWindow * 3 / 4, starvedWindow},
+	} {
+		const intervals = 10 * cycleSamples
+		var p pacer
+		window, sum := int64(maxWindow), int64(0)
+		for range intervals {
+			for range x.ops {
+				p.begun++
+				p.observe(x.latency(window))
+			}
+			if window = p.next(paceInterval, x.rate); window < minWindow || window > maxWindow {
+				t.Fatalf("%s: the window is %d", x.name, window)
+			}
+			sum += window
+		}
+		if mean := sum / intervals; mean < x.least || mean > x.most {
+			t.Errorf("%s: the mean window is %d, want %d to %d", x.name, mean, x.least, x.most)
+		}
+	}
+}
