@@ -30,9 +30,12 @@ type batchConn struct {
 }
 
 const (
-	readAhead = 64 << 10
-	sendAt    = 64 << 10 // a blocking sender flushes at this size
-	recordLen = 5        // of a TLS record's header
+	// The read-ahead buffer starts at readAhead, and grows to maxReadAhead if the peer fills it.
+	readAhead    = 64 << 10
+	maxReadAhead = 256 << 10
+
+	sendAt    = 256 << 10 // a blocking sender flushes at this size
+	recordLen = 5         // of a TLS record's header
 )
 
 func newBatchConn(c *net.TCPConn) (*batchConn, error) {
@@ -47,7 +50,11 @@ func (c *batchConn) Read(p []byte) (int, error) {
 	}
 	for want := 1; ; want = recordLen {
 		if c.w-c.r < want {
-			c.r, c.w = 0, copy(c.in, c.in[c.r:c.w])
+			unread := c.in[c.r:c.w]
+			if c.w == len(c.in) && len(c.in) < maxReadAhead {
+				c.in = make([]byte, maxReadAhead)
+			}
+			c.r, c.w = 0, copy(c.in, unread)
 			n, err := c.TCPConn.Read(c.in[c.w:])
 			c.w += max(n, 0)
 			if n <= 0 {
