@@ -87,6 +87,10 @@ type conn struct {
 	inBatch int // commands started but not pushed
 	began   env.Boot
 
+	// counted is the number of PDUs that the reader has read since countedFrom; see settleIfBusy.
+	counted     int
+	countedFrom int64
+
 	// role is the state for handing off the reader role; see inline.
 	role struct {
 		sync.Mutex
@@ -208,9 +212,6 @@ func (c *conn) serve() {
 		return
 	}
 
-	if c.tcp != nil && c.s.tgt != nil {
-		c.tcp.Settle() // optional; the connection works without it
-	}
 	c.srv.wg.Add(1)
 	go c.writer()
 	c.read()

@@ -44,7 +44,7 @@ func init() {
 		handle(op, none, handler{check: checkProtect, run: runWrite, start: startWrite})
 	}
 	for _, op := range []scsi.Opcode{scsi.OpSynchronizeCache10, scsi.OpSynchronizeCache16} {
-		handle(op, none, handler{run: runFlush, slow: true})
+		handle(op, none, handler{run: runFlush, slow: true, flush: true})
 	}
 }
 

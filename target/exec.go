@@ -32,6 +32,8 @@ type handler struct {
 	// memory marks a command that never touches the backend, so it runs on the reader and locks no
 	// range. slow marks a command that is always handed off. whole locks all blocks.
 	memory, slow, whole bool
+	// flush marks a slow command that may run on the reader all the same; see flushesOnReader.
+	flush bool
 	// unlocked marks a command that locks its ranges itself.
 	unlocked bool
 	// noLUN marks a command that is handled even if the logical unit does not exist.

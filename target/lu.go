@@ -38,6 +38,8 @@ type logicalUnit struct {
 	// wait tracks how long backend calls block. It decides between running a command on the reader
 	// and handing it off.
 	wait latency.Wait
+	// flushWait is the same for flushes.
+	flushWait latency.Wait
 	// knowsLoss has the nexuses that have received 29/00 in this serving incarnation.
 	knowsLoss sync.Map
 	powerLost atomic.Bool // serving.PowerLost, readable without Server.mu

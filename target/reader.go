@@ -60,6 +60,7 @@ func (c *conn) step() error {
 	if err := c.waitForQueueSpace(); err != nil {
 		return err
 	}
+	c.settleIfBusy()
 	b, err := c.r.Next()
 	c.lastRead.Store(c.srv.now())
 	if err != nil {
@@ -69,6 +70,30 @@ func (c *conn) step() error {
 		c.acknowledge(b.ExpStatSN())
 	}
 	return c.rejectOrFail(b, c.dispatch(b))
+}
+
+// A connection is busy if busyPDUs arrive within busyTime.
+const (
+	busyPDUs = 64
+	busyTime = 100 * time.Millisecond
+)
+
+// settleIfBusy switches a busy connection to blocking reads. Only a few connections can use them,
+// so the idle paths of a multipath host must not.
+func (c *conn) settleIfBusy() {
+	if c.counted++; c.counted < busyPDUs {
+		return
+	}
+	now := c.lastRead.Load()
+	busy := now-c.countedFrom < int64(busyTime)
+	c.counted, c.countedFrom = 0, now
+	if !busy || c.tcp == nil || !c.flushing.TryLock() {
+		return
+	}
+	if c.tcp.Settle() {
+		c.deadline = time.Time{} // the next send sets it again
+	}
+	c.flushing.Unlock()
 }
 
 // mostStarted is the maximum number of commands started in one batch. The backing store works on

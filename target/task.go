@@ -323,6 +323,9 @@ func (t *task) lockRange(own bool) (run *task) {
 	if t.h.memory && own { // only the gate can delay it
 		return t
 	}
+	if t.h.flush && own && t.flushesOnReader() {
+		return t
+	}
 	if !t.h.slow && !t.h.memory && own && (wait < latency.Quick ||
 		wait < latency.Short && t.c.src.Buffered() < iscsi.BHSLen && !t.lu.pool.busy()) {
 		return t
@@ -464,6 +467,8 @@ func (t *task) run(ctx context.Context) {
 		}
 		if !t.h.memory && !t.h.slow {
 			t.lu.wait.Observe(t.c.srv.now()-begin, int64(max(len(x.data), t.want)))
+		} else if t.h.flush {
+			t.lu.flushWait.Observe(t.c.srv.now()-begin, 0)
 		}
 	}
 
@@ -500,6 +505,17 @@ func (t *task) runsOnReader() bool {
 	d, ok := t.lu.dev.(block.ReadStarter)
 	return ok && d.StartsReads() && (t.cdb.Cmd.Effect == scsi.EffectRead || !d.Waits()) && t.c.started == nil &&
 		t.edtl <= maxOnReader && t.lu.begun.Load() == 0 && !t.c.src.Whole(t.c.r.HeaderDigest, t.c.r.DataDigest)
+}
+
+// quickFlush is the mean duration up to which a flush may run on the reader. Handing a flush to the
+// pool, and its response to the writer, takes as long as the flush of a disk with a protected cache.
+const quickFlush = 500 * time.Microsecond
+
+// flushesOnReader reports whether the reader should run a flush itself. That is the case if flushes
+// are quick and no other command is running or has arrived, as when a database commits.
+func (t *task) flushesOnReader() bool {
+	wait := t.lu.flushWait.Load()
+	return wait > 0 && wait < quickFlush && t.c.src.Buffered() == 0 && t.lu.begun.Load() == 0 && !t.lu.pool.busy()
 }
 
 // Ended completes an asynchronous command (block.Ender). Work that may take long is left to another

@@ -41,11 +41,30 @@ func New(c *net.TCPConn) *Conn { return &Conn{Conn: c, tcp: c} }
 // blockingConns counts the connections of this process that use blocking reads.
 var blockingConns atomic.Int32
 
-// Settle switches the connection to blocking reads and reports whether it did. At most GOMAXPROCS/2
-// connections can be settled at a time. No read or write may be in progress during the call, and no
-// deadline may be set. A settled connection does not support read deadlines.
+// idleTime is how long a blocking read waits before the connection gives its place to another one.
+const idleTime = 250 * time.Millisecond
+
+// Settle switches the connection to blocking reads and reports whether it now uses them. At most
+// GOMAXPROCS/2 connections do so at a time. A connection that is idle for idleTime returns to the
+// poller until the next call.
+//
+// No read or write may be in progress during the call, which may clear the write deadline. A
+// connection that has been settled does not support read deadlines.
 func (c *Conn) Settle() bool {
-	if int(blockingConns.Add(1)) > runtime.GOMAXPROCS(0)/2 || !c.switchToBlocking() {
+	s := c.own.Load()
+	if s == nil {
+		return takePlace(c.switchToBlocking)
+	}
+	if !s.enter() {
+		return false
+	}
+	defer s.leave()
+	return s.polled == nil || takePlace(s.leavePoller)
+}
+
+// takePlace calls settle if another connection may use blocking reads, and returns its result.
+func takePlace(settle func() bool) bool {
+	if int(blockingConns.Add(1)) > runtime.GOMAXPROCS(0)/2 || !settle() {
 		blockingConns.Add(-1)
 		return false
 	}
@@ -64,7 +83,9 @@ func (c *Conn) switchToBlocking() bool {
 	if gone != nil || err != nil {
 		return false
 	}
-	if unix.SetNonblock(s.fd, false) != nil {
+	timeout := unix.NsecToTimeval(int64(idleTime))
+	if unix.SetsockoptTimeval(s.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout) != nil ||
+		unix.SetNonblock(s.fd, false) != nil {
 		_ = unix.Close(s.fd)
 		return false
 	}
@@ -139,10 +160,13 @@ func (c *Conn) Control(f func(fd uintptr)) error {
 		return nil
 	}
 	raw, err := c.tcp.SyscallConn()
-	if err != nil {
-		return err
+	if err == nil {
+		err = raw.Control(f)
 	}
-	return raw.Control(f)
+	if err != nil && c.own.Load() != nil { // Settle has replaced the descriptor in the meantime
+		return c.Control(f)
+	}
+	return err
 }
 
 // Close implements net.Conn. Blocked reads and writes return immediately.
@@ -156,11 +180,14 @@ func (c *Conn) Close() error {
 	return c.tcp.Close()
 }
 
-// socket is a descriptor in blocking mode that is not registered with the Go poller.
+// socket is a descriptor that is not registered with the Go poller.
 type socket struct {
 	fd    int
 	began time.Time
 	rest  time.Duration // time of the last yield, since began; used only by the reader
+	// polled is a duplicate of fd through which an idle connection waits in the poller. While it is
+	// nil, fd is in blocking mode and counts in blockingConns. Only the reader changes it.
+	polled *os.File
 
 	deadline atomic.Int64 // of writes, in ns since began; 0 = none
 
@@ -189,10 +216,39 @@ func (s *socket) leave() {
 // closeIfUnused closes the descriptor if the socket is closed and no call is using it. The caller
 // holds mu.
 func (s *socket) closeIfUnused() {
-	if s.closed && s.users == 0 {
-		_ = unix.Close(s.fd)
+	if !s.closed || s.users > 0 {
+		return
+	}
+	_ = unix.Close(s.fd)
+	if s.polled != nil {
+		_ = s.polled.Close()
+	} else {
 		blockingConns.Add(-1)
 	}
+}
+
+// enterPoller gives up the blocking reads. If that fails, the next idle period tries again.
+func (s *socket) enterPoller() {
+	fd, err := unix.FcntlInt(uintptr(s.fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return
+	}
+	if unix.SetNonblock(fd, true) != nil {
+		_ = unix.Close(fd)
+		return
+	}
+	s.polled = os.NewFile(uintptr(fd), "tcp")
+	blockingConns.Add(-1)
+}
+
+// leavePoller undoes enterPoller, and reports whether it succeeded.
+func (s *socket) leavePoller() bool {
+	if unix.SetNonblock(s.fd, false) != nil {
+		return false
+	}
+	_ = s.polled.Close()
+	s.polled = nil
+	return true
 }
 
 func (s *socket) close() error {
@@ -231,10 +287,12 @@ func (s *socket) read(p []byte) (int, error) {
 		s.rest = now
 		runtime.Gosched()
 	}
-	for {
+	for s.polled == nil {
 		n, err := unix.Read(s.fd, p)
 		switch {
 		case errors.Is(err, unix.EINTR):
+		case errors.Is(err, unix.EAGAIN):
+			s.enterPoller()
 		case err != nil:
 			return 0, s.closedOr(os.NewSyscallError("read", err))
 		case n == 0 && len(p) > 0:
@@ -243,6 +301,11 @@ func (s *socket) read(p []byte) (int, error) {
 			return n, nil
 		}
 	}
+	n, err := s.polled.Read(p)
+	if err != nil {
+		return n, s.closedOr(err)
+	}
+	return n, nil
 }
 
 // maxIovecs is the maximum number of buffers in one system call (IOV_MAX).

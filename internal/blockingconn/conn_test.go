@@ -254,3 +254,36 @@ func TestWriteWaitsForBufferSpace(t *testing.T) {
 		t.Errorf("a closed connection waits in the kernel; %v", err)
 	}
 }
+
+// An idle connection gives its place to another one, keeps working, and can be settled again.
+func TestIdleConnectionReleasesItsPlace(t *testing.T) {
+	c, peer := settledPair(t)
+	readAfterIdle := func(wake func() error) error {
+		t.Helper()
+		read := make(chan error, 1)
+		go func() {
+			_, err := io.ReadFull(c, make([]byte, 1))
+			read <- err
+		}()
+		for end := time.Now().Add(time.Minute); blockingConns.Load() != 0; time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal("an idle connection keeps its place")
+			}
+		}
+		if err := wake(); err != nil {
+			t.Fatal(err)
+		}
+		return <-read
+	}
+	if err := readAfterIdle(func() error { _, err := peer.Write([]byte{1}); return err }); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if !c.Settle() || blockingConns.Load() != 1 {
+			t.Fatalf("%d places are taken after Settle, want 1", blockingConns.Load())
+		}
+	}
+	if err := readAfterIdle(c.Close); !errors.Is(err, net.ErrClosed) || blockingConns.Load() != 0 {
+		t.Errorf("after Close, the read returns %v and %d places are taken", err, blockingConns.Load())
+	}
+}
