@@ -83,6 +83,9 @@ func SwitchOff(conf string) string {
 func On(conf string) (on bool) {
 	lines := strings.Split(conf, "\n")
 	for i, l := range lines {
+		if !strings.Contains(l, "use_lvmlockd") { // clusterd polls the file, and the expression is slow
+			continue
+		}
 		at := setting.FindStringSubmatch(l)
 		if at != nil { // the last occurrence wins
 			on = strings.HasSuffix(at[2], "1") &&
