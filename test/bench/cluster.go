@@ -21,12 +21,13 @@ import (
 // cluster is a cluster of real clusterd processes.
 type cluster struct {
 	bin, dir, net string
+	profile       string // of the nodes' timeouts
 	cmds          []*exec.Cmd
 }
 
 // startCluster creates a cluster of n nodes on dedicated loopback addresses.
-func startCluster(dir, bin string, k, n int) (_ *cluster, err error) {
-	c := &cluster{bin: bin, dir: dir, net: fmt.Sprintf("127.%d.%d", 100+k, 1+os.Getpid()%250)}
+func startCluster(dir, bin, profile string, k, n int) (_ *cluster, err error) {
+	c := &cluster{bin: bin, dir: dir, profile: profile, net: fmt.Sprintf("127.%d.%d", 100+k, 1+os.Getpid()%250)}
 	defer func() {
 		if err != nil {
 			c.stop()
@@ -65,7 +66,8 @@ func (c *cluster) start(i int) error {
 	if err := errors.Join(os.MkdirAll(d+"/data", 0o700), os.MkdirAll(d+"/run", 0o700)); err != nil {
 		return err
 	}
-	conf := fmt.Sprintf("name = \"n%d\"\ndata_dir = %q\nrun_dir = %q\n[listen]\n", i, d+"/data", d+"/run")
+	conf := fmt.Sprintf("name = \"n%d\"\ndata_dir = %q\nrun_dir = %q\nprofile = %q\n[listen]\n", i, d+"/data", d+"/run",
+		c.profile)
 	for j, l := range []string{"api", "raft", "gossip"} {
 		conf += fmt.Sprintf("%s = \"%s.%d:%d\"\n", l, c.net, i, 7420+j)
 	}
@@ -118,6 +120,9 @@ func (c *cluster) volume(lun int, v volumeKind, size int64) (load.Target, error)
 		args = append(args, "--integrity")
 	}
 	_, err := c.adm(1, args...)
+	if err == nil && v.replicas > 1 { // otherwise the cluster spreads the primaries during a run
+		_, err = c.adm(1, "volume", "handover", fmt.Sprint("v", lun), "--to", "n1", "--stay")
+	}
 	t := load.Target{Portal: c.net + ".1:3260", IQN: c.iqn(), LUN: scsi.LUN(lun), Size: size, Path: uint16(lun * 100)}
 	for end := time.Now().Add(time.Minute); err == nil; time.Sleep(100 * time.Millisecond) {
 		var x *load.Client

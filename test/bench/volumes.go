@@ -31,6 +31,8 @@ const (
 	srvSparse64G = "sparse 64 GiB"
 	srvSparse1T  = "sparse 1 TiB"
 	srvAIO       = "tgtd aio" // this backing store of tgtd uses direct I/O
+	srvDRBDOne   = "DRBD, one"
+	srvDRBDTwo   = "DRBD, two"
 	srvFio       = "fio io_uring"
 
 	earlier = ", earlier release" // suffix for the volumes of -beside
@@ -58,7 +60,8 @@ var volumeKinds = []volumeKind{
 // ratios lists the pairs of columns that are compared, besides each volume and its earlier release.
 var ratios = [][2]string{{srvVolume, srvDefault}, {srvVolume, srvAIO}, {srvVolume, srvFio}, {srvTwo, srvVolume},
 	{srvThree, srvVolume}, {srvChecksums, srvVolume}, {srvSparse64G, srvSparse1G}, {srvSparse1T, srvSparse1G},
-	{srvSparse64G + earlier, srvSparse1G + earlier}, {srvSparse1T + earlier, srvSparse1G + earlier}}
+	{srvSparse64G + earlier, srvSparse1G + earlier}, {srvSparse1T + earlier, srvSparse1G + earlier},
+	{srvDRBDTwo, srvDRBDOne}}
 
 // volumePatterns lists the additional rows of the volume benchmark.
 var volumePatterns = []pattern{
@@ -81,6 +84,9 @@ func volumes(args []string, w io.Writer) error {
 	sessions := fl.Int("sessions", 1, "number of sessions of our own client, each with the row's queue depth")
 	bin := fl.String("programs", "bin", "directory that contains clusterd and clusteradm")
 	before := fl.String("beside", "", "directory that contains the binaries of an earlier release, for comparison")
+	profile := fl.String("timeouts", "normal", "profile of the nodes' timeouts: fast, normal or wan")
+	drbdOne := fl.String("drbd-one", "", "DRBD device without a peer, which tgtd exports; its data is destroyed")
+	drbdTwo := fl.String("drbd-two", "", "DRBD device with a peer, which tgtd exports; its data is destroyed")
 	if err := fl.Parse(args); err != nil {
 		return err
 	}
@@ -108,11 +114,21 @@ func volumes(args []string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
+	for i, d := range []struct{ name, path string }{{srvDRBDOne, *drbdOne}, {srvDRBDTwo, *drbdTwo}} {
+		if d.path == "" {
+			continue
+		}
+		c, err := g.cell(10+i, d.name, d.path, "rdwr", o.size)
+		if err != nil {
+			return err
+		}
+		cells = append(cells, c)
+	}
 	for k, p := range []struct{ dir, suffix string }{{*bin, ""}, {*before, earlier}} {
 		if p.dir == "" {
 			continue
 		}
-		c, err := startCluster(filepath.Join(dir, fmt.Sprint("c", k)), p.dir, k, 3)
+		c, err := startCluster(filepath.Join(dir, fmt.Sprint("c", k)), p.dir, *profile, k, 3)
 		if err != nil {
 			return err
 		}
@@ -143,14 +159,20 @@ func peerCells(g *tgtd, dir string, size int64, only *regexp.Regexp) (cells []*c
 			cells = append(cells, &cell{name: name, file: path})
 			continue
 		}
-		iqn := "iqn.2026-01.org.blockhouse:" + filepath.Base(path)
-		if err := g.target(i+1, iqn, path, nil, []string{"rdwr", "aio"}[i]); err != nil {
+		c, err := g.cell(i+1, name, path, []string{"rdwr", "aio"}[i], size)
+		if err != nil {
 			return nil, err
 		}
-		cells = append(cells, &cell{name: name, pids: func() []int { return []int{g.pid()} },
-			t: load.Target{Portal: g.portal, IQN: iqn, LUN: 1, Size: size}})
+		cells = append(cells, c)
 	}
 	return cells, nil
+}
+
+// cell exports a file or a device with the given type of backing store, and returns its column.
+func (g *tgtd) cell(tid int, name, path, store string, size int64) (*cell, error) {
+	iqn := "iqn.2026-01.org.blockhouse:" + filepath.Base(path)
+	return &cell{name: name, pids: func() []int { return []int{g.pid()} },
+		t: load.Target{Portal: g.portal, IQN: iqn, LUN: 1, Size: size}}, g.target(tid, iqn, path, nil, store)
 }
 
 // volumeCells creates the selected volumes in a cluster.

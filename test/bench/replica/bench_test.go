@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/lab"
 )
 
 var (
@@ -31,6 +32,7 @@ func TestMain(m *testing.M) {
 	cluster.Tags = ""
 	code := m.Run()
 	cluster.Clean()
+	lab.Clean()
 	os.Exit(code)
 }
 
@@ -53,6 +55,8 @@ type report struct {
 	medium string // disk, or memory with a separate backing store per replica
 	Rows   []row  `json:"rows"`
 	Lines  []line `json:"lines"`
+	// Commits is the output of the volume benchmark in the guest that runs DRBD.
+	Commits string `json:"commits,omitempty"`
 }
 
 // line is a result with a goal.
@@ -122,6 +126,10 @@ func (r *report) markdown() string {
 		for _, l := range r.Lines {
 			fmt.Fprintf(&b, "| %s | %.2f | %s | %s |\n", l.What, l.Value, l.Goal, l.Seen)
 		}
+	}
+	if r.Commits != "" {
+		fmt.Fprintf(&b, "\nA write and a flush over iSCSI, with both systems in one guest:\n```\n%s\n```\n",
+			strings.TrimSpace(r.Commits))
 	}
 	return b.String()
 }

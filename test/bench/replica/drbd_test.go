@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/lab"
@@ -16,13 +17,14 @@ import (
 // over loopback, and compares them with a plain RAM disk. Only the ratio is meaningful, because the
 // guest's kernel runs as a process with one CPU.
 func drbd(t *testing.T, r *report) {
-	testproc.Need(t, "/lib/drbd/drbdsetup-84", "drbdmeta", "fio")
-	g := lab.New(t).Boot(lab.Config{Name: "drbd", MemMB: 768})[0]
+	testproc.Need(t, "/lib/drbd/drbdsetup-84", "drbdmeta", "fio", "tgtd", "mkfs.ext4")
+	l := lab.New(t)
+	g := l.Boot(lab.Config{Name: "drbd", MemMB: 2048, Timeout: 10 * time.Minute, Lifetime: 20 * time.Minute})[0]
 	g.MustRun(`set -e
 PATH=$PATH:/lib/drbd
-modprobe brd rd_nr=3 rd_size=65536
+modprobe brd rd_nr=4 rd_size=65536
 modprobe drbd minor_count=8 usermode_helper=/bin/true
-for m in 1 2; do
+for m in 1 2 4; do
   disk=/dev/ram$((m-1))
   echo yes | drbdmeta --force $m v08 $disk internal create-md >/dev/null
   drbdsetup-84 new-resource r$m
@@ -32,6 +34,7 @@ done 2>&1
 drbdsetup-84 connect r1 ipv4:127.0.0.1:7789 ipv4:127.0.0.1:7790 --protocol=C
 drbdsetup-84 connect r2 ipv4:127.0.0.1:7790 ipv4:127.0.0.1:7789 --protocol=C
 drbdsetup-84 primary 1 --force
+drbdsetup-84 primary 4 --force
 for i in $(seq 300); do
   grep -q 'ds:UpToDate/UpToDate' /proc/drbd && break
   sleep 0.2
@@ -46,6 +49,19 @@ grep -q 'ds:UpToDate/UpToDate' /proc/drbd`)
 		}
 		r.add("DRBD 8.4 in a guest, RAM disks", depth, plain, pair)
 	}
+	commits(r, l, g)
+}
+
+// commits measures a write and a flush over iSCSI, with one and two replicas of both systems. Our
+// nodes run in the same guest on a RAM disk, and tgtd exports the DRBD devices to the same client.
+func commits(r *report, l *lab.Lab, g *lab.Guest) {
+	for _, pkg := range []string{"./cmd/clusterd", "./cmd/clusteradm", "./test/bench"} {
+		l.Build(pkg)
+	}
+	r.Commits = g.MustRun(fmt.Sprintf(`set -e
+mkfs.ext4 -q -b 4096 /dev/ram2; mkdir /tmp/ram; mount /dev/ram2 /tmp/ram
+bench volumes -programs /lab/bin -dir /tmp/ram -size 8 -timeouts wan -reps %d -time 1s -warm 200ms \
+  -rows 'commit 4k qd1$' -columns '^volume|^two' -drbd-one /dev/drbd4 -drbd-two /dev/drbd1 2>&1`, r.reps))
 }
 
 // guestFio writes 4 KiB at random for two seconds.

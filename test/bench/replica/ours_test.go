@@ -4,8 +4,10 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"syscall"
 	"testing"
@@ -162,6 +164,7 @@ func resync(t *testing.T, r *report) {
 	}
 	changed := blocks * (1 - miss) * 4096
 	away.Start()
+	returned := time.Now()
 	var sent int64
 	var during []figure
 	deadline := time.Now().Add(5 * time.Minute)
@@ -190,7 +193,7 @@ func resync(t *testing.T, r *report) {
 		fmt.Sprintf("%.0f MiB changed", changed/(1<<20))})
 	if len(during) > 0 {
 		r.Lines = append(r.Lines, line{"foreground IOPS during a resync / before", median(during, iops) / before.IOPS,
-			"≥ 0.7", fmt.Sprintf("%d runs", len(during))})
+			"≥ 0.7", fmt.Sprintf("%d runs; in sync after %v", len(during), time.Since(returned).Round(time.Second))})
 	}
 }
 
@@ -230,23 +233,36 @@ func many(t *testing.T, r *report) {
 	}
 }
 
+// gatherOnFirstNode makes n1 the primary of all n volumes, and returns the other replica of each.
+func (g *rig) gatherOnFirstNode(n int) []string {
+	var volumes []api.Volume
+	g.Wait("all volumes are in sync", 2*time.Minute, func() (bool, string) {
+		s, err := g.Leader().Status()
+		volumes = s.Volumes
+		return err == nil && len(volumes) == n && !slices.ContainsFunc(volumes, func(v api.Volume) bool {
+			return v.State != "ready" || len(v.ISR) != 2 || v.Health == "faulted"
+		}), fmt.Sprint(err)
+	})
+	heirs := make([]string, n)
+	for _, v := range volumes {
+		if v.Primary != "n1" {
+			post[any](g.t, g.Leader().API(), api.PathVolumes+"/"+v.Name+"/handover", api.VolumeHandover{To: "n1"})
+		}
+		lun, err := strconv.Atoi(v.Name[1:])
+		if err != nil {
+			g.t.Fatal(err)
+		}
+		heirs[lun] = v.ISR[1-slices.Index(v.ISR, "n1")]
+	}
+	return heirs
+}
+
 // lose moves all volumes to n1, calls away to make n1 fail, and returns the time until the last LUN
 // was readable again. A LUN may return through another node, or through n1 if its new worker was
 // faster.
 func (g *rig) lose(n int, away func()) time.Duration {
 	g.t.Helper()
-	heirs := make([]string, n)
-	for i := range n {
-		name := fmt.Sprintf("v%d", i)
-		v := g.synced(name, 2, 120*time.Second)
-		if v.Primary != "n1" {
-			post[any](g.t, g.Leader().API(), api.PathVolumes+"/"+name+"/handover", api.VolumeHandover{To: "n1"})
-		}
-		heirs[i] = v.ISR[0]
-		if heirs[i] == "n1" {
-			heirs[i] = v.ISR[1]
-		}
-	}
+	heirs := g.gatherOnFirstNode(n)
 	login := func(node string) (*initiator.Session, error) {
 		return initiator.Login(g.t.Context(), g.Node(node).IP+":3260", g.iqn,
 			initiator.Config{InitiatorName: "iqn.2026-01.org.blockhouse:bench"})
@@ -261,12 +277,17 @@ func (g *rig) lose(n int, away func()) time.Duration {
 		paths[node] = s
 	}
 	read := func(s *initiator.Session, i int) error {
-		c := scsi.Read(0, 1)
-		res, err := s.Exec(g.t.Context(), scsi.LUN(i), c.Bytes(), scsi.DirIn, nil, make([]byte, 4096))
-		if err != nil {
-			return err
+		for {
+			c := scsi.Read(0, 1)
+			res, err := s.Exec(g.t.Context(), scsi.LUN(i), c.Bytes(), scsi.DirIn, nil, make([]byte, 4096))
+			if err != nil {
+				return err
+			}
+			var failed *initiator.StatusError // a host repeats a command at once after a unit attention
+			if !errors.As(res.Err(), &failed) || failed.Sense == nil || failed.Sense.Key != scsi.UnitAttention {
+				return res.Err()
+			}
 		}
-		return res.Err()
 	}
 	var home struct {
 		sync.Mutex
