@@ -1,0 +1,37 @@
+package target
+
+import (
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/scsi"
+)
+
+// A flush that hangs on the reader, after quick flushes, blocks neither NOPs nor other LUNs.
+func TestHungFlushOnReader(t *testing.T) {
+	t.Parallel()
+	hung, disk, release := hungLUN(t, 0, fault.Flush)
+	defer release()
+	b := newBench(t, Options{}, hung, lunOf(t, 1))
+	c := b.ready(loginOpt{})
+	lu := b.srv.list()[0].tgt.entry(0).lu
+	lu.flushWait.Observe(int64(50*time.Microsecond), 0)
+	waitFor(t, func() bool { return !lu.pool.busy() })
+
+	flush := c.command(0, scsi.SynchronizeCache(0, 0), nil, 0)
+	c.send(flush)
+	waitFor(t, func() bool { return disk.Hits() == 1 })
+	if lu.pool.busy() {
+		t.Fatal("the flush runs in the pool, not on the reader")
+	}
+	c.nop(nil)
+	c.do(1, scsi.Read(0, 1), nil, 512).want(t, "a read of another LUN", scsi.StatusGood, 0, 0)
+
+	release()
+	res, err := c.finish(flush, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	res.want(t, "the flush", scsi.StatusGood, 0, 0)
+}
