@@ -15,9 +15,17 @@ import (
 // errDoubt is returned to a block.Vouched read for a mismatch that a crash could explain.
 var errDoubt = fmt.Errorf("%w, possibly because the block was being written during a crash", block.ErrChecksum)
 
+// Up to these numbers of regions in doubt, a mismatch is repaired from another replica. The limits
+// bound the comparison that precedes the replica's next use.
+const (
+	// maxCrashDoubts applies after a crash. It matches the default size of a replica's activity log.
+	maxCrashDoubts = 128 << 30 / region
+	// maxPresetDoubts applies to newly created checksums and to damaged intents.
+	maxPresetDoubts = 8 << 30 / region
+)
+
 // Doubts returns the ranges that were in doubt when the store was opened (block.Doubter). It
-// returns none if more is in doubt than a crash can explain, as with newly created checksums or
-// damaged intents.
+// returns none if there are too many to compare with another replica.
 func (d *Device) Doubts() []block.Extent { return slices.Clone(d.doubts) }
 
 // resolveDoubts reads the regions in doubt to make their checksums valid again.

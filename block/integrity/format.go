@@ -174,6 +174,9 @@ func (s *intents) seal() {
 	binary.LittleEndian.PutUint32(s[508:], crc32.Checksum(s[:508], castagnoli))
 }
 
+// isNew reports whether the sector has not been updated since it was created.
+func (s *intents) isNew() bool { return binary.LittleEndian.Uint64(s[8:]) == 1 }
+
 func (s *intents) valid(n int64) bool {
 	return [4]byte(s[:]) == magicIntent && binary.LittleEndian.Uint32(s[4:]) == uint32(n) &&
 		binary.LittleEndian.Uint32(s[508:]) == crc32.Checksum(s[:508], castagnoli)

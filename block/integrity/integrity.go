@@ -190,6 +190,7 @@ func (d *Device) load(ctx context.Context) error {
 	}
 	d.g.Store(&g)
 	d.loadDamaged(b[damagedAt:])
+	preset := false // some bits were set when their sector was created, and not by writes
 	for n := range g.sectors {
 		s := &intents{}
 		err := d.side.ReadAt(ctx, s[:], g.intentAt(n))
@@ -213,6 +214,7 @@ func (d *Device) load(ctx context.Context) error {
 		for k := int64(0); k < perSector && n*perSector+k < g.regions; k++ {
 			if s.get(k) {
 				d.st.doubt[n*perSector+k] = 0
+				preset = preset || s.isNew()
 			}
 		}
 		d.st.bits = append(d.st.bits, s)
@@ -229,7 +231,7 @@ func (d *Device) load(ctx context.Context) error {
 		d.o.Logger.Warn("backing store was not closed cleanly; regions that were being written must be verified",
 			zap.Int("regions", n))
 	}
-	if d.vague = len(d.st.doubt) > 2*maxHot; !d.vague {
+	if d.vague = len(d.st.doubt) > maxCrashDoubts || preset && len(d.st.doubt) > maxPresetDoubts; !d.vague {
 		for r := range d.st.doubt {
 			d.doubts = append(d.doubts, block.Extent{Off: r * region, Len: min(region, size-r*region), Mapped: true})
 		}

@@ -2,6 +2,7 @@ package integrity
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -55,4 +56,24 @@ func TestLargeVolumeNeedsFewSyncs(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A crash under scattered writes does not make a replica accept damage that others can repair.
+func TestCrashUnderScatteredWritesAdoptsNothing(t *testing.T) {
+	const regions = 2*maxHot + 1
+	p := newPair(t, regions*region)
+	crashed := p.open(t)
+	defer crashed.Close()
+	for r := int64(regions - 1); r >= 0; r-- {
+		must(t, crashed.WriteAt(bg, zeroUnit[:], r*region, 0))
+	}
+	must(t, crashed.Flush(bg))
+	flip(t, p.data, 100*unit/512)
+
+	d, err := Open(bg, kept{p.data}, kept{p.side}, Options{UUID: id, Tick: -1, Elsewhere: func() bool { return true }})
+	must(t, err)
+	defer d.Close()
+	if err := d.ReadAt(surely, make([]byte, unit), 100*unit); !errors.Is(err, block.ErrChecksum) {
+		t.Errorf("a read of a damaged unit returns %v, with %d ranges to compare", err, len(d.Doubts()))
+	}
 }
