@@ -11,12 +11,13 @@ const Align = 4096
 
 // Alloc returns n zero bytes aligned to Align, so that a backing store can use them for direct I/O
 // without copying.
-func Alloc(n int) []byte { return allocAligned(n, Align) }
+func Alloc(n int) []byte { return alignedPart(make([]byte, n+Align), Align) }
 
-func allocAligned(n, align int) []byte {
-	b := make([]byte, n+align)
+// alignedPart returns the len(b)-align bytes of b that start at a multiple of align.
+func alignedPart(b []byte, align int) []byte {
 	o := int(-uintptr(unsafe.Pointer(unsafe.SliceData(b))) & uintptr(align-1))
-	return b[o : o+n : o+n]
+	end := o + len(b) - align
+	return b[o:end:end]
 }
 
 // Aligned reports whether p starts at a multiple of a, which must be a power of two.

@@ -1,6 +1,8 @@
 package block
 
 import (
+	"bytes"
+	"os"
 	"runtime"
 	"sync"
 
@@ -29,6 +31,15 @@ type slabs struct {
 
 var hugeSlabs slabs
 
+// slab has room for slabSize bytes that are aligned to a huge page.
+type slab [slabSize + hugePage]byte
+
+// hugeOnRequest reports whether the kernel uses huge pages only where a process asks for them.
+var hugeOnRequest = sync.OnceValue(func() bool {
+	mode, err := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled")
+	return err == nil && bytes.Contains(mode, []byte("[madvise]"))
+})
+
 // alloc returns n zero bytes, from a huge page if possible. n is a multiple of Align and at most
 // slabSize.
 func (s *slabs) alloc(n int) []byte {
@@ -52,17 +63,22 @@ func (s *slabs) grow() bool {
 		return false
 	}
 	s.live++
-	s.rest = allocAligned(slabSize, hugePage)
-	// A kernel without huge pages refuses the advice. Otherwise drop the ordinary pages that the
-	// heap may already have here, so that the next access gets a huge page.
-	if unix.Madvise(s.rest, unix.MADV_HUGEPAGE) == nil {
-		_ = unix.Madvise(s.rest, unix.MADV_DONTNEED)
+	b := new(slab)
+	s.rest = alignedPart(b[:], hugePage)
+	if hugeOnRequest() {
+		_ = unix.Madvise(s.rest, unix.MADV_HUGEPAGE) // the buffers work without the advice
 	}
-	runtime.AddCleanup(&s.rest[0], (*slabs).reclaimed, s)
+	// Drop the ordinary pages that the heap may have here, so that the next access gets a huge page.
+	_ = unix.Madvise(s.rest, unix.MADV_DONTNEED)
+	runtime.SetFinalizer(b, s.reclaim) // unlike a cleanup, it runs before the memory is reused
 	return true
 }
 
-func (s *slabs) reclaimed() {
+// reclaim withdraws the advice for an unused slab, which would otherwise spread over the heap.
+func (s *slabs) reclaim(b *slab) {
+	if hugeOnRequest() {
+		_ = unix.Madvise(alignedPart(b[:], hugePage), unix.MADV_NOHUGEPAGE)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.live--

@@ -2,7 +2,10 @@ package block
 
 import (
 	"bytes"
+	"fmt"
+	"os"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 )
@@ -40,4 +43,35 @@ func TestSlabs(t *testing.T) {
 			t.Fatalf("%d slabs count as live without any buffer", live())
 		}
 	}
+}
+
+// The advice to use huge pages does not spread over the heap as slabs are reclaimed.
+func TestHugePageAdviceIsBounded(t *testing.T) {
+	var s slabs
+	var others [][]byte
+	before := advisedBytes(t)
+	for range 3 * maxSlabs {
+		s.alloc(slabSize)
+		runtime.GC()
+		others = append(others, make([]byte, slabSize+hugePage)) // reuses a reclaimed slab
+	}
+	if n := advisedBytes(t) - before; n > maxSlabs*slabSize {
+		t.Errorf("%d MiB have MADV_HUGEPAGE, want at most %d", n>>20, maxSlabs*slabSize>>20)
+	}
+	runtime.KeepAlive(others)
+}
+
+func advisedBytes(t *testing.T) (n int) {
+	smaps, err := os.ReadFile("/proc/self/smaps")
+	if err != nil {
+		t.Fatal(err)
+	}
+	kib := 0
+	for l := range strings.Lines(string(smaps)) {
+		_, _ = fmt.Sscanf(l, "Size: %d", &kib)
+		if strings.HasPrefix(l, "VmFlags:") && strings.Contains(l, " hg") {
+			n += kib << 10
+		}
+	}
+	return n
 }
