@@ -18,7 +18,8 @@ const (
 	starvedWindow = 1 << 20
 
 	paceInterval = 200 * time.Millisecond
-	// idleIOPS is the foreground load up to which a volume counts as idle.
+	// idleIOPS is the foreground load up to which a volume counts as idle, unless its hosts
+	// spend much of the time waiting. The resync itself may be what keeps their load low.
 	idleIOPS = 50
 	// baselineSamples is the number of intervals over which the baseline latency is measured.
 	baselineSamples = 5
@@ -47,7 +48,7 @@ func (p *pacer) observe(took time.Duration) {
 // next ends an interval of length dt, in which the resync ran at rate bytes per second, and returns
 // the window for the next interval.
 func (p *pacer) next(dt time.Duration, rate int64) int64 {
-	idle := float64(p.begun) <= idleIOPS*dt.Seconds()
+	idle := float64(p.begun) <= idleIOPS*dt.Seconds() && p.waited < dt/4
 	latency := dt
 	if p.ended > 0 {
 		latency = p.waited / time.Duration(p.ended)
@@ -107,7 +108,11 @@ func (v *Volume) paceResync(now env.Boot) {
 	}
 	if !syncing {
 		v.mu.pacer = pacer{}
+		clear(v.mu.peers)
 		return
+	}
+	if v.mu.pacer.begun == 0 && len(v.mu.ops) > len(v.mu.idle) {
+		v.mu.pacer.observe(dt) // an operation has waited for the whole interval
 	}
 	v.mu.m.SetResync(v.mu.pacer.next(dt, rate), now)
 	v.pump(nil)

@@ -15,7 +15,7 @@ func TestPacer(t *testing.T) {
 		rate        int64
 		least, most int64 // of the mean window
 	}{
-		{"idle volume", 5, saturated, 100 << 20, maxWindow, maxWindow},
+		{"idle volume", 2, saturated, 100 << 20, maxWindow, maxWindow},
 		{"disk with spare capacity", 1000, unaffected, 100 << 20, maxWindow * 3 / 4, maxWindow},
 		{"saturated disk", 1000, saturated, 100 << 20, minWindow, minWindow * 5 / 4},
 		{"starved resync", 1000, saturated, 1 << 20, starvedWindow * 3 / 4, starvedWindow},
@@ -36,5 +36,24 @@ func TestPacer(t *testing.T) {
 		if mean := sum / intervals; mean < x.least || mean > x.most {
 			t.Errorf("%s: the mean window is %d, want %d to %d", x.name, mean, x.least, x.most)
 		}
+	}
+}
+
+// A host at queue depth 1 does not count as idle because the resync has slowed it down.
+func TestPacerYieldsToASlowedHost(t *testing.T) {
+	const seek, rate, intervals = 5 * time.Millisecond, 100 << 20, 500
+	var p pacer
+	window, sum := int64(maxWindow), int64(0)
+	for range intervals {
+		latency := seek + time.Duration(window)*time.Second/rate
+		for range paceInterval / latency {
+			p.begun++
+			p.observe(latency)
+		}
+		window = p.next(paceInterval, rate)
+		sum += window
+	}
+	if mean := sum / intervals; mean > starvedWindow {
+		t.Errorf("the mean window is %d KiB although the host waits all the time", mean>>10)
 	}
 }
