@@ -1,9 +1,11 @@
 package target
 
 import (
+	"context"
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -34,4 +36,24 @@ func TestHungFlushOnReader(t *testing.T) {
 		t.Fatal(err)
 	}
 	res.want(t, "the flush", scsi.StatusGood, 0, 0)
+}
+
+type slowFlusher struct{ block.Device }
+
+func (slowFlusher) Flush(context.Context) error {
+	time.Sleep(20 * quickFlush)
+	return nil
+}
+
+// A disk that has never flushed quickly does not get its flushes on the reader.
+func TestSlowFlushesAreNotQuick(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, Options{}, lunOn(0, slowFlusher{lunOf(t, 0).Device}))
+	c := b.ready(loginOpt{})
+	for range 10 {
+		c.do(0, scsi.SynchronizeCache(0, 0), nil, 0).want(t, "a flush", scsi.StatusGood, 0, 0)
+	}
+	if mean := b.srv.list()[0].tgt.entry(0).lu.flushWait.Load(); mean < quickFlush {
+		t.Errorf("ten flushes of %v have a mean of %v, which counts as quick", 20*quickFlush, mean)
+	}
 }

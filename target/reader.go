@@ -87,7 +87,7 @@ func (c *conn) settleIfBusy() {
 	now := c.lastRead.Load()
 	busy := now-c.countedFrom < int64(busyTime)
 	c.counted, c.countedFrom = 0, now
-	if !busy || c.tcp == nil || !c.flushing.TryLock() {
+	if !busy || c.tcp == nil || c.s.tgt == nil || !c.flushing.TryLock() {
 		return
 	}
 	if c.tcp.Settle() {

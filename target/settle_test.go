@@ -55,3 +55,10 @@ func TestSettleIfBusy(t *testing.T) {
 		t.Error("the next send would not set a write deadline on the new descriptor")
 	}
 }
+
+// A discovery session does not take one of the few places for blocking reads.
+func TestDiscoveryDoesNotSettle(t *testing.T) {
+	if settlesAfter(t, &conn{s: &session{}}, busyTime/2) {
+		t.Error("a discovery session uses blocking reads")
+	}
+}

@@ -467,8 +467,8 @@ func (t *task) run(ctx context.Context) {
 		}
 		if !t.h.memory && !t.h.slow {
 			t.lu.wait.Observe(t.c.srv.now()-begin, int64(max(len(x.data), t.want)))
-		} else if t.h.flush {
-			t.lu.flushWait.Observe(t.c.srv.now()-begin, 0)
+		} else if t.h.flush && !t.cdb.Is(scsi.FImmed) {
+			t.lu.flushWait.Add(t.c.srv.now() - begin)
 		}
 	}
 

@@ -238,6 +238,9 @@ func (s *socket) enterPoller() {
 		return
 	}
 	s.polled = os.NewFile(uintptr(fd), "tcp")
+	if s.polled.SetReadDeadline(time.Time{}) != nil && s.leavePoller() {
+		return // the poller has refused the descriptor
+	}
 	blockingConns.Add(-1)
 }
 

@@ -79,8 +79,12 @@ const (
 
 // Observe records a call that took ns nanoseconds and transferred n bytes.
 func (w *Wait) Observe(ns, n int64) {
+	w.Add(min(max(ns-n/copyPerNS, 0), w.ns.Load()+observeMost))
+}
+
+// Add records a call that took ns nanoseconds, without the corrections of Observe.
+func (w *Wait) Add(ns int64) {
 	old := w.ns.Load()
-	ns = min(max(ns-n/copyPerNS, 0), old+observeMost)
 	w.ns.Store(old + (ns-old)/8) // a lost update does no harm
 }
 
