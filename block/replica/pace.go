@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"cmp"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
@@ -81,6 +83,17 @@ type progress struct {
 	rate int64
 }
 
+// sample updates the rate after an interval of dt. Holes do not count, because their speed says
+// nothing about the time that the data will take.
+func (s *progress) sample(p *core.PeerState, dt time.Duration) {
+	done := p.Done - p.Holes
+	if done < s.done { // the resync has started again
+		*s = progress{}
+	}
+	r := int64(float64(done-s.done) / dt.Seconds())
+	s.rate, s.done = (3*cmp.Or(s.rate, r)+r)/4, done
+}
+
 // paceResync sets the resync window and measures the resync rate. It is called at every tick.
 func (v *Volume) paceResync(now env.Boot) {
 	dt := now.Sub(v.mu.sampled)
@@ -95,15 +108,11 @@ func (v *Volume) paceResync(now env.Boot) {
 			delete(v.mu.peers, p.Node)
 			continue
 		}
-		if s == nil || p.Done < s.done {
+		if s == nil {
 			s = &progress{}
 			v.mu.peers[p.Node] = s
 		}
-		r := int64(float64(p.Done-s.done) / dt.Seconds())
-		if s.rate == 0 {
-			s.rate = r
-		}
-		s.rate, s.done = (3*s.rate+r)/4, p.Done
+		s.sample(&p, dt)
 		syncing, rate = true, rate+s.rate
 	}
 	if !syncing {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
+	"sync"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -110,6 +112,10 @@ func (a aliasError) Unwrap() []error { return []error{a.error, a.as} }
 // it returns no checksums and lists the damaged parts in bad.
 func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad []core.Range, err error) {
 	units := (n + core.SumSize - 1) / core.SumSize
+	if isHole(ctx, d, off, n) {
+		crc, hash := zeroDigest()
+		return append(slices.Repeat([]uint32{crc}, int(units)), slices.Repeat(hash[:], int(units))...), nil, nil
+	}
 	out = make([]uint32, 0, 3*units)
 	hashes := make([]uint32, 0, 2*units)
 	buf := block.Get(int(min(n, 256<<10)))
@@ -124,9 +130,8 @@ func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad 
 		off, n = off+int64(len(b)), n-int64(len(b))
 		for len(b) > 0 {
 			k := min(len(b), core.SumSize)
-			out = append(out, crc32.Checksum(b[:k], castagnoli))
-			h := max(xxhash.Sum64(b[:k]), 1)
-			hashes = append(hashes, uint32(h>>32), uint32(h))
+			crc, hash := digest(b[:k])
+			out, hashes = append(out, crc), append(hashes, hash[:]...)
 			b = b[k:]
 		}
 	}
@@ -134,6 +139,24 @@ func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad 
 		return nil, bad, err
 	}
 	return append(out, hashes...), nil, nil
+}
+
+// digest returns the two checksums of one block.
+func digest(b []byte) (crc uint32, hash [2]uint32) {
+	h := max(xxhash.Sum64(b), 1)
+	return crc32.Checksum(b, castagnoli), [2]uint32{uint32(h >> 32), uint32(h)}
+}
+
+var zeroDigest = sync.OnceValues(func() (uint32, [2]uint32) { return digest(make([]byte, core.SumSize)) })
+
+// isHole reports whether a piece of a verification is unallocated, and so need not be read. Shorter
+// ranges are always read, because a resync has skipped its holes, and a repair follows a read error.
+func isHole(ctx context.Context, d block.Device, off, n int64) bool {
+	if n != verifyPiece {
+		return false
+	}
+	found, err := holes(ctx, d, off, n)
+	return err == nil && slices.Equal(found, []core.Range{{Off: off, Len: n}})
 }
 
 // findBadBlocks appends the unreadable blocks of a range to bad. b is a buffer of the range's

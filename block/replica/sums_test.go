@@ -6,7 +6,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"slices"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/block/file"
 )
 
 // sealed returns a block that ends with the checksum of its preceding bytes, as ext4 directory
@@ -42,4 +47,28 @@ func TestBlocksWithTheirOwnSum(t *testing.T) {
 	l.start(away, false)
 	l.inSync(2)
 	l.same("a", "b")
+}
+
+// A hole is not read, and has the same checksums as written zeroes.
+func TestSumsOfAHole(t *testing.T) {
+	f, err := file.Create(t.TempDir()+"/img", 8*verifyPiece, file.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if err := f.WriteAt(t.Context(), block.Alloc(verifyPiece), 0, 0); err != nil {
+		t.Fatal(err)
+	}
+	d := fault.New(f)
+	want, _, err := sums(t.Context(), d, 0, verifyPiece)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.Set(fault.Rule{Ops: fault.Read, Len: 8 * verifyPiece, Err: block.ErrMedium})
+	if got, _, err := sums(t.Context(), d, 7*verifyPiece, verifyPiece); err != nil || !slices.Equal(got, want) {
+		t.Errorf("a hole is read, or differs from zeroes: %v", err)
+	}
+	if _, _, err := sums(t.Context(), d, 0, verifyPiece); err == nil {
+		t.Error("allocated blocks are not read")
+	}
 }

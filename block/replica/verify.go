@@ -103,15 +103,17 @@ func (v *Volume) verifyRange(ctx context.Context, off, n int64) (differ int64, e
 	return a + b, err
 }
 
+// verifyPiece is the number of bytes that a verification compares at a time.
+const verifyPiece = 1 << 20
+
 // compare verifies the volume piece by piece. Each piece is compared under the range lock, so that
 // a concurrent write cannot appear as a difference.
 func (v *Volume) compare(ctx context.Context, rate int64) error {
-	const piece = 1 << 20
 	var unread error
 	began := v.o.Clock.Now()
 	size := v.dev.Info().Size
-	for off := int64(0); off < size; off += piece {
-		n := min(piece, size-off)
+	for off := int64(0); off < size; off += verifyPiece {
+		n := min(verifyPiece, size-off)
 		at := v.o.Clock.Now()
 		differ, err := v.verifyRange(ctx, off, n)
 		if errors.Is(err, core.ErrMedium) {

@@ -375,6 +375,7 @@ type PeerState struct {
 	Dirty     int64 // bytes to compare and copy
 	Done      int64 // bytes compared, and copied if different, in this resync
 	Sent      int64 // bytes of Done that were copied
+	Holes     int64 // bytes of Done that were unallocated, and so took almost no time
 	Unread    Range // first range that the peer needs but that cannot be read locally
 	Repaired  int64 // damaged or differing bytes on the peer that a verification replaced
 }

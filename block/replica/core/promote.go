@@ -498,7 +498,7 @@ func (m *Member) State() State {
 		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up,
 			Syncing: p.mode == following || p.mode == joining, Done: p.done, Sent: p.sent, Repaired: p.repaired}
 		if p.resync != nil {
-			ps.Unread = p.resync.unread
+			ps.Unread, ps.Holes = p.resync.unread, p.resync.holes
 		}
 		if d := m.resync.dirtyMaps[n]; d != nil {
 			ps.Dirty = int64(d.n) * ChunkSize

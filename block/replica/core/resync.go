@@ -156,6 +156,7 @@ func (m *Member) finishResync(p *peer) {
 type resyncAttempt struct {
 	work        *dirtyMap // chunks to compare and copy
 	holesSent   bool      // the first pass, which sends the holes, is complete
+	holes       int64     // bytes that the first pass has made equal
 	cursor      int64
 	units       int      // number of units being compared
 	copied      []Range  // ranges cleared in memory but still set in the durable map

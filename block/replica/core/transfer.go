@@ -99,7 +99,7 @@ func (m *Member) sendHoles(p *peer, window int64) {
 					return
 				}
 				for _, r := range equal {
-					p.done += r.Len
+					p.done, s.holes = p.done+r.Len, s.holes+r.Len
 					s.work.clear(r.Off, r.end(), m.record.Size)
 					m.recordCopied(p, r)
 				}
