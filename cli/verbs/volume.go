@@ -274,7 +274,8 @@ every 4 KiB and verified on each read.`
 errors found, and "events" reports when the scrub is complete.
 
 For a replicated volume, all replicas are read, and damaged blocks are repaired
-from another replica. "volume status" shows these repairs.`
+from another replica. In that case, "volume status" shows the progress and the
+repairs, as a comparison of the replicas.`
 	scrub.Example = "  clusteradm volume scrub v1 --rate 50M"
 	scrub.Flags().Var(&rate, "rate", "maximum bytes per second (default: no limit): "+size.Help)
 	scrub.Flags().BoolVar(&stop, "stop", false, "stop a running scrub")

@@ -76,7 +76,7 @@ func (a *app) runWaiter(c *cobra.Command, volume string, wait volumeWaiter) erro
 	result, err := wait(a, ctx, volume)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return api.Errorf(api.CodeTimeout, "clusteradm volume wait "+volume,
-			"volume %s is not ready after %s; the operation continues in the background", volume, a.timeout)
+			"stopped waiting for volume %s after %s; the operation continues in the background", volume, a.timeout)
 	}
 	if err == nil && (a.format == "table" || a.format == "wide") {
 		fmt.Fprintln(a.Err, result)

@@ -85,3 +85,12 @@ func TestStatusNamesTheNextPrimary(t *testing.T) {
 	}
 	checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeFailingOver, "v1", "clusteradm volume status v1"))
 }
+
+// No other replica takes over from a primary that compares the replicas after a crash.
+func TestStatusOfAPrimaryThatCompares(t *testing.T) {
+	t.Parallel()
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b"}},
+		map[string]replica.State{"a": {Role: core.Promoting, Why: "reconciling the replicas"}, "b": {Role: core.Standby}})
+	p.reportOf("a", Volumes(p)[0].UUID).State = "opening"
+	checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeFailingOver, "v1", "clusteradm volume status v1"))
+}

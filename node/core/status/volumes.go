@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Volumes returns the cluster's volumes with their replicas, sorted by name.
@@ -134,6 +135,9 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 			return api.HealthFaulted, "the replica on " + v.Config.Primary + " is suspended: " + r.Replica.Why +
 				p.whyNotServing(v, ReplicaStatesOf(&p, &v.Config).Unopened)
 		}
+		if isPromoting(r) {
+			return api.HealthFaulted, "its primary " + v.Config.Primary + " is " + r.Replica.Why
+		}
 		if r.State != "serving" {
 			return api.HealthFaulted, strings.TrimSuffix(
 				fmt.Sprintf("the replica on %s is in state %q: %s", v.Config.Primary, r.State, r.Error), ": ")
@@ -152,6 +156,11 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 		return api.HealthFaulted, "the storage worker on " + v.Config.Primary + " is not serving the volume yet"
 	}
 	return api.HealthFaulted, "the storage worker on " + v.Config.Primary + " is down"
+}
+
+// isPromoting reports whether the report of a primary shows that it is preparing to serve.
+func isPromoting(r *ipc.VolumeReport) bool {
+	return r != nil && r.State == "opening" && r.Replica != nil && r.Replica.Role == core.Promoting
 }
 
 // hangError returns the error that a node reports for a volume whose commands do not complete, or
@@ -262,6 +271,10 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	}
 	if len(v.Replicas) > 1 {
 		command = "clusteradm volume status " + v.Name
+	}
+	if v.Next != "" && p.Leases[v.Primary].Left > 0 && isPromoting(p.reportOf(v.Primary, v.UUID)) {
+		return api.ProblemVolumeFailingOver, "wait for " + v.Primary + " to serve the volume; after a crash of all " +
+			"replicas, it first compares the recently written data, which can take minutes", command
 	}
 	if v.Next != "" {
 		return api.ProblemVolumeFailingOver, "wait a few seconds for " + v.Next + " to take over", command
