@@ -146,7 +146,9 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	}
 	m.markLogInDoubt(d.Config.Size)
 	m.markInDoubt(d.Unsure)
-	m.promotion.yields = len(d.Active) > m.opts.ShortLog && d.Config.Primary == o.Node && len(d.Config.ISR) > 1
+	m.writes.unsure = len(d.Unsure) > 0
+	m.promotion.yields = len(m.writes.log.extents) > m.opts.ShortLog && d.Config.Primary == o.Node &&
+		len(d.Config.ISR) > 1
 	for _, x := range d.Dirty {
 		t := &dirtyMap{since: x.Since}
 		for w, b := range x.Map {

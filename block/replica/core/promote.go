@@ -310,7 +310,8 @@ func (m *Member) handleInstalled(p *peer, msg *Message) {
 }
 
 // servesSoonerWithout reports whether this replica is healthy and has little to compare, whereas an
-// in-sync replica with the given ranges in doubt would add a long comparison.
+// in-sync replica with the given ranges in doubt would add a long comparison. A replica that cannot
+// verify its own data needs the others to repair it.
 func (m *Member) servesSoonerWithout(doubts []Range) bool {
 	long := func(rs []Range) bool {
 		var n int64
@@ -320,7 +321,8 @@ func (m *Member) servesSoonerWithout(doubts []Range) bool {
 		return n > int64(m.opts.ShortLog)*ExtentSize
 	}
 	own := m.uncommittedRanges()
-	return m.statusFlags() == 0 && m.health.failure == "" && !long(own) && long(subtract(doubts, own))
+	return m.statusFlags() == 0 && m.health.failure == "" && !m.writes.unsure && !long(own) &&
+		long(subtract(doubts, own))
 }
 
 // reconcile starts to resolve all possible differences between the in-sync replicas before the

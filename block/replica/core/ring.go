@@ -91,7 +91,7 @@ func (m *Member) clearDoubts() {
 	for _, r := range m.writes.doubts {
 		m.writes.log.unpin(r.Off, r.Off+r.Len, m.now)
 	}
-	m.writes.doubts = nil
+	m.writes.doubts, m.writes.unsure = nil, false
 }
 
 // uncommittedRanges returns the ranges that may not be on every replica.

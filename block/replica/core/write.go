@@ -19,6 +19,8 @@ type writeState struct {
 	ring   ring        // ring lists the writes after commit, in order
 	doubts []Range     // doubts lists the ranges of writes for which no commit will arrive
 	log    activityLog // log is the activity log, which covers ring and doubts across a crash
+	// unsure is set while doubts includes ranges that the backing store cannot verify.
+	unsure bool
 }
 
 // peerRequest is an outstanding request to a replica.
