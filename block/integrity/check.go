@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"go.uber.org/zap"
+
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
@@ -56,6 +58,9 @@ func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err err
 	return bad, err
 }
 
+// maxLoggedAdoptions limits the log entries after a power loss, which can affect many blocks.
+const maxLoggedAdoptions = 100
+
 // handleMismatch handles unit u, whose data p did not match its entry, and returns nil if p may be
 // served. If the unit was deallocated, p is zeroed. The caller holds d.judging.
 func (d *Device) handleMismatch(ctx context.Context, u int64, p []byte) error {
@@ -85,7 +90,9 @@ func (d *Device) handleMismatch(ctx context.Context, u int64, p []byte) error {
 		if err := d.put(u, p); err != nil {
 			return err
 		}
-		d.adopted.Add(1)
+		if d.adopted.Add(1) <= maxLoggedAdoptions && !d.vague {
+			d.o.Logger.Warn("block accepted without verification", zap.Int64("offset", u*unit))
+		}
 		return nil
 	case entry == givenBack:
 		clear(p)

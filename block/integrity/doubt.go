@@ -28,6 +28,27 @@ const (
 // returns none if there are too many to compare with another replica.
 func (d *Device) Doubts() []block.Extent { return slices.Clone(d.doubts) }
 
+// retryDoubts is the number of ticks after which unresolved regions are read again.
+const retryDoubts = 60
+
+// watchDoubts runs resolveDoubts whenever there are new doubts. That can take minutes, during
+// which runMaintenance must keep clearing bits.
+func (d *Device) watchDoubts(ctx context.Context) {
+	var tried uint64
+	for waited := 0; ; waited++ {
+		d.st.Lock()
+		doubts := d.st.doubts
+		d.st.Unlock()
+		if doubts != tried || waited >= retryDoubts {
+			tried, waited = doubts, 0
+			d.resolveDoubts(ctx)
+		}
+		if !pause(ctx, d.o.Tick) {
+			return
+		}
+	}
+}
+
 // resolveDoubts reads the regions in doubt to make their checksums valid again.
 func (d *Device) resolveDoubts(ctx context.Context) {
 	if d.o.Elsewhere != nil && d.o.Elsewhere() {

@@ -167,6 +167,7 @@ func Open(ctx context.Context, data, side block.Device, o Options) (*Device, err
 	d.stop = stop
 	if o.Tick > 0 {
 		d.wg.Go(func() { d.runMaintenance(run) })
+		d.wg.Go(func() { d.watchDoubts(run) })
 		d.wg.Go(func() { d.watchMerged(run) })
 	}
 	return d, nil

@@ -182,20 +182,10 @@ func (d *Device) clearIdleIntents(idle func(*activeRegion) bool, fl block.Flags)
 	return nil
 }
 
-// runMaintenance runs in the background to clear the intent bits of idle regions and to resolve
-// doubts.
+// runMaintenance runs in the background to clear the intent bits of idle regions.
 func (d *Device) runMaintenance(ctx context.Context) {
-	var seen, tried, triedAt uint64
+	var seen uint64
 	for {
-		d.st.Lock()
-		again := d.st.doubts != tried || d.st.tick >= triedAt+60
-		if again {
-			tried, triedAt = d.st.doubts, d.st.tick
-		}
-		d.st.Unlock()
-		if again {
-			d.resolveDoubts(ctx)
-		}
 		d.saveDamagedOrWarn()
 		if !d.awaitTick(ctx) {
 			return
