@@ -134,7 +134,10 @@ func (m *Member) maybeRequestPromotion() {
 			c = m.record.without(m.record.Primary)
 		}
 	case m.now >= m.takeoverTime():
-		c = m.record.without(m.record.Primary)
+		// The old primary may be able to repair unverified data. The term drops it if it stays away.
+		if !m.writes.unsure {
+			c = m.record.without(m.record.Primary)
+		}
 	default:
 		return
 	}
