@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
@@ -242,6 +243,7 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 						s = &series{Row: name, Pattern: row.p, Server: c.name, Sessions: c.t.Sessions}
 						all[c.name] = s
 					}
+					syscall.Sync() // otherwise a column that flushes pays for the writes of the previous ones
 					if err := c.patiently(ctx, o, s, by.run); err != nil {
 						return fmt.Errorf("%s, %s: %w", name, c.name, err)
 					}
