@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync"
 
+	"go.uber.org/zap"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
@@ -121,5 +123,6 @@ func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 
 // event emits an event with the member's current Raft log index.
 func (m *member) event(kind, text string, data map[string]any) {
+	m.log.Info("event", zap.String("kind", kind), zap.String("text", text))
 	m.d.events.add(api.Event{Time: m.d.clock.Wall(), Index: m.cluster.Index(), Kind: kind, Text: text, Data: data})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -154,6 +155,9 @@ func TestHealRebalanceEvacuate(t *testing.T) {
 		}
 	}
 	verify("after the rebalance")
+	if !slices.ContainsFunc(alive, func(n *cluster.Node) bool { return strings.Contains(n.Logs(), "replica.dropped") }) {
+		t.Error("no node has written the event replica.dropped to its log")
+	}
 
 	leaving := alive[1].Name
 	expectExit(t, by, 0, "node evacuate "+leaving+" --yes --no-wait")

@@ -296,8 +296,8 @@ func (m *Admin) EmitCheckEvents(node string, before, now []ipc.VolumeReport) {
 		}
 		if c.Adopted > was.Adopted {
 			m.Event("volume.doubt",
-				fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB were being written during a crash; "+
-					"their contents could not be verified and were accepted", name, node, c.Adopted), data)
+				fmt.Sprintf("volume %s on %s: %d KiB that were written shortly before a crash could not be verified and "+
+					"were accepted; check the filesystem or database on the volume", name, node, 4*c.Adopted), data)
 		}
 		if s := c.Scrub; scrubbed {
 			m.Event("volume.scrubbed",
