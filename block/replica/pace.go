@@ -9,8 +9,9 @@ import (
 )
 
 // A resync uses the capacity that foreground I/O leaves. Its window, which is the number of bytes
-// in flight, grows until the latency of foreground I/O rises above the latency that was measured
-// with the smallest window.
+// in flight, grows while foreground I/O stays within a tenth of the best latency and IOPS that were
+// measured with the smallest window. IOPS count too, because a resync also takes CPU time and
+// bandwidth from the target, which the latency of the replicas does not show.
 const (
 	minWindow = 256 << 10
 	maxWindow = 4 << 20
@@ -23,11 +24,11 @@ const (
 	// idleIOPS is the foreground load up to which a volume counts as idle, unless its hosts
 	// spend much of the time waiting. The resync itself may be what keeps their load low.
 	idleIOPS = 50
-	// baselineSamples is the number of intervals over which the baseline latency is measured.
+	// baselineSamples is the number of intervals over which the baseline is measured.
 	baselineSamples = 5
 	// cycleSamples is the number of intervals after which the baseline is measured again, because
 	// the workload may have changed.
-	cycleSamples = 50
+	cycleSamples = 25
 )
 
 // pacer chooses the resync window. The zero value is ready to use.
@@ -36,9 +37,11 @@ type pacer struct {
 	begun, ended int64
 	waited       time.Duration
 
-	window   int64
-	samples  int           // samples counts the intervals since the window was last reset.
-	baseline time.Duration // baseline is the mean latency with minWindow.
+	window  int64
+	samples int // samples counts the intervals since the window was last reset.
+	// bestLatency and bestIOPS are the baseline: the best intervals with minWindow.
+	bestLatency time.Duration
+	bestIOPS    float64
 }
 
 // observe records the latency of a foreground operation.
@@ -50,7 +53,8 @@ func (p *pacer) observe(took time.Duration) {
 // next ends an interval of length dt, in which the resync ran at rate bytes per second, and returns
 // the window for the next interval.
 func (p *pacer) next(dt time.Duration, rate int64) int64 {
-	idle := float64(p.begun) <= idleIOPS*dt.Seconds() && p.waited < dt/4
+	iops := float64(p.begun) / dt.Seconds()
+	idle := iops <= idleIOPS && p.waited < dt/4
 	latency := dt
 	if p.ended > 0 {
 		latency = p.waited / time.Duration(p.ended)
@@ -64,13 +68,11 @@ func (p *pacer) next(dt time.Duration, rate int64) int64 {
 	case p.window == 0, p.samples > cycleSamples:
 		*p = pacer{window: minWindow}
 	case p.samples <= baselineSamples:
-		p.baseline += latency / baselineSamples
-	case latency <= p.baseline*5/4:
+		p.bestLatency, p.bestIOPS = min(cmp.Or(p.bestLatency, latency), latency), max(p.bestIOPS, iops)
+	case latency <= p.bestLatency*11/10 && iops >= p.bestIOPS*0.9:
 		p.window = min(2*p.window, maxWindow)
 	case rate < minResyncRate:
 		p.window = min(2*p.window, starvedWindow)
-	case p.window > 2*minWindow:
-		p.window /= 4
 	default:
 		*p = pacer{window: minWindow}
 	}

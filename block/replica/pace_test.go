@@ -18,7 +18,7 @@ func TestPacer(t *testing.T) {
 		least, most int64 // of the mean window
 	}{
 		{"idle volume", 2, saturated, 100 << 20, maxWindow, maxWindow},
-		{"disk with spare capacity", 1000, unaffected, 100 << 20, maxWindow * 3 / 4, maxWindow},
+		{"disk with spare capacity", 1000, unaffected, 100 << 20, maxWindow * 2 / 3, maxWindow},
 		{"saturated disk", 1000, saturated, 100 << 20, minWindow, minWindow * 5 / 4},
 		{"starved resync", 1000, saturated, 1 << 20, starvedWindow * 3 / 4, starvedWindow},
 	} {
@@ -66,5 +66,20 @@ func TestRateLeavesOutHoles(t *testing.T) {
 	s.sample(&core.PeerState{Done: 80<<30 + 40<<20, Holes: 80 << 30}, time.Second)
 	if s.rate != 40<<20 {
 		t.Errorf("the rate is %d MiB/s, want 40", s.rate>>20)
+	}
+}
+
+// A resync that slows the target instead of the disks yields too.
+func TestPacerYieldsWhenIOPSFall(t *testing.T) {
+	var p pacer
+	window := int64(minWindow)
+	for range 10 * cycleSamples {
+		for range 2000 * minWindow / window {
+			p.begun++
+			p.observe(time.Millisecond)
+		}
+		if window = p.next(paceInterval, 100<<20); window > 2*minWindow {
+			t.Fatalf("the window has grown to %d KiB", window>>10)
+		}
 	}
 }
