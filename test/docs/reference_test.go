@@ -29,16 +29,21 @@ func TestReferencePages(t *testing.T) {
 		"api.md": apiPage, "commands.md": commandsPage, "configuration.md": configurationPage, "problems.md": problemsPage,
 	} {
 		t.Run(name, func(t *testing.T) {
-			path, want := filepath.Join(root, "docs/manual", name), generatedNote+generate(t)
-			if *update {
-				if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if read(t, path) != want {
-				t.Error("the page is outdated; run: go test ./test/docs -run TestReferencePages -update")
-			}
+			checkGenerated(t, filepath.Join(root, "docs/manual", name), generatedNote+generate(t))
 		})
+	}
+}
+
+// checkGenerated compares a generated file with want, after rewriting it if -update is set.
+func checkGenerated(t *testing.T, path, want string) {
+	t.Helper()
+	if *update {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if read(t, path) != want {
+		t.Errorf("%s is outdated; run: go test ./test/docs -update", path)
 	}
 }
 
