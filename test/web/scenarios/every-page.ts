@@ -6,7 +6,7 @@ import type { Locator, Page } from "playwright-core";
 import type { Node } from "../../../webui/app/api.gen";
 import * as ui from "./browser";
 import { adm, originOf, type Suite } from "./harness";
-import { createSample, degrade } from "./sample";
+import { addWeakSpots, createSample, loseNode } from "./sample";
 
 let page: Page;
 let paths: string[];
@@ -121,6 +121,10 @@ export const everyPage: Suite = {
   },
 
   async "a new problem is announced once"() {
+    // A new volume is down for a moment, which is a problem of its own with the same text.
+    await addWeakSpots();
+    await ui.open(page, "/");
+    await page.locator("li[data-code='volume.single-replica']", { hasText: "scratch" }).waitFor();
     await ui.open(page, "/tasks");
     const announced = await page.evaluateHandle(() => {
       const [texts, region] = [[] as string[], document.querySelector("#announcements[aria-live]") as Element];
@@ -128,7 +132,7 @@ export const everyPage: Suite = {
       new MutationObserver(() => texts.push(region.textContent ?? "")).observe(region, options);
       return texts;
     });
-    await degrade();
+    await loseNode();
     await page.waitForFunction((texts) => texts.some((text) => text.includes("n3")), announced);
     await sleep(10_000);
     // Screen readers read nothing for an empty region.

@@ -28,9 +28,19 @@ export async function attachNewHost(host: string, iopsByVolume: Record<string, n
 
 /** degrade adds a LUN without redundancy and a refused login, and then cuts the power of n3. */
 export async function degrade(): Promise<void> {
+  await addWeakSpots();
+  await loseNode();
+}
+
+/** addWeakSpots creates the volume scratch with its only replica on n3, and a refused login. */
+export async function addWeakSpots(): Promise<void> {
   const target = await shell("clusteradm --timeout 2m target create backup -o name");
   await adm(`lun create scratch --target ${target} --size 20G --replicas 1 --node n3`);
   await refuseLogin("iqn.1998-01.com.vmware:esx2", target);
+}
+
+/** loseNode cuts the power of n3 and waits for its eviction. */
+export async function loseNode(): Promise<void> {
   await request({ kind: "kill", node: "n3" });
   await until("n3 is evicted", async () => /lost|fenced/.test((await adm<Node>("node show n3")).state));
 }
