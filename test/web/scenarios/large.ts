@@ -155,6 +155,8 @@ function appears(page: Page, selector: string): Promise<void> {
 /** largeSpeed has the benchmarks. WEB_MINUTES sets how long the traffic and the heap are watched. */
 export const largeSpeed: Suite = {
   search: withProfile(async (page, profile) => {
+    // The budget applies to an idle machine, and Chromium is busy for a while after its own start.
+    await sleep(4000);
     await (await profile.newCDPSession(page)).send("Emulation.setCPUThrottlingRate", { rate: 4 });
     const took = await elapsed(async () => {
       await page.goto(originOf("n1"), { waitUntil: "commit" });
