@@ -58,6 +58,9 @@ type Flags uint8
 const (
 	FUA      Flags = 1 << iota // durable before return
 	MayUnmap                   // WriteZeroes may deallocate
+	// Repair marks a write that replaces damage with the data that the range should already have.
+	// Snapshots do not preserve the damage.
+	Repair
 )
 
 // Info describes a device. All fields are constant until a resize.

@@ -52,6 +52,8 @@ type VolumeReport struct {
 	// Failover describes how this node last replaced another primary. It is reported since cluster
 	// format 3.
 	Failover Failover `json:"failover,omitzero"`
+	// Snapshots is nil if the replica has no snapshots and is not working on any.
+	Snapshots *SnapshotReport `json:"snapshots,omitempty"`
 	// LeaseLeft is the time that remained of the volume's lease when the control process received
 	// the report. The worker does not set it.
 	LeaseLeft time.Duration `json:"lease_left,omitempty"`

@@ -62,6 +62,13 @@ const (
 	kindHostChange
 	kindVolumeLabels
 	kindVolumeRename
+	kindSnapshotCreate
+	kindSnapshotTaken
+	kindSnapshotRemove
+	kindSnapshotCopies
+	kindSnapshotQuota
+	kindRollbackStart
+	kindRollbackEnd
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -334,6 +341,13 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeLabels) }},
 		{Number: kindVolumeRename, Name: "volume-rename", Since: FormatWithRename, MaxVersion: 1,
 			New: func() any { return new(VolumeRename) }},
+		snapshotKind[SnapshotCreate](kindSnapshotCreate, "snapshot-create"),
+		snapshotKind[SnapshotTaken](kindSnapshotTaken, "snapshot-taken"),
+		snapshotKind[SnapshotRemove](kindSnapshotRemove, "snapshot-remove"),
+		snapshotKind[SnapshotCopies](kindSnapshotCopies, "snapshot-copies"),
+		snapshotKind[SnapshotQuotaSet](kindSnapshotQuota, "snapshot-quota"),
+		snapshotKind[RollbackStart](kindRollbackStart, "rollback-start"),
+		snapshotKind[RollbackEnd](kindRollbackEnd, "rollback-end"),
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds

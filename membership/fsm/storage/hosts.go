@@ -90,11 +90,6 @@ type HostRemove struct {
 	Name string `json:"name"`
 }
 
-// hostCommand is a command that changes the records of hosts.
-type hostCommand interface {
-	apply(m *Machine, index uint64) (any, error)
-}
-
 // FSMKind implements fsm.Command.
 func (c HostSet) FSMKind() (fsm.ID, uint16, uint32) {
 	if c.Expires.IsZero() && c.Issued.IsZero() && c.Tenant == "" && c.Volumes == "" {

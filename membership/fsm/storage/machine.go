@@ -161,6 +161,11 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 	return func() { install(); m.changed() }, nil
 }
 
+// applier is a command that has its handler as a method.
+type applier interface {
+	apply(m *Machine, index uint64) (any, error)
+}
+
 // Apply implements fsm.Machine.
 func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	defer m.changed()
@@ -253,7 +258,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return m.diskAttach(index, c)
 	case *DiskDetach:
 		return m.diskDetach(index, c)
-	case hostCommand:
+	case applier:
 		return c.apply(m, index)
 	}
 	return nil, fmt.Errorf("storage: command %T has no handler", cmd)
@@ -462,6 +467,9 @@ func (m *Machine) volumeRemove(index uint64, c *VolumeRemove) (any, error) {
 			Why:  fmt.Sprintf("the volume is exported as LUN %d of %s", luns[0].Number, luns[0].Target),
 			Next: fmt.Sprintf("run clusteradm lun delete %s %d", luns[0].Target, luns[0].Number),
 		}
+	}
+	if err := m.s.checkNoClones(op, v); err != nil {
+		return nil, err
 	}
 	if v.setRetention(c); v.State != Removing {
 		v.State, v.Changed = Removing, index

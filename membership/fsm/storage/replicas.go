@@ -237,6 +237,7 @@ func (v *Volume) changeTo(index uint64, request string, c replica.Config) {
 	old := v.Config
 	v.Config, v.Changed, v.LastCAS = c.Clone(), index, request
 	v.pruneAges(&old)
+	v.dropSnapshotsOfFormerMembers()
 }
 
 // checkCAS returns the reason why the member by may not change the configuration of v to n, or ""

@@ -45,6 +45,7 @@ func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 
 func (v *Volume) resume(raise func(uint64) uint64) {
 	v.Config.Epoch = raise(v.Config.Epoch)
+	v.interruptSnapshotWork()
 	v.markUnproven()
 }
 
@@ -88,6 +89,7 @@ func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 
 func (v *Volume) rollBack(index uint64, raise func(epoch uint64) uint64) {
 	v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
+	v.interruptSnapshotWork()
 	if v.Unproven() {
 		v.markUnproven()
 	} else if len(v.Config.Members()) > 1 {

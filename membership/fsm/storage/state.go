@@ -92,6 +92,19 @@ type Volume struct {
 	Owner string `json:"owner,omitempty"`
 	// Labels are annotations set by users and applications. They have no effect on the volume.
 	Labels map[string]string `json:"labels,omitempty"`
+
+	// Since FormatWithSnapshots.
+
+	// Snapshots lists the snapshots in the order of their IDs, and LastSnapshot is the highest ID
+	// that was ever used.
+	Snapshots    []Snapshot `json:"snapshots,omitempty"`
+	LastSnapshot uint64     `json:"last_snapshot,omitempty"`
+	// SnapshotQuota overrides the default of SnapshotLimit unless it is 0.
+	SnapshotQuota int64 `json:"snapshot_quota,omitempty"`
+	// Rollback is the rollback in progress, or nil.
+	Rollback *Rollback `json:"rollback,omitempty"`
+	// Origin is set while the volume depends on a snapshot. It is replaced, never modified.
+	Origin *Origin `json:"origin,omitempty"`
 }
 
 // Clone returns a deep copy.
@@ -100,7 +113,7 @@ func (v *Volume) Clone() Volume {
 	c.Config = v.Config.Clone()
 	c.Copies, c.Dropped, c.Replacing = slices.Clone(v.Copies), maps.Clone(v.Dropped), maps.Clone(v.Replacing)
 	c.Ages, c.Labels = maps.Clone(v.Ages), maps.Clone(v.Labels)
-	c.Disk = v.Disk.clone()
+	c.Disk, c.Snapshots = v.Disk.clone(), cloneSnapshots(v.Snapshots)
 	if v.Kept != nil {
 		k := *v.Kept
 		c.Kept = &k

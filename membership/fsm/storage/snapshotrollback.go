@@ -1,0 +1,138 @@
+package storage
+
+import (
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+)
+
+// Rollback is a rollback of a volume to one of its snapshots. The record is replaced, never
+// modified.
+type Rollback struct {
+	To uint64 `json:"to"`
+	// Undo is the snapshot that is taken before the first write. It also identifies the rollback.
+	Undo  uint64    `json:"undo"`
+	Began time.Time `json:"began"`
+	// Replaces is set if an unfinished rollback preceded this one. The volume's contents are then
+	// incomplete, so the rollback continues even if Undo fails.
+	Replaces bool `json:"replaces,omitempty"`
+	// Paused is set after a restore of the cluster state or a forced quorum. The rollback may have
+	// finished in the discarded history, and hosts may have written since. An operator must start
+	// it again or abort it.
+	Paused bool `json:"paused,omitempty"`
+}
+
+// Withheld reports whether hosts must not access the volume because its contents are being
+// replaced.
+func (v *Volume) Withheld() bool { return v.Rollback != nil }
+
+// RollbackStart withholds a volume from its hosts, and records the rollback and its undo snapshot.
+// It replaces an unfinished rollback. If the undo snapshot fails, the rollback ends without having
+// written anything. Repeating it with the same Request has no effect. Value: the ID of the undo
+// snapshot, a uint64.
+type RollbackStart struct {
+	Request  string    `json:"request"`
+	UUID     string    `json:"uuid"`
+	To       uint64    `json:"to"`
+	UndoName string    `json:"undo_name"`
+	Now      time.Time `json:"now"`
+	// Force allows the rollback of a volume that is attached as a disk.
+	Force bool `json:"force,omitempty"`
+}
+
+// RollbackEnd returns the volume to its hosts. It has no effect unless Undo identifies the current
+// rollback. Value: Volume.
+type RollbackEnd struct {
+	UUID string `json:"uuid"`
+	Undo uint64 `json:"undo"`
+	// Node is the primary that has written and flushed all blocks in Lineage. It is empty if an
+	// operator aborts the rollback and accepts the volume as it is.
+	Node    string `json:"node,omitempty"`
+	Lineage string `json:"lineage,omitempty"`
+}
+
+func (RollbackStart) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindRollbackStart, 1 }
+func (RollbackEnd) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Storage, kindRollbackEnd, 1 }
+
+func (c *RollbackStart) undo() *SnapshotCreate {
+	return &SnapshotCreate{Request: c.Request, Volumes: []string{c.UUID}, Name: c.UndoName, Purpose: ForRollback, Now: c.Now}
+}
+
+// Validate implements fsm.Validator.
+func (c *RollbackStart) Validate() error { return c.undo().Validate() }
+
+const opRollBack = "roll back volume"
+
+func (c *RollbackStart) apply(m *Machine, index uint64) (any, error) {
+	v, err := m.volume(opRollBack, c.UUID)
+	if err != nil {
+		return nil, err
+	}
+	if s := v.findSnapshot(func(s *Snapshot) bool { return s.Request == c.Request }); s != nil {
+		if s.Purpose != ForRollback {
+			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: opRollBack, Object: v.Name,
+				Why: "request ID " + c.Request + " was used before"}
+		}
+		return s.ID, nil
+	}
+	if !v.Snapshot(c.To).Usable() {
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: opRollBack, Object: v.Name,
+			Why: "no replica has the snapshot", Next: "run clusteradm snapshot list " + v.Name}
+	}
+	if v.Disk != nil && len(v.Disk.Hosts) > 0 && !c.Force {
+		return nil, v.checkNotAttached(opRollBack)
+	}
+	undo, err := c.undo().record(m, index)
+	if err != nil {
+		return nil, err
+	}
+	v = m.s.Volumes[c.UUID] // record has replaced it
+	v.Rollback = &Rollback{To: c.To, Undo: undo, Began: c.Now.UTC(), Replaces: v.Rollback != nil}
+	return undo, nil
+}
+
+func (c *RollbackEnd) apply(m *Machine, index uint64) (any, error) {
+	v, err := m.volume(opRollBack, c.UUID)
+	if err != nil {
+		return nil, err
+	}
+	if v.Rollback == nil || v.Rollback.Undo != c.Undo {
+		return v.Clone(), nil
+	}
+	if c.Node != "" && (c.Node != v.Config.Primary || c.Lineage != v.Config.Lineage) {
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: opRollBack, Object: v.Name,
+			Why: "the volume's primary has changed"}
+	}
+	v.Rollback, v.Changed = nil, index
+	return v.Clone(), nil
+}
+
+// interruptSnapshotWork prepares a volume in a cluster state that is restored or forced. A snapshot
+// that was being created must not be taken now under its old time. If it was completed in the
+// discarded history, its replicas report it.
+func (v *Volume) interruptSnapshotWork() {
+	v.Snapshots = slices.DeleteFunc(v.Snapshots, func(s Snapshot) bool { return s.State == SnapshotCreating })
+	v.pruneSnapshots()
+	if v.Rollback != nil {
+		paused := *v.Rollback
+		paused.Paused = true
+		v.Rollback = &paused
+	}
+}
+
+// checkNoClones returns an error if another volume reads from a snapshot of v.
+func (s *State) checkNoClones(op string, v *Volume) error {
+	var clones []string
+	for _, c := range s.Volumes {
+		if c.Origin != nil && c.Origin.Volume == v.Config.UUID {
+			clones = append(clones, c.Name)
+		}
+	}
+	if len(clones) == 0 {
+		return nil
+	}
+	name := slices.Min(clones)
+	return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: v.Name,
+		Why: "volume " + name + " reads from one of its snapshots", Next: "run clusteradm volume show " + name}
+}

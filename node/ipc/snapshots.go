@@ -1,0 +1,42 @@
+package ipc
+
+// Requests of the storage worker about snapshots. The body is the command of the same name in
+// membership/fsm/storage. The leader checks that the sender has a replica of the volume, and sets
+// the command's Node field to the sender.
+const (
+	SnapshotTaken  = "snapshot.taken"
+	SnapshotCopies = "snapshot.copies"
+	RollbackEnd    = "snapshot.rollback-end"
+)
+
+// SnapshotReport describes the snapshots of one replica. It is reported since cluster format 3.
+type SnapshotReport struct {
+	// Used is the disk space of all snapshots, in bytes.
+	Used int64 `json:"used"`
+	// Reclaiming is set while Used includes space of deleted snapshots that will be freed.
+	Reclaiming bool           `json:"reclaiming,omitempty"`
+	List       []SnapshotCopy `json:"list,omitempty"`
+	// Copy is the progress of copying a snapshot from another replica.
+	Copy SnapshotProgress `json:"copy,omitzero"`
+	// Rollback is the progress of a rollback, on the primary.
+	Rollback SnapshotProgress `json:"rollback,omitzero"`
+}
+
+// SnapshotCopy describes one snapshot of a replica.
+type SnapshotCopy struct {
+	ID uint64 `json:"id"`
+	// Used is the disk space of the blocks that were overwritten between this snapshot and the next
+	// one. Removing the snapshot frees the part of it that older snapshots do not need.
+	Used int64 `json:"used,omitempty"`
+	// Damaged is set if some blocks are unreadable here and no other replica has supplied them yet.
+	Damaged bool `json:"damaged,omitempty"`
+}
+
+// SnapshotProgress is the progress of an operation that reads the snapshot ID.
+type SnapshotProgress struct {
+	ID   uint64 `json:"id"`
+	Done int64  `json:"done,omitempty"` // bytes
+	Size int64  `json:"size,omitempty"`
+	// Error is why the last attempt failed. The worker keeps trying.
+	Error string `json:"error,omitempty"`
+}
