@@ -46,7 +46,10 @@ type MeshOptions struct {
 	// Answer handles another node's request about a volume (see Mesh.Ask). If it is nil, requests
 	// are refused.
 	Answer func(ctx context.Context, node, volume string, ask []byte) ([]byte, error)
-	Log    *zap.Logger // nil = none
+	// Protocols holds the handlers of other protocols on the mesh's port, by their ALPN names, which
+	// Server must offer. The mesh closes a connection when its handler returns.
+	Protocols map[string]func(c net.Conn)
+	Log       *zap.Logger // nil = none
 }
 
 // Mesh carries the replication streams between this process's volumes and other storage workers,
@@ -164,6 +167,10 @@ func (m *Mesh) serveConn(raw net.Conn) {
 		m.o.Log.Debug("incoming replication connection rejected", zap.Stringer("from", raw.RemoteAddr()), zap.Error(err))
 		return
 	}
+	if h == nil {
+		m.o.Protocols[c.ConnectionState().NegotiatedProtocol](c)
+		return
+	}
 	if h.Ask != nil {
 		if err := m.answer(c, h); err != nil {
 			m.o.Log.Debug("cannot handle a request from another storage worker", zap.String("node", h.Node), zap.Error(err))
@@ -173,6 +180,8 @@ func (m *Mesh) serveConn(raw net.Conn) {
 	v.join(h.Node, h.Incarnation, c, bufio.NewReaderSize(c, outBuf), m.hello(h.Volume))
 }
 
+// acceptHello authenticates a connection. It returns no hello if the connection uses one of the
+// other protocols.
 func (m *Mesh) acceptHello(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error) {
 	raw, err := tuneTCP(tcp)
 	if err != nil {
@@ -191,6 +200,9 @@ func (m *Mesh) acceptHello(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error
 		return nil, nil, nil, err
 	}
 	m.gate.Authenticated(tcp)
+	if m.o.Protocols[c.ConnectionState().NegotiatedProtocol] != nil {
+		return nil, nil, c, raw.SetDeadline(time.Time{})
+	}
 	h, err := wire.ReadHello(c)
 	if err != nil {
 		return nil, nil, nil, err

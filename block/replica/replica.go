@@ -46,6 +46,8 @@ type Options struct {
 	// Store is the local backing store, including its checksum and atomic write layers. The Volume
 	// closes it, even if Open fails.
 	Store block.Device
+	// Snapshots is the snapshot layer of Store, or nil.
+	Snapshots Snapshots
 	// Path is the metadata file, UUID.rep next to the backing store. Open creates it if it is
 	// missing.
 	Path string

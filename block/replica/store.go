@@ -63,10 +63,10 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 		r.Err = d.WriteZeroes(ctx, a.Off, a.Len, block.Flags(a.Flags))
 	case core.Unmap:
 		// Unmapped ranges must read the same on all replicas.
-		if d.Info().Caps.UnmapZeroes {
+		if d.Info().Caps.UnmapZeroes && a.Flags&core.Repair == 0 {
 			r.Err = d.Unmap(ctx, a.Off, a.Len)
 		} else {
-			r.Err = d.WriteZeroes(ctx, a.Off, a.Len, block.MayUnmap)
+			r.Err = d.WriteZeroes(ctx, a.Off, a.Len, block.MayUnmap|block.Flags(a.Flags&core.Repair))
 		}
 	case core.Flush:
 		r.Err = d.Flush(ctx)
@@ -76,6 +76,10 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 		r.Holes, r.Err = holes(ctx, d, a.Off, a.Len)
 	case core.Grow:
 		r.Err = grow(d, a.Len)
+	case core.Snap:
+		r.Err = v.cut(uint64(a.Off))
+	case core.DiscardSnaps:
+		v.o.Snapshots.Discard("the replica was put back to an older state, or its metadata was lost")
 	default:
 		r.Err = fmt.Errorf("unknown action kind %d", a.Kind)
 	}

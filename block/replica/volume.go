@@ -41,8 +41,9 @@ type Volume struct {
 	news    chan struct{} // signals that inbox must be passed to core
 	changed chan struct{} // signals that OnState must be called
 
-	wait   latency.Wait // write latency of the local backing store
-	landed completions
+	wait    latency.Wait // write latency of the local backing store
+	landed  completions
+	cutting atomic.Pointer[cutting] // the call of Snapshot in progress
 
 	// lease and leaseEnd are the lease after the last event. Valid reads them without locking.
 	lease    atomic.Uint64
@@ -146,7 +147,8 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v.mu.timer = time.AfterFunc(time.Hour, v.tick)
 	now := o.Clock.Now()
 	member := core.Options{Node: o.Node, Incarnation: o.Incarnation, Boot: o.Boot, New: o.New || fresh,
-		Sync: !o.Store.Info().Caps.WriteCache, ConfirmReads: o.ConfirmReads, Extents: o.extents}
+		Sync: !o.Store.Info().Caps.WriteCache, ConfirmReads: o.ConfirmReads, Extents: o.extents,
+		Snapshots: o.Snapshots != nil}
 	if o.LogSize > 0 {
 		member = member.WithLogSize(o.LogSize)
 	}
@@ -361,6 +363,9 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		v.mu.ops[a.ID-1] = nil
 		v.mu.idle = append(v.mu.idle, int(a.ID-1))
 		o.over, o.err, o.differ = true, a.Err, a.Differ
+		if a.Cut != nil {
+			v.cutting.Load().cut = a.Cut
+		}
 		if !o.began.IsZero() {
 			v.mu.pacer.observe(time.Since(o.began))
 		}

@@ -306,6 +306,24 @@ const (
 	// ReplicaKeepsLiving prevents a manual confirmation that other nodes are dead from removing a
 	// running replica from the in-sync set (SAFETY §1.29).
 	ReplicaKeepsLiving Rule = "replica-keeps-living"
+	// SnapshotPreservesFirst makes an old block durable in the undo log before it is overwritten
+	// (SAFETY §9.1).
+	SnapshotPreservesFirst Rule = "snapshot-preserves-first"
+	// SnapshotFlushesFirst flushes the backing store before a snapshot is committed
+	// (SAFETY §9.2).
+	SnapshotFlushesFirst Rule = "snapshot-flushes-first"
+	// SnapshotIsOrdered cuts a snapshot between the same two writes on every replica
+	// (SAFETY §9.3).
+	SnapshotIsOrdered Rule = "snapshot-is-ordered"
+	// SnapshotOnlyInSync keeps a replica that is being resynced from cutting a snapshot
+	// (SAFETY §9.4).
+	SnapshotOnlyInSync Rule = "snapshot-only-in-sync"
+	// SnapshotNeedsOwnData discards the snapshots of a replica that is empty or was rolled back
+	// (SAFETY §9.5).
+	SnapshotNeedsOwnData Rule = "snapshot-needs-own-data"
+	// SnapshotSkipsDamage keeps a repair from preserving the damage in a snapshot
+	// (SAFETY §9.6).
+	SnapshotSkipsDamage Rule = "snapshot-skips-damage"
 )
 
 // Point names a place in the code at which a test can crash the process, to check how the other

@@ -271,6 +271,9 @@ func (m *Member) receiveAges(c *Config, told []Range) {
 
 // markRolledBack records that this replica was rolled back after it had reached the age from.
 func (m *Member) markRolledBack(from uint64) {
+	if !m.health.blank && !IsUnproven(from) { // a restore of the cluster state does not change the data
+		m.discardSnapshots()
+	}
 	m.ages.rolledBack = !m.health.blank || m.ages.rolledBack
 	m.health.blank, m.ages.floor = true, max(m.ages.floor, from)
 }

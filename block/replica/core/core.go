@@ -44,10 +44,12 @@ const (
 	Zero       // WriteZeroes
 	Unmap
 	Flush
-	Sum    // checksums every 4 KiB of the range to compare replicas; see Result.Sums
-	Grow   // durably grows the backing store to Len bytes; Action only
-	Verify // compares a range on all in-sync replicas; Op only, see Compare
-	Holes  // lists the holes in the range; Action only, see Result.Holes
+	Sum          // checksums every 4 KiB of the range to compare replicas; see Result.Sums
+	Grow         // durably grows the backing store to Len bytes; Action only
+	Verify       // compares a range on all in-sync replicas; Op only, see Compare
+	Holes        // lists the holes in the range; Action only, see Result.Holes
+	Snap         // cuts the snapshot whose ID is Off; see Answer.Cut
+	DiscardSnaps // gives up all snapshots of the local replica; Action only
 )
 
 // SumSize is the number of bytes covered by one checksum of a Sum. The last one may cover fewer.
@@ -61,7 +63,7 @@ const MaxLen = 16 << 20
 // lie within the volume. Len is at most MaxLen.
 type Op struct {
 	ID    uint64 // chosen by the runner and repeated in the Answer
-	Kind  Kind   // Read Write Zero Unmap Flush Verify
+	Kind  Kind   // Read Write Zero Unmap Flush Verify Snap
 	Off   int64
 	Len   int64
 	Flags uint8  // block.Flags
@@ -74,6 +76,7 @@ type Answer struct {
 	ID     uint64
 	Err    error // ErrNotServing, or an error from the backing store
 	Differ int64 // for a Verify: bytes that were damaged or differed on some replica
+	Cut    *Cut  // for a Snap without an error
 }
 
 // ErrNotServing is the result of an Op on a replica that is not serving or has stopped serving. The
@@ -182,7 +185,7 @@ const (
 	// MsgWrite → MsgAck: LSN, Kind, Off, Len, Flags, Data. Err is the backing store's error.
 	MsgWrite
 	MsgAck
-	// MsgAsk → MsgTell: Seq; Kind is Flush, Sum, Read, Grow or Holes (in Ranges).
+	// MsgAsk → MsgTell: Seq; Kind is Flush, Sum, Read, Grow, Snap or Holes (in Ranges).
 	MsgAsk
 	MsgTell
 	// MsgMap → MsgTell: Seq; Ranges are what Peer has missed since epoch LSN.Epoch.
@@ -273,6 +276,8 @@ type Options struct {
 	// Sync means that the backing store has no volatile cache, or that every write is FUA, so a
 	// power loss loses no data (SAFETY §1.20).
 	Sync bool
+	// Snapshots means that the runner performs Actions of kind DiscardSnaps.
+	Snapshots bool
 	// ConfirmReads delays the completion of a read until every other in-sync replica has responded
 	// to a beacon sent after the read arrived (SAFETY §1.16). Otherwise clock rates are trusted.
 	ConfirmReads bool

@@ -40,6 +40,7 @@ type task struct {
 	locked     bool   // holds the range lock
 	canceled   bool   // belongs to an earlier term or stream and is not continued
 	then       func(ok bool)
+	cut        *Cut // result of a Snap
 }
 
 // span is a locked or requested range, and a node of the treap that orders all spans by offset. A

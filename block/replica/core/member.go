@@ -174,6 +174,9 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	if !m.health.suspect && !m.health.blank {
 		m.persist(&Persist{Boot: o.Boot, Sync: true}, nil)
 	}
+	if m.health.blank {
+		m.discardSnapshots()
+	}
 	m.health.announced = m.statusFlags()
 	return m
 }
@@ -319,6 +322,8 @@ func (m *Member) Submit(op Op, now env.Boot) {
 	switch {
 	case op.Kind == Flush:
 		m.flush(t)
+	case op.Kind == Snap:
+		m.startSnap(t)
 	case op.Len == 0:
 		m.answer(t, nil)
 	case op.Kind == Read:
@@ -472,7 +477,8 @@ func (m *Member) startAction(a Action, j job) {
 	if a.Kind == Grow {
 		j.at = never // no timeout
 	}
-	j.writes, j.flush = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap, a.Kind == Flush
+	j.writes = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap || a.Kind == Snap || a.Kind == DiscardSnaps
+	j.flush = a.Kind == Flush
 	if j.writes {
 		m.actions.writing++
 	}
@@ -526,7 +532,7 @@ func (m *Member) unlock(t *task) { m.tasks.runnable = m.tasks.locks.drop(t, m.ta
 
 func (m *Member) answer(t *task, err error) {
 	if t.op != 0 {
-		m.ready().Answers = append(m.ready().Answers, Answer{ID: t.op, Err: err})
+		m.ready().Answers = append(m.ready().Answers, Answer{ID: t.op, Err: err, Cut: t.cut})
 		t.op = 0
 	}
 }
@@ -555,6 +561,9 @@ func (m *Member) cancelTasks() {
 		}
 		for _, t := range tm.reads {
 			end(t)
+		}
+		if tm.snap != nil {
+			end(tm.snap)
 		}
 	}
 }

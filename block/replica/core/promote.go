@@ -84,6 +84,7 @@ type term struct {
 	hasRefusedWrites bool // some replica has refused a write
 
 	flushes  []*task
+	snap     *task   // the snapshot that is being cut, or nil
 	reads    []*task // completed reads that await confirmation
 	requests []peerRequest
 

@@ -291,6 +291,10 @@ func (m *Member) handleAsk(p *peer, msg *Message) {
 		}
 	}
 	kind, whole := msg.Kind, msg.Flags&flagComplete != 0
+	if kind == Snap {
+		m.handleSnap(msg.Off, tell)
+		return
+	}
 	if kind == Flush || kind == Grow {
 		m.runAction(Action{Kind: msg.Kind, Len: msg.Len}, func(r Result) {
 			switch {

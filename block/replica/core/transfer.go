@@ -56,6 +56,9 @@ func (m *Member) sendRanges(p *peer, t *task, holes, data []Range, then func(ok 
 		c := m.newTask()
 		c.kind, c.data, c.off, c.end = kind, from.Data, r.Off, r.end()
 		c.answered, c.sent, c.then = true, p.bit, done
+		if t.kind == Verify {
+			c.flags = m.repairFlag()
+		}
 		m.assignLSN(c)
 		m.sendWrite(p, c)
 	}

@@ -339,7 +339,7 @@ func (m *Member) handleTell(p *peer, msg *Message) {
 			continue
 		}
 		tm.requests = append(tm.requests[:i], tm.requests[i+1:]...)
-		if msg.Err != "" && msg.Kind != Read && msg.Kind != Sum && msg.Kind != Holes {
+		if msg.Err != "" && msg.Kind != Read && msg.Kind != Sum && msg.Kind != Holes && msg.Kind != Snap {
 			q.then(nil)
 			m.dropPeer(p, msg.Err, failedPeerDelay)
 			return

@@ -37,11 +37,4 @@ const (
 func Socket(runDir string) string { return filepath.Join(runDir, "snap.sock") }
 
 // ReadOnly implements the modifying methods of block.Device for a Source.
-type ReadOnly struct{}
-
-func (ReadOnly) WriteAt(context.Context, []byte, int64, block.Flags) error { return block.ErrReadOnly }
-func (ReadOnly) Unmap(context.Context, int64, int64) error                 { return block.ErrReadOnly }
-func (ReadOnly) Flush(context.Context) error                               { return nil }
-func (ReadOnly) WriteZeroes(context.Context, int64, int64, block.Flags) error {
-	return block.ErrReadOnly
-}
+type ReadOnly = block.RefuseWrites

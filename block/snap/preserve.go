@@ -1,0 +1,185 @@
+package snap
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+)
+
+// verified is the context for reads of old blocks, which must not accept damage.
+var verified = block.Vouched(context.Background())
+
+// unavailable reports whether the inner device cannot be used at all, so that a write fails too.
+func unavailable(err error) bool {
+	return errors.Is(err, block.ErrUnreachable) || errors.Is(err, block.ErrClosed)
+}
+
+// preserveOrGiveUp preserves the requested blocks, or else gives up the snapshots that need them.
+// It returns an error only if the writes must fail.
+func (d *Device) preserveOrGiveUp(requests []request) error {
+	for {
+		before := d.o.Space.reclaims.Load()
+		switch err := d.preserveBatch(requests); {
+		case err == nil || unavailable(err):
+			return err
+		case noSpace(err) && d.o.Space.reclaimedSince(before, maxBatchPages*BlockSize):
+		case noSpace(err) && d.hasPinned():
+			return fmt.Errorf("%w: a clone or a rollback still needs the old data", block.ErrNoSpace)
+		default:
+			d.Discard("the snapshot log cannot be written: " + err.Error())
+			return nil
+		}
+	}
+}
+
+// checkpointPages is the length of log after which the map is synced, which bounds the replay.
+const checkpointPages = 16 << 10
+
+// preserveBatch copies the requested blocks into the head's log, unless they are preserved already.
+func (d *Device) preserveBatch(requests []request) error {
+	d.appending <- struct{}{}
+	defer func() { <-d.appending }()
+	h := d.head.Load()
+	if h == nil {
+		return nil
+	}
+	records, err := d.unpreserved(h, requests)
+	if err != nil || len(records) == 0 {
+		return err
+	}
+	b := newBatch(records)
+	defer b.free()
+	if d.o.Space.free() < int64(len(b.buf)) {
+		return block.ErrNoSpace
+	}
+	out, err := d.outputOf(h)
+	if err != nil {
+		return err
+	}
+	if err := d.readOld(h, b); err != nil {
+		return err
+	}
+
+	next, err := writeBatch(out.logFile, out.log, out.next.Load(), b)
+	if err == nil && !mutation.Off(mutation.SnapshotPreservesFirst) {
+		err = out.logFile.Sync()
+	}
+	if err != nil {
+		return err
+	}
+	// The batch keeps its pages even if the map has taken only some of its entries.
+	err = d.writeMap(out.mapFile, records)
+	if out.next.Store(next); err != nil {
+		return err
+	}
+	for _, r := range records {
+		h.preserved.add(r.block)
+	}
+	if next-out.checkpoint.Load() >= checkpointPages {
+		d.collectSoon()
+	}
+	return nil
+}
+
+// unpreserved returns, in order, the requested blocks that h still has to preserve.
+func (d *Device) unpreserved(h *head, requests []request) (records []record, err error) {
+	for _, r := range requests {
+		to := min(r.to, h.blocks)
+		if !h.exact && h.preserved.next(r.from, to, false) < to {
+			if err := d.loadPreserved(h, r.from, to); err != nil {
+				return nil, err
+			}
+		}
+		for blk, end := range h.preserved.runs(r.from, to, false) {
+			for ; blk < end; blk++ {
+				records = append(records, record{block: blk})
+			}
+		}
+	}
+	slices.SortFunc(records, func(a, b record) int { return cmp.Compare(a.block, b.block) })
+	return slices.Compact(records), nil
+}
+
+// loadPreserved adds the entries on the map pages around [from, to) to h.preserved. Loading them on
+// demand keeps Open independent of the size of the snapshots.
+func (d *Device) loadPreserved(h *head, from, to int64) error {
+	from, to = from-from%entriesPerPage, min((to+entriesPerPage-1)/entriesPerPage*entriesPerPage, h.blocks)
+	return d.onChain(func(c *chain) error {
+		return d.eachRecord(c.Layers[c.index(h.layer):], from, to, func(r record) { h.preserved.add(r.block) })
+	})
+}
+
+// within returns the part of p that lies within the device if p starts at blk, and clears the rest.
+func (d *Device) within(p []byte, blk int64) []byte {
+	n := max(min(int64(len(p)), d.Info().Size-blk*BlockSize), 0)
+	clear(p[n:])
+	return p[:n]
+}
+
+// oldRead reads the records [from, to) of a batch from the inner device.
+type oldRead struct {
+	from, to int
+	err      error
+	done     *sync.WaitGroup
+}
+
+func (r *oldRead) Ended(err error, _ env.Boot) { r.err = err; r.done.Done() }
+func (*oldRead) Told()                         {}
+
+// readOld fills b with the current contents of its blocks.
+func (d *Device) readOld(h *head, b *batch) error {
+	var done sync.WaitGroup
+	var reads []oldRead
+	for from, to := range adjacent(len(b.records), func(i int) bool { return b.records[i].block == b.records[i-1].block+1 }) {
+		reads = append(reads, oldRead{from: from, to: to, done: &done})
+	}
+	async := len(reads) > 1 && d.StartsReads()
+	done.Add(len(reads))
+	for i := range reads {
+		r, blk := &reads[i], b.records[reads[i].from].block
+		if p := d.within(b.data(r.from, r.to), blk); async {
+			d.starter.StartRead(p, blk*BlockSize, r)
+		} else {
+			r.Ended(d.Device.ReadAt(verified, p, blk*BlockSize), 0)
+		}
+	}
+	if async {
+		d.starter.Push()
+	}
+	done.Wait()
+	for _, r := range reads {
+		if r.err != nil {
+			if err := d.salvage(h, b, r.from, r.to); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// salvage reads the records [from, to) of b one by one, and marks the unreadable ones as lost.
+func (d *Device) salvage(h *head, b *batch, from, to int) error {
+	var failure error
+	for i := from; i < to; i++ {
+		r := &b.records[i]
+		if err := d.Device.ReadAt(verified, d.within(b.data(i, i+1), r.block), r.block*BlockSize); unavailable(err) {
+			return err
+		} else if err != nil {
+			r.entry, failure = lostEntry, err
+		}
+	}
+	if c := d.chain.Load(); failure == nil || c.Layers[c.index(h.layer)].Damaged {
+		return nil
+	}
+	d.o.Logger.Warn("cannot preserve an unreadable block for a snapshot", zap.Error(failure))
+	return d.updateLayer(h.layer, func(l *layer) { l.Damaged = true })
+}

@@ -1,0 +1,93 @@
+package snap
+
+import (
+	"cmp"
+	"maps"
+	"sync"
+)
+
+// Status describes the snapshots of a device.
+type Status struct {
+	Snapshots []Snapshot // oldest first
+	// Used is the disk space of all snapshots, in bytes.
+	Used int64
+	// Reclaiming is set while Used includes the space of removed snapshots.
+	Reclaiming bool
+}
+
+// Snapshot describes one snapshot.
+type Snapshot struct {
+	ID    uint64
+	Label string // see SetLabel
+	// Pending is set between Prepare and Commit.
+	Pending bool
+	// Used is the disk space of the blocks that were overwritten before the next snapshot, in bytes.
+	Used int64
+	// Damaged is set if Reader.Damage may return ranges.
+	Damaged bool
+}
+
+// usageCache holds the disk space of each layer. While the chain stays the same, only the head grows.
+type usageCache struct {
+	sync.Mutex
+	chain *chain
+	used  map[uint32]int64 // by map
+}
+
+// Empty reports whether the device has no snapshots and none to clean up. It does not block.
+func (d *Device) Empty() bool { return len(d.chain.Load().Layers) == 0 }
+
+// Status returns the current snapshots. It returns false if the device is closed.
+func (d *Device) Status() (Status, bool) {
+	c, h, cache := d.chain.Load(), d.head.Load(), &d.usage
+	cache.Lock()
+	defer cache.Unlock()
+	if cache.chain != c {
+		cache.chain, cache.used = c, map[uint32]int64{}
+	}
+	s := Status{Reclaiming: c.reclaiming()}
+	for _, l := range c.Layers {
+		if _, known := cache.used[l.Map]; !known || h != nil && h.layer == l.Map {
+			cache.used[l.Map] = d.spaceOf(l)
+		}
+		if s.Used += cache.used[l.Map]; l.State != removed {
+			s.Snapshots = append(s.Snapshots, Snapshot{l.ID, l.Label, l.State == pending, cache.used[l.Map], l.Damaged})
+		}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.rotten, func(id uint64, _ map[int64]bool) bool { _, err := c.find(id, complete); return err != nil })
+	for i := range s.Snapshots {
+		s.Snapshots[i].Damaged = s.Snapshots[i].Damaged || d.rotten[s.Snapshots[i].ID] != nil
+	}
+	return s, !c.closed
+}
+
+func (d *Device) spaceOf(l layer) (total int64) {
+	for _, name := range l.files() {
+		if _, used, err := d.o.Files.Stat(name); err == nil { // collect may just have deleted it
+			total += used
+		}
+	}
+	return total
+}
+
+// WhyLost returns why the device no longer has a snapshot that the caller did not remove.
+func (d *Device) WhyLost(id uint64) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return cmp.Or(d.lost[id], d.lost[0], "the replica no longer has the snapshot's files")
+}
+
+// noteDamage remembers a block that a read of a snapshot has found damaged.
+func (d *Device) noteDamage(id uint64, blk int64) {
+	const most = 4096 // later reads find the others again
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.rotten[id] == nil {
+		d.rotten[id] = map[int64]bool{}
+	}
+	if len(d.rotten[id]) < most {
+		d.rotten[id][blk] = true
+	}
+}
