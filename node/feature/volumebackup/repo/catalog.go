@@ -1,0 +1,169 @@
+package repo
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+)
+
+// parallelManifests is the number of manifests that are read at a time.
+const parallelManifests = 16
+
+// Entry is a backup in a Catalog. If its manifest is missing or damaged, Manifest has only the ID.
+type Entry struct {
+	Manifest
+	Incomplete bool    `json:"incomplete,omitempty"`
+	Damage     *Damage `json:"damage,omitempty"` // of this backup, or of a backup that it depends on
+}
+
+// Catalog lists backups, oldest first.
+type Catalog []Entry
+
+func listIDs(ctx context.Context, store objectstore.Store, dirs ...string) (ids []string, err error) {
+	for _, dir := range dirs {
+		entries, err := store.List(ctx, dir)
+		if err != nil {
+			return nil, fmt.Errorf("list %s: %w", dir, err)
+		}
+		for _, e := range entries {
+			if CheckID(e.Name) == nil {
+				ids = append(ids, e.Name)
+			}
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
+
+// List returns all backups. It reads the manifests, but no parts.
+func (r *Repository) List(ctx context.Context) (Catalog, error) {
+	ids, err := listIDs(ctx, r.store, manifestDir, dataDir)
+	if err != nil {
+		return nil, err
+	}
+	c := make(Catalog, len(ids))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelManifests)
+	for i, id := range ids {
+		group.Go(func() (err error) {
+			c[i], err = r.entry(ctx, id)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	c = slices.DeleteFunc(c, func(e Entry) bool { return e.ID == "" })
+	slices.SortStableFunc(c, func(a, b Entry) int { return a.Time.Compare(b.Time) })
+	c.MarkDamaged(nil)
+	return c, nil
+}
+
+// Lookup returns the part of the catalog that has a backup and the backups that it depends on.
+func (r *Repository) Lookup(ctx context.Context, id string) (c Catalog, err error) {
+	for id != "" && len(c) < MaxChain {
+		e, err := r.entry(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		if e.ID != "" {
+			c = slices.Insert(c, 0, e)
+		}
+		id = e.Parent
+	}
+	c.MarkDamaged(nil)
+	return c, nil
+}
+
+// entry returns the entry of a backup, or the zero value if the backup has no objects.
+func (r *Repository) entry(ctx context.Context, id string) (Entry, error) {
+	m, err := r.Manifest(ctx, id)
+	if damage, ok := errors.AsType[*Damage](err); ok {
+		return Entry{Manifest: Manifest{ID: id}, Damage: damage}, nil
+	}
+	if !errors.Is(err, ErrNotFound) {
+		return Entry{Manifest: m}, err
+	}
+	// Some S3 servers keep listing a directory after its last object has been deleted.
+	if objects, err := r.store.List(ctx, partDir(id)); err != nil || len(objects) == 0 {
+		return Entry{}, err
+	}
+	return Entry{Manifest: Manifest{ID: id}, Incomplete: true}, nil
+}
+
+// Find returns the entry of a backup, or nil.
+func (c Catalog) Find(id string) *Entry { return c.index()[id] }
+
+type index map[string]*Entry
+
+func (c Catalog) index() index {
+	x := make(index, len(c))
+	for i := range c {
+		x[c[i].ID] = &c[i]
+	}
+	return x
+}
+
+// lineage returns a backup, its parent, and so on, as far as they exist.
+func (x index) lineage(id string) (out []*Entry) {
+	for e := x[id]; e != nil && len(out) < MaxChain; e = x[e.Parent] {
+		out = append(out, e)
+	}
+	return out
+}
+
+// MarkDamaged adds the damage that is known by backup ID, and marks all backups that depend on a
+// damaged or missing backup.
+func (c Catalog) MarkDamaged(known map[string]*Damage) {
+	x := c.index()
+	for i := range c {
+		for _, e := range x.lineage(c[i].ID) {
+			c[i].Damage = cmp.Or(c[i].Damage, e.Damage, known[e.ID])
+			if parent := x[e.Parent]; c[i].Damage == nil && e.Parent != "" && (parent == nil || parent.Incomplete) {
+				c[i].Damage = missingParent(e.Manifest)
+			}
+		}
+	}
+}
+
+// WithDependents returns a backup and all that depend on it, in the order in which to remove them.
+func (c Catalog) WithDependents(id string) []string {
+	x := c.index()
+	return c.removalOrder(func(e Entry) bool { return slices.Contains(x.lineage(e.ID), x[id]) })
+}
+
+// Expired returns the selected backups that are older than the newest keep undamaged ones, and that
+// no remaining backup depends on, in the order in which to remove them. The backup latest is always
+// kept, even if a wrong clock has made it look old.
+func (c Catalog) Expired(selected func(Entry) bool, keep int, latest string) []string {
+	x, needed := c.index(), map[string]bool{}
+	for _, e := range slices.Backward(c) {
+		if !selected(e) || keep > 0 || e.ID == latest {
+			for _, ancestor := range x.lineage(e.ID) {
+				needed[ancestor.ID] = true
+			}
+		}
+		if selected(e) && e.Damage == nil {
+			keep--
+		}
+	}
+	return c.removalOrder(func(e Entry) bool { return !needed[e.ID] })
+}
+
+// removalOrder returns the IDs of the selected backups, each before its parent.
+func (c Catalog) removalOrder(selected func(Entry) bool) (ids []string) {
+	for _, e := range c {
+		if selected(e) {
+			ids = append(ids, e.ID)
+		}
+	}
+	x := c.index()
+	slices.SortStableFunc(ids, func(a, b string) int { return len(x.lineage(b)) - len(x.lineage(a)) })
+	return ids
+}

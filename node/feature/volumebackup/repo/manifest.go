@@ -1,0 +1,132 @@
+package repo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+)
+
+const (
+	manifestDir = "manifests"
+	dataDir     = "data"
+)
+
+// MaxChain limits the number of backups in a chain, including the full backup. A restore holds parts
+// of each of them in memory.
+const MaxChain = 50
+
+// ErrNotFound means that a backup has no manifest.
+var ErrNotFound = errors.New("the backup does not exist or is incomplete")
+
+// Manifest describes a complete backup.
+type Manifest struct {
+	ID       string    `json:"id"`
+	Parent   string    `json:"parent,omitempty"` // empty for a full backup
+	Time     time.Time `json:"time"`             // of the snapshot
+	Cluster  string    `json:"cluster"`
+	Schedule string    `json:"schedule,omitempty"`
+	Volume   Volume    `json:"volume"`
+	Stored   int64     `json:"stored"` // bytes of all parts
+}
+
+// Volume holds the properties of the volume that was backed up.
+type Volume struct {
+	Name      string `json:"name"`
+	UUID      string `json:"uuid"`
+	Size      int64  `json:"size"`
+	BlockSize int    `json:"block_size"`
+	Replicas  int    `json:"replicas"`
+	Integrity bool   `json:"integrity,omitempty"`
+	Encrypted bool   `json:"encrypted,omitempty"`
+}
+
+var idPattern = regexp.MustCompile(`^[0-9]{8}-[0-9]{6}-[0-9a-f]{8}$`)
+
+// NewID returns a unique ID for a backup. An ID must only ever be used for one snapshot and parent.
+func NewID(t time.Time) string { return t.UTC().Format("20060102-150405-") + uuid.NewString()[:8] }
+
+// CheckID returns an error unless id has the form of a backup's ID.
+func CheckID(id string) error {
+	if !idPattern.MatchString(id) {
+		return fmt.Errorf("invalid backup ID %.80q: must have the form 20260131-020000-1a2b3c4d", id)
+	}
+	return nil
+}
+
+func manifestName(id string) string { return manifestDir + "/" + id }
+
+func partDir(id string) string { return dataDir + "/" + id }
+
+// Manifest returns the manifest of a backup, ErrNotFound or a *Damage.
+func (r *Repository) Manifest(ctx context.Context, id string) (m Manifest, err error) {
+	if err := CheckID(id); err != nil {
+		return m, err
+	}
+	name := manifestName(id)
+	err = r.getJSON(ctx, name, name, &m)
+	if err == nil && (m.ID != id || !m.valid()) {
+		err = errMalformed
+	}
+	switch {
+	case errors.Is(err, objectstore.ErrNotFound):
+		return Manifest{}, ErrNotFound
+	case err != nil:
+		return Manifest{}, readError(id, name, err)
+	}
+	return m, nil
+}
+
+func (m *Manifest) valid() bool {
+	v := m.Volume
+	return (m.Parent == "" || CheckID(m.Parent) == nil) && (v.BlockSize == 512 || v.BlockSize == 4096) &&
+		v.Size > 0 && v.Size <= 1<<60 && v.Size%int64(v.BlockSize) == 0
+}
+
+// Chain returns the manifests that a restore of a backup needs, starting with the full backup.
+func (r *Repository) Chain(ctx context.Context, id string) ([]Manifest, error) {
+	m, err := r.Manifest(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	chain := []Manifest{m}
+	for m.Parent != "" {
+		child := m
+		switch m, err = r.Manifest(ctx, child.Parent); {
+		case errors.Is(err, ErrNotFound):
+			return nil, missingParent(child)
+		case err != nil:
+			return nil, err
+		case len(chain) == MaxChain || m.Volume.UUID != child.Volume.UUID || m.Volume.Size > child.Volume.Size:
+			return nil, readError(child.ID, manifestName(child.ID), errMalformed)
+		}
+		chain = append(chain, m)
+	}
+	slices.Reverse(chain)
+	return chain, nil
+}
+
+func missingParent(child Manifest) *Damage {
+	return &Damage{Backup: child.ID, Object: manifestName(child.Parent), Problem: "the manifest of its parent is missing"}
+}
+
+// Remove deletes a backup, if it exists. An interrupted removal leaves an incomplete backup.
+func (r *Repository) Remove(ctx context.Context, id string) error {
+	if err := CheckID(id); err != nil {
+		return err
+	}
+	err := r.store.Delete(ctx, manifestName(id))
+	if err == nil {
+		err = r.store.DeleteDir(ctx, partDir(id))
+	}
+	if err != nil {
+		return fmt.Errorf("delete backup %s: %w", id, err)
+	}
+	return nil
+}
