@@ -32,6 +32,8 @@ type Options struct {
 	Files Files
 	// Space is shared by all devices whose Files are on the same filesystem. nil = no limit.
 	Space *Space
+	// AwaitRanks pins all snapshots until the first call of SetRanks.
+	AwaitRanks bool
 	// OnChange, if not nil, is called after the list of snapshots has changed. It must not block.
 	OnChange func()
 	Logger   *zap.Logger // nil = none

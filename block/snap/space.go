@@ -38,6 +38,9 @@ func (d *Device) SetRanks(ranks map[uint64]Rank) {
 func (d *Device) rank(id uint64) Rank {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.ranks == nil && d.o.AwaitRanks {
+		return Pinned
+	}
 	return d.ranks[id]
 }
 

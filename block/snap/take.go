@@ -25,8 +25,8 @@ func (d *Device) Prepare(id uint64) error {
 	var h *head
 	err = d.update(func(c *chain) error {
 		for i := range c.Layers {
-			if c.Layers[i].ID == id {
-				return errors.New("an earlier attempt to take the snapshot was interrupted")
+			if c.Layers[i].ID == id && c.Layers[i].State == complete {
+				return errors.New("an earlier attempt has already committed the snapshot")
 			}
 			if c.Layers[i].State == pending {
 				c.Layers[i].State = removed

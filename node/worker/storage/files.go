@@ -25,6 +25,9 @@ func (f volumeFiles) checksumPath(uuid string) string { return f.path(uuid, ".cr
 // journalPath returns the path of the journal of atomic writes.
 func (f volumeFiles) journalPath(uuid string) string { return f.path(uuid, ".img.atomic") }
 
+// snapshotPath returns the path of the directory that holds the snapshots.
+func (f volumeFiles) snapshotPath(uuid string) string { return f.path(uuid, ".snap") }
+
 // replicaPath returns the path of the replica's metadata file.
 func (f volumeFiles) replicaPath(uuid string) string { return f.path(uuid, ".rep") }
 

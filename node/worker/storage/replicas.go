@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/block/snap"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -64,6 +66,11 @@ type localReplica struct {
 	input   replicaInput // last state passed to the replica
 
 	configureMu sync.Mutex // serializes configure
+
+	snapshots      *snap.Device // nil if the backing store has no snapshot layer
+	snapshotReport atomic.Pointer[ipc.SnapshotReport]
+	cut            cutState
+	withholding    withholding
 }
 
 // replicaInput is the part of a state that is passed to a replica. The alive pointer stays the same while
@@ -96,19 +103,25 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 		}
 		return w.reps.mesh
 	}
-	conf := peernet.NewTLS(filepath.Join(w.cfg.DataDir, "pki"), replicaALPN, w.clock.Wall, w.reps.members)
+	keys := filepath.Join(w.cfg.DataDir, "pki")
+	conf := peernet.NewTLS(keys, replicaALPN, w.clock.Wall, w.reps.members)
 	w.reps.cluster = want.cluster
 	w.reps.mesh = replica.NewMesh(replica.MeshOptions{Cluster: want.cluster, Node: want.node, Incarnation: w.link.Incarnation(),
-		Listen: peernet.Listen(ctx, w.cfg.ReplicaAddr(), "listen.replica", w.log), Server: conf.Server,
-		Client: conf.Client, Peer: peernet.Name, Addr: func(node string) (string, bool) {
-			w.reps.mu.Lock()
-			defer w.reps.mu.Unlock()
-			a, ok := w.reps.addrs[node]
-			return a, ok
-		},
-		Answer: w.handleForwarded, Log: w.log.Named("mesh"),
+		Listen: peernet.Listen(ctx, w.cfg.ReplicaAddr(), "listen.replica", w.log),
+		Server: peernet.ServerTLS(keys, w.clock.Wall, w.reps.members, replicaALPN, snapshotALPN),
+		Client: conf.Client, Peer: peernet.Name, Addr: w.reps.addr,
+		Protocols: map[string]func(net.Conn){snapshotALPN: w.acceptSnapshotPeer},
+		Answer:    w.handleForwarded, Log: w.log.Named("mesh"),
 	})
 	return w.reps.mesh
+}
+
+// addr returns the replication address of an active storage node.
+func (s *replicas) addr(node string) (string, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a, ok := s.addrs[node]
+	return a, ok
 }
 
 // members returns the membership state last received from the control process.
@@ -145,7 +158,7 @@ func (w *worker) install(v *volume, rep *replica.Volume) {
 		s.mu.Unlock()
 		return
 	}
-	v.member = &localReplica{uuid: v.uuid, rep: rep, gate: v.gate}
+	v.member = &localReplica{uuid: v.uuid, rep: rep, gate: v.gate, snapshots: snapshotsOf(rep.Device())}
 	if s.list == nil {
 		s.list = map[string]*localReplica{}
 	}
@@ -322,6 +335,11 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 	if f := fileOf(store); f != nil && f.Mount() != "" {
 		boot += "/" + f.Mount() // a new mount may have lost as much as a new boot
 	}
+	var snapshots replica.Snapshots
+	if layer := snapshotsOf(store); layer != nil {
+		layer.SetRanks(snapshotRanks(rec, w.snapshots.pinsIn(want)))
+		snapshots = layer
+	}
 	id := rec.Config.UUID
 	v, err := replica.Open(ctx, replica.Options{
 		Node: want.node, Incarnation: w.link.Incarnation(), Boot: boot, Config: rec.Config,
@@ -331,7 +349,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 		}, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
 		Ages: func(a core.Ages) { w.generations.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
-		LogSize: int64(w.cfg.Storage.ActivityLogGiB) << 30,
+		LogSize: int64(w.cfg.Storage.ActivityLogGiB) << 30, Snapshots: snapshots,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open this node's replica: %w", err)

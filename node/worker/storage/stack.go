@@ -23,7 +23,8 @@ import (
 //
 //  1. the backing store: a file in the volume directory, or a store that the user specified
 //  2. the checksums, if the volume has them
-//  3. the journal of atomic writes
+//  3. the snapshots
+//  4. the journal of atomic writes
 //
 // A deviceStack has no mutable state, so any goroutine may use it.
 type deviceStack struct {
@@ -31,6 +32,8 @@ type deviceStack struct {
 	cache string     // cache is the value of storage.cache in the configuration file.
 	room  *file.Room // room is the free space that backing stores must leave for the Raft log.
 	log   *zap.Logger
+
+	snapshots *snapshotState
 
 	// onBadBlock is called with a volume's UUID when a block does not match its checksum.
 	onBadBlock func(uuid string)
@@ -77,6 +80,7 @@ func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume
 		}
 		d = sums
 	}
+	d = s.withSnapshots(v, d)
 	// The journal is stacked above the checksums, so that restored data gets matching checksums and
 	// saved data has been verified. If it were below them, an undo would leave old data under new
 	// checksums, which is corruption.
@@ -164,6 +168,7 @@ func (s deviceStack) openMarker(rec *fsmstorage.Volume) (*file.SyncMarker, error
 // user-specified backing store alone.
 func (s deviceStack) erase(id string) (err error) {
 	found := false
+	err = os.RemoveAll(s.snapshotPath(id))
 	for _, p := range []string{s.storePath(id), s.checksumPath(id), s.checksumPath(id) + adoptMark, s.journalPath(id),
 		s.markerPath(id), s.replicaPath(id), s.replicaPath(id) + ".new", s.labelPath(id), s.discardedMarkPath(id), s.lvPath(id)} {
 		switch e := os.Remove(p); {

@@ -95,7 +95,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		w.requestChanges(ctx, want, v, rec)
 		role := v.roleOf(want, rec)
 		v.serving = role.Access == Serving
-		if v.gate.SetRole(role) {
+		if v.setRole(rec, role) {
 			reset = append(reset, v.uuid)
 		}
 		w.measureFailover(want, v, rec)

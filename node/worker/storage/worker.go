@@ -66,6 +66,9 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if w.room, err = file.NewRoom(cfg.DataDir); err != nil {
 		return fmt.Errorf("storage worker: %w", err)
 	}
+	if err := w.snapshots.init(cfg.VolumeDir()); err != nil {
+		return fmt.Errorf("storage worker: %w", err)
+	}
 	interval, timeout, note := cfg.ISCSI.Pings()
 	if note != "" {
 		w.log.Warn(note, zap.String("next", "remove the setting from clusterd.toml"))
@@ -201,6 +204,7 @@ type worker struct {
 	retry atomic.Bool
 
 	reps            replicas
+	snapshots       snapshotState
 	generations     generationBuffer
 	features        []feature
 	res             reservationTable
@@ -223,7 +227,7 @@ func (w *worker) files() volumeFiles {
 // stack returns the builder of this node's device stacks.
 func (w *worker) stack() deviceStack {
 	return deviceStack{
-		volumeFiles: w.files(), cache: w.cfg.Storage.Cache, room: w.room, log: w.log,
+		volumeFiles: w.files(), cache: w.cfg.Storage.Cache, room: w.room, log: w.log, snapshots: &w.snapshots,
 		onBadBlock: w.checkVolume, hasOtherReplica: w.hasOtherReplica, lvSettings: w.lvSettings,
 	}
 }
@@ -406,6 +410,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 	w.wg.Go(func() { w.readRecords(ctx) })
 	w.wg.Go(func() { w.recordGenerations(ctx) })
 	w.wg.Go(func() { w.watchLVs(ctx) })
+	w.wg.Go(func() { w.superviseSnapshots(ctx) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last string

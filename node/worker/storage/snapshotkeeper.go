@@ -1,0 +1,184 @@
+package storage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/block/snap"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// snapshotKeeper reconciles the snapshots of a local replica with the volume's record.
+//
+// A snapshot gets a label, which is a copy of its record, once the record lists this replica. The
+// record then outlives the snapshot. A labeled snapshot without a record is therefore from a
+// discarded cluster state and is recorded again, while one without a label is a leftover.
+type snapshotKeeper struct {
+	w        *worker
+	m        *localReplica
+	kick     chan struct{}
+	wokenFor *fsmstorage.Volume // guarded by snapshotState.mu
+
+	taking, copying, rollingBack snapshotJob
+	// imported holds the IDs of the snapshots that this keeper has started to copy and not labeled yet.
+	imported  sync.Map
+	lastError string
+}
+
+func (k *snapshotKeeper) wake() {
+	select {
+	case k.kick <- struct{}{}:
+	default:
+	}
+}
+
+// run returns when the replica is closed or has no snapshots.
+func (k *snapshotKeeper) run(ctx context.Context) {
+	defer k.publish(nil)
+	defer k.taking.stop()
+	defer k.copying.stop()
+	defer k.rollingBack.stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.kick:
+		case <-time.After(snapshotInterval):
+		}
+		s := k.w.stateOf(k.m.uuid)
+		if s.rec == nil || s.local != k.m || !hasSnapshotWork(s.rec, k.m) {
+			return
+		}
+		text := ""
+		if err := k.step(ctx, s); err != nil && ctx.Err() == nil {
+			if text = err.Error(); text != k.lastError {
+				k.w.log.Warn("cannot update the snapshots of a replica", zap.String("volume", s.rec.Name), zap.Error(err))
+			}
+		}
+		k.lastError = text
+	}
+}
+
+func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
+	// Without a lease, the state may be outdated.
+	if s.want.format < fsmstorage.FormatWithSnapshots || k.w.gate.State() != "serving" {
+		return nil
+	}
+	k.runPrimaryJobs(ctx, s)
+	if k.m.snapshots == nil {
+		return nil
+	}
+	pins := k.w.snapshots.pinsIn(s.want)
+	k.m.snapshots.SetRanks(snapshotRanks(s.rec, pins))
+	local, open := k.m.snapshots.Status()
+	if !open || k.w.stateOf(k.m.uuid).rec != s.rec {
+		return nil // local may be ahead of the record, and the new record wakes the keeper
+	}
+	k.runCopyJob(ctx, s, pins, local)
+	k.publish(k.report(local))
+
+	news, err := k.reconcile(s.want.node, s.rec, pins, local.Snapshots)
+	if len(news.Held)+len(news.Gone)+len(news.Found) > 0 {
+		err = errors.Join(err, k.w.requestWithin(ctx, ipc.SnapshotCopies, news))
+	}
+	return err
+}
+
+// requestWithin sends a request to the leader, and gives up if there is no reply in time.
+func (w *worker) requestWithin(ctx context.Context, kind string, body any) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	_, err := w.link.Request(ctx, kind, body)
+	return err
+}
+
+// runPrimaryJobs starts and stops the work that only the primary does.
+func (k *snapshotKeeper) runPrimaryJobs(ctx context.Context, s volumeState) {
+	primary := s.rec.Config.Primary == s.want.node
+	creating := s.rec.CreatingSnapshot()
+	switch {
+	case creating == nil || len(creating.Group) > 0 && creating.Group[0] != k.m.uuid:
+		k.taking.stop()
+	case primary && k.m.rep.State().Role == core.Serving:
+		k.taking.ensure(ctx, creating.ID, k.wake, func(ctx context.Context) error {
+			return k.w.takeSnapshot(ctx, k.m.uuid, creating)
+		})
+	}
+	if r := s.rec.Rollback; r == nil || r.Paused || creating != nil || !primary {
+		k.rollingBack.stop()
+	} else {
+		k.rollingBack.ensure(ctx, r.Undo, k.wake, func(ctx context.Context) error { return k.rollBack(ctx, r) })
+	}
+}
+
+// reconcile removes and labels the local snapshots, and returns what the record does not show yet.
+func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsmstorage.Pins,
+	local []snap.Snapshot) (news fsmstorage.SnapshotCopies, err error) {
+	layer := k.m.snapshots
+	news = fsmstorage.SnapshotCopies{UUID: k.m.uuid, Node: node, Gone: map[uint64]string{}}
+	for _, l := range local {
+		s, labeled := rec.Snapshot(l.ID), l.Label != ""
+		_, imported := k.imported.Load(l.ID)
+		switch {
+		case s == nil && labeled:
+			var found fsmstorage.Snapshot
+			if json.Unmarshal([]byte(l.Label), &found) == nil {
+				news.Found = append(news.Found, found)
+			}
+		case s != nil && s.State == fsmstorage.SnapshotCreating:
+		case s == nil || !pins.Keeps(rec, s) || l.Pending:
+			err = errors.Join(err, layer.Remove(l.ID))
+		case s.On(node) && !labeled:
+			k.imported.Delete(l.ID)
+			err = errors.Join(err, layer.SetLabel(l.ID, snapshotLabel(*s)))
+		case s.On(node):
+		case imported || labeled && s.Lost[node] == "":
+			news.Held = append(news.Held, l.ID)
+		default: // an abandoned attempt has cut it, or it has reappeared after it was given up
+			err = errors.Join(err, layer.Remove(l.ID))
+		}
+	}
+	for i := range rec.Snapshots {
+		if s := &rec.Snapshots[i]; s.On(node) && !hasSnapshot(local, s.ID) {
+			news.Gone[s.ID] = layer.WhyLost(s.ID)
+		}
+	}
+	return news, err
+}
+
+func hasSnapshot(local []snap.Snapshot, id uint64) bool {
+	return slices.ContainsFunc(local, func(l snap.Snapshot) bool { return l.ID == id })
+}
+
+func snapshotLabel(s fsmstorage.Snapshot) string {
+	s.Nodes, s.Lost, s.Request = nil, nil, ""
+	text, _ := json.Marshal(s) // the record was decoded from JSON
+	return string(text)
+}
+
+func (k *snapshotKeeper) report(local snap.Status) *ipc.SnapshotReport {
+	r := &ipc.SnapshotReport{Used: local.Used, Reclaiming: local.Reclaiming, Copy: k.copying.progress(),
+		Rollback: k.rollingBack.progress()}
+	for _, l := range local.Snapshots {
+		r.List = append(r.List, ipc.SnapshotCopy{ID: l.ID, Used: l.Used, Damaged: l.Damaged})
+	}
+	return r
+}
+
+// publish passes a report to the worker's loop. Reports are compared by their pointers, so an equal
+// report is dropped.
+func (k *snapshotKeeper) publish(r *ipc.SnapshotReport) {
+	if !reflect.DeepEqual(r, k.m.snapshotReport.Load()) {
+		k.m.snapshotReport.Store(r)
+		k.w.checkVolume(k.m.uuid)
+	}
+}

@@ -1,0 +1,39 @@
+package storage
+
+import (
+	"math"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/block/snap"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// newSnapshotSpace returns the manager of the free space in the volume directory. Snapshots leave the
+// same reserve as file.Room does.
+func newSnapshotSpace(dir string) (*snap.Space, error) {
+	_, size, err := file.Space(dir)
+	return &snap.Space{Margin: min(512<<20, size/32), Free: func() int64 {
+		free, size, err := file.Space(dir)
+		if err != nil {
+			return math.MaxInt64 // the write itself will report any problem
+		}
+		return free - file.Kept(size)
+	}}, err
+}
+
+// withSnapshots stacks the snapshot layer on a backing store. The layer has no files until the first
+// snapshot.
+func (s deviceStack) withSnapshots(v *fsmstorage.Volume, d block.Device) block.Device {
+	if d.Info().Caps.ReadOnly || v.Reaches() { // the next node to serve it would not have the snapshots
+		return d
+	}
+	id := v.Config.UUID
+	return snap.Open(d, snap.Options{Files: snap.Dir(s.snapshotPath(id)), Space: s.snapshots.space, AwaitRanks: true,
+		OnChange: func() { s.snapshots.wake(id) }, Logger: s.log.With(zap.String("volume", v.Name))})
+}
+
+// snapshotsOf returns the snapshot layer in a device stack, or nil.
+func snapshotsOf(d block.Device) *snap.Device { return layerOf[*snap.Device](d) }
