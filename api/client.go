@@ -95,7 +95,10 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 		return c.nodes.each(ctx, c, func(one *Client) error { return one.Do(ctx, method, path, in, out) })
 	}
 	var body io.Reader
-	if in != nil {
+	contentType := "application/json"
+	if raw, ok := in.(RawBody); ok {
+		body, contentType = bytes.NewReader(raw), "application/octet-stream"
+	} else if in != nil {
 		b, err := json.Marshal(in)
 		if err != nil {
 			return Errorf(CodeInternal, "", "encode %s %s: %v", method, path, err)
@@ -111,7 +114,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 		req.Header.Set(HeaderTimeout, strconv.FormatInt(max(1, time.Until(end).Milliseconds()), 10))
 	}
 	if in != nil {
-		req.Header.Set("Content-Type", "application/json")
+		req.Header.Set("Content-Type", contentType)
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
@@ -185,7 +188,7 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	return Errorf(CodeUnreachable, next, "connect to clusterd at %s: %v", c.name, err)
 }
 
-// RawBody is the result type for a response that must not be decoded, such as that of /metrics.
+// RawBody is the type of a request or a response that is not JSON, such as the response of /metrics.
 type RawBody []byte
 
 // Get sends a GET request and returns the decoded response.

@@ -23,6 +23,8 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: SnapshotTaken, Worker: Storage},
 	{Kind: SnapshotCopies, Worker: Storage},
 	{Kind: RollbackEnd, Worker: Storage},
+	{Kind: LoadProgress, Worker: Storage},
+	{Kind: LoadEnd, Worker: Storage},
 	{Kind: CutAck, Worker: Storage},
 	{Kind: ReserveChange, Worker: Storage},
 	{Kind: ReserveBarrier, Worker: Storage},

@@ -71,7 +71,10 @@ func (m *model) operation(o operation) object {
 		id += strings.ToUpper(w[:1]) + w[1:]
 	}
 	content := object{"text/plain": object{"schema": object{"type": "string"}}}
+	binary := object{"application/octet-stream": object{"schema": object{"type": "string", "format": "binary"}}}
 	switch {
+	case o.Binary() && o.Method == "GET":
+		content = binary
 	case o.Streams():
 		content = object{"text/event-stream": object{"schema": o.response.schema()}}
 	case o.response != nil:
@@ -91,6 +94,8 @@ func (m *model) operation(o operation) object {
 	}
 	if o.request != nil {
 		out["requestBody"] = object{"content": object{"application/json": object{"schema": o.request.schema()}}}
+	} else if o.Binary() && o.Method != "GET" {
+		out["requestBody"] = object{"content": binary}
 	}
 	if parameters := m.parameters(o); parameters != nil {
 		out["parameters"] = parameters

@@ -14,6 +14,8 @@ type Label struct {
 	Store     string   `json:"store,omitempty"`
 	Integrity bool     `json:"integrity,omitempty"`
 	Owner     string   `json:"owner,omitempty"`
+	// Loading is set while the volume is incomplete.
+	Loading LoadKind `json:"loading,omitempty"`
 }
 
 // LabelSuffix follows the UUID in the name of a label file.
@@ -21,7 +23,8 @@ const LabelSuffix = ".volume"
 
 // Label returns the label that is stored next to the volume's replicas.
 func (v *Volume) Label() Label {
-	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Owner: v.Owner}
+	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Owner: v.Owner,
+		Loading: v.UnfinishedLoad()}
 }
 
 // VolumeAdopt recreates the record of a volume whose record was lost. Volume.Config.ISR lists the

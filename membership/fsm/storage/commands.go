@@ -69,6 +69,7 @@ const (
 	kindSnapshotQuota
 	kindRollbackStart
 	kindRollbackEnd
+	kindLoadChange
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -93,6 +94,8 @@ type NewVolume struct {
 	// Absent lists the nodes that are down and get their replica when they return. The volume
 	// becomes ready without them.
 	Absent []string `json:"absent,omitempty"`
+	// Loading withholds the volume from hosts until it has been filled.
+	Loading *Loading `json:"loading,omitempty"`
 }
 
 // VolumeCreate records a volume in the state Creating. Every member of its in-sync set must be an
@@ -254,7 +257,7 @@ func (c ACLRemove) FSMKind() (fsm.ID, uint16, uint32) {
 
 // extended reports whether the volume uses a field that needs FormatWithTenants.
 func (v *NewVolume) extended() bool {
-	return v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 || v.Identity.Name != ""
+	return v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 || v.Identity.Name != "" || v.Loading != nil
 }
 
 // version returns the payload version of a command that creates the volume. Version 2 added
@@ -348,6 +351,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		snapshotKind[SnapshotQuotaSet](kindSnapshotQuota, "snapshot-quota"),
 		snapshotKind[RollbackStart](kindRollbackStart, "rollback-start"),
 		snapshotKind[RollbackEnd](kindRollbackEnd, "rollback-end"),
+		snapshotKind[LoadChange](kindLoadChange, "load-change"),
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds

@@ -131,6 +131,9 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
 	if c.Member && m.isFenced(&DiskHost{Name: c.Host, Member: true}) {
 		return 0, refuseAttach(v, "", c.Host+" is not an active cluster member", "run clusteradm status")
 	}
+	if err := v.checkLoaded(opAttach); err != nil {
+		return 0, err
+	}
 	if v.State != Ready {
 		return 0, &fsm.Error{Kind: fsm.KindConflict, Op: opAttach, Object: v.Name,
 			Why: "the volume is " + string(v.State), Next: "run clusteradm volume show " + v.Name}

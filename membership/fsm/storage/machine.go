@@ -332,7 +332,7 @@ func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 	v := &Volume{
 		Name: n.Name, State: Creating, Identity: n.Identity, Config: n.Config.Clone(),
 		Created: index, Changed: index, Request: request, Store: n.Store, Integrity: n.Integrity, LV: n.LV,
-		Owner: n.Owner,
+		Owner: n.Owner, Loading: n.Loading,
 	}
 	if len(n.Labels) > 0 {
 		v.Labels = maps.Clone(n.Labels)
@@ -612,6 +612,9 @@ func (m *Machine) lunCreate(index uint64, c *LunCreate) (any, error) {
 	}
 	if v.State == Removing {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is being removed"}
+	}
+	if err := v.checkLoaded(op); err != nil {
+		return nil, err
 	}
 	if v.Disk.Exclusive() {
 		return nil, v.checkNotAttached(op)

@@ -236,6 +236,9 @@ func (v *Volume) changeTo(index uint64, request string, c replica.Config) {
 	c.Epoch = v.Config.Epoch + 1
 	old := v.Config
 	v.Config, v.Changed, v.LastCAS = c.Clone(), index, request
+	if c.Lineage != old.Lineage {
+		v.interruptLoad()
+	}
 	v.pruneAges(&old)
 	v.dropSnapshotsOfFormerMembers()
 }

@@ -46,6 +46,7 @@ func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 func (v *Volume) resume(raise func(uint64) uint64) {
 	v.Config.Epoch = raise(v.Config.Epoch)
 	v.interruptSnapshotWork()
+	v.interruptLoad()
 	v.markUnproven()
 }
 
@@ -90,6 +91,7 @@ func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 func (v *Volume) rollBack(index uint64, raise func(epoch uint64) uint64) {
 	v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
 	v.interruptSnapshotWork()
+	v.interruptLoad()
 	if v.Unproven() {
 		v.markUnproven()
 	} else if len(v.Config.Members()) > 1 {

@@ -25,7 +25,7 @@ type Rollback struct {
 
 // Withheld reports whether hosts must not access the volume because its contents are being
 // replaced.
-func (v *Volume) Withheld() bool { return v.Rollback != nil }
+func (v *Volume) Withheld() bool { return v.Rollback != nil || v.Loading != nil }
 
 // RollbackStart withholds a volume from its hosts, and records the rollback and its undo snapshot.
 // It replaces an unfinished rollback. If the undo snapshot fails, the rollback ends without having

@@ -101,6 +101,8 @@ type Volume struct {
 	LastSnapshot uint64     `json:"last_snapshot,omitempty"`
 	// SnapshotQuota overrides the default of SnapshotLimit unless it is 0.
 	SnapshotQuota int64 `json:"snapshot_quota,omitempty"`
+	// Loading is set until a new volume has been filled from an image or a backup.
+	Loading *Loading `json:"loading,omitempty"`
 	// Rollback is the rollback in progress, or nil.
 	Rollback *Rollback `json:"rollback,omitempty"`
 	// Origin is set while the volume depends on a snapshot. It is replaced, never modified.

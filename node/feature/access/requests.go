@@ -34,7 +34,7 @@ func audited(r *http.Request, route api.Route) bool {
 	case api.PathClusterConf:
 		return route.Method != http.MethodGet || httpapi.AsksForSecrets(r)
 	}
-	return route.Method != http.MethodGet
+	return route.Method != http.MethodGet && !route.ContinuesTransfer()
 }
 
 // polls reports whether a request is one that a host or a node repeats all the time. A request for
@@ -159,6 +159,9 @@ func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route api.Rou
 // readDocument reads the body of r within its limits, and leaves it in r for the handler.
 func readDocument(w http.ResponseWriter, r *http.Request, route api.Route) (document, error) {
 	if _, large := route.In.(api.Restore); large { // only root sends one, and its handler has its own limit
+		return document{}, nil
+	}
+	if route.Binary() { // its handler has its own limit
 		return document{}, nil
 	}
 	limit := bodyLimit(httpapi.CallerOf(r).Principal)

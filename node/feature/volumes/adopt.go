@@ -171,6 +171,9 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 		Config: replica.Config{UUID: l.UUID, Size: c.Size, BlockSize: c.BlockSize, Epoch: 1,
 			Primary: nodes[0], ISR: nodes, Lineage: c.Lineage},
 	}
+	if label.Loading != "" {
+		nv.Loading = &storage.Loading{Kind: label.Loading, State: storage.LoadInterrupted}
+	}
 	if m.tenantExists(label.Owner) {
 		nv.Owner = label.Owner
 	}

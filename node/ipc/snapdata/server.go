@@ -16,6 +16,7 @@ var statuses = []struct {
 	err  error
 }{
 	{http.StatusGone, ErrNotFound},
+	{http.StatusPreconditionFailed, ErrNotLoading},
 	{http.StatusUnprocessableEntity, block.ErrMedium},
 	{http.StatusServiceUnavailable, block.ErrUnreachable},
 	{http.StatusInsufficientStorage, block.ErrNoSpace},

@@ -70,7 +70,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			v = &volume{uuid: id, gate: NewVolumeGate(w.gate)}
 			w.vols[id] = v
 		}
-		if was := v.lastCheck.rec; was != nil && was.Name != rec.Name {
+		if was := v.lastCheck.rec; was != nil && (was.Name != rec.Name || was.UnfinishedLoad() != rec.UnfinishedLoad()) {
 			v.label.outdated = true
 		}
 		v.lastCheck.rec, v.lastCheck.round = rec, r.number

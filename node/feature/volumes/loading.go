@@ -1,0 +1,173 @@
+package volumes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// A load fills a new volume before hosts may use it. The leader calls BeginLoad, any storage node
+// writes through snapdata.Client.Load, and the leader then calls FinishLoad or AbortLoad.
+
+// BeginLoad is like CreateVolume for a volume that hosts cannot use until FinishLoad. The argument
+// source names the image or the backup for users.
+func (m *Admin) BeginLoad(r *http.Request, q api.VolumeCreate, kind storage.LoadKind, source string) (api.Volume, error) {
+	if q.Store != "" || q.IfNotExists {
+		return api.Volume{}, api.Errorf(api.CodeUsage, "",
+			"%s volume %s: the volume must be new, so store and if_not_exists are not allowed", kind, q.Name)
+	}
+	if err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, string(kind)+"s"); err != nil {
+		return api.Volume{}, err
+	}
+	p := m.View(r.Context())
+	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, string(kind)+" a volume"); err != nil {
+		return api.Volume{}, err
+	}
+	c, now := creation{VolumeCreate: q}, m.Clock.Wall().UTC()
+	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
+		nv.Loading = &storage.Loading{Kind: kind, State: storage.LoadFilling, Source: source, Began: now, Active: now}
+		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
+	})
+	if err != nil {
+		return api.Volume{}, err
+	}
+	p = m.View(r.Context())
+	shown, err := showVolume(p, c.who, v.Config.UUID)
+	shown.Warning = m.creationWarning(p, &shown)
+	return shown, err
+}
+
+// FinishLoad declares the volume with the given UUID complete, and waits until hosts can use it. It
+// may be repeated. It fails if the load was interrupted.
+func (m *Admin) FinishLoad(ctx context.Context, id string) error {
+	return m.sealLoad(ctx, id, storage.LoadSeal)
+}
+
+func (m *Admin) sealLoad(ctx context.Context, id string, step storage.LoadStep) error {
+	if _, err := m.Apply(ctx, storage.LoadChange{UUID: id, Step: step}); err != nil {
+		return err
+	}
+	for {
+		_, _, next := m.Cluster().Changed()
+		v := m.storageState().Volumes[id]
+		switch {
+		case v == nil:
+			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted before it was complete")
+		case v.Loading == nil:
+			m.Settle(ctx, v.Changed)
+			return nil
+		case v.Loading.State != storage.LoadSealed:
+			return v.CheckFilling()
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+				"volume %s becomes available when its primary %s confirms that all writes have completed", v.Name, v.Config.Primary)
+		}
+	}
+}
+
+// AbortLoad starts to erase the volume with the given UUID. It refuses a volume that hosts may have
+// used. A volume that no longer exists is not an error.
+func (m *Admin) AbortLoad(ctx context.Context, id string) error {
+	_, err := m.Apply(ctx, storage.LoadChange{UUID: id, Step: storage.LoadAbort})
+	if errors.Is(err, fsm.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+// loadFeature returns the route, the worker requests and the status entries of loads.
+func (m *Admin) loadFeature() feature.Feature {
+	return feature.Feature{
+		Routes:         func(mux *httpapi.Router) { mux.Change("POST "+api.PathVolumes+"/{name}/accept", m.volumeAccept) },
+		WorkerRequests: feature.All(m.applyLoad, ipc.LoadProgress, ipc.LoadEnd),
+		Problems:       loadProblems,
+	}
+}
+
+func (m *Admin) applyLoad(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+	var b ipc.VolumeRequest
+	if err := json.Unmarshal(q.Body, &b); err != nil {
+		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
+	}
+	if v := m.storageState().Volumes[b.UUID]; v == nil || v.Config.Primary != from {
+		return 0, api.Errorf(api.CodeConflict, "", "node %s is not the primary of volume %s", from, b.UUID)
+	}
+	c := storage.LoadChange{UUID: b.UUID, Step: storage.LoadEnd, Node: from}
+	if q.Kind == ipc.LoadProgress {
+		c = storage.LoadChange{UUID: b.UUID, Step: storage.LoadProgress, Now: m.Clock.Wall(), Position: b.Size}
+	}
+	res, err := m.Apply(ctx, c)
+	return res.Index, err
+}
+
+// loadAbandonedAfter is how long the writer of a load may be silent before status reports it.
+const loadAbandonedAfter = 3 * time.Minute
+
+// LoadObstacle returns why a load is not making progress at the given time, or "".
+func LoadObstacle(l *storage.Loading, now time.Time) string {
+	switch {
+	case l.State == storage.LoadInterrupted:
+		return "a forced promotion, a forced quorum or a recovery of the cluster state interrupted the " + string(l.Kind)
+	case l.State == storage.LoadFilling && now.Sub(l.Active) > loadAbandonedAfter:
+		return fmt.Sprintf("the %s has written nothing since %s", l.Kind, l.Active.Format("2006-01-02 15:04 MST"))
+	}
+	return ""
+}
+
+func loadProblems(p status.View) (out []api.Problem) {
+	if p.Stale {
+		return nil
+	}
+	for _, v := range p.Storage.Volumes {
+		if v.Loading == nil || v.State != storage.Ready {
+			continue
+		}
+		problem := api.Problem{Severity: api.HealthDegraded, Code: api.ProblemVolumeIncomplete, Kind: "volume", Name: v.Name,
+			What: "volume " + v.Name + " is incomplete, so hosts cannot use it", Cause: LoadObstacle(v.Loading, p.Now),
+			Action: "delete the volume, and repeat the " + string(v.Loading.Kind), Command: "clusteradm volume delete " + v.Name}
+		if v.Loading.State == storage.LoadInterrupted {
+			problem.Action = fmt.Sprintf("if the %s had reported success, run clusteradm volume accept %s; otherwise %s",
+				v.Loading.Kind, v.Name, problem.Action)
+		}
+		if problem.Cause != "" {
+			out = append(out, problem)
+		}
+	}
+	slices.SortFunc(out, func(a, b api.Problem) int { return strings.Compare(a.Name, b.Name) })
+	return out
+}
+
+// volumeAccept gives an incomplete volume to the hosts as it is.
+func (m *Admin) volumeAccept(r *http.Request) (any, error) {
+	v, err := m.volumeOf(r)
+	switch {
+	case err != nil:
+		return nil, err
+	case v.Loading == nil:
+		return nil, v.CheckFilling()
+	case v.Loading.State == storage.LoadFilling && LoadObstacle(v.Loading, m.Clock.Wall()) == "":
+		return nil, api.Errorf(api.CodeConflict, "clusteradm task list",
+			"accept volume %s: its %s is still running", v.Name, v.Loading.Kind)
+	}
+	if err := m.sealLoad(r.Context(), v.Config.UUID, storage.LoadAccept); err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: "hosts can now use volume " + v.Name}, nil
+}
