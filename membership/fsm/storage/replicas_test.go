@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -67,61 +68,9 @@ func (l *lab) do(c fsm.Command) error {
 // ptr returns a pointer to the command, which is the form that the state machine receives from the
 // Raft log.
 func ptr(c fsm.Command) any {
-	switch c := c.(type) {
-	case VolumeCAS:
-		return &c
-	case VolumeReady:
-		return &c
-	case VolumePrefer:
-		return &c
-	case VolumeResize:
-		return &c
-	case ReplicaAdd:
-		return &c
-	case ReplicaRemove:
-		return &c
-	case ReplicaErased:
-		return &c
-	case VolumeAges:
-		return &c
-	case VolumeForce:
-		return &c
-	case VolumeRemove:
-		return &c
-	case VolumeRemoved:
-		return &c
-	case WorkerSet:
-		return &c
-	case VolumeCreate:
-		return &c
-	case VolumeUndelete:
-		return &c
-	case VolumePurge:
-		return &c
-	case VolumeAdopt:
-		return &c
-	case VolumeLabels:
-		return &c
-	case VolumeRename:
-		return &c
-	case VolumeLimit:
-		return &c
-	case VolumeMove:
-		return &c
-	case DiskAttach:
-		return &c
-	case DiskDetach:
-		return &c
-	case TargetCreate:
-		return &c
-	case TargetDelete:
-		return &c
-	case LunCreate:
-		return &c
-	case ACLAdd:
-		return &c
-	}
-	panic(fmt.Sprintf("%T", c))
+	p := reflect.New(reflect.TypeOf(c))
+	p.Elem().Set(reflect.ValueOf(c))
+	return p.Interface()
 }
 
 func stale(node string, since uint64) replica.Other {
