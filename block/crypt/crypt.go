@@ -3,21 +3,19 @@
 // CRYPTOGRAPHIC ERASE (SBC-3 4.11.2.4).
 //
 // The data is not authenticated. Anyone who can write to the inner store can change blocks, and
-// only the checksums of another layer detect that. A block of zeroes in the inner store is treated
-// as unmapped and reads as zeroes, so that holes stay holes. The chance that a ciphertext is all
-// zeroes is negligible.
+// only the checksums of another layer detect that. A sector of 512 zero bytes in the inner store is
+// treated as unmapped and reads as zeroes, so that holes stay holes. The chance that a ciphertext
+// is all zeroes is negligible. Each sector is decrypted independently, so a write that a power loss
+// tears leaves every sector with its old or its new data.
 package crypt
 
 import (
 	"context"
-	"crypto/aes"
-	"crypto/cipher"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync"
-
-	"golang.org/x/crypto/xts"
+	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/block"
 )
@@ -44,18 +42,24 @@ var (
 	ErrKeyUnknown = errors.New("cannot determine which key is stored")
 )
 
-// Device is an encrypted store. It implements block.CryptoEraser, and supports block.AtomicWriter
-// if the inner store does.
+// Device is an encrypted store. It implements block.CryptoEraser, and supports block.AtomicWriter,
+// block.ReadStarter and block.Resizer if the inner store does.
 type Device struct {
-	inner block.Device
-	keys  Keys
+	inner   block.Device
+	starter block.ReadStarter // inner, if it implements ReadStarter
+	keys    Keys              // nil if the key cannot be replaced
 
-	// mu is read-locked by every call that uses the key.
+	// mu is read-locked by every synchronous call that uses the key.
 	mu  sync.RWMutex
-	xts *xts.Cipher
-	// keyErr is set while the next Open might load a key other than xts. Writes then fail with it,
-	// because their data could become unreadable.
-	keyErr error
+	key atomic.Pointer[activeKey]
+}
+
+// activeKey is the key that a Device uses. It is replaced, never modified.
+type activeKey struct {
+	*xtsCipher
+	// err is set while the next Open might load another key. Writes then fail with it, because
+	// their data could become unreadable.
+	err error
 }
 
 // Open returns a Device that encrypts inner with the key loaded from keys.
@@ -64,19 +68,32 @@ func Open(inner block.Device, keys Keys) (*Device, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open encrypted store: %w", err)
 	}
-	c, err := newCipher(key)
+	d, err := New(inner, key)
+	if err == nil {
+		d.keys = keys
+	}
+	return d, err
+}
+
+// New returns a Device that encrypts inner with a fixed key. It does not support CryptoErase.
+func New(inner block.Device, key []byte) (*Device, error) {
+	c, err := newCipher(key, inner.Info().BlockSize, engines()[0])
 	if err != nil {
 		return nil, fmt.Errorf("open encrypted store: %w", err)
 	}
-	return &Device{inner: inner, keys: keys, xts: c}, nil
+	return newDevice(inner, &activeKey{xtsCipher: c}), nil
 }
 
-func newCipher(key []byte) (*xts.Cipher, error) {
-	if len(key) != KeySize {
-		return nil, fmt.Errorf("invalid key length %d: must be %d bytes", len(key), KeySize)
-	}
-	return xts.NewCipher(func(k []byte) (cipher.Block, error) { return aes.NewCipher(k) }, key)
+func newDevice(inner block.Device, key *activeKey) *Device {
+	d := &Device{inner: inner}
+	d.starter, _ = inner.(block.ReadStarter)
+	d.key.Store(key)
+	return d
 }
+
+// View returns a Device that uses the current key of d for another store with the same offsets,
+// such as a snapshot of the inner store. Closing the view closes only that store.
+func (d *Device) View(ciphertext block.Device) *Device { return newDevice(ciphertext, d.key.Load()) }
 
 // NewKey generates a random key.
 func NewKey() ([]byte, error) {
@@ -93,16 +110,6 @@ func (d *Device) Inner() block.Device { return d.inner }
 // Info returns the inner store's Info.
 func (d *Device) Info() block.Info { return d.inner.Info() }
 
-func zero(b []byte) bool {
-	for len(b) >= 8 {
-		if b[0]|b[1]|b[2]|b[3]|b[4]|b[5]|b[6]|b[7] != 0 {
-			return false
-		}
-		b = b[8:]
-	}
-	return true
-}
-
 // ReadAt reads and decrypts.
 func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	d.mu.RLock()
@@ -110,28 +117,20 @@ func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if err := d.inner.ReadAt(ctx, p, off); err != nil {
 		return err
 	}
-	bs := d.inner.Info().BlockSize
-	for o := 0; o < len(p); o += bs {
-		if b := p[o : o+bs]; !zero(b) {
-			d.xts.Decrypt(b, b, uint64(off+int64(o))/uint64(bs))
-		}
-	}
+	d.key.Load().decrypt(p, off)
 	return nil
 }
 
-func (d *Device) encrypt(dst, src []byte, off int64) {
-	bs := d.inner.Info().BlockSize
-	for o := 0; o < len(src); o += bs {
-		d.xts.Encrypt(dst[o:o+bs], src[o:o+bs], uint64(off+int64(o))/uint64(bs))
-	}
-}
+// maxPiece is the size in bytes of the largest pooled buffer. WriteAt splits longer writes.
+const maxPiece = 1 << 20
 
 // WriteAt encrypts and writes.
 func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if d.keyErr != nil {
-		return d.keyErr
+	key := d.key.Load()
+	if key.err != nil {
+		return key.err
 	}
 	if err := d.inner.Info().Check(off, int64(len(p))); err != nil {
 		return err
@@ -139,11 +138,15 @@ func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	if len(p) == 0 {
 		return d.inner.WriteAt(ctx, p, off, fl)
 	}
-	b := block.Get(min(len(p), 1<<20))
+	b := block.Get(min(len(p), maxPiece))
 	defer b.Free()
 	for len(p) > 0 {
-		c := b.B[:min(len(p), len(b.B))]
-		d.encrypt(c, p[:len(c)], off)
+		c := b.B[:min(len(p), maxPiece)]
+		if len(p) > maxPiece {
+			// A layer below can repair a damaged page only if a single write covers that page.
+			c = c[:maxPiece-off%block.Align]
+		}
+		key.encrypt(c, p[:len(c)], off)
 		if err := d.inner.WriteAt(ctx, c, off, fl); err != nil {
 			return err
 		}
@@ -171,12 +174,13 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	}
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if d.keyErr != nil {
-		return d.keyErr
+	key := d.key.Load()
+	if key.err != nil {
+		return key.err
 	}
 	b := block.Get(len(p))
 	defer b.Free()
-	d.encrypt(b.B, p, off)
+	key.encrypt(b.B, p, off)
 	return a.WriteAtomic(ctx, b.B, off)
 }
 
@@ -196,18 +200,31 @@ func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, err
 	return d.inner.Extents(ctx, off, n)
 }
 
-// CanCryptoErase returns true unless the store is read-only.
-func (d *Device) CanCryptoErase() bool { return !d.inner.Info().Caps.ReadOnly }
+// Resize grows the inner store to size bytes, if it can.
+func (d *Device) Resize(size int64) error {
+	r, ok := d.inner.(block.Resizer)
+	if !ok {
+		return errors.New("resize: the backing store cannot be resized")
+	}
+	return r.Resize(size)
+}
+
+// CanCryptoErase returns true unless the store is read-only or its key is fixed.
+func (d *Device) CanCryptoErase() bool { return d.keys != nil && !d.inner.Info().Caps.ReadOnly }
 
 // CryptoErase waits for all calls in flight and replaces the key with a new one. After an error,
 // the previous key stays in use, with two exceptions. After ErrOldKeyRemains, the new key is in
 // use. After ErrKeyUnknown, writes fail until the device is reopened or another erase stores a key.
+// An asynchronous request that has already been started completes with the previous key.
 func (d *Device) CryptoErase(context.Context) error {
+	if d.keys == nil {
+		return errors.New("cryptographic erase: the key of this store cannot be replaced")
+	}
 	key, err := NewKey()
 	if err != nil {
 		return fmt.Errorf("cryptographic erase: %w", err)
 	}
-	c, err := newCipher(key)
+	c, err := newCipher(key, d.Info().BlockSize, engines()[0])
 	if err != nil {
 		return fmt.Errorf("cryptographic erase: %w", err)
 	}
@@ -217,9 +234,9 @@ func (d *Device) CryptoErase(context.Context) error {
 	err = d.keys.Replace(key)
 	switch {
 	case err == nil, errors.Is(err, ErrOldKeyRemains):
-		d.xts, d.keyErr = c, nil
+		d.key.Store(&activeKey{xtsCipher: c})
 	case errors.Is(err, ErrKeyUnknown):
-		d.keyErr = fmt.Errorf("write after a failed cryptographic erase: %w", err)
+		d.key.Store(&activeKey{d.key.Load().xtsCipher, fmt.Errorf("write after a failed cryptographic erase: %w", err)})
 	}
 	if err != nil {
 		return fmt.Errorf("cryptographic erase: %w", err)

@@ -1,0 +1,5 @@
+//go:build !amd64 || purego
+
+package crypt
+
+func hardwareEngines() []engine { return nil }
