@@ -214,6 +214,8 @@ type Volume struct {
 	PageCache string `json:"page_cache,omitempty" yaml:"page_cache,omitempty"`
 	// Integrity is set if a checksum is kept for every 4 KiB and verified on read.
 	Integrity bool `json:"integrity,omitempty" yaml:"integrity,omitempty"`
+	// Encrypted is set if the replicas, their journals and their snapshots are encrypted at rest.
+	Encrypted bool `json:"encrypted,omitempty" yaml:"encrypted,omitempty"`
 	// checksum results, while the volume is open
 	Checksums *Checksums `json:"checksums,omitempty" yaml:"checksums,omitempty"`
 	// Tenant owns the volume. It is empty for a volume of the cluster itself.
@@ -273,6 +275,8 @@ type VolumeCreate struct {
 	// becomes the volume's size. If Store is set, an empty Node means the receiving node.
 	Store     string `json:"store,omitempty"`
 	Integrity bool   `json:"integrity,omitempty"` // keep checksums
+	// Encrypted encrypts the volume at rest. It cannot be combined with Store.
+	Encrypted bool `json:"encrypted,omitempty"`
 	// MinReplicas allows the creation while only this many of the Replicas have a node that is
 	// online. The other replicas are filled when their nodes return. 0 means all of them.
 	MinReplicas int `json:"min_replicas,omitempty"`
@@ -422,6 +426,7 @@ type LUNCreate struct {
 	// of the backing store.
 	Store     string `json:"store,omitempty"`
 	Integrity bool   `json:"integrity,omitempty"` // of a new volume
+	Encrypted bool   `json:"encrypted,omitempty"` // of a new volume
 	// MinReplicas is VolumeCreate.MinReplicas for a new volume.
 	MinReplicas int `json:"min_replicas,omitempty"`
 }

@@ -13,6 +13,7 @@ type Label struct {
 	Identity  Identity `json:"identity"`
 	Store     string   `json:"store,omitempty"`
 	Integrity bool     `json:"integrity,omitempty"`
+	Encrypted bool     `json:"encrypted,omitempty"`
 	Owner     string   `json:"owner,omitempty"`
 	// Loading is set while the volume is incomplete.
 	Loading LoadKind `json:"loading,omitempty"`
@@ -23,7 +24,8 @@ const LabelSuffix = ".volume"
 
 // Label returns the label that is stored next to the volume's replicas.
 func (v *Volume) Label() Label {
-	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Owner: v.Owner,
+	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Encrypted: v.Encrypted,
+		Owner:   v.Owner,
 		Loading: v.UnfinishedLoad()}
 }
 

@@ -82,6 +82,8 @@ type NewVolume struct {
 	Store string `json:"store,omitempty"`
 	// Integrity enables a checksum for every 4 KiB (block/integrity).
 	Integrity bool `json:"integrity,omitempty"`
+	// Encrypted makes each replica encrypt its data with its own key. Since FormatWithEncryption.
+	Encrypted bool `json:"encrypted,omitempty"`
 	// LV is the UUID of the logical volume that Store names, if several hosts share its group.
 	LV string `json:"lv,omitempty"`
 
@@ -257,7 +259,7 @@ func (c ACLRemove) FSMKind() (fsm.ID, uint16, uint32) {
 
 // extended reports whether the volume uses a field that needs FormatWithTenants.
 func (v *NewVolume) extended() bool {
-	return v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 || v.Identity.Name != "" || v.Loading != nil
+	return v.Encrypted || v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 || v.Identity.Name != "" || v.Loading != nil
 }
 
 // version returns the payload version of a command that creates the volume. Version 2 added
@@ -534,6 +536,9 @@ func (v *NewVolume) Validate() error {
 		case !u.OwnSize() && v.Integrity:
 			return fmt.Errorf("volume %s: checksums are not supported on an in-memory backing store", v.Name)
 		}
+	}
+	if v.Store != "" && v.Encrypted {
+		return fmt.Errorf("volume %s: an existing backing store cannot be encrypted", v.Name)
 	}
 	if v.Store != "" && len(v.Config.ISR) != 1 {
 		return fmt.Errorf("volume %s: backing store %s is local to one node, so the volume cannot have %d replicas",

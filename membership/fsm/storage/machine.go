@@ -332,7 +332,8 @@ func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 	v := &Volume{
 		Name: n.Name, State: Creating, Identity: n.Identity, Config: n.Config.Clone(),
 		Created: index, Changed: index, Request: request, Store: n.Store, Integrity: n.Integrity, LV: n.LV,
-		Owner: n.Owner, Loading: n.Loading,
+		Encrypted: n.Encrypted,
+		Owner:     n.Owner, Loading: n.Loading,
 	}
 	if len(n.Labels) > 0 {
 		v.Labels = maps.Clone(n.Labels)

@@ -48,6 +48,8 @@ type Volume struct {
 	Store string `json:"store,omitempty"`
 	// Integrity is true if the replicas keep checksums (NewVolume.Integrity).
 	Integrity bool `json:"integrity,omitempty"`
+	// Encrypted is true if the replicas are encrypted (NewVolume.Encrypted). It never changes.
+	Encrypted bool `json:"encrypted,omitempty"`
 
 	// Since section version 3.
 

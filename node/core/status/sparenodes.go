@@ -20,6 +20,8 @@ func FormatToServe(v *storage.Volume) uint32 {
 		return storage.FormatWithTenants
 	case v.Identity.Name != "":
 		return storage.FormatWithRename
+	case v.Encrypted:
+		return storage.FormatWithEncryption
 	case v.WriteThrough:
 		return storage.FormatWithCacheMode
 	case v.Limits != storage.Limits{}:
