@@ -65,6 +65,8 @@ type localReplica struct {
 	handed  bool
 	input   replicaInput // last state passed to the replica
 
+	loadReportDue atomic.Int64 // env.Boot of the next reportLoad
+
 	configureMu sync.Mutex // serializes configure
 
 	snapshots      *snap.Device // nil if the backing store has no snapshot layer

@@ -98,6 +98,9 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		if v.setRole(rec, role) {
 			reset = append(reset, v.uuid)
 		}
+		if v.loadDrained(rec) {
+			w.request(ctx, v, ipc.LoadEnd, ipc.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch})
+		}
 		w.measureFailover(want, v, rec)
 	}
 	for id, v := range w.vols {

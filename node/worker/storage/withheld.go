@@ -34,7 +34,7 @@ func (v *volume) setRole(rec *fsmstorage.Volume, role Role) (reset bool) {
 		return v.gate.SetRole(role)
 	}
 	var permit writePermit
-	if role.Access == Serving && rec.Withheld() {
+	if role.Access == Serving && rec.Withheld() && (rec.Loading == nil || rec.CheckFilling() == nil) {
 		if permit.lease = role.Lease; rec.Rollback != nil {
 			permit.rollback = rec.Rollback.Undo
 		}
