@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -73,4 +74,15 @@ func (e *Export) listen(path string) (net.Listener, error) {
 		return err
 	}}
 	return lc.Listen(context.Background(), "unix", path)
+}
+
+// Listen opens a Unix socket that only the current user can use, for a server other than an Export.
+// It replaces a stale socket left by a dead process. The caller closes the listener and then the
+// claim, which reserves the path.
+func Listen(path string) (l net.Listener, claim io.Closer, err error) {
+	var e Export
+	if l, err = e.listen(path); err != nil {
+		return nil, nil, errors.Join(err, closers(e.claims).Close())
+	}
+	return l, closers(e.claims), nil
 }

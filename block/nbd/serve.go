@@ -23,11 +23,13 @@ type ServerOptions struct {
 	Name     string
 	ReadOnly bool        // rejects writes even if the device is writable
 	Logger   *zap.Logger // nil = none
+	// Dirty is offered to clients in addition to base:allocation, unless it is nil.
+	Dirty *DirtyBitmap
 }
 
 // Server exports one device. It supports the fixed newstyle handshake, structured replies,
-// base:allocation, and multiple connections, where a flush on one covers all. TLS is not supported,
-// so access control is up to the listener.
+// base:allocation, a dirty bitmap, and multiple connections, where a flush on one covers all. TLS is
+// not supported, so access control is up to the listener.
 //
 // The export always has the device's current size. The protocol reports the size only during the
 // handshake. After the device has grown, connected clients may use the added space, but learn of it
@@ -182,9 +184,9 @@ type peer struct {
 	// Negotiated in the handshake.
 	noZeroes   bool
 	structured bool
-	context    string // export name for which base:allocation was selected
-	chosen     bool   // base:allocation was selected
-	allocation bool   // the selection applies to the export in use
+	context    string // export name for which the contexts were selected
+	selected   []metaContext
+	active     []metaContext // the selection, if it applies to the export in use
 
 	memory *semaphore.Weighted
 	work   sync.WaitGroup // requests

@@ -11,9 +11,6 @@ const (
 	maxName = 4096 // maximum string length in bytes (NBD protocol, "Values")
 	// maxOption is the maximum length of an option's data, enough for two names and a few queries.
 	maxOption = 4 * maxName
-
-	allocation   = "base:allocation"
-	allocationID = 1
 )
 
 // negotiate handles the option phase and reports whether the transmission phase begins.
@@ -174,7 +171,7 @@ func (p *peer) info(r *replies, data []byte) *replies {
 		return p.noExport(r, name)
 	}
 
-	p.allocation = p.chosen && p.context == name
+	p.activateContexts(name)
 	i := p.s.o.Device.Info()
 	x := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(nil, infoExport), uint64(i.Size))
 	r.add(repInfo, binary.BigEndian.AppendUint16(x, p.flags()))
@@ -206,44 +203,13 @@ func (p *peer) flags() uint16 {
 	return fl | xTrim | xWriteZeroes | xFastZero
 }
 
-// contexts handles the options LIST_META_CONTEXT and SET_META_CONTEXT.
-func (p *peer) contexts(r *replies, data []byte) *replies {
-	w := optionParser{b: data}
-	name := w.text()
-	n := w.u32()
-	list := r.opt == optListMetaContext
-	found := list && n == 0
-	for ; n > 0 && !w.bad; n-- {
-		q := w.text()
-		found = found || q == allocation || list && q == "base:"
-	}
-	if !list {
-		p.chosen = false
-	}
-	switch {
-	case !w.ended():
-		return r.fail(repErrInvalid, "malformed option: expected an export name and a list of queries")
-	case !p.structured:
-		return r.fail(repErrInvalid, "structured replies must be negotiated first")
-	case !p.matchesExport(name):
-		return p.noExport(r, name)
-	}
-	if found {
-		r.add(repMetaContext, append(binary.BigEndian.AppendUint32(nil, allocationID), allocation...))
-	}
-	if !list {
-		p.chosen, p.context = found, name
-	}
-	return r.add(repAck, nil)
-}
-
 // exportName handles the EXPORT_NAME option of old clients, which can be rejected only by closing
 // the connection.
 func (p *peer) exportName(name string) (bool, error) {
 	if !p.matchesExport(name) {
 		return false, clientError("export %.100q not found", name)
 	}
-	p.allocation = p.chosen && p.context == name
+	p.activateContexts(name)
 	b := binary.BigEndian.AppendUint64(nil, uint64(p.s.o.Device.Info().Size))
 	b = binary.BigEndian.AppendUint16(b, p.flags())
 	if !p.noZeroes {

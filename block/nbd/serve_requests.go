@@ -118,6 +118,7 @@ func (p *peer) receive(r *request) error {
 // do executes a request and sends the reply.
 func (p *peer) do(r *request) {
 	var payload []byte
+	var statuses [][]byte
 	err := p.checkSupported(r)
 	if err == nil {
 		switch r.cmd {
@@ -126,7 +127,7 @@ func (p *peer) do(r *request) {
 			defer b.Free()
 			payload, err = b.B, p.s.o.Device.ReadAt(p.s.ctx, b.B, r.off)
 		case cmdBlockStatus:
-			payload, err = p.status(r)
+			statuses, err = p.status(r)
 		default:
 			err = p.change(r)
 		}
@@ -137,7 +138,11 @@ func (p *peer) do(r *request) {
 	}
 	switch {
 	case r.cmd == cmdBlockStatus:
-		p.chunk(r, chunkBlockStatus, payload)
+		last := len(statuses) - 1
+		for _, status := range statuses[:last] {
+			p.flaggedChunk(r, 0, chunkBlockStatus, status)
+		}
+		p.chunk(r, chunkBlockStatus, statuses[last])
 	case r.cmd != cmdRead || !p.structured:
 		p.simple(r, 0, payload)
 	case r.n == 0:
@@ -162,7 +167,7 @@ func (p *peer) checkSupported(r *request) error {
 		return fmt.Errorf("%w: command %d is not supported", errInvalid, r.cmd)
 	case r.flags&^(flags|cmdFlagFUA) != 0:
 		return fmt.Errorf("%w: unsupported flags %#x for command %d", errInvalid, r.flags, r.cmd)
-	case r.cmd == cmdBlockStatus && (!p.allocation || r.n == 0):
+	case r.cmd == cmdBlockStatus && (len(p.active) == 0 || r.n == 0):
 		return fmt.Errorf("%w: block status needs a metadata context and a nonzero length", errInvalid)
 	case (r.cmd == cmdRead || r.cmd == cmdWrite) && r.n > maxPayload:
 		return fmt.Errorf("%w: request of %d bytes exceeds the limit of %d", errInvalid, r.n, maxPayload)
@@ -198,43 +203,6 @@ func (p *peer) change(r *request) error {
 	return d.Flush(ctx)
 }
 
-// statusMost limits the bytes that one block status request examines, and statusRuns the extents
-// that it returns. Clients continue with another request from where the reply ends.
-const (
-	statusMost = 1 << 30
-	statusRuns = 1 << 14
-)
-
-// status returns the payload of a block status reply: the context ID, then pairs of length and
-// state.
-func (p *peer) status(r *request) ([]byte, error) {
-	d := p.s.o.Device
-	i := d.Info()
-	if r.off < 0 || r.off > i.Size || int64(r.n) > i.Size-r.off {
-		return nil, fmt.Errorf("%w: range [%d,+%d), export size %d", block.ErrOutOfRange, r.off, r.n, i.Size)
-	}
-	es, err := d.Extents(p.s.ctx, r.off, min(int64(r.n), statusMost))
-	if err != nil {
-		return nil, err
-	}
-	most := statusRuns
-	if r.flags&cmdFlagReqOne != 0 {
-		most = 1
-	}
-	b := binary.BigEndian.AppendUint32(nil, allocationID)
-	for _, e := range es[:min(len(es), most)] {
-		state := uint32(0)
-		if !e.Mapped {
-			state = stateHole
-			if i.Caps.UnmapZeroes {
-				state |= stateZero
-			}
-		}
-		b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, uint32(e.Len)), state)
-	}
-	return b, nil
-}
-
 // fail sends the error reply for a request that was rejected or did not complete.
 func (p *peer) fail(r *request, err error) {
 	errno := errnoFor(r, err)
@@ -261,14 +229,18 @@ func (p *peer) simple(r *request, errno uint32, data []byte) {
 	p.answer(net.Buffers{binary.BigEndian.AppendUint64(b, r.cookie), data})
 }
 
-// chunk sends the only chunk of a structured reply.
+// chunk sends the last chunk of a structured reply.
 func (p *peer) chunk(r *request, typ uint16, payload ...[]byte) {
+	p.flaggedChunk(r, chunkDone, typ, payload...)
+}
+
+func (p *peer) flaggedChunk(r *request, flags, typ uint16, payload ...[]byte) {
 	n := 0
 	for _, b := range payload {
 		n += len(b)
 	}
 	b := binary.BigEndian.AppendUint32(make([]byte, 0, 20), magicChunk)
-	b = binary.BigEndian.AppendUint16(b, chunkDone)
+	b = binary.BigEndian.AppendUint16(b, flags)
 	b = binary.BigEndian.AppendUint16(b, typ)
 	b = binary.BigEndian.AppendUint64(b, r.cookie)
 	p.answer(append(net.Buffers{binary.BigEndian.AppendUint32(b, uint32(n))}, payload...))

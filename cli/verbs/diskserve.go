@@ -139,6 +139,12 @@ func serveError(o *export.Options, err error) error {
 	return fmt.Errorf("disk serve: %w", err)
 }
 
+// nbdURI returns the URI of an NBD export on a Unix socket.
+func nbdURI(name, socket string) string {
+	return "nbd+unix:///" + url.PathEscape(name) + "?socket=" +
+		strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(socket))
+}
+
 // refusedLogin reports whether err means that a target refused this host's login.
 func refusedLogin(err error) bool {
 	var refused *iscsi.LoginError
@@ -165,8 +171,7 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	d := ServedDisk{Disk: o.Name, Size: i.Size, BlockSize: i.BlockSize,
 		ReadOnly: o.ReadOnly || i.Caps.ReadOnly, File: o.File}
 	if o.Socket != "" {
-		d.NBD = "nbd+unix:///" + url.PathEscape(o.Name) + "?socket=" +
-			strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(o.Socket))
+		d.NBD = nbdURI(o.Name, o.Socket)
 	}
 	if err == nil {
 		err = printOne(a, d, servedView())
