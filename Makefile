@@ -162,7 +162,7 @@ sim-lockspace: testsum ## simulate kernel lockspaces on nodes that crash: make s
 
 .PHONY: sim-replica
 sim-replica: testsum ## simulate the replicas of a volume: make sim-replica [SEEDS=200]
-	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim/replica
+	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim/replica ./block/snap
 
 .PHONY: sim-dlm
 sim-dlm: testsum ## simulate the lock manager on nodes that crash: make sim-dlm [SEEDS=200]

@@ -159,7 +159,7 @@ func (d *Device) saveChain(c *chain) (err error) {
 			return fmt.Errorf("save the list of snapshots: %w", err)
 		}
 	}
-	if len(d.chain.Load().Layers) == 0 {
+	if len(d.chain.Load().Layers) == 0 || len(c.Layers) == 0 || d.unsaved {
 		return files.Sync() // the files may be new
 	}
 	return nil

@@ -28,13 +28,7 @@ func (d *Device) Import(ctx context.Context, id uint64, size int64, base uint64,
 	if err != nil {
 		return err
 	}
-	// Older snapshots read through the new layer from now on. They get a layer with the blocks that
-	// they have read from the base so far, which collect then merges into them.
-	shield, done, err := d.build(from.info.Size, func(dst block.Device) error {
-		return d.scanMap(imported.Map, 0, blocksIn(size), func(records []record) error {
-			return d.shieldOlder(ctx, dst, from, records)
-		})
-	})
+	shield, done, err := d.buildShield(ctx, from, imported, 0)
 	defer done()
 	if err != nil {
 		return err
@@ -49,6 +43,18 @@ func (d *Device) Import(ctx context.Context, id uint64, size int64, base uint64,
 			c.Layers = slices.Insert(c.Layers, i, shield, imported)
 		}
 		return err
+	})
+}
+
+// buildShield is like build, for the layer in front of inserted, which goes in front of base. Older
+// snapshots would read the blocks of inserted from now on. The shield has those from first on as they
+// were in base, and collect merges it into the older snapshots.
+func (d *Device) buildShield(ctx context.Context, base *Reader, inserted layer, first int64) (layer, func(), error) {
+	end := blocksIn(inserted.Size)
+	return d.build(end*BlockSize, func(dst block.Device) error {
+		return d.scanMap(inserted.Map, first, end, func(records []record) error {
+			return d.shieldOlder(ctx, dst, base, records)
+		})
 	})
 }
 
@@ -75,8 +81,10 @@ func (d *Device) shieldOlder(ctx context.Context, dst block.Device, base *Reader
 	follows := func(i int) bool { return needed[i].block == needed[i-1].block+1 && i%entriesPerPage != 0 }
 	for from, to := range adjacent(len(needed), follows) {
 		off := needed[from].block * BlockSize
-		p := buf.B[:min(int64(to-from)*BlockSize, base.info.Size-off)]
-		if err := base.ReadAt(ctx, p, off); err != nil {
+		p := buf.B[:(to-from)*BlockSize] // an earlier layer may be larger than base, and need all of its last block
+		read := func(layers []layer) error { return d.readBlocks(ctx, layers, p, needed[from].block) }
+		if err := base.onLayers(ctx, 0, base.info.Size, read); err != nil {
+			base.noteIfDamaged(err)
 			return err
 		}
 		if err := dst.WriteAt(ctx, p, off, 0); err != nil {
@@ -97,6 +105,15 @@ func (d *Device) Repair(id uint64, fill func(block.Device) error) error {
 	if err != nil {
 		return err
 	}
+	var shields []layer
+	if d.chain.Load().sharesPartialBlock(id) { // the patch has zeroes in the rest of that block
+		shield, done, err := d.buildShield(d.life, r, patch, patch.Size/BlockSize)
+		defer done()
+		if err != nil {
+			return err
+		}
+		shields = append(shields, shield)
+	}
 	// The patch becomes the snapshot's layer, and collect merges the old layer into it.
 	return d.update(func(c *chain) error {
 		i, err := c.find(id, complete)
@@ -105,12 +122,20 @@ func (d *Device) Repair(id uint64, fill func(block.Device) error) error {
 		}
 		old := &c.Layers[i]
 		patch.ID, patch.State, patch.Label, old.State = id, complete, old.Label, removed
-		c.Layers = slices.Insert(c.Layers, i, patch)
+		c.Layers = slices.Insert(c.Layers, i, append(shields, patch)...)
 		d.mu.Lock()
 		delete(d.rotten, id)
 		d.mu.Unlock()
 		return nil
 	})
+}
+
+// sharesPartialBlock reports whether a snapshot ends inside a block of which an earlier layer needs
+// more. Only an import can place a snapshot after a larger one.
+func (c *chain) sharesPartialBlock(id uint64) bool {
+	i, err := c.find(id, complete)
+	return err == nil && c.Layers[i].Size%BlockSize != 0 &&
+		slices.ContainsFunc(c.Layers[:i], func(l layer) bool { return l.State == complete && l.Size > c.Layers[i].Size })
 }
 
 // build returns a durable layer in the state removed that holds what fill has written. The caller

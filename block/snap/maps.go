@@ -124,11 +124,13 @@ func (d *Device) eachRecord(layers []layer, from, to int64, visit func(record)) 
 }
 
 // onChain calls read until the chain was the same before and after the call. Readers take no lock,
-// so a call that overlaps with a change may miss a layer or find a file deleted.
+// so a call that overlaps with a change may miss a layer or find a file deleted. The head must
+// be the same too, because across a cut a reader could miss the entry in the old head and then find
+// newer contents in the new one.
 func (d *Device) onChain(read func(*chain) error) error {
 	for {
-		c := d.chain.Load()
-		if err := read(c); c.sameLayers(d.chain.Load()) {
+		c, h := d.chain.Load(), d.head.Load()
+		if err := read(c); c.sameLayers(d.chain.Load()) && h == d.head.Load() {
 			return err
 		}
 	}

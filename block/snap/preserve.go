@@ -74,7 +74,8 @@ func (d *Device) preserveBatch(requests []request) error {
 		err = out.logFile.Sync()
 	}
 	if err != nil {
-		return err
+		// Once a later head has let the blocks change, a replay would take the partial batch for damage.
+		return errors.Join(err, out.logFile.Punch(int64(out.next.Load())*BlockSize, int64(len(b.buf))), out.logFile.Sync())
 	}
 	// The batch keeps its pages even if the map has taken only some of its entries.
 	err = d.writeMap(out.mapFile, records)

@@ -73,10 +73,14 @@ func (r *Reader) ReadAt(ctx context.Context, p []byte, off int64) error {
 		}
 		return err
 	})
+	r.noteIfDamaged(err)
+	return err
+}
+
+func (r *Reader) noteIfDamaged(err error) {
 	if damage, ok := errors.AsType[damageError](err); ok {
 		r.d.noteDamage(r.id, damage.block)
 	}
-	return err
 }
 
 // readBlocks fills p with the whole blocks from first on.
@@ -92,17 +96,18 @@ func (d *Device) readBlocks(ctx context.Context, layers []layer, p []byte, first
 	if err := lookUp(); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(entries, entry.absent) {
-		for from, to := range adjacent(len(entries), func(i int) bool { return entries[i].absent() == entries[i-1].absent() }) {
-			if blk := first + int64(from); entries[from].absent() {
-				if err := d.Device.ReadAt(block.Vouched(ctx), d.within(p[from*BlockSize:to*BlockSize], blk), blk*BlockSize); err != nil {
-					return err
-				}
-			}
-		}
-		// A write may have overtaken the read. That write has added its entry first.
+	for slices.ContainsFunc(entries, entry.absent) {
+		before, failure := slices.Clone(entries), d.readCurrent(ctx, entries, p, first)
+		// A write may have overtaken the read, which can then fail with a wrong checksum. That write
+		// has added its entry first.
 		if err := lookUp(); err != nil {
 			return err
+		}
+		if failure == nil {
+			break
+		}
+		if slices.Equal(before, entries) {
+			return failure
 		}
 	}
 	follows := func(i int) bool {
@@ -111,6 +116,18 @@ func (d *Device) readBlocks(ctx context.Context, layers []layer, p []byte, first
 	for from, to := range adjacent(len(entries), follows) {
 		if err := d.readPreserved(entries[from:to], p[from*BlockSize:to*BlockSize], first+int64(from)); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// readCurrent reads the blocks that have no entry from the inner device.
+func (d *Device) readCurrent(ctx context.Context, entries []entry, p []byte, first int64) error {
+	for from, to := range adjacent(len(entries), func(i int) bool { return entries[i].absent() == entries[i-1].absent() }) {
+		if blk := first + int64(from); entries[from].absent() {
+			if err := d.Device.ReadAt(block.Vouched(ctx), d.within(p[from*BlockSize:to*BlockSize], blk), blk*BlockSize); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
