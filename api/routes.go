@@ -98,6 +98,7 @@ var Routes = []Route{
 
 	{"POST", PathSave, ForAdmins, Save{}, Saved{}, "returns a backup of the cluster's configuration and keys"},
 	{"POST", PathRestorePlan, ForRoot, Restore{}, RestorePlan{}, "only for a cluster that has lost its Raft log"},
+	{"POST", PathVolumeKeys, ForRoot, VolumeKeyImport{}, Done{}, "imports the master keys of a saved cluster"},
 	{"POST", PathRestore, ForRoot, Restore{}, Done{}, "only for a cluster that has lost its Raft log"},
 
 	{"GET", PathVolumes, ForReadersAndTenants, nil, List[Volume]{},

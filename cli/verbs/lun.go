@@ -153,6 +153,7 @@ Specify a size as ` + size.Help + `.`
 	f.StringVar(&req.Store, "store", "", "for a new volume, "+storeHelp)
 	f.BoolVar(&req.Integrity, "integrity", false,
 		"for a new volume, store a checksum for every 4 KiB and verify it on each read")
+	f.BoolVar(&req.Encrypted, "encrypt", false, "encrypt a new volume and its snapshots at rest")
 	f.IntVar(&req.LUN, "lun", -1, "LUN number; -1 selects the next free number")
 	f.BoolVar(&req.ReadOnly, "read-only", false, "export the volume read-only")
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if an identical LUN already exists")

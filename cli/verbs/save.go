@@ -84,7 +84,7 @@ func (a *app) restore(ctx context.Context, r restoreArgs) error {
 	if err != nil {
 		return fileError(restoreName, err)
 	}
-	phrase, err := a.passphrase(ctx, r.passphrase)
+	phrase, err := a.passphrase(ctx, restoreName, r.passphrase)
 	if err != nil {
 		return err
 	}
@@ -122,9 +122,9 @@ func (a *app) restore(ctx context.Context, r restoreArgs) error {
 }
 
 // passphrase reads an existing passphrase, so it prompts only once.
-func (a *app) passphrase(ctx context.Context, file string) (string, error) {
+func (a *app) passphrase(ctx context.Context, command, file string) (string, error) {
 	if f, ok := a.In.(*os.File); ok && file == "" && isTerminal(a.In) {
 		return a.readHidden(ctx, f, "passphrase: ")
 	}
-	return a.readSecret(ctx, restoreName, file)
+	return a.readSecret(ctx, command, file)
 }

@@ -51,6 +51,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return len(v.Labels) > 0 }) {
 		more = append(more, col[api.Volume]{head: "LABELS", cell: labelsCell})
 	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Encrypted }) {
+		more = append(more, col[api.Volume]{head: "ENCRYPTED", cell: func(v api.Volume) string { return yesNo(v.Encrypted) }})
+	}
 	cause := slices.IndexFunc(out.cols, func(c col[api.Volume]) bool { return c.head == "CAUSE" })
 	out.cols = slices.Insert(out.cols, cause, more...)
 	return out
@@ -242,6 +245,7 @@ every 4 KiB and verified on each read.`
 	f.StringVar(&req.Node, "node", "", "place the replicas on these nodes, comma-separated (default: automatic)")
 	f.StringVar(&req.Store, "store", "", storeHelp)
 	f.BoolVar(&req.Integrity, "integrity", false, "store a checksum for every 4 KiB and verify it on each read")
+	f.BoolVar(&req.Encrypted, "encrypt", false, "encrypt the volume and its snapshots at rest (see encryption.md in the manual)")
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the volume exists with the same parameters")
 	a.completeNodes(create, "node")
 
@@ -284,7 +288,7 @@ repairs, as a comparison of the replicas.`
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes,
 		volumes, volumes
 	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"),
-		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit, cache, label},
+		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), a.volumeKeyCmd(), limit, cache, label},
 		a.replicaCmds()...)
 	return a.group(&cobra.Command{Use: "volume", Short: "Manage volumes and their replicas", Aliases: []string{"vol"}}, cmds...)
 }

@@ -72,3 +72,30 @@ func SyncDir(dir string) error {
 	defer d.Close()
 	return d.Sync()
 }
+
+// Wipe overwrites a file and then removes it. On storage that writes in place, the blocks no longer
+// hold the content. A missing file is not an error.
+func Wipe(path string) (err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("destroy %s: %w", path, err)
+		}
+	}()
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	fi, err := f.Stat()
+	if err == nil {
+		_, err = f.WriteAt(make([]byte, fi.Size()), 0)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	// Removing the file may succeed even if overwriting it has failed.
+	err = errors.Join(err, f.Close(), os.Remove(path))
+	return errors.Join(err, SyncDir(filepath.Dir(path)))
+}

@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/volumekey"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -143,10 +146,13 @@ func addressFeature(deps feature.Deps, book *addrbook.Book, checks *netcheck.Che
 // keyFeature is like addressFeature, for the key ring.
 func keyFeature(keys *keyring.Ring) feature.Feature {
 	return feature.Feature{
-		Routes:     keys.Routes,
-		NodeRoutes: keyring.NodeRoutes,
-		Tasks:      func(status.View) []api.Task { return keys.Tasks() },
-		Loops:      feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.KeepServerCertificate, keys.Follow),
+		Name:        volumekey.Feature,
+		Machine:     fsm.Config,
+		WorkerState: func(v machines.View) any { return keys.MasterKeys(v) },
+		Routes:      keys.Routes,
+		NodeRoutes:  keyring.NodeRoutes,
+		Tasks:       func(status.View) []api.Task { return keys.Tasks() },
+		Loops:       feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.KeepServerCertificate, keys.Follow),
 		LeaderTasks: []leader.Task{
 			{Name: "rotate the cluster's keys", Every: leader.SlowInterval, Limit: 15 * time.Second, Run: keys.AdvanceRotation},
 		},

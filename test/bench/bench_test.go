@@ -128,7 +128,7 @@ func TestVolumes(t *testing.T) {
 		t.Fatalf("%v\n%s", err, log.String())
 	}
 	for _, want := range []string{srvVolume + " : " + srvDefault, srvVolume + " : " + srvFio, srvThree + " : " + srvVolume,
-		srvSparse64G + " : " + srvSparse1G, "ms per GiB"} {
+		srvSparse64G + " : " + srvSparse1G, srvEncrypted + " : " + srvVolume, "ms per GiB"} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("no line %q:\n%s", want, log.String())
 		}

@@ -116,6 +116,9 @@ func (c *cluster) volume(lun int, v volumeKind, size int64) (load.Target, error)
 	args := []string{"lun", "create", fmt.Sprint("v", lun), "--target", c.iqn(), "--size", strconv.FormatInt(size, 10),
 		"--replicas", strconv.Itoa(v.replicas), "--node", []string{"n1", "n1,n2", "n1,n2,n3"}[v.replicas-1],
 		"--lun", strconv.Itoa(lun)}
+	if v.encrypted {
+		args = append(args, "--encrypt")
+	}
 	if v.checksums {
 		args = append(args, "--integrity")
 	}

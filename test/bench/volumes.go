@@ -28,6 +28,7 @@ const (
 	srvTwo       = "two replicas"
 	srvThree     = "three replicas"
 	srvChecksums = "checksums"
+	srvEncrypted = "encrypted"
 	srvSparse1G  = "sparse 1 GiB"
 	srvSparse64G = "sparse 64 GiB"
 	srvSparse1T  = "sparse 1 TiB"
@@ -44,6 +45,7 @@ type volumeKind struct {
 	name      string
 	replicas  int
 	checksums bool
+	encrypted bool
 	// sparse is the size of a volume that is not filled first, and is therefore only written to.
 	sparse int64
 }
@@ -53,6 +55,7 @@ var volumeKinds = []volumeKind{
 	{name: srvTwo, replicas: 2},
 	{name: srvThree, replicas: 3},
 	{name: srvChecksums, replicas: 1, checksums: true},
+	{name: srvEncrypted, replicas: 1, encrypted: true},
 	{name: srvSparse1G, replicas: 3, sparse: 1 << 30},
 	{name: srvSparse64G, replicas: 3, sparse: 64 << 30},
 	{name: srvSparse1T, replicas: 3, sparse: 1 << 40},
@@ -62,7 +65,7 @@ var volumeKinds = []volumeKind{
 var ratios = [][2]string{{srvVolume, srvDefault}, {srvVolume, srvAIO}, {srvVolume, srvFio}, {srvTwo, srvVolume},
 	{srvThree, srvVolume}, {srvChecksums, srvVolume}, {srvSparse64G, srvSparse1G}, {srvSparse1T, srvSparse1G},
 	{srvSparse64G + earlier, srvSparse1G + earlier}, {srvSparse1T + earlier, srvSparse1G + earlier},
-	{srvDRBDTwo, srvDRBDOne}}
+	{srvEncrypted, srvVolume}, {srvDRBDTwo, srvDRBDOne}}
 
 // volumePatterns lists the additional rows of the volume benchmark.
 var volumePatterns = []pattern{
@@ -79,7 +82,7 @@ func volumes(args []string, w io.Writer) error {
 	fl.DurationVar(&o.warm, "warm", time.Second, "warm-up time before each run, which is not measured")
 	fl.IntVar(&o.reps, "reps", 5, "number of runs per row; the median is reported")
 	fl.StringVar(&o.dir, "dir", "", "directory for the nodes and backing files (default: a new directory in $TMPDIR)")
-	size := fl.Int64("size", 8192, "size of each filled volume in MiB; all columns together need ten times as much space")
+	size := fl.Int64("size", 8192, "size of each filled volume in MiB; all columns together need eleven times as much space")
 	rows := fl.String("rows", "4k|1M|discard", "run only the rows that match this regular expression")
 	columns := fl.String("columns", ".", "measure only the targets that match this regular expression")
 	sessions := fl.Int("sessions", 1, "number of sessions of our own client, each with the row's queue depth")
@@ -180,7 +183,7 @@ func (g *tgtd) cell(tid int, name, path, store string, size int64) (*cell, error
 func volumeCells(c *cluster, suffix string, size int64, only *regexp.Regexp) (cells []*cell, err error) {
 	for i, v := range volumeKinds {
 		x := &cell{name: v.name + suffix, pids: c.workers, sparse: v.sparse > 0}
-		if !only.MatchString(x.name) {
+		if !only.MatchString(x.name) || v.encrypted && suffix == earlier { // release 0.2.0 cannot encrypt
 			continue
 		}
 		if x.t, err = c.volume(i+1, v, cmp.Or(v.sparse, size)); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/blockhouse-san/blockhouse/internal/volumekey"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -35,6 +36,7 @@ func Strays(dir, boot string, known func(id string) bool) (map[string]Stray, err
 		if err == nil && json.Unmarshal(b, &s.Label) != nil {
 			s.Label = storage.Label{} // truncated by a crash
 		}
+		s.Label.Encrypted = s.Label.Encrypted || volumekey.File{Dir: dir, Volume: id}.Encrypted()
 		if s.Replica, err = readReplica(dir, boot, id, s.Label.Store == ""); err != nil {
 			s.Replica = Replica{Error: err.Error()}
 		}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -100,7 +101,7 @@ func HasAuthority(dataDir string) bool {
 }
 
 // DestroyAuthority destroys the CA key on a node that does not need to sign.
-func DestroyAuthority(dataDir string) error { return wipe(authorityPath(dataDir)) }
+func DestroyAuthority(dataDir string) error { return durable.Wipe(authorityPath(dataDir)) }
 
 // Trust replaces the trusted CAs in dir. One of them must have signed the node's certificate.
 func Trust(dir string, cas []*x509.Certificate) (*pki.Files, error) {

@@ -24,7 +24,7 @@ func Destroy(dir string) error {
 	found, err := filepath.Glob(filepath.Join(dir, "pki", "*.key"))
 	errs := []error{err}
 	for _, p := range found {
-		errs = append(errs, wipe(p))
+		errs = append(errs, durable.Wipe(p))
 	}
 	for name, fields := range secretFields {
 		errs = append(errs, strip(filepath.Join(dir, name), fields))
@@ -55,7 +55,7 @@ func strip(path string, fields []string) error {
 	}
 	doc := map[string]json.RawMessage{}
 	if json.Unmarshal(b, &doc) != nil {
-		return wipe(path) // the file cannot be parsed, but may contain keys
+		return durable.Wipe(path) // the file cannot be parsed, but may contain keys
 	}
 
 	found := false
@@ -71,35 +71,8 @@ func strip(path string, fields []string) error {
 	if b, err = json.MarshalIndent(doc, "", "  "); err != nil {
 		return fmt.Errorf("destroy the keys in %s: %w", path, err)
 	}
-	if err := wipe(path); err != nil {
+	if err := durable.Wipe(path); err != nil {
 		return err
 	}
 	return durable.WriteFile(path, append(b, '\n'), 0o600)
-}
-
-// wipe overwrites a file and then removes it. On storage that writes in place, the blocks no longer
-// hold the content.
-func wipe(path string) (err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("destroy %s: %w", path, err)
-		}
-	}()
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	fi, err := f.Stat()
-	if err == nil {
-		_, err = f.WriteAt(make([]byte, fi.Size()), 0)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	// Removing the file may succeed even if overwriting it has failed.
-	err = errors.Join(err, f.Close(), os.Remove(path))
-	return errors.Join(err, durable.SyncDir(filepath.Dir(path)))
 }

@@ -48,6 +48,9 @@ func (kr *Ring) advance(ctx context.Context, c identity.Change, x settings.Value
 		// The leader that generated the keys is gone, and no node uses them yet, so start over.
 		return kr.begin(ctx, c, x, c.Without)
 	}
+	if err := kr.keepMasterKey(ctx); err != nil {
+		return err
+	}
 	late := kr.awaited(c)
 	for _, w := range late {
 		if w.has || w.Away {

@@ -158,7 +158,8 @@ func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route api.Rou
 
 // readDocument reads the body of r within its limits, and leaves it in r for the handler.
 func readDocument(w http.ResponseWriter, r *http.Request, route api.Route) (document, error) {
-	if _, large := route.In.(api.Restore); large { // only root sends one, and its handler has its own limit
+	switch route.In.(type) {
+	case api.Restore, api.VolumeKeyImport: // only root sends one, and its handler has its own limit
 		return document{}, nil
 	}
 	if route.Binary() { // its handler has its own limit

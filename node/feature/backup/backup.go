@@ -35,6 +35,7 @@ func (b *Backups) Feature() feature.Feature {
 		NodeRoutes: []api.Route{
 			{Method: "POST", Path: volumes.PathReplicaMetadata, Who: api.ForMembers, In: map[string]bool{},
 				Out: map[string]backup.Replica{}},
+			{Method: "POST", Path: pathMasterKeys, Who: api.ForMembers, In: masterKeys{}, Out: api.Done{}},
 		},
 		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.promoteNewestReplicas)},
 	}
@@ -47,6 +48,8 @@ func (b *Backups) routes(mux *httpapi.Router) {
 	mux.Change("POST "+api.PathSave, b.save)
 	mux.Handle("POST "+api.PathRestorePlan, b.ifLogIsLost(b.restorer.restorePlan))
 	mux.Handle("POST "+api.PathRestore, b.ifLogIsLost(b.restorer.restore))
+	mux.Handle("POST "+api.PathVolumeKeys, restoreHandler(b.importVolumeKeys))
+	mux.Change("POST "+pathMasterKeys, b.receiveMasterKeys)
 	mux.Handle("POST "+volumes.PathReplicaMetadata, httpapi.Handler(b.replicaMetadata))
 }
 

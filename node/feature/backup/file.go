@@ -62,29 +62,38 @@ type keySet struct {
 
 const otherFileHint = "clusteradm init --restore FILE, with an undamaged backup file"
 
+// decodeFile decrypts a backup file. The argument ifDamaged is the next step for a damaged file.
+func decodeFile(file []byte, passphrase, ifDamaged string) (*backupFile, backup.Keys, error) {
+	h, k, state, err := backup.Decode(file, passphrase)
+	switch {
+	case errors.Is(err, backup.ErrPassphrase):
+		return nil, k, api.Errorf(api.CodeDenied, "", "open the backup file: %v", err)
+	case errors.Is(err, backup.ErrNewer):
+		return nil, k, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first", "open the backup file: %v", err)
+	case errors.Is(err, backup.ErrNotSaved):
+		return nil, k, api.Errorf(api.CodeUsage, "", "open the backup file: %v", err)
+	case err != nil:
+		return nil, k, api.Errorf(api.CodeRefused, ifDamaged, "open the backup file: %v", err)
+	}
+	s := &backupFile{Head: h}
+	if s.state, err = machines.New(zap.NewNop()); err != nil {
+		return nil, k, err
+	}
+	if err := s.state.Restore(io.NopCloser(bytes.NewReader(state))); err != nil {
+		return nil, k, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first",
+			"read the cluster state in the backup file: %v", err)
+	}
+	return s, k, nil
+}
+
 // openFile checks everything about a file that can be checked without a cluster.
 func (re *Restorer) openFile(q api.Restore) (*backupFile, error) {
 	if err := q.Validate(); err != nil {
 		return nil, err
 	}
-	h, k, state, err := backup.Decode(q.File, q.Passphrase)
-	switch {
-	case errors.Is(err, backup.ErrPassphrase):
-		return nil, api.Errorf(api.CodeDenied, "", "open the backup file: %v", err)
-	case errors.Is(err, backup.ErrNewer):
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first", "open the backup file: %v", err)
-	case errors.Is(err, backup.ErrNotSaved):
-		return nil, api.Errorf(api.CodeUsage, "", "open the backup file: %v", err)
-	case err != nil:
-		return nil, api.Errorf(api.CodeRefused, otherFileHint, "open the backup file: %v", err)
-	}
-	s := &backupFile{Head: h}
-	if s.state, err = machines.New(zap.NewNop()); err != nil {
+	s, k, err := decodeFile(q.File, q.Passphrase, otherFileHint)
+	if err != nil {
 		return nil, err
-	}
-	if err := s.state.Restore(io.NopCloser(bytes.NewReader(state))); err != nil {
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first",
-			"read the cluster state in the backup file: %v", err)
 	}
 
 	var voters []string
@@ -103,7 +112,7 @@ func (re *Restorer) openFile(q api.Restore) (*backupFile, error) {
 	if !slices.Contains(voters, re.Config.Name) || re.Config.Roles.Witness || !re.Config.Roles.Voter {
 		return nil, api.Errorf(api.CodeRefused,
 			"set name in clusterd.toml to the name of the node that this machine replaces, and restart clusterd",
-			"this node is named %s, but cluster %s can only be restored on one of its voters: %s", re.Config.Name, h.Cluster,
+			"this node is named %s, but cluster %s can only be restored on one of its voters: %s", re.Config.Name, s.Cluster,
 			strings.Join(voters, ", "))
 	}
 	if s.fileKeys, err = s.keysOfFile(k, re.Clock.Wall()); err != nil {
@@ -249,6 +258,9 @@ func (s *backupFile) adoptKeys(now time.Time) error {
 		return err
 	}
 	s.state.Read(func(v machines.View) {
+		if err = keyring.PinMasterKey(v, s.fileKeys.sealing); err != nil {
+			return
+		}
 		var cmd members.Reseal
 		if cmd, err = identity.Reseal(v.Members.Sealed(), func(string) seal.Key { return s.fileKeys.sealing },
 			s.keys.sealing); err == nil {

@@ -168,6 +168,7 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	}
 	nv := storage.NewVolume{
 		Name: cmp.Or(q.As, l.Name), Identity: label.Identity, Store: label.Store, Integrity: label.Integrity,
+		Encrypted: label.Encrypted,
 		Config: replica.Config{UUID: l.UUID, Size: c.Size, BlockSize: c.BlockSize, Epoch: 1,
 			Primary: nodes[0], ISR: nodes, Lineage: c.Lineage},
 	}
@@ -176,6 +177,9 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	}
 	if m.tenantExists(label.Owner) {
 		nv.Owner = label.Owner
+	}
+	if err := m.prepareEncryption(r.Context(), &nv); err != nil {
+		return nil, err
 	}
 	adopt := storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv}
 	if err := m.applyNamed(r.Context(), adopt, func(s *storage.Machine) error {

@@ -89,6 +89,9 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	if c.Tenant, err = tenantFor(c.who, c.Tenant); err != nil {
 		return err
 	}
+	if err := checkEncryption(&c.VolumeCreate); err != nil {
+		return err
+	}
 	if c.lv, err = m.probeStore(r, &c.VolumeCreate); err != nil {
 		return err
 	}
@@ -184,6 +187,7 @@ func (c *creation) differences(v *storage.Volume) (out []string) {
 	compare("the size in bytes", v.Config.Size, c.Size)
 	compare("the block size", v.Config.BlockSize, c.BlockSize)
 	compare("integrity", v.Integrity, c.Integrity)
+	compare("encryption", v.Encrypted, c.Encrypted)
 	compare("the backing store", v.Store, c.Store)
 	compare("the tenant", v.Owner, c.Tenant)
 	if has := len(v.Config.Members()) - len(v.Replacing); c.Replicas > 0 && c.Replicas != has+v.Short {
@@ -217,9 +221,12 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		return nil, err
 	}
 	nv := storage.NewVolume{Name: c.Name, Identity: identity, Store: c.Store, Integrity: c.Integrity, LV: c.lv,
-		Owner: c.Tenant, Labels: c.labels, Absent: absent,
+		Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString()}}
+	if err := m.prepareEncryption(ctx, &nv); err != nil {
+		return nil, err
+	}
 	err = m.applyNamed(ctx, command(nv), func(s *storage.Machine) error {
 		if v, err := c.repeats(s.Shared()); v != nil || err != nil {
 			return cmp.Or(err, errRepeated)

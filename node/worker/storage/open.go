@@ -25,7 +25,10 @@ type opened struct {
 const retryStore = time.Second
 
 // remote reports whether opening the backing store waits for another machine or process.
-func remote(v *fsmstorage.Volume) bool {
+func (w *worker) remote(v *fsmstorage.Volume) bool {
+	if v.Encrypted && w.keys.command.Line != "" {
+		return true
+	}
 	u, err := storeurl.Parse(v.Store)
 	// The search for a volume group scans every disk, including disks that this worker serves.
 	return v.Store != "" && err == nil &&
@@ -80,22 +83,23 @@ const openWait = 5 * time.Second
 // the last one was open. A replica that waits for the network or for a hung disk is opened in the
 // background and installed by a later round.
 func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume) {
+	w.updateMasterKeys(ctx, want)
 	slots, progress := make(chan struct{}, maxConcurrentOpens), make(chan struct{}, len(shut))
 	patient, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	opening := 0
 	for _, v := range shut {
 		rec := v.lastCheck.rec
-		if v.opening != nil || remote(rec) && w.clock.Now() < v.retryAt {
+		if v.opening != nil || w.remote(rec) && w.clock.Now() < v.retryAt {
 			continue
 		}
 		c := make(chan opened, 1)
 		v.opening = c
-		if !remote(rec) {
+		if !w.remote(rec) {
 			opening++
 		}
 		w.wg.Go(func() {
-			if !remote(rec) {
+			if !w.remote(rec) {
 				select {
 				case slots <- struct{}{}:
 					defer func() { <-slots }()
@@ -104,7 +108,7 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 				defer func() { progress <- struct{}{} }()
 			}
 			rep, err := w.openReplica(ctx, want, rec)
-			if c <- (opened{rep, err}); patient.Err() != nil || remote(rec) {
+			if c <- (opened{rep, err}); patient.Err() != nil || w.remote(rec) {
 				w.checkVolume(v.uuid)
 			}
 		})

@@ -25,6 +25,7 @@ import (
 //  2. the checksums, if the volume has them
 //  3. the snapshots
 //  4. the journal of atomic writes
+//  5. the encryption, if the volume is encrypted, so that all layers below it store ciphertext
 //
 // A deviceStack has no mutable state, so any goroutine may use it.
 type deviceStack struct {
@@ -34,6 +35,7 @@ type deviceStack struct {
 	log   *zap.Logger
 
 	snapshots *snapshotState
+	keys      *replicaKeys
 
 	// onBadBlock is called with a volume's UUID when a block does not match its checksum.
 	onBadBlock func(uuid string)
@@ -59,8 +61,12 @@ func (s deviceStack) fileOptions(blockSize int) file.Options {
 // data with an empty disk.
 func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume, marker *file.SyncMarker) (block.Device, error) {
 	making := !v.Made(node)
+	key, err := s.replicaKey(ctx, node, v)
+	if err != nil {
+		return nil, err
+	}
+	defer clear(key)
 	var d block.Device
-	var err error
 	if v.Store != "" {
 		d, err = s.openUserStore(ctx, v, making)
 	} else {
@@ -88,7 +94,7 @@ func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume
 	if err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	return a, nil
+	return withEncryption(a, key)
 }
 
 func (s deviceStack) openManagedFile(node string, v *fsmstorage.Volume, making bool,
@@ -178,6 +184,7 @@ func (s deviceStack) erase(id string) (err error) {
 			err = errors.Join(err, e)
 		}
 	}
+	err = errors.Join(err, s.keys.destroy(s.keyFile(id)))
 	if found {
 		err = errors.Join(err, file.SyncDir(s.dir))
 		s.log.Info("erased the local files of a removed volume", zap.String("uuid", id))

@@ -55,6 +55,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		incarnation: uuid.NewString(), fences: map[string]*fenceProgress{}}
 	w.stopping, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
 	w.generations.news, w.generations.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
+	w.keys.command.Line, w.keys.command.Clock = cfg.Storage.KeyCommand, clock
 	w.features = []feature{&portalFeature{worker: w}}
 	err := w.dropDiscardedPromises()
 	if err != nil {
@@ -160,6 +161,7 @@ type worker struct {
 	srv         *target.Server
 	room        *file.Room     // free space that stores must leave for the Raft log
 	wg          sync.WaitGroup // requests to control
+	keys        replicaKeys
 
 	mu struct {
 		sync.Mutex
@@ -228,7 +230,7 @@ func (w *worker) files() volumeFiles {
 func (w *worker) stack() deviceStack {
 	return deviceStack{
 		volumeFiles: w.files(), cache: w.cfg.Storage.Cache, room: w.room, log: w.log, snapshots: &w.snapshots,
-		onBadBlock: w.checkVolume, hasOtherReplica: w.hasOtherReplica, lvSettings: w.lvSettings,
+		onBadBlock: w.checkVolume, hasOtherReplica: w.hasOtherReplica, lvSettings: w.lvSettings, keys: &w.keys,
 	}
 }
 

@@ -1,0 +1,44 @@
+package verbs
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
+)
+
+func (a *app) volumeKeyCmd() *cobra.Command {
+	const name = "volume key import"
+	var passphraseFile string
+	c := a.verb("import FILE", "Import the master keys of encrypted volumes from a saved cluster", nil)
+	c.Long = `Import the master keys of encrypted volumes from FILE, which "clusteradm cluster
+save" wrote. This cluster can then open the encrypted volumes that it adopts from
+the saved cluster with "clusteradm volume adopt". The command takes nothing else
+from the file, and removes no key. Run it as root on a node.`
+	c.Example = "  clusteradm volume key import /backup/cluster.bh --passphrase-file /root/passphrase"
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if a.addr != "" {
+			return usagef("", "%s: --addr is not supported; run the command on a node", name)
+		}
+		file, err := textfile.ReadFile(args[0], api.MaxSaved)
+		if err != nil {
+			return fileError(name, err)
+		}
+		phrase, err := a.passphrase(c.Context(), name, passphraseFile) // the prompt has no deadline
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
+		defer cancel()
+		d, err := post[api.Done](ctx, a, api.PathVolumeKeys, api.VolumeKeyImport{File: file, Passphrase: phrase})
+		if err != nil {
+			return err
+		}
+		return a.printDone(d, d.Message)
+	}
+	c.ValidArgsFunction = nil // complete file names
+	c.Flags().StringVar(&passphraseFile, "passphrase-file", "", passphraseUsage)
+	return a.group(&cobra.Command{Use: "key", Short: "Manage the keys of encrypted volumes"}, c)
+}

@@ -1,0 +1,70 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+)
+
+// pathMasterKeys is the route on which the leader receives imported master keys. The node that
+// imports them opens the backup file itself, because the file may be too large to be forwarded.
+const pathMasterKeys = "/v1/cluster/master-keys"
+
+type masterKeys struct {
+	Keys []seal.Key `json:"keys"`
+}
+
+// importVolumeKeys adds the master keys in a backup file to the cluster.
+func (b *Backups) importVolumeKeys(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.VolumeKeyImport](r)
+	if err != nil {
+		return nil, err
+	}
+	const next = "clusteradm volume key import FILE, with another backup file"
+	s, k, err := decodeFile(q.File, q.Passphrase, next)
+	if err != nil {
+		return nil, err
+	}
+	var found masterKeys
+	s.state.Read(func(v machines.View) { found.Keys, err = keyring.MasterKeysIn(v, k.Sealing) })
+	if err != nil {
+		return nil, api.Errorf(api.CodeRefused, next, "read the backup file: %v", err)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
+	defer cancel()
+	switch leader, us := b.Leader(); {
+	case us:
+		return b.addMasterKeys(ctx, found)
+	case leader.API != "":
+		return api.Post[api.Done](ctx, b.Client(leader), pathMasterKeys, found)
+	}
+	return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "import the master keys: the cluster has no leader")
+}
+
+func (b *Backups) receiveMasterKeys(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[masterKeys](r)
+	if err != nil {
+		return nil, err
+	}
+	return b.addMasterKeys(r.Context(), q)
+}
+
+func (b *Backups) addMasterKeys(ctx context.Context, q masterKeys) (any, error) {
+	added, err := b.Keys.CommitMasterKeys(ctx, q.Keys...)
+	if err != nil {
+		return nil, err
+	}
+	if added == 0 {
+		return api.Done{APIVersion: api.Version, Message: "the cluster already has every master key in the file"}, nil
+	}
+	b.Event("keys", "master keys of encrypted volumes were imported", map[string]any{"count": added})
+	return api.Done{APIVersion: api.Version, Message: fmt.Sprintf(
+		"master keys imported: %d; run clusteradm cluster save, because earlier backups of this cluster do not have them",
+		added)}, nil
+}
