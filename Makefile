@@ -79,7 +79,7 @@ NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/j
 COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./node/core/backup ./membership/fsm/machines ./test/sim/replica
 # These packages start many daemons that have leases to renew. Too many of them at once starve each
 # other, so they have a queue of their own, with the longest first.
-CLUSTERS := ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
+CLUSTERS := ./test/e2e ./test/e2e/snapshots ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
   ./test/monitoring ./test/e2e/notify ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke ./test/web
 # JOBS is the number of packages that each of the two queues tests at the same time.
 JOBS ?= 2

@@ -26,6 +26,8 @@ const (
 
 // ScheduleJob holds the parameters of a schedule's job. Exactly one field is set.
 type ScheduleJob struct {
+	Snapshot *SnapshotJob `json:"snapshot,omitempty"`
+
 	Scrub *ScrubJob `json:"scrub,omitempty"`
 	Save  *SaveJob  `json:"save,omitempty"`
 }

@@ -205,6 +205,10 @@ type Volume struct {
 	// volume. Any storage node that can reach the disks can then serve the volume.
 	LV     string       `json:"lv,omitempty" yaml:"lv,omitempty"`
 	Limits VolumeLimits `json:"limits,omitzero" yaml:"limits,omitempty"`
+	// Snapshots is omitted if the volume has none.
+	Snapshots *SnapshotUsage `json:"snapshots,omitempty" yaml:"snapshots,omitempty"`
+	// Rollback is set while the volume is being restored to a snapshot.
+	Rollback *VolumeRollback `json:"rollback,omitempty" yaml:"rollback,omitempty"`
 	// Engine is the I/O engine on the serving node if the backing store is a file or a disk. It is
 	// "aio" (kernel asynchronous I/O, without a thread per command) or "threads".
 	Engine string `json:"engine,omitempty" yaml:"engine,omitempty"`

@@ -35,6 +35,7 @@ var kinds = map[string]kind{
 	"Reservation":   {key: []string{"volume"}},
 	"ServicePlan":   {key: []string{"service"}},
 	"Session":       {key: []string{"node", "tsih"}},
+	"Snapshot":      {key: []string{"volume", "id"}},
 	"Target":        {key: []string{"iqn"}},
 	"Task":          {key: []string{"id"}, ownOrder: true},
 }

@@ -35,6 +35,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/relocation"
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 	"github.com/blockhouse-san/blockhouse/node/feature/users"
@@ -117,6 +118,7 @@ func (m *member) makeFeatures() {
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
 		disks.New(deps),
+		snapshots.New(deps),
 		filesystems.New(deps, m.admin, m.d.bootID),
 		capacity.New(deps, &m.meter),
 		history.New(deps, &m.meter),

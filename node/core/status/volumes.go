@@ -82,6 +82,7 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 			_, _, a.Command = downAdvice(p, &a)
 		}
 	}
+	fillSnapshots(&p, v, &a)
 	return a
 }
 

@@ -26,6 +26,7 @@ var fieldLimits = map[string]int{"ca": maxParameter, "params": maxParameter, "va
 var publicFields = setOf(`account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
 	code comment snapshot
 	directory passphrase_file time_zone when
+	selector undo_name
 	min_severity tls user
 	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
 	order plan plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store

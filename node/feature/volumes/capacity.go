@@ -5,11 +5,12 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 )
 
 func (m *Admin) capacity(r *http.Request) (any, error) {
-	q, err := parseQuery(r, "replicas", "tenant")
+	q, err := httpapi.ParseQuery(r, "replicas", "tenant")
 	if err != nil {
 		return nil, err
 	}

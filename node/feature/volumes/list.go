@@ -20,7 +20,7 @@ func (m *Admin) getVolume(r *http.Request) (any, error) {
 // listVolumes lists the caller's volumes by name. Unless the request filters or sorts them by their
 // fields, it computes the health of the requested page only.
 func (m *Admin) listVolumes(r *http.Request) (any, error) {
-	q, err := parseQuery(r, "selector", "tenant", "limit")
+	q, err := httpapi.ParseQuery(r, "selector", "tenant", "limit")
 	if err != nil {
 		return nil, err
 	}
@@ -66,21 +66,6 @@ func (m *Admin) listVolumes(r *http.Request) (any, error) {
 		list.Total, list.Next = total, next
 	}
 	return list, nil
-}
-
-// parseQuery returns the query of a request. It refuses a malformed query, and an empty or repeated
-// value of the given parameters, because ignoring a filter would select too much.
-func parseQuery(r *http.Request, single ...string) (url.Values, error) {
-	q, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid query: %v", err)
-	}
-	for _, name := range single {
-		if q.Has(name) && (len(q[name]) > 1 || q.Get(name) == "") {
-			return nil, api.Errorf(api.CodeUsage, "", "invalid query: %s must have exactly one value", name)
-		}
-	}
-	return q, nil
 }
 
 // positive returns the value of a numeric query parameter, or fallback if the parameter is missing.

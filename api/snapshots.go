@@ -1,0 +1,194 @@
+package api
+
+import (
+	"net/url"
+	"time"
+)
+
+// PathSnapshots is the path of the snapshots of all volumes.
+const PathSnapshots = "/v1/snapshots"
+
+// SnapshotPath returns the path of a snapshot. The volume is given by its name or UUID, and the
+// snapshot by its name or ID.
+func SnapshotPath(volume, snapshot string) string {
+	return PathSnapshots + "/" + url.PathEscape(volume) + "/" + url.PathEscape(snapshot)
+}
+
+func init() {
+	const one = PathSnapshots + "/{volume}/{name}"
+	serve(
+		Route{"GET", PathSnapshots, ForReadersAndTenants, nil, List[Snapshot]{},
+			"sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels"},
+		Route{"POST", PathSnapshots, ForOperatorsAndTenants, SnapshotCreate{}, SnapshotGroup{},
+			"returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name"},
+		Route{"GET", one, ForReadersAndTenants, nil, Snapshot{}, "accepts a name or an ID"},
+		Route{"DELETE", one, ForAdminsAndTenants, nil, Done{},
+			"a clone that still reads the snapshot keeps its data; a tenant may remove only manual and rollback snapshots"},
+		Route{"GET", one + "/rollback", ForReadersAndTenants, nil, SnapshotRollbackPlan{}, "previews a rollback"},
+		Route{"POST", one + "/rollback", ForAdminsAndTenants, SnapshotRollback{}, VolumeRollback{},
+			"returns when the undo snapshot is ready; the volume's field rollback shows the progress"},
+		Route{"DELETE", PathVolumes + "/{name}/rollback", ForAdminsAndTenants, nil, Done{},
+			"aborts a rollback, which may leave a mixture of old and new blocks"},
+		Route{"GET", PathVolumes + "/{name}/snapshot-quota", ForReadersAndTenants, nil, SnapshotUsage{}, ""},
+		Route{"POST", PathVolumes + "/{name}/snapshot-quota", ForOperators, SnapshotQuota{}, SnapshotUsage{}, ""},
+	)
+	watchable = append(watchable, PathSnapshots, PathVolumes+"/{name}/snapshot-quota")
+}
+
+// The reasons of errors that concern snapshots.
+const (
+	ReasonHasSnapshots Reason = "has_snapshots" // the request would destroy snapshots
+	ReasonNoSpace      Reason = "no_space"      // a node has too little free space
+)
+
+// The kinds of tasks that concern snapshots.
+const (
+	TaskRollback     TaskKind = "rollback"      // restores a volume to one of its snapshots
+	TaskSnapshotCopy TaskKind = "snapshot-copy" // copies snapshots to a replica that is missing them
+)
+
+// SnapshotState is the state of a Snapshot.
+type SnapshotState string
+
+// The states of a snapshot.
+const (
+	SnapshotCreating SnapshotState = "creating"
+	SnapshotReady    SnapshotState = "ready"
+	SnapshotLost     SnapshotState = "lost" // no replica has its data; the record stays until it is removed
+)
+
+// Snapshot is the read-only contents of one volume at a point in time.
+type Snapshot struct {
+	// ID is unique among the snapshots of the volume, and is never reused.
+	ID         string        `json:"id"`
+	Name       string        `json:"name"`
+	Volume     string        `json:"volume"`
+	VolumeUUID string        `json:"volume_uuid"`
+	Tenant     string        `json:"tenant,omitempty"`
+	State      SnapshotState `json:"state"`
+	// Cause explains why the snapshot is lost.
+	Cause string `json:"cause,omitempty"`
+	// Purpose is "manual", "schedule", "rollback" (the state before a rollback), "backup", "copy"
+	// (the source of a clone or an export) or "sync" (a replica is copying older snapshots).
+	Purpose string `json:"purpose"`
+	// By names the schedule, service or backup destination that the snapshot belongs to.
+	By      string    `json:"by,omitempty"`
+	Labels  Labels    `json:"labels,omitempty"`
+	Created time.Time `json:"created"`
+	// Size is the size that the volume had, in bytes.
+	Size int64 `json:"size"`
+	// Used is the disk space on one replica for the blocks that were overwritten between this
+	// snapshot and the next one. It is 0 without quorum.
+	Used int64 `json:"used"`
+	// Hold is how long the volume's writes were held to take the snapshot.
+	Hold time.Duration `json:"hold_ns,omitempty"`
+	// Group names all volumes that the snapshot covers, if there are several.
+	Group []string `json:"group,omitempty"`
+	// Nodes lists the replicas that have the snapshot, and Missing lists the other replicas.
+	Nodes   []string `json:"nodes"`
+	Missing []string `json:"missing,omitempty"`
+	// Damaged lists the nodes on which some blocks of the snapshot are unreadable.
+	Damaged []string `json:"damaged,omitempty"`
+	// Clones names the volumes that read from the snapshot.
+	Clones []string `json:"clones,omitempty"`
+	// RollbackAborted is set on the undo snapshot of the volume's most recently aborted rollback.
+	RollbackAborted bool `json:"rollback_aborted,omitempty"`
+}
+
+// SnapshotCreate takes a snapshot of one or several volumes at the same point in their writes.
+type SnapshotCreate struct {
+	Volumes []string `json:"volumes"` // names or UUIDs
+	Name    string   `json:"name"`
+	Labels  Labels   `json:"labels,omitempty"`
+	// RequestID makes a repeated request return the first result.
+	RequestID string `json:"request_id,omitempty"`
+	// IfNotExists accepts an existing snapshot that has this name and covers the same volumes.
+	IfNotExists bool `json:"if_not_exists,omitempty"`
+}
+
+// SnapshotGroup has one snapshot for each volume of a request, in the order of the request.
+type SnapshotGroup struct {
+	Snapshots []Snapshot `json:"snapshots"`
+	Warning   string     `json:"warning,omitempty"`
+}
+
+// NoSnapshotQuota is the snapshot quota that sets no limit.
+const NoSnapshotQuota = -1
+
+// SnapshotQuota limits the disk space of a volume's snapshots on each replica.
+type SnapshotQuota struct {
+	// Bytes is the limit. 0 selects the default, and -1 removes the limit.
+	Bytes int64 `json:"bytes"`
+	// Force accepts a limit below the current usage, which evicts snapshots. It requires an
+	// administrator.
+	Force bool `json:"force,omitempty"`
+}
+
+// SnapshotUsage describes the disk space of a volume's snapshots.
+type SnapshotUsage struct {
+	Volume string `json:"volume"`
+	Count  int    `json:"count"`
+	// Used is the highest usage of any replica, in bytes. It is 0 without quorum.
+	Used int64 `json:"used"`
+	// Quota is the limit in bytes, or -1 if there is none.
+	Quota int64 `json:"quota"`
+	// Default is set if Quota follows the size of the volume.
+	Default bool `json:"default,omitempty"`
+}
+
+// SnapshotRollback restores a volume to a snapshot. It replaces an unfinished rollback.
+type SnapshotRollback struct {
+	RequestID string `json:"request_id,omitempty"`
+	// UndoName is the name of the snapshot that is taken first. The default contains the time.
+	UndoName string `json:"undo_name,omitempty"`
+	// Force overrides the obstacles of the plan. It requires an administrator.
+	Force bool `json:"force,omitempty"`
+}
+
+// SnapshotRollbackPlan previews a rollback.
+type SnapshotRollbackPlan struct {
+	Snapshot Snapshot `json:"snapshot"`
+	// Space estimates the disk space that the undo snapshot needs on each replica, in bytes.
+	Space int64 `json:"space"`
+	// Obstacles has the reasons for which the rollback is refused unless it is forced.
+	Obstacles []Error  `json:"obstacles,omitempty"`
+	Warnings  []string `json:"warnings,omitempty"`
+}
+
+// VolumeRollback is an unfinished rollback. Hosts cannot access the volume until it has ended.
+type VolumeRollback struct {
+	Volume   string `json:"volume"`
+	Snapshot string `json:"snapshot"`
+	// Undo is the name of the snapshot with the previous contents. UndoID is that snapshot's ID, and
+	// also identifies the rollback.
+	Undo   string    `json:"undo"`
+	UndoID string    `json:"undo_id"`
+	Began  time.Time `json:"began"`
+	// Done and Size are the progress in bytes. Size is 0 until the primary has reported it.
+	Done int64 `json:"done,omitempty"`
+	Size int64 `json:"size,omitempty"`
+	// Why explains why the rollback makes no progress.
+	Why string `json:"why,omitempty"`
+	// Paused is set if the rollback does not continue until a user resumes, replaces or aborts it.
+	Paused bool `json:"paused,omitempty"`
+}
+
+// JobSnapshot is the kind of job that takes snapshots.
+const JobSnapshot = "snapshot"
+
+// SnapshotJob takes snapshots of volumes, and removes its own older snapshots.
+type SnapshotJob struct {
+	// Volumes has the names or UUIDs of the volumes, and Selector selects volumes by their labels at
+	// each run. If both are empty, each run covers all volumes that can have snapshots.
+	Volumes  []string `json:"volumes,omitempty"`
+	Selector string   `json:"selector,omitempty"`
+	// Together takes the snapshots of all volumes at the same point.
+	Together bool `json:"together,omitempty"`
+	// Keep is the number of most recent snapshots that each volume keeps. 0 selects the default.
+	Keep int `json:"keep,omitempty"`
+	// KeepDaily, KeepWeekly and KeepMonthly also keep the last snapshot of that many days, weeks and
+	// months. Periods without a snapshot do not count.
+	KeepDaily   int `json:"keep_daily,omitempty"`
+	KeepWeekly  int `json:"keep_weekly,omitempty"`
+	KeepMonthly int `json:"keep_monthly,omitempty"`
+}

@@ -1,0 +1,177 @@
+package verbs
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+const snapshotRollbackHelp = "clusteradm snapshot rollback --help"
+
+func (a *app) snapshotRollbackCmd() *cobra.Command {
+	var req api.SnapshotRollback
+	var resume, abort, noWait bool
+	c := a.snapshotVerb("rollback VOLUME [NAME]", "Restore a volume to one of its snapshots", nil)
+	c.RunE = func(c *cobra.Command, args []string) (err error) {
+		var r api.VolumeRollback
+		switch args = snapshotWords(args); {
+		case resume && abort, (len(args) == 2) == (resume || abort), args[len(args)-1] == "":
+			return usagef(snapshotRollbackHelp, "snapshot rollback: specify exactly one of NAME, --resume and --abort")
+		case abort && (noWait || req != api.SnapshotRollback{}):
+			return usagef(snapshotRollbackHelp, "snapshot rollback: --abort cannot be used with --force, --undo-name or --no-wait")
+		case abort:
+			return a.abortRollback(c.Context(), args[0])
+		case resume:
+			r, err = a.resumeRollback(c.Context(), args[0], req)
+		default:
+			r, err = a.startRollback(c.Context(), args[0], args[1], req)
+		}
+		if err == nil {
+			err = a.printRollback(r)
+		}
+		if err != nil || noWait {
+			return err
+		}
+		return a.runWaiter(c, r.Volume, func(a *app, ctx context.Context, _ string) (string, error) { return a.followRollback(ctx, r) })
+	}
+	c.Long = `Restore a volume to one of its snapshots. The cluster first takes a snapshot of
+the current contents, so that you can undo the rollback. Newer snapshots are kept.
+
+Hosts cannot access the volume during the rollback. The command is refused while
+a service or a host uses the volume, because their cached data would corrupt it.
+
+The command waits without a limit unless you set --timeout. The rollback continues
+if you interrupt the command or if a node fails.`
+	c.Example = "  clusteradm snapshot rollback v1 before-upgrade\n  clusteradm snapshot rollback v1 --resume"
+	f := c.Flags()
+	f.BoolVar(&req.Force, "force", false, "roll back even if the volume is in use or free space is short")
+	f.StringVar(&req.UndoName, "undo-name", "", "`NAME` of the snapshot of the current contents (default: before-rollback-TIME)")
+	f.BoolVar(&noWait, "no-wait", false, "return when the rollback has started")
+	f.BoolVar(&resume, "resume", false, "wait for the unfinished rollback, and restart it if it is paused")
+	f.BoolVar(&abort, "abort", false, "stop the unfinished rollback, and keep the partly restored contents")
+	return c
+}
+
+// getInTime is get with the time limit of one request, for commands that also wait for the user.
+func getInTime[T any](ctx context.Context, a *app, path string) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	return get[T](ctx, a, path)
+}
+
+func (a *app) startRollback(ctx context.Context, volume, name string, req api.SnapshotRollback) (r api.VolumeRollback, err error) {
+	plan, err := getInTime[api.SnapshotRollbackPlan](ctx, a, api.SnapshotPath(volume, name)+"/rollback")
+	if err != nil {
+		return r, err
+	}
+	// With --yes the leader decides, because the plan may still list a session that has just ended.
+	if len(plan.Obstacles) > 0 && !req.Force && !a.yes {
+		return r, &plan.Obstacles[0]
+	}
+	if req.Force {
+		for _, o := range plan.Obstacles {
+			a.warn("--force overrides this refusal: " + o.Message)
+		}
+	}
+	for _, w := range plan.Warnings {
+		a.warn(w)
+	}
+	s := plan.Snapshot
+	if err := a.confirm(ctx, fmt.Sprintf("roll back volume %s to snapshot %s of %s", s.Volume, s.Name, when(s.Created))); err != nil {
+		return r, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	req.RequestID = uuid.NewString()
+	return post[api.VolumeRollback](ctx, a, api.SnapshotPath(s.Volume, s.ID)+"/rollback", req)
+}
+
+func (a *app) unfinishedRollback(ctx context.Context, volume string) (r api.VolumeRollback, err error) {
+	v, err := getInTime[api.Volume](ctx, a, volumePath(volume))
+	if err != nil {
+		return r, err
+	}
+	if v.Rollback == nil {
+		return r, api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name, "volume %s is not being rolled back", v.Name)
+	}
+	return *v.Rollback, nil
+}
+
+func (a *app) resumeRollback(ctx context.Context, volume string, req api.SnapshotRollback) (api.VolumeRollback, error) {
+	r, err := a.unfinishedRollback(ctx, volume)
+	if err != nil || !r.Paused {
+		return r, err
+	}
+	return a.startRollback(ctx, volume, r.Snapshot, req)
+}
+
+func (a *app) abortRollback(ctx context.Context, volume string) error {
+	r, err := a.unfinishedRollback(ctx, volume)
+	if err == nil {
+		err = a.confirm(ctx, "abort the rollback of volume "+r.Volume+", which may leave a mixture of old and new blocks")
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	d, err := a.delete(ctx, volumePath(volume)+"/rollback")
+	if err != nil {
+		return err
+	}
+	a.warn(d.Warning)
+	return a.printDone(d, "")
+}
+
+func (a *app) printRollback(r api.VolumeRollback) error {
+	type x = api.VolumeRollback
+	return printOne(a, r, view[x]{kind: "VolumeRollback", name: func(r x) string { return r.Volume }, cols: []col[x]{
+		{head: "VOLUME", cell: func(r x) string { return r.Volume }},
+		{head: "SNAPSHOT", cell: func(r x) string { return r.Snapshot }},
+		{head: "UNDO", cell: func(r x) string { return dash(r.Undo) }},
+	}})
+}
+
+// followRollback waits until the rollback r has ended, and returns an error unless it is complete.
+func (a *app) followRollback(ctx context.Context, r api.VolumeRollback) (string, error) {
+	v, err := a.pollVolume(ctx, r.Volume, func(v *api.Volume, bar *progressBar) bool {
+		switch now := v.Rollback; {
+		case v.Health == api.HealthNoQuorum: // this node's state may be older than the rollback
+			bar.note("waiting: the cluster has no quorum")
+		case now == nil || now.UndoID != r.UndoID || now.Paused:
+			return true
+		case now.Why != "":
+			bar.note("waiting: " + now.Why)
+		default:
+			bar.update("rollback of "+v.Name, now.Done, now.Size)
+		}
+		return false
+	})
+	if err != nil {
+		return "", err
+	}
+	unfinished := func(why string) error {
+		return api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name, "the rollback of volume %s %s", v.Name, why)
+	}
+	if now := v.Rollback; now != nil && now.UndoID == r.UndoID {
+		return "", unfinished("is paused: " + now.Why)
+	} else if now != nil {
+		return "", unfinished("was replaced by a rollback to snapshot " + now.Snapshot)
+	}
+	result := "volume " + v.Name + " was rolled back to snapshot " + r.Snapshot
+	switch undo, err := getInTime[api.Snapshot](ctx, a, api.SnapshotPath(v.UUID, r.UndoID)); {
+	case err != nil && api.AsError(err).Code != api.CodeNotFound:
+		return "", err
+	case undo.RollbackAborted:
+		return "", unfinished("was aborted")
+	case err != nil && r.Undo != "":
+		return "", unfinished("may have been canceled, because its undo snapshot has failed or was removed")
+	case undo.State != api.SnapshotReady:
+		return result + "; its previous contents could not be kept", nil
+	}
+	return result + "; to undo this, run clusteradm snapshot rollback " + v.Name + " " + r.Undo, nil
+}

@@ -1,0 +1,74 @@
+package snapshots
+
+import (
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// minQuota is the smallest quota. A smaller value usually means that the unit was forgotten.
+const minQuota = 1 << 20
+
+// exceeds reports whether a usage is above a quota.
+func exceeds(used, quota int64) bool { return quota != storage.NoSnapshotQuota && used > quota }
+
+func (m manager) showQuota(r *http.Request) (any, error) {
+	p := m.View(r.Context())
+	v, err := findVolume(p.Storage, principalOf(r), r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	return p.SnapshotUsage(v), nil
+}
+
+func (m manager) setQuota(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.SnapshotQuota](r)
+	if err != nil {
+		return nil, err
+	}
+	p, who := m.View(r.Context()), principalOf(r)
+	if q.Bytes < minQuota && q.Bytes != 0 && q.Bytes != api.NoSnapshotQuota {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm snapshot quota --help",
+			"invalid snapshot quota of %d bytes: must be at least %s", q.Bytes, status.Bytes(minQuota))
+	}
+	if q.Force && !who.Role.Includes(api.RoleAdmin) {
+		return nil, denied(who, "force a snapshot quota")
+	}
+	if err := localnode.RequireFormat(p.Format, storage.FormatWithSnapshots, "snapshots"); err != nil {
+		return nil, err
+	}
+	v, err := findVolume(p.Storage, who, r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	changed := *v
+	changed.SnapshotQuota = q.Bytes
+	usage := p.SnapshotUsage(&changed)
+	if !q.Force {
+		if err := checkLowerQuota(&p, v, usage); err != nil {
+			return nil, err
+		}
+	}
+	_, err = m.Apply(r.Context(), storage.SnapshotQuotaSet{UUID: v.Config.UUID, Bytes: q.Bytes})
+	return usage, err
+}
+
+// checkLowerQuota refuses to lower the quota of v to that of u if this could evict snapshots.
+func checkLowerQuota(p *status.View, v *storage.Volume, u api.SnapshotUsage) error {
+	const next = "remove snapshots first, or repeat the command with --force"
+	old := v.SnapshotLimit()
+	switch {
+	case u.Count == 0, u.Quota == api.NoSnapshotQuota, old != api.NoSnapshotQuota && u.Quota >= old:
+	case !Served(p, v):
+		return api.Errorf(api.CodeRefused, next, "the size of the snapshots of volume %s is unknown, because no node is serving it",
+			v.Name).WithReason(api.ReasonHasSnapshots)
+	case exceeds(u.Used, u.Quota):
+		return api.Errorf(api.CodeRefused, next, "the snapshots of volume %s use %s, so a quota of %s would evict some of them",
+			v.Name, status.Bytes(u.Used), status.Bytes(u.Quota)).WithReason(api.ReasonHasSnapshots)
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// TimedName returns a snapshot name that v does not use yet. It consists of prefix and the time in UTC.
+func TimedName(v *storage.Volume, prefix string, now time.Time) string {
+	first := prefix + now.UTC().Format("-20060102-150405")
+	name := first
+	for n := 2; v.SnapshotNamed(name) != nil; n++ {
+		name = fmt.Sprintf("%s-%d", first, n)
+	}
+	return name
+}
+
+func (m manager) startRollback(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.SnapshotRollback](r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, who := r.Context(), principalOf(r)
+	if q.Force && !who.Role.Includes(api.RoleAdmin) {
+		return nil, denied(who, "force a rollback")
+	}
+	v, s, err := FindReady(m.state(), who, r.PathValue("volume"), r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	c := storage.RollbackStart{Request: "rollback/" + status.SnapshotID(s.ID) + "/" + cmp.Or(q.RequestID, uuid.NewString()),
+		UUID: v.Config.UUID, To: s.ID, Force: q.Force, Now: m.Clock.Wall()}
+	c.UndoName = cmp.Or(q.UndoName, TimedName(v, "before-rollback", c.Now))
+	if err := cmp.Or(c.Validate(), checkName(c.UndoName)); err != nil {
+		return nil, usageError(err, "rollback")
+	}
+	var undo uint64
+	if i := slices.IndexFunc(v.Snapshots, func(s storage.Snapshot) bool {
+		return s.Request == c.Request && s.Purpose == storage.ForRollback
+	}); i >= 0 { // a repeated request
+		undo, c.UndoName, c.Now = v.Snapshots[i].ID, v.Snapshots[i].Name, v.Snapshots[i].Created
+	} else if undo, err = m.recordRollback(ctx, who, c); err != nil {
+		return nil, err
+	}
+	if err := m.awaitReady(ctx, c.UUID, undo); err != nil {
+		if v.Rollback == nil || v.Rollback.Undo == undo && !v.Rollback.Replaces {
+			return nil, err
+		}
+		c.UndoName = "" // a rollback that replaces another one continues without an undo snapshot
+	}
+	return api.VolumeRollback{Volume: v.Name, Snapshot: s.Name, Undo: c.UndoName, UndoID: status.SnapshotID(undo),
+		Began: c.Now.UTC()}, nil
+}
+
+// recordRollback checks the obstacles of a rollback, starts it, and returns the ID of its undo snapshot.
+func (m manager) recordRollback(ctx context.Context, who api.Principal, c storage.RollbackStart) (uint64, error) {
+	if err := m.awaitWorkers(ctx, "roll back", c.UUID); err != nil {
+		return 0, err
+	}
+	if !c.Force {
+		m.awaitReports(ctx)
+	}
+	p := m.View(ctx)
+	v, s, err := FindReady(p.Storage, who, c.UUID, status.SnapshotID(c.To))
+	if err != nil {
+		return 0, err
+	}
+	if plan := planRollback(&p, who, v, s, m.activeServices(v)); len(plan.Obstacles) > 0 && !c.Force {
+		return 0, &plan.Obstacles[0]
+	}
+	undo, err := httpapi.Value[uint64](m.applyWhenIdle(ctx, []string{c.UUID}, func() fsm.Command { return c }))
+	if err == nil {
+		m.rollbackEvent("snapshot.rollback-started", v, c.To, "has started")
+	}
+	return undo, err
+}
+
+// awaitReports waits for two further renewals of every lease, so that the leader knows of the logins
+// and logouts that preceded the request.
+func (m manager) awaitReports(ctx context.Context) {
+	before := m.Table.Leases()
+	for end := m.Clock.Now().Add(m.Config.Times().TTL); m.Clock.Now() < end; {
+		behind := false
+		for node, l := range m.Table.Leases() {
+			behind = behind || l.Left > 0 && l.Seq-before[node].Seq < 2
+		}
+		if !behind || m.Clock.Sleep(ctx, pollInterval) != nil {
+			return
+		}
+	}
+}
+
+func (m manager) abortRollback(r *http.Request) (any, error) {
+	v, err := findVolume(m.state(), principalOf(r), r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	if v.Rollback == nil {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm task list", "volume %s is not being rolled back", v.Name)
+	}
+	res, err := m.Apply(r.Context(), storage.RollbackEnd{UUID: v.Config.UUID, Undo: v.Rollback.Undo})
+	if err != nil {
+		return nil, err
+	}
+	m.rollbackEvent("snapshot.rollback-aborted", v, v.Rollback.To, "was aborted")
+	m.Settle(r.Context(), res.Index)
+	done := api.Done{APIVersion: api.Version, Index: res.Index, Message: "the rollback of volume " + v.Name + " was aborted",
+		Warning: "the volume may hold a mixture of old and new blocks"}
+	if undo := v.Snapshot(v.Rollback.Undo); undo.Usable() {
+		done.Warning += "; to restore its previous contents, run clusteradm snapshot rollback " + v.Name + " " + undo.Name
+	}
+	return done, nil
+}
+
+func (m manager) rollbackEvent(kind string, v *storage.Volume, to uint64, text string) {
+	name := status.SnapshotID(to)
+	if s := v.Snapshot(to); s != nil {
+		name = s.Name
+	}
+	m.Event(kind, "the rollback of volume "+v.Name+" to snapshot "+name+" "+text, map[string]any{"volume": v.Name, "snapshot": name})
+}

@@ -1,0 +1,132 @@
+package snapshots
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (m manager) previewRollback(r *http.Request) (any, error) {
+	p, who := m.View(r.Context()), principalOf(r)
+	if p.Stale {
+		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot plan a rollback, because there is no quorum")
+	}
+	v, s, err := FindReady(p.Storage, who, r.PathValue("volume"), r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	return planRollback(&p, who, v, s, m.activeServices(v)), nil
+}
+
+// activeServices returns the services that use v and are running or may be started at any time.
+func (m manager) activeServices(v *storage.Volume) (names []string) {
+	m.Cluster().Read(func(view machines.View) {
+		for _, s := range view.Services.State().List() {
+			uses := slices.ContainsFunc(s.Volumes(), func(name string) bool { return name == v.Name || name == v.Config.UUID })
+			if uses && (s.Owner != nil || !s.Disabled) {
+				names = append(names, s.Name)
+			}
+		}
+	})
+	return names
+}
+
+// planRollback returns the obstacles and the effects of rolling v back to s.
+func planRollback(p *status.View, who api.Principal, v *storage.Volume, s *storage.Snapshot, services []string) api.SnapshotRollbackPlan {
+	plan := api.SnapshotRollbackPlan{Snapshot: newDescriber(p, who).describe(v, s), Space: undoSpace(p, v, s)}
+	plan.Obstacles = userObstacles(p, v, services)
+	if len(plan.Obstacles) > 0 && !who.Sees("") { // the names may belong to the cluster
+		plan.Obstacles = []api.Error{obstacle(v, api.ReasonAttached, "clusteradm disk list", "it is in use")}
+	}
+	for _, node := range v.Config.ISR {
+		if l := p.Leases[node]; l.Left > 0 && l.Space < plan.Space {
+			plan.Obstacles = append(plan.Obstacles, obstacle(v, api.ReasonNoSpace, "clusteradm node show "+node,
+				fmt.Sprintf("the undo snapshot needs about %s, but %s has %s free", status.Bytes(plan.Space), node, status.Bytes(l.Space))))
+		}
+	}
+	if damaged := plan.Snapshot.Damaged; len(damaged) == len(s.Nodes) {
+		plan.Obstacles = append(plan.Obstacles, obstacle(v, "", "clusteradm snapshot list "+v.Name,
+			"snapshot "+s.Name+" has unreadable blocks on every replica, so the rollback may never finish"))
+	}
+	if !slices.ContainsFunc(s.Nodes, p.RunsStorage) {
+		plan.Obstacles = append(plan.Obstacles, obstacle(v, api.ReasonNoNodes, "clusteradm node list",
+			"no node with snapshot "+s.Name+" is available ("+strings.Join(s.Nodes, ", ")+")"))
+	}
+	plan.Warnings = rollbackWarnings(p, v, &plan)
+	return plan
+}
+
+func obstacle(v *storage.Volume, reason api.Reason, next, why string) api.Error {
+	return *api.Errorf(api.CodeRefused, next, "cannot roll back volume %s: %s", v.Name, why).WithReason(reason)
+}
+
+// userObstacles returns the users of v, whose caches would no longer match the volume. It returns
+// only the outermost kind, because stopping a service also detaches its disk and ends its sessions.
+func userObstacles(p *status.View, v *storage.Volume, services []string) (out []api.Error) {
+	add := func(next, why string) {
+		if e := obstacle(v, api.ReasonAttached, next, why); !slices.Contains(out, e) {
+			out = append(out, e)
+		}
+	}
+	for _, name := range services {
+		add("clusteradm service stop "+name, "service "+name+" uses it")
+	}
+	if out == nil && v.Disk != nil {
+		for _, h := range v.Disk.Hosts {
+			add("on "+h.Name+", unmount the volume and run clusteradm disk detach "+v.Name, "it is attached to "+h.Name)
+		}
+	}
+	if out != nil {
+		return out
+	}
+	luns := p.Storage.LUNsOf(v.Config.UUID)
+	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
+		for _, s := range p.Leases[node].Sessions {
+			if p.Leases[node].Left > 0 && slices.ContainsFunc(luns, func(l storage.LUN) bool { return l.Target == s.Target }) {
+				add("log that host out; if it uses only other LUNs of the target, repeat the command with --force",
+					s.Initiator+" is logged in to its target "+s.Target)
+			}
+		}
+	}
+	return out
+}
+
+// undoSpace estimates the size of the undo snapshot from the blocks that were overwritten since s.
+// The replicas do not report the blocks that were written for the first time.
+func undoSpace(p *status.View, v *storage.Volume, s *storage.Snapshot) (space int64) {
+	for _, node := range s.Nodes {
+		var sum int64
+		for _, c := range p.SnapshotReport(v, node).List {
+			if c.ID >= s.ID {
+				sum += c.Used
+			}
+		}
+		space = max(space, sum)
+	}
+	return min(space, v.Config.Size)
+}
+
+func rollbackWarnings(p *status.View, v *storage.Volume, plan *api.SnapshotRollbackPlan) (out []string) {
+	if u := p.SnapshotUsage(v); exceeds(u.Used+plan.Space, u.Quota) {
+		out = append(out, fmt.Sprintf("the snapshots will use about %s, which exceeds their quota of %s, so the oldest will be "+
+			"evicted after the rollback; to keep them, run clusteradm snapshot quota %s SIZE",
+			status.Bytes(u.Used+plan.Space), status.Bytes(u.Quota), v.Name))
+	}
+	if others := slices.DeleteFunc(slices.Clone(plan.Snapshot.Group), func(n string) bool { return n == v.Name }); len(others) > 0 {
+		out = append(out, "the snapshot also covers "+strings.Join(others, ", ")+"; roll back each volume separately")
+	}
+	if plan.Snapshot.Size < v.Config.Size {
+		out = append(out, "the volume has grown since the snapshot, and keeps its size of "+status.Bytes(v.Config.Size))
+	}
+	if r := p.RollbackOf(v); r != nil {
+		out = append(out, "this replaces the unfinished rollback to snapshot "+r.Snapshot)
+	}
+	return out
+}

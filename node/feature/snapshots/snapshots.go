@@ -1,0 +1,43 @@
+// Package snapshots implements the API, the leader tasks and the status of volume snapshots and
+// rollbacks. The storage workers move the data. Other features use Take, Remove and Find.
+package snapshots
+
+import (
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// manager holds the dependencies of the handlers.
+type manager struct{ *feature.Deps }
+
+// New returns the feature.
+func New(deps feature.Deps) feature.Feature {
+	m := manager{&deps}
+	return feature.Feature{
+		Routes: m.routes,
+		WorkerRequests: map[string]feature.WorkerHandler{
+			ipc.SnapshotTaken:  workerHandler(m.recordTaken),
+			ipc.SnapshotCopies: workerHandler(m.recordCopies),
+			ipc.RollbackEnd:    workerHandler(m.recordRollbackEnd),
+		},
+	}
+}
+
+// state returns the current storage state, which the caller must not change.
+func (m manager) state() (s *storage.State) {
+	m.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
+	return s
+}
+
+// fullName returns VOLUME@NAME.
+func fullName(v *storage.Volume, s *storage.Snapshot) string { return v.Name + "@" + s.Name }
+
+// event publishes an event whose text follows the name of the snapshot. Sync snapshots are an
+// internal step, and cause no events.
+func (m manager) event(kind string, v *storage.Volume, s *storage.Snapshot, text string) {
+	if s.Purpose != storage.ForSync {
+		m.Event(kind, "snapshot "+fullName(v, s)+" "+text, map[string]any{"volume": v.Name, "snapshot": s.Name})
+	}
+}

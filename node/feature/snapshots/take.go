@@ -1,0 +1,195 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"regexp"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+const (
+	// creationLimit is how long the workers may take to report the result of a snapshot.
+	creationLimit = time.Minute
+	// servingLimit is how long a request waits for a volume that is not served, as in a failover.
+	servingLimit = 10 * time.Second
+	// cancelLimit is the time for canceling a snapshot whose caller has given up.
+	cancelLimit  = 5 * time.Second
+	pollInterval = 50 * time.Millisecond
+)
+
+// Take takes a snapshot, and returns its ID when it is ready on all volumes. It works only on the
+// leader. Take sets c.Now, and generates c.Request if that is empty. It waits for any other snapshot
+// of the volumes that is being taken. If ctx ends first, Take cancels the snapshot, so that it is not
+// taken later than the caller expects. A failed snapshot returns api.CodeConflict and frees its name.
+func Take(ctx context.Context, deps *feature.Deps, c storage.SnapshotCreate) (uint64, error) {
+	m := manager{deps}
+	c.Request, c.Purpose = cmp.Or(c.Request, uuid.NewString()), cmp.Or(c.Purpose, storage.ForUser)
+	if err := cmp.Or(c.Validate(), checkName(c.Name), storage.CheckLabels(c.Labels)); err != nil {
+		return 0, usageError(err, "create")
+	}
+	if err := m.awaitWorkers(ctx, "take a snapshot of", c.Volumes...); err != nil {
+		return 0, err
+	}
+	id, err := httpapi.Value[uint64](m.applyWhenIdle(ctx, c.Volumes, func() fsm.Command {
+		c.Now = m.Clock.Wall()
+		return c
+	}))
+	if err != nil {
+		return 0, err
+	}
+	return id, m.awaitReady(ctx, c.Volumes[0], id)
+}
+
+// Remove removes a snapshot of the volume with the given UUID. It works only on the leader. A
+// snapshot or volume that no longer exists is not an error.
+func Remove(ctx context.Context, deps *feature.Deps, volume string, id uint64) error {
+	m := manager{deps}
+	v, s := m.lookup(volume, id)
+	if s == nil || s.Removed {
+		return nil
+	}
+	_, err := m.applyWhenIdle(ctx, []string{volume}, func() fsm.Command { return storage.SnapshotRemove{UUID: volume, ID: id} })
+	if err == nil && s.Listed() {
+		m.event("snapshot.removed", v, s, "was removed")
+	}
+	return err
+}
+
+// lookup returns the current records of a volume and its snapshot. Either may be nil.
+func (m manager) lookup(volume string, id uint64) (*storage.Volume, *storage.Snapshot) {
+	v := m.state().Volumes[volume]
+	if v == nil {
+		return nil, nil
+	}
+	return v, v.Snapshot(id)
+}
+
+var idPattern = regexp.MustCompile(`^[0-9]{19,20}$`)
+
+// checkName refuses a name that could be mistaken for an ID.
+func checkName(name string) error {
+	if idPattern.MatchString(name) {
+		return errors.New("invalid snapshot name " + name + ": a number of this length is reserved for IDs")
+	}
+	return nil
+}
+
+// usageError converts a validation error for the given verb of "clusteradm snapshot".
+func usageError(err error, verb string) error {
+	e := httpapi.Error(err)
+	return api.Errorf(api.CodeUsage, cmp.Or(e.Next, "clusteradm snapshot "+verb+" --help"), "%s", e.Message)
+}
+
+// awaitWorkers waits briefly until the volumes are served by workers that support snapshots.
+func (m manager) awaitWorkers(ctx context.Context, operation string, volumes ...string) error {
+	if err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, "snapshots"); err != nil {
+		return err
+	}
+	for end := m.Clock.Now().Add(servingLimit); ; {
+		p := m.View(ctx)
+		var err error
+		for _, id := range volumes {
+			err = cmp.Or(err, checkWorkers(&p, operation, id))
+		}
+		if err == nil || api.AsError(err).Code != api.CodeConflict || m.Clock.Now() >= end ||
+			m.Clock.Sleep(ctx, pollInterval) != nil {
+			return err
+		}
+	}
+}
+
+func checkWorkers(p *status.View, operation, id string) error {
+	v := p.Storage.Volumes[id]
+	if v == nil {
+		return status.VolumeNotFound(id)
+	}
+	operation += " volume " + v.Name
+	if err := status.RequireWorkers(p, v.Config.Members(), storage.FormatWithSnapshots, operation); err != nil {
+		return err
+	}
+	if !Served(p, v) {
+		return api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name, "cannot %s: no node is serving it", operation)
+	}
+	return nil
+}
+
+// Served reports whether the primary of v is able to take a snapshot.
+func Served(p *status.View, v *storage.Volume) bool {
+	r := p.Leases[v.Config.Primary].Report(v.Config.UUID)
+	return p.RunsStorage(v.Config.Primary) && r != nil && r.State == "serving"
+}
+
+// applyWhenIdle applies a command, and repeats it while it conflicts with a snapshot that is being
+// taken of one of the volumes.
+func (m manager) applyWhenIdle(ctx context.Context, volumes []string, command func() fsm.Command) (fsm.Result, error) {
+	for {
+		res, err := m.Apply(ctx, command())
+		if !errors.Is(err, fsm.ErrConflict) {
+			return res, err
+		}
+		for first := true; first || m.anyCreating(volumes); first = false {
+			if m.Clock.Sleep(ctx, pollInterval) != nil {
+				return res, err
+			}
+		}
+	}
+}
+
+func (m manager) anyCreating(volumes []string) bool {
+	all := m.state().Volumes
+	for _, id := range volumes {
+		if v := all[id]; v != nil && v.CreatingSnapshot() != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitReady waits for the result of a snapshot that is being taken.
+func (m manager) awaitReady(ctx context.Context, volume string, id uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, creationLimit)
+	defer cancel()
+	for {
+		_, _, changed := m.Cluster().Changed()
+		v, s := m.lookup(volume, id)
+		switch {
+		case s == nil || s.Removed:
+			return api.Errorf(api.CodeConflict, "clusteradm snapshot list", "the snapshot or its volume was removed meanwhile")
+		case s.State == storage.SnapshotReady:
+			return nil
+		case s.State == storage.SnapshotLost:
+			return lostError(v, s)
+		case s.State == storage.SnapshotFailed:
+			return api.Errorf(api.CodeConflict, "repeat the command, or run clusteradm volume status "+v.Name,
+				"snapshot %s was not taken: %s", fullName(v, s), s.Why)
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			if err := m.cancelCreation(ctx, v, id); err != nil {
+				return api.Errorf(api.CodeTimeout, "clusteradm snapshot list "+v.Name,
+					"it is unknown whether snapshot %s was taken: %v", fullName(v, s), err)
+			}
+		}
+	}
+}
+
+// cancelCreation makes a snapshot fail unless its result has arrived. It works after ctx has ended.
+func (m manager) cancelCreation(ctx context.Context, v *storage.Volume, id uint64) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelLimit)
+	defer cancel()
+	_, err := m.endCreation(ctx, storage.SnapshotTaken{UUID: v.Config.UUID, ID: id,
+		Error: "the primary " + v.Config.Primary + " did not complete it in time"})
+	return err
+}

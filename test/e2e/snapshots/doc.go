@@ -1,0 +1,2 @@
+// Package snapshots tests snapshots, clones, backups and encryption on real clusters.
+package snapshots
