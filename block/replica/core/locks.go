@@ -27,6 +27,7 @@ type task struct {
 	pendingExtents int32    // extents that are not in the activity log yet
 	tries          uint8    // number of repairs so far for this read or write
 	stale          bool     // another task restored part of the range, so the comparison may be outdated
+	unequal        bool     // only some replicas may have applied a write to the range
 	unrepairable   bool     // a repair found no replica that can read some part of the range
 
 	sent, acks uint64 // bit sets of replicas

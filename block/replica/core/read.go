@@ -183,7 +183,7 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 // overwrite performs the write for restore. It calls ended when the store has finished, even if t
 // is dead by then.
 func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func(ok bool), ended func()) {
-	m.runTaskAction(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags | m.repairFlag(), Data: data}, t,
+	m.runTaskAction(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags | m.repairFlag(t), Data: data}, t,
 		func(m *Member, t *task, r Result) {
 			ended()
 			if r.Err != nil && !refused(r.Err) {

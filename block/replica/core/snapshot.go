@@ -124,9 +124,10 @@ func (m *Member) discardSnapshots() {
 }
 
 // repairFlag returns the flag for a write that replaces damage with the data of an in-sync replica.
-// Until the primary serves, that data may be a write that the local replica has never seen.
-func (m *Member) repairFlag() uint8 {
-	if m.format < FormatWithSnapshots || m.term == nil || m.term.phase < serving ||
+// Until the primary serves, and after a refused write, that data may include a write that the local
+// replica has never applied. Snapshots must not show such a write.
+func (m *Member) repairFlag(t *task) uint8 {
+	if m.format < FormatWithSnapshots || m.term == nil || m.term.phase < serving || t.unequal ||
 		mutation.Off(mutation.SnapshotSkipsDamage) {
 		return 0
 	}

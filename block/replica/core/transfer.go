@@ -57,7 +57,7 @@ func (m *Member) sendRanges(p *peer, t *task, holes, data []Range, then func(ok 
 		c.kind, c.data, c.off, c.end = kind, from.Data, r.Off, r.end()
 		c.answered, c.sent, c.then = true, p.bit, done
 		if t.kind == Verify {
-			c.flags = m.repairFlag()
+			c.flags = m.repairFlag(t)
 		}
 		m.assignLSN(c)
 		m.sendWrite(p, c)

@@ -346,6 +346,7 @@ func (m *Member) syncRange(p *peer, t *task, x Range, then func(differ int64, ok
 // replicas that could not be made equal, and whether the local replica was readable. It is not
 // called if the term has ended.
 func (m *Member) syncRangeOnAll(t *task, x Range, then func(unequal []*peer, readable bool)) {
+	t.unequal = true
 	m.localDigests(t, x, func(mine []digest, readable bool) {
 		var unequal []*peer
 		left := 1

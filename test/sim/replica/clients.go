@@ -29,7 +29,8 @@ type op struct {
 	call   time.Duration
 	era    int
 	done   bool
-	then   func(error) // callback of a Verify, for which no client waits
+	then   func(error) // callback of a Verify or Snap, for which no client waits
+	cut    *core.Cut   // result of a Snap
 }
 
 // history records what the clients observed, modeling each block as a register. A power loss on
@@ -212,7 +213,11 @@ func (c *cluster) submit(o *op, p *proc) {
 			if o.kind == core.Read {
 				o.others = c.inSyncWith(p)
 			}
-			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: o.off * block, Len: n, Flags: fl, Data: o.data}, p.now())
+			off := o.off * block
+			if o.kind == core.Snap {
+				off = int64(o.id)
+			}
+			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: off, Len: n, Flags: fl, Data: o.data}, p.now())
 			if o.id%4 > 0 { // the runner may also submit several operations before it pushes them
 				p.m.Push()
 			}
@@ -229,7 +234,7 @@ func (p *proc) status(a core.Answer) {
 	}
 	delete(p.ops, a.ID)
 	if o.then != nil && !o.done {
-		o.done = true
+		o.done, o.cut = true, a.Cut
 		c.hist.busy[o.client]--
 		o.then(a.Err)
 		return

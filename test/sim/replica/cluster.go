@@ -23,6 +23,8 @@ type cluster struct {
 	hist  history
 	stop  time.Duration // clients issue no operations after this time
 
+	snapshots []*snapshot // oldest first
+
 	rotten uint64          // number of corrupt values created so far
 	taken  map[uint64]bool // corrupt values that can no longer be distinguished from data
 }
@@ -42,18 +44,20 @@ type node struct {
 	slow   time.Duration // maximum extra disk latency
 	proc   *proc
 	procs  int
-	seen   uint64 // last Raft index delivered to its worker
-	erased bool   // its replica was removed and has not been replaced yet
+	undo   []*undoLog // its committed snapshots, and the ones that its process is taking
+	seen   uint64     // last Raft index delivered to its worker
+	erased bool       // its replica was removed and has not been replaced yet
 
-	lostPower time.Duration
-	unread    time.Duration           // when its disk last failed a read
-	marked    bool                    // its process died during a sync, or after one had failed
-	forgot    map[int64]time.Duration // when a failed flush lost a block's contents
-	image     *image                  // snapshot from an earlier time
-	back      bool                    // was rolled back to a snapshot and has not been in sync since
-	lacks     bool                    // lost data in a failed flush and has not been resynced since
-	joins     bool                    // a disk fault may have prevented evictions from the activity log
-	failed    bool                    // its disk has failed since its process started
+	lostPower  time.Duration
+	rolledBack time.Duration           // when it was last rolled back to its image
+	unread     time.Duration           // when its disk last failed a read
+	marked     bool                    // its process died during a sync, or after one had failed
+	forgot     map[int64]time.Duration // when a failed flush lost a block's contents
+	image      *image                  // snapshot from an earlier time
+	back       bool                    // was rolled back to a snapshot and has not been in sync since
+	lacks      bool                    // lost data in a failed flush and has not been resynced since
+	joins      bool                    // a disk fault may have prevented evictions from the activity log
+	failed     bool                    // its disk has failed since its process started
 }
 
 // io is an I/O request in flight in the kernel.
@@ -101,7 +105,7 @@ func (n *node) start() {
 	n.proc, n.failed = p, n.disk.dying != nil
 	o := core.Options{Node: n.name, Incarnation: p.inc, Boot: fmt.Sprintf("%s-boot%d", n.name, n.boots),
 		New: n.part.durable.Boot == "", ConfirmReads: c.o.Confirm, Extents: c.o.Active, Copied: c.o.Copied,
-		MaxExtents: c.o.MaxActive, IdleTime: 3 * time.Second, AgeEvery: time.Second}
+		MaxExtents: c.o.MaxActive, IdleTime: 3 * time.Second, AgeEvery: time.Second, Snapshots: c.o.Snapshots}
 	if c.o.Stops {
 		o.ShortLog = 8
 	} else {
@@ -149,6 +153,7 @@ func (n *node) kill() {
 		c.dropUnflushed(n) // the kernel has reported the failure to the dead process
 	}
 	n.disk.adopt()
+	n.dropSnapshots(func(u *undoLog) bool { return !u.committed })
 	if len(p.persists) > 0 {
 		n.part.torn(p.persists[0].Persist, c.r)
 	}
@@ -303,6 +308,7 @@ func (p *proc) act(a core.Action) {
 			f(i, a.Off/block+i)
 		}
 	}
+	repairs := p.repairsItself(&a)
 	write := func(i, b int64) {
 		c.check("writes stay inside the backing store", (b+1)*block <= n.disk.size,
 			"%s writes block %d of a store of %d bytes", p.inc, b, n.disk.size)
@@ -319,6 +325,9 @@ func (p *proc) act(a core.Action) {
 		c.maybeCutPowerAfterRepair(n, b, v)
 		if b == c.o.Watch {
 			c.logf("%s writes %d to block %d, which held %d", p.inc, v, b, n.disk.now[b])
+		}
+		if a.Flags&core.Repair == 0 {
+			n.preserve(b, repairs && n.disk.was[b] == v)
 		}
 		n.disk.write(b, v, c.now)
 	}
@@ -384,6 +393,10 @@ func (p *proc) act(a core.Action) {
 		}
 	case core.Holes:
 		f.land = func() { res.Holes = n.disk.holes(a.Off, a.Len) }
+	case core.Snap:
+		f.land = func() { res.Err = n.cutSnapshot(uint64(a.Off)) }
+	case core.DiscardSnaps:
+		f.land = n.discardSnapshots
 	case core.Grow:
 		f.land = func() { n.disk.size = max(n.disk.size, a.Len) }
 	default:

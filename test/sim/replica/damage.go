@@ -185,13 +185,15 @@ const flood = 1000
 type image struct {
 	disk *disk
 	part metaFile
+	undo []*undoLog
 }
 
 // takeSnapshot takes a snapshot of a running node.
 func (n *node) takeSnapshot() {
 	if !n.erased {
 		n.c.logf("a disk snapshot of %s is taken", n.name)
-		n.image = &image{n.disk.clone(), metaFile{cloneDurable(n.part.durable), slices.Clone(n.part.tail)}}
+		n.image = &image{n.disk.clone(), metaFile{cloneDurable(n.part.durable), slices.Clone(n.part.tail)},
+			n.copySnapshots()}
 	}
 }
 
@@ -215,6 +217,7 @@ func (c *cluster) rollBackDisk(n *node, for_ time.Duration) {
 	n.powerOff()
 	c.logf("%s is rolled back to its snapshot", n.name)
 	n.back = true
+	n.rollBackSnapshots()
 	n.disk, n.part, n.image = n.image.disk, n.image.part, nil
 	n.disk.powerLost(c.r)
 	n.part.powerLost(c.r)

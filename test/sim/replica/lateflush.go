@@ -173,7 +173,8 @@ func (p *proc) flushError(a *core.Action) error {
 			})
 		}
 	}
-	if a.Kind == core.Read || a.Kind == core.Sum || a.Kind == core.Grow || a.Kind == core.Holes {
+	if a.Kind == core.Read || a.Kind == core.Sum || a.Kind == core.Grow || a.Kind == core.Holes ||
+		a.Kind == core.Snap || a.Kind == core.DiscardSnaps {
 		return nil
 	}
 	return p.lossy

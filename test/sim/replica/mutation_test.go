@@ -9,12 +9,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// mutations lists the rules of SAFETY §1, each of which is disabled in turn. from is the first seed
-// that detects the rule's absence. Without it the search would take minutes.
+// mutations lists the rules of SAFETY §1 and §9, each of which is disabled in turn. from is the first
+// seed that detects the rule's absence. Without it the search would take minutes.
 var mutations = []struct {
 	off  mutation.Rule
 	from int
 	with string // SIM_WITH
+	// snapshots is set if the runs take snapshots, whose flushes would hide the absence of other rules.
+	snapshots bool
 }{
 	{off: mutation.ReplicaDropsFirst},
 	{off: mutation.ReplicaSeedsMaps, from: 7},
@@ -50,6 +52,10 @@ var mutations = []struct {
 	{off: mutation.ReplicaMarksSyncs, from: 83, with: "late"},
 	{off: mutation.ReplicaStaysSuspect, from: 11, with: "stops"},
 	{off: mutation.ReplicaDropsInOrder, from: 1713, with: "stops"},
+	{off: mutation.SnapshotIsOrdered, snapshots: true},
+	{off: mutation.SnapshotOnlyInSync, snapshots: true},
+	{off: mutation.SnapshotNeedsOwnData, snapshots: true},
+	{off: mutation.SnapshotSkipsDamage, snapshots: true},
 }
 
 // TestMutations disables each rule in turn and checks that the simulation then fails. Rules can be
@@ -59,6 +65,9 @@ func TestMutations(t *testing.T) {
 	ms := make([]testproc.Mutation, len(mutations))
 	for i, m := range mutations {
 		ms[i] = testproc.Mutation{Rules: string(m.off), Env: []string{fmt.Sprint("SIM_FROM=", m.from)}}
+		if !m.snapshots {
+			ms[i].Env = append(ms[i].Env, "SIM_SNAPSHOTS=0")
+		}
 		if m.with != "" {
 			ms[i].Env = append(ms[i].Env, "SIM_WITH="+m.with)
 		}

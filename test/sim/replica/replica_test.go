@@ -69,6 +69,13 @@ func TestCleanStops(t *testing.T) {
 	})
 }
 
+// TestRefusedWriteStaysOutOfSnapshots runs seeds in which the primary refuses a partial write, and
+// then fetches the block from a replica that has applied that write.
+func TestRefusedWriteStaysOutOfSnapshots(t *testing.T) {
+	runs(t, 154, 1, Shape)
+	runs(t, 192, 1, Shape)
+}
+
 func runs(t *testing.T, from, n int, shape func(uint64) Options) {
 	t.Helper()
 	var mu sync.Mutex

@@ -41,6 +41,7 @@ type Options struct {
 	Late        bool          // flushes hang, then fail and lose their data
 	Rejoin      bool          // a disk is rolled back right after another replica has rejoined
 	Stops       bool          // workers shut down cleanly
+	Snapshots   bool          // snapshots of the volume are taken
 	Breaks      float64       // probability of interrupting a resync, per range compared
 	Format      uint32        // the active cluster format
 	Loud        bool
@@ -59,7 +60,7 @@ type Result struct {
 }
 
 // Shape returns the options for a seed. SIM_WITH=adopt adds a fault whose safety rule is not yet
-// complete.
+// complete, and SIM_SNAPSHOTS=0 turns snapshots off.
 func Shape(seed uint64) Options {
 	o := Options{Seed: seed, Nodes: 3, Confirm: seed%2 == 0, Pauses: seed%4 == 0, Power: seed%3 != 0, LostAnswers: 0.1,
 		Mean: 0.1, Think: 150 * time.Millisecond, Faults: 12 * time.Second}
@@ -87,6 +88,7 @@ func Shape(seed uint64) Options {
 	}
 	o.Old = r.IntN(4) == 0
 	o.Format = core.FormatWithHoles - uint32(r.IntN(4)/3)
+	o.Snapshots = o.Format >= core.FormatWithSnapshots && os.Getenv("SIM_SNAPSHOTS") != "0"
 	o.Adopt = os.Getenv("SIM_WITH") == "adopt"
 	if os.Getenv("SIM_WITH") == "forced" {
 		o.force()
@@ -144,6 +146,9 @@ func Run(o Options) Result {
 	}
 	c.compareLoop()
 	c.faults()
+	if o.Snapshots {
+		c.snapshotLoop()
+	}
 	if o.Rejoin {
 		c.oldDisks()
 	}
@@ -175,6 +180,7 @@ func Run(o Options) Result {
 	if c.broken == "" {
 		c.checkAllAnswered(c.now)
 		c.checkEqual()
+		c.checkSnapshots()
 	}
 	if c.broken == "" {
 		c.linearizable()
@@ -350,7 +356,7 @@ func (c *cluster) replace(n *node) {
 		n.erased = true
 		c.after(c.between(10*time.Millisecond, time.Second), func() {
 			n.erased, n.disk, n.part = false, newDisk(c.log.rec.Size, &c.o), metaFile{}
-			n.image = nil
+			n.image, n.undo = nil, nil
 			c.log.operator(func(r *core.Config) {
 				r.Others = append(r.Others, core.Other{Node: n.name, State: core.NewCopy, Since: r.Epoch + 1})
 			})
