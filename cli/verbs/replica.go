@@ -283,17 +283,24 @@ func (a *app) replicaCmd() *cobra.Command {
 	add.Long = `Add a replica to a volume, on NODE or on the storage node with the most free
 space. The volume stays available. "volume status" shows when the new replica is
 in sync.`
+	var discardSnapshots bool
 	remove := a.verb("remove NAME NODE", "Remove the replica of a volume from a node",
 		func(ctx context.Context, args []string) error {
 			if err := a.confirm(ctx, "erase the replica of volume "+args[0]+" on "+args[1]); err != nil {
 				return err
 			}
-			d, err := a.delete(ctx, volumePath(args[0], "replicas", args[1]))
+			path := volumePath(args[0], "replicas", args[1])
+			if discardSnapshots {
+				path += "?discard_snapshots=1"
+			}
+			d, err := a.delete(ctx, path)
 			if err != nil {
 				return err
 			}
 			return a.printDone(d, "the replica on "+args[1]+" is removed")
 		})
+	remove.Flags().BoolVar(&discardSnapshots, "discard-snapshots", false,
+		"remove the replica even if no other replica has some of its snapshots")
 	replace := a.verb("replace NAME OLD [NEW]", "Move a replica to another node",
 		func(ctx context.Context, args []string) error {
 			q := api.ReplicaAdd{Replaces: args[1]}

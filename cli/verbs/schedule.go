@@ -42,6 +42,8 @@ func jobSummary(s api.Schedule) string {
 		return join(names)
 	}
 	switch {
+	case s.Snapshot != nil:
+		return snapshotJobSummary(s.Snapshot)
 	case s.Scrub != nil:
 		text := fmt.Sprintf("%s, %d at a time", listOr(s.Scrub.Volumes, "all volumes"), s.Scrub.Parallel)
 		if s.Scrub.Rate > 0 {

@@ -231,3 +231,10 @@ func snapshotQuotaCell(u api.SnapshotUsage) string {
 	}
 	return size.Format(u.Quota)
 }
+
+func volumeSnapshotsCell(v api.Volume) string {
+	if v.Snapshots == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%d, using %s, quota %s", v.Snapshots.Count, size.Format(v.Snapshots.Used), snapshotQuotaCell(*v.Snapshots))
+}

@@ -45,6 +45,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 		},
 	}
 	var more []col[api.Volume]
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Snapshots != nil }) {
+		more = append(more, col[api.Volume]{head: "SNAPSHOTS", wide: true, cell: volumeSnapshotsCell})
+	}
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Tenant != "" }) {
 		more = append(more, col[api.Volume]{head: "TENANT", cell: func(v api.Volume) string { return dash(v.Tenant) }})
 	}

@@ -32,6 +32,11 @@ fails, or leaves damaged or differing blocks.`
 			if err != nil {
 				return "", err
 			}
+			if v.Rollback != nil {
+				if _, err := a.followRollback(ctx, *v.Rollback); err != nil {
+					return "", err
+				}
+			}
 			checked := ""
 			for _, kind := range []checkKind{scrubOf, comparisonOf} {
 				if s := kind(&v); s != nil && s.State == "running" {

@@ -80,6 +80,7 @@ func (clusterMetrics) Describe(ch chan<- *prometheus.Desc) {
 		descDiskFree, descDiskProvisioned, descHealth, descVoters, descVotersOnline, descVotesNeeded, descTolerated,
 		descNodeState, descVolumeHealth, descVolumeSize, descReplicas, descReplicasSync, descFencePending, descCredentialEnd,
 		descProblems, descAcknowledged,
+		descSnapshots, descSnapshotUsed, descSnapshotQuota, descSnapshotTime, descSnapshotHold, descRollback,
 	} {
 		ch <- d
 	}
@@ -117,6 +118,7 @@ func (c clusterMetrics) Collect(ch chan<- prometheus.Metric) {
 			}))
 		} else if !settling {
 			g.status(&s, m.d.clock.Wall())
+			g.snapshots(m, s.Volumes, m.d.clock.Wall())
 			for _, x := range m.access.RenewableCredentials() {
 				g.send(descCredentialEnd, float64(x.Expires.Unix()), x.ID, string(x.Kind), x.Name)
 			}

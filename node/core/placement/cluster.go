@@ -76,7 +76,7 @@ func NewCluster(p *status.View) *Cluster {
 // replica cannot need more than is in use on the disk of its primary.
 func (c *Cluster) need(v *storage.Volume) int64 {
 	if disk := c.view.Leases[v.Config.Primary].Room.Volumes; disk.Size > 0 {
-		return min(v.Config.Size, disk.Size-disk.Free)
+		return min(v.Config.Size+c.view.SnapshotReport(v, v.Config.Primary).Used, disk.Size-disk.Free)
 	}
 	return v.Config.Size
 }
@@ -232,7 +232,7 @@ func (c *Cluster) replacement(v *storage.Volume, from string) api.Move {
 		case from == v.Config.Primary && reachableNextPrimary(v, c.nodes, c.logins) == "":
 			return blocked(m, "every other node with an in-sync replica is down or drained")
 		}
-		return m
+		return c.awaitSnapshots(v, m)
 	}
 	if p := c.resync(v, m.To); p.Syncing {
 		m.Copied = max(0, m.Size-p.Dirty)

@@ -204,6 +204,7 @@ type Planner struct {
 	since  map[string]env.Boot // when that epoch was first seen, by volume
 	quiet  env.Boot            // time of the last change to any volume or node
 	online string
+	pins   storage.Pins // as of the current call of Next
 
 	// Targets holds the iSCSI targets. The caller sets it before each call of Next.
 	Targets map[string]*storage.Target
@@ -231,7 +232,7 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []St
 	if online != t.online {
 		t.online, t.quiet = online, now
 	}
-	t.Waits = false
+	t.Waits, t.pins = false, (&storage.State{Volumes: vols}).Pins()
 	manual := sync.OnceValue(func() Logins { return LoginsOf(t.Targets, spots) })
 	for _, id := range slices.Sorted(maps.Keys(vols)) {
 		v := vols[id]
@@ -280,6 +281,9 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 			continue
 		}
 		if old != c.Primary {
+			if len(unmovedSnapshots(v, t.pins, old)) > 0 {
+				continue
+			}
 			request := fmt.Sprintf("replaced/%s/%d", old, c.Epoch)
 			return storage.ReplicaRemove{Request: request, UUID: c.UUID, Node: old}.IfUnchanged(v, t.Format)
 		}

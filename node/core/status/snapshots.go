@@ -1,6 +1,7 @@
 package status
 
 import (
+	"fmt"
 	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -11,6 +12,30 @@ import (
 // SnapshotID returns the form that a snapshot's ID has in the API. It is a string, because
 // JavaScript cannot represent such large integers.
 func SnapshotID(id uint64) string { return strconv.FormatUint(id, 10) }
+
+// SnapshotsWhere returns the matching snapshots of v, oldest first. It leaves out sync snapshots,
+// which have no value for users.
+func SnapshotsWhere(v *storage.Volume, match func(*storage.Snapshot) bool) (out []*storage.Snapshot) {
+	for i := range v.Snapshots {
+		if s := &v.Snapshots[i]; s.Purpose != storage.ForSync && match(s) {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// SnapshotNames describes one or more snapshots in a message, as in "snapshot a and 2 more".
+func SnapshotNames(list []*storage.Snapshot) string {
+	if len(list) == 1 {
+		return "snapshot " + list[0].Name
+	}
+	return fmt.Sprintf("snapshot %s and %d more", list[0].Name, len(list)-1)
+}
+
+// DiscardSnapshotsCommand returns the command that removes a replica even if snapshots are lost with it.
+func DiscardSnapshotsCommand(v *storage.Volume, node string) string {
+	return "clusteradm volume replica remove " + v.Name + " " + node + " --discard-snapshots"
+}
 
 // SnapshotReport returns what a node with a lease reports about its snapshots of v, or the zero value.
 func (p *View) SnapshotReport(v *storage.Volume, node string) ipc.SnapshotReport {
@@ -25,11 +50,7 @@ func (p *View) SnapshotReport(v *storage.Volume, node string) ipc.SnapshotReport
 // SnapshotUsage returns the number and the disk space of the snapshots of v.
 func (p *View) SnapshotUsage(v *storage.Volume) api.SnapshotUsage {
 	u := api.SnapshotUsage{Volume: v.Name, Quota: v.SnapshotLimit(), Default: v.SnapshotQuota == 0}
-	for i := range v.Snapshots {
-		if v.Snapshots[i].Usable() {
-			u.Count++
-		}
-	}
+	u.Count = len(SnapshotsWhere(v, (*storage.Snapshot).Usable))
 	for _, node := range v.Config.Members() {
 		u.Used = max(u.Used, p.SnapshotReport(v, node).Used)
 	}
@@ -69,5 +90,39 @@ func fillSnapshots(p *View, v *storage.Volume, a *api.Volume) {
 	if len(v.Snapshots) > 0 {
 		a.Snapshots = new(p.SnapshotUsage(v))
 	}
-	a.Rollback = p.RollbackOf(v)
+	if a.Rollback = p.RollbackOf(v); a.Rollback != nil && (a.Health == api.HealthOK || a.Health == api.HealthDegraded) {
+		x := snapshotRollbackProblem(v, a.Rollback)
+		a.Health, a.Cause, a.Command = api.HealthFaulted, x.Cause, x.Command
+	}
+}
+
+func snapshotRollbackProblem(v *storage.Volume, r *api.VolumeRollback) api.Problem {
+	rollback := "clusteradm snapshot rollback " + v.Name
+	x := api.Problem{Code: api.ProblemVolumeRollbackStuck, Severity: api.HealthFaulted,
+		What:  "volume " + v.Name + " is not available to hosts",
+		Cause: "its rollback to snapshot " + r.Snapshot + " is stuck: " + r.Why, Command: rollback + " --resume"}
+	abort := ", or keep the present contents with " + rollback + " --abort"
+	switch {
+	case r.Why == "":
+		x.Code, x.Severity = api.ProblemVolumeRollingBack, api.HealthDegraded
+		x.Cause, x.Action = "it is being rolled back to snapshot "+r.Snapshot, "wait for the rollback to finish"
+	case !v.Snapshot(v.Rollback.To).Usable():
+		x.Action, x.Command = "roll back to another snapshot"+abort, "clusteradm snapshot list "+v.Name
+	case r.Paused:
+		x.Action = "resume the rollback if no host has used the volume since" + abort
+	default:
+		x.Action = "fix the cause so that the rollback continues, roll back to another snapshot" + abort
+	}
+	return x
+}
+
+// addSnapshotRollback adds the problem of a volume that is being rolled back. It returns the volume
+// with the health of its replicas, so that the rollback does not hide their problems.
+func (out *problems) addSnapshotRollback(p View, a *api.Volume) api.Volume {
+	v := *p.Storage.Volumes[a.UUID]
+	if x := snapshotRollbackProblem(&v, a.Rollback); !p.Stale {
+		out.add(x.Code, v.Name, x)
+	}
+	v.Rollback = nil
+	return volumeOf(p, &v, p.Storage.LUNsOf(a.UUID))
 }

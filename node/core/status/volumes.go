@@ -190,6 +190,9 @@ func Checksums(c *integrity.Stats) *api.Checksums {
 // has the form "volume NAME ... is STATE", by which the CLI of release 0.2.0 merges problems.
 func volumeProblems(p View, s *api.Status) (out problems) {
 	for _, v := range s.Volumes {
+		if v.Rollback != nil {
+			v = out.addSnapshotRollback(p, &v)
+		}
 		is := "volume " + v.Name
 		if len(v.LUNs) > 0 {
 			is += " (" + strings.Join(v.LUNs, ", ") + ")"

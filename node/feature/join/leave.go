@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 )
 
 // leaveRequest is the request that a leaving node sends to the leader.
@@ -171,6 +172,12 @@ func checkLeave(ms *members.State, st *storage.State, drained map[string]time.Ti
 		}
 		return api.Errorf(api.CodeRefused, next, "%s has the only in-sync replica of %s, so leaving would lose data",
 			node, names(only))
+	}
+	pins := st.Pins()
+	for _, v := range shared {
+		if err := placement.RefuseLastSnapshotCopy(v, pins, node); err != nil {
+			return err
+		}
 	}
 	if !force {
 		if err := keyring.RefuseLastSigner(ms, node); err != nil {

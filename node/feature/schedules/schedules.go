@@ -56,8 +56,9 @@ func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
 func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups) feature.Feature {
 	saves := &saveJob{Base: deps.Base, encode: backups.Encode}
 	s := newScheduler(deps.Base, map[string]job{
-		api.JobScrub: &scrubJob{Base: deps.Base, scrubber: admin},
-		api.JobSave:  saves,
+		api.JobSnapshot: snapshotJob{&deps},
+		api.JobScrub:    &scrubJob{Base: deps.Base, scrubber: admin},
+		api.JobSave:     saves,
 	})
 	s.view = deps.View
 	return feature.Feature{

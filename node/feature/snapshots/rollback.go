@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -102,6 +104,23 @@ func (m manager) awaitReports(ctx context.Context) {
 	}
 }
 
+// aborted holds the undo snapshot of the last aborted rollback, by volume UUID. Without it, a client
+// that waits for a rollback could not distinguish an abort from success.
+var aborted = setting.Key[map[string]uint64]{Name: "aborted-rollbacks", Purpose: "snapshots"}
+
+func (m manager) recordAbort(ctx context.Context, v *storage.Volume) error {
+	volumes := m.state().Volumes
+	_, err := aborted.Update(ctx, m.Host, func(all *map[string]uint64) error {
+		if *all == nil {
+			*all = map[string]uint64{}
+		}
+		maps.DeleteFunc(*all, func(id string, _ uint64) bool { return volumes[id] == nil })
+		(*all)[v.Config.UUID] = v.Rollback.Undo
+		return nil
+	})
+	return err
+}
+
 func (m manager) abortRollback(r *http.Request) (any, error) {
 	v, err := findVolume(m.state(), principalOf(r), r.PathValue("name"))
 	if err != nil {
@@ -109,6 +128,9 @@ func (m manager) abortRollback(r *http.Request) (any, error) {
 	}
 	if v.Rollback == nil {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm task list", "volume %s is not being rolled back", v.Name)
+	}
+	if err := m.recordAbort(r.Context(), v); err != nil {
+		return nil, err
 	}
 	res, err := m.Apply(r.Context(), storage.RollbackEnd{UUID: v.Config.UUID, Undo: v.Rollback.Undo})
 	if err != nil {

@@ -123,7 +123,8 @@ func rollbackWarnings(p *status.View, v *storage.Volume, plan *api.SnapshotRollb
 		out = append(out, "the snapshot also covers "+strings.Join(others, ", ")+"; roll back each volume separately")
 	}
 	if plan.Snapshot.Size < v.Config.Size {
-		out = append(out, "the volume has grown since the snapshot, and keeps its size of "+status.Bytes(v.Config.Size))
+		out = append(out, "the volume has grown since the snapshot, and keeps its size of "+status.Bytes(v.Config.Size)+
+			"; the added part is zeroed")
 	}
 	if r := p.RollbackOf(v); r != nil {
 		out = append(out, "this replaces the unfinished rollback to snapshot "+r.Snapshot)

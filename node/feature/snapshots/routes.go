@@ -61,6 +61,9 @@ func (m manager) list(r *http.Request) (any, error) {
 		return nil, err
 	}
 	items, d := []api.Snapshot{}, newDescriber(&p, who)
+	if d.aborted, err = aborted.Get(m.Host); err != nil {
+		return nil, err
+	}
 	for _, v := range volumes {
 		for i := range v.Snapshots {
 			if s := &v.Snapshots[i]; who.Sees(v.Owner) && s.Listed() && selector.Matches(s.Labels) {
@@ -77,7 +80,9 @@ func (m manager) show(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newDescriber(&p, who).describe(v, s), nil
+	d := newDescriber(&p, who)
+	d.aborted, err = aborted.Get(m.Host)
+	return d.describe(v, s), err
 }
 
 func (m manager) create(r *http.Request) (any, error) {

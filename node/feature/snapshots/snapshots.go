@@ -3,8 +3,11 @@
 package snapshots
 
 import (
+	"context"
+
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -14,9 +17,14 @@ type manager struct{ *feature.Deps }
 
 // New returns the feature.
 func New(deps feature.Deps) feature.Feature {
-	m := manager{&deps}
+	m, planner := manager{&deps}, &upkeep{}
 	return feature.Feature{
-		Routes: m.routes,
+		Routes:   m.routes,
+		Problems: problems,
+		Tasks:    tasks,
+		LeaderTasks: []leader.Task{
+			deps.InfrequentTask("maintain snapshots", func(ctx context.Context) { m.maintain(ctx, planner) }),
+		},
 		WorkerRequests: map[string]feature.WorkerHandler{
 			ipc.SnapshotTaken:  workerHandler(m.recordTaken),
 			ipc.SnapshotCopies: workerHandler(m.recordCopies),

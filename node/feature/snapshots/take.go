@@ -189,7 +189,11 @@ func (m manager) awaitReady(ctx context.Context, volume string, id uint64) error
 func (m manager) cancelCreation(ctx context.Context, v *storage.Volume, id uint64) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelLimit)
 	defer cancel()
-	_, err := m.endCreation(ctx, storage.SnapshotTaken{UUID: v.Config.UUID, ID: id,
-		Error: "the primary " + v.Config.Primary + " did not complete it in time"})
+	_, err := m.endCreation(ctx, cancellation(v, id))
 	return err
+}
+
+func cancellation(v *storage.Volume, id uint64) storage.SnapshotTaken {
+	return storage.SnapshotTaken{UUID: v.Config.UUID, ID: id,
+		Error: "the primary " + v.Config.Primary + " did not complete it in time"}
 }

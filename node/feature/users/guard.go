@@ -204,7 +204,10 @@ func (u *Users) confirmation(r *http.Request, route api.Route) (string, error) {
 		return "", nil
 	case route.Method == http.MethodDelete && route.Path == api.PathLUNs+"/{iqn}/{n}" && len(params) == 2:
 		return u.volumeOfLUN(params[0], params[1])
-	case route.Method == http.MethodDelete, route.Path == api.PathManagedFilesystems+"/{name}/retire":
+	case route.Path == api.PathSnapshots+"/{volume}/{name}" && len(params) == 2:
+		return params[1], nil
+	case route.Method == http.MethodDelete, route.Path == api.PathManagedFilesystems+"/{name}/retire",
+		route.Path == api.PathSnapshots+"/{volume}/{name}/rollback":
 		if len(params) > 0 && params[0] != "" {
 			return params[0], nil
 		}

@@ -35,6 +35,9 @@ func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []plac
 	if err := m.guardLastData(r, v, node); err != nil {
 		return nil, err
 	}
+	if err := m.guardSnapshots(r, v, node); err != nil {
+		return nil, err
+	}
 	if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Node == node && s.Online }) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
 			"node %s is not online, and no other storage node can take its replica of volume %s", node, v.Name)

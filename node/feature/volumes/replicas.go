@@ -302,6 +302,9 @@ func (m *Admin) replicaRemove(r *http.Request) (any, error) {
 	if err := m.guardLastData(r, &v, r.PathValue("node")); err != nil {
 		return nil, err
 	}
+	if err := m.guardSnapshots(r, &v, r.PathValue("node")); err != nil {
+		return nil, err
+	}
 	if err := m.refuseAwaited(r.Context(), &v, r.PathValue("node")); err != nil {
 		return nil, err
 	}

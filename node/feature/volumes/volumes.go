@@ -211,6 +211,9 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := refuseTenantSnapshots(who, &v); err != nil {
+		return nil, err
+	}
 	id := v.Config.UUID
 	cmd := storage.VolumeRemove{UUID: id}
 	if !now {

@@ -1,0 +1,54 @@
+package verbs
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+func (a *app) scheduleAddSnapshotCmd() *cobra.Command {
+	var p api.SnapshotJob
+	c := a.scheduleAddJobCmd(api.JobSnapshot, "Take snapshots regularly",
+		`Take snapshots of all volumes, or of those chosen with --volume or --selector.
+Each snapshot is named after the schedule and the time in UTC. After a successful
+snapshot, the schedule removes its own snapshots of that volume that none of the
+--keep flags covers. Removing the schedule keeps its snapshots.`,
+		func(c *cobra.Command) (api.ScheduleJob, error) {
+			switch {
+			case emptyName(c, "volume", p.Volumes), emptyName(c, "selector", []string{p.Selector}):
+				return api.ScheduleJob{}, flagUsage(c, "--volume and --selector must not be empty")
+			case p.Keep < 1:
+				return api.ScheduleJob{}, flagUsage(c, "--keep must be at least 1")
+			}
+			return api.ScheduleJob{Snapshot: &p}, nil
+		})
+	c.Example = "  clusteradm schedule add snapshot hourly --when hourly --keep 24 --keep-daily 7"
+	f := c.Flags()
+	f.StringSliceVar(&p.Volumes, "volume", nil, "take snapshots of this volume; can be repeated (default: all volumes)")
+	f.StringVar(&p.Selector, "selector", "", "take snapshots of the volumes whose labels match these `TERMS`")
+	f.BoolVar(&p.Together, "together", false, "take the snapshots of all volumes at the same point")
+	f.IntVar(&p.Keep, "keep", 24, "number of most recent snapshots to keep")
+	f.IntVar(&p.KeepDaily, "keep-daily", 0, "also keep the last snapshot of this many days")
+	f.IntVar(&p.KeepWeekly, "keep-weekly", 0, "also keep the last snapshot of this many weeks")
+	f.IntVar(&p.KeepMonthly, "keep-monthly", 0, "also keep the last snapshot of this many months")
+	onlyOnce(c, "selector", "keep", "keep-daily", "keep-weekly", "keep-monthly")
+	return c
+}
+
+func snapshotJobSummary(p *api.SnapshotJob) string {
+	text := cmp.Or(strings.Join(p.Volumes, ","), suffix("volumes with ", p.Selector), "all volumes")
+	if p.Together {
+		text += " together"
+	}
+	text += fmt.Sprintf(", newest %d", p.Keep)
+	for i, n := range []int{p.KeepDaily, p.KeepWeekly, p.KeepMonthly} {
+		if n > 0 {
+			text += fmt.Sprintf(", %d %s", n, []string{"daily", "weekly", "monthly"}[i])
+		}
+	}
+	return text
+}

@@ -1,0 +1,45 @@
+package schedules
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+func TestRetentionOverMonths(t *testing.T) {
+	zone := time.FixedZone("east", 9*3600)
+	p := api.SnapshotJob{Keep: 2, KeepDaily: 3, KeepWeekly: 3, KeepMonthly: 3}
+	v := &storage.Volume{Snapshots: []storage.Snapshot{
+		{ID: 1, Name: "manual", State: storage.SnapshotReady, Purpose: storage.ForUser, By: "hourly"},
+		{ID: 2, Name: "other", State: storage.SnapshotReady, Purpose: storage.ForSchedule, By: "other"},
+	}}
+	end := time.Date(2027, 1, 14, 5, 0, 0, 0, zone) // a Thursday
+	for now := end.AddDate(0, -4, 0); !now.After(end); now = now.Add(time.Hour) {
+		v.Snapshots = append(v.Snapshots, storage.Snapshot{ID: uint64(now.Unix()), Name: now.Format("01-02 15"),
+			Created: now.UTC(), State: storage.SnapshotReady, Purpose: storage.ForSchedule, By: "hourly"})
+		expired := expiredSnapshots(v, "hourly", p, zone)
+		v.Snapshots = slices.DeleteFunc(v.Snapshots, func(s storage.Snapshot) bool { return slices.Contains(expired, s.ID) })
+	}
+	var got []string
+	for _, s := range v.Snapshots {
+		got = append(got, s.Name)
+	}
+	want := []string{"manual", "other", "11-30 23", "12-31 23", "01-03 23", "01-10 23", "01-12 23", "01-13 23", "01-14 04", "01-14 05"}
+	if !slices.Equal(got, want) {
+		t.Fatalf("kept %q, want %q", got, want)
+	}
+}
+
+func TestLostSnapshotsDisplaceNothing(t *testing.T) {
+	const ready, lost = storage.SnapshotReady, storage.SnapshotLost
+	v := &storage.Volume{}
+	for id, state := range []storage.SnapshotState{ready, ready, lost, lost, ready} {
+		v.Snapshots = append(v.Snapshots, storage.Snapshot{ID: uint64(id), State: state, Purpose: storage.ForSchedule, By: "s"})
+	}
+	if got := expiredSnapshots(v, "s", api.SnapshotJob{Keep: 2}, time.UTC); !slices.Equal(got, []uint64{0, 2}) {
+		t.Fatalf("expired %v", got)
+	}
+}

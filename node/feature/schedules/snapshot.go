@@ -1,0 +1,258 @@
+package schedules
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
+)
+
+const (
+	defaultKeptSnapshots = 24
+	// maxKeptSnapshots leaves room below storage.MaxSnapshots for a new snapshot and for rollbacks.
+	maxKeptSnapshots  = storage.MaxSnapshots - 6
+	parallelSnapshots = 4
+)
+
+// snapshotJob takes snapshots and removes those that have expired. Its parameters are an
+// api.SnapshotJob with the UUIDs of the volumes.
+type snapshotJob struct{ *feature.Deps }
+
+func (snapshotJob) role() api.Role { return api.RoleOperator }
+
+func (snapshotJob) requested(q api.ScheduleJob) bool { return q.Snapshot != nil }
+
+func (j snapshotJob) storage() (s *storage.State) {
+	j.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
+	return s
+}
+
+func checkSnapshotJob(p api.SnapshotJob) error {
+	counts := []int{p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly}
+	switch {
+	case slices.Min(counts) < 0 || slices.Max(counts) > maxKeptSnapshots ||
+		p.Keep+p.KeepDaily+p.KeepWeekly+p.KeepMonthly > maxKeptSnapshots:
+		return usage("invalid numbers of snapshots to keep: must not be negative, and at most %d in total", maxKeptSnapshots)
+	case len(p.Volumes) > 0 && p.Selector != "":
+		return usage("a schedule selects its volumes either by name or by a selector")
+	case len(p.Volumes) > maxChosen:
+		return usage("too many volumes: %d, but a schedule can name at most %d; use a selector", len(p.Volumes), maxChosen)
+	}
+	return nil
+}
+
+func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, error) {
+	p, s := *q.Snapshot, j.storage()
+	p.Keep = cmp.Or(p.Keep, defaultKeptSnapshots)
+	if err := checkSnapshotJob(p); err != nil {
+		return nil, "", err
+	}
+	p.Volumes = nil
+	for _, name := range q.Snapshot.Volumes {
+		v := s.FindVolume(name)
+		if v == nil {
+			return nil, "", status.VolumeNotFound(name)
+		}
+		if neverHasSnapshots(v) {
+			return nil, "", usage("volume %s cannot have snapshots: %s", v.Name, cannotSnapshot(v))
+		}
+		p.Volumes = append(p.Volumes, v.Config.UUID)
+	}
+	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
+	switch ids, err := snapshotVolumes(s, p); {
+	case err != nil:
+		return nil, "", err
+	case p.Together && len(ids) > storage.MaxSnapshotGroup:
+		return nil, "", usage("one snapshot can cover at most %d volumes, not %d", storage.MaxSnapshotGroup, len(ids))
+	case len(ids) == 0:
+		return p, "the schedule covers no volume yet", nil
+	}
+	return p, "", nil
+}
+
+func neverHasSnapshots(v *storage.Volume) bool {
+	return v.Reaches() || v.Origin != nil && v.Origin.ReadOnly
+}
+
+// cannotSnapshot returns why a run skips v, which may be nil, or "".
+func cannotSnapshot(v *storage.Volume) string {
+	switch {
+	case v == nil:
+		return "the volume was deleted"
+	case v.State != storage.Ready:
+		return "the volume is " + string(v.State)
+	case v.Reaches():
+		return "the volume is on a shared logical volume"
+	case v.Origin != nil:
+		return "the volume reads from a snapshot of another volume"
+	case v.Withheld():
+		return "the volume's contents are being replaced"
+	}
+	return ""
+}
+
+// snapshotVolumes returns the sorted UUIDs of the volumes that a run covers.
+func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err error) {
+	if len(p.Volumes) > 0 {
+		return p.Volumes, nil
+	}
+	var selector api.Selector
+	if p.Selector != "" {
+		if selector, err = api.ParseSelector(p.Selector); err != nil {
+			return nil, err
+		}
+	}
+	for id, v := range s.Volumes {
+		if selector.Matches(v.Labels) && (p.Selector != "" || !neverHasSnapshots(v)) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids, nil
+}
+
+func (j snapshotJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
+	var p api.SnapshotJob
+	err := json.Unmarshal(params, &p)
+	s := j.storage()
+	for i, id := range p.Volumes {
+		p.Volumes[i] = nameOf(s, id)
+	}
+	slices.Sort(p.Volumes)
+	return api.ScheduleJob{Snapshot: &p}, err
+}
+
+// snapshotRun is one leader's attempt at a run. It needs no checkpoint, because the snapshots carry
+// the ID of the run. A new leader goes through all volumes again, and takes only the missing ones.
+type snapshotRun struct {
+	snapshotJob
+	current *run
+	params  api.SnapshotJob
+	zone    *time.Location
+	began   time.Time
+}
+
+func (j snapshotJob) run(ctx context.Context, r *run) error {
+	w := &snapshotRun{snapshotJob: j, current: r, began: j.Clock.Wall()}
+	if err := json.Unmarshal(r.params, &w.params); err != nil {
+		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
+	}
+	ids, err := snapshotVolumes(j.storage(), w.params)
+	if err != nil {
+		return err
+	}
+	if _, err := r.commit(ctx, func(rec *record) (err error) {
+		x := &rec.Runs[0]
+		x.Total, x.Done, x.Skipped, x.Failed, x.Items = len(ids), 0, 0, 0, nil
+		w.zone, err = time.LoadLocation(rec.TimeZone)
+		return err
+	}); err != nil {
+		return err
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelSnapshots)
+	for _, volumes := range w.batches(ctx, ids) {
+		group.Go(func() error { return w.cover(ctx, volumes) })
+	}
+	return group.Wait()
+}
+
+// batches returns the volumes of each snapshot. Volumes that are down come last, so that they do not
+// delay the others.
+func (w *snapshotRun) batches(ctx context.Context, ids []string) (out [][]string) {
+	if w.params.Together {
+		return [][]string{ids}
+	}
+	var down [][]string
+	p := w.View(ctx)
+	for _, id := range ids {
+		if v := p.Storage.Volumes[id]; v != nil && snapshots.Served(&p, v) {
+			out = append(out, []string{id})
+		} else {
+			down = append(down, []string{id})
+		}
+	}
+	return append(out, down...)
+}
+
+// cover takes one snapshot, and commits the result for each of its volumes. Older snapshots are
+// removed only after a success. If several volumes belong together, only deleted ones are skipped,
+// because a snapshot of the others would be incomplete.
+func (w *snapshotRun) cover(ctx context.Context, ids []string) error {
+	var items []api.RunItem
+	var volumes []*storage.Volume
+	s := w.storage()
+	for _, id := range ids {
+		if v := s.Volumes[id]; v == nil || len(ids) == 1 && cannotSnapshot(v) != "" {
+			items = append(items, api.RunItem{Name: nameOf(s, id), State: api.RunSkipped, Detail: cannotSnapshot(v)})
+		} else {
+			volumes = append(volumes, v)
+		}
+	}
+	name, failure := w.take(ctx, volumes)
+	for _, v := range volumes {
+		item, err := api.RunItem{Name: v.Name, State: api.RunOK, Detail: name}, failure
+		if err == nil {
+			err = w.prune(ctx, v.Config.UUID)
+		}
+		if err != nil {
+			item = failedItem(v.Name, httpapi.Error(err))
+		}
+		items = append(items, item)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return checkpoint(ctx, w.current, func(_ *struct{}, result *api.ScheduleRun) {
+		for _, item := range items {
+			addItem(result, item)
+		}
+	})
+}
+
+// take takes the run's snapshot of the volumes unless it exists, and returns its name.
+func (w *snapshotRun) take(ctx context.Context, volumes []*storage.Volume) (string, error) {
+	if len(volumes) == 0 {
+		return "", nil
+	}
+	c := storage.SnapshotCreate{Request: w.current.id, Purpose: storage.ForSchedule, By: w.current.schedule,
+		Name: snapshots.TimedName(volumes[0], w.current.schedule, w.began)}
+	for _, s := range status.SnapshotsWhere(volumes[0], func(s *storage.Snapshot) bool { return s.Request == c.Request }) {
+		c.Name = s.Name
+	}
+	for _, v := range volumes {
+		c.Volumes = append(c.Volumes, v.Config.UUID)
+	}
+	for attempt := 1; ; attempt++ {
+		_, err := snapshots.Take(ctx, w.Deps, c)
+		if err == nil || httpapi.Error(err).Code != api.CodeConflict || attempt > 1 && w.Clock.Wall().Sub(w.began) > patience ||
+			w.Clock.Sleep(ctx, time.Duration(attempt)*time.Second) != nil {
+			return c.Name, err
+		}
+	}
+}
+
+func (w *snapshotRun) prune(ctx context.Context, volume string) error {
+	v := w.storage().Volumes[volume]
+	if v == nil || v.Rollback != nil {
+		return nil
+	}
+	for _, id := range expiredSnapshots(v, w.current.schedule, w.params, w.zone) {
+		if err := snapshots.Remove(ctx, w.Deps, volume, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}

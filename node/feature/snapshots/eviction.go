@@ -1,0 +1,55 @@
+package snapshots
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// eviction returns the command that evicts one snapshot of v, if a replica exceeds the quota. The
+// quota is suspended during a rollback, because any snapshot may be needed to replace it.
+func eviction(p *status.View, v *storage.Volume, pins storage.Pins) (c storage.SnapshotRemove, due bool) {
+	if v.Rollback != nil {
+		return c, false
+	}
+	for _, node := range v.Config.ISR {
+		r := p.SnapshotReport(v, node)
+		if s := victim(v, pins, r); s != nil {
+			return storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID,
+				Why: fmt.Sprintf("it was evicted, because the snapshots used %s on %s, and their quota was %s",
+					status.Bytes(r.Used), node, status.Bytes(v.SnapshotLimit()))}, true
+		}
+	}
+	return c, false
+}
+
+// victim returns the snapshot to evict because of a replica's report, or nil. It returns nil until
+// the report shows the effect of all earlier removals.
+func victim(v *storage.Volume, pins storage.Pins, r ipc.SnapshotReport) *storage.Snapshot {
+	quota, used := v.SnapshotLimit(), r.Used
+	if !exceeds(used, quota) || r.Reclaiming {
+		return nil
+	}
+	var candidates []*storage.Snapshot
+	oversized := false // a snapshot exceeds the quota alone, so evicting newer ones cannot help
+	for _, c := range r.List {
+		switch s := v.Snapshot(c.ID); {
+		case s == nil || !pins.Keeps(v, s):
+			return nil
+		case pins.Has(v, s.ID):
+			used -= c.Used // evicting the other snapshots would not free this space
+		case s.Usable() && s.Purpose != storage.ForSync:
+			candidates, oversized = append(candidates, s), oversized || exceeds(c.Used, quota)
+		}
+	}
+	if len(candidates) == 0 || !exceeds(used, quota) {
+		return nil
+	}
+	if i := slices.IndexFunc(candidates, func(s *storage.Snapshot) bool { return s.Purpose.Automatic() }); i >= 0 && !oversized {
+		return candidates[i]
+	}
+	return candidates[0]
+}

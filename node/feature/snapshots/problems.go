@@ -1,0 +1,137 @@
+package snapshots
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// quotaWarning is the percentage of the quota from which status reports a problem.
+const quotaWarning = 80
+
+// problems returns at most one problem of each kind for each volume. Package status reports
+// rollbacks, because they affect the health of the volume.
+func problems(p status.View) (out []api.Problem) {
+	if p.Stale || p.Leases == nil {
+		return nil
+	}
+	pins := p.Storage.Pins()
+	for _, v := range withSnapshots(p.Storage) {
+		for _, x := range []*api.Problem{lostProblem(v), damageProblem(&p, v), copiesProblem(&p, v, pins), quotaProblem(&p, v)} {
+			if x != nil && v.State == storage.Ready {
+				x.Kind, x.Name = "volume", v.Name
+				out = append(out, *x)
+			}
+		}
+	}
+	return out
+}
+
+func removeCommand(v *storage.Volume, s *storage.Snapshot) string {
+	return "clusteradm snapshot remove " + v.Name + " " + s.Name
+}
+
+func lostProblem(v *storage.Volume) *api.Problem {
+	lost := status.SnapshotsWhere(v, func(s *storage.Snapshot) bool { return s.State == storage.SnapshotLost && !s.Removed })
+	if len(lost) == 0 {
+		return nil
+	}
+	return &api.Problem{Code: api.ProblemSnapshotLost, Severity: api.HealthDegraded,
+		What: "volume " + v.Name + " has lost " + status.SnapshotNames(lost), Cause: lost[0].Why,
+		Action:  "fix the cause, and remove the record of the snapshot; the volume's current data is not affected",
+		Command: removeCommand(v, lost[0])}
+}
+
+func damageProblem(p *status.View, v *storage.Volume) *api.Problem {
+	nodes := map[uint64][]string{}
+	for _, node := range v.Config.Members() {
+		for _, c := range p.SnapshotReport(v, node).List {
+			if c.Damaged {
+				nodes[c.ID] = append(nodes[c.ID], node)
+			}
+		}
+	}
+	damaged := status.SnapshotsWhere(v, func(s *storage.Snapshot) bool { return s.Usable() && nodes[s.ID] != nil })
+	if len(damaged) == 0 {
+		return nil
+	}
+	s := damaged[0]
+	x := &api.Problem{Code: api.ProblemSnapshotDamaged, Severity: api.HealthDegraded,
+		What:    "volume " + v.Name + " has damage in " + status.SnapshotNames(damaged),
+		Cause:   "some blocks of snapshot " + s.Name + " are unreadable on " + strings.Join(nodes[s.ID], ", "),
+		Action:  "check the disk; the blocks are repaired automatically from another in-sync replica",
+		Command: "clusteradm snapshot show " + v.Name + " " + s.Name}
+	if len(nodes[s.ID]) >= len(s.Nodes) {
+		x.Action, x.Command = "check the disks, and remove the snapshot, because no replica has an intact copy", removeCommand(v, s)
+	}
+	return x
+}
+
+// gap describes the snapshots that an in-sync replica does not have.
+type gap struct {
+	node    string
+	missing []*storage.Snapshot
+	// stranded is a missing snapshot that no in-sync replica has, or nil.
+	stranded *storage.Snapshot
+	// why explains why the replica cannot copy all snapshots now.
+	why string
+}
+
+func gapsOf(p *status.View, v *storage.Volume, pins storage.Pins) (out []gap) {
+	for _, node := range v.Config.ISR {
+		g := gap{node: node, why: p.SnapshotReport(v, node).Copy.Error}
+		g.missing = status.SnapshotsWhere(v, func(s *storage.Snapshot) bool {
+			return s.State == storage.SnapshotReady && pins.Keeps(v, s) && !s.On(node)
+		})
+		for _, s := range g.missing {
+			if !slices.ContainsFunc(s.Nodes, v.Config.InSync) {
+				g.stranded, g.why = s, "snapshot "+s.Name+" is only on "+strings.Join(s.Nodes, ", ")+", which is not in sync"
+			} else if g.why == "" && s.Lost[node] != "" && p.SnapshotReport(v, node).Copy.Done == 0 {
+				g.why = s.Lost[node]
+			}
+		}
+		if len(g.missing) > 0 {
+			out = append(out, g)
+		}
+	}
+	return out
+}
+
+func copiesProblem(p *status.View, v *storage.Volume, pins storage.Pins) *api.Problem {
+	gaps := gapsOf(p, v, pins)
+	if len(gaps) == 0 {
+		return nil
+	}
+	g := gaps[max(0, slices.IndexFunc(gaps, func(g gap) bool { return g.why != "" }))]
+	x := &api.Problem{Code: api.ProblemSnapshotCopiesMissing, Severity: api.HealthDegraded, Cause: g.why,
+		What:    "the replica of volume " + v.Name + " on " + g.node + " is missing " + status.SnapshotNames(g.missing),
+		Command: "clusteradm snapshot list " + v.Name}
+	switch {
+	case g.stranded != nil:
+		holder := g.stranded.Nodes[0]
+		x.Action = "bring " + holder + " back online; if it is permanently lost, run " + status.DiscardSnapshotsCommand(v, holder)
+	case g.why != "":
+		x.Action = "check the disk and the free space of " + g.node + "; the replica keeps trying to copy the snapshots"
+	default:
+		x.Severity, x.Cause = api.HealthOK, "the replica is new, or was not in sync at the time of the snapshot"
+		x.Action, x.Command = "wait until the replica has copied the snapshots", "clusteradm task list"
+	}
+	return x
+}
+
+func quotaProblem(p *status.View, v *storage.Volume) *api.Problem {
+	u := p.SnapshotUsage(v)
+	if u.Count == 0 || u.Quota == api.NoSnapshotQuota || u.Used < u.Quota/100*quotaWarning {
+		return nil
+	}
+	return &api.Problem{Code: api.ProblemSnapshotQuota, Severity: api.HealthDegraded,
+		What: fmt.Sprintf("the snapshots of volume %s use at least %d%% of their quota", v.Name, quotaWarning),
+		Cause: fmt.Sprintf("they use %s of %s, and the oldest are evicted above the quota",
+			status.Bytes(u.Used), status.Bytes(u.Quota)),
+		Action:  "remove snapshots that you no longer need, or raise the quota",
+		Command: fmt.Sprintf("clusteradm snapshot quota %s %dG", v.Name, 2*max(u.Used, u.Quota)>>30+1)}
+}

@@ -1,0 +1,138 @@
+package snapshots
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+const (
+	// failureTime is how long the record of a failed snapshot stays, so that its caller can read it.
+	failureTime = 10 * time.Second
+	// The pause between the sync snapshots of a volume doubles until its replicas have all snapshots.
+	// A replica with a full disk would otherwise cause one in every round.
+	firstSyncPause = 2 * time.Second
+	lastSyncPause  = 5 * time.Minute
+)
+
+// phase identifies a snapshot in one of its states.
+type phase struct {
+	storage.SnapshotRef
+	state storage.SnapshotState
+}
+
+// syncPause delays the next sync snapshot of a volume.
+type syncPause struct {
+	until  env.Boot
+	length time.Duration
+}
+
+// upkeep plans the leader's changes to snapshots. It measures times on the local clock, because the
+// times in the records may come from another leader.
+type upkeep struct {
+	since  map[phase]env.Boot
+	pauses map[string]syncPause // by volume UUID
+}
+
+// plan returns the commands that are due.
+func (u *upkeep) plan(p *status.View, now env.Boot) (out []fsm.Command) {
+	last, pins := *u, p.Storage.Pins()
+	*u = upkeep{since: map[phase]env.Boot{}, pauses: map[string]syncPause{}}
+	for _, v := range withSnapshots(p.Storage) {
+		if v.State != storage.Ready {
+			continue
+		}
+		out = append(out, u.expire(v, last.since, now)...)
+		out = append(out, u.sync(p, v, pins, last.pauses[v.Config.UUID], now)...)
+		if c, due := eviction(p, v, pins); due {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// expire cancels a creation that takes too long, and removes the records of failed snapshots.
+func (u *upkeep) expire(v *storage.Volume, since map[phase]env.Boot, now env.Boot) (out []fsm.Command) {
+	for i := range v.Snapshots {
+		s := &v.Snapshots[i]
+		if s.State != storage.SnapshotCreating && s.State != storage.SnapshotFailed {
+			continue
+		}
+		key := phase{storage.SnapshotRef{Volume: v.Config.UUID, ID: s.ID}, s.State}
+		began, seen := since[key]
+		if !seen {
+			began = now
+		}
+		u.since[key] = began
+		switch age := now.Sub(began); {
+		case s.State == storage.SnapshotCreating && age > creationLimit:
+			out = append(out, cancellation(v, s.ID))
+		case s.State == storage.SnapshotFailed && age > failureTime && v.Rollback == nil:
+			out = append(out, storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID})
+		}
+	}
+	return out
+}
+
+// sync takes and removes the snapshots that replicas need to copy older ones.
+func (u *upkeep) sync(p *status.View, v *storage.Volume, pins storage.Pins, pause syncPause, now env.Boot) (out []fsm.Command) {
+	take, keep := v.NeedsSyncSnapshot(pins)
+	for i := range v.Snapshots {
+		s := &v.Snapshots[i]
+		if s.Purpose == storage.ForSync && s.Listed() && s.State != storage.SnapshotCreating &&
+			!slices.Contains(keep, s.ID) && !pins.Has(v, s.ID) {
+			out = append(out, storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID})
+		}
+	}
+	if take && now >= pause.until && !v.Withheld() && v.CreatingSnapshot() == nil &&
+		checkWorkers(p, "take a snapshot of", v.Config.UUID) == nil {
+		pause.length = min(max(2*pause.length, firstSyncPause), lastSyncPause)
+		pause.until = now.Add(pause.length)
+		out = append(out, storage.SnapshotCreate{Request: uuid.NewString(), Volumes: []string{v.Config.UUID},
+			Name: TimedName(v, "sync", p.Now), Purpose: storage.ForSync, Now: p.Now})
+	}
+	if take || len(keep) > 0 {
+		u.pauses[v.Config.UUID] = pause
+	}
+	return out
+}
+
+// maintain runs one round of the leader task.
+func (m manager) maintain(ctx context.Context, u *upkeep) {
+	if len(withSnapshots(m.state())) == 0 {
+		return
+	}
+	p := m.View(ctx)
+	if p.Stale {
+		return
+	}
+	for _, c := range u.plan(&p, m.Clock.Now()) {
+		if err := m.perform(ctx, c); err != nil && ctx.Err() == nil && !errors.Is(err, fsm.ErrConflict) {
+			m.Log.Warn("automatic snapshot maintenance failed", zap.Any("command", c), zap.Error(err))
+		}
+	}
+}
+
+// perform applies a command of upkeep, and publishes its event.
+func (m manager) perform(ctx context.Context, command fsm.Command) error {
+	if c, ok := command.(storage.SnapshotTaken); ok {
+		_, err := m.endCreation(ctx, c)
+		return err
+	}
+	_, err := m.Apply(ctx, command)
+	if c, ok := command.(storage.SnapshotRemove); ok && err == nil && c.Why != "" {
+		if v, s := m.lookup(c.UUID, c.ID); s != nil {
+			m.event("snapshot.lost", v, s, "is lost: "+c.Why)
+		}
+	}
+	return err
+}

@@ -1,0 +1,185 @@
+package snapshots
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// world has a volume on two nodes with a quota of 1000 bytes, and four snapshots of 100 bytes each.
+// The snapshots 2 and 3 belong to a schedule.
+type world struct {
+	status.View
+	v      *storage.Volume
+	report *ipc.SnapshotReport // of both nodes
+}
+
+func newWorld() *world {
+	nodes := []string{"n1", "n2"}
+	w := &world{report: &ipc.SnapshotReport{Used: 400}, v: &storage.Volume{Name: "db", State: storage.Ready, SnapshotQuota: 1000,
+		Config: replica.Config{UUID: "u", Size: 1 << 20, Primary: "n1", ISR: nodes}}}
+	for i, purpose := range []storage.SnapshotPurpose{storage.ForUser, storage.ForSchedule, storage.ForSchedule, storage.ForUser} {
+		id := uint64(i + 1)
+		w.v.Snapshots = append(w.v.Snapshots, storage.Snapshot{ID: id, Name: "s" + status.SnapshotID(id), Size: 1 << 20,
+			State: storage.SnapshotReady, Purpose: purpose, Nodes: nodes})
+		w.report.List = append(w.report.List, ipc.SnapshotCopy{ID: id, Used: 100})
+	}
+	w.Storage = &storage.State{Volumes: map[string]*storage.Volume{"u": w.v}}
+	w.Members, w.Leases = &members.State{Members: map[string]*members.Record{}}, map[string]lease.Seen{}
+	for _, n := range nodes {
+		w.Members.Members[n] = &members.Record{Name: n, Status: members.Member, Roles: members.Roles{Storage: true}}
+		w.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Space: 5000,
+			Volumes: []ipc.VolumeReport{{UUID: "u", State: "serving", Snapshots: w.report}}}}
+	}
+	return w
+}
+
+func (w *world) use(sizes ...int64) {
+	for i, n := range sizes {
+		w.report.Used += n - w.report.List[i].Used
+		w.report.List[i].Used = n
+	}
+}
+
+func (w *world) pin(id uint64) {
+	w.Storage.Volumes["c"] = &storage.Volume{Name: "clone", Origin: &storage.Origin{Volume: "u", Snapshot: id}}
+}
+
+func TestEviction(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*world)
+		want   uint64
+	}{
+		"oldest automatic first":  {func(*world) {}, 2},
+		"exactly at the quota":    {func(w *world) { w.use(250, 250, 250, 250) }, 0},
+		"no quota":                {func(w *world) { w.v.SnapshotQuota = storage.NoSnapshotQuota }, 0},
+		"too large alone":         {func(w *world) { w.use(1001) }, 1},
+		"pinned":                  {func(w *world) { w.pin(2) }, 3},
+		"only pinned is too much": {func(w *world) { w.pin(1); w.use(9000, 10) }, 0},
+		"still reclaiming":        {func(w *world) { w.report.Reclaiming = true }, 0},
+		"report before eviction":  {func(w *world) { w.v.Snapshots[1].State = storage.SnapshotLost }, 0},
+		"report before removal":   {func(w *world) { w.v.Snapshots = w.v.Snapshots[1:] }, 0},
+		"rollback":                {func(w *world) { w.v.Rollback = &storage.Rollback{To: 1, Undo: 4} }, 0},
+	} {
+		w := newWorld()
+		w.use(400, 400, 400, 400)
+		c.change(w)
+		if got, _ := eviction(&w.View, w.v, w.Storage.Pins()); got.ID != c.want {
+			t.Errorf("%s: snapshot %d is evicted, want %d", name, got.ID, c.want)
+		}
+	}
+}
+
+func TestUnfinishedSnapshotsExpire(t *testing.T) {
+	w, u, now := newWorld(), &upkeep{}, env.Boot(time.Hour)
+	expect := func(after time.Duration, want ...fsm.Command) {
+		t.Helper()
+		now = now.Add(after)
+		if got := u.plan(&w.View, now); !reflect.DeepEqual(got, want) {
+			t.Fatalf("planned %+v, want %+v", got, want)
+		}
+	}
+	w.v.Snapshots[3].State = storage.SnapshotCreating
+	expect(0)
+	expect(creationLimit)
+	expect(time.Second, cancellation(w.v, 4))
+	w.v.Snapshots[3].State = storage.SnapshotFailed
+	expect(time.Second)
+	expect(2*failureTime, storage.SnapshotRemove{UUID: "u", ID: 4})
+}
+
+func TestUselessSyncSnapshotsBecomeRare(t *testing.T) {
+	w, u, taken := newWorld(), &upkeep{}, 0
+	w.v.Snapshots[3].Nodes = []string{"n1"}
+	for now := env.Boot(0); now < env.Boot(time.Hour); now = now.Add(time.Second) {
+		taken += len(u.plan(&w.View, now))
+	}
+	if taken < 12 || taken > 20 {
+		t.Fatalf("%d sync snapshots in an hour", taken)
+	}
+}
+
+func TestProblems(t *testing.T) {
+	if got := problems(newWorld().View); got != nil {
+		t.Fatalf("healthy snapshots have problems: %+v", got)
+	}
+	onlyOn := func(w *world, node string) { w.v.Snapshots[0].Nodes = []string{node} }
+	for i, c := range []struct {
+		change   func(*world)
+		code     api.ProblemCode
+		severity api.Health
+	}{
+		{func(w *world) { w.use(500) }, api.ProblemSnapshotQuota, api.HealthDegraded},
+		{func(w *world) { w.v.Snapshots[0].State = storage.SnapshotLost }, api.ProblemSnapshotLost, api.HealthDegraded},
+		{func(w *world) { w.report.List[2].Damaged = true }, api.ProblemSnapshotDamaged, api.HealthDegraded},
+		{func(w *world) { onlyOn(w, "n1") }, api.ProblemSnapshotCopiesMissing, api.HealthOK},
+		{func(w *world) { onlyOn(w, "n1"); w.report.Copy.Error = "full" }, api.ProblemSnapshotCopiesMissing, api.HealthDegraded},
+		{func(w *world) { onlyOn(w, "n3") }, api.ProblemSnapshotCopiesMissing, api.HealthDegraded},
+	} {
+		w := newWorld()
+		c.change(w)
+		if got := problems(w.View); len(got) != 1 || got[0].Code != c.code || got[0].Severity != c.severity {
+			t.Errorf("case %d: got %+v, want %s (%s)", i, got, c.code, c.severity)
+		}
+	}
+}
+
+func TestStatusOfRollback(t *testing.T) {
+	for name, change := range map[string]func(*world){
+		"running": func(*world) {},
+		"paused":  func(w *world) { w.v.Rollback.Paused = true },
+		"failing": func(w *world) { w.report.Rollback.Error = "no space" },
+		"lost":    func(w *world) { w.v.Snapshots[0].State = storage.SnapshotLost },
+	} {
+		w := newWorld()
+		w.v.Rollback, w.report.Rollback = &storage.Rollback{To: 1, Undo: 4}, ipc.SnapshotProgress{ID: 1, Done: 3, Size: 9}
+		change(w)
+		code, state := api.ProblemVolumeRollbackStuck, api.TaskWaiting
+		if name == "running" {
+			code, state = api.ProblemVolumeRollingBack, api.TaskRunning
+		}
+		s := status.Of(w.View)
+		got := slices.DeleteFunc(s.Problems, func(p api.Problem) bool { return p.Kind != "volume" })
+		if len(got) != 1 || got[0].Code != code || s.Volumes[0].Health != api.HealthFaulted {
+			t.Errorf("%s: the volume is %s with the problems %+v", name, s.Volumes[0].Health, got)
+		}
+		if got := tasks(w.View); len(got) != 1 || got[0].State != state || got[0].Done != 3 {
+			t.Errorf("%s: tasks %+v", name, got)
+		}
+	}
+}
+
+func TestRollbackObstacles(t *testing.T) {
+	for name, c := range map[string]struct {
+		change   func(*world)
+		services []string
+		want     []api.Reason
+	}{
+		"none":         {change: func(w *world) { w.use(9000) }}, // an older snapshot does not count
+		"service":      {func(*world) {}, []string{"db"}, []api.Reason{api.ReasonAttached}},
+		"host":         {func(w *world) { w.v.Disk = &storage.Disk{Hosts: []storage.DiskHost{{Name: "h"}}} }, nil, []api.Reason{api.ReasonAttached}},
+		"space":        {func(w *world) { w.use(0, 3000, 3000) }, nil, []api.Reason{api.ReasonNoSpace, api.ReasonNoSpace}},
+		"node is down": {func(w *world) { w.v.Snapshots[1].Nodes = []string{"n3"} }, nil, []api.Reason{api.ReasonNoNodes}},
+	} {
+		w := newWorld()
+		c.change(w)
+		var got []api.Reason
+		for _, o := range planRollback(&w.View, api.Principal{}, w.v, w.v.Snapshot(2), c.services).Obstacles {
+			got = append(got, o.Reason)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: obstacles %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,32 @@
+package volumes
+
+import (
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// guardSnapshots refuses to erase the replica on node while it has the last copy of a snapshot,
+// unless an administrator accepts that.
+func (m *Admin) guardSnapshots(r *http.Request, v *storage.Volume, node string) error {
+	if r.URL.Query().Get("discard_snapshots") == "1" {
+		return requireAdmin(principalOf(r), "discard snapshots")
+	}
+	return placement.RefuseLastSnapshotCopy(v, m.storageState().Pins(), node)
+}
+
+// refuseTenantSnapshots refuses a tenant's deletion of a volume that has manual snapshots. Programs
+// such as a CSI driver treat snapshots as independent objects, but they would vanish with the volume.
+func refuseTenantSnapshots(who api.Principal, v *storage.Volume) error {
+	manual := status.SnapshotsWhere(v, func(s *storage.Snapshot) bool {
+		return s.Listed() && s.State != storage.SnapshotLost && s.Purpose == storage.ForUser && s.By == ""
+	})
+	if who.Tenant == "" || len(manual) == 0 || v.State == storage.Removing {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm snapshot remove "+v.Name+" "+manual[0].Name,
+		"remove volume %s: it still has %s", v.Name, status.SnapshotNames(manual)).WithReason(api.ReasonHasSnapshots)
+}
