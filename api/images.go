@@ -71,6 +71,9 @@ type Export struct {
 	ID       string `json:"id"`
 	Volume   string `json:"volume"`
 	Snapshot string `json:"snapshot"`
+	Since    string `json:"since,omitempty"`
+	// Encrypted is set if the volume is encrypted at rest. The exported data never is.
+	Encrypted bool `json:"encrypted,omitempty"`
 	// Temporary is set if the snapshot is removed when the export ends.
 	Temporary bool  `json:"temporary,omitempty"`
 	Size      int64 `json:"size"`       // bytes

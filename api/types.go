@@ -170,7 +170,7 @@ type Volume struct {
 	UUID      string   `json:"uuid" yaml:"uuid"`
 	Size      int64    `json:"size" yaml:"size"`
 	BlockSize int      `json:"block_size" yaml:"block_size"`
-	State     string   `json:"state" yaml:"state"`                         // creating ready removing
+	State     string   `json:"state" yaml:"state"`                         // creating loading ready removing
 	Health    Health   `json:"health" yaml:"health"`                       // ok, degraded (not redundant), faulted (down)
 	Cause     string   `json:"cause,omitempty" yaml:"cause,omitempty"`     // "not redundant: one copy"
 	Command   string   `json:"command,omitempty" yaml:"command,omitempty"` // suggested command while the volume is down

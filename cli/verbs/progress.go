@@ -77,3 +77,14 @@ func (p *progressBar) clear() {
 		p.drawn = false
 	}
 }
+
+// throttled returns a function that calls update at most ten times a second.
+func (p *progressBar) throttled(label string, total int64) func(done int64) {
+	var last time.Time
+	return func(done int64) {
+		if p.out != nil && p.now().Sub(last) >= 100*time.Millisecond {
+			last = p.now()
+			p.update(label, done, total)
+		}
+	}
+}

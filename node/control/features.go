@@ -24,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/feature/history"
+	"github.com/blockhouse-san/blockhouse/node/feature/images"
 	"github.com/blockhouse-san/blockhouse/node/feature/isns"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
@@ -118,6 +119,7 @@ func (m *member) makeFeatures() {
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
 		disks.New(deps),
+		images.New(deps, m.admin),
 		snapshots.New(deps),
 		filesystems.New(deps, m.admin, m.d.bootID),
 		capacity.New(deps, &m.meter),

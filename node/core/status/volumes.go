@@ -68,6 +68,9 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	for _, l := range luns {
 		a.LUNs = append(a.LUNs, fmt.Sprintf("%s/%d", l.Target, l.Number))
 	}
+	if v.Loading != nil && v.State == storage.Ready {
+		a.State = "loading"
+	}
 	a.Health, a.Cause = volumeHealth(p, v)
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {
 		a.Checksums, a.Engine, a.PageCache = Checksums(r.Checks), r.Engine, r.PageCache

@@ -1,0 +1,84 @@
+// Package transfer copies the contents of volumes between the API and images. Its requests are
+// independent of each other and may be repeated, so a transfer survives a failover and a restart of
+// the node that it uses.
+package transfer
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+const (
+	// parallel is the number of data requests that a transfer has in flight.
+	parallel = 4
+	// retryPause is the time between two attempts of a request.
+	retryPause = 250 * time.Millisecond
+	// keepAliveInterval is how often a transfer tells the cluster that it is still running.
+	keepAliveInterval = 5 * time.Second
+)
+
+// Client sends the requests of transfers.
+type Client struct {
+	API *api.Client
+	// Timeout limits each request together with its repetitions.
+	Timeout time.Duration
+}
+
+// do sends a request, and repeats it after temporary errors.
+func (c Client) do(ctx context.Context, method, path string, in, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	var last error
+	for ctx.Err() == nil || last == nil {
+		err := c.API.Do(ctx, method, path, in, out)
+		if err == nil || !temporary(api.AsError(err)) {
+			return err
+		}
+		if last == nil || ctx.Err() == nil { // an earlier error explains more than the timeout
+			last = err
+		}
+		sleep(ctx, retryPause)
+	}
+	return last
+}
+
+// once sends a request without repeating it, so that a wrong address is reported immediately.
+func (c Client) once(ctx context.Context, method, path string, in, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	return c.API.Do(ctx, method, path, in, out)
+}
+
+func temporary(e *api.Error) bool {
+	return e.Code == api.CodeUnreachable || e.Code == api.CodeNoQuorum || e.Code == api.CodeTimeout ||
+		e.Reason == api.ReasonRateLimit
+}
+
+// sleep reports whether the time d has passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// keepAlive posts the result of body to path at intervals, until stop is called. It ignores errors,
+// because the data requests report those that matter.
+func (c Client) keepAlive(ctx context.Context, path string, body func() any) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for sleep(ctx, keepAliveInterval) {
+			_ = c.once(ctx, "POST", path, body(), nil)
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}

@@ -1,0 +1,76 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/diskimage"
+	"github.com/blockhouse-san/blockhouse/internal/sparse"
+)
+
+// Import is a new volume that is being filled.
+type Import struct {
+	Volume api.Volume
+	client Client
+}
+
+// BeginImport creates a volume. The caller must call Fill, and then Finish or Abort.
+func (c Client) BeginImport(ctx context.Context, q api.ImportCreate) (*Import, error) {
+	m := &Import{client: c}
+	// An interrupt must not lose the response, which is needed to erase the volume.
+	return m, c.once(context.WithoutCancel(ctx), "POST", api.PathImports, q, &m.Volume)
+}
+
+func (m *Import) path() string { return api.PathImports + "/" + m.Volume.UUID }
+
+func (m *Import) dataPath(off int64) string { return fmt.Sprintf("%s/data?offset=%d", m.path(), off) }
+
+// Fill sends the data of an image. It calls progress with the offset that it has reached.
+func (m *Import) Fill(ctx context.Context, image *diskimage.Image, progress func(done int64)) error {
+	// An image can have so many zeroes that nothing is written for minutes.
+	defer m.client.keepAlive(ctx, m.dataPath(0), func() any { return nil })()
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(parallel)
+	for off := int64(0); off < image.Size && running.Err() == nil; off += diskimage.ChunkSize {
+		progress(off)
+		group.Go(func() error {
+			p, err := image.Chunk(off)
+			if err != nil {
+				return err
+			}
+			return m.send(running, p, off)
+		})
+	}
+	return cmp.Or(group.Wait(), ctx.Err(), image.CheckUnchanged())
+}
+
+// send writes a chunk without the zeroes at its ends. Each request costs a flush, so the zeroes in
+// between are sent, and the primary leaves them unallocated.
+func (m *Import) send(ctx context.Context, p []byte, off int64) error {
+	p = append(p, make([]byte, -len(p)&(m.Volume.BlockSize-1))...)
+	from, to := int64(len(p)), int64(0)
+	for run := range sparse.Runs(p, diskimage.WriteUnit) {
+		if !run.Zero {
+			from, to = min(from, run.Off), run.Off+int64(len(run.Data))
+		}
+	}
+	if to == 0 {
+		return nil
+	}
+	return m.client.do(ctx, "POST", m.dataPath(off+from), api.RawBody(p[from:to]), nil)
+}
+
+// Finish makes the volume available to hosts.
+func (m *Import) Finish(ctx context.Context) (v api.Volume, err error) {
+	err = m.client.do(ctx, "POST", m.path()+"/finish", nil, &v)
+	return v, err
+}
+
+// Abort erases the volume, even if ctx has ended.
+func (m *Import) Abort(ctx context.Context) error {
+	return m.client.once(context.WithoutCancel(ctx), "DELETE", m.path(), nil, nil)
+}

@@ -1,0 +1,148 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
+)
+
+func (m *images) beginExport(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ExportCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	id, err := m.prepareExport(r.Context(), q)
+	if err != nil {
+		return nil, err
+	}
+	v, err := id.find(m.state())
+	if err == nil {
+		err = m.report(id, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s := v.Snapshot(id.snapshot)
+	return api.Export{ID: id.String(), Volume: v.Name, Snapshot: s.Name, Temporary: q.Snapshot == "", Encrypted: v.Encrypted,
+		Since: q.Since, Size: s.Size, BlockSize: v.Config.BlockSize}, nil
+}
+
+// prepareExport finds the snapshots that a request names, or takes the temporary one.
+func (m *images) prepareExport(ctx context.Context, q api.ExportCreate) (id exportID, err error) {
+	p := m.View(ctx)
+	v := p.Storage.FindVolume(q.Volume)
+	if v == nil {
+		return id, status.VolumeNotFound(q.Volume)
+	}
+	// Any storage node may have to relay the data.
+	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, "export volume "+v.Name); err != nil {
+		return id, err
+	}
+	id = exportID{volume: v.Config.UUID, nonce: xxhash.Sum64String(cmp.Or(q.RequestID, uuid.NewString())) >> 16}
+	if q.Since != "" {
+		if id.since, err = usableSnapshot(v, q.Since); err != nil {
+			return id, err
+		}
+	}
+	if q.Snapshot != "" {
+		id.snapshot, err = usableSnapshot(v, q.Snapshot)
+	} else {
+		id.snapshot, err = snapshots.Take(ctx, &m.Deps, storage.SnapshotCreate{Request: id.temporaryName(),
+			Volumes: []string{id.volume}, Name: id.temporaryName(), Purpose: storage.ForCopy, By: exportOwner})
+	}
+	return id, err
+}
+
+// usableSnapshot returns the ID of the snapshot that has the given name or ID.
+func usableSnapshot(v *storage.Volume, name string) (uint64, error) {
+	for i := range v.Snapshots {
+		if s := &v.Snapshots[i]; s.Listed() && (s.Name == name || status.SnapshotID(s.ID) == name) {
+			return s.ID, checkUsable(v, s)
+		}
+	}
+	return 0, api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name, "snapshot %q of volume %s not found", name, v.Name)
+}
+
+func (m *images) report(id exportID, done int64) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.exports.report(id, done, m.Clock.Now())
+}
+
+func (m *images) exportProgress(r *http.Request) (any, error) {
+	q, badBody := httpapi.Decode[api.ExportProgress](r)
+	id, badID := exportOf(r)
+	if err := cmp.Or(badBody, badID); err != nil {
+		return nil, err
+	}
+	v, err := m.lookUp(r, id.find)
+	if err != nil {
+		return nil, err
+	}
+	if size := v.Snapshot(id.snapshot).Size; q.Done < 0 || q.Done > size {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid progress %d: must be between 0 and %d", q.Done, size)
+	}
+	return m.done(""), m.report(id, q.Done)
+}
+
+func (m *images) endExport(r *http.Request) (any, error) {
+	id, err := exportOf(r)
+	if err != nil {
+		return nil, err
+	}
+	m.mu.Lock()
+	delete(m.exports.running, id)
+	m.mu.Unlock()
+	if v := m.state().Volumes[id.volume]; v != nil {
+		if s := v.Snapshot(id.snapshot); isTemporary(s) && s.Name == id.temporaryName() {
+			err = snapshots.Remove(r.Context(), &m.Deps, id.volume, id.snapshot)
+		}
+	}
+	return m.done("the export has ended"), err
+}
+
+func (m *images) endAbandonedExports(ctx context.Context) {
+	state := m.state()
+	m.mu.Lock()
+	abandoned := m.exports.sweep(state, m.Clock.Now())
+	m.mu.Unlock()
+	for _, ref := range abandoned {
+		if err := snapshots.Remove(ctx, &m.Deps, ref.Volume, ref.ID); err != nil {
+			m.Log.Warn("cannot remove the snapshot of an abandoned export", zap.String("volume", ref.Volume), zap.Error(err))
+		}
+	}
+}
+
+func (m *images) exportTasks(p status.View) (out []api.Task) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, report := range m.exports.running {
+		v, err := id.find(p.Storage)
+		if err != nil || p.Stale {
+			continue
+		}
+		s := v.Snapshot(id.snapshot)
+		t := api.Task{ID: fmt.Sprintf("export/%s/%x", v.Name, id.nonce), Kind: api.TaskExport, State: api.TaskRunning,
+			Object: "volume", Name: v.Name, What: "export snapshot " + v.Name + "@" + s.Name,
+			Command: "clusteradm snapshot show " + v.Name + " " + s.Name}
+		if report.done > 0 {
+			t.Done, t.Size = report.done, s.Size
+		}
+		if m.Clock.Now().Sub(report.at) > exportPatience/3 {
+			t.State, t.Why = api.TaskWaiting, "the client has stopped reporting its progress"
+		}
+		out = append(out, t)
+	}
+	return out
+}

@@ -1,0 +1,77 @@
+// Package images lets API clients read snapshots and fill new volumes, which is how clusteradm
+// exports and imports images. The leader begins and ends these operations. The node that a client
+// is connected to relays the data to a storage worker, and never interprets it.
+package images
+
+import (
+	"context"
+	"net/http"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
+)
+
+type images struct {
+	feature.Deps
+	admin  *volumes.Admin
+	worker *snapdata.Client
+	relays chan struct{} // holds a token for each request that is being relayed
+
+	mu      sync.Mutex
+	exports exportTable
+}
+
+// New returns the feature.
+func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
+	m := &images{Deps: deps, admin: admin, worker: snapdata.Local(deps.Config.RunDir), relays: make(chan struct{}, maxRelays)}
+	context.AfterFunc(deps.Context, m.worker.Close)
+	return feature.Feature{
+		Routes:      m.routes,
+		LeaderTasks: []leader.Task{deps.InfrequentTask("end abandoned exports", m.endAbandonedExports)},
+		Tasks:       func(p status.View) []api.Task { return append(importTasks(p), m.exportTasks(p)...) },
+	}
+}
+
+func (m *images) routes(mux *httpapi.Router) {
+	const export, load = api.PathExports + "/{id}", api.PathImports + "/{id}"
+	mux.Change("POST "+api.PathExports, m.beginExport)
+	mux.Change("POST "+export+"/progress", m.exportProgress)
+	mux.Change("DELETE "+export, m.endExport)
+	mux.Handle("GET "+export+"/data", m.relay(binaryType, m.readData))
+	mux.Handle("GET "+export+"/allocated", m.relay(jsonType, m.readAllocated))
+	mux.Handle("GET "+export+"/changed", m.relay(jsonType, m.readChanged))
+
+	m.admin.QueuedChange(mux, "POST "+api.PathImports, m.beginImport)
+	mux.Handle("POST "+load+"/data", m.relay(jsonType, m.writeData))
+	mux.Change("POST "+load+"/finish", m.finishImport)
+	mux.Change("DELETE "+load, m.abortImport)
+}
+
+func (m *images) state() (s *storage.State) {
+	m.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
+	return s
+}
+
+// lookUp calls find with the local state. If that fails, it calls find again with the current
+// state, because the client may have its ID from a leader that is ahead of this node.
+func (m *images) lookUp(r *http.Request, find func(*storage.State) (*storage.Volume, error)) (*storage.Volume, error) {
+	if v, err := find(m.state()); err == nil {
+		return v, nil
+	}
+	if err := m.Current(r.Context()); err != nil {
+		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot read the current cluster state: %v", err)
+	}
+	return find(m.state())
+}
+
+func (m *images) done(message string) api.Done {
+	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: message}
+}

@@ -1,0 +1,112 @@
+package images
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
+)
+
+func (m *images) beginImport(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ImportCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	return m.admin.BeginLoad(r, q.Volume, storage.LoadImport, q.File)
+}
+
+// importedVolume returns the volume of the import in the path, which may have finished.
+func (m *images) importedVolume(r *http.Request) (*storage.Volume, error) {
+	return m.lookUp(r, func(s *storage.State) (*storage.Volume, error) {
+		v := s.Volumes[r.PathValue("id")]
+		if v == nil || v.Loading != nil && v.Loading.Kind != storage.LoadImport {
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm task list",
+				"import %q not found: its volume may have been deleted", r.PathValue("id"))
+		}
+		return v, nil
+	})
+}
+
+func (m *images) writeData(r *http.Request, data []byte) ([]byte, error) {
+	v, err := m.importedVolume(r)
+	if err != nil {
+		return nil, err
+	}
+	if err := v.CheckFilling(); err != nil && v.State != storage.Creating { // this node may be behind the leader
+		return nil, err
+	}
+	q := snapdata.LoadWrite{Volume: v.Config.UUID, Len: int64(len(data)), Data: data}
+	if q.Off, err = byteCount(r, "offset", v.Config.BlockSize, v.Config.Size); err != nil {
+		return nil, err
+	}
+	if len(data)%v.Config.BlockSize != 0 || q.Len > v.Config.Size-q.Off {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid body of %d bytes: must be a multiple of %d, and end within the volume",
+			len(data), v.Config.BlockSize)
+	}
+	if _, err := m.worker.WriteLoad(r.Context(), q); err != nil {
+		return nil, workerError("import", v.Name, err)
+	}
+	return json.Marshal(m.done(""))
+}
+
+func (m *images) finishImport(r *http.Request) (any, error) {
+	v, err := m.importedVolume(r)
+	if err == nil {
+		err = m.admin.FinishLoad(r.Context(), v.Config.UUID)
+	}
+	if err == nil {
+		v, err = m.importedVolume(r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return status.VolumesOf(m.View(r.Context()), httpapi.CallerOf(r).Principal, v)[0], nil
+}
+
+// abortImport returns when the volume's name is free for another attempt.
+func (m *images) abortImport(r *http.Request) (any, error) {
+	v, err := m.importedVolume(r)
+	if err == nil {
+		err = m.admin.AbortLoad(r.Context(), v.Config.UUID)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for {
+		_, _, next := m.Cluster().Changed()
+		if m.state().Volumes[v.Config.UUID] == nil {
+			return m.done("the incomplete volume " + v.Name + " was erased"), nil
+		}
+		select {
+		case <-next:
+		case <-r.Context().Done():
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+				"volume %s is erased when its primary %s confirms that all I/O has stopped", v.Name, v.Config.Primary)
+		}
+	}
+}
+
+func importTasks(p status.View) (out []api.Task) {
+	for _, v := range p.Storage.Volumes {
+		if v.UnfinishedLoad() != storage.LoadImport || v.State == storage.Removing {
+			continue
+		}
+		t := api.Task{ID: "import/" + v.Name, Kind: api.TaskImport, State: api.TaskRunning, Object: "volume", Name: v.Name,
+			Node: v.Config.Primary, What: "import " + cmp.Or(v.Loading.Source, "an image") + " into volume " + v.Name,
+			Why: volumes.LoadObstacle(v.Loading, p.Now), Done: v.Loading.Position, Size: v.Config.Size, Began: v.Loading.Began,
+			Command: "clusteradm volume show " + v.Name, Stop: "clusteradm volume delete " + v.Name}
+		if p.Stale {
+			t.State = api.TaskUnknown
+		} else if t.Why != "" {
+			t.State = api.TaskWaiting
+		}
+		out = append(out, t)
+	}
+	return out
+}

@@ -1,0 +1,143 @@
+package images
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
+)
+
+// maxRelays limits the requests whose data is in this process at a time, because the process also
+// runs Raft. Further requests wait.
+const maxRelays = 8
+
+const (
+	binaryType = "application/octet-stream"
+	jsonType   = "application/json"
+)
+
+// relayed handles a request on a storage node, and returns the body of the response.
+type relayed func(r *http.Request, body []byte) ([]byte, error)
+
+// relay returns a handler that runs h, or that passes the request on if this is not a storage node.
+func (m *images) relay(contentType string, h relayed) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r))
+		defer cancel()
+		select {
+		case m.relays <- struct{}{}:
+			defer func() { <-m.relays }()
+		case <-ctx.Done():
+			httpapi.WriteError(w, api.Errorf(api.CodeTimeout, "clusteradm task list",
+				"%s is busy with other exports and imports", m.Self().Node))
+			return
+		}
+		// A client that stalls must not keep its token. The server resets the deadlines afterward.
+		conn, deadline := http.NewResponseController(w), time.Now().Add(httpapi.TimeoutOf(r)+time.Second)
+		_, _ = conn.SetReadDeadline(deadline), conn.SetWriteDeadline(deadline)
+
+		response, err := m.dispatch(r.WithContext(ctx), h)
+		if err != nil {
+			httpapi.WriteError(w, err)
+			return
+		}
+		w.Header().Set("Content-Type", contentType)
+		w.Header().Set("Content-Length", strconv.Itoa(len(response)))
+		_, _ = w.Write(response) // the client detects an incomplete response
+	}
+}
+
+func (m *images) dispatch(r *http.Request, h relayed) ([]byte, error) {
+	body, err := readBody(r)
+	if err != nil {
+		return nil, err
+	}
+	if self, _ := m.Record(m.Self().Node); self.Roles.Storage || httpapi.CallerOf(r).ID.Role == pki.Node {
+		return h(r, body)
+	}
+	err = api.Errorf(api.CodeUnreachable, "clusteradm status", "no storage node is online")
+	for _, peer := range m.Peers() {
+		if !m.isActiveStorage(peer) {
+			continue
+		}
+		var response api.RawBody
+		if response, err = m.forward(r, peer, body); err == nil || api.AsError(err).Code != api.CodeUnreachable {
+			return response, err
+		}
+	}
+	return nil, err
+}
+
+func (m *images) isActiveStorage(peer localnode.Peer) bool {
+	rec, known := m.Record(peer.Name)
+	return known && rec.Roles.Storage && rec.Active()
+}
+
+// forward repeats a request at a storage node. It gives up when that node is evicted, because a
+// node that has lost power never responds.
+func (m *images) forward(r *http.Request, peer localnode.Peer, body []byte) (response api.RawBody, err error) {
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	m.Go(func() {
+		for m.Clock.Sleep(ctx, time.Second) == nil {
+			if !m.isActiveStorage(peer) {
+				cancel()
+			}
+		}
+	})
+	err = m.Client(peer).Do(ctx, r.Method, r.URL.RequestURI(), api.RawBody(body), &response)
+	return response, err
+}
+
+func readBody(r *http.Request) ([]byte, error) {
+	body := bytes.NewBuffer(make([]byte, 0, min(r.ContentLength, api.MaxTransfer)+bytes.MinRead))
+	_, err := body.ReadFrom(http.MaxBytesReader(nil, r.Body, api.MaxTransfer))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return nil, api.Errorf(api.CodeUsage, "", "the request is too large: the limit is %d MiB", api.MaxTransfer>>20).
+			WithReason(api.ReasonTooLarge)
+	}
+	if err != nil {
+		return nil, api.Errorf(api.CodeTimeout, "", "read the request: %v", err)
+	}
+	return body.Bytes(), nil
+}
+
+// byteCount returns a query parameter that must be a multiple of blockSize between 0 and limit.
+func byteCount(r *http.Request, name string, blockSize int, limit int64) (int64, error) {
+	values := r.URL.Query()[name]
+	if len(values) != 1 {
+		return 0, api.Errorf(api.CodeUsage, "", "the query must have the parameter %s exactly once", name)
+	}
+	n, err := strconv.ParseInt(values[0], 10, 64)
+	if err != nil || n < 0 || n > limit || n%int64(blockSize) != 0 {
+		return 0, api.Errorf(api.CodeUsage, "", "invalid %s %.30q: must be a multiple of %d between 0 and %d",
+			name, values[0], blockSize, limit)
+	}
+	return n, nil
+}
+
+// workerError converts an error of the storage worker. Clients repeat a request after
+// api.CodeUnreachable.
+func workerError(operation, volume string, err error) error {
+	code, next := api.CodeInternal, "clusteradm status"
+	switch {
+	case snapdata.Transient(err):
+		code = api.CodeUnreachable
+	case errors.Is(err, snapdata.ErrNotFound):
+		code, next = api.CodeNotFound, "clusteradm snapshot list "+volume
+	case errors.Is(err, snapdata.ErrNotLoading):
+		code = api.CodeRefused
+	case errors.Is(err, block.ErrNoSpace):
+		code, next = api.CodeRefused, "clusteradm capacity"
+	}
+	return api.Errorf(code, next, "%s volume %s: %v", operation, volume, err)
+}
