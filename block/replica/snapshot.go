@@ -42,7 +42,8 @@ type cutting struct {
 // replicas in the result, and remove it on all others.
 //
 // The function held is called while no write is in flight, so that the caller can wait for other
-// volumes. It must return when its context ends.
+// volumes. It must return when its context ends, and must not read the volume, because a read waits
+// for the held writes that it overlaps.
 func (v *Volume) Snapshot(ctx context.Context, id uint64, held func(context.Context) error) (core.Cut, time.Duration, error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeoutCause(ctx, MaxHold, core.ErrSnapAbandoned)
@@ -55,13 +56,16 @@ func (v *Volume) Snapshot(ctx context.Context, id uint64, held func(context.Cont
 
 	done := make(results, 1)
 	v.start(core.Snap, nil, int64(id), 0, 0, done)
-	v.push()
-	var err error
-	select {
-	case err = <-done:
-	case <-ctx.Done():
+	// The timeout needs its own goroutine, because push may run another caller's write, which can stall.
+	abandoned := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		defer close(abandoned)
 		v.event(func(env.Boot) { v.mu.m.AbandonSnap() })
-		err = <-done
+	})
+	v.push()
+	err := <-done
+	if !stop() {
+		<-abandoned
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()

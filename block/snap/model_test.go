@@ -42,7 +42,7 @@ const modelSteps = 80
 func runModel(seed int) {
 	blockSize := []int{512, 4096}[seed%2]
 	size := int64(9*BlockSize + 3*blockSize)
-	if seed%128 < 2 {
+	if seed%127 == 59 {
 		size += entriesPerPage * BlockSize // maps and batch headers have several pages
 	}
 	r := newRig(uint64(seed), size, blockSize)

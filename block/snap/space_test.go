@@ -68,7 +68,9 @@ func TestStartedWriteEvictsForTheVolume(t *testing.T) {
 	check(t, "full disk", func() {
 		r := threeSnapshots()
 		r.unmap(0, BlockSize)
-		r.starter, r.m.capacity = fault.Starts(r.m.volume()), r.m.used()
+		must(r.Close())
+		r.Device = Open(fault.Starts(r.m.volume()), r.o)
+		r.m.capacity = r.m.used()
 		r.randomize(r.live[:BlockSize])
 		end := blocktest.NewEnd()
 		r.StartWrite(r.live[:BlockSize], 0, 0, end)

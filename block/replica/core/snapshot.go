@@ -11,7 +11,7 @@ import (
 // A snapshot must have the same contents on every replica. The primary locks the whole volume against
 // writes, so all earlier writes are on every in-sync replica. It then sends the cut on the streams
 // that also carry the later writes, and each secondary holds those writes until it has cut too.
-// Writes therefore wait for no round trip, and reads do not wait at all.
+// Writes therefore wait for no round trip, and reads wait only for held writes that they overlap.
 
 // FormatWithSnapshots is the first cluster format with the kind Snap and the flag Repair.
 const FormatWithSnapshots = 3

@@ -53,9 +53,9 @@ var mutations = []struct {
 	{off: mutation.ReplicaStaysSuspect, from: 11, with: "stops"},
 	{off: mutation.ReplicaDropsInOrder, from: 1713, with: "stops"},
 	{off: mutation.SnapshotIsOrdered, snapshots: true},
-	{off: mutation.SnapshotOnlyInSync, snapshots: true},
-	{off: mutation.SnapshotNeedsOwnData, snapshots: true},
-	{off: mutation.SnapshotSkipsDamage, snapshots: true},
+	{off: mutation.SnapshotOnlyInSync, from: 7, snapshots: true},
+	{off: mutation.SnapshotNeedsOwnData, from: 20, snapshots: true},
+	{off: mutation.SnapshotSkipsDamage, from: 154, snapshots: true},
 }
 
 // TestMutations disables each rule in turn and checks that the simulation then fails. Rules can be
