@@ -25,7 +25,7 @@ LDFLAGS := -s -w -X github.com/blockhouse-san/blockhouse/internal/version.Versio
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: ## build the binaries into bin/
@@ -141,6 +141,11 @@ torture: ## inject random pairs of faults under a verifying writer: make torture
 	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestTorture$$' -v ./test/failover
 
 EVENTS ?= 200
+
+.PHONY: test-s3
+test-s3: ## back up and restore through an S3 server that is killed in between; needs SeaweedFS's weed in $PATH
+	@command -v weed >/dev/null || { echo 'make test-s3: weed not found; install SeaweedFS, for example from conda-forge' >&2; exit 2; }
+	BLOCKHOUSE_TIER=integration BLOCKHOUSE_PROVE=10 $(GO) test -tags $(TAGS),s3 -count=1 -timeout 30m -run 'TestBackupsToS3$$' -v ./test/e2e/snapshots
 
 .PHONY: recovery
 recovery: ## run every pair and 100 triples of restore, force-quorum and other changes: make recovery [RECOVERY_SEED=n]
@@ -266,6 +271,10 @@ bench-dlm: build ## cluster locks compared with those of etcd, three members eac
 bench-services: ## a service's downtime after the loss of its node, compared with corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']
 	$(GO) test -c -tags bench -o bin/tools/bench-services ./test/bench/services
 	BLOCKHOUSE_TIER=system bin/tools/bench-services -test.run TestBench -test.v -test.timeout 1h $(BENCHARGS)
+
+.PHONY: bench-backup
+bench-backup: ## incremental backups compared with a full backup; needs 4 GiB in $TMPDIR
+	BLOCKHOUSE_TIER=integration $(GO) test -run '^$$' -bench IncrementalBackup -benchtime 1x -timeout 1h ./test/e2e/snapshots
 
 .PHONY: bench-web
 bench-web: ## the web console with 500 volumes, and its effect on failover, about 35 minutes: make bench-web [WEB_MINUTES=10] [WEB_RUNS=11]

@@ -6,7 +6,7 @@ import "time"
 const PathSchedules = "/v1/schedules"
 
 func init() {
-	const saves = "a schedule of saves requires an administrator"
+	const saves = "a schedule of saves or backups requires an administrator"
 	serve(
 		Route{"GET", PathSchedules, ForReaders, nil, List[Schedule]{}, ""},
 		Route{"POST", PathSchedules, ForOperators, ScheduleCreate{}, Schedule{}, saves},
@@ -26,7 +26,8 @@ const (
 
 // ScheduleJob holds the parameters of a schedule's job. Exactly one field is set.
 type ScheduleJob struct {
-	Snapshot *SnapshotJob `json:"snapshot,omitempty"`
+	Snapshot *SnapshotJob    `json:"snapshot,omitempty"`
+	Backup   *BackupSchedule `json:"backup,omitempty"`
 
 	Scrub *ScrubJob `json:"scrub,omitempty"`
 	Save  *SaveJob  `json:"save,omitempty"`

@@ -36,6 +36,7 @@ var watchable = []string{
 	PathFilesystems, PathLockspaces, PathManagedFilesystems, PathManagedFilesystems + "/{name}",
 	PathFence, PathFenceHistory, PathFenceDevices, PathFenceMethods,
 	PathSchedules, PathSchedules + "/{name}", PathReceivers, PathTokens, PathUsers, PathTenants, PathCredentials,
+	PathRepositories, PathBackupJobs, PathBackupJobs + "/{id}",
 	PathISNS, PathISNSRegistration,
 }
 

@@ -50,6 +50,8 @@ func jobSummary(s api.Schedule) string {
 			text += ", each at " + size.Format(s.Scrub.Rate) + "/s"
 		}
 		return text
+	case s.Backup != nil:
+		return backupScheduleSummary(s.Backup)
 	case s.Save != nil:
 		return fmt.Sprintf("newest %d in %s on %s, passphrase from %s", s.Save.Keep, s.Save.Directory,
 			listOr(s.Save.Nodes, "all voters"), s.Save.PassphraseFile)

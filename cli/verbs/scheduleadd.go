@@ -21,7 +21,7 @@ makes up for them. "clusteradm status" reports a failed or overdue run.`
 
 func (a *app) scheduleAddCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "add", Short: "Add a schedule", Long: "Add a schedule.\n\n" + whenHelp},
-		a.scheduleAddSnapshotCmd(), a.scheduleAddScrubCmd(), a.scheduleAddSaveCmd())
+		a.scheduleAddSnapshotCmd(), a.scheduleAddBackupCmd(), a.scheduleAddScrubCmd(), a.scheduleAddSaveCmd())
 }
 
 // scheduleAddJobCmd returns the command that adds a schedule for one kind of job. The function job

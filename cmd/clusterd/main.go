@@ -10,6 +10,7 @@
 //	clusterd worker hold DIR INCARNATION       supervisor of one service
 //	clusterd worker finish-stop --config FILE  completes a stop unless a start follows
 //	clusterd worker filesystem-step FILE       formats, mounts, grows or unmounts a filesystem
+//	clusterd worker backup-step RUN_DIR        writes, reads or removes backups of volumes
 //	clusterd --arbiter --config FILE           not a node: breaks the tie between two nodes
 //
 // The control process starts the workers and adopts running ones, so they need not be started
@@ -39,6 +40,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/node/control"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/worker/locks"
 	"github.com/blockhouse-san/blockhouse/node/worker/services"
 	"github.com/blockhouse-san/blockhouse/node/worker/storage"
@@ -169,6 +171,12 @@ func root() *cobra.Command {
 				defer stop()
 				return filesystems.RunStep(ctx, args[0])
 			},
+		},
+		&cobra.Command{
+			Use:   volumebackup.StepWorker + " RUN_DIR",
+			Short: "Write, read or remove backups of volumes",
+			Args:  cobra.ExactArgs(1),
+			RunE:  func(_ *cobra.Command, args []string) error { return volumebackup.RunStep(args[0], os.Stdin, os.Stdout) },
 		},
 		&cobra.Command{
 			Use:   "dlm-keeper RUN_DIR",

@@ -33,6 +33,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -214,6 +215,9 @@ func (d *Daemon) metrics() error {
 	}
 	if err := d.reg.Register(&replicaMetrics{d.member}); err != nil {
 		return fmt.Errorf("register metrics of volumes: %w", err)
+	}
+	if err := d.reg.Register(volumebackup.Metrics(d.currentBackups)); err != nil {
+		return fmt.Errorf("register metrics of backups: %w", err)
 	}
 	if err := d.reg.Register(clusterMetrics{d.member}); err != nil {
 		return fmt.Errorf("register metrics of the cluster: %w", err)

@@ -40,6 +40,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 	"github.com/blockhouse-san/blockhouse/node/feature/users"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/feature/watch"
 )
@@ -63,6 +64,8 @@ type features struct {
 	sessions   *targets.Sessions
 	refusals   *targets.RefusedLogins
 	users      *users.Users
+
+	volumeBackups *volumebackup.Backups
 }
 
 // deps returns the dependencies from which the features are built.
@@ -90,6 +93,7 @@ func (m *member) makeFeatures() {
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
 	m.backups = backup.New(deps, m.d.restorer(), m.admin, m.d.bootID)
+	m.volumeBackups = volumebackup.New(deps, m.admin)
 	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
 		Advertised: m.advertised}
 
@@ -125,7 +129,8 @@ func (m *member) makeFeatures() {
 		capacity.New(deps, &m.meter),
 		history.New(deps, &m.meter),
 		lockspaces.New(deps),
-		schedules.New(deps, m.admin, m.backups),
+		m.volumeBackups.Feature(),
+		schedules.New(deps, m.admin, m.backups, m.volumeBackups),
 		services.New(deps),
 		isns.New(deps),
 	})

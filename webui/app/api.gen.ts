@@ -151,12 +151,166 @@ export interface AuditEntry {
   reason?: Reason;
 }
 
+/**
+ * Backup is a backup of a volume. If its manifest is missing or unreadable, only ID, Repository, State
+ * and Why are set.
+ */
+export interface Backup {
+  id: string;
+  repository: string;
+  state: BackupState;
+  /** names the damage */
+  why?: string;
+  /** Parent is the backup that an incremental backup depends on. It is empty for a full backup. */
+  parent?: string;
+  /** Time is when the snapshot was taken. */
+  time?: string;
+  /** Volume is the name that the volume had, and Cluster is the UUID of its cluster. */
+  volume?: string;
+  volume_uuid?: string;
+  cluster?: string;
+  schedule?: string;
+  /** Size is the volume's size, and Stored is the space of this backup without its parents, in bytes. */
+  size: number;
+  stored: number;
+  /** Replicas is the number of replicas that the volume had. */
+  replicas?: number;
+  /** VolumeEncrypted reports that the volume was encrypted, so that a restored volume is too. */
+  volume_encrypted?: boolean;
+}
+
+/** BackupCreate backs up a volume. The backup is incremental if that is possible. */
+export interface BackupCreate {
+  volume?: string;
+  /** Snapshot names an existing snapshot to back up. If it is empty, the job takes a snapshot. */
+  snapshot?: string;
+  full?: boolean;
+  /** Verify reads the new backup back, without its parents. */
+  verify?: boolean;
+  /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
+  rate?: number;
+  /** RequestID makes the request idempotent. */
+  request_id?: string;
+}
+
+/** BackupJob is an operation on a repository. A job that is interrupted waits and then continues. */
+export interface BackupJob {
+  id: string;
+  kind: TaskKind;
+  state: TaskState;
+  repository: string;
+  /** Volume is the volume that is backed up or restored, or whose backup is verified or removed. */
+  volume?: string;
+  /** Backup is the ID of the backup. A new backup gets its ID when its snapshot has been taken. */
+  backup?: string;
+  /** Node is the node that does the work. */
+  node?: string;
+  /** Why explains what the job is waiting for or why it failed, and Next suggests a fix. */
+  why?: string;
+  next?: string;
+  /** Result describes what a successful job has done. */
+  result?: string;
+  /** Done and Size are the progress in bytes, and Rate is the speed in bytes per second. */
+  done?: number;
+  size?: number;
+  rate?: number;
+  /** Resumed is the part of Done that the last attempt took over from earlier attempts. */
+  resumed?: number;
+  began: string;
+  ended?: string;
+  /** only in the response to a change */
+  warning?: string;
+}
+
+/** BackupRemove deletes a backup from its repository. */
+export interface BackupRemove {
+  /** Dependents also deletes the incremental backups that depend on the backup. */
+  dependents?: boolean;
+}
+
+/** BackupRestore restores a backup into a new volume, which hosts cannot use until it is complete. */
+export interface BackupRestore {
+  /** Volume is the name of the new volume. */
+  volume?: string;
+  /** Replicas is the number of replicas. 0 selects the number of Nodes, or else the original number. */
+  replicas?: number;
+  /** Nodes lists the nodes of the replicas. If it is empty, the cluster chooses. */
+  nodes?: string[];
+  /** Encrypted encrypts the new volume even if the original volume was not encrypted. */
+  encrypted?: boolean;
+  /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
+  rate?: number;
+  /** RequestID makes the request idempotent. */
+  request_id?: string;
+}
+
+/** BackupSchedule backs up volumes one after another, and then deletes their expired backups. */
+export interface BackupSchedule {
+  repository: string;
+  /** Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes. */
+  volumes?: string[];
+  /**
+   * Keep is the number of this schedule's newest backups that are kept for each volume, together
+   * with the backups that they depend on. 0 selects the default.
+   */
+  keep?: number;
+  /** FullEvery is the number of backups after which the next is a full backup. 0 selects the default. */
+  full_every?: number;
+  /** Verify reads each new backup back before older backups are deleted. */
+  verify?: boolean;
+  /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
+  rate?: number;
+}
+
+/** BackupSchedule backs up volumes one after another, and then deletes their expired backups. */
+export interface BackupScheduleInput {
+  repository?: string;
+  /** Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes. */
+  volumes?: string[];
+  /**
+   * Keep is the number of this schedule's newest backups that are kept for each volume, together
+   * with the backups that they depend on. 0 selects the default.
+   */
+  keep?: number;
+  /** FullEvery is the number of backups after which the next is a full backup. 0 selects the default. */
+  full_every?: number;
+  /** Verify reads each new backup back before older backups are deleted. */
+  verify?: boolean;
+  /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
+  rate?: number;
+}
+
+/** BackupState is the state of a Backup. */
+export type BackupState =
+  | "complete"
+  | "incomplete"
+  | "damaged";
+
+/** BackupVerify reads and checks everything that a restore of the backup needs. */
+export interface BackupVerify {
+  /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
+  rate?: number;
+  /** RequestID makes the request idempotent. */
+  request_id?: string;
+}
+
 /** Binding is a target and a direction for which an account is used. */
 export interface Binding {
   /** iqn, or "discovery" */
   target: string;
   /** incoming, outgoing */
   direction: string;
+}
+
+/** ByteRange is a part of a volume. */
+export interface ByteRange {
+  offset: number;
+  length: number;
+}
+
+/** ByteRanges lists parts of a volume in ascending order. */
+export interface ByteRanges {
+  ranges: ByteRange[] | null;
 }
 
 /**
@@ -592,6 +746,39 @@ export interface EventHistory {
 /** ExpectedVotes sets the desired number of voters: 1, 3 or 5. */
 export interface ExpectedVotes {
   votes?: number;
+}
+
+/** Export is a snapshot that is open for reading. */
+export interface Export {
+  /** ID is valid at every node for as long as the snapshot exists. */
+  id: string;
+  volume: string;
+  snapshot: string;
+  since?: string;
+  /** Encrypted is set if the volume is encrypted at rest. The exported data never is. */
+  encrypted?: boolean;
+  /** Temporary is set if the snapshot is removed when the export ends. */
+  temporary?: boolean;
+  /** bytes */
+  size: number;
+  /** bytes */
+  block_size: number;
+}
+
+/** ExportCreate is the request to open a snapshot for reading. */
+export interface ExportCreate {
+  volume?: string;
+  /** Snapshot is the name of the snapshot. If it is empty, the cluster takes a temporary snapshot. */
+  snapshot?: string;
+  /** Since is the name of the snapshot to which the changed ranges refer, if they are needed. */
+  since?: string;
+  request_id?: string;
+}
+
+/** ExportProgress reports that the client of an export is still running. */
+export interface ExportProgress {
+  /** Done is the offset that the client has reached, or 0 if the client does not read in order. */
+  done?: number;
 }
 
 /** Fence is a pending fence of a node that is not yet confirmed to have stopped. */
@@ -1152,6 +1339,14 @@ export interface ISNSSet {
   deny?: ISNSControlInput;
 }
 
+/** ImportCreate is the request to create a volume that the client then fills. */
+export interface ImportCreate {
+  /** Volume describes the new volume. Store and IfNotExists are not allowed. */
+  volume?: VolumeCreate;
+  /** File names the image in the list of tasks. */
+  file?: string;
+}
+
 /** Init creates a new cluster on this node. */
 export interface Init {
   /** 1..32 of [A-Za-z0-9_-], the cluster part of a lock table */
@@ -1241,6 +1436,8 @@ export interface LUNCreate {
   store?: string;
   /** of a new volume */
   integrity?: boolean;
+  /** of a new volume */
+  encrypted?: boolean;
   /** MinReplicas is VolumeCreate.MinReplicas for a new volume. */
   min_replicas?: number;
 }
@@ -1874,6 +2071,9 @@ export type ProblemCode =
   | "volume.replicas-differ"
   | "volume.creating"
   | "volume.removing"
+  | "backup.failed"
+  | "backup.stalled"
+  | "backup.damaged"
   | "node.volume-disk-filling"
   | "node.data-dir-filling"
   | "node.overprovisioned"
@@ -1916,6 +2116,7 @@ export type ProblemCode =
   | "filesystem.still-mounted"
   | "filesystem.not-grown"
   | "filesystem.incomplete"
+  | "volume.incomplete"
   | "node.drained"
   | "node.no-cluster"
   | "node.refused"
@@ -1931,6 +2132,12 @@ export type ProblemCode =
   | "node.evacuating"
   | "schedule.failed"
   | "schedule.overdue"
+  | "volume.snapshot-lost"
+  | "volume.snapshot-copies-missing"
+  | "volume.snapshot-damaged"
+  | "volume.snapshot-quota"
+  | "volume.rolling-back"
+  | "volume.rollback-stuck"
   | "web.unavailable"
   | "web.certificate";
 
@@ -2036,6 +2243,8 @@ export type Reason =
   | "revoked"
   | "expired"
   | "rate_limit"
+  | "has_snapshots"
+  | "no_space"
   | "no_session"
   | "password_required"
   | "confirm_required"
@@ -2204,6 +2413,39 @@ export interface ReplicaAdd {
   node?: string;
   /** node whose replica is removed once the new one is in sync */
   replaces?: string;
+}
+
+/** Repository is a directory or a prefix in an S3 bucket that holds backups of volumes. */
+export interface Repository {
+  name: string;
+  uuid: string;
+  location: string;
+  region?: string;
+  /** empty means all storage nodes */
+  nodes?: string[];
+  encrypted: boolean;
+  /** Created is set in the response to RepositoryAdd if the location had no repository before. */
+  created?: boolean;
+}
+
+/** RepositoryAdd makes a backup repository known to the cluster. */
+export interface RepositoryAdd {
+  name?: string;
+  /** Location is the absolute path of a directory, or https://HOST[:PORT]/BUCKET[/PREFIX] for S3. */
+  location?: string;
+  /** Nodes lists the storage nodes that access the repository. If it is empty, all of them do. */
+  nodes?: string[];
+  /** AccessKey and SecretKey are required for S3. */
+  access_key?: string;
+  secret_key?: string;
+  /** Region is the bucket's region. If it is empty, the server is queried for it. */
+  region?: string;
+  /** CA has the PEM certificates that are trusted instead of the system's certificates. */
+  ca?: string;
+  /** Passphrase encrypts a new repository, or opens an existing encrypted repository. */
+  passphrase?: string;
+  /** Replace changes the settings of a known repository. It needs no passphrase. */
+  replace?: boolean;
 }
 
 /**
@@ -2380,6 +2622,8 @@ export interface Schedule {
   job: string;
   when: string;
   time_zone: string;
+  snapshot?: SnapshotJob;
+  backup?: BackupSchedule;
   scrub?: ScrubJob;
   save?: SaveJob;
   /** Next is the time at which the next run is due. */
@@ -2397,6 +2641,8 @@ export interface ScheduleCreate {
   when?: string;
   /** TimeZone is the IANA name of the time zone of When. Empty means UTC. */
   time_zone?: string;
+  snapshot?: SnapshotJobInput;
+  backup?: BackupScheduleInput;
   scrub?: ScrubJobInput;
   save?: SaveJobInput;
 }
@@ -2815,6 +3061,156 @@ export interface Session {
   rejects?: number;
 }
 
+/** Snapshot is the read-only contents of one volume at a point in time. */
+export interface Snapshot {
+  /** ID is unique among the snapshots of the volume, and is never reused. */
+  id: string;
+  name: string;
+  volume: string;
+  volume_uuid: string;
+  tenant?: string;
+  state: SnapshotState;
+  /** Cause explains why the snapshot is lost. */
+  cause?: string;
+  /**
+   * Purpose is "manual", "schedule", "rollback" (the state before a rollback), "backup", "copy"
+   * (the source of a clone or an export) or "sync" (a replica is copying older snapshots).
+   */
+  purpose: string;
+  /** By names the schedule, service or backup destination that the snapshot belongs to. */
+  by?: string;
+  labels?: Record<string, string>;
+  created: string;
+  /** Size is the size that the volume had, in bytes. */
+  size: number;
+  /**
+   * Used is the disk space on one replica for the blocks that were overwritten between this
+   * snapshot and the next one. It is 0 without quorum.
+   */
+  used: number;
+  /** Hold is how long the volume's writes were held to take the snapshot. */
+  hold_ns?: number;
+  /** Group names all volumes that the snapshot covers, if there are several. */
+  group?: string[];
+  /** Nodes lists the replicas that have the snapshot, and Missing lists the other replicas. */
+  nodes: string[] | null;
+  missing?: string[];
+  /** Damaged lists the nodes on which some blocks of the snapshot are unreadable. */
+  damaged?: string[];
+  /** Clones names the volumes that read from the snapshot. */
+  clones?: string[];
+  /** RollbackAborted is set on the undo snapshot of the volume's most recently aborted rollback. */
+  rollback_aborted?: boolean;
+}
+
+/** SnapshotCreate takes a snapshot of one or several volumes at the same point in their writes. */
+export interface SnapshotCreate {
+  /** names or UUIDs */
+  volumes?: string[] | null;
+  name?: string;
+  labels?: Record<string, string>;
+  /** RequestID makes a repeated request return the first result. */
+  request_id?: string;
+  /** IfNotExists accepts an existing snapshot that has this name and covers the same volumes. */
+  if_not_exists?: boolean;
+}
+
+/** SnapshotGroup has one snapshot for each volume of a request, in the order of the request. */
+export interface SnapshotGroup {
+  snapshots: Snapshot[] | null;
+  warning?: string;
+}
+
+/** SnapshotJob takes snapshots of volumes, and removes its own older snapshots. */
+export interface SnapshotJob {
+  /**
+   * Volumes has the names or UUIDs of the volumes, and Selector selects volumes by their labels at
+   * each run. If both are empty, each run covers all volumes that can have snapshots.
+   */
+  volumes?: string[];
+  selector?: string;
+  /** Together takes the snapshots of all volumes at the same point. */
+  together?: boolean;
+  /** Keep is the number of most recent snapshots that each volume keeps. 0 selects the default. */
+  keep?: number;
+  /**
+   * KeepDaily, KeepWeekly and KeepMonthly also keep the last snapshot of that many days, weeks and
+   * months. Periods without a snapshot do not count.
+   */
+  keep_daily?: number;
+  keep_weekly?: number;
+  keep_monthly?: number;
+}
+
+/** SnapshotJob takes snapshots of volumes, and removes its own older snapshots. */
+export interface SnapshotJobInput {
+  /**
+   * Volumes has the names or UUIDs of the volumes, and Selector selects volumes by their labels at
+   * each run. If both are empty, each run covers all volumes that can have snapshots.
+   */
+  volumes?: string[];
+  selector?: string;
+  /** Together takes the snapshots of all volumes at the same point. */
+  together?: boolean;
+  /** Keep is the number of most recent snapshots that each volume keeps. 0 selects the default. */
+  keep?: number;
+  /**
+   * KeepDaily, KeepWeekly and KeepMonthly also keep the last snapshot of that many days, weeks and
+   * months. Periods without a snapshot do not count.
+   */
+  keep_daily?: number;
+  keep_weekly?: number;
+  keep_monthly?: number;
+}
+
+/** SnapshotQuota limits the disk space of a volume's snapshots on each replica. */
+export interface SnapshotQuota {
+  /** Bytes is the limit. 0 selects the default, and -1 removes the limit. */
+  bytes?: number;
+  /**
+   * Force accepts a limit below the current usage, which evicts snapshots. It requires an
+   * administrator.
+   */
+  force?: boolean;
+}
+
+/** SnapshotRollback restores a volume to a snapshot. It replaces an unfinished rollback. */
+export interface SnapshotRollback {
+  request_id?: string;
+  /** UndoName is the name of the snapshot that is taken first. The default contains the time. */
+  undo_name?: string;
+  /** Force overrides the obstacles of the plan. It requires an administrator. */
+  force?: boolean;
+}
+
+/** SnapshotRollbackPlan previews a rollback. */
+export interface SnapshotRollbackPlan {
+  snapshot: Snapshot;
+  /** Space estimates the disk space that the undo snapshot needs on each replica, in bytes. */
+  space: number;
+  /** Obstacles has the reasons for which the rollback is refused unless it is forced. */
+  obstacles?: Error[];
+  warnings?: string[];
+}
+
+/** SnapshotState is the state of a Snapshot. */
+export type SnapshotState =
+  | "creating"
+  | "ready"
+  | "lost";
+
+/** SnapshotUsage describes the disk space of a volume's snapshots. */
+export interface SnapshotUsage {
+  volume: string;
+  count: number;
+  /** Used is the highest usage of any replica, in bytes. It is 0 without quorum. */
+  used: number;
+  /** Quota is the limit in bytes, or -1 if there is none. */
+  quota: number;
+  /** Default is set if Quota follows the size of the volume. */
+  default?: boolean;
+}
+
 /** Space is the size and free space of a filesystem. */
 export interface Space {
   /** a directory on the filesystem */
@@ -3026,6 +3422,10 @@ export interface Task {
 
 /** TaskKind identifies what a Task does. Kinds are only ever appended. */
 export type TaskKind =
+  | "export"
+  | "import"
+  | "rollback"
+  | "snapshot-copy"
   | "resync"
   | "scrub"
   | "verify"
@@ -3034,7 +3434,11 @@ export type TaskKind =
   | "rebalance"
   | "evacuation"
   | "filesystem"
-  | "key-rotation";
+  | "key-rotation"
+  | "backup"
+  | "backup-verify"
+  | "backup-restore"
+  | "backup-remove";
 
 /** TaskState is the state of a Task. */
 export type TaskState =
@@ -3188,7 +3592,7 @@ export interface Volume {
   uuid: string;
   size: number;
   block_size: number;
-  /** creating ready removing */
+  /** creating loading ready removing */
   state: string;
   /** ok, degraded (not redundant), faulted (down) */
   health: Health;
@@ -3238,6 +3642,10 @@ export interface Volume {
    */
   lv?: string;
   limits?: VolumeLimits;
+  /** Snapshots is omitted if the volume has none. */
+  snapshots?: SnapshotUsage;
+  /** Rollback is set while the volume is being restored to a snapshot. */
+  rollback?: VolumeRollback;
   /**
    * Engine is the I/O engine on the serving node if the backing store is a file or a disk. It is
    * "aio" (kernel asynchronous I/O, without a thread per command) or "threads".
@@ -3249,6 +3657,8 @@ export interface Volume {
   page_cache?: string;
   /** Integrity is set if a checksum is kept for every 4 KiB and verified on read. */
   integrity?: boolean;
+  /** Encrypted is set if the replicas, their journals and their snapshots are encrypted at rest. */
+  encrypted?: boolean;
   /** checksum results, while the volume is open */
   checksums?: Checksums;
   /** Tenant owns the volume. It is empty for a volume of the cluster itself. */
@@ -3293,6 +3703,8 @@ export interface VolumeCreate {
   store?: string;
   /** keep checksums */
   integrity?: boolean;
+  /** Encrypted encrypts the volume at rest. It cannot be combined with Store. */
+  encrypted?: boolean;
   /**
    * MinReplicas allows the creation while only this many of the Replicas have a node that is
    * online. The other replicas are filled when their nodes return. 0 means all of them.
@@ -3331,6 +3743,15 @@ export interface VolumeHandover {
   to?: string;
   /** Stay makes the primary return to this node after a failover, and exempts it from rebalancing. */
   stay?: boolean;
+}
+
+/**
+ * VolumeKeyImport adds the master keys of a saved cluster to this cluster, which can then open the
+ * encrypted replicas of the saved cluster. File is Saved.File.
+ */
+export interface VolumeKeyImport {
+  file?: string | null;
+  passphrase?: string;
 }
 
 /** VolumeLabels changes the labels of a volume. Removing a label that is not set is not an error. */
@@ -3402,6 +3823,26 @@ export interface VolumeRename {
 export interface VolumeResize {
   /** bytes, rounded up to the block size */
   size?: number;
+}
+
+/** VolumeRollback is an unfinished rollback. Hosts cannot access the volume until it has ended. */
+export interface VolumeRollback {
+  volume: string;
+  snapshot: string;
+  /**
+   * Undo is the name of the snapshot with the previous contents. UndoID is that snapshot's ID, and
+   * also identifies the rollback.
+   */
+  undo: string;
+  undo_id: string;
+  began: string;
+  /** Done and Size are the progress in bytes. Size is 0 until the primary has reported it. */
+  done?: number;
+  size?: number;
+  /** Why explains why the rollback makes no progress. */
+  why?: string;
+  /** Paused is set if the rollback does not continue until a user resumes, replaces or aborts it. */
+  paused?: boolean;
 }
 
 /** VolumeScrub starts a scrub, or stops it if Stop is set. */
@@ -3764,6 +4205,8 @@ export interface Routes {
   "POST /v1/cluster/save": { request: Save; response: Saved };
   /** only for a cluster that has lost its Raft log */
   "POST /v1/cluster/restore-plan": { request: Restore; response: RestorePlan };
+  /** imports the master keys of a saved cluster */
+  "POST /v1/volume-keys": { request: VolumeKeyImport; response: Done };
   /** only for a cluster that has lost its Raft log */
   "POST /v1/cluster/restore": { request: Restore; response: Done };
   /** ?selector=TERMS selects volumes by their labels, and ?tenant=NAME by their tenant */
@@ -3902,6 +4345,28 @@ export interface Routes {
   "POST /v1/hosts/{name}": { request: HostSet; response: Host };
   /** the host must have no disks */
   "DELETE /v1/hosts/{name}": { request: undefined; response: Done };
+  /** opens a snapshot for reading */
+  "POST /v1/exports": { request: ExportCreate; response: Export };
+  /** returns ?length=N bytes, at most 4 MiB, from ?offset=N; both are multiples of the block size */
+  "GET /v1/exports/{id}/data": { request: undefined; response: undefined };
+  /** lists the ranges with data within ?length=N bytes, at most 1 GiB, from ?offset=N; the rest is zeroes */
+  "GET /v1/exports/{id}/allocated": { request: undefined; response: ByteRanges };
+  /** lists the ranges that may differ from the other snapshot within ?length=N bytes, at most 1 GiB, from ?offset=N */
+  "GET /v1/exports/{id}/changed": { request: undefined; response: ByteRanges };
+  /** keeps the export's task and its temporary snapshot for three more minutes */
+  "POST /v1/exports/{id}/progress": { request: ExportProgress; response: Done };
+  /** removes the export's task and its temporary snapshot */
+  "DELETE /v1/exports/{id}": { request: undefined; response: Done };
+  /** creates a volume of zeroes that hosts cannot use yet; the volume's UUID is the ID of the import */
+  "POST /v1/imports": { request: ImportCreate; response: Volume };
+  /** writes the body, at most 4 MiB, durably at ?offset=N; a block may be written again only with the same bytes */
+  "POST /v1/imports/{id}/data": { request: undefined; response: Done };
+  /** returns when hosts can use the volume */
+  "POST /v1/imports/{id}/finish": { request: undefined; response: Volume };
+  /** erases the volume of an unfinished import */
+  "DELETE /v1/imports/{id}": { request: undefined; response: Done };
+  /** lets hosts use a volume whose import or restore was interrupted or abandoned */
+  "POST /v1/volumes/{name}/accept": { request: undefined; response: Done };
   /** lists the storage nodes, which run the iSNS server when it is enabled */
   "GET /v1/isns": { request: undefined; response: List<ISNSServer> };
   "POST /v1/isns": { request: ISNSSet; response: Done };
@@ -3969,14 +4434,14 @@ export interface Routes {
   /** refused while a host has attached the volume as a disk, or a service refers to it by name */
   "POST /v1/volumes/{name}/rename": { request: VolumeRename; response: Volume };
   "GET /v1/schedules": { request: undefined; response: List<Schedule> };
-  /** a schedule of saves requires an administrator */
+  /** a schedule of saves or backups requires an administrator */
   "POST /v1/schedules": { request: ScheduleCreate; response: Schedule };
   "GET /v1/schedules/{name}": { request: undefined; response: Schedule };
-  /** a schedule of saves requires an administrator */
+  /** a schedule of saves or backups requires an administrator */
   "DELETE /v1/schedules/{name}": { request: undefined; response: Done };
-  /** starts a run unless one is in progress, and does not wait for it; a schedule of saves requires an administrator */
+  /** starts a run unless one is in progress, and does not wait for it; a schedule of saves or backups requires an administrator */
   "POST /v1/schedules/{name}/run": { request: undefined; response: Schedule };
-  /** stops the current run; a schedule of saves requires an administrator */
+  /** stops the current run; a schedule of saves or backups requires an administrator */
   "POST /v1/schedules/{name}/stop": { request: undefined; response: Done };
   "GET /v1/services": { request: undefined; response: List<Service> };
   "GET /v1/services/{name}": { request: undefined; response: Service };
@@ -3999,10 +4464,48 @@ export interface Routes {
   "POST /v1/service-evacuation": { request: ServiceEvacuationInput; response: ServiceEvacuation };
   /** ?if= simulates conditions, separated by commas: "n1 down", "n1 standby", "n1 up" or "locked"; the default is the current state */
   "GET /v1/service-plan": { request: undefined; response: List<ServicePlan> };
+  /** sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels */
+  "GET /v1/snapshots": { request: undefined; response: List<Snapshot> };
+  /** returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name */
+  "POST /v1/snapshots": { request: SnapshotCreate; response: SnapshotGroup };
+  /** accepts a name or an ID */
+  "GET /v1/snapshots/{volume}/{name}": { request: undefined; response: Snapshot };
+  /** a clone that still reads the snapshot keeps its data; a tenant may remove only manual and rollback snapshots */
+  "DELETE /v1/snapshots/{volume}/{name}": { request: undefined; response: Done };
+  /** previews a rollback */
+  "GET /v1/snapshots/{volume}/{name}/rollback": { request: undefined; response: SnapshotRollbackPlan };
+  /** returns when the undo snapshot is ready; the volume's field rollback shows the progress */
+  "POST /v1/snapshots/{volume}/{name}/rollback": { request: SnapshotRollback; response: VolumeRollback };
+  /** aborts a rollback, which may leave a mixture of old and new blocks */
+  "DELETE /v1/volumes/{name}/rollback": { request: undefined; response: Done };
+  "GET /v1/volumes/{name}/snapshot-quota": { request: undefined; response: SnapshotUsage };
+  "POST /v1/volumes/{name}/snapshot-quota": { request: SnapshotQuota; response: SnapshotUsage };
   /** returns the health, the first problems and the numbers of objects, in less than 10 KB */
   "GET /v1/summary": { request: undefined; response: Summary };
   /** lists the long-running operations, unfinished ones first; without quorum, scrubs and verifications are missing */
   "GET /v1/tasks": { request: undefined; response: List<Task> };
+  "GET /v1/backup-repositories": { request: undefined; response: List<Repository> };
+  /** opens the repository at the location, or creates one if there is none */
+  "POST /v1/backup-repositories": { request: RepositoryAdd; response: Repository };
+  "GET /v1/backup-repositories/{name}": { request: undefined; response: Repository };
+  /** the backups stay at the location */
+  "DELETE /v1/backup-repositories/{name}": { request: undefined; response: Done };
+  /** reads the repository, and lists the oldest backup first */
+  "GET /v1/backup-repositories/{name}/backups": { request: undefined; response: List<Backup> };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups": { request: BackupCreate; response: BackupJob };
+  "GET /v1/backup-repositories/{name}/backups/{id}": { request: undefined; response: Backup };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups/{id}/verify": { request: BackupVerify; response: BackupJob };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups/{id}/restore": { request: BackupRestore; response: BackupJob };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups/{id}/remove": { request: BackupRemove; response: BackupJob };
+  /** lists the unfinished and the recent jobs */
+  "GET /v1/backup-jobs": { request: undefined; response: List<BackupJob> };
+  "GET /v1/backup-jobs/{id}": { request: undefined; response: BackupJob };
+  /** does not wait until the job has stopped */
+  "POST /v1/backup-jobs/{id}/stop": { request: undefined; response: BackupJob };
   /** streams the content and then the changes of each ?topic=URL as server-sent events; the header Last-Event-ID or ?resume=ID continues an earlier stream */
   "GET /v1/watch": { request: undefined; response: WatchEvent };
   /** returns the address and state of each node's web console */
@@ -4081,8 +4584,13 @@ export type WatchableRoute =
   | "GET /v1/services/{name}"
   | "GET /v1/service-lock"
   | "GET /v1/service-plan"
+  | "GET /v1/snapshots"
+  | "GET /v1/volumes/{name}/snapshot-quota"
   | "GET /v1/summary"
-  | "GET /v1/tasks";
+  | "GET /v1/tasks"
+  | "GET /v1/backup-repositories"
+  | "GET /v1/backup-jobs"
+  | "GET /v1/backup-jobs/{id}";
 
 /** callers has the allowed callers of each route. */
 export const callers: Record<keyof Routes, Who> = {
@@ -4116,6 +4624,7 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/cluster/admin-certs": "admins",
   "POST /v1/cluster/save": "admins",
   "POST /v1/cluster/restore-plan": "root",
+  "POST /v1/volume-keys": "root",
   "POST /v1/cluster/restore": "root",
   "GET /v1/volumes": "readers+tenants",
   "POST /v1/volumes": "operators+tenants",
@@ -4204,6 +4713,17 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/hosts": "admins",
   "POST /v1/hosts/{name}": "admins",
   "DELETE /v1/hosts/{name}": "admins+tenants",
+  "POST /v1/exports": "operators",
+  "GET /v1/exports/{id}/data": "operators",
+  "GET /v1/exports/{id}/allocated": "operators",
+  "GET /v1/exports/{id}/changed": "operators",
+  "POST /v1/exports/{id}/progress": "operators",
+  "DELETE /v1/exports/{id}": "operators",
+  "POST /v1/imports": "operators",
+  "POST /v1/imports/{id}/data": "operators",
+  "POST /v1/imports/{id}/finish": "operators",
+  "DELETE /v1/imports/{id}": "operators",
+  "POST /v1/volumes/{name}/accept": "admins",
   "GET /v1/isns": "readers",
   "POST /v1/isns": "admins",
   "GET /v1/isns/control": "readers",
@@ -4260,8 +4780,30 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/nodes/{name}/standby": "operators",
   "POST /v1/service-evacuation": "root",
   "GET /v1/service-plan": "readers",
+  "GET /v1/snapshots": "readers+tenants",
+  "POST /v1/snapshots": "operators+tenants",
+  "GET /v1/snapshots/{volume}/{name}": "readers+tenants",
+  "DELETE /v1/snapshots/{volume}/{name}": "admins+tenants",
+  "GET /v1/snapshots/{volume}/{name}/rollback": "readers+tenants",
+  "POST /v1/snapshots/{volume}/{name}/rollback": "admins+tenants",
+  "DELETE /v1/volumes/{name}/rollback": "admins+tenants",
+  "GET /v1/volumes/{name}/snapshot-quota": "readers+tenants",
+  "POST /v1/volumes/{name}/snapshot-quota": "operators",
   "GET /v1/summary": "readers",
   "GET /v1/tasks": "readers",
+  "GET /v1/backup-repositories": "readers",
+  "POST /v1/backup-repositories": "admins",
+  "GET /v1/backup-repositories/{name}": "readers",
+  "DELETE /v1/backup-repositories/{name}": "admins",
+  "GET /v1/backup-repositories/{name}/backups": "readers",
+  "POST /v1/backup-repositories/{name}/backups": "operators",
+  "GET /v1/backup-repositories/{name}/backups/{id}": "readers",
+  "POST /v1/backup-repositories/{name}/backups/{id}/verify": "operators",
+  "POST /v1/backup-repositories/{name}/backups/{id}/restore": "operators",
+  "POST /v1/backup-repositories/{name}/backups/{id}/remove": "admins",
+  "GET /v1/backup-jobs": "readers",
+  "GET /v1/backup-jobs/{id}": "readers",
+  "POST /v1/backup-jobs/{id}/stop": "operators",
   "GET /v1/watch": "readers",
   "GET /v1/web/status": "readers",
   "POST /v1/web/links": "admins",
@@ -4362,6 +4904,12 @@ export const PathRates = "/v1/rates";
 
 /** PathHosts is the path of the hosts outside the cluster that may attach disks. */
 export const PathHosts = "/v1/hosts";
+
+/** These are the paths for copying the contents of volumes out of and into the cluster. */
+export const PathExports = "/v1/exports";
+
+/** These are the paths for copying the contents of volumes out of and into the cluster. */
+export const PathImports = "/v1/imports";
 
 /** PathISNS is the path of the cluster's iSNS server, which hosts use to discover their targets. */
 export const PathISNS = "/v1/isns";
@@ -4701,6 +5249,12 @@ export const ForNode = "node";
 /** no running node has an in-sync replica of its volume */
 export const ForVolume = "volume";
 
+/** PathSnapshots is the path of the snapshots of all volumes. */
+export const PathSnapshots = "/v1/snapshots";
+
+/** JobSnapshot is the kind of job that takes snapshots. */
+export const JobSnapshot = "snapshot";
+
 /** PathSummary is the path of the cluster's summary. */
 export const PathSummary = "/v1/summary";
 
@@ -4721,6 +5275,18 @@ export const LockspaceStarting = "starting";
 
 /** PathUpgrade is the path for reading and raising the cluster format. */
 export const PathUpgrade = "/v1/upgrade";
+
+/** Paths for backups of volumes. The backups in a repository are below the repository's path. */
+export const PathRepositories = "/v1/backup-repositories";
+
+/** Paths for backups of volumes. The backups in a repository are below the repository's path. */
+export const PathBackupJobs = "/v1/backup-jobs";
+
+/** JobBackup is the kind of job of a schedule that has a BackupSchedule. */
+export const JobBackup = "backup";
+
+/** POST VolumeKeyImport */
+export const PathVolumeKeys = "/v1/volume-keys";
 
 /** PathWatch is the path of the stream of changes. WatchEvent describes the protocol. */
 export const PathWatch = "/v1/watch";

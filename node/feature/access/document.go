@@ -31,6 +31,7 @@ var publicFields = setOf(`account accounts action add add_volumes address addres
 	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
 	order plan plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
 	target tenant to type volume volumes waiting with without
+	location region repository
 	cert_file key_file
 	hosts mount mount_options`)
 
@@ -129,7 +130,7 @@ func (d document) redacted() string {
 		switch {
 		case !publicFields[field]:
 			return redact.Mask
-		case field == "address" || field == "store":
+		case field == "address" || field == "store" || field == "location":
 			return withoutCredentials(text)
 		}
 		return redact.Text(text)

@@ -10,7 +10,7 @@ import (
 )
 
 // secretFields has the JSON names of the request fields that the audit log must mask.
-var secretFields = setOf("ca csr params passphrase password secret secrets text token url value")
+var secretFields = setOf("access_key secret_key ca csr params passphrase password secret secrets text token url value")
 
 // Every string in every request is classified, so that its author decides whether it is a secret.
 func TestEveryRequestFieldIsClassified(t *testing.T) {

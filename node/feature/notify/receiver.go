@@ -72,34 +72,17 @@ func (n *notifier) receivers() (out []receiver) {
 
 // store seals the secrets and commits the receiver, unless its setting has changed since r.version.
 func (n *notifier) store(ctx context.Context, r *receiver, s secrets) error {
-	key, err := n.Keys.ClusterKey(ctx)
+	value, err := n.Keys.SealSetting(ctx, receiverPrefix+r.Name, r, s)
 	if err != nil {
 		return err
 	}
-	public, publicErr := json.Marshal(r)
-	plain, plainErr := json.Marshal(s)
-	sealed, sealErr := key.Seal(receiverPrefix+r.Name, plain, rand.Reader)
-	value, valueErr := json.Marshal(settings.Sealed{Public: public, Key: key.ID(), Secret: sealed})
-	if err := errors.Join(publicErr, plainErr, sealErr, valueErr); err != nil {
-		return fmt.Errorf("encode receiver %s: %w", r.Name, err)
-	}
-	_, err = n.Apply(ctx, settings.Set{Key: receiverPrefix + r.Name, Value: string(value), Version: r.version})
+	_, err = n.Apply(ctx, settings.Set{Key: receiverPrefix + r.Name, Value: value, Version: r.version})
 	return err
 }
 
 func (n *notifier) openSecrets(ctx context.Context, r *receiver) (s secrets, err error) {
-	key, err := n.Keys.SealingKey(ctx, r.sealed.Key)
-	if err != nil {
-		return s, err
-	}
-	plain, err := key.Open(receiverPrefix+r.Name, r.sealed.Secret)
-	if err == nil {
-		err = json.Unmarshal(plain, &s)
-	}
-	if err != nil {
-		return s, fmt.Errorf("decrypt the receiver's secrets: %w", err)
-	}
-	return s, nil
+	err = n.Keys.OpenSetting(ctx, receiverPrefix+r.Name, r.sealed, &s)
+	return s, err
 }
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)

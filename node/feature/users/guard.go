@@ -56,6 +56,7 @@ func browserRoutes() map[string]bool {
 func needsRecentPassword(route api.Route) bool {
 	switch route.Path {
 	case api.PathFenceAck, api.PathVolumes + "/{name}/force", api.PathServices + "/{name}/release",
+		api.PathRepositories, // chooses where the data of volumes is sent
 		api.PathTokens, api.PathWebLinks, api.PathCredentials + "/{id}/renew", api.PathTenants + "/{name}/tokens":
 		return true
 	}
@@ -212,6 +213,8 @@ func (u *Users) confirmation(r *http.Request, route api.Route) (string, error) {
 			return params[0], nil
 		}
 		return u.Identity.Get().Cluster, nil
+	case route.Path == api.PathRepositories+"/{name}/backups/{id}/remove" && len(params) == 2:
+		return params[1], nil
 	case route.Path == api.PathUpgrade, route.Path == api.PathKeys:
 		return u.Identity.Get().Cluster, nil
 	}

@@ -1,0 +1,170 @@
+package verbs
+
+import (
+	"context"
+	"net/url"
+	"strings"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/size"
+)
+
+func init() { noun((*app).backupCmd) }
+
+func backupsPath(repository string) string { return repositoryPath(repository) + "/backups" }
+
+// backupPath returns the path for the arguments REPOSITORY BACKUP.
+func backupPath(args []string) string { return backupsPath(args[0]) + "/" + url.PathEscape(args[1]) }
+
+func backupView() view[api.Backup] {
+	// known hides the fields of a backup whose manifest could not be read.
+	known := func(cell func(api.Backup) string) func(api.Backup) string {
+		return func(b api.Backup) string {
+			if b.Size == 0 {
+				return "-"
+			}
+			return cell(b)
+		}
+	}
+	return view[api.Backup]{
+		kind: "Backup",
+		name: func(b api.Backup) string { return b.ID },
+		cols: []col[api.Backup]{
+			{head: "ID", cell: func(b api.Backup) string { return b.ID }},
+			{head: "VOLUME", cell: func(b api.Backup) string { return dash(b.Volume) }},
+			{head: "TIME", cell: func(b api.Backup) string { return when(b.Time) }},
+			{head: "TYPE", cell: known(func(b api.Backup) string {
+				if b.Parent == "" {
+					return "full"
+				}
+				return "incremental"
+			})},
+			{head: "SIZE", right: true, cell: known(func(b api.Backup) string { return size.Format(b.Size) })},
+			{head: "STORED", right: true, cell: known(func(b api.Backup) string { return size.Format(b.Stored) })},
+			{head: "STATE", state: true, cell: func(b api.Backup) string { return string(b.State) }},
+			{head: "PARENT", wide: true, cell: func(b api.Backup) string { return dash(b.Parent) }},
+			{head: "SCHEDULE", wide: true, cell: func(b api.Backup) string { return dash(b.Schedule) }},
+			{head: "CLUSTER", wide: true, cell: func(b api.Backup) string { return dash(b.Cluster) }},
+			{head: "DAMAGE", wide: true, cell: func(b api.Backup) string { return dash(b.Why) }},
+		},
+	}
+}
+
+// listAt returns the function of a command that prints the list at a path.
+func listAt[T any](a *app, path func(args []string) string, v view[T]) func(context.Context, []string) error {
+	return func(ctx context.Context, args []string) error {
+		l, err := getList[T](ctx, a, path(args))
+		if err != nil {
+			return err
+		}
+		return printList(a, l, v)
+	}
+}
+
+// showAt returns the function of a command that prints the object at a path.
+func showAt[T any](a *app, path func(args []string) string, v view[T]) func(context.Context, []string) error {
+	return func(ctx context.Context, args []string) error {
+		object, err := get[T](ctx, a, path(args))
+		if err != nil {
+			return err
+		}
+		return printOne(a, object, v)
+	}
+}
+
+func (a *app) backupCmd() *cobra.Command {
+	list := a.listVerb("list REPOSITORY", "List the backups in a repository, oldest first",
+		listAt(a, func(args []string) string { return backupsPath(args[0]) }, backupView()))
+	show := a.verb("show REPOSITORY BACKUP", "Show a backup", showAt(a, backupPath, backupView()))
+	verbs := []*cobra.Command{a.backupCreateCmd(), alias(list, "ls"), show, a.backupVerifyCmd(), a.backupRestoreCmd(),
+		a.backupRemoveCmd()}
+	a.completeRepositories(verbs...)
+	return a.group(&cobra.Command{Use: "backup", Short: "Manage backups of volumes",
+		Long: `Manage backups of volumes. Start with "clusteradm backup repository add".
+To back up the cluster's configuration, use "clusteradm cluster save".`},
+		append(verbs, a.repositoryCmd(), a.backupJobCmd())...)
+}
+
+const backupRateUsage = "maximum bytes per second to or from the repository, such as 50M (default: no limit)"
+
+func backupOptionFlags(c *cobra.Command, o *api.BackupOptions) {
+	o.RequestID = uuid.NewString()
+	c.Flags().Var((*sizeFlag)(&o.Rate), "rate", backupRateUsage)
+	onlyOnce(c, "rate")
+}
+
+func (a *app) backupCreateCmd() *cobra.Command {
+	var q api.BackupCreate
+	c := a.backupJobVerb("create REPOSITORY VOLUME[@SNAPSHOT]", "Back up a volume",
+		`Take a snapshot of a volume and back it up, or back up an existing snapshot.
+After the first backup, only the changed blocks are read and stored. The snapshot
+stays on the volume until the next backup, because it tracks those changes.`,
+		func(c *cobra.Command, args []string) (string, any, error) {
+			var named bool
+			if q.Volume, q.Snapshot, named = strings.Cut(args[1], "@"); named && q.Snapshot == "" {
+				return "", nil, flagUsage(c, "the name of the snapshot must not be empty")
+			}
+			return backupsPath(args[0]), q, nil
+		})
+	c.Example = "  clusteradm backup create offsite db"
+	c.Flags().BoolVar(&q.Full, "full", false, "write a full backup, which depends on no other backup")
+	c.Flags().BoolVar(&q.Verify, "verify", false, "read the new backup back and check it")
+	backupOptionFlags(c, &q.BackupOptions)
+	return c
+}
+
+func (a *app) backupVerifyCmd() *cobra.Command {
+	var q api.BackupVerify
+	c := a.backupJobVerb("verify REPOSITORY BACKUP", "Check that a backup can be restored",
+		`Read a backup and all backups that it depends on, and check every byte. If an
+object is missing, truncated or changed, the command fails and names it.`,
+		func(_ *cobra.Command, args []string) (string, any, error) {
+			return backupPath(args) + "/verify", q, nil
+		})
+	backupOptionFlags(c, &q.BackupOptions)
+	return c
+}
+
+func (a *app) backupRestoreCmd() *cobra.Command {
+	var q api.BackupRestore
+	c := a.backupJobVerb("restore REPOSITORY BACKUP VOLUME", "Restore a backup into a new volume",
+		`Create VOLUME and fill it from a backup. An existing volume is never overwritten.
+Hosts cannot use the new volume until it is complete. If the backup is damaged,
+the command names the damage and the new volume is deleted.`,
+		func(c *cobra.Command, args []string) (string, any, error) {
+			switch q.Volume = args[2]; {
+			case emptyName(c, "node", q.Nodes):
+				return "", nil, flagUsage(c, "--node must not be empty")
+			case c.Flags().Changed("replicas") && q.Replicas < 1:
+				return "", nil, flagUsage(c, "--replicas must be at least 1")
+			}
+			return backupPath(args) + "/restore", q, nil
+		})
+	c.Example = "  clusteradm backup restore offsite 20260131-020000-1a2b3c4d db-restored"
+	c.Flags().IntVar(&q.Replicas, "replicas", 0, "number of replicas (default: as the original volume)")
+	c.Flags().StringSliceVar(&q.Nodes, "node", nil, "place a replica on this node; can be repeated")
+	c.Flags().BoolVar(&q.Encrypted, "encrypt", false, "encrypt the new volume even if the original volume was not encrypted")
+	backupOptionFlags(c, &q.BackupOptions)
+	onlyOnce(c, "replicas")
+	a.completeNodes(c, "node")
+	return c
+}
+
+func (a *app) backupRemoveCmd() *cobra.Command {
+	var q api.BackupRemove
+	c := a.backupJobVerb("remove REPOSITORY BACKUP", "Delete a backup permanently",
+		`Delete a backup permanently. If incremental backups depend on it, the command
+fails unless you pass --dependents.`,
+		func(c *cobra.Command, args []string) (string, any, error) {
+			what := "Permanently delete backup " + clean(args[1])
+			if q.Dependents {
+				what += " and all backups that depend on it"
+			}
+			return backupPath(args) + "/remove", q, a.confirm(c.Context(), what)
+		})
+	c.Flags().BoolVar(&q.Dependents, "dependents", false, "also delete the incremental backups that depend on this backup")
+	return c
+}

@@ -1,0 +1,54 @@
+package verbs
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/size"
+)
+
+func (a *app) scheduleAddBackupCmd() *cobra.Command {
+	var p api.BackupSchedule
+	c := a.scheduleAddJobCmd(api.JobBackup, "Back up volumes regularly",
+		`Back up all volumes, or those named with --volume, one after another. After each
+successful backup, the schedule deletes its own older backups of that volume. It
+keeps the newest --keep backups, and every backup that another backup depends on.`,
+		func(c *cobra.Command) (api.ScheduleJob, error) {
+			switch {
+			case p.Repository == "":
+				return api.ScheduleJob{}, flagUsage(c, "--repository is required")
+			case emptyName(c, "volume", p.Volumes):
+				return api.ScheduleJob{}, flagUsage(c, "--volume must not be empty")
+			case p.Keep < 1 || p.FullEvery < 1:
+				return api.ScheduleJob{}, flagUsage(c, "--keep and --full-every must be at least 1")
+			}
+			return api.ScheduleJob{Backup: &p}, nil
+		})
+	c.Example = `  clusteradm schedule add backup nightly-backup --when "daily 02:00" --repository offsite --keep 30`
+	f := c.Flags()
+	f.StringVar(&p.Repository, "repository", "", "write the backups to this repository (required)")
+	f.StringSliceVar(&p.Volumes, "volume", nil, "back up this volume; can be repeated (default: all volumes)")
+	f.IntVar(&p.Keep, "keep", 14, "number of backups to keep for each volume")
+	f.IntVar(&p.FullEvery, "full-every", 14, "write a full backup when a chain has this many backups")
+	f.BoolVar(&p.Verify, "verify", false, "read each new backup back before older backups are deleted")
+	f.Var((*sizeFlag)(&p.Rate), "rate", backupRateUsage)
+	onlyOnce(c, "repository", "keep", "full-every", "rate")
+	return c
+}
+
+// backupScheduleSummary formats the parameters of a schedule of backups.
+func backupScheduleSummary(p *api.BackupSchedule) string {
+	text := fmt.Sprintf("%s to %s, newest %d, full every %d", cmp.Or(strings.Join(p.Volumes, ","), "all volumes"),
+		p.Repository, p.Keep, p.FullEvery)
+	if p.Verify {
+		text += ", verified"
+	}
+	if p.Rate > 0 {
+		text += ", at " + size.Format(p.Rate) + "/s"
+	}
+	return text
+}

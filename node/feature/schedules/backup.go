@@ -1,0 +1,192 @@
+package schedules
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+const (
+	defaultKeptBackups = 14
+	maxKeptBackups     = 1000
+	defaultFullEvery   = 14
+	backupPoll         = 200 * time.Millisecond
+)
+
+// backupJob backs up volumes, one after another.
+type backupJob struct {
+	localnode.Base
+	backups *volumebackup.Backups
+}
+
+// backupProgress is the checkpoint of a run.
+type backupProgress struct {
+	// After is the UUID of the last finished volume. Volumes are backed up in the order of their UUIDs.
+	After string `json:"after,omitempty"`
+}
+
+func newBackupJob(base localnode.Base, backups *volumebackup.Backups) *backupJob {
+	j := &backupJob{Base: base, backups: backups}
+	backups.RefuseRemoval = j.refuseRemoval
+	return j
+}
+
+// role is that of backup remove, because a schedule's retention also deletes backups.
+func (*backupJob) role() api.Role { return api.RoleAdmin }
+
+func (*backupJob) requested(q api.ScheduleJob) bool { return q.Backup != nil }
+
+func (j *backupJob) storage() (s *storage.State) {
+	j.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
+	return s
+}
+
+// refuseRemoval returns an error if a schedule uses a repository.
+func (j *backupJob) refuseRemoval(repository string) error {
+	all, err := stored.Get(j.Host)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		var p api.BackupSchedule
+		if rec := all[name]; rec.Job == api.JobBackup && json.Unmarshal(rec.Params, &p) == nil && p.Repository == repository {
+			return api.Errorf(api.CodeConflict, "clusteradm schedule remove "+name,
+				"backup repository %s is in use by schedule %s", repository, name)
+		}
+	}
+	return err
+}
+
+func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, error) {
+	p := *q.Backup
+	p.Keep, p.FullEvery, p.Volumes = cmp.Or(p.Keep, defaultKeptBackups), cmp.Or(p.FullEvery, defaultFullEvery), nil
+	switch {
+	case p.Keep < 1 || p.Keep > maxKeptBackups:
+		return nil, "", usage("invalid number of backups to keep %d: must be 1 to %d", p.Keep, maxKeptBackups)
+	case p.FullEvery < 1 || p.FullEvery > repo.MaxChain:
+		return nil, "", usage("invalid interval of full backups %d: must be 1 to %d", p.FullEvery, repo.MaxChain)
+	case len(q.Backup.Volumes) > maxChosen:
+		return nil, "", usage("too many volumes: %d, but a schedule can name at most %d; name none to back up all",
+			len(q.Backup.Volumes), maxChosen)
+	}
+	s := j.storage()
+	for _, name := range q.Backup.Volumes {
+		v := s.FindVolume(name)
+		if v == nil {
+			return nil, "", status.VolumeNotFound(name)
+		}
+		p.Volumes = append(p.Volumes, v.Config.UUID)
+	}
+	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
+	var sources []*storage.Volume
+	for _, id := range backedUp(s, p) {
+		sources = append(sources, s.Volumes[id])
+	}
+	return p, "", cmp.Or(volumebackup.CheckRate(p.Rate), j.backups.Accepts(p.Repository, sources...))
+}
+
+// backedUp returns the sorted UUIDs of the volumes that a run covers.
+func backedUp(s *storage.State, p api.BackupSchedule) []string {
+	if len(p.Volumes) > 0 {
+		return p.Volumes
+	}
+	return slices.Sorted(maps.Keys(s.Volumes))
+}
+
+func (j *backupJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
+	var p api.BackupSchedule
+	err := json.Unmarshal(params, &p)
+	s := j.storage()
+	for i, id := range p.Volumes {
+		p.Volumes[i] = nameOf(s, id)
+	}
+	slices.Sort(p.Volumes)
+	return api.ScheduleJob{Backup: &p}, err
+}
+
+func (j *backupJob) run(ctx context.Context, r *run) error {
+	var p api.BackupSchedule
+	if err := json.Unmarshal(r.params, &p); err != nil {
+		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
+	}
+	ids := backedUp(j.storage(), p)
+	var rest []string
+	err := checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
+		rest = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id <= progress.After })
+		result.Total = result.Done + result.Skipped + result.Failed + len(rest)
+	})
+	for ; err == nil && len(rest) > 0; rest = rest[1:] {
+		var item api.RunItem
+		if item, err = j.backUp(ctx, r, p, rest[0]); err == nil {
+			err = checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
+				progress.After = rest[0]
+				addItem(result, item)
+			})
+		}
+	}
+	return err
+}
+
+// backUp takes one volume to a result. It returns an error only if the run is interrupted.
+func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id string) (api.RunItem, error) {
+	v := j.storage().Volumes[id]
+	if v == nil {
+		return api.RunItem{Name: id, State: api.RunSkipped, Detail: "the volume was deleted"}, nil
+	}
+	if why := volumebackup.Unsuitable(v); why != "" && len(p.Volumes) == 0 {
+		return api.RunItem{Name: v.Name, State: api.RunSkipped, Detail: why}, nil
+	}
+	// The request ID lets a new leader find the job that its predecessor has started.
+	started, err := j.backups.Start(context.WithoutCancel(ctx), p.Repository,
+		api.BackupCreate{Volume: id, Verify: p.Verify, BackupOptions: api.BackupOptions{Rate: p.Rate, RequestID: r.id}},
+		volumebackup.Policy{Schedule: r.schedule, Keep: p.Keep, FullEvery: p.FullEvery})
+	if err != nil {
+		return failedItem(v.Name, err), ctx.Err()
+	}
+	var results []string
+	for _, jobID := range []string{started.ID, volumebackup.CleanupID(started.ID)} {
+		switch ended, err := j.await(ctx, jobID); {
+		case err != nil:
+			return failedItem(v.Name, err), ctx.Err()
+		case ended.State == api.TaskStopped:
+			return api.RunItem{Name: v.Name, State: api.RunSkipped, Detail: "a user stopped job " + jobID}, nil
+		case ended.State == api.TaskFailed:
+			return api.RunItem{Name: v.Name, State: api.RunFailed, Detail: ended.Why, Next: ended.Next}, nil
+		default:
+			results = append(results, ended.Result)
+		}
+	}
+	return api.RunItem{Name: v.Name, State: api.RunOK, Detail: strings.Join(results, "; ")}, nil
+}
+
+// await waits for the end of a job. If the run is stopped, it stops a backup too.
+func (j *backupJob) await(ctx context.Context, id string) (api.BackupJob, error) {
+	for {
+		latest, err := j.backups.Job(id)
+		if err != nil || latest.State.Finished() {
+			return latest, err
+		}
+		if j.Clock.Sleep(ctx, backupPoll) == nil {
+			continue
+		}
+		if errors.Is(context.Cause(ctx), errStopped) && latest.Kind == api.TaskBackup {
+			if _, err := j.backups.Stop(context.WithoutCancel(ctx), id); err != nil {
+				j.Log.Warn("cannot stop the backup of a stopped run", zap.String("job", id), zap.Error(err))
+			}
+		}
+		return latest, ctx.Err()
+	}
+}

@@ -1,0 +1,113 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// queryNodes is the number of nodes on which a query is tried.
+const queryNodes = 3
+
+// query reads a catalog from the repository that the path of a request names.
+func (b *Backups) query(req *http.Request, s step) (repo.Catalog, error) {
+	ctx, cancel := context.WithTimeout(req.Context(), httpapi.TimeoutOf(req))
+	defer cancel()
+	r, err := b.unseal(ctx, req.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	nodes, firstErr := b.onlineNodes(ctx, r)
+	for _, node := range nodes[:min(len(nodes), queryNodes)] {
+		result, err := b.runStep(ctx, node, "", r, s, nil)
+		if err == nil {
+			return b.withKnownDamage(r.Name, result.Catalog)
+		}
+		firstErr = cmp.Or(firstErr, err)
+	}
+	return nil, firstErr
+}
+
+// catalog is like query, for a job.
+func (r *runner) catalog(ctx context.Context, s step) (repo.Catalog, error) {
+	result, err := r.step(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	return r.withKnownDamage(r.current.Repository, result.Catalog)
+}
+
+func (b *Backups) withKnownDamage(repository string, c repo.Catalog) (repo.Catalog, error) {
+	s, err := b.state()
+	c.MarkDamaged(s.damageIn(repository))
+	return c, err
+}
+
+// named returns the backup that the path of a request names.
+func (b *Backups) named(req *http.Request) (*repo.Entry, error) {
+	name, id := req.PathValue("name"), req.PathValue("id")
+	if err := repo.CheckID(id); err != nil {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm backup list "+name, "%v", err)
+	}
+	c, err := b.query(req, step{Kind: stepLookup, Backup: id})
+	if e := c.Find(id); e != nil || err != nil {
+		return e, err
+	}
+	// The problem of a damaged backup must be removable even if all of its objects are gone.
+	if s, _ := b.state(); s.damageIn(name)[id] != nil {
+		return &repo.Entry{Manifest: repo.Manifest{ID: id}, Damage: s.damageIn(name)[id]}, nil
+	}
+	return nil, api.Errorf(api.CodeNotFound, "clusteradm backup list "+name, "backup %s not found in repository %s", id, name)
+}
+
+// jobOn returns a new job for the backup that the path of a request names.
+func (b *Backups) jobOn(req *http.Request, kind api.TaskKind, o api.BackupOptions, target string) (*job, *repo.Entry, error) {
+	e, err := b.named(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	j := b.newJob(kind, req.PathValue("name"), o, e.ID, target)
+	if e.Incomplete && kind != api.TaskBackupRemove {
+		return nil, nil, api.Errorf(api.CodeRefused, "clusteradm backup list "+j.Repository,
+			"backup %s is incomplete: its manifest is missing", e.ID)
+	}
+	j.Backup, j.Volume, j.Subject = e.ID, cmp.Or(target, e.Volume.Name), e.Volume.UUID
+	return j, e, nil
+}
+
+func (b *Backups) listBackups(req *http.Request) (any, error) {
+	c, err := b.query(req, step{Kind: stepList})
+	if err != nil {
+		return nil, err
+	}
+	items := make([]api.Backup, len(c))
+	for i := range c {
+		items[i] = document(req.PathValue("name"), &c[i])
+	}
+	return httpapi.List("BackupList", api.Status{Index: b.Cluster().Index()}, items), nil
+}
+
+func (b *Backups) showBackup(req *http.Request) (any, error) {
+	e, err := b.named(req)
+	if err != nil {
+		return nil, err
+	}
+	return document(req.PathValue("name"), e), nil
+}
+
+func document(repository string, e *repo.Entry) api.Backup {
+	v := e.Volume
+	doc := api.Backup{ID: e.ID, Repository: repository, State: api.BackupComplete, Parent: e.Parent, Time: e.Time,
+		Volume: v.Name, VolumeUUID: v.UUID, Cluster: e.Cluster, Schedule: e.Schedule, Size: v.Size, Stored: e.Stored,
+		Replicas: v.Replicas, VolumeEncrypted: v.Encrypted}
+	if e.Incomplete {
+		doc.State = api.BackupIncomplete
+	} else if e.Damage != nil {
+		doc.State, doc.Why = api.BackupDamaged, e.Damage.Error()
+	}
+	return doc
+}

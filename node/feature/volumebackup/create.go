@@ -1,0 +1,204 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+func (b *Backups) create(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.BackupCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	return b.Start(r.Context(), r.PathValue("name"), q, Policy{})
+}
+
+// Accepts returns an error unless a repository exists and may hold backups of the given volumes.
+func (b *Backups) Accepts(repository string, sources ...*storage.Volume) error {
+	r, err := b.repository(repository)
+	if err != nil {
+		return err
+	}
+	for _, v := range sources {
+		if v.Encrypted && !r.Encrypted {
+			return api.Errorf(api.CodeRefused, "clusteradm backup repository add NAME LOCATION --passphrase-file FILE",
+				"volume %s is encrypted, so its backups must be too, but repository %s has no passphrase", v.Name, r.Name)
+		}
+	}
+	return nil
+}
+
+// Start adds the job that backs up a volume. It works only on the leader.
+func (b *Backups) Start(ctx context.Context, repository string, q api.BackupCreate, policy Policy) (api.BackupJob, error) {
+	v := b.volumeState().FindVolume(q.Volume)
+	if v == nil {
+		return api.BackupJob{}, status.VolumeNotFound(q.Volume)
+	}
+	if err := b.Accepts(repository, v); err != nil {
+		return api.BackupJob{}, err
+	}
+	j := b.newJob(api.TaskBackup, repository, q.BackupOptions, v.Config.UUID, q.Snapshot)
+	j.Volume, j.Subject, j.Full, j.Verify, j.Policy = v.Name, v.Config.UUID, q.Full, q.Verify, policy
+	if q.Snapshot != "" {
+		snapshot := v.SnapshotNamed(q.Snapshot)
+		if !snapshot.Usable() {
+			return api.BackupJob{}, api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name,
+				"volume %s has no snapshot %.80q that is ready", v.Name, q.Snapshot)
+		}
+		j.Snapshot = snapshot.ID
+	} else if why := Unsuitable(v); why != "" {
+		return api.BackupJob{}, api.Errorf(api.CodeRefused, "clusteradm volume show "+v.Name, "back up volume %s: %s", v.Name, why)
+	}
+	return b.enqueue(ctx, j)
+}
+
+// Unsuitable returns why no snapshot of a volume can be taken for a backup now, or "".
+func Unsuitable(v *storage.Volume) string {
+	switch {
+	case v.State != storage.Ready:
+		return "the volume is " + string(v.State)
+	case v.Reaches():
+		return "a shared logical volume cannot have snapshots"
+	case v.Origin != nil:
+		return "the volume still reads from the snapshot that it was created from"
+	case v.Withheld():
+		return "the volume's contents are being replaced"
+	}
+	return ""
+}
+
+func (r *runner) runBackup(ctx context.Context) (outcome, error) {
+	if r.current.Backup == "" {
+		if err := r.beginBackup(ctx); err != nil {
+			return outcome{}, err
+		}
+	}
+	j := r.current
+	v, snapshot, err := r.source(j.Snapshot)
+	if err != nil {
+		return outcome{}, err
+	}
+	whyFull, err := r.checkBase(ctx, v, snapshot)
+	if err != nil {
+		return outcome{}, err
+	}
+	s := step{Kind: stepWrite, Volume: j.Subject, Snapshot: j.Snapshot, MaxChain: j.Policy.FullEvery,
+		Manifest: r.manifest(v, snapshot)}
+	if whyFull == "" {
+		s.Base = j.Base
+	}
+	result, err := r.step(ctx, s, snapshot.Nodes...)
+	if err == nil && j.Verify {
+		_, err = r.step(ctx, step{Kind: stepVerify, Backup: j.Backup, Alone: true})
+	}
+	w := result.Written
+	return outcome{describeWritten(w, whyFull), func(s *state) {
+		x := s.seriesOf(&j)
+		if x.Base = (base{w.ID, j.Snapshot}); !w.Time.Before(x.Time) {
+			x.Time, x.Stored = w.Time, w.Stored
+		}
+	}}, err
+}
+
+// beginBackup takes the snapshot, and commits it together with the ID of the backup. If the ID were
+// chosen earlier, a restored cluster state could mix the parts of two snapshots under it.
+func (r *runner) beginBackup(ctx context.Context) (err error) {
+	id := r.current.Snapshot
+	if id == 0 {
+		if id, err = r.takeSnapshot(ctx); err != nil {
+			return err
+		}
+	}
+	_, snapshot, err := r.source(id)
+	if err != nil {
+		return err
+	}
+	return r.commit(ctx, func(s *state, j *job) {
+		if j.Backup, j.Snapshot = repo.NewID(snapshot.Created), id; !j.Full {
+			j.Base = s.seriesOf(j).Base
+		}
+	})
+}
+
+// source returns the job's volume and a snapshot of it, or a permanent error.
+func (r *runner) source(id uint64) (*storage.Volume, *storage.Snapshot, error) {
+	v := r.volumeState().Volumes[r.current.Subject]
+	if v == nil {
+		return nil, nil, failure("", "volume %s was deleted", r.current.Volume)
+	}
+	switch snapshot := v.Snapshot(id); {
+	case snapshot.Usable():
+		return v, snapshot, nil
+	case snapshot != nil && snapshot.Why != "":
+		return nil, nil, failure("clusteradm snapshot list "+v.Name, "the snapshot was lost during the backup: %s", snapshot.Why)
+	}
+	return nil, nil, failure("repeat the backup", "the snapshot was removed during the backup")
+}
+
+// checkBase returns why the backup must be full although it has a base, or "".
+func (r *runner) checkBase(ctx context.Context, v *storage.Volume, snapshot *storage.Snapshot) (string, error) {
+	j, p := r.current, r.View(ctx)
+	switch previous := v.Snapshot(j.Base.Snapshot); {
+	case j.Base == base{}:
+		return "", nil
+	case !previous.Usable():
+		return "the snapshot of the previous backup no longer exists", nil
+	case !slices.ContainsFunc(snapshot.Nodes, p.RunsStorage):
+		return "", api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name, "no node with the snapshot is online")
+	case !slices.ContainsFunc(snapshot.Nodes, func(node string) bool { return previous.On(node) && p.RunsStorage(node) }):
+		return "no online replica has the snapshot of the previous backup", nil
+	}
+	if s, err := r.state(); err != nil || len(s.damageIn(j.Repository)) == 0 {
+		return "", err
+	}
+	c, err := r.catalog(ctx, step{Kind: stepLookup, Backup: j.Base.Backup})
+	if e := c.Find(j.Base.Backup); e != nil && e.Damage != nil {
+		return "backup " + e.Damage.Backup + " is damaged", nil
+	}
+	return "", err
+}
+
+func (r *runner) manifest(v *storage.Volume, snapshot *storage.Snapshot) repo.Manifest {
+	replicas := min(len(v.Config.Members())-len(v.Replacing)+v.Short, status.MaxReplicas)
+	return repo.Manifest{ID: r.current.Backup, Time: snapshot.Created, Cluster: r.Self().Cluster,
+		Schedule: r.current.Policy.Schedule,
+		Volume:   repo.Volume{Name: v.Name, UUID: v.Config.UUID, Replicas: replicas, Integrity: v.Integrity, Encrypted: v.Encrypted}}
+}
+
+func describeWritten(w repo.Written, whyFull string) string {
+	text := fmt.Sprintf("backup %s of volume %s (%s)", w.ID, w.Volume.Name, status.Bytes(w.Stored))
+	if w.Parent != "" {
+		return "wrote the incremental " + text
+	}
+	if why := cmp.Or(whyFull, w.WhyFull); why != "" {
+		text += ", because " + why
+	}
+	return "wrote the full " + text
+}
+
+// afterBackup records whether a finished backup has failed, and adds its cleanup job.
+func (s *state) afterBackup(j *job) {
+	if j.State != api.TaskStopped {
+		s.seriesOf(j).Failure = j.Why
+	}
+	scope := scopeAbandoned
+	if j.State == api.TaskDone {
+		scope = scopeExpired
+	}
+	if j.Backup == "" || scope == scopeExpired && j.Policy.Keep == 0 {
+		return
+	}
+	s.Jobs = slices.DeleteFunc(s.Jobs, func(old *job) bool { return old.ID == CleanupID(j.ID) })
+	s.Jobs = append(s.Jobs, &job{Subject: j.Subject, Scope: scope, Policy: j.Policy,
+		BackupJob: api.BackupJob{ID: CleanupID(j.ID), Kind: api.TaskBackupRemove, State: api.TaskRunning,
+			Repository: j.Repository, Volume: j.Volume, Backup: j.Backup, Began: j.Ended}})
+}

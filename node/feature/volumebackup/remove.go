@@ -1,0 +1,97 @@
+package volumebackup
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// removalScope selects the backups that a job removes.
+type removalScope string
+
+const (
+	scopeOne        removalScope = "one"        // the job's backup, unless others depend on it
+	scopeDependents removalScope = "dependents" // the job's backup and all that depend on it
+	scopeAbandoned  removalScope = "abandoned"  // the job's backup, if it is incomplete
+	scopeExpired    removalScope = "expired"    // what the job's policy no longer keeps
+)
+
+func (b *Backups) remove(req *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.BackupRemove](req)
+	if err != nil {
+		return nil, err
+	}
+	j, _, err := b.jobOn(req, api.TaskBackupRemove, api.BackupOptions{}, "")
+	if err != nil {
+		return nil, err
+	}
+	s, err := b.state()
+	if err != nil {
+		return nil, err
+	}
+	for _, other := range s.unfinished() {
+		if other.Kind == api.TaskBackup && other.Backup == j.Backup {
+			return nil, api.Errorf(api.CodeConflict, "clusteradm backup job stop "+other.ID, "backup %s is being written", j.Backup)
+		}
+	}
+	if j.Scope = scopeOne; q.Dependents {
+		j.Scope = scopeDependents
+	}
+	return b.enqueue(req.Context(), j)
+}
+
+func (r *runner) runRemove(ctx context.Context) (outcome, error) {
+	if len(r.current.Remove) == 0 {
+		c, err := r.catalog(ctx, step{Kind: stepList})
+		if err != nil {
+			return outcome{}, err
+		}
+		ids, err := r.current.selectRemovals(c, r.Self().Cluster)
+		if err != nil || len(ids) == 0 {
+			return outcome{text: "no backup had to be removed"}, err
+		}
+		// A backup cannot be selected again once its manifest has been deleted.
+		if err := r.commit(ctx, func(_ *state, j *job) { j.Remove = ids }); err != nil {
+			return outcome{}, err
+		}
+	}
+	j := r.current
+	_, err := r.step(ctx, step{Kind: stepRemove, Remove: j.Remove})
+	text := "removed backup " + j.Remove[0]
+	if len(j.Remove) > 1 {
+		text = fmt.Sprintf("removed %d backups", len(j.Remove))
+	}
+	return outcome{text, func(s *state) {
+		s.clearDamage(j.Repository, j.Remove...)
+		for _, x := range s.Series {
+			if x.Repository == j.Repository && slices.Contains(j.Remove, x.Base.Backup) {
+				x.Base = base{}
+			}
+		}
+	}}, err
+}
+
+// selectRemovals returns the backups that the job removes, each before its parent.
+func (j *job) selectRemovals(c repo.Catalog, clusterID string) ([]string, error) {
+	switch e := c.Find(j.Backup); {
+	case j.Scope == scopeExpired:
+		return c.Expired(func(e repo.Entry) bool {
+			return e.Cluster == clusterID && e.Schedule == j.Policy.Schedule && e.Volume.UUID == j.Subject
+		}, j.Policy.Keep, j.Backup), nil
+	case j.Scope == scopeAbandoned && (e == nil || !e.Incomplete):
+		return nil, nil
+	case e == nil:
+		return []string{j.Backup}, nil
+	}
+	ids := c.WithDependents(j.Backup)
+	if len(ids) > 1 && j.Scope != scopeDependents {
+		return nil, failure("to remove them too, repeat the command with --dependents",
+			"incremental backups depend on backup %s: %d in all, up to %s", j.Backup, len(ids)-1, ids[0])
+	}
+	return ids, nil
+}

@@ -1,0 +1,242 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/setting"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+const (
+	// repositoryPrefix starts the key of a repository's setting. The repository's name follows.
+	repositoryPrefix = settings.SealedPrefix + "backup.repository."
+	maxRepositories  = 16
+	addHelp          = "clusteradm backup repository add --help"
+)
+
+// repository is a repository in the cluster state.
+type repository struct {
+	api.Repository
+	version uint64
+	sealed  settings.Sealed
+	secrets secrets // set by unseal
+}
+
+// secrets is the sealed part of a repository's setting. The passphrase is not stored.
+type secrets struct {
+	Store  objectstore.Config `json:"store"`
+	Access repo.Access        `json:"access"`
+}
+
+func (b *Backups) repositories() (out []*repository) {
+	b.Cluster().Read(func(v machines.View) {
+		for _, key := range v.Settings.KeysWithPrefix(repositoryPrefix) {
+			value, _ := v.Settings.Get(key)
+			sealed, ok := v.Settings.GetSealed(key)
+			if r := (&repository{version: value.Version, sealed: sealed}); ok && json.Unmarshal(sealed.Public, &r.Repository) == nil {
+				out = append(out, r)
+			}
+		}
+	})
+	return out
+}
+
+func (b *Backups) repository(name string) (*repository, error) {
+	for _, r := range b.repositories() {
+		if r.Name == name {
+			return r, nil
+		}
+	}
+	return nil, permanent{cause: api.Errorf(api.CodeNotFound, "clusteradm backup repository list",
+		"backup repository %.80q not found", name)}
+}
+
+// unseal returns a repository with its secrets.
+func (b *Backups) unseal(ctx context.Context, name string) (*repository, error) {
+	r, err := b.repository(name)
+	if err != nil {
+		return nil, err
+	}
+	return r, b.Keys.OpenSetting(ctx, repositoryPrefix+name, r.sealed, &r.secrets)
+}
+
+func (b *Backups) listRepositories(status.View) (out []api.Repository) {
+	for _, r := range b.repositories() {
+		out = append(out, r.Repository)
+	}
+	return out
+}
+
+func (b *Backups) showRepository(req *http.Request) (any, error) {
+	r, err := b.repository(req.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	return r.Repository, nil
+}
+
+// newRepository validates a request.
+func (b *Backups) newRepository(q api.RepositoryAdd) (*repository, error) {
+	r := &repository{Repository: api.Repository{Name: q.Name, Location: q.Location, Region: q.Region,
+		Nodes: slices.Compact(slices.Sorted(slices.Values(q.Nodes)))}}
+	r.secrets.Store = objectstore.Config{Location: q.Location, AccessKey: q.AccessKey, SecretKey: q.SecretKey,
+		Region: q.Region, CA: q.CA}
+	if q.Name == "" || q.Name != fsm.PlainName(q.Name) {
+		return nil, fmt.Errorf("invalid name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
+			"start with a letter or digit, and not end with '-'", q.Name)
+	}
+	if q.Passphrase != "" && len(q.Passphrase) < backup.MinPassphrase {
+		return nil, fmt.Errorf("the passphrase is too short: it must have at least %d bytes", backup.MinPassphrase)
+	}
+	for _, node := range r.Nodes {
+		if rec, known := b.Record(node); !known || !rec.Roles.Storage {
+			return nil, fmt.Errorf("%.80q is not a storage node of this cluster", node)
+		}
+	}
+	for _, own := range []string{b.Config.DataDir, b.Config.RunDir} {
+		if rel, err := filepath.Rel(own, q.Location); err == nil && filepath.IsLocal(rel) {
+			return nil, fmt.Errorf("the directory is inside %s, so the backups would be lost together with the node's state", own)
+		}
+	}
+	_, err := objectstore.New(r.secrets.Store)
+	return r, err
+}
+
+func (b *Backups) addRepository(req *http.Request) (any, error) {
+	ctx := req.Context()
+	q, err := httpapi.Decode[api.RepositoryAdd](req)
+	if err != nil {
+		return nil, err
+	}
+	r, err := b.newRepository(q)
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, addHelp, "add a backup repository: %v", err)
+	}
+	if err := localnode.RequireFormat(b.Format(), setting.Format, "backups of volumes"); err != nil {
+		return nil, err
+	}
+	if q.Replace {
+		if q.Passphrase != "" {
+			return nil, api.Errorf(api.CodeUsage, "omit the passphrase", "the passphrase of a repository cannot be replaced")
+		}
+		old, err := b.unseal(ctx, q.Name)
+		if err != nil {
+			return nil, err
+		}
+		r.version, r.secrets.Access = old.version, old.secrets.Access
+	}
+	if err := b.checkUnique(r); err != nil {
+		return nil, err
+	}
+	created, err := b.connect(ctx, r, q.Passphrase)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.storeRepository(ctx, r); err != nil {
+		return nil, err
+	}
+	b.Event("backup.repository-added", "backup repository "+r.Name+" was configured", map[string]any{"repository": r.Name})
+	r.Created = created
+	return r.Repository, nil
+}
+
+// checkUnique returns an error if a new repository is already known or is one too many. Under a
+// second name, a removal could run concurrently with a job that needs the backup.
+func (b *Backups) checkUnique(r *repository) error {
+	if r.version != 0 {
+		return nil
+	}
+	all := b.repositories()
+	for _, other := range all {
+		if other.Name == r.Name || other.UUID == r.UUID {
+			return api.Errorf(api.CodeExists, "to change its settings, repeat the command with that name and --replace",
+				"backup repository %s already exists at %s", other.Name, other.Location)
+		}
+	}
+	if len(all) >= maxRepositories {
+		return api.Errorf(api.CodeRefused, "clusteradm backup repository list",
+			"the cluster has reached its limit of %d backup repositories", maxRepositories)
+	}
+	return nil
+}
+
+// connect unlocks or creates a repository unless it is known, and checks that its nodes can open it.
+func (b *Backups) connect(ctx context.Context, r *repository, passphrase string) (created bool, err error) {
+	nodes, err := b.onlineNodes(ctx, r)
+	if err != nil {
+		return false, err
+	}
+	if r.version == 0 {
+		result, err := b.runStep(ctx, nodes[0], "", r, step{Kind: stepInit, Passphrase: passphrase}, nil)
+		if isPermanent(err) {
+			return false, api.Errorf(api.CodeRefused, "use --passphrase-file as when the repository was created, "+
+				"or choose an empty location", "%v", err)
+		} else if err != nil {
+			return false, err
+		}
+		r.secrets.Access, created = result.Access, result.Created
+	}
+	r.UUID, r.Encrypted = r.secrets.Access.UUID, len(r.secrets.Access.Key) > 0
+	errs := make([]error, len(nodes))
+	var checks sync.WaitGroup
+	for i, node := range nodes {
+		checks.Go(func() { _, errs[i] = b.runStep(ctx, node, "", r, step{Kind: stepCheck}, nil) })
+	}
+	checks.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		e := api.AsError(err)
+		return false, api.Errorf(e.Code, e.Next+", or name the nodes that can with --node", "%s", e.Message)
+	}
+	return created, nil
+}
+
+func (b *Backups) storeRepository(ctx context.Context, r *repository) error {
+	value, err := b.Keys.SealSetting(ctx, repositoryPrefix+r.Name, r.Repository, r.secrets)
+	if err != nil {
+		return err
+	}
+	b.configuring.Lock()
+	defer b.configuring.Unlock()
+	if err := b.checkUnique(r); err != nil {
+		return err
+	}
+	_, err = b.Apply(ctx, settings.Set{Key: repositoryPrefix + r.Name, Value: value, Version: r.version})
+	return err
+}
+
+func (b *Backups) removeRepository(req *http.Request) (any, error) {
+	b.configuring.Lock()
+	defer b.configuring.Unlock()
+	r, err := b.repository(req.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	if err := b.RefuseRemoval(r.Name); err != nil {
+		return nil, err
+	}
+	if err := b.update(req.Context(), func(s *state) error { return s.forget(r.Name) }); err != nil {
+		return nil, err
+	}
+	res, err := b.Apply(req.Context(), settings.Delete{Key: repositoryPrefix + r.Name, Version: r.version})
+	text := fmt.Sprintf("backup repository %s was removed; its backups stay in %s", r.Name, r.Location)
+	if err == nil {
+		b.Event("backup.repository-removed", text, map[string]any{"repository": r.Name})
+	}
+	return httpapi.Done(res, err, text)
+}

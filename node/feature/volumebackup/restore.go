@@ -1,0 +1,107 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+func (b *Backups) restore(req *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.BackupRestore](req)
+	if err != nil {
+		return nil, err
+	}
+	j, e, err := b.jobOn(req, api.TaskBackupRestore, q.BackupOptions, q.Volume)
+	if err != nil {
+		return nil, err
+	}
+	if e.Damage != nil {
+		return nil, damaged(j.Repository, e.Damage)
+	}
+	s, err := b.state()
+	if err := cmp.Or(err, s.admit(j)); err != nil {
+		return nil, err
+	}
+	if s.job(j.ID) != nil {
+		return b.Job(j.ID)
+	}
+	v, err := b.createTarget(req, j, q, e.Volume)
+	var doc api.BackupJob
+	if j.Target = v.UUID; err == nil {
+		doc, err = b.enqueue(req.Context(), j)
+	}
+	if err != nil {
+		if err := b.discardTarget(b.Context, j); err != nil {
+			b.Log.Warn("cannot delete the volume of a restore that did not start", zap.String("volume", q.Volume), zap.Error(err))
+		}
+		return nil, err
+	}
+	doc.Warning = v.Warning
+	return doc, nil
+}
+
+// targetRequest returns the ID of the request that creates the volume of a restore.
+func (j *job) targetRequest() string { return "restore-" + j.ID }
+
+func (b *Backups) createTarget(req *http.Request, j *job, q api.BackupRestore, original repo.Volume) (api.Volume, error) {
+	replicas, nodes := cmp.Or(q.Replicas, len(q.Nodes)), len(b.View(req.Context()).Members.Storage())
+	switch {
+	case replicas < 0 || slices.Contains(q.Nodes, ""):
+		return api.Volume{}, api.Errorf(api.CodeUsage, "clusteradm backup restore --help",
+			"the number of replicas must not be negative, and the name of a node must not be empty")
+	case replicas == 0 && original.Replicas > nodes:
+		return api.Volume{}, api.Errorf(api.CodeRefused, fmt.Sprintf("repeat the command with --replicas %d", nodes),
+			"volume %s had %d replicas, but this cluster has storage nodes for only %d", original.Name, original.Replicas, nodes)
+	}
+	return b.admin.BeginLoad(req, api.VolumeCreate{Name: q.Volume, Size: original.Size, BlockSize: original.BlockSize,
+		Replicas: cmp.Or(replicas, original.Replicas), Node: strings.Join(q.Nodes, ","), RequestID: j.targetRequest(),
+		Integrity: original.Integrity, Encrypted: original.Encrypted || q.Encrypted}, storage.LoadRestore, "backup "+j.Backup)
+}
+
+// discardTarget erases the volume of a restore, unless hosts may have used it.
+func (b *Backups) discardTarget(ctx context.Context, j *job) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTime)
+	defer cancel()
+	for id, v := range b.volumeState().Volumes {
+		if v.Request == j.targetRequest() && v.Loading != nil && v.Loading.State == storage.LoadFilling {
+			return b.admin.AbortLoad(ctx, id)
+		}
+	}
+	return nil
+}
+
+func (r *runner) runRestore(ctx context.Context) (outcome, error) {
+	j := r.current
+	v := r.volumeState().Volumes[j.Target]
+	if v == nil || v.State != storage.Ready {
+		return outcome{}, failure("", "volume %s was deleted during the restore", j.Volume)
+	}
+	switch {
+	case v.Loading != nil && v.Loading.State == storage.LoadInterrupted:
+		return outcome{}, failure("clusteradm status", "%s", volumes.LoadObstacle(v.Loading, r.Clock.Wall()))
+	case j.Filled:
+	case v.CheckFilling() != nil:
+		return outcome{}, failure("repeat the restore", "volume %s was accepted before the restore had filled it", v.Name)
+	default:
+		if _, err := r.step(ctx, step{Kind: stepRestore, Backup: j.Backup, Volume: j.Target}, v.Config.Primary); err != nil {
+			return outcome{}, err
+		}
+		if err := r.commit(ctx, func(_ *state, j *job) { j.Filled = true }); err != nil {
+			return outcome{}, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, commitTime)
+	defer cancel()
+	return outcome{text: fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name)}, r.admin.FinishLoad(ctx, j.Target)
+}

@@ -1,0 +1,87 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
+)
+
+// snapshotName returns the name of the snapshot that a backup job takes.
+func (j *job) snapshotName() string { return "backup-" + j.ID }
+
+// takeSnapshot takes the job's snapshot, or finds the snapshot of an earlier attempt.
+func (r *runner) takeSnapshot(ctx context.Context) (uint64, error) {
+	j := &r.current
+	if v := r.volumeState().Volumes[j.Subject]; v != nil {
+		if s := v.SnapshotNamed(j.snapshotName()); s != nil && s.Request == j.ID && s.State != storage.SnapshotCreating {
+			return s.ID, nil
+		}
+	}
+	id, err := snapshots.Take(ctx, &r.Deps, storage.SnapshotCreate{Request: j.ID, Volumes: []string{j.Subject},
+		Name: j.snapshotName(), Purpose: storage.ForBackup, By: j.Repository})
+	if err == nil {
+		return id, nil
+	}
+	// A volume that stays offline must not hold up the other volumes of a schedule.
+	e := httpapi.Error(err)
+	if r.failures+1 >= snapshotAttempts && ctx.Err() == nil ||
+		slices.Contains([]api.Code{api.CodeRefused, api.CodeNotFound, api.CodeExists}, e.Code) {
+		return 0, permanent{cause: e}
+	}
+	return 0, e
+}
+
+// snapshotAttempts is how often a job tries to take its snapshot. The attempts outlast a failover.
+const snapshotAttempts = 7
+
+// tidy removes the snapshots that no job and no next backup needs, and forgets deleted volumes.
+func (b *Backups) tidy(ctx context.Context) {
+	// The volumes are read first, so that the state knows the job of every snapshot among them.
+	existing := b.volumeState().Volumes
+	s, err := b.state()
+	if err != nil {
+		return // problems reports the error
+	}
+	needed := s.neededSnapshots(existing)
+	for id, v := range existing {
+		for i := range v.Snapshots {
+			if x := &v.Snapshots[i]; x.Purpose == storage.ForBackup && x.Listed() && v.State == storage.Ready &&
+				v.CreatingSnapshot() == nil && !needed[storage.SnapshotRef{Volume: id, ID: x.ID}] {
+				err = cmp.Or(err, snapshots.Remove(ctx, &b.Deps, id, x.ID))
+			}
+		}
+	}
+	deleted := func(x *series) bool { return existing[x.Volume] == nil && b.volumeState().Volumes[x.Volume] == nil }
+	if slices.ContainsFunc(s.Series, deleted) {
+		err = cmp.Or(err, b.update(ctx, func(s *state) error {
+			s.Series = slices.DeleteFunc(s.Series, deleted)
+			return nil
+		}))
+	}
+	if err != nil && ctx.Err() == nil {
+		b.Log.Warn("cannot clean up after backups; retrying", zap.Error(err))
+	}
+}
+
+func (s *state) neededSnapshots(existing map[string]*storage.Volume) map[storage.SnapshotRef]bool {
+	needed := map[storage.SnapshotRef]bool{}
+	for _, x := range s.Series {
+		needed[storage.SnapshotRef{Volume: x.Volume, ID: x.Base.Snapshot}] = true
+	}
+	for _, j := range s.unfinished() {
+		needed[storage.SnapshotRef{Volume: j.Subject, ID: j.Snapshot}] = true
+		if v := existing[j.Subject]; v != nil {
+			if own := v.SnapshotNamed(j.snapshotName()); own != nil {
+				needed[storage.SnapshotRef{Volume: j.Subject, ID: own.ID}] = true
+			}
+		}
+	}
+	return needed
+}

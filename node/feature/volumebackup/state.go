@@ -1,0 +1,206 @@
+package volumebackup
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/setting"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+const (
+	// maxUnfinished and maxFinished bound the setting, which every change writes to the Raft log.
+	maxUnfinished = 64
+	maxFinished   = 40
+	// maxParallel is the number of jobs of one kind that use a repository at a time.
+	maxParallel = 2
+	// commitTime limits one change of the cluster state.
+	commitTime = 30 * time.Second
+)
+
+var stored = setting.Key[state]{Name: "backup.state", Purpose: "backups of volumes"}
+
+// state is all that the cluster knows about backups. A restore needs none of it.
+type state struct {
+	Jobs    []*job        `json:"jobs,omitempty"` // in the order of their requests
+	Series  []*series     `json:"series,omitempty"`
+	Damaged []knownDamage `json:"damaged,omitempty"`
+}
+
+// job is a job in the cluster state. Its progress is stored only when it ends.
+type job struct {
+	api.BackupJob
+	// Subject is the UUID of the volume whose backups the job uses, or empty if that is unknown.
+	Subject  string `json:"subject,omitempty"`
+	Limit    int64  `json:"limit,omitempty"` // bytes per second
+	Stopping bool   `json:"stopping,omitempty"`
+	// Checkpoint is where a verification or a restore continues.
+	Checkpoint int64 `json:"checkpoint,omitempty"`
+
+	// The following fields belong to a backup. Snapshot and Base are fixed together with its ID.
+	Policy   Policy `json:"policy,omitzero"`
+	Full     bool   `json:"full,omitempty"`
+	Verify   bool   `json:"verify,omitempty"`
+	Snapshot uint64 `json:"snapshot,omitempty"`
+	Base     base   `json:"base,omitzero"`
+
+	// Target is the UUID of the volume that a restore fills. Filled is set once all data is written.
+	Target string `json:"target,omitempty"`
+	Filled bool   `json:"filled,omitempty"`
+
+	// Scope selects the backups to remove, and Remove lists them once the removal has begun.
+	Scope  removalScope `json:"scope,omitempty"`
+	Remove []string     `json:"remove,omitempty"`
+}
+
+// Policy holds the settings of the schedule that has started a backup (api.BackupSchedule).
+type Policy struct {
+	Schedule  string `json:"schedule"`
+	Keep      int    `json:"keep"`
+	FullEvery int    `json:"full_every"`
+}
+
+// base is a backup and the snapshot that has the same content.
+type base struct {
+	Backup   string `json:"backup"`
+	Snapshot uint64 `json:"snapshot"`
+}
+
+// series describes the backups of one volume in one repository.
+type series struct {
+	Repository string `json:"repository"`
+	Volume     string `json:"volume"` // UUID
+	// Base is what the next backup builds on. If it is the zero value, that backup is full.
+	Base base `json:"base,omitzero"`
+	// Time and Stored describe the newest successful backup.
+	Time   time.Time `json:"time,omitzero"`
+	Stored int64     `json:"stored,omitempty"`
+	// Failure is the reason why the last backup failed, if it did.
+	Failure string `json:"failure,omitempty"`
+}
+
+// knownDamage is damage that a job has found.
+type knownDamage struct {
+	Repository string `json:"repository"`
+	repo.Damage
+}
+
+func (s *state) job(id string) *job {
+	for _, j := range s.Jobs {
+		if j.ID == id {
+			return j
+		}
+	}
+	return nil
+}
+
+func (s *state) unfinished() []*job {
+	return slices.DeleteFunc(slices.Clone(s.Jobs), func(j *job) bool { return j.State.Finished() })
+}
+
+// seriesOf returns the series of a job's volume, which it adds if necessary.
+func (s *state) seriesOf(j *job) *series {
+	for _, x := range s.Series {
+		if x.Repository == j.Repository && x.Volume == j.Subject {
+			return x
+		}
+	}
+	s.Series = append(s.Series, &series{Repository: j.Repository, Volume: j.Subject})
+	return s.Series[len(s.Series)-1]
+}
+
+// damageIn returns the known damage of a repository, by the ID of the backup.
+func (s *state) damageIn(repository string) map[string]*repo.Damage {
+	out := map[string]*repo.Damage{}
+	for _, d := range s.Damaged {
+		if d.Repository == repository {
+			out[d.Backup] = &d.Damage
+		}
+	}
+	return out
+}
+
+func (s *state) clearDamage(repository string, ids ...string) {
+	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool {
+		return d.Repository == repository && slices.Contains(ids, d.Backup)
+	})
+}
+
+// blocker returns an earlier job that must finish before j may start, or nil. A removal excludes all
+// other jobs on the same volume's backups, so that no backup loses its parent.
+func (s *state) blocker(j *job) *job {
+	sameKind := 0
+	for _, earlier := range s.Jobs {
+		if earlier.ID == j.ID {
+			break
+		}
+		if earlier.State.Finished() || earlier.Repository != j.Repository {
+			continue
+		}
+		if earlier.Kind == j.Kind {
+			sameKind++
+		}
+		related := earlier.Subject == j.Subject || earlier.Subject == "" || j.Subject == ""
+		exclusive := earlier.Kind == api.TaskBackupRemove || j.Kind == api.TaskBackupRemove ||
+			earlier.Kind == api.TaskBackup && j.Kind == api.TaskBackup
+		if related && exclusive || sameKind == maxParallel {
+			return earlier
+		}
+	}
+	return nil
+}
+
+// trim drops the jobs that ended first.
+func (s *state) trim() {
+	ended := slices.DeleteFunc(slices.Clone(s.Jobs), func(j *job) bool { return !j.State.Finished() })
+	slices.SortStableFunc(ended, func(a, b *job) int { return a.Ended.Compare(b.Ended) })
+	ended = ended[:max(0, len(ended)-maxFinished)]
+	s.Jobs = slices.DeleteFunc(s.Jobs, func(j *job) bool { return slices.Contains(ended, j) })
+}
+
+// forget drops what is known about a repository, unless a job still uses it.
+func (s *state) forget(repository string) error {
+	for _, j := range s.unfinished() {
+		if j.Repository == repository {
+			return api.Errorf(api.CodeConflict, "wait for the job, or run clusteradm backup job stop "+j.ID,
+				"backup repository %s is in use by job %s", repository, j.ID)
+		}
+	}
+	s.Series = slices.DeleteFunc(s.Series, func(x *series) bool { return x.Repository == repository })
+	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool { return d.Repository == repository })
+	return nil
+}
+
+// stateCache spares the periodic tasks from decoding a state that has not changed.
+type stateCache struct {
+	mu    sync.Mutex
+	text  string
+	value state
+	err   error
+}
+
+// state returns the local state, which must not be modified. It is empty if there is an error.
+func (b *Backups) state() (*state, error) {
+	c := &b.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	b.Cluster().Read(func(v machines.View) {
+		if current, _ := v.Settings.Get(stored.Name); current.Value != c.text {
+			c.text = current.Value
+			c.value, c.err = stored.In(v)
+		}
+	})
+	return new(c.value), c.err
+}
+
+// update commits the changes that change makes. It may call change more than once.
+func (b *Backups) update(ctx context.Context, change func(*state) error) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTime)
+	defer cancel()
+	_, err := stored.Update(ctx, b.Host, change)
+	return err
+}

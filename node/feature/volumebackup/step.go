@@ -1,0 +1,201 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/sched"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
+)
+
+// StepWorker is the subcommand of "clusterd worker" that calls RunStep.
+const StepWorker = "backup-step"
+
+// reportInterval is the least time between two progress reports of a step.
+const reportInterval = 200 * time.Millisecond
+
+type stepKind string
+
+const (
+	stepInit    stepKind = "init"    // unlock or create the repository
+	stepCheck   stepKind = "check"   // open the repository
+	stepList    stepKind = "list"    // read the catalog
+	stepLookup  stepKind = "lookup"  // read the catalog of one backup's chain
+	stepWrite   stepKind = "write"   // write a backup
+	stepVerify  stepKind = "verify"  // read and check a backup
+	stepRestore stepKind = "restore" // fill a volume
+	stepRemove  stepKind = "remove"  // delete backups
+)
+
+// step is the input of the process that RunStep implements. It contains secrets.
+type step struct {
+	Kind       stepKind           `json:"kind"`
+	Store      objectstore.Config `json:"store"`
+	Access     repo.Access        `json:"access"`
+	Passphrase string             `json:"passphrase,omitempty"`
+	Rate       int64              `json:"rate,omitempty"`
+
+	Backup     string   `json:"backup,omitempty"`
+	Alone      bool     `json:"alone,omitempty"` // verify the backup without its parents
+	Checkpoint int64    `json:"checkpoint,omitempty"`
+	Remove     []string `json:"remove,omitempty"`
+
+	Volume   string        `json:"volume,omitempty"` // UUID of the volume to read or to fill
+	Snapshot uint64        `json:"snapshot,omitempty"`
+	Manifest repo.Manifest `json:"manifest,omitzero"`
+	Base     base          `json:"base,omitzero"`
+	MaxChain int           `json:"max_chain,omitempty"`
+}
+
+// stepStatus is one line of the output of the process that RunStep implements.
+type stepStatus struct {
+	Progress repo.Progress `json:"progress,omitzero"`
+	// Finished is set in the last line, which also has the following fields.
+	Finished bool   `json:"finished,omitempty"`
+	Error    string `json:"error,omitempty"`
+	// Permanent reports that the step would fail again.
+	Permanent bool         `json:"permanent,omitempty"`
+	Damage    *repo.Damage `json:"damage,omitempty"`
+
+	Access  repo.Access  `json:"access,omitzero"`
+	Created bool         `json:"created,omitempty"`
+	Catalog repo.Catalog `json:"catalog,omitempty"`
+	Written repo.Written `json:"written,omitzero"`
+	Chain   []string     `json:"chain,omitempty"` // the backups that were verified
+}
+
+// RunStep reads a step from in, runs it, and writes its progress and its result to out. It returns
+// early when in is closed, which means that the control process has exited.
+func RunStep(runDir string, in io.Reader, out io.Writer) error {
+	if err := sched.Normal(); err != nil {
+		return fmt.Errorf("reset the scheduling policy: %w", err)
+	}
+	// These calls are optional, and a container may deny them.
+	_ = sched.Nice(5)
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("500"), 0)
+	_ = os.WriteFile("/proc/self/comm", []byte("clusterd"), 0) // otherwise ps shows "exe"
+
+	x := execution{worker: snapdata.Local(runDir), out: json.NewEncoder(out)}
+	if err := json.NewDecoder(in).Decode(&x.step); err != nil {
+		return fmt.Errorf("read the step: %w", err)
+	}
+	done := make(chan error, 2) // the process exits without waiting for the other goroutine
+	go func() { done <- x.finish(x.run(context.Background())) }()
+	go func() {
+		_, err := io.Copy(io.Discard, in)
+		done <- err
+	}()
+	return <-done
+}
+
+// execution is a step in its process.
+type execution struct {
+	step
+	worker   *snapdata.Client
+	out      *json.Encoder
+	result   stepStatus
+	reported time.Time
+}
+
+func (x *execution) report(p repo.Progress) {
+	checkpoint := p.Checkpoint != x.result.Progress.Checkpoint
+	if x.result.Progress = p; checkpoint || time.Since(x.reported) >= reportInterval {
+		x.reported = time.Now()
+		_ = x.out.Encode(stepStatus{Progress: p}) // finish reports a broken pipe
+	}
+}
+
+func (x *execution) finish(err error) error {
+	if x.result.Finished = true; err != nil {
+		x.result.Error = fmt.Sprintf("%.500s", err.Error())
+		x.result.Permanent = errors.As(err, &x.result.Damage) || errors.Is(err, repo.ErrNotFound) ||
+			errors.Is(err, repo.ErrPassphrase) || errors.Is(err, repo.ErrNotEncrypted) ||
+			x.Kind == stepWrite && errors.Is(err, block.ErrMedium)
+	}
+	return x.out.Encode(x.result)
+}
+
+func (x *execution) run(ctx context.Context) error {
+	store, err := objectstore.New(x.Store)
+	if err != nil {
+		return err
+	}
+	if x.Kind == stepInit {
+		x.result.Access, x.result.Created, err = repo.Init(ctx, store, x.Passphrase)
+		return err
+	}
+	r, err := repo.Open(ctx, store, x.Access)
+	if err != nil {
+		return err
+	}
+	if err = x.use(ctx, r.Transfer(x.Rate, x.report)); err != nil {
+		// Objects also seem to be missing when their filesystem has just been unmounted.
+		_, gone := repo.Open(ctx, store, x.Access)
+		return cmp.Or(gone, err)
+	}
+	return nil
+}
+
+func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
+	switch x.Kind {
+	case stepCheck:
+	case stepList:
+		x.result.Catalog, err = t.List(ctx)
+	case stepLookup:
+		x.result.Catalog, err = t.Lookup(ctx, x.Backup)
+	case stepWrite:
+		x.result.Written, err = x.write(ctx, t)
+	case stepVerify, stepRestore:
+		err = x.read(ctx, t)
+	case stepRemove:
+		for i := 0; i < len(x.Remove) && err == nil; i++ {
+			err = t.Remove(ctx, x.Remove[i])
+		}
+	default:
+		err = fmt.Errorf("this version of clusterd has no backup step %q", x.Kind)
+	}
+	return err
+}
+
+func (x *execution) write(ctx context.Context, t *repo.Transfer) (repo.Written, error) {
+	source, err := x.worker.Open(ctx, x.Volume, x.Snapshot)
+	if err != nil {
+		return repo.Written{}, fmt.Errorf("open the snapshot: %w", err)
+	}
+	defer source.Close()
+	return t.Write(ctx, x.Manifest, source, repo.Base{Parent: x.Base.Backup, MaxChain: x.MaxChain,
+		Changed: func(ctx context.Context, off, n int64) ([]block.Extent, error) {
+			return source.Changed(ctx, x.Base.Snapshot, off, n)
+		}})
+}
+
+func (x *execution) read(ctx context.Context, t *repo.Transfer) error {
+	chain, err := t.Chain(ctx, x.Backup)
+	if err != nil {
+		return err
+	}
+	if x.Kind == stepVerify {
+		if x.Alone {
+			chain = chain[len(chain)-1:]
+		}
+		for _, m := range chain {
+			x.result.Chain = append(x.result.Chain, m.ID)
+		}
+		return t.Verify(ctx, chain, x.Checkpoint)
+	}
+	dst, err := x.worker.Load(ctx, x.Volume)
+	if err != nil {
+		return fmt.Errorf("open the new volume: %w", err)
+	}
+	defer dst.Close()
+	return t.Restore(ctx, chain, dst, x.Checkpoint)
+}

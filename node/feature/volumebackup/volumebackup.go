@@ -1,0 +1,88 @@
+// Package volumebackup backs up volumes to repositories, and verifies, restores and removes backups.
+//
+// Each of these operations is a job in the cluster state, which the leader drives and a new leader
+// continues. All access to a repository is a step, which runs in a process of its own on a storage
+// node, at low priority. A step can be repeated, and is harmless if it outlives its leader.
+package volumebackup
+
+import (
+	"net/http"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// Backups holds the state that the handlers and the leader task share.
+type Backups struct {
+	feature.Deps
+	// RefuseRemoval returns an error if a schedule uses a repository.
+	RefuseRemoval func(repository string) error
+
+	admin     *volumes.Admin
+	processes processes
+	cache     stateCache
+
+	// configuring keeps jobs from being added while their repository is removed.
+	configuring sync.RWMutex
+
+	mu      sync.Mutex
+	runners map[string]*runner // the jobs that this node is driving, by ID
+}
+
+// New returns the backups of a control process.
+func New(deps feature.Deps, admin *volumes.Admin) *Backups {
+	return &Backups{Deps: deps, admin: admin, runners: map[string]*runner{},
+		processes: processes{ctx: deps.Context, runDir: deps.Config.RunDir, byKey: map[string]*process{}, live: map[string]int{}}}
+}
+
+// Feature returns the routes and the background work.
+func (b *Backups) Feature() feature.Feature {
+	return feature.Feature{
+		Routes:     b.routes,
+		NodeRoutes: []api.Route{{Method: "POST", Path: pathStep, Who: api.ForMembers, In: stepPoll{}, Out: stepStatus{}}},
+		LeaderTasks: []leader.Task{
+			// The task has no limit, because its jobs use its context until the leader's term ends.
+			{Name: "run backup jobs", Every: leader.SlowInterval, Run: b.tick},
+			b.InfrequentTask("remove unused snapshots of backups", b.tidy),
+		},
+		Problems: b.problems,
+		Tasks:    b.tasks,
+	}
+}
+
+func (b *Backups) routes(mux *httpapi.Router) {
+	const (
+		one       = api.PathRepositories + "/{name}"
+		oneBackup = one + "/backups/{id}"
+	)
+	feature.ReadList(b.View, mux, api.PathRepositories, "RepositoryList", b.listRepositories)
+	mux.Read(one, b.showRepository)
+	mux.Change("POST "+api.PathRepositories, b.addRepository)
+	mux.Change("DELETE "+one, b.removeRepository)
+
+	mux.Read(one+"/backups", b.listBackups)
+	mux.Read(oneBackup, b.showBackup)
+	mux.Change("POST "+one+"/backups", b.create)
+	mux.Change("POST "+oneBackup+"/verify", b.verify)
+	mux.Change("POST "+oneBackup+"/restore", b.restore)
+	mux.Change("POST "+oneBackup+"/remove", b.remove)
+
+	feature.ReadList(b.View, mux, api.PathBackupJobs, "BackupJobList", b.listJobs)
+	mux.Read(api.PathBackupJobs+"/{id}", func(r *http.Request) (any, error) { return b.Job(r.PathValue("id")) })
+	mux.Change("POST "+api.PathBackupJobs+"/{id}/stop", func(r *http.Request) (any, error) {
+		return b.Stop(r.Context(), r.PathValue("id"))
+	})
+	mux.Handle("POST "+pathStep, httpapi.Handler(b.handleStep))
+}
+
+// volumeState returns the records of the volumes, which must not be modified.
+func (b *Backups) volumeState() (s *storage.State) {
+	b.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
+	return s
+}

@@ -1,0 +1,66 @@
+//go:build s3
+
+package snapshots
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
+
+// TestBackupsToS3 runs against SeaweedFS on loopback, which it kills three times. See `make test-s3`.
+func TestBackupsToS3(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
+	const identities = `{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"],
+		"credentials": [{"accessKey": "access", "secretKey": "secret-key"}]}]}`
+	dir, port := t.TempDir(), testproc.FreePort(t)
+	if err := os.WriteFile(filepath.Join(dir, "s3.json"), []byte(identities), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	args := []string{"weed", "-logtostderr", "server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1",
+		"-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-master.electionTimeout=1s", "-volume.max=50",
+		"-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock",
+		fmt.Sprint("-s3.port=", port)}
+	for flag := range strings.FieldsSeq(`master.port master.port.grpc volume.port volume.port.grpc filer.port
+		filer.port.grpc s3.port.grpc`) {
+		args = append(args, fmt.Sprintf("-%s=%d", flag, testproc.FreePort(t)))
+	}
+	address := fmt.Sprint("127.0.0.1:", port)
+	server := backupServer{Config: objectstore.Config{Location: "http://" + address + "/backups/site", AccessKey: "access",
+		SecretKey: "secret-key"}}
+	var weed *testproc.Proc
+	server.start = func() { weed = testproc.Start(t, testproc.Spec{Name: "weed", Args: args, Dir: dir}) }
+	server.stop = func() {
+		if err := weed.Kill(); err != nil {
+			t.Fatal(err)
+		}
+		<-weed.Done()
+	}
+	server.start()
+
+	transport := &http.Transport{}
+	defer transport.CloseIdleConnections()
+	client, err := minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(server.AccessKey, server.SecretKey, ""),
+		Transport: transport})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
+		if err := client.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{}); err == nil {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatalf("create the bucket: %v\n%s", err, weed.Tail(20))
+		}
+	}
+	testBackups(t, server)
+}
