@@ -52,7 +52,7 @@ func (c *Cluster) awaitSnapshots(v *storage.Volume, m api.Move) api.Move {
 	if !v.Config.InSync(m.From) {
 		return blocked(m, "only "+m.From+" has "+names+discard)
 	}
-	if why := c.view.SnapshotReport(v, m.To).Copy.Error; why != "" {
+	if why := c.view.SnapshotCopyError(v, m.To); why != "" {
 		return blocked(m, m.To+" cannot copy "+names+": "+why+discard)
 	}
 	m.Reason = m.To + " is copying " + names

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 
@@ -45,6 +46,19 @@ func (p *View) SnapshotReport(v *storage.Volume, node string) ipc.SnapshotReport
 		}
 	}
 	return ipc.SnapshotReport{}
+}
+
+// SnapshotCopyError returns why the replica of v on node cannot copy snapshots, or "".
+func (p *View) SnapshotCopyError(v *storage.Volume, node string) string {
+	why := ""
+	for i := range v.Snapshots {
+		if s := &v.Snapshots[i]; s.On(node) {
+			why = ""
+		} else if s.Purpose == storage.ForSync && s.Usable() {
+			why = "the replica could not store the snapshot from which it would copy the others"
+		}
+	}
+	return cmp.Or(p.SnapshotReport(v, node).Copy.Error, why)
 }
 
 // SnapshotUsage returns the number and the disk space of the snapshots of v.

@@ -83,7 +83,7 @@ type gap struct {
 
 func gapsOf(p *status.View, v *storage.Volume, pins storage.Pins) (out []gap) {
 	for _, node := range v.Config.ISR {
-		g := gap{node: node, why: p.SnapshotReport(v, node).Copy.Error}
+		g := gap{node: node, why: p.SnapshotCopyError(v, node)}
 		g.missing = status.SnapshotsWhere(v, func(s *storage.Snapshot) bool {
 			return s.State == storage.SnapshotReady && pins.Keeps(v, s) && !s.On(node)
 		})

@@ -88,7 +88,8 @@ func (u *upkeep) sync(p *status.View, v *storage.Volume, pins storage.Pins, paus
 	take, keep := v.NeedsSyncSnapshot(pins)
 	for i := range v.Snapshots {
 		s := &v.Snapshots[i]
-		if s.Purpose == storage.ForSync && s.Listed() && s.State != storage.SnapshotCreating &&
+		// A useless sync snapshot stays until the next attempt, because it shows which replica has failed.
+		if s.Purpose == storage.ForSync && s.Listed() && s.State != storage.SnapshotCreating && (!take || s.ID != v.LastSnapshot) &&
 			!slices.Contains(keep, s.ID) && !pins.Has(v, s.ID) {
 			out = append(out, storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID})
 		}

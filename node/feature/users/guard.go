@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/manual"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
 
 // recentPassword is how long a password authorizes the requests in needsRecentPassword.
@@ -206,7 +207,7 @@ func (u *Users) confirmation(r *http.Request, route api.Route) (string, error) {
 	case route.Method == http.MethodDelete && route.Path == api.PathLUNs+"/{iqn}/{n}" && len(params) == 2:
 		return u.volumeOfLUN(params[0], params[1])
 	case route.Path == api.PathSnapshots+"/{volume}/{name}" && len(params) == 2:
-		return params[1], nil
+		return u.snapshotName(params[0], params[1]), nil
 	case route.Method == http.MethodDelete, route.Path == api.PathManagedFilesystems+"/{name}/retire",
 		route.Path == api.PathSnapshots+"/{volume}/{name}/rollback":
 		if len(params) > 0 && params[0] != "" {
@@ -231,6 +232,16 @@ func pathParameters(route api.Route, path string) (out []string) {
 		}
 	}
 	return out
+}
+
+// snapshotName returns the name of a snapshot that a request may identify by its ID.
+func (u *Users) snapshotName(volume, snapshot string) string {
+	u.Cluster().Read(func(v machines.View) {
+		if _, s, err := snapshots.Find(v.Storage.Shared(), api.Principal{}, volume, snapshot); err == nil {
+			snapshot = s.Name
+		}
+	})
+	return snapshot
 }
 
 func (u *Users) volumeOfLUN(target, number string) (name string, err error) {

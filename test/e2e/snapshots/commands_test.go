@@ -2,6 +2,7 @@ package snapshots
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,6 +23,7 @@ func TestSnapshotAdministration(t *testing.T) {
 	s.scenario("quota", snapshotQuota)
 	s.scenario("tenants", snapshotsOfTenants)
 	s.scenario("moved replica", snapshotsMoveWithReplica)
+	s.scenario("last copy", lastCopyOfSnapshot) // stops n3
 }
 
 // expectListed fails the test unless "snapshot list" with the arguments prints exactly these names.
@@ -210,4 +212,40 @@ func snapshotsMoveWithReplica(_ *testing.T, s *site) {
 	s.expectSnapshot("single", "b", 0, pattern(1, mib))
 	await(s, "the sync snapshot is removed", api.PathSnapshots+"?volume=single",
 		func(l api.List[api.Snapshot]) bool { return len(l.Items) == 2 })
+}
+
+// lastCopyOfSnapshot follows the ways out when the only node with a snapshot is lost.
+func lastCopyOfSnapshot(t *testing.T, s *site) {
+	v := admJSON[api.Volume](s, "volume create rare --size 8M --node n3")
+	s.snapshot("rare", "only")
+	s.write("rare", 0, pattern(1, mib))
+	// A dangling link in the place of its directory keeps n2 from storing snapshots.
+	obstacle := filepath.Join(s.Node("n2").Dir, "volumes", v.UUID+".snap")
+	s.must(os.Symlink(filepath.Join(t.TempDir(), "missing"), obstacle))
+	s.adm("volume replica replace rare n3 n2")
+	s.awaitVolume("rare", "is served by n2", func(v api.Volume) bool { return v.Primary == "n2" })
+	if out := s.refused(api.CodeRefused, "volume replica remove rare n3 --yes -o json"); !strings.Contains(out, string(api.ReasonHasSnapshots)) {
+		t.Fatalf("refused for another reason: %s", out)
+	}
+	await(s, "the failed copy is reported", api.PathStatus, func(x api.Status) bool {
+		return cluster.Problem(x, api.ProblemSnapshotCopiesMissing, "rare") != nil
+	})
+
+	s.Node("n3").Stop()
+	s.must(os.Remove(obstacle))
+	await(s, "n3 is missed", api.SnapshotPath("rare", "only")+"/rollback", func(p api.SnapshotRollbackPlan) bool {
+		return len(p.Obstacles) == 1 && p.Obstacles[0].Reason == api.ReasonNoNodes
+	})
+	s.awaitVolume("rare", "continues on n2", func(v api.Volume) bool { return len(v.ISR) == 1 && v.Health == api.HealthDegraded })
+	r := admJSON[api.VolumeRollback](s, "snapshot rollback rare only --yes --force --no-wait")
+	await(s, "the rollback is stuck", api.PathStatus, func(x api.Status) bool {
+		return cluster.Problem(x, api.ProblemVolumeRollbackStuck, "rare") != nil
+	})
+	s.refused(api.CodeTimeout, "snapshot rollback rare --resume --timeout 500ms")
+	s.adm("snapshot rollback rare --abort --yes")
+	s.awaitSnapshot("rare", r.Undo, "shows the abort", func(x api.Snapshot) bool { return x.RollbackAborted })
+	s.expect("rare", 0, pattern(1, mib))
+
+	s.adm("volume replica remove rare n3 --yes --discard-snapshots")
+	s.followAdvice(api.ProblemSnapshotLost, "rare")
 }
