@@ -135,7 +135,7 @@ func Served(p *status.View, v *storage.Volume) bool {
 func (m manager) applyWhenIdle(ctx context.Context, volumes []string, command func() fsm.Command) (fsm.Result, error) {
 	for {
 		res, err := m.Apply(ctx, command())
-		if !errors.Is(err, fsm.ErrConflict) {
+		if e, ok := errors.AsType[*fsm.Error](err); !ok || e.Kind != fsm.KindConflict {
 			return res, err
 		}
 		for first := true; first || m.anyCreating(volumes); first = false {

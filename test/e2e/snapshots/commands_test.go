@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -64,7 +65,11 @@ func snapshotCommands(t *testing.T, s *site) {
 			"show data@first first", "rollback data", "rollback data first --abort", "quota data 0", "quota data 50"},
 	} {
 		for _, line := range lines {
+			began := time.Now()
 			s.refused(code, "snapshot "+line)
+			if took := time.Since(began); took > 25*time.Second {
+				t.Fatalf("snapshot %s was retried for %v before it was refused", line, took)
+			}
 		}
 	}
 	s.adm("snapshot create log,data both --if-not-exists")
@@ -220,7 +225,7 @@ func lastCopyOfSnapshot(t *testing.T, s *site) {
 	s.snapshot("rare", "only")
 	s.write("rare", 0, pattern(1, mib))
 	// A dangling link in the place of its directory keeps n2 from storing snapshots.
-	obstacle := filepath.Join(s.Node("n2").Dir, "volumes", v.UUID+".snap")
+	obstacle := filepath.Join(s.Node("n2").Dir, "data", "volumes", v.UUID+".snap")
 	s.must(os.Symlink(filepath.Join(t.TempDir(), "missing"), obstacle))
 	s.adm("volume replica replace rare n3 n2")
 	s.awaitVolume("rare", "is served by n2", func(v api.Volume) bool { return v.Primary == "n2" })
