@@ -15,7 +15,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
 func TestImages(t *testing.T) {
@@ -28,6 +27,7 @@ func TestImages(t *testing.T) {
 	s.scenario("refusals", imagesRefused)
 	s.scenario("remote operator at a node without storage", imagesFromElsewhere)
 	s.scenario("a loading volume is withheld", loadIsWithheld)
+	s.scenario("restart", exportOutlastsARestart)
 	s.scenario("failover", loadFollowsThePrimary)
 }
 
@@ -86,12 +86,7 @@ func imagesRoundTrip(t *testing.T, s *site) {
 // nbdExport runs snapshot serve until the test ends, and returns the URI.
 func nbdExport(s *site, args string) string {
 	socket := filepath.Join(s.node().Run, "nbd.sock")
-	cmd := exec.Command(filepath.Join(cluster.Bin(s.t), "clusteradm"), strings.Fields("snapshot serve -o name "+args+
-		" --nbd "+socket+" --socket "+filepath.Join(s.node().Run, "clusterd.sock"))...)
-	cmd.Stderr = s.t.Output()
-	out, err := cmd.StdoutPipe()
-	s.must(err)
-	s.must(cmd.Start())
+	cmd, out := startPiped(s, "snapshot serve -o name "+args+" --nbd "+socket)
 	s.t.Cleanup(func() {
 		s.must(cmd.Process.Signal(syscall.SIGTERM))
 		s.must(cmd.Wait())
