@@ -32,12 +32,17 @@ type images struct {
 // New returns the feature.
 func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 	m := &images{Deps: deps, admin: admin, worker: snapdata.Local(deps.Config.RunDir), relays: make(chan struct{}, maxRelays)}
-	context.AfterFunc(deps.Context, m.worker.Close)
 	return feature.Feature{
 		Routes:      m.routes,
+		Loops:       feature.Loops(m.closeAtShutdown),
 		LeaderTasks: []leader.Task{deps.InfrequentTask("end abandoned exports", m.endAbandonedExports)},
 		Tasks:       func(p status.View) []api.Task { return append(importTasks(p), m.exportTasks(p)...) },
 	}
+}
+
+func (m *images) closeAtShutdown(ctx context.Context) {
+	<-ctx.Done()
+	m.worker.Close()
 }
 
 func (m *images) routes(mux *httpapi.Router) {
