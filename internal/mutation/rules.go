@@ -324,6 +324,11 @@ const (
 	// SnapshotSkipsDamage keeps a repair from preserving the damage in a snapshot
 	// (SAFETY §9.6).
 	SnapshotSkipsDamage Rule = "snapshot-skips-damage"
+	// CloneFlushesFirst makes a copied chunk durable before the clone's map lists it (SAFETY §9.20).
+	CloneFlushesFirst Rule = "clone-flushes-first"
+	// CloneRecordsBeforeAck makes the clone's map durable before the first write to a chunk completes
+	// (SAFETY §9.21).
+	CloneRecordsBeforeAck Rule = "clone-records-before-ack"
 )
 
 // Point names a place in the code at which a test can crash the process, to check how the other
