@@ -83,6 +83,7 @@ type Reason string
 const (
 	ReasonAttached   Reason = "attached"    // another host has the volume
 	ReasonTooLarge   Reason = "too_large"   // the size exceeds what a volume can have
+	ReasonTooSmall   Reason = "too_small"   // the size of a clone is below that of its source
 	ReasonNoNodes    Reason = "no_nodes"    // too few storage nodes are available
 	ReasonQuota      Reason = "quota"       // the tenant's quota does not allow it
 	ReasonMismatch   Reason = "mismatch"    // the object exists with other parameters

@@ -226,6 +226,8 @@ type Volume struct {
 	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
 	// Labels are notes of users and programs, by which lists can be filtered.
 	Labels Labels `json:"labels,omitempty" yaml:"labels,omitempty"`
+	// Clone is set if the volume was created from a snapshot or from another volume.
+	Clone *Clone `json:"clone,omitempty" yaml:"clone,omitempty"`
 }
 
 // Checksums holds the checksum results of the served replica since it was opened.
@@ -289,6 +291,8 @@ type VolumeCreate struct {
 	Tenant string `json:"tenant,omitempty"`
 	// Labels is a pointer so that VolumeCreate stays comparable.
 	Labels *Labels `json:"labels,omitempty"`
+	// Source makes the volume a clone. Size may then be 0, or larger than the source.
+	Source *VolumeSource `json:"source,omitempty"`
 }
 
 // Target is an iSCSI target.

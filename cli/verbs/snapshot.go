@@ -20,7 +20,7 @@ func init() { noun((*app).snapshotCmd) }
 
 func (a *app) snapshotCmd() *cobra.Command {
 	verbs := []*cobra.Command{a.snapshotCreateCmd(), a.snapshotListCmd(), a.snapshotShowCmd(), a.snapshotRemoveCmd(),
-		a.snapshotRollbackCmd(), a.snapshotQuotaCmd()}
+		a.snapshotRollbackCmd(), a.snapshotQuotaCmd(), a.snapshotCloneCmd(), a.snapshotAttachCmd(), a.snapshotDetachCmd()}
 	for _, c := range verbs {
 		c.ValidArgsFunction = a.completeSnapshot
 	}
@@ -35,7 +35,7 @@ func (a *app) completeSnapshot(c *cobra.Command, args []string, prefix string) (
 	switch {
 	case len(args) == 0:
 		return complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })(c, nil, prefix)
-	case len(args) == 1 && slices.Contains([]string{"show", "remove", "rollback"}, c.Name()):
+	case len(args) == 1 && slices.Contains([]string{"show", "remove", "rollback", "clone", "attach", "detach"}, c.Name()):
 		path := api.PathSnapshots + "?volume=" + url.QueryEscape(args[0])
 		return complete(a, path, func(s api.Snapshot) string { return s.Name })(c, nil, prefix)
 	}

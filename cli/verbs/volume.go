@@ -57,6 +57,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Encrypted }) {
 		more = append(more, col[api.Volume]{head: "ENCRYPTED", cell: func(v api.Volume) string { return yesNo(v.Encrypted) }})
 	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Clone != nil }) {
+		more = append(more, col[api.Volume]{head: "SOURCE", cell: sourceCell})
+	}
 	cause := slices.IndexFunc(out.cols, func(c col[api.Volume]) bool { return c.head == "CAUSE" })
 	out.cols = slices.Insert(out.cols, cause, more...)
 	return out
@@ -291,7 +294,7 @@ repairs, as a comparison of the replicas.`
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes,
 		volumes, volumes
 	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"),
-		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), a.volumeKeyCmd(), limit, cache, label},
+		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), a.volumeKeyCmd(), a.volumeCloneCmd(), limit, cache, label},
 		a.replicaCmds()...)
 	return a.group(&cobra.Command{Use: "volume", Short: "Manage volumes and their replicas", Aliases: []string{"vol"}}, cmds...)
 }

@@ -20,8 +20,9 @@ const volumePollInterval = 250 * time.Millisecond
 
 func (a *app) volumeWaitCmd() *cobra.Command {
 	c := a.verb("wait NAME", "Wait until the resync, scrub or verification of a volume is complete", nil)
-	c.Long = `Wait until all replicas of a volume are in sync, and until a running scrub or
-verification is complete. On a terminal, the command shows a progress bar.
+	c.Long = `Wait until all replicas of a volume are in sync, until a clone is independent of
+its source, and until a running scrub or verification is complete. On a
+terminal, the command shows a progress bar.
 
 The command waits without a limit unless you set --timeout. Interrupting it does
 not stop the operation. The exit status is not 0 if a scrub or verification
@@ -38,6 +39,12 @@ fails, or leaves damaged or differing blocks.`
 				}
 			}
 			checked := ""
+			if isCopying(&v) {
+				if checked, err = a.waitForClone(ctx, v.UUID); err != nil {
+					return "", err
+				}
+				checked += "\n"
+			}
 			for _, kind := range []checkKind{scrubOf, comparisonOf} {
 				if s := kind(&v); s != nil && s.State == "running" {
 					result, err := a.followCheck(ctx, v.UUID, kind, s.Began)

@@ -37,16 +37,18 @@ var (
 
 // Only the leader exports these metrics, because no other node knows the present state.
 var (
-	descHealth        = metricDesc("blockhouse_cluster_health", "1 for the present health of the cluster.", "health")
-	descVoters        = metricDesc("blockhouse_quorum_voters", "Number of voters.")
-	descVotersOnline  = metricDesc("blockhouse_quorum_voters_online", "Number of voters whose vote counts now.")
-	descVotesNeeded   = metricDesc("blockhouse_quorum_votes_needed", "Number of votes that make a majority.")
-	descTolerated     = metricDesc("blockhouse_quorum_tolerated_failures", "Number of further voters that may fail.")
-	descNodeState     = metricDesc("blockhouse_node_state", "1 for the present state of the node.", "node", "state")
-	descVolumeHealth  = metricDesc("blockhouse_volume_health", "1 for the present health of the volume.", "volume", "health")
-	descVolumeSize    = metricDesc("blockhouse_volume_size_bytes", "Size of the volume.", "volume")
-	descReplicas      = metricDesc("blockhouse_volume_replicas", "Number of replicas of the volume.", "volume")
-	descReplicasSync  = metricDesc("blockhouse_volume_replicas_in_sync", "Number of in-sync replicas of the volume.", "volume")
+	descHealth       = metricDesc("blockhouse_cluster_health", "1 for the present health of the cluster.", "health")
+	descVoters       = metricDesc("blockhouse_quorum_voters", "Number of voters.")
+	descVotersOnline = metricDesc("blockhouse_quorum_voters_online", "Number of voters whose vote counts now.")
+	descVotesNeeded  = metricDesc("blockhouse_quorum_votes_needed", "Number of votes that make a majority.")
+	descTolerated    = metricDesc("blockhouse_quorum_tolerated_failures", "Number of further voters that may fail.")
+	descNodeState    = metricDesc("blockhouse_node_state", "1 for the present state of the node.", "node", "state")
+	descVolumeHealth = metricDesc("blockhouse_volume_health", "1 for the present health of the volume.", "volume", "health")
+	descVolumeSize   = metricDesc("blockhouse_volume_size_bytes", "Size of the volume.", "volume")
+	descReplicas     = metricDesc("blockhouse_volume_replicas", "Number of replicas of the volume.", "volume")
+	descReplicasSync = metricDesc("blockhouse_volume_replicas_in_sync", "Number of in-sync replicas of the volume.", "volume")
+	descCloneLeft    = metricDesc("blockhouse_volume_clone_remaining_bytes",
+		"Bytes that the slowest replica of a clone has yet to copy, including holes.", "volume")
 	descFencePending  = metricDesc("blockhouse_fence_pending_seconds", "Time since the unfenced node was evicted.", "node")
 	descCredentialEnd = metricDesc("blockhouse_credential_expiry_timestamp_seconds",
 		"Time at which the credential expires.", "id", "kind", "name")
@@ -79,8 +81,8 @@ func (clusterMetrics) Describe(ch chan<- *prometheus.Desc) {
 		descNodeInfo, descQuorate, descActiveNodes, descCertificateExpiry, descDiskSize, descDiskUsed, descDiskReclaimable,
 		descDiskFree, descDiskProvisioned, descHealth, descVoters, descVotersOnline, descVotesNeeded, descTolerated,
 		descNodeState, descVolumeHealth, descVolumeSize, descReplicas, descReplicasSync, descFencePending, descCredentialEnd,
-		descProblems, descAcknowledged,
 		descSnapshots, descSnapshotUsed, descSnapshotQuota, descSnapshotTime, descSnapshotHold, descRollback,
+		descProblems, descAcknowledged, descCloneLeft,
 	} {
 		ch <- d
 	}
@@ -180,6 +182,9 @@ func (g gauges) status(s *api.Status, now time.Time) {
 		g.send(descVolumeSize, float64(v.Size), v.Name)
 		g.send(descReplicas, float64(len(v.Replicas)), v.Name)
 		g.send(descReplicasSync, float64(len(v.ISR)), v.Name)
+		if c := v.Clone; c != nil && c.State == api.CloneCopying {
+			g.send(descCloneLeft, float64(c.Size-c.Done), v.Name)
+		}
 	}
 	pending := map[string]time.Duration{} // several incarnations of a node may be unfenced
 	for _, f := range s.Fences {

@@ -25,6 +25,7 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: RollbackEnd, Worker: Storage},
 	{Kind: LoadProgress, Worker: Storage},
 	{Kind: LoadEnd, Worker: Storage},
+	{Kind: CloneFilled, Worker: Storage},
 	{Kind: CutAck, Worker: Storage},
 	{Kind: ReserveChange, Worker: Storage},
 	{Kind: ReserveBarrier, Worker: Storage},

@@ -54,6 +54,8 @@ type VolumeReport struct {
 	Failover Failover `json:"failover,omitzero"`
 	// Snapshots is nil if the replica has no snapshots and is not working on any.
 	Snapshots *SnapshotReport `json:"snapshots,omitempty"`
+	// Clone is set while the replica copies the snapshot from which its volume was created.
+	Clone *CloneReport `json:"clone,omitempty"`
 	// LeaseLeft is the time that remained of the volume's lease when the control process received
 	// the report. The worker does not set it.
 	LeaseLeft time.Duration `json:"lease_left,omitempty"`

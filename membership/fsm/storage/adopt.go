@@ -17,6 +17,8 @@ type Label struct {
 	Owner     string   `json:"owner,omitempty"`
 	// Loading is set while the volume is incomplete.
 	Loading LoadKind `json:"loading,omitempty"`
+	// Source is set for a clone or a view.
+	Source *Source `json:"source,omitempty"`
 }
 
 // LabelSuffix follows the UUID in the name of a label file.
@@ -26,7 +28,7 @@ const LabelSuffix = ".volume"
 func (v *Volume) Label() Label {
 	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Encrypted: v.Encrypted,
 		Owner:   v.Owner,
-		Loading: v.UnfinishedLoad()}
+		Loading: v.UnfinishedLoad(), Source: v.Source}
 }
 
 // VolumeAdopt recreates the record of a volume whose record was lost. Volume.Config.ISR lists the

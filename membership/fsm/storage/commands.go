@@ -70,6 +70,7 @@ const (
 	kindRollbackStart
 	kindRollbackEnd
 	kindLoadChange
+	kindCloneFilled
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -98,6 +99,8 @@ type NewVolume struct {
 	Absent []string `json:"absent,omitempty"`
 	// Loading withholds the volume from hosts until it has been filled.
 	Loading *Loading `json:"loading,omitempty"`
+	// Source makes the volume a clone or a view of a snapshot. Since FormatWithSnapshots.
+	Source *Source `json:"source,omitempty"`
 }
 
 // VolumeCreate records a volume in the state Creating. Every member of its in-sync set must be an
@@ -259,7 +262,8 @@ func (c ACLRemove) FSMKind() (fsm.ID, uint16, uint32) {
 
 // extended reports whether the volume uses a field that needs FormatWithTenants.
 func (v *NewVolume) extended() bool {
-	return v.Encrypted || v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 || v.Identity.Name != "" || v.Loading != nil
+	return v.Encrypted || v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 || v.Identity.Name != "" ||
+		v.Loading != nil || v.Source != nil
 }
 
 // version returns the payload version of a command that creates the volume. Version 2 added
@@ -354,6 +358,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		snapshotKind[RollbackStart](kindRollbackStart, "rollback-start"),
 		snapshotKind[RollbackEnd](kindRollbackEnd, "rollback-end"),
 		snapshotKind[LoadChange](kindLoadChange, "load-change"),
+		snapshotKind[CloneFilled](kindCloneFilled, "clone-filled"),
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds

@@ -163,6 +163,9 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: old.Name,
 			Why: "the only in-sync replica was on " + old.Kept.Left + ", which has left the cluster"}
 	}
+	if err := m.s.CheckOriginKept(old); err != nil {
+		return nil, err
+	}
 	if x := m.s.VolumeByName(c.Name); x != nil {
 		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "another volume now has this name",
 			Next: "run clusteradm volume undelete " + c.UUID + " --as NAME"}

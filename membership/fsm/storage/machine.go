@@ -325,7 +325,7 @@ func (m *Machine) checkNew(n *NewVolume) error {
 
 // checkCreate is checkNew for a volume that counts against its owner's quota.
 func (m *Machine) checkCreate(n *NewVolume) error {
-	return first(m.checkNew(n), m.checkQuota("create volume", n.Name, n.Owner, n.Config.Size, true))
+	return first(m.checkNew(n), m.s.checkSource(n), m.checkQuota("create volume", n.Name, n.Owner, n.Config.Size, true))
 }
 
 func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
@@ -338,6 +338,7 @@ func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 	if len(n.Labels) > 0 {
 		v.Labels = maps.Clone(n.Labels)
 	}
+	v.startFrom(n.Source)
 	if len(n.Absent) > 0 {
 		// The absent nodes join in the second epoch, exactly as if ReplicaAdd had added them. They
 		// are outside the in-sync set, so they cannot serve before the primary has filled them.

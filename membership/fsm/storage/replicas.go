@@ -241,6 +241,7 @@ func (v *Volume) changeTo(index uint64, request string, c replica.Config) {
 	}
 	v.pruneAges(&old)
 	v.dropSnapshotsOfFormerMembers()
+	v.keepFilling(v.isMember)
 }
 
 // checkCAS returns the reason why the member by may not change the configuration of v to n, or ""

@@ -26,6 +26,8 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 	switch {
 	case v.State != Ready:
 		return nil, refuse(fsm.KindConflict, "the volume is "+string(v.State), "")
+	case v.IsView():
+		return nil, refuse(fsm.KindRefused, "the volume is a read-only view of a snapshot", "run clusteradm snapshot clone --help")
 	case c.Size%int64(v.Config.BlockSize) != 0:
 		return nil, refuse(fsm.KindInvalid,
 			fmt.Sprintf("invalid size %d: must be a multiple of the block size %d", c.Size, v.Config.BlockSize), "")

@@ -109,6 +109,10 @@ type Volume struct {
 	Rollback *Rollback `json:"rollback,omitempty"`
 	// Origin is set while the volume depends on a snapshot. It is replaced, never modified.
 	Origin *Origin `json:"origin,omitempty"`
+	// Source is set if the volume was created from a snapshot. It never changes.
+	Source *Source `json:"source,omitempty"`
+	// Filling lists the replicas that have not reported CloneFilled. It is replaced, never modified.
+	Filling []string `json:"filling,omitempty"`
 }
 
 // Clone returns a deep copy.

@@ -71,6 +71,7 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	if v.Loading != nil && v.State == storage.Ready {
 		a.State = "loading"
 	}
+	a.Clone = cloneOf(&p, v)
 	a.Health, a.Cause = volumeHealth(p, v)
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {
 		a.Checksums, a.Engine, a.PageCache = Checksums(r.Checks), r.Engine, r.PageCache

@@ -127,6 +127,7 @@ func (d *disks) command(ctx context.Context, by storage.DiskCaller, host string,
 		cluster, _, _, _ = view.Members.Cluster()
 		if v, err = view.Storage.FindVolume(by, host, q.Volume); err == nil {
 			c.Volume, c.Account = v.Config.UUID, accountName(view.Storage.Shared(), v, by, host)
+			c.ReadOnly = c.ReadOnly || v.IsView()
 		}
 	})
 	if err != nil {

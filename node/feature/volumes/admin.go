@@ -30,7 +30,7 @@ func (m *Admin) Features() []feature.Feature {
 	dead := &mover{m: m, stuck: deadOwner, move: m.takeOver}
 	lost := &mover{m: m, stuck: lostDisks, move: m.handOverFromLostDisks,
 		schedule: moveSchedule{after: diskLossGrace, pause: firstMovePause}}
-	return []feature.Feature{m.loadFeature(), {
+	return []feature.Feature{m.loadFeature(), m.cloneFeature(), {
 		Routes: m.volumeRoutes,
 		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
 			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough),

@@ -172,6 +172,7 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 		Config: replica.Config{UUID: l.UUID, Size: c.Size, BlockSize: c.BlockSize, Epoch: 1,
 			Primary: nodes[0], ISR: nodes, Lineage: c.Lineage},
 	}
+	nv.Source = label.Source // each replica reports again whether it still needs the snapshot
 	if label.Loading != "" {
 		nv.Loading = &storage.Loading{Kind: label.Loading, State: storage.LoadInterrupted}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -32,6 +33,9 @@ type creation struct {
 	nodes  []string   // Node as a list
 	labels api.Labels // Labels, or nil
 	lv     string     // storage.NewVolume.LV
+
+	source *storage.Source // the resolved Source, unless the volume exists
+	near   []string        // the online nodes that have the snapshot of source
 }
 
 func (m *Admin) volumeCreate(r *http.Request) (any, error) {
@@ -92,6 +96,9 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	if err := checkEncryption(&c.VolumeCreate); err != nil {
 		return err
 	}
+	if c.Source != nil && c.Store != "" {
+		return api.Errorf(api.CodeUsage, "", "create volume %s: a clone cannot use an existing backing store", c.Name)
+	}
 	if c.lv, err = m.probeStore(r, &c.VolumeCreate); err != nil {
 		return err
 	}
@@ -103,6 +110,12 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	}
 	if err := cmp.Or(storage.CheckOwnedName(c.Name, c.Tenant), storage.CheckLabels(c.labels)); err != nil {
 		return api.Errorf(api.CodeUsage, "clusteradm volume create --help", "%v", err)
+	}
+	if c.Source != nil {
+		err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, "clones")
+		if err := cmp.Or(err, c.prepareSource(m.storageState())); err != nil {
+			return err
+		}
 	}
 	c.BlockSize = cmp.Or(c.BlockSize, 512)
 	switch replicas := max(c.Replicas, 1); {
@@ -168,7 +181,7 @@ func (c *creation) repeats(s *storage.State) (*storage.Volume, error) {
 	case v.State == storage.Removing:
 		return nil, api.Errorf(api.CodeConflict, show, "volume %s is being deleted; repeat the request when it is gone", c.Name)
 	}
-	if d := c.differences(v); len(d) > 0 {
+	if d := append(c.differences(v), c.sourceDifferences(s, v)...); len(d) > 0 {
 		return nil, api.Errorf(api.CodeConflict, show, "volume %s already exists with different parameters: %s", c.Name,
 			strings.Join(d, "; ")).
 			WithReason(api.ReasonMismatch)
@@ -211,6 +224,11 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	if c.Tenant != "" && !m.tenantExists(c.Tenant) {
 		return nil, tenantNotFound(c.Tenant)
 	}
+	release, err := m.openSource(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	nodes, absent, err := m.place(ctx, c)
 	if err != nil {
 		return nil, err
@@ -221,7 +239,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		return nil, err
 	}
 	nv := storage.NewVolume{Name: c.Name, Identity: identity, Store: c.Store, Integrity: c.Integrity, LV: c.lv,
-		Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted,
+		Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString()}}
 	if err := m.prepareEncryption(ctx, &nv); err != nil {
@@ -257,9 +275,9 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 		spots, vols := m.Lead.StorageNodes()
 		if c.MinReplicas > 0 {
 			all := slices.Concat(spots, placement.StorageNodes(m.lostStorageNodes(), vols))
-			nodes, absent, err = placement.ChooseAtLeast(all, c.nodes, n, c.MinReplicas, size)
+			nodes, absent, err = placement.ChooseAtLeast(all, c.preferredNodes(spots, n), n, c.MinReplicas, size)
 		} else {
-			nodes, err = placement.Choose(spots, c.nodes, n, size)
+			nodes, err = placement.Choose(spots, c.preferredNodes(spots, n), n, size)
 		}
 		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.StorageNode) bool {
 			return s.Starting

@@ -33,6 +33,9 @@ func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 				how = "an operator can undelete it"
 			}
 			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " " + how + ": clusteradm volume undelete " + d.Name
+			if v.Storage.Shared().CheckOriginKept(d) != nil {
+				text = "; it cannot be undeleted, because it was still reading from a snapshot that has been removed"
+			}
 		}
 	})
 	return text

@@ -61,6 +61,9 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 		return nil, err
 	}
 	store, err := w.stack().open(ctx, want.node, rec, marker)
+	if err == nil {
+		store, err = w.withClone(ctx, want.node, rec, store)
+	}
 	if err != nil {
 		return nil, errors.Join(err, marker.Close())
 	}

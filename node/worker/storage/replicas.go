@@ -73,6 +73,9 @@ type localReplica struct {
 	snapshotReport atomic.Pointer[ipc.SnapshotReport]
 	cut            cutState
 	withholding    withholding
+
+	filling     atomic.Bool // a cloneFiller is running
+	cloneReport atomic.Pointer[ipc.CloneReport]
 }
 
 // replicaInput is the part of a state that is passed to a replica. The alive pointer stays the same while

@@ -63,6 +63,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 			r.State, r.Error = "failed", err.Error()
 		}
 		r.Snapshots = v.member.snapshotReport.Load()
+		r.Clone = v.member.cloneReport.Load()
 		r.Checks, r.Replica = checksumStats(v.dev()), replicaReport(rec, v.member.rep)
 		if st := r.Replica; st != nil && st.Failed && !rec.Config.InSync(want.node) {
 			r.State, r.Error = "failed", st.Why // it stays out of sync until an operator acts

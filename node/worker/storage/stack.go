@@ -176,7 +176,8 @@ func (s deviceStack) erase(id string) (err error) {
 	found := false
 	err = os.RemoveAll(s.snapshotPath(id))
 	for _, p := range []string{s.storePath(id), s.checksumPath(id), s.checksumPath(id) + adoptMark, s.journalPath(id),
-		s.markerPath(id), s.replicaPath(id), s.replicaPath(id) + ".new", s.labelPath(id), s.discardedMarkPath(id), s.lvPath(id)} {
+		s.markerPath(id), s.replicaPath(id), s.replicaPath(id) + ".new", s.labelPath(id), s.discardedMarkPath(id), s.lvPath(id),
+		s.cloneMapPath(id)} {
 		switch e := os.Remove(p); {
 		case e == nil:
 			found = true

@@ -93,6 +93,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		w.updateLabel(v, rec)
 		w.handOver(ctx, want, v, rec)
 		w.requestChanges(ctx, want, v, rec)
+		w.ensureFiller(ctx, want.node, v.member, rec)
 		role := v.roleOf(want, rec)
 		v.serving = role.Access == Serving
 		if v.setRole(rec, role) {

@@ -67,6 +67,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if w.room, err = file.NewRoom(cfg.DataDir); err != nil {
 		return fmt.Errorf("storage worker: %w", err)
 	}
+	w.fillSlots = make(chan struct{}, maxFillSteps)
 	if err := w.snapshots.init(cfg.VolumeDir()); err != nil {
 		return fmt.Errorf("storage worker: %w", err)
 	}
@@ -207,6 +208,7 @@ type worker struct {
 
 	reps            replicas
 	snapshots       snapshotState
+	fillSlots       chan struct{} // limits the clones that copy at the same time
 	generations     generationBuffer
 	features        []feature
 	res             reservationTable

@@ -1,0 +1,211 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// byClone is Snapshot.By of the temporary snapshot through which a volume is cloned.
+const byClone = "clone"
+
+// cloneFeature returns the worker request, the leader task and the status entries of clones.
+func (m *Admin) cloneFeature() feature.Feature {
+	return feature.Feature{
+		WorkerRequests: feature.All(m.applyFilled, ipc.CloneFilled),
+		LeaderTasks:    []leader.Task{m.InfrequentTask("remove the temporary snapshots of clones", m.sweepCloneSnapshots)},
+		Problems:       status.CloneProblems,
+		Tasks:          status.CloneTasks,
+	}
+}
+
+func (m *Admin) applyFilled(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+	var b ipc.VolumeRequest
+	if err := json.Unmarshal(q.Body, &b); err != nil {
+		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
+	}
+	res, err := m.Apply(ctx, storage.CloneFilled{UUID: b.UUID, Node: from})
+	if v := m.storageState().Volumes[b.UUID]; err == nil && v != nil && v.Origin == nil && v.Changed == res.Index {
+		m.Event("volume.cloned", "volume "+v.Name+" no longer depends on its source", map[string]any{"volume": v.Name})
+	}
+	return res.Index, err
+}
+
+// openSource makes sure that the snapshot of a new clone exists and can be read. The caller calls
+// release when the clone has been recorded or refused.
+func (m *Admin) openSource(ctx context.Context, c *creation) (release func(), err error) {
+	release = func() {}
+	if c.Source == nil {
+		return release, nil
+	}
+	if c.source == nil {
+		return nil, api.Errorf(api.CodeConflict, "repeat the request", "volume %s was deleted during the request", c.Name)
+	}
+	p := m.View(ctx)
+	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, "create a clone"); err != nil {
+		return nil, err
+	}
+	if s := c.source; s.SnapshotName == "" {
+		request := uuid.NewString()
+		s.Snapshot, err = snapshots.Take(ctx, &m.Deps, storage.SnapshotCreate{Request: request, Volumes: []string{s.Volume},
+			Name: "clone-" + request[:8], Purpose: storage.ForCopy, By: byClone})
+		if err != nil {
+			return nil, err
+		}
+		release = func() { m.removeCloneSnapshot(ctx, s.Volume, s.Snapshot) }
+	}
+	// If the snapshot is gone, the state machine refuses the clone.
+	if s := m.storageState().SnapshotOf(&c.source.Origin); s != nil {
+		if c.near = status.OnlineHolders(&p, c.source.Volume, s); len(c.near) == 0 {
+			release()
+			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+				"create volume %s: none of the nodes that have the snapshot is online", c.Name).WithReason(api.ReasonNoNodes)
+		}
+	}
+	return release, nil
+}
+
+// removeCloneSnapshot hides a temporary snapshot. Its data stays for as long as a clone pins it.
+func (m *Admin) removeCloneSnapshot(ctx context.Context, volume string, id uint64) {
+	if err := snapshots.Remove(ctx, &m.Deps, volume, id); err != nil && ctx.Err() == nil {
+		m.Log.Warn("cannot remove the temporary snapshot of a clone yet", zap.String("volume", volume), zap.Error(err))
+	}
+}
+
+// sweepCloneSnapshots removes the temporary snapshots of interrupted requests. A snapshot without a
+// request ID was found after a restore, and is kept for a clone that has yet to be adopted.
+func (m *Admin) sweepCloneSnapshots(ctx context.Context) {
+	state := m.storageState()
+	for id, v := range state.Volumes {
+		for i := range v.Snapshots {
+			s := &v.Snapshots[i]
+			if s.Purpose != storage.ForCopy || s.By != byClone || !s.Usable() {
+				continue
+			}
+			if state.Pins().Has(v, s.ID) || s.Request != "" && m.Clock.Wall().Sub(s.Created) > httpapi.Timeout+time.Minute {
+				m.removeCloneSnapshot(ctx, id, s.ID)
+			}
+		}
+	}
+}
+
+// preferredNodes returns the nodes that the user named, or else up to n nodes that have the snapshot
+// of a clone. It leaves out a node that may be too full if enough others are not.
+func (c *creation) preferredNodes(spots []placement.StorageNode, n int) []string {
+	if len(c.nodes) > 0 || len(c.near) == 0 {
+		return c.nodes
+	}
+	able := slices.DeleteFunc(slices.Clone(spots), func(s placement.StorageNode) bool { return !s.Online || s.Evacuating })
+	roomy := slices.DeleteFunc(slices.Clone(able), func(s placement.StorageNode) bool { return s.Space < c.source.Size })
+	if len(roomy) >= n && !c.source.ReadOnly {
+		able = roomy
+	}
+	able = slices.DeleteFunc(able, func(s placement.StorageNode) bool { return !slices.Contains(c.near, s.Node) })
+	nodes, _ := placement.Choose(able, nil, min(n, len(able)), c.Size) // after an error, any node may be chosen
+	return nodes
+}
+
+// prepareSource finds the source of a clone, and fills in the settings that the clone inherits.
+func (c *creation) prepareSource(s *storage.State) error {
+	if c.Source.Volume == "" {
+		return api.Errorf(api.CodeUsage, "", "create volume %s: the source must name a volume", c.Name)
+	}
+	// A repeated request must succeed even if the source has been deleted since.
+	if old := cmp.Or(s.Volumes[s.MadeBy(c.RequestID)], s.VolumeByName(c.Name)); old != nil {
+		if !c.who.Sees(old.Owner) {
+			_, err := c.repeats(s)
+			return err
+		}
+		c.inherit(old, old.Config.Size)
+		return nil
+	}
+	from, err := visibleVolume(s, c.who, c.Source.Volume)
+	if err != nil {
+		return err
+	}
+	c.source = &storage.Source{Origin: storage.Origin{Volume: from.Config.UUID, ReadOnly: c.Source.ReadOnly},
+		Size: from.Config.Size, VolumeName: from.Name}
+	if err := c.findSnapshot(s, from); err != nil {
+		return err
+	}
+	c.inherit(from, c.source.Size)
+	switch size := roundUp(min(c.Size, MaxSize), from.Config.BlockSize); {
+	case c.BlockSize != from.Config.BlockSize:
+		return api.Errorf(api.CodeUsage, "omit the block size",
+			"invalid block size %d: a clone of %s must have %d", c.BlockSize, from.Name, from.Config.BlockSize)
+	case size < c.source.Size:
+		return api.Errorf(api.CodeUsage, "omit --size",
+			"invalid size %d: a clone must not be smaller than its source, which has %d bytes", c.Size, c.source.Size).
+			WithReason(api.ReasonTooSmall)
+	case size > c.source.Size && c.Source.ReadOnly:
+		return api.Errorf(api.CodeUsage, "omit the size",
+			"invalid size %d: a read-only view must have the size of its snapshot, %d bytes", c.Size, c.source.Size)
+	}
+	return nil
+}
+
+// findSnapshot sets the snapshot of c.source, or checks that a temporary one can be taken.
+func (c *creation) findSnapshot(s *storage.State, from *storage.Volume) error {
+	name := c.Source.Snapshot
+	switch {
+	case from.IsView():
+		return api.Errorf(api.CodeRefused, "clusteradm snapshot list "+from.Source.VolumeName,
+			"volume %s is a read-only view; clone its snapshot instead", from.Name)
+	case name == "" && from.Origin != nil:
+		return api.Errorf(api.CodeConflict, "clusteradm volume wait "+from.Name,
+			"volume %s cannot be cloned until it has finished copying its own source", from.Name)
+	case name == "":
+		return nil
+	}
+	_, x, err := snapshots.FindReady(s, c.who, from.Config.UUID, name)
+	if err == nil {
+		c.source.Snapshot, c.source.SnapshotName, c.source.Size = x.ID, x.Name, x.Size
+	}
+	return err
+}
+
+func (c *creation) inherit(from *storage.Volume, size int64) {
+	c.Size, c.BlockSize = cmp.Or(c.Size, size), cmp.Or(c.BlockSize, from.Config.BlockSize)
+	c.Integrity, c.Encrypted = c.Integrity || from.Integrity, c.Encrypted || from.Encrypted
+	c.Replicas = cmp.Or(c.Replicas, min(len(from.Config.Members())-len(from.Replacing), maxReplicas))
+}
+
+// sourceDifferences describes how the source of v differs from the request.
+func (c *creation) sourceDifferences(s *storage.State, v *storage.Volume) []string {
+	has, wanted := v.Source, c.Source
+	switch {
+	case has == nil && wanted == nil:
+		return nil
+	case has == nil:
+		return []string{"it is not a clone"}
+	case wanted == nil:
+		return []string{"it is a clone"}
+	case has.ReadOnly != wanted.ReadOnly:
+		return []string{fmt.Sprintf("read_only is %v, not %v", has.ReadOnly, wanted.ReadOnly)}
+	}
+	same := wanted.Volume == has.Volume || wanted.Volume == has.VolumeName
+	if from := s.FindVolume(wanted.Volume); from != nil { // either name may have been reused
+		x := from.SnapshotNamed(wanted.Snapshot)
+		same = from.Config.UUID == has.Volume && (x == nil || x.ID == has.Snapshot)
+	}
+	if !same || wanted.Snapshot != has.SnapshotName && wanted.Snapshot != status.SnapshotID(has.Snapshot) {
+		return []string{"it was cloned from another source"}
+	}
+	return nil
+}
