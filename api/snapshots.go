@@ -93,6 +93,9 @@ type Snapshot struct {
 	Clones []string `json:"clones,omitempty"`
 	// RollbackAborted is set on the undo snapshot of the volume's most recently aborted rollback.
 	RollbackAborted bool `json:"rollback_aborted,omitempty"`
+	// Consistent is set if the databases of a service were locked and its filesystems were frozen
+	// while the snapshot was taken.
+	Consistent bool `json:"consistent,omitempty"`
 }
 
 // SnapshotCreate takes a snapshot of one or several volumes at the same point in their writes.

@@ -205,6 +205,7 @@ Use --off to unfreeze the service.`
 	all := []*cobra.Command{alias(list, "ls"), show, a.withLongTimeout(a.serviceAddCmd()), edit, alias(start, "enable"),
 		alias(stop, "disable"), move, restart, freeze,
 		alias(rm, "rm", "delete"), a.servicePlanCmd()}
+	all = append(all, a.serviceSnapshotCmd())
 	return a.group(&cobra.Command{Use: "service", Short: "Manage highly available services",
 		Aliases: []string{"services"}}, append(all, a.serviceControlCmds()...)...)
 }

@@ -66,7 +66,9 @@ func snapshotView() view[api.Snapshot] {
 		{head: "CREATED", cell: func(x s) string { return when(x.Created) }},
 		{head: "USED", right: true, cell: func(x s) string { return size.Format(x.Used) }},
 		{head: "COPIES", cell: snapshotCopiesCell},
-		{head: "PURPOSE", cell: func(x s) string { return x.Purpose + suffix(" ", x.By) }},
+		{head: "PURPOSE", cell: func(x s) string {
+			return x.Purpose + suffix(" ", x.By) + either(x.Consistent, " (consistent)", "")
+		}},
 		{head: "SIZE", wide: true, right: true, cell: func(x s) string { return size.Format(x.Size) }},
 		{head: "NODES", wide: true, cell: func(x s) string { return join(x.Nodes) }},
 		{head: "GROUP", wide: true, cell: func(x s) string { return join(x.Group) }},

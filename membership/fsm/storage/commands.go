@@ -71,6 +71,7 @@ const (
 	kindRollbackEnd
 	kindLoadChange
 	kindCloneFilled
+	kindSnapshotConfirm
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -359,6 +360,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		snapshotKind[RollbackEnd](kindRollbackEnd, "rollback-end"),
 		snapshotKind[LoadChange](kindLoadChange, "load-change"),
 		snapshotKind[CloneFilled](kindCloneFilled, "clone-filled"),
+		snapshotKind[SnapshotConfirm](kindSnapshotConfirm, "snapshot-confirm"),
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds

@@ -42,6 +42,8 @@ var nodeRoutes = []api.Route{
 		Text: "lists the packages that a service needs and that are not installed on the node"},
 	{Method: "POST", Path: pathProbe, Who: api.ForMembers, In: service.Spec{}, Out: preflightReport{},
 		Text: "lists the missing packages, and probes the agents and disks of a service on the node"},
+	{Method: "POST", Path: pathQuiesce, Who: api.ForMembers, In: quiesceRequest{}, Out: quiesceReply{},
+		Text: "holds the writes of a service on the node for a snapshot, or ends that"},
 }
 
 func (s *services) preflightRoute(probe bool) httpapi.Handler {

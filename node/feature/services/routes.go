@@ -28,6 +28,8 @@ func (s *services) routes(mux *httpapi.Router) {
 	mux.Change("POST "+api.PathServices+"/{name}", s.change)
 	mux.Change("DELETE "+api.PathServices+"/{name}", s.remove)
 	mux.Handle("POST "+api.PathServiceEvacuation, httpapi.Handler(s.evacuateRoute))
+	mux.Change("POST "+api.PathServices+"/{name}/snapshot", s.snapshot)
+	mux.Handle("POST "+pathQuiesce, httpapi.Handler(s.quiesceRoute))
 	s.operatorRoutes(mux)
 }
 

@@ -35,6 +35,7 @@ type services struct {
 	term  uint64 // the Raft term to which waits belongs
 
 	outages outages
+	holds   sync.Map // a *serviceHold for each service of which this node has held the writes
 
 	placing sync.RWMutex // read-locked to place a service, write-locked to lock all services
 

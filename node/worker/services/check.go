@@ -44,6 +44,7 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 					"its disk may hang", slowCheck)
 			}
 		case x != nil, secret.Locked(&l.Spec), now.Sub(r.lastCheck[name]) <= resource.IntervalOf(spec):
+		case r.marker(name).Overlaps(now): // a snapshot is holding the writes
 		case l.Phase == service.Started, l.Phase == service.Failed && frozen:
 			r.do(ctx, &work{name: name, do: check, l: l, frozen: frozen})
 		}
@@ -62,6 +63,9 @@ func (r *runner) monitor(ctx context.Context, h supervisor.Holder, x *work) *rec
 	l := x.l
 	degraded, f := r.m.Health(ctx, h, &l.Spec)
 	x.degraded = service.Short(strings.Join(degraded, "; "))
+	if f != nil && r.marker(x.name).Overlaps(x.began) {
+		return nil // a snapshot may have caused the failure, so the next check decides
+	}
 	if err := h.Holds(ctx); err != nil {
 		f = &service.Failure{During: service.Started, Why: err.Error()}
 	}

@@ -231,6 +231,7 @@ func (r *runner) run(ctx context.Context) error {
 	defer r.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	r.wg.Go(func() { r.thawOverdue(ctx) })
 	for {
 		if left, err := r.step(ctx); left || err != nil {
 			return err

@@ -86,6 +86,9 @@ func (r *runner) do(ctx context.Context, x *work) {
 	r.wg.Go(func() {
 		defer cancel()
 		h := supervisor.Holder{Dir: filepath.Join(r.dir, x.name)}
+		if x.do != check { // a process that waits for a frozen filesystem cannot be killed
+			r.thaw(wctx, x.name)
+		}
 		switch x.do {
 		case reconcile.Start:
 			x.next = r.start(wctx, h, x)

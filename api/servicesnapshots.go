@@ -1,0 +1,27 @@
+package api
+
+import "time"
+
+func init() {
+	serve(Route{"POST", PathServices + "/{name}/snapshot", ForOperators, ServiceSnapshot{}, SnapshotGroup{},
+		"locks the databases and freezes the filesystems of a running service, and takes a snapshot of its volumes"})
+}
+
+// The values of ServiceSnapshot.MaxFreeze.
+const (
+	ShortestFreeze = time.Second
+	DefaultFreeze  = 10 * time.Second
+	LongestFreeze  = 45 * time.Second
+)
+
+// ServiceSnapshot takes a consistent snapshot of all volumes of a service.
+type ServiceSnapshot struct {
+	// Name defaults to the name of the service, followed by the time.
+	Name   string `json:"name,omitempty"`
+	Labels Labels `json:"labels,omitempty"`
+	// MaxFreeze is the time after which the service writes again even if the snapshot is not
+	// complete. The request then fails. It must be 1 to 45 seconds, and 0 means 10 seconds.
+	MaxFreeze time.Duration `json:"max_freeze_ns,omitempty"`
+	// RequestID makes a repeated request return the first result.
+	RequestID string `json:"request_id,omitempty"`
+}

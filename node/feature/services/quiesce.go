@@ -1,0 +1,146 @@
+package services
+
+import (
+	"context"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/service/quiesce"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/statefile"
+)
+
+// pathQuiesce is the route of a quiesceRequest. It exists since storage.FormatWithSnapshots.
+const pathQuiesce = "/v1/cluster/service-quiesce"
+
+// The steps of a service snapshot on the node that runs the service.
+const (
+	stepPlan = "plan" // only lists the volumes
+	stepHold = "hold"
+	stepEnd  = "end" // fails unless the hold has lasted
+)
+
+// quiesceRequest is a request of the leader to the node that runs a service.
+type quiesceRequest struct {
+	Step    string        `json:"step"`
+	Service string        `json:"service"`
+	Attempt string        `json:"attempt"`
+	Limit   time.Duration `json:"limit_ns"`
+}
+
+// quiesceReply describes the resource.SnapshotPlan of a service.
+type quiesceReply struct {
+	Volumes  []string `json:"volumes,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// serviceHold is the latest hold of a service on this node.
+type serviceHold struct {
+	mu      sync.Mutex // held during a step
+	attempt string
+	hold    *quiesce.Hold
+}
+
+// quiesceOn runs a step on a node.
+func (s *services) quiesceOn(ctx context.Context, node string, q quiesceRequest) (quiesceReply, error) {
+	if node == s.Self().Node {
+		return s.quiesceHere(ctx, q)
+	}
+	p, err := s.Peer(node)
+	if err != nil {
+		return quiesceReply{}, err
+	}
+	return api.Post[quiesceReply](ctx, s.Client(p), pathQuiesce, q)
+}
+
+func (s *services) quiesceRoute(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[quiesceRequest](r)
+	if leader, _ := s.Leader(); err == nil && q.Step != stepEnd { // a former leader may end its own attempt
+		err = httpapi.AsItself(r, leader.Name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.quiesceHere(r.Context(), q)
+}
+
+func (s *services) quiesceHere(ctx context.Context, q quiesceRequest) (reply quiesceReply, err error) {
+	if q.Step == stepEnd {
+		return reply, s.endHold(q)
+	}
+	plan, err := s.planSnapshot(q.Service)
+	reply = quiesceReply{plan.Volumes, plan.Warnings}
+	if err != nil || q.Step != stepHold {
+		return reply, err
+	}
+	entry, _ := s.holds.LoadOrStore(q.Service, &serviceHold{})
+	h := entry.(*serviceHold)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	marker := quiesce.Marker(filepath.Join(statefile.Dir(s.Config.RunDir), q.Service))
+	hold, err := quiesce.Begin(ctx, marker, plan.Plan, min(q.Limit, api.LongestFreeze))
+	if err != nil {
+		return reply, api.Errorf(api.CodeConflict, retrySnapshot, "hold the writes of service %s: %v", q.Service, err)
+	}
+	h.attempt, h.hold = q.Attempt, hold
+	return reply, nil
+}
+
+func (s *services) endHold(q quiesceRequest) error {
+	if entry, ok := s.holds.Load(q.Service); ok {
+		h := entry.(*serviceHold)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if h.hold != nil && h.attempt == q.Attempt {
+			return h.hold.End()
+		}
+	}
+	return api.Errorf(api.CodeConflict, "", "clusterd on %s was restarted, or the time limit has passed", s.Self().Node)
+}
+
+// planSnapshot returns the plan for a service that runs on this node.
+func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err error) {
+	x, node := s.state().Services[name], s.Self().Node
+	switch {
+	case x == nil || !runsSteadily(x) || x.Owner.Node != node:
+		return plan, api.Errorf(api.CodeConflict, "clusteradm service show "+name, "service %s is not running on %s", name, node)
+	case slices.Contains(s.Workers.Old(), string(ipc.Services)): // its health checks would not pause
+		return plan, api.Errorf(api.CodeRefused, "clusteradm upgrade restart-workers",
+			"cannot take a snapshot of service %s: the services worker on %s still runs an old version", name, node)
+	}
+	uuids := map[string]string{}
+	for id, v := range s.volumes().Volumes {
+		uuids[id], uuids[v.Name], uuids["naa."+v.Identity.NAA] = id, id, id
+	}
+	plan, err = resource.PlanSnapshot(&x.Spec, func(name string) string { return uuids[name] },
+		s.Config.DataDir, s.Config.RunDir, s.Config.VolumeDir())
+	switch {
+	case err != nil:
+		err = api.Errorf(api.CodeRefused, "clusteradm service show "+name, "cannot take a snapshot of service %s: %v", name, err)
+	case len(plan.Filesystems) == 0:
+		err = api.Errorf(api.CodeRefused, "clusteradm snapshot create VOLUME NAME",
+			"service %s has no writable filesystem on a volume of the cluster, so there is nothing to freeze", name)
+	}
+	return plan, err
+}
+
+// runsSteadily reports whether a service is started, and is neither being stopped nor edited.
+func runsSteadily(x *service.Service) bool {
+	o := x.Owner
+	return o != nil && o.Phase == service.Started && o.Stop == "" && o.Previous == nil && !o.Fenced
+}
+
+// volumes returns the current storage state, which the caller must not change.
+func (s *services) volumes() (state *storage.State) {
+	s.Cluster().Read(func(v machines.View) { state = v.Storage.Shared() })
+	return state
+}

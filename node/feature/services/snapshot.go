@@ -1,0 +1,155 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
+)
+
+const retrySnapshot = "repeat the command, if necessary with a longer --max-freeze"
+
+// cleanupTime limits each step that must run even if the client has gone away.
+const cleanupTime = 10 * time.Second
+
+// snapshot takes a consistent snapshot of a service.
+func (s *services) snapshot(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ServiceSnapshot](r)
+	if err != nil {
+		return nil, err
+	}
+	ctx := r.Context()
+	hold := quiesceRequest{Step: stepPlan, Service: r.PathValue("name"), Attempt: uuid.NewString(),
+		Limit: cmp.Or(q.MaxFreeze, api.DefaultFreeze)}
+	node, err := s.nodeToQuiesce(hold)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := s.quiesceOn(ctx, node, hold)
+	if err != nil {
+		return nil, err
+	}
+	// With the attempt in its request ID, a snapshot from an earlier freeze is never confirmed.
+	request := "service/" + uuid.NewSHA1(uuid.Nil, []byte(cmp.Or(q.RequestID, hold.Attempt))).String()
+	c := storage.SnapshotCreate{Request: request + "/" + hold.Attempt, Volumes: plan.Volumes, Name: q.Name,
+		Purpose: storage.ForUser, By: "service " + hold.Service, Labels: q.Labels}
+	id, err := s.prepareSnapshot(&c, hold.Service, request)
+	if id == 0 && err == nil {
+		id, err = s.takeQuiesced(ctx, node, hold, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	p := s.View(ctx)
+	group, err := snapshots.Describe(&p, httpapi.CallerOf(r).Principal, id, c.Volumes...)
+	group.Warning = strings.TrimSuffix(strings.Join(append(plan.Warnings, group.Warning), "; "), "; ")
+	return group, err
+}
+
+// nodeToQuiesce validates a request, and returns the node that runs its service.
+func (s *services) nodeToQuiesce(q quiesceRequest) (string, error) {
+	switch x := s.state().Services[q.Service]; {
+	case q.Limit < api.ShortestFreeze || q.Limit > api.LongestFreeze:
+		return "", api.Errorf(api.CodeUsage, "", "invalid time limit %v for the freeze: must be between %v and %v",
+			q.Limit, api.ShortestFreeze, api.LongestFreeze)
+	case x == nil:
+		return "", api.Errorf(api.CodeNotFound, "clusteradm service list", "service %q not found", q.Service)
+	case x.Owner == nil:
+		return "", api.Errorf(api.CodeRefused, "clusteradm snapshot create "+cmp.Or(strings.Join(x.Volumes(), ","), "VOLUME")+" NAME",
+			"service %s is not running, so there is nothing to freeze", q.Service)
+	case !runsSteadily(x):
+		return "", api.Errorf(api.CodeConflict, "clusteradm service show "+q.Service,
+			"service %s has failed, or is being started, stopped or edited", q.Service)
+	default:
+		return x.Owner.Node, localnode.RequireFormat(s.Format(), storage.FormatWithSnapshots, "snapshots")
+	}
+}
+
+// prepareSnapshot names the snapshot, and finds mistakes before they cost the service a pause. It
+// returns the ID of the snapshot that an earlier request with the same ID has taken, or 0.
+func (s *services) prepareSnapshot(c *storage.SnapshotCreate, name, request string) (uint64, error) {
+	for _, id := range c.Volumes {
+		v := s.volumes().Volumes[id]
+		if v == nil {
+			return 0, status.VolumeNotFound(id)
+		}
+		for i := range v.Snapshots {
+			if x := &v.Snapshots[i]; x.Usable() && x.Consistent && strings.HasPrefix(x.Request, request) &&
+				(c.Name == "" || c.Name == x.Name) {
+				return x.ID, nil
+			}
+		}
+		c.Name = cmp.Or(c.Name, snapshots.TimedName(v, strings.ToLower(name), s.Clock.Wall()))
+		if v.SnapshotNamed(c.Name) != nil {
+			return 0, api.Errorf(api.CodeExists, "clusteradm snapshot list "+v.Name, "snapshot %s@%s already exists", v.Name, c.Name)
+		}
+	}
+	if err := cmp.Or(c.Validate(), storage.CheckLabels(c.Labels)); err != nil {
+		return 0, api.Errorf(api.CodeUsage, "clusteradm service snapshot --help", "%s", httpapi.Error(err).Message)
+	}
+	return 0, nil
+}
+
+// takeQuiesced takes a snapshot during a hold, and marks it as consistent only after the node has
+// reported that the hold lasted until the snapshot was ready (SAFETY §9.25).
+func (s *services) takeQuiesced(ctx context.Context, node string, hold quiesceRequest, c storage.SnapshotCreate) (uint64, error) {
+	began := s.Clock.Now()
+	id, err := s.holdAndTake(ctx, node, hold, c)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+	defer cancel()
+	hold.Step = stepEnd
+	_, interrupted := s.quiesceOn(ctx, node, hold)
+	switch {
+	case err != nil:
+		return 0, err
+	case interrupted != nil:
+		return 0, s.discardSnapshot(ctx, c, id, interrupted)
+	}
+	took := s.Clock.Now().Sub(began).Round(time.Millisecond)
+	if _, err := s.Apply(ctx, storage.SnapshotConfirm{Volumes: c.Volumes, ID: id}); err != nil {
+		return 0, err
+	}
+	s.Event("service.snapshot", fmt.Sprintf("snapshot %s of service %s is consistent; writes were held for at most %v",
+		c.Name, hold.Service, took), map[string]any{"service": hold.Service, "node": node, "snapshot": c.Name})
+	return id, nil
+}
+
+func (s *services) holdAndTake(ctx context.Context, node string, hold quiesceRequest, c storage.SnapshotCreate) (uint64, error) {
+	hold.Step = stepHold
+	held, err := s.quiesceOn(ctx, node, hold)
+	if err != nil {
+		return 0, err
+	}
+	if !slices.Equal(held.Volumes, c.Volumes) {
+		return 0, api.Errorf(api.CodeConflict, "repeat the command", "the volumes of service %s have just changed", hold.Service)
+	}
+	ctx, cancel := context.WithTimeout(ctx, hold.Limit)
+	defer cancel()
+	return snapshots.Take(ctx, &s.Deps, c)
+}
+
+// discardSnapshot removes a snapshot whose hold may have ended early, and returns the error for the client.
+func (s *services) discardSnapshot(ctx context.Context, c storage.SnapshotCreate, id uint64, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+	defer cancel()
+	outcome := "was discarded"
+	for _, volume := range c.Volumes {
+		if snapshots.Remove(ctx, &s.Deps, volume, id) != nil {
+			outcome = "is only crash-consistent"
+		}
+	}
+	return api.Errorf(api.CodeConflict, retrySnapshot, "snapshot %s of %s %s, because the freeze may have ended early: %s",
+		c.Name, c.By, outcome, api.AsError(cause).Message)
+}
