@@ -67,7 +67,7 @@ type ScheduleCreate struct {
 // Schedule is a job that the cluster runs regularly.
 type Schedule struct {
 	Name     string `json:"name"`
-	Job      string `json:"job"` // JobScrub or JobSave
+	Job      string `json:"job"` // JobSnapshot, JobBackup, JobScrub or JobSave
 	When     string `json:"when"`
 	TimeZone string `json:"time_zone"`
 	ScheduleJob

@@ -141,7 +141,7 @@ func (a *app) scheduleCmd() *cobra.Command {
 	for _, c := range []*cobra.Command{show, run, stop, remove} {
 		c.ValidArgsFunction = complete(a, api.PathSchedules, func(s api.Schedule) string { return s.Name })
 	}
-	return a.group(&cobra.Command{Use: "schedule", Short: "Manage regular scrubs and saves of the cluster"},
+	return a.group(&cobra.Command{Use: "schedule", Short: "Manage regular snapshots, backups, scrubs and saves of the cluster"},
 		a.scheduleAddCmd(), alias(list, "ls"), show, run, stop, remove)
 }
 

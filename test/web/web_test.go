@@ -23,6 +23,11 @@ const tolerant = "wan"
 // TestConsole follows the main paths through the console, from the first link to the loss of quorum.
 func TestConsole(t *testing.T) { startSuite(t, setup{Suite: "console"}, tolerant).runTests(t) }
 
+// TestSnapshotsAndBackups takes a snapshot, clones it, rolls back, and restores a backup.
+func TestSnapshotsAndBackups(t *testing.T) {
+	startSuite(t, setup{Suite: "snapshots", Output: os.Getenv("BLOCKHOUSE_SCREENSHOTS")}, tolerant).runTests(t)
+}
+
 // TestEveryPage checks every page and every dialog with each display setting.
 func TestEveryPage(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)

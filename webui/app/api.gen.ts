@@ -371,6 +371,31 @@ export interface Checksums {
   scrub?: Scrub;
 }
 
+/** Clone describes a volume that was created with a VolumeSource. */
+export interface Clone {
+  /** Volume is the name of the source volume, which may have been deleted since. */
+  volume: string;
+  volume_uuid: string;
+  /** Snapshot and SnapshotID are empty if the current contents of the source were cloned. */
+  snapshot?: string;
+  snapshot_id?: string;
+  state: CloneState;
+  /**
+   * Done and Size are the progress of the slowest replica in bytes, including holes, while the state
+   * is CloneCopying.
+   */
+  done?: number;
+  size?: number;
+  /** Why explains why a replica is not copying. */
+  why?: string;
+}
+
+/** CloneState describes whether a clone depends on its source. */
+export type CloneState =
+  | "copying"
+  | "independent"
+  | "view";
+
 /** ClusterConfChange describes how an import changes one object. */
 export interface ClusterConfChange {
   /** fence-device, fence-methods */
@@ -2077,6 +2102,8 @@ export type ProblemCode =
   | "node.volume-disk-filling"
   | "node.data-dir-filling"
   | "node.overprovisioned"
+  | "clone.stalled"
+  | "clone.source-unavailable"
   | "portal.listen-failed"
   | "portal.takeover-failed"
   | "credential.expiring"
@@ -2234,6 +2261,7 @@ export interface Rates {
 export type Reason =
   | "attached"
   | "too_large"
+  | "too_small"
   | "no_nodes"
   | "quota"
   | "mismatch"
@@ -2618,7 +2646,7 @@ export interface Saved {
 /** Schedule is a job that the cluster runs regularly. */
 export interface Schedule {
   name: string;
-  /** JobScrub or JobSave */
+  /** JobSnapshot, JobBackup, JobScrub or JobSave */
   job: string;
   when: string;
   time_zone: string;
@@ -3005,6 +3033,20 @@ export interface ServiceResourceInput {
   timeouts?: ServiceTimeoutsInput;
 }
 
+/** ServiceSnapshot takes a consistent snapshot of all volumes of a service. */
+export interface ServiceSnapshot {
+  /** Name defaults to the name of the service, followed by the time. */
+  name?: string;
+  labels?: Record<string, string>;
+  /**
+   * MaxFreeze is the time after which the service writes again even if the snapshot is not
+   * complete. The request then fails. It must be 1 to 45 seconds, and 0 means 10 seconds.
+   */
+  max_freeze_ns?: number;
+  /** RequestID makes a repeated request return the first result. */
+  request_id?: string;
+}
+
 /** ServiceTimeout sets the timeout of an action. */
 export interface ServiceTimeout {
   /** Resource names the resource. If it is empty, the timeout applies to all resources. */
@@ -3101,6 +3143,11 @@ export interface Snapshot {
   clones?: string[];
   /** RollbackAborted is set on the undo snapshot of the volume's most recently aborted rollback. */
   rollback_aborted?: boolean;
+  /**
+   * Consistent is set if the databases of a service were locked and its filesystems were frozen
+   * while the snapshot was taken.
+   */
+  consistent?: boolean;
 }
 
 /** SnapshotCreate takes a snapshot of one or several volumes at the same point in their writes. */
@@ -3422,6 +3469,7 @@ export interface Task {
 
 /** TaskKind identifies what a Task does. Kinds are only ever appended. */
 export type TaskKind =
+  | "clone"
   | "export"
   | "import"
   | "rollback"
@@ -3665,6 +3713,8 @@ export interface Volume {
   tenant?: string;
   /** Labels are notes of users and programs, by which lists can be filtered. */
   labels?: Record<string, string>;
+  /** Clone is set if the volume was created from a snapshot or from another volume. */
+  clone?: Clone;
 }
 
 /** VolumeAdopt recreates a volume from the files of a LostVolume. */
@@ -3717,6 +3767,8 @@ export interface VolumeCreate {
   tenant?: string;
   /** Labels is a pointer so that VolumeCreate stays comparable. */
   labels?: Record<string, string>;
+  /** Source makes the volume a clone. Size may then be 0, or larger than the source. */
+  source?: VolumeSource;
 }
 
 /**
@@ -3855,6 +3907,26 @@ export interface VolumeScrub {
    * replicas differ.
    */
   from?: string;
+}
+
+/**
+ * VolumeSource names the data with which a new volume starts. The volume gets the block size of the
+ * source, and keeps its checksums and its encryption. The size and the number of replicas default to
+ * those of the source.
+ */
+export interface VolumeSource {
+  /** Volume is the name or the UUID of the source volume. */
+  volume?: string;
+  /**
+   * Snapshot is the name or the ID of one of its snapshots. If it is empty, the new volume gets the
+   * current contents of the source, through a temporary snapshot.
+   */
+  snapshot?: string;
+  /**
+   * ReadOnly creates a view, which is a write-protected volume that presents the snapshot without
+   * copying it. The snapshot is kept for as long as the view exists.
+   */
+  read_only?: boolean;
 }
 
 /** VolumeUndelete restores a deleted volume. */
@@ -4232,6 +4304,7 @@ export interface Routes {
   /** returns when the new primary is serving the volume */
   "POST /v1/volumes/{name}/handover": { request: VolumeHandover; response: Done };
   "POST /v1/volumes/{name}/replicas": { request: ReplicaAdd; response: Done };
+  /** ?discard_snapshots=1 accepts the loss of snapshots that no other replica has, and requires an administrator */
   "DELETE /v1/volumes/{name}/replicas/{node}": { request: undefined; response: Done };
   /** returns when all in-sync replicas have the new size */
   "POST /v1/volumes/{name}/resize": { request: VolumeResize; response: Volume };
@@ -4464,6 +4537,8 @@ export interface Routes {
   "POST /v1/service-evacuation": { request: ServiceEvacuationInput; response: ServiceEvacuation };
   /** ?if= simulates conditions, separated by commas: "n1 down", "n1 standby", "n1 up" or "locked"; the default is the current state */
   "GET /v1/service-plan": { request: undefined; response: List<ServicePlan> };
+  /** locks the databases and freezes the filesystems of a running service, and takes a snapshot of its volumes */
+  "POST /v1/services/{name}/snapshot": { request: ServiceSnapshot; response: SnapshotGroup };
   /** sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels */
   "GET /v1/snapshots": { request: undefined; response: List<Snapshot> };
   /** returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name */
@@ -4780,6 +4855,7 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/nodes/{name}/standby": "operators",
   "POST /v1/service-evacuation": "root",
   "GET /v1/service-plan": "readers",
+  "POST /v1/services/{name}/snapshot": "operators",
   "GET /v1/snapshots": "readers+tenants",
   "POST /v1/snapshots": "operators+tenants",
   "GET /v1/snapshots/{volume}/{name}": "readers+tenants",

@@ -13,6 +13,8 @@ export function objectPage(kind: string | undefined, name: string | undefined): 
       return name ? href(`${kind}s`, name) : `/${kind}s`;
     case "host":
       return name ? href("hosts", "host", name) : "/hosts";
+    case "backup":
+      return "/backups";
     case "fence":
       return "/fencing";
     case "receiver":

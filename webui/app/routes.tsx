@@ -43,6 +43,8 @@ export const routes: Route[] = [
   { path: "", label: "Overview", icon: "overview", page: OverviewPage },
   { path: "problems", label: "Problems", icon: "warn", hidden: true, page: ProblemsPage },
   onDemand(pages, "VolumesPage", { path: "volumes", label: "Volumes", icon: "volume", group: "Storage" }),
+  onDemand(pages, "SnapshotsPage", { path: "snapshots", label: "Snapshots", icon: "snapshot", group: "Storage" }),
+  onDemand(pages, "BackupsPage", { path: "backups", label: "Backups", icon: "backup", group: "Storage" }),
   onDemand(pages, "TargetsPage", { path: "targets", label: "Targets", icon: "target", group: "Storage" }),
   onDemand(pages, "HostsPage", { path: "hosts", label: "Hosts", icon: "host", group: "Storage" }),
   onDemand(pages, "FilesystemsPage", {

@@ -1,9 +1,14 @@
 package snapshots
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -91,6 +96,23 @@ func snapshotCommands(t *testing.T, s *site) {
 	if u := admJSON[api.SnapshotUsage](s, "snapshot quota log"); u.Count != 4 || u.Quota != 1<<30 || !u.Default {
 		t.Fatalf("usage after concurrent requests: %+v", u)
 	}
+	s.Wait("the leader exports the snapshots", patience, func() (bool, string) {
+		text := snapshotMetrics(s)
+		return strings.Contains(text, `blockhouse_volume_snapshots{volume="log"} 4`), text
+	})
+}
+
+// snapshotMetrics returns the leader's metrics about snapshots.
+func snapshotMetrics(s *site) string {
+	socket := filepath.Join(s.Leader().Run, "clusterd.sock")
+	client := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true,
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) }}}
+	response, err := client.Get("http://clusterd/metrics")
+	s.must(err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	s.must(err)
+	return strings.Join(regexp.MustCompile(`(?m)^blockhouse_volume_snapshot.*`).FindAllString(string(text), -1), "\n")
 }
 
 func rollbackCommand(t *testing.T, s *site) {

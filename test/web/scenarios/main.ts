@@ -9,9 +9,11 @@ import { binaryAlone, realHost } from "./installed";
 import { large, largeSpeed } from "./large";
 import { loading } from "./loading";
 import { screenshots } from "./screenshots";
+import { snapshots } from "./snapshots";
 
 const suites: Record<string, Suite> = {
   console: mainPaths,
+  snapshots,
   everyPage,
   large,
   loading,

@@ -38,13 +38,16 @@ const problem = { code: "volume.single-replica", name };
 const disks = (hosts: unknown[] = []) => ({ hosts, storageNodes: 3 });
 const host = (state: string, restricted: boolean) => disks([{ name: "web1", restricted, credential: { state } }]);
 const twice = (secret: string) => `${secret}\n${secret}\n`;
+const snapshot = { volume: "db", name: "good", id: "1798527600000000001" };
+const getSnapshot = { replies: { "GET /v1/snapshots/db/good": snapshot, "GET /v1/snapshots/db/good/rollback": { snapshot } } };
+const backup = { repository: "nas", id: "20260131-020000-1a2b3c4d" };
 const webStatus = { replies: { "GET /v1/web/status": {} } };
 const getService = { replies: { "GET /v1/services/web": service } };
 
 /** cases has at least one case for each action, and one for each branch of its command. */
 export const cases = [
   of(a.createVolume, [], { name: "db", size: "100G" }),
-  of(a.createVolume, [3], { name, size: "1.5 tib", integrity: "on", block_size: "4096", nodes: "n1,n2,n3" }),
+  of(a.createVolume, [3], { name, size: "1.5 tib", integrity: "on", encrypt: "on", block_size: "4096", nodes: "n1,n2,n3" }),
   of(a.resizeVolume, [volume], { size: "2G" }),
   of(a.renameVolume, [db], { name }),
   of(a.labelVolume, [volume], { labels: `app=${text}\n\n tier=a=b,c ` }),
@@ -66,6 +69,31 @@ export const cases = [
   of(a.addReplica, [volume], { node: "n3" }),
   of(a.replaceReplica, [volume, "n1"], { node: "n3" }),
   of(a.removeReplica, [volume, "n1"]),
+
+  of(a.createSnapshot, [db], { name, others: "logs\nwww" }),
+  of(a.createSnapshot, [], { volume: "db", name: "good" }),
+  of(a.snapshotService, [service]),
+  of(a.snapshotService, [service], { name, freeze: "30s" }),
+  of(a.removeSnapshot, [snapshot], {}, getSnapshot),
+  of(a.rollBack, [snapshot], {}, getSnapshot),
+  of(a.rollBack, [snapshot], { force: "on" }, getSnapshot),
+  of(a.abortRollback, [db], {}, { replies: { "GET /v1/volumes/db": { ...db, rollback: {} } } }),
+  of(a.setSnapshotQuota, [volume, { quota: 2 ** 30, default: true }]),
+  of(a.setSnapshotQuota, [volume, { quota: -1 }]),
+  of(a.setSnapshotQuota, [volume, { quota: 2 ** 31 }]),
+  of(a.cloneSnapshot, [snapshot], { name, size: "2G", replicas: "3", encrypt: "on" }),
+  of(a.cloneSnapshot, [snapshot], { name: "view", read_only: "on", size: "2G" }),
+  of(a.cloneVolume, [volume], { name: "test" }),
+
+  of(a.addRepository, [], { name: "nas", location: "/mnt/my backups", nodes: "n1,n2" }),
+  of(a.addRepository, [], { name: "s3", location: "https://s3.example/b", access_key: "id", secret_key: "s3cret", passphrase: text, again: text, region: "r", ca: "PEM" }, { files: { "secret-key.txt": "s3cret\n", "passphrase.txt": text, "ca.pem": "PEM" } }),
+  of(a.removeRepository, [{ name }]),
+  of(a.createBackup, [{ repository: "nas" }], { volume: "db" }),
+  of(a.createBackup, [{ volume: "db", snapshot: "good" }], { repository: "nas", full: "on", verify: "on", rate: "50M" }),
+  of(a.verifyBackup, [backup], { rate: "50M" }),
+  of(a.restoreBackup, [backup], { name, replicas: "2", encrypt: "on" }),
+  of(a.removeBackup, [backup], { dependents: "on" }),
+  of(a.stopBackupJob, [{ id: "1a2b" }]),
 
   of(a.addNode, []),
   of(a.addNode, [], { uses: "2", ttl: "1h30m", roles: "voter,witness" }),
@@ -166,6 +194,10 @@ export const cases = [
   of(a.removeReceiver, [{ name: "chat" }]),
 
   of(a.scheduleScrub, [], { name: "scrub", when: "30 2 * * 1-5", zone: "Europe/Berlin", rate: "50M", volumes: "db\nlogs" }),
+  of(a.scheduleSnapshots, [], { name: "hourly", volumes: "db\nlogs", together: "on", weekly: "4", monthly: "6" }),
+  of(a.scheduleSnapshots, [], { name: "hourly", selector: "app=db,!test" }),
+  of(a.scheduleBackups, [], { name: "nightly", repository: "nas", volumes: "db", verify: "on", rate: "50M" }, { adminOnly: true }),
+  of(a.runSchedule, [{ name: "nightly", job: "backup" }], {}, { adminOnly: true }),
   of(a.scheduleSave, [], { name: "save", dir: "/backup", file: "/root/pass phrase" }, { adminOnly: true }),
   of(a.runSchedule, [{ name: "scrub", job: "scrub" }]),
   of(a.runSchedule, [{ name: "save", job: "save" }], {}, { adminOnly: true }),

@@ -1,7 +1,8 @@
 // Fields and lists of choices that several actions share.
 
-import type { Node } from "../api.gen";
-import type { Field, Option, Source } from "./action";
+import type { Node, Volume } from "../api.gen";
+import type { Field, Option, Source, Subject } from "./action";
+import { route } from "./define";
 import { checkPairs, checkSize, lines, pairsText, parsePairs } from "./parse";
 
 /** Named is any object that the API identifies by its name. */
@@ -120,3 +121,49 @@ export function labelChange(old: Record<string, string> | undefined, text: strin
     remove: Object.keys(old ?? {}).filter((key) => !Object.keys(set).includes(key)),
   };
 }
+
+/** rateField is the field for the speed of a background operation. */
+export const rateField: Field = {
+  name: "rate",
+  label: "Rate limit per second",
+  kind: "text",
+  placeholder: "No limit",
+  help: "Enter a size such as 50M to leave bandwidth for the hosts.",
+  check: checkSize,
+};
+
+/** sameVolume returns the subject of an action on a volume. */
+export function sameVolume({ name, uuid }: Pick<Volume, "name" | "uuid">): Subject {
+  return {
+    path: route`/v1/volumes/${name}`,
+    same: (now: Volume) => now.uuid === uuid,
+    change: `another volume has taken the name ${name}`,
+  };
+}
+
+/** encryptField is the field that encrypts a new volume. */
+export const encryptField: Field = {
+  name: "encrypt",
+  label: "Encrypt at rest",
+  kind: "checkbox",
+  advanced: true,
+  help: "Each replica and its snapshots are encrypted with their own key. You cannot change this later.",
+};
+
+/** sameReplicasField is the field for the replicas of a volume that is created from another one. */
+export const sameReplicasField: Field = {
+  ...replicasField(),
+  initial: "",
+  advanced: true,
+  options: [{ value: "", label: "As many as the original volume" }, ...(replicasField().options ?? [])],
+};
+
+/** repositoryField is the field that selects a backup repository. */
+export const repositoryField: Field = {
+  name: "repository",
+  label: "Repository",
+  kind: "select",
+  required: true,
+  source: namesOf("/v1/backup-repositories"),
+  help: "You can add repositories on the Backups page.",
+};

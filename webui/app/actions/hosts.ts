@@ -4,7 +4,7 @@ import type * as api from "../api.gen";
 import { type Action, type Field, type Output, quote, type Values } from "./action";
 import { newKeyRequest } from "./csr";
 import { args, type Definition, define, del, post, route, type Step } from "./define";
-import { choices, type Named, namesOf, optionalReplicasField, sizeField } from "./fields";
+import { choices, encryptField, type Named, namesOf, optionalReplicasField, sizeField } from "./fields";
 import { checkLongDuration, checkPath, isInitiatorName, parseDuration, words } from "./parse";
 import { allowStep, createLUNStep, createTargetStep } from "./targets";
 import { volumesWithUse } from "./usage";
@@ -134,6 +134,7 @@ function diskFields(context: DiskContext, method: DiskMethod, created?: Map<stri
     { name: "name", label: "Volume name", kind: "text", placeholder: "HOST-data", when: isNew },
     { ...optionalReplicasField(context.storageNodes), when: isNew },
     { ...integrityField, when: isNew },
+    { ...encryptField, when: isNew },
   ];
 }
 

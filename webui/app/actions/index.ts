@@ -1,6 +1,7 @@
 // Every action of the console. test/webactions compares each of them with its clusteradm command.
 
 export * from "./action";
+export * from "./backups";
 export * from "./fencing";
 export * from "./filesystems";
 export * from "./hosts";
@@ -9,6 +10,7 @@ export * from "./notifications";
 export * from "./problems";
 export * from "./schedules";
 export * from "./services";
+export * from "./snapshots";
 export * from "./targets";
 export * from "./users";
 export * from "./volumes";

@@ -3,7 +3,7 @@
 import type * as api from "../api.gen";
 import type { Action, Field, Role } from "./action";
 import { args, define, del, post, route } from "./define";
-import { choices, nameField } from "./fields";
+import { choices, nameField, rateField, repositoryField } from "./fields";
 import { between, checkPath, checkSize, parseSize, words } from "./parse";
 
 function whenFields(initial: string): Field[] {
@@ -14,7 +14,7 @@ function whenFields(initial: string): Field[] {
       kind: "text",
       required: true,
       initial,
-      options: choices(["daily 02:30", "sunday 03:00", "monthly 03:00", "every 6h"]),
+      options: choices(["hourly", "daily 02:30", "sunday 03:00", "monthly 03:00", "every 6h"]),
       help: 'Enter "daily 02:30", "sunday 03:00", "monthly", "every 6h" or a cron expression.',
     },
     {
@@ -25,6 +25,128 @@ function whenFields(initial: string): Field[] {
       initial: Intl.DateTimeFormat().resolvedOptions().timeZone,
     },
   ];
+}
+
+const volumesField: Field = {
+  name: "volumes",
+  label: "Volumes",
+  kind: "lines",
+  placeholder: "All volumes",
+  help: "Enter one name on each line.",
+};
+
+function countField(name: string, label: string, max: number, initial?: string): Field {
+  return {
+    name,
+    label,
+    kind: "text",
+    initial,
+    required: !!initial,
+    advanced: !initial,
+    check: between(initial ? 1 : 0, max),
+  };
+}
+
+/** scheduleSnapshots adds a schedule that takes snapshots. */
+export function scheduleSnapshots(): Action {
+  return define({
+    title: "Schedule snapshots",
+    label: "Schedule snapshots",
+    description: "Each run takes a snapshot of the volumes, and removes the schedule's expired snapshots.",
+    role: "operator",
+    fields: [
+      nameField("hourly"),
+      ...whenFields("hourly"),
+      volumesField,
+      countField("keep", "Newest snapshots to keep", 250, "24"),
+      countField("daily", "Days for which to keep the last snapshot", 250),
+      countField("weekly", "Weeks for which to keep the last snapshot", 250),
+      countField("monthly", "Months for which to keep the last snapshot", 250),
+      {
+        name: "selector",
+        label: "Only volumes with these labels",
+        kind: "text",
+        advanced: true,
+        placeholder: "app=shop",
+        when: (v) => !v.volumes?.trim(),
+      },
+      { name: "together", label: "Take all snapshots at the same point", kind: "checkbox", advanced: true },
+    ],
+    steps: (v) => ({
+      args: args("schedule add snapshot", [v.name], {
+        when: v.when,
+        "time-zone": v.zone,
+        volume: words(v.volumes),
+        selector: v.selector,
+        together: !!v.together,
+        keep: v.keep,
+        "keep-daily": v.daily,
+        "keep-weekly": v.weekly,
+        "keep-monthly": v.monthly,
+      }),
+      request: post<api.ScheduleCreate>("/v1/schedules", {
+        name: v.name,
+        when: v.when,
+        time_zone: v.zone,
+        snapshot: {
+          volumes: words(v.volumes),
+          selector: v.selector,
+          together: !!v.together,
+          keep: Number(v.keep),
+          keep_daily: Number(v.daily),
+          keep_weekly: Number(v.weekly),
+          keep_monthly: Number(v.monthly),
+        },
+      }),
+    }),
+    outcome: (v) => `Schedule ${v.name} was added.`,
+  });
+}
+
+/** scheduleBackups adds a schedule that backs up volumes. */
+export function scheduleBackups(): Action {
+  return define({
+    title: "Schedule backups of volumes",
+    label: "Schedule volume backups",
+    description: "Each run backs up the volumes one after another, and deletes the schedule's expired backups.",
+    role: "admin",
+    fields: [
+      nameField("nightly"),
+      repositoryField,
+      ...whenFields("daily 02:00"),
+      volumesField,
+      countField("keep", "Backups to keep for each volume", 100000, "14"),
+      { ...countField("full", "Backups from one full backup to the next", 100000, "14"), advanced: true },
+      { name: "verify", label: "Read each backup back and check it", kind: "checkbox", advanced: true },
+      { ...rateField, advanced: true },
+    ],
+    steps: (v) => ({
+      args: args("schedule add backup", [v.name], {
+        when: v.when,
+        "time-zone": v.zone,
+        repository: v.repository,
+        volume: words(v.volumes),
+        keep: v.keep,
+        "full-every": v.full,
+        verify: !!v.verify,
+        rate: v.rate,
+      }),
+      request: post<api.ScheduleCreate>("/v1/schedules", {
+        name: v.name,
+        when: v.when,
+        time_zone: v.zone,
+        backup: {
+          repository: v.repository,
+          volumes: words(v.volumes),
+          keep: Number(v.keep),
+          full_every: Number(v.full),
+          verify: !!v.verify,
+          rate: parseSize(v.rate),
+        },
+      }),
+    }),
+    outcome: (v) => `Schedule ${v.name} was added.`,
+  });
 }
 
 /** scheduleScrub adds a schedule that scrubs volumes. */
@@ -46,14 +168,7 @@ export function scheduleScrub(): Action {
         help: "Enter a size such as 50M.",
         check: checkSize,
       },
-      {
-        name: "volumes",
-        label: "Volumes",
-        kind: "lines",
-        advanced: true,
-        placeholder: "All volumes",
-        help: "Enter one name on each line.",
-      },
+      { ...volumesField, advanced: true },
       {
         name: "parallel",
         label: "Volumes at a time",
@@ -87,7 +202,7 @@ export function scheduleScrub(): Action {
 export function scheduleSave(): Action {
   return define({
     title: "Schedule backups of the configuration",
-    label: "Schedule backups",
+    label: "Schedule configuration backups",
     description:
       "Each voter writes an encrypted file with the cluster's configuration and keys. The file does not contain the data of volumes.",
     role: "admin",
@@ -143,7 +258,7 @@ export function scheduleSave(): Action {
 type Schedule = Pick<api.Schedule, "name" | "job">;
 
 function roleFor(schedule: Schedule): Role {
-  return schedule.job === "save" ? "admin" : "operator";
+  return schedule.job === "save" || schedule.job === "backup" ? "admin" : "operator";
 }
 
 /** runSchedule starts a run of a schedule now. */
@@ -181,7 +296,7 @@ export function removeSchedule(schedule: Schedule): Action {
   return define({
     title: `Remove schedule ${schedule.name}`,
     label: "Remove",
-    description: "A run in progress is stopped. Saved files are kept.",
+    description: "A run in progress is stopped. Its snapshots, backups and saved files are kept.",
     role: roleFor(schedule),
     danger: true,
     confirm: { word: schedule.name, warning: "The job no longer runs." },

@@ -3,7 +3,16 @@
 import type * as api from "../api.gen";
 import type { Action, Field, Values } from "./action";
 import { args, define, del, type Flags, post, route, type Step } from "./define";
-import { choices, type Named, nameField, nodesWith, optionalReplicasField, reasonField, sizeField } from "./fields";
+import {
+  choices,
+  encryptField,
+  type Named,
+  nameField,
+  nodesWith,
+  optionalReplicasField,
+  reasonField,
+  sizeField,
+} from "./fields";
 import { checkPath, cut, parseNetwork, words } from "./parse";
 import { exclusive, volumesWithUse } from "./usage";
 import { createVolumeStep } from "./volumes";
@@ -81,6 +90,7 @@ export function createDatabase(storageNodes?: number): Action {
       { ...sizeField, placeholder: "20G", when: (v) => !v.existing },
       { ...addressField, required: true },
       { ...optionalReplicasField(storageNodes), when: (v) => !v.existing },
+      { ...encryptField, when: (v) => !v.existing },
       {
         name: "existing",
         label: "The volume exists already",

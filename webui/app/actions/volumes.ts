@@ -1,20 +1,23 @@
 // The actions on volumes and their replicas.
 
 import type * as api from "../api.gen";
-import type { Action, Field, Subject, Values } from "./action";
+import type { Action, Field, Values } from "./action";
 import { args, define, del, post, route, type Step } from "./define";
 import {
   automatic,
   choices,
+  encryptField,
   labelChange,
   labelsField,
   nameField,
   nodesWith,
+  rateField,
   reasonField,
   replicasField,
+  sameVolume,
   sizeField,
 } from "./fields";
-import { between, checkDuration, checkSize, durationText, parseDuration, parseSize, sizeText, words } from "./parse";
+import { between, checkDuration, durationText, parseDuration, parseSize, sizeText, words } from "./parse";
 
 /** integrityField is the field that enables the checksums of a new volume. */
 export const integrityField: Field = {
@@ -25,26 +28,9 @@ export const integrityField: Field = {
   help: "The cluster verifies every read, and repairs damaged blocks from another replica.",
 };
 
-const rateField: Field = {
-  name: "rate",
-  label: "Rate limit per second",
-  kind: "text",
-  placeholder: "No limit",
-  help: "Enter a size such as 50M to leave bandwidth for the hosts.",
-  check: checkSize,
-};
-
 type Identity = Pick<api.Volume, "name" | "uuid">;
 
-function sameVolume({ name, uuid }: Identity): Subject {
-  return {
-    path: route`/v1/volumes/${name}`,
-    same: (now: api.Volume) => now.uuid === uuid,
-    change: `another volume has taken the name ${name}`,
-  };
-}
-
-/** createVolumeStep returns the step that creates a volume from the values size, replicas and integrity. */
+/** createVolumeStep returns the step that creates a volume from the values size, replicas, integrity and encrypt. */
 export function createVolumeStep(name: string, v: Values): Step {
   const node = words(v.nodes ?? "").join(",");
   return {
@@ -52,6 +38,7 @@ export function createVolumeStep(name: string, v: Values): Step {
       size: v.size,
       replicas: v.replicas,
       integrity: !!v.integrity,
+      encrypt: !!v.encrypt,
       "block-size": v.block_size,
       node,
     }),
@@ -60,6 +47,7 @@ export function createVolumeStep(name: string, v: Values): Step {
       size: parseSize(v.size),
       replicas: Number(v.replicas),
       integrity: !!v.integrity,
+      encrypted: !!v.encrypt,
       block_size: Number(v.block_size || 512),
       node,
       request_id: "",
@@ -80,6 +68,7 @@ export function createVolume(storageNodes?: number): Action {
       sizeField,
       replicasField(storageNodes),
       integrityField,
+      encryptField,
       {
         name: "block_size",
         label: "Block size",
@@ -391,7 +380,7 @@ export function deleteVolume(volume: Identity): Action {
   return define({
     title: `Delete volume ${volume.name}`,
     label: "Delete",
-    description: "The volume must have no LUN and must not be attached to a host.",
+    description: "The volume must have no LUN and must not be attached to a host. Its snapshots are deleted with it.",
     role: "admin",
     subject: sameVolume(volume),
     danger: true,

@@ -6,6 +6,8 @@ const paths = {
   logo: "M2 10 12 3l10 7M4 9v5h16V9M7 14v7h10v-7M9 11h.01M15 11h.01M12 21v-3",
   overview: "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z",
   volume: "M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0",
+  snapshot: "M3 8h4l2-3h6l2 3h4v11H3zM9 13a3 3 0 1 0 6 0 3 3 0 1 0-6 0",
+  backup: "M3 4h18v5H3zM5 9v11h14V9M10 13h4",
   target: `${circle}M12 8a4 4 0 1 0 0 8 4 4 0 0 0 0-8zM12 12h.01`,
   host: "M3 5h18v11H3zM8 20h8M12 16v4",
   node: "M3 4h18v7H3zM3 13h18v7H3zM7 7.5h.01M7 16.5h.01",

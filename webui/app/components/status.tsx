@@ -10,7 +10,7 @@ const states: [Tone, string][] = [
   ["ok", "ok online ready running primary in-sync serving open done finished mounted up"],
   ["warn", "degraded suspect stale blocked drained standby frozen"],
   ["bad", "faulted no-quorum lost fenced failed down denied refused error"],
-  ["busy", "creating removing resyncing new joining leaving starting stopping opening pending moving"],
+  ["busy", "creating loading removing resyncing new joining leaving starting stopping opening pending moving"],
   ["off", "stopped left closed idle skipped disabled offline"],
 ];
 

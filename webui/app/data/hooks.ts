@@ -46,9 +46,9 @@ document.addEventListener("visibilitychange", () => document.hidden || changes.s
 
 /**
  * useGet returns a document from any route. It reads the document again after each change that this
- * tab makes, after an outage, and at the given interval while the tab is visible.
+ * tab makes, after an outage, when version changes, and at the given interval while the tab is visible.
  */
-export function useGet<T>(path: string | undefined, seconds = 0): Result<T> {
+export function useGet<T>(path: string | undefined, seconds = 0, version?: string): Result<T> {
   const [state, setState] = useState<Result<T> & { path?: string }>({});
   const changed = useStore(changes);
   const down = !!useStore(outage);
@@ -75,6 +75,6 @@ export function useGet<T>(path: string | undefined, seconds = 0): Result<T> {
       active = false;
       clearTimeout(timer);
     };
-  }, [path, seconds, changed, down]);
+  }, [path, seconds, changed, down, version]);
   return state.path === path ? state : {};
 }

@@ -2,13 +2,14 @@
 
 import type { ComponentChildren } from "preact";
 import { countStorageNodes, defaultReplicas } from "../actions/fields";
-import type { Node } from "../api.gen";
+import type { Node, Task } from "../api.gen";
 import { ActionMenu, type MenuEntry } from "../components/action";
 import { Loaded } from "../components/result";
-import { None } from "../components/status";
+import { Meter, None, type Tone } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList } from "../data/hooks";
 import type { Result } from "../data/topic";
+import { byteRate, bytes, duration } from "../format";
 import { href } from "../router";
 
 /** LinkTo links to the page of an object, such as /volumes/db. */
@@ -70,4 +71,19 @@ export function combine<T extends unknown[]>(...results: { [K in keyof T]: Resul
 export function useStorageNodes(): number | undefined {
   const { data, error } = useList<Node>("/v1/nodes", { fields: "name,roles,state" });
   return data ? countStorageNodes(data.items) : error && defaultReplicas;
+}
+
+/** taskTones has the tones of the task states that differ from those of other objects. */
+export const taskTones: Record<string, Tone> = { running: "busy", waiting: "warn" };
+
+/** Progress shows how far an operation is. */
+export function Progress({ label, of }: { label: string; of: Pick<Task, "done" | "size" | "rate" | "eta_ns"> }) {
+  const { done = 0, size, rate, eta_ns: eta } = of;
+  if (!size) return <None text="not measured" />;
+  const parts = [`${bytes(done)} of ${bytes(size)}`, rate && byteRate(rate), eta && `${duration(eta)} left`];
+  return (
+    <Detail note={parts.filter(Boolean).join(" · ")}>
+      <Meter value={done} max={size} label={label} />
+    </Detail>
+  );
 }

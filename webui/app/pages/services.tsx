@@ -50,6 +50,7 @@ function entries(s: Service, onRemoved: Done = () => undefined): MenuEntry[] {
     active && act.moveService(s),
     active && act.restartService(s),
     s.state !== "disabled" && act.stopService(s),
+    s.state === "started" && volumesOf(s).length > 0 && act.snapshotService(s),
     act.freezeService(s),
     act.editService(s),
     { action: act.removeService(s), onDone: onRemoved },

@@ -4,32 +4,23 @@ import * as act from "../actions";
 import type { Task } from "../api.gen";
 import { ActionButton } from "../components/action";
 import { Card, Empty, Page } from "../components/layout";
-import { Badge, Meter, None, Time, type Tone } from "../components/status";
+import { Badge, Time } from "../components/status";
 import { type Column, ListTable } from "../components/table";
 import { useSummary } from "../data/hooks";
-import { byteRate, bytes, duration, sentence } from "../format";
+import { bytes, sentence } from "../format";
 import { objectPage } from "../links";
-import { Detail } from "./parts";
+import { Detail, Progress, taskTones } from "./parts";
 
-const tones: Record<string, Tone> = { running: "busy", waiting: "warn" };
 const finished = "done|stopped|failed";
 
-function stopAction({ kind, name = "", stop }: Task): act.Action | undefined {
+function stopAction({ id, kind, name = "", stop }: Task): act.Action | undefined {
   if (!stop) return undefined;
   if (kind === "scrub") return act.stopScrub({ name });
   if (kind === "verify") return act.stopVerify({ name });
+  if (kind === "rollback") return act.abortRollback({ name });
+  if (kind.startsWith("backup")) return act.stopBackupJob({ id: id.slice(id.lastIndexOf("/") + 1) });
   if (kind === "evacuation") return act.undrainNode({ name });
   return kind === "rebalance" ? act.stopRebalance() : undefined;
-}
-
-function Progress({ task: { what, done = 0, size, rate, eta_ns: eta } }: { task: Task }) {
-  if (!size) return <None text="not measured" />;
-  const parts = [`${bytes(done)} of ${bytes(size)}`, rate && byteRate(rate), eta && `${duration(eta)} left`];
-  return (
-    <Detail note={parts.filter(Boolean).join(" · ")}>
-      <Meter value={done} max={size} label={what} />
-    </Detail>
-  );
 }
 
 const common: Column<Task>[] = [
@@ -44,7 +35,7 @@ const common: Column<Task>[] = [
   {
     header: "State",
     sort: "state",
-    cell: (t) => <Badge state={t.state} tone={t.state === "done" && t.why ? "warn" : tones[t.state]} />,
+    cell: (t) => <Badge state={t.state} tone={t.state === "done" && t.why ? "warn" : taskTones[t.state]} />,
   },
 ];
 
@@ -52,7 +43,7 @@ const began: Column<Task> = { header: "Began", sort: "began", optional: true, ce
 
 const activeColumns: Column<Task>[] = [
   ...common,
-  { header: "Progress", cell: (t) => <Progress task={t} /> },
+  { header: "Progress", cell: (t) => <Progress label={t.what} of={t} /> },
   began,
   {
     header: "Actions",
@@ -94,7 +85,7 @@ export function TasksPage() {
               icon="task"
               title={stale ? "Scrubs and verifications are unknown without quorum" : "No task is in progress"}
             >
-              Resyncs, scrubs, resizes, handovers, evacuations and rebalances appear here while they run.
+              Resyncs, scrubs, rollbacks, clones, backups, evacuations and rebalances appear here while they run.
             </Empty>
           }
         />

@@ -1,7 +1,7 @@
 // One volume: who serves it, whether its replicas are equal, who uses it, and how fast it is.
 
 import * as actions from "../actions";
-import type { Disk, Replica, Scrub, Volume } from "../api.gen";
+import type { Clone, Disk, Replica, Scrub, Volume } from "../api.gen";
 import { Measured, Performance, RateStats, useHistory } from "../charts/performance";
 import { ActionButton, ActionMenu, type MenuEntry } from "../components/action";
 import { Card, Empty, Facts, Page, Stat } from "../components/layout";
@@ -14,11 +14,14 @@ import { byteRate, bytes, count, duration, plural, sentence } from "../format";
 import { href, navigate } from "../router";
 import { replicaState, Topology } from "../topology/diagram";
 import { targetOf } from "../topology/model";
+import { Detail, Progress } from "./parts";
 import { ObjectProblems } from "./problems";
+import { RollbackProgress, VolumeSnapshots } from "./snapshots";
 
 /** VolumeBadge shows the health of a volume, or its state while it is being created or removed. */
 export function VolumeBadge({ volume }: { volume: Volume }) {
   if (volume.health === "no-quorum") return <Badge state="unknown" />;
+  if (volume.rollback) return <Badge state="rolling back" tone={volume.rollback.why ? "bad" : "busy"} />;
   return <Badge state={volume.state === "ready" ? volume.health : volume.state} />;
 }
 
@@ -31,12 +34,13 @@ export function volumeActions(v: Volume): MenuEntry[] {
     { href: `/hosts/new-disk?volume=${encodeURIComponent(v.name)}`, label: "Attach to a host" },
     actions.createLUN({ volume: v.name }),
     { action: actions.renameVolume(v), onDone: (_, values) => leave(href("volumes", values.name.trim())) },
+    ...(v.lv ? [] : [actions.createSnapshot(v), actions.cloneVolume(v), actions.createBackup({ volume: v.name })]),
     actions.labelVolume(v),
     actions.limitVolume(v),
     actions.setVolumeCache(v),
     v.integrity && (v.checksums?.scrub?.state === "running" ? actions.stopScrub(v) : actions.scrubVolume(v)),
     replicas > 1 && (v.compared?.state === "running" ? actions.stopVerify(v) : actions.verifyVolume(v)),
-    v.health === "faulted" && actions.forcePromote(v),
+    v.health === "faulted" && (!v.rollback || !!v.rollback.why) && actions.forcePromote(v),
     { action: actions.deleteVolume(v), onDone: () => leave("/volumes") },
   ];
 }
@@ -154,6 +158,19 @@ function Check({ label, scrub }: { label: string; scrub: Scrub | undefined }) {
   );
 }
 
+function Source({ clone: c }: { clone: Clone }) {
+  const states = {
+    copying: <Progress label="Copy of the source" of={c} />,
+    independent: "independent",
+    view: "read-only view",
+  };
+  return (
+    <Detail note={c.why ? sentence(c.why) : states[c.state]}>
+      {c.snapshot ? `${c.volume}@${c.snapshot}` : c.volume}
+    </Detail>
+  );
+}
+
 function Details({ volume: v }: { volume: Volume }) {
   const limits = [v.limits?.iops && `${count(v.limits.iops)} IOPS`, v.limits?.bytes && byteRate(v.limits.bytes)].filter(
     Boolean,
@@ -172,6 +189,8 @@ function Details({ volume: v }: { volume: Volume }) {
           ],
           ["Last scrub", v.integrity && <Check label="Scrub" scrub={v.checksums?.scrub} />],
           ["Last verify", (v.replicas?.length ?? 0) > 1 && <Check label="Verification" scrub={v.compared} />],
+          ["Encryption", v.encrypted ? "on" : "off"],
+          ["Cloned from", v.clone && <Source clone={v.clone} />],
           ["Backing store", v.store],
           ["Page cache", v.page_cache],
           ["Tenant", v.tenant],
@@ -191,6 +210,7 @@ function Content({ volume: v }: { volume: Volume }) {
   return (
     <>
       <ObjectProblems kind="volume" name={v.name} />
+      {v.rollback && <RollbackProgress rollback={v.rollback} />}
       <div class="stats six">
         <Stat
           label="Size"
@@ -233,6 +253,7 @@ function Content({ volume: v }: { volume: Volume }) {
         <Details volume={v} />
       </div>
       <UsedBy volume={v} />
+      {!v.lv && <VolumeSnapshots volume={v} />}
       <Performance history={history} />
     </>
   );

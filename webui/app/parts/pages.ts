@@ -3,12 +3,14 @@
 // This import keeps all code of the first screen in one file. See tools/ui/build.
 import "../main";
 
+export { BackupsPage } from "../pages/backups";
 export { EventsPage } from "../pages/events";
 export { FencingPage } from "../pages/fencing";
 export { FilesystemsPage } from "../pages/filesystems";
 export { HostsPage } from "../pages/hosts";
 export { NodesPage } from "../pages/nodes";
 export { ServicesPage } from "../pages/services";
+export { SnapshotsPage } from "../pages/snapshots";
 export { TargetsPage } from "../pages/targets";
 export { TasksPage } from "../pages/tasks";
 export { VolumesPage } from "../pages/volumes";

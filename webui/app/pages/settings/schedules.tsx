@@ -1,4 +1,4 @@
-// The scheduled scrubs and backups.
+// The scheduled snapshots, scrubs and backups.
 
 import * as act from "../../actions";
 import type { Schedule } from "../../api.gen";
@@ -35,17 +35,27 @@ function LastRun({ schedule }: { schedule: Schedule }) {
   );
 }
 
+function jobText({ job, save, scrub, snapshot, backup }: Schedule): string {
+  const named = (scrub ?? snapshot ?? backup)?.volumes?.join(", ");
+  const volumes = named || (snapshot?.selector ? `the volumes with ${snapshot.selector}` : "all volumes");
+  if (save) return `Back up the configuration to ${save.directory}`;
+  if (backup) return `Back up ${volumes} to ${backup.repository}, and keep ${backup.keep}`;
+  if (!snapshot) return scrub ? `Scrub ${volumes}` : job;
+  const counts = {
+    newest: snapshot.keep,
+    daily: snapshot.keep_daily,
+    weekly: snapshot.keep_weekly,
+    monthly: snapshot.keep_monthly,
+  };
+  const kept = Object.entries(counts).flatMap(([kind, n]) => (n ? `${n} ${kind}` : []));
+  return `Take snapshots of ${volumes}, and keep ${kept.join(", ")}`;
+}
+
 const columns: Column<Schedule>[] = [
   {
     header: "Schedule",
     sort: "name",
-    cell: (s) => (
-      <Detail
-        note={s.save ? `Back up to ${s.save.directory}` : `Scrub ${s.scrub?.volumes?.join(", ") || "all volumes"}`}
-      >
-        {s.name}
-      </Detail>
-    ),
+    cell: (s) => <Detail note={jobText(s)}>{s.name}</Detail>,
   },
   { header: "When", optional: true, cell: (s) => <Detail note={s.time_zone}>{s.when}</Detail> },
   { header: "Next run", sort: "next", optional: true, cell: (s) => <Time value={s.next} /> },
@@ -60,6 +70,8 @@ const columns: Column<Schedule>[] = [
 export function Schedules() {
   const actions = (
     <>
+      <ActionButton small icon="plus" action={act.scheduleSnapshots()} />
+      <ActionButton small icon="plus" action={act.scheduleBackups()} />
       <ActionButton small icon="plus" action={act.scheduleScrub()} />
       <ActionButton small icon="plus" action={act.scheduleSave()} />
     </>
