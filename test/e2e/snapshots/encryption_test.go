@@ -88,6 +88,8 @@ func TestEncryptedVolumes(t *testing.T) {
 	})
 	s.expect("solo", 0, payroll(4))
 	s.expectSnapshot("solo", "moved", 0, payroll(1))
+	s.adm("snapshot clone db missed copy --wait") // a clone inherits the encryption
+	s.expect("copy", 0, payroll(2))
 	s.expectNowhere(confidential)
 
 	t.Log("all nodes lose their keys, and the cluster is restored from before the rotation")
