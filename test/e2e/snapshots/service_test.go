@@ -25,14 +25,14 @@ mount -t tmpfs -o mode=755 none /var/log/mysql
 exec @BIN/clusterd "$@"' sh "$@"
 `
 
-// servedDisk is an init script that mounts the volume db without the kernel's iSCSI initiator. Its
+// servedDisk is an init script that mounts the volume sqldata without the kernel's iSCSI initiator. Its
 // status fails while the filesystem is frozen, like a health check with a short timeout.
 const servedDisk = `#!/bin/sh
 cd @DIR
 case $1 in
 start)
 	echo >>starts
-	setsid @BIN/clusteradm --socket @RUN/clusterd.sock disk serve db --file @DIR/disk >>log 2>&1 &
+	setsid @BIN/clusteradm --socket @RUN/clusterd.sock disk serve sqldata --file @DIR/disk >>log 2>&1 &
 	echo $! >pid
 	for i in $(seq 1200); do test -s disk && break; sleep 0.05; done
 	test -s disk || { tail -n 3 log; exit 1; }
@@ -40,7 +40,7 @@ start)
 	mkdir -p db
 	exec mount -o loop,noatime disk db ;;
 stop) umount db && kill $(cat pid) && while kill -0 $(cat pid); do sleep 0.05; done 2>/dev/null ;;
-status) ! grep -qs frozen @MARKER/quiesce.json ;;
+status) mountpoint -q db || exit 3; ! grep -qs frozen @MARKER/quiesce.json ;;
 esac
 `
 
@@ -92,7 +92,7 @@ func newDatabaseSite(t *testing.T) *databaseSite {
 	d.Node("n2").Programs = filepath.Dir(d.script("clusterd", privateNode))
 	d.script("recover", recoverClone)
 	d.Up()
-	d.adm("volume create db --size 256M --replicas 2")
+	d.adm("volume create sqldata --size 256M --replicas 2")
 	_, err = api.Post[api.Service](t.Context(), d.node().API(), api.PathServices, api.ServiceAdd{Name: "db",
 		Nodes: []string{"n2"}, Resources: []api.ServiceResource{
 			{Type: "script", Name: "disk", Params: map[string]string{"path": d.script("served", servedDisk)}},
@@ -116,7 +116,7 @@ func (d *databaseSite) awaitRows() {
 
 // verifyClone starts MariaDB on a new clone of a snapshot, without waiting for the copy.
 func (d *databaseSite) verifyClone(name string, want *rows.Rows) {
-	d.adm("snapshot clone db " + name + " " + name + " --replicas 1")
+	d.adm("snapshot clone sqldata " + name + " " + name + " --replicas 1")
 	var log strings.Builder
 	cmd := exec.Command("unshare", "-m", "--propagation", "private", d.dir+"/recover", name)
 	cmd.Stdout, cmd.Stderr = &log, &log
@@ -147,7 +147,7 @@ func (d *databaseSite) missDeadline() {
 	d.must(err)
 	d.t.Log(d.refused(api.CodeConflict, "service snapshot db late --max-freeze 1s"))
 	d.must(errors.Join(in.Close(), backup.Wait()))
-	d.refused(api.CodeNotFound, "snapshot show db late")
+	d.refused(api.CodeNotFound, "snapshot show sqldata late")
 	d.awaitRows()
 }
 
