@@ -143,7 +143,7 @@ the command names the damage and the new volume is deleted.`,
 			}
 			return backupPath(args) + "/restore", q, nil
 		})
-	c.Example = "  clusteradm backup restore offsite 20260131-020000-1a2b3c4d db-restored"
+	c.Example = "  clusteradm backup restore offsite 20260131-020000-9f0e1a2b3c4d db-restored"
 	c.Flags().IntVar(&q.Replicas, "replicas", 0, "number of replicas (default: as the original volume)")
 	c.Flags().StringSliceVar(&q.Nodes, "node", nil, "place a replica on this node; can be repeated")
 	c.Flags().BoolVar(&q.Encrypted, "encrypt", false, "encrypt the new volume even if the original volume was not encrypted")

@@ -56,7 +56,7 @@ func New(c Config) (Store, error) {
 	if c != (Config{Location: c.Location}) {
 		return nil, errors.New("a directory takes no access key, secret key, region or CA")
 	}
-	return directory(filepath.Clean(c.Location)), nil
+	return newDirectory(filepath.Clean(c.Location)), nil
 }
 
 // readObject reads an object of the given size.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -31,7 +32,7 @@ func TestInvalidConfigs(t *testing.T) {
 
 // A missing directory must neither be created nor look like an empty one.
 func TestMissingDirectory(t *testing.T) {
-	d := directory(filepath.Join(t.TempDir(), "unmounted"))
+	d := newDirectory(filepath.Join(t.TempDir(), "unmounted"))
 	putErr := d.Put(t.Context(), "a/b", nil)
 	_, getErr := d.Get(t.Context(), "a/b", 1)
 	_, listErr := d.List(t.Context(), "a")
@@ -39,6 +40,17 @@ func TestMissingDirectory(t *testing.T) {
 		if !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("call %d: got %v", i, err)
 		}
+	}
+}
+
+func TestReplacedDirectory(t *testing.T) {
+	root := t.TempDir()
+	d := newDirectory(root)
+	if err := errors.Join(d.Put(t.Context(), "a/b", nil), os.Rename(root, root+".away"), os.Mkdir(root, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Put(t.Context(), "a/c", nil); err == nil {
+		t.Error("wrote into the empty mount point")
 	}
 }
 

@@ -123,7 +123,7 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 		return err
 	}
 	return r.commit(ctx, func(s *state, j *job) {
-		if j.Backup, j.Snapshot = repo.NewID(snapshot.Created), id; !j.Full {
+		if j.Backup, j.Snapshot = repo.NewID(snapshot.Created, j.Subject), id; !j.Full {
 			j.Base = s.seriesOf(j).Base
 		}
 	})

@@ -47,7 +47,7 @@ func (b *Backups) remove(req *http.Request) (any, error) {
 
 func (r *runner) runRemove(ctx context.Context) (outcome, error) {
 	if len(r.current.Remove) == 0 {
-		c, err := r.catalog(ctx, step{Kind: stepList})
+		c, err := r.catalog(ctx, step{Kind: stepList, Backup: r.current.Backup})
 		if err != nil {
 			return outcome{}, err
 		}

@@ -149,7 +149,7 @@ func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 	switch x.Kind {
 	case stepCheck:
 	case stepList:
-		x.result.Catalog, err = t.List(ctx)
+		x.result.Catalog, err = t.List(ctx, x.Backup)
 	case stepLookup:
 		x.result.Catalog, err = t.Lookup(ctx, x.Backup)
 	case stepWrite:

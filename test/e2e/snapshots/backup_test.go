@@ -165,7 +165,7 @@ func (s *backupSite) damageChain(server backupServer, chain []api.Backup) {
 	}
 }
 
-// TestBackupLifeCycle covers retention, growth, stopped jobs and lost snapshots.
+// TestBackupLifeCycle covers retention, key rotation, growth, stopped jobs and lost snapshots.
 func TestBackupLifeCycle(t *testing.T) {
 	t.Parallel()
 	s, dir := newBackupSite(t, 1), t.TempDir()
@@ -183,6 +183,7 @@ func TestBackupLifeCycle(t *testing.T) {
 			t.Fatalf("want %d backups: %+v", want, s.backups())
 		}
 	}
+	s.run("cluster rotate-keys --yes")
 	s.refused("backup repository remove r", "nightly")
 	s.run("schedule remove nightly")
 
@@ -202,6 +203,12 @@ func TestBackupLifeCycle(t *testing.T) {
 	s.awaitJob(id, func(j api.BackupJob) bool { return j.State == api.TaskWaiting })
 	s.run("snapshot remove db mine --yes")
 	advice := s.awaitProblem(api.ProblemBackupFailed, "r/db", true).Command
+	awaitBackupObject(s, "/metrics", func(text api.RawBody) bool {
+		return bytes.Contains(text, []byte(`blockhouse_backup_last_failed{repository="r",volume="db"} 1`))
+	})
+	if testproc.Count(t, 1) > 1 { // takes 15 seconds
+		s.awaitProblem(api.ProblemBackupStalled, id+"-cleanup", true)
+	}
 	s.must(os.Rename(dir+".away", dir))
 	s.run(strings.TrimPrefix(advice, "clusteradm "))
 	s.awaitProblem(api.ProblemBackupFailed, "r/db", false)

@@ -41,11 +41,15 @@ func listIDs(ctx context.Context, store objectstore.Store, dirs ...string) (ids 
 	return slices.Compact(ids), nil
 }
 
-// List returns all backups. It reads the manifests, but no parts.
-func (r *Repository) List(ctx context.Context) (Catalog, error) {
+// List returns all backups. It reads the manifests, but no parts. If sibling is the ID of a backup,
+// List saves time by leaving out most backups of other volumes.
+func (r *Repository) List(ctx context.Context, sibling string) (Catalog, error) {
 	ids, err := listIDs(ctx, r.store, manifestDir, dataDir)
 	if err != nil {
 		return nil, err
+	}
+	if sibling != "" {
+		ids = slices.DeleteFunc(ids, func(id string) bool { return volumeTag(id) != volumeTag(sibling) })
 	}
 	c := make(Catalog, len(ids))
 	group, ctx := errgroup.WithContext(ctx)

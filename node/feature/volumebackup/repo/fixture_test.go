@@ -151,7 +151,7 @@ func (f *fixture) change(off, n int) []byte {
 
 func (f *fixture) next() Manifest {
 	f.clock = f.clock.Add(time.Hour)
-	return Manifest{ID: NewID(f.clock), Time: f.clock, Volume: Volume{Name: "payroll", UUID: "u"}}
+	return Manifest{ID: NewID(f.clock, "u"), Time: f.clock, Volume: Volume{Name: "payroll", UUID: "u"}}
 }
 
 func (f *fixture) try(m Manifest, parent string) (Written, error) {

@@ -2,6 +2,7 @@ package repo
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"regexp"
@@ -47,15 +48,21 @@ type Volume struct {
 	Encrypted bool   `json:"encrypted,omitempty"`
 }
 
-var idPattern = regexp.MustCompile(`^[0-9]{8}-[0-9]{6}-[0-9a-f]{8}$`)
+var idPattern = regexp.MustCompile(`^[0-9]{8}-[0-9]{6}-([0-9a-f]{4})[0-9a-f]{8}$`)
 
-// NewID returns a unique ID for a backup. An ID must only ever be used for one snapshot and parent.
-func NewID(t time.Time) string { return t.UTC().Format("20060102-150405-") + uuid.NewString()[:8] }
+// NewID returns a unique ID for a backup of the volume with the given UUID. An ID must only ever be
+// used for one snapshot and parent.
+func NewID(t time.Time, volume string) string {
+	return fmt.Sprintf("%s-%.2x%.8s", t.UTC().Format("20060102-150405"), sha256.Sum256([]byte(volume)), uuid.NewString())
+}
+
+// volumeTag returns the digits that the IDs of all backups of a volume share.
+func volumeTag(id string) string { return idPattern.ReplaceAllString(id, "$1") }
 
 // CheckID returns an error unless id has the form of a backup's ID.
 func CheckID(id string) error {
 	if !idPattern.MatchString(id) {
-		return fmt.Errorf("invalid backup ID %.80q: must have the form 20260131-020000-1a2b3c4d", id)
+		return fmt.Errorf("invalid backup ID %.80q: must have the form 20260131-020000-9f0e1a2b3c4d", id)
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func TestBackupBecomesFullWithoutItsParent(t *testing.T) {
 	must(t, err)
 	f.replace(manifestName(m.ID), nil) // only the incremental parts were written
 	must(t, f.Remove(t.Context(), parent))
-	if c, err := f.List(t.Context()); err != nil || len(c) != 1 || !c[0].Incomplete {
+	if c, err := f.List(t.Context(), ""); err != nil || len(c) != 1 || !c[0].Incomplete {
 		t.Fatalf("catalog %+v, %v", c, err)
 	}
 	w, err := f.try(m, parent)
@@ -226,6 +226,18 @@ func TestLocationIsChecked(t *testing.T) {
 	}
 	if err := f.Remove(t.Context(), ".."); err == nil {
 		t.Error("accepted an invalid ID")
+	}
+}
+
+func TestListOfOneVolume(t *testing.T) {
+	f := newFixture(t, 4096, "")
+	id := f.backUp(f.backUp("").ID).ID
+	_, err := f.try(Manifest{ID: NewID(f.clock, "another")}, "")
+	must(t, err)
+	for sibling, want := range map[string]int{"": 3, id: 2} {
+		if c, err := f.List(t.Context(), sibling); err != nil || len(c) != want {
+			t.Errorf("sibling %q: %+v, %v", sibling, c, err)
+		}
 	}
 }
 
