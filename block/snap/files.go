@@ -62,6 +62,12 @@ func noSpace(err error) bool {
 	return errors.Is(err, block.ErrNoSpace) || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 }
 
+// shortage reports whether err is a lack of space, memory or file descriptors. Such an error is
+// temporary and does not mean that a file is damaged.
+func shortage(err error) bool {
+	return noSpace(err) || errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE)
+}
+
 // Dir is the path of a directory that implements Files. It is created with its first file.
 type Dir string
 

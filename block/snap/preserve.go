@@ -34,6 +34,9 @@ func (d *Device) preserveOrGiveUp(requests []request) error {
 		case noSpace(err) && d.o.Space.reclaimedSince(before, maxBatchPages*BlockSize):
 		case noSpace(err) && d.hasPinned():
 			return fmt.Errorf("%w: a clone or a rollback still needs the old data", block.ErrNoSpace)
+		case shortage(err) && d.hasPinned():
+			// Any error but ErrNoSpace would make the replica treat its backing store as failed.
+			return fmt.Errorf("%w: cannot preserve the old data for a clone or a rollback: %w", block.ErrNoSpace, err)
 		default:
 			d.Discard("the snapshot log cannot be written: " + err.Error())
 			return nil
@@ -172,9 +175,11 @@ func (d *Device) salvage(h *head, b *batch, from, to int) error {
 	var failure error
 	for i := from; i < to; i++ {
 		r := &b.records[i]
-		if err := d.Device.ReadAt(verified, d.within(b.data(i, i+1), r.block), r.block*BlockSize); unavailable(err) {
+		err := d.Device.ReadAt(verified, d.within(b.data(i, i+1), r.block), r.block*BlockSize)
+		if unavailable(err) || shortage(err) && d.hasPinned() {
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			r.entry, failure = lostEntry, err
 		}
 	}

@@ -142,6 +142,9 @@ func (d *Device) readPreserved(entries []entry, p []byte, first int64) error {
 		return damageError{first, errors.New("the block is damaged")}
 	case e.hasData():
 		if err := d.withFile(logName(e.log), func(f File) error { return f.ReadAt(p, int64(e.page)*BlockSize) }); err != nil {
+			if shortage(err) {
+				return err
+			}
 			return damageError{first, err}
 		}
 		for i := range entries {

@@ -12,6 +12,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -32,8 +34,6 @@ type Options struct {
 	Files Files
 	// Space is shared by all devices whose Files are on the same filesystem. nil = no limit.
 	Space *Space
-	// AwaitRanks pins all snapshots until the first call of SetRanks.
-	AwaitRanks bool
 	// OnChange, if not nil, is called after the list of snapshots has changed. It must not block.
 	OnChange func()
 	Logger   *zap.Logger // nil = none
@@ -85,6 +85,14 @@ type Device struct {
 // Open returns dev with the snapshots in o.Files. It does not fail, because it discards snapshots
 // that it cannot recover. Close closes dev.
 func Open(dev block.Device, o Options) *Device {
+	d, _ := OpenWithRanks(dev, o, nil) // it fails only for a pinned snapshot
+	return d
+}
+
+// OpenWithRanks is like Open, but the ranks apply from the start (see SetRanks). If a snapshot is
+// Pinned and the recovery lacks space, memory or file descriptors, it keeps the snapshots for
+// another attempt, leaves dev open, and returns an error.
+func OpenWithRanks(dev block.Device, o Options, ranks map[uint64]Rank) (*Device, error) {
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -94,20 +102,24 @@ func Open(dev block.Device, o Options) *Device {
 	if o.Space == nil {
 		o.Space = &Space{}
 	}
-	d := &Device{Device: dev, o: o, appending: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+	d := &Device{Device: dev, o: o, ranks: ranks, appending: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		building: map[uint32]bool{}, lost: map[uint64]string{}, rotten: map[uint64]map[int64]bool{}}
 	d.starter, _ = dev.(block.ReadStarter)
 	d.life, d.stop = context.WithCancel(context.Background())
 	d.barrier.idle = make(chan struct{}, 1)
 	d.chain.Store(&chain{})
 	if err := d.recover(); err != nil {
+		if shortage(err) && slices.Contains(slices.Collect(maps.Values(ranks)), Pinned) {
+			d.stop()
+			return nil, fmt.Errorf("recover the snapshots that a clone or a rollback still needs: %w", err)
+		}
 		d.Discard("the snapshot files cannot be recovered: " + err.Error())
 	}
 	if !o.manual {
 		d.wg.Go(d.collectInBackground)
 	}
 	o.Space.add(d)
-	return d
+	return d, nil
 }
 
 // recover loads the chain, and replays the logs that were not sealed.

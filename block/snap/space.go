@@ -24,7 +24,7 @@ const (
 	Normal          // the default
 	Valuable
 	// Pinned snapshots hold the only copy of some volume's data. They are never evicted, and a write
-	// that has no space to preserve their blocks fails with block.ErrNoSpace.
+	// that lacks the resources to preserve their blocks fails with block.ErrNoSpace.
 	Pinned
 )
 
@@ -38,9 +38,6 @@ func (d *Device) SetRanks(ranks map[uint64]Rank) {
 func (d *Device) rank(id uint64) Rank {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.ranks == nil && d.o.AwaitRanks {
-		return Pinned
-	}
 	return d.ranks[id]
 }
 

@@ -147,7 +147,8 @@ type SnapshotRef struct {
 	ID     uint64
 }
 
-// Pins is the set of snapshots on which the contents of a volume depend.
+// Pins is the set of snapshots on which the contents of a volume depend. The value is false if only
+// read-only views use the snapshot.
 type Pins map[SnapshotRef]bool
 
 // Pins returns the origins of all clones and the targets of all rollbacks. Deleted volumes pin
@@ -156,7 +157,8 @@ func (s *State) Pins() Pins {
 	pins := Pins{}
 	for id, v := range s.Volumes {
 		if o := v.Origin; o != nil {
-			pins[SnapshotRef{o.Volume, o.Snapshot}] = true
+			ref := SnapshotRef{o.Volume, o.Snapshot}
+			pins[ref] = pins[ref] || !o.ReadOnly
 		}
 		if r := v.Rollback; r != nil {
 			pins[SnapshotRef{id, r.To}] = true
@@ -166,7 +168,14 @@ func (s *State) Pins() Pins {
 }
 
 // Has reports whether the snapshot id of v is pinned.
-func (p Pins) Has(v *Volume, id uint64) bool { return p[SnapshotRef{v.Config.UUID, id}] }
+func (p Pins) Has(v *Volume, id uint64) bool {
+	_, pinned := p[SnapshotRef{v.Config.UUID, id}]
+	return pinned
+}
+
+// Essential reports whether an unfinished clone or rollback needs the snapshot id of v, so that even
+// a full disk must not evict it.
+func (p Pins) Essential(v *Volume, id uint64) bool { return p[SnapshotRef{v.Config.UUID, id}] }
 
 // Keeps reports whether the replicas of v must keep the snapshot s.
 func (p Pins) Keeps(v *Volume, s *Snapshot) bool {

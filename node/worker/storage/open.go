@@ -60,7 +60,9 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 	if err != nil {
 		return nil, err
 	}
-	store, err := w.stack().open(ctx, want.node, rec, marker)
+	stack := w.stack()
+	stack.pins = w.snapshots.pinsIn(want)
+	store, err := stack.open(ctx, want.node, rec, marker)
 	if err == nil {
 		store, err = w.withClone(ctx, want.node, rec, store)
 	}

@@ -342,7 +342,6 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 	}
 	var snapshots replica.Snapshots
 	if layer := snapshotsOf(store); layer != nil {
-		layer.SetRanks(snapshotRanks(rec, w.snapshots.pinsIn(want)))
 		snapshots = layer
 	}
 	id := rec.Config.UUID

@@ -152,8 +152,10 @@ func snapshotRanks(rec *fsmstorage.Volume, pins fsmstorage.Pins) map[uint64]snap
 	ranks := make(map[uint64]snap.Rank, len(rec.Snapshots))
 	for i := range rec.Snapshots {
 		switch s := &rec.Snapshots[i]; {
-		case pins.Has(rec, s.ID):
+		case pins.Essential(rec, s.ID):
 			ranks[s.ID] = snap.Pinned
+		case pins.Has(rec, s.ID):
+			ranks[s.ID] = snap.Valuable // the volume's writes matter more than a read-only view
 		case s.Purpose.Automatic() || s.Removed:
 			ranks[s.ID] = snap.Expendable
 		case rec.Owner != "":

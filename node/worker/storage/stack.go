@@ -35,6 +35,7 @@ type deviceStack struct {
 	log   *zap.Logger
 
 	snapshots *snapshotState
+	pins      fsmstorage.Pins // pins lists the snapshots that other volumes or rollbacks use.
 	keys      *replicaKeys
 
 	// onBadBlock is called with a volume's UUID when a block does not match its checksum.
@@ -86,7 +87,9 @@ func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume
 		}
 		d = sums
 	}
-	d = s.withSnapshots(v, d)
+	if d, err = s.withSnapshots(v, d); err != nil {
+		return nil, err
+	}
 	// The journal is stacked above the checksums, so that restored data gets matching checksums and
 	// saved data has been verified. If it were below them, an undo would leave old data under new
 	// checksums, which is corruption.

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"math"
 
 	"go.uber.org/zap"
@@ -25,14 +26,18 @@ func newSnapshotSpace(dir string) (*snap.Space, error) {
 }
 
 // withSnapshots stacks the snapshot layer on a backing store. The layer has no files until the first
-// snapshot.
-func (s deviceStack) withSnapshots(v *fsmstorage.Volume, d block.Device) block.Device {
+// snapshot. It closes d after an error.
+func (s deviceStack) withSnapshots(v *fsmstorage.Volume, d block.Device) (block.Device, error) {
 	if d.Info().Caps.ReadOnly || v.Reaches() { // the next node to serve it would not have the snapshots
-		return d
+		return d, nil
 	}
 	id := v.Config.UUID
-	return snap.Open(d, snap.Options{Files: snap.Dir(s.snapshotPath(id)), Space: s.snapshots.space, AwaitRanks: true,
-		OnChange: func() { s.snapshots.wake(id) }, Logger: s.log.With(zap.String("volume", v.Name))})
+	layer, err := snap.OpenWithRanks(d, snap.Options{Files: snap.Dir(s.snapshotPath(id)), Space: s.snapshots.space,
+		OnChange: func() { s.snapshots.wake(id) }, Logger: s.log.With(zap.String("volume", v.Name))}, snapshotRanks(v, s.pins))
+	if err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	return layer, nil
 }
 
 // snapshotsOf returns the snapshot layer in a device stack, or nil.
