@@ -23,7 +23,6 @@ func problems(p status.View) (out []api.Problem) {
 	for _, v := range withSnapshots(p.Storage) {
 		for _, x := range []*api.Problem{lostProblem(v), damageProblem(&p, v), copiesProblem(&p, v, pins), quotaProblem(&p, v)} {
 			if x != nil && v.State == storage.Ready {
-				x.Kind, x.Name = "volume", v.Name
 				out = append(out, *x)
 			}
 		}
@@ -40,7 +39,7 @@ func lostProblem(v *storage.Volume) *api.Problem {
 	if len(lost) == 0 {
 		return nil
 	}
-	return &api.Problem{Code: api.ProblemSnapshotLost, Severity: api.HealthDegraded,
+	return &api.Problem{Code: api.ProblemSnapshotLost, Kind: "volume", Name: v.Name, Severity: api.HealthDegraded,
 		What: "volume " + v.Name + " has lost " + status.SnapshotNames(lost), Cause: lost[0].Why,
 		Action:  "fix the cause, and remove the record of the snapshot; the volume's current data is not affected",
 		Command: removeCommand(v, lost[0])}
@@ -60,7 +59,7 @@ func damageProblem(p *status.View, v *storage.Volume) *api.Problem {
 		return nil
 	}
 	s := damaged[0]
-	x := &api.Problem{Code: api.ProblemSnapshotDamaged, Severity: api.HealthDegraded,
+	x := &api.Problem{Code: api.ProblemSnapshotDamaged, Kind: "volume", Name: v.Name, Severity: api.HealthDegraded,
 		What:    "volume " + v.Name + " has damage in " + status.SnapshotNames(damaged),
 		Cause:   "some blocks of snapshot " + s.Name + " are unreadable on " + strings.Join(nodes[s.ID], ", "),
 		Action:  "check the disk; the blocks are repaired automatically from another in-sync replica",
@@ -107,7 +106,8 @@ func copiesProblem(p *status.View, v *storage.Volume, pins storage.Pins) *api.Pr
 		return nil
 	}
 	g := gaps[max(0, slices.IndexFunc(gaps, func(g gap) bool { return g.why != "" }))]
-	x := &api.Problem{Code: api.ProblemSnapshotCopiesMissing, Severity: api.HealthDegraded, Cause: g.why,
+	x := &api.Problem{Code: api.ProblemSnapshotCopiesMissing, Kind: "volume", Name: v.Name, Severity: api.HealthDegraded,
+		Cause:   g.why,
 		What:    "the replica of volume " + v.Name + " on " + g.node + " is missing " + status.SnapshotNames(g.missing),
 		Command: "clusteradm snapshot list " + v.Name}
 	switch {
@@ -128,7 +128,7 @@ func quotaProblem(p *status.View, v *storage.Volume) *api.Problem {
 	if u.Count == 0 || u.Quota == api.NoSnapshotQuota || u.Used < u.Quota/100*quotaWarning {
 		return nil
 	}
-	return &api.Problem{Code: api.ProblemSnapshotQuota, Severity: api.HealthDegraded,
+	return &api.Problem{Code: api.ProblemSnapshotQuota, Kind: "volume", Name: v.Name, Severity: api.HealthDegraded,
 		What: fmt.Sprintf("the snapshots of volume %s use at least %d%% of their quota", v.Name, quotaWarning),
 		Cause: fmt.Sprintf("they use %s of %s, and the oldest are evicted above the quota",
 			status.Bytes(u.Used), status.Bytes(u.Quota)),
