@@ -241,6 +241,12 @@ bench-volumes: build ## volumes of a running cluster compared with tgtd and fio:
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench volumes $(BENCHARGS)
 
+# BENCHARGS: -rows REGEXP, -reps 15, -size 1024; -help lists the other options.
+.PHONY: bench-snapshots
+bench-snapshots: build ## the cost of snapshots and encryption, compared with a plain volume: make bench-snapshots
+	$(GO) build -o bin/tools/bench ./test/bench
+	bin/tools/bench snapshots $(BENCHARGS)
+
 # BENCHARGS: -rows REGEXP, -reps 3, -files 1000000, -dir /dev/shm, -out bin/bench-gfs.md, -json FILE; -help lists the other options.
 .PHONY: bench-gfs
 bench-gfs: build ## mkfs-gfs and fsck-gfs compared with gfs2-utils, about 5 minutes: make bench-gfs [BENCHARGS='-out bin/bench-gfs.md']

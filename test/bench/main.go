@@ -86,6 +86,9 @@ func run(args, self []string, w io.Writer) error {
 	if len(args) > 0 && args[0] == "volumes" {
 		return volumes(args[1:], w)
 	}
+	if len(args) > 0 && args[0] == "snapshots" {
+		return snapshots(args[1:], w)
+	}
 	fl := flag.NewFlagSet("bench", flag.ContinueOnError)
 	o := options{}
 	fl.DurationVar(&o.time, "time", time.Second, "measured duration of each run")

@@ -37,6 +37,8 @@ type Pattern struct {
 	Random bool // otherwise sequential, each session from a different offset
 	Size   int  // bytes per command, a multiple of 512
 	Depth  int  // commands in flight on each session
+	// Scatter visits the blocks in a scattered order, each of them once before any is repeated.
+	Scatter bool
 	Flush  bool // each write is followed by a flush, as when a database commits
 }
 
@@ -63,6 +65,9 @@ type Client struct {
 }
 
 const block = 512
+
+// scatterStride is a prime, so its multiples reach every block.
+const scatterStride = 2654435761
 
 // Open logs in all sessions. The caller must close the client.
 func Open(ctx context.Context, t Target) (_ *Client, err error) {
@@ -192,6 +197,8 @@ func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration
 					at := seq.Add(1)
 					if p.Random {
 						at = r.Int64N(slots)
+					} else if p.Scatter {
+						at *= scatterStride
 					}
 					lba, blocks := uint64(at%slots)*uint64(p.Size/block), uint32(p.Size/block)
 					t0 := time.Now()
