@@ -36,6 +36,14 @@ func cloneOf(p *View, v *storage.Volume) *api.Clone {
 	return c
 }
 
+// hideForeignSource removes the source from c, which may be nil, if an administrator has cloned
+// another owner's volume for a tenant. The name shows the owner even after the source was deleted.
+func hideForeignSource(c *api.Clone, who api.Principal) {
+	if c != nil && !who.Sees("") && !strings.HasPrefix(c.Volume, who.Tenant+".") {
+		*c = api.Clone{State: c.State, Done: c.Done, Size: c.Size}
+	}
+}
+
 // fillOf returns the progress of the replica on node. Its Error also covers a replica that is down.
 func fillOf(p *View, v *storage.Volume, node string) (fill ipc.CloneReport) {
 	switch r := p.Leases[node].Report(v.Config.UUID); {

@@ -54,7 +54,9 @@ func VolumesOf(p View, who api.Principal, volumes ...*storage.Volume) []api.Volu
 		luns := slices.DeleteFunc(lunsOf(v.Config.UUID), func(l storage.LUN) bool {
 			return !who.Sees("") && p.Storage.Targets[l.Target].Disk != v.Config.UUID
 		})
-		out = append(out, volumeOf(p, v, luns))
+		a := volumeOf(p, v, luns)
+		hideForeignSource(a.Clone, who)
+		out = append(out, a)
 	}
 	return out
 }
