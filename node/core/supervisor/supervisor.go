@@ -329,7 +329,7 @@ func (w *Workers) push(ctx context.Context, sections ipc.Section, c *ipc.Control
 	for {
 		st, sg, sn := w.state.get()
 		if sg != 0 && sg != sentState {
-			if c.State(st.Only(sections)) != nil {
+			if w.stopIfOutdated(ctx, c, st) || c.State(st.Only(sections)) != nil {
 				return
 			}
 			sentState = sg

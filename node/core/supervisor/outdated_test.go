@@ -1,0 +1,82 @@
+package supervisor
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// firstFrame is a worker that reports whether a state or a shutdown request arrives first.
+type firstFrame struct {
+	idle
+	got chan string
+}
+
+func (f firstFrame) OnState(ipc.State) { f.got <- "state" }
+func (f firstFrame) OnShutdown()       { f.got <- "shutdown" }
+
+// frameFor returns what the storage worker of n1 receives for a state that has the volume v.
+func frameFor(t *testing.T, protocol int, v *storage.Volume) string {
+	t.Helper()
+	dir, worker := t.TempDir(), firstFrame{got: make(chan string, 2)}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	server, err := ipc.Listen(ipc.Socket(dir, ipc.Storage), ipc.WorkerHello{Kind: ipc.Storage}, worker, zap.NewNop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	wg.Go(func() { server.Serve(ctx) })
+	c, err := ipc.Connect(ctx, ipc.Socket(dir, ipc.Storage), ipc.ControlHello{Incarnation: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Hello.Protocol = protocol
+	record, err := json.Marshal(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := New(Config{RunDir: dir, Clock: env.Real{}, Log: zap.NewNop(), Changed: func() {}})
+	w.SetState(ipc.State{Stamp: ipc.Stamp{Index: 1}, Node: "n1", Incarnation: 1, Format: storage.FormatWithSnapshots,
+		Volumes: map[string]json.RawMessage{"v": record}})
+	wg.Go(func() { _ = w.serveConn(ctx, Kind{Name: ipc.Storage, Sections: ipc.SectionStorage}, c) })
+	select {
+	case frame := <-worker.got:
+		return frame
+	case <-ctx.Done():
+		return "nothing"
+	}
+}
+
+// The leader cannot check the worker of a node that is absent when a volume is created or changed.
+func TestOldWorkerIsStoppedBeforeItMishandlesAVolume(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		volume     storage.Volume
+		node, want string
+		protocol   int
+	}{
+		"encrypted":    {storage.Volume{Encrypted: true}, "n1", "shutdown", 1},
+		"view":         {storage.Volume{Source: &storage.Source{Origin: storage.Origin{ReadOnly: true}}}, "n1", "shutdown", 1},
+		"clone":        {storage.Volume{Filling: []string{"n1"}}, "n1", "shutdown", 1},
+		"load":         {storage.Volume{Loading: &storage.Loading{}}, "n1", "shutdown", 1},
+		"rollback":     {storage.Volume{Rollback: &storage.Rollback{}}, "n1", "shutdown", 1},
+		"plain":        {storage.Volume{}, "n1", "state", 1},
+		"another node": {storage.Volume{Encrypted: true}, "n2", "state", 1},
+		"new worker":   {storage.Volume{Encrypted: true}, "n1", "state", ipc.Protocol},
+	} {
+		tc.volume.Name, tc.volume.Config.ISR = "db", []string{tc.node}
+		if got := frameFor(t, tc.protocol, &tc.volume); got != tc.want {
+			t.Errorf("%s: the worker received %s, want %s", name, got, tc.want)
+		}
+	}
+}
