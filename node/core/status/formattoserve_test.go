@@ -16,3 +16,16 @@ func TestReplicaOfAReadOnlyDiskNeedsANewWorker(t *testing.T) {
 		}
 	}
 }
+
+// An old storage worker would let hosts write to a view, and would never end a load.
+func TestReplicaOfAViewOrALoadNeedsANewWorker(t *testing.T) {
+	t.Parallel()
+	for name, v := range map[string]*storage.Volume{
+		"view": {Source: &storage.Source{Origin: storage.Origin{ReadOnly: true}}},
+		"load": {Loading: &storage.Loading{}},
+	} {
+		if got := FormatToServe(v); got != storage.FormatWithSnapshots {
+			t.Errorf("%s: got format %d", name, got)
+		}
+	}
+}

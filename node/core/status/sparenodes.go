@@ -16,7 +16,7 @@ const MaxReplicas = 3
 // settings of a volume, or 0 if every worker enforces them.
 func FormatToServe(v *storage.Volume) uint32 {
 	switch {
-	case len(v.Snapshots) > 0:
+	case len(v.Snapshots) > 0, v.IsView(), v.Withheld():
 		return storage.FormatWithSnapshots
 	case v.Disk.HasReadOnlyHost():
 		return storage.FormatWithTenants
