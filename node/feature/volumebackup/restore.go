@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -79,6 +80,24 @@ func (b *Backups) discardTarget(ctx context.Context, j *job) error {
 		}
 	}
 	return nil
+}
+
+// renewLoadAfter is well below the time after which volumes.LoadObstacle considers a load abandoned.
+const renewLoadAfter = time.Minute
+
+// renewLoads records that the loads of unfinished restores are not abandoned. A job writes nothing
+// while it waits for another job or for its repository, and it reports that itself.
+func (b *Backups) renewLoads(ctx context.Context) {
+	s, _ := b.state() // problems reports the error
+	for _, j := range s.unfinished() {
+		v, now := b.volumeState().Volumes[j.Target], b.Clock.Wall()
+		if v == nil || v.CheckFilling() != nil || now.Sub(v.Loading.Active) < renewLoadAfter {
+			continue
+		}
+		if _, err := b.Apply(ctx, storage.LoadChange{UUID: j.Target, Step: storage.LoadProgress, Now: now}); err != nil && ctx.Err() == nil {
+			b.Log.Warn("cannot mark a waiting restore as active", zap.String("job", j.ID), zap.Error(err))
+		}
+	}
 }
 
 func (r *runner) runRestore(ctx context.Context) (outcome, error) {

@@ -50,6 +50,7 @@ func (b *Backups) Feature() feature.Feature {
 			// The task has no limit, because its jobs use its context until the leader's term ends.
 			{Name: "run backup jobs", Every: leader.SlowInterval, Run: b.tick},
 			b.InfrequentTask("remove unused snapshots of backups", b.tidy),
+			b.InfrequentTask("mark the volumes of waiting restores as active", b.renewLoads),
 		},
 		Problems: b.problems,
 		Tasks:    b.tasks,
