@@ -61,7 +61,7 @@ func (r *runner) runRemove(ctx context.Context) (outcome, error) {
 		}
 	}
 	j := r.current
-	_, err := r.step(ctx, step{Kind: stepRemove, Remove: j.Remove})
+	_, err := r.step(ctx, j.removalStep())
 	text := "removed backup " + j.Remove[0]
 	if len(j.Remove) > 1 {
 		text = fmt.Sprintf("removed %d backups", len(j.Remove))
@@ -94,4 +94,14 @@ func (j *job) selectRemovals(c repo.Catalog, clusterID string) ([]string, error)
 			"incremental backups depend on backup %s: %d in all, up to %s", j.Backup, len(ids)-1, ids[0])
 	}
 	return ids, nil
+}
+
+// removalStep returns the step that removes the selected backups. Expired backups are removed only
+// if the newest backup has all its objects, because they may otherwise be the last restorable ones.
+func (j *job) removalStep() step {
+	s := step{Kind: stepRemove, Remove: j.Remove}
+	if j.Scope == scopeExpired {
+		s.Backup = j.Backup
+	}
+	return s
 }

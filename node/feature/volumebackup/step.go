@@ -33,7 +33,7 @@ const (
 	stepWrite   stepKind = "write"   // write a backup
 	stepVerify  stepKind = "verify"  // read and check a backup
 	stepRestore stepKind = "restore" // fill a volume
-	stepRemove  stepKind = "remove"  // delete backups
+	stepRemove  stepKind = "remove"  // delete backups, unless step.Backup lacks an object
 )
 
 // step is the input of the process that RunStep implements. It contains secrets.
@@ -157,6 +157,9 @@ func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 	case stepVerify, stepRestore:
 		err = x.read(ctx, t)
 	case stepRemove:
+		if x.Backup != "" {
+			err = t.CheckComplete(ctx, x.Backup)
+		}
 		for i := 0; i < len(x.Remove) && err == nil; i++ {
 			err = t.Remove(ctx, x.Remove[i])
 		}

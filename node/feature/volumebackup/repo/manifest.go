@@ -119,6 +119,24 @@ func (r *Repository) Chain(ctx context.Context, id string) ([]Manifest, error) {
 	return chain, nil
 }
 
+// CheckComplete returns a *Damage if an object that a restore of a backup needs is missing or has the
+// wrong size. It lists the parts, but does not read them.
+func (r *Repository) CheckComplete(ctx context.Context, id string) error {
+	chain, err := r.Chain(ctx, id)
+	if err != nil {
+		return err
+	}
+	for i := range chain {
+		switch inv, err := r.inventory(ctx, &chain[i]); {
+		case err != nil:
+			return err
+		case inv.damage != nil:
+			return inv.damage
+		}
+	}
+	return nil
+}
+
 func missingParent(child Manifest) *Damage {
 	return &Damage{Backup: child.ID, Object: manifestName(child.Parent), Problem: "the manifest of its parent is missing"}
 }

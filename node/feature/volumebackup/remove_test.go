@@ -1,0 +1,59 @@
+package volumebackup
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// emptySource is a snapshot without data.
+type emptySource struct{ repo.Source }
+
+func (emptySource) Info() block.Info { return block.Info{Size: 1 << 20, BlockSize: 512} }
+
+func (emptySource) Extents(context.Context, int64, int64) ([]block.Extent, error) { return nil, nil }
+
+// An incremental backup succeeds even if its full backup has lost an object.
+func TestRetentionKeepsTheLastRestorableBackup(t *testing.T) {
+	ctx, dir, volume := t.Context(), t.TempDir(), repo.Volume{Name: "db", UUID: uuid.NewString(), Replicas: 1}
+	store, err := objectstore.New(objectstore.Config{Location: dir})
+	must(t, err)
+	access, _, err := repo.Init(ctx, store, "")
+	must(t, err)
+	r, err := repo.Open(ctx, store, access)
+	must(t, err)
+	transfer := r.Transfer(0, func(repo.Progress) {})
+	write := func(parent string) string {
+		w, err := transfer.Write(ctx, repo.Manifest{ID: repo.NewID(time.Now(), volume.UUID), Time: time.Now(), Volume: volume},
+			emptySource{}, repo.Base{Parent: parent, Changed: emptySource{}.Extents})
+		must(t, err)
+		return w.ID
+	}
+	old, full := write(""), write("")
+	expireAfter := func(latest string) error {
+		j := &job{Scope: scopeExpired, Remove: []string{old}}
+		j.Backup = latest
+		return (&execution{step: j.removalStep()}).use(ctx, transfer)
+	}
+	must(t, os.RemoveAll(filepath.Join(dir, "data", full)))
+	err = expireAfter(write(full))
+	if damage, ok := errors.AsType[*repo.Damage](err); !ok || damage.Backup != full {
+		t.Errorf("got %v, want the damage of %s", err, full)
+	}
+	if _, err := r.Manifest(ctx, old); err != nil {
+		t.Fatalf("the only restorable backup was removed: %v", err)
+	}
+	must(t, expireAfter(write("")))
+	if _, err := r.Manifest(ctx, old); !errors.Is(err, repo.ErrNotFound) {
+		t.Errorf("the expired backup was not removed: %v", err)
+	}
+}
