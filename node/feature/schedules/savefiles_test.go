@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
 )
 
 func TestOnlyOwnFilesAreDeleted(t *testing.T) {
@@ -66,8 +68,8 @@ func TestWithinFollowsLinks(t *testing.T) {
 	if err := errors.Join(os.Mkdir(data+"/saves", 0o700), os.Symlink(data+"/saves", link)); err != nil {
 		t.Fatal(err)
 	}
-	if !within(link, data) || !within(data, data) || within(other, data) {
-		t.Errorf("link: %v, itself: %v, other: %v", within(link, data), within(data, data), within(other, data))
+	if !backup.Within(link, data) || !backup.Within(data, data) || backup.Within(other, data) {
+		t.Errorf("link: %v, itself: %v, other: %v", backup.Within(link, data), backup.Within(data, data), backup.Within(other, data))
 	}
 }
 

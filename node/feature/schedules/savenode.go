@@ -158,12 +158,12 @@ func (j *saveJob) check(p *api.SaveJob) error {
 		return api.Errorf(api.CodeRefused, "set its mode to 600 on "+node,
 			"other users have access to the passphrase file %s", p.PassphraseFile)
 	}
-	if within(p.PassphraseFile, p.Directory) {
+	if backup.Within(p.PassphraseFile, p.Directory) {
 		return api.Errorf(api.CodeRefused, "move the passphrase file to another directory",
 			"the passphrase file is in the directory of the saves, so any copy of that directory would expose the cluster's keys")
 	}
 	for _, own := range []string{j.Config.DataDir, j.Config.RunDir} {
-		if within(p.Directory, own) {
+		if backup.Within(p.Directory, own) {
 			return api.Errorf(api.CodeRefused, "choose another directory",
 				"%s is inside %s, so the saves would be lost together with the node's state", p.Directory, own)
 		}
@@ -176,23 +176,4 @@ func (j *saveJob) check(p *api.SaveJob) error {
 		return api.Errorf(api.CodeRefused, "make the directory writable on "+node, "write a test file: %v", err)
 	}
 	return nil
-}
-
-// within reports whether path is dir or lies below it, even through symbolic links.
-func within(path, dir string) bool {
-	parent, err := os.Stat(dir)
-	if err != nil {
-		return false
-	}
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		path = resolved
-	}
-	for ; ; path = filepath.Dir(path) {
-		if info, err := os.Stat(path); err == nil && os.SameFile(info, parent) {
-			return true
-		}
-		if path == filepath.Dir(path) {
-			return false
-		}
-	}
 }

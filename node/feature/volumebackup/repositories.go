@@ -109,8 +109,8 @@ func (b *Backups) newRepository(q api.RepositoryAdd) (*repository, error) {
 			return nil, fmt.Errorf("%.80q is not a storage node of this cluster", node)
 		}
 	}
-	for _, own := range []string{b.Config.DataDir, b.Config.RunDir} {
-		if rel, err := filepath.Rel(own, q.Location); err == nil && filepath.IsLocal(rel) {
+	for _, own := range []string{b.Config.DataDir, b.Config.RunDir, b.Config.VolumeDir()} {
+		if filepath.IsAbs(q.Location) && backup.Within(q.Location, own) {
 			return nil, fmt.Errorf("the directory is inside %s, so the backups would be lost together with the node's state", own)
 		}
 	}
