@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"regexp"
@@ -51,6 +52,8 @@ type call struct {
 	path string
 	body any
 	sees string
+	// idleHint identifies an error that shows that the handler has found the object, but had nothing to do.
+	idleHint string
 }
 
 // scenario builds a valid request to a route for a tenant's objects. The argument actsForItself is
@@ -318,6 +321,9 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 			q.body = attach
 		}
 		answer, err := w.do(c, r.Method, q)
+		if err != nil && q.idleHint != "" && api.AsError(err).Next == q.idleHint {
+			err = nil
+		}
 		if err != nil {
 			if code := api.AsError(err).Code; code != api.CodeDenied && code != api.CodeNotFound && code != api.CodeUsage {
 				w.t.Errorf("%s of %s about %s: %s: %v", r.Pattern(), who.name, e.volume, code, err)
@@ -361,6 +367,7 @@ func TestAccessTable(t *testing.T) {
 	}
 	w := &accessWorld{t: t, root: leader.API()}
 	clients, scenarios := w.clients(), w.scenarios()
+	maps.Copy(scenarios, w.snapshotScenarios())
 
 	var columns []string
 	for i, who := range clients {
