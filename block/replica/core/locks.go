@@ -26,7 +26,7 @@ type task struct {
 	at             env.Boot // when it was sent to the replicas
 	pendingExtents int32    // extents that are not in the activity log yet
 	tries          uint8    // number of repairs so far for this read or write
-	stale          bool     // another task restored part of the range, so the comparison may be outdated
+	stale          bool     // the local data has changed, so the comparison may be outdated
 	unequal        bool     // only some replicas may have applied a write to the range
 	unrepairable   bool     // a repair found no replica that can read some part of the range
 

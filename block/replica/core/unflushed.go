@@ -58,6 +58,8 @@ func (m *Member) compareLogAgain() {
 			d.mark(off, min(off+ExtentSize, m.record.Size))
 		}
 	}
+	// A comparison that is in progress has read the data before the loss, and must not clear the marks.
+	each(m.tasks.locks.root, func(t *task) { t.stale = true })
 	for _, p := range m.peers {
 		if m.term != nil && m.pendingCAS != nil && m.pendingCAS.Config.InSync(p.node) {
 			m.term.mustStepDown = true

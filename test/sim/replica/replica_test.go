@@ -40,11 +40,16 @@ func TestTogether(t *testing.T) {
 // TestLateFlush simulates flushes that hang during other events and then fail.
 func TestLateFlush(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n, func(seed uint64) Options {
-		o := Shape(seed)
-		o.delay()
-		return o
-	})
+	runs(t, from, n, withLateFlushes)
+}
+
+// TestFlushFailsDuringAResync repeats a run in which the primary loses data that a resync is comparing.
+func TestFlushFailsDuringAResync(t *testing.T) { runs(t, 3489, 1, withLateFlushes) }
+
+func withLateFlushes(seed uint64) Options {
+	o := Shape(seed)
+	o.delay()
+	return o
 }
 
 // TestRolledBackDiskAfterARejoin rolls the primary's disk back just after an empty replica has
