@@ -230,6 +230,9 @@ func (a *app) followCheck(ctx context.Context, name string, kind checkKind, bega
 			"volume %s has %d damaged blocks that no replica can repair", v.Name, v.Checksums.Damaged)
 	case s == v.Compared && s.Damaged > 0:
 		return fmt.Sprintf("the check of volume %s is complete; %s was repaired", v.Name, size.Format(int64(s.Damaged))), nil
+	case v.Snapshots != nil:
+		return "the check of volume " + v.Name + " is complete; no damage remains in its current data, and " +
+			"clusteradm status reports any damage that the background check finds in its snapshots", nil
 	}
 	return "the check of volume " + v.Name + " is complete; no damage remains", nil
 }

@@ -125,6 +125,8 @@ func (c *SnapshotCreate) check(v *Volume) error {
 		return refuse(fsm.KindRefused, "the volume is "+string(v.State), show)
 	case v.Reaches():
 		return refuse(fsm.KindRefused, "a shared logical volume moves between nodes without its snapshots", show)
+	case v.Origin != nil && v.Origin.ReadOnly:
+		return refuse(fsm.KindRefused, "the volume is a read-only view; use the snapshot that it shows", show)
 	case v.Origin != nil:
 		return refuse(fsm.KindRefused, "the volume still reads from the snapshot that it was created from", show)
 	case v.Withheld() && c.Purpose != ForRollback:

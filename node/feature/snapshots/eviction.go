@@ -3,6 +3,7 @@ package snapshots
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -17,7 +18,7 @@ func eviction(p *status.View, v *storage.Volume, pins storage.Pins) (c storage.S
 	}
 	for _, node := range v.Config.ISR {
 		r := p.SnapshotReport(v, node)
-		if s := victim(v, pins, r); s != nil {
+		if s := victim(v, pins, recentUndo(v, p.Now), r); s != nil {
 			return storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID,
 				Why: fmt.Sprintf("it was evicted, because the snapshots used %s on %s, and their quota was %s",
 					status.Bytes(r.Used), node, status.Bytes(v.SnapshotLimit()))}, true
@@ -26,9 +27,23 @@ func eviction(p *status.View, v *storage.Volume, pins storage.Pins) (c storage.S
 	return c, false
 }
 
+// undoGrace is how long the quota leaves the undo snapshot of the latest rollback alone.
+const undoGrace = 7 * 24 * time.Hour
+
+// recentUndo returns the ID of the undo snapshot that is exempt from the quota, or 0. A rollback
+// moves all newer data into that snapshot, so it can exceed the quota at once.
+func recentUndo(v *storage.Volume, now time.Time) uint64 {
+	for _, s := range slices.Backward(v.Snapshots) {
+		if s.Purpose == storage.ForRollback && s.Usable() && now.Sub(s.Created) < undoGrace {
+			return s.ID
+		}
+	}
+	return 0
+}
+
 // victim returns the snapshot to evict because of a replica's report, or nil. It returns nil until
 // the report shows the effect of all earlier removals.
-func victim(v *storage.Volume, pins storage.Pins, r ipc.SnapshotReport) *storage.Snapshot {
+func victim(v *storage.Volume, pins storage.Pins, exempt uint64, r ipc.SnapshotReport) *storage.Snapshot {
 	quota, used := v.SnapshotLimit(), r.Used
 	if !exceeds(used, quota) || r.Reclaiming {
 		return nil
@@ -39,7 +54,7 @@ func victim(v *storage.Volume, pins storage.Pins, r ipc.SnapshotReport) *storage
 		switch s := v.Snapshot(c.ID); {
 		case s == nil || !pins.Keeps(v, s):
 			return nil
-		case pins.Has(v, s.ID):
+		case pins.Has(v, s.ID), s.ID == exempt:
 			used -= c.Used // evicting the other snapshots would not free this space
 		case s.Usable() && s.Purpose != storage.ForSync:
 			candidates, oversized = append(candidates, s), oversized || exceeds(c.Used, quota)

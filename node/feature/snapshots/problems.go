@@ -62,7 +62,7 @@ func damageProblem(p *status.View, v *storage.Volume) *api.Problem {
 	x := &api.Problem{Code: api.ProblemSnapshotDamaged, Kind: "volume", Name: v.Name, Severity: api.HealthDegraded,
 		What:    "volume " + v.Name + " has damage in " + status.SnapshotNames(damaged),
 		Cause:   "some blocks of snapshot " + s.Name + " are unreadable on " + strings.Join(nodes[s.ID], ", "),
-		Action:  "check the disk; the blocks are repaired automatically from another in-sync replica",
+		Action:  "check the disk; the blocks are repaired automatically once another replica that has them is in sync",
 		Command: "clusteradm snapshot show " + v.Name + " " + s.Name}
 	if len(nodes[s.ID]) >= len(s.Nodes) {
 		x.Action, x.Command = "check the disks, and remove the snapshot, because no replica has an intact copy", removeCommand(v, s)

@@ -56,6 +56,12 @@ func (w *world) pin(id uint64) {
 	w.Storage.Volumes["c"] = &storage.Volume{Name: "clone", Origin: &storage.Origin{Volume: "u", Snapshot: id}}
 }
 
+// rolledBack makes the last snapshot the oversized undo snapshot of a finished rollback.
+func (w *world) rolledBack(ago time.Duration) {
+	w.v.Snapshots[3].Purpose, w.v.Snapshots[3].Created = storage.ForRollback, w.Now.Add(-ago)
+	w.use(100, 100, 100, 5000)
+}
+
 func TestEviction(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*world)
@@ -70,6 +76,8 @@ func TestEviction(t *testing.T) {
 		"still reclaiming":        {func(w *world) { w.report.Reclaiming = true }, 0},
 		"report before eviction":  {func(w *world) { w.v.Snapshots[1].State = storage.SnapshotLost }, 0},
 		"report before removal":   {func(w *world) { w.v.Snapshots = w.v.Snapshots[1:] }, 0},
+		"large undo snapshot":     {func(w *world) { w.rolledBack(time.Hour) }, 0},
+		"old undo snapshot":       {func(w *world) { w.rolledBack(undoGrace) }, 1},
 		"rollback":                {func(w *world) { w.v.Rollback = &storage.Rollback{To: 1, Undo: 4} }, 0},
 	} {
 		w := newWorld()

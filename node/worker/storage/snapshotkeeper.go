@@ -28,7 +28,7 @@ type snapshotKeeper struct {
 	kick     chan struct{}
 	wokenFor *fsmstorage.Volume // guarded by snapshotState.mu
 
-	taking, copying, rollingBack snapshotJob
+	taking, copying, rollingBack, scrubbing snapshotJob
 	// imported holds the IDs of the snapshots that this keeper has started to copy and not labeled yet.
 	imported  sync.Map
 	lastError string
@@ -46,6 +46,7 @@ func (k *snapshotKeeper) run(ctx context.Context) {
 	defer k.publish(nil)
 	defer k.taking.stop()
 	defer k.copying.stop()
+	defer k.scrubbing.stop()
 	defer k.rollingBack.stop()
 	for {
 		select {
@@ -84,6 +85,7 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 		return nil // local may be ahead of the record, and the new record wakes the keeper
 	}
 	k.runCopyJob(ctx, s, pins, local)
+	k.runScrubJob(ctx, local.Snapshots)
 	k.publish(k.report(local))
 
 	news, err := k.reconcile(s.want.node, s.rec, pins, local.Snapshots)
@@ -137,7 +139,7 @@ func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsm
 		case s != nil && s.State == fsmstorage.SnapshotCreating:
 		case s == nil || !pins.Keeps(rec, s) || l.Pending:
 			err = errors.Join(err, layer.Remove(l.ID))
-		case s.On(node) && !labeled:
+		case s.On(node) && l.Label != snapshotLabel(*s):
 			k.imported.Delete(l.ID)
 			err = errors.Join(err, layer.SetLabel(l.ID, snapshotLabel(*s)))
 		case s.On(node):
@@ -161,6 +163,9 @@ func hasSnapshot(local []snap.Snapshot, id uint64) bool {
 
 func snapshotLabel(s fsmstorage.Snapshot) string {
 	s.Nodes, s.Lost, s.Request = nil, nil, ""
+	if s.Removed {
+		s.Name = "" // a newer snapshot may have this name
+	}
 	text, _ := json.Marshal(s) // the record was decoded from JSON
 	return string(text)
 }

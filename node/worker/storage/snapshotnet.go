@@ -54,6 +54,7 @@ func (w *worker) snapshotRoutes() (local, peers *http.ServeMux) {
 		result, err := w.handleCutRequest(r.Context(), q)
 		snapdata.Respond(rw, result, err)
 	})
+	peers.HandleFunc("POST "+scrubPath, w.handleSnapshotScrub)
 	w.registerLoadRoutes(local, peers)
 	return local, peers
 }

@@ -156,6 +156,8 @@ func snapshotRanks(rec *fsmstorage.Volume, pins fsmstorage.Pins) map[uint64]snap
 			ranks[s.ID] = snap.Pinned
 		case pins.Has(rec, s.ID):
 			ranks[s.ID] = snap.Valuable // the volume's writes matter more than a read-only view
+		case rec.Rollback != nil && rec.Rollback.Undo == s.ID:
+			ranks[s.ID] = snap.Valuable // it has the only copy of the newest data
 		case s.Purpose.Automatic() || s.Removed:
 			ranks[s.ID] = snap.Expendable
 		case rec.Owner != "":

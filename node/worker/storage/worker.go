@@ -450,6 +450,9 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 			l.Changed()
 		}
 		w.runScrubs(scrub)
+		for _, q := range scrub {
+			w.scrubSnapshots(ctx, q)
+		}
 		w.findHung()
 		began := w.clock.Now()
 		if want != nil {

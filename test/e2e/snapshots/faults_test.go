@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -92,9 +94,9 @@ func damagedLogIsRepaired(t *testing.T, s *site) {
 	s.snapshot(v.Name, "s")
 	s.awaitCopies(v.Name, "s")
 	s.write(v.Name, 0, pattern(2, len(old)))
-	// find returns the file and the offset at which the first replica keeps the old first block.
+	// find returns the file and the offset at which the second replica keeps the old first block.
 	find := func() (string, int) {
-		for _, path := range s.snapshotLogs(v.ISR[0], v.UUID) {
+		for _, path := range s.snapshotLogs(v.ISR[1], v.UUID) {
 			data, _ := os.ReadFile(path) // the worker may just have deleted it
 			if i := bytes.Index(data, old[:4096]); i >= 0 {
 				return path, i
@@ -104,16 +106,24 @@ func damagedLogIsRepaired(t *testing.T, s *site) {
 	}
 	preserved := func() (bool, string) { _, i := find(); return i >= 0, "" }
 	s.Wait("the block is preserved", patience, preserved)
-	path, off := find()
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_SYNC, 0)
-	s.must(err)
-	defer f.Close()
-	_, err = f.WriteAt([]byte("damage"), int64(off))
-	s.must(err)
+	for _, detect := range []func(){
+		func() { s.expectSnapshot(v.Name, "s", 0, old) },
+		func() { s.adm("volume verify " + v.Name + " --wait") },
+	} {
+		path, off := find()
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_SYNC, 0)
+		s.must(err)
+		_, err = f.WriteAt([]byte("damage"), int64(off))
+		s.must(errors.Join(err, f.Close()))
 
-	s.expectSnapshot(v.Name, "s", 0, old)
-	s.Wait("the block is repaired", patience, preserved)
-	s.awaitCopies(v.Name, "s")
+		detect()
+		s.Wait("the block is repaired", patience, func() (bool, string) {
+			log, i := find() // the repair is complete when the chain lists the new log
+			chain, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "chain.b"))
+			return i >= 0 && bytes.Contains(chain, []byte(`"map":`+strings.TrimSuffix(filepath.Base(log), ".log")+",")), log
+		})
+		s.awaitCopies(v.Name, "s")
+	}
 }
 
 func rollbackSurvivesPowerCut(t *testing.T, s *site) {

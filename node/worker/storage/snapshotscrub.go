@@ -1,0 +1,89 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+
+	"github.com/blockhouse-san/blockhouse/block/snap"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
+)
+
+// A scrub or verification of a volume also makes every replica read its undo logs. The keeper then
+// reports and repairs the damage like any that a read has found.
+
+const (
+	// scrubPath is the route of an ipc.Scrub between storage workers.
+	scrubPath = "/scrub"
+	// defaultSnapshotScrubRate applies if the request has no rate, in bytes per second.
+	defaultSnapshotScrubRate = 50 << 20
+)
+
+// scrubSnapshots passes a request to all replicas of a volume that has snapshots. It does not block.
+func (w *worker) scrubSnapshots(ctx context.Context, q ipc.Scrub) {
+	s := w.stateOf(q.UUID)
+	if s.rec == nil || len(s.rec.Snapshots) == 0 {
+		return
+	}
+	w.queueSnapshotScrub(q)
+	for _, node := range s.rec.Config.ISR {
+		if node == s.want.node {
+			continue
+		}
+		w.wg.Go(func() {
+			body, err := json.Marshal(q)
+			if err == nil {
+				err = w.snapshotPeer(node).Do(ctx, http.MethodPost, scrubPath, body, nil)
+			}
+			if err != nil {
+				w.log.Warn("cannot request the scrub of a replica's snapshots", zap.String("volume", s.rec.Name),
+					zap.String("node", node), zap.Error(err))
+			}
+		})
+	}
+}
+
+func (w *worker) handleSnapshotScrub(rw http.ResponseWriter, r *http.Request) {
+	var q ipc.Scrub
+	err := json.NewDecoder(http.MaxBytesReader(rw, r.Body, 4096)).Decode(&q)
+	if err == nil {
+		w.queueSnapshotScrub(q)
+	}
+	snapdata.Respond(rw, nil, err)
+}
+
+func (w *worker) queueSnapshotScrub(q ipc.Scrub) {
+	if m := w.stateOf(q.UUID).local; m != nil {
+		m.snapshotScrub.Store(&q)
+		w.snapshots.wake(q.UUID)
+	}
+}
+
+// runScrubJob starts and stops the scrub of the local snapshots.
+func (k *snapshotKeeper) runScrubJob(ctx context.Context, local []snap.Snapshot) {
+	q := k.m.snapshotScrub.Load()
+	if q == nil || q.Stop {
+		k.scrubbing.stop()
+		return
+	}
+	k.scrubbing.ensure(ctx, 0, k.wake, func(ctx context.Context) error {
+		defer k.m.snapshotScrub.Store(nil)
+		limit := rate.NewLimiter(rate.Limit(cmp.Or(q.Rate, defaultSnapshotScrubRate)), 1<<20)
+		for _, l := range local {
+			r, err := k.m.snapshots.Reader(l.ID)
+			if err == nil {
+				err = r.Scrub(ctx, func(n int) error { return limit.WaitN(ctx, n) })
+			}
+			if err != nil && ctx.Err() == nil && !errors.Is(err, snap.ErrNotFound) {
+				k.w.log.Warn("cannot scrub a snapshot", zap.String("uuid", k.m.uuid), zap.Uint64("snapshot", l.ID), zap.Error(err))
+			}
+		}
+		return nil
+	})
+}
