@@ -27,7 +27,7 @@ func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 
 // modify runs write, which replaces a range of the inner device. Only the chunks that the range
 // covers in part are read from the source. All chunks are in the map before modify returns, because
-// a write must survive the end of the process even without a flush (SAFETY §9.21).
+// a write must survive the end of the process even without a flush (SAFETY §9.14).
 func (d *Device) modify(ctx context.Context, off, n int64, write func() error) error {
 	if d.direct(off, n) {
 		return write()
@@ -163,7 +163,7 @@ type commitBatch struct {
 	err   error
 }
 
-// commit makes the chunks of s durable, and then adds them to the map (SAFETY §9.20).
+// commit makes the chunks of s durable, and then adds them to the map (SAFETY §9.13).
 func (d *Device) commit(s span) error {
 	c := &d.commits
 	c.mu.Lock()

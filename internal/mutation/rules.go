@@ -324,10 +324,10 @@ const (
 	// SnapshotSkipsDamage keeps a repair from preserving the damage in a snapshot
 	// (SAFETY §9.6).
 	SnapshotSkipsDamage Rule = "snapshot-skips-damage"
-	// CloneFlushesFirst makes a copied chunk durable before the clone's map lists it (SAFETY §9.20).
+	// CloneFlushesFirst makes a copied chunk durable before the clone's map lists it (SAFETY §9.13).
 	CloneFlushesFirst Rule = "clone-flushes-first"
 	// CloneRecordsBeforeAck makes the clone's map durable before the first write to a chunk completes
-	// (SAFETY §9.21).
+	// (SAFETY §9.14).
 	CloneRecordsBeforeAck Rule = "clone-records-before-ack"
 )
 

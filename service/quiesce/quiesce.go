@@ -1,5 +1,5 @@
 // Package quiesce holds the writes of a running service for a snapshot. It locks the service's
-// databases and freezes its filesystems, and ensures that both end at a deadline (SAFETY §9.24):
+// databases and freezes its filesystems, and ensures that both end at a deadline (SAFETY §9.17):
 //
 //   - A database server drops the connection that holds its lock.
 //   - Each filesystem is frozen and thawed by a guard, which is a shell and not a clusterd process.
@@ -79,7 +79,7 @@ func Begin(ctx context.Context, marker Marker, plan Plan, limit time.Duration) (
 }
 
 // End lets the service write again. It returns nil only if all locks and freezes were in force
-// without interruption since Begin (SAFETY §9.25). It may be called repeatedly.
+// without interruption since Begin (SAFETY §9.18). It may be called repeatedly.
 func (h *Hold) End() error {
 	h.release()
 	<-h.done

@@ -61,7 +61,7 @@ func (v *Volume) startFrom(source *Source) {
 }
 
 // keepFilling drops the other nodes from Filling, and releases the origin with the last of them
-// (SAFETY §9.22).
+// (SAFETY §9.15).
 func (v *Volume) keepFilling(keep func(node string) bool) {
 	if len(v.Filling) == 0 {
 		return

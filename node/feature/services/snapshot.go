@@ -103,7 +103,7 @@ func (s *services) prepareSnapshot(c *storage.SnapshotCreate, name, request stri
 }
 
 // takeQuiesced takes a snapshot during a hold, and marks it as consistent only after the node has
-// reported that the hold lasted until the snapshot was ready (SAFETY §9.25).
+// reported that the hold lasted until the snapshot was ready (SAFETY §9.18).
 func (s *services) takeQuiesced(ctx context.Context, node string, hold quiesceRequest, c storage.SnapshotCreate) (uint64, error) {
 	began := s.Clock.Now()
 	id, err := s.holdAndTake(ctx, node, hold, c)

@@ -105,7 +105,7 @@ func (c *Client) Source(volume string, id uint64, info block.Info) Source {
 
 // remote is a snapshot in another process.
 type remote struct {
-	ReadOnly
+	block.RefuseWrites
 	client *Client
 	volume string
 	id     uint64

@@ -35,6 +35,3 @@ const (
 
 // Socket returns the path of the storage worker's socket.
 func Socket(runDir string) string { return filepath.Join(runDir, "snap.sock") }
-
-// ReadOnly implements the modifying methods of block.Device for a Source.
-type ReadOnly = block.RefuseWrites

@@ -26,7 +26,7 @@ func (f volumeFiles) cloneMapPath(uuid string) string { return f.path(uuid, ".cl
 func cloneOf(d block.Device) *clone.Device { return layerOf[*clone.Device](d) }
 
 // withClone stacks the clone layer on d if the replica still reads from a snapshot. The map decides
-// that, because the record and the disk can each be put back to an older state (SAFETY §9.23). d is
+// that, because the record and the disk can each be put back to an older state (SAFETY §9.16). d is
 // closed on failure.
 func (w *worker) withClone(ctx context.Context, node string, v *fsmstorage.Volume, d block.Device) (block.Device, error) {
 	if v.IsView() {
