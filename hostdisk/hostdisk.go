@@ -96,6 +96,9 @@ type Host struct {
 	// External is set on a host that is not a node and uses a token. No clusterd runs there, so
 	// GFS2 is mounted without the admission checks.
 	External bool
+	// NoPartitions keeps the host from creating devices for the partitions of its disks, which may
+	// belong to virtual machines.
+	NoPartitions bool
 }
 
 // The state directories of this package. The contents of runDir are lost at reboot, as are the

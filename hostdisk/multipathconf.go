@@ -73,9 +73,12 @@ multipaths {
 
 // configure writes the drop-ins that a disk needs, and makes udev and multipathd read them if they
 // have changed.
-func configure(ctx context.Context, wwid string) error {
-	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(wwid): multipathDisk(wwid),
-		flushRuleFile: flushRule}
+func (h *Host) configure(ctx context.Context, wwid string) error {
+	disk := multipathDisk(wwid)
+	if h.NoPartitions {
+		disk = strings.Replace(disk, "\t}\n", "\t\tskip_kpartx yes\n\t}\n", 1)
+	}
+	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(wwid): disk, flushRuleFile: flushRule}
 	return writeDropIns(files, lockDir+"/reconfigure", func() error { return reconfigure(ctx) })
 }
 
