@@ -52,10 +52,48 @@ func (ca *CA) SignPinned(csrPEM []byte, id Identity, now time.Time, d time.Durat
 // SelfSigned generates a key and a self-signed certificate for a managed host, both as PEM. The
 // cluster accepts the certificate after the host's tenant has registered the returned KeyID.
 func SelfSigned(cluster, host string, now time.Time) (certPEM, keyPEM []byte, keyID string, err error) {
+	if keyPEM, err = NewHostKey(); err != nil {
+		return nil, nil, "", err
+	}
+	key, err := ParseHostKey(keyPEM)
+	if err != nil {
+		return nil, nil, "", err
+	}
+	certPEM, err = key.SelfSign(cluster, host, now)
+	return certPEM, keyPEM, key.ID, err
+}
+
+// HostKey is the key of a managed host, which may exist before the host knows its cluster.
+type HostKey struct {
+	// ID is the KeyID that the host's tenant registers.
+	ID      string
+	private *ecdsa.PrivateKey
+}
+
+// NewHostKey generates the private key of a managed host, as PEM.
+func NewHostKey() ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, nil, "", fmt.Errorf("generate the key of %s: %w", host, err)
+		return nil, fmt.Errorf("generate a host key: %w", err)
 	}
+	return encodeKey(key)
+}
+
+// ParseHostKey parses the result of NewHostKey.
+func ParseHostKey(keyPEM []byte) (*HostKey, error) {
+	key, err := parseKey("read the host key", keyPEM)
+	if err != nil {
+		return nil, err
+	}
+	spki, err := x509.MarshalPKIXPublicKey(&key.PublicKey)
+	if err != nil {
+		return nil, fmt.Errorf("read the host key: %w", err)
+	}
+	return &HostKey{ID: KeyID(spki), private: key}, nil
+}
+
+// SelfSign returns the certificate, as PEM, with which the host connects to a cluster.
+func (k *HostKey) SelfSign(cluster, host string, now time.Time) ([]byte, error) {
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: host},
 		URIs:        []*url.URL{Identity{Cluster: cluster, Role: Host, Name: host}.URI()},
@@ -64,16 +102,11 @@ func SelfSigned(cluster, host string, now time.Time) (certPEM, keyPEM []byte, ke
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	der, err := x509.CreateCertificate(rand.Reader, template, template, &k.private.PublicKey, k.private)
 	if err != nil {
-		return nil, nil, "", fmt.Errorf("create the certificate of %s: %w", host, err)
+		return nil, fmt.Errorf("create the certificate of %s: %w", host, err)
 	}
-	spki, err := x509.MarshalPKIXPublicKey(&key.PublicKey)
-	if err != nil {
-		return nil, nil, "", fmt.Errorf("encode the key of %s: %w", host, err)
-	}
-	keyPEM, err = encodeKey(key)
-	return encodePEM("CERTIFICATE", der), keyPEM, KeyID(spki), err
+	return encodePEM("CERTIFICATE", der), nil
 }
 
 // TokenFiles returns the Files of a token, whose parts are PEM. Unlike NewFiles, it does not
