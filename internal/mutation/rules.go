@@ -331,6 +331,10 @@ const (
 	CloneRecordsBeforeAck Rule = "clone-records-before-ack"
 )
 
+// CSIChecksGrant keeps a Kubernetes node from logging in again under the device of a volume that
+// was taken from it (SAFETY §4.12).
+const CSIChecksGrant Rule = "csi-checks-grant"
+
 // Point names a place in the code at which a test can crash the process, to check how the other
 // processes react.
 type Point string

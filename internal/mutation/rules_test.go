@@ -33,6 +33,8 @@ func TestRulesAreDocumented(t *testing.T) {
 var elsewhere = map[string]string{
 	// This is a pure core, whose own test simulates two voters and an arbiter.
 	"RaceWaitsForLeases": "../../fence/race/race_test.go",
+	// Only a real kernel queues stale writes.
+	"CSIChecksGrant": "../../csi/test/move_test.go",
 	// This is a pure function of the replicas' metadata.
 	"RestoredHearsCopies": "../../node/core/backup/replicas_test.go",
 	// The simulated targets have no reservations. These tests use a real worker.

@@ -1,0 +1,106 @@
+// Command blockhouse-csi is the CSI driver that provides Blockhouse volumes to Kubernetes. See
+// docs/manual/kubernetes.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/csi/internal/controller"
+	"github.com/blockhouse-san/blockhouse/csi/internal/node"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/internal/logging"
+	"github.com/blockhouse-san/blockhouse/internal/version"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	err := rootCommand().ExecuteContext(ctx)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "blockhouse-csi:", plugin.Status(err).Message())
+		os.Exit(1)
+	}
+}
+
+// options are the flags that both commands have.
+type options struct{ endpoint, logLevel string }
+
+func rootCommand() *cobra.Command {
+	var o options
+	c := &cobra.Command{Use: "blockhouse-csi", Short: "Provide Blockhouse volumes to Kubernetes", Version: version.Version,
+		SilenceErrors: true, SilenceUsage: true, CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true}}
+	c.PersistentFlags().StringVar(&o.endpoint, "endpoint", "unix:///csi/csi.sock", "listen on this Unix `socket`")
+	c.PersistentFlags().StringVar(&o.logLevel, "log-level", "info", "log messages from this `level` up: info, warn or error")
+	c.AddCommand(controllerCommand(&o), nodeCommand(&o))
+	return c
+}
+
+func (o *options) open() (*zap.Logger, net.Listener, error) {
+	log, err := logging.New(o.logLevel, "json")
+	if err != nil {
+		return nil, nil, err
+	}
+	l, err := plugin.Listen(o.endpoint)
+	return log, l, err
+}
+
+func controllerCommand(o *options) *cobra.Command {
+	c := &cobra.Command{Use: "controller", Short: "Create, attach and delete the volumes of a tenant", Args: cobra.NoArgs}
+	file := c.Flags().String("token", "/etc/blockhouse-csi/token", "read the tenant's token from this `file`")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		log, l, err := o.open()
+		if err != nil {
+			return err
+		}
+		s, err := controller.New(*file, log)
+		if err != nil {
+			return err
+		}
+		return s.Serve(c.Context(), l)
+	}
+	return c
+}
+
+func nodeCommand(o *options) *cobra.Command {
+	var config node.Config
+	c := &cobra.Command{Use: "node", Short: "Mount volumes on this Kubernetes node", Args: cobra.NoArgs}
+	f := c.Flags()
+	f.StringVar(&config.Name, "name", "", "identify the node by this `name`, which is its name in Kubernetes")
+	f.StringVar(&config.StateDir, "state-dir", "/var/lib/blockhouse-csi", "keep the node's key in this `directory` of the host")
+	f.Int64Var(&config.MaxVolumes, "max-volumes", 0, "let the scheduler assign at most this many volumes (default no limit)")
+	root := f.String("host-root", "/host", "find the host's root filesystem in this `directory`")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		switch {
+		case config.Name == "":
+			return errors.New("--name is missing: give the name of this node in Kubernetes")
+		case config.MaxVolumes < 0:
+			return fmt.Errorf("invalid --max-volumes %d: must not be negative", config.MaxVolumes)
+		case !filepath.IsAbs(config.StateDir):
+			return fmt.Errorf("invalid --state-dir %q: must be an absolute path", config.StateDir)
+		}
+		log, l, err := o.open()
+		if err != nil {
+			return err
+		}
+		// The host's own tools must be used, because iscsiadm has to match the version of iscsid.
+		if err := errors.Join(syscall.Chroot(*root), os.Chdir("/")); err != nil {
+			return fmt.Errorf("enter %s: %w; the container must be privileged and mount the host's root there", *root, err)
+		}
+		s, err := node.New(config, log)
+		if err != nil {
+			return err
+		}
+		return s.Serve(c.Context(), l)
+	}
+	return c
+}

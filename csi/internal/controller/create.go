@@ -1,0 +1,97 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strconv"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+)
+
+// creation is a valid request for a volume.
+type creation struct {
+	*class
+	request *csi.CreateVolumeRequest
+	name    string // without the tenant
+	size    int64  // bytes
+}
+
+func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
+	if len(q.GetVolumeCapabilities()) == 0 {
+		return nil, plugin.Required("volume_capabilities", "")
+	}
+	least, err := checkCapabilities(q.GetVolumeCapabilities())
+	if err = cmp.Or(plugin.Required("name", q.GetName()), err); err != nil {
+		return nil, err
+	}
+	c := &creation{request: q, name: plugin.SafeName(q.GetName())}
+	if c.class, err = parseClass(q.GetParameters()); err != nil {
+		return nil, err
+	}
+	if c.limits, err = withAttributes(c.limits, q.GetMutableParameters()); err != nil {
+		return nil, err
+	}
+	c.size, err = chooseSize(q.GetCapacityRange(), least)
+	return c, err
+}
+
+// CreateVolume creates a volume, or returns the volume that an earlier call has created.
+func (s *Server) CreateVolume(ctx context.Context, q *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
+	c, err := parseCreation(q)
+	if err != nil {
+		return nil, err
+	}
+	return change(ctx, s, "create", c.name, func(ctx context.Context, t *tenant) (*csi.CreateVolumeResponse, error) {
+		v, err := t.create(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		if v.Warning != "" {
+			s.log.Warn("volume created with a warning", zap.String("volume", v.Name), zap.String("warning", v.Warning))
+		}
+		if err := t.setLimits(ctx, &v, c.limits); err != nil {
+			return nil, unfinished(err)
+		}
+		out := &csi.Volume{VolumeId: v.UUID, CapacityBytes: v.Size, ContentSource: q.GetVolumeContentSource()}
+		if c.maxNodes != 0 {
+			out.VolumeContext = map[string]string{keyMaxNodes: strconv.Itoa(c.maxNodes)}
+		}
+		return &csi.CreateVolumeResponse{Volume: out}, nil
+	})
+}
+
+// unfinished returns err as UNAVAILABLE. After most other codes, the sidecars assume that nothing
+// was created, and would never delete the object.
+func unfinished(err error) error {
+	return status.Error(codes.Unavailable, plugin.Status(err).Message())
+}
+
+// creationError returns err unchanged only if it proves that this creation has left nothing.
+func creationError(err error) error {
+	switch plugin.Status(err).Code() {
+	case codes.OK, codes.InvalidArgument, codes.AlreadyExists, codes.OutOfRange, codes.ResourceExhausted, codes.NotFound:
+		return err
+	}
+	return unfinished(err)
+}
+
+func (t *tenant) create(ctx context.Context, c *creation) (v api.Volume, err error) {
+	q := api.VolumeCreate{Name: t.owned(c.name), Size: c.size, BlockSize: c.blockSize, Replicas: c.replicas,
+		MinReplicas: c.minReplicas, Integrity: c.integrity, Encrypted: c.encrypted, Labels: &c.labels, IfNotExists: true}
+	old, err := t.volume(ctx, q.Name)
+	if err != nil && !isNotFound(err) {
+		return v, unfinished(err)
+	}
+	if err == nil && inRange(c.request.GetCapacityRange(), old.Size) {
+		q.Size = old.Size
+	}
+	err = t.Do(ctx, http.MethodPost, api.PathVolumes, q, &v)
+	return v, creationError(err)
+}

@@ -1,0 +1,108 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// migrationNodes is the default limit on the writers of a shared volume. A live migration needs two.
+const migrationNodes = 2
+
+// ControllerPublishVolume admits a node to a volume. Unless the volume is shared, the targets then
+// refuse all other nodes.
+func (s *Server) ControllerPublishVolume(ctx context.Context, q *csi.ControllerPublishVolumeRequest) (
+	*csi.ControllerPublishVolumeResponse, error) {
+	attach, err := parseAttach(q)
+	if err != nil {
+		return nil, err
+	}
+	host, key, err := plugin.ParseNodeID(q.GetNodeId())
+	if err != nil {
+		return nil, err
+	}
+	return change(ctx, s, "attach to "+host, attach.Volume,
+		func(ctx context.Context, t *tenant) (*csi.ControllerPublishVolumeResponse, error) {
+			attach.Host = t.owned(host)
+			return t.attach(ctx, attach, key)
+		})
+}
+
+// parseAttach returns the request for the cluster, without its host.
+func parseAttach(q *csi.ControllerPublishVolumeRequest) (*api.DiskAttach, error) {
+	access, err := plugin.ParseAccess(q.GetVolumeCapability())
+	if err = cmp.Or(plugin.Required("node_id", q.GetNodeId()), err, plugin.CheckVolumeID(q.GetVolumeId())); err != nil {
+		return nil, err
+	}
+	attach := &api.DiskAttach{Volume: q.GetVolumeId(), Shared: access.Shared, ReadOnly: access.ReadOnly || q.GetReadonly()}
+	switch limit, set := q.GetVolumeContext()[keyMaxNodes]; {
+	case !access.Shared:
+	case set:
+		if attach.MaxHosts, err = parseNumber(limit, 1, storage.MaxDiskHosts); err != nil {
+			return nil, plugin.Invalid("invalid volume attribute %s: %v; next: correct the PersistentVolume", keyMaxNodes, err)
+		}
+	case !access.ReadOnly:
+		attach.MaxHosts = migrationNodes
+	}
+	return attach, nil
+}
+
+func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*csi.ControllerPublishVolumeResponse, error) {
+	var self api.Self // the addresses in the token may be outdated
+	if err := t.Do(ctx, http.MethodGet, api.PathSelf, nil, &self); err != nil {
+		return nil, err
+	}
+	hosts := api.PathTenants + "/" + t.id.Name + "/hosts"
+	if err := t.Do(ctx, http.MethodPost, hosts, api.ManagedHost{Name: q.Host, Key: key}, nil); err != nil {
+		return nil, err
+	}
+	var g api.DiskGrant
+	if err := t.Do(ctx, http.MethodPost, api.PathDisks, q, &g); err != nil {
+		if api.AsError(err).Reason == api.ReasonAttached {
+			return nil, api.Errorf(api.CodeRefused, "delete the pod on the other node; if that node is down, run "+
+				"kubectl taint node NODE node.kubernetes.io/out-of-service=:NoExecute", "%v", err)
+		}
+		return nil, err
+	}
+	a := plugin.Attachment{Cluster: t.id.Cluster, Host: q.Host, Addresses: self.Addresses, CAs: self.CAs,
+		Grant: g.Grant, ReadOnly: g.ReadOnly}
+	return &csi.ControllerPublishVolumeResponse{PublishContext: a.Context()}, nil
+}
+
+// ControllerUnpublishVolume fences a node from a volume, and needs nothing from that node. The node
+// stays registered, so that it can learn of the loss when it returns.
+func (s *Server) ControllerUnpublishVolume(ctx context.Context, q *csi.ControllerUnpublishVolumeRequest) (
+	*csi.ControllerUnpublishVolumeResponse, error) {
+	id, done := q.GetVolumeId(), &csi.ControllerUnpublishVolumeResponse{}
+	host, _, malformed := plugin.ParseNodeID(q.GetNodeId())
+	if !plugin.IsVolumeID(id) || q.GetNodeId() != "" && malformed != nil { // no such attachment can exist
+		return done, plugin.Required("volume_id", id)
+	}
+	return change(ctx, s, "detach from "+cmp.Or(host, "all nodes"), id,
+		func(ctx context.Context, t *tenant) (*csi.ControllerUnpublishVolumeResponse, error) {
+			if host == "" {
+				return done, t.detachAll(ctx, id)
+			}
+			return done, t.detach(ctx, id, t.owned(host))
+		})
+}
+
+func (t *tenant) detach(ctx context.Context, volume, host string) error {
+	return t.remove(ctx, api.PathDisks+"/"+volume+"/"+host)
+}
+
+func (t *tenant) detachAll(ctx context.Context, volume string) error {
+	disks, err := list[api.Disk](ctx, t, api.PathDisks, nil)
+	for _, d := range disks.Items {
+		if err == nil && d.UUID == volume && d.Host != "" { // the hosts of other owners have no name
+			err = t.detach(ctx, volume, d.Host)
+		}
+	}
+	return err
+}

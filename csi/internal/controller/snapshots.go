@@ -1,0 +1,161 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+var snapshotNumber = regexp.MustCompile(`^[0-9a-z]{1,32}$`)
+
+// snapshotID returns the CSI ID of a snapshot, VOLUME-UUID/SNAPSHOT-ID.
+func snapshotID(s *api.Snapshot) string { return s.VolumeUUID + "/" + s.ID }
+
+func parseSnapshotID(id string) (volume, snapshot string, ok bool) {
+	volume, snapshot, _ = strings.Cut(id, "/")
+	return volume, snapshot, plugin.IsVolumeID(volume) && snapshotNumber.MatchString(snapshot)
+}
+
+func describeSnapshot(s *api.Snapshot) *csi.Snapshot {
+	return &csi.Snapshot{SnapshotId: snapshotID(s), SourceVolumeId: s.VolumeUUID, SizeBytes: s.Size,
+		CreationTime: timestamppb.New(s.Created), ReadyToUse: s.State == api.SnapshotReady}
+}
+
+func snapshotLabels(parameters map[string]string) (api.Labels, error) {
+	labels := api.Labels{}
+	err := eachParameter("VolumeSnapshotClass", parameters, func(key, value string) error {
+		switch key {
+		case "csi.storage.k8s.io/volumesnapshot/name":
+			labels[labelSnapshot] = value
+		case "csi.storage.k8s.io/volumesnapshot/namespace":
+			labels[labelNamespace] = value
+		case "csi.storage.k8s.io/volumesnapshotcontent/name":
+		default:
+			return errors.New("snapshots have no parameters")
+		}
+		return nil
+	})
+	return labels, err
+}
+
+// CreateSnapshot takes a snapshot, or returns the snapshot that an earlier call has taken.
+func (s *Server) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotRequest) (*csi.CreateSnapshotResponse, error) {
+	volume, name := q.GetSourceVolumeId(), plugin.SafeName(q.GetName())
+	labels, err := snapshotLabels(q.GetParameters())
+	if err = cmp.Or(plugin.Required("name", q.GetName()), err, plugin.CheckVolumeID(volume)); err != nil {
+		return nil, err
+	}
+	return change(ctx, s, "snapshot", volume, func(ctx context.Context, t *tenant) (*csi.CreateSnapshotResponse, error) {
+		if err := t.checkSnapshotName(ctx, volume, name); err != nil {
+			return nil, creationError(err)
+		}
+		var taken api.SnapshotGroup
+		create := api.SnapshotCreate{Volumes: []string{volume}, Name: name, Labels: labels, IfNotExists: true}
+		if err := t.Do(ctx, http.MethodPost, api.PathSnapshots, create, &taken); err != nil {
+			return nil, creationError(err)
+		}
+		if len(taken.Snapshots) != 1 {
+			return nil, unfinished(fmt.Errorf("the cluster returned %d snapshots instead of one", len(taken.Snapshots)))
+		}
+		return &csi.CreateSnapshotResponse{Snapshot: describeSnapshot(&taken.Snapshots[0])}, nil
+	})
+}
+
+// checkSnapshotName refuses a name that another volume uses, because CSI names are unique among all
+// volumes.
+func (t *tenant) checkSnapshotName(ctx context.Context, volume, name string) error {
+	l, err := list[api.Snapshot](ctx, t, api.PathSnapshots, api.ListQuery{Filter: "name=" + name}.Values())
+	for _, x := range l.Items {
+		if err == nil && x.VolumeUUID != volume {
+			err = api.Errorf(api.CodeExists, "clusteradm snapshot list "+x.Volume,
+				"snapshot %s already exists for volume %s", name, x.Volume)
+		}
+	}
+	return err
+}
+
+// DeleteSnapshot removes a snapshot. Its data stays while a clone still reads it.
+func (s *Server) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotRequest) (*csi.DeleteSnapshotResponse, error) {
+	id := q.GetSnapshotId()
+	volume, snapshot, ok := parseSnapshotID(id)
+	if !ok {
+		return &csi.DeleteSnapshotResponse{}, plugin.Required("snapshot_id", id)
+	}
+	return change(ctx, s, "delete snapshot", id, func(ctx context.Context, t *tenant) (*csi.DeleteSnapshotResponse, error) {
+		return &csi.DeleteSnapshotResponse{}, t.remove(ctx, api.SnapshotPath(volume, snapshot))
+	})
+}
+
+// ListSnapshots lists snapshots by their ID. A token is the last ID of a page.
+func (s *Server) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest) (*csi.ListSnapshotsResponse, error) {
+	after, only, out := q.GetStartingToken(), q.GetSnapshotId(), &csi.ListSnapshotsResponse{}
+	_, _, wellFormed := parseSnapshotID(after)
+	t, err := s.tokens.tenant()
+	if err = cmp.Or(checkPage(q.GetMaxEntries(), after, wellFormed), err); err != nil {
+		return nil, err
+	}
+	volume, _, _ := parseSnapshotID(only)
+	if volume = cmp.Or(q.GetSourceVolumeId(), volume); volume != "" && !plugin.IsVolumeID(volume) {
+		return out, nil
+	}
+	all, err := t.snapshots(ctx, volume)
+	all = slices.DeleteFunc(all, func(x api.Snapshot) bool {
+		return snapshotID(&x) <= after || only != "" && snapshotID(&x) != only
+	})
+	slices.SortFunc(all, func(a, b api.Snapshot) int {
+		return cmp.Or(cmp.Compare(a.VolumeUUID, b.VolumeUUID), cmp.Compare(a.ID, b.ID))
+	})
+	if n := int(q.GetMaxEntries()); n > 0 && len(all) > n {
+		all, out.NextToken = all[:n], snapshotID(&all[n-1])
+	}
+	for i := range all {
+		out.Entries = append(out.Entries, &csi.ListSnapshotsResponse_Entry{Snapshot: describeSnapshot(&all[i])})
+	}
+	return out, err
+}
+
+// snapshots returns the snapshots of one volume, which need not exist, or of all if volume is empty.
+func (t *tenant) snapshots(ctx context.Context, volume string) ([]api.Snapshot, error) {
+	q := url.Values{}
+	if volume != "" {
+		q.Set("volume", volume)
+	}
+	l, err := list[api.Snapshot](ctx, t, api.PathSnapshots, q)
+	if isNotFound(err) {
+		return nil, nil
+	}
+	return l.Items, err
+}
+
+// refuseSnapshots returns an error if deleting a volume would destroy a snapshot that a user has
+// taken. The provisioner repeats the deletion until it succeeds.
+func (t *tenant) refuseSnapshots(ctx context.Context, volume string) error {
+	all, err := t.snapshots(ctx, volume)
+	if err != nil {
+		return err
+	}
+	for _, x := range all {
+		if x.Purpose != string(storage.ForUser) || x.State == api.SnapshotLost {
+			continue
+		}
+		next := "clusteradm snapshot remove " + x.Volume + " " + x.Name
+		if name := x.Labels[labelSnapshot]; name != "" {
+			next = "kubectl delete volumesnapshot -n " + x.Labels[labelNamespace] + " " + name + "; if it was retained, " + next
+		}
+		return api.Errorf(api.CodeRefused, next, "volume %s is kept, because snapshot %s depends on it", x.Volume, x.Name)
+	}
+	return nil
+}

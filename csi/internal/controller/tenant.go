@@ -1,0 +1,99 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/api/token"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+)
+
+// tenant is a client of the cluster with a tenant's token.
+type tenant struct {
+	*token.Client
+	id pki.Identity
+}
+
+// tokenFile reads the token for every call, so that a changed Secret needs no restart.
+type tokenFile struct {
+	path string
+
+	mu      sync.Mutex
+	last    api.HostToken
+	current *tenant
+}
+
+func (f *tokenFile) tenant() (*tenant, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.reload(); err != nil {
+		return nil, api.Errorf(api.CodeUnreachable, "clusteradm tenant token create TENANT FILE, and store that file "+
+			`under the key "token" in the driver's Secret`, "read the tenant's token: %v", err)
+	}
+	return f.current, nil
+}
+
+func (f *tokenFile) reload() error {
+	t, err := token.Read(f.path)
+	if err != nil || t.Cert == f.last.Cert && t.CAs == f.last.CAs && slices.Equal(t.Addresses, f.last.Addresses) {
+		return err
+	}
+	files, err := pki.TokenFiles([]byte(t.Cert), []byte(t.Key), []byte(t.CAs))
+	switch {
+	case err != nil:
+		return err
+	case files.ID.Role != pki.Tenant:
+		return fmt.Errorf("%s belongs to %s %s, not to a tenant", f.path, files.ID.Role, files.ID.Name)
+	case f.current != nil && (files.ID.Name != f.current.id.Name || files.ID.Cluster != f.current.id.Cluster):
+		// Another tenant would find none of the volumes, so every deletion would seem to succeed.
+		return fmt.Errorf("%s no longer belongs to tenant %s of the same cluster", f.path, f.current.id.Name)
+	}
+	client, err := token.Dial(t, nil)
+	if err != nil {
+		return err
+	}
+	if f.current != nil {
+		f.current.Close()
+	}
+	f.last, f.current = t, &tenant{client, files.ID}
+	return nil
+}
+
+// owned returns the full name of one of the tenant's volumes or hosts.
+func (t *tenant) owned(name string) string { return t.id.Name + "." + name }
+
+func volumePath(volume string) string { return api.PathVolumes + "/" + volume }
+
+// volume returns a volume by its UUID or full name.
+func (t *tenant) volume(ctx context.Context, volume string) (v api.Volume, err error) {
+	if err = t.Do(ctx, http.MethodGet, volumePath(volume), nil, &v); err == nil && v.Health == api.HealthNoQuorum {
+		err = errNoQuorum
+	}
+	return v, err
+}
+
+// remove deletes an object, and succeeds if the object does not exist. A node without quorum never
+// reports an object as missing.
+func (t *tenant) remove(ctx context.Context, path string) error {
+	if err := t.Do(ctx, http.MethodDelete, path, nil, nil); !isNotFound(err) {
+		return err
+	}
+	return nil
+}
+
+var errNoQuorum = api.Errorf(api.CodeNoQuorum, "clusteradm status", "the storage node that responded has no quorum")
+
+// list returns a list that is known to be current.
+func list[T any](ctx context.Context, t *tenant, path string, q url.Values) (l api.List[T], err error) {
+	if err = t.Do(ctx, http.MethodGet, path+"?"+q.Encode(), nil, &l); err == nil && l.Stale {
+		err = errNoQuorum
+	}
+	return l, err
+}
+
+func isNotFound(err error) bool { return err != nil && api.AsError(err).Code == api.CodeNotFound }

@@ -1,0 +1,113 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+)
+
+// DeleteVolume deletes a volume that is not attached and has no manual snapshots.
+func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
+	id := q.GetVolumeId()
+	if !plugin.IsVolumeID(id) {
+		return &csi.DeleteVolumeResponse{}, plugin.Required("volume_id", id)
+	}
+	return change(ctx, s, "delete", id, func(ctx context.Context, t *tenant) (*csi.DeleteVolumeResponse, error) {
+		if err := t.refuseSnapshots(ctx, id); err != nil {
+			return nil, err
+		}
+		return &csi.DeleteVolumeResponse{}, t.remove(ctx, volumePath(id))
+	})
+}
+
+// ControllerModifyVolume changes the I/O limits that the request names, and keeps the others.
+func (s *Server) ControllerModifyVolume(ctx context.Context, q *csi.ControllerModifyVolumeRequest) (
+	*csi.ControllerModifyVolumeResponse, error) {
+	id := q.GetVolumeId()
+	if err := plugin.CheckVolumeID(id); err != nil {
+		return nil, err
+	}
+	return change(ctx, s, "modify", id, func(ctx context.Context, t *tenant) (*csi.ControllerModifyVolumeResponse, error) {
+		v, err := t.volume(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		limits, err := withAttributes(v.Limits, q.GetMutableParameters())
+		if err != nil {
+			return nil, err
+		}
+		return &csi.ControllerModifyVolumeResponse{}, t.setLimits(ctx, &v, limits)
+	})
+}
+
+func (t *tenant) setLimits(ctx context.Context, v *api.Volume, limits api.VolumeLimits) error {
+	if v.Limits == limits {
+		return nil
+	}
+	return t.Do(ctx, http.MethodPost, volumePath(v.UUID)+"/limit", limits, nil)
+}
+
+// ValidateVolumeCapabilities confirms the capabilities if the volume supports all of them.
+func (s *Server) ValidateVolumeCapabilities(ctx context.Context, q *csi.ValidateVolumeCapabilitiesRequest) (
+	*csi.ValidateVolumeCapabilitiesResponse, error) {
+	if len(q.GetVolumeCapabilities()) == 0 {
+		return nil, plugin.Required("volume_capabilities", "")
+	}
+	t, err := s.tokens.tenant()
+	if err = cmp.Or(plugin.CheckVolumeID(q.GetVolumeId()), err); err != nil {
+		return nil, err
+	}
+	v, err := t.volume(ctx, q.GetVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	var out csi.ValidateVolumeCapabilitiesResponse
+	switch least, err := checkCapabilities(q.GetVolumeCapabilities()); {
+	case err != nil:
+		out.Message = plugin.Status(err).Message()
+	case v.Size < least:
+		out.Message = "the filesystem needs a volume of at least " + size.Format(least)
+	default:
+		out.Confirmed = &csi.ValidateVolumeCapabilitiesResponse_Confirmed{VolumeCapabilities: q.GetVolumeCapabilities()}
+	}
+	return &out, nil
+}
+
+// ListVolumes lists the tenant's volumes by name. A token is the name of the last volume of a page.
+func (s *Server) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
+	t, err := s.tokens.tenant()
+	if err != nil {
+		return nil, err
+	}
+	after := q.GetStartingToken()
+	if err := checkPage(q.GetMaxEntries(), after, strings.HasPrefix(after, t.owned(""))); err != nil {
+		return nil, err
+	}
+	l, err := list[api.Volume](ctx, t, api.PathVolumes, api.ListQuery{After: after, Limit: int(q.GetMaxEntries())}.Values())
+	out := &csi.ListVolumesResponse{NextToken: l.Next}
+	for _, v := range l.Items {
+		out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{
+			Volume: &csi.Volume{VolumeId: v.UUID, CapacityBytes: v.Size}})
+	}
+	return out, err
+}
+
+// checkPage validates the paging fields of a request.
+func checkPage(entries int32, after string, wellFormed bool) error {
+	switch {
+	case entries < 0:
+		return plugin.Invalid("invalid max_entries %d: must not be negative", entries)
+	case after != "" && !wellFormed:
+		return status.Errorf(codes.Aborted, "invalid starting_token %.130q; next: list again from the beginning", after)
+	}
+	return nil
+}

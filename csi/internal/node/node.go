@@ -1,0 +1,107 @@
+// Package node is the node plugin of the CSI driver. It runs in the root directory of the host, and
+// attaches disks with package hostdisk. It keeps nothing about volumes in memory, so a restart
+// interrupts no I/O.
+package node
+
+import (
+	"context"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/status"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
+)
+
+// operationTime limits an operation, except for a filesystem check.
+const operationTime = 10 * time.Minute
+
+// Config configures the node plugin.
+type Config struct {
+	// Name is the name of the Kubernetes node.
+	Name string
+	// StateDir holds the node's key and the addresses of the cluster.
+	StateDir string
+	// MaxVolumes is how many volumes the scheduler may assign to the node, or 0 for no limit.
+	MaxVolumes int64
+}
+
+// Server implements the CSI node service.
+type Server struct {
+	csi.UnimplementedNodeServer
+	config  Config
+	log     *zap.Logger
+	host    *hostdisk.Host
+	cluster *connection
+	ops     *plugin.Operations
+	polls   *plugin.Operations // statistics, which neither wait for ops nor are logged
+}
+
+// New checks the host's tools, and creates the node's key if there is none.
+func New(c Config, log *zap.Logger) (*Server, error) {
+	if missing := hostdisk.Lacks(""); len(missing) > 0 {
+		return nil, api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " ")+", on "+c.Name,
+			"required packages are not installed on node %s: %s", c.Name, strings.Join(missing, " and "))
+	}
+	conn, err := openConnection(c.StateDir, log)
+	if err != nil {
+		return nil, err
+	}
+	return &Server{config: c, log: log, cluster: conn, ops: plugin.NewOperations(operationTime, log),
+		polls: plugin.NewOperations(operationTime, zap.NewNop()),
+		host:  &hostdisk.Host{Log: log.Sugar().Infof, Warn: log.Sugar().Warnf, External: true, NoPartitions: true}}, nil
+}
+
+// Serve serves requests and watches the staged volumes until ctx is done.
+func (s *Server) Serve(ctx context.Context, l net.Listener) error {
+	defer s.ops.Wait()
+	defer s.polls.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() { s.watch(ctx) })
+	return plugin.Serve(ctx, l, s.log, &csi.Node_ServiceDesc, s)
+}
+
+// NodeGetInfo returns the ID of the node.
+func (s *Server) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
+	return &csi.NodeGetInfoResponse{NodeId: plugin.NodeID(s.config.Name, s.cluster.key.ID),
+		MaxVolumesPerNode: s.config.MaxVolumes}, nil
+}
+
+// NodeGetCapabilities returns the optional calls that the plugin implements.
+func (s *Server) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (
+	*csi.NodeGetCapabilitiesResponse, error) {
+	var out csi.NodeGetCapabilitiesResponse
+	for _, c := range []csi.NodeServiceCapability_RPC_Type{
+		csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
+		csi.NodeServiceCapability_RPC_GET_VOLUME_STATS,
+		csi.NodeServiceCapability_RPC_EXPAND_VOLUME,
+		csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
+	} {
+		out.Capabilities = append(out.Capabilities, &csi.NodeServiceCapability{
+			Type: &csi.NodeServiceCapability_Rpc{Rpc: &csi.NodeServiceCapability_RPC{Type: c}}})
+	}
+	return &out, nil
+}
+
+// advise gives an error of package hostdisk a next step if it has none. It also replaces the
+// "clusteradm disk" commands, which do not work on a Kubernetes node.
+func (s *Server) advise(volume string, err error) error {
+	if _, complete := status.FromError(err); complete { // includes nil
+		return err
+	}
+	e := api.AsError(err)
+	if e.Next != "" && !strings.Contains(e.Next, "clusteradm disk") {
+		return err
+	}
+	next := "clusteradm volume status " + volume + " on a storage node, then multipath -ll and dmesg on " + s.config.Name
+	return api.Errorf(e.Code, next, "%v", err).WithReason(e.Reason)
+}

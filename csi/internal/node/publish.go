@@ -1,0 +1,80 @@
+package node
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+)
+
+// NodePublishVolume mounts a staged volume on the path of a pod.
+func (s *Server) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRequest) (
+	*csi.NodePublishVolumeResponse, error) {
+	w, err := parseStaging(q)
+	if err = cmp.Or(checkPath("target_path", q.GetTargetPath()), err); err != nil {
+		return nil, err
+	}
+	return plugin.Run(ctx, s.ops, "publish", w.volume, func(ctx context.Context) (*csi.NodePublishVolumeResponse, error) {
+		d, err := s.ensureStaged(ctx, w)
+		if err != nil {
+			return nil, s.advise(w.volume, err)
+		}
+		return &csi.NodePublishVolumeResponse{}, d.publish(w, resolve(q.GetTargetPath()), q.GetReadonly() || w.ReadOnly)
+	})
+}
+
+// ensureStaged stages a volume again if necessary. The kubelet does not do so for a volume that
+// left and returned while the node was cut off.
+func (s *Server) ensureStaged(ctx context.Context, w *staging) (*disk, error) {
+	d, err := s.inspect(w.volume)
+	if err != nil || d.find(w.dir) != nil && d.Grant == w.attachment.Grant {
+		return d, err
+	}
+	if err := s.stage(ctx, w); err != nil {
+		return nil, err
+	}
+	return s.inspect(w.volume)
+}
+
+func (d *disk) publish(w *staging, target string, readOnly bool) error {
+	source := d.find(w.dir)
+	if source == nil || !w.matches(source) {
+		return api.Errorf(api.CodeRefused, "findmnt -R "+w.dir+", on the node",
+			"volume %s is not staged with the requested filesystem or volume mode", w.volume)
+	}
+	if m := d.at(target); m != nil {
+		if d.owns(m) && isReadOnly(m) == (readOnly || isReadOnly(source)) {
+			return nil
+		}
+		return api.Errorf(api.CodeExists, "findmnt "+target+", on the node",
+			"%s already has a mount of another volume or with other options", target)
+	}
+	if other := d.publishedAt(w.dir); w.OnePod && other != "" {
+		return api.Errorf(api.CodeRefused, "delete the pod that uses that path",
+			"volume %s is ReadWriteOncePod, and is already mounted on %s", w.volume, other)
+	}
+	if isDevice(source) && readOnly && !d.ReadOnly { // a read-only mount does not protect a device
+		return api.Errorf(api.CodeRefused, "use a ReadOnlyMany claim, or remove readOnly from the pod's volume",
+			"block volume %s is attached with write access, so it cannot be read-only for one pod", w.volume)
+	}
+	return bind(source.Mountpoint, target, isDevice(source), readOnly)
+}
+
+// NodeUnpublishVolume unmounts and removes the path of a pod.
+func (s *Server) NodeUnpublishVolume(ctx context.Context, q *csi.NodeUnpublishVolumeRequest) (
+	*csi.NodeUnpublishVolumeResponse, error) {
+	id := q.GetVolumeId()
+	if err := cmp.Or(checkPath("target_path", q.GetTargetPath()), plugin.CheckVolumeID(id)); err != nil {
+		return nil, err
+	}
+	return plugin.Run(ctx, s.ops, "unpublish", id, func(context.Context) (*csi.NodeUnpublishVolumeResponse, error) {
+		d, err := s.inspect(id)
+		if err != nil {
+			return nil, err
+		}
+		return &csi.NodeUnpublishVolumeResponse{}, d.unbind(resolve(q.GetTargetPath()))
+	})
+}

@@ -1,0 +1,71 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+)
+
+// mounted returns a volume and its mount at the volume_path of a request.
+func (s *Server) mounted(volume, path string) (*disk, *mountinfo.Info, error) {
+	if err := cmp.Or(plugin.Required("volume_path", path), plugin.CheckVolumeID(volume)); err != nil {
+		return nil, nil, err
+	}
+	d, err := s.inspect(volume)
+	if err != nil {
+		return nil, nil, err
+	}
+	m := d.find(resolve(path))
+	if m == nil {
+		return nil, nil, api.Errorf(api.CodeNotFound, "findmnt, on "+s.config.Name, "volume %s is not mounted on %s", volume, path)
+	}
+	return d, m, nil
+}
+
+// NodeExpandVolume grows the device and the filesystem of a volume while they are in use.
+func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRequest) (*csi.NodeExpandVolumeResponse, error) {
+	id := q.GetVolumeId()
+	if _, _, err := s.mounted(id, q.GetVolumePath()); err != nil {
+		return nil, err
+	}
+	return plugin.Run(ctx, s.ops, "expand", id, func(ctx context.Context) (*csi.NodeExpandVolumeResponse, error) {
+		has, err := s.host.Grow(ctx, s.cluster, id)
+		if want := q.GetCapacityRange().GetRequiredBytes(); err == nil && has < want {
+			err = api.Errorf(api.CodeUnreachable, "clusteradm volume status "+id,
+				"volume %s has %d bytes, and has not grown to %d yet", id, has, want)
+		}
+		return &csi.NodeExpandVolumeResponse{CapacityBytes: has}, s.advise(id, err)
+	})
+}
+
+// NodeGetVolumeStats returns the usage of a filesystem, or the size of a block volume.
+func (s *Server) NodeGetVolumeStats(ctx context.Context, q *csi.NodeGetVolumeStatsRequest) (
+	*csi.NodeGetVolumeStatsResponse, error) {
+	d, m, err := s.mounted(q.GetVolumeId(), q.GetVolumePath())
+	if err != nil {
+		return nil, err
+	}
+	if isDevice(m) {
+		return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES, Total: d.Size}}}, nil
+	}
+	// statfs can block while no path is up. As an operation, it occupies at most one thread.
+	return plugin.Run(ctx, s.polls, "statfs", q.GetVolumeId(), func(context.Context) (*csi.NodeGetVolumeStatsResponse, error) {
+		var st unix.Statfs_t
+		if err := unix.Statfs(m.Mountpoint, &st); err != nil {
+			return nil, fmt.Errorf("read the usage of %s: %w", m.Mountpoint, err)
+		}
+		inBytes := func(blocks uint64) int64 { return int64(blocks * uint64(st.Bsize)) }
+		return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{
+			{Unit: csi.VolumeUsage_BYTES, Total: inBytes(st.Blocks), Used: inBytes(st.Blocks - st.Bfree),
+				Available: inBytes(st.Bavail)},
+			{Unit: csi.VolumeUsage_INODES, Total: int64(st.Files), Used: int64(st.Files - st.Ffree), Available: int64(st.Ffree)},
+		}}, nil
+	})
+}

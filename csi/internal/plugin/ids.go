@@ -1,0 +1,54 @@
+package plugin
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"regexp"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+var (
+	plainName  = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,62}$`)
+	hashedName = regexp.MustCompile(`^h-[0-9a-f]{32}$`)
+	keyID      = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	volumeID   = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+)
+
+// SafeName returns name if it can be a part of an iSCSI name, and otherwise a hash of it. Different
+// names have different results.
+func SafeName(name string) string {
+	if plainName.MatchString(name) && !hashedName.MatchString(name) {
+		return name
+	}
+	sum := sha256.Sum256([]byte(name))
+	return "h-" + hex.EncodeToString(sum[:16])
+}
+
+// IsVolumeID reports whether id is a UUID in canonical form. Any other spelling would let one volume
+// have two IDs.
+func IsVolumeID(id string) bool { return volumeID.MatchString(id) }
+
+// CheckVolumeID returns INVALID_ARGUMENT for an empty ID, and NOT_FOUND for a malformed ID.
+func CheckVolumeID(id string) error {
+	if id == "" || IsVolumeID(id) {
+		return Required("volume_id", id)
+	}
+	return api.Errorf(api.CodeNotFound, "clusteradm volume list -o wide",
+		"volume %.130q not found: the volumeHandle must be the volume's UUID", id)
+}
+
+// NodeID returns the CSI ID of a Kubernetes node. It includes the ID of the node's key, so that the
+// controller can register the node without a shared secret.
+func NodeID(name, key string) string { return SafeName(name) + "/" + key }
+
+// ParseNodeID returns the parts of a NodeID.
+func ParseNodeID(id string) (host, key string, err error) {
+	host, key, _ = strings.Cut(id, "/")
+	if !plainName.MatchString(host) || !keyID.MatchString(key) {
+		return "", "", api.Errorf(api.CodeNotFound, "kubectl get csinodes -o yaml",
+			"node %.260q not found: this is not an ID that the node plugin has reported", id)
+	}
+	return host, key, nil
+}

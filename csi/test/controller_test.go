@@ -1,0 +1,143 @@
+package test
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+)
+
+// TestController checks what csi-sanity does not, and needs no guest.
+func TestController(t *testing.T) {
+	c := cluster.New(t, 1, longLeases).Up()
+	s := startController(t, c, nil)
+	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens} {
+		scenario(t, c, s)
+		must(t, count(t, c, api.PathVolumes, 0))
+	}
+}
+
+func refusedClaims(t *testing.T, _ *cluster.Cluster, s *sidecar) {
+	try := func(want codes.Code, change func(*claim)) {
+		t.Helper()
+		v := newClaim("refused", "ext4")
+		change(v)
+		refused(t, s.create(v), want)
+	}
+	try(codes.ResourceExhausted, func(v *claim) { v.size = 101 << 30 })
+	try(codes.ResourceExhausted, func(v *claim) { v.parameters["replicas"] = "3" })
+	try(codes.OutOfRange, func(v *claim) { v.size = 1 << 62 })
+	try(codes.InvalidArgument, func(v *claim) { v.parameters["iops"] = "1" })
+	try(codes.InvalidArgument, func(v *claim) { v.capability.GetMount().FsType = "btrfs" })
+	try(codes.InvalidArgument, func(v *claim) {
+		v.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER
+	})
+}
+
+func attachments(t *testing.T, _ *cluster.Cluster, s *sidecar) {
+	for nodes := 1; nodes <= 3; nodes++ {
+		v := newClaim(fmt.Sprint("for", nodes), "block")
+		if nodes > 1 {
+			v.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER
+		}
+		if nodes > 2 {
+			v.parameters["maxNodes"] = fmt.Sprint(nodes)
+		}
+		must(t, s.create(v))
+		for i := range nodes {
+			must(t, errOf(s.attach(v, absentNode(fmt.Sprint("worker", i)))))
+		}
+		refused(t, errOf(s.attach(v, absentNode("extra"))), codes.FailedPrecondition)
+		refused(t, s.delete(v), codes.FailedPrecondition)
+		eventually(t, func() error { return s.detach(v, "") })
+		must(t, s.delete(v))
+	}
+}
+
+func parameters(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	v := newClaim("all", "xfs")
+	maps.Copy(v.parameters, map[string]string{"blockSize": "4096", "integrity": "true", "encrypted": "true",
+		"bandwidth": "50Mi", "csi.storage.k8s.io/pvc/name": "db", "csi.storage.k8s.io/pvc/namespace": "shop"})
+	must(t, s.create(v))
+	if got := items[api.Volume](t, c, api.PathVolumes)[0]; got.Size != 300<<20 || got.BlockSize != 4096 ||
+		!got.Integrity || !got.Encrypted || got.Limits.Bytes != 50<<20 {
+		t.Errorf("got %+v", got)
+	}
+	if out := administer(t, c, "volume list"); !strings.Contains(out, "k8s/claim=db,k8s/namespace=shop") {
+		t.Errorf("the claim is not shown:\n%s", out)
+	}
+	space, err := s.GetCapacity(t.Context(), &csi.GetCapacityRequest{Parameters: v.parameters})
+	if left := 100<<30 - v.size; space.GetMaximumVolumeSize().GetValue() != left || space.GetAvailableCapacity() > left {
+		t.Errorf("capacity: %v, %v", space, err)
+	}
+	v.parameters["integrity"] = "false"
+	refused(t, s.create(v), codes.AlreadyExists)
+	must(t, s.delete(v))
+}
+
+func tokens(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	v := newClaim("tokens", "block")
+	must(t, s.create(v))
+	for _, wrong := range []string{"tenant create --quota 1G other ", "host token create web "} {
+		must(t, os.Remove(s.token))
+		administer(t, c, wrong+s.token)
+		refused(t, s.delete(v), codes.Unavailable)
+	}
+	must(t, os.Remove(s.token))
+	administer(t, c, "tenant token create k8s "+s.token)
+	must(t, s.delete(v))
+}
+
+// provision creates 100 volumes with three replicas while the first node of the token is down. It
+// calls quarter before the first volume and after every 25.
+func provision(t testing.TB, quarter func(*cluster.Cluster, *sidecar)) {
+	c := cluster.New(t, 3, longLeases).Up()
+	s := startController(t, c, nil)
+	c.Nodes[0].PowerCut()
+	for i := range 101 { // the first creation waits for the failover
+		v := newClaim(fmt.Sprint("pvc-", i), "ext4")
+		v.parameters = nil
+		eventually(t, func() error { return s.create(v) })
+		if i%25 == 0 {
+			quarter(c, s)
+		}
+	}
+	must(t, count(t, c, api.PathVolumes, 101))
+	for _, v := range items[api.Volume](t, c, api.PathVolumes) {
+		if v.State != "ready" || len(v.Replicas) != 3 || len(v.ISR) != 2 {
+			t.Fatalf("got %+v", v)
+		}
+	}
+}
+
+// TestClaimsWhileNodeIsDown measures the cost of a claim in entries of the Raft log, which does not
+// depend on the machine's load. It only reports the processor time.
+func TestClaimsWhileNodeIsDown(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	var indexes []uint64
+	var driverBefore, clusterBefore time.Duration
+	var began time.Time
+	provision(t, func(c *cluster.Cluster, s *sidecar) {
+		l, err := api.Get[api.List[api.Disk]](t.Context(), c.Leader().API(), api.PathDisks)
+		must(t, err)
+		driverNow, clusterNow := testproc.CPU(t, s.proc.PID()), c.Nodes[1].CPU()+c.Nodes[2].CPU()
+		if n := len(indexes); n > 0 {
+			t.Logf("PROOF up to claim %d, each took %v, %.1f log entries, and %v of CPU in the driver and %v in the cluster",
+				25*n, time.Since(began)/25, float64(l.Index-indexes[n-1])/25, (driverNow-driverBefore)/25,
+				(clusterNow-clusterBefore)/25)
+		}
+		indexes, driverBefore, clusterBefore, began = append(indexes, l.Index), driverNow, clusterNow, time.Now()
+	})
+	if first, last := indexes[1]-indexes[0], indexes[4]-indexes[3]; last > first*3/2 {
+		t.Errorf("the first 25 claims took %d log entries, and the last 25 took %d", first, last)
+	}
+}
