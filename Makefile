@@ -21,6 +21,8 @@ TESTSUM := bin/tools/testsum
 TAGS    := invariants
 # `make vet` is a step of its own. newsession gives each test binary a fair share of the CPU.
 GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1 -exec '"$(CURDIR)/bin/tools/newsession"'
+# The CSI driver is a module of its own, so that gRPC stays out of clusterd.
+CSITEST := $(subst $(GO) test,$(GO) test -C csi,$(GOTEST))
 LDFLAGS := -s -w -X github.com/blockhouse-san/blockhouse/internal/version.Version=$(VERSION)
 
 .PHONY: help
@@ -30,6 +32,7 @@ help: ## list the targets
 .PHONY: build
 build: ## build the binaries into bin/
 	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
+	CGO_ENABLED=0 $(GO) build -C csi -ldflags '$(LDFLAGS)' -o ../bin/ ./cmd/...
 	ln -sf clusteradm bin/fsck-gfs
 
 .PHONY: demo
@@ -67,7 +70,7 @@ endif
 # BLOCKHOUSE_TIER selects the tests (internal/testproc/tier.go). A tier includes those below it.
 .PHONY: test
 test: testsum ## the unit tier; needs only Go
-	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) ./...
+	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) ./... -- $(CSITEST) ./...
 
 # These packages start no goroutines. The race detector finds nothing in them and makes them
 # five to ten times slower.
@@ -98,11 +101,12 @@ test-integration test-system: test-%: testsum
 	  -- $(GOTEST) -race -timeout 60m -skip '$(ALONE)' ./test/lab \
 	  --and $(GOTEST) -race -timeout 60m -p 1 $(COMPUTE) \
 	  -- $(GOTEST) -timeout 20m $(NORACE) \
+	  -- $(CSITEST) -timeout 40m ./... \
 	  -- $(GOTEST) -race -timeout 30m -p 1 -run '$(ALONE)' ./test/lab ./test/faults
 
 .PHONY: soak
 soak: ## all tiers with long counts, the long simulations and fuzzing; takes many hours, as root
-	$(call steps,prove failover year "sim SEEDS=2000" "sim-lockspace SEEDS=2000" "sim-replica SEEDS=5000" \
+	$(call steps,prove csi-prove failover year "sim SEEDS=2000" "sim-lockspace SEEDS=2000" "sim-replica SEEDS=5000" \
 	  "sim-dlm SEEDS=5000" "fuzz FUZZTIME=1m")
 
 # TIER is the tier of `make stress`. By default it is the highest that the user can run.
@@ -123,6 +127,7 @@ testsum:
 vet: ## go vet, with and without the assertions
 	$(GO) vet ./...
 	$(GO) vet -tags $(TAGS) ./...
+	$(GO) vet -C csi -tags $(TAGS),kubernetes ./...
 
 .PHONY: prove
 prove: testsum ## all tiers, with N repetitions: make prove [N=20] [PKG=./fence/...] [RUN=TestX]
@@ -176,6 +181,7 @@ sim-dlm: testsum ## simulate the lock manager on nodes that crash: make sim-dlm 
 .PHONY: lint
 lint: ## check doc comments, error handling, the purity rules and formatting
 	$(TOOL) golangci-lint run ./...
+	lint=$$($(TOOL) -n golangci-lint) && cd csi && "$$lint" run --build-tags kubernetes ./...
 
 .PHONY: ui
 ui: ## rebuild webui/dist, the web console's committed bundle; needs only Go
@@ -211,6 +217,7 @@ vuln: ## check for known vulnerabilities; fails for modules and only lists those
 	  mv '$(VULNDB).new' '$(VULNDB)'; \
 	fi
 	$(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./...
+	$(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -C csi -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./cmd/...
 
 .PHONY: vuln-update
 vuln-update: ## update the vulnerability database
@@ -289,6 +296,29 @@ bench-web: ## the web console with 500 volumes, and its effect on failover, abou
 .PHONY: deb
 deb: build ## build the Debian package in dist/; RELEASE=1 refuses a Go with known vulnerabilities
 	VERSION=$(VERSION) RELEASE=$(RELEASE) packaging/build-deb
+
+ARCHS ?= amd64 arm64
+
+.PHONY: csi-image
+csi-image: ## build the CSI driver's image as dist/blockhouse-csi.tar; needs only Go: make csi-image [ARCHS=amd64]
+	for arch in $(ARCHS); do CGO_ENABLED=0 GOOS=linux GOARCH=$$arch \
+	  $(GO) build -C csi -ldflags '$(LDFLAGS)' -o ../dist/blockhouse-csi-$$arch ./cmd/blockhouse-csi || exit; done
+	$(GO) run -C csi ./internal/cmd/ociimage ../dist/blockhouse-csi.tar '$(VERSION)' $(ARCHS:%=../dist/blockhouse-csi-%)
+
+.PHONY: csi-manifest
+csi-manifest: ## render the Helm chart as packaging/kubernetes/blockhouse-csi.yaml; needs helm
+	text=$$(packaging/kubernetes/render) && printf '%s\n' "$$text" >packaging/kubernetes/blockhouse-csi.yaml
+
+MOVES ?= 30
+
+.PHONY: csi-prove
+csi-prove: testsum ## all tiers of the CSI driver, with lost nodes and kills: make csi-prove [MOVES=30] [RUN=TestX]
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(MOVES) $(TESTSUM) -- $(CSITEST) -timeout 12h -run '$(RUN)' ./...
+
+.PHONY: csi-kubernetes
+csi-kubernetes: ## test the Helm chart and the CSI driver with a Kubernetes control plane; needs micromamba
+	BLOCKHOUSE_TIER=system csi/test/with-kubernetes \
+	  $(GO) test -C csi -vet=off -tags $(TAGS),kubernetes -count=1 -timeout 1h -run TestKubernetes -v ./test
 
 .PHONY: clean
 clean: ## remove what was built

@@ -1,0 +1,45 @@
+# image is where you have pushed the result of "make csi-image". It is required.
+image: ""
+imagePullSecrets: []
+
+# tokenSecret names the Secret whose key "token" holds the file from "clusteradm tenant create".
+tokenSecret: blockhouse-csi
+
+storageClass:
+  create: true
+  name: blockhouse
+  default: false
+  reclaimPolicy: Delete
+  parameters:
+    replicas: "3"
+
+# snapshots adds the snapshotter and a VolumeSnapshotClass with the name of the StorageClass. The
+# cluster must already have the snapshot CRDs and the snapshot controller.
+snapshots: false
+
+controller:
+  replicas: 2
+  nodeSelector:
+    kubernetes.io/os: linux
+  tolerations: []
+
+node:
+  # kubeletDir is the kubelet's --root-dir.
+  kubeletDir: /var/lib/kubelet
+  # maxVolumes limits the volumes that the scheduler assigns to a node. 0 means no limit.
+  maxVolumes: 0
+  nodeSelector:
+    kubernetes.io/os: linux
+
+# resources applies to each container. A memory limit would also apply to mkfs and e2fsck.
+resources:
+  requests:
+    cpu: 10m
+    memory: 32Mi
+
+sidecars:
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1
+  attacher: registry.k8s.io/sig-storage/csi-attacher:v4.10.0
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.3.1
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
+  registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.15.0
