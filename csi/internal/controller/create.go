@@ -19,8 +19,9 @@ import (
 type creation struct {
 	*class
 	request *csi.CreateVolumeRequest
-	name    string // without the tenant
-	size    int64  // bytes
+	name    string            // without the tenant
+	size    int64             // bytes
+	source  *api.VolumeSource // nil for an empty volume
 }
 
 func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
@@ -38,8 +39,31 @@ func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
 	if c.limits, err = withAttributes(c.limits, q.GetMutableParameters()); err != nil {
 		return nil, err
 	}
+	if c.source, err = parseSource(q.GetVolumeContentSource()); err != nil {
+		return nil, err
+	}
+	if r := q.GetCapacityRange(); c.source != nil && r.GetRequiredBytes() == 0 && r.GetLimitBytes() == 0 {
+		return c, nil // the size 0 selects the size of the source
+	}
 	c.size, err = chooseSize(q.GetCapacityRange(), least)
 	return c, err
+}
+
+func parseSource(from *csi.VolumeContentSource) (*api.VolumeSource, error) {
+	if from == nil {
+		return nil, nil
+	}
+	if from.GetSnapshot() == nil {
+		id := from.GetVolume().GetVolumeId()
+		return &api.VolumeSource{Volume: id}, plugin.CheckVolumeID(id)
+	}
+	id := from.GetSnapshot().GetSnapshotId()
+	volume, snapshot, ok := parseSnapshotID(id)
+	if !ok {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm snapshot list -o json",
+			"snapshot %.130q not found: the snapshotHandle must be VOLUME-UUID/SNAPSHOT-ID", id)
+	}
+	return &api.VolumeSource{Volume: volume, Snapshot: snapshot}, nil
 }
 
 // CreateVolume creates a volume, or returns the volume that an earlier call has created.
@@ -84,7 +108,8 @@ func creationError(err error) error {
 
 func (t *tenant) create(ctx context.Context, c *creation) (v api.Volume, err error) {
 	q := api.VolumeCreate{Name: t.owned(c.name), Size: c.size, BlockSize: c.blockSize, Replicas: c.replicas,
-		MinReplicas: c.minReplicas, Integrity: c.integrity, Encrypted: c.encrypted, Labels: &c.labels, IfNotExists: true}
+		MinReplicas: c.minReplicas, Integrity: c.integrity, Encrypted: c.encrypted, Labels: &c.labels, IfNotExists: true,
+		Source: c.source}
 	old, err := t.volume(ctx, q.Name)
 	if err != nil && !isNotFound(err) {
 		return v, unfinished(err)

@@ -23,6 +23,7 @@ var (
 	}
 	byReason = map[api.Reason]codes.Code{
 		api.ReasonTooLarge: codes.OutOfRange,
+		api.ReasonTooSmall: codes.OutOfRange,
 		api.ReasonNoNodes:  codes.ResourceExhausted,
 		api.ReasonNoSpace:  codes.ResourceExhausted,
 		api.ReasonQuota:    codes.ResourceExhausted,
