@@ -47,7 +47,7 @@ func (s *sidecar) intercept(trip func()) {
 	address := tok.Addresses[0]
 	proxy := testnet.StartProxy(s.t, l, func(ctx context.Context) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-		return tripwire{conn, trip}, err
+		return &tripwire{conn, trip}, err
 	})
 	tok.Addresses = []string{proxy.Addr()}
 	must(s.t, token.Write(s.token, tok))
@@ -150,7 +150,7 @@ func TestKilledNodePlugin(t *testing.T) {
 	for step, before := 1, -1; kills > before; step++ {
 		before = kills
 		for _, complete := range []bool{false, true} {
-			v := newClaim(fmt.Sprint("pvc-", step, complete), "ext4")
+			v := newClaim(fmt.Sprintf("pvc-%d-%t", step, complete), "ext4")
 			must(t, s.controller.create(v))
 			must(t, k.attach(v))
 			if k.interrupt(step, k.stage, v) {

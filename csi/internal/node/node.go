@@ -99,9 +99,12 @@ func (s *Server) advise(volume string, err error) error {
 		return err
 	}
 	e := api.AsError(err)
-	if e.Next != "" && !strings.Contains(e.Next, "clusteradm disk") {
-		return err
+	next := e.Next
+	switch {
+	case e.Code == api.CodeRefused && strings.Contains(next, "/dev/disk/"): // the failed attach has removed that device
+		next = "check the claim's fsType and volumeMode, and see Troubleshooting in the manual's page on Kubernetes"
+	case next == "" || strings.Contains(next, "clusteradm disk"):
+		next = "clusteradm volume status " + volume + " on a storage node, then multipath -ll and dmesg on " + s.config.Name
 	}
-	next := "clusteradm volume status " + volume + " on a storage node, then multipath -ll and dmesg on " + s.config.Name
 	return api.Errorf(e.Code, next, "%v", err).WithReason(e.Reason)
 }

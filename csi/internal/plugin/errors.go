@@ -48,7 +48,11 @@ func Status(err error) *status.Status {
 	}
 	e, message := api.AsError(err), err.Error()
 	code := cmp.Or(byReason[e.Reason], byCode[e.Code], codes.Internal)
-	if next := cmp.Or(e.Next, defaultNext[code]); next != "" {
+	next := e.Next
+	if next == "" || code == codes.OutOfRange { // the cluster's advice about sizes names flags of clusteradm
+		next = defaultNext[code]
+	}
+	if next != "" {
 		message += "; next: " + next
 	}
 	return status.New(code, message)

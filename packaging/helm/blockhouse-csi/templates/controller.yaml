@@ -3,7 +3,7 @@
   "attacher" (list "--worker-threads=8")
   "resizer" (list "--workers=8" "--handle-volume-inuse-error=false") }}
 {{- if .Values.snapshots }}
-{{- $_ := set $sidecars "snapshotter" (list "--worker-threads=8" "--extra-create-metadata") }}
+{{- $_ := set $sidecars "snapshotter" (list "--worker-threads=8" "--extra-create-metadata" "--feature-gates=CSIVolumeGroupSnapshot=false") }}
 {{- end -}}
 apiVersion: apps/v1
 kind: Deployment
