@@ -54,7 +54,20 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
     return v.luns?.length ? plural(v.luns.length, "LUN") : <None text="not exported" />;
   };
   const columns: Column<Volume>[] = [
-    { header: "Name", sort: "name", cell: (v) => <a href={href("volumes", v.name)}>{v.name}</a> },
+    {
+      header: "Name",
+      sort: "name",
+      cell: (v) => (
+        <>
+          <a href={href("volumes", v.name)}>{v.name}</a>
+          {v.labels?.["k8s/claim"] && (
+            <div class="muted">
+              Claim {v.labels["k8s/namespace"]}/{v.labels["k8s/claim"]}
+            </div>
+          )}
+        </>
+      ),
+    },
     { header: "Health", sort: "health", cell: (v) => <VolumeBadge volume={v} /> },
     { header: "Size", sort: "size", kind: "numeric", cell: (v) => bytes(v.size) },
     { header: "Used", kind: "numeric", optional: true, cell: (v) => <Measured value={rate(v)?.used} format={bytes} /> },
