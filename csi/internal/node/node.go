@@ -32,12 +32,23 @@ type Config struct {
 	MaxVolumes int64
 }
 
+// diskHost is the part of hostdisk.Host that the plugin uses.
+type diskHost interface {
+	Volumes() ([]string, error)
+	State(volume string) (hostdisk.State, error)
+	Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error)
+	Grow(ctx context.Context, c hostdisk.Cluster, volume string) (int64, error)
+	Follow(ctx context.Context, c hostdisk.Cluster, volume string) error
+	Abandon(ctx context.Context, volume string, grant uint64) error
+	Detach(ctx context.Context, c hostdisk.Cluster, volume string, force bool) error
+}
+
 // Server implements the CSI node service.
 type Server struct {
 	csi.UnimplementedNodeServer
 	config  Config
 	log     *zap.Logger
-	host    *hostdisk.Host
+	host    diskHost
 	cluster *connection
 	ops     *plugin.Operations
 	polls   *plugin.Operations // statistics, which neither wait for ops nor are logged

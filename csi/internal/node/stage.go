@@ -10,6 +10,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/moby/sys/mountinfo"
 	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -72,8 +73,21 @@ func (s *Server) NodeStageVolume(ctx context.Context, q *csi.NodeStageVolumeRequ
 		return nil, err
 	}
 	return plugin.Run(ctx, s.ops, "stage", w.volume, func(ctx context.Context) (*csi.NodeStageVolumeResponse, error) {
-		return &csi.NodeStageVolumeResponse{}, s.advise(w.volume, s.stage(ctx, w))
+		return &csi.NodeStageVolumeResponse{}, s.stageError(w.volume, s.advise(w.volume, s.stage(ctx, w)))
 	})
+}
+
+// stageError returns err as UNAVAILABLE if the volume is still attached. After most other codes, the
+// kubelet assumes that nothing is staged, and lets the controller detach the mounted filesystem. A
+// conflict with an earlier staging keeps its code.
+func (s *Server) stageError(volume string, err error) error {
+	if err == nil || api.AsError(err).Code == api.CodeExists || api.AsError(err).Reason == api.ReasonStaleGrant {
+		return err
+	}
+	if state, unknown := s.host.State(volume); unknown == nil && state.Grant == 0 {
+		return err
+	}
+	return status.Error(codes.Unavailable, plugin.Status(err).Message())
 }
 
 func (s *Server) stage(ctx context.Context, w *staging) error {
@@ -122,7 +136,8 @@ func (s *Server) discardStale(ctx context.Context, w *staging) error {
 	}
 	if err := s.unstage(ctx, w.volume, w.dir, true); err != nil {
 		return api.Errorf(api.CodeRefused, "delete the old pods of this claim on "+s.config.Name+", or reboot that node",
-			"the volume was detached from this node while it was in use, and its old device cannot be removed yet: %v", err)
+			"the volume was detached from this node while it was in use, and its old device cannot be removed yet: %v", err).
+			WithReason(api.ReasonStaleGrant)
 	}
 	return nil
 }
@@ -177,6 +192,20 @@ func (s *Server) unstage(ctx context.Context, volume, dir string, force bool) er
 		if err := d.unbind(filepath.Join(dir, deviceFile)); err != nil {
 			return err
 		}
+	}
+	return s.detach(ctx, volume, dir, force)
+}
+
+// detach detaches a disk even if other mount namespaces have copies of its staging mount, as
+// containers with a hostPath volume of / do. Removing a directory unmounts such copies. It fails if
+// the directory has contents or is still a mount point here.
+func (s *Server) detach(ctx context.Context, volume, dir string, force bool) error {
+	err := s.host.Detach(ctx, s.cluster, volume, force)
+	if err == nil || api.AsError(err).Code != api.CodeConflict || unix.Rmdir(dir) != nil {
+		return err
+	}
+	if err := createMountPoint(dir, false); err != nil { // the directory belongs to the kubelet
+		return err
 	}
 	return s.host.Detach(ctx, s.cluster, volume, force)
 }
