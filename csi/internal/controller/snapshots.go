@@ -59,13 +59,14 @@ func (s *Server) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotReques
 		return nil, err
 	}
 	return change(ctx, s, "snapshot", volume, func(ctx context.Context, t *tenant) (*csi.CreateSnapshotResponse, error) {
-		if err := t.checkSnapshotName(ctx, volume, name); err != nil {
+		exists, err := t.checkSnapshotName(ctx, volume, name)
+		if err != nil {
 			return nil, creationError(err)
 		}
 		var taken api.SnapshotGroup
 		create := api.SnapshotCreate{Volumes: []string{volume}, Name: name, Labels: labels, IfNotExists: true}
 		if err := t.Do(ctx, http.MethodPost, api.PathSnapshots, create, &taken); err != nil {
-			return nil, creationError(err)
+			return nil, snapshotError(err, exists)
 		}
 		if len(taken.Snapshots) != 1 {
 			return nil, unfinished(fmt.Errorf("the cluster returned %d snapshots instead of one", len(taken.Snapshots)))
@@ -74,9 +75,18 @@ func (s *Server) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotReques
 	})
 }
 
-// checkSnapshotName refuses a name that another volume uses, because CSI names are unique among all
-// volumes.
-func (t *tenant) checkSnapshotName(ctx context.Context, volume, name string) error {
+// snapshotError is like creationError, but the refusal of a snapshot that does not exist is final.
+// The snapshotter does not delete a VolumeSnapshot until it has received a final result.
+func snapshotError(err error, exists bool) error {
+	if !exists && api.AsError(err).Code == api.CodeRefused {
+		return err
+	}
+	return creationError(err)
+}
+
+// checkSnapshotName reports whether a snapshot exists. It refuses a name that another volume uses,
+// because CSI names are unique among all volumes.
+func (t *tenant) checkSnapshotName(ctx context.Context, volume, name string) (exists bool, err error) {
 	l, err := list[api.Snapshot](ctx, t, api.PathSnapshots, api.ListQuery{Filter: "name=" + name}.Values())
 	for _, x := range l.Items {
 		if err == nil && x.VolumeUUID != volume {
@@ -84,7 +94,7 @@ func (t *tenant) checkSnapshotName(ctx context.Context, volume, name string) err
 				"snapshot %s already exists for volume %s", name, x.Volume)
 		}
 	}
-	return err
+	return len(l.Items) > 0, err
 }
 
 // DeleteSnapshot removes a snapshot. Its data stays while a clone still reads it.
