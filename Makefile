@@ -279,6 +279,11 @@ bench-dlm: build ## cluster locks compared with those of etcd, three members eac
 	$(GO) test -c -tags bench -o bin/tools/bench-dlm ./test/bench/dlm
 	BLOCKHOUSE_TIER=system BENCH_ROOT=$(CURDIR) bin/tools/bench-dlm -test.run TestBench -test.timeout 1h $(BENCHARGS)
 
+# BENCHARGS: -lease 1s, -rounds 9.
+.PHONY: bench-shares
+bench-shares: ## a share's failover compared with Pacemaker, and its throughput compared with a plain nfsd; needs root
+	BLOCKHOUSE_TIER=system $(GO) test -tags bench -count=1 -v -timeout 1h ./test/lab -run TestSharesBench $(BENCHARGS)
+
 # BENCHARGS: -reps 3, -many 50, -out bin/bench-services.md.
 .PHONY: bench-services
 bench-services: ## a service's downtime after the loss of its node, compared with corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']

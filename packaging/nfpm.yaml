@@ -25,6 +25,11 @@ suggests:
   - multipath-tools
   - fence-agents
   - fuse3
+  - acl
+  - nfs-kernel-server
+  - samba
+  - samba-vfs-modules
+  - xfsprogs
 contents:
   - {src: bin/clusterd,   dst: /usr/sbin/clusterd,   file_info: {mode: 0755}}
   - {src: bin/clusteradm, dst: /usr/sbin/clusteradm, file_info: {mode: 0755}}

@@ -8,6 +8,7 @@
 //	clusterd worker services --config FILE     services that are placed on the node
 //	clusterd worker web                        web console
 //	clusterd worker hold DIR INCARNATION       supervisor of one service
+//	clusterd worker nas DIR                    file server of one NAS service
 //	clusterd worker finish-stop --config FILE  completes a stop unless a start follows
 //	clusterd worker filesystem-step FILE       formats, mounts, grows or unmounts a filesystem
 //	clusterd worker backup-step RUN_DIR        writes, reads or removes backups of volumes
@@ -36,12 +37,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/node/control"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/worker/locks"
+	"github.com/blockhouse-san/blockhouse/node/worker/nas"
 	"github.com/blockhouse-san/blockhouse/node/worker/services"
 	"github.com/blockhouse-san/blockhouse/node/worker/storage"
 	"github.com/blockhouse-san/blockhouse/node/worker/web"
@@ -160,6 +163,16 @@ func root() *cobra.Command {
 					return usageError{err}
 				}
 				return supervisor.Run(context.Background(), args[0], inc)
+			},
+		},
+		&cobra.Command{
+			Use:   "nas DIR",
+			Short: "Run the NFS and SMB servers of one NAS service",
+			Args:  cobra.ExactArgs(1),
+			RunE: func(_ *cobra.Command, args []string) error {
+				ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+				defer stop()
+				return nas.Run(ctx, nashost.Instance(args[0]))
 			},
 		},
 		&cobra.Command{

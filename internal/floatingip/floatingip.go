@@ -44,7 +44,7 @@ func family(a netip.Addr) int {
 
 // Carrier returns an error unless the interface for the address is up and has a link.
 func (on Link) Carrier(a netip.Addr) error {
-	l, err := on.find(a)
+	l, err := on.Interface(a)
 	if err == nil && l.Attrs().RawFlags&unix.IFF_LOWER_UP == 0 {
 		err = fmt.Errorf("interface %s has no carrier", l.Attrs().Name)
 	}
@@ -63,7 +63,7 @@ const (
 // another machine responds for the address. Servers should listen on the address before Take is
 // called. If this machine already has the address, Take announces it again.
 func (on Link) Take(ctx context.Context, a netip.Addr) error {
-	l, err := on.find(a)
+	l, err := on.Interface(a)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 // Announce repeats the announcement if this machine still has the address. The first announcement
 // may be lost, and a neighbor sends no ARP request while it has a cache entry (RFC 5227 2.3).
 func (on Link) Announce(a netip.Addr) error {
-	l, err := on.find(a)
+	l, err := on.Interface(a)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func drop(a netip.Addr, ours bool) error {
 // Taken probes the network for the address. It returns ErrTaken if another machine has the address,
 // nil if none responds, and another error if the probe fails.
 func (on Link) Taken(ctx context.Context, a netip.Addr) error {
-	l, err := on.find(a)
+	l, err := on.Interface(a)
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 
 // hear listens for an announcement of the address and reports the outcome as an error.
 func hear(a netip.Addr) error {
-	l, err := Link{}.find(a)
+	l, err := Link{}.Interface(a)
 	if err != nil {
 		return err
 	}

@@ -22,8 +22,8 @@ type Link struct {
 	Bits int
 }
 
-// find returns the interface for the address.
-func (on Link) find(a netip.Addr) (netlink.Link, error) {
+// Interface returns the interface for the address.
+func (on Link) Interface(a netip.Addr) (netlink.Link, error) {
 	links, err := netlink.LinkList()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)

@@ -28,11 +28,11 @@ func (on Link) Route(a netip.Addr) error {
 	if on.Name == "" || on.Bits == 0 || on.Bits == a.BitLen() {
 		return nil
 	}
-	l, err := on.find(a)
+	l, err := on.Interface(a)
 	if err != nil {
 		return err
 	}
-	if _, err := (Link{}).find(a); !errors.Is(err, ErrNoNetwork) {
+	if _, err := (Link{}).Interface(a); !errors.Is(err, ErrNoNetwork) {
 		return err
 	}
 	network := netip.PrefixFrom(a, on.Bits).Masked()

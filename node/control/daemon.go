@@ -222,6 +222,7 @@ func (d *Daemon) metrics() error {
 	if err := d.reg.Register(clusterMetrics{d.member}); err != nil {
 		return fmt.Errorf("register metrics of the cluster: %w", err)
 	}
+	d.reg.MustRegister(shareMetrics{d.servedShares})
 	if err := d.reg.Register(serviceMetrics{d.serviceView}); err != nil {
 		return fmt.Errorf("register metrics of services: %w", err)
 	}

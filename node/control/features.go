@@ -36,6 +36,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/relocation"
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
+	"github.com/blockhouse-san/blockhouse/node/feature/shares"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
@@ -94,6 +95,7 @@ func (m *member) makeFeatures() {
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
 	m.backups = backup.New(deps, m.d.restorer(), m.admin, m.d.bootID)
 	m.volumeBackups = volumebackup.New(deps, m.admin)
+	haServices, definer := services.New(deps)
 	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
 		Advertised: m.advertised}
 
@@ -131,7 +133,8 @@ func (m *member) makeFeatures() {
 		lockspaces.New(deps),
 		m.volumeBackups.Feature(),
 		schedules.New(deps, m.admin, m.backups, m.volumeBackups),
-		services.New(deps),
+		haServices,
+		shares.New(deps, m.admin, definer),
 		isns.New(deps),
 	})
 

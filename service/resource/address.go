@@ -57,6 +57,9 @@ func (m *Machine) links(s *service.Spec) iter.Seq2[netip.Addr, linked] {
 // optional parameter `interface` names its interface.
 type ip struct{}
 
+// hasAddress reports whether the resource takes the address in its parameter `address`.
+func (r placed) hasAddress() bool { return r.Type == "ip" || r.Type == service.TypeNAS }
+
 func addressOf(r placed) (netip.Addr, error) {
 	text, _, _ := strings.Cut(r.Params["address"], "/") // the prefix comes from the interface
 	a, err := netip.ParseAddr(text)

@@ -89,7 +89,7 @@ func unitTaken(r placed, here []*service.Spec) error {
 // resource could not remove that address.
 func (m *Machine) configuredByHand(r placed) error {
 	a, err := addressOf(r)
-	if r.Type != "ip" || err != nil {
+	if !r.hasAddress() || err != nil {
 		return nil
 	}
 	has, err := m.Addresses.Has(a)

@@ -73,6 +73,9 @@ type Machine struct {
 	// and errors=panic. If it is nil, mount(8) mounts the filesystem like any other.
 	MountGFS2 func(ctx context.Context, device, dir, options string) error
 
+	// FileServers is nil if this node does not support nas resources.
+	FileServers FileServers
+
 	// Log receives the events that an administrator may need to know of. It may be nil.
 	Log func(event string, fields ...zap.Field)
 
@@ -155,6 +158,8 @@ func kindOf(r placed) (kind, error) {
 		return volume{}, nil
 	case "script":
 		return script{}, nil
+	case service.TypeNAS:
+		return nas{}, nil
 	case "mariadb":
 		return mariadb, nil
 	case "mysql":
@@ -163,7 +168,7 @@ func kindOf(r placed) (kind, error) {
 	if a, ok := agentOf(r.Type); ok {
 		return a, nil
 	}
-	return nil, fmt.Errorf("resource %s: unknown type %q: must be ip, fs, volume, mariadb, mysql, "+
+	return nil, fmt.Errorf("resource %s: unknown type %q: must be ip, fs, volume, mariadb, mysql, nas, "+
 		"script or ocf:PROVIDER:AGENT", r.Name, r.Type)
 }
 
@@ -185,7 +190,7 @@ func Check(s *service.Spec) error {
 // agents and scripts may start processes elsewhere.
 func Contained(s *service.Spec) bool {
 	return !slices.ContainsFunc(ordered(s.Resources, ""), func(r placed) bool {
-		return !slices.Contains([]string{"ip", "fs", "volume", "mariadb", "mysql"}, r.Type)
+		return !slices.Contains([]string{"ip", "fs", "volume", "mariadb", "mysql", service.TypeNAS}, r.Type)
 	})
 }
 
@@ -193,7 +198,7 @@ func Contained(s *service.Spec) bool {
 // expires.
 func AddressesOf(s *service.Spec) (out []netip.Addr) {
 	for _, r := range ordered(s.Resources, "") {
-		if a, err := addressOf(r); r.Type == "ip" && err == nil {
+		if a, err := addressOf(r); r.hasAddress() && err == nil {
 			out = append(out, a)
 		}
 	}

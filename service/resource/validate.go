@@ -24,6 +24,7 @@ const (
 // nativeParams are the parameters of the types that accept a fixed set.
 var nativeParams = map[string][]string{
 	"ip":     {"address", "interface"},
+	"nas":    {"directory", "address", "interface", "gateway", "nfs3", "versions"},
 	"script": {"path"},
 	"volume": {"volume", "mkfs", "shared", "directory", "options"},
 	"fs":     {"directory", "device", "volume", "fstype", "options", "mkfs", "shared"},
@@ -48,7 +49,7 @@ func CheckNew(s *service.Spec) error {
 	if total > maxTotal {
 		return fmt.Errorf("service %s: its parameters have %d bytes in total; the limit is %d", s.Name, total, maxTotal)
 	}
-	return cmp.Or(Check(s), Unsafe(s))
+	return cmp.Or(Check(s), checkNAS(s), Unsafe(s))
 }
 
 func checkParams(r placed) error {
@@ -78,7 +79,7 @@ func checkOverlap(r placed, earlier []placed) error {
 		if dir := mountPointOf(r); dir != "" && isUnder(mountPointOf(e), dir) {
 			return fmt.Errorf("its mount on %s would hide %s, which is mounted first", dir, mountPointOf(e))
 		}
-		if other, _ := addressOf(e); r.Type == "ip" && e.Type == "ip" && err == nil && other == address {
+		if other, _ := addressOf(e); r.hasAddress() && e.hasAddress() && err == nil && other == address {
 			return fmt.Errorf("%s has the same address", label(e))
 		}
 	}
@@ -177,5 +178,5 @@ func NeedsEditFormat(s *service.Spec) bool {
 			}
 		}
 	}
-	return slices.ContainsFunc(AddressesOf(s), netip.Addr.Is6)
+	return s.IsNAS() || slices.ContainsFunc(AddressesOf(s), netip.Addr.Is6)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
 )
 
 // These are the files of a supervisor, in the directory of its service.
@@ -115,7 +116,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	}
 	ln.SetUnlinkOnClose(false) // by then the path may belong to the next supervisor
 
-	h := &supervisor{dir: dir, root: root, tree: t, cgroup: in, drop: floatingip.Drop,
+	h := &supervisor{dir: dir, root: root, tree: t, cgroup: in, drop: dropAddress,
 		journal: newJournal(filepath.Base(dir), os.Stderr),
 		servers: map[string]*server{}}
 	done := make(chan struct{})
@@ -131,6 +132,12 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	close(done)
 	wg.Wait()
 	return err
+}
+
+// dropAddress removes an address from this node, also if it is in the namespace of a NAS service.
+// nfsd runs in the kernel, so it would go on answering after the service's processes are killed.
+func dropAddress(a netip.Addr) error {
+	return errors.Join(nashost.At(a).Disconnect(), floatingip.Drop(a))
 }
 
 // watch kills the service when the lease expires. It returns when the service has been killed,

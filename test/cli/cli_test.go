@@ -46,7 +46,7 @@ func TestScripts(t *testing.T) {
 
 // TestSystemScripts runs the scripts that need external tools.
 func TestSystemScripts(t *testing.T) {
-	testproc.Need(t, "fence_apc", "iscsiadm", "multipathd")
+	testproc.Need(t, "fence_apc", "iscsiadm", "multipathd", "mkfs.xfs")
 	runScripts(t, "testdata/system")
 }
 

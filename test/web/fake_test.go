@@ -34,6 +34,12 @@ const (
 
 var fakeNodes = []string{"n1", "n2", "n3"}
 
+// fakeShare stands in for a running share, which needs a kernel with nfsd.
+var fakeShare = api.Share{Name: "office", State: api.ShareOnline, Service: "office", Volume: "office", Node: "n1",
+	Address: "192.0.2.60", SMB: true, NFS: []api.ShareExport{{Network: "192.0.2.0/24", Access: "rw"}},
+	Usage:   &api.ShareUsage{Used: 1 << 30, Free: 9 << 30},
+	Clients: []api.ShareClient{{Protocol: "smb", Address: "192.0.2.7", User: "alice"}}}
+
 // fakeControl stands in for the control process of a large, busy cluster. It accepts any session,
 // and uses the product's code to filter, sort and page its lists.
 type fakeControl struct {
@@ -86,6 +92,7 @@ func newFakeControl() *fakeControl {
 			Targets: fakeTargets, Sessions: new(fakeSessions), Initiators: new(fakeSessions)}),
 		api.PathNodes: fixed(listOf(nodes)), api.PathVolumes: fixed(listOf(volumes)),
 		api.PathTargets: fixed(listOf(targets)), api.PathLUNs: fixed(listOf(luns)),
+		api.PathShares: fixed(listOf([]api.Share{fakeShare})), api.PathShares + "/{name}": fixed(fakeShare),
 		api.PathSessions: func(*http.Request) (any, error) {
 			busy, seconds := slices.Clone(sessions), uint64(time.Since(sessions[0].Since).Seconds())
 			for i := range busy {

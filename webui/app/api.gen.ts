@@ -3103,6 +3103,172 @@ export interface Session {
   rejects?: number;
 }
 
+/** Share is a directory that a NAS service serves over NFS, SMB or both. */
+export interface Share {
+  name: string;
+  state: ShareState;
+  /** Why explains a state other than online. */
+  why?: string;
+  comment?: string;
+  service: string;
+  volume: string;
+  node?: string;
+  /** Address is the IP address to which clients connect. */
+  address: string;
+  nfs?: ShareExport[];
+  nfs3?: boolean;
+  smb: boolean;
+  /** Guest is the access of SMB guests: "ro", "rw" or "" for none. */
+  guest?: string;
+  /** Allow is empty if every user may read and write. */
+  allow?: ShareGrant[];
+  /** Quota is in bytes. 0 means no limit. */
+  quota: number;
+  /** Usage is missing while the share's server is not running or does not respond. */
+  usage?: ShareUsage;
+  /** Clients lists the share's SMB sessions, and the service's NFS clients that may use the share. */
+  clients?: ShareClient[];
+  /** Versions lists the directories of the share's previous versions, oldest first. */
+  versions?: string[];
+  /** Warning is set only in the response to a creation. */
+  warning?: string;
+}
+
+/** ShareClient is a connected client. */
+export interface ShareClient {
+  /** Protocol is "nfs" or "smb". */
+  protocol: string;
+  address: string;
+  user?: string;
+}
+
+/** ShareCreate creates a share. Repeating the request continues an interrupted creation. */
+export interface ShareCreate {
+  name?: string;
+  /** Service names the NAS service. The default is the name of the share. */
+  service?: string;
+  /** Server creates the service, and a volume of the same name. Without it, the service must exist. */
+  server?: ShareServer;
+  settings?: ShareSettings;
+}
+
+/** ShareExport gives an IPv4 network access to a share over NFS. */
+export interface ShareExport {
+  network: string;
+  /** Access is "ro" or "rw". */
+  access: string;
+  /** NoRootSquash gives root on the clients the rights of root on the share. */
+  no_root_squash?: boolean;
+}
+
+/** ShareExport gives an IPv4 network access to a share over NFS. */
+export interface ShareExportInput {
+  network?: string;
+  /** Access is "ro" or "rw". */
+  access?: string;
+  /** NoRootSquash gives root on the clients the rights of root on the share. */
+  no_root_squash?: boolean;
+}
+
+/** ShareGrant gives a user or a group access to a share. */
+export interface ShareGrant {
+  /** Name is the name of a user, or "@" and the name of a group. */
+  name: string;
+  /** Access is "ro" or "rw". */
+  access: string;
+}
+
+/** ShareGrant gives a user or a group access to a share. */
+export interface ShareGrantInput {
+  /** Name is the name of a user, or "@" and the name of a group. */
+  name?: string;
+  /** Access is "ro" or "rw". */
+  access?: string;
+}
+
+/** ShareGroup is a group of users of shares. */
+export interface ShareGroup {
+  name: string;
+  gid: number;
+  members?: string[];
+}
+
+/** ShareGroupCreate creates a group of users of shares. */
+export interface ShareGroupCreate {
+  name?: string;
+  /** GID is chosen by the cluster if it is omitted. */
+  gid?: number;
+}
+
+/** ShareServer describes a new NAS service. */
+export interface ShareServer {
+  /** Size is the size of the volume in bytes. */
+  size?: number;
+  /** Replicas is 2 by default, or 1 in a cluster with one storage node. */
+  replicas?: number;
+  /** Address is an IPv4 address with its prefix length. */
+  address?: string;
+  interface?: string;
+  gateway?: string;
+  /** Nodes restricts the service to these nodes, in the order of preference. */
+  nodes?: string[];
+  nfs3?: boolean;
+}
+
+/** ShareSettings changes the fields of Share that have the same names. Omitted fields are unchanged. */
+export interface ShareSettings {
+  comment?: string;
+  nfs?: ShareExportInput[];
+  smb?: boolean;
+  guest?: string;
+  allow?: ShareGrantInput[];
+  quota?: number;
+}
+
+/** ShareState is the state of a share. */
+export type ShareState =
+  | "online"
+  | "updating"
+  | "degraded"
+  | "offline"
+  | "unknown";
+
+/** ShareUsage is the space of a share, in bytes. */
+export interface ShareUsage {
+  used: number;
+  /** Free is limited by both the quota and the filesystem. */
+  free: number;
+}
+
+/** ShareUser is a user of shares. */
+export interface ShareUser {
+  name: string;
+  uid: number;
+  groups?: string[];
+  /** SMB reports whether the user has a password. */
+  smb: boolean;
+  /** Quota limits the user's files on each NAS service, in bytes. 0 means no limit. */
+  quota: number;
+  /** Used is the size of the user's files on all running NAS services, in bytes. */
+  used: number;
+}
+
+/** ShareUserCreate creates a user of shares. */
+export interface ShareUserCreate {
+  name?: string;
+  /** UID is chosen by the cluster if it is omitted. */
+  uid?: number;
+  settings?: ShareUserSettings;
+}
+
+/** ShareUserSettings changes a user of shares. Omitted fields are unchanged. */
+export interface ShareUserSettings {
+  /** Password is the SMB password. The empty string removes it. */
+  password?: string;
+  groups?: string[];
+  quota?: number;
+}
+
 /** Snapshot is the read-only contents of one volume at a point in time. */
 export interface Snapshot {
   /** ID is unique among the snapshots of the volume, and is never reused. */
@@ -4539,6 +4705,21 @@ export interface Routes {
   "GET /v1/service-plan": { request: undefined; response: List<ServicePlan> };
   /** locks the databases and freezes the filesystems of a running service, and takes a snapshot of its volumes */
   "POST /v1/services/{name}/snapshot": { request: ServiceSnapshot; response: SnapshotGroup };
+  "GET /v1/shares": { request: undefined; response: List<Share> };
+  "GET /v1/shares/{name}": { request: undefined; response: Share };
+  /** returns when the share is recorded; GET reports when it is online */
+  "POST /v1/shares": { request: ShareCreate; response: Share };
+  /** returns when the change is recorded; GET reports when it is in effect */
+  "POST /v1/shares/{name}": { request: ShareSettings; response: Share };
+  /** the files of the share remain on its volume */
+  "DELETE /v1/shares/{name}": { request: undefined; response: Done };
+  "GET /v1/share-users": { request: undefined; response: List<ShareUser> };
+  "POST /v1/share-users": { request: ShareUserCreate; response: ShareUser };
+  "POST /v1/share-users/{name}": { request: ShareUserSettings; response: ShareUser };
+  "DELETE /v1/share-users/{name}": { request: undefined; response: Done };
+  "GET /v1/share-groups": { request: undefined; response: List<ShareGroup> };
+  "POST /v1/share-groups": { request: ShareGroupCreate; response: ShareGroup };
+  "DELETE /v1/share-groups/{name}": { request: undefined; response: Done };
   /** sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels */
   "GET /v1/snapshots": { request: undefined; response: List<Snapshot> };
   /** returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name */
@@ -4659,6 +4840,10 @@ export type WatchableRoute =
   | "GET /v1/services/{name}"
   | "GET /v1/service-lock"
   | "GET /v1/service-plan"
+  | "GET /v1/shares"
+  | "GET /v1/shares/{name}"
+  | "GET /v1/share-users"
+  | "GET /v1/share-groups"
   | "GET /v1/snapshots"
   | "GET /v1/volumes/{name}/snapshot-quota"
   | "GET /v1/summary"
@@ -4856,6 +5041,18 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/service-evacuation": "root",
   "GET /v1/service-plan": "readers",
   "POST /v1/services/{name}/snapshot": "operators",
+  "GET /v1/shares": "readers",
+  "GET /v1/shares/{name}": "readers",
+  "POST /v1/shares": "admins",
+  "POST /v1/shares/{name}": "admins",
+  "DELETE /v1/shares/{name}": "admins",
+  "GET /v1/share-users": "readers",
+  "POST /v1/share-users": "admins",
+  "POST /v1/share-users/{name}": "admins",
+  "DELETE /v1/share-users/{name}": "admins",
+  "GET /v1/share-groups": "readers",
+  "POST /v1/share-groups": "admins",
+  "DELETE /v1/share-groups/{name}": "admins",
   "GET /v1/snapshots": "readers+tenants",
   "POST /v1/snapshots": "operators+tenants",
   "GET /v1/snapshots/{volume}/{name}": "readers+tenants",
@@ -5324,6 +5521,15 @@ export const ForNode = "node";
 
 /** no running node has an in-sync replica of its volume */
 export const ForVolume = "volume";
+
+/** The paths of NFS and SMB shares, and of their users and groups. */
+export const PathShares = "/v1/shares";
+
+/** The paths of NFS and SMB shares, and of their users and groups. */
+export const PathShareUsers = "/v1/share-users";
+
+/** The paths of NFS and SMB shares, and of their users and groups. */
+export const PathShareGroups = "/v1/share-groups";
 
 /** PathSnapshots is the path of the snapshots of all volumes. */
 export const PathSnapshots = "/v1/snapshots";

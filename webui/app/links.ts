@@ -9,6 +9,7 @@ export function objectPage(kind: string | undefined, name: string | undefined): 
     case "node":
     case "target":
     case "service":
+    case "share":
     case "filesystem":
       return name ? href(`${kind}s`, name) : `/${kind}s`;
     case "host":

@@ -53,6 +53,7 @@ export const routes: Route[] = [
     icon: "filesystem",
     group: "Storage",
   }),
+  onDemand(pages, "SharesPage", { path: "shares", label: "Shares", icon: "share", group: "Storage" }),
   onDemand(pages, "NodesPage", { path: "nodes", label: "Nodes", icon: "node", group: "Cluster" }),
   onDemand(pages, "ServicesPage", { path: "services", label: "Services", icon: "service", group: "Cluster" }),
   onDemand(pages, "FencingPage", { path: "fencing", label: "Fencing", icon: "fence", group: "Cluster" }),

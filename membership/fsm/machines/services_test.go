@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -298,6 +299,9 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 	if format < 2 {
 		return settings.Activate{Format: 2} // no leader proposes these commands in an earlier format
 	}
+	if format >= service.FormatWithShares && n/2%10 == 9 && n%3 > 0 {
+		return genSharing(c, name, n, now)
+	}
 	yes := n%3 == 0
 	switch n / 2 % 10 {
 	case 0:
@@ -370,4 +374,16 @@ func TestNodesThatAMoveSkips(t *testing.T) {
 	goes("move before a standby", "n2", 1)
 	l.apply(service.Standby{Node: "n1", On: true})
 	goes("restart in it", "n2", 0)
+}
+
+func genSharing(c *machines.Cluster, name string, n int, now time.Time) fsm.Command {
+	if n%3 == 1 {
+		return service.ShareSnapshots{Snapshots: map[string][]nasconf.Snapshot{name: {{Volume: "v", Time: now}}}}
+	}
+	change := service.ShareChange{Users: map[string]*nasconf.User{name: nil}}
+	if n%7 > 0 {
+		change.Users[name] = &nasconf.User{Name: name, UID: uint32(1000 + n%7)}
+	}
+	c.Read(func(v machines.View) { change.Version = v.Services.State().Sharing.Version })
+	return change
 }

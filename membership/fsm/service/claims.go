@@ -73,7 +73,7 @@ func (r *Resource) Claims(volume string) (out []Claim) {
 		out = append(out, Claim{"folder", p["directory"]}, Claim{kindVolume, volume})
 	case r.Type == "fs":
 		out = append(out, Claim{"folder", p["directory"]})
-	case r.Type == "ip":
+	case r.Type == "ip", r.Type == TypeNAS:
 		address, _, _ = strings.Cut(p["address"], "/")
 	case strings.HasPrefix(r.Type, "ocf:") && strings.HasSuffix(r.Type, ":Filesystem"):
 		out = append(out, Claim{"folder", p["directory"]})

@@ -26,6 +26,8 @@ const (
 	kindRelease
 	kindStandby
 	kindSeal
+	kindShareChange
+	kindShareSnapshots
 )
 
 // Define creates a service or changes its configuration. Unless Live is set, the service must have
@@ -158,6 +160,10 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindStandby, "service-standby", func() any { return new(Standby) }),
 		{Number: kindSeal, Name: "service-seal",
 			Since: FormatWithSecrets, MaxVersion: 1, New: func() any { return new(Seal) }},
+		{Number: kindShareChange, Name: "share-change",
+			Since: FormatWithShares, MaxVersion: 1, New: func() any { return new(ShareChange) }},
+		{Number: kindShareSnapshots, Name: "share-snapshots",
+			Since: FormatWithShares, MaxVersion: 1, New: func() any { return new(ShareSnapshots) }},
 	}
 }
 

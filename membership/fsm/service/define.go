@@ -39,6 +39,9 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 	if err := m.checkColocation(op, &c.Spec); err != nil {
 		return nil, err
 	}
+	if err := m.refuseWithShares(op, name); err != nil && !c.Spec.IsNAS() {
+		return nil, err
+	}
 	if s.Owner != nil && changesResources {
 		previous := s.Spec
 		s.Owner.Previous = &previous

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -95,6 +96,11 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return nil, m.standby(c)
 	case *Seal:
 		return nil, m.seal(c)
+	case *ShareSnapshots:
+		m.s.Sharing.Snapshots = c.Snapshots
+		return nil, nil
+	case *ShareChange:
+		return nil, m.changeShares(index, c)
 	}
 	return nil, fmt.Errorf("service: command %T has no handler", cmd)
 }
@@ -148,7 +154,7 @@ func (m *Machine) remove(c *Remove) error {
 				Next: "remove " + o.Name + " first"}
 		}
 	}
-	if err := ownedError(op, s); err != nil {
+	if err := cmp.Or(m.refuseWithShares(op, c.Name), ownedError(op, s)); err != nil {
 		return err
 	}
 	delete(m.s.Services, c.Name)

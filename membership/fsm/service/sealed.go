@@ -91,6 +91,7 @@ const previous = "/previous"
 
 // Sealed implements members.Secrets.
 func (m *Machine) Sealed() (out []members.Sealed) {
+	out = m.sealedPasswords()
 	add := func(name string, spec *Spec) {
 		if spec != nil && spec.Sealed != nil {
 			out = append(out, members.Sealed{Kind: members.SecretOfService, Name: name, Owner: SealOwner(spec.Name),
@@ -107,7 +108,11 @@ func (m *Machine) Sealed() (out []members.Sealed) {
 }
 
 // Reseal implements members.Secrets. The service keeps its version, because its secrets are the same.
-func (m *Machine) Reseal(_ uint64, name, key string, next []byte) {
+func (m *Machine) Reseal(index uint64, name, key string, next []byte) {
+	if user, ok := strings.CutPrefix(name, passwordPrefix); ok {
+		m.resealPassword(index, user, key, next)
+		return
+	}
 	name, isPrevious := strings.CutSuffix(name, previous)
 	s := m.s.Services[name]
 	spec := &s.Spec

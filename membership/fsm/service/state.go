@@ -39,6 +39,8 @@ type State struct {
 	// Standby is the set of nodes that receive no services, and that hand over their services if
 	// another node can run them.
 	Standby map[string]bool `json:"standby,omitempty"`
+	// Sharing has the NFS and SMB shares of the services.
+	Sharing Sharing `json:"sharing,omitzero"`
 }
 
 // Service is the configuration and state of one service.
@@ -257,7 +259,8 @@ func (s *State) Away(node string) {
 
 // Clone returns a deep copy.
 func (s *State) Clone() *State {
-	c := &State{Last: s.Last, Services: make(map[string]*Service, len(s.Services)), Standby: maps.Clone(s.Standby)}
+	c := &State{Last: s.Last, Services: make(map[string]*Service, len(s.Services)), Standby: maps.Clone(s.Standby),
+		Sharing: s.Sharing}
 	for n, x := range s.Services {
 		c.Services[n] = x.Clone()
 	}

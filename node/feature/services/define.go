@@ -29,12 +29,8 @@ func checkName(name string) error {
 		"clusteradm service add", name))
 }
 
-// decodeAdd returns the command that an api.ServiceAdd requests, and the edit to apply to it.
-func decodeAdd(r *http.Request) (service.Define, *api.ServiceEdit, error) {
-	q, err := httpapi.Decode[api.ServiceAdd](r)
-	if err != nil {
-		return service.Define{}, nil, err
-	}
+// commandOf returns the command that an api.ServiceAdd requests, and the edit to apply to it.
+func commandOf(q api.ServiceAdd) (service.Define, *api.ServiceEdit, error) {
 	if err := checkName(q.Name); err != nil {
 		return service.Define{}, nil, err
 	}
@@ -52,7 +48,15 @@ func decodeAdd(r *http.Request) (service.Define, *api.ServiceEdit, error) {
 }
 
 func (s *services) add(r *http.Request) (any, error) {
-	c, settings, err := decodeAdd(r)
+	q, err := httpapi.Decode[api.ServiceAdd](r)
+	if err != nil {
+		return nil, err
+	}
+	return s.addService(r.Context(), q)
+}
+
+func (s *services) addService(ctx context.Context, q api.ServiceAdd) (any, error) {
+	c, settings, err := commandOf(q)
 	if err != nil {
 		return nil, err
 	}
@@ -65,13 +69,21 @@ func (s *services) add(r *http.Request) (any, error) {
 		// The command is not proposed, because the Raft log would keep its unsealed secrets.
 		return nil, service.NameTaken(old.Name)
 	}
-	return s.define(r.Context(), c, settings, nil)
+	return s.define(ctx, c, settings, nil)
 }
 
 // check makes those checks of add that need neither the service's volumes nor its agents, so that a
 // caller can find a mistake before it creates the volumes.
 func (s *services) check(r *http.Request) (any, error) {
-	c, settings, err := decodeAdd(r)
+	q, err := httpapi.Decode[api.ServiceAdd](r)
+	if err != nil {
+		return nil, err
+	}
+	return s.checkService(r.Context(), q)
+}
+
+func (s *services) checkService(ctx context.Context, q api.ServiceAdd) (any, error) {
+	c, settings, err := commandOf(q)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +101,7 @@ func (s *services) check(r *http.Request) (any, error) {
 		s.checkNodeConflicts(&c.Spec, nil)); err != nil {
 		return nil, err
 	}
-	if err := s.inspect(r.Context(), &c.Spec, false); err != nil {
+	if err := s.inspect(ctx, &c.Spec, false); err != nil {
 		return nil, err
 	}
 	return api.Done{APIVersion: api.Version, Message: "the checks of service " + name + " have passed"}, nil

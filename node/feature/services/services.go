@@ -65,8 +65,8 @@ type nodeReport struct {
 // service.
 const planInterval = 100 * time.Millisecond
 
-// New returns the services feature of the control process.
-func New(n feature.Deps) feature.Feature {
+// New returns the services feature of the control process, and its interface for other features.
+func New(n feature.Deps) (feature.Feature, Definer) {
 	s := &services{Deps: n, waits: map[owner]env.Boot{}}
 	return feature.Feature{
 		Routes:         s.routes,
@@ -90,7 +90,7 @@ func New(n feature.Deps) feature.Feature {
 			{Name: "encrypt the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL,
 				Run: s.sealStored},
 		},
-	}
+	}, Definer{s}
 }
 
 // commitReport commits a node's report on the phase of a service.

@@ -92,7 +92,7 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 	}
 	wish := hostdisk.Wish{Volume: w.Volume, Mount: w.Mount, Options: w.Options, Mkfs: w.Mkfs, Shared: w.Shared}
 	for end := time.Now().Add(handover); ; {
-		err := d.attach(ctx, wish)
+		_, err := d.attach(ctx, wish)
 		if err == nil || api.AsError(err).Code != api.CodeRefused || time.Now().After(end) {
 			return err
 		}
@@ -111,18 +111,18 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 // there.
 const handover = 30 * time.Second
 
-func (d *disks) attach(ctx context.Context, w hostdisk.Wish) error {
+func (d *disks) attach(ctx context.Context, w hostdisk.Wish) (hostdisk.Disk, error) {
 	mu := d.lockOf(w.Volume)
 	mu.Lock()
 	defer mu.Unlock()
 	if err := durable.WriteFile(d.mark(w.Volume), nil, 0o600); err != nil {
-		return fmt.Errorf("attach %s: %w", w.Volume, err)
+		return hostdisk.Disk{}, fmt.Errorf("attach %s: %w", w.Volume, err)
 	}
-	_, err := d.host.Attach(ctx, d.cluster, w)
+	disk, err := d.host.Attach(ctx, d.cluster, w)
 	if denied(err) && os.Geteuid() != 0 {
-		return fmt.Errorf("%w: run clusterd as root", err)
+		return disk, fmt.Errorf("%w: run clusterd as root", err)
 	}
-	return err
+	return disk, err
 }
 
 func denied(err error) bool { return err != nil && api.AsError(err).Code == api.CodeDenied }

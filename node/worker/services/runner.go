@@ -24,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -57,6 +58,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	wg.Go(func() { d.maintain(ctx, log) })
 	m := resource.Here()
 	m.Disks, m.Log = d, log.Warn
+	m.FileServers = &fileServers{exe: exe, log: log, disks: d, servers: map[nashost.Instance]fileServer{}}
 	m.MountGFS2 = func(ctx context.Context, device, dir, options string) error {
 		host := &hostdisk.Host{Socket: cfg.Socket(), External: dlmc.ControldRuns()}
 		return host.MountGFS2(ctx, device, dir, options)
@@ -232,6 +234,11 @@ func (r *runner) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r.wg.Go(func() { r.thawOverdue(ctx) })
+	if f, ok := r.m.FileServers.(*fileServers); ok {
+		f.w = r.w
+		r.wg.Go(func() { f.follow(ctx) })
+		r.wg.Go(func() { f.followVersions(ctx) })
+	}
 	for {
 		if left, err := r.step(ctx); left || err != nil {
 			return err

@@ -192,7 +192,8 @@ func (r *runner) checkStartable(ctx context.Context, spec *service.Spec, x *work
 // them does not stop cleanly, the whole service stops, because only that proves that nothing is left.
 func (r *runner) reload(ctx context.Context, h supervisor.Holder, x *work) *reconcile.Local {
 	hasIPv6 := func(s *service.Spec) bool { return slices.ContainsFunc(resource.AddressesOf(s), netip.Addr.Is6) }
-	if hasIPv6(x.to) && !hasIPv6(&x.l.Spec) { // a supervisor of release 0.2.0 would not remove it on lease expiry
+	// A supervisor of release 0.2.0 would not remove these addresses on lease expiry.
+	if hasIPv6(x.to) && !hasIPv6(&x.l.Spec) || x.to.IsNAS() && !x.l.Spec.IsNAS() {
 		return r.stop(ctx, h, x.l, nil, nil)
 	}
 	old, changed := resource.Changed(&x.l.Spec, x.to)

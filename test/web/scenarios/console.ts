@@ -232,6 +232,25 @@ const dailyWork: Suite = {
     assert.ok(!(await volumeNames()).includes("pasted"));
   },
 
+  async "the Shares page creates a user, and shows why a share is refused"() {
+    const page = await admin("/shares");
+    await ui.unlock(page);
+    const dialog = page.getByRole("dialog");
+    await ui.press(ui.button(page, "Create user"));
+    await ui.field(dialog, "Name").fill("alice");
+    await dialog.getByLabel("SMB password").fill(ui.password);
+    await ui.press(ui.button(dialog, "Create user"));
+    await page.getByRole("row", { name: /alice 20000/ }).waitFor();
+
+    await ui.press(ui.button(page, "Create share"));
+    await ui.field(dialog, "Name").fill(html);
+    await ui.field(dialog, "Size").fill("1G");
+    await ui.field(dialog, "Address").fill("192.0.2.60/24");
+    await ui.press(ui.button(dialog, "Create share"));
+    await ui.errorOf(dialog).filter({ hasText: html }).waitFor();
+    await page.keyboard.press("Escape");
+  },
+
   async "HTML in a name is text"() {
     const target = await shell(`clusteradm --timeout 2m target create closed --alias '${html}' -o name`);
     await refuseLogin(htmlInitiator, target);

@@ -53,6 +53,16 @@ export const large: Suite = {
     }
   }),
 
+  "the Shares page shows the clients and settings of a share": withProfile(async (page) => {
+    await load(page, "/shares");
+    await ui.checkAccessible(page, "the list of shares");
+    await page.getByRole("link", { name: "office" }).click();
+    await page.getByRole("row", { name: "192.0.2.7 SMB alice" }).waitFor();
+    await ui.checkAccessible(page, "a share");
+    await ui.press(ui.button(page, "Edit"));
+    assert.equal(await page.getByLabel("NFS networks").inputValue(), "192.0.2.0/24:rw");
+  }),
+
   "the pager, the filter and the search reach every object": withProfile(async (page) => {
     await load(page, "/targets/luns");
     await page.getByText("1–50 of 5,000").waitFor();

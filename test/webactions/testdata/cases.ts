@@ -171,6 +171,17 @@ export const cases = [
   of(a.unmountFilesystem, [fs, "n3"]),
   of(a.removeFilesystem, [fs], { keep: "on" }, { replies: { "GET /v1/managed-filesystems/shared": fs } }),
 
+  of(a.createShare, [], { name: "office", size: "1G", ip: "192.0.2.60/24", nodes: "n1,n2", nfs3: "on", nfs: "192.0.2.0/24:rw, 192.0.2.9:ro:no_root_squash" }),
+  of(a.createShare, [], { name: "scans", service: "office", guest: "ro", allow: "@staff:rw carol:ro", quota: "1G", comment: text }),
+  of(a.editShare, [{ name: "scans", smb: true, guest: "ro", quota: 2 ** 30, comment: "x", allow: [{ name: "carol", access: "ro" }] }], { smb: "", quota: "", allow: "", comment: "", nfs: "192.0.2.9:ro" }),
+  of(a.removeShare, [{ name }]),
+  of(a.createShareUser, [], { name, id: "1001", password: " pass'word ", groups: "a,b", quota: "1G" }, { typed: twice(" pass'word ") }),
+  of(a.createShareUser, [], { name }),
+  of(a.editShareUser, [{ name, groups: ["a"] }], { password: "s3cret-s3cret", groups: "" }, { typed: twice("s3cret-s3cret") }),
+  of(a.removeShareUser, [{ name }]),
+  of(a.createShareGroup, [], { name, id: "3000" }),
+  of(a.removeShareGroup, [{ name }]),
+
   of(a.confirmFence, [{ node: "n3", epoch: 8 }], { reason: text }, { typed: "absolutely\n", replies: { "GET /v1/fence": { items: [{ node: "n3", epoch: 8 }] } } }),
   of(a.fenceNode, [node], { reason: "--hangs", keep_out: "on" }),
   of(a.testFence, [node]),

@@ -10,6 +10,7 @@ export * from "./notifications";
 export * from "./problems";
 export * from "./schedules";
 export * from "./services";
+export * from "./shares";
 export * from "./snapshots";
 export * from "./targets";
 export * from "./users";

@@ -13,6 +13,7 @@ const paths = {
   node: "M3 4h18v7H3zM3 13h18v7H3zM7 7.5h.01M7 16.5h.01",
   service: "M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9",
   filesystem: "M3 5h6l2 3h10v11H3z",
+  share: "M5 3h5l2 2h7v9H5zM12 14v6M4 20h16",
   fence: "M12 3l8 3v6c0 4-3 7.5-8 9-5-1.5-8-5-8-9V6zM12 8v5",
   task: "M3 6l2 2 3-4M3 16l2 2 3-4M12 7h9M12 17h9",
   event: `${circle}M12 7v5l3 2`,

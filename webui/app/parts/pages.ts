@@ -10,6 +10,7 @@ export { FilesystemsPage } from "../pages/filesystems";
 export { HostsPage } from "../pages/hosts";
 export { NodesPage } from "../pages/nodes";
 export { ServicesPage } from "../pages/services";
+export { SharesPage } from "../pages/shares";
 export { SnapshotsPage } from "../pages/snapshots";
 export { TargetsPage } from "../pages/targets";
 export { TasksPage } from "../pages/tasks";

@@ -24,6 +24,7 @@ const lists: [kind: IconName, path: string, field: string][] = [
   ["host", "/v1/hosts", "name"],
   ["service", "/v1/services", "name"],
   ["filesystem", "/v1/managed-filesystems", "name"],
+  ["share", "/v1/shares", "name"],
   ["target", "/v1/targets", "iqn"],
 ];
 

@@ -1,0 +1,217 @@
+package verbs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/size"
+)
+
+func init() { noun((*app).shareCmd) }
+
+// sharePollInterval is how often a command checks whether its change is in effect.
+const sharePollInterval = 250 * time.Millisecond
+
+func sharePath(name string) string { return api.PathShares + "/" + url.PathEscape(name) }
+
+func (a *app) shareCmd() *cobra.Command {
+	show := a.verb("show NAME", "Show a share and its connected clients", func(ctx context.Context, args []string) error {
+		return a.showShare(ctx, args[0])
+	})
+	edit := a.shareEditCmd()
+	remove := a.shareRemoveVerb("share", api.PathShares, "Stop serving a share, and keep its files")
+	for _, c := range []*cobra.Command{show, edit, remove} {
+		c.ValidArgsFunction = complete(a, api.PathShares, shareView().name)
+	}
+	return a.group(&cobra.Command{Use: "share", Short: "Manage NFS and SMB shares and their users"}, a.shareCreateCmd(),
+		shareListVerb(a, "List the shares", api.PathShares, shareView()), show, edit, remove, a.shareUserCmd(), a.shareGroupCmd())
+}
+
+func shareView() view[api.Share] {
+	space := func(bytes func(*api.ShareUsage) int64) func(api.Share) string {
+		return func(s api.Share) string {
+			if s.Usage == nil {
+				return "-"
+			}
+			return size.Format(bytes(s.Usage))
+		}
+	}
+	return view[api.Share]{
+		kind: "Share",
+		name: func(s api.Share) string { return s.Name },
+		more: printShareDetails,
+		cols: []col[api.Share]{
+			{head: "NAME", cell: func(s api.Share) string { return s.Name }},
+			{head: "STATE", state: true, cell: func(s api.Share) string { return string(s.State) }},
+			{head: "NODE", cell: func(s api.Share) string { return dash(s.Node) }},
+			{head: "NFS", cell: func(s api.Share) string { return either(len(s.NFS) > 0, s.Address+":/"+s.Name, "-") }},
+			{head: "SMB", cell: func(s api.Share) string { return either(s.SMB, "//"+s.Address+"/"+s.Name, "-") }},
+			{head: "USED", right: true, cell: space(func(u *api.ShareUsage) int64 { return u.Used })},
+			{head: "FREE", right: true, cell: space(func(u *api.ShareUsage) int64 { return u.Free })},
+			{head: "CLIENTS", right: true, cell: func(s api.Share) string { return strconv.Itoa(len(s.Clients)) }},
+			{head: "SERVICE", wide: true, cell: func(s api.Share) string { return s.Service }},
+			{head: "QUOTA", wide: true, cell: func(s api.Share) string { return formatShareQuota(s.Quota) }},
+			{head: "NETWORKS", wide: true, cell: func(s api.Share) string { return formatExports(s.NFS) }},
+			{head: "ALLOW", wide: true, cell: func(s api.Share) string { return formatGrants(s.Allow) }},
+			{head: "GUEST", wide: true, cell: func(s api.Share) string { return cmp.Or(s.Guest, "none") }},
+			{head: "COMMENT", wide: true, cell: func(s api.Share) string { return dash(s.Comment) }},
+		},
+	}
+}
+
+func printShareDetails(w io.Writer, _ *app, s api.Share) {
+	if s.Why != "" {
+		fmt.Fprintln(w, "reason: "+clean(s.Why))
+	}
+	for _, c := range s.Clients {
+		fmt.Fprintln(w, clean(strings.TrimSpace("client: "+c.Protocol+" "+c.Address+" "+c.User)))
+	}
+	for _, v := range s.Versions {
+		fmt.Fprintln(w, "previous version: "+clean(v))
+	}
+}
+
+func (a *app) showShare(ctx context.Context, name string) error {
+	s, err := get[api.Share](ctx, a, sharePath(name))
+	if err != nil {
+		return err
+	}
+	return printOne(a, s, shareView())
+}
+
+// awaitShares waits until the running file servers have applied all changes. If name is not empty,
+// only the server of that share counts.
+func (a *app) awaitShares(ctx context.Context, name string) error {
+	for why := "the cluster does not respond"; ; {
+		l, err := get[api.List[api.Share]](ctx, a, api.PathShares)
+		if err != nil && !slices.Contains([]api.Code{api.CodeTimeout, api.CodeNoQuorum, api.CodeUnreachable}, api.AsError(err).Code) {
+			return err
+		}
+		if err == nil {
+			i := slices.IndexFunc(l.Items, func(s api.Share) bool {
+				return cmp.Or(name, s.Name) == s.Name && s.State != api.ShareOnline && s.State != api.ShareOffline
+			})
+			if i < 0 {
+				return nil
+			}
+			s := l.Items[i]
+			if why = s.Why; s.State == api.ShareDegraded {
+				return api.Errorf(api.CodeInternal, "fix the cause; the node keeps retrying",
+					"the change is recorded, but service %s on %s reports: %s", s.Service, s.Node, why)
+			}
+		}
+		if !wait(ctx, sharePollInterval) {
+			return api.Errorf(api.CodeTimeout, "clusteradm share list", "the change is recorded, but is not in effect yet: %s", why)
+		}
+	}
+}
+
+func (a *app) shareCreateCmd() *cobra.Command {
+	var q api.ShareCreate
+	var server api.ShareServer
+	var c *cobra.Command
+	c = a.verb("create NAME", "Create a share, and its volume and NAS service if needed", func(ctx context.Context, args []string) error {
+		const help = "clusteradm share create --help"
+		changed := c.Flags().Changed
+		if slices.ContainsFunc([]string{"size", "ip", "replicas", "interface", "gateway", "nodes", "nfs3"}, changed) {
+			q.Server = &server
+		}
+		switch q.Name = args[0]; {
+		case q.Server != nil && (server.Size == 0 || server.Address == ""):
+			return usagef(help, "share create: a new NAS service needs both --size and --ip")
+		case changed("nodes") && len(server.Nodes) == 0, changed("service") && q.Service == "":
+			return usagef(help, "share create: --nodes and --service must not be empty")
+		case changed("replicas") && server.Replicas < 1:
+			return usagef(help, "share create: invalid --replicas %d: must be 1 to 3", server.Replicas)
+		}
+		return a.changeShare(ctx, api.PathShares, q, q.Server != nil)
+	})
+	c.Long = `Create a share. With --size and --ip, the command also creates a replicated
+volume, an XFS filesystem and a NAS service that fails over with its address.
+With only --service, it adds the share to an existing NAS service without
+interrupting the clients of that service.
+
+The command checks the packages and the network of each node before it creates
+anything, and it is safe to repeat after an interruption.`
+	c.Example = `  clusteradm share create office --size 500G --ip 192.0.2.60/24 --nfs 192.0.2.0/24:rw --smb
+  clusteradm share create scans --service office --smb --guest rw --quota 20G`
+	f := c.Flags()
+	f.StringVar(&q.Service, "service", "", "name of the NAS service (default: the name of the share)")
+	f.Var((*sizeFlag)(&server.Size), "size", "size of the new volume: "+size.Help)
+	f.StringVar(&server.Address, "ip", "", "IPv4 `ADDRESS/PREFIX` of the new service")
+	f.IntVar(&server.Replicas, "replicas", 0, "number of replicas: 1 to 3 (default: 2, or 1 with one storage node)")
+	f.StringVar(&server.Interface, "interface", "", "network interface (default: the one on the network of --ip)")
+	f.StringVar(&server.Gateway, "gateway", "", "default gateway (default: the node's routes on the network of --ip)")
+	f.StringSliceVar(&server.Nodes, "nodes", nil, "run the new service only on these nodes, in this order of preference")
+	f.BoolVar(&server.NFS3, "nfs3", false, "let the new service also serve NFSv3")
+	addShareFlags(c, &q.Settings)
+	return a.withLongTimeout(c)
+}
+
+// changeShare posts a request, waits until it is in effect, and prints the share.
+func (a *app) changeShare(ctx context.Context, path string, request any, awaitService bool) error {
+	s, err := post[api.Share](ctx, a, path, request)
+	if err != nil {
+		return err
+	}
+	if a.warn(s.Warning); awaitService {
+		if _, err := a.serviceUntil(ctx, s.Service, isRunning); err != nil {
+			return err
+		}
+	}
+	if err := a.awaitShares(ctx, s.Name); err != nil {
+		return err
+	}
+	return a.showShare(ctx, s.Name)
+}
+
+func (a *app) shareEditCmd() *cobra.Command {
+	var q api.ShareSettings
+	c := a.verb("edit NAME", "Change a share while it is in use", func(ctx context.Context, args []string) error {
+		if q == (api.ShareSettings{}) {
+			return usagef("clusteradm share edit --help", "share edit: no setting was given")
+		}
+		return a.changeShare(ctx, sharePath(args[0]), q, false)
+	})
+	c.Long = `Change a share. --nfs and --allow replace the whole list. Only the clients that
+lose a right are interrupted.`
+	c.Example = "  clusteradm share edit office --allow @staff:rw,carol:ro --quota 100G"
+	addShareFlags(c, &q)
+	return a.withLongTimeout(c)
+}
+
+func shareListVerb[T any](a *app, short, path string, v view[T]) *cobra.Command {
+	return a.listVerb("list", short, func(ctx context.Context, _ []string) error {
+		l, err := getList[T](ctx, a, path)
+		if err != nil {
+			return err
+		}
+		return printList(a, l, v)
+	})
+}
+
+func (a *app) shareRemoveVerb(kind, path, short string) *cobra.Command {
+	return a.withLongTimeout(a.verb("remove NAME", short, func(ctx context.Context, args []string) error {
+		if err := a.confirm(ctx, "remove "+kind+" "+clean(args[0])); err != nil {
+			return err
+		}
+		done, err := a.delete(ctx, path+"/"+url.PathEscape(args[0]))
+		if err != nil {
+			return err
+		}
+		if err := a.awaitShares(ctx, ""); err != nil {
+			return err
+		}
+		return a.printDone(done, "")
+	}))
+}

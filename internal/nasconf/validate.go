@@ -1,0 +1,197 @@
+package nasconf
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Limits of a catalog.
+const (
+	maxShares   = 256
+	maxAccounts = 1000 // users, and likewise groups
+	maxEntries  = 64   // networks or grants of a share, and groups of a user
+	maxComment  = 256  // bytes
+	minQuota    = 1 << 20
+	maxQuota    = 1 << 60
+	minID       = 1000
+	maxID       = 1<<30 - 1 // Samba derives a 32-bit RID from twice the ID
+)
+
+var (
+	shareName   = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,62}[A-Za-z0-9_])?$`)
+	accountName = regexp.MustCompile(`^[a-z][a-z0-9_.-]{0,31}$`)
+
+	reservedShares   = []string{"global", "globals", "homes", "printers"}
+	reservedAccounts = []string{"root", "nobody", "nogroup", "users", "guest", "guests", "everyone", "administrators", "none"}
+)
+
+// CheckShareName returns an error unless name is safe as a directory, an export and a section of
+// smb.conf.
+func CheckShareName(name string) error {
+	if !shareName.MatchString(name) {
+		return fmt.Errorf("invalid share name %.80q: must be 1 to 64 ASCII letters, digits, '-', '_' and '.', "+
+			"begin with a letter or a digit, and not end with '-' or '.'", name)
+	}
+	if slices.Contains(reservedShares, strings.ToLower(name)) {
+		return fmt.Errorf("invalid share name %q: Samba reserves it", name)
+	}
+	return nil
+}
+
+func checkAccount(kind, name string, id uint32) error {
+	switch {
+	case !accountName.MatchString(name):
+		return fmt.Errorf("invalid %s name %.80q: must be 1 to 32 lowercase ASCII letters, digits, '-', '_' and '.', "+
+			"and begin with a letter", kind, name)
+	case slices.Contains(reservedAccounts, name):
+		return fmt.Errorf("invalid %s name %q: it is reserved", kind, name)
+	case id < minID || id > maxID || id == GuestID || id == GuestID+1:
+		return fmt.Errorf("%s %s: invalid ID %d: must be %d to %d, and neither 65534 nor 65535", kind, name, id, minID, maxID)
+	}
+	return nil
+}
+
+// checkComment refuses what smb.conf cannot quote: '%' starts a substitution, and a backslash
+// continues the line. Samba also removes enclosing quotes and repeated spaces.
+func checkComment(text string) error {
+	switch {
+	case len(text) > maxComment:
+		return fmt.Errorf("the comment has %d bytes; the limit is %d", len(text), maxComment)
+	case !utf8.ValidString(text), strings.ContainsFunc(text, unicode.IsControl), strings.ContainsAny(text, `%\"`):
+		return fmt.Errorf("invalid comment %q: must be one line without '%%', backslashes and double quotes", text)
+	case strings.Trim(text, " ") != text, strings.Contains(text, "  "):
+		return fmt.Errorf("invalid comment %q: must not have leading, trailing or repeated spaces", text)
+	}
+	return nil
+}
+
+func checkAccess(who, access string) error {
+	if access != ReadOnly && access != ReadWrite {
+		return fmt.Errorf("invalid access %.20q for %.80q: must be ro or rw", access, who)
+	}
+	return nil
+}
+
+func checkQuota(bytes int64) error {
+	if bytes != 0 && (bytes < minQuota || bytes > maxQuota) {
+		return fmt.Errorf("invalid quota of %d bytes: must be 1 MiB to 1 EiB, or 0 for no limit", bytes)
+	}
+	return nil
+}
+
+func checkNetwork(text string) error {
+	p, err := netip.ParsePrefix(text)
+	if err != nil || !p.Addr().Is4() {
+		return fmt.Errorf("invalid NFS network %.80q: must be an IPv4 network such as 192.0.2.0/24", text)
+	}
+	if p != p.Masked() {
+		return fmt.Errorf("invalid NFS network %s: use %s for the network or %s/32 for one client", p, p.Masked(), p.Addr())
+	}
+	return nil
+}
+
+func (c *Catalog) checkShare(s Share) error {
+	switch {
+	case len(s.NFS) == 0 && !s.SMB:
+		return errors.New("it needs at least one of NFS and SMB")
+	case s.Guest != "" && !s.SMB:
+		return errors.New("guest access needs SMB")
+	case len(s.NFS) > maxEntries || len(s.Allow) > maxEntries:
+		return fmt.Errorf("the limit is %d networks and %[1]d users or groups", maxEntries)
+	}
+	err := cmp.Or(checkComment(s.Comment), checkQuota(s.Quota), checkAccess("guests", cmp.Or(s.Guest, ReadOnly)))
+	var names []string
+	for _, e := range s.NFS {
+		err, names = cmp.Or(err, checkNetwork(e.Network), checkAccess(e.Network, e.Access)), append(names, e.Network)
+	}
+	for _, g := range s.Allow {
+		err, names = cmp.Or(err, c.checkExists(g.Name), checkAccess(g.Name, g.Access)), append(names, g.Name)
+	}
+	return cmp.Or(err, checkDistinct(names))
+}
+
+// checkExists returns an error unless the catalog has the user or "@group".
+func (c *Catalog) checkExists(name string) error {
+	group, isGroup := strings.CutPrefix(name, "@")
+	if _, ok := c.Groups[group]; isGroup && !ok {
+		return fmt.Errorf("group %.80q not found", group)
+	}
+	if _, ok := c.Users[name]; !isGroup && !ok {
+		return fmt.Errorf("user %.80q not found", name)
+	}
+	return nil
+}
+
+func checkDistinct(names []string) error {
+	for i, name := range names {
+		if slices.Contains(names[:i], name) {
+			return fmt.Errorf("%.80q is listed twice", name)
+		}
+	}
+	return nil
+}
+
+func (c *Catalog) checkUser(u User) error {
+	if len(u.Groups) > maxEntries {
+		return fmt.Errorf("the limit is %d groups", maxEntries)
+	}
+	if _, taken := c.Groups[u.Name]; taken {
+		return errors.New("SMB does not allow a user and a group with the same name")
+	}
+	err := cmp.Or(checkQuota(u.Quota), checkDistinct(u.Groups))
+	for _, g := range u.Groups {
+		err = cmp.Or(err, c.checkExists("@"+g))
+	}
+	return err
+}
+
+// Validate returns the first fault of the catalog. Only a valid catalog may be rendered, because
+// the file formats have no quoting.
+func (c *Catalog) Validate() (err error) {
+	if len(c.Shares) > maxShares || len(c.Users) > maxAccounts || len(c.Groups) > maxAccounts {
+		return fmt.Errorf("the limit is %d shares, %d users and %[2]d groups", maxShares, maxAccounts)
+	}
+	holders := map[string]string{}
+	claim := func(what, name string) error {
+		if other, taken := holders[what]; taken {
+			return fmt.Errorf("%s and %s cannot both have the %s", other, name, what)
+		}
+		holders[what] = name
+		return nil
+	}
+	for _, g := range Sorted(c.Groups) {
+		err = cmp.Or(err, checkAccount("group", g.Name, g.GID), claim(fmt.Sprint("group ID ", g.GID), g.Name))
+	}
+	for _, u := range Sorted(c.Users) {
+		err = cmp.Or(err, checkAccount("user", u.Name, u.UID), claim(fmt.Sprint("user ID ", u.UID), u.Name),
+			about("user "+u.Name, c.checkUser(u)))
+	}
+	for _, s := range Sorted(c.Shares) {
+		err = cmp.Or(err, CheckShareName(s.Name), claim("SMB name "+strings.ToLower(s.Name), s.Name),
+			about("share "+s.Name, c.checkShare(s)))
+	}
+	return err
+}
+
+func about(object string, err error) error {
+	if err != nil {
+		return fmt.Errorf("%s: %w", object, err)
+	}
+	return nil
+}
+
+// Sorted returns the values of a map in the order of their names.
+func Sorted[T any](byName map[string]T) (out []T) {
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		out = append(out, byName[name])
+	}
+	return out
+}

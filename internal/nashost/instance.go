@@ -1,0 +1,123 @@
+// Package nashost manages what a NAS service has on a node outside its processes: a directory in
+// /run, a network namespace with a link, and the kernel's nfsd in that namespace. The services
+// worker, the service supervisor and the file server (node/worker/nas) communicate through the
+// directory, so each of them can be replaced or killed independently.
+package nashost
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+)
+
+// root has the directory of each instance. Like an address, it belongs to the machine.
+const root = "/run/blockhouse-nas"
+
+// Instance is the directory of one NAS service on this node.
+type Instance string
+
+// Inside is the file server's own instance, which is mounted on /run in its mount namespace.
+const Inside Instance = "/run"
+
+// The entries of an Instance.
+const (
+	SettingsFile = "settings.json" // Settings
+	ConfigFile   = "config.json"   // nasconf.Config
+	StatusFile   = "status.json"   // Status
+	NetnsFile    = "netns"         // keeps the network namespace alive
+	NfsdDir      = "nfsd"          // the control filesystem of the namespace's nfsd
+	SnapshotsDir = "snapshots"     // a mount point for each snapshot volume
+)
+
+// The ports of the protocols.
+const (
+	PortNFS = 2049
+	PortSMB = 445
+)
+
+// Settings is the part of a file server's configuration that is fixed while the server runs.
+type Settings struct {
+	// Directory is the mount point of the volume.
+	Directory string       `json:"directory"`
+	Address   netip.Prefix `json:"address"`
+	Routes    []Route      `json:"routes,omitempty"`
+	NFS3      bool         `json:"nfs3,omitempty"`
+}
+
+// Status is what a file server reports. It exists once the server is ready.
+type Status struct {
+	// Version is the version of the configuration that the server has last tried to apply.
+	Version uint64 `json:"version"`
+	// Error explains why a part of that configuration is not in effect.
+	Error string `json:"error,omitempty"`
+	// Ports lists the ports that are being served.
+	Ports []uint16 `json:"ports,omitempty"`
+	// Daemons has the PID of each daemon.
+	Daemons map[string]int `json:"daemons,omitempty"`
+	// Size and Free describe the filesystem, in bytes.
+	Size int64 `json:"size"`
+	Free int64 `json:"free"`
+	// Shares and Users have the used bytes by name.
+	Shares map[string]int64 `json:"shares,omitempty"`
+	Users  map[string]int64 `json:"users,omitempty"`
+	// Snapshots has the labels of the snapshots of each share.
+	Snapshots map[string][]string `json:"snapshots,omitempty"`
+	Clients   []Client            `json:"clients,omitempty"`
+}
+
+// Client is a connected client. NFS clients connect to the server, so they have no Share and User.
+type Client struct {
+	Protocol string `json:"protocol"` // "nfs" or "smb"
+	Address  string `json:"address"`
+	Share    string `json:"share,omitempty"`
+	User     string `json:"user,omitempty"`
+}
+
+// At returns the instance of the service with the given address.
+func At(a netip.Addr) Instance { return Instance(filepath.Join(root, a.String())) }
+
+// Path returns the path of an entry.
+func (in Instance) Path(names ...string) string {
+	return filepath.Join(string(in), filepath.Join(names...))
+}
+
+// Read decodes a JSON file of the instance.
+func (in Instance) Read(name string, v any) error {
+	b, err := os.ReadFile(in.Path(name))
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, v)
+}
+
+// Write replaces a JSON file of the instance, which only root can read.
+func (in Instance) Write(name string, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return Replace(in.Path(name), b, 0o600)
+}
+
+// Replace replaces a file atomically, unless it already has the content. It does not sync the file.
+func Replace(path string, content []byte, mode os.FileMode) error {
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, content) {
+		return nil
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".new-")
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	_, err = f.Write(content)
+	if err = errors.Join(err, f.Chmod(mode), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}

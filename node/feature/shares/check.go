@@ -1,0 +1,108 @@
+package shares
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// checkTime is how long a node may take for its checks. The start of a service repeats them, so a
+// node that does not respond counts as ready.
+const checkTime = 20 * time.Second
+
+type checkRequest struct {
+	Needs nashost.Needs `json:"needs"`
+	// Address and Interface are set for a new service.
+	Address   netip.Addr `json:"address,omitzero"`
+	Interface string     `json:"interface,omitempty"`
+}
+
+type checkResult struct {
+	Packages []string `json:"packages,omitempty"`
+	// Network explains why the node could not take the address.
+	Network string `json:"network,omitempty"`
+}
+
+func needsOf(s nasconf.Share, nfs3 bool) nashost.Needs {
+	return nashost.Needs{NFS: len(s.NFS) > 0, NFS3: nfs3, SMB: s.SMB}
+}
+
+func checkHandler(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[checkRequest](r)
+	if err != nil {
+		return nil, err
+	}
+	return q.run(r.Context()), nil
+}
+
+func (q checkRequest) run(ctx context.Context) checkResult {
+	out := checkResult{Packages: q.Needs.Missing()}
+	if q.Address.IsValid() {
+		if err := (floatingip.Link{Name: q.Interface}).Taken(ctx, q.Address); err != nil {
+			out.Network = err.Error()
+		}
+	}
+	return out
+}
+
+// hosts returns the active nodes with the host role for which wanted returns true.
+func (f *shares) hosts(wanted func(node string) bool) []localnode.Peer {
+	all := append(f.Peers(), localnode.Peer{Name: f.Self().Node, API: f.Config.Listen.API})
+	return slices.DeleteFunc(all, func(p localnode.Peer) bool {
+		rec, known := f.Record(p.Name)
+		return !known || !rec.Active() || !rec.Roles.Host || !wanted(p.Name)
+	})
+}
+
+// checkNodes returns an error if one of the allowed nodes could not serve a share.
+func (f *shares) checkNodes(ctx context.Context, allowed func(node string) bool, q checkRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTime)
+	defer cancel()
+	nodes, view := f.hosts(allowed), f.View(ctx)
+	names := convert(nodes, func(p localnode.Peer) string { return p.Name })
+	if err := status.RequireWorkers(&view, names, service.FormatWithShares, "serve a share"); err != nil {
+		return err
+	}
+	return refusal(localnode.AskAll(nodes, func(p localnode.Peer) (checkResult, error) {
+		if p.Name == f.Self().Node {
+			return q.run(ctx), nil
+		}
+		return api.Post[checkResult](ctx, f.Client(p), pathCheck, q)
+	}))
+}
+
+// refusal returns an error that names the obstacles of each node, or nil if there are none.
+func refusal(results map[string]checkResult) error {
+	var obstacles, packages []string
+	for _, node := range slices.Sorted(maps.Keys(results)) {
+		r := results[node]
+		if packages = append(packages, r.Packages...); len(r.Packages) > 0 {
+			obstacles = append(obstacles, node+" is missing "+strings.Join(r.Packages, " and "))
+		}
+		if r.Network != "" {
+			obstacles = append(obstacles, "on "+node+": "+r.Network)
+		}
+	}
+	if len(obstacles) == 0 {
+		return nil
+	}
+	next := "choose another --ip or --interface"
+	if slices.Sort(packages); len(packages) > 0 {
+		next = "apt install " + strings.Join(slices.Compact(packages), " ") + ", on those nodes"
+	}
+	return api.Errorf(api.CodeRefused, next+"; or restrict the service to other nodes with --nodes",
+		"cannot serve the share: %s", strings.Join(obstacles, "; "))
+}

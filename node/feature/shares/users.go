@@ -1,0 +1,181 @@
+package shares
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"net/http"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+const (
+	// firstID is above the IDs that the local users of NFS clients usually have.
+	firstID = 20000
+
+	minPassword, maxPassword = 8, 127 // characters
+)
+
+// chooseID returns the requested ID, or else an unused one, which it records in c.
+func chooseID(s service.Sharing, requested *uint32, c *service.ShareChange) uint32 {
+	if requested != nil {
+		return *requested
+	}
+	used := map[uint32]bool{nasconf.GuestID: true, nasconf.GuestID + 1: true}
+	for _, u := range s.Users {
+		used[u.UID] = true
+	}
+	for _, g := range s.Groups {
+		used[g.GID] = true
+	}
+	for c.LastID = max(firstID, s.LastID+1); used[c.LastID]; {
+		c.LastID++
+	}
+	return c.LastID
+}
+
+func (f *shares) listUsers(status.View) []api.ShareUser {
+	st := f.state()
+	servers := f.queryServers(st)
+	return convert(nasconf.Sorted(st.Sharing.Users), func(u nasconf.User) api.ShareUser { return describeUser(st, u, servers) })
+}
+
+func describeUser(st *service.State, u nasconf.User, servers statuses) api.ShareUser {
+	out := api.ShareUser{Name: u.Name, UID: u.UID, Groups: u.Groups, Quota: u.Quota}
+	_, out.SMB = st.Sharing.Passwords[u.Name]
+	for _, s := range servers {
+		out.Used += s.Users[u.Name]
+	}
+	return out
+}
+
+func (f *shares) createUser(r *http.Request, st *service.State) (any, error) {
+	q, err := httpapi.Decode[api.ShareUserCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	if _, exists := st.Sharing.Users[q.Name]; exists {
+		return nil, api.Errorf(api.CodeExists, "clusteradm share user edit --help", "share user %s already exists", q.Name)
+	}
+	var c service.ShareChange
+	u := nasconf.User{Name: q.Name, UID: chooseID(st.Sharing, q.UID, &c)}
+	return f.putUser(r.Context(), st, c, u, q.Settings)
+}
+
+func (f *shares) editUser(r *http.Request, st *service.State) (any, error) {
+	q, err := httpapi.Decode[api.ShareUserSettings](r)
+	if err != nil {
+		return nil, err
+	}
+	u, err := find(st.Sharing.Users, "share user", r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	return f.putUser(r.Context(), st, service.ShareChange{}, u, q)
+}
+
+func (f *shares) putUser(ctx context.Context, st *service.State, c service.ShareChange, u nasconf.User,
+	q api.ShareUserSettings) (any, error) {
+	set(&u.Groups, q.Groups)
+	set(&u.Quota, q.Quota)
+	c.Users = map[string]*nasconf.User{u.Name: &u}
+	if q.Password != nil {
+		sealed, err := f.sealPassword(ctx, u.Name, *q.Password)
+		if err != nil {
+			return nil, err
+		}
+		c.Passwords = map[string]*service.Sealed{u.Name: sealed}
+	}
+	if err := f.commit(ctx, st, c); err != nil {
+		return nil, err
+	}
+	return describeUser(f.state(), u, f.queryServers(st)), nil
+}
+
+// sealPassword returns the stored form of a password, which is nil for the empty password.
+func (f *shares) sealPassword(ctx context.Context, user, password string) (*service.Sealed, error) {
+	if password == "" {
+		return nil, nil
+	}
+	if n := utf8.RuneCountInString(password); n < minPassword || n > maxPassword ||
+		strings.ContainsFunc(password, unicode.IsControl) || strings.ContainsRune(password, utf8.RuneError) {
+		return nil, api.Errorf(api.CodeUsage, "choose another password",
+			"invalid password: must be %d to %d characters of UTF-8, without control characters", minPassword, maxPassword)
+	}
+	key, err := f.Keys.ClusterKey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	data, err := key.Seal(service.PasswordOwner(user), []byte(nasconf.NTHash(password)), rand.Reader)
+	return &service.Sealed{Key: key.ID(), Data: data}, err
+}
+
+// refuseGranted returns an error if a share names the user or "@group". The grant is not removed
+// automatically, because a share without grants is open to every user.
+func refuseGranted(st *service.State, name string) error {
+	for _, s := range nasconf.Sorted(st.Sharing.Shares) {
+		if slices.ContainsFunc(s.Allow, func(g nasconf.Grant) bool { return g.Name == name }) {
+			return api.Errorf(api.CodeRefused, "clusteradm share edit "+s.Name+" --allow, with a list that omits "+name,
+				"cannot remove %s: share %s names it", name, s.Name)
+		}
+	}
+	return nil
+}
+
+func (f *shares) removeUser(r *http.Request, st *service.State) (any, error) {
+	u, err := find(st.Sharing.Users, "share user", r.PathValue("name"))
+	if err = cmp.Or(err, refuseGranted(st, u.Name)); err != nil {
+		return nil, err
+	}
+	return done("share user " + u.Name + " was removed; the user's files remain"), f.commit(r.Context(), st,
+		service.ShareChange{Users: map[string]*nasconf.User{u.Name: nil}, Passwords: map[string]*service.Sealed{u.Name: nil}})
+}
+
+func (f *shares) listGroups(status.View) []api.ShareGroup {
+	s, members := f.state().Sharing, map[string][]string{}
+	for _, u := range nasconf.Sorted(s.Users) {
+		for _, g := range u.Groups {
+			members[g] = append(members[g], u.Name)
+		}
+	}
+	return convert(nasconf.Sorted(s.Groups), func(g nasconf.Group) api.ShareGroup {
+		return api.ShareGroup{Name: g.Name, GID: g.GID, Members: members[g.Name]}
+	})
+}
+
+func (f *shares) createGroup(r *http.Request, st *service.State) (any, error) {
+	q, err := httpapi.Decode[api.ShareGroupCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	if _, exists := st.Sharing.Groups[q.Name]; exists {
+		return nil, api.Errorf(api.CodeExists, "clusteradm share group list", "share group %s already exists", q.Name)
+	}
+	var c service.ShareChange
+	g := nasconf.Group{Name: q.Name, GID: chooseID(st.Sharing, q.GID, &c)}
+	c.Groups = map[string]*nasconf.Group{g.Name: &g}
+	return api.ShareGroup{Name: g.Name, GID: g.GID}, f.commit(r.Context(), st, c)
+}
+
+func (f *shares) removeGroup(r *http.Request, st *service.State) (any, error) {
+	g, err := find(st.Sharing.Groups, "share group", r.PathValue("name"))
+	if err = cmp.Or(err, refuseGranted(st, "@"+g.Name)); err != nil {
+		return nil, err
+	}
+	c := service.ShareChange{Groups: map[string]*nasconf.Group{g.Name: nil}, Users: map[string]*nasconf.User{}}
+	for name, u := range st.Sharing.Users {
+		if i := slices.Index(u.Groups, g.Name); i >= 0 {
+			u.Groups = slices.Delete(slices.Clone(u.Groups), i, i+1)
+			c.Users[name] = &u
+		}
+	}
+	return done("share group " + g.Name + " was removed"), f.commit(r.Context(), st, c)
+}

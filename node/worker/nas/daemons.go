@@ -1,0 +1,124 @@
+package nas
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
+)
+
+// commandTime limits a command, and the start of a daemon.
+const commandTime = 2 * time.Minute
+
+// daemons are the long-running children of the server. They are not restarted, because the health
+// check of the service notices their exit.
+type daemons struct {
+	pids   map[string]int
+	exited sync.WaitGroup
+}
+
+// start starts a daemon unless it has been started, and waits until ready returns true for its PID.
+func (d *daemons) start(ctx context.Context, ready func(pid int) bool, name string, args ...string) error {
+	if d.pids[name] != 0 {
+		return nil
+	}
+	cmd := exec.Command(name, args...)
+	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // smbd signals its whole group when it exits
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTime)
+	defer cancel()
+	d.exited.Go(func() {
+		_ = cmd.Wait() // the process state has the details
+		cancel()
+	})
+	for !ready(cmd.Process.Pid) {
+		if !sleep(ctx, 20*time.Millisecond) {
+			_ = cmd.Process.Kill() // fails if the daemon has exited
+			return fmt.Errorf("%s has exited or has not become ready", name)
+		}
+	}
+	if d.pids == nil {
+		d.pids = map[string]int{}
+	}
+	d.pids[name] = cmd.Process.Pid
+	return nil
+}
+
+// killAll kills all other processes of the mount namespace, which includes the helpers that smbd
+// has detached. The daemons need no orderly stop, because their state must survive a crash anyway.
+func (d *daemons) killAll() {
+	own := namespaceOf(os.Getpid(), "mnt")
+	for found := own != ""; found; time.Sleep(10 * time.Millisecond) {
+		found = false
+		entries, _ := os.ReadDir("/proc") // the supervisor kills what is left
+		for _, e := range entries {
+			if pid, err := strconv.Atoi(e.Name()); err == nil && pid != os.Getpid() && namespaceOf(pid, "mnt") == own {
+				found = syscall.Kill(pid, syscall.SIGKILL) == nil || found
+			}
+		}
+	}
+	d.exited.Wait()
+}
+
+// listens returns a readiness check for a daemon that accepts TCP connections.
+func listens(port uint16) func(int) bool {
+	return func(int) bool {
+		sockets, _ := netlink.SocketDiagTCP(syscall.AF_INET) // the caller retries
+		return slices.ContainsFunc(sockets, func(s *netlink.Socket) bool {
+			return s.State == netlink.TCP_LISTEN && s.ID.SourcePort == port
+		})
+	}
+}
+
+// hasOpen returns a readiness check for a daemon that opens a file whose path has the given suffix.
+func hasOpen(suffix string) func(int) bool {
+	return func(pid int) bool {
+		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is valid
+		return slices.ContainsFunc(links, func(link string) bool {
+			target, _ := os.Readlink(link) // the file may have been closed
+			return strings.HasSuffix(target, suffix)
+		})
+	}
+}
+
+// output runs a command and returns its standard output.
+func output(ctx context.Context, name string, args ...string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTime)
+	defer cancel()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w: %.500s", name, err, strings.Join(strings.Fields(stderr.String()), " "))
+	}
+	return out, nil
+}
+
+func run(ctx context.Context, name string, args ...string) error {
+	_, err := output(ctx, name, args...)
+	return err
+}
+
+// require returns an error that names the missing packages.
+func require(n nashost.Needs) error {
+	if missing := n.Missing(); len(missing) > 0 {
+		return fmt.Errorf("packages are missing on this node: run apt install %s", strings.Join(missing, " "))
+	}
+	return nil
+}

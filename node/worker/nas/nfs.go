@@ -1,0 +1,184 @@
+package nas
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
+)
+
+const (
+	// leaseSeconds is the NFSv4 lease, and the lowest that nfsd accepts. Linux clients also derive
+	// their reconnect interval from it.
+	leaseSeconds = 10
+	// graceSeconds is how long clients have to reclaim their locks. A Linux client repeats an open
+	// that the grace period has blocked after 12.7 s, and then only after 25.5 s.
+	graceSeconds = 12
+	nfsThreads   = 32
+)
+
+// The ports of NFSv3's helpers are fixed, because clients remember them across a failover.
+const (
+	portRPCBind = 111
+	portMountd  = 20048
+	portStatd   = 32765
+)
+
+const (
+	nfsdDir   = "/proc/fs/nfsd"
+	pipefsDir = "/run/rpc_pipefs"
+	statdDir  = nasconf.StateDir + "/statd"
+)
+
+// nfsConf renders nfs.conf(5). NFSv4.0 is off, because its clients do not report the end of their
+// reclaims, so every grace period would last its full time.
+func (s *server) nfsConf() string {
+	return fmt.Sprintf(`[general]
+pipefs-directory=%s
+[exports]
+rootdir=%s
+[nfsdcld]
+storagedir=%s/nfsdcld
+[nfsd]
+udp=n
+vers3=%t
+vers4.0=n
+vers4.1=y
+vers4.2=y
+lease-time=%d
+[mountd]
+port=%d
+[statd]
+port=%d
+state-directory-path=%s
+`, pipefsDir, nasconf.SharesDir, nasconf.StateDir, s.NFS3, leaseSeconds, portMountd, portStatd, statdDir)
+}
+
+// applyNFS updates the exports, and starts nfsd when the first share needs it.
+func (s *server) applyNFS(ctx context.Context) error {
+	ready := s.readyShares()
+	exports := ready.Exports(s.status.Snapshots)
+	if exports == s.exported {
+		return nil
+	}
+	if err := s.mountNFS(); err != nil {
+		return err
+	}
+	if err := nashost.Replace("/etc/exports", []byte(exports), 0o644); err != nil {
+		return err
+	}
+	if err := run(ctx, "exportfs", "-r"); err != nil {
+		return err
+	}
+	if !s.serves(nashost.PortNFS) {
+		if err := s.startNFS(ctx); err != nil {
+			return err
+		}
+		s.status.Ports = append(s.status.Ports, nashost.PortNFS)
+	}
+	s.exported = exports
+	return nil
+}
+
+// readyShares returns the catalog without the shares whose directories could not be created.
+func (s *server) readyShares() nasconf.Catalog {
+	c := s.config.Catalog
+	c.Shares = maps.Clone(c.Shares)
+	maps.DeleteFunc(c.Shares, func(name string, _ nasconf.Share) bool { return s.projects[name] == 0 })
+	return c
+}
+
+// mountNFS replaces the node's NFS directories with those of this server, once.
+func (s *server) mountNFS() error {
+	if _, err := os.Stat(pipefsDir + "/nfsd"); err == nil {
+		return nil
+	}
+	if err := require(nashost.Needs{NFS: true, NFS3: s.NFS3}); err != nil {
+		return err
+	}
+	if _, err := os.Stat(nashost.Inside.Path(nashost.NfsdDir, "threads")); err != nil {
+		return errors.New("the kernel of this node has no nfsd module")
+	}
+	err := errors.Join(os.MkdirAll("/run/nfs", 0o755), os.WriteFile("/run/nfs/etab", nil, 0o644),
+		bind("/run/nfs", "/var/lib/nfs"), bind(nashost.Inside.Path(nashost.NfsdDir), nfsdDir))
+	if err != nil {
+		return err
+	}
+	return mount("sunrpc", pipefsDir, "rpc_pipefs", 0)
+}
+
+func (s *server) startNFS(ctx context.Context) error {
+	if s.NFS3 {
+		if err := s.daemons.start(ctx, listens(portRPCBind), "rpcbind", "-f"); err != nil {
+			return err
+		}
+	}
+	// If nfsdcld is not watching for its pipe yet, nfsd starts without the records of its clients.
+	if err := s.daemons.start(ctx, hasOpen("inotify"), "nfsdcld", "--foreground"); err != nil {
+		return err
+	}
+	options := []string{"--foreground", "--no-nfs-version", "2"}
+	if !s.NFS3 { // mountd then only answers the kernel
+		options = append(options, "--no-nfs-version", "3", "--no-tcp", "--no-udp")
+	}
+	if err := s.daemons.start(ctx, hasOpen("nfsd.fh/channel"), "rpc.mountd", options...); err != nil {
+		return err
+	}
+	// rpc.nfsd --grace-time would also change the grace period of the node's own lockd. The
+	// value is only a fallback for limitGrace, which counts from when clients can connect.
+	if err := writeKernel(nfsdDir+"/nfsv4gracetime", 2*leaseSeconds); err != nil {
+		return err
+	}
+	if err := run(ctx, "rpc.nfsd", strconv.Itoa(nfsThreads)); err != nil {
+		return err
+	}
+	if s.NFS3 {
+		if err := s.startStatd(ctx); err != nil {
+			return err
+		}
+	}
+	s.background.Go(func() { s.limitGrace(ctx) })
+	return nil
+}
+
+func (s *server) startStatd(ctx context.Context) error {
+	err := errors.Join(os.MkdirAll(statdDir+"/sm", 0o700), os.MkdirAll(statdDir+"/sm.bak", 0o700))
+	if err != nil {
+		return err
+	}
+	// sm-notify moves the list of lock holders aside and raises the state number, both of which must
+	// precede statd. It then detaches, and repeats its notifications until the clients have replied.
+	if err := run(ctx, "sm-notify", "-f", "-m", "1", "-P", statdDir); err != nil {
+		return err
+	}
+	return s.daemons.start(ctx, listens(portStatd), "rpc.statd", "--foreground", "--no-notify")
+}
+
+// limitGrace ends the grace periods on time. nfsd ends its own as soon as all clients are back, but
+// extends it while one is missing. That of lockd would last 50 seconds.
+func (s *server) limitGrace(ctx context.Context) {
+	if !sleep(ctx, graceSeconds*time.Second) {
+		return
+	}
+	err := writeKernel(nfsdDir+"/v4_end_grace", "Y")
+	if errors.Is(err, syscall.EBUSY) { // it has already ended
+		err = nil
+	}
+	if s.NFS3 {
+		err = errors.Join(err, writeKernel("/proc/fs/lockd/nlm_end_grace", "Y"))
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "end the grace period:", err)
+	}
+}
+
+func writeKernel(path string, value any) error {
+	return os.WriteFile(path, fmt.Appendln(nil, value), 0)
+}

@@ -1,0 +1,149 @@
+package nas
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
+)
+
+// samba is what the server knows about its smbd.
+type samba struct {
+	config   nasconf.Config // the configuration that smbd has
+	text     string         // its smb.conf
+	sessions []session
+	listedAt time.Time
+}
+
+// session is the connection of a user to a share.
+type session struct {
+	nashost.Client
+	pid string
+}
+
+// applySMB updates Samba's configuration, and starts smbd when the first share needs it.
+func (s *server) applySMB(ctx context.Context) error {
+	ready := s.readyShares()
+	if _, needed := ready.Protocols(); !needed && !s.serves(nashost.PortSMB) {
+		return nil
+	}
+	text := ready.SambaConf(fmt.Sprintf("NAS-%X", s.Address.Addr().AsSlice()))
+	err := errors.Join(nashost.Replace("/etc/samba/smbpasswd", []byte(s.config.SambaPasswd()), 0o600),
+		nashost.Replace("/etc/samba/smb.conf", []byte(text), 0o644))
+	switch {
+	case err != nil:
+	case !s.serves(nashost.PortSMB):
+		err = s.startSMB(ctx)
+	case text != s.smb.text || s.smb.config.Version != s.config.Version:
+		err = errors.Join(run(ctx, "smbcontrol", "all", "reload-config"), s.closeRevoked(ctx))
+	}
+	if err == nil {
+		s.smb.config, s.smb.text = s.config, text
+	}
+	return err
+}
+
+func (s *server) startSMB(ctx context.Context) error {
+	if err := require(nashost.Needs{SMB: true}); err != nil {
+		return err
+	}
+	// Each process of Samba creates a socket in msg.sock, which must work on a full or frozen volume.
+	const private = nasconf.StateDir + "/samba/private"
+	err := errors.Join(os.MkdirAll("/run/samba", 0o755), os.MkdirAll("/run/samba/sockets", 0o700),
+		bind("/run/samba/sockets", private+"/msg.sock"))
+	if err == nil {
+		err = s.daemons.start(ctx, listens(nashost.PortSMB), "smbd", "--foreground", "--no-process-group", "--debug-stdout")
+	}
+	if err == nil {
+		s.status.Ports = append(s.status.Ports, nashost.PortSMB)
+	}
+	return err
+}
+
+// closeRevoked disconnects the clients that have lost a right, because Samba checks rights only
+// when a client connects.
+func (s *server) closeRevoked(ctx context.Context) error {
+	sessions, err := listSessions(ctx)
+	for _, x := range sessions {
+		before, now := &s.smb.config, &s.config
+		user := userWithID(before, x.User)
+		switch {
+		case loginRevoked(before, now, user):
+			err = errors.Join(err, run(ctx, "smbcontrol", x.pid, "shutdown"))
+		case smbAccess(now, x.Share, user) < smbAccess(before, x.Share, user):
+			err = errors.Join(err, run(ctx, "smbcontrol", x.pid, "close-share", x.Share))
+		}
+	}
+	return err
+}
+
+// guestName stands for guests in a list of clients. No user can have this name.
+const guestName = "guest"
+
+func userWithID(c *nasconf.Config, uid string) string {
+	for _, u := range c.Users {
+		if fmt.Sprint(u.UID) == uid {
+			return u.Name
+		}
+	}
+	return guestName
+}
+
+// loginRevoked reports whether a user has been removed, has another password, or has left a group.
+func loginRevoked(before, now *nasconf.Config, user string) bool {
+	left := func(group string) bool { return !slices.Contains(now.Users[user].Groups, group) }
+	return before.Hashes[user] != now.Hashes[user] || slices.ContainsFunc(before.Users[user].Groups, left)
+}
+
+// smbAccess returns a user's access to a share. The levels are ordered: "" < "ro" < "rw".
+func smbAccess(c *nasconf.Config, share, user string) (access string) {
+	s := c.Shares[share]
+	switch {
+	case !s.SMB:
+		return ""
+	case user == guestName:
+		return s.Guest
+	case len(s.Allow) == 0:
+		return nasconf.ReadWrite
+	}
+	for _, g := range s.Allow {
+		if g.Name == user {
+			return g.Access // as in a POSIX ACL, the entry of a user overrides those of groups
+		}
+		if group, ok := strings.CutPrefix(g.Name, "@"); ok && slices.Contains(c.Users[user].Groups, group) {
+			access = max(access, g.Access)
+		}
+	}
+	return access
+}
+
+// listSessions returns the sessions with numeric user IDs, because a removed user has no name.
+func listSessions(ctx context.Context) (out []session, err error) {
+	text, err := output(ctx, "smbstatus", "--json", "--numeric")
+	if err != nil {
+		return nil, err
+	}
+	var status struct {
+		Sessions map[string]struct{ UID int64 }
+		Tcons    map[string]struct {
+			Service, Machine string
+			Session          string               `json:"session_id"`
+			Server           struct{ PID string } `json:"server_id"`
+		}
+	}
+	if err := json.Unmarshal(text, &status); err != nil {
+		return nil, fmt.Errorf("read the output of smbstatus: %w", err)
+	}
+	for _, t := range nasconf.Sorted(status.Tcons) {
+		out = append(out, session{pid: t.Server.PID, Client: nashost.Client{Protocol: "smb", Address: t.Machine,
+			Share: t.Service, User: fmt.Sprint(status.Sessions[t.Session].UID)}})
+	}
+	return out, nil
+}

@@ -1,0 +1,164 @@
+package services
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+)
+
+// publishInterval is how often the worker looks for changes of shares.
+const publishInterval = 250 * time.Millisecond
+
+// fileServers implements resource.FileServers.
+type fileServers struct {
+	exe   string // the clusterd binary
+	log   *zap.Logger
+	w     *worker
+	disks *disks
+
+	mu      sync.Mutex // serializes the writes of configurations, and guards servers
+	servers map[nashost.Instance]fileServer
+}
+
+// fileServer is the worker's state of one file server. An adopted server starts with the zero value.
+type fileServer struct {
+	released   bool               // the instance is being removed, or has been removed
+	interrupt  context.CancelFunc // ends the mounting of snapshots; may be nil
+	versionErr error              // the result of the last mounting of snapshots
+}
+
+func (f *fileServers) update(in nashost.Instance, change func(*fileServer)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := f.servers[in]
+	change(&s)
+	f.servers[in] = s
+}
+
+// Configure implements resource.FileServers.
+func (f *fileServers) Configure(name, dir string) ([]string, error) {
+	in := nashost.Instance(dir)
+	f.update(in, func(s *fileServer) { *s = fileServer{} })
+	return []string{f.exe, "worker", "nas", dir}, f.publish(name, in)
+}
+
+// Degraded implements resource.FileServers.
+func (f *fileServers) Degraded(dir string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.servers[nashost.Instance(dir)].versionErr
+}
+
+// Release implements resource.FileServers.
+func (f *fileServers) Release(ctx context.Context, dir string) error {
+	in := nashost.Instance(dir)
+	f.update(in, func(s *fileServer) {
+		if s.released = true; s.interrupt != nil {
+			s.interrupt()
+		}
+	})
+	ctx, cancel := context.WithTimeout(ctx, versionDetachTime)
+	defer cancel()
+	mounted, err := in.MountedSnapshots()
+	for _, volume := range mounted {
+		err = errors.Join(err, in.UnmountSnapshot(ctx, volume))
+	}
+	_ = f.detachVersions(ctx, mounted) // followVersions retries, and logs a failure
+	return err
+}
+
+// latest returns the last state that the control process has sent.
+func (w *worker) latest() ipc.State {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.state
+}
+
+// publish writes the current configuration of a service for its file server.
+func (f *fileServers) publish(name string, in nashost.Instance) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.servers[in].released {
+		return nil
+	}
+	state := f.w.latest()
+	var s service.State
+	if err := json.Unmarshal(state.Services, &s); err != nil {
+		return fmt.Errorf("read the shares: %w", err)
+	}
+	c, err := configOf(s.Sharing, name, state.SealingKey)
+	if err != nil {
+		return err
+	}
+	mounted, err := in.MountedSnapshots()
+	if err != nil {
+		return err
+	}
+	c.Snapshots = slices.DeleteFunc(s.Sharing.Snapshots[name], func(x nasconf.Snapshot) bool {
+		return !slices.Contains(mounted, x.Volume)
+	})
+	return in.Write(nashost.ConfigFile, c)
+}
+
+// configOf returns the shares of one service, and all users with their passwords decrypted.
+func configOf(s service.Sharing, name string, key seal.Key) (nasconf.Config, error) {
+	c := nasconf.Config{Catalog: s.Catalog, Hashes: map[string]string{}}
+	c.Shares = s.SharesOf(name)
+	for user, sealed := range s.Passwords {
+		hash, err := key.Open(service.PasswordOwner(user), sealed.Data)
+		if err != nil {
+			return c, fmt.Errorf("decrypt the password of share user %s: %w", user, err)
+		}
+		c.Hashes[user] = string(hash)
+	}
+	return c, nil
+}
+
+// runningServers returns the instances of the NAS services that run on this node, by service.
+func runningServers(state *ipc.State) (map[string]nashost.Instance, *service.State) {
+	var s service.State
+	_ = json.Unmarshal(state.Services, &s) // the runner reports a state that cannot be decoded
+	out := map[string]nashost.Instance{}
+	for name, x := range s.Services {
+		if x.Owner == nil || x.Owner.Node != state.Node {
+			continue
+		}
+		if n, ok := resource.NASOf(x.InUse()); ok && nashost.At(n.Address.Addr()).Exists() {
+			out[name] = nashost.At(n.Address.Addr())
+		}
+	}
+	return out, &s
+}
+
+// follow passes each change on to the file servers, until ctx is done.
+func (f *fileServers) follow(ctx context.Context) {
+	var published []byte
+	for pause := publishInterval; f.w.clock.Sleep(ctx, pause) == nil; {
+		state := f.w.latest()
+		if bytes.Equal(state.Services, published) {
+			continue
+		}
+		published, pause = state.Services, publishInterval
+		servers, _ := runningServers(&state)
+		for name, in := range servers {
+			if err := f.publish(name, in); err != nil {
+				f.log.Warn("cannot update the shares of a service", zap.String("service", name), zap.Error(err))
+				published, pause = nil, backTime
+			}
+		}
+	}
+}

@@ -1,0 +1,274 @@
+package resource
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/floatingip"
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
+)
+
+// nas is the resource type for an NFS and SMB server (node/worker/nas) on the XFS filesystem that
+// the service mounts on `directory`. The server has the IPv4 `address`, with a prefix length, in
+// its own network namespace. `interface` and `gateway` are optional, and `nfs3` may be "true".
+// `versions` limits the number of snapshots that clients see.
+type nas struct{}
+
+// FileServers connects the file servers of NAS services with the cluster state.
+type FileServers interface {
+	// Configure writes the shares and users of a service into the directory of its server, and keeps
+	// them up to date. It returns the command that runs the server.
+	Configure(service, dir string) (command []string, err error)
+	// Degraded returns why a previous version is not mounted in a directory, or nil.
+	Degraded(dir string) error
+	// Release ends the updates of a directory, and detaches the snapshots that are mounted in it.
+	Release(ctx context.Context, dir string) error
+}
+
+const (
+	nasStartTime = 5 * time.Minute
+	// nasReplyTime is long, because all threads of nfsd may be waiting for a volume's failover.
+	nasReplyTime = time.Minute
+	nasStopTime  = time.Minute
+	// nasClearTime is short, because only the forced detach that follows can free a blocked nfsd.
+	nasClearTime = 2 * time.Second
+	nasLogName   = "log"
+)
+
+// NAS describes the file server of a service.
+type NAS struct {
+	Address netip.Prefix
+	// Volume is the name or UUID of the volume that has the shares.
+	Volume string
+	NFS3   bool
+	// Versions is the number of snapshots that clients see as previous versions.
+	Versions int
+}
+
+// NASOf returns the file server of a service, if it has one.
+func NASOf(s *service.Spec) (out NAS, ok bool) {
+	for _, r := range ordered(s.Resources, "") {
+		if r.Type != service.TypeNAS {
+			continue
+		}
+		settings, err := nasSettings(r)
+		for _, m := range Mounts(s) {
+			if m.Directory == settings.Directory && m.Device == "" {
+				out.Volume = m.Volume
+			}
+		}
+		out.Address, out.NFS3 = settings.Address, settings.NFS3
+		out.Versions, _ = nasVersions(r) // a stored service is valid
+		return out, err == nil
+	}
+	return out, false
+}
+
+// checkNAS returns an error unless a NAS service has one server, which is on a volume.
+func checkNAS(s *service.Spec) error {
+	servers := slices.DeleteFunc(ordered(s.Resources, ""), func(r placed) bool { return r.Type != service.TypeNAS })
+	if n, _ := NASOf(s); len(servers) > 1 || len(servers) == 1 && n.Volume == "" {
+		return fmt.Errorf("service %s: it can have one nas resource, and must mount a volume on that resource's directory", s.Name)
+	}
+	return nil
+}
+
+func nasSettings(r placed) (s nashost.Settings, err error) {
+	p := r.Params
+	s.Directory, s.NFS3 = p["directory"], p["nfs3"] == "true"
+	s.Address, err = netip.ParsePrefix(p["address"])
+	if a := s.Address.Addr(); err != nil || !a.Is4() || !a.IsGlobalUnicast() || s.Address.Bits() == 0 ||
+		s.Address == s.Address.Masked() || !s.Address.Contains(a.Next()) {
+		return s, fmt.Errorf("%s: invalid address %.80q: must be the IPv4 address of a host with its prefix length, "+
+			"such as 192.0.2.60/24", label(r), p["address"])
+	}
+	if text := p["gateway"]; text != "" {
+		via, err := netip.ParseAddr(text)
+		if err != nil || !s.Address.Contains(via) || via == s.Address.Addr() {
+			return s, fmt.Errorf("%s: invalid gateway %.80q: must be another address in %s", label(r), text, s.Address.Masked())
+		}
+		s.Routes = []nashost.Route{{To: nashost.Everywhere, Via: via}}
+	}
+	if !s.NFS3 && cmp.Or(p["nfs3"], "false") != "false" {
+		return s, fmt.Errorf("%s: invalid nfs3 %.80q: must be true or false", label(r), p["nfs3"])
+	}
+	return s, absolute(r, "directory")
+}
+
+// nasVersions returns NAS.Versions. It is limited, because each version is a disk of the node.
+func nasVersions(r placed) (int, error) {
+	const standard, limit = "16", 64
+	n, err := strconv.Atoi(cmp.Or(r.Params["versions"], standard))
+	if err != nil || n < 0 || n > limit {
+		return 0, fmt.Errorf("%s: invalid versions %.80q: must be 0 to %d", label(r), r.Params["versions"], limit)
+	}
+	return n, nil
+}
+
+func (nas) check(r placed) error {
+	_, settingsErr := nasSettings(r)
+	_, versionsErr := nasVersions(r)
+	return cmp.Or(settingsErr, versionsErr)
+}
+
+func (nas) start(ctx context.Context, m *Machine, j job) error {
+	s, err := nasSettings(j.placed)
+	if err = cmp.Or(err, checkPropagation(s.Directory)); err != nil || m.FileServers == nil {
+		return hardError{cmp.Or(err, errors.New("this node cannot run file servers"))}
+	}
+	ctx, cancel := context.WithTimeout(ctx, j.timeout("start", nasStartTime))
+	defer cancel()
+	in := nashost.At(s.Address.Addr())
+	if err := createInstance(ctx, in, floatingip.Link{Name: j.Params["interface"]}, s); err != nil {
+		return err
+	}
+	command, err := m.FileServers.Configure(j.service, string(in))
+	if err != nil {
+		return err
+	}
+	err = j.supervisor.Serve(ctx, supervisor.Server{Name: j.Name, Log: in.Path(nasLogName),
+		Env: []string{"PATH=" + m.path(), "LC_ALL=C.UTF-8"},
+		Args: append([]string{"nsenter", "--net=" + in.Path(nashost.NetnsFile),
+			"unshare", "--uts", "--mount", "--propagation", "slave"}, command...)})
+	for err == nil && in.Read(nashost.StatusFile, new(nashost.Status)) != nil {
+		err = m.fileServerRuns(ctx, j, in, 100*time.Millisecond)
+	}
+	return err
+}
+
+// checkPropagation returns an error if an unmount on the node would not reach the server's mount
+// namespace. That namespace would keep the volumes of other services mounted after they have moved.
+func checkPropagation(dir string) error {
+	table, err := os.ReadFile("/proc/self/mountinfo")
+	dir = resolved(dir)
+	for _, m := range mounttable.Parse(string(table), nil) {
+		if m.Mountpoint == dir && strings.Contains(m.Optional, "shared:") {
+			return nil
+		}
+	}
+	return cmp.Or(err, fmt.Errorf("%s is not a shared mount: run mount --make-rshared /, as systemd does at boot", dir))
+}
+
+// createInstance creates the network namespace of a server, unless another machine has its address.
+func createInstance(ctx context.Context, in nashost.Instance, on floatingip.Link, s nashost.Settings) error {
+	a := s.Address.Addr()
+	if err := awaitCarrier(ctx, network{on}, a, carrierTime, false); err != nil {
+		return err
+	}
+	parent, err := on.Interface(a)
+	if err != nil {
+		return err
+	}
+	routes, err := nashost.RoutesOf(parent, s.Address)
+	if err = cmp.Or(err, on.Taken(ctx, a)); err != nil {
+		return err
+	}
+	if err := in.Create(); err != nil {
+		return err
+	}
+	s.Routes = append(s.Routes, routes...)
+	return errors.Join(in.AddLink(parent), in.Write(nashost.SettingsFile, s))
+}
+
+// fileServerRuns returns an error if the server has exited, or exits within limit.
+func (m *Machine) fileServerRuns(ctx context.Context, j job, in nashost.Instance, limit time.Duration) error {
+	r, err := j.supervisor.Await(ctx, j.Name, limit)
+	if err != nil || r.TimedOut {
+		return err
+	}
+	return fmt.Errorf("the file server has exited (exit %d)%s", r.Exit, reasonSuffix(m.logFileServer(j, in)))
+}
+
+// logFileServer logs and returns the end of a server's output, because a stop deletes that file.
+func (m *Machine) logFileServer(j job, in nashost.Instance) string {
+	text := sysfs(in.Path(nasLogName))
+	text = text[max(0, len(text)-4096):]
+	m.log("output of a failed file server", zap.String("service", j.service), zap.String("output", text))
+	return text
+}
+
+func (nas) monitor(ctx context.Context, m *Machine, j job) error {
+	a, err := addressOf(j.placed)
+	if err != nil {
+		return err
+	}
+	in := nashost.At(a)
+	var status nashost.Status
+	if err := cmp.Or(m.fileServerRuns(ctx, j, in, 0), in.Read(nashost.StatusFile, &status)); err != nil {
+		return err
+	}
+	for name, pid := range status.Daemons {
+		if stat := sysfs("/proc", fmt.Sprint(pid), "stat"); stat == "" || strings.Contains(stat, ") T ") {
+			m.logFileServer(j, in)
+			return fmt.Errorf("%s has exited or is suspended", name)
+		}
+	}
+	if err := m.FileServers.Degraded(string(in)); err != nil {
+		status.Error = cmp.Or(status.Error, err.Error())
+	}
+	if status.Error != "" && j.degraded != nil {
+		*j.degraded = append(*j.degraded, label(j.placed)+": "+status.Error)
+	}
+	probing, cancel := context.WithTimeout(ctx, j.timeout("check", nasReplyTime))
+	defer cancel()
+	for _, port := range status.Ports {
+		if err := in.Probe(probing, netip.AddrPortFrom(a, port)); err != nil {
+			return err
+		}
+	}
+	return awaitCarrier(ctx, m.addressesFor(j.placed), a, carrierTime, true)
+}
+
+// stop disconnects the server first, so that no client sees an error from a half-stopped server.
+// nfsd stops before its helpers, because its threads wait for their replies.
+func (nas) stop(ctx context.Context, m *Machine, j job) error {
+	a, err := addressOf(j.placed)
+	if err != nil {
+		return err
+	}
+	in, limit := nashost.At(a), j.timeout("stop", nasStopTime)
+	if err := stopAnswering(ctx, in, limit); err != nil {
+		return err
+	}
+	if _, err := os.Stat(in.Path(nasLogName)); err == nil { // the server has been started
+		r, err := j.supervisor.Quit(ctx, j.Name, limit)
+		if err := outcome("the file server", r, err); err != nil {
+			return err
+		}
+	}
+	return nas{}.clear(ctx, m, j.placed, false)
+}
+
+func stopAnswering(ctx context.Context, in nashost.Instance, limit time.Duration) error {
+	if err := in.Disconnect(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return in.StopNFS(ctx)
+}
+
+func (nas) clear(ctx context.Context, m *Machine, r placed, _ bool) error {
+	a, err := addressOf(r)
+	if err != nil || m.FileServers == nil {
+		return nil // the resource cannot have started
+	}
+	in := nashost.At(a)
+	if err := errors.Join(stopAnswering(ctx, in, nasClearTime), m.FileServers.Release(ctx, string(in))); err != nil {
+		return err
+	}
+	return in.Remove()
+}

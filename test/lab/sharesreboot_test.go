@@ -1,0 +1,52 @@
+package lab
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+)
+
+// TestSharesReboot serves a replicated share from machines with systemd and the installed package.
+// A client with a lock must see no error from a restart of clusterd or from a reboot of the server.
+func TestSharesReboot(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	testproc.Need(t, "mkfs.xfs", "rpc.nfsd", "smbd", "smbclient", "setfacl")
+	m := newMachines(t, 3)
+	n := &nasLab{t: t, l: m.lab, began: time.Now()}
+	n.l.Build("./test/lab/cmd/labnfs")
+	client := n.l.Boot(Config{Name: "client", Modules: nasClientModules, Nice: -5, Lifetime: time.Hour,
+		Links: []Link{{m.all[0].cfg.Links[0].Bridge, "192.0.2.101/24"}}})[0]
+	t.Log(m.all[0].MustRun(`clusteradm share create office --size 512M --ip 192.0.2.60/24 --nfs 192.0.2.0/24:rw --smb
+echo correct-horse | clusteradm share user create alice --uid 1001`))
+	client.MustRun("mkdir -p /mnt/office; mount -t nfs 192.0.2.60:/office /mnt/office")
+	writer := n.hold(client, "/mnt/office/locked")
+	m.all[0].MustRun("clusteradm snapshot create office first")
+	awaitShare := func(g *Guest, oldNode string) api.Share {
+		return await(m, g, "share show office", func(s api.Share) string {
+			if s.State != api.ShareOnline || s.Node == oldNode || len(s.Versions) != 1 {
+				return cluster.JSON(s)
+			}
+			return ""
+		})
+	}
+	server, other := m.named(awaitShare(m.all[0], "").Node)
+	t.Log(server.MustRun("systemctl restart clusterd; clusteradm share edit office --comment 'Büro [1]'; clusteradm share list"))
+	n.awaitLines(writer)
+
+	n.step("rebooting %s", server.Name())
+	m.reboot(server)
+	awaitShare(other, server.Name())
+	n.awaitLines(writer)
+	n.step("the client still writes")
+	if out := other.MustRun("clusteradm fence history"); !strings.Contains(out, "stopped in order") {
+		t.Errorf("the reboot is not a planned stop:\n%s", out)
+	}
+	out, err := n.onHub("smbclient", "-s", "/dev/null", "-t", "120", "-L", "192.0.2.60", "-U", "alice%correct-horse")
+	if !strings.Contains(string(out), "Büro [1]") {
+		t.Errorf("the list of SMB shares: %v\n%s", err, out)
+	}
+}

@@ -1,0 +1,291 @@
+// The actions on NFS and SMB shares, and on their users and groups.
+
+import type * as api from "../api.gen";
+import type { Action, Field, Values } from "./action";
+import { args, define, del, post, route } from "./define";
+import { automatic, type Named, nameField, namesOf, nodesWith, replicasField, sizeField } from "./fields";
+import { between, checkSize, cut, parseSize, sizeText, words } from "./parse";
+
+function eachMatches(pattern: RegExp, example: string): Field["check"] {
+  return (text) =>
+    words(text).length && words(text).every((w) => pattern.test(w)) ? undefined : `Use the form ${example}.`;
+}
+
+function quotaField(bytes?: number): Field {
+  return {
+    name: "quota",
+    label: "Quota",
+    kind: "text",
+    initial: sizeText(bytes),
+    placeholder: "No limit",
+    check: checkSize,
+  };
+}
+
+function shareFields(s?: api.Share): Field[] {
+  return [
+    {
+      name: "nfs",
+      label: "NFS networks",
+      kind: "text",
+      initial: s?.nfs?.map((e) => `${e.network}:${e.access}${e.no_root_squash ? ":no_root_squash" : ""}`).join(", "),
+      placeholder: "192.0.2.0/24:rw",
+      help: "Separate networks with commas, and add :ro or :rw to each. Without a network, NFS is off.",
+      check: eachMatches(/^[\d./]+:r[ow](:no_root_squash)?$/, "192.0.2.0/24:rw"),
+    },
+    { name: "smb", label: "Serve over SMB", kind: "checkbox", initial: !s || s.smb ? "on" : "" },
+    {
+      name: "guest",
+      label: "SMB guests",
+      kind: "select",
+      initial: s?.guest,
+      when: (v) => !!v.smb,
+      options: [
+        { value: "", label: "No access" },
+        { value: "ro", label: "Read" },
+        { value: "rw", label: "Read and write" },
+      ],
+    },
+    {
+      name: "allow",
+      label: "Allowed users and groups",
+      kind: "text",
+      initial: s?.allow?.map((g) => `${g.name}:${g.access}`).join(", "),
+      placeholder: "@staff:rw, carol:ro",
+      help: "If this is empty, every user may read and write.",
+      check: eachMatches(/^[^:]+:r[ow]$/, "@staff:rw, carol:ro"),
+    },
+    quotaField(s?.quota),
+    { name: "comment", label: "Comment", kind: "text", initial: s?.comment, advanced: !s },
+  ];
+}
+
+function parseExport(text: string): api.ShareExport {
+  const [network, access, root] = text.split(":");
+  return { network: network.includes("/") ? network : `${network}/32`, access, no_root_squash: !!root };
+}
+
+/** shareChange returns the flags and the settings for the values that differ from the old ones. */
+function shareChange(v: Values, differs: (name: string) => boolean) {
+  const all: [name: keyof api.ShareSettings, flags: string[], value: unknown][] = [
+    ["nfs", ["--nfs", words(v.nfs).join(",") || "none"], words(v.nfs).map(parseExport)],
+    ["smb", [v.smb ? "--smb" : "--smb=false"], !!v.smb],
+    ["guest", ["--guest", v.guest || "none"], v.guest],
+    [
+      "allow",
+      ["--allow", words(v.allow).join(",") || "everyone"],
+      words(v.allow).map((w) => ({ name: cut(w, ":")[0], access: cut(w, ":")[1] })),
+    ],
+    ["quota", ["--quota", v.quota || "none"], v.quota ? parseSize(v.quota) : 0],
+    ["comment", ["--comment", v.comment], v.comment],
+  ];
+  const changed = all.filter(([name]) => differs(name));
+  return {
+    flags: changed.flatMap(([, flags]) => flags),
+    settings: Object.fromEntries(changed.map(([name, , value]) => [name, value])) as api.ShareSettings,
+  };
+}
+
+function serverFields(): Field[] {
+  const replicas = replicasField();
+  const fields: Field[] = [
+    sizeField,
+    {
+      name: "ip",
+      label: "Address",
+      kind: "text",
+      required: true,
+      placeholder: "192.0.2.60/24",
+      help: "Clients connect to this unused IPv4 address, which moves with the service.",
+    },
+    { ...replicas, advanced: true, initial: "", options: [automatic, ...(replicas.options ?? [])] },
+    { name: "nodes", label: "Nodes", kind: "multi", advanced: true, source: nodesWith("host") },
+    { name: "nfs3", label: "Also serve NFSv3", kind: "checkbox", advanced: true },
+  ];
+  return fields.map((f) => ({ ...f, when: (v) => !v.service }));
+}
+
+/** createShare creates a share on a new or an existing NAS service. */
+export function createShare(): Action {
+  return define({
+    title: "Create a share",
+    label: "Create share",
+    description: "A NAS service serves its shares from one replicated volume, and fails over with its address.",
+    role: "admin",
+    fields: [
+      nameField("office"),
+      {
+        name: "service",
+        label: "NAS service",
+        kind: "select",
+        options: [{ value: "", label: "Create a new one" }],
+        source: {
+          path: "/v1/services",
+          option: (s: api.Service) =>
+            s.resources?.some((r) => r.type === "nas") ? { value: s.name, label: s.name } : undefined,
+        },
+      },
+      ...serverFields(),
+      ...shareFields(),
+    ],
+    steps(v) {
+      const { flags, settings } = shareChange(v, (name) => !!v[name]);
+      const { service, size, ip, replicas, nodes } = v;
+      const nfs3 = !!v.nfs3;
+      return {
+        args: [...args("share create", [v.name], { service, size, ip, replicas, nodes, nfs3 }), ...flags],
+        request: post<api.ShareCreate>("/v1/shares", {
+          name: v.name,
+          service,
+          settings,
+          server: service
+            ? undefined
+            : { size: parseSize(size), address: ip, replicas: Number(replicas), nodes: words(nodes), nfs3 },
+        }),
+      };
+    },
+    outcome: (v) => `Share ${v.name} was created.`,
+  });
+}
+
+/** editShare sends only the changed settings, so that it does not undo another administrator's change. */
+export function editShare(s: api.Share): Action {
+  const fields = shareFields(s);
+  return define({
+    title: `Edit share ${s.name}`,
+    label: "Edit",
+    description: "Only the clients that lose a right are interrupted.",
+    role: "admin",
+    fields,
+    steps(v) {
+      const { flags, settings } = shareChange(
+        v,
+        (name) => v[name] !== (fields.find((f) => f.name === name)?.initial ?? ""),
+      );
+      return {
+        args: [...args("share edit", [s.name]), ...flags],
+        request: post(route`/v1/shares/${s.name}`, settings),
+      };
+    },
+    outcome: () => `Share ${s.name} was changed.`,
+  });
+}
+
+function removal(noun: string, name: string, description: string, warning: string): Action {
+  return define({
+    title: `Remove ${noun} ${name}`,
+    label: "Remove",
+    description,
+    role: "admin",
+    danger: true,
+    confirm: { word: name, warning },
+    steps: () => ({
+      args: args(`${noun} remove`, [name]),
+      request: del(route`/v1/${noun.replace(" ", "-")}s/${name}`),
+    }),
+    outcome: () => `The ${noun} ${name} was removed.`,
+  });
+}
+
+/** removeShare stops serving a share. */
+export function removeShare(s: Named): Action {
+  return removal("share", s.name, "The files remain on the volume.", "All clients lose their access to the share.");
+}
+
+/** removeShareUser removes a user of shares. */
+export function removeShareUser(u: Named): Action {
+  return removal("share user", u.name, "The user's files remain.", "The user's SMB sessions are closed.");
+}
+
+/** removeShareGroup removes a group of users of shares. */
+export function removeShareGroup(g: Named): Action {
+  return removal("share group", g.name, "The members remain as users.", "The SMB sessions of the members are closed.");
+}
+
+function idField(label: string): Field {
+  const help = "Use the number that the NFS clients use.";
+  return { name: "id", label, kind: "text", placeholder: "Automatic", help, check: between(1000, 2 ** 30 - 1) };
+}
+
+function userFields(passwordHelp: string, u?: api.ShareUser): Field[] {
+  return [
+    { name: "password", label: "SMB password", kind: "password", help: passwordHelp },
+    {
+      name: "groups",
+      label: "Groups",
+      kind: "multi",
+      initial: u?.groups?.join(","),
+      source: namesOf("/v1/share-groups"),
+    },
+    quotaField(u?.quota),
+  ];
+}
+
+/** createShareUser creates a user of shares. */
+export function createShareUser(): Action {
+  return define({
+    title: "Create a user of shares",
+    label: "Create user",
+    description: "All NAS services know the user. The user cannot log in to this console or to a node.",
+    role: "admin",
+    fields: [nameField("alice"), idField("User ID"), ...userFields("Without a password, the user can use only NFS.")],
+    steps: (v) => ({
+      args: args("share user create", [v.name], {
+        uid: v.id,
+        groups: v.groups,
+        quota: v.quota,
+        "no-password": !v.password,
+      }),
+      request: post<api.ShareUserCreate>("/v1/share-users", {
+        name: v.name,
+        uid: v.id ? Number(v.id) : undefined,
+        settings: {
+          password: v.password,
+          groups: v.groups ? words(v.groups) : undefined,
+          quota: v.quota ? parseSize(v.quota) : undefined,
+        },
+      }),
+    }),
+    outcome: (v) => `User ${v.name} was created.`,
+  });
+}
+
+/** editShareUser changes the password, groups and quota of a user. */
+export function editShareUser(u: api.ShareUser): Action {
+  return define({
+    title: `Edit share user ${u.name}`,
+    label: "Edit",
+    description: "A new password, or leaving a group, closes the user's SMB sessions.",
+    role: "admin",
+    fields: userFields("Leave this empty to keep the password.", u),
+    steps: (v) => ({
+      args: args("share user edit", [u.name], {
+        groups: v.groups || "none",
+        quota: v.quota || "none",
+        "ask-password": !!v.password,
+      }),
+      request: post<api.ShareUserSettings>(route`/v1/share-users/${u.name}`, {
+        password: v.password || undefined,
+        groups: words(v.groups),
+        quota: v.quota ? parseSize(v.quota) : 0,
+      }),
+    }),
+    outcome: () => `User ${u.name} was changed.`,
+  });
+}
+
+/** createShareGroup creates a group of users of shares. */
+export function createShareGroup(): Action {
+  return define({
+    title: "Create a group of users",
+    label: "Create group",
+    description: "To add a member, edit the user.",
+    role: "admin",
+    fields: [nameField("staff"), idField("Group ID")],
+    steps: (v) => ({
+      args: args("share group create", [v.name], { gid: v.id }),
+      request: post<api.ShareGroupCreate>("/v1/share-groups", { name: v.name, gid: v.id ? Number(v.id) : undefined }),
+    }),
+    outcome: (v) => `Group ${v.name} was created.`,
+  });
+}
