@@ -50,6 +50,9 @@ func writeExport(b *strings.Builder, dir string, to []Export, snapshot bool) {
 		if e.NoRootSquash {
 			options += ",no_root_squash"
 		}
+		if e.Network == "0.0.0.0/0" { // nfs-utils computes a wrong mask for it, which matches no client
+			e.Network = "*"
+		}
 		fmt.Fprintf(b, " %s(%s,sync,no_subtree_check,fsid=%x)", e.Network, options, fsid[:16])
 	}
 	b.WriteByte('\n')
@@ -77,7 +80,6 @@ log file = /run/samba/log
 max log size = 256
 enable core files = no
 passdb backend = smbpasswd:/etc/samba/smbpasswd
-map to guest = Bad User
 strict sync = yes
 sync always = yes
 inherit acls = yes
@@ -92,12 +94,12 @@ shadow:fixinodes = yes
 // SambaConf renders smb.conf(5) for a server with the given NetBIOS name.
 func (c *Catalog) SambaConf(server string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "[global]\nnetbios name = %s\n%s", server, sambaGlobal)
+	fmt.Fprintf(&b, "[global]\nnetbios name = %s\nmap to guest = %s\n%s", server, c.guestMapping(), sambaGlobal)
 	for _, s := range Sorted(c.Shares) {
 		if !s.SMB {
 			continue
 		}
-		valid, writers := s.smbUsers()
+		valid, writers := c.smbUsers(s)
 		fmt.Fprintf(&b, "\n[%s]\ncomment = %s\npath = %s/%[1]s\n", s.Name, s.Comment, SharesDir)
 		fmt.Fprintf(&b, "guest ok = %t\nread only = yes\nvalid users = %s\nwrite list = %s\n", s.Guest != "",
 			strings.Join(valid, " "), strings.Join(writers, " "))
@@ -110,8 +112,19 @@ func (c *Catalog) SambaConf(server string) string {
 	return b.String()
 }
 
+// guestMapping returns which failed logins become guests. Windows first tries the name of its own
+// user. If it becomes a guest, it may refuse the server instead of asking for a password.
+func (c *Catalog) guestMapping() string {
+	for _, s := range c.Shares {
+		if s.Guest != "" {
+			return "Bad User"
+		}
+	}
+	return "Never"
+}
+
 // smbUsers returns who may connect to the share and who may write, in Samba's notation.
-func (s *Share) smbUsers() (valid, writers []string) {
+func (c *Catalog) smbUsers(s Share) (valid, writers []string) {
 	grants := slices.Clone(s.Allow)
 	if len(grants) == 0 {
 		grants = []Grant{{"@users", ReadWrite}}
@@ -122,10 +135,27 @@ func (s *Share) smbUsers() (valid, writers []string) {
 	for _, g := range grants {
 		name := strings.Replace(g.Name, "@", "+", 1) // "@" would search the netgroups first
 		if valid = append(valid, name); g.Access == ReadWrite {
-			writers = append(writers, name)
+			writers = append(writers, c.withoutReaders(s, name)...)
 		}
 	}
-	return valid, writers
+	slices.Sort(writers)
+	return valid, slices.Compact(writers)
+}
+
+// withoutReaders replaces a "+group" with its other members if one of them has a read-only grant.
+// That grant overrides the group's, as in the ACL, but Samba's write list overrides its read list.
+func (c *Catalog) withoutReaders(s Share, name string) (names []string) {
+	group, isGroup := strings.CutPrefix(name, "+")
+	readingMember := func(g Grant) bool { return g.Access == ReadOnly && slices.Contains(c.Users[g.Name].Groups, group) }
+	if !isGroup || !slices.ContainsFunc(s.Allow, readingMember) {
+		return []string{name}
+	}
+	for _, u := range c.Users {
+		if slices.Contains(u.Groups, group) && !slices.Contains(s.Allow, Grant{u.Name, ReadOnly}) {
+			names = append(names, u.Name)
+		}
+	}
+	return names
 }
 
 // Passwd renders passwd(5).
@@ -168,6 +198,10 @@ func (c *Config) SambaPasswd() string {
 	}
 	return b.String()
 }
+
+// SnapshotsACL returns the ACL of the directory that has a share's snapshots. Only root may write
+// there, because the server mounts the snapshots on its entries.
+func (c *Catalog) SnapshotsACL(s Share) string { return strings.ReplaceAll(c.ACL(s), "rwx", "r-x") }
 
 // ACL returns the access ACL and the default ACL of a share's directory, for setfacl --set. The
 // directory keeps out those who have no grant. Files below it are readable for everyone who gets

@@ -1,0 +1,42 @@
+package nasconf
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestReadOnlyUserIsNoWriterThroughAGroup(t *testing.T) {
+	c := sample("", "") // alice has ro, and her group has rw
+	c.Users["bob"] = User{Name: "bob", UID: 1002, Groups: []string{"staff"}}
+	c.Users["carol"] = User{Name: "carol", UID: 1003}
+	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nwrite list = bob\n") {
+		t.Errorf("bob is not the only writer:\n%s", got)
+	}
+	c.Users["alice"] = User{Name: "alice", UID: 1001}
+	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nwrite list = +staff\n") {
+		t.Errorf("the group is not the writer:\n%s", got)
+	}
+}
+
+func TestUnknownUsersAreGuestsOnlyWithAGuestShare(t *testing.T) {
+	for guest, want := range map[string]string{"": "Never", ReadOnly: "Bad User"} {
+		if got := sample("guest", guest).SambaConf("NAS"); !strings.Contains(got, "\nmap to guest = "+want+"\n") {
+			t.Errorf("guest access %q: want the mapping %q:\n%s", guest, want, got)
+		}
+	}
+}
+
+func TestExportToAllNetworks(t *testing.T) {
+	if got := sample("network", "0.0.0.0/0").Exports(nil); !strings.HasPrefix(got, "/office *(rw,") {
+		t.Errorf("exports:\n%s", got)
+	}
+}
+
+func TestNobodyCanWriteAmongTheSnapshots(t *testing.T) {
+	c := sample("user", "alice")
+	for want, s := range map[string]Share{",o::r-x,": {}, ",g:3000:r-x,": c.Shares["office"]} {
+		if acl := c.SnapshotsACL(s); strings.Contains(acl, "w") || !strings.Contains(acl, want) {
+			t.Errorf("the ACL is %s; want %s and no right to write", acl, want)
+		}
+	}
+}
