@@ -72,8 +72,10 @@ func (s *server) findClients(ctx context.Context) error {
 		}
 	}
 	for _, x := range s.smb.sessions {
-		x.User = userWithID(&s.config, x.User)
-		clients = append(clients, x.Client)
+		if x.Share != "" {
+			x.User = userWithID(&s.config, x.User)
+			clients = append(clients, x.Client)
+		}
 	}
 	s.status.Clients = slices.Compact(clients)
 	return err

@@ -29,6 +29,10 @@ func (s *server) applyFiles(ctx context.Context) error {
 // prepareShare creates the directory of a share, and sets its quota and permissions.
 func (s *server) prepareShare(ctx context.Context, share nasconf.Share) error {
 	dir := filepath.Join(nasconf.SharesDir, share.Name)
+	if err := refuseLinks(dir, snapshotsOf(share.Name)); err != nil {
+		delete(s.projects, share.Name) // the share is no longer served
+		return err
+	}
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.MkdirAll(snapshotsOf(share.Name), 0o755)); err != nil {
 		return err
 	}
@@ -37,10 +41,9 @@ func (s *server) prepareShare(ctx context.Context, share nasconf.Share) error {
 		return err
 	}
 	s.projects[share.Name] = project
-	acl := s.config.ACL(share)
 	// A snapshot has the permissions of its time, so the directory above it enforces the present ones.
-	return errors.Join(setLimit(projectQuota, project, share.Quota), setACL(ctx, dir, acl),
-		setACL(ctx, snapshotsOf(share.Name), acl))
+	return errors.Join(setLimit(projectQuota, project, share.Quota), setACL(ctx, dir, s.config.ACL(share)),
+		setACL(ctx, snapshotsOf(share.Name), s.config.SnapshotsACL(share)))
 }
 
 // aclAttribute records the ACL that the server has last set on a directory.

@@ -38,8 +38,15 @@ func (s *server) isolate(in nashost.Instance) error {
 			return err
 		}
 	}
-	return errors.Join(unix.Sethostname([]byte(s.hostname())), os.MkdirAll(nasconf.SharesDir, 0o755),
-		os.MkdirAll(nasconf.StateDir, 0o755), manageReserve())
+	return errors.Join(unix.Sethostname([]byte(s.hostname())), prepareVolume())
+}
+
+// prepareVolume creates the server's own directories on the volume.
+func prepareVolume() error {
+	if err := errors.Join(refuseLinks(nasconf.SharesDir), refuseLinksBelow(nasconf.StateDir)); err != nil {
+		return err
+	}
+	return errors.Join(os.MkdirAll(nasconf.SharesDir, 0o755), os.MkdirAll(nasconf.StateDir, 0o755), manageReserve())
 }
 
 func (s *server) writeEtc(dir string) error {

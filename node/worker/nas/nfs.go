@@ -65,12 +65,13 @@ state-directory-path=%s
 func (s *server) applyNFS(ctx context.Context) error {
 	ready := s.readyShares()
 	exports := ready.Exports(s.status.Snapshots)
-	if exports == s.exported {
+	if exports == s.exported && !s.unsure {
 		return nil
 	}
 	if err := s.mountNFS(); err != nil {
 		return err
 	}
+	s.unsure = s.serves(nashost.PortNFS)
 	if err := nashost.Replace("/etc/exports", []byte(exports), 0o644); err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func (s *server) applyNFS(ctx context.Context) error {
 		}
 		s.status.Ports = append(s.status.Ports, nashost.PortNFS)
 	}
-	s.exported = exports
+	s.exported, s.unsure = exports, false
 	return nil
 }
 

@@ -22,7 +22,7 @@ type samba struct {
 	listedAt time.Time
 }
 
-// session is the connection of a user to a share.
+// session is the connection of a user to a share, or a login that has no share yet.
 type session struct {
 	nashost.Client
 	pid string
@@ -71,11 +71,14 @@ func (s *server) startSMB(ctx context.Context) error {
 // when a client connects.
 func (s *server) closeRevoked(ctx context.Context) error {
 	sessions, err := listSessions(ctx)
+	ended := map[string]bool{}
 	for _, x := range sessions {
 		before, now := &s.smb.config, &s.config
 		user := userWithID(before, x.User)
 		switch {
+		case ended[x.pid]: // smbcontrol fails for a process that has exited
 		case loginRevoked(before, now, user):
+			ended[x.pid] = true
 			err = errors.Join(err, run(ctx, "smbcontrol", x.pid, "shutdown"))
 		case smbAccess(now, x.Share, user) < smbAccess(before, x.Share, user):
 			err = errors.Join(err, run(ctx, "smbcontrol", x.pid, "close-share", x.Share))
@@ -131,8 +134,11 @@ func listSessions(ctx context.Context) (out []session, err error) {
 		return nil, err
 	}
 	var status struct {
-		Sessions map[string]struct{ UID int64 }
-		Tcons    map[string]struct {
+		Sessions map[string]struct {
+			UID    int64
+			Server struct{ PID string } `json:"server_id"`
+		}
+		Tcons map[string]struct {
 			Service, Machine string
 			Session          string               `json:"session_id"`
 			Server           struct{ PID string } `json:"server_id"`
@@ -144,6 +150,12 @@ func listSessions(ctx context.Context) (out []session, err error) {
 	for _, t := range nasconf.Sorted(status.Tcons) {
 		out = append(out, session{pid: t.Server.PID, Client: nashost.Client{Protocol: "smb", Address: t.Machine,
 			Share: t.Service, User: fmt.Sprint(status.Sessions[t.Session].UID)}})
+	}
+	for _, t := range status.Tcons {
+		delete(status.Sessions, t.Session)
+	}
+	for _, login := range nasconf.Sorted(status.Sessions) {
+		out = append(out, session{pid: login.Server.PID, Client: nashost.Client{Protocol: "smb", User: fmt.Sprint(login.UID)}})
 	}
 	return out, nil
 }

@@ -28,7 +28,7 @@ func (s *server) bindSnapshots() (err error) {
 				if _, missing := os.Stat(from); errors.Is(missing, os.ErrNotExist) {
 					continue // the share is newer than the snapshot
 				}
-				if failed := bind(from, to); failed != nil {
+				if failed := bindSnapshot(from, to); failed != nil {
 					err = errors.Join(err, failed)
 					continue
 				}
@@ -46,7 +46,17 @@ func (s *server) bindSnapshots() (err error) {
 	return err
 }
 
+func bindSnapshot(from, to string) error {
+	if err := refuseLinks(from, to); err != nil {
+		return err
+	}
+	return bind(from, to)
+}
+
 func (s *server) unbind(dir string) error {
+	if err := refuseLinks(filepath.Dir(dir)); err != nil {
+		return err
+	}
 	if s.bound[dir] {
 		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
 			return fmt.Errorf("unmount %s: %w", dir, err)
