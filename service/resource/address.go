@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,12 +42,13 @@ func (m *Machine) addressesFor(r placed) Addresses {
 	return network{on}
 }
 
-// links yields the addresses of a service that are on a real network, each with that network.
-func (m *Machine) links(s *service.Spec) iter.Seq2[netip.Addr, linked] {
+// links yields the addresses of the given types of resources that are on a real network, each with
+// that network.
+func (m *Machine) links(s *service.Spec, types ...string) iter.Seq2[netip.Addr, linked] {
 	return func(yield func(netip.Addr, linked) bool) {
 		for _, r := range ordered(s.Resources, "") {
 			a, err := addressOf(r)
-			if network, ok := m.addressesFor(r).(linked); ok && r.Type == "ip" && err == nil && !yield(a, network) {
+			if network, ok := m.addressesFor(r).(linked); ok && slices.Contains(types, r.Type) && err == nil && !yield(a, network) {
 				return
 			}
 		}

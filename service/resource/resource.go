@@ -208,7 +208,7 @@ func AddressesOf(s *service.Spec) (out []netip.Addr) {
 // Announce announces the addresses of a service again, because the first announcement may be lost.
 func (m *Machine) Announce(s *service.Spec) error {
 	var errs []error
-	for a, network := range m.links(s) {
+	for a, network := range m.links(s, "ip") {
 		errs = append(errs, network.Announce(a))
 	}
 	return errors.Join(errs...)

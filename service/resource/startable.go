@@ -30,7 +30,7 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 			return fmt.Errorf("%s: %w", label(r), err)
 		}
 	}
-	for a, network := range m.links(part) {
+	for a, network := range m.links(part, "ip", service.TypeNAS) {
 		if err := network.Carrier(a); errors.Is(err, floatingip.ErrNoNetwork) {
 			return err
 		}
