@@ -53,6 +53,11 @@ var elsewhere = map[string]string{
 	"ReplicaBeginsLineage":   "../../test/recovery/rules_test.go",
 	"HistoriesNeedTrust":     "../../node/feature/quorum/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/core/voters/rollback_test.go",
+	// These layers have their own models of a power cut.
+	"SnapshotPreservesFirst": "../../block/snap/model_test.go",
+	"SnapshotFlushesFirst":   "../../block/snap/model_test.go",
+	"CloneFlushesFirst":      "../../block/clone/clone_test.go",
+	"CloneRecordsBeforeAck":  "../../block/clone/clone_test.go",
 	// This test checks the leader's response with a manual clock.
 	"LockWaitsForLease": "../../node/core/leader/lockholders_test.go",
 }
