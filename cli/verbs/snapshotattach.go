@@ -15,7 +15,9 @@ import (
 const viewNameHelp = "name of the read-only volume (default: VOLUME-at-NAME)"
 
 // viewName returns the default name of a snapshot's view. It has no dot, which would refer to a tenant.
-func viewName(volume, snapshot string) string { return strings.ReplaceAll(volume+"-at-"+snapshot, ".", "-") }
+func viewName(volume, snapshot string) string {
+	return strings.ReplaceAll(volume+"-at-"+snapshot, ".", "-")
+}
 
 // viewMountOptions has the options with which a filesystem can be mounted from a write-protected
 // disk although its journal is not empty, and although its original is mounted too.

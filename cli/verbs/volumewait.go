@@ -158,7 +158,11 @@ func (a *app) waitForResync(ctx context.Context, name string) (string, error) {
 		}
 		return false
 	})
-	return "all replicas of volume " + v.Name + " are in sync", err
+	text := "all replicas of volume " + v.Name + " are in sync"
+	if v.Snapshots != nil {
+		text += "; they copy missing snapshots afterward, which clusteradm task list shows"
+	}
+	return text, err
 }
 
 // checkKind returns the running or most recent check of one kind, or nil. A scrub and a replica

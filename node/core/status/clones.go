@@ -36,6 +36,23 @@ func cloneOf(p *View, v *storage.Volume) *api.Clone {
 	return c
 }
 
+// fillCloneHealth marks a served volume as faulted if it cannot read from its source.
+func fillCloneHealth(p *View, v *storage.Volume, a *api.Volume) {
+	if v.Source == nil || p.Stale || p.Leases == nil || a.Health != api.HealthOK && a.Health != api.HealthDegraded {
+		return
+	}
+	if x := unavailableSource(p, v); x != nil {
+		a.Health, a.Cause, a.Command = api.HealthFaulted, "its source is unavailable: "+x.Cause, x.Command
+	}
+}
+
+// withoutSource returns a clone with the health of its own replicas. CloneProblems reports the source.
+func withoutSource(p View, uuid string) api.Volume {
+	v := *p.Storage.Volumes[uuid]
+	v.Source = nil
+	return volumeOf(p, &v, p.Storage.LUNsOf(uuid))
+}
+
 // hideForeignSource removes the source from c, which may be nil, if an administrator has cloned
 // another owner's volume for a tenant. The name shows the owner even after the source was deleted.
 func hideForeignSource(c *api.Clone, who api.Principal) {

@@ -89,6 +89,7 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 		}
 	}
 	fillSnapshots(&p, v, &a)
+	fillCloneHealth(&p, v, &a)
 	return a
 }
 
@@ -198,6 +199,8 @@ func volumeProblems(p View, s *api.Status) (out problems) {
 	for _, v := range s.Volumes {
 		if v.Rollback != nil {
 			v = out.addSnapshotRollback(p, &v)
+		} else if v.Clone != nil && v.Health == api.HealthFaulted {
+			v = withoutSource(p, v.UUID)
 		}
 		is := "volume " + v.Name
 		if len(v.LUNs) > 0 {

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -144,9 +145,9 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id string) (api.RunItem, error) {
 	v := j.storage().Volumes[id]
 	if v == nil {
-		return api.RunItem{Name: id, State: api.RunSkipped, Detail: "the volume was deleted"}, nil
+		return deletedItem(r.schedule, id, len(p.Volumes) > 0), nil
 	}
-	if why := volumebackup.Unsuitable(v); why != "" && len(p.Volumes) == 0 {
+	if why := snapshots.Unsuitable(v); why != "" && len(p.Volumes) == 0 {
 		return api.RunItem{Name: v.Name, State: api.RunSkipped, Detail: why}, nil
 	}
 	// The request ID lets a new leader find the job that its predecessor has started.

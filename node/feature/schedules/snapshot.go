@@ -66,7 +66,7 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 			return nil, "", status.VolumeNotFound(name)
 		}
 		if neverHasSnapshots(v) {
-			return nil, "", usage("volume %s cannot have snapshots: %s", v.Name, cannotSnapshot(v))
+			return nil, "", usage("volume %s cannot have snapshots: %s", v.Name, snapshots.Unsuitable(v))
 		}
 		p.Volumes = append(p.Volumes, v.Config.UUID)
 	}
@@ -86,21 +86,14 @@ func neverHasSnapshots(v *storage.Volume) bool {
 	return v.Reaches() || v.Origin != nil && v.Origin.ReadOnly
 }
 
-// cannotSnapshot returns why a run skips v, which may be nil, or "".
-func cannotSnapshot(v *storage.Volume) string {
-	switch {
-	case v == nil:
-		return "the volume was deleted"
-	case v.State != storage.Ready:
-		return "the volume is " + string(v.State)
-	case v.Reaches():
-		return "the volume is on a shared logical volume"
-	case v.Origin != nil:
-		return "the volume reads from a snapshot of another volume"
-	case v.Withheld():
-		return "the volume's contents are being replaced"
+// deletedItem returns the result for a volume that no longer exists. If the schedule names that
+// volume, the run fails, because a restored volume has a new UUID and would stay unprotected.
+func deletedItem(schedule, id string, named bool) api.RunItem {
+	if !named {
+		return api.RunItem{Name: id, State: api.RunSkipped, Detail: "the volume was deleted"}
 	}
-	return ""
+	return api.RunItem{Name: id, State: api.RunFailed, Next: "clusteradm schedule show " + schedule,
+		Detail: "the volume was deleted; undelete it, or remove the schedule and add it again with the current volumes"}
 }
 
 // snapshotVolumes returns the sorted UUIDs of the volumes that a run covers.
@@ -195,8 +188,10 @@ func (w *snapshotRun) cover(ctx context.Context, ids []string) error {
 	var volumes []*storage.Volume
 	s := w.storage()
 	for _, id := range ids {
-		if v := s.Volumes[id]; v == nil || len(ids) == 1 && cannotSnapshot(v) != "" {
-			items = append(items, api.RunItem{Name: nameOf(s, id), State: api.RunSkipped, Detail: cannotSnapshot(v)})
+		if v := s.Volumes[id]; v == nil {
+			items = append(items, deletedItem(w.current.schedule, id, len(w.params.Volumes) > 0))
+		} else if why := snapshots.Unsuitable(v); why != "" && len(ids) == 1 {
+			items = append(items, api.RunItem{Name: v.Name, State: api.RunSkipped, Detail: why})
 		} else {
 			volumes = append(volumes, v)
 		}

@@ -197,3 +197,20 @@ func cancellation(v *storage.Volume, id uint64) storage.SnapshotTaken {
 	return storage.SnapshotTaken{UUID: v.Config.UUID, ID: id,
 		Error: "the primary " + v.Config.Primary + " did not complete it in time"}
 }
+
+// Unsuitable returns why no snapshot of a volume can be taken for a backup now, or "".
+func Unsuitable(v *storage.Volume) string {
+	switch {
+	case v.State != storage.Ready:
+		return "the volume is " + string(v.State)
+	case v.Reaches():
+		return "a shared logical volume cannot have snapshots"
+	case v.IsView():
+		return "the volume is a read-only view; use the snapshot that it shows"
+	case v.Origin != nil:
+		return "the volume still reads from the snapshot that it was created from"
+	case v.Withheld():
+		return "the volume's contents are being replaced"
+	}
+	return ""
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
@@ -55,25 +56,10 @@ func (b *Backups) Start(ctx context.Context, repository string, q api.BackupCrea
 				"volume %s has no snapshot %.80q that is ready", v.Name, q.Snapshot)
 		}
 		j.Snapshot = snapshot.ID
-	} else if why := Unsuitable(v); why != "" {
+	} else if why := snapshots.Unsuitable(v); why != "" {
 		return api.BackupJob{}, api.Errorf(api.CodeRefused, "clusteradm volume show "+v.Name, "back up volume %s: %s", v.Name, why)
 	}
 	return b.enqueue(ctx, j)
-}
-
-// Unsuitable returns why no snapshot of a volume can be taken for a backup now, or "".
-func Unsuitable(v *storage.Volume) string {
-	switch {
-	case v.State != storage.Ready:
-		return "the volume is " + string(v.State)
-	case v.Reaches():
-		return "a shared logical volume cannot have snapshots"
-	case v.Origin != nil:
-		return "the volume still reads from the snapshot that it was created from"
-	case v.Withheld():
-		return "the volume's contents are being replaced"
-	}
-	return ""
 }
 
 func (r *runner) runBackup(ctx context.Context) (outcome, error) {

@@ -46,8 +46,8 @@ func unlockAdvice(err error, f volumekey.File, node string, v *fsmstorage.Volume
 	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, volumekey.ErrDamaged) && !errors.Is(err, volumekey.ErrForeign):
 		return ""
 	case len(v.Config.Members()) > 1:
-		return fmt.Sprintf("; restore this node's own %s, or rebuild the replica: clusteradm volume replica remove %s %s, "+
-			"then clusteradm volume replica add %[2]s %[3]s", f.Path(), v.Name, node)
+		return fmt.Sprintf("; restore this node's own %s, or rebuild the replica: clusteradm volume replica replace %s %s",
+			f.Path(), v.Name, node)
 	}
 	return "; restore " + f.Path() + " or mount its filesystem, because the data cannot be decrypted without that file"
 }

@@ -107,6 +107,7 @@ func cloneWithLostSource(t *testing.T, s *site) {
 	await(s, "status reports the source", api.PathStatus, func(st api.Status) bool {
 		return cluster.Problem(st, api.ProblemCloneSourceUnavailable, "late") != nil
 	})
+	s.awaitVolume("late", "is faulted", func(v api.Volume) bool { return v.Health == api.HealthFaulted })
 	await(s, "the task waits", api.PathTasks, func(l api.List[api.Task]) bool {
 		return slices.ContainsFunc(l.Items, func(x api.Task) bool { return x.Kind == api.TaskClone && x.State == api.TaskWaiting })
 	})

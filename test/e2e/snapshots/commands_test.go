@@ -163,6 +163,13 @@ func snapshotSchedule(t *testing.T, s *site) {
 	if x := admJSON[api.Snapshot](s, "snapshot show gold2 "+names[2]); len(x.Group) != 2 || x.By != "auto" {
 		t.Fatalf("scheduled snapshot: %s", cluster.JSON(x))
 	}
+
+	s.adm(add + "--volume plain")
+	s.adm("volume delete plain --yes")
+	if out, _, exit := s.try("schedule", "run", "auto", "--wait"); exit == 0 {
+		t.Fatalf("a schedule whose volume was deleted succeeds: %s", out)
+	}
+	s.adm("schedule remove auto")
 }
 
 func snapshotQuota(t *testing.T, s *site) {

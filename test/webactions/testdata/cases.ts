@@ -40,7 +40,7 @@ const host = (state: string, restricted: boolean) => disks([{ name: "web1", rest
 const twice = (secret: string) => `${secret}\n${secret}\n`;
 const snapshot = { volume: "db", name: "good", id: "1798527600000000001" };
 const getSnapshot = { replies: { "GET /v1/snapshots/db/good": snapshot, "GET /v1/snapshots/db/good/rollback": { snapshot } } };
-const backup = { repository: "nas", id: "20260131-020000-1a2b3c4d" };
+const backup = { repository: "nas", id: "20260131-020000-9f0e1a2b3c4d" };
 const webStatus = { replies: { "GET /v1/web/status": {} } };
 const getService = { replies: { "GET /v1/services/web": service } };
 
