@@ -19,7 +19,7 @@ const (
 	nasAddress = "10.99.0.60"
 	// nasWait limits each wait. It only detects hangs.
 	nasWait       = 4 * time.Minute
-	sharePassword = "pässword 1"
+	sharePassword = "pass word 1"
 	createOffice  = "share create office --size 512M --nodes host1,host2 --ip " + nasAddress + "/24 --nfs 10.99.0.0/24:rw"
 )
 
