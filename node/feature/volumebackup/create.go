@@ -87,12 +87,16 @@ func (r *runner) runBackup(ctx context.Context) (outcome, error) {
 		_, err = r.step(ctx, step{Kind: stepVerify, Backup: j.Backup, Alone: true})
 	}
 	w := result.Written
-	return outcome{describeWritten(w, whyFull), func(s *state) {
-		x := s.seriesOf(&j)
-		if x.Base = (base{w.ID, j.Snapshot}); !w.Time.Before(x.Time) {
-			x.Time, x.Stored = w.Time, w.Stored
-		}
-	}}, err
+	return outcome{describeWritten(w, whyFull), func(s *state) { s.recordWritten(&j, w) }}, err
+}
+
+// recordWritten makes a job's backup the base of the next one, and records the damage that it found.
+func (s *state) recordWritten(j *job, w repo.Written) {
+	x := s.seriesOf(j)
+	if x.Base = (base{w.ID, j.Snapshot}); !w.Time.Before(x.Time) {
+		x.Time, x.Stored = w.Time, w.Stored
+	}
+	s.recordDamage(j.Repository, w.BaseDamage)
 }
 
 // beginBackup takes the snapshot, and commits it together with the ID of the backup. If the ID were

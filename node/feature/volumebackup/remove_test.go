@@ -22,7 +22,7 @@ func (emptySource) Info() block.Info { return block.Info{Size: 1 << 20, BlockSiz
 
 func (emptySource) Extents(context.Context, int64, int64) ([]block.Extent, error) { return nil, nil }
 
-// An incremental backup succeeds even if its full backup has lost an object.
+// A full backup may lose an object after an incremental backup has checked it.
 func TestRetentionKeepsTheLastRestorableBackup(t *testing.T) {
 	ctx, dir, volume := t.Context(), t.TempDir(), repo.Volume{Name: "db", UUID: uuid.NewString(), Replicas: 1}
 	store, err := objectstore.New(objectstore.Config{Location: dir})
@@ -44,8 +44,9 @@ func TestRetentionKeepsTheLastRestorableBackup(t *testing.T) {
 		j.Backup = latest
 		return (&execution{step: j.removalStep()}).use(ctx, transfer)
 	}
+	incremental := write(full)
 	must(t, os.RemoveAll(filepath.Join(dir, "data", full)))
-	err = expireAfter(write(full))
+	err = expireAfter(incremental)
 	if damage, ok := errors.AsType[*repo.Damage](err); !ok || damage.Backup != full {
 		t.Errorf("got %v, want the damage of %s", err, full)
 	}

@@ -251,10 +251,7 @@ func (s *state) finish(j *job, now time.Time, result outcome, cause error) {
 		}
 	case ok:
 		j.State, j.Why, j.Next = api.TaskFailed, failed.cause.Message, failed.cause.Next
-		if d := failed.damage; d != nil {
-			s.clearDamage(j.Repository, d.Backup)
-			s.Damaged = append(s.Damaged, knownDamage{j.Repository, *d})
-		}
+		s.recordDamage(j.Repository, failed.damage)
 	default:
 		j.State = api.TaskStopped
 	}

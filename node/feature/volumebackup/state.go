@@ -124,6 +124,14 @@ func (s *state) damageIn(repository string) map[string]*repo.Damage {
 	return out
 }
 
+// recordDamage replaces the known damage of a backup. It does nothing if d is nil.
+func (s *state) recordDamage(repository string, d *repo.Damage) {
+	if d != nil {
+		s.clearDamage(repository, d.Backup)
+		s.Damaged = append(s.Damaged, knownDamage{repository, *d})
+	}
+}
+
 func (s *state) clearDamage(repository string, ids ...string) {
 	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool {
 		return d.Repository == repository && slices.Contains(ids, d.Backup)

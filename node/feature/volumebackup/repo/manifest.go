@@ -126,6 +126,10 @@ func (r *Repository) CheckComplete(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
+	return r.checkParts(ctx, chain)
+}
+
+func (r *Repository) checkParts(ctx context.Context, chain []Manifest) error {
 	for i := range chain {
 		switch inv, err := r.inventory(ctx, &chain[i]); {
 		case err != nil:

@@ -43,6 +43,8 @@ type Written struct {
 	Manifest
 	// WhyFull explains why the backup is not incremental although it had a base.
 	WhyFull string `json:"why_full,omitempty"`
+	// BaseDamage is set if the backup is full because the chain of its base is damaged.
+	BaseDamage *Damage `json:"base_damage,omitempty"`
 }
 
 // writer writes the parts of one backup.
@@ -68,7 +70,9 @@ func (t *Transfer) Write(ctx context.Context, m Manifest, source Source, base Ba
 	out.Manifest = m
 	w := &writer{Transfer: t, manifest: &out.Manifest, source: source, base: base}
 	if base.Parent != "" {
-		if out.WhyFull, err = w.useBase(ctx); err != nil {
+		if out.WhyFull, err = w.useBase(ctx); errors.As(err, &out.BaseDamage) {
+			out.WhyFull = err.Error()
+		} else if err != nil {
 			return out, err
 		}
 	}
@@ -86,12 +90,14 @@ func (t *Transfer) Write(ctx context.Context, m Manifest, source Source, base Ba
 	return out, err
 }
 
-// useBase makes the backup incremental, or returns why it must be full.
+// useBase makes the backup incremental, or returns why it must be full. It returns a *Damage if the
+// chain lacks an object, because a backup that extends such a chain could not be restored.
 func (w *writer) useBase(ctx context.Context) (whyFull string, err error) {
 	chain, err := w.Chain(ctx, w.base.Parent)
-	switch _, damaged := errors.AsType[*Damage](err); {
-	case damaged:
-		return err.Error(), nil
+	if err == nil {
+		err = w.checkParts(ctx, chain)
+	}
+	switch {
 	case errors.Is(err, ErrNotFound):
 		return "the previous backup was removed", nil
 	case err != nil:
