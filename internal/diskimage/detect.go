@@ -16,8 +16,12 @@ var signatures = []struct {
 }{
 	{"VMDK", 0, "KDMV", ErrUnsupported},
 	{"VMDK", 0, "# Disk DescriptorFile", ErrUnsupported},
+	{"VMDK", 0, "COWD", ErrUnsupported},
 	{"VHDX", 0, "vhdxfile", ErrUnsupported},
 	{"VHD", -sectorSize, "conectix", ErrUnsupported},
+	{"VHD", 0, "conectix", ErrUnsupported}, // a truncated file has only this copy of the footer
+	{"Parallels", 0, "WithoutFreeSpace", ErrUnsupported},
+	{"Parallels", 0, "WithouFreSpacExt", ErrUnsupported},
 	{"VDI", 64, "\x7f\x10\xda\xbe", ErrUnsupported},
 	{"QED", 0, "QED\x00", ErrUnsupported},
 	{"gzip", 0, "\x1f\x8b\x08", ErrFormat},
