@@ -38,7 +38,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		}
 	}
 	inSource := map[string]bool{}
-	for _, dir := range []string{".", "../../membership/raftlog"} {
+	for _, dir := range []string{".", "../feature/volumebackup", "../../membership/raftlog"} {
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil || len(files) == 0 {
 			t.Fatal(dir, err)

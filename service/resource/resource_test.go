@@ -439,7 +439,7 @@ func TestWrongConfigurations(t *testing.T) {
 	vol.Children = []service.Resource{{Type: "fs", Name: "y", Params: map[string]string{"directory": "/srv/db"}}}
 	for want, r := range map[string]service.Resource{
 		"": vol,
-		`unknown type "nfs": must be ip, fs, volume, mariadb, mysql, script or ocf:PROVIDER:AGENT`: with("nfs"),
+		`unknown type "nfs": must be ip, fs, volume, mariadb, mysql, nas, script or ocf:PROVIDER:AGENT`: with("nfs"),
 		`unknown type "ocf:../x:y"`:                                   with("ocf:../x:y"),
 		`"fe80::1" is not an IPv4 address or a global IPv6`:           with("ip", "address", "fe80::1"),
 		`needs exactly one of device and volume, unless it is nested`: with("fs", "directory", "/srv"),
