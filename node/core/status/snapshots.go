@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -107,6 +108,19 @@ func fillSnapshots(p *View, v *storage.Volume, a *api.Volume) {
 	if a.Rollback = p.RollbackOf(v); a.Rollback != nil && (a.Health == api.HealthOK || a.Health == api.HealthDegraded) {
 		x := snapshotRollbackProblem(v, a.Rollback)
 		a.Health, a.Cause, a.Command = api.HealthFaulted, x.Cause, x.Command
+	}
+}
+
+// noteInterruptedRollbacks adds a warning to each outdated replica that may have fallen behind during
+// a rollback. Such a replica has the undo snapshot, but no later one.
+func noteInterruptedRollbacks(v *storage.Volume, a *api.Volume) {
+	for i := range a.Members {
+		m := &a.Members[i]
+		held := SnapshotsWhere(v, func(s *storage.Snapshot) bool { return s.On(m.Node) })
+		if len(held) > 0 && held[len(held)-1].Purpose == storage.ForRollback && v.Rollback == nil && !v.Config.InSync(m.Node) {
+			m.Lacks += " (if it fell behind during the rollback of " + held[len(held)-1].Created.Format(time.RFC3339) +
+				", it has a mixture of old and new blocks, and you must repeat that rollback)"
+		}
 	}
 }
 

@@ -85,6 +85,7 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 			_, a.Command = restoredAdvice(&a, waits)
 		} else {
 			fillMissingData(&p, &v.Config, &a)
+			noteInterruptedRollbacks(v, &a)
 			_, _, a.Command = downAdvice(p, &a)
 		}
 	}

@@ -108,7 +108,7 @@ func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err err
 		}
 	}
 	for id, v := range s.Volumes {
-		if selector.Matches(v.Labels) && (p.Selector != "" || !neverHasSnapshots(v)) {
+		if selector.Matches(v.Labels) && !v.IsView() && (p.Selector != "" || !v.Reaches()) {
 			ids = append(ids, id)
 		}
 	}

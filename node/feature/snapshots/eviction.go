@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -18,7 +19,7 @@ func eviction(p *status.View, v *storage.Volume, pins storage.Pins) (c storage.S
 	}
 	for _, node := range v.Config.ISR {
 		r := p.SnapshotReport(v, node)
-		if s := victim(v, pins, recentUndo(v, p.Now), r); s != nil {
+		if s := victim(v, pins, p.Now, r); s != nil {
 			return storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID,
 				Why: fmt.Sprintf("it was evicted, because the snapshots used %s on %s, and their quota was %s",
 					status.Bytes(r.Used), node, status.Bytes(v.SnapshotLimit()))}, true
@@ -27,23 +28,31 @@ func eviction(p *status.View, v *storage.Volume, pins storage.Pins) (c storage.S
 	return c, false
 }
 
-// undoGrace is how long the quota leaves the undo snapshot of the latest rollback alone.
+// undoGrace is how long the quota leaves the undo snapshot of a rollback alone.
 const undoGrace = 7 * 24 * time.Hour
 
-// recentUndo returns the ID of the undo snapshot that is exempt from the quota, or 0. A rollback
-// moves all newer data into that snapshot, so it can exceed the quota at once.
-func recentUndo(v *storage.Volume, now time.Time) uint64 {
-	for _, s := range slices.Backward(v.Snapshots) {
-		if s.Purpose == storage.ForRollback && s.Usable() && now.Sub(s.Created) < undoGrace {
-			return s.ID
-		}
+// isRecentUndo reports whether s is an undo snapshot that is exempt from the quota. A rollback moves
+// all newer data into that snapshot, so it can exceed the quota at once.
+func isRecentUndo(s *storage.Snapshot, now time.Time) bool {
+	return s.Purpose == storage.ForRollback && now.Sub(s.Created) < undoGrace
+}
+
+// checkRemoval refuses to remove an exempt snapshot if that could evict older snapshots. They
+// inherit its blocks, which then count toward the quota.
+func checkRemoval(p *status.View, v *storage.Volume, s *storage.Snapshot) error {
+	u := p.SnapshotUsage(v)
+	older := status.SnapshotsWhere(v, func(o *storage.Snapshot) bool { return o.ID < s.ID && o.Usable() && !isRecentUndo(o, p.Now) })
+	if !s.Usable() || !isRecentUndo(s, p.Now) || !exceeds(u.Used, u.Quota) || len(older) == 0 {
+		return nil
 	}
-	return 0
+	return api.Errorf(api.CodeRefused, raiseQuotaCommand(v, u),
+		"remove snapshot %s: older snapshots would inherit its blocks and could be evicted; raise the quota, or first remove %s",
+		fullName(v, s), status.SnapshotNames(older)).WithReason(api.ReasonHasSnapshots)
 }
 
 // victim returns the snapshot to evict because of a replica's report, or nil. It returns nil until
 // the report shows the effect of all earlier removals.
-func victim(v *storage.Volume, pins storage.Pins, exempt uint64, r ipc.SnapshotReport) *storage.Snapshot {
+func victim(v *storage.Volume, pins storage.Pins, now time.Time, r ipc.SnapshotReport) *storage.Snapshot {
 	quota, used := v.SnapshotLimit(), r.Used
 	if !exceeds(used, quota) || r.Reclaiming {
 		return nil
@@ -54,7 +63,7 @@ func victim(v *storage.Volume, pins storage.Pins, exempt uint64, r ipc.SnapshotR
 		switch s := v.Snapshot(c.ID); {
 		case s == nil || !pins.Keeps(v, s):
 			return nil
-		case pins.Has(v, s.ID), s.ID == exempt:
+		case pins.Has(v, s.ID), isRecentUndo(s, now):
 			used -= c.Used // evicting the other snapshots would not free this space
 		case s.Usable() && s.Purpose != storage.ForSync:
 			candidates, oversized = append(candidates, s), oversized || exceeds(c.Used, quota)

@@ -133,5 +133,9 @@ func quotaProblem(p *status.View, v *storage.Volume) *api.Problem {
 		Cause: fmt.Sprintf("they use %s of %s, and the oldest are evicted above the quota",
 			status.Bytes(u.Used), status.Bytes(u.Quota)),
 		Action:  "remove snapshots that you no longer need, or raise the quota",
-		Command: fmt.Sprintf("clusteradm snapshot quota %s %dG", v.Name, 2*max(u.Used, u.Quota)>>30+1)}
+		Command: raiseQuotaCommand(v, u)}
+}
+
+func raiseQuotaCommand(v *storage.Volume, u api.SnapshotUsage) string {
+	return fmt.Sprintf("clusteradm snapshot quota %s %dG", v.Name, 2*max(u.Used, u.Quota)>>30+1)
 }

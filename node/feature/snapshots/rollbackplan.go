@@ -51,6 +51,13 @@ func planRollback(p *status.View, who api.Principal, v *storage.Volume, s *stora
 				fmt.Sprintf("the undo snapshot needs about %s, but %s has %s free", status.Bytes(plan.Space), node, status.Bytes(l.Space))))
 		}
 	}
+	for _, id := range s.Group {
+		if other := p.Storage.Volumes[id]; other != nil && who.Sees(other.Owner) && other.Snapshot(s.ID) != nil &&
+			other.Snapshot(s.ID).State == storage.SnapshotLost {
+			plan.Obstacles = append(plan.Obstacles, obstacle(v, "", "clusteradm snapshot list "+other.Name,
+				"volume "+other.Name+" has lost its part of snapshot "+s.Name+", so the volumes would not match"))
+		}
+	}
 	if damaged := plan.Snapshot.Damaged; len(damaged) == len(s.Nodes) {
 		plan.Obstacles = append(plan.Obstacles, obstacle(v, "", "clusteradm snapshot list "+v.Name,
 			"snapshot "+s.Name+" has unreadable blocks on every replica, so the rollback may never finish"))
@@ -116,7 +123,7 @@ func undoSpace(p *status.View, v *storage.Volume, s *storage.Snapshot) (space in
 func rollbackWarnings(p *status.View, v *storage.Volume, plan *api.SnapshotRollbackPlan) (out []string) {
 	if u := p.SnapshotUsage(v); exceeds(u.Used+plan.Space, u.Quota) {
 		out = append(out, fmt.Sprintf("the snapshots will use about %s, which exceeds their quota of %s, so the oldest will be "+
-			"evicted within a week after the rollback; to keep them, run clusteradm snapshot quota %s SIZE",
+			"evicted a week after the rollback; to keep them, run clusteradm snapshot quota %s SIZE",
 			status.Bytes(u.Used+plan.Space), status.Bytes(u.Quota), v.Name))
 	}
 	if others := slices.DeleteFunc(slices.Clone(plan.Snapshot.Group), func(n string) bool { return n == v.Name }); len(others) > 0 {

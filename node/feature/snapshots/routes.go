@@ -138,6 +138,9 @@ func (m manager) remove(r *http.Request) (any, error) {
 	if !who.Sees("") && (s.By != "" || s.Purpose != storage.ForUser && s.Purpose != storage.ForRollback) {
 		return nil, denied(who, "remove snapshot "+fullName(v, s)+", which the cluster manages")
 	}
+	if err := checkRemoval(&p, v, s); err != nil {
+		return nil, err
+	}
 	if err := Remove(r.Context(), m.Deps, v.Config.UUID, s.ID); err != nil {
 		return nil, err
 	}

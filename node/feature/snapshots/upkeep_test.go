@@ -77,8 +77,13 @@ func TestEviction(t *testing.T) {
 		"report before eviction":  {func(w *world) { w.v.Snapshots[1].State = storage.SnapshotLost }, 0},
 		"report before removal":   {func(w *world) { w.v.Snapshots = w.v.Snapshots[1:] }, 0},
 		"large undo snapshot":     {func(w *world) { w.rolledBack(time.Hour) }, 0},
-		"old undo snapshot":       {func(w *world) { w.rolledBack(undoGrace) }, 1},
-		"rollback":                {func(w *world) { w.v.Rollback = &storage.Rollback{To: 1, Undo: 4} }, 0},
+		"two undo snapshots": {func(w *world) {
+			w.rolledBack(time.Hour)
+			w.v.Snapshots[2].Purpose = storage.ForRollback
+			w.use(100, 100, 5000, 0)
+		}, 0},
+		"old undo snapshot": {func(w *world) { w.rolledBack(undoGrace) }, 1},
+		"rollback":          {func(w *world) { w.v.Rollback = &storage.Rollback{To: 1, Undo: 4} }, 0},
 	} {
 		w := newWorld()
 		w.use(400, 400, 400, 400)
@@ -189,5 +194,35 @@ func TestRollbackObstacles(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: obstacles %v, want %v", name, got, c.want)
 		}
+	}
+}
+
+func TestRemovingAnUndoSnapshotEvictsNoOther(t *testing.T) {
+	w := newWorld()
+	w.rolledBack(time.Hour)
+	if checkRemoval(&w.View, w.v, &w.v.Snapshots[3]) == nil {
+		t.Error("the older snapshots would exceed the quota")
+	}
+	if err := checkRemoval(&w.View, w.v, &w.v.Snapshots[0]); err != nil {
+		t.Error(err)
+	}
+	w.v.SnapshotQuota = 6000
+	if err := checkRemoval(&w.View, w.v, &w.v.Snapshots[3]); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRollbackOfAnIncompleteGroup(t *testing.T) {
+	w := newWorld()
+	s := &w.v.Snapshots[0]
+	s.Group = []string{"u", "log"}
+	other := w.v.Clone()
+	w.Storage.Volumes["log"] = &other
+	obstacles := func() int {
+		return len(planRollback(&w.View, api.Principal{Role: api.RoleAdmin}, w.v, s, nil).Obstacles)
+	}
+	before := obstacles()
+	if other.Snapshots[0].State = storage.SnapshotLost; obstacles() != before+1 {
+		t.Error("the loss of the other volume's snapshot is no obstacle")
 	}
 }

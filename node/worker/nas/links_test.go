@@ -77,7 +77,7 @@ func TestSnapshotIsBoundAndUnbound(t *testing.T) {
 	must(t, err, s.bindSnapshots(), os.Remove(snapshotsOf("office")))
 }
 
-// exportfs applies the valid lines even if it fails, so a return to the earlier exports must run it again.
+// A failed reload still applies the valid lines, so a return to the earlier exports needs another one.
 func TestExportsAreRestoredAfterAFailure(t *testing.T) {
 	s := privateServer(t)
 	must(t, unix.Mount("tmpfs", "/etc", "tmpfs", 0, ""), os.MkdirAll(pipefsDir+"/nfsd", 0o755))

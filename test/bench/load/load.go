@@ -39,7 +39,7 @@ type Pattern struct {
 	Depth  int  // commands in flight on each session
 	// Scatter visits the blocks in a scattered order, each of them once before any is repeated.
 	Scatter bool
-	Flush  bool // each write is followed by a flush, as when a database commits
+	Flush   bool // each write is followed by a flush, as when a database commits
 }
 
 // Result is the work that all sessions together completed in Took.
