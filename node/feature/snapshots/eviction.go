@@ -1,6 +1,7 @@
 package snapshots
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -17,7 +18,7 @@ func eviction(p *status.View, v *storage.Volume, pins storage.Pins) (c storage.S
 	if v.Rollback != nil {
 		return c, false
 	}
-	for _, node := range v.Config.ISR {
+	for _, node := range quotaNodes(p, v, pins) {
 		r := p.SnapshotReport(v, node)
 		if s := victim(v, pins, p.Now, r); s != nil {
 			return storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID,
@@ -26,6 +27,25 @@ func eviction(p *status.View, v *storage.Volume, pins storage.Pins) (c storage.S
 		}
 	}
 	return c, false
+}
+
+// quotaNodes returns the nodes whose usage can cause an eviction. A replica that has missed a rollback
+// keeps its blocks in an older snapshot, which is not exempt. While an undo snapshot is exempt, all of
+// its replicas must therefore exceed the quota, and the one with the lowest usage decides.
+func quotaNodes(p *status.View, v *storage.Volume, pins storage.Pins) []string {
+	var holders []string
+	for _, s := range status.SnapshotsWhere(v, func(s *storage.Snapshot) bool { return s.Usable() && isRecentUndo(s, p.Now) }) {
+		holders = append(holders, s.Nodes...)
+	}
+	if len(holders) == 0 {
+		return v.Config.ISR
+	}
+	if slices.ContainsFunc(holders, func(node string) bool { return victim(v, pins, p.Now, p.SnapshotReport(v, node)) == nil }) {
+		return nil
+	}
+	return []string{slices.MinFunc(holders, func(a, b string) int {
+		return cmp.Compare(p.SnapshotReport(v, a).Used, p.SnapshotReport(v, b).Used)
+	})}
 }
 
 // undoGrace is how long the quota leaves the undo snapshot of a rollback alone.
@@ -42,7 +62,15 @@ func isRecentUndo(s *storage.Snapshot, now time.Time) bool {
 func checkRemoval(p *status.View, v *storage.Volume, s *storage.Snapshot) error {
 	u := p.SnapshotUsage(v)
 	older := status.SnapshotsWhere(v, func(o *storage.Snapshot) bool { return o.ID < s.ID && o.Usable() && !isRecentUndo(o, p.Now) })
-	if !s.Usable() || !isRecentUndo(s, p.Now) || !exceeds(u.Used, u.Quota) || len(older) == 0 {
+	if !s.Usable() || !isRecentUndo(s, p.Now) || u.Quota == api.NoSnapshotQuota || len(older) == 0 {
+		return nil
+	}
+	if !slices.ContainsFunc(s.Nodes, func(node string) bool { return len(p.SnapshotReport(v, node).List) > 0 }) {
+		return api.Errorf(api.CodeRefused, "clusteradm volume show "+v.Name,
+			"remove snapshot %s: no replica reports its size, so older snapshots could be evicted; try again when a replica is online",
+			fullName(v, s)).WithReason(api.ReasonHasSnapshots)
+	}
+	if !exceeds(u.Used, u.Quota) {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, raiseQuotaCommand(v, u),

@@ -66,8 +66,22 @@ func planRollback(p *status.View, who api.Principal, v *storage.Volume, s *stora
 		plan.Obstacles = append(plan.Obstacles, obstacle(v, api.ReasonNoNodes, "clusteradm node list",
 			"no node with snapshot "+s.Name+" is available ("+strings.Join(s.Nodes, ", ")+")"))
 	}
-	plan.Warnings = rollbackWarnings(p, v, &plan)
+	plan.Warnings = append(rollbackWarnings(p, v, &plan), removedPartWarnings(p, who, s)...)
 	return plan
+}
+
+// removedPartWarnings returns a warning for each volume whose part of s was removed.
+func removedPartWarnings(p *status.View, who api.Principal, s *storage.Snapshot) (out []string) {
+	for _, id := range s.Group {
+		other := p.Storage.Volumes[id]
+		if other == nil || !who.Sees(other.Owner) {
+			continue
+		}
+		if part := other.Snapshot(s.ID); part == nil || part.Removed {
+			out = append(out, "volume "+other.Name+" no longer has its part of snapshot "+s.Name+", so the volumes will not match")
+		}
+	}
+	return out
 }
 
 func obstacle(v *storage.Volume, reason api.Reason, next, why string) api.Error {
