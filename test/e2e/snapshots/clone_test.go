@@ -23,7 +23,8 @@ func TestClones(t *testing.T) {
 func cloneOfSnapshot(t *testing.T, s *site) {
 	source, want := s.createVolume("gold", 24*mib, 2), pattern(1, 16*mib)
 	s.write("gold", 0, want)
-	snapshot := s.snapshot("gold", "a")
+	s.snapshot("gold", "a")
+	snapshot := s.awaitCopies("gold", "a") // a slow replica copies it afterward
 	s.write("gold", mib, pattern(2, mib))
 	s.refused(api.CodeUsage, "snapshot clone gold a vm --size 8M")
 	s.refused(api.CodeNotFound, "snapshot clone gold b vm")
