@@ -72,7 +72,17 @@ func (s *site) node() *cluster.Node {
 }
 
 // try runs clusteradm on the first running node, and returns its output and exit status.
+// It waits for the end of an election, which a busy machine can cause at any time.
 func (s *site) try(args ...string) (stdout, stderr string, exit int) {
+	s.t.Helper()
+	s.Wait("the cluster has quorum", patience, func() (bool, string) {
+		stdout, stderr, exit = s.runOnce(args)
+		return exit != api.CodeNoQuorum.Exit(), stderr
+	})
+	return stdout, stderr, exit
+}
+
+func (s *site) runOnce(args []string) (stdout, stderr string, exit int) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*patience)
 	defer cancel()
