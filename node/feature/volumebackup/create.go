@@ -188,7 +188,7 @@ func (s *state) afterBackup(j *job) {
 		return
 	}
 	s.Jobs = slices.DeleteFunc(s.Jobs, func(old *job) bool { return old.ID == CleanupID(j.ID) })
-	s.Jobs = append(s.Jobs, &job{Subject: j.Subject, Scope: scope, Policy: j.Policy,
+	s.Jobs = append(s.Jobs, &job{Subject: j.Subject, Scope: scope, Verify: j.Verify, Policy: j.Policy,
 		BackupJob: api.BackupJob{ID: CleanupID(j.ID), Kind: api.TaskBackupRemove, State: api.TaskRunning,
 			Repository: j.Repository, Volume: j.Volume, Backup: j.Backup, Began: j.Ended}})
 }

@@ -61,7 +61,11 @@ func (r *runner) runRemove(ctx context.Context) (outcome, error) {
 		}
 	}
 	j := r.current
-	_, err := r.step(ctx, j.removalStep())
+	for _, s := range j.removalSteps() {
+		if _, err := r.step(ctx, s); err != nil {
+			return outcome{}, err
+		}
+	}
 	text := "removed backup " + j.Remove[0]
 	if len(j.Remove) > 1 {
 		text = fmt.Sprintf("removed %d backups", len(j.Remove))
@@ -73,7 +77,7 @@ func (r *runner) runRemove(ctx context.Context) (outcome, error) {
 				x.Base = base{}
 			}
 		}
-	}}, err
+	}}, nil
 }
 
 // selectRemovals returns the backups that the job removes, each before its parent.
@@ -96,12 +100,15 @@ func (j *job) selectRemovals(c repo.Catalog, clusterID string) ([]string, error)
 	return ids, nil
 }
 
-// removalStep returns the step that removes the selected backups. Expired backups are removed only
-// if the newest backup has all its objects, because they may otherwise be the last restorable ones.
-func (j *job) removalStep() step {
-	s := step{Kind: stepRemove, Remove: j.Remove}
+// removalSteps returns the steps that remove the selected backups. Expired backups may be the last
+// restorable ones. They are therefore removed only if the newest backup's chain has all its objects,
+// and if the schedule verifies its backups, only after that whole chain has been read.
+func (j *job) removalSteps() []step {
+	remove := step{Kind: stepRemove, Remove: j.Remove}
 	if j.Scope == scopeExpired {
-		s.Backup = j.Backup
+		if remove.Backup = j.Backup; j.Verify {
+			return []step{{Kind: stepVerify, Backup: j.Backup}, remove}
+		}
 	}
-	return s
+	return []step{remove}
 }

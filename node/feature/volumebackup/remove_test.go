@@ -24,6 +24,21 @@ func (emptySource) Extents(context.Context, int64, int64) ([]block.Extent, error
 
 // A full backup may lose an object after an incremental backup has checked it.
 func TestRetentionKeepsTheLastRestorableBackup(t *testing.T) {
+	t.Run("lost objects", func(t *testing.T) { checkRetention(t, false, os.RemoveAll) })
+	t.Run("changed byte", func(t *testing.T) {
+		checkRetention(t, true, func(dir string) error {
+			parts, err := filepath.Glob(filepath.Join(dir, "*"))
+			must(t, err)
+			data, err := os.ReadFile(parts[0])
+			must(t, err)
+			data[len(data)/2] ^= 1
+			return os.WriteFile(parts[0], data, 0o600)
+		})
+	})
+}
+
+// checkRetention expires a good backup after spoil has damaged the parts of the newer full backup.
+func checkRetention(t *testing.T, verify bool, spoil func(dir string) error) {
 	ctx, dir, volume := t.Context(), t.TempDir(), repo.Volume{Name: "db", UUID: uuid.NewString(), Replicas: 1}
 	store, err := objectstore.New(objectstore.Config{Location: dir})
 	must(t, err)
@@ -40,12 +55,17 @@ func TestRetentionKeepsTheLastRestorableBackup(t *testing.T) {
 	}
 	old, full := write(""), write("")
 	expireAfter := func(latest string) error {
-		j := &job{Scope: scopeExpired, Remove: []string{old}}
+		j := &job{Scope: scopeExpired, Verify: verify, Remove: []string{old}}
 		j.Backup = latest
-		return (&execution{step: j.removalStep()}).use(ctx, transfer)
+		for _, s := range j.removalSteps() {
+			if err := (&execution{step: s}).use(ctx, transfer); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 	incremental := write(full)
-	must(t, os.RemoveAll(filepath.Join(dir, "data", full)))
+	must(t, spoil(filepath.Join(dir, "data", full)))
 	err = expireAfter(incremental)
 	if damage, ok := errors.AsType[*repo.Damage](err); !ok || damage.Backup != full {
 		t.Errorf("got %v, want the damage of %s", err, full)
