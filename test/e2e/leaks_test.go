@@ -213,6 +213,7 @@ func TestNoSecretLeaks(t *testing.T) {
 	s.plantServiceSecrets(agent)
 	s.plantImportedSecrets(agent)
 	s.plantReceiverSecrets()
+	s.accepted("backup repository add vault %s --passphrase-file %s", t.TempDir(), s.file("passphrase of a repository"))
 	s.plantInEveryRequest()
 	s.searchFiles() // the rotation must not be what removes a value
 	s.accepted("cluster rotate-keys --yes")
@@ -514,6 +515,8 @@ func (s *leakSearch) searchCommands() {
 			commands[noun+" list"] = true
 		}
 	}
+	delete(commands, "backup list") // it needs a repository
+	commands["backup list vault"], commands["backup repository list"], commands["backup job list"] = true, true, true
 	if !commands["account list"] {
 		s.t.Errorf("the completion has given only %v", commands)
 	}
