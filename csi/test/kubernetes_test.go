@@ -56,9 +56,9 @@ func TestKubernetes(t *testing.T) {
 func (p *controlPlane) installChart(tokenFile string) {
 	p.sh(`packaging/kubernetes/render | diff - packaging/kubernetes/blockhouse-csi.yaml
 kubectl apply --dry-run=server -f packaging/kubernetes/blockhouse-csi.yaml
-helm lint --strict packaging/helm/blockhouse-csi --set image=test
+helm lint --strict packaging/helm/blockhouse-csi --set image=test,sidecarRepository=test
 kubectl -n kube-system create secret generic blockhouse-csi --from-file token=` + tokenFile + `
-helm install -n kube-system blockhouse-csi packaging/helm/blockhouse-csi --set image=test --set snapshots=true`)
+helm install -n kube-system blockhouse-csi packaging/helm/blockhouse-csi --set image=test,sidecarRepository=test --set snapshots=true`)
 	p.awaitField("-n kube-system deployment/blockhouse-csi-controller", ".status.replicas", "2")
 }
 

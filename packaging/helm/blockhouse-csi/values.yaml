@@ -1,5 +1,8 @@
 # image is where you have pushed the result of "make csi-image". It is required.
 image: ""
+# sidecarRepository is the prefix of the sidecars' images: the repository in which Kubernetes
+# SIG Storage publishes them, or your mirror of it. It is required.
+sidecarRepository: ""
 imagePullSecrets: []
 
 # tokenSecret names the Secret whose key "token" holds the file from "clusteradm tenant create".
@@ -38,8 +41,8 @@ resources:
     memory: 32Mi
 
 sidecars:
-  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1
-  attacher: registry.k8s.io/sig-storage/csi-attacher:v4.10.0
-  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.3.1
-  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
-  registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.15.0
+  provisioner: csi-provisioner:v6.4.1
+  attacher: csi-attacher:v4.10.0
+  resizer: csi-resizer:v2.3.1
+  snapshotter: csi-snapshotter:v8.7.1
+  registrar: csi-node-driver-registrar:v2.15.0

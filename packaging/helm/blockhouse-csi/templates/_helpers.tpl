@@ -9,3 +9,7 @@
 {{- define "blockhouse.unprivileged" -}}
 {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
+
+{{- define "sidecarRepository" -}}
+{{ required "sidecarRepository is not set: add --set sidecarRepository=PREFIX for the images of the CSI sidecars" .Values.sidecarRepository | trimSuffix "/" }}
+{{- end }}

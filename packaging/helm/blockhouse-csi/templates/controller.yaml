@@ -49,7 +49,7 @@ spec:
             - {name: token, mountPath: /etc/blockhouse-csi, readOnly: true}
         {{- range $name, $args := $sidecars }}
         - name: {{ $name }}
-          image: {{ get $.Values.sidecars $name | quote }}
+          image: {{ printf "%s/%s" (include "sidecarRepository" $) (get $.Values.sidecars $name) | quote }}
           args:
             - --csi-address=/csi/csi.sock
             - --timeout=60s

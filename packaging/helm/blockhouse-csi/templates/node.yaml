@@ -38,7 +38,7 @@ spec:
             - {name: socket, mountPath: /csi}
             - {name: host, mountPath: /host, mountPropagation: Bidirectional}
         - name: registrar
-          image: {{ quote .Values.sidecars.registrar }}
+          image: {{ printf "%s/%s" (include "sidecarRepository" .) .Values.sidecars.registrar | quote }}
           args:
             - --csi-address=/csi/csi.sock
             - {{ printf "--kubelet-registration-path=%s/plugins/csi.blockhouse.io/csi.sock" $kubelet | quote }}
