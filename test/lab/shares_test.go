@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -114,8 +113,7 @@ func (n *nasLab) checkFailover(to *host, writer *Cmd, before nfsView) {
 	n.awaitOn(to)
 	n.awaitLines(writer)
 	n.step("the client writes to %s", to.Name())
-	records := strings.Count(writer.Output(), "\n")
-	n.check(n.clients[1], "no record is lost", fmt.Sprintf("cmp <(seq %d) <(head -n %[1]d /mnt/office/locked)", records))
+	n.checkRecords(n.clients[1], writer, "/mnt/office/locked")
 	n.step("the grace period is over: %s", to.MustRun("dmesg | grep NFSD | tail -n 2"))
 	const noGrace = "NFS error 10033"
 	now := n.inspect("office", "locked")

@@ -11,7 +11,8 @@ import (
 )
 
 // TestSharesReboot serves a replicated share from machines with systemd and the installed package.
-// A client with a lock must see no error from a restart of clusterd or from a reboot of the server.
+// A client with a lock must see no error from a restart of clusterd, from a reboot of the server, or
+// from the loss of a server that is also the volume's primary.
 func TestSharesReboot(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mkfs.xfs", "rpc.nfsd", "smbd", "smbclient", "setfacl")
@@ -49,4 +50,18 @@ echo correct-horse | clusteradm share user create alice --uid 1001`))
 	if !strings.Contains(string(out), "Büro [1]") {
 		t.Errorf("the list of SMB shares: %v\n%s", err, out)
 	}
+
+	m.awaitHealth()
+	volume := await(m, other, "volume show office", func(api.Volume) string { return "" })
+	server, other = m.named(volume.Primary)
+	other.MustRun("clusteradm service move office " + server.Name() + " --timeout 5m")
+	n.awaitLines(writer)
+	n.step("killing %s", server.Name())
+	if err := server.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	n.awaitLines(writer)
+	n.step("the client writes again")
+	server, _ = m.named(awaitShare(other, server.Name()).Node)
+	n.checkRecords(server, writer, "/srv/blockhouse-nas/office/shares/office/locked")
 }

@@ -202,6 +202,12 @@ func (n *nasLab) hold(g *Guest, file string) *Cmd {
 	return c
 }
 
+// checkRecords checks that a file has every record that the writer of hold has reported as durable.
+func (n *nasLab) checkRecords(g *Guest, writer *Cmd, file string) {
+	n.t.Helper()
+	n.check(g, "no record is lost", fmt.Sprintf("cmp <(seq %d) <(head -n %[1]d %s)", strings.Count(writer.Output(), "\n"), file))
+}
+
 // nfsView is the output of "labnfs inspect".
 type nfsView struct{ Owner, Scope, Handle, Verifier, Reclaim string }
 
@@ -218,4 +224,14 @@ func (n *nasLab) inspect(share, file string) (v nfsView) {
 func (n *nasLab) onHub(args ...string) ([]byte, error) {
 	args = n.l.Net.Hub().Command(args...)
 	return exec.CommandContext(n.t.Context(), args[0], args[1:]...).CombinedOutput()
+}
+
+// useInstantFencing gives the servers a power switch that only confirms, so that a failover does
+// not wait for a second lease. The test must really kill a server.
+func (n *nasLab) useInstantFencing() {
+	testproc.Need(n.t, "fence_dummy")
+	for _, h := range n.servers {
+		n.admin(fmt.Sprintf("fence device add off-%s fence_dummy --from n1 --set status_file=%s/%[1]s.power", h.Name(), n.l.Share),
+			fmt.Sprintf("fence method set %s power=off-%[1]s", h.Name()))
+	}
 }

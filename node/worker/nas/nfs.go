@@ -7,8 +7,6 @@ import (
 	"maps"
 	"os"
 	"strconv"
-	"syscall"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
@@ -18,9 +16,6 @@ const (
 	// leaseSeconds is the NFSv4 lease, and the lowest that nfsd accepts. Linux clients also derive
 	// their reconnect interval from it.
 	leaseSeconds = 10
-	// graceSeconds is how long clients have to reclaim their locks. A Linux client repeats an open
-	// that the grace period has blocked after 12.7 s, and then only after 25.5 s.
-	graceSeconds = 12
 	nfsThreads   = 32
 )
 
@@ -132,20 +127,16 @@ func (s *server) startNFS(ctx context.Context) error {
 	if err := s.daemons.start(ctx, hasOpen("nfsd.fh/channel"), "rpc.mountd", options...); err != nil {
 		return err
 	}
-	// rpc.nfsd --grace-time would also change the grace period of the node's own lockd. The
-	// value is only a fallback for limitGrace, which counts from when clients can connect.
-	if err := writeKernel(nfsdDir+"/nfsv4gracetime", 2*leaseSeconds); err != nil {
+	// rpc.nfsd --grace-time would also change the grace period of the node's own lockd.
+	if err := writeKernel(nfsdDir+"/nfsv4gracetime", graceSeconds); err != nil {
 		return err
 	}
 	if err := run(ctx, "rpc.nfsd", strconv.Itoa(nfsThreads)); err != nil {
 		return err
 	}
 	if s.NFS3 {
-		if err := s.startStatd(ctx); err != nil {
-			return err
-		}
+		return s.startStatd(ctx)
 	}
-	s.background.Go(func() { s.limitGrace(ctx) })
 	return nil
 }
 
@@ -154,30 +145,14 @@ func (s *server) startStatd(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	grace := lockdGrace()
 	// sm-notify moves the list of lock holders aside and raises the state number, both of which must
 	// precede statd. It then detaches, and repeats its notifications until the clients have replied.
 	if err := run(ctx, "sm-notify", "-f", "-m", "1", "-P", statdDir); err != nil {
 		return err
 	}
+	s.background.Go(func() { endLockdGrace(ctx, grace) })
 	return s.daemons.start(ctx, listens(portStatd), "rpc.statd", "--foreground", "--no-notify")
-}
-
-// limitGrace ends the grace periods on time. nfsd ends its own as soon as all clients are back, but
-// extends it while one is missing. That of lockd would last 50 seconds.
-func (s *server) limitGrace(ctx context.Context) {
-	if !sleep(ctx, graceSeconds*time.Second) {
-		return
-	}
-	err := writeKernel(nfsdDir+"/v4_end_grace", "Y")
-	if errors.Is(err, syscall.EBUSY) { // it has already ended
-		err = nil
-	}
-	if s.NFS3 {
-		err = errors.Join(err, writeKernel("/proc/fs/lockd/nlm_end_grace", "Y"))
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "end the grace period:", err)
-	}
 }
 
 func writeKernel(path string, value any) error {

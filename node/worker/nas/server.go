@@ -55,7 +55,9 @@ func Run(ctx context.Context, in nashost.Instance) error {
 	defer s.daemons.killAll()
 	defer s.background.Wait()
 	defer cancel()
-	if err := s.start(ctx); err != nil {
+	if err := s.start(ctx); ctx.Err() != nil {
+		return nil // a stop that interrupts the start has not failed
+	} else if err != nil {
 		return err
 	}
 	for {
@@ -88,6 +90,9 @@ func (s *server) start(ctx context.Context) error {
 	}
 	previous := recordedConnections()
 	s.background.Go(func() { s.recallClients(ctx, previous, nashost.PortNFS) })
+	if err := s.awaitReclaims(ctx); err != nil {
+		return err
+	}
 	if err := s.applySMB(ctx); err != nil {
 		return err
 	}

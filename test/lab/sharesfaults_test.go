@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"fmt"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,17 +10,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestSharesFaults covers NFSv3 locks, a second service on the same node, an absent client, the
-// expiry of the server's lease, a hung daemon, a key rotation and a full volume.
+// TestSharesFaults covers NFSv3 locks, a second service on the same node, a routed client, an absent
+// client, the expiry of the server's lease, a hung daemon, a key rotation and a full volume.
 func TestSharesFaults(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	n := newNASLab(t, "15s", 2)
 	n.addUser("alice --uid 1001")
 	n.admin(createOffice+" --smb --nfs3", "share create old --service office --nfs 10.99.0.0/24:rw",
-		"share create other --size 512M --nodes host1 --ip 10.99.0.61/24 --nfs 10.99.0.0/24:rw")
+		"share create other --size 512M --nodes host1 --ip 10.99.0.61/24 --interface eth0 --gateway 10.99.0.101 --nfs 10.98.0.1:rw")
 	n.check(n.servers[0].Guest, "a service without NFSv3 and SMB has one port",
 		`nsenter --net=/run/blockhouse-nas/10.99.0.61/netns cat /proc/net/{tcp,udp} | fails "" grep -P ':(?!0801)\w+ 0+:0000 '`)
 	n.clients[0].MustRun(mountNFS("office") + `mkdir -p /mnt/{old,other} /run/rpcbind; rpcbind; rpc.statd
+ip addr add 10.98.0.1/32 dev lo; ip route add 10.99.0.61 dev eth0 src 10.98.0.1 # this client is its own router
 mount -t nfs4 10.99.0.61:/other /mnt/other; mount -t nfs -o vers=3 ` + nasAddress + ":/old /mnt/old")
 	n.clients[1].MustRun(mountNFS("office") + mountNFS("old"))
 	n.check(n.clients[1], "SMB", mountSMB+"touch /mnt/smb/file; umount /mnt/smb")
@@ -61,6 +61,7 @@ func (n *nasLab) moveWithAbsentClient(present *Cmd) {
 	moved := n.servers[1].Start("clusteradm service move office host2 --timeout 4m")
 	n.servers[1].MustRun("until dmesg | grep 'NFSD: starting'; do sleep 0.2; done")
 	began := time.Now()
+	smb := n.servers[1].Start("until pgrep -x smbd >/dev/null; do sleep 0.5; done; cat /run/blockhouse-nas/" + nasAddress + "/nfsd/v4_end_grace")
 	n.clients[0].MustRun("touch /mnt/office/new")
 	stall := time.Since(began)
 	if stall > 20*time.Second {
@@ -68,6 +69,9 @@ func (n *nasLab) moveWithAbsentClient(present *Cmd) {
 	}
 	if out, err := moved.Wait(nasWait); err != nil {
 		n.t.Fatalf("%v: %s", err, out)
+	}
+	if ended, err := smb.Wait(nasWait); ended != "Y\n" {
+		n.t.Errorf("smbd has started while NFS clients could still reclaim their locks: %q, %v", ended, err)
 	}
 	n.awaitLines(present)
 	n.check(n.clients[0], "the lock of the absent client is free", "flock -n /mnt/office/contested true")
@@ -104,60 +108,23 @@ echo 0 >/run/blockhouse-nas/` + nasAddress + "/nfsd/threads")
 	n.step("restarted on a full volume")
 }
 
-// copyLoop copies a file to the directory $dir until /lab/enough exists, and prints the name of each
-// copy that was closed without an error.
-const copyLoop = `for ((i = 0; ; i++)); do
-	test ! -e /lab/enough || exit 0
-	if dd if=/lab/original of=/mnt/$dir/$dir-$i bs=64K 2>/dev/null; then echo $dir-$i; else test $dir = smb; sleep 1; fi
-	sleep 0.1
-done`
-
-// TestSharesKills kills the server N times while a kernel copies files over both protocols. An SMB
-// copy may fail, but an NFS copy must not, and every file that was closed must be complete.
-func TestSharesKills(t *testing.T) {
+// TestSharesSlowReclaim moves a service whose client needs about 15 s to reclaim its locks. The
+// grace period must be extended for it.
+func TestSharesSlowReclaim(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
-	kills := testproc.Count(t, 2)
-	n := newNASLab(t, "8s", 1)
-	n.useInstantFencing()
-	n.addUser("alice")
-	n.admin(strings.Replace(createOffice, "512M", "8G", 1) + " --smb")
+	n := newNASLab(t, "15s", 1)
+	n.admin(createOffice)
 	client := n.clients[0]
-	client.MustRun(mountNFS("office") + mountSMB + "head -c 300K /dev/urandom >/lab/original")
-	copies := []*Cmd{client.Start("dir=office\n" + copyLoop), client.Start("dir=smb\n" + copyLoop)}
-	for i := 0; ; i++ {
-		h := n.servers[i%2]
-		n.awaitOn(h)
-		n.awaitLines(copies[0])
-		n.awaitLines(copies[1])
-		if n.step("both copies run after %d kills", i); i == kills {
-			break
-		}
-		n.kill(h)
-		n.await("office", "has moved", func(s api.Share) bool { return s.Node != h.Name() })
-		n.revive(h)
-	}
-	client.MustRun("touch /lab/enough")
-	var counts []int
-	for _, c := range copies {
-		closed, err := c.Wait(nasWait)
-		if err != nil {
-			t.Fatal(err)
-		}
-		counts = append(counts, len(strings.Fields(closed)))
-		n.check(n.servers[kills%2].Guest, "closed files are complete", fmt.Sprintf(`cd /srv/blockhouse-nas/office/shares/office
-sum=$(md5sum </lab/original); printf "${sum%%-}%%s\n" %s | md5sum --quiet -c`, strings.Join(strings.Fields(closed), " ")))
-	}
-	if !t.Failed() {
-		t.Logf("PROOF after %d kills, all %d files closed over NFS and all %d closed over SMB are complete", kills, counts[0], counts[1])
-	}
-}
-
-// useInstantFencing gives the servers a power switch that only confirms, so that a failover does
-// not wait for a second lease. The test must really kill a server.
-func (n *nasLab) useInstantFencing() {
-	testproc.Need(n.t, "fence_dummy")
-	for _, h := range n.servers {
-		n.admin(fmt.Sprintf("fence device add off-%s fence_dummy --from n1 --set status_file=%s/%[1]s.power", h.Name(), n.l.Share),
-			fmt.Sprintf("fence method set %s power=off-%[1]s", h.Name()))
+	client.MustRun(mountNFS("office"))
+	holder := client.Start(`for i in {1..30}; do exec {fd}>/mnt/office/$i; flock $fd; files+=($fd); done
+while [ ! -e /lab/moved ]; do echo waiting; sleep 0.5; done
+for fd in "${files[@]}"; do echo text | dd conv=fsync status=none >&$fd; done`)
+	n.awaitLines(holder)
+	client.MustRun("modprobe sch_netem; tc qdisc add dev eth0 root netem delay 210ms")
+	n.admin("service move office host2 --timeout 4m")
+	client.MustRun("touch /mnt/office/new; tc qdisc del dev eth0 root; touch /lab/moved")
+	n.step("%s", n.servers[1].MustRun("dmesg | grep NFSD"))
+	if out, err := holder.Wait(nasWait); err != nil {
+		t.Errorf("the client has lost a lock: %v\n%s", err, strings.ReplaceAll(out, "waiting\n", ""))
 	}
 }
