@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
@@ -71,6 +72,12 @@ type Base struct {
 func (b *Base) Record(node string) (rec members.Record, known bool) {
 	b.Cluster().Read(func(v machines.View) { rec, known = v.Members.Get(node) })
 	return rec, known
+}
+
+// Storage returns the current state of volumes and targets, which the caller must not change.
+func (b *Base) Storage() (s *storage.State) {
+	b.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
+	return s
 }
 
 // Format returns the active cluster format.

@@ -26,7 +26,7 @@ func (m *images) beginExport(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, err := id.find(m.state())
+	v, err := id.find(m.Storage())
 	if err == nil {
 		err = m.report(id, 0)
 	}
@@ -104,7 +104,7 @@ func (m *images) endExport(r *http.Request) (any, error) {
 	m.mu.Lock()
 	delete(m.exports.running, id)
 	m.mu.Unlock()
-	if v := m.state().Volumes[id.volume]; v != nil {
+	if v := m.Storage().Volumes[id.volume]; v != nil {
 		if s := v.Snapshot(id.snapshot); isTemporary(s) && s.Name == id.temporaryName() {
 			err = snapshots.Remove(r.Context(), &m.Deps, id.volume, id.snapshot)
 		}
@@ -113,7 +113,7 @@ func (m *images) endExport(r *http.Request) (any, error) {
 }
 
 func (m *images) endAbandonedExports(ctx context.Context) {
-	state := m.state()
+	state := m.Storage()
 	m.mu.Lock()
 	abandoned := m.exports.sweep(state, m.Clock.Now())
 	m.mu.Unlock()

@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -60,21 +59,16 @@ func (m *images) routes(mux *httpapi.Router) {
 	mux.Change("DELETE "+load, m.abortImport)
 }
 
-func (m *images) state() (s *storage.State) {
-	m.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
-	return s
-}
-
 // lookUp calls find with the local state. If that fails, it calls find again with the current
 // state, because the client may have its ID from a leader that is ahead of this node.
 func (m *images) lookUp(r *http.Request, find func(*storage.State) (*storage.Volume, error)) (*storage.Volume, error) {
-	if v, err := find(m.state()); err == nil {
+	if v, err := find(m.Storage()); err == nil {
 		return v, nil
 	}
 	if err := m.Current(r.Context()); err != nil {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot read the current cluster state: %v", err)
 	}
-	return find(m.state())
+	return find(m.Storage())
 }
 
 func (m *images) done(message string) api.Done {

@@ -80,7 +80,7 @@ func (m *images) abortImport(r *http.Request) (any, error) {
 	}
 	for {
 		_, _, next := m.Cluster().Changed()
-		if m.state().Volumes[v.Config.UUID] == nil {
+		if m.Storage().Volumes[v.Config.UUID] == nil {
 			return m.done("the incomplete volume " + v.Name + " was erased"), nil
 		}
 		select {

@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -53,11 +52,6 @@ func (*backupJob) role() api.Role { return api.RoleAdmin }
 
 func (*backupJob) requested(q api.ScheduleJob) bool { return q.Backup != nil }
 
-func (j *backupJob) storage() (s *storage.State) {
-	j.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
-	return s
-}
-
 // refuseRemoval returns an error if a schedule uses a repository.
 func (j *backupJob) refuseRemoval(repository string) error {
 	all, err := stored.Get(j.Host)
@@ -83,7 +77,7 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 		return nil, "", usage("too many volumes: %d, but a schedule can name at most %d; name none to back up all",
 			len(q.Backup.Volumes), maxChosen)
 	}
-	s := j.storage()
+	s := j.Storage()
 	for _, name := range q.Backup.Volumes {
 		v := s.FindVolume(name)
 		if v == nil {
@@ -110,7 +104,7 @@ func backedUp(s *storage.State, p api.BackupSchedule) []string {
 func (j *backupJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
 	var p api.BackupSchedule
 	err := json.Unmarshal(params, &p)
-	s := j.storage()
+	s := j.Storage()
 	for i, id := range p.Volumes {
 		p.Volumes[i] = nameOf(s, id)
 	}
@@ -123,7 +117,7 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 	if err := json.Unmarshal(r.params, &p); err != nil {
 		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
 	}
-	ids := backedUp(j.storage(), p)
+	ids := backedUp(j.Storage(), p)
 	var rest []string
 	err := checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
 		rest = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id <= progress.After })
@@ -143,7 +137,7 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 
 // backUp takes one volume to a result. It returns an error only if the run is interrupted.
 func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id string) (api.RunItem, error) {
-	v := j.storage().Volumes[id]
+	v := j.Storage().Volumes[id]
 	if v == nil {
 		return deletedItem(r.schedule, id, len(p.Volumes) > 0), nil
 	}

@@ -70,11 +70,6 @@ func (*scrubJob) role() api.Role { return api.RoleOperator }
 
 func (*scrubJob) requested(q api.ScheduleJob) bool { return q.Scrub != nil }
 
-func (j *scrubJob) storage() (s *storage.State) {
-	j.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
-	return s
-}
-
 // cannotScrub returns why a volume has nothing to verify its data against, or "".
 func cannotScrub(v *storage.Volume) string {
 	if !v.Integrity && len(v.Config.Members()) < 2 {
@@ -94,7 +89,7 @@ func (j *scrubJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, e
 		return nil, "", usage("too many volumes: %d, but a schedule can name at most %d; name none to scrub all",
 			len(q.Scrub.Volumes), maxChosen)
 	}
-	s := j.storage()
+	s := j.Storage()
 	for _, name := range q.Scrub.Volumes {
 		v := s.FindVolume(name)
 		if v == nil {
@@ -141,7 +136,7 @@ func nameOf(s *storage.State, id string) string {
 func (j *scrubJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
 	var p api.ScrubJob
 	err := json.Unmarshal(params, &p)
-	s := j.storage()
+	s := j.Storage()
 	for i, id := range p.Volumes {
 		p.Volumes[i] = nameOf(s, id)
 	}
@@ -190,7 +185,7 @@ func (w *scrubWorker) work(ctx context.Context) error {
 // advance commits the result for the worker's volume, if there is one, and takes the next volume. If
 // there is no result, the worker continues with the volume that the checkpoint assigns to it.
 func (w *scrubWorker) advance(ctx context.Context, finished *api.RunItem) error {
-	ids := covered(w.storage(), w.params)
+	ids := covered(w.Storage(), w.params)
 	var slot scrubSlot
 	err := checkpoint(ctx, w.current, func(p *scrubProgress, result *api.ScheduleRun) {
 		if finished != nil {
@@ -328,7 +323,7 @@ func (w *scrubWorker) startScrub(ctx context.Context, v *storage.Volume) error {
 
 // stopScrub stops the scrub that the worker has started, if it is still running.
 func (w *scrubWorker) stopScrub(ctx context.Context) {
-	v := w.storage().Volumes[w.slot.UUID]
+	v := w.Storage().Volumes[w.slot.UUID]
 	if v == nil || w.slot.Joined {
 		return
 	}

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -34,11 +33,6 @@ func (snapshotJob) role() api.Role { return api.RoleOperator }
 
 func (snapshotJob) requested(q api.ScheduleJob) bool { return q.Snapshot != nil }
 
-func (j snapshotJob) storage() (s *storage.State) {
-	j.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
-	return s
-}
-
 func checkSnapshotJob(p api.SnapshotJob) error {
 	counts := []int{p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly}
 	switch {
@@ -54,7 +48,7 @@ func checkSnapshotJob(p api.SnapshotJob) error {
 }
 
 func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, error) {
-	p, s := *q.Snapshot, j.storage()
+	p, s := *q.Snapshot, j.Storage()
 	p.Keep = cmp.Or(p.Keep, defaultKeptSnapshots)
 	if err := checkSnapshotJob(p); err != nil {
 		return nil, "", err
@@ -119,7 +113,7 @@ func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err err
 func (j snapshotJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
 	var p api.SnapshotJob
 	err := json.Unmarshal(params, &p)
-	s := j.storage()
+	s := j.Storage()
 	for i, id := range p.Volumes {
 		p.Volumes[i] = nameOf(s, id)
 	}
@@ -142,7 +136,7 @@ func (j snapshotJob) run(ctx context.Context, r *run) error {
 	if err := json.Unmarshal(r.params, &w.params); err != nil {
 		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
 	}
-	ids, err := snapshotVolumes(j.storage(), w.params)
+	ids, err := snapshotVolumes(j.Storage(), w.params)
 	if err != nil {
 		return err
 	}
@@ -186,7 +180,7 @@ func (w *snapshotRun) batches(ctx context.Context, ids []string) (out [][]string
 func (w *snapshotRun) cover(ctx context.Context, ids []string) error {
 	var items []api.RunItem
 	var volumes []*storage.Volume
-	s := w.storage()
+	s := w.Storage()
 	for _, id := range ids {
 		if v := s.Volumes[id]; v == nil {
 			items = append(items, deletedItem(w.current.schedule, id, len(w.params.Volumes) > 0))
@@ -240,7 +234,7 @@ func (w *snapshotRun) take(ctx context.Context, volumes []*storage.Volume) (stri
 }
 
 func (w *snapshotRun) prune(ctx context.Context, volume string) error {
-	v := w.storage().Volumes[volume]
+	v := w.Storage().Volumes[volume]
 	if v == nil || v.Rollback != nil {
 		return nil
 	}

@@ -9,9 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
@@ -118,7 +116,7 @@ func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err er
 			"cannot take a snapshot of service %s: the services worker on %s still runs an old version", name, node)
 	}
 	uuids := map[string]string{}
-	for id, v := range s.volumes().Volumes {
+	for id, v := range s.Storage().Volumes {
 		uuids[id], uuids[v.Name], uuids["naa."+v.Identity.NAA] = id, id, id
 	}
 	plan, err = resource.PlanSnapshot(&x.Spec, func(name string) string { return uuids[name] },
@@ -137,10 +135,4 @@ func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err er
 func runsSteadily(x *service.Service) bool {
 	o := x.Owner
 	return o != nil && o.Phase == service.Started && o.Stop == "" && o.Previous == nil && !o.Fenced
-}
-
-// volumes returns the current storage state, which the caller must not change.
-func (s *services) volumes() (state *storage.State) {
-	s.Cluster().Read(func(v machines.View) { state = v.Storage.Shared() })
-	return state
 }

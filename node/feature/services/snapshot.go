@@ -81,7 +81,7 @@ func (s *services) nodeToQuiesce(q quiesceRequest) (string, error) {
 // returns the ID of the snapshot that an earlier request with the same ID has taken, or 0.
 func (s *services) prepareSnapshot(c *storage.SnapshotCreate, name, request string) (uint64, error) {
 	for _, id := range c.Volumes {
-		v := s.volumes().Volumes[id]
+		v := s.Storage().Volumes[id]
 		if v == nil {
 			return 0, status.VolumeNotFound(id)
 		}

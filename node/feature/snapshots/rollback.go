@@ -38,7 +38,7 @@ func (m manager) startRollback(r *http.Request) (any, error) {
 	if q.Force && !who.Role.Includes(api.RoleAdmin) {
 		return nil, denied(who, "force a rollback")
 	}
-	v, s, err := FindReady(m.state(), who, r.PathValue("volume"), r.PathValue("name"))
+	v, s, err := FindReady(m.Storage(), who, r.PathValue("volume"), r.PathValue("name"))
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (m manager) awaitReports(ctx context.Context) {
 var aborted = setting.Key[map[string]uint64]{Name: "aborted-rollbacks", Purpose: "snapshots"}
 
 func (m manager) recordAbort(ctx context.Context, v *storage.Volume) error {
-	volumes := m.state().Volumes
+	volumes := m.Storage().Volumes
 	_, err := aborted.Update(ctx, m.Host, func(all *map[string]uint64) error {
 		if *all == nil {
 			*all = map[string]uint64{}
@@ -122,7 +122,7 @@ func (m manager) recordAbort(ctx context.Context, v *storage.Volume) error {
 }
 
 func (m manager) abortRollback(r *http.Request) (any, error) {
-	v, err := findVolume(m.state(), principalOf(r), r.PathValue("name"))
+	v, err := findVolume(m.Storage(), principalOf(r), r.PathValue("name"))
 	if err != nil {
 		return nil, err
 	}

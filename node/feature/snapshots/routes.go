@@ -94,7 +94,7 @@ func (m manager) create(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm snapshot create --help",
 			"a snapshot must cover 1 to %d volumes, not %d", storage.MaxSnapshotGroup, n)
 	}
-	ctx, who, state := r.Context(), principalOf(r), m.state()
+	ctx, who, state := r.Context(), principalOf(r), m.Storage()
 	c := storage.SnapshotCreate{Request: q.RequestID, Name: q.Name, Labels: q.Labels}
 	for _, name := range q.Volumes {
 		v, err := findVolume(state, who, name)
@@ -105,7 +105,7 @@ func (m manager) create(r *http.Request) (any, error) {
 	}
 	id, err := Take(ctx, m.Deps, c)
 	if err != nil && q.IfNotExists && httpapi.Error(err).Code == api.CodeExists {
-		if id, err = existing(m.state(), c); err == nil {
+		if id, err = existing(m.Storage(), c); err == nil {
 			err = m.awaitReady(ctx, c.Volumes[0], id)
 		}
 	}

@@ -5,7 +5,6 @@ package snapshots
 import (
 	"context"
 
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -31,12 +30,6 @@ func New(deps feature.Deps) feature.Feature {
 			ipc.RollbackEnd:    workerHandler(m.recordRollbackEnd),
 		},
 	}
-}
-
-// state returns the current storage state, which the caller must not change.
-func (m manager) state() (s *storage.State) {
-	m.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
-	return s
 }
 
 // fullName returns VOLUME@NAME.

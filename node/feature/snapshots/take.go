@@ -68,7 +68,7 @@ func Remove(ctx context.Context, deps *feature.Deps, volume string, id uint64) e
 
 // lookup returns the current records of a volume and its snapshot. Either may be nil.
 func (m manager) lookup(volume string, id uint64) (*storage.Volume, *storage.Snapshot) {
-	v := m.state().Volumes[volume]
+	v := m.Storage().Volumes[volume]
 	if v == nil {
 		return nil, nil
 	}
@@ -147,7 +147,7 @@ func (m manager) applyWhenIdle(ctx context.Context, volumes []string, command fu
 }
 
 func (m manager) anyCreating(volumes []string) bool {
-	all := m.state().Volumes
+	all := m.Storage().Volumes
 	for _, id := range volumes {
 		if v := all[id]; v != nil && v.CreatingSnapshot() != nil {
 			return true

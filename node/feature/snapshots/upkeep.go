@@ -109,7 +109,7 @@ func (u *upkeep) sync(p *status.View, v *storage.Volume, pins storage.Pins, paus
 
 // maintain runs one round of the leader task.
 func (m manager) maintain(ctx context.Context, u *upkeep) {
-	if len(withSnapshots(m.state())) == 0 {
+	if len(withSnapshots(m.Storage())) == 0 {
 		return
 	}
 	p := m.View(ctx)

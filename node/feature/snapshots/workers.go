@@ -25,7 +25,7 @@ func workerHandler[T any](record func(ctx context.Context, from string, c T) (ui
 
 // volumeOn returns the volume with the given UUID, provided that node has a replica of it.
 func (m manager) volumeOn(node, id string) (*storage.Volume, error) {
-	v := m.state().Volumes[id]
+	v := m.Storage().Volumes[id]
 	if v == nil {
 		return nil, status.VolumeNotFound(id)
 	}

@@ -40,7 +40,7 @@ func (b *Backups) Accepts(repository string, sources ...*storage.Volume) error {
 
 // Start adds the job that backs up a volume. It works only on the leader.
 func (b *Backups) Start(ctx context.Context, repository string, q api.BackupCreate, policy Policy) (api.BackupJob, error) {
-	v := b.volumeState().FindVolume(q.Volume)
+	v := b.Storage().FindVolume(q.Volume)
 	if v == nil {
 		return api.BackupJob{}, status.VolumeNotFound(q.Volume)
 	}
@@ -121,7 +121,7 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 
 // source returns the job's volume and a snapshot of it, or a permanent error.
 func (r *runner) source(id uint64) (*storage.Volume, *storage.Snapshot, error) {
-	v := r.volumeState().Volumes[r.current.Subject]
+	v := r.Storage().Volumes[r.current.Subject]
 	if v == nil {
 		return nil, nil, failure("", "volume %s was deleted", r.current.Volume)
 	}

@@ -39,7 +39,7 @@ func (m Metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
 	}
 	s, _ := b.state() // problems reports the error
-	existing := b.volumeState().Volumes
+	existing := b.Storage().Volumes
 	for _, x := range s.Series {
 		if v := existing[x.Volume]; v != nil {
 			send(descLastTime, max(x.Time.Unix(), 0), x.Repository, v.Name)

@@ -74,7 +74,7 @@ func (b *Backups) createTarget(req *http.Request, j *job, q api.BackupRestore, o
 func (b *Backups) discardTarget(ctx context.Context, j *job) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTime)
 	defer cancel()
-	for id, v := range b.volumeState().Volumes {
+	for id, v := range b.Storage().Volumes {
 		if v.Request == j.targetRequest() && v.Loading != nil && v.Loading.State == storage.LoadFilling {
 			return b.admin.AbortLoad(ctx, id)
 		}
@@ -90,7 +90,7 @@ const renewLoadAfter = time.Minute
 func (b *Backups) renewLoads(ctx context.Context) {
 	s, _ := b.state() // problems reports the error
 	for _, j := range s.unfinished() {
-		v, now := b.volumeState().Volumes[j.Target], b.Clock.Wall()
+		v, now := b.Storage().Volumes[j.Target], b.Clock.Wall()
 		if v == nil || v.CheckFilling() != nil || now.Sub(v.Loading.Active) < renewLoadAfter {
 			continue
 		}
@@ -102,7 +102,7 @@ func (b *Backups) renewLoads(ctx context.Context) {
 
 func (r *runner) runRestore(ctx context.Context) (outcome, error) {
 	j := r.current
-	v := r.volumeState().Volumes[j.Target]
+	v := r.Storage().Volumes[j.Target]
 	if v == nil || v.State != storage.Ready {
 		return outcome{}, failure("", "volume %s was deleted during the restore", j.Volume)
 	}

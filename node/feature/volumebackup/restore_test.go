@@ -80,7 +80,7 @@ func TestWaitingRestoreIsNotAbandoned(t *testing.T) {
 	for _, task := range b.Feature().LeaderTasks[1:] { // the first task would start the job
 		task.Run(t.Context())
 	}
-	for id, v := range b.volumeState().Volumes {
+	for id, v := range b.Storage().Volumes {
 		if why := volumes.LoadObstacle(v.Loading, time.Now()); (why != "") != (id == orphan) {
 			t.Errorf("volume %s has the obstacle %q", v.Name, why)
 		}

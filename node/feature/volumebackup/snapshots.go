@@ -19,7 +19,7 @@ func (j *job) snapshotName() string { return "backup-" + j.ID }
 // takeSnapshot takes the job's snapshot, or finds the snapshot of an earlier attempt.
 func (r *runner) takeSnapshot(ctx context.Context) (uint64, error) {
 	j := &r.current
-	if v := r.volumeState().Volumes[j.Subject]; v != nil {
+	if v := r.Storage().Volumes[j.Subject]; v != nil {
 		if s := v.SnapshotNamed(j.snapshotName()); s != nil && s.Request == j.ID && s.State != storage.SnapshotCreating {
 			return s.ID, nil
 		}
@@ -44,7 +44,7 @@ const snapshotAttempts = 7
 // tidy removes the snapshots that no job and no next backup needs, and forgets deleted volumes.
 func (b *Backups) tidy(ctx context.Context) {
 	// The volumes are read first, so that the state knows the job of every snapshot among them.
-	existing := b.volumeState().Volumes
+	existing := b.Storage().Volumes
 	s, err := b.state()
 	if err != nil {
 		return // problems reports the error
@@ -58,7 +58,7 @@ func (b *Backups) tidy(ctx context.Context) {
 			}
 		}
 	}
-	deleted := func(x *series) bool { return existing[x.Volume] == nil && b.volumeState().Volumes[x.Volume] == nil }
+	deleted := func(x *series) bool { return existing[x.Volume] == nil && b.Storage().Volumes[x.Volume] == nil }
 	if slices.ContainsFunc(s.Series, deleted) {
 		err = cmp.Or(err, b.update(ctx, func(s *state) error {
 			s.Series = slices.DeleteFunc(s.Series, deleted)

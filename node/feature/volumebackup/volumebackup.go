@@ -10,8 +10,6 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -80,10 +78,4 @@ func (b *Backups) routes(mux *httpapi.Router) {
 		return b.Stop(r.Context(), r.PathValue("id"))
 	})
 	mux.Handle("POST "+pathStep, httpapi.Handler(b.handleStep))
-}
-
-// volumeState returns the records of the volumes, which must not be modified.
-func (b *Backups) volumeState() (s *storage.State) {
-	b.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
-	return s
 }

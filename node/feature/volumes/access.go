@@ -27,12 +27,6 @@ func requireAdmin(who api.Principal, action string) error {
 		WithReason(api.ReasonRole)
 }
 
-// storageState returns the current storage state, which the caller must not change.
-func (m *Admin) storageState() (s *storage.State) {
-	m.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
-	return s
-}
-
 func (m *Admin) tenantExists(name string) (exists bool) {
 	m.Cluster().Read(func(v machines.View) { _, exists = v.Storage.Quota(name) })
 	return exists
@@ -50,7 +44,7 @@ func visibleVolume(s *storage.State, who api.Principal, name string) (*storage.V
 
 // findVolume returns a copy of the record that visibleVolume finds in the current state.
 func (m *Admin) findVolume(who api.Principal, name string) (storage.Volume, error) {
-	v, err := visibleVolume(m.storageState(), who, name)
+	v, err := visibleVolume(m.Storage(), who, name)
 	if err != nil {
 		return storage.Volume{}, err
 	}
@@ -110,7 +104,7 @@ func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) er
 	refusal.Message = "remove volume " + v.Name + ": it is in use"
 	refusal.Next = "clusteradm volume show " + v.Name + ", as an administrator"
 	if v.Disk != nil {
-		hosts := m.storageState().Hosts
+		hosts := m.Storage().Hosts
 		for _, attached := range v.Disk.Hosts {
 			if h := hosts[attached.Name]; h != nil && !attached.Member && who.Sees(h.Tenant) {
 				refusal.Message = "remove volume " + v.Name + ": it is attached to host " + h.Name

@@ -41,7 +41,7 @@ func (m *Admin) applyFilled(ctx context.Context, from string, q ipc.Request) (ui
 		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
 	}
 	res, err := m.Apply(ctx, storage.CloneFilled{UUID: b.UUID, Node: from})
-	if v := m.storageState().Volumes[b.UUID]; err == nil && v != nil && v.Origin == nil && v.Changed == res.Index {
+	if v := m.Storage().Volumes[b.UUID]; err == nil && v != nil && v.Origin == nil && v.Changed == res.Index {
 		m.Event("volume.cloned", "volume "+v.Name+" no longer depends on its source", map[string]any{"volume": v.Name})
 	}
 	return res.Index, err
@@ -71,7 +71,7 @@ func (m *Admin) openSource(ctx context.Context, c *creation) (release func(), er
 		release = func() { m.removeCloneSnapshot(ctx, s.Volume, s.Snapshot) }
 	}
 	// If the snapshot is gone, the state machine refuses the clone.
-	if s := m.storageState().SnapshotOf(&c.source.Origin); s != nil {
+	if s := m.Storage().SnapshotOf(&c.source.Origin); s != nil {
 		if c.near = status.OnlineHolders(&p, c.source.Volume, s); len(c.near) == 0 {
 			release()
 			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
@@ -91,7 +91,7 @@ func (m *Admin) removeCloneSnapshot(ctx context.Context, volume string, id uint6
 // sweepCloneSnapshots removes the temporary snapshots of interrupted requests. A snapshot without a
 // request ID was found after a restore, and is kept for a clone that has yet to be adopted.
 func (m *Admin) sweepCloneSnapshots(ctx context.Context) {
-	state := m.storageState()
+	state := m.Storage()
 	for id, v := range state.Volumes {
 		for i := range v.Snapshots {
 			s := &v.Snapshots[i]

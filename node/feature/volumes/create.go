@@ -63,7 +63,7 @@ func (m *Admin) create(r *http.Request, c *creation, command func(storage.NewVol
 	if err := m.prepare(r, c); err != nil {
 		return nil, err
 	}
-	v, err := c.repeats(m.storageState())
+	v, err := c.repeats(m.Storage())
 	if v == nil && err == nil {
 		v, err = m.record(ctx, c, command)
 	}
@@ -113,7 +113,7 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	}
 	if c.Source != nil {
 		err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, "clones")
-		if err := cmp.Or(err, c.prepareSource(m.storageState())); err != nil {
+		if err := cmp.Or(err, c.prepareSource(m.Storage())); err != nil {
 			return err
 		}
 	}
@@ -253,7 +253,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	})
 	// After a change of leader, the state machine may be the first to see the existing volume.
 	if err == nil || errors.Is(err, errRepeated) || errors.Is(err, fsm.ErrExists) {
-		if v, differs := c.repeats(m.storageState()); v != nil || differs != nil {
+		if v, differs := c.repeats(m.Storage()); v != nil || differs != nil {
 			return v, differs
 		}
 	}

@@ -63,7 +63,7 @@ func (m *Admin) sealLoad(ctx context.Context, id string, step storage.LoadStep) 
 	}
 	for {
 		_, _, next := m.Cluster().Changed()
-		v := m.storageState().Volumes[id]
+		v := m.Storage().Volumes[id]
 		switch {
 		case v == nil:
 			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted before it was complete")
@@ -106,7 +106,7 @@ func (m *Admin) applyLoad(ctx context.Context, from string, q ipc.Request) (uint
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
 	}
-	if v := m.storageState().Volumes[b.UUID]; v == nil || v.Config.Primary != from {
+	if v := m.Storage().Volumes[b.UUID]; v == nil || v.Config.Primary != from {
 		return 0, api.Errorf(api.CodeConflict, "", "node %s is not the primary of volume %s", from, b.UUID)
 	}
 	c := storage.LoadChange{UUID: b.UUID, Step: storage.LoadEnd, Node: from}

@@ -49,7 +49,7 @@ func (m *Admin) CreateLUN(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := existingLUN(m.storageState(), iqn, &v, q)
+	l, err := existingLUN(m.Storage(), iqn, &v, q)
 	if l == nil && err == nil {
 		c := storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: v.Config.UUID, ReadOnly: q.ReadOnly}
 		l = new(storage.LUN)

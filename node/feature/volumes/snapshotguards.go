@@ -15,7 +15,7 @@ func (m *Admin) guardSnapshots(r *http.Request, v *storage.Volume, node string) 
 	if r.URL.Query().Get("discard_snapshots") == "1" {
 		return requireAdmin(principalOf(r), "discard snapshots")
 	}
-	return placement.RefuseLastSnapshotCopy(v, m.storageState().Pins(), node)
+	return placement.RefuseLastSnapshotCopy(v, m.Storage().Pins(), node)
 }
 
 // refuseTenantSnapshots refuses a tenant's deletion of a volume that has manual snapshots. Programs
