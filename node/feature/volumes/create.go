@@ -33,6 +33,8 @@ type creation struct {
 	nodes  []string   // Node as a list
 	labels api.Labels // Labels, or nil
 	lv     string     // storage.NewVolume.LV
+	// noMinReplicas is set for the commands that have no --min-replicas.
+	noMinReplicas bool
 
 	source *storage.Source // the resolved Source, unless the volume exists
 	near   []string        // the online nodes that have the snapshot of source
@@ -298,7 +300,11 @@ func (c *creation) explainNoNodes(err error) error {
 	if c.who.Tenant != "" {
 		refusal.Next = "clusteradm capacity, which shows how many nodes are online"
 	}
-	if c.Replicas > 1 && c.MinReplicas == 0 && c.Store == "" {
+	switch {
+	case c.Replicas <= 1 || c.MinReplicas > 0 || c.Store != "":
+	case c.noMinReplicas:
+		refusal.Next += "; while a node is down, use fewer --replicas, and add the others later"
+	default:
 		refusal.Next += "; while a node is down, add --min-replicas"
 	}
 	return &refusal

@@ -13,7 +13,7 @@ import (
 
 // CreateVolume creates a volume, and returns the warning for its creator when the volume is ready.
 func (m *Admin) CreateVolume(r *http.Request, q api.VolumeCreate) (warning string, err error) {
-	c := creation{VolumeCreate: q}
+	c := creation{VolumeCreate: q, noMinReplicas: true}
 	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
 	})
