@@ -40,7 +40,7 @@ esac
 // filesystem, and its failover with that of Pacemaker's nfsserver agent on two guests of the same kind. Both
 // cluster managers have a fence device that confirms at once.
 func TestSharesBench(t *testing.T) {
-	testproc.Need(t, "corosync", "pacemakerd")
+	testproc.Need(t, "corosync", "pacemakerd", "ping")
 	n := newNASLab(t, *benchLease, 1)
 	n.writeFile("nfsd", plainNFSD)
 	n.useInstantFencing()
@@ -48,9 +48,9 @@ func TestSharesBench(t *testing.T) {
 	n.clients[0].MustRun(mountNFS("office"))
 	n.compareThroughput()
 
-	ours := n.medianFailover("/mnt/office", n.servers, n.revive)
+	ours := n.medianFailover(nasAddress, "/mnt/office", n.servers, n.revive)
 	p := n.startPacemaker()
-	theirs := n.medianFailover("/mnt/theirs", p.servers, p.revive)
+	theirs := n.medianFailover("10.99.0.70", "/mnt/theirs", p.servers, p.revive)
 	t.Logf("PROOF from the kill to the next write: %.1f s with a lease of %s, Pacemaker %.1f s, ratio %.2f (goal: at most 0.4)",
 		ours, *benchLease, theirs, ours/theirs)
 }
@@ -88,9 +88,9 @@ echo "$dir 10.99.0.0/24(rw,sync,no_subtree_check,fsid=0)" >/etc/exports; rpcbind
 
 // medianFailover kills the active server several times, and returns the median number of seconds
 // until a client with an open, locked file writes again. revive makes a killed server a standby.
-func (n *nasLab) medianFailover(dir string, servers []*host, revive func(*host)) float64 {
+func (n *nasLab) medianFailover(address, dir string, servers []*host, revive func(*host)) float64 {
 	writer := n.hold(n.clients[0], dir+"/locked")
-	var seconds []float64
+	var reachable, seconds []float64
 	for i := range *benchKills {
 		if i > 0 {
 			revive(servers[(i-1)%2])
@@ -98,10 +98,15 @@ func (n *nasLab) medianFailover(dir string, servers []*host, revive func(*host))
 		n.clients[0].MustRun(fmt.Sprintf("touch %s/%d; sleep 2", dir, i)) // this waits for the end of the grace period
 		began := time.Now()
 		n.kill(servers[i%2])
+		n.l.Within(nasWait, "the address responds", func() bool {
+			_, err := n.onHub("ping", "-c", "1", "-W", "0.2", address)
+			return err == nil
+		})
+		reachable = append(reachable, time.Since(began).Seconds())
 		n.awaitLines(writer)
 		seconds = append(seconds, time.Since(began).Seconds())
 	}
-	n.step("failovers of %s: %.1f s", dir, seconds)
+	n.step("failovers of %s: the address responds after %.1f s, and the client writes after %.1f s", dir, reachable, seconds)
 	_ = writer.Signal(syscall.SIGKILL) // the unmount fails if the writer is left
 	<-writer.Done()
 	n.clients[0].MustRun("umount " + dir)
