@@ -351,6 +351,11 @@ func (r *runner) end(ctx context.Context, h supervisor.Holder, l *reconcile.Loca
 	case err != nil:
 		return stuck("the service's processes cannot be killed: " + err.Error())
 	case len(left) > 0:
+		if late {
+			// A process that waits for a volume without a path exits only after a forced detach has failed
+			// its I/O. The next attempt checks the result.
+			r.m.Clear(ctx, &l.Spec, true)
+		}
 		return stuck(fmt.Sprintf("processes %v did not exit after SIGKILL", left))
 	}
 	for end := r.w.clock.Now().Add(clearTime); ; {
