@@ -40,6 +40,14 @@ func (c *CloneFilled) apply(m *Machine, index uint64) (any, error) {
 // IsView reports whether the volume presents a snapshot read-only.
 func (v *Volume) IsView() bool { return v.Source != nil && v.Source.ReadOnly }
 
+// Provisioned returns the number of bytes that hosts may store in a replica. A view stores nothing.
+func (v *Volume) Provisioned() int64 {
+	if v.IsView() {
+		return 0
+	}
+	return max(v.Config.Size, v.Config.Want)
+}
+
 // IsFilling reports whether the replica on node may not have copied all of the origin yet.
 func (v *Volume) IsFilling(node string) bool { return slices.Contains(v.Filling, node) }
 

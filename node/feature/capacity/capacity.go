@@ -54,7 +54,7 @@ func Provisioned(s *storage.State) map[string]Load {
 		}
 		for _, node := range v.Config.Members() {
 			l := loads[node]
-			loads[node] = Load{Replicas: l.Replicas + 1, Bytes: l.Bytes + max(v.Config.Size, v.Config.Want)}
+			loads[node] = Load{Replicas: l.Replicas + 1, Bytes: l.Bytes + v.Provisioned()}
 		}
 	}
 	return loads

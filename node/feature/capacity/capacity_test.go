@@ -104,3 +104,14 @@ func TestSummaryAgreesWithNodeCapacity(t *testing.T) {
 		t.Errorf("without quorum: got %+v", stale.Space)
 	}
 }
+
+func TestAViewIsNotProvisioned(t *testing.T) {
+	config := replica.Config{Size: gib, Primary: "n1", ISR: []string{"n1"}}
+	s := &storage.State{Volumes: map[string]*storage.Volume{
+		"clone": {Config: config, Source: &storage.Source{}},
+		"view":  {Config: config, Source: &storage.Source{ReadOnly: true}},
+	}}
+	if got := Provisioned(s)["n1"]; got != (Load{Replicas: 2, Bytes: gib}) {
+		t.Errorf("the load is %+v", got)
+	}
+}

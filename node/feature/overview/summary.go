@@ -36,7 +36,9 @@ func summarize(s *api.Status, p status.View, features []feature.Feature) (api.Su
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
 		out.Volumes.Add(string(v.Health))
-		out.Provisioned += v.Size
+		if v.Clone == nil || v.Clone.State != api.CloneView {
+			out.Provisioned += v.Size
+		}
 		switch {
 		case len(v.ISR) != 1 || v.LV != "": // any node that reaches its disks can serve a logical volume
 		case len(v.Replicas) > 1:

@@ -34,7 +34,7 @@ func (m *Admin) capacity(r *http.Request) (any, error) {
 
 	if out.Tenant == "" {
 		for _, v := range p.Storage.Volumes {
-			out.Provisioned += max(v.Config.Size, v.Config.Want)
+			out.Provisioned += v.Provisioned()
 		}
 	} else {
 		var exists bool
