@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/google/uuid"
 
@@ -95,7 +96,7 @@ func (s *services) checkService(ctx context.Context, q api.ServiceAdd) (any, err
 		err = cmp.Or(c.ValidateOpen(), resource.CheckNew(&c.Spec))
 	}
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm service add --help", "service %s: %v", name, err)
+		return nil, invalidService(name, "clusteradm service add --help", err)
 	}
 	if err := cmp.Or(s.checkReferences(settings), s.checkFormat(&c), s.checkUnique(&c.Spec),
 		s.checkNodeConflicts(&c.Spec, nil)); err != nil {
@@ -105,6 +106,12 @@ func (s *services) checkService(ctx context.Context, q api.ServiceAdd) (any, err
 		return nil, err
 	}
 	return api.Done{APIVersion: api.Version, Message: "the checks of service " + name + " have passed"}, nil
+}
+
+// invalidService returns a usage error that names the service once.
+func invalidService(name, help string, err error) error {
+	prefix := "service " + name + ": "
+	return api.Errorf(api.CodeUsage, help, "%s%s", prefix, strings.TrimPrefix(err.Error(), prefix))
 }
 
 func (s *services) edit(r *http.Request) (any, error) {
@@ -144,7 +151,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		c.Spec, err = secret.Inherit(&c.Spec, before)
 	}
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, help, "service %s: %v", c.Spec.Name, err)
+		return nil, invalidService(c.Spec.Name, help, err)
 	}
 	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) {
 		return s.show(old.Name)
