@@ -33,11 +33,12 @@ type ShareState string
 
 // The states of a share.
 const (
-	ShareOnline   ShareState = "online"
-	ShareUpdating ShareState = "updating" // its server has not applied the last change yet
-	ShareDegraded ShareState = "degraded" // its server could not apply a change
-	ShareOffline  ShareState = "offline"  // its service is not running
-	ShareUnknown  ShareState = "unknown"  // its node does not respond
+	ShareOnline    ShareState = "online"
+	ShareUpdating  ShareState = "updating"  // its server has not applied the last change yet
+	ShareDegraded  ShareState = "degraded"  // its server could not apply a change
+	ShareUnhealthy ShareState = "unhealthy" // a health check has failed, or a previous version is missing
+	ShareOffline   ShareState = "offline"   // its service is not running
+	ShareUnknown   ShareState = "unknown"   // its node does not respond
 )
 
 // Share is a directory that a NAS service serves over NFS, SMB or both.
@@ -118,15 +119,17 @@ type ShareCreate struct {
 	Name string `json:"name"`
 	// Service names the NAS service. The default is the name of the share.
 	Service string `json:"service,omitempty"`
-	// Server creates the service, and a volume of the same name. Without it, the service must exist.
+	// Server creates the service. Without it, the service must exist.
 	Server   *ShareServer  `json:"server,omitempty"`
 	Settings ShareSettings `json:"settings"`
 }
 
 // ShareServer describes a new NAS service.
 type ShareServer struct {
-	// Size is the size of the volume in bytes.
-	Size int64 `json:"size"`
+	// Volume names an existing volume, which must be empty or contain XFS. It excludes Size and Replicas.
+	Volume string `json:"volume,omitempty"`
+	// Size is the size in bytes of a new volume, which gets the name of the service.
+	Size int64 `json:"size,omitempty"`
 	// Replicas is 2 by default, or 1 in a cluster with one storage node.
 	Replicas int `json:"replicas,omitempty"`
 	// Address is an IPv4 address with its prefix length.

@@ -94,7 +94,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	if has := sizeOf(dm); has < g.Size {
 		faults = append(faults, Fault{fmt.Sprintf("the volume has grown, but its device still has %d bytes", has), again})
 	}
-	if how := queueing(ctx, g.WWID); how != "on" && how != "" {
+	if how := queueing(ctx, g.WWID); how != "on" && how != "" && !expendable(&g) {
 		faults = append(faults, Fault{"applications get I/O errors if all paths fail briefly, " +
 			"because multipathd does not queue I/O indefinitely (queueing: " + how + ")", again})
 	}

@@ -168,7 +168,7 @@ const (
 // ensureDaemons configures multipathd for a disk and ensures that iscsid and multipathd are
 // running.
 func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
-	if err := h.configure(ctx, g.WWID); err != nil {
+	if err := h.configure(ctx, g); err != nil {
 		return err
 	}
 	for _, s := range []struct{ socket, unit string }{{iscsidSocket, "iscsid"}, {multipathdSocket, "multipathd"}} {

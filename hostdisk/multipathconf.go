@@ -7,7 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // MultipathDevices is the dm-multipath configuration for Blockhouse LUNs. The LUNs use ALUA with
@@ -71,14 +73,21 @@ multipaths {
 `, wwid)
 }
 
+// expendable reports whether the I/O of a disk must fail after a while without a path. Reads of a
+// share's previous version would otherwise block the threads of nfsd, and with them the live share.
+func expendable(g *api.DiskGrant) bool { return g.ReadOnly && nasconf.IsSnapshotVolume(g.Volume) }
+
 // configure writes the drop-ins that a disk needs, and makes udev and multipathd read them if they
 // have changed.
-func (h *Host) configure(ctx context.Context, wwid string) error {
-	disk := multipathDisk(wwid)
+func (h *Host) configure(ctx context.Context, g *api.DiskGrant) error {
+	disk := multipathDisk(g.WWID)
+	if expendable(g) {
+		disk = strings.Replace(disk, "no_path_retry queue", "no_path_retry 4", 1) // multipathd checks every 5 s
+	}
 	if h.NoPartitions {
 		disk = strings.Replace(disk, "\t}\n", "\t\tskip_kpartx yes\n\t}\n", 1)
 	}
-	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(wwid): disk, flushRuleFile: flushRule}
+	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(g.WWID): disk, flushRuleFile: flushRule}
 	return writeDropIns(files, lockDir+"/reconfigure", func() error { return reconfigure(ctx) })
 }
 

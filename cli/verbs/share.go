@@ -89,9 +89,9 @@ func (a *app) showShare(ctx context.Context, name string) error {
 	return printOne(a, s, shareView())
 }
 
-// awaitShares waits until the running file servers have applied all changes. If name is not empty,
-// only the server of that share counts.
-func (a *app) awaitShares(ctx context.Context, name string) error {
+// awaitShares waits until the running file servers have applied all changes. If service is not
+// empty, only its server counts.
+func (a *app) awaitShares(ctx context.Context, service string) error {
 	for why := "the cluster does not respond"; ; {
 		l, err := get[api.List[api.Share]](ctx, a, api.PathShares)
 		if err != nil && !slices.Contains([]api.Code{api.CodeTimeout, api.CodeNoQuorum, api.CodeUnreachable}, api.AsError(err).Code) {
@@ -99,7 +99,8 @@ func (a *app) awaitShares(ctx context.Context, name string) error {
 		}
 		if err == nil {
 			i := slices.IndexFunc(l.Items, func(s api.Share) bool {
-				return cmp.Or(name, s.Name) == s.Name && s.State != api.ShareOnline && s.State != api.ShareOffline
+				return cmp.Or(service, s.Service) == s.Service &&
+					slices.Contains([]api.ShareState{api.ShareUpdating, api.ShareDegraded, api.ShareUnknown}, s.State)
 			})
 			if i < 0 {
 				return nil
@@ -123,14 +124,15 @@ func (a *app) shareCreateCmd() *cobra.Command {
 	c = a.verb("create NAME", "Create a share, and its volume and NAS service if needed", func(ctx context.Context, args []string) error {
 		const help = "clusteradm share create --help"
 		changed := c.Flags().Changed
-		if slices.ContainsFunc([]string{"size", "ip", "replicas", "interface", "gateway", "nodes", "nfs3"}, changed) {
+		if slices.ContainsFunc([]string{"size", "volume", "ip", "replicas", "interface", "gateway", "nodes", "nfs3"}, changed) {
 			q.Server = &server
 		}
 		switch q.Name = args[0]; {
-		case q.Server != nil && (server.Size == 0 || server.Address == ""):
-			return usagef(help, "share create: a new NAS service needs both --size and --ip")
-		case changed("nodes") && len(server.Nodes) == 0, changed("service") && q.Service == "":
-			return usagef(help, "share create: --nodes and --service must not be empty")
+		case q.Server != nil && (server.Size == 0 && server.Volume == "" || server.Address == ""):
+			return usagef("add the missing flag; to change an existing service, use clusteradm service edit",
+				"share create: these flags describe a new NAS service, which needs --ip, and either --size or --volume")
+		case changed("nodes") && len(server.Nodes) == 0, changed("service") && q.Service == "", changed("volume") && server.Volume == "":
+			return usagef(help, "share create: --nodes, --service and --volume must not be empty")
 		case changed("replicas") && server.Replicas < 1:
 			return usagef(help, "share create: invalid --replicas %d: must be 1 to 3", server.Replicas)
 		}
@@ -148,6 +150,7 @@ anything, and it is safe to repeat after an interruption.`
 	f := c.Flags()
 	f.StringVar(&q.Service, "service", "", "name of the NAS service (default: the name of the share)")
 	f.Var((*sizeFlag)(&server.Size), "size", "size of the new volume: "+size.Help)
+	f.StringVar(&server.Volume, "volume", "", "use this volume, which must be empty or contain XFS, instead of a new one")
 	f.StringVar(&server.Address, "ip", "", "IPv4 `ADDRESS/PREFIX` of the new service")
 	f.IntVar(&server.Replicas, "replicas", 0, "number of replicas: 1 to 3 (default: 2, or 1 with one storage node)")
 	f.StringVar(&server.Interface, "interface", "", "network interface (default: the one on the network of --ip)")
@@ -169,7 +172,7 @@ func (a *app) changeShare(ctx context.Context, path string, request any, awaitSe
 			return err
 		}
 	}
-	if err := a.awaitShares(ctx, s.Name); err != nil {
+	if err := a.awaitShares(ctx, s.Service); err != nil {
 		return err
 	}
 	return a.showShare(ctx, s.Name)
@@ -202,6 +205,10 @@ func shareListVerb[T any](a *app, short, path string, v view[T]) *cobra.Command 
 
 func (a *app) shareRemoveVerb(kind, path, short string) *cobra.Command {
 	return a.withLongTimeout(a.verb("remove NAME", short, func(ctx context.Context, args []string) error {
+		var share api.Share // it stays empty for users and groups, which concern all services
+		if path == api.PathShares {
+			share, _ = get[api.Share](ctx, a, sharePath(args[0])) // the removal reports the same error
+		}
 		if err := a.confirm(ctx, "remove "+kind+" "+clean(args[0])); err != nil {
 			return err
 		}
@@ -209,7 +216,7 @@ func (a *app) shareRemoveVerb(kind, path, short string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := a.awaitShares(ctx, ""); err != nil {
+		if err := a.awaitShares(ctx, share.Service); err != nil {
 			return err
 		}
 		return a.printDone(done, "")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strconv"
 	"strings"
 
@@ -66,7 +67,7 @@ func parseExport(text string) (e api.ShareExport, err error) {
 	if e.Network, e.Access, _ = strings.Cut(text, ":"); e.Access != "ro" && e.Access != "rw" {
 		return e, errors.New("must be an IPv4 network or address with its access, such as 192.0.2.0/24:rw")
 	}
-	if !strings.Contains(e.Network, "/") {
+	if _, err := netip.ParseAddr(e.Network); err == nil {
 		e.Network += "/32"
 	}
 	return e, nil

@@ -126,7 +126,7 @@ func toneOf(s string) tone {
 	switch s {
 	case "ok", "online", "up", "ready", "serving", "yes", "leader":
 		return good
-	case "degraded", "suspect", "leaving", "joining", "creating", "removing", "orphaned", "unknown", "uninitialised":
+	case "degraded", "unhealthy", "suspect", "leaving", "joining", "creating", "removing", "orphaned", "unknown", "uninitialised":
 		return warn
 	case "faulted", "failing", "lost", "fenced", "down", "shut", "no-quorum", "no":
 		return bad

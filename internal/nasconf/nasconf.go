@@ -25,6 +25,11 @@ const (
 	UsersGID = 100
 )
 
+// MountOptions are the options that the filesystem of a NAS service must have. wsync makes the
+// creations and renames of SMB clients durable. Without nouuid, a mounted clone would keep the service
+// from starting on that node.
+const MountOptions = "nosuid,nodev,nouuid,wsync,usrquota,prjquota"
+
 // Share is a directory on the volume of a NAS service, and the rules for access to it.
 type Share struct {
 	Name    string `json:"name"`
@@ -82,6 +87,9 @@ type Catalog struct {
 // Config is the part of a file server's configuration that can change while the server runs.
 type Config struct {
 	Catalog
+	// Generation changes when the volume is rolled back or replaced. All NFS file handles change with
+	// it, because a client that kept its caches and locks would corrupt the restored files.
+	Generation string `json:"generation"`
 	// Hashes has the NTHash of each user who has a password.
 	Hashes map[string]string `json:"hashes,omitempty"`
 	// Snapshots lists the snapshots of the volume that are mounted on the node.

@@ -20,24 +20,25 @@ const (
 	SnapshotsName = ".snapshots"
 )
 
-// Exports renders exports(5). labels has the snapshots of each share.
-func (c *Catalog) Exports(labels map[string][]string) string {
+// Exports renders exports(5). generation is Config.Generation, and labels has the snapshots of each
+// share.
+func (c *Catalog) Exports(generation string, labels map[string][]string) string {
 	var b strings.Builder
 	for _, s := range Sorted(c.Shares) {
 		if len(s.NFS) == 0 {
 			continue
 		}
-		writeExport(&b, "/"+s.Name, s.NFS, false)
+		writeExport(&b, generation, "/"+s.Name, s.NFS, false)
 		for _, label := range append([]string{""}, labels[s.Name]...) {
-			writeExport(&b, path.Join("/", SnapshotsName, s.Name, label), s.NFS, true)
+			writeExport(&b, generation, path.Join("/", SnapshotsName, s.Name, label), s.NFS, true)
 		}
 	}
 	return b.String()
 }
 
-// writeExport writes one line. File handles contain the fsid, so it depends only on the path.
-func writeExport(b *strings.Builder, dir string, to []Export, snapshot bool) {
-	fsid := sha256.Sum256([]byte(dir))
+// writeExport writes one line. File handles contain the fsid, so it must not depend on the node.
+func writeExport(b *strings.Builder, generation, dir string, to []Export, snapshot bool) {
+	fsid := sha256.Sum256([]byte(generation + dir))
 	b.WriteString(dir)
 	narrowFirst := func(x, y Export) int { // mountd uses the first network that matches
 		return netip.MustParsePrefix(y.Network).Bits() - netip.MustParsePrefix(x.Network).Bits()

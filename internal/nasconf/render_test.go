@@ -27,7 +27,7 @@ func TestUnknownUsersAreGuestsOnlyWithAGuestShare(t *testing.T) {
 }
 
 func TestExportToAllNetworks(t *testing.T) {
-	if got := sample("network", "0.0.0.0/0").Exports(nil); !strings.HasPrefix(got, "/office *(rw,") {
+	if got := sample("network", "0.0.0.0/0").Exports("", nil); !strings.HasPrefix(got, "/office *(rw,") {
 		t.Errorf("exports:\n%s", got)
 	}
 }

@@ -82,7 +82,7 @@ func checkAccess(who, access string) error {
 
 func checkQuota(bytes int64) error {
 	if bytes != 0 && (bytes < minQuota || bytes > maxQuota) {
-		return fmt.Errorf("invalid quota of %d bytes: must be 1 MiB to 1 EiB, or 0 for no limit", bytes)
+		return fmt.Errorf("invalid quota of %d bytes: must be 1 MiB to 1 EiB", bytes)
 	}
 	return nil
 }
@@ -143,9 +143,6 @@ func (c *Catalog) checkUser(u User) error {
 	if len(u.Groups) > maxEntries {
 		return fmt.Errorf("the limit is %d groups", maxEntries)
 	}
-	if _, taken := c.Groups[u.Name]; taken {
-		return errors.New("SMB does not allow a user and a group with the same name")
-	}
 	err := cmp.Or(checkQuota(u.Quota), checkDistinct(u.Groups))
 	for _, g := range u.Groups {
 		err = cmp.Or(err, c.checkExists("@"+g))
@@ -168,11 +165,12 @@ func (c *Catalog) Validate() (err error) {
 		return nil
 	}
 	for _, g := range Sorted(c.Groups) {
-		err = cmp.Or(err, checkAccount("group", g.Name, g.GID), claim(fmt.Sprint("group ID ", g.GID), g.Name))
+		err = cmp.Or(err, checkAccount("group", g.Name, g.GID), claim(fmt.Sprint("group ID ", g.GID), g.Name),
+			claim("name "+g.Name, "a group"))
 	}
 	for _, u := range Sorted(c.Users) {
 		err = cmp.Or(err, checkAccount("user", u.Name, u.UID), claim(fmt.Sprint("user ID ", u.UID), u.Name),
-			about("user "+u.Name, c.checkUser(u)))
+			claim("name "+u.Name, "a user"), about("user "+u.Name, c.checkUser(u)))
 	}
 	for _, s := range Sorted(c.Shares) {
 		err = cmp.Or(err, CheckShareName(s.Name), claim("SMB name "+strings.ToLower(s.Name), s.Name),

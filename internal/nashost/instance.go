@@ -28,6 +28,7 @@ const (
 	SettingsFile = "settings.json" // Settings
 	ConfigFile   = "config.json"   // nasconf.Config
 	StatusFile   = "status.json"   // Status
+	ProblemFile  = "problem.json"  // a string with the finding of the last health check
 	NetnsFile    = "netns"         // keeps the network namespace alive
 	NfsdDir      = "nfsd"          // the control filesystem of the namespace's nfsd
 	SnapshotsDir = "snapshots"     // a mount point for each snapshot volume
@@ -54,6 +55,8 @@ type Status struct {
 	Version uint64 `json:"version"`
 	// Error explains why a part of that configuration is not in effect.
 	Error string `json:"error,omitempty"`
+	// Problem is the content of ProblemFile, which the control process adds.
+	Problem string `json:"problem,omitempty"`
 	// Ports lists the ports that are being served.
 	Ports []uint16 `json:"ports,omitempty"`
 	// Daemons has the PID of each daemon.

@@ -46,6 +46,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/shares"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	svcsupervisor "github.com/blockhouse-san/blockhouse/service/supervisor"
@@ -451,6 +452,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *ipc.Sta
 		s.Lockspaces, e4 = json.Marshal(v.Locks.State())
 		if sv := v.Services.State(); sv.Used() {
 			s.Services, e5 = json.Marshal(sv)
+			s.ShareGenerations = shares.Generations(sv, v)
 		}
 		err = errors.Join(e1, e3, e4, e5)
 		s.Nouns = map[string]json.RawMessage{}

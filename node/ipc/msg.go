@@ -98,6 +98,8 @@ type State struct {
 	// Services is the state of sub-machine 6. It is sent only when it changes, and is empty if no
 	// service has ever been placed.
 	Services json.RawMessage `json:"services,omitempty"`
+	// ShareGenerations has nasconf.Config.Generation of each NAS service.
+	ShareGenerations map[string]string `json:"share_generations,omitempty"`
 	// SealingKey decrypts the secrets in Storage. It is empty if this node has no key yet.
 	SealingKey seal.Key `json:"sealing_key,omitempty"`
 }

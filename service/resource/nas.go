@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
@@ -34,7 +35,7 @@ type FileServers interface {
 	Configure(service, dir string) (command []string, err error)
 	// Degraded returns why a previous version is not mounted in a directory, or nil.
 	Degraded(dir string) error
-	// Release ends the updates of a directory, and detaches the snapshots that are mounted in it.
+	// Release ends the updates of a directory, and unmounts the snapshots that are mounted in it.
 	Release(ctx context.Context, dir string) error
 }
 
@@ -77,11 +78,22 @@ func NASOf(s *service.Spec) (out NAS, ok bool) {
 	return out, false
 }
 
-// checkNAS returns an error unless a NAS service has one server, which is on a volume.
+// checkNAS returns an error unless a NAS service has one server, which is on a volume that is mounted
+// with the required options.
 func checkNAS(s *service.Spec) error {
 	servers := slices.DeleteFunc(ordered(s.Resources, ""), func(r placed) bool { return r.Type != service.TypeNAS })
-	if n, _ := NASOf(s); len(servers) > 1 || len(servers) == 1 && n.Volume == "" {
+	if len(servers) == 0 {
+		return nil
+	}
+	if n, _ := NASOf(s); len(servers) > 1 || n.Volume == "" {
 		return fmt.Errorf("service %s: it can have one nas resource, and must mount a volume on that resource's directory", s.Name)
+	}
+	for _, r := range ordered(s.Resources, "") {
+		missing := func(option string) bool { return !slices.Contains(strings.Split(r.Params["options"], ","), option) }
+		if (r.Mounts() || r.Type == "volume") && r.Params["directory"] == servers[0].Params["directory"] &&
+			slices.ContainsFunc(strings.Split(nasconf.MountOptions, ","), missing) {
+			return fmt.Errorf("%s: the options of a NAS service's filesystem must include %s", label(r), nasconf.MountOptions)
+		}
 	}
 	return nil
 }
@@ -206,6 +218,18 @@ func (nas) monitor(ctx context.Context, m *Machine, j job) error {
 		return err
 	}
 	in := nashost.At(a)
+	err = m.checkFileServer(ctx, j, in, a)
+	var problem string
+	if found := cmp.Or(err, m.FileServers.Degraded(string(in))); found != nil {
+		problem = found.Error()
+	}
+	if ctx.Err() == nil {
+		_ = in.Write(nashost.ProblemFile, problem) // a full /run must not restart a working server
+	}
+	return err
+}
+
+func (m *Machine) checkFileServer(ctx context.Context, j job, in nashost.Instance, a netip.Addr) error {
 	var status nashost.Status
 	if err := cmp.Or(m.fileServerRuns(ctx, j, in, 0), in.Read(nashost.StatusFile, &status)); err != nil {
 		return err

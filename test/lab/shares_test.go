@@ -94,7 +94,7 @@ func (n *nasLab) checkRules() {
 	n.check(n.clients[1], "the lock is held", "flock -n -E 0 /mnt/office/locked false")
 	n.check(n.clients[1], "ACLs and attributes", `cd /mnt/office; as 1003 grep -x hello report; fails denied as 1002 cat report
 as 1001 getfattr -n user.color report | grep blue
-fails denied as 1002 ls /mnt/private; setpriv --reuid 1001 --regid 100 --groups 3000 touch /mnt/private/file`)
+fails denied setpriv --reuid 1002 --regid 100 --groups 3000 ls /mnt/private; as 1001 touch /mnt/private/file`)
 	n.check(n.clients[1], "quotas", `fails "No space" dd if=/lab/large of=/mnt/small/f bs=1M conv=fsync
 fails quota as 1002 dd if=/dev/zero of=/mnt/office/f bs=1M count=2 conv=fsync; rm /mnt/{small,office}/f`)
 	n.smb("alice", "office", "get report -", "hello")
@@ -125,6 +125,10 @@ func (n *nasLab) checkFailover(to *host, writer *Cmd, before nfsView) {
 
 // checkRevocation checks that changes also reach the clients that are connected.
 func (n *nasLab) checkRevocation() {
+	n.check(n.clients[1], "write as a member", "as 1001 touch /mnt/private/before")
+	n.admin("share user edit alice --groups none")
+	n.check(n.clients[1], "leaving a group applies to NFS", "fails denied as 1001 touch /mnt/private/after")
+	n.admin("share user edit alice --groups staff")
 	n.check(n.clients[1], "connect", strings.Replace(mountSMB, "/office", "/small", 1)+"touch /mnt/smb/a")
 	n.admin("share edit small --allow bob:rw --guest none --nfs 10.99.0.0/24:rw,10.99.0.102:ro", "share remove private --yes")
 	n.check(n.clients[1], "rights are revoked", `fails "" touch /mnt/smb/b; fails Read-only as 1002 touch /mnt/small/c

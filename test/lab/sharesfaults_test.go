@@ -98,13 +98,12 @@ eventually fails "" grep -q blockhouse-nas /proc/mounts >/dev/null; fails "" pgr
 // restartWhenHungAndFull fills the volume and makes nfsd unreachable without stopping any process.
 // Only a request can reveal that, and the restart must work without free space.
 func (n *nasLab) restartWhenHungAndFull(h *host) {
-	h.MustRun(`cd /srv/blockhouse-nas/office/shares/office; touch filler; size=0
-for step in 65536 4096 256 16 4; do while fallocate -o ${size}K -l ${step}K filler 2>/dev/null; do size=$((size + step)); done; done
-echo 0 >/run/blockhouse-nas/` + nasAddress + "/nfsd/threads")
+	h.MustRun(fill("/srv/blockhouse-nas/office/filler") + "echo 0 >/run/blockhouse-nas/" + nasAddress + "/nfsd/threads")
 	awaitOutput(n.t, n.c, "service show office", "NFS request")
-	n.await("office", "has restarted", func(s api.Share) bool { return s.Usage.Free > 1<<20 })
-	n.smb("alice", "office", "ls", "filler")
-	n.check(n.clients[1], "free the space", "rm /mnt/office/filler; echo text >/mnt/office/again")
+	n.awaitOn(h)
+	n.smb("alice", "office", "ls", "locked")
+	h.MustRun("rm /srv/blockhouse-nas/office/filler")
+	n.check(n.clients[1], "use the free space", "eventually dd if=/dev/zero of=/mnt/office/again count=1 conv=fsync")
 	n.step("restarted on a full volume")
 }
 
@@ -127,4 +126,63 @@ for fd in "${files[@]}"; do echo text | dd conv=fsync status=none >&$fd; done`)
 	if out, err := holder.Wait(nasWait); err != nil {
 		t.Errorf("the client has lost a lock: %v\n%s", err, strings.ReplaceAll(out, "waiting\n", ""))
 	}
+}
+
+// TestSharesDegraded covers a full share, a server-side copy before a crash, a node without Samba, and
+// a failure while the service is frozen.
+func TestSharesDegraded(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	n := newNASLab(t, "20s", 1)
+	n.useInstantFencing()
+	n.addUser("alice --uid 1001")
+	n.admin(createOffice + " --smb")
+	n.servers[0].MustRun(fill("/srv/blockhouse-nas/office/shares/office/filler"))
+	n.clients[0].MustRun(mountNFS("office") + "rm /mnt/office/filler; head -c 3000001 /dev/urandom >/lab/large")
+	n.await("office", "has free space", func(s api.Share) bool { return s.Usage.Free > 100<<20 })
+	writer := n.hold(n.clients[0], "/mnt/office/locked")
+	n.admin("service move office host2 --timeout 4m")
+	n.awaitLines(writer)
+	n.step("a client that mounted a full share has kept its lock")
+
+	n.smb("alice", "office", "put large; scopy large copy", "putting")
+	n.servers[0].MustRun("mv /usr/sbin/smbd /root/")
+	n.kill(n.servers[1])
+	awaitOutput(t, n.c, "share show office", "apt install samba")
+	n.awaitLines(writer)
+	n.check(n.clients[0], "a server-side copy is durable", "cmp /lab/large /mnt/office/copy")
+	n.servers[0].MustRun("mv /root/smbd /usr/sbin/")
+	n.awaitOn(n.servers[0])
+	n.smb("alice", "office", "ls", "copy")
+
+	if out, _ := administer(t, n.c, "service edit office --set fs:options=noatime"); !strings.Contains(out, "must include") {
+		t.Errorf("an edit must not drop the required mount options: %s", out)
+	}
+	n.admin("service freeze office")
+	n.servers[0].MustRun("echo 0 >/run/blockhouse-nas/" + nasAddress + "/nfsd/threads")
+	awaitOutput(t, n.c, "share list", string(api.ShareUnhealthy))
+}
+
+// TestSharesPartition cuts the server off from the cluster while smbd waits for a write. The node must
+// release its disks and rejoin without an operator.
+func TestSharesPartition(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	n := newNASLab(t, "15s", 1)
+	client, server := n.clients[0], n.servers[0]
+	n.addUser("alice")
+	n.admin(createOffice+" --smb", "snapshot create office first")
+	n.awaitVersions(1)
+	client.MustRun(mountNFS("office") + mountSMB)
+	writer := n.hold(client, "/mnt/office/locked")
+	server.MustRun("ip route add blackhole 10.99.0.1")
+	client.Start("echo text >/mnt/smb/file")
+	n.check(server.Guest, "smbd waits for the disk", "eventually pgrep --runstates D smbd")
+	n.awaitOn(n.servers[1])
+	n.awaitLines(writer)
+	n.checkRecords(client, writer, "/mnt/office/locked")
+	n.step("the service has moved")
+	server.MustRun("ip route del blackhole 10.99.0.1")
+	n.awaitNoDisks(server)
+	server.online(n.c)
+	n.admin("service move office host1 --timeout 4m")
+	n.awaitLines(writer)
 }

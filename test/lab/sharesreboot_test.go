@@ -26,9 +26,10 @@ echo correct-horse | clusteradm share user create alice --uid 1001`))
 	client.MustRun("mkdir -p /mnt/office; mount -t nfs 192.0.2.60:/office /mnt/office")
 	writer := n.hold(client, "/mnt/office/locked")
 	m.all[0].MustRun("clusteradm snapshot create office first")
+	versions := 1
 	awaitShare := func(g *Guest, oldNode string) api.Share {
 		return await(m, g, "share show office", func(s api.Share) string {
-			if s.State != api.ShareOnline || s.Node == oldNode || len(s.Versions) != 1 {
+			if s.State != api.ShareOnline || s.Node == oldNode || len(s.Versions) != versions {
 				return cluster.JSON(s)
 			}
 			return ""
@@ -62,6 +63,13 @@ echo correct-horse | clusteradm share user create alice --uid 1001`))
 	}
 	n.awaitLines(writer)
 	n.step("the client writes again")
-	server, _ = m.named(awaitShare(other, server.Name()).Node)
+	lost := server
+	server, _ = m.named(awaitShare(other, lost.Name()).Node)
 	n.checkRecords(server, writer, "/srv/blockhouse-nas/office/shares/office/locked")
+
+	server.MustRun("clusteradm snapshot create office second --timeout 2m")
+	versions++
+	awaitShare(server, lost.Name())
+	m.powerOn(lost)
+	m.awaitHealth() // this includes the version that was created with one replica down
 }

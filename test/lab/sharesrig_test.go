@@ -235,3 +235,10 @@ func (n *nasLab) useInstantFencing() {
 			fmt.Sprintf("fence method set %s power=off-%[1]s", h.Name()))
 	}
 }
+
+// fill returns the script that grows a file until no block is left for it.
+func fill(file string) string {
+	return fmt.Sprintf(`touch %s; size=0
+for step in 65536 4096 256 16 4; do while fallocate -o ${size}K -l ${step}K %[1]s 2>/dev/null; do size=$((size + step)); done; done
+`, file)
+}

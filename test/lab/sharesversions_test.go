@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -23,8 +24,7 @@ func TestSharesVersions(t *testing.T) {
 	n.step("restored")
 
 	n.admin("service move office host2 --timeout 4m")
-	n.check(n.servers[0].Guest, "the old node releases the snapshot", `none() { test "$(dmsetup ls; losetup)" = "No devices found"; }
-eventually none`)
+	n.awaitNoDisks(n.servers[0])
 	n.checkRestore()
 	n.step("restored after a move")
 
@@ -35,10 +35,48 @@ eventually none`)
 grep -x 'blockhouse_share_clients{protocol="nfs",share="office"} 1'`)
 
 	n.admin("service snapshot office second")
-	n.await("office", "has a version", func(s api.Share) bool { return len(s.Versions) == 1 })
+	n.awaitVersions(1)
 	n.admin("share remove office --yes", "service stop office --timeout 4m", "service remove office --yes")
 	n.awaitVolumes("office")
 	n.admin("volume delete office --yes")
+}
+
+// TestSharesVersionFaults covers a previous version that cannot be mounted, and one whose disk is lost
+// while a client reads it.
+func TestSharesVersionFaults(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	n := newNASLab(t, "20s", 1)
+	client, server := n.clients[0], n.servers[0]
+	n.admin(createOffice)
+	client.MustRun(mountNFS("office") + "head -c 1M /dev/urandom >/mnt/office/file")
+	server.MustRun("mv /usr/sbin/losetup /root/")
+	n.admin("snapshot create office first")
+	awaitOutput(t, n.c, "share show office", "losetup")
+	server.MustRun("mv /root/losetup /usr/sbin/")
+	old := "/mnt/.snapshots/office/" + n.awaitVersions(1)[0] + "/file"
+	client.MustRun(mountNFS(".snapshots/office") + "stat " + old)
+
+	writer := n.hold(client, "/mnt/office/locked")
+	server.MustRun("echo offline >/sys/block/sdb/device/state")
+	reader := client.Start("cat " + old + " >/dev/null")
+	if out, err := reader.Wait(3 * time.Second); !errors.Is(err, ErrTimeout) {
+		t.Fatalf("the read must wait for the lost disk: %v: %s", err, out)
+	}
+	n.step("a version hangs")
+	n.admin("service move office host2 --timeout 2m")
+	n.awaitLines(writer)
+	n.step("the service has moved")
+	n.awaitVersions(1)
+	n.awaitNoDisks(server)
+}
+
+func (n *nasLab) awaitVersions(count int) []string {
+	return n.await("office", "has its versions", func(s api.Share) bool { return len(s.Versions) == count }).Versions
+}
+
+func (n *nasLab) awaitNoDisks(h *host) {
+	n.check(h.Guest, "the node releases its disks", `none() { test "$(dmsetup ls; losetup)" = "No devices found"; }
+eventually none`)
 }
 
 func (n *nasLab) deleteAfterSnapshot() {
@@ -49,7 +87,7 @@ func (n *nasLab) deleteAfterSnapshot() {
 
 // checkRestore reads the file of deleteAfterSnapshot over both protocols.
 func (n *nasLab) checkRestore() {
-	label := n.await("office", "has a version", func(s api.Share) bool { return len(s.Versions) == 1 }).Versions[0]
+	label := n.awaitVersions(1)[0]
 	token := "@GMT-" + strings.NewReplacer("-", ".", "_", "-").Replace(label)
 	n.smb("alice", "office", "allinfo dir", token)
 	n.smb("alice", "office", "get "+token+"/dir/file -", "precious")

@@ -3147,7 +3147,7 @@ export interface ShareCreate {
   name?: string;
   /** Service names the NAS service. The default is the name of the share. */
   service?: string;
-  /** Server creates the service, and a volume of the same name. Without it, the service must exist. */
+  /** Server creates the service. Without it, the service must exist. */
   server?: ShareServer;
   settings?: ShareSettings;
 }
@@ -3202,7 +3202,9 @@ export interface ShareGroupCreate {
 
 /** ShareServer describes a new NAS service. */
 export interface ShareServer {
-  /** Size is the size of the volume in bytes. */
+  /** Volume names an existing volume, which must be empty or contain XFS. It excludes Size and Replicas. */
+  volume?: string;
+  /** Size is the size in bytes of a new volume, which gets the name of the service. */
   size?: number;
   /** Replicas is 2 by default, or 1 in a cluster with one storage node. */
   replicas?: number;
@@ -3230,6 +3232,7 @@ export type ShareState =
   | "online"
   | "updating"
   | "degraded"
+  | "unhealthy"
   | "offline"
   | "unknown";
 

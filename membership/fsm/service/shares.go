@@ -24,7 +24,7 @@ type Sharing struct {
 	Passwords map[string]Sealed `json:"passwords,omitempty"`
 	// Snapshots has the previous versions that each service offers, oldest first.
 	Snapshots map[string][]nasconf.Snapshot `json:"snapshots,omitempty"`
-	// LastID is the last user or group ID that the cluster has chosen. IDs are not reused, because
+	// LastID is the user or group ID above which the cluster chooses. IDs are not reused, because
 	// files may still have them.
 	LastID uint32 `json:"last_id,omitempty"`
 }

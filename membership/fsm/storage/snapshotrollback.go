@@ -89,6 +89,7 @@ func (c *RollbackStart) apply(m *Machine, index uint64) (any, error) {
 	}
 	v = m.s.Volumes[c.UUID] // record has replaced it
 	v.Rollback = &Rollback{To: c.To, Undo: undo, Began: c.Now.UTC(), Replaces: v.Rollback != nil}
+	v.LastRollback = undo
 	return undo, nil
 }
 

@@ -107,6 +107,8 @@ type Volume struct {
 	Loading *Loading `json:"loading,omitempty"`
 	// Rollback is the rollback in progress, or nil.
 	Rollback *Rollback `json:"rollback,omitempty"`
+	// LastRollback is Rollback.Undo of the last rollback that was started, or 0.
+	LastRollback uint64 `json:"last_rollback,omitempty"`
 	// Origin is set while the volume depends on a snapshot. It is replaced, never modified.
 	Origin *Origin `json:"origin,omitempty"`
 	// Source is set if the volume was created from a snapshot. It never changes.

@@ -25,9 +25,13 @@ type statuses = map[string]nashost.Status
 func statusOn(st *service.State, node string) statuses {
 	out := statuses{}
 	for name, x := range st.Services {
+		n, ok := resource.NASOf(x.InUse())
+		if !ok || x.Owner == nil || x.Owner.Node != node {
+			continue
+		}
 		var s nashost.Status
-		if n, ok := resource.NASOf(x.InUse()); ok && x.Owner != nil && x.Owner.Node == node &&
-			nashost.At(n.Address.Addr()).Read(nashost.StatusFile, &s) == nil {
+		if in := nashost.At(n.Address.Addr()); in.Read(nashost.StatusFile, &s) == nil {
+			_ = in.Read(nashost.ProblemFile, &s.Problem) // the file is missing until the first check
 			out[name] = s
 		}
 	}
@@ -98,6 +102,8 @@ func describe(st *service.State, s nasconf.Share, servers statuses) api.Share {
 		out.State, out.Why = api.ShareUpdating, out.Node+" is applying a change"
 	case server.Error != "":
 		out.State, out.Why = api.ShareDegraded, server.Error
+	case server.Problem != "":
+		out.State, out.Why = api.ShareUnhealthy, server.Problem
 	}
 	out.Usage, out.Versions = &api.ShareUsage{Used: server.Shares[s.Name], Free: server.Free}, server.Snapshots[s.Name]
 	if s.Quota > 0 {

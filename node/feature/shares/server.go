@@ -21,8 +21,6 @@ const (
 	// minSize is above the smallest filesystem that mkfs.xfs creates.
 	minSize         = 512 << 20
 	defaultReplicas = 2
-	// mountOptions include wsync, which makes the creations and renames of SMB clients durable.
-	mountOptions = "noatime,nosuid,nodev,wsync,usrquota,prjquota"
 )
 
 // serviceFor returns the request for a NAS service. Its ID depends only on its parameters, so a
@@ -37,8 +35,8 @@ func serviceFor(name string, q *api.ShareServer) api.ServiceAdd {
 	identity, _ := json.Marshal([]any{name, q}) // strings and numbers always marshal
 	return api.ServiceAdd{Name: name, Nodes: q.Nodes, RequestID: uuid.NewSHA1(uuid.Nil, identity).String(),
 		Resources: []api.ServiceResource{
-			{Type: "fs", Name: "fs", Params: map[string]string{"volume": name, "directory": dir, "mkfs": "xfs",
-				"options": mountOptions}},
+			{Type: "fs", Name: "fs", Params: map[string]string{"volume": cmp.Or(q.Volume, name), "directory": dir, "mkfs": "xfs",
+				"options": "noatime," + nasconf.MountOptions}},
 			{Type: service.TypeNAS, Name: "nas", Params: params},
 		}}
 }
@@ -53,11 +51,13 @@ func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.
 		return "", api.Errorf(api.CodeExists, "omit --size and --ip to use that service, or choose another name with --service",
 			"service %s already exists with different settings", add.Name)
 	}
-	if q.Size < minSize {
-		return "", api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
-			"the volume of a NAS service needs at least %s", status.Bytes(minSize))
+	if err := f.checkVolume(q); err != nil {
+		return "", err
 	}
 	if err := f.services.Check(ctx, add); err != nil {
+		if e := httpapi.Error(err); e.Code == api.CodeUsage {
+			err = api.Errorf(e.Code, "clusteradm share create --help", "%s", e.Message)
+		}
 		return "", err
 	}
 	address, _ := netip.ParsePrefix(q.Address) // Check has validated it
@@ -65,6 +65,9 @@ func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.
 	err := f.checkNodes(ctx, allowed, checkRequest{needsOf(share, q.NFS3), address.Addr(), q.Interface})
 	if err != nil {
 		return "", err
+	}
+	if q.Volume != "" {
+		return "", f.services.Add(ctx, add)
 	}
 	warning, err := f.volumes.CreateVolume(r, api.VolumeCreate{Name: add.Name, Size: q.Size, RequestID: add.RequestID,
 		Replicas: cmp.Or(q.Replicas, min(defaultReplicas, len(f.View(ctx).Members.Storage())))})
@@ -77,4 +80,25 @@ func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.
 			"volume %s was created, but its service was not: %s", add.Name, e.Message)
 	}
 	return warning, nil
+}
+
+// checkVolume returns an error unless a request names a suitable volume or the size of a new one.
+func (f *shares) checkVolume(q *api.ShareServer) error {
+	size, next := q.Size, "repeat the command with a larger --size"
+	if q.Volume != "" {
+		v := f.Storage().FindVolume(q.Volume)
+		switch {
+		case q.Size != 0 || q.Replicas != 0:
+			return api.Errorf(api.CodeUsage, "omit --size and --replicas", "an existing volume keeps its size and its replicas")
+		case v == nil:
+			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "volume %.80q not found", q.Volume)
+		case v.IsView():
+			return api.Errorf(api.CodeRefused, "create a writable clone with clusteradm snapshot clone", "volume %s is read-only", v.Name)
+		}
+		size, next = int64(v.Config.Size), "clusteradm volume resize "+v.Name+" --size 512M"
+	}
+	if size < minSize {
+		return api.Errorf(api.CodeUsage, next, "the volume of a NAS service needs at least %s", status.Bytes(minSize))
+	}
+	return nil
 }

@@ -95,7 +95,13 @@ func (f *shares) exclusively(h func(*http.Request, *service.State) (any, error))
 
 func validate(st *service.State, c service.ShareChange) error {
 	if _, err := st.Sharing.With(&c); err != nil {
-		return api.Errorf(api.CodeUsage, "clusteradm share --help", "%v", err)
+		noun := "share"
+		if len(c.Groups) > 0 {
+			noun = "share group"
+		} else if len(c.Users) > 0 {
+			noun = "share user"
+		}
+		return api.Errorf(api.CodeUsage, "clusteradm "+noun+" create --help", "%v", err)
 	}
 	return nil
 }

@@ -24,9 +24,12 @@ const (
 	minPassword, maxPassword = 8, 127 // characters
 )
 
-// chooseID returns the requested ID, or else an unused one, which it records in c.
+// chooseID returns the requested ID, or else an unused one. It records in c that the ID is used.
 func chooseID(s service.Sharing, requested *uint32, c *service.ShareChange) uint32 {
 	if requested != nil {
+		if *requested < nasconf.GuestID { // a higher ID would leave too few to choose from
+			c.LastID = *requested
+		}
 		return *requested
 	}
 	used := map[uint32]bool{nasconf.GuestID: true, nasconf.GuestID + 1: true}
@@ -123,7 +126,7 @@ func (f *shares) sealPassword(ctx context.Context, user, password string) (*serv
 func refuseGranted(st *service.State, name string) error {
 	for _, s := range nasconf.Sorted(st.Sharing.Shares) {
 		if slices.ContainsFunc(s.Allow, func(g nasconf.Grant) bool { return g.Name == name }) {
-			return api.Errorf(api.CodeRefused, "clusteradm share edit "+s.Name+" --allow, with a list that omits "+name,
+			return api.Errorf(api.CodeRefused, "give the share other users with clusteradm share edit "+s.Name+" --allow, or remove the share",
 				"cannot remove %s: share %s names it", name, s.Name)
 		}
 	}

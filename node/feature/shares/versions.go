@@ -17,15 +17,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
 // version is a snapshot that clients should see as a previous version.
 type version struct {
 	nasconf.Snapshot
-	source api.VolumeSource
-	record *storage.Snapshot
+	source   api.VolumeSource
+	replicas int
 }
 
 // versionsOf returns up to limit of the newest snapshots of a volume, oldest first. It leaves out
@@ -34,7 +33,8 @@ func versionsOf(v *storage.Volume, limit int) (out []version) {
 	shown := []storage.SnapshotPurpose{storage.ForUser, storage.ForSchedule, storage.ForRollback}
 	for _, s := range slices.Backward(v.Snapshots) {
 		x := version{nasconf.Snapshot{Volume: nasconf.SnapshotVolume(v.Config.UUID, s.ID), Time: s.Created.UTC()},
-			api.VolumeSource{Volume: v.Config.UUID, Snapshot: s.Name, ReadOnly: true}, &s}
+			api.VolumeSource{Volume: v.Config.UUID, Snapshot: s.Name, ReadOnly: true},
+			min(defaultReplicas, len(v.Config.Members()))}
 		if len(out) < limit && s.Usable() && slices.Contains(shown, s.Purpose) &&
 			!slices.ContainsFunc(out, func(other version) bool { return other.Label() == x.Label() }) {
 			out = append(out, x)
@@ -45,8 +45,8 @@ func versionsOf(v *storage.Volume, limit int) (out []version) {
 }
 
 // advanceVersions is the leader task that keeps a read-only volume for each previous version, so
-// that a node without a replica can mount it too. A stopped service has none, because they would
-// prevent the deletion of its volume.
+// that a node without a replica can mount it too. A stopped service keeps them, because the quota would
+// evict their snapshots just before a rollback. Once it has no shares either, its volume can be deleted.
 func (f *shares) advanceVersions(ctx context.Context) {
 	var st *service.State
 	var volumes *storage.State
@@ -55,7 +55,7 @@ func (f *shares) advanceVersions(ctx context.Context) {
 	var err error
 	for name, x := range st.Services {
 		n, ok := resource.NASOf(&x.Spec)
-		if !ok || x.Disabled || volumes.FindVolume(n.Volume) == nil {
+		if !ok || x.Disabled && len(st.Sharing.SharesOf(name)) == 0 || volumes.FindVolume(n.Volume) == nil {
 			continue
 		}
 		for _, p := range versionsOf(volumes.FindVolume(n.Volume), n.Versions) {
@@ -89,9 +89,7 @@ func (f *shares) advanceVersions(ctx context.Context) {
 func (f *shares) createView(ctx context.Context, p version) error {
 	self := httpapi.Caller{Principal: api.Principal{Kind: api.KindRoot, Name: f.Self().Node, Role: api.RoleAdmin}}
 	r := httpapi.WithCaller(new(http.Request).WithContext(ctx), self)
-	view := f.View(ctx)
-	replicas := min(defaultReplicas, len(status.OnlineHolders(&view, p.source.Volume, p.record)))
-	_, err := f.volumes.CreateVolume(r, api.VolumeCreate{Name: p.Volume, Source: &p.source, Replicas: replicas})
+	_, err := f.volumes.CreateVolume(r, api.VolumeCreate{Name: p.Volume, Source: &p.source, Replicas: p.replicas, MinReplicas: 1})
 	return err
 }
 

@@ -33,7 +33,8 @@ const (
 )
 
 // nfsConf renders nfs.conf(5). NFSv4.0 is off, because its clients do not report the end of their
-// reclaims, so every grace period would last its full time.
+// reclaims, so every grace period would last its full time. With manage-gids, the groups of a user
+// come from the catalog and not from the client.
 func (s *server) nfsConf() string {
 	return fmt.Sprintf(`[general]
 pipefs-directory=%s
@@ -49,6 +50,7 @@ vers4.1=y
 vers4.2=y
 lease-time=%d
 [mountd]
+manage-gids=y
 port=%d
 [statd]
 port=%d
@@ -59,8 +61,10 @@ state-directory-path=%s
 // applyNFS updates the exports, and starts nfsd when the first share needs it.
 func (s *server) applyNFS(ctx context.Context) error {
 	ready := s.readyShares()
-	exports := ready.Exports(s.status.Snapshots)
-	if exports == s.exported && !s.unsure {
+	exports := ready.Exports(s.config.Generation, s.status.Snapshots)
+	// exportfs also flushes the kernel's cache of each user's groups.
+	state := exports + ready.Passwd() + ready.GroupFile()
+	if exports == "" && !s.serves(nashost.PortNFS) || state == s.exported && !s.unsure {
 		return nil
 	}
 	if err := s.mountNFS(); err != nil {
@@ -79,7 +83,7 @@ func (s *server) applyNFS(ctx context.Context) error {
 		}
 		s.status.Ports = append(s.status.Ports, nashost.PortNFS)
 	}
-	s.exported, s.unsure = exports, false
+	s.exported, s.unsure = state, false
 	return nil
 }
 

@@ -99,6 +99,7 @@ func (s *server) measureUsage() (err error) {
 		s.status.Shares[name] = int64(projects[s.projects[name]].usedBytes)
 	}
 	s.status.Size, s.status.Free, err = space()
+	s.status.Free = max(0, s.status.Free-headroom)
 	return errors.Join(err, userErr, projectErr)
 }
 

@@ -20,6 +20,7 @@ type samba struct {
 	text     string         // its smb.conf
 	sessions []session
 	listedAt time.Time
+	prepared bool // the directories of smbd exist
 }
 
 // session is the connection of a user to a share, or a login that has no share yet.
@@ -54,13 +55,16 @@ func (s *server) startSMB(ctx context.Context) error {
 	if err := require(nashost.Needs{SMB: true}); err != nil {
 		return err
 	}
-	// Each process of Samba creates a socket in msg.sock, which must work on a full or frozen volume.
-	const private = nasconf.StateDir + "/samba/private"
-	err := errors.Join(os.MkdirAll("/run/samba", 0o755), os.MkdirAll("/run/samba/sockets", 0o700),
-		bind("/run/samba/sockets", private+"/msg.sock"))
-	if err == nil {
-		err = s.daemons.start(ctx, listens(nashost.PortSMB), "smbd", "--foreground", "--no-process-group", "--debug-stdout")
+	if !s.smb.prepared {
+		// Each process of Samba creates a socket in msg.sock, which must work on a full or frozen volume.
+		err := errors.Join(os.MkdirAll("/run/samba", 0o755), os.MkdirAll("/run/samba/sockets", 0o700),
+			bind("/run/samba/sockets", nasconf.StateDir+"/samba/private/msg.sock"))
+		if err != nil {
+			return err
+		}
+		s.smb.prepared = true
 	}
+	err := s.daemons.start(ctx, listens(nashost.PortSMB), "smbd", "--foreground", "--no-process-group", "--debug-stdout")
 	if err == nil {
 		s.status.Ports = append(s.status.Ports, nashost.PortSMB)
 	}

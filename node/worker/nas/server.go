@@ -4,6 +4,7 @@
 package nas
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ type server struct {
 
 	projects map[string]uint32 // the XFS project of each share
 	bound    map[string]bool   // the directories on which a snapshot is mounted
-	exported string            // the exports that nfsd has
+	exported string            // the exports and accounts that nfsd has
 	unsure   bool              // an update has failed, so nfsd may have other exports
 	smb      samba
 	peers    []connection // the connections that are recorded on the volume
@@ -61,6 +62,9 @@ func Run(ctx context.Context, in nashost.Instance) error {
 		return err
 	}
 	for {
+		if err := errors.Join(s.limitShares(), manageReserve()); err != nil {
+			fmt.Fprintln(os.Stderr, "keep space for the recovery state:", err)
+		}
 		if err := s.report(ctx); err != nil {
 			fmt.Fprintln(os.Stderr, "report the status:", err)
 		}
@@ -93,11 +97,12 @@ func (s *server) start(ctx context.Context) error {
 	if err := s.awaitReclaims(ctx); err != nil {
 		return err
 	}
-	if err := s.applySMB(ctx); err != nil {
-		return err
+	smbErr := s.applySMB(ctx)
+	if smbErr != nil && !s.serves(nashost.PortNFS) { // otherwise the service is only degraded
+		return smbErr
 	}
 	s.background.Go(func() { s.recallClients(ctx, previous, nashost.PortSMB) })
-	s.setResult(filesErr)
+	s.setResult(errors.Join(filesErr, smbErr))
 	return nil
 }
 
@@ -114,6 +119,7 @@ func (s *server) load() (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("read the configuration: %w", err)
 	}
+	c.Generation = cmp.Or(s.config.Generation, c.Generation) // a later one describes the volume of the next start
 	s.config, s.configFile = c, now
 	return true, nil
 }

@@ -63,7 +63,8 @@ func (f *fileServers) Degraded(dir string) error {
 	return f.servers[nashost.Instance(dir)].versionErr
 }
 
-// Release implements resource.FileServers.
+// Release implements resource.FileServers. It leaves the detaching to followVersions, because clients
+// are waiting for the service to move.
 func (f *fileServers) Release(ctx context.Context, dir string) error {
 	in := nashost.Instance(dir)
 	f.update(in, func(s *fileServer) {
@@ -77,7 +78,6 @@ func (f *fileServers) Release(ctx context.Context, dir string) error {
 	for _, volume := range mounted {
 		err = errors.Join(err, in.UnmountSnapshot(ctx, volume))
 	}
-	_ = f.detachVersions(ctx, mounted) // followVersions retries, and logs a failure
 	return err
 }
 
@@ -103,6 +103,9 @@ func (f *fileServers) publish(name string, in nashost.Instance) error {
 	c, err := configOf(s.Sharing, name, state.SealingKey)
 	if err != nil {
 		return err
+	}
+	if c.Generation = state.ShareGenerations[name]; c.Generation == "" {
+		return fmt.Errorf("the volume of service %s is unknown", name)
 	}
 	mounted, err := in.MountedSnapshots()
 	if err != nil {

@@ -148,6 +148,10 @@ export function createShare(): Action {
   });
 }
 
+function edited(fields: Field[], v: Values, name: string): boolean {
+  return v[name] !== (fields.find((f) => f.name === name)?.initial ?? "");
+}
+
 /** editShare sends only the changed settings, so that it does not undo another administrator's change. */
 export function editShare(s: api.Share): Action {
   const fields = shareFields(s);
@@ -158,10 +162,7 @@ export function editShare(s: api.Share): Action {
     role: "admin",
     fields,
     steps(v) {
-      const { flags, settings } = shareChange(
-        v,
-        (name) => v[name] !== (fields.find((f) => f.name === name)?.initial ?? ""),
-      );
+      const { flags, settings } = shareChange(v, (name) => edited(fields, v, name));
       return {
         args: [...args("share edit", [s.name]), ...flags],
         request: post(route`/v1/shares/${s.name}`, settings),
@@ -252,24 +253,28 @@ export function createShareUser(): Action {
 
 /** editShareUser changes the password, groups and quota of a user. */
 export function editShareUser(u: api.ShareUser): Action {
+  const fields = userFields("Leave this empty to keep the password.", u);
   return define({
     title: `Edit share user ${u.name}`,
     label: "Edit",
     description: "A new password, or leaving a group, closes the user's SMB sessions.",
     role: "admin",
-    fields: userFields("Leave this empty to keep the password.", u),
-    steps: (v) => ({
-      args: args("share user edit", [u.name], {
-        groups: v.groups || "none",
-        quota: v.quota || "none",
-        "ask-password": !!v.password,
-      }),
-      request: post<api.ShareUserSettings>(route`/v1/share-users/${u.name}`, {
-        password: v.password || undefined,
-        groups: words(v.groups),
-        quota: v.quota ? parseSize(v.quota) : 0,
-      }),
-    }),
+    fields,
+    steps(v) {
+      const ifEdited = <T>(name: string, value: T) => (edited(fields, v, name) ? value : undefined);
+      return {
+        args: args("share user edit", [u.name], {
+          groups: ifEdited("groups", v.groups || "none"),
+          quota: ifEdited("quota", v.quota || "none"),
+          "ask-password": !!v.password,
+        }),
+        request: post<api.ShareUserSettings>(route`/v1/share-users/${u.name}`, {
+          password: v.password || undefined,
+          groups: ifEdited("groups", words(v.groups)),
+          quota: ifEdited("quota", v.quota ? parseSize(v.quota) : 0),
+        }),
+      };
+    },
     outcome: () => `User ${u.name} was changed.`,
   });
 }

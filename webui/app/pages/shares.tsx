@@ -16,6 +16,7 @@ const tones: Record<string, Tone> = {
   online: "ok",
   updating: "busy",
   degraded: "warn",
+  unhealthy: "warn",
   offline: "bad",
   unknown: "warn",
 };
