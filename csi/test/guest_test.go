@@ -13,6 +13,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/lab"
@@ -24,7 +25,6 @@ const runPlugin = `mount --make-rshared /
 mkdir -p /pod /tmp/wrappers /run/kubelet
 mount -t tmpfs pod /pod; mount --make-unbindable /pod
 mkdir /pod/host /pod/csi; cp /lab/bin/blockhouse-csi /pod/
-export SYSTEMD_IGNORE_CHROOT=1 # the guest itself is a chroot
 while :; do
 	unshare -m --propagation unchanged sh -c 'mount --make-unbindable /pod; mount --rbind / /pod/host; echo $$ >/run/plugin.pid
 		PATH=/tmp/wrappers:$PATH exec chroot /pod /blockhouse-csi node --name $(hostname)' || test $? = 137 || break
@@ -41,6 +41,7 @@ grep /run/kubelet /proc/mounts; true`
 type site struct {
 	*lab.Lab
 	t          *testing.T
+	bridge     *testnet.Bridge
 	cluster    *cluster.Cluster
 	controller *sidecar
 	nodes      []*kubelet
@@ -67,33 +68,36 @@ func newSite(t *testing.T, n int, off mutation.Rule) *site {
 	}
 	s.install(binary, "blockhouse-csi")
 	s.install(build(t, "labcsi", "./test/cmd/labcsi"), "labcsi")
-	br := s.Bridge("10.99.0.1/24")
-	s.cluster = cluster.New(t, 1, cluster.Within(s.Net.Hub(), br.IP()), longLeases).Up()
+	s.bridge = s.Bridge("10.99.0.1/24")
+	s.cluster = cluster.New(t, 1, cluster.Within(s.Net.Hub(), s.bridge.IP()), longLeases).Up()
 	s.controller = startController(t, s.cluster, s.Net.Hub())
-	address := func(i int) string { return fmt.Sprint("10.99.0.", 11+i) }
 	var configs []lab.Config
 	for i := range n {
 		configs = append(configs, lab.Config{Name: fmt.Sprint("worker", i+1), Lifetime: 12 * time.Hour,
-			Links: []lab.Link{{Bridge: br, CIDR: address(i) + "/24"}}, Modules: []string{"dm_multipath", "dm_service_time"}})
+			Links:   []lab.Link{{Bridge: s.bridge, CIDR: guestAddress(i) + "/24"}},
+			Modules: []string{"dm_multipath", "dm_service_time"}})
 	}
 	for i, g := range s.Boot(configs...) {
-		s.nodes = append(s.nodes, s.startPlugin(g, address(i)+":7000", off))
+		g.StartInitiator("iqn.1993-08.org.debian:01:" + g.Name())
+		g.StartMultipath()
+		s.nodes = append(s.nodes, s.startPlugin(g, i, off))
 	}
 	return s
 }
+
+func guestAddress(i int) string { return fmt.Sprint("10.99.0.", 11+i) }
 
 func (s *site) install(binary, name string) {
 	b, err := os.ReadFile(binary)
 	must(s.t, errors.Join(err, os.WriteFile(filepath.Join(s.Share, "bin", name), b, 0o755)))
 }
 
-func (s *site) startPlugin(g *lab.Guest, address string, off mutation.Rule) *kubelet {
+func (s *site) startPlugin(g *lab.Guest, i int, off mutation.Rule) *kubelet {
 	s.t.Cleanup(func() {
 		log, err := os.ReadFile(filepath.Join(s.Share, g.Name()+".log"))
 		must(s.t, errors.Join(err, os.WriteFile(filepath.Join(s.Artefacts, g.Name()+"-plugin.log"), log, 0o644)))
 	})
-	g.StartInitiator("iqn.1993-08.org.debian:01:" + g.Name())
-	g.StartMultipath()
+	address := guestAddress(i) + ":7000"
 	g.MustRun(fmt.Sprintf("export %s=%s\n%s\nlabcsi forward %s /pod/csi/csi.sock >/dev/null 2>&1 &",
 		testproc.MutationEnv, off, runPlugin, address))
 	k := &kubelet{Guest: g, t: s.t, controller: s.controller, clean: g.MustRun(traces),

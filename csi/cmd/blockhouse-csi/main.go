@@ -96,7 +96,11 @@ func nodeCommand(o *options) *cobra.Command {
 		if err := errors.Join(syscall.Chroot(*root), os.Chdir("/")); err != nil {
 			return fmt.Errorf("enter %s: %w; the container must be privileged and mount the host's root there", *root, err)
 		}
-		s, err := node.New(config, log)
+		// systemctl and udevadm do nothing if they detect a chroot.
+		if err := os.Setenv("SYSTEMD_IGNORE_CHROOT", "1"); err != nil {
+			return err
+		}
+		s, err := node.New(c.Context(), config, log)
 		if err != nil {
 			return err
 		}

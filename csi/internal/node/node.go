@@ -22,6 +22,9 @@ import (
 // operationTime limits an operation, except for a filesystem check.
 const operationTime = 10 * time.Minute
 
+// podSlice contains all pods if the kubelet uses the cgroup driver systemd.
+const podSlice = "kubepods.slice"
+
 // Config configures the node plugin.
 type Config struct {
 	// Name is the name of the Kubernetes node.
@@ -54,8 +57,9 @@ type Server struct {
 	polls   *plugin.Operations // statistics, which neither wait for ops nor are logged
 }
 
-// New checks the host's tools, and creates the node's key if there is none.
-func New(c Config, log *zap.Logger) (*Server, error) {
+// New checks the host's tools, creates the node's key if there is none, cleans up after the previous
+// boot, and prepares the next shutdown.
+func New(ctx context.Context, c Config, log *zap.Logger) (*Server, error) {
 	if missing := hostdisk.Lacks(""); len(missing) > 0 {
 		return nil, api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " ")+", on "+c.Name,
 			"required packages are not installed on node %s: %s", c.Name, strings.Join(missing, " and "))
@@ -64,9 +68,17 @@ func New(c Config, log *zap.Logger) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, operationTime)
+	defer cancel()
+	host := &hostdisk.Host{Log: log.Sugar().Infof, Warn: log.Sugar().Warnf, External: true, NoPartitions: true}
+	if err := host.RemoveLeftovers(ctx); err != nil {
+		log.Warn("records of the previous boot not removed", zap.Error(err))
+	}
+	if err := host.PrepareShutdown(ctx, podSlice); err != nil {
+		return nil, err
+	}
 	return &Server{config: c, log: log, cluster: conn, ops: plugin.NewOperations(operationTime, log),
-		polls: plugin.NewOperations(operationTime, zap.NewNop()),
-		host:  &hostdisk.Host{Log: log.Sugar().Infof, Warn: log.Sugar().Warnf, External: true, NoPartitions: true}}, nil
+		polls: plugin.NewOperations(operationTime, zap.NewNop()), host: host}, nil
 }
 
 // Serve serves requests and watches the staged volumes until ctx is done.

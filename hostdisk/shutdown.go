@@ -1,0 +1,58 @@
+package hostdisk
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+)
+
+const (
+	shutdownUnit   = "blockhouse-disks-shutdown.service"
+	shutdownScript = "/run/blockhouse-disks-shutdown.sh"
+)
+
+//go:embed shutdown.sh
+var shutdownScriptText []byte
+
+// shutdownText is the text of shutdownUnit. The mount option _netdev is not enough for containers.
+// They have their own copies of the mounts, and runc lets them run until the end of a shutdown, when
+// the network is already down.
+const shutdownText = `[Unit]
+Description=Flush and disconnect Blockhouse disks at shutdown
+# systemd stops units in reverse order: the slice, this unit, and then the storage stack.
+Before=%[1]s
+PropagatesStopTo=%[1]s
+After=network.target network-online.target remote-fs-pre.target remote-fs.target
+After=iscsid.service iscsi.service iscsi-shutdown.service open-iscsi.service multipathd.service blk-availability.service
+RefuseManualStop=yes
+IgnoreOnIsolate=yes
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStop=-timeout -s KILL 5m sh %[2]s flush
+ExecStop=sh %[2]s disconnect
+TimeoutStopSec=6min
+`
+
+// PrepareShutdown makes the next shutdown stop the containers in a systemd slice, and then flush and
+// disconnect all disks while the network is still up. It is for hosts without clusteradm, and does
+// nothing without systemd.
+func (h *Host) PrepareShutdown(ctx context.Context, slice string) error {
+	if !hasSystemd() {
+		return nil
+	}
+	// systemd finds a new unit without a daemon-reload.
+	err := errors.Join(durable.WriteFile(shutdownScript, shutdownScriptText, 0o644),
+		durable.WriteFile("/run/systemd/system/"+shutdownUnit, fmt.Appendf(nil, shutdownText, slice, shutdownScript), 0o644))
+	if err == nil {
+		_, err = run(ctx, "systemctl", "start", shutdownUnit)
+	}
+	if err != nil {
+		return fmt.Errorf("set up %s: %w", shutdownUnit, err)
+	}
+	return nil
+}
