@@ -6,13 +6,11 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -95,49 +93,4 @@ func tokens(t *testing.T, c *cluster.Cluster, s *sidecar) {
 	must(t, os.Remove(s.token))
 	administer(t, c, "tenant token create k8s "+s.token)
 	must(t, s.delete(v))
-}
-
-// provision creates 100 volumes with three replicas while the first node of the token is down. It
-// calls quarter before the first volume and after every 25.
-func provision(t testing.TB, quarter func(*cluster.Cluster, *sidecar)) {
-	c := cluster.New(t, 3, longLeases).Up()
-	s := startController(t, c, nil)
-	c.Nodes[0].PowerCut()
-	for i := range 101 { // the first creation waits for the failover
-		v := newClaim(fmt.Sprint("pvc-", i), "ext4")
-		v.parameters = nil
-		eventually(t, func() error { return s.create(v) })
-		if i%25 == 0 {
-			quarter(c, s)
-		}
-	}
-	must(t, count(t, c, api.PathVolumes, 101))
-	for _, v := range items[api.Volume](t, c, api.PathVolumes) {
-		if v.State != "ready" || len(v.Replicas) != 3 || len(v.ISR) != 2 {
-			t.Fatalf("got %+v", v)
-		}
-	}
-}
-
-// TestClaimsWhileNodeIsDown measures the cost of a claim in entries of the Raft log, which does not
-// depend on the machine's load. It only reports the processor time.
-func TestClaimsWhileNodeIsDown(t *testing.T) {
-	testproc.Tier(t, testproc.Soak)
-	var indexes []uint64
-	var driverBefore, clusterBefore time.Duration
-	var began time.Time
-	provision(t, func(c *cluster.Cluster, s *sidecar) {
-		l, err := api.Get[api.List[api.Disk]](t.Context(), c.Leader().API(), api.PathDisks)
-		must(t, err)
-		driverNow, clusterNow := testproc.CPU(t, s.proc.PID()), c.Nodes[1].CPU()+c.Nodes[2].CPU()
-		if n := len(indexes); n > 0 {
-			t.Logf("PROOF up to claim %d, each took %v, %.1f log entries, and %v of CPU in the driver and %v in the cluster",
-				25*n, time.Since(began)/25, float64(l.Index-indexes[n-1])/25, (driverNow-driverBefore)/25,
-				(clusterNow-clusterBefore)/25)
-		}
-		indexes, driverBefore, clusterBefore, began = append(indexes, l.Index), driverNow, clusterNow, time.Now()
-	})
-	if first, last := indexes[1]-indexes[0], indexes[4]-indexes[3]; last > first*3/2 {
-		t.Errorf("the first 25 claims took %d log entries, and the last 25 took %d", first, last)
-	}
 }

@@ -28,10 +28,7 @@ func (w *worker) reports(want *desired, r *round) []ipc.VolumeReport {
 			v.lastCheck.report, same = now, false
 			w.emitStoreEvent(want, &was, &now)
 		}
-		v.lastCheck.again = r.now
-		if v.settled(want, v.lastCheck.rec, &now) {
-			v.lastCheck.again = r.now.Add(recheckInterval)
-		}
+		v.lastCheck.again = r.now.Add(v.recheckAfter(want, &now))
 	}
 	if same && n == len(w.lastReports) && w.lastReports != nil {
 		return w.lastReports

@@ -23,6 +23,10 @@ import (
 // recheckInterval is the interval at which a volume is rechecked without a notification.
 const recheckInterval = 10 * time.Second
 
+// degradedInterval replaces recheckInterval while another replica is absent, because the amount of
+// data that it has missed changes without a notification. It is just below the pause of an idle loop.
+const degradedInterval = 900 * time.Millisecond
+
 // pendingChecks holds what a round must check in addition to changed records.
 type pendingChecks struct {
 	all atomic.Bool // something that may concern every volume
@@ -102,6 +106,21 @@ func (r *round) skips(v *volume, rec *fsmstorage.Volume) bool {
 // in reports whether a volume is checked in this round.
 func (r *round) in(v *volume) bool { return v.lastCheck.round == r.number }
 
+// recheckAfter returns how long rounds may skip a volume that does not change.
+func (v *volume) recheckAfter(want *desired, report *ipc.VolumeReport) time.Duration {
+	switch {
+	case !v.settled(want, v.lastCheck.rec, report):
+		return 0
+	case report.Replica != nil && slices.ContainsFunc(report.Replica.Peers, peerAbsent):
+		return degradedInterval
+	}
+	return recheckInterval
+}
+
+// peerAbsent reports whether a volume continues without a replica. The local replica sends a
+// notification when that peer connects.
+func peerAbsent(p replica.Peer) bool { return !p.InSync && !p.Connected }
+
 // settled reports whether a replica is in its desired state with no operation in progress.
 func (v *volume) settled(want *desired, rec *fsmstorage.Volume, said *ipc.VolumeReport) bool {
 	c := &rec.Config
@@ -117,7 +136,7 @@ func (v *volume) settled(want *desired, rec *fsmstorage.Volume, said *ipc.Volume
 	}
 	if x := said.Replica; x != nil {
 		return x.Verify.State != "running" && !slices.ContainsFunc(x.Peers, func(p replica.Peer) bool {
-			return !p.InSync || !p.Connected || p.Dirty != 0
+			return !peerAbsent(p) && (!p.InSync || !p.Connected || p.Dirty != 0)
 		})
 	}
 	return true

@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // TestRoundsCheckOnlyChangedVolumes checks that a round processes only changed volumes, and that a change
@@ -102,5 +104,29 @@ func TestReportsOfARound(t *testing.T) {
 	delete(w.vols, "a")
 	if last := w.reports(want, w.begin(want, "serving")); len(last) != 2 || last[0].UUID != "b" {
 		t.Errorf("%+v", last)
+	}
+}
+
+// TestRoundsSkipDegradedVolumes checks that a node that is down does not make every round process all
+// of its volumes, and that failovers and resyncs are still followed in every round.
+func TestRoundsSkipDegradedVolumes(t *testing.T) {
+	t.Parallel()
+	rec := record("a", fsmstorage.Ready, 4096)
+	rec.Copies = []string{"n1"}
+	v := &volume{member: &localReplica{}, lastCheck: lastCheck{rec: rec}}
+	healthy, absent := replica.Peer{InSync: true, Connected: true}, replica.Peer{Dirty: 4096}
+	for name, c := range map[string]struct {
+		peers []replica.Peer
+		want  time.Duration
+	}{
+		"healthy":         {[]replica.Peer{healthy, healthy}, recheckInterval},
+		"degraded":        {[]replica.Peer{absent, healthy}, degradedInterval},
+		"connection lost": {[]replica.Peer{absent, {InSync: true}}, 0},
+		"resync":          {[]replica.Peer{absent, {Connected: true}}, 0},
+	} {
+		report := &ipc.VolumeReport{State: "serving", Replica: &replica.State{Peers: c.peers}}
+		if got := v.recheckAfter(&desired{node: "n1"}, report); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
 	}
 }
