@@ -1,6 +1,7 @@
 package test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -18,7 +19,8 @@ import (
 func TestController(t *testing.T) {
 	c := cluster.New(t, 1, longLeases).Up()
 	s := startController(t, c, nil)
-	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens} {
+	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens,
+		wrongOwner} {
 		scenario(t, c, s)
 		must(t, count(t, c, api.PathVolumes, 0))
 	}
@@ -93,4 +95,23 @@ func tokens(t *testing.T, c *cluster.Cluster, s *sidecar) {
 	must(t, os.Remove(s.token))
 	administer(t, c, "tenant token create k8s "+s.token)
 	must(t, s.delete(v))
+}
+
+// wrongOwner uses controllers that have started with the token of another tenant, and of a tenant with
+// the same name in another cluster.
+func wrongOwner(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	v := newClaim("owned", "block")
+	must(t, s.create(v))
+	must(t, errOf(s.attach(v, absentNode("worker"))))
+	snapshot, err := s.snapshot(v, "owned")
+	must(t, err)
+	neighbor := &sidecar{t: t, token: s.token + "2", socket: s.socket + "2"}
+	administer(t, c, "tenant create --quota 1G neighbor "+neighbor.token)
+	neighbor.start()
+	for _, wrong := range []*sidecar{neighbor, startController(t, cluster.New(t, 1, longLeases).Up(), nil)} {
+		for _, err := range []error{wrong.detach(v, absentNode("worker")), wrong.deleteSnapshot(snapshot), wrong.delete(v)} {
+			refused(t, err, codes.PermissionDenied)
+		}
+	}
+	must(t, errors.Join(s.detach(v, absentNode("worker")), s.deleteSnapshot(snapshot), s.delete(v)))
 }

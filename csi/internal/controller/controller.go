@@ -1,5 +1,5 @@
 // Package controller is the controller of the CSI driver. It translates each call into requests of
-// one tenant, and keeps no state: the ID of a volume is its UUID.
+// one tenant, and keeps no state.
 package controller
 
 import (
@@ -40,14 +40,14 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	return plugin.Serve(ctx, l, s.log, &csi.Controller_ServiceDesc, s)
 }
 
-// change runs f as the only operation on an object.
-func change[T any](ctx context.Context, s *Server, name, object string, f func(context.Context, *tenant) (*T, error)) (
-	*T, error) {
-	t, err := s.tokens.tenant()
+// change runs f as the only operation on a volume.
+func change[T any](ctx context.Context, s *Server, name string, id plugin.VolumeID,
+	f func(context.Context, *tenant) (*T, error)) (*T, error) {
+	t, err := s.tokens.tenantFor(id)
 	if err != nil {
 		return nil, err
 	}
-	return plugin.Run(ctx, s.ops, name, object, func(ctx context.Context) (*T, error) { return f(ctx, t) })
+	return plugin.Run(ctx, s.ops, name, id.UUID, func(ctx context.Context) (*T, error) { return f(ctx, t) })
 }
 
 // ControllerGetCapabilities returns the optional calls that the controller implements.

@@ -22,6 +22,7 @@ type creation struct {
 	name    string            // without the tenant
 	size    int64             // bytes
 	source  *api.VolumeSource // nil for an empty volume
+	origin  plugin.VolumeID   // the volume of source
 }
 
 func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
@@ -39,7 +40,7 @@ func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
 	if c.limits, err = withAttributes(c.limits, q.GetMutableParameters()); err != nil {
 		return nil, err
 	}
-	if c.source, err = parseSource(q.GetVolumeContentSource()); err != nil {
+	if err = c.parseSource(q.GetVolumeContentSource()); err != nil {
 		return nil, err
 	}
 	if r := q.GetCapacityRange(); c.source != nil && r.GetRequiredBytes() == 0 && r.GetLimitBytes() == 0 {
@@ -49,21 +50,23 @@ func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
 	return c, err
 }
 
-func parseSource(from *csi.VolumeContentSource) (*api.VolumeSource, error) {
+func (c *creation) parseSource(from *csi.VolumeContentSource) (err error) {
 	if from == nil {
-		return nil, nil
+		return nil
 	}
 	if from.GetSnapshot() == nil {
-		id := from.GetVolume().GetVolumeId()
-		return &api.VolumeSource{Volume: id}, plugin.CheckVolumeID(id)
+		c.origin, err = plugin.ParseVolumeID(from.GetVolume().GetVolumeId())
+		c.source = &api.VolumeSource{Volume: c.origin.UUID}
+		return err
 	}
 	id := from.GetSnapshot().GetSnapshotId()
 	volume, snapshot, ok := parseSnapshotID(id)
 	if !ok {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm snapshot list -o json",
-			"snapshot %.130q not found: the snapshotHandle must be VOLUME-UUID/SNAPSHOT-ID", id)
+		return api.Errorf(api.CodeNotFound, "clusteradm snapshot list -o json",
+			"snapshot %.130q not found: the snapshotHandle must be VOLUME-HANDLE/SNAPSHOT-ID", id)
 	}
-	return &api.VolumeSource{Volume: volume, Snapshot: snapshot}, nil
+	c.origin, c.source = volume, &api.VolumeSource{Volume: volume.UUID, Snapshot: snapshot}
+	return nil
 }
 
 // CreateVolume creates a volume, or returns the volume that an earlier call has created.
@@ -72,7 +75,11 @@ func (s *Server) CreateVolume(ctx context.Context, q *csi.CreateVolumeRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return change(ctx, s, "create", c.name, func(ctx context.Context, t *tenant) (*csi.CreateVolumeResponse, error) {
+	t, err := s.tokens.tenantFor(c.origin)
+	if err != nil {
+		return nil, unfinished(err)
+	}
+	return plugin.Run(ctx, s.ops, "create", c.name, func(ctx context.Context) (*csi.CreateVolumeResponse, error) {
 		v, err := t.create(ctx, c)
 		if err != nil {
 			return nil, err
@@ -83,7 +90,7 @@ func (s *Server) CreateVolume(ctx context.Context, q *csi.CreateVolumeRequest) (
 		if err := t.setLimits(ctx, &v, c.limits); err != nil {
 			return nil, unfinished(err)
 		}
-		out := &csi.Volume{VolumeId: v.UUID, CapacityBytes: v.Size, ContentSource: q.GetVolumeContentSource()}
+		out := &csi.Volume{VolumeId: t.volumeID(v.UUID), CapacityBytes: v.Size, ContentSource: q.GetVolumeContentSource()}
 		if c.maxNodes != 0 {
 			out.VolumeContext = map[string]string{keyMaxNodes: strconv.Itoa(c.maxNodes)}
 		}

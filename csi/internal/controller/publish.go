@@ -19,28 +19,29 @@ const migrationNodes = 2
 // refuse all other nodes.
 func (s *Server) ControllerPublishVolume(ctx context.Context, q *csi.ControllerPublishVolumeRequest) (
 	*csi.ControllerPublishVolumeResponse, error) {
+	id, malformed := plugin.ParseVolumeID(q.GetVolumeId())
 	attach, err := parseAttach(q)
-	if err != nil {
+	if err = cmp.Or(err, malformed); err != nil {
 		return nil, err
 	}
 	host, key, err := plugin.ParseNodeID(q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
-	return change(ctx, s, "attach to "+host, attach.Volume,
+	return change(ctx, s, "attach to "+host, id,
 		func(ctx context.Context, t *tenant) (*csi.ControllerPublishVolumeResponse, error) {
-			attach.Host = t.owned(host)
+			attach.Volume, attach.Host = id.UUID, t.owned(host)
 			return t.attach(ctx, attach, key)
 		})
 }
 
-// parseAttach returns the request for the cluster, without its host.
+// parseAttach returns the request for the cluster, without its volume and host.
 func parseAttach(q *csi.ControllerPublishVolumeRequest) (*api.DiskAttach, error) {
 	access, err := plugin.ParseAccess(q.GetVolumeCapability())
-	if err = cmp.Or(plugin.Required("node_id", q.GetNodeId()), err, plugin.CheckVolumeID(q.GetVolumeId())); err != nil {
+	if err = cmp.Or(plugin.Required("node_id", q.GetNodeId()), err); err != nil {
 		return nil, err
 	}
-	attach := &api.DiskAttach{Volume: q.GetVolumeId(), Shared: access.Shared, ReadOnly: access.ReadOnly || q.GetReadonly()}
+	attach := &api.DiskAttach{Shared: access.Shared, ReadOnly: access.ReadOnly || q.GetReadonly()}
 	switch limit, set := q.GetVolumeContext()[keyMaxNodes]; {
 	case !access.Shared:
 	case set:
@@ -79,17 +80,18 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 // stays registered, so that it can learn of the loss when it returns.
 func (s *Server) ControllerUnpublishVolume(ctx context.Context, q *csi.ControllerUnpublishVolumeRequest) (
 	*csi.ControllerUnpublishVolumeResponse, error) {
-	id, done := q.GetVolumeId(), &csi.ControllerUnpublishVolumeResponse{}
+	done := &csi.ControllerUnpublishVolumeResponse{}
+	id, err := plugin.ParseVolumeID(q.GetVolumeId())
 	host, _, malformed := plugin.ParseNodeID(q.GetNodeId())
-	if !plugin.IsVolumeID(id) || q.GetNodeId() != "" && malformed != nil { // no such attachment can exist
-		return done, plugin.Required("volume_id", id)
+	if err != nil || q.GetNodeId() != "" && malformed != nil { // no such attachment can exist
+		return done, plugin.Required("volume_id", q.GetVolumeId())
 	}
 	return change(ctx, s, "detach from "+cmp.Or(host, "all nodes"), id,
 		func(ctx context.Context, t *tenant) (*csi.ControllerUnpublishVolumeResponse, error) {
 			if host == "" {
-				return done, t.detachAll(ctx, id)
+				return done, t.detachAll(ctx, id.UUID)
 			}
-			return done, t.detach(ctx, id, t.owned(host))
+			return done, t.detach(ctx, id.UUID, t.owned(host))
 		})
 }
 

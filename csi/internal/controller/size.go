@@ -64,15 +64,15 @@ func (s *Server) ControllerExpandVolume(ctx context.Context, q *csi.ControllerEx
 	if q.GetCapacityRange().GetRequiredBytes() == 0 {
 		return nil, plugin.Required("capacity_range.required_bytes", "")
 	}
-	id := q.GetVolumeId()
+	id, malformed := plugin.ParseVolumeID(q.GetVolumeId())
 	want, err := chooseSize(q.GetCapacityRange(), 0)
-	if err = cmp.Or(err, plugin.CheckVolumeID(id)); err != nil {
+	if err = cmp.Or(err, malformed); err != nil {
 		return nil, err
 	}
 	return change(ctx, s, "expand", id, func(ctx context.Context, t *tenant) (*csi.ControllerExpandVolumeResponse, error) {
-		v, err := t.volume(ctx, id)
+		v, err := t.volume(ctx, id.UUID)
 		if err == nil && v.Size < want {
-			err = t.Do(ctx, http.MethodPost, volumePath(id)+"/resize", api.VolumeResize{Size: want}, &v)
+			err = t.Do(ctx, http.MethodPost, volumePath(id.UUID)+"/resize", api.VolumeResize{Size: want}, &v)
 		}
 		// A block volume also needs the node, which resizes its multipath device.
 		return &csi.ControllerExpandVolumeResponse{CapacityBytes: v.Size, NodeExpansionRequired: true}, err

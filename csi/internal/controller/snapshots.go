@@ -21,16 +21,17 @@ import (
 
 var snapshotNumber = regexp.MustCompile(`^[0-9a-z]{1,32}$`)
 
-// snapshotID returns the CSI ID of a snapshot, VOLUME-UUID/SNAPSHOT-ID.
-func snapshotID(s *api.Snapshot) string { return s.VolumeUUID + "/" + s.ID }
+// snapshotID returns the CSI ID of a snapshot, VOLUME-ID/SNAPSHOT-ID.
+func (t *tenant) snapshotID(s *api.Snapshot) string { return t.volumeID(s.VolumeUUID) + "/" + s.ID }
 
-func parseSnapshotID(id string) (volume, snapshot string, ok bool) {
-	volume, snapshot, _ = strings.Cut(id, "/")
-	return volume, snapshot, plugin.IsVolumeID(volume) && snapshotNumber.MatchString(snapshot)
+func parseSnapshotID(id string) (volume plugin.VolumeID, snapshot string, ok bool) {
+	id, snapshot, _ = strings.Cut(id, "/")
+	volume, err := plugin.ParseVolumeID(id)
+	return volume, snapshot, err == nil && snapshotNumber.MatchString(snapshot)
 }
 
-func describeSnapshot(s *api.Snapshot) *csi.Snapshot {
-	return &csi.Snapshot{SnapshotId: snapshotID(s), SourceVolumeId: s.VolumeUUID, SizeBytes: s.Size,
+func (t *tenant) describeSnapshot(s *api.Snapshot) *csi.Snapshot {
+	return &csi.Snapshot{SnapshotId: t.snapshotID(s), SourceVolumeId: t.volumeID(s.VolumeUUID), SizeBytes: s.Size,
 		CreationTime: timestamppb.New(s.Created), ReadyToUse: s.State == api.SnapshotReady}
 }
 
@@ -53,12 +54,13 @@ func snapshotLabels(parameters map[string]string) (api.Labels, error) {
 
 // CreateSnapshot takes a snapshot, or returns the snapshot that an earlier call has taken.
 func (s *Server) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotRequest) (*csi.CreateSnapshotResponse, error) {
-	volume, name := q.GetSourceVolumeId(), plugin.SafeName(q.GetName())
+	id, malformed := plugin.ParseVolumeID(q.GetSourceVolumeId())
+	volume, name := id.UUID, plugin.SafeName(q.GetName())
 	labels, err := snapshotLabels(q.GetParameters())
-	if err = cmp.Or(plugin.Required("name", q.GetName()), err, plugin.CheckVolumeID(volume)); err != nil {
+	if err = cmp.Or(plugin.Required("name", q.GetName()), err, malformed); err != nil {
 		return nil, err
 	}
-	return change(ctx, s, "snapshot", volume, func(ctx context.Context, t *tenant) (*csi.CreateSnapshotResponse, error) {
+	return change(ctx, s, "snapshot", id, func(ctx context.Context, t *tenant) (*csi.CreateSnapshotResponse, error) {
 		exists, err := t.checkSnapshotName(ctx, volume, name)
 		if err != nil {
 			return nil, creationError(err)
@@ -71,7 +73,7 @@ func (s *Server) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotReques
 		if len(taken.Snapshots) != 1 {
 			return nil, unfinished(fmt.Errorf("the cluster returned %d snapshots instead of one", len(taken.Snapshots)))
 		}
-		return &csi.CreateSnapshotResponse{Snapshot: describeSnapshot(&taken.Snapshots[0])}, nil
+		return &csi.CreateSnapshotResponse{Snapshot: t.describeSnapshot(&taken.Snapshots[0])}, nil
 	})
 }
 
@@ -104,8 +106,8 @@ func (s *Server) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotReques
 	if !ok {
 		return &csi.DeleteSnapshotResponse{}, plugin.Required("snapshot_id", id)
 	}
-	return change(ctx, s, "delete snapshot", id, func(ctx context.Context, t *tenant) (*csi.DeleteSnapshotResponse, error) {
-		return &csi.DeleteSnapshotResponse{}, t.remove(ctx, api.SnapshotPath(volume, snapshot))
+	return change(ctx, s, "delete snapshot", volume, func(ctx context.Context, t *tenant) (*csi.DeleteSnapshotResponse, error) {
+		return &csi.DeleteSnapshotResponse{}, t.remove(ctx, api.SnapshotPath(volume.UUID, snapshot))
 	})
 }
 
@@ -113,26 +115,28 @@ func (s *Server) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotReques
 func (s *Server) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest) (*csi.ListSnapshotsResponse, error) {
 	after, only, out := q.GetStartingToken(), q.GetSnapshotId(), &csi.ListSnapshotsResponse{}
 	_, _, wellFormed := parseSnapshotID(after)
-	t, err := s.tokens.tenant()
+	source, _, _ := strings.Cut(only, "/")
+	source = cmp.Or(q.GetSourceVolumeId(), source)
+	volume, malformed := plugin.ParseVolumeID(source)
+	t, err := s.tokens.tenantFor(volume)
 	if err = cmp.Or(checkPage(q.GetMaxEntries(), after, wellFormed), err); err != nil {
 		return nil, err
 	}
-	volume, _, _ := parseSnapshotID(only)
-	if volume = cmp.Or(q.GetSourceVolumeId(), volume); volume != "" && !plugin.IsVolumeID(volume) {
+	if source != "" && malformed != nil {
 		return out, nil
 	}
-	all, err := t.snapshots(ctx, volume)
+	all, err := t.snapshots(ctx, volume.UUID)
 	all = slices.DeleteFunc(all, func(x api.Snapshot) bool {
-		return snapshotID(&x) <= after || only != "" && snapshotID(&x) != only
+		return t.snapshotID(&x) <= after || only != "" && t.snapshotID(&x) != only
 	})
 	slices.SortFunc(all, func(a, b api.Snapshot) int {
 		return cmp.Or(cmp.Compare(a.VolumeUUID, b.VolumeUUID), cmp.Compare(a.ID, b.ID))
 	})
 	if n := int(q.GetMaxEntries()); n > 0 && len(all) > n {
-		all, out.NextToken = all[:n], snapshotID(&all[n-1])
+		all, out.NextToken = all[:n], t.snapshotID(&all[n-1])
 	}
 	for i := range all {
-		out.Entries = append(out.Entries, &csi.ListSnapshotsResponse_Entry{Snapshot: describeSnapshot(&all[i])})
+		out.Entries = append(out.Entries, &csi.ListSnapshotsResponse_Entry{Snapshot: t.describeSnapshot(&all[i])})
 	}
 	return out, err
 }

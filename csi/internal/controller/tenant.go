@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/api/token"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -38,6 +39,16 @@ func (f *tokenFile) tenant() (*tenant, error) {
 	return f.current, nil
 }
 
+// tenantFor is like tenant, but fails unless the tenant owns a volume. Every tenant owns the zero ID.
+func (f *tokenFile) tenantFor(id plugin.VolumeID) (*tenant, error) {
+	t, err := f.tenant()
+	if err == nil && id.Owner != "" && id.Owner != t.owner() {
+		return nil, api.Errorf(api.CodeDenied, "store a token of the volume's tenant in the driver's Secret, and restart the controller",
+			"volume %s belongs to %.50s (TENANT.CLUSTER), but the controller has a token of %s", id.UUID, id.Owner, t.owner())
+	}
+	return t, err
+}
+
 func (f *tokenFile) reload() error {
 	t, err := token.Read(f.path)
 	if err != nil || t.Cert == f.last.Cert && t.CAs == f.last.CAs && slices.Equal(t.Addresses, f.last.Addresses) {
@@ -50,7 +61,7 @@ func (f *tokenFile) reload() error {
 	case files.ID.Role != pki.Tenant:
 		return fmt.Errorf("%s belongs to %s %s, not to a tenant", f.path, files.ID.Role, files.ID.Name)
 	case f.current != nil && (files.ID.Name != f.current.id.Name || files.ID.Cluster != f.current.id.Cluster):
-		// Another tenant would find none of the volumes, so every deletion would seem to succeed.
+		// New claims would get volumes of the other tenant.
 		return fmt.Errorf("%s no longer belongs to tenant %s of the same cluster", f.path, f.current.id.Name)
 	}
 	client, err := token.Dial(t, nil)
@@ -62,6 +73,13 @@ func (f *tokenFile) reload() error {
 	}
 	f.last, f.current = t, &tenant{client, files.ID}
 	return nil
+}
+
+func (t *tenant) owner() string { return plugin.Owner(t.id.Name, t.id.Cluster) }
+
+// volumeID returns the CSI ID of one of the tenant's volumes.
+func (t *tenant) volumeID(uuid string) string {
+	return plugin.VolumeID{UUID: uuid, Owner: t.owner()}.String()
 }
 
 // owned returns the full name of one of the tenant's volumes or hosts.

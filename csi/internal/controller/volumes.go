@@ -17,27 +17,27 @@ import (
 
 // DeleteVolume deletes a volume that is not attached and has no manual snapshots.
 func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	id := q.GetVolumeId()
-	if !plugin.IsVolumeID(id) {
-		return &csi.DeleteVolumeResponse{}, plugin.Required("volume_id", id)
+	id, err := plugin.ParseVolumeID(q.GetVolumeId())
+	if err != nil { // no such volume can exist
+		return &csi.DeleteVolumeResponse{}, plugin.Required("volume_id", q.GetVolumeId())
 	}
 	return change(ctx, s, "delete", id, func(ctx context.Context, t *tenant) (*csi.DeleteVolumeResponse, error) {
-		if err := t.refuseSnapshots(ctx, id); err != nil {
+		if err := t.refuseSnapshots(ctx, id.UUID); err != nil {
 			return nil, err
 		}
-		return &csi.DeleteVolumeResponse{}, t.remove(ctx, volumePath(id))
+		return &csi.DeleteVolumeResponse{}, t.remove(ctx, volumePath(id.UUID))
 	})
 }
 
 // ControllerModifyVolume changes the I/O limits that the request names, and keeps the others.
 func (s *Server) ControllerModifyVolume(ctx context.Context, q *csi.ControllerModifyVolumeRequest) (
 	*csi.ControllerModifyVolumeResponse, error) {
-	id := q.GetVolumeId()
-	if err := plugin.CheckVolumeID(id); err != nil {
+	id, err := plugin.ParseVolumeID(q.GetVolumeId())
+	if err != nil {
 		return nil, err
 	}
 	return change(ctx, s, "modify", id, func(ctx context.Context, t *tenant) (*csi.ControllerModifyVolumeResponse, error) {
-		v, err := t.volume(ctx, id)
+		v, err := t.volume(ctx, id.UUID)
 		if err != nil {
 			return nil, err
 		}
@@ -62,11 +62,12 @@ func (s *Server) ValidateVolumeCapabilities(ctx context.Context, q *csi.Validate
 	if len(q.GetVolumeCapabilities()) == 0 {
 		return nil, plugin.Required("volume_capabilities", "")
 	}
-	t, err := s.tokens.tenant()
-	if err = cmp.Or(plugin.CheckVolumeID(q.GetVolumeId()), err); err != nil {
+	id, malformed := plugin.ParseVolumeID(q.GetVolumeId())
+	t, err := s.tokens.tenantFor(id)
+	if err = cmp.Or(malformed, err); err != nil {
 		return nil, err
 	}
-	v, err := t.volume(ctx, q.GetVolumeId())
+	v, err := t.volume(ctx, id.UUID)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +97,7 @@ func (s *Server) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*c
 	out := &csi.ListVolumesResponse{NextToken: l.Next}
 	for _, v := range l.Items {
 		out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{
-			Volume: &csi.Volume{VolumeId: v.UUID, CapacityBytes: v.Size}})
+			Volume: &csi.Volume{VolumeId: t.volumeID(v.UUID), CapacityBytes: v.Size}})
 	}
 	return out, err
 }

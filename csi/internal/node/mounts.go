@@ -25,6 +25,7 @@ const deviceFile = "device"
 type disk struct {
 	hostdisk.State
 	table []*mountinfo.Info // all mounts of the host
+	uuid  string
 }
 
 func (s *Server) inspect(volume string) (*disk, error) {
@@ -33,7 +34,7 @@ func (s *Server) inspect(volume string) (*disk, error) {
 		return nil, err
 	}
 	text, err := os.ReadFile("/proc/self/mountinfo")
-	return &disk{state, mounttable.Parse(string(text), nil)}, err
+	return &disk{state, mounttable.Parse(string(text), nil), volume}, err
 }
 
 func isDevice(m *mountinfo.Info) bool { return m.FSType == "devtmpfs" }

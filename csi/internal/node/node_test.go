@@ -33,7 +33,8 @@ func TestPublishedAt(t *testing.T) {
 		"device":                     {device("/dm-1", "/pod"), true},
 		"other device":               {device("/dm-10", "/pod"), false},
 	} {
-		d := disk{hostdisk.State{Map: "dm-1", Number: "254:1"}, []*mountinfo.Info{filesystem(1, dir+"/staging"), c.mount}}
+		d := disk{State: hostdisk.State{Map: "dm-1", Number: "254:1"},
+			table: []*mountinfo.Info{filesystem(1, dir+"/staging"), c.mount}}
 		if got := d.publishedAt(dir + "/staging"); (got != "") != c.published {
 			t.Errorf("%s: got %q", name, got)
 		}

@@ -66,12 +66,12 @@ func (d *disk) publish(w *staging, target string, readOnly bool) error {
 // NodeUnpublishVolume unmounts and removes the path of a pod.
 func (s *Server) NodeUnpublishVolume(ctx context.Context, q *csi.NodeUnpublishVolumeRequest) (
 	*csi.NodeUnpublishVolumeResponse, error) {
-	id := q.GetVolumeId()
-	if err := cmp.Or(checkPath("target_path", q.GetTargetPath()), plugin.CheckVolumeID(id)); err != nil {
+	id, err := plugin.ParseVolumeID(q.GetVolumeId())
+	if err := cmp.Or(checkPath("target_path", q.GetTargetPath()), err); err != nil {
 		return nil, err
 	}
-	return plugin.Run(ctx, s.ops, "unpublish", id, func(context.Context) (*csi.NodeUnpublishVolumeResponse, error) {
-		d, err := s.inspect(id)
+	return plugin.Run(ctx, s.ops, "unpublish", id.UUID, func(context.Context) (*csi.NodeUnpublishVolumeResponse, error) {
+		d, err := s.inspect(id.UUID)
 		if err != nil {
 			return nil, err
 		}

@@ -15,10 +15,11 @@ import (
 
 // mounted returns a volume and its mount at the volume_path of a request.
 func (s *Server) mounted(volume, path string) (*disk, *mountinfo.Info, error) {
-	if err := cmp.Or(plugin.Required("volume_path", path), plugin.CheckVolumeID(volume)); err != nil {
+	id, err := plugin.ParseVolumeID(volume)
+	if err := cmp.Or(plugin.Required("volume_path", path), err); err != nil {
 		return nil, nil, err
 	}
-	d, err := s.inspect(volume)
+	d, err := s.inspect(id.UUID)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -31,10 +32,11 @@ func (s *Server) mounted(volume, path string) (*disk, *mountinfo.Info, error) {
 
 // NodeExpandVolume grows the device and the filesystem of a volume while they are in use.
 func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRequest) (*csi.NodeExpandVolumeResponse, error) {
-	id := q.GetVolumeId()
-	if _, _, err := s.mounted(id, q.GetVolumePath()); err != nil {
+	d, _, err := s.mounted(q.GetVolumeId(), q.GetVolumePath())
+	if err != nil {
 		return nil, err
 	}
+	id := d.uuid
 	return plugin.Run(ctx, s.ops, "expand", id, func(ctx context.Context) (*csi.NodeExpandVolumeResponse, error) {
 		has, err := s.host.Grow(ctx, s.cluster, id)
 		if want := q.GetCapacityRange().GetRequiredBytes(); err == nil && has < want {
@@ -56,7 +58,7 @@ func (s *Server) NodeGetVolumeStats(ctx context.Context, q *csi.NodeGetVolumeSta
 		return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES, Total: d.Size}}}, nil
 	}
 	// statfs can block while no path is up. As an operation, it occupies at most one thread.
-	return plugin.Run(ctx, s.polls, "statfs", q.GetVolumeId(), func(context.Context) (*csi.NodeGetVolumeStatsResponse, error) {
+	return plugin.Run(ctx, s.polls, "statfs", d.uuid, func(context.Context) (*csi.NodeGetVolumeStatsResponse, error) {
 		var st unix.Statfs_t
 		if err := unix.Statfs(m.Mountpoint, &st); err != nil {
 			return nil, fmt.Errorf("read the usage of %s: %w", m.Mountpoint, err)

@@ -35,13 +35,14 @@ type stagingRequest interface {
 }
 
 func parseStaging(q stagingRequest) (*staging, error) {
+	id, malformed := plugin.ParseVolumeID(q.GetVolumeId())
 	access, err := plugin.ParseAccess(q.GetVolumeCapability())
-	err = cmp.Or(err, checkPath("staging_target_path", q.GetStagingTargetPath()), plugin.CheckVolumeID(q.GetVolumeId()))
+	err = cmp.Or(err, checkPath("staging_target_path", q.GetStagingTargetPath()), malformed)
 	if err != nil {
 		return nil, err
 	}
 	attachment, err := plugin.ParseAttachment(q.GetPublishContext())
-	return &staging{access, q.GetVolumeId(), resolve(q.GetStagingTargetPath()), attachment}, err
+	return &staging{access, id.UUID, resolve(q.GetStagingTargetPath()), attachment}, err
 }
 
 // matches reports whether m has the requested filesystem, or is the requested device file.
@@ -167,16 +168,17 @@ func (s *Server) attach(ctx context.Context, w *staging) error {
 // was taken from this node.
 func (s *Server) NodeUnstageVolume(ctx context.Context, q *csi.NodeUnstageVolumeRequest) (
 	*csi.NodeUnstageVolumeResponse, error) {
-	id := q.GetVolumeId()
-	if err := cmp.Or(checkPath("staging_target_path", q.GetStagingTargetPath()), plugin.CheckVolumeID(id)); err != nil {
+	id, err := plugin.ParseVolumeID(q.GetVolumeId())
+	if err := cmp.Or(checkPath("staging_target_path", q.GetStagingTargetPath()), err); err != nil {
 		return nil, err
 	}
-	return plugin.Run(ctx, s.ops, "unstage", id, func(ctx context.Context) (*csi.NodeUnstageVolumeResponse, error) {
-		lost, err := s.abandonIfLost(ctx, id)
+	return plugin.Run(ctx, s.ops, "unstage", id.UUID, func(ctx context.Context) (*csi.NodeUnstageVolumeResponse, error) {
+		lost, err := s.abandonIfLost(ctx, id.UUID)
 		if err != nil { // an orderly unmount does not need the API
-			s.log.Warn("volume check failed", zap.String("volume", id), zap.Error(err))
+			s.log.Warn("volume check failed", zap.String("volume", id.UUID), zap.Error(err))
 		}
-		return &csi.NodeUnstageVolumeResponse{}, s.advise(id, s.unstage(ctx, id, resolve(q.GetStagingTargetPath()), lost))
+		err = s.unstage(ctx, id.UUID, resolve(q.GetStagingTargetPath()), lost)
+		return &csi.NodeUnstageVolumeResponse{}, s.advise(id.UUID, err)
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-const testVolume = "11111111-2222-3333-4444-555555555555"
+const testVolume = "11111111-2222-3333-4444-555555555555@k8s.c"
 
 var testAttachment = plugin.Attachment{Cluster: "c", Host: "k8s.n1", Addresses: []string{"unused"}, CAs: "unused", Grant: 7}
 

@@ -30,7 +30,7 @@ func (s *Server) volumes() ([]string, error) {
 }
 
 // isForeign reports whether a disk was attached by its name, which the plugin never does.
-func isForeign(volume string) bool { return !plugin.IsVolumeID(volume) }
+func isForeign(volume string) bool { return !plugin.IsUUID(volume) }
 
 func (s *Server) follow(ctx context.Context, volume string) error {
 	failure := s.host.Follow(ctx, s.cluster, volume)

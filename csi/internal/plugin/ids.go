@@ -3,6 +3,7 @@ package plugin
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"regexp"
 	"strings"
 
@@ -13,7 +14,7 @@ var (
 	plainName  = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,62}$`)
 	hashedName = regexp.MustCompile(`^h-[0-9a-f]{32}$`)
 	keyID      = regexp.MustCompile(`^[0-9a-f]{64}$`)
-	volumeID   = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	uuidForm   = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 )
 
 // SafeName returns name if it can be a part of an iSCSI name, and otherwise a hash of it. Different
@@ -26,17 +27,28 @@ func SafeName(name string) string {
 	return "h-" + hex.EncodeToString(sum[:16])
 }
 
-// IsVolumeID reports whether id is a UUID in canonical form. Any other spelling would let one volume
-// have two IDs.
-func IsVolumeID(id string) bool { return volumeID.MatchString(id) }
+// IsUUID reports whether s is a UUID in canonical form. Any other spelling would let one volume have
+// two IDs.
+func IsUUID(s string) bool { return uuidForm.MatchString(s) }
 
-// CheckVolumeID returns INVALID_ARGUMENT for an empty ID, and NOT_FOUND for a malformed ID.
-func CheckVolumeID(id string) error {
-	if id == "" || IsVolumeID(id) {
-		return Required("volume_id", id)
+// VolumeID is the CSI ID of a volume, UUID@TENANT.CLUSTER. It names the owner, because a tenant cannot
+// distinguish another owner's volume from a deleted volume.
+type VolumeID struct{ UUID, Owner string }
+
+func (id VolumeID) String() string { return id.UUID + "@" + id.Owner }
+
+// Owner returns the owner of a tenant's volumes. It shortens the cluster's UUID, because CSI limits
+// IDs to 128 bytes.
+func Owner(tenant, cluster string) string { return fmt.Sprintf("%s.%.8s", tenant, cluster) }
+
+// ParseVolumeID returns INVALID_ARGUMENT for an empty ID, and NOT_FOUND for a malformed ID.
+func ParseVolumeID(id string) (VolumeID, error) {
+	uuid, owner, _ := strings.Cut(id, "@")
+	if id == "" || IsUUID(uuid) && owner != "" {
+		return VolumeID{uuid, owner}, Required("volume_id", id)
 	}
-	return api.Errorf(api.CodeNotFound, "clusteradm volume list -o wide",
-		"volume %.130q not found: the volumeHandle must be the volume's UUID", id)
+	return VolumeID{}, api.Errorf(api.CodeNotFound, "compare it with another PersistentVolume of this driver",
+		"volume %.130q not found: the volumeHandle must be UUID@TENANT.CLUSTER", id)
 }
 
 // NodeID returns the CSI ID of a Kubernetes node. It includes the ID of the node's key, so that the
