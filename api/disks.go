@@ -33,6 +33,9 @@ type Disk struct {
 	ReadOnly bool `json:"read_only,omitempty" yaml:"read_only,omitempty"`
 	// MaxHosts is the limit on the hosts of a shared disk, or 0 if there is none.
 	MaxHosts int `json:"max_hosts,omitempty" yaml:"max_hosts,omitempty"`
+	// HostKey is the key with which a tenant has registered the host. It is set only in the list that
+	// this tenant gets.
+	HostKey string `json:"host_key,omitempty" yaml:"host_key,omitempty"`
 	// Access is set only in the list that a host with a token gets.
 	Access *DiskAccess `json:"access,omitempty" yaml:"access,omitempty"`
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -20,7 +21,7 @@ func TestController(t *testing.T) {
 	c := cluster.New(t, 1, longLeases).Up()
 	s := startController(t, c, nil)
 	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens,
-		wrongOwner} {
+		wrongOwner, reinstalledNode} {
 		scenario(t, c, s)
 		must(t, count(t, c, api.PathVolumes, 0))
 	}
@@ -114,4 +115,18 @@ func wrongOwner(t *testing.T, c *cluster.Cluster, s *sidecar) {
 		}
 	}
 	must(t, errors.Join(s.detach(v, absentNode("worker")), s.deleteSnapshot(snapshot), s.delete(v)))
+}
+
+// reinstalledNode attaches a volume to a node whose name must be hashed, and again with a new key.
+func reinstalledNode(t *testing.T, _ *cluster.Cluster, s *sidecar) {
+	v := newClaim("listed", "block")
+	must(t, s.create(v))
+	for _, digit := range []string{"1", "2"} {
+		node := plugin.NodeID(strings.Repeat("long", 20), strings.Repeat(digit, 64))
+		must(t, errOf(s.attach(v, node)))
+		s.expectNodes(v, node)
+	}
+	must(t, s.detach(v, ""))
+	s.expectNodes(v)
+	must(t, s.delete(v))
 }

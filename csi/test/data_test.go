@@ -19,6 +19,7 @@ func TestData(t *testing.T) {
 	s := newSite(t, 2, "")
 	s.shareBlockVolume()
 	s.neverFormatData()
+	s.repairAttachment()
 	for _, kind := range []string{"ext4", "xfs", "block"} {
 		s.growAndClone(kind)
 	}
@@ -144,4 +145,26 @@ printf '#!/bin/sh\ntouch /run/formatted\n' >/tmp/wrappers/mkfs.ext4; chmod +x /t
 	k.use(raw)
 	must(t, k.verify(raw, "database", k.acknowledged()))
 	k.release(raw)
+}
+
+// repairAttachment attaches a volume again after an operator has detached it, as the attacher does. The
+// old pod must not resume, and its replacement must work without another staging call.
+func (s *site) repairAttachment() {
+	t, k := s.t, s.nodes[0]
+	v := newClaim("repaired", "ext4")
+	must(t, s.controller.create(v))
+	k.use(v)
+	k.startWriter(v, "old")
+	s.controller.expectNodes(v, k.id)
+	administer(t, s.cluster, "disk detach k8s.repaired --host k8s."+k.Name()+" --yes")
+	s.controller.expectNodes(v)
+	must(t, k.attach(v))
+	s.controller.expectNodes(v, k.id)
+	k.awaitWriter("failed")
+	k.stopWriter()
+	must(t, errors.Join(k.unpublish(v, v.target()), k.publish(v, v.target(), false)))
+	must(t, k.verify(v, "old", k.acknowledged()))
+	k.startWriter(v, "new")
+	k.stopWriter()
+	k.release(v)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -98,6 +99,18 @@ func (s *sidecar) attach(v *claim, nodeID string) (map[string]string, error) {
 func (s *sidecar) detach(v *claim, nodeID string) error {
 	return errOf(s.ControllerUnpublishVolume(s.t.Context(),
 		&csi.ControllerUnpublishVolumeRequest{VolumeId: v.id, NodeId: nodeID}))
+}
+
+// expectNodes requires that ListVolumes reports a volume as attached to exactly the given nodes.
+func (s *sidecar) expectNodes(v *claim, want ...string) {
+	s.t.Helper()
+	r, err := s.ListVolumes(s.t.Context(), &csi.ListVolumesRequest{})
+	must(s.t, err)
+	if !slices.ContainsFunc(r.Entries, func(e *csi.ListVolumesResponse_Entry) bool {
+		return e.Volume.VolumeId == v.id && slices.Equal(e.Status.PublishedNodeIds, want)
+	}) {
+		s.t.Fatalf("got %v, want %s on the nodes %q", r, v.id, want)
+	}
 }
 
 // snapshot takes a snapshot, and returns it as the source for a new claim.

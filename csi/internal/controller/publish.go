@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 
@@ -107,4 +108,17 @@ func (t *tenant) detachAll(ctx context.Context, volume string) error {
 		}
 	}
 	return err
+}
+
+// publishedNodes returns the IDs of the nodes that have each volume, by its UUID. The attacher repeats
+// an attachment unless it finds exactly the node's current ID, which includes the key.
+func (t *tenant) publishedNodes(ctx context.Context) (map[string][]string, error) {
+	disks, err := list[api.Disk](ctx, t, api.PathDisks, nil)
+	nodes := map[string][]string{}
+	for _, d := range disks.Items {
+		if host, own := strings.CutPrefix(d.Host, t.owned("")); own {
+			nodes[d.UUID] = append(nodes[d.UUID], plugin.JoinNodeID(host, d.HostKey))
+		}
+	}
+	return nodes, err
 }

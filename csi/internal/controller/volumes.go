@@ -93,11 +93,16 @@ func (s *Server) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*c
 	if err := checkPage(q.GetMaxEntries(), after, strings.HasPrefix(after, t.owned(""))); err != nil {
 		return nil, err
 	}
+	nodes, err := t.publishedNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
 	l, err := list[api.Volume](ctx, t, api.PathVolumes, api.ListQuery{After: after, Limit: int(q.GetMaxEntries())}.Values())
 	out := &csi.ListVolumesResponse{NextToken: l.Next}
 	for _, v := range l.Items {
 		out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{
-			Volume: &csi.Volume{VolumeId: t.volumeID(v.UUID), CapacityBytes: v.Size}})
+			Volume: &csi.Volume{VolumeId: t.volumeID(v.UUID), CapacityBytes: v.Size},
+			Status: &csi.ListVolumesResponse_VolumeStatus{PublishedNodeIds: nodes[v.UUID]}})
 	}
 	return out, err
 }

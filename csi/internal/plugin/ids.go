@@ -53,7 +53,10 @@ func ParseVolumeID(id string) (VolumeID, error) {
 
 // NodeID returns the CSI ID of a Kubernetes node. It includes the ID of the node's key, so that the
 // controller can register the node without a shared secret.
-func NodeID(name, key string) string { return SafeName(name) + "/" + key }
+func NodeID(name, key string) string { return JoinNodeID(SafeName(name), key) }
+
+// JoinNodeID is the inverse of ParseNodeID.
+func JoinNodeID(host, key string) string { return host + "/" + key }
 
 // ParseNodeID returns the parts of a NodeID.
 func ParseNodeID(id string) (host, key string, err error) {

@@ -64,9 +64,12 @@ func (d *disks) listFor(r *http.Request, by storage.DiskCaller) (any, error) {
 				return
 			}
 			x := diskOf(nodes, v, h)
-			if by.Kind == storage.ByHost {
+			switch {
+			case by.Kind == storage.ByHost:
 				x.Access = accessOf(view, v, h)
-			} else if !own { // an operator has attached the tenant's volume elsewhere
+			case own:
+				x.HostKey = view.Storage.Host(h.Name).Key
+			default: // an operator has attached the tenant's volume elsewhere
 				x.Host, x.Initiator = "", ""
 			}
 			items = append(items, x)
