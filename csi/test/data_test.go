@@ -19,6 +19,7 @@ func TestData(t *testing.T) {
 	s := newSite(t, 2, "")
 	s.shareBlockVolume()
 	s.neverFormatData()
+	s.growReadOnly()
 	s.repairAttachment()
 	for _, kind := range []string{"ext4", "xfs", "block"} {
 		s.growAndClone(kind)
@@ -166,5 +167,23 @@ func (s *site) repairAttachment() {
 	must(t, k.verify(v, "old", k.acknowledged()))
 	k.startWriter(v, "new")
 	k.stopWriter()
+	k.release(v)
+}
+
+// growReadOnly grows a volume whose filesystem is read-only, and then whose pod alone is read-only.
+func (s *site) growReadOnly() {
+	t, k := s.t, s.nodes[0]
+	v := newClaim("readonly", "ext4")
+	v.capability.GetMount().MountFlags = []string{"ro"}
+	must(t, s.controller.create(v))
+	k.use(v)
+	must(t, s.controller.expand(v, 2*v.size))
+	refused(t, k.expand(v), codes.FailedPrecondition)
+	k.release(v)
+
+	v.capability.GetMount().MountFlags = nil
+	must(t, errors.Join(k.attach(v), k.stage(v), k.publish(v, v.target(), true)))
+	must(t, errors.Join(s.controller.expand(v, 4*v.size), k.expand(v)))
+	k.expectSize(v, 4*v.size)
 	k.release(v)
 }

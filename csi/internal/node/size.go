@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/moby/sys/mountinfo"
@@ -32,11 +34,16 @@ func (s *Server) mounted(volume, path string) (*disk, *mountinfo.Info, error) {
 
 // NodeExpandVolume grows the device and the filesystem of a volume while they are in use.
 func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRequest) (*csi.NodeExpandVolumeResponse, error) {
-	d, _, err := s.mounted(q.GetVolumeId(), q.GetVolumePath())
+	d, m, err := s.mounted(q.GetVolumeId(), q.GetVolumePath())
 	if err != nil {
 		return nil, err
 	}
 	id := d.uuid
+	// The options of the superblock count, because a read-only pod does not keep the filesystem from growing.
+	if !isDevice(m) && slices.Contains(strings.Split(m.VFSOptions, ","), "ro") {
+		return nil, api.Errorf(api.CodeRefused, "mount the volume with write access; if it should have that, see dmesg on "+s.config.Name,
+			"the filesystem of volume %s is read-only, so it cannot grow", id)
+	}
 	return plugin.Run(ctx, s.ops, "expand", id, func(ctx context.Context) (*csi.NodeExpandVolumeResponse, error) {
 		has, err := s.host.Grow(ctx, s.cluster, id)
 		if want := q.GetCapacityRange().GetRequiredBytes(); err == nil && has < want {
