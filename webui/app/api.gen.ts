@@ -580,6 +580,11 @@ export interface Disk {
   read_only?: boolean;
   /** MaxHosts is the limit on the hosts of a shared disk, or 0 if there is none. */
   max_hosts?: number;
+  /**
+   * HostKey is the key with which a tenant has registered the host. It is set only in the list that
+   * this tenant gets.
+   */
+  host_key?: string;
   /** Access is set only in the list that a host with a token gets. */
   access?: DiskAccess;
 }
