@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -112,13 +113,14 @@ func TestMoveFromLostNode(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	s := newSite(t, 2, "")
 	kinds, rounds := []string{"block", "ext4", "xfs"}, testproc.Count(t, 6)
-	for i, kind := range kinds {
+	for i, kind := range kinds[:min(rounds, len(kinds))] {
 		v := newClaim(kind, kind)
 		must(t, s.controller.create(v))
 		s.nodes[0].use(v)
 		for round := i; round < rounds; round += len(kinds) {
+			began := time.Now()
 			must(t, s.moveAndReturn(v, round, round/len(kinds)%4 == 1))
-			t.Logf("round %d with %s passed", round, kind)
+			t.Logf("round %d with %s passed in %v", round, kind, time.Since(began).Round(time.Second))
 		}
 		s.nodes[0].release(v)
 	}
