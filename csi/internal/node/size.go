@@ -41,7 +41,8 @@ func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRe
 	id := d.uuid
 	// The options of the superblock count, because a read-only pod does not keep the filesystem from growing.
 	if !isDevice(m) && slices.Contains(strings.Split(m.VFSOptions, ","), "ro") {
-		return nil, api.Errorf(api.CodeRefused, "mount the volume with write access; if it should have that, see dmesg on "+s.config.Name,
+		return nil, api.Errorf(api.CodeRefused,
+			"mount the volume with write access; if it should have that, see dmesg on "+s.config.Name,
 			"the filesystem of volume %s is read-only, so it cannot grow", id)
 	}
 	return plugin.Run(ctx, s.ops, "expand", id, func(ctx context.Context) (*csi.NodeExpandVolumeResponse, error) {
