@@ -13,6 +13,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/lab"
 )
 
+// createSlices creates the slices of the pods without the dependency that would stop them at a shutdown.
+const createSlices = `for slice in kubepods kubepods-besteffort; do
+	printf '[Unit]\nDefaultDependencies=no\n' >/run/systemd/system/$slice.slice
+done
+systemctl start kubepods-besteffort.slice`
+
 // runPod starts a container as containerd and runc do: with its own copies of the mounts, in a scope
 // that a shutdown does not stop. When it is terminated, it writes to its volume without a sync.
 const runPod = `rm -f /run/ready
@@ -33,6 +39,7 @@ func TestRebootWithoutDrain(t *testing.T) {
 	must(t, exec.Command("mkfs.ext4", "-q", root, "1G").Run())
 	g := s.Boot(lab.Config{Name: "worker", Systemd: true, MemMB: 1024, Disks: []string{root}, Timeout: patience,
 		Links: []lab.Link{{Bridge: s.bridge, CIDR: guestAddress(0) + "/24"}}})[0]
+	g.MustRun(createSlices)
 	k := s.startPlugin(g, 0, "")
 	claims := []*claim{newClaim("block", "block"), newClaim("ext4", "ext4"), newClaim("xfs", "xfs")}
 	for _, v := range claims {
