@@ -109,7 +109,7 @@ func TestAViewIsNotProvisioned(t *testing.T) {
 	config := replica.Config{Size: gib, Primary: "n1", ISR: []string{"n1"}}
 	s := &storage.State{Volumes: map[string]*storage.Volume{
 		"clone": {Config: config, Source: &storage.Source{}},
-		"view":  {Config: config, Source: &storage.Source{ReadOnly: true}},
+		"view":  {Config: config, Source: &storage.Source{Origin: storage.Origin{ReadOnly: true}}},
 	}}
 	if got := Provisioned(s)["n1"]; got != (Load{Replicas: 2, Bytes: gib}) {
 		t.Errorf("the load is %+v", got)
