@@ -73,7 +73,8 @@ func (a *app) volumeUndeleteCmd() *cobra.Command {
 			return err
 		}
 		a.warn(v.Warning)
-		if err := printOne(a, v, volumeView(v)); err != nil || len(v.LUNs) > 0 || a.format != "table" && a.format != "wide" {
+		if err := printOne(a, v, volumeView(v)); err != nil || len(v.LUNs) > 0 || v.Tenant != "" ||
+			a.format != "table" && a.format != "wide" {
 			return err
 		}
 		fmt.Fprintf(a.Err, "the volume has no LUN yet; next: clusteradm lun create %s --target TARGET\n", clean(v.Name))
