@@ -2,6 +2,7 @@ package hostdisk
 
 import (
 	"context"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 )
@@ -21,6 +22,8 @@ type State struct {
 	Size int64
 	// ReadOnly is set if the disk is write-protected for this host.
 	ReadOnly bool
+	// Connected is set if the kernel has a working path to the disk.
+	Connected bool
 }
 
 // State returns the state of a disk. It never blocks on the disk.
@@ -35,6 +38,9 @@ func (h *Host) State(volume string) (State, error) {
 	s := State{Grant: was.Grant, Map: mapOf(was.WWID), ReadOnly: was.ReadOnly}
 	if s.Map != "" {
 		s.Number, s.Size = deviceNumber(s.Map), sizeOf(s.Map)
+		s.Connected = slices.ContainsFunc(pathsOf(s.Map), func(sd string) bool {
+			return readTrimmed("/sys/block", sd, "device/state") == "running"
+		})
 	}
 	return s, nil
 }

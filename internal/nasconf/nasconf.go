@@ -87,8 +87,8 @@ type Catalog struct {
 // Config is the part of a file server's configuration that can change while the server runs.
 type Config struct {
 	Catalog
-	// Generation changes when the volume is rolled back or replaced. All NFS file handles change with
-	// it, because a client that kept its caches and locks would corrupt the restored files.
+	// Generation changes when the volume is rolled back, force-promoted or replaced. All NFS file
+	// handles change with it, because a client that kept its caches and locks would corrupt the files.
 	Generation string `json:"generation"`
 	// Hashes has the NTHash of each user who has a password.
 	Hashes map[string]string `json:"hashes,omitempty"`

@@ -89,10 +89,24 @@ func checkNAS(s *service.Spec) error {
 		return fmt.Errorf("service %s: it can have one nas resource, and must mount a volume on that resource's directory", s.Name)
 	}
 	for _, r := range ordered(s.Resources, "") {
-		missing := func(option string) bool { return !slices.Contains(strings.Split(r.Params["options"], ","), option) }
-		if (r.Mounts() || r.Type == "volume") && r.Params["directory"] == servers[0].Params["directory"] &&
-			slices.ContainsFunc(strings.Split(nasconf.MountOptions, ","), missing) {
+		if (r.Mounts() || r.Type == "volume") && r.Params["directory"] == servers[0].Params["directory"] {
+			return checkNASOptions(r)
+		}
+	}
+	return nil
+}
+
+// checkNASOptions returns an error unless the mount options of r put nasconf.MountOptions into effect.
+func checkNASOptions(r placed) error {
+	options := strings.Split(r.Params["options"], ",")
+	for required := range strings.SplitSeq(nasconf.MountOptions, ",") {
+		if !slices.Contains(options, required) {
 			return fmt.Errorf("%s: the options of a NAS service's filesystem must include %s", label(r), nasconf.MountOptions)
+		}
+	}
+	for _, option := range options {
+		if slices.Contains([]string{"ro", "suid", "dev", "noquota"}, option) || strings.HasSuffix(option, "noenforce") {
+			return fmt.Errorf("%s: a NAS service's filesystem must not have the option %s", label(r), option)
 		}
 	}
 	return nil

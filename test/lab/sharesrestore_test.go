@@ -24,7 +24,10 @@ func TestSharesRestore(t *testing.T) {
 	n.admin("service stop office --timeout 4m")
 	n.awaitNoDisks(n.servers[0])
 	client.MustRun("sleep 10") // the time in which the view and then the snapshot would be deleted
-	n.admin("snapshot rollback office good --yes", "service start office --timeout 4m")
+	if out, err := administer(t, n.c, "snapshot rollback office good --yes"); err != nil || !strings.Contains(out, "these shares: office") {
+		t.Fatalf("the rollback must succeed and name the shares: %v\n%s", err, out)
+	}
+	n.admin("service start office --timeout 4m")
 	n.remountAfterRestore(writer)
 	n.step("rolled back")
 

@@ -62,6 +62,7 @@ func TestSharesVersionFaults(t *testing.T) {
 	if out, err := reader.Wait(3 * time.Second); !errors.Is(err, ErrTimeout) {
 		t.Fatalf("the read must wait for the lost disk: %v: %s", err, out)
 	}
+	awaitOutput(t, n.c, "share show office", "no path")
 	n.step("a version hangs")
 	n.admin("service move office host2 --timeout 2m")
 	n.awaitLines(writer)

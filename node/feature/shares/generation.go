@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
@@ -14,9 +15,18 @@ func Generations(st *service.State, view machines.View) map[string]string {
 	for name, x := range st.Services {
 		if n, ok := resource.NASOf(&x.Spec); ok {
 			if v := view.Storage.Shared().FindVolume(n.Volume); v != nil {
-				out[name] = fmt.Sprintf("%s.%d", v.Config.UUID, v.LastRollback)
+				out[name] = generationOf(v)
 			}
 		}
 	}
 	return out
+}
+
+// generationOf identifies a volume and the last events that took its data back in time.
+func generationOf(v *storage.Volume) string {
+	var forced uint64
+	if v.Forced != nil {
+		forced = v.Forced.Epoch
+	}
+	return fmt.Sprintf("%s.%d.%d", v.Config.UUID, v.LastRollback, forced)
 }

@@ -48,7 +48,8 @@ func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.
 		if old.Request == add.RequestID {
 			return "", f.checkService(r, st, share)
 		}
-		return "", api.Errorf(api.CodeExists, "omit --size and --ip to use that service, or choose another name with --service",
+		return "", api.Errorf(api.CodeExists, "omit --size, --volume and --ip to use that service, change it with "+
+			"clusteradm service edit, or choose another name with --service",
 			"service %s already exists with different settings", add.Name)
 	}
 	if err := f.checkVolume(q); err != nil {
@@ -92,10 +93,12 @@ func (f *shares) checkVolume(q *api.ShareServer) error {
 			return api.Errorf(api.CodeUsage, "omit --size and --replicas", "an existing volume keeps its size and its replicas")
 		case v == nil:
 			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "volume %.80q not found", q.Volume)
+		case v.Disk != nil && len(v.Disk.Hosts) > 0:
+			return api.Errorf(api.CodeRefused, "clusteradm disk list", "volume %s is attached to %s", v.Name, v.Disk.Hosts[0].Name)
 		case v.IsView():
 			return api.Errorf(api.CodeRefused, "create a writable clone with clusteradm snapshot clone", "volume %s is read-only", v.Name)
 		}
-		size, next = int64(v.Config.Size), "clusteradm volume resize "+v.Name+" --size 512M"
+		size, next = v.Config.Size, "clusteradm volume resize "+v.Name+" --size 512M"
 	}
 	if size < minSize {
 		return api.Errorf(api.CodeUsage, next, "the volume of a NAS service needs at least %s", status.Bytes(minSize))

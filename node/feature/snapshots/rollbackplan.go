@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -22,19 +23,41 @@ func (m manager) previewRollback(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return planRollback(&p, who, v, s, m.activeServices(v)), nil
+	plan := planRollback(&p, who, v, s, m.activeServices(v))
+	if shares := m.sharesOn(v); len(shares) > 0 && who.Sees("") {
+		plan.Warnings = append(plan.Warnings, "the rollback reverts these shares: "+strings.Join(shares, ", ")+
+			"; unmount them on all clients before you start their service, because SMB clients would corrupt their open files")
+	}
+	return plan, nil
+}
+
+func usesVolume(s *service.Service, v *storage.Volume) bool {
+	return slices.ContainsFunc(s.Volumes(), func(name string) bool { return name == v.Name || name == v.Config.UUID })
 }
 
 // activeServices returns the services that use v and are running or may be started at any time.
 func (m manager) activeServices(v *storage.Volume) (names []string) {
 	m.Cluster().Read(func(view machines.View) {
 		for _, s := range view.Services.State().List() {
-			uses := slices.ContainsFunc(s.Volumes(), func(name string) bool { return name == v.Name || name == v.Config.UUID })
-			if uses && (s.Owner != nil || !s.Disabled) {
+			if usesVolume(s, v) && (s.Owner != nil || !s.Disabled) {
 				names = append(names, s.Name)
 			}
 		}
 	})
+	return names
+}
+
+// sharesOn returns the sorted names of the NFS and SMB shares whose services use v.
+func (m manager) sharesOn(v *storage.Volume) (names []string) {
+	m.Cluster().Read(func(view machines.View) {
+		st := view.Services.State()
+		for name, share := range st.Sharing.Shares {
+			if usesVolume(st.Services[share.Service], v) {
+				names = append(names, name)
+			}
+		}
+	})
+	slices.Sort(names)
 	return names
 }
 

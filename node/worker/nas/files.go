@@ -36,7 +36,7 @@ func (s *server) prepareShare(ctx context.Context, share nasconf.Share) error {
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.MkdirAll(snapshotsOf(share.Name), 0o755)); err != nil {
 		return err
 	}
-	project, err := ensureProject(dir)
+	project, err := s.ensureProject(dir)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,9 @@ package nas
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
+	"path/filepath"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -119,7 +121,7 @@ type attributes struct {
 }
 
 // ensureProject returns the XFS project of a directory, and assigns an unused one if it has none.
-func ensureProject(dir string) (uint32, error) {
+func (s *server) ensureProject(dir string) (uint32, error) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return 0, err
@@ -143,6 +145,15 @@ func ensureProject(dir string) (uint32, error) {
 		a.project = max(a.project, id)
 	}
 	a.project++
+	// Existing files do not inherit the project. Marking them can take longer than a start may.
+	if names, _ := f.Readdirnames(1); len(names) > 0 { // an empty directory returns io.EOF
+		return 0, fmt.Errorf("its existing files have no XFS project: run xfs_quota -x -c 'project -s -p %s/shares/%s %d' %[1]s",
+			s.Directory, filepath.Base(dir), adoptedProject(dir))
+	}
 	a.flags |= inheritProject
 	return a.project, ioctl(setAttributes)
 }
+
+// adoptedProject returns the project to suggest for a directory. The next unused project would be the
+// same for all directories that are waiting for one.
+func adoptedProject(dir string) uint32 { return 1<<30 | crc32.ChecksumIEEE([]byte(dir))>>3 }

@@ -2,7 +2,9 @@ package nas
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -17,6 +19,8 @@ const (
 	headroom = 16 << 20
 	// limitStep is the smallest change of the free space for which the limits are updated.
 	limitStep = 1 << 20
+	// lowSpace is the free space below which speculative preallocations are released.
+	lowSpace = 1 << 30
 
 	reserveFile = nasconf.StateDir + "/reserve"
 )
@@ -46,7 +50,26 @@ func (s *server) limitShares() error {
 			err = errors.Join(err, setLimit(projectQuota, id, limit))
 		}
 	}
+	if free < lowSpace && len(s.config.Shares) > 1 {
+		err = errors.Join(err, releasePreallocations())
+	}
 	return err
+}
+
+// releasePreallocations frees the space that XFS keeps behind growing files. When a share reaches its
+// limit, XFS does that only for the files of that share.
+func releasePreallocations() error {
+	const freeEOFBlocks = 0x8080583a // XFS_IOC_FREE_EOFBLOCKS
+	f, err := os.Open(nasconf.StateDir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	request := [32]uint32{1} // struct xfs_fs_eofblocks in version 1, without a filter
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), freeEOFBlocks, uintptr(unsafe.Pointer(&request))); errno != 0 {
+		return fmt.Errorf("release preallocated space: %w", errno)
+	}
+	return nil
 }
 
 // manageReserve allocates a reserve file, or releases half of what is left if the filesystem is full.

@@ -72,10 +72,13 @@ func (f *fileServers) updateVersions(ctx context.Context, name string, in nashos
 		}
 	}
 	for _, s := range slices.Backward(wanted) {
-		if slices.Contains(mounted, s.Volume) || ctx.Err() != nil {
-			continue
+		var failed error
+		if slices.Contains(mounted, s.Volume) {
+			failed = checkConnected(s.Volume)
+		} else if ctx.Err() == nil {
+			failed = errors.Join(f.mountVersion(ctx, in, s.Volume), f.publish(name, in))
 		}
-		if failed := errors.Join(f.mountVersion(ctx, in, s.Volume), f.publish(name, in)); failed != nil {
+		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("previous version %s: %w", s.Label(), failed))
 		}
 	}
@@ -83,6 +86,14 @@ func (f *fileServers) updateVersions(ctx context.Context, name string, in nashos
 		return nil
 	}
 	f.update(in, func(s *fileServer) { s.versionErr = err })
+	return err
+}
+
+func checkConnected(volume string) error {
+	state, err := new(hostdisk.Host).State(volume)
+	if err == nil && !state.Connected {
+		err = fmt.Errorf("no path to volume %s is up", volume)
+	}
 	return err
 }
 
