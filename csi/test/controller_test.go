@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -21,7 +22,7 @@ func TestController(t *testing.T) {
 	c := cluster.New(t, 1, longLeases).Up()
 	s := startController(t, c, nil)
 	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens,
-		wrongOwner, reinstalledNode} {
+		wrongOwner, reinstalledNode, orphanedAttachment} {
 		scenario(t, c, s)
 		must(t, count(t, c, api.PathVolumes, 0))
 	}
@@ -129,4 +130,18 @@ func reinstalledNode(t *testing.T, _ *cluster.Cluster, s *sidecar) {
 	must(t, s.detach(v, ""))
 	s.expectNodes(v)
 	must(t, s.delete(v))
+}
+
+// orphanedAttachment follows the advice for an attachment that has no VolumeAttachment, as after a restore
+// of the cluster state. Kubernetes never detaches it, even if the node is tainted.
+func orphanedAttachment(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	v := newClaim("orphaned", "block")
+	must(t, errors.Join(s.create(v), errOf(s.attach(v, absentNode("former")))))
+	err := errOf(s.attach(v, absentNode("current")))
+	advice := regexp.MustCompile(`clusteradm (disk detach \S+ --host [\w.]+)`).FindStringSubmatch(fmt.Sprint(err))
+	if advice == nil {
+		t.Fatalf("the advice cannot remove the attachment: %v", err)
+	}
+	administer(t, c, strings.Replace(advice[1], "NODE", "former", 1)+" --yes")
+	must(t, errors.Join(errOf(s.attach(v, absentNode("current"))), s.detach(v, ""), s.delete(v)))
 }
