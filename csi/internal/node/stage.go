@@ -102,11 +102,13 @@ func (s *Server) stage(ctx context.Context, w *staging) error {
 	if err != nil {
 		return err
 	}
-	switch m := d.find(w.dir); {
-	case m != nil && !w.matches(m):
-		return api.Errorf(api.CodeExists, "findmnt "+m.Mountpoint+", on "+s.config.Name,
-			"volume %s is already staged with another filesystem or volume mode", w.volume)
-	case m == nil || d.Grant < w.attachment.Grant:
+	for _, m := range d.table { // the kubelet has a different staging directory for each volume mode
+		if d.owns(m) && !w.matches(m) {
+			return api.Errorf(api.CodeExists, "delete the other pods that use this volume on "+s.config.Name,
+				"volume %s is already mounted on %s with another filesystem or volume mode", w.volume, m.Mountpoint)
+		}
+	}
+	if d.find(w.dir) == nil || d.Grant < w.attachment.Grant {
 		if err := s.attach(ctx, w); err != nil {
 			return err
 		}
