@@ -35,6 +35,10 @@ func (s *Server) mounted(volume, path string) (*disk, *mountinfo.Info, error) {
 // NodeExpandVolume grows the device and the filesystem of a volume while they are in use.
 func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRequest) (*csi.NodeExpandVolumeResponse, error) {
 	d, m, err := s.mounted(q.GetVolumeId(), q.GetVolumePath())
+	// For a block volume, the kubelet sends the path of the pod that started last, which may be gone.
+	if err != nil && api.AsError(err).Code == api.CodeNotFound && q.GetStagingTargetPath() != "" {
+		d, m, err = s.mounted(q.GetVolumeId(), q.GetStagingTargetPath())
+	}
 	if err != nil {
 		return nil, err
 	}
