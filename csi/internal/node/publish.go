@@ -22,7 +22,9 @@ func (s *Server) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolume
 		if err != nil {
 			return nil, s.advise(w.volume, err)
 		}
-		return &csi.NodePublishVolumeResponse{}, d.publish(w, resolve(q.GetTargetPath()), q.GetReadonly() || w.ReadOnly)
+		// The attachment reflects all access modes of the claim, but the kubelet sends only the first.
+		readOnly := q.GetReadonly() || w.attachment.ReadOnly
+		return &csi.NodePublishVolumeResponse{}, d.publish(w, resolve(q.GetTargetPath()), readOnly)
 	})
 }
 
