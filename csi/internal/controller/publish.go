@@ -68,7 +68,8 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 	if err := t.Do(ctx, http.MethodPost, api.PathDisks, q, &g); err != nil {
 		if api.AsError(err).Reason == api.ReasonAttached {
 			return nil, api.Errorf(api.CodeRefused, "delete the pod on the other node; if that node is down, run "+
-				"kubectl taint node NODE node.kubernetes.io/out-of-service=:NoExecute", "%v", err)
+				"kubectl taint node NODE node.kubernetes.io/out-of-service=:NoExecute; if that node has no VolumeAttachment "+
+				"for the volume, run clusteradm disk detach "+q.Volume+" --host "+t.owned("NODE"), "%v", err)
 		}
 		return nil, err
 	}
