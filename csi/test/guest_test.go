@@ -37,7 +37,7 @@ ls -d /sys/class/iscsi_session/* /sys/block/dm-* /run/blockhouse-disks/* 2>/dev/
 find /etc/iscsi/nodes /etc/iscsi/ifaces /var/lib/iscsi/{nodes,ifaces} /etc/multipath/conf.d /run/kubelet -type f 2>/dev/null
 grep /run/kubelet /proc/mounts; true`
 
-// site is a storage node and the guests that act as Kubernetes nodes.
+// site is a storage cluster and the guests that act as Kubernetes nodes.
 type site struct {
 	*lab.Lab
 	t          *testing.T
@@ -60,6 +60,12 @@ type kubelet struct {
 // newSite boots n guests, in whose node plugins the given safety rule, if any, is off.
 func newSite(t *testing.T, n int, off mutation.Rule) *site {
 	t.Helper()
+	return newSiteWithStorage(t, n, 1, off)
+}
+
+// newSiteWithStorage is like newSite, with the given number of storage nodes.
+func newSiteWithStorage(t *testing.T, n, storageNodes int, off mutation.Rule) *site {
+	t.Helper()
 	testproc.Need(t, "iscsid", "iscsiadm", "multipathd", "udevadm", "mkfs.ext4", "mkfs.xfs", "blkid", "unshare")
 	s := &site{Lab: lab.New(t), t: t}
 	binary := driver(t)
@@ -69,7 +75,12 @@ func newSite(t *testing.T, n int, off mutation.Rule) *site {
 	s.install(binary, "blockhouse-csi")
 	s.install(build(t, "labcsi", "./test/cmd/labcsi"), "labcsi")
 	s.bridge = s.Bridge("10.99.0.1/24")
-	s.cluster = cluster.New(t, 1, cluster.Within(s.Net.Hub(), s.bridge.IP()), longLeases).Up()
+	ips := []string{s.bridge.IP()}
+	for i := 1; i < storageNodes; i++ {
+		ips = append(ips, fmt.Sprint("10.99.0.", 1+i))
+		must(t, errOf(s.Net.Hub().Run("ip", "addr", "add", ips[i]+"/24", "dev", s.bridge.Hub().Dev)))
+	}
+	s.cluster = cluster.New(t, storageNodes, cluster.Within(s.Net.Hub(), ips...), longLeases).Up()
 	s.controller = startController(t, s.cluster, s.Net.Hub())
 	var configs []lab.Config
 	for i := range n {
