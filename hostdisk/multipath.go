@@ -128,7 +128,7 @@ func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, err
 	}
 }
 
-// sizeOf returns the size of a multipath device in bytes, or 0 if the device does not exist.
+// sizeOf returns the size of a block device in bytes, or 0 if the device does not exist.
 func sizeOf(dm string) int64 {
 	n, err := strconv.ParseInt(readTrimmed("/sys/block", dm, "size"), 10, 64)
 	if err != nil {
@@ -149,8 +149,29 @@ func (h *Host) grow(ctx context.Context, g *api.DiskGrant) int64 {
 		// a failure shows in the returned size
 		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/rescan"), []byte("1"), 0)
 	}
+	h.dropShortPaths(ctx, g, pathsOf(dm))
 	_, _ = run(ctx, "multipathd", "resize", "map", mapName(g.WWID))
 	return sizeOf(dm)
+}
+
+// dropShortPaths deletes the paths that are down and still have the old size, if another path has the
+// new size. The kernel refuses a map that is larger than any of its paths. The sessions stay, so Follow
+// adds the paths again when their nodes return.
+func (h *Host) dropShortPaths(ctx context.Context, g *api.DiskGrant, paths []string) {
+	grown := func(sd string) bool { return sizeOf(sd) >= g.Size }
+	if !slices.ContainsFunc(paths, grown) {
+		return
+	}
+	for _, sd := range paths {
+		// This state begins after the replacement timeout, so no write is resent too early (SAFETY §4).
+		if grown(sd) || readTrimmed("/sys/block", sd, "device/state") != "transport-offline" {
+			continue
+		}
+		h.log("removing the failed path %s, so that %s can grow", sd, g.Volume)
+		// A failure shows in the size of the map.
+		_, _ = run(ctx, "multipathd", "del", "path", sd)
+		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/delete"), []byte("1"), 0)
+	}
 }
 
 // queueing returns multipathd's description of how long I/O is queued while no path is available.
