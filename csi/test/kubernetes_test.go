@@ -82,6 +82,9 @@ func (p *controlPlane) growAndLimit() {
 	p.create("storage.k8s.io/v1", "VolumeAttributesClass", "slow", "driverName: csi.blockhouse.io\nparameters: {iops: '2000'}")
 	p.sh(`kubectl patch pvc example -p '{"spec": {"volumeAttributesClassName": "slow"}}'`)
 	p.awaitField("pvc/example", ".status.currentVolumeAttributesClassName", "slow")
+	// A request above the quota must be correctable.
+	p.sh(`kubectl patch pvc example -p '{"spec": {"resources": {"requests": {"storage": "200Gi"}}}}'`)
+	p.awaitField("pvc/example", ".status.allocatedResourceStatuses.storage", "ControllerResizeInfeasible")
 	p.sh(`kubectl patch pvc example -p '{"spec": {"resources": {"requests": {"storage": "2Gi"}}}}'`)
 	p.awaitField("pvc/example", ".status.allocatedResourceStatuses.storage", "NodeResizePending")
 }

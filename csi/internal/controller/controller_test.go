@@ -64,6 +64,13 @@ func TestAttributesKeepOtherLimits(t *testing.T) {
 	}
 }
 
+func TestRemovingTheLastLimitRemovesTheBurst(t *testing.T) {
+	got, err := withAttributes(api.VolumeLimits{IOPS: 500, Burst: time.Second}, map[string]string{"iops": "0"})
+	if got != (api.VolumeLimits{}) || err != nil {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
 // After a final error, the provisioner would never delete a volume that was created after all.
 func TestUnknownOutcomeIsNotFinal(t *testing.T) {
 	for _, code := range []api.Code{api.CodeInternal, api.CodeTimeout, api.CodeDenied, api.CodeRefused, "future"} {

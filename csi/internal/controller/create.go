@@ -125,5 +125,9 @@ func (t *tenant) create(ctx context.Context, c *creation) (v api.Volume, err err
 		q.Size = old.Size
 	}
 	err = t.Do(ctx, http.MethodPost, api.PathVolumes, q, &v)
+	if err != nil && api.AsError(err).Reason == api.ReasonNoNodes {
+		err = api.Errorf(api.CodeRefused, "clusteradm node list, or use a StorageClass with fewer replicas or minReplicas",
+			"%v", err).WithReason(api.ReasonNoNodes)
+	}
 	return v, creationError(err)
 }

@@ -26,6 +26,12 @@ const (
 // keyMaxNodes is both a parameter and a key of the volume context.
 const keyMaxNodes = "maxNodes"
 
+// Kubernetes does not allow changes to the parameters of a class.
+const (
+	fixClass      = "correct the StorageClass with kubectl replace --force"
+	fixAttributes = "give the claim a new VolumeAttributesClass"
+)
+
 // class holds the parameters of a StorageClass, with their defaults.
 type class struct {
 	replicas, minReplicas int
@@ -36,11 +42,11 @@ type class struct {
 }
 
 // eachParameter calls set for each parameter, and names the first parameter that set refuses.
-func eachParameter(kind string, parameters map[string]string, set func(key, value string) error) error {
+func eachParameter(next string, parameters map[string]string, set func(key, value string) error) error {
 	for _, key := range slices.Sorted(maps.Keys(parameters)) {
 		if err := set(key, parameters[key]); err != nil {
-			return plugin.Invalid("invalid parameter %.64q with the value %.64q: %v; next: correct the %s", key,
-				parameters[key], err, kind)
+			return plugin.Invalid("invalid parameter %.64q with the value %.64q: %v; next: %s", key,
+				parameters[key], err, next)
 		}
 	}
 	return nil
@@ -48,11 +54,11 @@ func eachParameter(kind string, parameters map[string]string, set func(key, valu
 
 func parseClass(parameters map[string]string) (*class, error) {
 	c := &class{replicas: 3, labels: api.Labels{}}
-	if err := eachParameter("StorageClass", parameters, c.set); err != nil {
+	if err := eachParameter(fixClass, parameters, c.set); err != nil {
 		return nil, err
 	}
 	if c.minReplicas = cmp.Or(c.minReplicas, min(2, c.replicas)); c.minReplicas > c.replicas {
-		return nil, plugin.Invalid("minReplicas %d exceeds replicas %d; next: correct the StorageClass", c.minReplicas, c.replicas)
+		return nil, plugin.Invalid("minReplicas %d exceeds replicas %d; next: %s", c.minReplicas, c.replicas, fixClass)
 	}
 	return c, nil
 }
@@ -122,12 +128,16 @@ func setLimit(l *api.VolumeLimits, key, value string) (err error) {
 // withAttributes returns l with the parameters of a VolumeAttributesClass applied, if the cluster
 // would accept the result.
 func withAttributes(l api.VolumeLimits, parameters map[string]string) (api.VolumeLimits, error) {
+	limited := l.IOPS != 0 || l.Bytes != 0
 	set := func(key, value string) error { return setLimit(&l, key, value) }
-	if err := eachParameter("VolumeAttributesClass", parameters, set); err != nil {
+	if err := eachParameter(fixAttributes, parameters, set); err != nil {
 		return l, err
 	}
+	if limited && l.IOPS == 0 && l.Bytes == 0 && parameters["burst"] == "" { // the burst goes with the last limit
+		l.Burst = 0
+	}
 	if err := (&storage.VolumeLimit{Limits: storage.Limits(l)}).Validate(); err != nil {
-		return l, plugin.Invalid("%v; next: correct the StorageClass or the VolumeAttributesClass", err)
+		return l, plugin.Invalid("%v; next: %s, or %s", err, fixClass, fixAttributes)
 	}
 	return l, nil
 }

@@ -62,6 +62,10 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 	}
 	hosts := api.PathTenants + "/" + t.id.Name + "/hosts"
 	if err := t.Do(ctx, http.MethodPost, hosts, api.ManagedHost{Name: q.Host, Key: key}, nil); err != nil {
+		if api.AsError(err).Reason == api.ReasonRevoked {
+			return nil, api.Errorf(api.CodeRefused, "drain the node, remove /var/lib/blockhouse-csi there, and delete the "+
+				"driver's pod on it", "%v", err)
+		}
 		return nil, err
 	}
 	var g api.DiskGrant

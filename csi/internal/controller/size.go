@@ -69,10 +69,19 @@ func (s *Server) ControllerExpandVolume(ctx context.Context, q *csi.ControllerEx
 	if err = cmp.Or(err, malformed); err != nil {
 		return nil, err
 	}
-	return change(ctx, s, "expand", id, func(ctx context.Context, t *tenant) (*csi.ControllerExpandVolumeResponse, error) {
+	t, err := s.tokens.tenantFor(id)
+	if err != nil {
+		return nil, err
+	}
+	// An expansion can wait for a storage node, so it does not exclude the other operations on the volume.
+	return plugin.Run(ctx, s.ops, "expand", id.UUID+"/size", func(ctx context.Context) (*csi.ControllerExpandVolumeResponse, error) {
 		v, err := t.volume(ctx, id.UUID)
 		if err == nil && v.Size < want {
 			err = t.Do(ctx, http.MethodPost, volumePath(id.UUID)+"/resize", api.VolumeResize{Size: want}, &v)
+		}
+		if refusal := plugin.Status(err); refusal.Code() == codes.ResourceExhausted {
+			// After that code, the resizer would insist on this size even if the claim is corrected.
+			return nil, status.Error(codes.OutOfRange, refusal.Message())
 		}
 		// A block volume also needs the node, which resizes its multipath device.
 		return &csi.ControllerExpandVolumeResponse{CapacityBytes: v.Size, NodeExpansionRequired: true}, err

@@ -44,7 +44,7 @@ func (f *tokenFile) tenantFor(id plugin.VolumeID) (*tenant, error) {
 	t, err := f.tenant()
 	if err == nil && id.Owner != "" && id.Owner != t.owner() {
 		return nil, api.Errorf(api.CodeDenied,
-			"store a token of the volume's tenant in the driver's Secret, and restart the controller",
+			"correct the volumeHandle, or store a token of the volume's tenant in the driver's Secret, and restart the controller",
 			"volume %s belongs to %.50s (TENANT.CLUSTER), but the controller has a token of %s", id.UUID, id.Owner, t.owner())
 	}
 	return t, err

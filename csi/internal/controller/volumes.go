@@ -25,7 +25,12 @@ func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (
 		if err := t.refuseSnapshots(ctx, id.UUID); err != nil {
 			return nil, err
 		}
-		return &csi.DeleteVolumeResponse{}, t.remove(ctx, volumePath(id.UUID))
+		err := t.remove(ctx, volumePath(id.UUID))
+		if err != nil && api.AsError(err).Reason == api.ReasonAttached { // a detach would let the next retry delete it
+			err = api.Errorf(api.CodeRefused, "if the data is still needed, set the reclaim policy of this PersistentVolume "+
+				"to Retain; otherwise see clusteradm volume show "+id.UUID, "%v", err)
+		}
+		return &csi.DeleteVolumeResponse{}, err
 	})
 }
 
