@@ -59,13 +59,17 @@ func (s *server) limitShares() error {
 // releasePreallocations frees the space that XFS keeps behind growing files. When a share reaches its
 // limit, XFS does that only for the files of that share.
 func releasePreallocations() error {
-	const freeEOFBlocks = 0x8080583a // XFS_IOC_FREE_EOFBLOCKS
+	const (
+		freeEOFBlocks  = 0x8080583a // XFS_IOC_FREE_EOFBLOCKS
+		version        = 1
+		withDirtyFiles = 1 // XFS_EOF_FLAGS_SYNC
+	)
 	f, err := os.Open(nasconf.StateDir)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	request := [32]uint32{1} // struct xfs_fs_eofblocks in version 1, without a filter
+	request := [32]uint32{version, withDirtyFiles} // struct xfs_fs_eofblocks, without a filter
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), freeEOFBlocks, uintptr(unsafe.Pointer(&request))); errno != 0 {
 		return fmt.Errorf("release preallocated space: %w", errno)
 	}
