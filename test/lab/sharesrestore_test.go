@@ -32,7 +32,14 @@ func TestSharesRestore(t *testing.T) {
 	n.step("rolled back")
 
 	writer = n.hold(client, "/mnt/office/locked")
-	n.admin("snapshot clone office good copy", "service edit office --set fs:volume=copy --timeout 4m")
+	n.admin("snapshot clone office good copy")
+	n.servers[1].MustRun("clusteradm disk attach copy --mount /mnt/copy; test -s /mnt/copy/shares/office/data")
+	if out, _ := administer(t, n.c, "service edit office --set fs:volume=copy"); !strings.Contains(out, "is attached to host2") {
+		t.Fatalf("a volume that is in use must be refused: %s", out)
+	}
+	n.awaitLines(writer)
+	n.servers[1].MustRun("clusteradm disk detach copy")
+	n.admin("service edit office --set fs:volume=copy --timeout 4m")
 	n.remountAfterRestore(writer)
 	n.step("switched to a clone")
 

@@ -175,7 +175,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		return nil, err
 	}
 	if changed {
-		if err := cmp.Or(s.checkVolumes(&c.Spec), s.checkUnique(&c.Spec)); err != nil {
+		if err := cmp.Or(s.checkVolumes(&c.Spec), s.checkUnique(&c.Spec), s.checkVolumesAreFree(&c.Spec, old)); err != nil {
 			return nil, err
 		}
 	}

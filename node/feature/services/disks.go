@@ -31,6 +31,29 @@ func (s *services) checkVolumes(spec *service.Spec) (err error) {
 	return err
 }
 
+// checkVolumesAreFree refuses an edit that gives a running service a volume that a host has attached
+// exclusively. The service would stop, and then could not start.
+func (s *services) checkVolumesAreFree(spec *service.Spec, old *service.Service) error {
+	if old == nil || old.Owner == nil {
+		return nil
+	}
+	volumes := s.Storage()
+	for _, name := range spec.Volumes() {
+		v := volumes.FindVolume(name)
+		same := func(had string) bool { return volumes.FindVolume(had) == v }
+		if v == nil || v.Disk == nil || v.Disk.Shared || slices.ContainsFunc(old.InUse().Volumes(), same) {
+			continue
+		}
+		for _, h := range v.Disk.Hosts {
+			if node, _ := s.Record(h.Name); !h.Member || node.Active() {
+				return api.Errorf(api.CodeRefused, "clusteradm disk detach "+v.Name+", on "+h.Name,
+					"service %s: volume %s is attached to %s", spec.Name, v.Name, h.Name)
+			}
+		}
+	}
+	return nil
+}
+
 // checkUnique refuses a service with an address or an unshared volume that another service has, or
 // whose mounts are nested with those of another service.
 func (s *services) checkUnique(spec *service.Spec) (err error) {
