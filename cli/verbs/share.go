@@ -58,8 +58,11 @@ func shareView() view[api.Share] {
 			{head: "SMB", cell: func(s api.Share) string { return either(s.SMB, "//"+s.Address+"/"+s.Name, "-") }},
 			{head: "USED", right: true, cell: space(func(u *api.ShareUsage) int64 { return u.Used })},
 			{head: "FREE", right: true, cell: space(func(u *api.ShareUsage) int64 { return u.Free })},
-			{head: "CLIENTS", right: true, cell: func(s api.Share) string { return strconv.Itoa(len(s.Clients)) }},
+			{head: "CLIENTS", right: true, cell: func(s api.Share) string {
+				return either(s.Usage == nil, "-", strconv.Itoa(len(s.Clients)))
+			}},
 			{head: "SERVICE", wide: true, cell: func(s api.Share) string { return s.Service }},
+			{head: "VOLUME", wide: true, cell: func(s api.Share) string { return s.Volume }},
 			{head: "QUOTA", wide: true, cell: func(s api.Share) string { return formatShareQuota(s.Quota) }},
 			{head: "NETWORKS", wide: true, cell: func(s api.Share) string { return formatExports(s.NFS) }},
 			{head: "ALLOW", wide: true, cell: func(s api.Share) string { return formatGrants(s.Allow) }},

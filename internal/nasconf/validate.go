@@ -159,7 +159,7 @@ func (c *Catalog) Validate() (err error) {
 	holders := map[string]string{}
 	claim := func(what, name string) error {
 		if other, taken := holders[what]; taken {
-			return fmt.Errorf("%s and %s cannot both have the %s", other, name, what)
+			return fmt.Errorf("the %s cannot belong to both %s and %s", what, other, name)
 		}
 		holders[what] = name
 		return nil

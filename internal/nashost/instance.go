@@ -64,6 +64,8 @@ type Status struct {
 	// Size and Free describe the filesystem, in bytes.
 	Size int64 `json:"size"`
 	Free int64 `json:"free"`
+	// Filling is set when less than 10% of the filesystem is free, until 15% is free again.
+	Filling bool `json:"filling,omitempty"`
 	// Shares and Users have the used bytes by name.
 	Shares map[string]int64 `json:"shares,omitempty"`
 	Users  map[string]int64 `json:"users,omitempty"`

@@ -257,6 +257,9 @@ func (m *Machine) checkFileServer(ctx context.Context, j job, in nashost.Instanc
 	if err := m.FileServers.Degraded(string(in)); err != nil {
 		status.Error = cmp.Or(status.Error, err.Error())
 	}
+	if status.Filling {
+		status.Error = cmp.Or(status.Error, "the filesystem is almost full: delete files, or run clusteradm volume resize")
+	}
 	if status.Error != "" && j.degraded != nil {
 		*j.degraded = append(*j.degraded, label(j.placed)+": "+status.Error)
 	}

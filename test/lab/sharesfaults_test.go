@@ -137,6 +137,7 @@ func TestSharesDegraded(t *testing.T) {
 	n.addUser("alice --uid 1001")
 	n.admin(createOffice + " --smb")
 	n.servers[0].MustRun(fill("/srv/blockhouse-nas/office/shares/office/filler"))
+	awaitOutput(t, n.c, "service show office", "almost full")
 	n.clients[0].MustRun(mountNFS("office") + "rm /mnt/office/filler; head -c 3000001 /dev/urandom >/lab/large")
 	n.await("office", "has free space", func(s api.Share) bool { return s.Usage.Free > 100<<20 })
 	writer := n.hold(n.clients[0], "/mnt/office/locked")

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -68,7 +69,7 @@ func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.
 		return "", err
 	}
 	if q.Volume != "" {
-		return "", f.services.Add(ctx, add)
+		return redundancyWarning(f.Storage().FindVolume(q.Volume)), f.services.Add(ctx, add)
 	}
 	warning, err := f.volumes.CreateVolume(r, api.VolumeCreate{Name: add.Name, Size: q.Size, RequestID: add.RequestID,
 		Replicas: cmp.Or(q.Replicas, min(defaultReplicas, len(f.View(ctx).Members.Storage())))})
@@ -83,6 +84,13 @@ func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.
 	return warning, nil
 }
 
+func redundancyWarning(v *storage.Volume) string {
+	if v == nil || len(v.Config.Members()) > 1 {
+		return ""
+	}
+	return "volume " + v.Name + " has only one replica; add one with clusteradm volume replica add " + v.Name
+}
+
 // checkVolume returns an error unless a request names a suitable volume or the size of a new one.
 func (f *shares) checkVolume(q *api.ShareServer) error {
 	size, next := q.Size, "repeat the command with a larger --size"
@@ -94,7 +102,8 @@ func (f *shares) checkVolume(q *api.ShareServer) error {
 		case v == nil:
 			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "volume %.80q not found", q.Volume)
 		case v.Disk != nil && len(v.Disk.Hosts) > 0:
-			return api.Errorf(api.CodeRefused, "clusteradm disk list", "volume %s is attached to %s", v.Name, v.Disk.Hosts[0].Name)
+			return api.Errorf(api.CodeRefused, "detach it, or name the NAS service that uses it with --service",
+				"volume %s is attached to %s", v.Name, v.Disk.Hosts[0].Name)
 		case v.IsView():
 			return api.Errorf(api.CodeRefused, "create a writable clone with clusteradm snapshot clone", "volume %s is read-only", v.Name)
 		}

@@ -62,7 +62,7 @@ state-directory-path=%s
 func (s *server) applyNFS(ctx context.Context) error {
 	ready := s.readyShares()
 	exports := ready.Exports(s.config.Generation, s.status.Snapshots)
-	// exportfs also flushes the kernel's cache of each user's groups.
+	// An update of the exports also flushes the kernel's cache of each user's groups.
 	state := exports + ready.Passwd() + ready.GroupFile()
 	if exports == "" && !s.serves(nashost.PortNFS) || state == s.exported && !s.unsure {
 		return nil

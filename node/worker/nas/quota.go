@@ -102,6 +102,7 @@ func (s *server) measureUsage() (err error) {
 	}
 	s.status.Size, s.status.Free, err = space()
 	s.status.Free = max(0, s.status.Free-headroom)
+	s.status.Filling = s.status.Free < s.status.Size/10 || s.status.Filling && s.status.Free < s.status.Size/100*15
 	return errors.Join(err, userErr, projectErr)
 }
 
