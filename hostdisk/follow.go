@@ -246,6 +246,9 @@ func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant,
 		return nil
 	}
 	if _, err := run(ctx, command[0], command[1:]...); err != nil {
+		if exitCode(err) > 0 {
+			return fmt.Errorf("grow %s: %w: %w", volume, ErrFilesystemNotGrown, err)
+		}
 		return fmt.Errorf("grow the filesystem of %s: %w", volume, err)
 	}
 	was.Grown = g.Size

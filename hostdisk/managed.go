@@ -2,6 +2,7 @@ package hostdisk
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -44,6 +45,10 @@ func (h *Host) State(volume string) (State, error) {
 	}
 	return s, nil
 }
+
+// ErrFilesystemNotGrown means that the device has its full size, but resize2fs or xfs_growfs has
+// exited with an error.
+var ErrFilesystemNotGrown = errors.New("the filesystem cannot grow")
 
 // Grow grows the device of an attached disk to the size of its volume, and then the ext4 or XFS
 // filesystem that Attach has mounted read-write. It returns the size in bytes.

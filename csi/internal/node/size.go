@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
 )
 
 // mounted returns a volume and its mount at the volume_path of a request.
@@ -51,6 +53,10 @@ func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRe
 	}
 	return plugin.Run(ctx, s.ops, "expand", id, func(ctx context.Context) (*csi.NodeExpandVolumeResponse, error) {
 		has, err := s.host.Grow(ctx, s.cluster, id)
+		if errors.Is(err, hostdisk.ErrFilesystemNotGrown) { // the kubelet still starts pods after FAILED_PRECONDITION
+			return nil, api.Errorf(api.CodeRefused, "see dmesg on "+s.config.Name+
+				"; to try again, scale the workload to zero and back", "%v", err)
+		}
 		if want := q.GetCapacityRange().GetRequiredBytes(); err == nil && has < want {
 			err = api.Errorf(api.CodeUnreachable, "clusteradm volume status "+id,
 				"volume %s has %d bytes, and has not grown to %d yet", id, has, want)

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -114,6 +115,10 @@ func (s *Server) stage(ctx context.Context, w *staging) error {
 		}
 	}
 	_, err = s.host.Grow(ctx, s.cluster, w.volume)
+	if errors.Is(err, hostdisk.ErrFilesystemNotGrown) { // pods can use it, and NodeExpandVolume reports the failure
+		s.log.Warn("filesystem staged with its old size", zap.String("volume", w.volume), zap.Error(err))
+		return nil
+	}
 	return err
 }
 

@@ -63,7 +63,8 @@ func TestStageErrorIsFinalOnlyIfNothingIsLeft(t *testing.T) {
 		"success":             {&fakeHost{}, codes.OK},
 		"attach is undone":    {&fakeHost{attachErr: refusal, undone: true}, codes.FailedPrecondition},
 		"undo fails":          {&fakeHost{attachErr: refusal}, codes.Unavailable},
-		"resize2fs fails":     {&fakeHost{growErr: errors.New("exit status 1")}, codes.Unavailable},
+		"resize2fs fails":     {&fakeHost{growErr: hostdisk.ErrFilesystemNotGrown}, codes.OK},
+		"resize2fs is killed": {&fakeHost{growErr: errors.New("exit status -1")}, codes.Unavailable},
 		"the API denies Grow": {&fakeHost{growErr: api.Errorf(api.CodeDenied, "", "denied")}, codes.Unavailable},
 	} {
 		_, err := c.host.server().NodeStageVolume(t.Context(), &csi.NodeStageVolumeRequest{
