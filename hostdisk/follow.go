@@ -177,7 +177,7 @@ func missingPaths(ctx context.Context, g *api.DiskGrant, dm string) (missing []a
 	for _, p := range g.Portals {
 		s := all[p.Address]
 		if s == nil && probePortal(ctx, p.Address) == "" ||
-			s != nil && s.state == "LOGGED_IN" && (!contains(paths, s.disk(g.LUN)) || s.needsProbe(g.LUN)) {
+			s != nil && s.state == "LOGGED_IN" && (!contains(paths, s.disk(g.LUN)) || s.needsProbe(g.LUN, dm)) {
 			missing = append(missing, p)
 		}
 	}
@@ -206,10 +206,10 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 	if len(portals) == 0 {
 		return nil
 	}
-	old := sessions(g.Target)
+	old, dm := sessions(g.Target), mapOf(g.WWID)
 	for _, p := range portals {
 		h.log("adding a path to %s through %s (%s)", g.Volume, p.Node, p.Address)
-		if s := old[p.Address]; s != nil && s.needsProbe(g.LUN) { // for example, the node got the LUN after the login
+		if s := old[p.Address]; s != nil && s.needsProbe(g.LUN, dm) { // for example, the node got the LUN after the login
 			h.probeAgain(ctx, g, s)
 		}
 		changed, failed := ensureNodeRecord(ctx, g, p)

@@ -79,7 +79,7 @@ func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, err
 		incomplete := false  // a session has a disk that must be probed again
 		for at, s := range sessions(g.Target) {
 			sd := s.disk(g.LUN)
-			if s.needsProbe(g.LUN) {
+			if s.needsProbe(g.LUN, dm) {
 				if sd == "" && probed[at].IsZero() {
 					probed[at] = time.Now() // the first scan may still be running
 				}

@@ -85,10 +85,11 @@ func unusable(sd string) bool {
 	return readTrimmed("/sys/block", sd, "size") == "0" || properties != "" && !strings.Contains(properties, "E:ID_SERIAL=")
 }
 
-// needsProbe reports whether a working session has no usable SCSI disk for a LUN.
-func (s *session) needsProbe(lun int) bool {
+// needsProbe reports whether a working session has no usable SCSI disk for a LUN. A disk that is
+// smaller than the map dm has missed an expansion, so multipathd refuses it.
+func (s *session) needsProbe(lun int, dm string) bool {
 	sd := s.disk(lun)
-	return s.state == "LOGGED_IN" && (sd == "" || unusable(sd))
+	return s.state == "LOGGED_IN" && (sd == "" || unusable(sd) || sizeOf(sd) < sizeOf(dm))
 }
 
 // probeAgain makes the kernel read a LUN again. It deletes a disk that is not a path yet, because
