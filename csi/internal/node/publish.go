@@ -29,10 +29,10 @@ func (s *Server) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolume
 }
 
 // ensureStaged stages a volume again if necessary. The kubelet does not do so for a volume that
-// left and returned while the node was cut off.
+// left and returned while the node was cut off, or whose filesystem has failed.
 func (s *Server) ensureStaged(ctx context.Context, w *staging) (*disk, error) {
 	d, err := s.inspect(w.volume)
-	if err != nil || d.find(w.dir) != nil && d.Grant == w.attachment.Grant {
+	if err != nil || d.find(w.dir) != nil && d.Grant == w.attachment.Grant && !d.failed(w.dir) {
 		return d, err
 	}
 	if err := s.stage(ctx, w); err != nil {

@@ -99,6 +99,9 @@ func (s *Server) stage(ctx context.Context, w *staging) error {
 	if err := s.discardStale(ctx, w); err != nil {
 		return err
 	}
+	if err := s.unstageFailed(ctx, w); err != nil {
+		return err
+	}
 	d, err := s.inspect(w.volume)
 	if err != nil {
 		return err
@@ -117,9 +120,10 @@ func (s *Server) stage(ctx context.Context, w *staging) error {
 	_, err = s.host.Grow(ctx, s.cluster, w.volume)
 	if errors.Is(err, hostdisk.ErrFilesystemNotGrown) { // pods can use it, and NodeExpandVolume reports the failure
 		s.log.Warn("filesystem staged with its old size", zap.String("volume", w.volume), zap.Error(err))
-		return nil
+	} else if err != nil {
+		return err
 	}
-	return err
+	return s.checkStaged(w)
 }
 
 // connect prepares the connection to the cluster of an attachment.
