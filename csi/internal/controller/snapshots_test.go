@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -23,5 +24,12 @@ func TestRefusedSnapshotIsFinal(t *testing.T) {
 		if got := plugin.Status(snapshotError(api.Errorf(c.code, "", "failed"), c.exists)).Code(); got != c.want {
 			t.Errorf("%s, exists=%v: got %v, want %v", c.code, c.exists, got, c.want)
 		}
+	}
+}
+
+func TestSnapshotParameterHasNextStep(t *testing.T) {
+	_, err := snapshotLabels(map[string]string{"replicas": "3"})
+	if err == nil || !strings.Contains(err.Error(), "next: correct the VolumeSnapshotClass") {
+		t.Errorf("got %v, want advice to correct the class", err)
 	}
 }
