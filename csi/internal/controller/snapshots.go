@@ -37,7 +37,7 @@ func (t *tenant) describeSnapshot(s *api.Snapshot) *csi.Snapshot {
 
 func snapshotLabels(parameters map[string]string) (api.Labels, error) {
 	labels := api.Labels{}
-	err := eachParameter("VolumeSnapshotClass", parameters, func(key, value string) error {
+	err := eachParameter("correct the VolumeSnapshotClass", parameters, func(key, value string) error {
 		switch key {
 		case "csi.storage.k8s.io/volumesnapshot/name":
 			labels[labelSnapshot] = value
