@@ -137,7 +137,7 @@ func withAttributes(l api.VolumeLimits, parameters map[string]string) (api.Volum
 		l.Burst = 0
 	}
 	if err := (&storage.VolumeLimit{Limits: storage.Limits(l)}).Validate(); err != nil {
-		return l, plugin.Invalid("%v; next: %s, or %s", err, fixClass, fixAttributes)
+		return l, plugin.Invalid("%v; next: %s, or %s", err, fixAttributes, fixClass)
 	}
 	return l, nil
 }

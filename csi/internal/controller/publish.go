@@ -70,6 +70,10 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 	}
 	var g api.DiskGrant
 	if err := t.Do(ctx, http.MethodPost, api.PathDisks, q, &g); err != nil {
+		if isNotFound(err) {
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm volume list --deleted, or clusteradm volume adopt after a restore",
+				"%v", err)
+		}
 		if api.AsError(err).Reason == api.ReasonAttached {
 			return nil, api.Errorf(api.CodeRefused, "delete the pod on the other node; if that node is down, run "+
 				"kubectl taint node NODE node.kubernetes.io/out-of-service=:NoExecute; if that node has no VolumeAttachment "+

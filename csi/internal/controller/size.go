@@ -81,7 +81,7 @@ func (s *Server) ControllerExpandVolume(ctx context.Context, q *csi.ControllerEx
 		}
 		if refusal := plugin.Status(err); refusal.Code() == codes.ResourceExhausted {
 			// After that code, the resizer would insist on this size even if the claim is corrected.
-			return nil, status.Error(codes.OutOfRange, refusal.Message())
+			return nil, status.Error(codes.OutOfRange, refusal.Message()+"; or lower the request of the claim")
 		}
 		// A block volume also needs the node, which resizes its multipath device.
 		return &csi.ControllerExpandVolumeResponse{CapacityBytes: v.Size, NodeExpansionRequired: true}, err

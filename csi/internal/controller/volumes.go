@@ -28,7 +28,7 @@ func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (
 		err := t.remove(ctx, volumePath(id.UUID))
 		if err != nil && api.AsError(err).Reason == api.ReasonAttached { // a detach would let the next retry delete it
 			err = api.Errorf(api.CodeRefused, "if the data is still needed, set the reclaim policy of this PersistentVolume "+
-				"to Retain; otherwise see clusteradm volume show "+id.UUID, "%v", err)
+				"to Retain; otherwise run clusteradm disk detach "+id.UUID+" --host HOST", "%v", err)
 		}
 		return &csi.DeleteVolumeResponse{}, err
 	})

@@ -193,6 +193,9 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	a, err := m.recoveredVolume(r.Context(), l.UUID)
 	if nv.Owner != label.Owner {
 		a.Warning = warnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
+	} else if nv.Owner != "" { // a tenant sets labels and limits only when it creates a volume
+		a.Warning = warnings(a.Warning, "the volume has lost its labels and limits, so schedules with a selector skip it; "+
+			"set them with clusteradm volume label and volume limit")
 	}
 	return a, err
 }
