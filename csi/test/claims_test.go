@@ -16,7 +16,12 @@ func provision(t testing.TB, quarter func(*cluster.Cluster)) {
 	c := cluster.New(t, 3, longLeases).Up()
 	s := startController(t, c, nil)
 	c.Nodes[0].PowerCut()
-	for i := range 101 { // the first creation waits for the failover
+	// A claim takes more log entries after the eviction, so all claims are measured in that state.
+	c.Wait("the node is evicted", time.Minute, func() (bool, string) {
+		s, err := c.Nodes[1].Status()
+		return err == nil && len(s.Fences) > 0, fmt.Sprint(s.Nodes, err)
+	})
+	for i := range 101 { // the first creation connects to a live node
 		v := newClaim(fmt.Sprint("pvc-", i), "ext4")
 		v.parameters = nil
 		eventually(t, func() error { return s.create(v) })
