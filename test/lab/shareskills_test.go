@@ -48,6 +48,7 @@ func TestSharesKills(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		client.MustRun("sync -f /mnt/office") // see TestSharesUncommittedWrite
 		counts = append(counts, len(strings.Fields(closed)))
 		n.check(n.servers[kills%2].Guest, "closed files are complete", fmt.Sprintf(`cd /srv/blockhouse-nas/office/shares/office
 sum=$(md5sum </lab/original); printf "${sum%%-}%%s\n" %s | md5sum --quiet -c`, strings.Join(strings.Fields(closed), " ")))
@@ -55,4 +56,28 @@ sum=$(md5sum </lab/original); printf "${sum%%-}%%s\n" %s | md5sum --quiet -c`, s
 	if !t.Failed() {
 		t.Logf("PROOF after %d kills, all %d files closed over NFS and all %d closed over SMB are complete", kills, counts[0], counts[1])
 	}
+}
+
+// TestSharesUncommittedWrite kills the server during a close, between two unstable writes. The new
+// write verifier must make the client send the first write again. Linux does that in its background
+// writeback, after close has returned.
+func TestSharesUncommittedWrite(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	n := newNASLab(t, "15s", 1)
+	n.useInstantFencing()
+	n.admin(createOffice)
+	const file = officeShares + "/office/copy"
+	client := n.clients[0]
+	client.MustRun(mountNFS("office") + `head -c 1M /dev/urandom >/lab/original
+modprobe sch_netem; tc qdisc add dev eth0 root netem rate 1mbit`)
+	copying := client.Start("dd if=/lab/original of=/mnt/office/copy bs=64K")
+	n.servers[0].MustRun("until test -s " + file + "; do sleep 0.2; done; sleep 0.5")
+	n.kill(n.servers[0])
+	client.MustRun("tc qdisc del dev eth0 root")
+	if out, err := copying.Wait(nasWait); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	n.step("after close: %s%s", client.MustRun("grep Dirty /proc/meminfo"), n.servers[1].MustRun("cmp /lab/original "+file+" || true"))
+	n.check(n.servers[1].Guest, "the client repeats the write without a sync", "eventually cmp -s /lab/original "+file)
+	n.step("the file is complete")
 }
