@@ -31,7 +31,7 @@ type FileServers interface {
 	Configure(service, dir string) (command []string, err error)
 	// Degraded returns why a previous version is not mounted in a directory, or nil.
 	Degraded(dir string) error
-	// Release ends the updates of a directory, and unmounts the snapshots that are mounted in it.
+	// Release ends the updates of a directory, and detaches the snapshots that are mounted in it.
 	Release(ctx context.Context, dir string) error
 }
 

@@ -63,8 +63,8 @@ func (f *fileServers) Degraded(dir string) error {
 	return f.servers[nashost.Instance(dir)].versionErr
 }
 
-// Release implements resource.FileServers. It leaves the detaching to followVersions, because clients
-// are waiting for the service to move.
+// Release implements resource.FileServers. It waits for the detach, because a node that shuts down
+// with an attached disk cannot report a clean stop, and is fenced.
 func (f *fileServers) Release(ctx context.Context, dir string) error {
 	in := nashost.Instance(dir)
 	f.update(in, func(s *fileServer) {
@@ -78,6 +78,7 @@ func (f *fileServers) Release(ctx context.Context, dir string) error {
 	for _, volume := range mounted {
 		err = errors.Join(err, in.UnmountSnapshot(ctx, volume))
 	}
+	_ = f.detachVersions(ctx, mounted) // followVersions retries, and logs a failure
 	return err
 }
 
