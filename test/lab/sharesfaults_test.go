@@ -16,7 +16,7 @@ func TestSharesFaults(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	n := newNASLab(t, "15s", 2)
 	n.addUser("alice --uid 1001")
-	n.admin(createOffice+" --smb --nfs3", "share create old --service office --nfs 10.99.0.0/24:rw",
+	n.admin(createOffice+" --smb --nfs3 --comment Büro[1]", "share create old --service office --nfs 10.99.0.0/24:rw",
 		"share create other --size 512M --nodes host1 --ip 10.99.0.61/24 --interface eth0 --gateway 10.99.0.101 --nfs 10.98.0.1:rw")
 	n.check(n.servers[0].Guest, "a service without NFSv3 and SMB has one port",
 		`nsenter --net=/run/blockhouse-nas/10.99.0.61/netns cat /proc/net/{tcp,udp} | fails "" grep -P ':(?!0801)\w+ 0+:0000 '`)
@@ -46,6 +46,10 @@ test "$(dmsetup ls | wc -l)" = 1`)
 	n.awaitOn(n.servers[0])
 	checkLocks("the expiry of the lease")
 	n.smb("alice", "office", "ls", "locked")
+	out, err := n.onHub("smbclient", "-s", "/dev/null", "-L", nasAddress, "-U", "alice%"+sharePassword)
+	if !strings.Contains(string(out), "Büro[1]") {
+		t.Errorf("the list of SMB shares: %v\n%s", err, out)
+	}
 
 	for _, writer := range []*Cmd{v3, v4} {
 		_ = writer.Signal(syscall.SIGKILL) // a writer that is left only gets an error from the full volume

@@ -47,12 +47,12 @@ echo correct-horse | clusteradm share user create alice --uid 1001`))
 	if out := other.MustRun("clusteradm fence history"); !strings.Contains(out, "stopped in order") {
 		t.Errorf("the reboot is not a planned stop:\n%s", out)
 	}
-	m.awaitHealth() // Samba gives up on a list of shares if its RPC helper needs 10 s to start
-	out, err := n.onHub("smbclient", "-s", "/dev/null", "-t", "120", "-L", "192.0.2.60", "-U", "alice%correct-horse")
-	if !strings.Contains(string(out), "Büro [1]") {
-		t.Errorf("the list of SMB shares: %v\n%s", err, out)
+	out, err := n.onHub("smbclient", "-s", "/dev/null", "-t", "120", "//192.0.2.60/office", "-U", "alice%correct-horse", "-c", "ls")
+	if !strings.Contains(string(out), "locked") {
+		t.Errorf("the files over SMB: %v\n%s", err, out)
 	}
 
+	m.awaitHealth()
 	volume := await(m, other, "volume show office", func(api.Volume) string { return "" })
 	server, other = m.named(volume.Primary)
 	other.MustRun("clusteradm service move office " + server.Name() + " --timeout 5m")
