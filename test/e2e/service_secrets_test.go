@@ -200,6 +200,15 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 	n.Programs = ""
 	n.Start()
 	admOn(t, n, "service", "add", "other", "--no-start", "--ocf", agent.name+",passwd="+password)
+	// Until the node has a lease, status names that as the cause instead of the failure.
+	c.Wait("status reports the failed service", time.Minute, func() (bool, string) {
+		s, err := n.Status()
+		text := cluster.JSON(s)
+		if strings.Contains(text, password) {
+			t.Fatalf("while the node starts, its status is\n%s", text)
+		}
+		return err == nil && strings.Contains(text, "***"), fmt.Sprint(err, text)
+	})
 	for _, command := range []string{"service list -o json", "config export", "status -o json"} {
 		if out := string(admOn(t, n, strings.Fields(command)...)); strings.Contains(out, password) ||
 			!strings.Contains(out, "***") {

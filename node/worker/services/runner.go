@@ -31,7 +31,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/reconcile"
 	"github.com/blockhouse-san/blockhouse/service/resource"
-	"github.com/blockhouse-san/blockhouse/service/secret"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -97,9 +96,7 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 			busy: map[string]*work{}, reporting: map[string]bool{}, lastCheck: map[string]env.Boot{},
 			stopAsked: map[string]env.Boot{}, toResume: map[string]*service.Spec{}, unrun: map[string][]string{},
 			degraded: map[string]string{}, ended: make(chan *work), reported: make(chan string)}
-		for _, l := range mem { // release 0.2.0 kept the secrets of stopped services
-			r.unsaved = r.unsaved || !l.Lives() && secret.InClear(&l.Spec)
-		}
+		r.maskOldSecrets()
 		return r.run(ctx)
 	}, log)
 }

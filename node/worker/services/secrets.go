@@ -4,6 +4,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/reconcile"
+	"github.com/blockhouse-san/blockhouse/service/resource"
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
@@ -73,6 +74,20 @@ func (r *runner) needsLockedSecrets(s reconcile.Step) bool {
 		return secret.Locked(s.To) || secret.Locked(&r.local[s.Name].Spec)
 	}
 	return s.Do == reconcile.Start && secret.Locked(&r.local[s.Name].Spec)
+}
+
+// maskOldSecrets removes the secrets that release 0.2.0 left in the state file: the parameters of
+// stopped services, and whatever an agent printed when it failed.
+func (r *runner) maskOldSecrets() {
+	for _, l := range r.local {
+		if !secret.InClear(&l.Spec) {
+			continue
+		}
+		if l.Failure != nil {
+			l.Failure.Why = resource.MaskerOf(&l.Spec).Mask(l.Failure.Why)
+		}
+		r.unsaved = true // forStateFile masks the parameters
+	}
 }
 
 // forStateFile returns the services without clear secrets. The exception is a running service whose

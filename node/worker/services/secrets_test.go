@@ -2,11 +2,13 @@ package services
 
 import (
 	"crypto/rand"
+	"encoding/json"
 	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/reconcile"
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
@@ -33,4 +35,18 @@ func TestAServiceWaitsForTheKeyOfItsSecrets(t *testing.T) {
 	}
 	r.change(func() { r.key = key })
 	r.says("1 started")
+}
+
+func TestOldStateFileLosesItsSecrets(t *testing.T) {
+	t.Parallel()
+	agent := service.Resource{Type: "ocf:test:db", Name: "db", Params: map[string]string{"passwd": "Tr0ub4dor"}}
+	r := &runner{local: map[string]*reconcile.Local{"db": {Phase: service.Stopped,
+		Spec:    service.Spec{Name: "db", Resources: []service.Resource{agent}},
+		Failure: &service.Failure{Why: "cannot log in with Tr0ub4dor"}}}}
+	r.maskOldSecrets()
+	data, err := json.Marshal(forStateFile(r.local))
+	if text := string(data); err != nil || !r.unsaved || strings.Contains(text, "Tr0ub4dor") ||
+		!strings.Contains(text, "cannot log in with ***") {
+		t.Errorf("unsaved %t, error %v, state file %s", r.unsaved, err, text)
+	}
 }
