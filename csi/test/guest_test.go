@@ -70,7 +70,7 @@ func newSiteWithStorage(t *testing.T, n, storageNodes int, off mutation.Rule) *s
 	s := &site{Lab: lab.New(t), t: t}
 	binary := driver(t)
 	if off != "" {
-		binary = build(t, "mutated", "-tags=mutations,invariants", "./cmd/blockhouse-csi")
+		binary = build(t, "mutated", "./cmd/blockhouse-csi", "mutations", "invariants")
 	}
 	s.install(binary, "blockhouse-csi")
 	s.install(build(t, "labcsi", "./test/cmd/labcsi"), "labcsi")

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/lab"
 )
@@ -50,16 +50,11 @@ func TestMain(m *testing.M) {
 }
 
 // build builds a static binary in the driver's module once, and returns its path.
-func build(t testing.TB, name string, args ...string) string {
+func build(t testing.TB, name, pkg string, tags ...string) string {
 	t.Helper()
 	path := filepath.Join(binDir, name)
 	once, _ := builds.LoadOrStore(name, sync.OnceValue(func() error {
-		c := exec.Command("go", append([]string{"build", "-C", "csi", "-trimpath", "-ldflags=-s -w", "-o", path}, args...)...)
-		c.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := c.CombinedOutput(); err != nil {
-			return fmt.Errorf("build %s: %w\n%s", name, err, out)
-		}
-		return nil
+		return testproc.Program{Package: pkg, Dir: "csi", Tags: strings.Join(tags, ","), Static: true}.Build(path)
 	}))
 	must(t, once.(func() error)())
 	return path

@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -116,9 +115,9 @@ func TestVolumes(t *testing.T) {
 	testproc.Need(t, "tgtd", "tgtadm", "fio")
 	bin := t.TempDir()
 	for _, p := range []string{"clusterd", "clusteradm"} {
-		if out, err := exec.Command("go", "build", "-o", bin, "github.com/blockhouse-san/blockhouse/cmd/"+
-			p).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+		program := testproc.Program{Package: "../../cmd/" + p, Static: true}
+		if err := program.Build(filepath.Join(bin, p)); err != nil {
+			t.Fatal(err)
 		}
 	}
 	var log strings.Builder

@@ -159,13 +159,7 @@ func (p *programs) build(pkg string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("build %s: %w", pkg, err)
 	}
-	cmd := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", out, pkg)
-	cmd.Dir = root
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if msg, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", pkg, err, msg)
-	}
-	return out, nil
+	return out, testproc.Program{Package: pkg, Dir: root, Static: true}.Build(out)
 }
 
 // Clean removes the binaries that the labs have built. TestMain calls it at the end.

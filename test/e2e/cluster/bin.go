@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -67,12 +65,11 @@ func compile() (err error) {
 	if err := os.Chmod(build.dir, 0o755); err != nil {
 		return err
 	}
-	const cmd = "github.com/blockhouse-san/blockhouse/cmd/"
-	// Leaving out the debug information makes linking faster.
-	out, err := exec.Command("go", "build", "-tags", Tags, "-ldflags=-w", "-o", build.dir+"/",
-		cmd+"clusterd", cmd+"clusteradm", cmd+"mkfs-gfs").CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("%w\n%s", err, out)
+	for _, name := range []string{"clusterd", "clusteradm", "mkfs-gfs"} {
+		program := testproc.Program{Package: "github.com/blockhouse-san/blockhouse/cmd/" + name, Tags: Tags}
+		if err := program.Build(filepath.Join(build.dir, name)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
