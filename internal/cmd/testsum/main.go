@@ -3,8 +3,9 @@
 //
 //	testsum [-slowest N] [-events FILE] -- go test -json ./... [-- go test -json ./test/...]
 //
-// A command after "--" starts when the previous ones have finished. A command after "--and" runs at
-// the same time as the previous one.
+// A command after "--" starts when all previous ones have finished. A command after "--and" begins
+// another queue, which runs at the same time as the previous one. A command after "--then" starts
+// when the previous one of its queue has finished. A failure never keeps a command from running.
 //
 // It prints one line for each package as it finishes, the full output of every failed test, each
 // skip reason once, the N slowest tests, and the failed tests with their last lines of output. Its
@@ -23,6 +24,7 @@ package main
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"flag"
 	"fmt"
 	"io"
@@ -65,14 +67,16 @@ func run(args []string, stdout, stderr io.Writer) int {
 	}
 
 	// The terminal sends an interrupt to the whole process group, so the tests receive it directly.
-	// testsum keeps running to report the failures up to that point.
-	sig := make(chan os.Signal, 1)
-	signal.Notify(sig, syscall.SIGINT)
-	defer signal.Stop(sig)
+	// testsum starts no further command, and reports the failures up to that point.
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT)
+	defer stop()
 
 	s := newSummary(stdout)
 	for _, stage := range stages {
-		runStage(split(stage, "--and"), s, raw, stderr)
+		runStage(ctx, split(stage, "--and"), s, raw, stderr)
+	}
+	if ctx.Err() != nil {
+		s.fail("the run was interrupted")
 	}
 	return s.finish(*slowest)
 }
@@ -94,13 +98,29 @@ func split(args []string, separator string) [][]string {
 	return cmds
 }
 
-// runStage runs commands at the same time, and feeds their output to s.
-func runStage(cmds [][]string, s *summary, raw, stderr io.Writer) {
+// runStage runs queues of commands at the same time, and feeds their output to s. It starts no
+// command after ctx has ended.
+func runStage(ctx context.Context, queues [][]string, s *summary, raw, stderr io.Writer) {
+	type command struct {
+		argv []string
+		err  error
+	}
 	r, w := io.Pipe()
-	errs := make([]error, len(cmds))
+	var all []*command
 	var wg sync.WaitGroup
-	for i, argv := range cmds {
-		wg.Go(func() { errs[i] = stream(argv, w, stderr) })
+	for _, args := range queues {
+		var queue []*command
+		for _, argv := range split(args, "--then") {
+			queue = append(queue, &command{argv: argv})
+		}
+		all = append(all, queue...)
+		wg.Go(func() {
+			for _, c := range queue {
+				if ctx.Err() == nil {
+					c.err = stream(c.argv, w, stderr)
+				}
+			}
+		})
 	}
 	go func() {
 		wg.Wait()
@@ -109,9 +129,9 @@ func runStage(cmds [][]string, s *summary, raw, stderr io.Writer) {
 	readErr := s.read(io.TeeReader(r, raw))
 	_ = r.Close() // after an error, this ends the commands' writes
 	wg.Wait()
-	for i, argv := range cmds {
-		if err := cmp.Or(readErr, errs[i]); err != nil {
-			s.commandFailed(argv, err)
+	for _, c := range all {
+		if err := cmp.Or(readErr, c.err); err != nil {
+			s.commandFailed(c.argv, err)
 		}
 	}
 }

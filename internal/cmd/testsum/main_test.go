@@ -234,3 +234,24 @@ test -e $2 && printf '"Package":"%s","Test":"T"}\n{"Action":"pass","Package":"%s
 		"false"}, &out, os.Stderr)
 	check(t, out.String(), status, 1, "2 passed, 1 failed, 0 skipped", []string{"false: exit status 1"}, nil)
 }
+
+// The last command waits for the second, which must follow the first although that one fails.
+func TestAQueueContinuesWhileAnotherRuns(t *testing.T) {
+	t.Parallel()
+	const pass = `printf '{"Action":"pass","Package":"p","Test":"T"}\n{"Action":"pass","Package":"p"}\n'`
+	dir := t.TempDir()
+	var out bytes.Buffer
+	status := run([]string{"--", "sh", "-c", `sleep 0.2; touch "$0/first"; exit 3`, dir,
+		"--then", "mv", dir + "/first", dir + "/second",
+		"--and", "sh", "-c", `for i in $(seq 600); do test -e "$0/second" && exec ` + pass + `; sleep 0.1; done`, dir,
+	}, &out, os.Stderr)
+	check(t, out.String(), status, 1, "1 passed, 1 failed, 0 skipped", []string{"exit status 3"}, nil)
+}
+
+// This test is not parallel, because the signal reaches every run in the process.
+func TestInterruptStartsNoFurtherCommand(t *testing.T) {
+	var out bytes.Buffer
+	status := run([]string{"--", "sh", "-c", "kill -INT $PPID; sleep 3", "--then", "echo", "started", "--", "echo", "started"},
+		&out, os.Stderr)
+	check(t, out.String(), status, 1, "0 passed, 1 failed, 0 skipped", []string{"interrupted"}, []string{"started"})
+}
