@@ -23,6 +23,9 @@ TAGS    := invariants
 GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1 -exec '"$(CURDIR)/bin/tools/newsession"'
 # The CSI driver is a module of its own, so that gRPC stays out of clusterd.
 CSITEST := $(subst $(GO) test,$(GO) test -C csi,$(GOTEST))
+# The race detector would sleep for a second before each process exits. The other two options keep
+# its shadow memory mapped, in huge pages, which halves the time of tests that allocate large buffers.
+export GORACE ?= atexit_sleep_ms=0 no_huge_pages_for_shadow=0 clear_shadow_mmap_threshold=4294967296
 LDFLAGS := -s -w -X github.com/blockhouse-san/blockhouse/internal/version.Version=$(VERSION)
 
 .PHONY: help
@@ -68,41 +71,54 @@ export BLOCKHOUSE_NO_MYSQL := 1
 endif
 
 # BLOCKHOUSE_TIER selects the tests (internal/testproc/tier.go). A tier includes those below it.
+# Many unit tests wait for timers, so there are more packages at a time than processors.
 .PHONY: test
 test: testsum ## the unit tier; needs only Go
-	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) ./... -- $(CSITEST) ./...
+	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) -p $$(($$(nproc) + 2)) ./... --and $(CSITEST) -p 1 ./...
 
-# These packages start no goroutines. The race detector finds nothing in them and makes them
-# five to ten times slower.
-NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta \
-  ./test/sim/lockspace ./test/sim/service
-# A guest kernel needs several context switches for each system call, so it runs ten times slower
-# next to clusters whose control processes have real-time priority, and then loses its lease. The
-# guests therefore share the machine only with these packages, which compute and have no deadlines.
-COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./node/core/backup ./membership/fsm/machines ./test/sim/replica
-# These packages start many daemons that have leases to renew. Too many of them at once starve each
-# other, so they have a queue of their own, with the longest first.
-CLUSTERS := ./test/e2e ./test/e2e/snapshots ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
-  ./test/monitoring ./test/e2e/notify ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke ./test/web
-# JOBS is the number of packages that each of the two queues tests at the same time.
+# The higher tiers run in three stages, and the queues of a stage run at the same time. A package that
+# no list names runs in the first stage. `make prove` runs every test with the race detector.
+#
+# Stage 1: clusters. These packages start many daemons that have leases to renew. Too many of them at
+# once starve each other, so each of the two lists is a queue that tests one package at a time.
+CLUSTERS := ./test/failover ./test/faults ./test/interop/libiscsi ./test/lifecycle ./test/monitoring \
+  ./test/e2e/notify ./test/e2e/console ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
+# The race detector would instrument only the clients of these tests, and not the daemons.
+CLUSTERS_NORACE := ./test/e2e ./test/e2e/snapshots ./test/web ./test/recovery
+# JOBS is the number of other packages that are tested next to them.
 JOBS ?= 2
-# Each of these tests keeps every processor busy, so they run one after the other at the end.
+OTHERS = $(filter-out $(shell $(GO) list ./test/lab $(CLUSTERS) $(CLUSTERS_NORACE) $(COMPUTE) $(NORACE)),$(shell $(GO) list ./...))
+
+# Stage 2: guests. A guest kernel needs several context switches for each system call, so it runs ten
+# times slower next to clusters whose control processes have real-time priority, and then loses its
+# lease. The guests therefore share the machine only with packages that compute and have no deadlines.
+COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock
+# These tests of COMPUTE repeat one sequence for every field, crash point or seed, or on a large image.
+# The race detector makes them ten times slower, so it runs only with the other tests of their packages.
+EXHAUSTIVE := ^Test(.*Every.*|Model|NoWrongGrant|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals|BeginningLost)$$
+# The goroutines of these packages, if they have any, share no data.
+NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
+  ./internal/diskimage ./membership/fsm/machines ./node/core/backup ./test/compat ./test/docs \
+  ./test/sim/lockspace ./test/sim/replica ./test/sim/service
+
+# Stage 3: each of these tests keeps every processor busy, so they run one after the other.
 ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
 
 .PHONY: test-integration test-system
 test-integration: ## the unit and integration tiers with the race detector; needs Go, gcc and git
 test-system: ## the unit, integration and system tiers; needs root and `make deps`
 test-integration test-system: test-%: testsum
-	@echo "BLOCKHOUSE_TIER=$* go test -race -p $(JOBS) ./..."
+	@echo "BLOCKHOUSE_TIER=$* go test ./..."
 	@BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
-	  -- $(GOTEST) -race -timeout 60m -p $(JOBS) -skip '$(ALONE)' $(CLUSTERS) \
-	  --and $(GOTEST) -race -timeout 60m -p $(JOBS) \
-	    $$($(GO) list ./... | grep -vxF "$$($(GO) list ./test/lab $(CLUSTERS) $(COMPUTE) $(NORACE))") \
-	  -- $(GOTEST) -race -timeout 60m -skip '$(ALONE)' ./test/lab \
-	  --and $(GOTEST) -race -timeout 60m -p 1 $(COMPUTE) \
-	  -- $(GOTEST) -timeout 20m $(NORACE) \
-	  -- $(CSITEST) -timeout 40m ./... \
-	  -- $(GOTEST) -race -timeout 30m -p 1 -run '$(ALONE)' ./test/lab ./test/faults
+	  --     $(GOTEST) -timeout 60m -p 1 -race -skip '$(ALONE)' $(CLUSTERS) \
+	  --and  $(GOTEST) -timeout 60m -p 1 $(CLUSTERS_NORACE) \
+	  --and  $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
+	  --     $(GOTEST) -timeout 60m -race -skip '$(ALONE)' ./test/lab \
+	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
+	  --then $(GOTEST) -timeout 60m -p 1 -race -skip '$(EXHAUSTIVE)' $(COMPUTE) \
+	  --then $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
+	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
+	  --     $(GOTEST) -timeout 30m -p 1 -race -run '$(ALONE)' ./test/lab ./test/faults
 
 .PHONY: soak
 soak: ## all tiers with long counts, the long simulations and fuzzing; takes many hours, as root
