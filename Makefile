@@ -132,7 +132,7 @@ TIER ?= $(if $(filter 0,$(shell id -u)),system,integration)
 stress: testsum ## repeat tests on a busy machine until one fails: make stress PKG=./target [RUN=TestX] [N=20] [TIER=name]
 	@[ '$(origin PKG)' != file ] || { echo 'make stress: PKG is not set; run: make stress PKG=./target RUN=TestX' >&2; exit 2; }
 	BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
-	  $(GOTEST) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG)
+	  $(if $(filter ./csi/%,$(PKG)),$(CSITEST),$(GOTEST)) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG:./csi/%=./%)
 
 # The tools are built first, because `go run` would print its own message after the summary line.
 .PHONY: testsum
