@@ -12,9 +12,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -72,7 +74,9 @@ func (m manager) recordRollback(ctx context.Context, who api.Principal, c storag
 		return 0, err
 	}
 	if !c.Force {
-		m.awaitReports(ctx)
+		if err := awaitReports(ctx, m.Clock, m.Config.Times().TTL, m.Table.Leases); err != nil {
+			return 0, err
+		}
 	}
 	p := m.View(ctx)
 	v, s, err := FindReady(p.Storage, who, c.UUID, status.SnapshotID(c.To))
@@ -90,16 +94,27 @@ func (m manager) recordRollback(ctx context.Context, who api.Principal, c storag
 }
 
 // awaitReports waits for two further renewals of every lease, so that the leader knows of the logins
-// and logouts that preceded the request.
-func (m manager) awaitReports(ctx context.Context) {
-	before := m.Table.Leases()
-	for end := m.Clock.Now().Add(m.Config.Times().TTL); m.Clock.Now() < end; {
-		behind := false
-		for node, l := range m.Table.Leases() {
-			behind = behind || l.Left > 0 && l.Seq-before[node].Seq < 2
+// and logouts that preceded the request. It refuses the rollback if a node keeps its lease without
+// renewing it, as during a restart of clusterd, because that node still accepts logins.
+func awaitReports(ctx context.Context, clock env.Clock, ttl time.Duration, leases func() map[string]lease.Seen) error {
+	// A node that renews once more and then dies holds its lease for up to two periods.
+	before, end := leases(), clock.Now().Add(2*ttl)
+	for {
+		late, behind := clock.Now() > end, ""
+		for node, l := range leases() {
+			if l.Left > 0 && l.Seq-before[node].Seq < 2 {
+				behind = node
+			}
 		}
-		if !behind || m.Clock.Sleep(ctx, pollInterval) != nil {
-			return
+		if behind == "" {
+			return nil
+		}
+		if late {
+			return api.Errorf(api.CodeRefused, "clusteradm status",
+				"cannot roll back: node %s has not reported which hosts are logged in; try again when it is online", behind)
+		}
+		if err := clock.Sleep(ctx, pollInterval); err != nil {
+			return err
 		}
 	}
 }
