@@ -128,7 +128,7 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 	}
 	cmd := exec.Command(prog, s.Args[1:]...)
 	cmd.Args[0] = s.Args[0]
-	cmd.Env = append(append(os.Environ(), NoDiskWarning), s.Env...)
+	cmd.Env = append(append(os.Environ(), NoDiskWarning, ownerMark), s.Env...)
 	cmd.Dir = s.Dir
 	if s.Stdin != nil {
 		cmd.Stdin = s.Stdin

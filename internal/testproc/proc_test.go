@@ -168,9 +168,11 @@ func TestStopIsGentle(t *testing.T) {
 func TestVictim(t *testing.T) {
 	how := os.Getenv("TESTPROC_VICTIM")
 	OnlyIf(t, how != "", "child process of TestChildrenDieWithTheTestBinary")
-	p := sh(t, "trap '' TERM; sleep 600 & echo child $!; wait; sleep 600")
-	m := p.MustWaitFor(t, `^child (\d+)$`, long)
-	fmt.Printf("pids %d %s\n", p.PID(), m[1])
+	// The child stays in the group without the environment, and the worker does the opposite.
+	p := sh(t, `trap '' TERM; env -i sleep 600 & setsid sh -c 'echo child $0 worker $$; for _ in $(seq 90); do sleep 1; done' $! &
+wait; sleep 600`)
+	m := p.MustWaitFor(t, `^child (\d+) worker (\d+)$`, long)
+	fmt.Printf("pids %d %s %s\n", p.PID(), m[1], m[2])
 	if how == "panic" {
 		panic("on purpose")
 	}
@@ -191,9 +193,9 @@ func TestChildrenDieWithTheTestBinary(t *testing.T) {
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			var leader, child int
+			var leader, child, worker int
 			for s := bufio.NewScanner(out); s.Scan(); {
-				if k, _ := fmt.Sscanf(s.Text(), "pids %d %d", &leader, &child); k == 2 {
+				if k, _ := fmt.Sscanf(s.Text(), "pids %d %d %d", &leader, &child, &worker); k == 3 {
 					break
 				}
 			}
@@ -210,6 +212,7 @@ func TestChildrenDieWithTheTestBinary(t *testing.T) {
 			}
 			awaitGone(t, leader)
 			awaitGone(t, child)
+			awaitGone(t, worker)
 		})
 	}
 }

@@ -1,6 +1,7 @@
 package testproc
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,7 +11,8 @@ import (
 
 // reaperScript is the reaper, a shell that runs in its own session, once per test binary. It reads
 // "+ GROUP" and "- GROUP" lines. Its input ends when the test binary exits for any reason, and it
-// then kills the process groups that are still on its list.
+// then kills the process groups that are still on its list. It also kills every process that has its
+// argument in the environment, because a daemon's workers leave the group before a test can list them.
 //
 // The test binary does not wait for the reaper. The reaper outlives the binary by design, holds
 // none of its descriptors, and has nothing to do if all children were closed.
@@ -25,7 +27,11 @@ while read -r op group; do
 	esac
 done
 for g in "$@"; do kill -s KILL -- "-$g"; done
+for f in $(grep -lzxF "$0" /proc/[0-9]*/environ); do f=${f%/*}; kill -s KILL "${f#/proc/}"; done
 `
+
+// ownerMark is in the environment of every child of this test binary, and of no other process.
+var ownerMark = "BLOCKHOUSE_TEST_OWNER=" + rand.Text()
 
 var reaper struct {
 	mu   sync.Mutex
@@ -44,7 +50,8 @@ func reaperStart() error {
 		return fmt.Errorf("start reaper: %w", err)
 	}
 	defer r.Close()
-	cmd := exec.Command("/bin/sh", "-c", reaperScript)
+	cmd := exec.Command("/bin/sh", "-c", reaperScript, ownerMark)
+	cmd.Env = []string{"PATH=/usr/bin:/bin:" + os.Getenv("PATH")} // without the mark of an outer test binary
 	cmd.Stdin = r
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
