@@ -76,7 +76,7 @@ func testBackups(t *testing.T, server backupServer) {
 		}
 	}
 	s.refused("backup restore r "+chain[10].ID+" v10", "--replicas")
-	s.interrupt(server, s.start("backup restore r "+chain[10].ID+" v10 --replicas 1 --rate 4M"))
+	s.interrupt(server, s.start("backup restore r "+chain[10].ID+" v10 --replicas 1 --rate 2M"))
 	s.refused("backup restore r "+chain[0].ID+" v10 --replicas 1", "v10")
 	s.compare("v10", contents[10])
 	awaitBackupObject(s, api.PathVolumes+"/v10", func(v api.Volume) bool { return v.Encrypted })
@@ -105,7 +105,7 @@ func (s *backupSite) writeChain(server backupServer) (contents [][]byte) {
 	disk, data := s.open("db"), make([]byte, 24<<20)
 	defer disk.Close()
 	s.scribble(disk, data[:20<<20], 0)
-	if j := s.interrupt(server, s.start("backup create r db --rate 4M")); j.Resumed < 4<<20 {
+	if j := s.interrupt(server, s.start("backup create r db --rate 2M")); j.Resumed < 4<<20 {
 		s.t.Fatalf("the backup did not resume: %+v", j)
 	}
 	contents = append(contents, bytes.Clone(data))

@@ -35,7 +35,12 @@ func TestSnapshotAdministration(t *testing.T) {
 // expectListed fails the test unless "snapshot list" with the arguments prints exactly these names.
 func (s *site) expectListed(args string, want ...string) {
 	s.t.Helper()
-	if got := strings.Fields(s.adm("snapshot list -o name " + args)); !slices.Equal(got, want) {
+	var list string
+	s.Wait("the temporary snapshot for a slow replica is gone", patience, func() (bool, string) {
+		list = s.adm("snapshot list -o name " + args)
+		return !strings.Contains(list, "@sync-"), list
+	})
+	if got := strings.Fields(list); !slices.Equal(got, want) {
 		s.t.Fatalf("snapshot list %s: got %q, want %q", args, got, want)
 	}
 }
@@ -87,9 +92,8 @@ func snapshotCommands(t *testing.T, s *site) {
 	for i := range 6 { // each request is sent twice
 		requests.Go(func() error {
 			name := fmt.Sprint("concurrent", i/2)
-			_, err := api.Post[api.SnapshotGroup](t.Context(), s.Nodes[i%3].API(), api.PathSnapshots,
-				api.SnapshotCreate{Volumes: []string{"log"}, Name: name, RequestID: name})
-			return err
+			return s.request(s.Nodes[i%3], "POST", api.PathSnapshots,
+				api.SnapshotCreate{Volumes: []string{"log"}, Name: name, RequestID: name}, nil)
 		})
 	}
 	s.must(requests.Wait())

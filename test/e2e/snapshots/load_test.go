@@ -13,10 +13,10 @@ import (
 // beginLoad creates a volume of 16 MiB on n2 and n3. It returns the path of the import, and the
 // device through which n1 fills the volume.
 func beginLoad(s *site, name string) (path string, dev block.Device) {
-	v, err := api.Post[api.Volume](s.t.Context(), s.node().API(), api.PathImports,
-		api.ImportCreate{Volume: api.VolumeCreate{Name: name, Size: 16 * mib, Replicas: 2, Node: "n2,n3"}})
-	s.must(err)
-	dev, err = snapdata.Local(s.node().Run).Load(s.t.Context(), v.UUID)
+	var v api.Volume
+	s.must(s.request(s.node(), "POST", api.PathImports,
+		api.ImportCreate{Volume: api.VolumeCreate{Name: name, Size: 16 * mib, Replicas: 2, Node: "n2,n3"}}, &v))
+	dev, err := snapdata.Local(s.node().Run).Load(s.t.Context(), v.UUID)
 	s.must(err)
 	return api.PathImports + "/" + v.UUID, dev
 }
@@ -38,7 +38,7 @@ func loadIsWithheld(t *testing.T, s *site) {
 	s.refused(api.CodeConflict, "volume accept new --yes")
 	refused := func(code api.Code, method, path string, body any) {
 		t.Helper()
-		if err := s.node().API().Do(t.Context(), method, path, body, nil); err == nil || api.AsError(err).Code != code {
+		if err := s.request(s.node(), method, path, body, nil); err == nil || api.AsError(err).Code != code {
 			t.Errorf("%s %s: got %v, want %s", method, path, err, code)
 		}
 	}

@@ -82,6 +82,16 @@ func (s *site) try(args ...string) (stdout, stderr string, exit int) {
 	return stdout, stderr, exit
 }
 
+// request sends an API request to n, and waits for the end of an election as try does.
+func (s *site) request(n *cluster.Node, method, path string, in, out any) error {
+	for end := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
+		err := n.API().Do(s.t.Context(), method, path, in, out)
+		if err == nil || api.AsError(err).Code != api.CodeNoQuorum || time.Now().After(end) {
+			return err
+		}
+	}
+}
+
 func (s *site) runOnce(args []string) (stdout, stderr string, exit int) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*patience)
