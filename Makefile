@@ -77,7 +77,7 @@ test: testsum ## the unit tier; needs only Go
 	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) -p $$(($$(nproc) + 2)) ./... --and $(CSITEST) -p 1 ./...
 
 # The higher tiers run in three stages, and the queues of a stage run at the same time. A package that
-# no list names runs in the first stage. `make prove` runs all but csi with the race detector.
+# no list names runs in the first stage. `make soak` runs every test with the race detector.
 #
 # Stage 1: clusters. These packages start many daemons that have leases to renew. Too many of them at
 # once starve each other, so each of the two lists is a queue that tests one package at a time.
@@ -95,7 +95,8 @@ OTHERS = $(filter-out $(shell $(GO) list ./test/lab $(CLUSTERS) $(CLUSTERS_NORAC
 COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock
 # These tests of COMPUTE repeat one sequence for every field, crash point or seed, or on a large image.
 # The race detector makes them ten times slower, so it runs only with the other tests of their packages.
-EXHAUSTIVE := ^Test(.*Every.*|Model|NoWrongGrant|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals|BeginningLost)$$
+EXHAUSTIVE := EveryField|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals
+EXHAUSTIVE := ^Test($(EXHAUSTIVE)|BeginningLost|CutAtEveryWriteOfEveryChange|PowerCutAtEveryWrite|NoWrongGrant)$$
 # These packages start no goroutines outside their tests. Concurrent code that they call, such as gfs/fsck,
 # runs with the race detector in its own package.
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
@@ -335,7 +336,7 @@ MOVES ?= 30
 
 .PHONY: csi-prove
 csi-prove: testsum ## all tiers of the CSI driver, with lost nodes and kills: make csi-prove [MOVES=30] [RUN=TestX]
-	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(MOVES) $(TESTSUM) -- $(CSITEST) -timeout 12h -run '$(RUN)' ./...
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(MOVES) $(TESTSUM) -- $(CSITEST) -timeout 12h -run '$(RUN)' -race ./...
 
 .PHONY: csi-kubernetes
 csi-kubernetes: ## test the Helm chart and the CSI driver with a Kubernetes control plane; needs micromamba
