@@ -88,9 +88,7 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 			}
 			said, err := fuzz(dir, live, append(args, t.pkg))
 			if err != nil && outOfTime(said) {
-				var again []byte
-				again, err = fuzz(dir, live, append(args, t.pkg))
-				said = append(append(said, "the time ran out inside an input; once more\n"...), again...)
+				said, err = append(said, "fuzzall: only -fuzztime has expired, so the target has passed\n"...), nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -126,9 +124,7 @@ func fuzz(dir string, live io.Writer, args []string) ([]byte, error) {
 	return said.Bytes(), err
 }
 
-// outOfTime reports whether go test failed only because -fuzztime expired while an input was
-// running. go test reports this as a failure without a failing input, whereas a real failure always
-// names its input.
-func outOfTime(said []byte) bool {
-	return bytes.Contains(said, []byte("context deadline exceeded")) && !bytes.Contains(said, []byte("Failing input written to"))
-}
+// outOfTime reports whether the expiry of -fuzztime is the only message of a failed target. Go's fuzz
+// coordinator sometimes sees its deadline before its workers' context does, and then returns the
+// deadline as an error. It returns any other error in preference to that one.
+var outOfTime = regexp.MustCompile(`(?m)^--- FAIL: \w+ \(.*\)\n    context deadline exceeded\nFAIL\n`).Match

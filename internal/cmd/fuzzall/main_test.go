@@ -77,6 +77,7 @@ func TestOutOfTime(t *testing.T) {
 	for said, want := range map[string]bool{
 		"--- FAIL: FuzzX (10.00s)\n    context deadline exceeded\nFAIL\n":                                                    true,
 		"--- FAIL: FuzzX (0.01s)\n    context deadline exceeded\n    Failing input written to testdata/fuzz/FuzzX/1\nFAIL\n": false,
+		"--- FAIL: FuzzX (0.01s)\n    x_test.go:9: context deadline exceeded\nFAIL\n":                                        false,
 		"--- FAIL: FuzzX (0.01s)\n    found\nFAIL\n":                                                                         false,
 	} {
 		if got := outOfTime([]byte(said)); got != want {
