@@ -437,6 +437,20 @@ func TestNoNodeResponds(t *testing.T) {
 	}
 }
 
+func TestSecondWriterIsRefused(t *testing.T) {
+	t.Parallel()
+	d, _ := newDemo(t)
+	running(t, d)
+	first, err := d.lockWriter()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer first.Close()
+	if _, err := d.Write(t.Context()); code(err) != api.CodeConflict || !strings.Contains(err.Error(), "already running") {
+		t.Errorf("the second writer got %v", err)
+	}
+}
+
 // Concurrent commands are serialized.
 func TestLock(t *testing.T) {
 	t.Parallel()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"os/signal"
 	"strings"
 	"sync"
@@ -43,6 +44,11 @@ func (d *Demo) Write(ctx context.Context) (*WriteResult, error) {
 	if err != nil {
 		return nil, err
 	}
+	lock, err := d.lockWriter()
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
 	if st.Scratch == "" {
 		return nil, api.Errorf(api.CodeConflict, "clusteradm demo down",
 			"demo write: this demo was created by an older version and has no disk for the write test")
@@ -67,6 +73,24 @@ func (d *Demo) Write(ctx context.Context) (*WriteResult, error) {
 	rctx, cancel := context.WithTimeout(rctx, verifyTimeout)
 	defer cancel()
 	return w.check(rctx)
+}
+
+// lockWriter keeps out a second writer, which would overwrite the blocks of the first, until the
+// returned file is closed. It locks the directory, so that other demo commands can still run.
+func (d *Demo) lockWriter() (*os.File, error) {
+	dir, err := os.Open(d.Dir)
+	if err != nil {
+		return nil, fmt.Errorf("demo write: %w", err)
+	}
+	if err = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {
+		return dir, nil
+	}
+	_ = dir.Close()
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		return nil, api.Errorf(api.CodeConflict, "press Ctrl-C in the terminal of the other command",
+			"demo write: another demo write is already running")
+	}
+	return nil, fmt.Errorf("demo write: lock %s: %w", d.Dir, err)
 }
 
 // node returns the name of the node that currently serves the disk.

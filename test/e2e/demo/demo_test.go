@@ -208,7 +208,7 @@ func TestDemo(t *testing.T) {
 		`(?m)^\$ clusteradm --socket \S+ lun create disk1 .* --replicas 3 --node n3`,
 		`(?m)^\$ clusteradm --socket \S+ acl open iqn\.`,
 		`(?m)^\$ mkfs-gfs -p lock_dlm -t demo:fs -j 3 -O iscsi://127\.\S+/iqn\.\S+/\d+$`,
-		`What to try next`, `demo write`, `demo kill n3`, `demo down`,
+		`What to try next`, `demo write`, `demo kill n3`, `demo down`, `export BLOCKHOUSE_SOCKET=.*/clusterd.sock`,
 	} {
 		if !regexp.MustCompile(want).MatchString(up.err) {
 			t.Errorf("up did not print %s", want)
