@@ -263,7 +263,7 @@ func degradedAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comman
 		code, action, command = redundancyAdvice(p, v)
 	} else if v.State == string(storage.Ready) {
 		code = api.ProblemVolumeSingleReplica
-		action = "keep a backup, because the data is lost if " + v.Primary + " is lost"
+		action = "add a replica or keep a backup, because the data is lost if " + v.Primary + " is lost"
 	}
 	switch storage.VolumeState(v.State) {
 	case storage.Creating:
