@@ -50,7 +50,7 @@ contents:
   - {src: dist/root/changelog.gz, dst: /usr/share/doc/blockhouse/changelog.gz, file_info: {mode: 0644}}
   - {src: packaging/copyright, dst: /usr/share/doc/blockhouse/copyright, file_info: {mode: 0644}}
   - {src: docs/manual/*.md, dst: /usr/share/doc/blockhouse/, file_info: {mode: 0644}}
-  - {src: CHANGELOG.md, dst: /usr/share/doc/blockhouse/CHANGELOG.md, file_info: {mode: 0644}}
+  - {src: dist/root/CHANGELOG.md, dst: /usr/share/doc/blockhouse/CHANGELOG.md, file_info: {mode: 0644}}
 scripts:
   postinstall: packaging/postinst
   preremove: packaging/prerm
