@@ -2,6 +2,12 @@
 .DEFAULT_GOAL := build
 .DELETE_ON_ERROR:
 
+# sudo resets the PATH, which then lacks Go's default directory.
+ifeq ($(shell command -v go),)
+export PATH := $(PATH):/usr/local/go/bin
+GO ?= $(or $(wildcard /usr/local/go/bin/go),$(error go is not on the PATH; install Go, or run: sudo env PATH="$$PATH" make $(MAKECMDGOALS)))
+endif
+
 GO       ?= go
 VERSION  ?= $(shell packaging/version)
 PKG      ?= ./...
@@ -110,6 +116,7 @@ ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
 test-integration: ## the unit and integration tiers with the race detector; needs Go, gcc and git
 test-system: ## the unit, integration and system tiers; needs root and `make deps`
 test-integration test-system: test-%: testsum
+	@[ $* != system ] || [ $$(id -u) = 0 ] || { echo 'make $@: the system tier needs root; run: sudo make $@' >&2; exit 2; }
 	@echo "BLOCKHOUSE_TIER=$* go test ./..."
 	@BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
 	  --     $(GOTEST) -timeout 60m -p 1 -race -skip '$(ALONE)' $(CLUSTERS) \
@@ -133,6 +140,8 @@ TIER ?= $(if $(filter 0,$(shell id -u)),system,integration)
 .PHONY: stress
 stress: testsum ## repeat tests on a busy machine until one fails: make stress PKG=./target [RUN=TestX] [N=20] [TIER=name]
 	@[ '$(origin PKG)' != file ] || { echo 'make stress: PKG is not set; run: make stress PKG=./target RUN=TestX' >&2; exit 2; }
+	@echo '$(TIER)' | grep -qixE 'unit|integration|system|soak' || \
+	  { echo 'make stress: invalid TIER "$(TIER)": must be unit, integration, system or soak' >&2; exit 2; }
 	BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
 	  $(if $(filter ./csi/%,$(PKG)),$(CSITEST),$(GOTEST)) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG:./csi/%=./%)
 
