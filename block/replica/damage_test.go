@@ -47,11 +47,11 @@ func (l *lab) fragile() (cut func(node string, all bool)) {
 			cuts[node] = append(cuts[node], p)
 			return p, made
 		}
-		id := uuid.MustParse(l.cfg.UUID)
-		data, _ := open(node+".img", l.cfg.Size)
-		side, made := open(node+".crc", integrity.SideSize(l.cfg.Size))
+		id := uuid.MustParse(l.record().UUID)
+		data, _ := open(node+".img", l.record().Size)
+		side, made := open(node+".crc", integrity.SideSize(l.record().Size))
 		if made {
-			if err := integrity.Format(context.Background(), side, l.cfg.Size, id, false); err != nil {
+			if err := integrity.Format(context.Background(), side, l.record().Size, id, false); err != nil {
 				l.t.Fatal(err)
 			}
 		}

@@ -244,6 +244,13 @@ func cloneWith(m map[string]string, k, v string) map[string]string {
 	return out
 }
 
+// record returns a copy of the record, which a running replica can replace at any time.
+func (l *lab) record() Config {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.cfg.Clone()
+}
+
 // publish sends the record to all replicas.
 func (l *lab) publish() {
 	l.mu.Lock()

@@ -63,7 +63,7 @@ func TestCloseRemembersTheFlush(t *testing.T) {
 		if err := a.mesh.Close(); err != nil {
 			t.Error(err)
 		}
-		f, err := meta.Open(filepath.Join(l.dir, a.name+".rep"), l.cfg.UUID)
+		f, err := meta.Open(filepath.Join(l.dir, a.name+".rep"), l.record().UUID)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -237,11 +237,15 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		})
 	})
 
-	// Stop the primary first, or it would continue without the others.
+	// Stop the primary first, or it would continue without the others. Without a leader, they cannot
+	// take over before they are stopped too.
+	l.mu.Lock()
+	l.cut = true
+	l.mu.Unlock()
 	active := map[uint32]bool{}
 	for _, n := range names {
 		nodes[n].stop()
-		f, err := meta.Open(filepath.Join(l.dir, n+".rep"), l.cfg.UUID)
+		f, err := meta.Open(filepath.Join(l.dir, n+".rep"), l.record().UUID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -266,7 +270,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	// Let a become the primary again before the others return. Otherwise one of them would take
 	// over and compare more.
 	l.mu.Lock()
-	epoch = l.cfg.Epoch
+	epoch, l.cut = l.cfg.Epoch, false
 	l.mu.Unlock()
 	began = time.Now()
 	first := l.start("a", false)

@@ -35,11 +35,11 @@ func (l *lab) summed() {
 			}
 			return f, made
 		}
-		id := uuid.MustParse(l.cfg.UUID)
-		data, _ := open(filepath.Join(l.dir, node+".img"), l.cfg.Size)
-		side, made := open(filepath.Join(l.dir, node+".crc"), integrity.SideSize(l.cfg.Size))
+		id := uuid.MustParse(l.record().UUID)
+		data, _ := open(filepath.Join(l.dir, node+".img"), l.record().Size)
+		side, made := open(filepath.Join(l.dir, node+".crc"), integrity.SideSize(l.record().Size))
 		if made {
-			if err := integrity.Format(context.Background(), side, l.cfg.Size, id, false); err != nil {
+			if err := integrity.Format(context.Background(), side, l.record().Size, id, false); err != nil {
 				l.t.Fatal(err)
 			}
 		}

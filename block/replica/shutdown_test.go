@@ -45,7 +45,7 @@ func TestShutdownDuringAnUpdateEmptiesTheLog(t *testing.T) {
 	if err := <-written; err != nil {
 		t.Fatal(err)
 	}
-	known, err := meta.Look(filepath.Join(l.dir, "b.rep"), l.cfg.UUID)
+	known, err := meta.Look(filepath.Join(l.dir, "b.rep"), l.record().UUID)
 	if err != nil {
 		t.Fatal(err)
 	}
