@@ -242,6 +242,11 @@ func (g *Guest) powerOn() error {
 			args = append(args, variable, "systemd.setenv="+variable)
 		}
 	}
+	hostCPU, release, err := cpus.take()
+	if err != nil {
+		return err
+	}
+	args = append([]string{"taskset", "-c", fmt.Sprint(hostCPU)}, args...)
 	spec := testproc.Spec{Name: c.Name + "-console", Args: args, ExtraFiles: []*os.File{theirs}, Env: []string{"LANG=C"}}
 	if unix.Access("/dev/shm", unix.W_OK) == nil {
 		spec.Env = append(spec.Env, "TMPDIR=/dev/shm") // the guest's memory is a file; keep it off the disk
@@ -253,7 +258,10 @@ func (g *Guest) powerOn() error {
 	g.timer = time.AfterFunc(c.Lifetime, func() {
 		g.fire(fmt.Errorf("watchdog of %s: lifetime of %v is over", c.Name, c.Lifetime))
 	})
-	go g.read()
+	go func() {
+		defer release()
+		g.read()
+	}()
 	// Register the cleanup after every Start, so that it runs before the process's own cleanup.
 	l.t.Cleanup(g.close)
 	return nil

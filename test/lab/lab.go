@@ -66,7 +66,7 @@ type Lab struct {
 // New creates an empty lab. It assigns the test to the system tier.
 func New(t testing.TB, opts ...testnet.Option) *Lab {
 	t.Helper()
-	testproc.Need(t, "linux.uml", "busybox", "bash", "go")
+	testproc.Need(t, "linux.uml", "busybox", "bash", "taskset", "go")
 	if _, err := os.Stat(modules); err != nil {
 		t.Fatal("the modules of user-mode-linux are not installed (make deps)")
 	}
