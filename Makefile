@@ -12,7 +12,7 @@ GO       ?= go
 VERSION  ?= $(shell packaging/version)
 PKG      ?= ./...
 RUN      ?= .
-FUZZTIME ?= 3s
+FUZZTIME ?= 2s
 N        ?= 20
 
 # With -trimpath, the build cache does not depend on the directory, so clones share it. Go's own
@@ -29,9 +29,8 @@ TAGS    := invariants
 GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1 -exec '"$(CURDIR)/bin/tools/newsession"'
 # The CSI driver is a module of its own, so that gRPC stays out of clusterd.
 CSITEST := $(subst $(GO) test,$(GO) test -C csi,$(GOTEST))
-# The race detector would sleep for a second before each process exits. The other two options keep
-# its shadow memory mapped, in huge pages, which halves the time of tests that allocate large buffers.
-export GORACE ?= atexit_sleep_ms=0 no_huge_pages_for_shadow=0 clear_shadow_mmap_threshold=4294967296
+# The race detector would sleep for a second before each process exits.
+export GORACE ?= atexit_sleep_ms=0
 LDFLAGS := -s -w -X github.com/blockhouse-san/blockhouse/internal/version.Version=$(VERSION)
 
 .PHONY: help
@@ -97,8 +96,8 @@ OTHERS = $(filter-out $(shell $(GO) list ./test/lab $(CLUSTERS) $(CLUSTERS_NORAC
 
 # Stage 2: guests. A guest kernel needs several context switches for each system call, so it runs ten
 # times slower next to clusters whose control processes have real-time priority, and then loses its
-# lease. The guests therefore share the machine only with packages that compute and have no deadlines.
-COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock
+# lease. The guests therefore share the machine only with packages that compute and have no short deadlines.
+COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo
 # These tests of COMPUTE repeat one sequence for every field, crash point or seed, or on a large image.
 # The race detector makes them ten times slower, so it runs only with the other tests of their packages.
 EXHAUSTIVE := EveryField|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals
@@ -251,7 +250,7 @@ vuln-update: ## update the vulnerability database
 	$(GO) get -modfile=tools/go.mod golang.org/x/vulndb@latest
 
 .PHONY: fuzz
-fuzz: ## every fuzz target for FUZZTIME (3s)
+fuzz: ## every fuzz target for FUZZTIME (2s)
 	$(GO) run ./internal/cmd/fuzzall -fuzztime $(FUZZTIME) -tags $(TAGS) $(PKG)
 
 .PHONY: lab

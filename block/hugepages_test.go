@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"reflect"
 	"runtime"
 	"strings"
 	"testing"
@@ -62,21 +61,15 @@ func TestHugePageAdviceIsBounded(t *testing.T) {
 	runtime.KeepAlive(others)
 }
 
-// advisedBytes returns the size of the heap's mappings that have MADV_HUGEPAGE. The race detector's
-// shadow memory can have that advice too, and is many TiB away from the heap.
 func advisedBytes(t *testing.T) (n int) {
 	smaps, err := os.ReadFile("/proc/self/smaps")
 	if err != nil {
 		t.Fatal(err)
 	}
-	heap, inHeap, kib := uint64(reflect.ValueOf(smaps).Pointer()), false, 0
+	kib := 0
 	for l := range strings.Lines(string(smaps)) {
-		var start, end uint64
-		if _, err := fmt.Sscanf(l, "%x-%x", &start, &end); err == nil {
-			inHeap = max(start, heap)-min(start, heap) < 1<<40
-		}
 		_, _ = fmt.Sscanf(l, "Size: %d", &kib)
-		if inHeap && strings.HasPrefix(l, "VmFlags:") && strings.Contains(l, " hg") {
+		if strings.HasPrefix(l, "VmFlags:") && strings.Contains(l, " hg") {
 			n += kib << 10
 		}
 	}
