@@ -97,19 +97,24 @@ OTHERS = $(filter-out $(shell $(GO) list ./test/lab $(CLUSTERS) $(CLUSTERS_NORAC
 # Stage 2: guests. A guest kernel needs several context switches for each system call, so it runs ten
 # times slower next to clusters whose control processes have real-time priority, and then loses its
 # lease. The guests therefore share the machine only with packages that compute and have no short deadlines.
-COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo
+COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo ./test/sim
 # These tests of COMPUTE repeat one sequence for every field, crash point or seed, or on a large image.
 # The race detector makes them ten times slower, so it runs only with the other tests of their packages.
 EXHAUSTIVE := EveryField|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals
+EXHAUSTIVE := $(EXHAUSTIVE)|ShortDevice|SharedTree|Sim|CopiesOfMachines|MachinesBoot
 EXHAUSTIVE := ^Test($(EXHAUSTIVE)|BeginningLost|CutAtEveryWriteOfEveryChange|PowerCutAtEveryWrite|NoWrongGrant)$$
 # These packages start no goroutines outside their tests. Concurrent code that they call, such as gfs/fsck,
 # runs with the race detector in its own package.
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
   ./internal/diskimage ./membership/fsm/machines ./node/core/backup ./test/compat ./test/docs \
-  ./test/sim/lockspace ./test/sim/replica ./test/sim/service
+  ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service
 
 # Stage 3: each of these tests keeps every processor busy, so they run one after the other.
 ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
+
+# A busy Go process wakes its monitor thread every 20 microseconds. A timer slack of 1 ms, which child
+# processes and guests inherit, saves about a fifth of the CPU time of a test cluster.
+SLACK := echo 1000000 >/proc/self/timerslack_ns;
 
 .PHONY: test-integration test-system
 test-integration: ## the unit and integration tiers with the race detector; needs Go, gcc and git
@@ -117,11 +122,11 @@ test-system: ## the unit, integration and system tiers; needs root and `make dep
 test-integration test-system: test-%: testsum
 	@[ $* != system ] || [ $$(id -u) = 0 ] || { echo 'make $@: the system tier needs root; run: sudo make $@' >&2; exit 2; }
 	@echo "BLOCKHOUSE_TIER=$* go test ./..."
-	@BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
+	@$(SLACK) BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
 	  --     $(GOTEST) -timeout 60m -p 1 -race -skip '$(ALONE)' $(CLUSTERS) \
 	  --and  $(GOTEST) -timeout 60m -p 1 $(CLUSTERS_NORACE) \
 	  --and  $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
-	  --     $(GOTEST) -timeout 60m -race -skip '$(ALONE)' ./test/lab \
+	  --     $(GOTEST) -timeout 60m -skip '$(ALONE)' ./test/lab \
 	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
 	  --then $(GOTEST) -timeout 60m -p 1 -race -skip '$(EXHAUSTIVE)' $(COMPUTE) \
 	  --then $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
@@ -141,7 +146,7 @@ stress: testsum ## repeat tests on a busy machine until one fails: make stress P
 	@[ '$(origin PKG)' != file ] || { echo 'make stress: PKG is not set; run: make stress PKG=./target RUN=TestX' >&2; exit 2; }
 	@echo '$(TIER)' | grep -qixE 'unit|integration|system|soak' || \
 	  { echo 'make stress: invalid TIER "$(TIER)": must be unit, integration, system or soak' >&2; exit 2; }
-	BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
+	$(SLACK) BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
 	  $(if $(filter ./csi/%,$(PKG)),$(CSITEST),$(GOTEST)) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG:./csi/%=./%)
 
 # The tools are built first, because `go run` would print its own message after the summary line.
@@ -242,8 +247,8 @@ vuln: ## check for known vulnerabilities; fails for modules and only lists those
 	  $(TOOL) indexdb -vulns "$$src/data/osv" -out '$(VULNDB).new'; \
 	  mv '$(VULNDB).new' '$(VULNDB)'; \
 	fi
-	$(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./...
-	$(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -C csi -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./cmd/...
+	GOGC=400 $(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./...
+	GOGC=400 $(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -C csi -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./cmd/...
 
 .PHONY: vuln-update
 vuln-update: ## update the vulnerability database

@@ -234,6 +234,10 @@ func (g *Guest) powerOn() error {
 	for i, d := range c.Disks {
 		args = append(args, fmt.Sprintf("ubd%c=%s", 'a'+i, d))
 	}
+	// The guest inherits the timer slack, as a child process does (SLACK in the Makefile).
+	if slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err == nil {
+		args = append(args, fmt.Sprint("lab.slack=", slack))
+	}
 	if c.Systemd {
 		args = append(args, "lab.machine="+c.Links[0].CIDR, "systemd.show_status=no")
 	}

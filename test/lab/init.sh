@@ -10,6 +10,7 @@ for word in $(cat /proc/cmdline); do
 	case $word in
 	lab.share=*) share=${word#*=} ;;
 	lab.name=*) name=${word#*=} ;;
+	lab.slack=*) echo "${word#*=}" >/proc/self/timerslack_ns ;;
 	lab.machine=*) address=${word#*=} ;;
 	esac
 done
