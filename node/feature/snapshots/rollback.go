@@ -14,11 +14,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // TimedName returns a snapshot name that v does not use yet. It consists of prefix and the time in UTC.
@@ -74,7 +78,7 @@ func (m manager) recordRollback(ctx context.Context, who api.Principal, c storag
 		return 0, err
 	}
 	if !c.Force {
-		if err := awaitReports(ctx, m.Clock, m.Config.Times().TTL, m.Table.Leases); err != nil {
+		if err := awaitReports(ctx, m.Clock, m.Config.Times().TTL, m.Table, m.memberRecords); err != nil {
 			return 0, err
 		}
 	}
@@ -93,19 +97,35 @@ func (m manager) recordRollback(ctx context.Context, who api.Principal, c storag
 	return undo, err
 }
 
-// awaitReports waits for two further renewals of every lease, so that the leader knows of the logins
+func (m manager) memberRecords() (all []members.Record) {
+	m.Cluster().Read(func(v machines.View) { all = v.Members.State().List() })
+	return all
+}
+
+// awaitReports waits for two further renewals from every storage node, so that the leader knows of the logins
 // and logouts that preceded the request. It refuses the rollback if a node keeps its lease without
 // renewing it, as during a restart of clusterd, because that node still accepts logins.
-func awaitReports(ctx context.Context, clock env.Clock, ttl time.Duration, leases func() map[string]lease.Seen) error {
+func awaitReports(ctx context.Context, clock env.Clock, ttl time.Duration, table *lease.Table, nodes func() []members.Record) error {
 	// A node that renews once more and then dies holds its lease for up to two periods.
-	before, end := leases(), clock.Now().Add(2*ttl)
+	before, end := table.Leases(), clock.Now().Add(2*ttl)
+	renewals := map[string]int{}
 	for {
-		late, behind := clock.Now() > end, ""
-		for node, l := range leases() {
-			if l.Left > 0 && l.Seq-before[node].Seq < 2 {
-				behind = node
+		late, behind, leases := clock.Now() > end, "", table.Leases()
+		for _, r := range nodes() { // a new leader's table lacks the nodes that have not renewed yet
+			l := leases[r.Name]
+			if l.Seq != before[r.Name].Seq { // each stream counts from 1
+				renewals[r.Name]++
+			}
+			left, _ := table.Left(localnode.MemberOf(&r)) // does not include an extension
+			waiting := left > 0 && renewals[r.Name] < 2
+			if r.Lease > 0 { // a new control process reports no sessions until it has adopted the worker
+				waiting = left <= 0 || renewals[r.Name] < 2 || l.Workers[string(ipc.Storage)].State == "down"
+			}
+			if waiting && r.Active() && r.Roles.Storage {
+				behind = r.Name
 			}
 		}
+		before = leases
 		if behind == "" {
 			return nil
 		}

@@ -7,14 +7,21 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// skippingClock advances instead of sleeping.
-type skippingClock struct{ *env.Manual }
+// skippingClock advances by a second instead of sleeping, and then calls tick.
+type skippingClock struct {
+	*env.Manual
+	tick func()
+}
 
-func (c skippingClock) Sleep(_ context.Context, d time.Duration) error {
-	c.Step(d)
+func (c skippingClock) Sleep(context.Context, time.Duration) error {
+	c.Step(time.Second)
+	c.tick()
 	return nil
 }
 
@@ -22,25 +29,47 @@ func TestRollbackNeedsTheSessionsOfEveryNodeWithALease(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second
 	for name, c := range map[string]struct {
-		renewals uint64 // one per second
-		expires  time.Duration
+		renewals []uint64 // sequence numbers, one per second, or 0 for none; the first precedes the request
+		extended time.Duration
+		worker   string
 		want     api.Code
 	}{
-		"online":               {2, time.Hour, ""},
-		"dies after a renewal": {1, time.Second + ttl, ""},
-		"restarts":             {1, time.Hour, api.CodeRefused},
+		"online":                      {[]uint64{7, 8, 9}, 0, "serving", ""},
+		"dies after a renewal":        {[]uint64{7, 8}, 0, "serving", ""},
+		"has lost its worker":         {[]uint64{7, 8, 9}, 0, "down", ""},
+		"opens a new stream":          {[]uint64{7, 1, 2}, 0, "serving", ""},
+		"finds the new leader late":   {[]uint64{0, 0, 1, 2}, 0, "serving", ""},
+		"restarts":                    {[]uint64{7, 8}, time.Minute, "serving", api.CodeRefused},
+		"restarts as the old leader":  {[]uint64{0}, time.Minute, "serving", api.CodeRefused},
+		"has not adopted its worker":  {[]uint64{1, 2, 3}, time.Minute, "down", api.CodeRefused},
+		"returns from a long restart": {[]uint64{7, 0, 0, 0, 0, 0, 1, 2}, time.Minute, "serving", ""},
 	} {
-		clock := skippingClock{env.NewManual(0)}
+		clock := env.NewManual(0)
+		table := lease.NewTable(detect.Config{TTL: ttl}, clock)
+		table.Lead()
+		renew := func() {
+			if len(c.renewals) == 0 {
+				return
+			}
+			if seq := c.renewals[0]; seq != 0 {
+				table.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1, Seq: seq,
+					Workers: map[string]api.Worker{string(ipc.Storage): {State: c.worker}}}, 1, nil)
+			}
+			c.renewals = c.renewals[1:]
+		}
+		renew()
+		nodes := func() []members.Record {
+			return []members.Record{
+				{Name: "n1", Incarnation: 1, Status: members.Member, Roles: members.Roles{Storage: true}, Lease: c.extended},
+				{Name: "no-storage", Incarnation: 1, Status: members.Member, Lease: time.Minute},
+			}
+		}
 		var got api.Code
-		if err := awaitReports(t.Context(), clock, ttl, func() map[string]lease.Seen {
-			elapsed := clock.Now().Sub(0)
-			return map[string]lease.Seen{"n1": {Left: c.expires - elapsed,
-				Renewal: lease.Renewal{Seq: min(c.renewals, uint64(elapsed/time.Second))}}}
-		}); err != nil {
+		if err := awaitReports(t.Context(), skippingClock{clock, renew}, ttl, table, nodes); err != nil {
 			got = api.AsError(err).Code
 		}
-		if got != c.want {
-			t.Errorf("%s: error code %q, want %q", name, got, c.want)
+		if got != c.want || len(c.renewals) > 0 {
+			t.Errorf("%s: error code %q, want %q; renewals not awaited: %v", name, got, c.want, c.renewals)
 		}
 	}
 }
