@@ -18,11 +18,6 @@ import (
 // their constants, and Sanitize.Reset needs an overwrite that lasts for a minute.
 var unfit = []string{libiscsi.KnownBad, libiscsi.UnmapSingle, "SCSI.Sanitize.Reset"}
 
-// reset is the unit attention that follows a connection closed by the target. The libiscsi test
-// tool does not respond to pings while it sleeps or the machine is busy. It then logs in again and
-// treats the unit attention as a failure.
-const reset = "(0x2901)"
-
 // TestVolumesConform runs libiscsi's test suite against volumes with default settings and one or
 // two replicas. The tests that are skipped here need special logical units, which
 // test/interop/libiscsi creates.
@@ -35,7 +30,6 @@ func TestVolumesConform(t *testing.T) {
 	}
 	c := cluster.New(t, 3).Up()
 	n, ctx := c.Nodes[0], t.Context()
-	iqn := n.OpenTarget(ctx, "disks")
 	next := make(chan string, len(all))
 	for _, name := range all {
 		if !slices.Contains(unfit, name) {
@@ -46,6 +40,8 @@ func TestVolumesConform(t *testing.T) {
 
 	var runners []*libiscsi.Runner
 	for i := 1; i <= 4; i++ {
+		// Each runner has its own target, because a target reset ends the reservations and sessions of all LUNs.
+		iqn := n.OpenTarget(ctx, fmt.Sprint("disk", i))
 		q := api.LUNCreate{Target: iqn, Volume: fmt.Sprint("v", i), Size: 1 << 30, LUN: i, Replicas: 2 - i%2}
 		if err := n.API().Do(ctx, "POST", api.PathLUNs, q, nil); err != nil {
 			t.Fatal(err)
@@ -66,9 +62,6 @@ func TestVolumesConform(t *testing.T) {
 		runs.Go(func() {
 			for name := range next {
 				res := r.Run(ctx, name)
-				for again := 0; again < 3 && res.Verdict == libiscsi.Fail && strings.Contains(res.Log, reset); again++ {
-					res = r.Run(ctx, name)
-				}
 				results.Lock()
 				results.all = append(results.all, res)
 				results.Unlock()
