@@ -637,7 +637,11 @@ func (d *Demo) printNextSteps(st *state, said api.Status) {
 	} {
 		d.printf("  %-*s  # %s", len(adm)+len(at)+13, adm+" "+l[0]+at, l[1])
 	}
-	d.printf("To use the other commands with the demo: export BLOCKHOUSE_SOCKET=%s", quote(d.socket(nodeNames[0])))
+	survivor := nodeNames[0]
+	if survivor == serving {
+		survivor = nodeNames[1]
+	}
+	d.printf("To use the other commands with the demo: export BLOCKHOUSE_SOCKET=%s", quote(d.socket(survivor)))
 }
 
 // invocation returns the command that invokes clusteradm from the current directory, and the --dir

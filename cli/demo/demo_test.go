@@ -451,6 +451,18 @@ func TestSecondWriterIsRefused(t *testing.T) {
 	}
 }
 
+func TestAdvisedSocketSurvivesTheAdvisedKill(t *testing.T) {
+	t.Parallel()
+	for _, primary := range nodeNames {
+		var out strings.Builder
+		d := &Demo{Dir: "/demo", Err: &out}
+		d.printNextSteps(&state{}, api.Status{Volumes: []api.Volume{{Name: scratchVolume, Primary: primary}}})
+		if text := out.String(); !strings.Contains(text, "demo kill "+primary) || strings.Contains(text, d.socket(primary)) {
+			t.Errorf("%s is the primary, and the advice is:\n%s", primary, text)
+		}
+	}
+}
+
 // Concurrent commands are serialized.
 func TestLock(t *testing.T) {
 	t.Parallel()

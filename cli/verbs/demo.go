@@ -103,6 +103,9 @@ func (a *app) demoWrite(open func() (*demo.Demo, error)) *cobra.Command {
 	var span time.Duration
 	c := a.verb("write", "Write to a demo disk during failures, then verify the data", nil)
 	c.RunE = func(c *cobra.Command, _ []string) error {
+		if span < 0 {
+			return usagef("clusteradm demo write --help", "invalid --for %s: must not be negative", span)
+		}
 		d, err := open()
 		if err != nil {
 			return err

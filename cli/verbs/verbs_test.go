@@ -344,6 +344,7 @@ func TestUsage(t *testing.T) {
 		"volume creat v1 --size 1M":   "volume: unknown command \"creat\"\nnext: clusteradm volume create\n",
 		"volume cache v1":             "--mode must be",
 		"volume limit v1 --iops 0":    "either --none, or a value above 0",
+		"demo write --for -1s":        "must not be negative",
 		"frobnicate":                  `clusteradm: unknown command "frobnicate"`,
 		"volume list x":               `volume list: too many arguments: "x"`,
 		"volume show":                 "volume show: missing NAME",
