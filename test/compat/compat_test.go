@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
@@ -40,10 +41,15 @@ func TestReleasedInterfaces(t *testing.T) {
 	}
 	root, bin := release.Root(t), t.TempDir()
 	// These are the tags of test/e2e/cluster, so both share the build cache.
-	flags := []string{"-buildvcs=false", "-tags=mutations,invariants"}
-	goCommand(t, root, slices.Concat([]string{"build"}, flags, []string{"-o", bin + "/", "./cmd/..."})...)
+	const tags = "mutations,invariants"
+	for _, name := range []string{"clusterd", "clusteradm", "mkfs-gfs"} {
+		program := testproc.Program{Package: "./cmd/" + name, Dir: root, Tags: tags}
+		if err := program.Build(filepath.Join(bin, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
 	now := surface{}
-	now.addSource(t, root, flags...)
+	now.addSource(t, root, "-buildvcs=false", "-tags="+tags)
 	now.addCommands(t, bin)
 
 	released := surface{}
