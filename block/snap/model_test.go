@@ -13,7 +13,7 @@ import (
 // TestModel runs random operations, crashes and power cuts against a model.
 func TestModel(t *testing.T) {
 	t.Parallel()
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 20)
 	for seed := from; seed < from+n; seed++ {
 		check(t, fmt.Sprint("seed ", seed), func() { runModel(seed) })
 	}

@@ -83,7 +83,7 @@ func (r *rig) handover(to string) {
 // client writes and reads. The goals apply to the median and the 99th percentile, which are
 // meaningful only if there are enough faults.
 func TestFailover(t *testing.T) {
-	runs := testproc.Count(t, 4*len(kinds))
+	runs := testproc.Count(t, 3*len(kinds))
 	r := newRig(t, 3, 3)
 	r.openStreams()
 	gaps, judged := map[string][]time.Duration{}, map[string][]time.Duration{}

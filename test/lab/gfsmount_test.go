@@ -20,6 +20,7 @@ import (
 )
 
 // mounted lists the sizes and mkfs-gfs options of the filesystems that the kernel mounts.
+// The last one has 640 MiB of bitmaps, so only the soak tier creates it.
 var mounted = []struct {
 	size int64
 	args string
@@ -45,6 +46,10 @@ func TestKernelMountsOurs(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
 	l := New(t)
+	mounted := mounted
+	if !testproc.Selected(t, testproc.Soak) {
+		mounted = mounted[:len(mounted)-1]
+	}
 	mkfs := l.Build("./cmd/mkfs-gfs")
 	// The guest uses loop devices over host files, whose changes it sees immediately.
 	var script strings.Builder

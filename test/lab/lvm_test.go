@@ -129,7 +129,7 @@ test ! -e /dev/mapper/vg0-failed`)
 	three.MustRun("until lvchange -aey vg0/failed; do sleep 0.2; done; lvremove -y vg0/failed")
 	v.step("a failed activation has left no lock")
 
-	v.changes(testproc.Count(t, 12))
+	v.changes(testproc.Count(t, 6))
 	v.same(v.hosts...)
 
 	// The lock holder loses power.

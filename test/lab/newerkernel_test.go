@@ -39,7 +39,7 @@ func TestNewerKernel(t *testing.T) {
 		t.Fatal("a newer kernel is not installed (make deps)")
 	}
 	testproc.Need(t, "qemu-system-x86_64", "busybox", "xz")
-	restarts := testproc.Count(t, 3)
+	restarts := testproc.Count(t, 2)
 	initrd := newerRoot(t, restarts)
 
 	console := filepath.Join(testproc.ArtifactDir(t), "console.log")

@@ -16,6 +16,7 @@ import (
 // TestBuildWithoutNode checks that `make` and `make ui` need no Node.js and change no source file,
 // and that the binary serves the console after the source tree has been deleted.
 func TestBuildWithoutNode(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "chromium", "node", "git", "make")
 	root, err := testproc.ModuleRoot()
 	if err != nil {

@@ -35,7 +35,10 @@ func TestEveryPage(t *testing.T) {
 }
 
 // TestLargeCluster checks the budgets that do not depend on time, with 500 volumes and 5,000 LUNs.
-func TestLargeCluster(t *testing.T) { startFakeSuite(t, "large").runTests(t) }
+func TestLargeCluster(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	startFakeSuite(t, "large").runTests(t)
+}
 
 // TestLoading checks the size of a cold load, and what happens if a part of the code cannot be loaded.
 func TestLoading(t *testing.T) { startFakeSuite(t, "loading").runTests(t) }
