@@ -63,7 +63,12 @@ endef
 .PHONY: check
 check: ## everything that a change must pass; installs the external tools (Debian, as root)
 	$(GO) version
-	$(call steps,deps build lint ui-check vet api vuln deb fuzz test test-system)
+	$(call steps,deps build static deb test test-system)
+
+# Most of these steps use only one processor.
+.PHONY: static
+static: ## run lint, api, vet, ui-check, vuln and fuzz, three at a time
+	@$(MAKE) -j3 --output-sync api fuzz vuln lint vet ui-check
 
 .PHONY: deps
 deps: ## install the external tools that the system tier needs (Debian, as root)
@@ -90,27 +95,33 @@ CLUSTERS := ./test/failover ./test/faults ./test/interop/libiscsi ./test/lifecyc
   ./test/e2e/notify ./test/e2e/console ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
 # The race detector would instrument only the clients of these tests, and not the daemons.
 CLUSTERS_NORACE := ./test/e2e ./test/e2e/snapshots ./test/web ./test/recovery
-# JOBS is the number of other packages that are tested next to them.
+# JOBS is the number of other packages that are tested next to them. EXHAUSTIVE and NORACE follow those.
 JOBS ?= 2
 OTHERS = $(filter-out $(shell $(GO) list ./test/lab $(CLUSTERS) $(CLUSTERS_NORACE) $(COMPUTE) $(NORACE)),$(shell $(GO) list ./...))
 
 # Stage 2: guests. A guest kernel needs several context switches for each system call, so it runs ten
 # times slower next to clusters whose control processes have real-time priority, and then loses its
 # lease. The guests therefore share the machine only with packages that compute and have no short deadlines.
-COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo ./test/sim
-# These tests of COMPUTE repeat one sequence for every field, crash point or seed, or on a large image.
+COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo ./test/sim \
+  ./cli/verbs ./hostdisk ./fence/sbd
+# These tests of COMPUTE repeat one sequence for every field, command, crash point or seed, or on a large image.
 # The race detector makes them ten times slower, so it runs only with the other tests of their packages.
 EXHAUSTIVE := EveryField|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals
-EXHAUSTIVE := $(EXHAUSTIVE)|ShortDevice|SharedTree|Sim|CopiesOfMachines|MachinesBoot
+EXHAUSTIVE := $(EXHAUSTIVE)|ShortDevice|SharedTree|Sim|CopiesOfMachines|MachinesBoot|ErrorAtEveryFileOperation
+EXHAUSTIVE := $(EXHAUSTIVE)|Geometry|HintsAreCommands|Docs|KilledMkfs|FormatGFS2NeverOverwritesData|Bytes
 EXHAUSTIVE := ^Test($(EXHAUSTIVE)|BeginningLost|CutAtEveryWriteOfEveryChange|PowerCutAtEveryWrite|NoWrongGrant)$$
 # These packages start no goroutines outside their tests. Concurrent code that they call, such as gfs/fsck,
 # runs with the race detector in its own package.
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
   ./internal/diskimage ./membership/fsm/machines ./node/core/backup ./test/compat ./test/docs \
-  ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service
+  ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service \
+  ./membership/fsm/storage ./node/core/placement
 
 # Stage 3: each of these tests keeps every processor busy, so they run one after the other.
 ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
+
+# Property tests try 100 cases in `make test` and `make soak`. The race detector needs fewer.
+FEWER_CASES := env RAPID_CHECKS=30
 
 # A busy Go process wakes its monitor thread every 20 microseconds. A timer slack of 1 ms, which child
 # processes and guests inherit, saves about a fifth of the CPU time of a test cluster.
@@ -125,12 +136,12 @@ test-integration test-system: test-%: testsum
 	@$(SLACK) BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
 	  --     $(GOTEST) -timeout 60m -p 1 -race -skip '$(ALONE)' $(CLUSTERS) \
 	  --and  $(GOTEST) -timeout 60m -p 1 $(CLUSTERS_NORACE) \
-	  --and  $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
+	  --and  $(FEWER_CASES) $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
+	  --then $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
+	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
 	  --     $(GOTEST) -timeout 60m -skip '$(ALONE)' ./test/lab \
 	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
 	  --then $(GOTEST) -timeout 60m -p 1 -race -skip '$(EXHAUSTIVE)' $(COMPUTE) \
-	  --then $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
-	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
 	  --     $(GOTEST) -timeout 30m -p 1 -race -run '$(ALONE)' ./test/lab ./test/faults
 
 .PHONY: soak
@@ -247,8 +258,8 @@ vuln: ## check for known vulnerabilities; fails for modules and only lists those
 	  $(TOOL) indexdb -vulns "$$src/data/osv" -out '$(VULNDB).new'; \
 	  mv '$(VULNDB).new' '$(VULNDB)'; \
 	fi
-	GOGC=400 $(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./...
-	GOGC=400 $(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -C csi -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./cmd/...
+	$(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./...
+	$(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -C csi -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./cmd/...
 
 .PHONY: vuln-update
 vuln-update: ## update the vulnerability database
