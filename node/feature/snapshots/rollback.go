@@ -12,17 +12,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/lease"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // TimedName returns a snapshot name that v does not use yet. It consists of prefix and the time in UTC.
@@ -77,66 +71,35 @@ func (m manager) recordRollback(ctx context.Context, who api.Principal, c storag
 	if err := m.awaitWorkers(ctx, "roll back", c.UUID); err != nil {
 		return 0, err
 	}
-	if !c.Force {
-		if err := awaitReports(ctx, m.Clock, m.Config.Times().TTL, m.Table, m.memberRecords); err != nil {
-			return 0, err
-		}
-	}
-	p := m.View(ctx)
-	v, s, err := FindReady(p.Storage, who, c.UUID, status.SnapshotID(c.To))
-	if err != nil {
-		return 0, err
-	}
-	if plan := planRollback(&p, who, v, s, m.activeServices(v)); len(plan.Obstacles) > 0 && !c.Force {
-		return 0, &plan.Obstacles[0]
-	}
-	undo, err := httpapi.Value[uint64](m.applyWhenIdle(ctx, []string{c.UUID}, func() fsm.Command { return c }))
+	var v *storage.Volume
+	undo, err := httpapi.Value[uint64](m.applyWhenIdle(ctx, []string{c.UUID}, func() (_ fsm.Command, err error) {
+		v, err = m.checkRollback(ctx, who, c) // a host may log in while the rollback waits for a snapshot
+		return c, err
+	}))
 	if err == nil {
 		m.rollbackEvent("snapshot.rollback-started", v, c.To, "has started")
 	}
 	return undo, err
 }
 
-func (m manager) memberRecords() (all []members.Record) {
-	m.Cluster().Read(func(v machines.View) { all = v.Members.State().List() })
-	return all
-}
-
-// awaitReports waits for two further renewals from every storage node, so that the leader knows of the logins
-// and logouts that preceded the request. It refuses the rollback if a node keeps its lease without
-// renewing it, as during a restart of clusterd, because that node still accepts logins.
-func awaitReports(ctx context.Context, clock env.Clock, ttl time.Duration, table *lease.Table, nodes func() []members.Record) error {
-	// A node that renews once more and then dies holds its lease for up to two periods.
-	before, end := table.Leases(), clock.Now().Add(2*ttl)
-	renewals := map[string]int{}
-	for {
-		late, behind, leases := clock.Now() > end, "", table.Leases()
-		for _, r := range nodes() { // a new leader's table lacks the nodes that have not renewed yet
-			l := leases[r.Name]
-			if l.Seq != before[r.Name].Seq { // each stream counts from 1
-				renewals[r.Name]++
-			}
-			left, _ := table.Left(localnode.MemberOf(&r)) // does not include an extension
-			waiting := left > 0 && renewals[r.Name] < 2
-			if r.Lease > 0 { // a new control process reports no sessions until it has adopted the worker
-				waiting = left <= 0 || renewals[r.Name] < 2 || l.Workers[string(ipc.Storage)].State == "down"
-			}
-			if waiting && r.Active() && r.Roles.Storage {
-				behind = r.Name
-			}
-		}
-		before = leases
-		if behind == "" {
-			return nil
-		}
-		if late {
-			return api.Errorf(api.CodeRefused, "clusteradm status",
-				"cannot roll back: node %s has not reported which hosts are logged in; try again when it is online", behind)
-		}
-		if err := clock.Sleep(ctx, pollInterval); err != nil {
-			return err
-		}
+// checkRollback returns the volume of a rollback, or the first obstacle unless the rollback is forced.
+func (m manager) checkRollback(ctx context.Context, who api.Principal, c storage.RollbackStart) (*storage.Volume, error) {
+	if c.Force {
+		v, _, err := FindReady(m.View(ctx).Storage, who, c.UUID, status.SnapshotID(c.To))
+		return v, err
 	}
+	p, err := m.ViewWithSessions(ctx, "roll back")
+	if err != nil {
+		return nil, err
+	}
+	v, s, err := FindReady(p.Storage, who, c.UUID, status.SnapshotID(c.To))
+	if err != nil {
+		return nil, err
+	}
+	if plan := planRollback(&p, who, v, s, m.activeServices(v)); len(plan.Obstacles) > 0 {
+		return nil, &plan.Obstacles[0]
+	}
+	return v, nil
 }
 
 // aborted holds the undo snapshot of the last aborted rollback, by volume UUID. Without it, a client

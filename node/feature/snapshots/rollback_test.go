@@ -8,68 +8,70 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
-	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// skippingClock advances by a second instead of sleeping, and then calls tick.
-type skippingClock struct {
-	*env.Manual
-	tick func()
+// busyHost rejects the first command as if a snapshot were being taken, and accepts the others.
+type busyHost struct {
+	localnode.Host
+	attempts int
 }
 
-func (c skippingClock) Sleep(context.Context, time.Duration) error {
-	c.Step(time.Second)
-	c.tick()
-	return nil
+func (h *busyHost) Apply(context.Context, fsm.Command) (fsm.Result, error) {
+	if h.attempts++; h.attempts == 1 {
+		return fsm.Result{}, &fsm.Error{Kind: fsm.KindConflict}
+	}
+	return fsm.Result{Value: uint64(5)}, nil
 }
 
-func TestRollbackNeedsTheSessionsOfEveryNodeWithALease(t *testing.T) {
+func TestRollbackChecksSessionsAgainAfterASnapshot(t *testing.T) {
 	t.Parallel()
-	const ttl = 4 * time.Second
 	for name, c := range map[string]struct {
-		renewals []uint64 // sequence numbers, one per second, or 0 for none; the first precedes the request
-		extended time.Duration
-		worker   string
-		want     api.Code
+		login, force bool
+		attempts     int
+		want         api.Reason
 	}{
-		"online":                      {[]uint64{7, 8, 9}, 0, "serving", ""},
-		"dies after a renewal":        {[]uint64{7, 8}, 0, "serving", ""},
-		"has lost its worker":         {[]uint64{7, 8, 9}, 0, "down", ""},
-		"opens a new stream":          {[]uint64{7, 1, 2}, 0, "serving", ""},
-		"finds the new leader late":   {[]uint64{0, 0, 1, 2}, 0, "serving", ""},
-		"restarts":                    {[]uint64{7, 8}, time.Minute, "serving", api.CodeRefused},
-		"restarts as the old leader":  {[]uint64{0}, time.Minute, "serving", api.CodeRefused},
-		"has not adopted its worker":  {[]uint64{1, 2, 3}, time.Minute, "down", api.CodeRefused},
-		"returns from a long restart": {[]uint64{7, 0, 0, 0, 0, 0, 1, 2}, time.Minute, "serving", ""},
+		"no login": {false, false, 2, ""},
+		"login":    {true, false, 1, api.ReasonAttached},
+		"forced":   {true, true, 2, ""},
 	} {
-		clock := env.NewManual(0)
-		table := lease.NewTable(detect.Config{TTL: ttl}, clock)
-		table.Lead()
-		renew := func() {
-			if len(c.renewals) == 0 {
-				return
+		clock := &localnodetest.SkippingClock{Manual: env.NewManual(env.Boot(time.Hour))}
+		h := localnodetest.Lead(t, t.TempDir(), clock)
+		localnodetest.Populate(t, h.Raft)
+		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: storage.FormatWithSnapshots})
+		localnodetest.Must(t, h.Raft, settings.Activate{Format: storage.FormatWithSnapshots})
+		id := localnodetest.Volume(t, h.Raft, "n1")
+		w, busy := newWorld(), &busyHost{Host: h}
+		m := manager{&feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock),
+			View: func(context.Context) status.View { return w.View }}}
+		m.Host = busy
+		state, n1 := *m.Storage(), w.Leases["n1"]
+		state.Volumes = map[string]*storage.Volume{id: w.v}
+		w.Storage, w.v.Config.UUID, n1.Volumes[0].UUID = &state, id, id
+		clock.Tick = func() {
+			if n1.Seq++; c.login && busy.attempts > 0 {
+				n1.Sessions = []api.Session{{Initiator: "iqn.2026-01.test:host", Target: "iqn.2026-01.test:t"}}
 			}
-			if seq := c.renewals[0]; seq != 0 {
-				table.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1, Seq: seq,
-					Workers: map[string]api.Worker{string(ipc.Storage): {State: c.worker}}}, 1, nil)
-			}
-			c.renewals = c.renewals[1:]
+			w.Leases["n1"] = n1
+			m.Table.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1, Seq: n1.Seq}, 1, nil)
 		}
-		renew()
-		nodes := func() []members.Record {
-			return []members.Record{
-				{Name: "n1", Incarnation: 1, Status: members.Member, Roles: members.Roles{Storage: true}, Lease: c.extended},
-				{Name: "no-storage", Incarnation: 1, Status: members.Member, Lease: time.Minute},
-			}
+		m.Table.Lead()
+
+		var got api.Reason
+		_, err := m.recordRollback(t.Context(), api.Principal{}, storage.RollbackStart{UUID: id, To: 1, Force: c.force})
+		if err != nil {
+			got = api.AsError(err).Reason
 		}
-		var got api.Code
-		if err := awaitReports(t.Context(), skippingClock{clock, renew}, ttl, table, nodes); err != nil {
-			got = api.AsError(err).Code
-		}
-		if got != c.want || len(c.renewals) > 0 {
-			t.Errorf("%s: error code %q, want %q; renewals not awaited: %v", name, got, c.want, c.renewals)
+		if got != c.want || (err == nil) != (c.want == "") || busy.attempts != c.attempts {
+			t.Errorf("%s: error %v after %d attempts, want reason %q after %d", name, err, busy.attempts, c.want, c.attempts)
 		}
 	}
 }

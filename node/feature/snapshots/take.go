@@ -41,9 +41,9 @@ func Take(ctx context.Context, deps *feature.Deps, c storage.SnapshotCreate) (ui
 	if err := m.awaitWorkers(ctx, "take a snapshot of", c.Volumes...); err != nil {
 		return 0, err
 	}
-	id, err := httpapi.Value[uint64](m.applyWhenIdle(ctx, c.Volumes, func() fsm.Command {
+	id, err := httpapi.Value[uint64](m.applyWhenIdle(ctx, c.Volumes, func() (fsm.Command, error) {
 		c.Now = m.Clock.Wall()
-		return c
+		return c, nil
 	}))
 	if err != nil {
 		return 0, err
@@ -59,7 +59,9 @@ func Remove(ctx context.Context, deps *feature.Deps, volume string, id uint64) e
 	if s == nil || s.Removed {
 		return nil
 	}
-	_, err := m.applyWhenIdle(ctx, []string{volume}, func() fsm.Command { return storage.SnapshotRemove{UUID: volume, ID: id} })
+	_, err := m.applyWhenIdle(ctx, []string{volume}, func() (fsm.Command, error) {
+		return storage.SnapshotRemove{UUID: volume, ID: id}, nil
+	})
 	if err == nil && s.Listed() {
 		m.event("snapshot.removed", v, s, "was removed")
 	}
@@ -131,10 +133,14 @@ func Served(p *status.View, v *storage.Volume) bool {
 }
 
 // applyWhenIdle applies a command, and repeats it while it conflicts with a snapshot that is being
-// taken of one of the volumes.
-func (m manager) applyWhenIdle(ctx context.Context, volumes []string, command func() fsm.Command) (fsm.Result, error) {
+// taken of one of the volumes. It calls command before each attempt, and stops if that fails.
+func (m manager) applyWhenIdle(ctx context.Context, volumes []string, command func() (fsm.Command, error)) (fsm.Result, error) {
 	for {
-		res, err := m.Apply(ctx, command())
+		c, err := command()
+		if err != nil {
+			return fsm.Result{}, err
+		}
+		res, err := m.Apply(ctx, c)
 		if e, ok := errors.AsType[*fsm.Error](err); !ok || e.Kind != fsm.KindConflict {
 			return res, err
 		}
