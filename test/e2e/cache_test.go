@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -38,10 +37,6 @@ func TestCacheModeFollowsTheVolume(t *testing.T) {
 	if p.node != n2 || p.caching(scsi.ModeCurrent).Body[0]&wce != 0 {
 		t.Errorf("%s serves the volume with a write cache", p.node.Name)
 	}
-	c.Wait("the leader knows the session", time.Minute, func() (bool, string) {
-		target, err := api.Get[api.Target](ctx, n1.API(), api.PathTargets+"/"+iqn)
-		return target.Sessions > 0, fmt.Sprint(err)
-	})
 	const writeBack = "clusteradm volume cache v1 --mode write-back"
 	if out, err := n2.Command(ctx, writeBack); err == nil || !strings.Contains(out, "would send no flushes") {
 		t.Errorf("the write cache is turned on below a host: %s", out)

@@ -34,7 +34,10 @@ func (m *Admin) volumeCache(r *http.Request, v *storage.Volume, q api.VolumeCach
 // refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
 // enabled for a host that has already read that there is no write cache.
 func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
-	p := m.View(r.Context())
+	p, err := m.ViewWithSessions(r.Context(), "enable the write cache of volume "+v.Name)
+	if err != nil {
+		return err
+	}
 	luns := p.Storage.LUNsOf(v.Config.UUID)
 	host := ""
 	if v.Disk != nil && len(v.Disk.Hosts) > 0 {
