@@ -28,12 +28,11 @@ func (t *Table) AwaitSessions(ctx context.Context, operation string, nodes func(
 				renewals[r.Name]++
 			}
 			left, _ := t.Left(localnode.MemberOf(&r)) // does not include an extension
-			waiting := left > 0 && renewals[r.Name] < 2
-			if r.Lease > 0 { // a new control process reports no sessions until the worker's first report
-				state := l.Workers[string(ipc.Storage)].State
-				waiting = left <= 0 || renewals[r.Name] < 2 || state == "down" || state == "starting"
-			}
-			if waiting && r.Active() && r.Roles.Storage {
+			leased := left > 0 || r.Lease > 0
+			// A new control process reports no sessions until the first report of the worker that it adopts.
+			state := l.Workers[string(ipc.Storage)].State
+			reported := left > 0 && renewals[r.Name] >= 2 && state != "down" && state != "starting"
+			if leased && !reported && r.Active() && r.Roles.Storage {
 				behind = r.Name
 			}
 		}

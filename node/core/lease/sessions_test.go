@@ -23,7 +23,7 @@ func TestAwaitSessionsOfEveryNodeWithALease(t *testing.T) {
 	}{
 		"online":                      {[]uint64{7, 8, 9}, 0, "serving", ""},
 		"dies after a renewal":        {[]uint64{7, 8}, 0, "serving", ""},
-		"has lost its worker":         {[]uint64{7, 8, 9}, 0, "down", ""},
+		"returns from a crash":        {[]uint64{7, 1, 2, 3, 4, 5, 6, 7}, 0, "down", api.CodeRefused},
 		"opens a new stream":          {[]uint64{7, 1, 2}, 0, "serving", ""},
 		"finds the new leader late":   {[]uint64{0, 0, 1, 2}, 0, "serving", ""},
 		"restarts":                    {[]uint64{7, 8}, time.Minute, "serving", api.CodeRefused},
