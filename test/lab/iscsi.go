@@ -102,9 +102,12 @@ func (g *Guest) Logout(target, portal string) {
 // Within waits until cond is true and fails the test after limit.
 func (l *Lab) Within(limit time.Duration, what string, cond func() bool) {
 	l.t.Helper()
-	for end := time.Now().Add(limit); !cond(); time.Sleep(20 * time.Millisecond) {
+	end := time.Now().Add(limit)
+	// The pause grows, because a command in a guest takes CPU time from the work that is awaited.
+	for pause := 20 * time.Millisecond; !cond(); pause = min(pause*3/2, 200*time.Millisecond) {
 		if time.Now().After(end) {
 			l.t.Fatalf("not within %v: %s", limit, what)
 		}
+		time.Sleep(pause)
 	}
 }

@@ -182,10 +182,13 @@ func (c *Cluster) Up() *Cluster {
 
 // Wait polls until ok reports true. It fails the test only if a call that began after the limit
 // reports false, because the test itself may have been paused until then.
+//
+// The pause between two calls grows. A status request to a follower costs the control processes
+// up to 10 ms of CPU time, so a few tests that poll quickly would use all processors.
 func (c *Cluster) Wait(what string, limit time.Duration, ok func() (bool, string)) {
 	c.t.Helper()
 	end := time.Now().Add(limit)
-	for {
+	for pause := 20 * time.Millisecond; ; pause = min(pause*3/2, 200*time.Millisecond) {
 		late := time.Now().After(end)
 		done, saw := ok()
 		if done {
@@ -194,7 +197,7 @@ func (c *Cluster) Wait(what string, limit time.Duration, ok func() (bool, string
 		if late {
 			c.t.Fatalf("not within %v: %s; last: %s", limit, what, saw)
 		}
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(pause)
 	}
 }
 
