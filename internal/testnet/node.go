@@ -126,7 +126,7 @@ func (nd *Node) run(stdin string, args ...string) (string, error) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdin = strings.NewReader(stdin)
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = time.Minute // a busy machine may take seconds to read the last output
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return string(out), fmt.Errorf("node %s: %s: %w: %s", nd.name, strings.Join(args, " "), err, bytes.TrimSpace(out))

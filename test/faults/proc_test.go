@@ -30,7 +30,7 @@ func run(ctx context.Context, args []string) (out string, code int, took time.Du
 	var b bytes.Buffer
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Stdout, c.Stderr = &b, &b
-	c.WaitDelay = time.Second
+	c.WaitDelay = time.Minute // a busy machine may take seconds to read the last output
 	began := time.Now()
 	err := c.Run()
 	var e *exec.ExitError

@@ -54,7 +54,7 @@ func New(t testing.TB, workers int, client ...string) *Rows {
 func (r *Rows) command(ctx context.Context, args ...string) *exec.Cmd {
 	args = append(append([]string{}, r.client...), args...)
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
-	c.WaitDelay = time.Second
+	c.WaitDelay = time.Minute // a busy machine may take seconds to read the last output
 	return c
 }
 
