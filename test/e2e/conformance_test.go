@@ -18,6 +18,13 @@ import (
 // their constants, and Sanitize.Reset needs an overwrite that lasts for a minute.
 var unfit = []string{libiscsi.KnownBad, libiscsi.UnmapSingle, "SCSI.Sanitize.Reset"}
 
+// onSmallVolumes reports whether a test runs on a small volume of each replica count, and not on
+// whichever large volume is free. The Sanitize tests overwrite the whole volume several times, and
+// only a volume with one replica supports WRITE ATOMIC.
+func onSmallVolumes(test string) bool {
+	return strings.HasPrefix(test, "SCSI.Sanitize.") || strings.HasPrefix(test, "SCSI.WriteAtomic16.")
+}
+
 // TestVolumesConform runs libiscsi's test suite against volumes with default settings and one or
 // two replicas. The tests that are skipped here need special logical units, which
 // test/interop/libiscsi creates.
@@ -30,19 +37,32 @@ func TestVolumesConform(t *testing.T) {
 	}
 	c := cluster.New(t, 3).Up()
 	n, ctx := c.Nodes[0], t.Context()
-	next := make(chan string, len(all))
-	for _, name := range all {
-		if !slices.Contains(unfit, name) {
-			next <- name
+	all = slices.DeleteFunc(all, func(name string) bool { return slices.Contains(unfit, name) })
+	queue := func(small bool) chan string {
+		tests := make(chan string, len(all))
+		defer close(tests)
+		for _, name := range all {
+			if onSmallVolumes(name) == small {
+				tests <- name
+			}
 		}
+		return tests
 	}
-	close(next)
+	shared := queue(false)
+	volumes := []struct {
+		size     int64
+		replicas int
+		tests    chan string
+	}{
+		{1 << 30, 1, shared}, {1 << 30, 2, shared}, {1 << 30, 1, shared}, {1 << 30, 2, shared},
+		{16 << 20, 1, queue(true)}, {16 << 20, 2, queue(true)},
+	}
 
 	var runners []*libiscsi.Runner
-	for i := 1; i <= 4; i++ {
+	for i, volume := range volumes {
 		// Each runner has its own target, because a target reset ends the reservations and sessions of all LUNs.
 		iqn := n.OpenTarget(ctx, fmt.Sprint("disk", i))
-		q := api.LUNCreate{Target: iqn, Volume: fmt.Sprint("v", i), Size: 1 << 30, LUN: i, Replicas: 2 - i%2}
+		q := api.LUNCreate{Target: iqn, Volume: fmt.Sprint("v", i), Size: volume.size, LUN: i + 1, Replicas: volume.replicas}
 		if err := n.API().Do(ctx, "POST", api.PathLUNs, q, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +70,7 @@ func TestVolumesConform(t *testing.T) {
 			return len(v.ISR) == q.Replicas && v.Members[0].Role == "serving"
 		})
 		runners = append(runners,
-			&libiscsi.Runner{URL: fmt.Sprintf("iscsi://%s:3260/%s/%d", c.Node(v.Primary).IP, iqn, i), Limit: 3 * time.Minute})
+			&libiscsi.Runner{URL: fmt.Sprintf("iscsi://%s:3260/%s/%d", c.Node(v.Primary).IP, iqn, q.LUN), Limit: 3 * time.Minute})
 	}
 
 	var results struct {
@@ -58,9 +78,9 @@ func TestVolumesConform(t *testing.T) {
 		all []libiscsi.Result
 	}
 	var runs sync.WaitGroup
-	for _, r := range runners {
+	for i, r := range runners {
 		runs.Go(func() {
-			for name := range next {
+			for name := range volumes[i].tests {
 				res := r.Run(ctx, name)
 				results.Lock()
 				results.all = append(results.all, res)
@@ -70,17 +90,19 @@ func TestVolumesConform(t *testing.T) {
 	}
 	runs.Wait()
 
-	var skipped []string
 	for _, r := range results.all {
-		switch r.Verdict {
-		case libiscsi.Pass:
-		case libiscsi.Skip:
-			skipped = append(skipped, r.Test)
-		default:
+		if r.Verdict != libiscsi.Pass && r.Verdict != libiscsi.Skip {
 			t.Errorf("%s: %s: %s\n%s", r.Test, r.Verdict, r.Why, r.Log)
 		}
 	}
-	_, _, count := libiscsi.Families(results.all)
+	best := libiscsi.Best(results.all) // a test that ran on two volumes counts once
+	var skipped []string
+	for _, r := range best {
+		if r.Verdict == libiscsi.Skip {
+			skipped = append(skipped, r.Test)
+		}
+	}
+	_, _, count := libiscsi.Families(best)
 	t.Logf("%d pass, %d fail, %d are skipped: %s", count.Pass, count.Fail, count.Skip, strings.Join(skipped, " "))
 	if count.Pass < 200 {
 		t.Errorf("only %d of %d tests passed", count.Pass, len(all))
