@@ -34,6 +34,14 @@ func main() {
 // target is one fuzz function.
 type target struct{ pkg, name string }
 
+// onWrite is a writer that calls the function and discards the data.
+type onWrite func()
+
+func (f onWrite) Write(p []byte) (int, error) {
+	f()
+	return len(p), nil
+}
+
 // run implements main and returns the exit status. It runs go in dir, or in the current directory
 // if dir is empty.
 func run(args []string, dir string, stdout, stderr io.Writer) int {
@@ -70,6 +78,9 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 		mu     sync.Mutex // guards stdout, stderr and failed
 		failed []target
 		group  errgroup.Group
+
+		// Two go commands would compile the same instrumented packages, so they build one at a time.
+		building sync.Mutex
 	)
 	group.SetLimit(max(1, *jobs))
 	for i, t := range targets {
@@ -86,7 +97,10 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 				_, _ = io.WriteString(stdout, title)
 				live = stdout
 			}
-			said, err := fuzz(dir, live, append(args, t.pkg))
+			building.Lock()
+			built := onWrite(sync.OnceFunc(building.Unlock)) // a target prints its progress as soon as it runs
+			said, err := fuzz(dir, io.MultiWriter(built, live), append(args, t.pkg))
+			built()
 			if err != nil && outOfTime(said) {
 				said, err = append(said, "fuzzall: only -fuzztime has expired, so the target has passed\n"...), nil
 			}
