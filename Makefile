@@ -65,9 +65,11 @@ check: ## everything that a change must pass; installs the external tools (Debia
 	$(GO) version
 	$(call steps,deps build static deb test test-system)
 
-# Most of these steps use only one processor.
+# Most of these steps use only one processor. The packages are compiled first, because with an empty
+# build cache each step would compile them at the same time.
 .PHONY: static
 static: ## run lint, api, vet, ui-check, vuln and fuzz, three at a time
+	$(GO) build -tags $(TAGS) ./cmd/...
 	@$(MAKE) -j3 --output-sync api fuzz vuln lint vet ui-check
 
 .PHONY: deps
@@ -89,21 +91,23 @@ test: testsum ## the unit tier; needs only Go
 # The higher tiers run in three stages, and the queues of a stage run at the same time. A package that
 # no list names runs in the first stage. `make soak` runs every test with the race detector.
 #
-# Stage 1: clusters. These packages start many daemons that have leases to renew. Too many of them at
-# once starve each other, so each of the two lists is a queue that tests one package at a time.
-CLUSTERS := ./test/failover ./test/faults ./test/interop/libiscsi ./test/lifecycle ./test/monitoring \
-  ./test/e2e/notify ./test/e2e/console ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
-# The race detector would instrument only the clients of these tests, and not the daemons.
-CLUSTERS_NORACE := ./test/e2e ./test/e2e/snapshots ./test/web ./test/recovery
-# JOBS is the number of other packages that are tested next to them. EXHAUSTIVE and NORACE follow those.
+# Stage 1: clusters. Control processes run at nice -15, so too many of them at once starve their own
+# workers and clients. Each of the two lists is therefore a queue that tests one package at a time.
+CLUSTERS := ./test/failover ./test/interop/libiscsi ./test/monitoring ./test/e2e/notify ./test/e2e/console \
+  ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
+# These packages run up to four clusters at once, so no two of them may overlap. Like test/web, they run
+# without the race detector, which would instrument only the clients and not the daemons.
+MANY_CLUSTERS := ./test/e2e ./test/faults ./test/recovery ./test/lifecycle ./test/e2e/snapshots
+# JOBS is the number of other packages that are tested next to them.
 JOBS ?= 2
-OTHERS = $(filter-out $(shell $(GO) list ./test/lab $(CLUSTERS) $(CLUSTERS_NORACE) $(COMPUTE) $(NORACE)),$(shell $(GO) list ./...))
+LISTED = ./test/lab ./test/web $(CLUSTERS) $(MANY_CLUSTERS) $(COMPUTE) $(NORACE)
+OTHERS = $(filter-out $(shell $(GO) list $(LISTED)),$(shell $(GO) list ./...))
 
 # Stage 2: guests. A guest kernel needs several context switches for each system call, so it runs ten
-# times slower next to clusters whose control processes have real-time priority, and then loses its
+# times slower next to clusters whose control processes have a higher priority, and then loses its
 # lease. The guests therefore share the machine only with packages that compute and have no short deadlines.
 COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo ./test/sim \
-  ./cli/verbs ./hostdisk ./fence/sbd
+  ./cli/verbs ./hostdisk ./fence/sbd ./block/clone
 # These tests of COMPUTE repeat one sequence for every field, command, crash point or seed, or on a large image.
 # The race detector makes them ten times slower, so it runs only with the other tests of their packages.
 EXHAUSTIVE := EveryField|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals
@@ -115,7 +119,7 @@ EXHAUSTIVE := ^Test($(EXHAUSTIVE)|BeginningLost|CutAtEveryWriteOfEveryChange|Pow
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
   ./internal/diskimage ./membership/fsm/machines ./node/core/backup ./test/compat ./test/docs \
   ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service \
-  ./membership/fsm/storage ./node/core/placement
+  ./membership/fsm/storage ./node/core/placement ./clvm/meta
 
 # Stage 3: each of these tests keeps every processor busy, so they run one after the other.
 ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
@@ -134,11 +138,12 @@ test-integration test-system: test-%: testsum
 	@[ $* != system ] || [ $$(id -u) = 0 ] || { echo 'make $@: the system tier needs root; run: sudo make $@' >&2; exit 2; }
 	@echo "BLOCKHOUSE_TIER=$* go test ./..."
 	@$(SLACK) BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
-	  --     $(GOTEST) -timeout 60m -p 1 -race -skip '$(ALONE)' $(CLUSTERS) \
-	  --and  $(GOTEST) -timeout 60m -p 1 $(CLUSTERS_NORACE) \
+	  --     $(GOTEST) -timeout 60m -p 1 -race $(CLUSTERS) \
+	  --then $(GOTEST) -timeout 60m ./test/web \
+	  --and  $(GOTEST) -timeout 60m -p 1 -skip '$(ALONE)' $(MANY_CLUSTERS) \
+	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
 	  --and  $(FEWER_CASES) $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
 	  --then $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
-	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
 	  --     $(GOTEST) -timeout 60m -skip '$(ALONE)' ./test/lab \
 	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
 	  --then $(GOTEST) -timeout 60m -p 1 -race -skip '$(EXHAUSTIVE)' $(COMPUTE) \

@@ -16,8 +16,10 @@ import (
 
 // TestDelays tests nodes on a slow network. Every node advertises an address of the hub, where a
 // proxy delays the traffic to that node.
+//
+// The test is not parallel. The proxies run in this process, at a lower priority than the control
+// processes of other tests, which would therefore add their own delay.
 func TestDelays(t *testing.T) {
-	t.Parallel()
 	f := newField(t, 3)
 	slow := map[string][]*testnet.Proxy{}
 	for i, n := range f.Nodes {

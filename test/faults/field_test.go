@@ -25,9 +25,9 @@ import (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	// These tests mostly wait for leases, so two processors can run more than two of them at a
-	// time.
+	// time. With more than three, the control processes of a slow machine starve this process.
 	if f := flag.Lookup("test.parallel"); f != nil {
-		_ = f.Value.Set("5")
+		_ = f.Value.Set("3")
 	}
 	code := m.Run()
 	cluster.Clean()
