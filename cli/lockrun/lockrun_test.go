@@ -27,6 +27,9 @@ import (
 const commandEnv = "BLOCKHOUSE_TEST_CLUSTERADM"
 
 func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == reportInputArg {
+		os.Exit(reportInput())
+	}
 	if os.Getenv(commandEnv) != "" || lockrun.IsKeeper(os.Args[1:]) {
 		os.Exit(cli.Main("clusteradm", os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 	}

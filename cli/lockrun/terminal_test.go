@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -33,12 +35,42 @@ func terminal(t *testing.T) (user, program *os.File) {
 	return user, program
 }
 
+// reportInputArg makes the test binary run reportInput.
+const reportInputArg = "report-input"
+
+// reportInput prints each line of standard input and each SIGINT, and returns the exit status 5 at
+// the end of the input. A bash script cannot do this reliably: if the signal arrives just before
+// "read" blocks, bash runs the trap only after the next line.
+func reportInput() int {
+	interrupts := make(chan os.Signal, 8)
+	signal.Notify(interrupts, syscall.SIGINT)
+	lines := make(chan string)
+	go func() {
+		defer close(lines)
+		for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+			lines <- input.Text()
+		}
+	}()
+	for {
+		select {
+		case <-interrupts:
+			time.Sleep(300 * time.Millisecond) // a duplicate of the signal would arrive in this time
+			fmt.Println("interrupted")
+		case line, ok := <-lines:
+			if ok {
+				fmt.Println("read", line)
+			} else if len(interrupts) == 0 {
+				return 5
+			}
+		}
+	}
+}
+
 // On a terminal, the command reads the typed input and receives ^C exactly once.
 func TestOnATerminal(t *testing.T) {
 	h := newHosts(t, 1)
 	user, program := terminal(t)
-	cmd := h.run(1, "a", "--", "bash", "-c",
-		`trap 'sleep 0.3; echo interrupted' INT; read x; echo "read $x"; while read x; do echo "$x again"; done; exit 5`)
+	cmd := h.run(1, "a", "--", os.Args[0], reportInputArg)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = program, program, program
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
@@ -52,6 +84,7 @@ func TestOnATerminal(t *testing.T) {
 			if strings.TrimSuffix(screen.Text(), "\r") == want {
 				return
 			}
+			t.Logf("the terminal shows %q", screen.Text())
 		}
 		t.Fatalf("the terminal ended before %q", want)
 	}
@@ -69,7 +102,7 @@ func TestOnATerminal(t *testing.T) {
 	types("\x04")
 	for screen.Scan() {
 		if strings.Contains(screen.Text(), "interrupted") {
-			t.Error("it hears ^C twice")
+			t.Error("the command received SIGINT twice")
 		}
 	}
 	if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 5 {
