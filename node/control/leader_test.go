@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -108,6 +109,8 @@ func openAsLeader(t *testing.T, dir string, clock env.Clock) *member {
 	m := &member{d: &Daemon{clock: clock, events: newEvents()},
 		id: identity.Keep(identity.Identity{Node: "n1", Incarnation: 1}, t.TempDir()), log: zap.NewNop(),
 		cluster: h.Cluster(), raft: h.Raft, table: lease.NewTable(detect.Default(3*time.Second), clock)}
+	// The lease TTL limits the wait for the log to be replayed, which can take seconds on a busy machine.
+	m.d.cfg.Lease.TTL = config.Duration(time.Minute)
 	m.ctx = t.Context()
 	m.table.Lead()
 	m.files = callersKeys(t, callersCA(t), pki.Node, "n1")
