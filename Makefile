@@ -82,28 +82,32 @@ ifeq ($(wildcard /usr/local/lib/blockhouse-lab/mysql/done)$(shell command -v mic
 export BLOCKHOUSE_NO_MYSQL := 1
 endif
 
+# JOBS is the number of packages that are tested at a time. Many unit tests wait for timers, so it
+# exceeds the number of processors.
+JOBS ?= $$(($$(nproc) + 2))
+
 # BLOCKHOUSE_TIER selects the tests (internal/testproc/tier.go). A tier includes those below it.
-# Many unit tests wait for timers, so there are more packages at a time than processors.
 .PHONY: test
 test: testsum ## the unit tier; needs only Go
-	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) -p $$(($$(nproc) + 2)) ./... --and $(CSITEST) -p 1 ./...
+	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) -p $(JOBS) ./... --and $(CSITEST) -p 1 ./...
 
-# The higher tiers run in three stages, and the queues of a stage run at the same time. A package that
-# no list names runs in the first stage. `make soak` runs every test with the race detector.
+# The higher tiers run in four stages, and the queues of a stage run at the same time. `make soak` runs
+# every test with the race detector.
 #
-# Stage 1: clusters. Control processes run at nice -15, so too many of them at once starve their own
+# Stage 1: the packages that no list names. Many of them test code with timeouts of a few seconds, so
+# they do not run next to clusters or guests, which have a higher priority.
+LISTED = ./test/lab ./test/web $(CLUSTERS) $(MANY_CLUSTERS) $(COMPUTE) $(NORACE)
+OTHERS = $(filter-out $(shell $(GO) list $(LISTED)),$(shell $(GO) list ./...))
+
+# Stage 2: clusters. Control processes run at nice -15, so too many of them at once starve their own
 # workers and clients. Each of the two lists is therefore a queue that tests one package at a time.
 CLUSTERS := ./test/failover ./test/interop/libiscsi ./test/monitoring ./test/e2e/notify ./test/e2e/console \
   ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
 # These packages run up to four clusters at once, so no two of them may overlap. Like test/web, they run
 # without the race detector, which would instrument only the clients and not the daemons.
 MANY_CLUSTERS := ./test/e2e ./test/faults ./test/recovery ./test/lifecycle ./test/e2e/snapshots
-# JOBS is the number of other packages that are tested next to them.
-JOBS ?= 2
-LISTED = ./test/lab ./test/web $(CLUSTERS) $(MANY_CLUSTERS) $(COMPUTE) $(NORACE)
-OTHERS = $(filter-out $(shell $(GO) list $(LISTED)),$(shell $(GO) list ./...))
 
-# Stage 2: guests. A guest kernel needs several context switches for each system call, so it runs ten
+# Stage 3: guests. A guest kernel needs several context switches for each system call, so it runs ten
 # times slower next to clusters whose control processes have a higher priority, and then loses its
 # lease. The guests therefore share the machine only with packages that compute and have no short deadlines.
 COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo ./test/sim \
@@ -121,7 +125,7 @@ NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/j
   ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service \
   ./membership/fsm/storage ./node/core/placement ./clvm/meta
 
-# Stage 3: each of these tests keeps every processor busy, so they run one after the other.
+# Stage 4: each of these tests keeps every processor busy, so they run one after the other.
 ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
 
 # Property tests try 100 cases in `make test` and `make soak`. The race detector needs fewer.
@@ -138,12 +142,12 @@ test-integration test-system: test-%: testsum
 	@[ $* != system ] || [ $$(id -u) = 0 ] || { echo 'make $@: the system tier needs root; run: sudo make $@' >&2; exit 2; }
 	@echo "BLOCKHOUSE_TIER=$* go test ./..."
 	@$(SLACK) BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
+	  --     $(FEWER_CASES) $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
 	  --     $(GOTEST) -timeout 60m -p 1 -race $(CLUSTERS) \
 	  --then $(GOTEST) -timeout 60m ./test/web \
 	  --and  $(GOTEST) -timeout 60m -p 1 -skip '$(ALONE)' $(MANY_CLUSTERS) \
+	  --and  $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
 	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
-	  --and  $(FEWER_CASES) $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
-	  --then $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
 	  --     $(GOTEST) -timeout 60m -skip '$(ALONE)' ./test/lab \
 	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
 	  --then $(GOTEST) -timeout 60m -p 1 -race -skip '$(EXHAUSTIVE)' $(COMPUTE) \
