@@ -13,6 +13,7 @@ type Program struct {
 	Dir     string // the working directory of the go command; empty means that of the test
 	Tags    string // build tags, separated by commas
 	Static  bool   // build without cgo, as `make build` does
+	Race    bool   // build with the race detector, which needs cgo
 }
 
 // Build writes the program's executable to the absolute path out, without debug information.
@@ -23,6 +24,9 @@ func (p Program) Build(out string) error {
 	flags, env := []string{"-tags", p.Tags}, os.Environ()
 	if p.Static {
 		flags, env = append(flags, "-trimpath"), append(env, "CGO_ENABLED=0")
+	}
+	if p.Race {
+		flags = append(flags, "-race")
 	}
 	cmd := exec.Command("go", slices.Concat([]string{"run", "-exec", "cp"}, flags, []string{p.Package, out})...)
 	cmd.Dir, cmd.Env = p.Dir, env

@@ -83,7 +83,8 @@ func (s exitStatus) error() error {
 var serial atomic.Uint64 // makes log file names unique within one test binary
 
 // Start starts the child and registers a cleanup that stops it. It fails the test if the executable
-// is missing or cannot start. If the test fails, the tail of the child's output is logged.
+// is missing or cannot start, and if the child logs a data race or a violated invariant.
+// If the test fails, the tail of the child's output is logged.
 func Start(t testing.TB, s Spec) *Proc {
 	t.Helper()
 	p, err := start(t, s)
@@ -94,6 +95,7 @@ func Start(t testing.TB, s Spec) *Proc {
 		if err := p.Close(); err != nil {
 			t.Errorf("stop %s: %v", p.name, err)
 		}
+		checkLog(t, p.log)
 		if t.Failed() {
 			t.Logf("%s (pid %d, %s): last output:\n%s", p.name, p.pid, p.log, p.Tail(4096))
 		}

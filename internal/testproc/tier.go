@@ -91,12 +91,21 @@ func exclude(t testing.TB, why string) {
 	t.Skip(ExcludedPrefix + why)
 }
 
-// An ordinary user's PATH lacks the directories of many external tools. Tests run those tools
-// by name, so the tiers that use them get the directories that Find searches.
+// A misspelled tier stops the test binary, even if none of the selected tests checks the tier.
 func init() {
-	if highest, err := SelectedTier(); err != nil || highest < System {
-		return
+	highest, err := SelectedTier()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(2)
 	}
+	if highest >= System {
+		addSbinToPath()
+	}
+}
+
+// addSbinToPath adds the directories that Find searches to the PATH. Tests run external tools by
+// name, and an ordinary user's PATH lacks the directories of many of them.
+func addSbinToPath() {
 	path := filepath.SplitList(os.Getenv("PATH"))
 	for _, dir := range sbinDirs {
 		if !slices.Contains(path, dir) {

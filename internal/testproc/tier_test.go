@@ -68,6 +68,14 @@ func TestTierSelection(t *testing.T) {
 	}
 }
 
+func TestAMisspelledTierFailsWithoutAnyTest(t *testing.T) {
+	p := Start(t, Spec{Name: "tests", Args: []string{os.Args[0], "-test.run=^$"}, Env: []string{TierEnv + "=sytem"}})
+	<-p.Done()
+	if p.ExitCode() != 2 || !strings.Contains(p.Output(), `"sytem"`) {
+		t.Errorf("exit code %d, want 2 and the invalid value in the output:\n%s", p.ExitCode(), p.Output())
+	}
+}
+
 // TestOnlyTiersSelectTests searches the project for other ways to leave a test out. A plain
 // `go test` would not report them.
 func TestOnlyTiersSelectTests(t *testing.T) {
