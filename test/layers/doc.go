@@ -1,3 +1,3 @@
-// Package layers checks that no package imports a package of a higher layer. ARCHITECTURE.md
-// explains the layers.
+// Package layers checks that no package imports a package of a higher layer, and that no public
+// package is added. ARCHITECTURE.md explains the layers.
 package layers
