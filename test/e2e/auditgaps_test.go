@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
@@ -120,7 +119,6 @@ func TestFenceOptionFromFileIsSecret(t *testing.T) {
 
 // TestFenceOptionFromFileWithAnOldLeader checks that the command still works during an upgrade.
 func TestFenceOptionFromFileWithAnOldLeader(t *testing.T) {
-	testproc.Tier(t, testproc.Integration) // building the release needs git and tar
 	t.Parallel()
 	old := release.Find(t, "0.2.0").Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation

@@ -1,18 +1,20 @@
 package e2e
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
 // TestOldWorkers upgrades as a package does, which leaves the old storage workers running. Status
 // must list them, and operations that they would handle incorrectly must be refused until they are
-// restarted.
+// restarted. Workers that know cluster format 3 handle all of these operations.
 func TestOldWorkers(t *testing.T) {
 	t.Parallel()
 	release.Each(t, func(t *testing.T, from release.Release) {
@@ -39,16 +41,27 @@ func TestOldWorkers(t *testing.T) {
 			n.Start()
 		}
 		const grow, refused = "volume resize v1 --size 200G", "still runs an old version"
-		says(grow, "needs cluster format 3")
-		says("upgrade run", "cluster format 3 is now active")
+		if from.Format < 3 {
+			says(grow, "needs cluster format 3")
+		}
+		if from.Format < machines.Format {
+			says("upgrade run", fmt.Sprintf("cluster format %d is now active", machines.Format))
+		}
 		says("status", "these workers still run the old version: storage")
-		says(grow, refused)
-		says("volume cache v1 --mode write-through", refused)
+		if from.Format < 3 {
+			says(grow, refused)
+			says("volume cache v1 --mode write-through", refused)
+		} else {
+			expectExit(t, n1, 0, "volume cache v1 --mode write-through")
+		}
 		if from.Format < 2 {
 			says("volume verify v1", refused)
 			says("volume limit v1 --iops 500", refused)
 		} else {
 			says("volume verify v1", "has started")
+		}
+		if from.Format >= 3 {
+			says("volume resize v1 --size 130G", "130 GiB")
 		}
 
 		for _, n := range c.Nodes {

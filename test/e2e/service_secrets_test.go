@@ -176,8 +176,8 @@ func TestServiceSecretsSurvive(t *testing.T) {
 func TestUpgradeSealsServiceSecrets(t *testing.T) {
 	t.Parallel()
 	const password = "Tr0ub4dor"
-	agent := installTalkativeAgent(t)
 	old := release.Find(t, "0.2.0").Bin(t)
+	agent := installTalkativeAgent(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 1, cluster.Profile("wan"))
 	n := c.Nodes[0]

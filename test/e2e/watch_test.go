@@ -219,14 +219,15 @@ func TestReadAPI(t *testing.T) {
 	}
 }
 
-// TestReadAPIUnderAnOldLeader reads from an upgraded node while the leader still runs a release that
-// ignores list queries and has no summary.
+// TestReadAPIUnderAnOldLeader reads from an upgraded node while the leader still runs a release.
+// Before cluster format 3, such a leader ignores list queries and has no summary.
 func TestReadAPIUnderAnOldLeader(t *testing.T) {
 	t.Parallel()
 	release.Each(t, func(t *testing.T, r release.Release) {
+		programs := r.Bin(t)
 		c := cluster.New(t, 2)
 		old, upgraded := c.Nodes[0], c.Nodes[1]
-		old.Programs = r.Bin(t)
+		old.Programs = programs
 		c.Start()
 		old.Init()
 		upgraded.Join(old) // the second node gets no vote, so the first stays the leader
@@ -247,6 +248,10 @@ func TestReadAPIUnderAnOldLeader(t *testing.T) {
 
 		w := watchTopics(t, upgraded.API(), topic, api.PathSummary)
 		w.await(c, topic, func(e api.WatchEvent) bool { return e.Total == 2 && !e.Stale })
+		if r.Format >= 3 {
+			w.await(c, api.PathSummary, func(e api.WatchEvent) bool { return e.Type != api.WatchFailure && !e.Stale })
+			return
+		}
 		w.await(c, api.PathSummary, func(e api.WatchEvent) bool {
 			if e.Error != nil && !strings.Contains(e.Error.Next, "upgrade") {
 				t.Errorf("the error does not advise an upgrade: %s", cluster.JSON(e.Error))

@@ -55,7 +55,8 @@ type world struct {
 // setup describes a world.
 type setup struct {
 	nodes int
-	// oldFormat makes release 0.2.0 create the cluster, so that it has cluster format 2.
+	// oldFormat makes release 0.2.0 create the cluster, so that it has cluster format 2. The test
+	// then belongs to the soak tier.
 	oldFormat bool
 	// oldNode leaves n1 on that release.
 	oldNode bool
@@ -66,6 +67,10 @@ type setup struct {
 // newCluster starts a cluster without volumes and services.
 func newCluster(t *testing.T, s setup) *world {
 	t.Helper()
+	var programs string // of the first node
+	if s.oldFormat {
+		programs = release.Find(t, "0.2.0").Bin(t)
+	}
 	cluster.Bin(t)
 	w := &world{t: t, dir: t.TempDir(), written: map[string]string{}}
 	w.Cluster = cluster.New(t, s.nodes, cluster.Profile("fast"), cluster.Config(fmt.Sprintf("[fence]\nagent_dirs = [%q]", w.dir)))
@@ -79,9 +84,7 @@ func newCluster(t *testing.T, s setup) *world {
 		n.Env = []string{testproc.MutationEnv + "=" + s.off}
 	}
 	first := w.Nodes[0]
-	if s.oldFormat {
-		first.Programs = release.Find(t, "0.2.0").Bin(t)
-	}
+	first.Programs = programs
 	w.Start()
 	w.Found()
 	if s.oldFormat && !s.oldNode {

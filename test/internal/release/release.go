@@ -89,7 +89,7 @@ func Find(t testing.TB, version string) Release {
 }
 
 // Each assigns the test to the integration tier and runs f in a parallel subtest for every
-// release.
+// release. A subtest that calls Bin for an older release moves to the soak tier.
 func Each(t *testing.T, f func(*testing.T, Release)) {
 	t.Helper()
 	testproc.Tier(t, testproc.Integration)
@@ -115,13 +115,26 @@ func (r Release) Source(t testing.TB) string {
 // Bin returns a directory with clusterd, clusteradm and mkfs-gfs of the release. It builds
 // them on first use and keeps them under .cache/releases. Several tests and processes may
 // call Bin at the same time. It fails the test if the git history does not contain the release.
+//
+// Bin assigns the test to the integration tier if r is the newest release, and to the soak tier
+// otherwise, so that "make check" builds and runs only one release. Call Bin before the test
+// starts any process.
 func (r Release) Bin(t testing.TB) string {
 	t.Helper()
+	testproc.Tier(t, r.tier(All(t)))
 	dir, err := r.build(Root(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return dir
+}
+
+// tier returns the tier of the tests that run the binaries of r, which is one of all.
+func (r Release) tier(all []Release) testproc.Level {
+	if r == all[len(all)-1] {
+		return testproc.Integration
+	}
+	return testproc.Soak
 }
 
 func (r Release) build(root string) (string, error) {
