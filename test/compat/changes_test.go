@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -52,6 +53,23 @@ func TestChanges(t *testing.T) {
 		gone := missing(load(c.dir, released), load(c.dir, strings.NewReplacer(c.replace...).Replace(released)))
 		if (len(gone) > 0) != c.breaks {
 			t.Errorf("%s: missing %q, want a failure: %v", c.what, gone, c.breaks)
+		}
+	}
+}
+
+func TestRenameThatALaterReleaseRecorded(t *testing.T) {
+	const old, renamed, added = "json cli/x.Old .a string", "json cli/x.New .a string", "json cli/x.New .b string"
+	records := [][]string{{old}, {renamed, added}}
+	for _, c := range []struct {
+		now  surface
+		want []string
+	}{
+		{surface{renamed: true, added: true}, nil},
+		{surface{renamed: true}, []string{added}},
+		{surface{added: true}, []string{old, renamed}},
+	} {
+		if got := missingFromRecords(records, c.now); !slices.Equal(got, c.want) {
+			t.Errorf("with %v, the missing lines are %q, want %q", c.now, got, c.want)
 		}
 	}
 }

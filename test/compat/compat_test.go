@@ -52,13 +52,11 @@ func TestReleasedInterfaces(t *testing.T) {
 	now.addSource(t, root, "-buildvcs=false", "-tags="+tags)
 	now.addCommands(t, bin)
 
-	released := surface{}
+	var records [][]string
 	for _, r := range release.All(t) {
-		for _, line := range readRecord(t, r) {
-			released.add(line)
-		}
+		records = append(records, readRecord(t, r))
 	}
-	if gone := missing(released, now); len(gone) > 0 {
+	if gone := missingFromRecords(records, now); len(gone) > 0 {
 		t.Errorf("a release offered the following, and this tree has removed or changed it:\n%s\n"+
 			"next: restore it; a new name may only be added next to the old name (docs/releasing.md)", strings.Join(gone, "\n"))
 	}
@@ -93,6 +91,19 @@ func recordRelease(t *testing.T, r release.Release) {
 	if err := os.WriteFile(recordPath(r), []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// missingFromRecords returns the lines of the records, oldest first, that now lacks. It checks each
+// record without the later ones, because a later release may have recorded the new name of a type.
+func missingFromRecords(records [][]string, now surface) (gone []string) {
+	released := surface{}
+	for _, lines := range records {
+		for _, line := range lines {
+			released.add(line)
+		}
+		gone = append(gone, slices.DeleteFunc(missing(released, now), func(l string) bool { return !slices.Contains(lines, l) })...)
+	}
+	return gone
 }
 
 // missing returns the lines of released that now lacks, sorted.

@@ -1,19 +1,14 @@
 package e2e
 
 import (
-	"archive/tar"
 	"bytes"
 	"cmp"
-	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
-	"io"
-	"io/fs"
 	"maps"
 	"net"
 	"os"
@@ -39,13 +34,15 @@ import (
 )
 
 var keepRelease = flag.String("keep-release", "",
-	"TestReleases and TestReleasedFiles: first store the data of this `version` of packaging/releases")
+	"TestRelease*: first store the data of this `version` of packaging/releases")
 
 const releases = "testdata/releases"
 
 // stored describes a stored cluster as its own release reported it.
 type stored struct {
 	Made time.Time `json:"made"`
+	// Format is the cluster format. It is 0 in the files of releases up to 0.2.0.
+	Format uint32 `json:"format,omitempty"`
 	// Network is the first three bytes of the nodes' addresses. No other test uses them.
 	Network string `json:"network"`
 	// Config is added to the configuration file of every node.
@@ -139,11 +136,7 @@ func openStoredCluster(t *testing.T, name string) {
 		if got := readDisks(t, c, want.Target); !reflect.DeepEqual(got, want.Volumes) {
 			t.Errorf("the volumes are\n%s\nand they were\n%s", cluster.JSON(got), cluster.JSON(want.Volumes))
 		}
-		for command, items := range want.Lists {
-			if got := listItems(t, n1, strings.Fields(command)...); !containsJSON(got, items) {
-				t.Errorf("%s prints\n%s\nand it printed\n%s", command, cluster.JSON(got), cluster.JSON(items))
-			}
-		}
+		checkLists(t, n1, want.Lists)
 		if want.Grant != nil {
 			checkHostTokens(t, c, want)
 			if got := lockToken(t, n1); got <= want.LockToken {
@@ -197,7 +190,9 @@ func openStoredCluster(t *testing.T, name string) {
 	c.Nodes[1].Start()
 	c.Nodes[2].Start()
 	intact("after the restore")
-	checkRotationInFormat2(t, c)
+	if want.Format < 3 {
+		checkRotationInFormat2(t, c)
+	}
 	stop()
 }
 
@@ -236,6 +231,31 @@ func listItems(t *testing.T, n *cluster.Node, command ...string) []map[string]an
 		t.Fatalf("%s: %v", command, err)
 	}
 	return list.Items
+}
+
+// recordLists runs each list command, and returns the given fields of its items.
+func recordLists(t *testing.T, n *cluster.Node, fieldsByCommand map[string]string) map[string][]map[string]any {
+	t.Helper()
+	lists := map[string][]map[string]any{}
+	for command, fields := range fieldsByCommand {
+		if lists[command] = listItems(t, n, strings.Fields(command)...); len(lists[command]) == 0 {
+			t.Fatalf("%s prints no items", command)
+		}
+		for _, item := range lists[command] {
+			maps.DeleteFunc(item, func(field string, _ any) bool { return !slices.Contains(strings.Fields(fields), field) })
+		}
+	}
+	return lists
+}
+
+// checkLists checks that each command still prints what recordLists has returned for it.
+func checkLists(t *testing.T, n *cluster.Node, lists map[string][]map[string]any) {
+	t.Helper()
+	for command, items := range lists {
+		if got := listItems(t, n, strings.Fields(command)...); !containsJSON(got, items) {
+			t.Errorf("%s prints\n%s\nand it printed\n%s", command, cluster.JSON(got), cluster.JSON(items))
+		}
+	}
 }
 
 // containsJSON reports whether the decoded JSON value got contains want. An object may have more
@@ -422,7 +442,7 @@ func openRelease(ctx context.Context, t *testing.T, c *cluster.Cluster, target s
 func storeRelease(t *testing.T, r release.Release) {
 	name := filepath.Join(releases, r.Version+"-degraded")
 	refuseToReplace(t, name+".tar.gz")
-	s := stored{Network: fmt.Sprint("127.200.", 85+slices.Index(release.All(t), r))}
+	s := stored{Format: r.Format, Network: fmt.Sprint("127.200.", 85+slices.Index(release.All(t), r))}
 	if r.Format >= 2 {
 		s.Config = "[storage]\nkeep_deleted = \"8784h\""
 	}
@@ -504,13 +524,7 @@ func storeRelease(t *testing.T, r release.Release) {
 			"isns domain list":      "name members",
 		})
 	}
-	s.Lists = map[string][]map[string]any{}
-	for command, fields := range lists {
-		s.Lists[command] = listItems(t, n1, strings.Fields(command)...)
-		for _, item := range s.Lists[command] {
-			maps.DeleteFunc(item, func(field string, _ any) bool { return !slices.Contains(strings.Fields(fields), field) })
-		}
-	}
+	s.Lists = recordLists(t, n1, lists)
 
 	// n3 loses power and misses writes, so the other nodes record the blocks that it is missing.
 	n3.PowerCut()
@@ -525,14 +539,8 @@ func storeRelease(t *testing.T, r release.Release) {
 	n1.Stop()
 	c.Nodes[1].Stop()
 
-	b, err := json.MarshalIndent(s, "", "  ")
-	if err == nil {
-		err = os.WriteFile(name+".json", append(b, '\n'), 0o644)
-	}
-	if err == nil {
-		err = pack(name+".tar.gz", c.Dir, "n1/data", "n2/data", "n3/data", "files")
-	}
-	if err != nil {
+	writeRecord(t, name+".json", s)
+	if err := pack(name+".tar.gz", c.Dir, "n1/data", "n2/data", "n3/data", "files"); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -562,84 +570,4 @@ func storeFormat2(t *testing.T, c *cluster.Cluster, s *stored) {
 		t.Fatal(err)
 	}
 	admOn(t, n1, "cluster", "save", storedFile(c, "cluster.bh"), "--passphrase-file", storedFile(c, "passphrase"))
-}
-
-// refuseToReplace fails the test if the archive exists.
-func refuseToReplace(t *testing.T, name string) {
-	t.Helper()
-	if _, err := os.Stat(name); err == nil {
-		t.Fatalf("%s already exists, and the data of a release is never regenerated", name)
-	}
-}
-
-// pack archives the given subdirectories of root.
-func pack(name, root string, dirs ...string) (err error) {
-	f, err := os.Create(name)
-	if err != nil {
-		return err
-	}
-	z, err := gzip.NewWriterLevel(f, gzip.BestCompression)
-	if err != nil {
-		return err
-	}
-	w := tar.NewWriter(z)
-	defer func() { err = errors.Join(err, w.Close(), z.Close(), f.Close()) }()
-	for _, dir := range dirs {
-		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, e fs.DirEntry, err error) error {
-			if err != nil || !e.Type().IsRegular() {
-				return err
-			}
-			b, err := os.ReadFile(path)
-			if err != nil {
-				return err
-			}
-			rel, err := filepath.Rel(root, path)
-			if err != nil {
-				return err
-			}
-			if err := w.WriteHeader(&tar.Header{Name: rel, Mode: 0o600, Size: int64(len(b))}); err != nil {
-				return err
-			}
-			_, err = w.Write(b)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// unpack extracts an archive of pack into root.
-func unpack(t *testing.T, name, root string) {
-	t.Helper()
-	f, err := os.Open(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	z, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for r := tar.NewReader(z); ; {
-		h, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			return
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		b, err := io.ReadAll(r)
-		path := filepath.Join(root, h.Name)
-		if err == nil {
-			err = os.MkdirAll(filepath.Dir(path), 0o700)
-		}
-		if err == nil {
-			err = os.WriteFile(path, b, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 }
