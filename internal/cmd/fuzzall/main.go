@@ -21,10 +21,13 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
+	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/blockhouse-san/blockhouse/internal/testlist"
 )
 
 func main() {
@@ -64,10 +67,18 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 		pkgs = []string{"./..."}
 	}
 
-	targets, err := findTargets(dir, *tags, pkgs, re)
+	found, err := testlist.Find(dir, *tags, pkgs...)
 	if err != nil {
 		_, _ = fmt.Fprintf(stderr, "fuzzall: list fuzz targets: %v\n", err)
 		return 1
+	}
+	var targets []target
+	for _, p := range found {
+		for _, name := range p.Funcs {
+			if strings.HasPrefix(name, "Fuzz") && re.MatchString(name) {
+				targets = append(targets, target{p.ImportPath, name})
+			}
+		}
 	}
 	if len(targets) == 0 {
 		_, _ = fmt.Fprintln(stderr, "fuzzall: no fuzz target found")
