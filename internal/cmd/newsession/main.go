@@ -6,14 +6,21 @@
 // starts has its own session. Without this command, the compiler and all test binaries share
 // the time of one daemon, and a test can stand still for seconds behind a CPU-bound test of
 // another package. Unlike setsid(1), this command forwards signals, so Ctrl-C stops the tests.
+//
+// Its last line of output is the CPU time of the program and of all descendants that have exited,
+// which internal/cmd/testsum adds up for each package.
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 func main() {
@@ -27,6 +34,10 @@ func main() {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "newsession:", err)
 	}
+	var used unix.Rusage
+	if unix.Getrusage(unix.RUSAGE_CHILDREN, &used) == nil {
+		fmt.Fprintln(os.Stderr, "newsession: CPU time", time.Duration(used.Utime.Nano()+used.Stime.Nano()))
+	}
 	os.Exit(status)
 }
 
@@ -37,23 +48,41 @@ const leader = `trap : INT TERM QUIT HUP; "$@"; exit`
 
 // run runs argv, sends it the signals that arrive, and returns its exit status.
 func run(argv []string, signals <-chan os.Signal) (int, error) {
+	// The CPU time of an orphan, such as the worker of a killed daemon, would otherwise go to init.
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+		return 1, fmt.Errorf("become a subreaper: %w", err)
+	}
 	cmd := exec.Command("/bin/sh", append([]string{"-c", leader, "sh"}, argv...)...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return 1, fmt.Errorf("start %s: %w", argv[0], err)
 	}
+	var status unix.WaitStatus
 	exited := make(chan error)
-	go func() { exited <- cmd.Wait() }()
+	go func() { exited <- reapUntil(cmd.Process.Pid, &status) }()
 	for {
 		select {
 		case s := <-signals:
 			_ = syscall.Kill(-cmd.Process.Pid, s.(syscall.Signal)) // the program may just have exited
 		case err := <-exited:
-			if status := cmd.ProcessState.ExitCode(); status >= 0 {
-				return status, nil
+			if err != nil {
+				return 1, fmt.Errorf("wait for %s: %w", argv[0], err)
 			}
-			return 1, fmt.Errorf("run %s: %w", argv[0], err)
+			if status.Signaled() {
+				return 1, fmt.Errorf("run %s: signal: %s", argv[0], status.Signal())
+			}
+			return status.ExitStatus(), nil
+		}
+	}
+}
+
+// reapUntil reaps children until the child with the given PID has exited, and stores its status.
+func reapUntil(pid int, status *unix.WaitStatus) error {
+	for {
+		reaped, err := unix.Wait4(-1, status, unix.WALL, nil)
+		if reaped == pid || err != nil && !errors.Is(err, unix.EINTR) {
+			return err
 		}
 	}
 }

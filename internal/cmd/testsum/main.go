@@ -1,21 +1,22 @@
 // Command testsum runs commands that emit `go test -json` events and prints a summary that both
 // people and tools can read:
 //
-//	testsum [-slowest N] [-events FILE] -- go test -json ./... [-- go test -json ./test/...]
+//	testsum [-v] [-slowest N] [-events FILE] -- go test -json ./... [-- go test -json ./test/...]
 //
 // A command after "--" starts when all previous ones have finished. A command after "--and" begins
 // another queue, which runs at the same time as the previous one. A command after "--then" starts
 // when the previous one of its queue has finished. A failure never keeps a command from running.
 //
 // It prints one line for each package as it finishes, the full output of every failed test, each
-// skip reason once, the N slowest tests, and the failed tests with their last lines of output. Its
-// last line is
+// skip reason once, the N slowest tests, the packages that used the most CPU time, and the failed
+// tests with their last lines of output. With -v, it prints all output as it arrives. Its last line is
 //
 //	N passed, N failed, N skipped
 //
 // Tests and subtests count alike. A package that does not build, or that fails outside every test
 // (TestMain, a leaked goroutine, os.Exit), counts as one failure. A skipped test also counts as a
-// failure, unless package testproc skipped it because its tier is not selected.
+// failure, unless package testproc skipped it because its tier is not selected. A command
+// with `-run 'A|B'` counts as a failure unless both A and B select a test.
 //
 // The exit status is 0 if nothing failed and at least one test ran, 2 for a usage error, and 1
 // otherwise. The Makefile runs this command.
@@ -45,6 +46,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	fs := flag.NewFlagSet("testsum", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	slowest := fs.Int("slowest", 20, "how many of the slowest tests to list")
+	verbose := fs.Bool("v", false, "print the output of all tests as it arrives")
 	events := fs.String("events", "", "keep the raw events in `FILE`")
 	if err := fs.Parse(args); err != nil {
 		return 2
@@ -71,7 +73,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT)
 	defer stop()
 
-	s := newSummary(stdout)
+	s := newSummary(stdout, *verbose)
 	for _, stage := range stages {
 		runStage(ctx, split(stage, "--and"), s, raw, stderr)
 	}
@@ -137,7 +139,8 @@ func runStage(ctx context.Context, queues [][]string, s *summary, raw, stderr io
 }
 
 // stream runs argv and copies its output to w with one write for each line, so that the lines of
-// concurrent commands stay whole. The error is the command's exit status or why it could not be run.
+// concurrent commands stay whole. The error is the command's exit status, why it could not be run,
+// or which part of its selection was empty.
 func stream(argv []string, w, stderr io.Writer) error {
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stderr = stderr
@@ -148,11 +151,13 @@ func stream(argv []string, w, stderr io.Writer) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
+	var selected selection
 	for lines := bufio.NewReader(out); err == nil; {
 		var line []byte
 		if line, err = lines.ReadBytes('\n'); len(line) > 0 {
+			selected.observe(line)
 			_, _ = w.Write(line) // the reader reports why it has stopped
 		}
 	}
-	return cmd.Wait()
+	return cmp.Or(cmd.Wait(), selected.check(argv))
 }

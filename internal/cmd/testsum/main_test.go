@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -254,4 +255,32 @@ func TestInterruptStartsNoFurtherCommand(t *testing.T) {
 	status := run([]string{"--", "sh", "-c", "kill -INT $PPID; sleep 3", "--then", "echo", "started", "--", "echo", "started"},
 		&out, os.Stderr)
 	check(t, out.String(), status, 1, "0 passed, 1 failed, 0 skipped", []string{"interrupted"}, []string{"started"})
+}
+
+// The test leaves the work to an orphan, as a killed control process leaves its workers.
+func TestCPUTimeIncludesOrphans(t *testing.T) {
+	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
+	newsession := filepath.Join(t.TempDir(), "newsession")
+	if err := (testproc.Program{Package: "../newsession"}).Build(newsession); err != nil {
+		t.Fatal(err)
+	}
+	out, _ := runGo(t, map[string]string{"a/a_test.go": `package a
+import ("os"; "os/exec"; "testing"; "time")
+func TestA(t *testing.T) {
+	pid, _ := exec.Command("sh", "-c", "(ulimit -c 0; ulimit -t 2; while :; do :; done) & printf $!").Output()
+	for err := error(nil); err == nil; time.Sleep(time.Millisecond) { _, err = os.Stat("/proc/" + string(pid)) }
+}
+`}, "-exec", newsession)
+	if !regexp.MustCompile(`child processes:\n +[1-9]\.\d\ds  example.test/m/a\n`).MatchString(out) {
+		t.Errorf("the output does not show the orphan's two seconds:\n%s", out)
+	}
+}
+
+func TestVerbosePrintsTheOutputOfPassingTests(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	status := run([]string{"-v", "--", "printf", `%s\n`, `{"Action":"output","Package":"p","Test":"T","Output":"seed 7\n"}`,
+		`{"Action":"pass","Package":"p","Test":"T"}`, `{"Action":"pass","Package":"p"}`}, &out, os.Stderr)
+	check(t, out.String(), status, 0, "1 passed, 0 failed, 0 skipped", []string{"seed 7\n"}, nil)
 }

@@ -38,7 +38,7 @@ type pkg struct {
 	noTests bool
 }
 
-// timing is how long a test took.
+// timing is how long a test or a package took.
 type timing struct {
 	name string
 	took time.Duration
@@ -52,7 +52,8 @@ type skip struct {
 
 // summary collects the events of all commands. It is used by one goroutine.
 type summary struct {
-	w io.Writer
+	w       io.Writer
+	verbose bool
 
 	pkgs   map[string]*pkg
 	builds map[string][]string // output of builds, by ImportPath
@@ -62,18 +63,21 @@ type summary struct {
 	failures                []string // names, for the list before the closing line
 	skips                   []*skip
 	timings                 []timing
-	npkgs                   int // finished packages that have tests
+	cpu                     map[string]time.Duration // by package
+	npkgs                   int                      // finished packages that have tests
 	start                   time.Time
 	cmdFailures             int // failures that the current commands reported as events
 }
 
-func newSummary(w io.Writer) *summary {
+func newSummary(w io.Writer, verbose bool) *summary {
 	return &summary{
-		w:      w,
-		start:  time.Now(),
-		pkgs:   make(map[string]*pkg),
-		builds: make(map[string][]string),
-		told:   make(map[string]bool),
+		w:       w,
+		verbose: verbose,
+		cpu:     make(map[string]time.Duration),
+		start:   time.Now(),
+		pkgs:    make(map[string]*pkg),
+		builds:  make(map[string][]string),
+		told:    make(map[string]bool),
 	}
 }
 
@@ -126,6 +130,15 @@ func (s *summary) add(ev event) {
 	if p == nil {
 		p = &pkg{running: make(map[string]bool), failed: make(map[string]bool)}
 		s.pkgs[ev.Package] = p
+	}
+	if text, ok := strings.CutPrefix(ev.Output, cpuPrefix); ok {
+		if used, err := time.ParseDuration(strings.TrimSpace(text)); err == nil {
+			s.cpu[ev.Package] += used
+			return
+		}
+	}
+	if s.verbose {
+		s.printf("%s", ev.Output)
 	}
 	if ev.Test == "" {
 		switch ev.Action {
@@ -235,7 +248,9 @@ func (s *summary) endPackage(ev event) {
 	}
 	bad := ev.Action == "fail" || len(p.failed) > 0
 	if bad {
-		s.printOutput(p)
+		if !s.verbose {
+			s.printOutput(p)
+		}
 		s.printf("FAIL  %-60s %7.2fs\n", ev.Package, ev.Elapsed)
 		return
 	}
@@ -278,6 +293,9 @@ func (s *summary) commandFailed(argv []string, err error) {
 // excludedPrefix is testproc.ExcludedPrefix, which only tests may import.
 const excludedPrefix = "not selected: "
 
+// cpuPrefix starts the line in which internal/cmd/newsession reports a package's CPU time.
+const cpuPrefix = "newsession: CPU time "
+
 // location is the "    file.go:12: " that package testing puts before a log line.
 var location = regexp.MustCompile(`^\s*[\w.-]+\.go:\d+: `)
 
@@ -317,13 +335,12 @@ func (s *summary) finish(slowest int) int {
 		s.printf("%s%s [%s%s]\n", excludedPrefix, k.reason, k.tests[0], more)
 	}
 
-	slices.SortStableFunc(s.timings, func(a, b timing) int { return cmp.Compare(b.took, a.took) })
-	if n := min(slowest, len(s.timings)); n > 0 {
-		s.printf("\nThe %d slowest tests:\n", n)
-		for _, t := range s.timings[:n] {
-			s.printf("%8.2fs  %s\n", t.took.Seconds(), t.name)
-		}
+	s.printLongest(s.timings, slowest, "slowest tests")
+	var cpu []timing
+	for _, name := range sortedKeys(s.cpu) {
+		cpu = append(cpu, timing{name, s.cpu[name]})
 	}
+	s.printLongest(cpu, 10, "packages with the most CPU time, including their child processes")
 
 	if len(s.failures) > 0 {
 		s.printf("\nFailed:\n")
@@ -342,6 +359,17 @@ func (s *summary) finish(slowest int) int {
 	s.printf("\n%d packages in %s\n", s.npkgs, time.Since(s.start).Round(time.Second))
 	s.printf("%d passed, %d failed, %d skipped\n", s.passed, s.failed, s.skipped)
 	return status
+}
+
+// printLongest prints the n longest timings under a heading.
+func (s *summary) printLongest(all []timing, n int, heading string) {
+	slices.SortStableFunc(all, func(a, b timing) int { return cmp.Compare(b.took, a.took) })
+	if n = min(n, len(all)); n > 0 {
+		s.printf("\nThe %d %s:\n", n, heading)
+		for _, t := range all[:n] {
+			s.printf("%8.2fs  %s\n", t.took.Seconds(), t.name)
+		}
+	}
 }
 
 func sortedKeys[V any](m map[string]V) []string {
