@@ -16,6 +16,10 @@ import (
 // A TestMain sets Tags to "" to get the binaries that users run.
 var Tags = "mutations,invariants"
 
+// RaceDetector makes Bin build clusterd with the race detector. A data race in a control process
+// or a worker then fails the test. Only a TestMain may set it.
+var RaceDetector = os.Getenv("BLOCKHOUSE_RACE_DAEMONS") == "1"
+
 var build struct {
 	sync.Once
 	dir string
@@ -67,6 +71,7 @@ func compile() (err error) {
 	}
 	for _, name := range []string{"clusterd", "clusteradm", "mkfs-gfs"} {
 		program := testproc.Program{Package: "github.com/blockhouse-san/blockhouse/cmd/" + name, Tags: Tags}
+		program.Race = RaceDetector && name == "clusterd"
 		if err := program.Build(filepath.Join(build.dir, name)); err != nil {
 			return err
 		}
