@@ -2,8 +2,8 @@
 version: "2"
 
 run:
-  # Costly assertions are part of every test run, so they are linted too.
-  build-tags: [invariants]
+  # No test of `make check` has the tags bench and s3, so only the linter compiles those files.
+  build-tags: [invariants, bench, s3]
   allow-parallel-runners: true
   timeout: 15m
 

@@ -14,6 +14,8 @@ PKG      ?= ./...
 RUN      ?= .
 FUZZTIME ?= 2s
 N        ?= 20
+RACE     := -race
+TIMEOUT  := 24h
 
 # With -trimpath, the build cache does not depend on the directory, so clones share it. Go's own
 # version stamp is off because VERSION names the commit, and because git refuses to read a clone
@@ -23,12 +25,14 @@ export GOFLAGS := $(filter-out $(BUILDFLAGS),$(shell $(GO) env GOFLAGS)) $(BUILD
 
 TOOL    := $(GO) tool -modfile=tools/go.mod
 TESTSUM := bin/tools/testsum
-# Assertions that cost too much in production are on in every test.
+# The assertions of internal/invariants cost too much for production, and are on in the tests.
 TAGS    := invariants
-# `make vet` is a step of its own. newsession gives each test binary a fair share of the CPU.
+# The linter includes vet. newsession gives each test binary a fair share of the CPU.
 GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1 -exec '"$(CURDIR)/bin/tools/newsession"'
 # The CSI driver is a module of its own, so that gRPC stays out of clusterd.
 CSITEST := $(subst $(GO) test,$(GO) test -C csi,$(GOTEST))
+# PKGTEST tests PKG in the module that it belongs to. Further flags may follow.
+PKGTEST = $(if $(filter ./csi/%,$(PKG)),$(CSITEST),$(GOTEST)) $(PKG:./csi/%=./%)
 # The race detector would sleep for a second before each process exits.
 export GORACE ?= atexit_sleep_ms=0
 LDFLAGS := -s -w -X github.com/blockhouse-san/blockhouse/internal/version.Version=$(VERSION)
@@ -63,7 +67,7 @@ endef
 .PHONY: check
 check: ## everything that a change must pass; installs the external tools (Debian, as root)
 	$(GO) version
-	$(call steps,deps build static deb test test-system)
+	$(call steps,deps build static deb test-system)
 
 # Most of these steps use only one processor. The packages are compiled first, because with an empty
 # build cache each step would compile them at the same time.
@@ -91,13 +95,16 @@ JOBS ?= $$(($$(nproc) + 2))
 test: testsum ## the unit tier; needs only Go
 	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) -p $(JOBS) ./... --and $(CSITEST) -p 1 ./...
 
-# The higher tiers run in four stages, and the queues of a stage run at the same time. `make soak` runs
-# every test with the race detector.
+# The higher tiers run in four stages, and the queues of a stage run at the same time. Each test runs once.
+# `make soak` runs every test with the race detector.
 #
 # Stage 1: the packages that no list names. Many of them test code with timeouts of a few seconds, so
 # they do not run next to clusters or guests, which have a higher priority.
-LISTED = ./test/lab ./test/web $(CLUSTERS) $(MANY_CLUSTERS) $(COMPUTE) $(NORACE)
+LISTED = ./test/lab ./test/web ./test/race $(CLUSTERS) $(MANY_CLUSTERS) $(COMPUTE) $(NORACE)
 OTHERS = $(filter-out $(shell $(GO) list $(LISTED)),$(shell $(GO) list ./...))
+
+# The race detector allocates memory, so this test of ./dlm is built only without it.
+ALLOCATIONS := TestNoAllocations
 
 # Stage 2: clusters. Control processes run at nice -15, so too many of them at once starve their own
 # workers and clients. Each of the two lists is therefore a queue that tests one package at a time.
@@ -114,10 +121,10 @@ COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/de
   ./cli/verbs ./hostdisk ./fence/sbd ./block/clone
 # These tests of COMPUTE repeat one sequence for every field, command, crash point or seed, or on a large image.
 # The race detector makes them ten times slower, so it runs only with the other tests of their packages.
-EXHAUSTIVE := EveryField|NoWorseThanPeer|Mutations|LargeRepair|SystemPointers|SystemInodes|Dirty|CopiesInJournals
-EXHAUSTIVE := $(EXHAUSTIVE)|ShortDevice|SharedTree|Sim|CopiesOfMachines|MachinesBoot|ErrorAtEveryFileOperation
-EXHAUSTIVE := $(EXHAUSTIVE)|Geometry|HintsAreCommands|Docs|KilledMkfs|FormatGFS2NeverOverwritesData|Bytes
-EXHAUSTIVE := ^Test($(EXHAUSTIVE)|BeginningLost|CutAtEveryWriteOfEveryChange|PowerCutAtEveryWrite|NoWrongGrant)$$
+EXHAUSTIVE := $(addprefix Test,EveryField NoWorseThanPeer Mutations LargeRepair SystemPointers SystemInodes Dirty \
+  CopiesInJournals ShortDevice SharedTree Sim CopiesOfMachines MachinesBoot ErrorAtEveryFileOperation Geometry \
+  HintsAreCommands Docs KilledMkfs FormatGFS2NeverOverwritesData Bytes BeginningLost CutAtEveryWriteOfEveryChange \
+  PowerCutAtEveryWrite NoWrongGrant)
 # These packages start no goroutines outside their tests. Concurrent code that they call, such as gfs/fsck,
 # runs with the race detector in its own package.
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
@@ -125,11 +132,11 @@ NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/j
   ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service \
   ./membership/fsm/storage ./node/core/placement ./clvm/meta
 
-# Stage 4: each of these tests keeps every processor busy, so they run one after the other.
-ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
+# Stage 4: these tests and test/race each keep every processor busy, so they run one after the other.
+ALONE := TestBusyNodesAreNotEvicted TestServiceAdministration
 
-# Property tests try 100 cases in `make test` and `make soak`. The race detector needs fewer.
-FEWER_CASES := env RAPID_CHECKS=30
+# named returns the pattern for a list of tests. testsum fails if one of those tests does not exist.
+named = '$(subst $$ ^,$$|^,$(1:%=^%$$))'
 
 # A busy Go process wakes its monitor thread every 20 microseconds. A timer slack of 1 ms, which child
 # processes and guests inherit, saves about a fifth of the CPU time of a test cluster.
@@ -142,21 +149,27 @@ test-integration test-system: test-%: testsum
 	@[ $* != system ] || [ $$(id -u) = 0 ] || { echo 'make $@: the system tier needs root; run: sudo make $@' >&2; exit 2; }
 	@echo "BLOCKHOUSE_TIER=$* go test ./..."
 	@$(SLACK) BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
-	  --     $(FEWER_CASES) $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
+	  --     $(GOTEST) -timeout 60m -p $(JOBS) -race $(OTHERS) \
 	  --     $(GOTEST) -timeout 60m -p 1 -race $(CLUSTERS) \
 	  --then $(GOTEST) -timeout 60m ./test/web \
-	  --and  $(GOTEST) -timeout 60m -p 1 -skip '$(ALONE)' $(MANY_CLUSTERS) \
-	  --and  $(GOTEST) -timeout 20m -p 1 -run '$(EXHAUSTIVE)' $(COMPUTE) \
+	  --and  $(GOTEST) -timeout 60m -p 1 -skip $(call named,$(ALONE)) $(MANY_CLUSTERS) \
+	  --and  $(GOTEST) -timeout 20m -p 1 -run $(call named,$(EXHAUSTIVE)) $(COMPUTE) \
 	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
-	  --     $(GOTEST) -timeout 60m -skip '$(ALONE)' ./test/lab \
+	  --then $(GOTEST) -run $(call named,$(ALLOCATIONS)) ./dlm \
+	  --     $(GOTEST) -timeout 60m -skip $(call named,$(ALONE)) ./test/lab \
 	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
-	  --then $(GOTEST) -timeout 60m -p 1 -race -skip '$(EXHAUSTIVE)' $(COMPUTE) \
-	  --     $(GOTEST) -timeout 30m -p 1 -race -run '$(ALONE)' ./test/lab ./test/faults
+	  --then $(GOTEST) -timeout 60m -p 1 -race -skip $(call named,$(EXHAUSTIVE)) $(COMPUTE) \
+	  --     $(GOTEST) -timeout 30m -p 1 -race -run $(call named,$(ALONE)) ./test/lab ./test/faults \
+	  --then $(GOTEST) -timeout 30m ./test/race
 
-.PHONY: soak
-soak: ## all tiers with long counts, the long simulations and fuzzing; takes many hours, as root
-	$(call steps,prove csi-prove failover year "sim SEEDS=2000" "sim-lockspace SEEDS=2000" "sim-replica SEEDS=5000" \
-	  "sim-dlm SEEDS=5000" "fuzz FUZZTIME=1m")
+.PHONY: soak soak-list
+soak: ## run the long tests in parts, except those that have passed on this commit; as root: make soak [PARTS=regexp]
+soak-list: ## list the parts of make soak and their results on this commit: make soak-list [PARTS=regexp]
+soak soak-list:
+	@[ '$(origin PKG) $(origin RUN) $(origin N)' = 'file file file' ] || \
+	  { echo 'make $@: PKG, RUN and N do not apply; run: make $@ PARTS=regexp' >&2; exit 2; }
+	@$(GO) build -o bin/tools/ ./internal/cmd/soak
+	@bin/tools/soak $(if $(filter soak-list,$@),-list) -parts '$(value PARTS)'
 
 # TIER is the tier of `make stress`. By default it is the highest that the user can run.
 TIER ?= $(if $(filter 0,$(shell id -u)),system,integration)
@@ -167,22 +180,23 @@ stress: testsum ## repeat tests on a busy machine until one fails: make stress P
 	@echo '$(TIER)' | grep -qixE 'unit|integration|system|soak' || \
 	  { echo 'make stress: invalid TIER "$(TIER)": must be unit, integration, system or soak' >&2; exit 2; }
 	$(SLACK) BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
-	  $(if $(filter ./csi/%,$(PKG)),$(CSITEST),$(GOTEST)) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG:./csi/%=./%)
+	  $(PKGTEST) $(RACE) -count=$(N) -failfast -timeout $(TIMEOUT) -run '$(RUN)'
 
 # The tools are built first, because `go run` would print its own message after the summary line.
 .PHONY: testsum
 testsum:
 	@$(GO) build -o bin/tools/ ./internal/cmd/testsum ./internal/cmd/newsession
 
+# `make lint` vets all files that the tags in .golangci.yml select. This target vets the packages that
+# have other files, with the opposite tags.
 .PHONY: vet
-vet: ## go vet, with and without the assertions
-	$(GO) vet ./...
-	$(GO) vet -tags $(TAGS) ./...
-	$(GO) vet -C csi -tags $(TAGS),kubernetes ./...
+vet: ## vet the files that the linter's build tags leave out
+	$(GO) vet -tags mutations,purego,race $$($(GO) list -tags $(TAGS),bench,s3 \
+	  -f '{{if .IgnoredGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -v /test/bench/)
 
 .PHONY: prove
 prove: testsum ## all tiers, with N repetitions: make prove [N=20] [PKG=./fence/...] [RUN=TestX]
-	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(N) $(TESTSUM) -- $(GOTEST) -race -timeout 24h -p 1 -run '$(RUN)' $(PKG)
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(N) $(TESTSUM) -- $(PKGTEST) $(RACE) -timeout $(TIMEOUT) -p 1 -run '$(RUN)'
 
 RUNS ?= 200
 
@@ -193,23 +207,23 @@ failover: testsum ## lose a volume's primary RUNS times under a verifying writer
 MINUTES ?= 10
 
 .PHONY: torture
-torture: ## inject random pairs of faults under a verifying writer: make torture [MINUTES=10] [TORTURE_SEED=n]
-	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestTorture$$' -v ./test/failover
+torture: testsum ## inject random pairs of faults under a verifying writer: make torture [MINUTES=10] [TORTURE_SEED=n]
+	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(TESTSUM) -v -- $(GOTEST) -race -timeout 24h -run 'TestTorture$$' ./test/failover
 
 EVENTS ?= 200
 
 .PHONY: test-s3
-test-s3: ## back up and restore through an S3 server that is killed in between; needs SeaweedFS's weed in $PATH
+test-s3: testsum ## back up and restore through an S3 server that is killed in between; needs SeaweedFS's weed in $PATH
 	@command -v weed >/dev/null || { echo 'make test-s3: weed not found; install SeaweedFS, for example from conda-forge' >&2; exit 2; }
-	BLOCKHOUSE_TIER=integration BLOCKHOUSE_PROVE=10 $(GO) test -tags $(TAGS),s3 -count=1 -timeout 30m -run 'TestBackupsToS3$$' -v ./test/e2e/snapshots
+	BLOCKHOUSE_TIER=integration BLOCKHOUSE_PROVE=10 $(TESTSUM) -v -- $(GOTEST) -tags $(TAGS),s3 -timeout 30m -run 'TestBackupsToS3$$' ./test/e2e/snapshots
 
 .PHONY: recovery
-recovery: ## run every pair and 100 triples of restore, force-quorum and other changes: make recovery [RECOVERY_SEED=n]
-	BLOCKHOUSE_TIER=soak $(GO) test -tags $(TAGS) -count=1 -timeout 6h -run TestAllCombinations -v ./test/recovery
+recovery: testsum ## run every pair and 100 triples of restore, force-quorum and other changes: make recovery [RECOVERY_SEED=n]
+	BLOCKHOUSE_TIER=soak $(TESTSUM) -v -- $(GOTEST) -timeout 6h -run TestAllCombinations ./test/recovery
 
 .PHONY: year
-year: ## run random administration events and follow the advice of status: make year [EVENTS=200] [YEAR_SEED=n]
-	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(EVENTS) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestYear$$' -v ./test/lifecycle
+year: testsum ## run random administration events and follow the advice of status: make year [EVENTS=200] [YEAR_SEED=n]
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(EVENTS) $(TESTSUM) -v -- $(GOTEST) -race -timeout 24h -run 'TestYear$$' ./test/lifecycle
 
 SEEDS ?= 200
 
@@ -372,9 +386,9 @@ csi-prove: testsum ## all tiers of the CSI driver, with lost nodes and kills: ma
 	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(MOVES) $(TESTSUM) -- $(CSITEST) -timeout 12h -run '$(RUN)' -race ./...
 
 .PHONY: csi-kubernetes
-csi-kubernetes: ## test the Helm chart and the CSI driver with a Kubernetes control plane; needs micromamba
+csi-kubernetes: testsum ## test the Helm chart and the CSI driver with a Kubernetes control plane; needs micromamba
 	BLOCKHOUSE_TIER=system csi/test/with-kubernetes \
-	  $(GO) test -C csi -vet=off -tags $(TAGS),kubernetes -count=1 -timeout 1h -run TestKubernetes -v ./test
+	  $(TESTSUM) -v -- $(CSITEST) -tags $(TAGS),kubernetes -timeout 1h -run TestKubernetes ./test
 
 .PHONY: clean
 clean: ## remove what was built

@@ -207,7 +207,7 @@ func TestCombinations(t *testing.T) {
 }
 
 // TestAllCombinations runs every ordered pair on both sizes, and 100 triples. RECOVERY_SEED chooses
-// other triples.
+// other triples. RECOVERY_SHARDS divides the sequences into shards, and RECOVERY_SHARD selects one.
 func TestAllCombinations(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Soak)
@@ -223,7 +223,13 @@ func TestAllCombinations(t *testing.T) {
 	for want := len(all) + 100; len(all) < want; {
 		all[sequenceOf(2+r.IntN(2), pick(), pick(), pick())] = true
 	}
-	for _, s := range slices.Sorted(maps.Keys(all)) {
-		t.Run(string(s), s.run)
+	shard, shards := testproc.Number(t, "RECOVERY_SHARD", 0), testproc.Number(t, "RECOVERY_SHARDS", 1)
+	if shard >= min(shards, len(all)) {
+		t.Fatalf("invalid RECOVERY_SHARD %d: must be less than %d", shard, min(shards, len(all)))
+	}
+	for i, s := range slices.Sorted(maps.Keys(all)) {
+		if i%shards == shard {
+			t.Run(string(s), s.run)
+		}
 	}
 }
