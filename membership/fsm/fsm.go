@@ -26,6 +26,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/invariants"
 )
 
 // Kind is one row of a sub-machine's command table. Rows may only be appended, and a number is
@@ -118,6 +120,7 @@ type FSM struct {
 		changed  chan struct{} // closed and replaced on every advance
 		stop     *StopError
 		stopped  chan struct{}
+		checks   []machineCheck // empty unless invariants.Enabled
 	}
 }
 
@@ -147,6 +150,9 @@ func New(log *zap.Logger, machines ...Machine) (*FSM, error) {
 			}
 			f.kinds[key] = kindRow{m, k}
 		}
+	}
+	if invariants.Enabled {
+		f.resetInvariants()
 	}
 	return f, nil
 }
@@ -265,6 +271,10 @@ func (f *FSM) ApplyEntry(index uint64, entry []byte) (res Result) {
 	if err := validate(cmd); err != nil {
 		f.advance(index)
 		return Result{Index: index, Err: err}
+	}
+	if invariants.Enabled {
+		f.exemptFixtures()
+		defer f.checkInvariants(row) // runs after the recovery below, so that a violation is fatal
 	}
 	// An unrecovered panic in a sub-machine would crash every node of the cluster in turn, and
 	// again after each restart. A stopped node can still report its status.

@@ -21,6 +21,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/invariants"
 )
 
 const (
@@ -228,6 +230,9 @@ func (f *FSM) restore(r io.Reader) error {
 		f.mu.stopped = make(chan struct{})
 	}
 	f.advance(applied)
+	if invariants.Enabled {
+		f.resetInvariants()
+	}
 	f.log.Info("state restored from snapshot", zap.Uint64("index", applied), zap.Uint32("sections", n))
 	return nil
 }

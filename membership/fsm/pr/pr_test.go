@@ -329,6 +329,9 @@ func TestAnyRequest(t *testing.T) {
 			if d := cmp.Diff(a.State(), b.State()); d != "" {
 				r.Fatalf("the restored copy differs: %s", d)
 			}
+			if err := newChecker(a).Check(); err != nil {
+				r.Fatal(err)
+			}
 		}
 	})
 }

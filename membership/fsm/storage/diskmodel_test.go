@@ -193,6 +193,9 @@ func TestDiskModel(t *testing.T) {
 			m.step()
 			m.write()
 		}
+		if err := newChecker(l.Machine).Check(); err != nil {
+			m.fail("%v", err)
+		}
 	}
 }
 
