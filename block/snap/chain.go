@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/invariants"
 )
 
 // chain lists the layers, oldest first. A published chain is never modified.
@@ -103,6 +104,9 @@ func (d *Device) update(change func(*chain) error) error {
 	}
 	if err := change(next); err != nil {
 		return err
+	}
+	if invariants.Enabled {
+		d.assertUpdate(old, next)
 	}
 	if err := d.saveChain(next); err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/invariants"
 )
 
 // head is the layer into which writes preserve old blocks: the newest one that was cut and is not
@@ -55,6 +56,9 @@ func (c *chain) headAt(i int) *head {
 func (d *Device) replaceHead(h *head) {
 	if old := d.head.Swap(h); old != nil {
 		d.retired = append(d.retired, old)
+	}
+	if invariants.Enabled {
+		d.assertHead()
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/invariants"
 )
 
 // BlockSize is the unit in which old data is preserved, in bytes.
@@ -151,6 +152,9 @@ func (d *Device) recover() error {
 		return err
 	}
 	d.head.Store(c.newHead())
+	if invariants.Enabled {
+		d.assertHead()
+	}
 	d.collectSoon()
 	return nil
 }
