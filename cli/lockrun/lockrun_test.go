@@ -47,7 +47,7 @@ type hosts struct {
 
 func newHosts(t *testing.T, n int, opts ...dlmtest.Option) *hosts {
 	t.Helper()
-	h := &hosts{dlmtest.New(t, n, opts...), t, t.TempDir()}
+	h := &hosts{dlmtest.New(t, n, opts...), t, shortTempDir(t)}
 	for i := range n {
 		run := filepath.Join(h.dir, strconv.Itoa(i+1))
 		if err := errors.Join(os.Mkdir(run, 0o700), os.Symlink(h.Socket(i+1), filepath.Join(run, dlm.SocketName))); err != nil {
@@ -55,6 +55,22 @@ func newHosts(t *testing.T, n int, opts ...dlmtest.Option) *hosts {
 		}
 	}
 	return h
+}
+
+// shortTempDir returns a temporary directory that can hold sockets. The path of a socket is limited
+// to 107 bytes, and the path of t.TempDir contains the test's name and a number of random length.
+func shortTempDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "run")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
 }
 
 // run returns a "clusteradm lock run" command for a node, without starting it.
