@@ -4,6 +4,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/xml"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -46,7 +47,9 @@ func serveExternal(t *testing.T, s stored, s3Dir string) {
 	go func() { stopped <- server.Serve(l) }()
 	t.Cleanup(func() {
 		_ = server.Close()
-		<-stopped
+		if err := <-stopped; !errors.Is(err, http.ErrServerClosed) {
+			t.Error(err)
+		}
 	})
 }
 
