@@ -233,12 +233,19 @@ func listItems(t *testing.T, n *cluster.Node, command ...string) []map[string]an
 	return list.Items
 }
 
+// lastingItems returns the items that a list command prints, without the temporary snapshots of a resync.
+func lastingItems(t *testing.T, n *cluster.Node, command string) []map[string]any {
+	t.Helper()
+	return slices.DeleteFunc(listItems(t, n, strings.Fields(command)...),
+		func(item map[string]any) bool { return item["purpose"] == "sync" })
+}
+
 // recordLists runs each list command, and returns the given fields of its items.
 func recordLists(t *testing.T, n *cluster.Node, fieldsByCommand map[string]string) map[string][]map[string]any {
 	t.Helper()
 	lists := map[string][]map[string]any{}
 	for command, fields := range fieldsByCommand {
-		if lists[command] = listItems(t, n, strings.Fields(command)...); len(lists[command]) == 0 {
+		if lists[command] = lastingItems(t, n, command); len(lists[command]) == 0 {
 			t.Fatalf("%s prints no items", command)
 		}
 		for _, item := range lists[command] {
@@ -252,7 +259,7 @@ func recordLists(t *testing.T, n *cluster.Node, fieldsByCommand map[string]strin
 func checkLists(t *testing.T, n *cluster.Node, lists map[string][]map[string]any) {
 	t.Helper()
 	for command, items := range lists {
-		if got := listItems(t, n, strings.Fields(command)...); !containsJSON(got, items) {
+		if got := lastingItems(t, n, command); !containsJSON(got, items) {
 			t.Errorf("%s prints\n%s\nand it printed\n%s", command, cluster.JSON(got), cluster.JSON(items))
 		}
 	}
