@@ -92,7 +92,7 @@ func root() *cobra.Command {
 				return arbiter.Run(ctx, filepath.Join(cfg.DataDir, "arbiter"), cfg.Listen.Arbiter, log,
 					func() { notify(log, daemon.SdNotifyReady) }, func() { notify(log, daemon.SdNotifyWatchdog) })
 			}
-			return control.Run(ctx, cfg, file, log, control.Callbacks{
+			return control.Run(ctx, cfg, file, log, control.Options{
 				Ready: func() { notify(log, daemon.SdNotifyReady) },
 				// Alive is called more often than WatchdogSec requires. Without systemd it has no
 				// effect.

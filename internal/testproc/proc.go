@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
@@ -118,11 +117,9 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 	if s.Grace == 0 {
 		s.Grace = 3 * time.Second
 	}
-	base := strings.Map(fileRune, s.Name)
-	logName := filepath.Join(dir, fmt.Sprintf("%s-%d.log", base, serial.Add(1)))
-	logFile, err := os.OpenFile(logName, os.O_CREATE|os.O_EXCL|os.O_WRONLY|os.O_APPEND, 0o644)
+	logFile, err := createLog(dir, s.Name)
 	if err != nil {
-		return nil, fmt.Errorf("create log: %w", err)
+		return nil, err
 	}
 	defer logFile.Close() // the child has its own descriptor
 	if err := reaperStart(); err != nil {
@@ -140,7 +137,7 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.ExtraFiles = s.ExtraFiles
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
-	p := &Proc{name: s.Name, log: logName, grace: s.Grace, cmd: cmd, exited: make(chan struct{})}
+	p := &Proc{name: s.Name, log: logFile.Name(), grace: s.Grace, cmd: cmd, exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// Pdeathsig fires when the forking thread exits, so keep that thread alive as long as the
@@ -212,8 +209,9 @@ func (p *Proc) Output() string {
 }
 
 // Tail returns at most the last n bytes of the output, from a line's start where it can.
-func (p *Proc) Tail(n int) string {
-	s := p.Output()
+func (p *Proc) Tail(n int) string { return tail(p.Output(), n) }
+
+func tail(s string, n int) string {
 	if len(s) <= n {
 		return s
 	}

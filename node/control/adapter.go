@@ -20,7 +20,8 @@ type memberAdapter struct{ m *member }
 
 // newBase returns the localnode.Base from which the features of m are built.
 func newBase(m *member) localnode.Base {
-	return localnode.Base{Host: memberAdapter{m}, Config: m.d.cfg, Clock: m.d.clock, Log: m.log}
+	return localnode.Base{Host: memberAdapter{m}, Config: m.d.cfg, Clock: m.d.clock, Log: m.log,
+		Binary: m.d.binary, Boot: m.d.bootID}
 }
 
 func (h memberAdapter) Self() localnode.Self {

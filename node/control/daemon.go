@@ -21,11 +21,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
@@ -46,6 +44,7 @@ type Daemon struct {
 	cfg         config.Config
 	cfgPath     string
 	exe         string
+	binary      localnode.Binary
 	log         *zap.Logger
 	clock       env.Clock
 	bootID      string
@@ -70,25 +69,10 @@ type Daemon struct {
 	changed chan struct{} // signaled when the member was opened or closed
 }
 
-// Callbacks holds the callbacks that notify the service manager. Each function may be nil.
-type Callbacks struct {
-	Ready func() // called once the local API is being served
-	// Alive is called every second, as long as the daemon's main loop runs and the state machine
-	// can be read. A process that is running but stuck does not count as alive.
-	Alive func()
-	// Stopping is called every second while a planned stop waits for the node's services or for
-	// another node.
-	Stopping func()
-}
-
-// ErrRestart is the cause with which Run's context is canceled when this process is about to be
-// replaced. The workers keep running, and the node keeps its lease in the meantime.
-var ErrRestart = errors.New("the control process is restarting")
-
 // Run runs the control process until ctx is canceled or a fatal error occurs. A planned stop also
-// stops the workers. If the cause of the cancellation is ErrRestart, they keep running for the next
-// process.
-func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger, notify Callbacks) error {
+// stops the workers. If the cause of the cancellation is ErrRestart or ErrAbort, they keep running
+// for the next process.
+func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger, o Options) error {
 	//  1. Take the node's lock first, so that a second control process fails early.
 	for _, dir := range []string{cfg.DataDir, cfg.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -110,7 +94,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		return err
 	}
 	defer suspended.release()
-	d := &Daemon{cfg: cfg, cfgPath: cfgPath, log: log, clock: env.Real{}, events: newEvents(), suspended: suspended,
+	d := &Daemon{cfg: cfg, cfgPath: cfgPath, log: log, events: newEvents(), suspended: suspended,
 		reg: prometheus.NewRegistry(), known: make(chan struct{}), changed: make(chan struct{}, 1)}
 	d.keepReserve(spaceOf(cfg.DataDir))
 	if d.incarnation, err = nextIncarnation(cfg.DataDir, began); err != nil {
@@ -120,15 +104,14 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		return err
 	}
 	//  2. Raise the priority before any timing starts, so that control runs even under load.
-	raisePriority(cfg.Priority, log)
-	if d.bootID, err = env.BootID(); err != nil {
+	if err := d.useMachine(o.Embedded); err != nil {
 		return err
 	}
 	d.advertiseName = d.cfg.Listen.Advertise
 	d.cfg.Listen.Advertise = d.advertiseIP(ctx, net.DefaultResolver.LookupNetIP)
 	d.bootTime = d.clock.Wall().Add(-time.Duration(d.clock.Now()))
-	if d.exe, err = os.Executable(); err != nil {
-		return fmt.Errorf("locate the clusterd binary: %w", err)
+	if d.exe, err = d.binary.Installed(); err != nil {
+		return err
 	}
 	if err := d.metrics(); err != nil {
 		return err
@@ -165,44 +148,24 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	close(d.known)
 	log.Info("clusterd is up", zap.String("version", version.String()), zap.Uint64("control", d.incarnation),
 		zap.String("socket", cfg.Socket()))
-	if notify.Ready != nil {
-		notify.Ready()
+	if o.Ready != nil {
+		o.Ready()
 	}
-	err = d.watch(ctx, notify.Alive)
+	err = d.watch(ctx, o.Alive)
+	if errors.Is(context.Cause(ctx), ErrAbort) {
+		return errors.Join(err, d.abort())
+	}
 	restart := errors.Is(context.Cause(ctx), ErrRestart)
 	if m := d.member(); m != nil && !restart {
-		m.prepareStop(notify.Stopping)
-		m.awaitDeferredStops(notify.Stopping)
+		m.prepareStop(o.Stopping)
+		m.awaitDeferredStops(o.Stopping)
 	}
 	// Shutdown reverses startup: transfer leadership, drain the workers, close the member.
 	return errors.Join(err, d.shutdown(restart))
 }
 
-func raisePriority(c config.Priority, log *zap.Logger) {
-	if c.RR {
-		err := sched.RR()
-		if err == nil {
-			log.Info("control process runs with real-time priority")
-			return
-		}
-		log.Warn("cannot set real-time priority (SCHED_RR); trying a nice value instead", zap.Error(err))
-	}
-	if c.Nice == 0 {
-		return
-	}
-	if err := sched.Nice(c.Nice); err != nil {
-		log.Warn("cannot raise the priority of the control process; lease renewals may be late under load",
-			zap.Int("nice", c.Nice), zap.Error(err))
-		return
-	}
-	log.Info("control process runs with raised priority", zap.Int("nice", c.Nice))
-}
-
 func (d *Daemon) metrics() error {
 	d.reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if err := raftlog.RegisterMetrics(d.reg); err != nil {
-		return err
-	}
 	if err := d.reg.Register(&storageMetrics{log: d.log, ask: func(ctx context.Context) (api.NodeStats, bool, error) {
 		m := d.member()
 		if m == nil || !d.cfg.Roles.Storage {
@@ -383,6 +346,18 @@ func (d *Daemon) discardMembership() error {
 	err = errors.Join(err, identity.Destroy(aside))
 	d.standing.Forget()
 	return err
+}
+
+// abort closes the member without the steps of a planned stop.
+func (d *Daemon) abort() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	m := d.m
+	d.m, d.ended = nil, true
+	if m == nil {
+		return nil
+	}
+	return m.close()
 }
 
 // shutdown performs a planned stop. It first transfers leadership, so that no election is needed.

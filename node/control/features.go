@@ -93,7 +93,7 @@ func (m *member) makeFeatures() {
 	m.joins = join.New(deps, self, accounts, fences, m.admin)
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
-	m.backups = backup.New(deps, m.d.restorer(), m.admin, m.d.bootID)
+	m.backups = backup.New(deps, m.d.restorer(), m.admin)
 	m.volumeBackups = volumebackup.New(deps, m.admin)
 	haServices, definer := services.New(deps)
 	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
@@ -127,7 +127,7 @@ func (m *member) makeFeatures() {
 		disks.New(deps),
 		images.New(deps, m.admin),
 		snapshots.New(deps),
-		filesystems.New(deps, m.admin, m.d.bootID),
+		filesystems.New(deps, m.admin),
 		capacity.New(deps, &m.meter),
 		history.New(deps, &m.meter),
 		lockspaces.New(deps),

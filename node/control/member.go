@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -782,10 +781,10 @@ func (m *member) workerRequest(ctx context.Context, k ipc.Kind, r ipc.Request) i
 // process's standard error.
 func (d *Daemon) workerCommand(k ipc.Kind) *exec.Cmd {
 	cmd := exec.Command(d.exe, "worker", string(k), "--config", d.cfgPath)
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	cmd.Stdout, cmd.Stderr = d.binary.Stderr(), d.binary.Stderr()
 	// The systemd notification socket belongs to the control process. A worker may outlive that
 	// process and must not use the socket.
-	for _, kv := range os.Environ() {
+	for _, kv := range d.binary.Environ() {
 		if !strings.HasPrefix(kv, "NOTIFY_SOCKET=") && !strings.HasPrefix(kv, "WATCHDOG_") {
 			cmd.Env = append(cmd.Env, kv)
 		}

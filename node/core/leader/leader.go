@@ -8,6 +8,7 @@ package leader
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -27,6 +28,7 @@ type Leader struct {
 	ctx        context.Context       // canceled when the control process stops
 	stuckTasks status.FailureTracker // tasks that are slow or blocked
 	health     health
+	running    atomic.Pointer[runningTasks] // the tasks of the most recent term
 
 	mu struct {
 		sync.Mutex
@@ -124,8 +126,6 @@ func (ld *Leader) runAsLeader(ctx context.Context) {
 	for _, loop := range ld.Beside {
 		kept.Go(func() { loop(ctx) })
 	}
-	for _, d := range ld.tasks(ctx, term) {
-		kept.Go(func() { ld.runTask(ctx, d) })
-	}
+	ld.startTasks(ctx, term, &kept)
 	<-ctx.Done()
 }

@@ -2,6 +2,8 @@ package leader
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -41,10 +43,48 @@ func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 	}, ld.Duties...)
 }
 
-// runTask runs a task periodically until ctx is canceled.
-func (ld *Leader) runTask(ctx context.Context, d Task) {
+// runningTasks holds the tasks of one term.
+type runningTasks struct {
+	ended <-chan struct{} // closed when the term ends
+	// wake has one channel for each task. A task receives from it only between two rounds.
+	wake []chan struct{}
+}
+
+// startTasks starts the tasks of one term, which end when ctx is canceled.
+func (ld *Leader) startTasks(ctx context.Context, term uint64, wg *sync.WaitGroup) {
+	running := &runningTasks{ended: ctx.Done()}
+	for _, d := range ld.tasks(ctx, term) {
+		wake := make(chan struct{})
+		running.wake = append(running.wake, wake)
+		wg.Go(func() { ld.runTask(ctx, d, wake) })
+	}
+	ld.running.Store(running)
+}
+
+// RunTasks makes every task perform a whole round now, instead of at its next interval. It reports
+// whether they all have, which requires that this node leads.
+func (ld *Leader) RunTasks(ctx context.Context) bool {
+	running := ld.running.Load()
+	if running == nil {
+		return false
+	}
+	// A task receives the second signal when it has finished the round that the first one started.
+	for _, wake := range slices.Repeat(running.wake, 2) {
+		select {
+		case wake <- struct{}{}:
+		case <-running.ended:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// runTask runs a task periodically, and whenever it receives from wake, until ctx is canceled.
+func (ld *Leader) runTask(ctx context.Context, d Task, wake <-chan struct{}) {
 	defer ld.stuckTasks.Clear(d.Name)
-	runEvery(ctx, d.Every, func() {
+	runEvery(ctx, d.Every, wake, func() {
 		began := ld.Clock.Now()
 		first := ld.stuckTasks.Fail(d.Name, "", began) // cleared when a round finishes in time
 		rctx, cancel := ctx, context.CancelFunc(func() {})
@@ -65,7 +105,7 @@ func (ld *Leader) runTask(ctx context.Context, d Task) {
 // checkLeases periodically checks the leases and determines which nodes are lost. It sends no
 // requests and writes nothing, so it is late only if the whole process is.
 func (ld *Leader) checkLeases(ctx context.Context) {
-	runEvery(ctx, ld.Rules.Tick, func() {
+	runEvery(ctx, ld.Rules.Tick, nil, func() {
 		if late := ld.Table.Tick(); late > 0 {
 			ld.Log.Warn("leader process stalled; lease renewals missed during the stall will not cause evictions",
 				zap.Duration("late", late))
@@ -74,13 +114,14 @@ func (ld *Leader) checkLeases(ctx context.Context) {
 	})
 }
 
-// runEvery calls f at intervals of d until ctx is canceled.
-func runEvery(ctx context.Context, d time.Duration, f func()) {
+// runEvery calls f at intervals of d, and whenever it receives from wake, until ctx is canceled.
+func runEvery(ctx context.Context, d time.Duration, wake <-chan struct{}, f func()) {
 	tick := time.NewTicker(d)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
+		case <-wake:
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil { // both channels may have been ready

@@ -66,6 +66,8 @@ type Base struct {
 	Config config.Config
 	Clock  env.Clock
 	Log    *zap.Logger
+	Binary Binary
+	Boot   string // Boot is the ID of the kernel's current boot.
 }
 
 // Record returns the record of a member from the local cluster state.

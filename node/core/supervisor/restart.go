@@ -15,7 +15,7 @@ import (
 // worker that Run starts in its place is connected. It does nothing if the worker is not old.
 func (w *Workers) RestartOld(ctx context.Context, k ipc.Kind) error {
 	old := w.process(k)
-	if !runsOtherBinary(old) {
+	if !w.runsOtherBinary(old) {
 		return nil
 	}
 	w.Log.Info("restarting an old worker", zap.String("worker", string(k)), zap.Int("pid", old.PID))
@@ -33,7 +33,7 @@ func (w *Workers) RestartOld(ctx context.Context, k ipc.Kind) error {
 			return fmt.Errorf("the new %s worker did not start: %w", k, err)
 		}
 	}
-	if runsOtherBinary(w.process(k)) {
+	if w.runsOtherBinary(w.process(k)) {
 		return fmt.Errorf("the new %s worker also runs a different binary than the control process", k)
 	}
 	return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -28,6 +29,7 @@ type Config struct {
 	Hello   ipc.ControlHello
 	Kinds   []Kind // the workers that this node runs
 	RunDir  string
+	Binary  localnode.Binary
 	Command func(ipc.Kind) *exec.Cmd // returns a command that has not been started
 	Request func(ctx context.Context, k ipc.Kind, r ipc.Request) ipc.Reply
 	Changed func() // called when a worker's report changes; must not block
@@ -219,7 +221,7 @@ func (w *Workers) process(k ipc.Kind) ipc.Proc {
 // running, so that I/O and locks are not interrupted.
 func (w *Workers) Old() (out []string) {
 	for _, kind := range w.Kinds {
-		if runsOtherBinary(w.process(kind.Name)) {
+		if w.runsOtherBinary(w.process(kind.Name)) {
 			out = append(out, string(kind.Name))
 		}
 	}
@@ -227,8 +229,8 @@ func (w *Workers) Old() (out []string) {
 }
 
 // runsOtherBinary reports whether p is alive and runs a different binary than this process.
-func runsOtherBinary(p ipc.Proc) bool {
-	own, err := os.Stat("/proc/self/exe")
+func (w *Workers) runsOtherBinary(p ipc.Proc) bool {
+	own, err := os.Stat(w.Binary.Running())
 	if err != nil {
 		return false
 	}
@@ -240,7 +242,7 @@ func runsOtherBinary(p ipc.Proc) bool {
 // started.
 func (w *Workers) replace(ctx context.Context, k ipc.Kind, log *zap.Logger) {
 	p := w.process(k)
-	if !runsOtherBinary(p) {
+	if !w.runsOtherBinary(p) {
 		return
 	}
 	log.Info("replacing a worker that runs a different binary", zap.Int("pid", p.PID))

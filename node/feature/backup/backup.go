@@ -19,13 +19,12 @@ type Backups struct {
 	feature.Deps
 	restorer *Restorer
 	volumes  *volumes.Admin
-	bootID   string // of the running kernel
 	restored verdicts
 }
 
 // New returns the Backups of a member whose kernel has the given boot ID.
-func New(deps feature.Deps, restorer *Restorer, admin *volumes.Admin, bootID string) *Backups {
-	return &Backups{Deps: deps, restorer: restorer, volumes: admin, bootID: bootID}
+func New(deps feature.Deps, restorer *Restorer, admin *volumes.Admin) *Backups {
+	return &Backups{Deps: deps, restorer: restorer, volumes: admin}
 }
 
 // Feature returns the routes and the leader task of backup and restore.

@@ -36,7 +36,7 @@ func (b *Backups) replicaMetadata(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeUsage, "", "invalid volume ID %q: must be a UUID", id)
 		}
 	}
-	return backup.ReadReplicas(b.Config.VolumeDir(), b.bootID, q), nil
+	return backup.ReadReplicas(b.Config.VolumeDir(), b.Boot, q), nil
 }
 
 // verdicts holds the latest findings about restored volumes, for status.

@@ -57,7 +57,6 @@ type progress struct {
 // mounted filesystem, because a blocked thread would keep the control process from exiting.
 type agent struct {
 	localnode.Base
-	bootID string
 
 	claims   map[uuid.UUID]claim // nil until loaded; only run uses it
 	progress map[uuid.UUID]*progress
@@ -73,8 +72,8 @@ type finished struct {
 	err error
 }
 
-func newAgent(b localnode.Base, bootID string) *agent {
-	return &agent{Base: b, bootID: bootID, progress: map[uuid.UUID]*progress{}, results: map[uuid.UUID]finished{}}
+func newAgent(b localnode.Base) *agent {
+	return &agent{Base: b, progress: map[uuid.UUID]*progress{}, results: map[uuid.UUID]finished{}}
 }
 
 func (a *agent) report() any {
@@ -221,7 +220,7 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 		claims[r.ID] = held
 	}
 	request, isHost := r.Hosts[node]
-	mounted := claim{Volume: v.Name, WWID: wwidOf(v), Boot: a.bootID, Request: request, Journals: held.Journals}
+	mounted := claim{Volume: v.Name, WWID: wwidOf(v), Boot: a.Boot, Request: request, Journals: held.Journals}
 	if isHost && p.Mounted {
 		claims[r.ID] = mounted
 	}

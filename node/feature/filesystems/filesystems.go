@@ -44,8 +44,8 @@ type filesystems struct {
 }
 
 // New returns the feature of the control process that manages filesystems.
-func New(deps feature.Deps, admin *volumes.Admin, bootID string) feature.Feature {
-	f := &filesystems{Deps: deps, volumes: admin, changing: make(chan struct{}, 1), agent: newAgent(deps.Base, bootID)}
+func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
+	f := &filesystems{Deps: deps, volumes: admin, changing: make(chan struct{}, 1), agent: newAgent(deps.Base)}
 	return feature.Feature{
 		Routes: f.routes,
 		NodeRoutes: []api.Route{

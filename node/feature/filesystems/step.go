@@ -74,9 +74,9 @@ func (a *agent) execute(ctx context.Context, s step) (res stepResult, err error)
 	if err != nil {
 		return res, err
 	}
-	exe, err := os.Executable()
+	exe, err := a.Binary.Installed()
 	if err != nil {
-		return res, fmt.Errorf("find the clusterd binary: %w", err)
+		return res, err
 	}
 	file, err := os.CreateTemp(a.Config.RunDir, "filesystem-step-*.json")
 	if err != nil {
@@ -97,6 +97,7 @@ func (a *agent) execute(ctx context.Context, s step) (res stepResult, err error)
 			"--"}, args...)
 	}
 	c := exec.Command(args[0], args[1:]...)
+	c.Env = a.Binary.Environ()
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	var output strings.Builder
 	c.Stdout, c.Stderr = &output, &output

@@ -25,6 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/webipc"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 // Unlike the other workers, the web worker exits with its control process. It can do nothing
@@ -144,7 +145,7 @@ func (u *Users) runWorker(ctx context.Context) error {
 		return fmt.Errorf("set up the socket of the web worker: %w", err)
 	}
 	defer stopServer()
-	cmd, input, err := startWorker(u.Config.WebAddr(), dir)
+	cmd, input, err := startWorker(u.Binary, u.Config.WebAddr(), dir)
 	if err != nil {
 		return err
 	}
@@ -270,7 +271,7 @@ func (u *Users) listenForWorker(dir string, uid, gid int) (func(), error) {
 
 // startWorker opens the console's port and starts the worker in dir. It returns the worker's
 // standard input. Only the worker keeps the port open.
-func startWorker(address, dir string) (*exec.Cmd, *os.File, error) {
+func startWorker(binary localnode.Binary, address, dir string) (*exec.Cmd, *os.File, error) {
 	ln, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the port of the web console: %w", err)
@@ -286,9 +287,9 @@ func startWorker(address, dir string) (*exec.Cmd, *os.File, error) {
 		return nil, nil, fmt.Errorf("create the pipe to the web worker: %w", err)
 	}
 	defer stdin.Close()
-	// /proc/self/exe is this very binary, even if a package upgrade has replaced its file.
-	cmd := &exec.Cmd{Path: "/proc/self/exe", Args: []string{os.Args[0], "worker", "web"}, Dir: dir,
-		Env: workerEnvironment(), Stdin: stdin, Stdout: os.Stderr, Stderr: os.Stderr, ExtraFiles: []*os.File{port},
+	cmd := &exec.Cmd{Path: binary.Running(), Args: []string{os.Args[0], "worker", "web"}, Dir: dir,
+		Env: workerEnvironment(binary.Environ()), Stdin: stdin, Stdout: binary.Stderr(), Stderr: binary.Stderr(),
+		ExtraFiles:  []*os.File{port},
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true}} // the session of the control process has a raised priority
 	if err := cmd.Start(); err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("start the web worker: %w", err), input.Close())
@@ -297,8 +298,8 @@ func startWorker(address, dir string) (*exec.Cmd, *os.File, error) {
 }
 
 // workerEnvironment returns the variables that concern the worker. Others may contain secrets.
-func workerEnvironment() []string {
-	return slices.DeleteFunc(os.Environ(), func(variable string) bool {
+func workerEnvironment(all []string) []string {
+	return slices.DeleteFunc(all, func(variable string) bool {
 		return !slices.ContainsFunc([]string{"BLOCKHOUSE_", "GODEBUG=", "GORACE=", "GOTRACEBACK=", "JOURNAL_STREAM=", "TZ="},
 			func(prefix string) bool { return strings.HasPrefix(variable, prefix) })
 	})

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 const (
@@ -43,6 +44,7 @@ type stepPoll struct {
 type processes struct {
 	ctx    context.Context
 	runDir string
+	binary localnode.Binary
 
 	mu    sync.Mutex
 	byKey map[string]*process // by job, or by attempt for a query
@@ -116,7 +118,7 @@ func (ps *processes) find(q stepPoll) (*process, error) {
 }
 
 func (ps *processes) supervise(ctx context.Context, p *process, s *step, key, pool string) {
-	if err := p.run(ctx, ps.runDir, s); !p.latest.Load().Finished {
+	if err := p.run(ctx, ps.binary, ps.runDir, s); !p.latest.Load().Finished {
 		p.latest.Store(&stepStatus{Progress: p.latest.Load().Progress, Finished: true,
 			Error: fmt.Sprintf("the backup process exited without a result: %v", err)})
 	}
@@ -133,10 +135,9 @@ func (ps *processes) supervise(ctx context.Context, p *process, s *step, key, po
 }
 
 // run runs the process to its end. The step travels through a pipe, so its secrets reach no file.
-func (p *process) run(ctx context.Context, runDir string, s *step) error {
-	// /proc/self/exe is this very binary, even if a package upgrade has replaced its file.
-	c := exec.CommandContext(ctx, "/proc/self/exe", "worker", StepWorker, runDir)
-	c.Args[0], c.Stderr = os.Args[0], os.Stderr
+func (p *process) run(ctx context.Context, binary localnode.Binary, runDir string, s *step) error {
+	c := exec.CommandContext(ctx, binary.Running(), "worker", StepWorker, runDir)
+	c.Args[0], c.Env, c.Stderr = os.Args[0], binary.Environ(), binary.Stderr()
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // leaves the scheduling group of the control process
 	in, err := c.StdinPipe()
 	if err != nil {

@@ -36,7 +36,8 @@ type Backups struct {
 // New returns the backups of a control process.
 func New(deps feature.Deps, admin *volumes.Admin) *Backups {
 	return &Backups{Deps: deps, admin: admin, runners: map[string]*runner{},
-		processes: processes{ctx: deps.Context, runDir: deps.Config.RunDir, byKey: map[string]*process{}, live: map[string]int{}}}
+		processes: processes{ctx: deps.Context, runDir: deps.Config.RunDir, binary: deps.Binary,
+			byKey: map[string]*process{}, live: map[string]int{}}}
 }
 
 // Feature returns the routes and the background work.

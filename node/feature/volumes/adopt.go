@@ -16,7 +16,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -45,13 +44,9 @@ func (m *Admin) lostRoutes(mux *httpapi.Router) {
 
 // strays returns the replicas on this node's disk that the cluster state has no record of.
 func (m *Admin) strays() (map[string]backup.Stray, error) {
-	boot, err := env.BootID()
-	if err != nil {
-		return nil, err
-	}
 	var st *storage.State
 	m.Cluster().Read(func(v machines.View) { st = v.Storage.Shared() })
-	return backup.Strays(m.Config.VolumeDir(), boot, func(id string) bool {
+	return backup.Strays(m.Config.VolumeDir(), m.Boot, func(id string) bool {
 		return st.Volumes[id] != nil || st.Deleted[id] != nil || st.Gone[id] != nil
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -40,8 +39,7 @@ func (m *Admin) QueryReplicas(ctx context.Context,
 		if p.Name != m.Self().Node {
 			return api.Post[map[string]backup.Replica](ctx, m.Client(p), PathReplicaMetadata, own)
 		}
-		boot, err := env.BootID()
-		return backup.ReadReplicas(m.Config.VolumeDir(), boot, own), err
+		return backup.ReadReplicas(m.Config.VolumeDir(), m.Boot, own), nil
 	})
 	for _, p := range ask {
 		if _, ok := answers[p.Name]; !ok {
