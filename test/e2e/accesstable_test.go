@@ -271,7 +271,7 @@ func (w *accessWorld) do(c *api.Client, method string, q call) (string, error) {
 	}
 	for {
 		err := c.Do(ctx, method, q.path, q.body, &answer)
-		if err == nil || !notDelivered(err) {
+		if err == nil || !cluster.NotDelivered(err) {
 			return string(answer), err
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -68,7 +68,7 @@ func TestAdopt(t *testing.T) {
 		return err == nil && len(l.Items) == 1 && l.Items[0].Name == "v1" &&
 			slices.Equal(l.Items[0].Replicas, []string{"n1", "n2", "n3"}), fmt.Sprint(err, l.Items)
 	})
-	provisioner{t, n1.API()}.fails("usage", "POST", api.PathLost+"/v1/adopt", api.VolumeAdopt{As: v.UUID})
+	cluster.NewCaller(t, n1.API()).Fails("usage", "POST", api.PathLost+"/v1/adopt", api.VolumeAdopt{As: v.UUID})
 	must(n1.API().Do(ctx, "POST", api.PathLost+"/v1/adopt", api.VolumeAdopt{}, nil))
 	v = waitVolume(ctx, t, c, n1.API(), "v1", "all replicas are in sync", inSync(3))
 

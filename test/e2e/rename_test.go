@@ -63,7 +63,7 @@ func TestRenameUnderIO(t *testing.T) {
 	for _, next := range []string{"a-much-longer-name", "v1", "mail", "Mail"} {
 		succeeds("clusteradm volume rename " + was.UUID + " " + next)
 		waitVolume(ctx, t, c, n2.API(), next, "it has the new name", func(v *api.Volume) bool { return v.UUID == was.UUID })
-		provisioner{t, n2.API()}.fails("not_found", "GET", api.PathVolumes+"/"+name, nil)
+		cluster.NewCaller(t, n2.API()).Fails("not_found", "GET", api.PathVolumes+"/"+name, nil)
 		for _, n := range []*cluster.Node{n1, n2} {
 			c.Wait("the replica's label on "+n.Name+" has the new name", time.Minute, func() (bool, string) {
 				var label storage.Label
@@ -91,11 +91,11 @@ func TestRenameUnderIO(t *testing.T) {
 
 	succeeds("clusteradm volume create v1 --size 1M --if-not-exists")
 	for code, to := range map[string]string{"exists": "MAIL", "usage": was.UUID} {
-		provisioner{t, n2.API()}.fails(code, "POST", api.PathVolumes+"/v1/rename", api.VolumeRename{To: to})
+		cluster.NewCaller(t, n2.API()).Fails(code, "POST", api.PathVolumes+"/v1/rename", api.VolumeRename{To: to})
 	}
-	provisioner{t, n2.API()}.fails("usage", "POST", api.PathVolumes+"/v1/rename", api.VolumeRename{To: "my disk"})
+	cluster.NewCaller(t, n2.API()).Fails("usage", "POST", api.PathVolumes+"/v1/rename", api.VolumeRename{To: "my disk"})
 	succeeds("clusteradm disk attach v1 --print web1")
-	provisioner{t, n2.API()}.fails("refused attached", "POST", api.PathVolumes+"/v1/rename", api.VolumeRename{To: "www"})
+	cluster.NewCaller(t, n2.API()).Fails("refused attached", "POST", api.PathVolumes+"/v1/rename", api.VolumeRename{To: "www"})
 	succeeds("clusteradm disk detach v1 --host web1 --yes")
 	succeeds("clusteradm volume rename v1 www")
 	grant, err := api.Post[api.DiskGrant](ctx, n1.API(), api.PathDisks, api.DiskAttach{Volume: "www", Host: "web1"})

@@ -111,7 +111,7 @@ func TestScheduledScrubSurvivesTheLeader(t *testing.T) {
 	})
 
 	// A run starts by the clock, covers all volumes, and compares replicas that have no checksums.
-	provisioner{t, at.API()}.ok("POST", api.PathSchedules, api.ScheduleCreate{Name: "all", When: "every 10s",
+	cluster.NewCaller(t, at.API()).OK("POST", api.PathSchedules, api.ScheduleCreate{Name: "all", When: "every 10s",
 		ScheduleJob: api.ScheduleJob{Scrub: &api.ScrubJob{}}}, nil)
 	awaitSchedule(t, c, at, "all", "a run has covered all volumes", func(s api.Schedule) bool {
 		return slices.ContainsFunc(s.Runs, func(r api.ScheduleRun) bool {
@@ -137,7 +137,7 @@ func TestScheduledSavesRestore(t *testing.T) {
 	}
 	refused := func(directory string) {
 		t.Helper()
-		provisioner{t, n2.API()}.fails("refused", "POST", api.PathSchedules, api.ScheduleCreate{Name: "nightly",
+		cluster.NewCaller(t, n2.API()).Fails("refused", "POST", api.PathSchedules, api.ScheduleCreate{Name: "nightly",
 			When: "monthly", ScheduleJob: api.ScheduleJob{Save: &api.SaveJob{Directory: directory, PassphraseFile: secret}}})
 	}
 	refused(t.TempDir()) // the passphrase file is missing

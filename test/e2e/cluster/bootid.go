@@ -11,3 +11,6 @@ func (n *Node) UseRealBootID() {
 		n.c.t.Fatal(err)
 	}
 }
+
+// BootID returns the boot ID with which the node runs, or will start next.
+func (n *Node) BootID() string { return n.boot }

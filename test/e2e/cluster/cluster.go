@@ -39,7 +39,7 @@ type Cluster struct {
 	ips     []string // node addresses; in 127.a.b.0/24 unless an option sets them
 	Profile string   // profile of every node
 	Extra   string   // extra lines for every node's configuration file
-	start   func(node int, s testproc.Spec) *testproc.Proc
+	start   func(n *Node, s testproc.Spec) Process
 	Nodes   []*Node
 	spares  int // number of addresses that Spare has returned
 }
@@ -57,7 +57,7 @@ func Config(lines string) Option { return func(c *Cluster) { c.Extra += lines + 
 // namespace, for example on a bridge.
 func Within(nd *testnet.Node, ips ...string) Option {
 	return func(c *Cluster) {
-		c.start = func(_ int, s testproc.Spec) *testproc.Proc { return nd.Start(s) }
+		c.start = func(_ *Node, s testproc.Spec) Process { return nd.Start(s) }
 		c.ips = ips
 	}
 }
@@ -66,7 +66,7 @@ func Within(nd *testnet.Node, ips ...string) Option {
 // port affects only that node.
 func Apart(ports ...*testnet.Port) Option {
 	return func(c *Cluster) {
-		c.start = func(i int, s testproc.Spec) *testproc.Proc { return ports[i].Node().Start(s) }
+		c.start = func(n *Node, s testproc.Spec) Process { return ports[n.Index-1].Node().Start(s) }
 		for _, p := range ports {
 			c.ips = append(c.ips, p.IP())
 		}
@@ -91,7 +91,7 @@ func NewInAnyTier(t testing.TB, n int, opts ...Option) *Cluster {
 		t.Fatal(err)
 	}
 	c := &Cluster{t: t, owner: t, Name: "demo", Dir: dir, Profile: "normal"}
-	c.start = func(_ int, s testproc.Spec) *testproc.Proc { return testproc.Start(t, s) }
+	c.start = func(_ *Node, s testproc.Spec) Process { return testproc.Start(t, s) }
 	for _, o := range opts {
 		o(c)
 	}
@@ -164,6 +164,13 @@ func (c *Cluster) Up() *Cluster {
 	for _, n := range c.Nodes[1:] {
 		n.Join(c.Nodes[0])
 	}
+	c.WaitForVoters()
+	return c
+}
+
+// WaitForVoters waits until every node holds a lease and is a voter.
+func (c *Cluster) WaitForVoters() {
+	c.t.Helper()
 	c.Wait("every node online and voting", 60*time.Second, func() (bool, string) {
 		s, err := c.Nodes[0].Status()
 		if err != nil {
@@ -177,7 +184,6 @@ func (c *Cluster) Up() *Cluster {
 		}
 		return on == len(c.Nodes), fmt.Sprintf("%d of %d", on, len(c.Nodes))
 	})
-	return c
 }
 
 // Wait polls until ok reports true. It fails the test only if a call that began after the limit
@@ -245,7 +251,7 @@ type Node struct {
 	// Programs is the directory of the binaries for the next Start. If it is empty, the binaries
 	// that Bin built are used.
 	Programs string
-	proc     *testproc.Proc
+	proc     Process
 	client   atomic.Pointer[api.Client] // replaced by each start; may be read concurrently
 	owned    map[int]func() error       // kill function of each worker seen so far, by PID
 }
@@ -297,7 +303,7 @@ func (n *Node) launch() {
 	if bin == "" {
 		bin = binaries(n.c.t)
 	}
-	n.proc = n.c.start(n.Index-1, testproc.Spec{Name: "clusterd-" + n.Name, LogDir: n.Dir,
+	n.proc = n.c.start(n, testproc.Spec{Name: "clusterd-" + n.Name, LogDir: n.Dir,
 		Env: append(slices.Clone(n.Env), "BLOCKHOUSE_BOOT_ID="+n.boot), Grace: time.Millisecond,
 		Args: []string{filepath.Join(bin, "clusterd"), "--config", n.ConfigPath}})
 	n.client.Store(api.Dial(filepath.Join(n.Run, "clusterd.sock")))
@@ -366,9 +372,6 @@ func killByArguments(part string) {
 		}
 	}
 }
-
-// Proc returns the running control process.
-func (n *Node) Proc() *testproc.Proc { return n.proc }
 
 // API returns a client for the node's daemon.
 func (n *Node) API() *api.Client { return n.client.Load() }
@@ -509,7 +512,7 @@ func (n *Node) Report(k ipc.Kind) (ipc.Report, error) {
 // CPU returns the processor time that the node's processes have used so far.
 func (n *Node) CPU() time.Duration {
 	n.c.t.Helper()
-	pids := []int{n.proc.PID()}
+	pids := []int{n.Proc().PID()}
 	for _, p := range n.workers() {
 		pids = append(pids, p.PID)
 	}

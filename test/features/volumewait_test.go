@@ -1,4 +1,4 @@
-package e2e
+package features
 
 import (
 	"slices"
@@ -6,12 +6,13 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
 
 // Each command with --wait returns only when the cluster reports the result.
 func TestVolumeCommandsWait(t *testing.T) {
 	t.Parallel()
-	n := cluster.New(t, 3).Up().Nodes[1]
+	n := inprocess.New(t, 3).Up().Nodes[1]
 	after := func(command string) api.Volume {
 		t.Helper()
 		if out, err := n.Command(t.Context(), "clusteradm volume "+command); err != nil {

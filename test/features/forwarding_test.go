@@ -1,17 +1,17 @@
-package e2e
+package features
 
 import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
 
 // TestEveryNodeReportsAnUnreachableStore checks that a follower passes on the leader's error about
 // a server that is down. It must not take that error for an unreachable leader.
 func TestEveryNodeReportsAnUnreachableStore(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, 3).Up()
+	c := inprocess.New(t, 3).Up()
 	request := api.VolumeCreate{Name: "remote", Store: "nbd://" + c.Spare() + ":10809/disk"}
 	for _, n := range c.Nodes {
 		_, err := api.Post[api.Volume](t.Context(), n.API(), api.PathVolumes, request)
