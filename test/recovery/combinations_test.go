@@ -196,11 +196,12 @@ func (s sequence) run(t *testing.T) {
 	}
 }
 
-// TestCombinations runs a sample that has every operation, and both sizes of a cluster.
+// TestCombinations runs a sample with both sizes of a cluster. It has every operation except the
+// upgrade, which needs the binaries of an older release.
 func TestCombinations(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Integration)
-	sample := "3:force,replace 3:move,restore 3:rotate,restore 2:arbiter,restore 3:upgrade,rotate-without 2:force,restore"
+	sample := "3:force,replace 3:move,restore 3:rotate,restore 2:arbiter,restore 3:rotate-without 2:force,restore"
 	for _, s := range strings.Fields(cmp.Or(os.Getenv("RECOVERY_RUN"), sample)) {
 		t.Run(s, sequence(s).run)
 	}

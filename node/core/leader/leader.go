@@ -126,6 +126,6 @@ func (ld *Leader) runAsLeader(ctx context.Context) {
 	for _, loop := range ld.Beside {
 		kept.Go(func() { loop(ctx) })
 	}
-	ld.startTasks(ctx, term, &kept)
+	ld.startTasks(ctx, ld.tasks(ctx, term), &kept)
 	<-ctx.Done()
 }

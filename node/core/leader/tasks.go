@@ -51,9 +51,9 @@ type runningTasks struct {
 }
 
 // startTasks starts the tasks of one term, which end when ctx is canceled.
-func (ld *Leader) startTasks(ctx context.Context, term uint64, wg *sync.WaitGroup) {
+func (ld *Leader) startTasks(ctx context.Context, tasks []Task, wg *sync.WaitGroup) {
 	running := &runningTasks{ended: ctx.Done()}
-	for _, d := range ld.tasks(ctx, term) {
+	for _, d := range tasks {
 		wake := make(chan struct{})
 		running.wake = append(running.wake, wake)
 		wg.Go(func() { ld.runTask(ctx, d, wake) })

@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -33,7 +34,7 @@ func TestStuckTaskDoesNotBlockOthers(t *testing.T) {
 		m.runTask(ctx, Task{"ask the arbiter", time.Millisecond, time.Hour, func(ctx context.Context) {
 			close(hung) // a concurrent second round would panic here
 			<-ctx.Done()
-		}})
+		}}, nil)
 	})
 	wg.Go(func() {
 		m.runTask(ctx, Task{"fence", time.Millisecond, time.Hour, func(context.Context) {
@@ -41,7 +42,7 @@ func TestStuckTaskDoesNotBlockOthers(t *testing.T) {
 			case rounds <- struct{}{}:
 			case <-ctx.Done():
 			}
-		}})
+		}}, nil)
 	})
 	<-hung
 	for range 10 {
@@ -109,5 +110,34 @@ func TestStalledLeaderDoesNotEvictForALockspace(t *testing.T) {
 	}
 	if s := status("n1"); s != members.Member {
 		t.Errorf("n1 has stopped, and is %s", s)
+	}
+}
+
+// RunTasks returns only after a round that began after the call, and fails outside a term.
+func TestRunTasksWaitsForAWholeRound(t *testing.T) {
+	m := New(t.Context(), Deps{Base: localnode.Base{Clock: env.Real{}, Log: zap.NewNop()}})
+	if m.RunTasks(t.Context()) {
+		t.Error("the tasks ran before the first term")
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	var input, output atomic.Int64
+	m.startTasks(ctx, []Task{{Name: "copy", Every: time.Hour, Run: func(context.Context) {
+		seen := input.Load()
+		time.Sleep(time.Millisecond)
+		output.Store(seen)
+	}}}, &wg)
+	for want := range int64(20) {
+		input.Store(want)
+		if ran := m.RunTasks(t.Context()); !ran || output.Load() != want {
+			t.Fatalf("RunTasks returned %v when the task had seen %d, want %d", ran, output.Load(), want)
+		}
+	}
+	cancel()
+	wg.Wait()
+	if m.RunTasks(t.Context()) {
+		t.Error("the tasks ran after the term")
 	}
 }
