@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -460,6 +461,7 @@ func TestKilledClientLeavesNoWaiters(t *testing.T) {
 // A node that is partitioned for a while loses its locks. It rejoins the lockspace when it returns,
 // in the same or in a new incarnation.
 func TestNodeRejoins(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	for how, away := range map[string]func(*dlmtest.Cluster){
 		"soon":               func(*dlmtest.Cluster) {},
 		"after its eviction": func(c *dlmtest.Cluster) { c.Evict(1); c.Fence(1) },

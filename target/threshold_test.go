@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
 // TestThinThreshold checks that reaching the threshold is reported once, to every nexus or only to
 // the writer, and again after usage has dropped below it.
 func TestThinThreshold(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	for _, single := range []bool{false, true} {
 		dev, err := mem.New(8<<20, 512)

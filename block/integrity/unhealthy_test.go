@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func must(t *testing.T, err error) {
@@ -198,6 +199,7 @@ func TestTransientReadErrorInDoubt(t *testing.T) {
 // A replica with more than 8 GiB in doubt has one bad sector. Later corruption in the same region
 // must be detected.
 func TestBadSectorOfAReplicaLeavesNoDoubt(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	const size = (2*maxHot + 1) * region
 	data, err := file.Create(t.TempDir()+"/img", size, file.Options{Cache: file.Buffered})
 	must(t, err)

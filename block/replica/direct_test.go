@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // The only replica's disk hangs while another replica is added. Queries that cover all volumes must
@@ -112,6 +113,7 @@ func TestModeChangesUnderStartedCommands(t *testing.T) {
 // With asynchronous stores, every write of a batch either reaches both replicas or is refused, even
 // if a store fails.
 func TestStoresThatStartWrites(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	l := newLab(t, 8<<20, "a", "b")
 	l.opts = func(o *Options) { o.Store = fault.Starts(o.Store) }
 	a := l.start("a", true)

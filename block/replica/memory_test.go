@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestPromiseThatIsNotKept checks that a replica that cannot persist a promise does not make it,
@@ -79,6 +80,7 @@ func TestCloseRemembersTheFlush(t *testing.T) {
 // TestStalledPrimary checks that another replica takes over when the primary's disk hangs without
 // an error.
 func TestStalledPrimary(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")
 	b := l.start("b", true)

@@ -126,6 +126,7 @@ func logged(t *testing.T, path string) (extents int, size int64) {
 // `make prove N=600 PKG=./block/replica RUN=TestRandomWrites` writes for 600 s with the production
 // log size. A short run uses a smaller log and fills it many times.
 func TestRandomWritesOverALargeVolume(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	const depth = 256
 	if _, err := os.Stat("/dev/shm"); err == nil {
 		t.Setenv("TMPDIR", "/dev/shm") // fast storage for the logs allows more writes

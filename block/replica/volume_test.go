@@ -28,6 +28,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // TestSolo runs the conformance suite on a volume with one replica.
 func TestSolo(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	dir := t.TempDir()
 	for name, store := range map[string]func(id string) (block.Device, error){
 		"memory": func(string) (block.Device, error) { return mem.New(1<<20, 512) },

@@ -20,12 +20,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/block/nbd"
 	"github.com/blockhouse-san/blockhouse/export"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
 // TestDiskServe checks that "disk serve" finds a volume by name and exports it until the command is
 // stopped.
 func TestDiskServe(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	_, iqn, at := oneLUN(t)
 	c := &holders{iqn: iqn, portals: []api.DiskPortal{{Node: "n1", Address: at.String()},
@@ -227,6 +229,7 @@ func (w writes) Write(p []byte) (int, error) { w <- string(p); return len(p), ni
 // If the cluster is unavailable, "disk serve" prints what it is waiting for, and a second signal
 // ends the wait. The test is not parallel, because the signal goes to the whole process.
 func TestDiskServeEndsWithoutItsCluster(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	srv, iqn, at := oneLUN(t)
 	c := &holders{iqn: iqn, portals: []api.DiskPortal{{Node: "n1", Address: at.String()}}}
 	var asked atomic.Int32

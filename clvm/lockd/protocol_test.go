@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // LVM2 formats requests in more than one way.
@@ -424,6 +425,7 @@ func TestSequenceNumbers(t *testing.T) {
 
 // A command that is running while clusterd restarts keeps its lock until it exits.
 func TestACommandOutlivesItsConnection(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
 	socket := run(t, locks, 1)

@@ -64,6 +64,7 @@ func TestPowerCut(t *testing.T) {
 // TestLargeRepair checks that a repair that is larger than a journal is atomic too. Wherever it is
 // interrupted, the next repair must preserve everything that the first would have preserved.
 func TestLargeRepair(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	const files, names = 2400, 6000
 	base := gfstest.Open(t, gfstest.Make(t, 160<<20, mkfs.Config{Journals: 2, JournalMB: 8}))

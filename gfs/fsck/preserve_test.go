@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // filled returns a filesystem with files of every kind, and a census of those files.
@@ -333,6 +334,7 @@ func TestCopiesInJournals(t *testing.T) {
 // TestSystemPointers damages a pointer in the tree of a system file, or the block that it leads to.
 // The file must be repaired without harming any other file.
 func TestSystemPointers(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	for _, size := range []int{512, 4096} {
 		base, had := filled(t, mkfs.Config{BlockSize: size, Journals: 2, JournalMB: 8})

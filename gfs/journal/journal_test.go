@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func open(t testing.TB, d fs.Reader) *fs.FS {
@@ -149,6 +150,7 @@ func checkStatfs(t testing.TB, f *fs.FS) {
 // TestReplayPowerCut checks that a recovery that loses power at any write produces the same
 // filesystem when it is repeated.
 func TestReplayPowerCut(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Load(t, gfstest.Dirty4096))
 	rec := powercut.New(base)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"go.uber.org/zap/zaptest"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // talk distributes the log positions of all nodes to every node, as lease renewals do.
@@ -33,6 +35,7 @@ func (c *testCluster) talk() {
 // A voter whose log was rolled back does not help to elect a node that is missing entries that the
 // voter had acknowledged.
 func TestVoterWithAnOldLog(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	c := start(t, 3, nil)
 	c.set("k1", "v1")

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/service/resource"
@@ -87,6 +88,7 @@ func (s *site) who() string { s.mu.Lock(); defer s.mu.Unlock(); return s.holder 
 // A service has stopped once its disk is gone from the node. The volume is released as soon as the
 // cluster responds.
 func TestAVolumeIsGivenBack(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	s := &site{holder: "n2"}
 	d := &disks{host: s, cluster: cluster{s}, owed: t.TempDir(), has: func(context.Context, string) (string, error) {
@@ -286,6 +288,7 @@ func TestAVolumeThatIsServedStays(t *testing.T) {
 // A node that lost power releases the volumes of its services when it is a member again. The
 // services may have been placed elsewhere, and no other node can attach the volumes until then.
 func TestAVolumeIsGivenBackAfterAReboot(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	t.Parallel()
 	x := newDaemon(t, api.Disk{})
 	if err := x.disks(t).Attach(t.Context(), resource.Disk{Volume: "db"}); err != nil || x.who() != "n1" {
