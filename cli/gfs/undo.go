@@ -39,12 +39,21 @@ func (a *App) repairWithUndo(name, target string, d disk.Device, path string, qu
 // undoRepair rolls back a repair from the undo file at path.
 func (a *App) undoRepair(name, target string, d disk.Device, path string, quiet bool) int {
 	n, err := undo.Restore(d, path)
+	if errors.Is(err, undo.ErrChanged) {
+		fmt.Fprintf(a.Err, "%s: %s: %v\nThe undo would corrupt the filesystem, so nothing was written.\n"+
+			"next: to return to an earlier state, roll back a snapshot or restore a backup\n", name, target, err)
+		return fsckUsage
+	}
 	if err != nil {
 		fmt.Fprintf(a.Err, "%s: %s: %v\n", name, target, err)
 		if errors.Is(err, undo.ErrFile) || errors.Is(err, undo.ErrDevice) || errors.Is(err, os.ErrNotExist) {
 			return fsckUsage
 		}
 		return fsckError
+	}
+	if detects, err := undo.DetectsChanges(path); err == nil && !detects {
+		fmt.Fprintf(a.Err, "%s: warning: %s was written by an older release and does not record the state after the repair. "+
+			"If the filesystem was changed after the repair, it is now inconsistent.\nnext: %[1]s -n %[3]s\n", name, path, target)
 	}
 	if !quiet {
 		fmt.Fprintf(a.Out, "%s: repair undone, %d bytes restored.\n", target, n)

@@ -1,14 +1,5 @@
 // Package undo saves the data that a repair overwrites in an undo file, and can roll back the whole
-// repair from that file.
-//
-// In the file (docs/formats/undo.md), numbers are big-endian and checksums are crc32c:
-//
-//	"BHUNDO" 0 1 | u64 device size | filesystem UUID, 16 bytes | u32 checksum of the above
-//	for each flush of the device: u64 length of the pieces | u32 their checksum | the pieces,
-//	  each: u64 offset | u32 length | the old content
-//
-// The pieces of a flush are durable before the device is written. Only the last set of pieces can
-// therefore be torn, and in that case the device has not been written for that flush.
+// repair from that file. docs/formats/undo.md describes the file.
 package undo
 
 import (
@@ -19,17 +10,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
-)
-
-const (
-	magic     = "BHUNDO\x00\x01"
-	headLen   = len(magic) + 8 + 16 + 4
-	flushHead = 12
-	pieceHead = 12
 )
 
 var (
@@ -39,8 +24,9 @@ var (
 
 // Errors that callers branch on.
 var (
-	ErrFile   = errors.New("not a valid undo file")
-	ErrDevice = errors.New("the undo file belongs to another device")
+	ErrFile    = errors.New("not a valid undo file")
+	ErrDevice  = errors.New("the undo file belongs to another device")
+	ErrChanged = errors.New("the filesystem has changed since the repair")
 )
 
 // Device is the device being repaired.
@@ -58,6 +44,7 @@ type Recorder struct {
 	dev  Device
 	f    *os.File
 	kept map[int64]bool // saved pieces, by offset
+	torn bool           // the last record may be incomplete, so no other may follow it
 }
 
 // Record creates an undo file at path. It fails if the file exists, because that file may be the
@@ -67,13 +54,16 @@ func Record(dev Device, path string) (*Recorder, error) {
 	if err != nil {
 		return nil, fmt.Errorf("record undo data: %w", err)
 	}
-	b := be.AppendUint64([]byte(magic), uint64(dev.Size()))
+	b := be.AppendUint64(append([]byte(magic), version), uint64(dev.Size()))
 	id := uuid(dev)
 	b = append(b, id[:]...)
 	b = be.AppendUint32(b, crc32.Checksum(b, castagnoli))
 	_, err = f.Write(b)
 	if err == nil {
 		err = f.Sync()
+	}
+	if err == nil {
+		err = recordHeads(f, dev)
 	}
 	if err == nil {
 		err = durable.SyncDir(filepath.Dir(path))
@@ -97,31 +87,22 @@ func uuid(r io.ReaderAt) (id [16]byte) {
 // Flush saves the old content of all ranges written since the last Flush, and then writes the new
 // content to the device and flushes it.
 func (r *Recorder) Flush() error {
-	type piece struct {
-		off  int64
-		data []byte
-	}
 	var todo []piece
-	var old []byte
+	var record []byte
 	err := r.Changed(func(off int64, before, after []byte) error {
-		todo = append(todo, piece{off, append([]byte(nil), after...)})
+		todo = append(todo, piece{off: off, data: slices.Clone(after)})
 		if !r.kept[off] {
 			r.kept[off] = true
-			old = be.AppendUint32(be.AppendUint64(old, uint64(off)), uint32(len(before)))
-			old = append(old, before...)
+			record = piece{kindOld, off, before}.appendTo(record)
 		}
+		record = piece{kindSums, off, sectorSums(after)}.appendTo(record)
 		return nil
 	})
-	if err == nil && len(old) > 0 {
-		_, err = r.f.Write(be.AppendUint32(be.AppendUint64(nil, uint64(len(old))), crc32.Checksum(old, castagnoli)))
-		if err == nil {
-			_, err = r.f.Write(old)
-		}
-		if err == nil {
-			err = r.f.Sync()
-		}
+	if err == nil {
+		err = appendRecord(r.f, record)
 	}
 	if err != nil {
+		r.torn = true
 		return fmt.Errorf("record undo data: %w", err)
 	}
 
@@ -137,8 +118,23 @@ func (r *Recorder) Flush() error {
 	return nil
 }
 
-// Close closes the undo file but not the device. Writes since the last Flush are discarded.
-func (r *Recorder) Close() error { return r.f.Close() }
+// Close records the final state of the journals, and closes the undo file but not the device. Writes
+// since the last Flush are discarded.
+func (r *Recorder) Close() (err error) {
+	if len(r.kept) > 0 && !r.torn {
+		err = recordHeads(r.f, r.dev)
+	}
+	return errors.Join(err, r.f.Close())
+}
+
+// recordHeads appends the current heads of the journals to the undo file.
+func recordHeads(f *os.File, dev Device) error {
+	var record []byte
+	for _, h := range journalHeads(dev) {
+		record = piece{kindHead, h.off, be.AppendUint64(nil, h.sequence)}.appendTo(record)
+	}
+	return appendRecord(f, record)
+}
 
 // Kept returns the number of bytes of old content in the undo file.
 func (r *Recorder) Kept() int64 {
@@ -146,85 +142,58 @@ func (r *Recorder) Kept() int64 {
 }
 
 // Restore writes everything in the undo file at path back to the device and returns the number of
-// bytes. It validates the whole file before it writes anything. It keeps the file, so an
+// bytes. It validates the whole file before it writes anything, and returns ErrChanged if anything
+// but the repair has written to the filesystem; see DetectsChanges. It keeps the file, so an
 // interrupted Restore can be run again.
-func Restore(dev Device, path string) (int64, error) {
-	f, err := os.Open(path)
+func Restore(dev Device, path string) (total int64, err error) {
+	r, err := openFile(path)
 	if err != nil {
-		return 0, fmt.Errorf("undo repair: %w", err)
-	}
-	defer f.Close()
-	if _, err := read(f, dev, func([]byte, int64) error { return nil }); err != nil {
 		return 0, fmt.Errorf("undo repair from %s: %w", path, err)
 	}
-	n, err := read(f, dev, func(b []byte, off int64) error {
-		_, err := dev.WriteAt(b, off)
-		return err
+	defer r.Close()
+	if err := check(r, dev); err != nil {
+		return 0, fmt.Errorf("undo repair from %s: %w", path, err)
+	}
+	err = r.each(func(p piece) error {
+		if p.kind != kindOld {
+			return nil
+		}
+		if _, err := dev.WriteAt(p.data, p.off); err != nil {
+			return fmt.Errorf("write at offset %d: %w", p.off, err)
+		}
+		total += int64(len(p.data))
+		return nil
 	})
 	if err != nil {
-		return n, fmt.Errorf("undo repair from %s: %w", path, err)
+		return total, fmt.Errorf("undo repair from %s: %w", path, err)
 	}
 	if err := dev.Flush(); err != nil {
-		return n, fmt.Errorf("flush: %w", err)
-	}
-	return n, nil
-}
-
-// read calls f for every piece in the file and returns their total length.
-func read(file *os.File, dev Device, f func(b []byte, off int64) error) (total int64, err error) {
-	st, err := file.Stat()
-	if err != nil {
-		return 0, err
-	}
-	h := make([]byte, headLen)
-	if _, err := file.ReadAt(h, 0); err != nil || string(h[:len(magic)]) != magic ||
-		crc32.Checksum(h[:headLen-4], castagnoli) != be.Uint32(h[headLen-4:]) {
-		return 0, ErrFile
-	}
-	if size := int64(be.Uint64(h[len(magic):])); size != dev.Size() {
-		return 0, fmt.Errorf("%w: that device had %d bytes, but this one has %d", ErrDevice, size, dev.Size())
-	}
-	was, is := [16]byte(h[len(magic)+8:]), uuid(dev)
-	if was != is && was != [16]byte{} && is != [16]byte{} {
-		return 0, fmt.Errorf("%w: it was recorded for filesystem %s, but this filesystem is %s", ErrDevice,
-			ondisk.FormatUUID(was), ondisk.FormatUUID(is))
-	}
-
-	for at := int64(headLen); at+flushHead <= st.Size(); {
-		if _, err := file.ReadAt(h[:flushHead], at); err != nil {
-			return total, err
-		}
-		n := int64(be.Uint64(h))
-		last := n < 0 || n >= st.Size()-at-flushHead
-		if last && n != st.Size()-at-flushHead {
-			return total, nil // torn
-		}
-		b := make([]byte, n)
-		if _, err := file.ReadAt(b, at+flushHead); err != nil {
-			return total, err
-		}
-		if crc32.Checksum(b, castagnoli) != be.Uint32(h[8:]) {
-			if last {
-				return total, nil // torn
-			}
-			return total, fmt.Errorf("%w: wrong checksum at offset %d", ErrFile, at)
-		}
-		at += flushHead + n
-
-		for len(b) > 0 {
-			if len(b) < pieceHead || int64(len(b)-pieceHead) < int64(be.Uint32(b[8:])) {
-				return total, fmt.Errorf("%w: truncated record before offset %d", ErrFile, at)
-			}
-			off, k := int64(be.Uint64(b)), int64(be.Uint32(b[8:]))
-			if off < 0 || off+k > dev.Size() {
-				return total, fmt.Errorf("%w: record of %d bytes at offset %d is outside the device", ErrFile, k, off)
-			}
-			if err := f(b[pieceHead:pieceHead+k], off); err != nil {
-				return total, fmt.Errorf("write at offset %d: %w", off, err)
-			}
-			total += k
-			b = b[pieceHead+k:]
-		}
+		return total, fmt.Errorf("flush: %w", err)
 	}
 	return total, nil
+}
+
+// check returns an error unless the file is valid and fits the device in its current state.
+func check(r *reader, dev Device) error {
+	if err := r.checkDevice(dev); err != nil {
+		return err
+	}
+	known := states{sectors: map[int64][]uint32{}}
+	if err := r.each(known.add); err != nil || r.version == 1 {
+		return err
+	}
+	if err := r.each(func(p piece) error { return known.checkPiece(dev, p) }); err != nil {
+		return err
+	}
+	return known.checkJournals(dev)
+}
+
+// DetectsChanges reports whether Restore can tell from the undo file at path that the filesystem has
+// changed since the repair. It cannot with a file of version 1.
+func DetectsChanges(path string) (bool, error) {
+	r, err := openFile(path)
+	if err != nil {
+		return false, fmt.Errorf("read undo file %s: %w", path, err)
+	}
+	return r.version > 1, r.Close()
 }
