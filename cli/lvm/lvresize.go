@@ -153,20 +153,25 @@ func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 	if to = last.Start + kept; err != nil || to >= old {
 		return cmp.Or(err, errSameSize(old))
 	}
+	// The size of a GFS2 filesystem may be recorded in the part that is cut off, so read it first.
+	data := c.Data(v)
+	kind, needs, probeErr := disk.FilesystemSize(data, data.Size())
 	if err := cmp.Or(g.Reduce(v, to), x.checkUnused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name))); err != nil {
 		return err
 	}
-	data := c.Data(v)
-	if x.opt("fs") != "ignore" {
-		kind, needs, err := disk.FilesystemSize(data, data.Size())
-		if err != nil {
-			return fmt.Errorf("check %s/%s for a filesystem: %w", c.Name, v.Name, err)
+	switch {
+	case x.opt("fs") == "ignore":
+	case probeErr != nil:
+		return fmt.Errorf("check %s/%s for a filesystem: %w\nnext: add --fs ignore if its data is no longer needed",
+			c.Name, v.Name, probeErr)
+	case needs > uint64(data.Size()):
+		first := "shrink the filesystem first"
+		if kind == "gfs2" {
+			first = "copy the files to a smaller filesystem, because GFS2 cannot shrink"
 		}
-		if needs > uint64(data.Size()) {
-			return fmt.Errorf("the %s filesystem on %s/%s has a size of %s and would be damaged by a reduction to %s\n"+
-				"next: shrink the filesystem first, or add --fs ignore if its data is no longer needed", kind, c.Name,
-				v.Name, humanSize(needs), humanSize(uint64(data.Size())))
-		}
+		return fmt.Errorf("the %s filesystem on %s/%s has a size of %s and would be damaged by a reduction to %s\n"+
+			"next: %s, or add --fs ignore if its data is no longer needed", kind, c.Name,
+			v.Name, humanSize(needs), humanSize(uint64(data.Size())), first)
 	}
 	if !x.confirm("WARNING: Reducing a volume to %s destroys the data beyond that size. Reduce %s/%s",
 		humanSize(uint64(data.Size())), c.Name, v.Name) {

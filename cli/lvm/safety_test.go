@@ -2,12 +2,16 @@ package lvm
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
+	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 )
 
 // put writes bytes to a disk of the bench.
@@ -278,4 +282,21 @@ func TestDefaultsOfLVM2(t *testing.T) {
 			t.Errorf("%s: exit %d: %s", line, code, errs)
 		}
 	}
+}
+
+// GFS2 records its size in the rindex file, which may itself lie in the part that is cut off.
+func TestReduceProtectsGFS2(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, 1)
+	image, err := os.ReadFile(gfstest.Make(t, 48<<20, mkfs.Config{}))
+	if err := errors.Join(err, os.Truncate(b.files[0], 64<<20)); err != nil {
+		t.Fatal(err)
+	}
+	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 56 -n data vg0")
+	b.put(0, 1<<20, image)
+	for _, extents := range []string{"47", "1"} {
+		b.unchangedBy("lvreduce -f -l "+extents+" vg0/data", 5, "gfs2 filesystem on vg0/data has a size of")
+	}
+	b.must("lvreduce -f -l 48 vg0/data", "lvreduce -f --fs ignore -l 2 vg0/data")
+	b.unchangedBy("lvreduce -f -l 1 vg0/data", 5, "add --fs ignore")
 }

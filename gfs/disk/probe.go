@@ -16,6 +16,9 @@ type sign struct {
 	magic string
 }
 
+var gfs2Sign = sign{65536,
+	"\x01\x16\x19\x70\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x64\x00\x00\x00\x00\x00\x00\x07"}
+
 // signatures lists the magic bytes of content that must not be overwritten without confirmation, in
 // order of precedence. Filesystem signatures take precedence over the boot sector signature, which
 // several filesystems share with a partition table.
@@ -23,8 +26,7 @@ var signatures = []struct {
 	name  string
 	signs []sign // any one of them is a match
 }{
-	{"gfs2", []sign{{65536,
-		"\x01\x16\x19\x70\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x64\x00\x00\x00\x00\x00\x00\x07"}}},
+	{"gfs2", []sign{gfs2Sign}},
 	{"gfs", []sign{{65536,
 		"\x01\x16\x19\x70\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x64\x00\x00\x00\x00\x00\x00\x05"}}},
 	{"xfs", []sign{{0, "XFSB"}}},

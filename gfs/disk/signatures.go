@@ -3,7 +3,10 @@ package disk
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
+
+	"github.com/blockhouse-san/blockhouse/gfs/fs"
 )
 
 // RAIDMember is the content type of a member of an md array. The firmware RAID types also end in
@@ -107,8 +110,8 @@ func RAIDSignatures(d io.ReaderAt, size int64) (found []Signature, err error) {
 	return found, nil
 }
 
-// FilesystemSize returns the type and the size in bytes recorded in an ext2, ext3, ext4, XFS or
-// Btrfs superblock at the start of d. The size is 0 for any other content.
+// FilesystemSize returns the type and the size in bytes recorded in an ext2, ext3, ext4, XFS, Btrfs
+// or GFS2 filesystem at the start of d. The size is 0 for any other content.
 func FilesystemSize(d io.ReaderAt, size int64) (kind string, bytes uint64, err error) {
 	const btrfsAt = 64 << 10
 	head, err := readWindow(d, 0, min(size, btrfsAt+4096))
@@ -128,8 +131,24 @@ func FilesystemSize(d io.ReaderAt, size int64) (kind string, bytes uint64, err e
 		return "xfs", uint64(be.Uint32(b[4:])) * be.Uint64(b[8:]), nil
 	case len(b) == btrfsAt+4096 && head.has(sign{btrfsAt + 64, "_BHRfS_M"}):
 		return "btrfs", le.Uint64(b[btrfsAt+0xd1:]), nil // the size of this device
+	case head.has(gfs2Sign):
+		bytes, err = gfs2Size(io.NewSectionReader(d, 0, size))
+		return "gfs2", bytes, err
 	}
 	return "", 0, nil
+}
+
+// gfs2Size returns the end of the last resource group, because the superblock has no size.
+func gfs2Size(d fs.Reader) (uint64, error) {
+	f, err := fs.Open(d)
+	if err != nil {
+		return 0, fmt.Errorf("read the size of a GFS2 filesystem: %w", err)
+	}
+	rgs, err := f.RGs()
+	if err != nil {
+		return 0, fmt.Errorf("read the size of a GFS2 filesystem: %w", err)
+	}
+	return fs.End(rgs) << f.Geometry().Shift, nil
 }
 
 // window holds a part of a device.
