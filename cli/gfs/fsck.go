@@ -162,7 +162,12 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 			}
 			return fsckOK
 		}
-		if err == nil && proto != "lock_nolock" {
+		if err == nil && proto == "fsck_dlm" {
+			fmt.Fprintf(a.Err, "%s: fsck.gfs2 is running on the cluster filesystem %s, or was interrupted, "+
+				"so -a and -p do not repair it; use -y once fsck.gfs2 runs on no node\n", name, target)
+			return fsckUncorrected
+		}
+		if err == nil && proto != "lock_nolock" && proto != "fsck_nolock" {
 			fmt.Fprintf(a.Err, "%s: %s is a cluster filesystem (%s) with a dirty journal: "+
 				"a node may have it mounted, so -a and -p do not repair it; use -y once it is unmounted on every node\n",
 				name, target, proto)
@@ -172,7 +177,7 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 	bar := &fsckBar{w: a.Err, draw: isTerminal(a.Err) && !quiet, now: a.Now, start: a.Now()}
 	run := func(repair, show bool) (fsck.Result, error) {
 		res, err := fsck.Check(ctx, d, fsck.Config{
-			Repair: repair, Now: a.Now().Unix(),
+			Repair: repair, KeepSuperblock: preen, Now: a.Now().Unix(),
 			Report: func(s string) {
 				if show {
 					bar.clear()
@@ -234,8 +239,12 @@ func (a *App) fsckFailed(name, target string, err error) (int, bool) {
 	switch {
 	case errors.Is(err, context.Canceled):
 		rc = fsckCanceled
-	case errors.Is(err, ondisk.ErrNewFormat), errors.Is(err, ondisk.ErrGFS1), errors.Is(err, fsck.ErrNoFS):
+	case errors.Is(err, ondisk.ErrNewFormat), errors.Is(err, ondisk.ErrGFS1), errors.Is(err, fsck.ErrNoFS),
+		errors.Is(err, fsck.ErrForeign):
 		rc = fsckUsage
+	case errors.Is(err, fsck.ErrSuperblock):
+		rc = fsckUncorrected
+		err = fmt.Errorf("%w, which -a and -p never do\nnext: %s -n %s, and then repair with -y", err, name, target)
 	case errors.Is(err, ondisk.ErrSB):
 		rc = fsckUncorrected
 	}
@@ -266,7 +275,8 @@ func summary(r fsck.Result) string {
 	return strings.Join(parts, ", ")
 }
 
-// looksClean reports whether all journals are clean. It also returns the lock protocol.
+// looksClean reports whether all journals are clean and fsck.gfs2 has not blocked mounts. It also
+// returns the lock protocol.
 func looksClean(d disk.Device) (bool, string, error) {
 	f, err := fs.Open(d)
 	if err != nil {
@@ -293,7 +303,7 @@ func looksClean(d disk.Device) (bool, string, error) {
 			return false, proto, err
 		}
 	}
-	return true, proto, nil
+	return !strings.HasPrefix(proto, "fsck_"), proto, nil
 }
 
 // fsckBar shows the progress and remaining time of a pass on a terminal.

@@ -150,3 +150,34 @@ func TestUndo(t *testing.T) {
 		t.Errorf("a repair of nothing left a way back: %v", err)
 	}
 }
+
+// TestRefusalsWriteNothing checks the exit status and the advice of each refusal to repair.
+func TestRefusalsWriteNothing(t *testing.T) {
+	t.Parallel()
+	const lockProto = ondisk.SBOffset + 96
+	for _, c := range []struct {
+		option, write string
+		at            int64
+		rc            int
+		want          string
+	}{
+		{"-y", "XFSB", 0, 16, "wipefs --backup --offset 0"},
+		{"-p", "\x00\x00\x00\x00", ondisk.SBOffset, 4, "repair with -y"},
+		{"-p", "fsck_dlm\x00", lockProto, 4, "fsck.gfs2 is running"},
+	} {
+		path := gfstest.Make(t, 64<<20, mkfs.Config{})
+		if _, err := gfstest.Open(t, path).WriteAt([]byte(c.write), c.at); err != nil {
+			t.Fatal(err)
+		}
+		before, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := ours(t, "", "fsck.gfs2", c.option, path); r.rc != c.rc || !strings.Contains(r.err, c.want) {
+			t.Errorf("%q with %s: status %d and %q, want %d and %q", c.write, c.option, r.rc, r.err, c.rc, c.want)
+		}
+		if after, err := os.ReadFile(path); err != nil || !bytes.Equal(after, before) {
+			t.Errorf("%q with %s: the device has changed (%v)", c.write, c.option, err)
+		}
+	}
+}

@@ -100,7 +100,7 @@ func (t *Tx) setState(i int, st *rgState, n uint64, to ondisk.BlockState) error 
 		case ondisk.Free:
 			st.hdr.Free += uint32(d)
 			t.FreeDelta += d
-		case ondisk.DinodeSt:
+		case ondisk.DinodeSt, ondisk.Unlinked:
 			st.hdr.Dinodes += uint32(d)
 			t.DinodeDelta += d
 		}

@@ -42,7 +42,7 @@ func isACL(e *ondisk.EA) bool {
 func (c *checker) eachEA(w *walk) error {
 	seen := map[uint64]bool{}
 	sound := func(a uint64, t ondisk.MetaType) ([]byte, error) {
-		if !c.valid(a) || seen[a] {
+		if !c.validPointer(a) || seen[a] {
 			return nil, nil
 		}
 		b, err := c.block(a)

@@ -91,11 +91,13 @@ func (c *checker) reconcile(i int, bits []byte, unlinked map[uint64]bool) error 
 		c.problem("Resource group %d: %d more blocks have the wrong state in the bitmap", i, shown-perGroup)
 	}
 	c.res.Free += counts[ondisk.Free]
-	c.res.Inodes += counts[ondisk.DinodeSt]
-	if uint64(h.Free) != counts[ondisk.Free] || uint64(h.Dinodes) != counts[ondisk.DinodeSt] {
+	// The kernel counts an unlinked inode until it frees the inode, and withdraws if the count is 0 then.
+	inodes := counts[ondisk.DinodeSt] + counts[ondisk.Unlinked]
+	c.res.Inodes += inodes
+	if uint64(h.Free) != counts[ondisk.Free] || uint64(h.Dinodes) != inodes {
 		c.problem("Resource group %d: counted %d free blocks and %d inodes, but the header records %d and %d",
-			i, counts[ondisk.Free], counts[ondisk.DinodeSt], h.Free, h.Dinodes)
-		h.Free, h.Dinodes = uint32(counts[ondisk.Free]), uint32(counts[ondisk.DinodeSt])
+			i, counts[ondisk.Free], inodes, h.Free, h.Dinodes)
+		h.Free, h.Dinodes = uint32(counts[ondisk.Free]), uint32(inodes)
 		dirty[0] = true
 	}
 	if h.Flags&^groupFlags != 0 {

@@ -44,6 +44,8 @@ var be = binary.BigEndian
 type Config struct {
 	Repair bool  // write to the device; otherwise work only in memory
 	Now    int64 // Unix time in seconds, for recreated inodes
+	// KeepSuperblock makes Check return ErrSuperblock instead of rebuilding a damaged superblock.
+	KeepSuperblock bool
 	// Report receives one line of text for each problem. Info receives status messages.
 	Report func(text string)
 	Info   func(text string)
@@ -65,6 +67,8 @@ type Result struct {
 var (
 	// ErrNoFS means that the device has no recognizable superblock.
 	ErrNoFS = errors.New("no GFS2 superblock")
+	// ErrSuperblock means that the superblock must be rebuilt, which Config.KeepSuperblock forbids.
+	ErrSuperblock = errors.New("the superblock must be rebuilt")
 	// ErrShort means that the device is smaller than the filesystem. The data beyond the end of the
 	// device is inaccessible, but it must not be treated as lost.
 	ErrShort = errors.New("the device is smaller than the filesystem")
@@ -102,6 +106,8 @@ type checker struct {
 	clones        []clone
 	maxIno        uint64
 	missingBlocks uint64 // filesystem blocks beyond the end of the device
+	trial         bool   // this checker only looks for pointsPastEnd
+	pointsPastEnd bool   // a discarded pointer leads past the last group, but into the device
 }
 
 // name identifies a directory entry.
@@ -122,19 +128,13 @@ type inode struct {
 }
 
 // Check checks the filesystem on dev. It returns an error if the device fails or the superblock is
-// unusable (ErrNoFS, or an error from ondisk.ReadSuperblock). Problems in the filesystem are
-// counted in the Result.
+// unusable (ErrNoFS, or an error from ondisk.ReadSuperblock), and ErrForeign if the device has been
+// reused. Problems in the filesystem are counted in the Result.
 func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) {
-	if cfg.Report == nil {
-		cfg.Report = func(string) {}
-	}
-	if cfg.Info == nil {
-		cfg.Info = func(string) {}
-	}
-	if cfg.Progress == nil {
-		cfg.Progress = func(string, uint64, uint64) {}
-	}
 	src := &source{Device: dev}
+	if err := refuseForeign(src); err != nil {
+		return Result{}, err
+	}
 	replayed := 0
 	if cfg.Repair {
 		var err error
@@ -143,13 +143,9 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 		}
 	}
 	mem := disk.NewOverlay(src)
-	c := &checker{
-		ctx: ctx, cfg: cfg, dev: mem, res: Result{Replayed: replayed},
-		extra: map[uint64]*inode{}, dups: map[uint64]bool{}, claimed: map[uint64]uint64{}, maybe: map[uint64]name{},
-		salvage: map[uint64][]fs.Entry{}, remade: map[uint64][]byte{}, missing: map[int]bool{}, broken: map[int]bool{},
-		drop: map[uint64]bool{},
-	}
-	f, err := openSuper(mem, c.problem)
+	c := newChecker(ctx, cfg, mem)
+	c.res.Replayed = replayed
+	f, err := openSuper(mem, cfg.KeepSuperblock, c.problem)
 	if err := cmp.Or(src.failed(), err); err != nil {
 		return c.res, err
 	}
@@ -158,6 +154,7 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 		name string
 		run  func() error
 	}{
+		{"lock protocol", c.checkLockProto},
 		{"system inodes", c.checkSystem}, {"rindex", c.checkRindex}, {"journals", c.checkJournals},
 		{"inodes", c.checkInodes}, {"duplicate blocks", c.checkDups}, {"directories", c.checkDirs},
 		{"bitmaps", c.checkBitmaps}, {"repair", c.repair}, {"link counts", c.checkLinks}, {"statfs", c.checkStatfs},
@@ -181,6 +178,24 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 		return c.res, fmt.Errorf("write repairs: %w", err)
 	}
 	return c.res, nil
+}
+
+func newChecker(ctx context.Context, cfg Config, mem journal.Device) *checker {
+	if cfg.Report == nil {
+		cfg.Report = func(string) {}
+	}
+	if cfg.Info == nil {
+		cfg.Info = func(string) {}
+	}
+	if cfg.Progress == nil {
+		cfg.Progress = func(string, uint64, uint64) {}
+	}
+	return &checker{
+		ctx: ctx, cfg: cfg, dev: mem,
+		extra: map[uint64]*inode{}, dups: map[uint64]bool{}, claimed: map[uint64]uint64{}, maybe: map[uint64]name{},
+		salvage: map[uint64][]fs.Entry{}, remade: map[uint64][]byte{}, missing: map[int]bool{}, broken: map[int]bool{},
+		drop: map[uint64]bool{},
+	}
 }
 
 // problem reports a problem that the check repairs.
@@ -287,6 +302,9 @@ func (c *checker) checkJournals() error {
 		}
 	}
 	// The replay may have changed the rindex.
+	if err := c.dropPartialEntry(); err != nil {
+		return err
+	}
 	return c.loadRindex()
 }
 

@@ -290,7 +290,7 @@ func eachBlock(f *fs.FS, buf *[]byte, list []uint64, visit func(a uint64, b []by
 // over a stray pointer that has claimed the block, and a damaged address field in the dinode is
 // tolerated.
 func (c *checker) recover(addr, formal uint64) (bool, error) {
-	if !c.valid(addr) || c.drop[addr] {
+	if !c.validPointer(addr) || c.drop[addr] {
 		return false, nil
 	}
 	if st := c.blocks.get(addr); st != ondisk.Free && (st != ondisk.Used || formal == 0) {
@@ -494,7 +494,7 @@ func (c *checker) walkTree(w *walk, b []byte, lvl int) (bool, error) {
 		var kid []byte
 		bad := ""
 		switch {
-		case !c.valid(a):
+		case !c.validPointer(a):
 			bad = "is outside the filesystem"
 		case a == w.ip.Num.Addr:
 			bad = "is the inode itself"
@@ -662,7 +662,7 @@ func (c *checker) readHash(ip *fs.Inode, keep bool) (hashedDir, error) {
 	seen := map[uint64]bool{}
 	for _, l := range runsOf(table) {
 		for a, hop := l.addr, 0; a != 0 || hop == 0; hop++ {
-			if !c.valid(a) || seen[a] {
+			if !c.validPointer(a) || seen[a] {
 				r.out.bad = fmt.Sprintf("hash table pointer %d to leaf %d is invalid or duplicated", l.first, a)
 				break
 			}

@@ -50,6 +50,11 @@ func (c *checker) checkRindex() error {
 	if len(good) == 0 {
 		bad = true
 	}
+	if !bad {
+		if bad, err = c.lostLastGroups(end); err != nil {
+			return err
+		}
+	}
 	if bad {
 		if good, err = c.scan(good); err != nil {
 			return err

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
@@ -14,7 +16,8 @@ import (
 // and root directories, openSuper rebuilds it. It keeps the intact fields, derives the block size
 // from the first resource group, and searches the resource groups for the two directories. If it
 // finds no resource group, it concludes that there is no filesystem to rebuild and writes nothing.
-func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS, error) {
+// If keep is set, it returns ErrSuperblock instead of rebuilding the superblock.
+func openSuper(dev journal.Device, keep bool, report func(format string, a ...any)) (*fs.FS, error) {
 	f, err := fs.Open(dev)
 	switch {
 	case err == nil && topDir(f, f.Super.Master, true) && topDir(f, f.Super.Root, false):
@@ -35,6 +38,9 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 		}
 		return nil, cause
 	}
+	if keep {
+		return nil, ErrSuperblock
+	}
 	b := make([]byte, g.BlockSize)
 	if _, err := dev.ReadAt(b, ondisk.SBOffset); err != nil {
 		return nil, fmt.Errorf("read superblock: %w", err)
@@ -51,7 +57,7 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 		sb.FSFormat = ondisk.Format1802 // a superset of format 1801
 	}
 	sb.BlockSize, sb.BlockShift = uint32(g.BlockSize), uint32(g.Shift)
-	if p := ondisk.CString(sb.LockProto[:]); p != "lock_dlm" && p != "lock_nolock" {
+	if p := ondisk.CString(sb.LockProto[:]); !slices.Contains(lockProtos, p) {
 		report("The superblock has no valid lock protocol: setting it to lock_dlm")
 		clear(sb.LockProto[:])
 		copy(sb.LockProto[:], "lock_dlm")
@@ -98,6 +104,33 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 	return fs.Open(dev)
 }
 
+// maxAlignment is the largest number of bytes by which a stripe unit may offset a resource group.
+const maxAlignment = 16 << 20
+
+// lockProtos lists the valid lock protocols. fsck.gfs2 sets the last two while it runs, which blocks
+// all mounts.
+var lockProtos = []string{"lock_dlm", "lock_nolock", "fsck_dlm", "fsck_nolock"}
+
+// checkLockProto restores the lock protocol that an interrupted fsck.gfs2 has replaced.
+func (c *checker) checkLockProto() error {
+	was := ondisk.CString(c.f.Super.LockProto[:])
+	manager, blocked := strings.CutPrefix(was, "fsck_")
+	if !blocked {
+		return nil
+	}
+	c.problem("An interrupted fsck.gfs2 has left the lock protocol %q, which blocks mounts: setting it to %q",
+		was, "lock_"+manager)
+	b, err := c.block(c.g.SBBlock())
+	if err != nil {
+		return err
+	}
+	copy(c.f.Super.LockProto[:], "lock_")
+	if err := c.f.Super.Encode(b); err != nil {
+		return err
+	}
+	return c.put(c.g.SBBlock(), b)
+}
+
 // topDir reports whether num is a directory that is its own parent, which is true only of master
 // and root. If master is set, the directory must also contain the rindex.
 func topDir(f *fs.FS, num ondisk.Inum, master bool) bool {
@@ -119,8 +152,8 @@ func topDir(f *fs.FS, num ondisk.Inum, master bool) bool {
 // group might be.
 func findFirstRG(dev journal.Device) (ondisk.Geometry, uint64, bool) {
 	const (
-		window  = 16 << 20 // the first group may be offset by a stripe unit
-		largest = 2 << 30  // the maximum size of a group
+		window  = maxAlignment
+		largest = 2 << 30 // the maximum size of a group
 	)
 	buf := make([]byte, window)
 	ours := false
