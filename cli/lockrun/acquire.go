@@ -195,14 +195,29 @@ func (k *keeper) reportHolders(ctx context.Context, s *dlm.Space, last []dlm.Hol
 	if err != nil {
 		return last // a node is not responding at the moment
 	}
-	now := slices.DeleteFunc(slices.Clone(all), func(h dlm.Holder) bool { return h.Held.Compatible(k.lock.Mode) })
-	if len(now) == 0 { // the request is queued behind other waiters
-		now = slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.PID == os.Getpid() || h.Wants.Compatible(k.lock.Mode) })
-	}
+	now := blockers(all, dlm.Holder{PID: os.Getpid(), Note: note(k.command), Wants: k.lock.Mode})
 	same := func(a, b dlm.Holder) bool { return a.Node == b.Node && a.Client == b.Client && a.Token == b.Token }
 	if len(now) > 0 && !slices.EqualFunc(now, last, same) {
 		k.send(Event{Waits: now})
 		return now
 	}
 	return last
+}
+
+// blockers returns the holders in a listing for which the request own waits or, if there are none,
+// the conflicting waiters. It returns nothing if the listing shows that own has been granted, which
+// happens while the grant is on its way to the keeper.
+func blockers(all []dlm.Holder, own dlm.Holder) []dlm.Holder {
+	// The keeper does not know its node's name. If a job on another node has the same PID and
+	// command, the entry that waits is taken for the keeper's.
+	like := func(h dlm.Holder) bool { return h.PID == own.PID && h.Note == own.Note }
+	waiting := func(h dlm.Holder) bool { return like(h) && h.Held == dlm.None }
+	if slices.ContainsFunc(all, like) && !slices.ContainsFunc(all, waiting) {
+		return nil
+	}
+	holders := slices.DeleteFunc(slices.Clone(all), func(h dlm.Holder) bool { return h.Held.Compatible(own.Wants) })
+	if len(holders) > 0 {
+		return holders
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(h dlm.Holder) bool { return waiting(h) || h.Wants.Compatible(own.Wants) })
 }
