@@ -45,6 +45,7 @@ type Daemon struct {
 	cfgPath     string
 	exe         string
 	binary      localnode.Binary
+	embedded    *Embedded // nil unless a test runs this daemon
 	log         *zap.Logger
 	clock       env.Clock
 	bootID      string

@@ -493,7 +493,7 @@ func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	}
 	m.mu.Unlock()
 	if ok {
-		m.workers.SetLease(ipc.Lease{Stamp: g.Stamp, End: end})
+		m.workers.SetLease(ipc.Lease{Stamp: g.Stamp, End: m.d.embedded.machineTime(end)})
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -33,11 +34,21 @@ type Options struct {
 // embedded control process keeps the priority of its caller, and does not export the metrics of the
 // Raft and gossip libraries, which exist only once in a process.
 type Embedded struct {
-	Clock  env.Clock
+	Clock env.Clock
+	// Ahead returns how far the boot time of Clock is ahead of the machine's, which the workers use.
+	Ahead  func() time.Duration
 	BootID string
 	Binary localnode.Binary
 
 	daemon atomic.Pointer[Daemon]
+}
+
+// machineTime converts a time of the daemon's clock to the machine's clock. e may be nil.
+func (e *Embedded) machineTime(t env.Boot) env.Boot {
+	if e == nil {
+		return t
+	}
+	return t.Add(-e.Ahead())
 }
 
 // RunLeaderTasks makes the node perform one round of every leader task now. It reports whether the
@@ -65,6 +76,7 @@ var (
 func (d *Daemon) useMachine(e *Embedded) (err error) {
 	if e != nil {
 		d.clock, d.bootID, d.binary = e.Clock, e.BootID, e.Binary
+		d.embedded = e
 		e.daemon.Store(d)
 		return nil
 	}

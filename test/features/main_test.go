@@ -1,17 +1,9 @@
 package features
 
 import (
-	"os"
 	"testing"
 
-	"go.uber.org/goleak"
-
-	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
 
-func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-		cluster.Clean()
-		os.Exit(code)
-	}))
-}
+func TestMain(m *testing.M) { inprocess.Main(m) }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
@@ -20,6 +21,24 @@ func await[T any](t *testing.T, c *inprocess.Cluster, path, what string, ok func
 		return err == nil && ok(v), fmt.Sprint(err, cluster.JSON(v))
 	})
 	return v
+}
+
+// TestSkippedTimeDoesNotExtendTheLeaseOfAWorker kills a control process, whose worker must then stop
+// serving. Otherwise other tests would run with an evicted node that still has its lease.
+func TestSkippedTimeDoesNotExtendTheLeaseOfAWorker(t *testing.T) {
+	t.Parallel()
+	c := inprocess.New(t, 1).Up()
+	n := c.Leader()
+	c.Advance(24 * time.Hour)
+	awaitServing := func(want bool) {
+		c.Wait(fmt.Sprint("the worker serves: ", want), time.Minute, func() (bool, string) {
+			report, err := n.Report(ipc.Storage)
+			return err == nil && (report.Gate == "serving") == want, fmt.Sprint(report.Gate, err)
+		})
+	}
+	awaitServing(true)
+	n.KillControl()
+	awaitServing(false)
 }
 
 // TestADeletedVolumeIsKeptForADay uses the default retention period. The leader's clock alone must

@@ -22,7 +22,7 @@ type Backups struct {
 	restored verdicts
 }
 
-// New returns the Backups of a member whose kernel has the given boot ID.
+// New returns the Backups of a member.
 func New(deps feature.Deps, restorer *Restorer, admin *volumes.Admin) *Backups {
 	return &Backups{Deps: deps, restorer: restorer, volumes: admin}
 }

@@ -65,6 +65,12 @@ func (c *clock) advance(d time.Duration) {
 	c.advanced = make(chan struct{})
 }
 
+func (c *clock) ahead() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.skipped
+}
+
 func (c *clock) setError(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,20 +1,34 @@
 // Package inprocess runs the control processes of a test cluster as goroutines of the test, with a
 // clock that the test controls. The race detector and the coverage of the test then include them.
 //
-// Workers and clusteradm are real processes, and use the machine's clock. A worker therefore does not
-// notice when Advance makes a lease expire. Test leases, fencing, signals and upgrades with cluster.New.
+// Workers and clusteradm are real processes, and use the machine's clock. A worker's lease therefore
+// expires in real time, and Advance does not shorten it. Test leases, fencing, signals and upgrades
+// with cluster.New.
 package inprocess
 
 import (
 	"context"
 	"fmt"
+	"os"
 	"sync"
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/blockhouse-san/blockhouse/node/control"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
+
+// Main runs the tests of a package that uses this one. It fails if a goroutine outlives them.
+func Main(m *testing.M) {
+	// The gossip library does not wait for a probe that is in flight when it shuts down.
+	probe := goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")
+	goleak.VerifyTestMain(m, probe, goleak.Cleanup(func(code int) {
+		cluster.Clean()
+		os.Exit(code)
+	}))
+}
 
 // Cluster is a cluster whose control processes run inside the test.
 type Cluster struct {

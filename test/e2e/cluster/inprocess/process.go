@@ -49,7 +49,8 @@ func (c *Cluster) launch(n *cluster.Node, s testproc.Spec) cluster.Process {
 	p := &process{Indirect: testproc.NewIndirect(c.t, s.Name, s.LogDir), cancel: cancel, done: make(chan struct{})}
 	encoder := zapcore.NewConsoleEncoder(zap.NewDevelopmentEncoderConfig())
 	log := zap.New(zapcore.NewCore(encoder, zapcore.Lock(p.Log), zap.DebugLevel))
-	embedded := &control.Embedded{Clock: c.clockOf(n), BootID: n.BootID(),
+	clock := c.clockOf(n)
+	embedded := &control.Embedded{Clock: clock, Ahead: clock.ahead, BootID: n.BootID(),
 		Binary: localnode.Binary{Path: s.Args[0], Env: append(p.Env, s.Env...), Output: p.Log}}
 	c.mu.Lock()
 	c.nodes[n] = embedded
