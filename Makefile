@@ -100,7 +100,7 @@ test: testsum ## the unit tier; needs only Go
 #
 # Stage 1: the packages that no list names. Many of them test code with timeouts of a few seconds, so
 # they do not run next to clusters or guests, which have a higher priority.
-LISTED = ./test/lab ./test/web ./test/race $(CLUSTERS) $(MANY_CLUSTERS) $(COMPUTE) $(NORACE)
+LISTED = ./test/lab ./test/web ./test/race ./test/features $(CLUSTERS) $(MANY_CLUSTERS) $(COMPUTE) $(NORACE)
 OTHERS = $(filter-out $(shell $(GO) list $(LISTED)),$(shell $(GO) list ./...))
 
 # The race detector allocates memory, so this test of ./dlm is built only without it.
@@ -133,6 +133,7 @@ NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/j
   ./membership/fsm/storage ./node/core/placement ./clvm/meta
 
 # Stage 4: these tests and test/race each keep every processor busy, so they run one after the other.
+# The control processes of test/features have no raised priority, so that package runs alone too.
 ALONE := TestBusyNodesAreNotEvicted TestServiceAdministration
 
 # named returns the pattern for a list of tests. testsum fails if one of those tests does not exist.
@@ -160,7 +161,8 @@ test-integration test-system: test-%: testsum
 	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
 	  --then $(GOTEST) -timeout 60m -p 1 -race -skip $(call named,$(EXHAUSTIVE)) $(COMPUTE) \
 	  --     $(GOTEST) -timeout 30m -p 1 -race -run $(call named,$(ALONE)) ./test/lab ./test/faults \
-	  --then $(GOTEST) -timeout 30m ./test/race
+	  --then $(GOTEST) -timeout 30m ./test/race \
+	  --then $(GOTEST) -timeout 30m -race -parallel 4 ./test/features
 
 .PHONY: soak soak-list
 soak: ## run the long tests in parts, except those that have passed on this commit; as root: make soak [PARTS=regexp]
@@ -168,6 +170,7 @@ soak-list: ## list the parts of make soak and their results on this commit: make
 soak soak-list:
 	@[ '$(origin PKG) $(origin RUN) $(origin N)' = 'file file file' ] || \
 	  { echo 'make $@: PKG, RUN and N do not apply; run: make $@ PARTS=regexp' >&2; exit 2; }
+	@[ $@ != soak ] || [ $$(id -u) = 0 ] || { echo 'make soak: the soak tier needs root; run: sudo make soak' >&2; exit 2; }
 	@$(GO) build -o bin/tools/ ./internal/cmd/soak
 	@bin/tools/soak $(if $(filter soak-list,$@),-list) -parts '$(value PARTS)'
 

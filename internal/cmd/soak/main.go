@@ -33,7 +33,11 @@ func main() {
 	exitOn(err, 1)
 	tests, err := findTests(root)
 	exitOn(err, 1)
-	parts, err := selectParts(plan(tests), *pattern)
+	all := plan(tests)
+	if os.Getenv("BLOCKHOUSE_NO_MYSQL") != "" {
+		all = withoutMySQL(all, os.Stdout)
+	}
+	parts, err := selectParts(all, *pattern)
 	exitOn(err, 2)
 	results, err := openResults(root)
 	exitOn(err, 1)
@@ -101,6 +105,22 @@ func runParts(ctx context.Context, parts []part, results *results, out io.Writer
 	return nil
 }
 
+// narrowing matches the variables with which a developer repeats or shortens a single test.
+var narrowing = regexp.MustCompile(`^(BLOCKHOUSE_SEED|(ADMINISTRATION|FAILOVER|LVM|RECOVERY|SIM|TORTURE|YEAR)_[A-Z]+)=`)
+
+// narrows reports whether a part would test less with an entry of the environment.
+func narrows(entry string) bool { return narrowing.MatchString(entry) }
+
+// withoutMySQL removes the part that needs MySQL, which would fail because it selects no test.
+func withoutMySQL(parts []part, out io.Writer) []part {
+	return slices.DeleteFunc(parts, func(p part) bool {
+		if p.name == mysqlPart {
+			fmt.Fprintf(out, "== not selected, because MySQL is not installed: %s\n", p.name)
+		}
+		return p.name == mysqlPart
+	})
+}
+
 // runPart runs one part, and copies its output to out and to its log.
 func runPart(p part, results *results, out io.Writer) error {
 	if err := os.MkdirAll(results.dir, 0o755); err != nil {
@@ -112,7 +132,7 @@ func runPart(p part, results *results, out io.Writer) error {
 	}
 	cmd := exec.Command("make", append([]string{"--no-print-directory"}, p.args...)...)
 	// An inherited option such as -i would make a failed part look successful.
-	cmd.Dir, cmd.Env = results.root, append(os.Environ(), "MAKEFLAGS=")
+	cmd.Dir, cmd.Env = results.root, append(slices.DeleteFunc(os.Environ(), narrows), "MAKEFLAGS=")
 	cmd.Stdout = io.MultiWriter(log, out)
 	cmd.Stderr = cmd.Stdout
 	return errors.Join(cmd.Run(), log.Close())

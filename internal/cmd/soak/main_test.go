@@ -13,7 +13,7 @@ import (
 )
 
 // Each target notes that it ran, and then runs the script with its name, if there is one.
-const makefile = "a b c:\n\tprintf $@ >>.cache/ran\n\t[ ! -e .cache/$@ ] || sh .cache/$@\n"
+const makefile = "a b c:\n\tprintf $@$$SIM_SEEDS >>.cache/ran\n\t[ ! -e .cache/$@ ] || sh .cache/$@\n"
 
 var threeParts = []part{{"x/a", []string{"a"}}, {"x/b", []string{"b"}}, {"y/c", []string{"c"}}}
 
@@ -21,6 +21,7 @@ func TestResume(t *testing.T) {
 	testproc.Tier(t, testproc.Integration) // needs git and make
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
 	t.Setenv("MAKEFLAGS", "i")
+	t.Setenv("SIM_SEEDS", "1") // a part must not inherit it
 	root := t.TempDir()
 	if err := os.WriteFile(filepath.Join(root, "Makefile"), []byte(makefile), 0o644); err != nil {
 		t.Fatal(err)

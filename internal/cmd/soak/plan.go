@@ -32,7 +32,7 @@ var longTests = map[string][]string{
 	"csi/test/TestMoveFromLostNode":      {"N=30"},
 	"test/failover/TestFailover":         {"N=200"},
 	"test/failover/TestMatrix":           slices.Repeat([]string{"N=4"}, 5),
-	"test/lab/TestServiceAdministration": slices.Repeat([]string{"N=5"}, 4),
+	"test/lab/TestServiceAdministration": slices.Repeat([]string{"N=7"}, 3), // seven rounds include every chore
 	"test/lifecycle/TestYear":            slices.Repeat([]string{"N=50"}, 4),
 	"test/recovery/TestAllCombinations":  recoveryShards(8),
 }
@@ -46,6 +46,9 @@ var simulations = map[string]int{
 
 // notTests lists the functions that testproc.OnlyIf skips. A part of their own would run no test.
 var notTests = []string{"TestOneMutation", "TestScreenshots", "TestSurvey", "TestTrace"}
+
+// mysqlPart is the only part whose tool may be missing.
+const mysqlPart = "test/faults/TestMySQL"
 
 func recoveryShards(n int) (variables []string) {
 	for i := range n {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -31,6 +32,9 @@ func TestThePlanFitsTheProject(t *testing.T) {
 				t.Errorf("no part runs %s of %s", name, dir)
 			}
 		}
+	}
+	if all := plan(tests); len(withoutMySQL(slices.Clone(all), io.Discard)) != len(all)-1 {
+		t.Errorf("mysqlPart names %s, which is not a part", mysqlPart)
 	}
 	for name := range longTests {
 		if commands[name+"/1"] == "" {
