@@ -29,11 +29,8 @@ func runGo(t *testing.T, files map[string]string, extra ...string) (string, int)
 	}
 	args := append([]string{"-slowest", "2", "--", "go", "-C", dir, "test", "-vet=off", "-json"}, extra...)
 	args = append(args, "./...")
-	var out, errs bytes.Buffer
-	status := run(args, &out, &errs)
-	if errs.Len() > 0 {
-		t.Logf("stderr: %s", errs.String())
-	}
+	var out bytes.Buffer
+	status := run(args, &out, t.Output()) // concurrent commands share standard error
 	return out.String(), status
 }
 
