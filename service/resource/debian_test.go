@@ -97,7 +97,10 @@ func TestDebiansAgents(t *testing.T) {
 	}
 	for _, c := range debian {
 		t.Run(c.agent, func(t *testing.T) {
-			t.Parallel()
+			// The agent nfsserver mounts a directory over /var/lib/nfs, where exportfs keeps its table.
+			if c.agent != "exportfs" {
+				t.Parallel()
+			}
 			here := strings.NewReplacer("@W", filepath.Join(r.dir, c.agent), "@PG", pg[len(pg)-1])
 			res, err := r.Run(t.Context(), 2*time.Minute, []string{"PATH=" + path}, "sh", "-ec",
 				here.Replace("mkdir -m 755 @W\n"+c.before))
