@@ -64,7 +64,7 @@ func (d *Daemon) stopWorkers(ctx context.Context) (deferred bool, err error) {
 
 	deadline := d.clock.Now().Add(restartWindow(d.cfg.Times().TTL))
 	if err = d.m.workers.Shutdown(ctx); err == nil && d.clock.Now() < deadline {
-		derr := d.deferStop(deadline)
+		derr := d.deferStop(d.embedded.machineTime(deadline))
 		if derr == nil {
 			d.log.Info("lock run jobs keep running if clusterd restarts in time",
 				zap.Duration("within", deadline.Sub(d.clock.Now())))
