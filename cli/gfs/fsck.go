@@ -42,8 +42,18 @@ const fsckUsageText = `Usage: %s [-afhnpqvVy] <device>
   --undo FILE        save the data that the repair overwrites in FILE, which must not exist
   --undo-from FILE   undo the whole repair recorded in FILE, then exit
   --even-if-mounted  do not check with clusterd whether a node has the filesystem mounted
+  --ignore-signatures    write even if the device has the signature of other content
+  --discard-lost-groups  repair even if that discards file data in lost resource groups
 Without -a, -n, -p or -y, the command checks first and prompts before repairing.
 `
+
+const (
+	ignoreSignatures  = "ignore-signatures"
+	discardLostGroups = "discard-lost-groups"
+)
+
+// overrides holds the refusals that the user has switched off.
+type overrides struct{ signatures, lostGroups bool }
 
 func (a *App) fsck(ctx context.Context, name string, args []string) int {
 	fail := func(rc int, format string, x ...any) int {
@@ -51,12 +61,14 @@ func (a *App) fsck(ctx context.Context, name string, args []string) int {
 		return rc
 	}
 	opts, err := parseOptions(name, "afhnpqvVy", args,
-		getopt.Flag(evenMounted, 0), getopt.Value("undo", 0), getopt.Value("undo-from", 0))
+		getopt.Flag(evenMounted, 0), getopt.Value("undo", 0), getopt.Value("undo-from", 0),
+		getopt.Flag(ignoreSignatures, 0), getopt.Flag(discardLostGroups, 0))
 	if err != nil {
 		fmt.Fprintln(a.Err, err)
 		return fail(fsckUsage, "please use '-h' for help")
 	}
 	var preen, force, no, yes, quiet, verbose, anyway bool
+	var allow overrides
 	target, keep, from := "", "", ""
 	for _, o := range opts {
 		switch o.Short {
@@ -82,6 +94,12 @@ func (a *App) fsck(ctx context.Context, name string, args []string) int {
 			switch o.Long {
 			case evenMounted:
 				anyway = true
+				continue
+			case ignoreSignatures:
+				allow.signatures = true
+				continue
+			case discardLostGroups:
+				allow.lostGroups = true
 				continue
 			case "undo":
 				keep = o.Arg
@@ -126,13 +144,13 @@ func (a *App) fsck(ctx context.Context, name string, args []string) int {
 	var rc int
 	switch {
 	case from != "":
-		rc = a.undoRepair(name, target, d, from, quiet)
+		rc = a.undoRepair(name, target, d, from, allow, quiet)
 	case keep != "":
 		rc = a.repairWithUndo(name, target, d, keep, quiet, func(d disk.Device) int {
-			return a.fsckRun(ctx, name, target, d, preen, force, no, yes, quiet, verbose)
+			return a.fsckRun(ctx, name, target, d, allow, preen, force, no, yes, quiet, verbose)
 		})
 	default:
-		rc = a.fsckRun(ctx, name, target, d, preen, force, no, yes, quiet, verbose)
+		rc = a.fsckRun(ctx, name, target, d, allow, preen, force, no, yes, quiet, verbose)
 	}
 	if err := d.Close(); err != nil {
 		return fail(fsckError, "close %s: %v", target, err)
@@ -150,34 +168,21 @@ func count(b ...bool) (n int) {
 }
 
 // fsckRun checks d and repairs it if the options or the user request it.
-func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, preen, force, no, yes, quiet, verbose bool) int {
+func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, allow overrides,
+	preen, force, no, yes, quiet, verbose bool) int {
 	// The check's data structures contain no pointers, so frequent garbage collection is cheap.
 	// With the default setting, garbage would take half of the memory.
 	defer debug.SetGCPercent(debug.SetGCPercent(50))
-	if preen && !force {
-		clean, proto, err := looksClean(d)
-		if err == nil && clean {
-			if !quiet {
-				fmt.Fprintf(a.Out, "%s: clean.\n", target)
-			}
-			return fsckOK
-		}
-		if err == nil && proto == "fsck_dlm" {
-			fmt.Fprintf(a.Err, "%s: fsck.gfs2 is running on the cluster filesystem %s, or was interrupted, "+
-				"so -a and -p do not repair it; use -y once fsck.gfs2 runs on no node\n", name, target)
-			return fsckUncorrected
-		}
-		if err == nil && proto != "lock_nolock" && proto != "fsck_nolock" {
-			fmt.Fprintf(a.Err, "%s: %s is a cluster filesystem (%s) with a dirty journal: "+
-				"a node may have it mounted, so -a and -p do not repair it; use -y once it is unmounted on every node\n",
-				name, target, proto)
-			return fsckUncorrected
+	if preen {
+		if rc, done := a.preenFirst(name, target, d, force, quiet); done {
+			return rc
 		}
 	}
 	bar := &fsckBar{w: a.Err, draw: isTerminal(a.Err) && !quiet, now: a.Now, start: a.Now()}
 	run := func(repair, show bool) (fsck.Result, error) {
 		res, err := fsck.Check(ctx, d, fsck.Config{
 			Repair: repair, KeepSuperblock: preen, Now: a.Now().Unix(),
+			IgnoreSignatures: allow.signatures, DiscardLostGroups: allow.lostGroups,
 			Report: func(s string) {
 				if show {
 					bar.clear()
@@ -230,6 +235,33 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 	return fsckCorrected
 }
 
+// preenFirst decides whether an unattended run continues. If not, it returns the exit status and true.
+func (a *App) preenFirst(name, target string, d disk.Device, force, quiet bool) (int, bool) {
+	clean, proto, err := looksClean(d)
+	state := "a dirty journal"
+	if err != nil {
+		state = "damage (" + err.Error() + ")"
+	}
+	switch {
+	case proto == "fsck_dlm":
+		fmt.Fprintf(a.Err, "%s: fsck.gfs2 is running on the cluster filesystem %s, or was interrupted, "+
+			"so -a and -p do not repair it; use -y once fsck.gfs2 runs on no node\n", name, target)
+		return fsckUncorrected, true
+	case force, errors.Is(err, fsck.ErrShort), proto == "" && err != nil:
+	case clean:
+		if !quiet {
+			fmt.Fprintf(a.Out, "%s: clean.\n", target)
+		}
+		return fsckOK, true
+	case proto != "lock_nolock" && proto != "fsck_nolock":
+		fmt.Fprintf(a.Err, "%s: %s is a cluster filesystem (%s) with %s: "+
+			"a node may have it mounted, so -a and -p do not repair it; use -y once it is unmounted on every node\n",
+			name, target, proto, state)
+		return fsckUncorrected, true
+	}
+	return 0, false
+}
+
 // fsckFailed prints the error of a run, if there is one, and returns the exit status and true.
 func (a *App) fsckFailed(name, target string, err error) (int, bool) {
 	if err == nil {
@@ -239,9 +271,15 @@ func (a *App) fsckFailed(name, target string, err error) (int, bool) {
 	switch {
 	case errors.Is(err, context.Canceled):
 		rc = fsckCanceled
-	case errors.Is(err, ondisk.ErrNewFormat), errors.Is(err, ondisk.ErrGFS1), errors.Is(err, fsck.ErrNoFS),
-		errors.Is(err, fsck.ErrForeign):
+	case errors.Is(err, ondisk.ErrNewFormat), errors.Is(err, ondisk.ErrGFS1), errors.Is(err, fsck.ErrNoFS):
 		rc = fsckUsage
+	case errors.Is(err, fsck.ErrForeign):
+		rc = fsckUsage
+		err = fmt.Errorf("%w\nnext: check the device name; if it does hold GFS2, repeat the command with --%s", err, ignoreSignatures)
+	case errors.Is(err, fsck.ErrLostGroups):
+		rc = fsckUncorrected
+		err = fmt.Errorf("%w\nNo repair was written.\nnext: copy the device, and then repeat the command with --%s",
+			err, discardLostGroups)
 	case errors.Is(err, fsck.ErrSuperblock):
 		rc = fsckUncorrected
 		err = fmt.Errorf("%w, which -a and -p never do\nnext: %s -n %s, and then repair with -y", err, name, target)

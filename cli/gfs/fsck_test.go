@@ -161,7 +161,7 @@ func TestRefusalsWriteNothing(t *testing.T) {
 		rc            int
 		want          string
 	}{
-		{"-y", "XFSB", 0, 16, "wipefs --backup --offset 0"},
+		{"-y", "XFSB", 0, 16, "--ignore-signatures"},
 		{"-p", "\x00\x00\x00\x00", ondisk.SBOffset, 4, "repair with -y"},
 		{"-p", "fsck_dlm\x00", lockProto, 4, "fsck.gfs2 is running"},
 	} {

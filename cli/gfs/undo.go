@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
+	"github.com/blockhouse-san/blockhouse/gfs/fsck"
 	"github.com/blockhouse-san/blockhouse/gfs/undo"
 )
 
@@ -37,7 +38,14 @@ func (a *App) repairWithUndo(name, target string, d disk.Device, path string, qu
 }
 
 // undoRepair rolls back a repair from the undo file at path.
-func (a *App) undoRepair(name, target string, d disk.Device, path string, quiet bool) int {
+func (a *App) undoRepair(name, target string, d disk.Device, path string, allow overrides, quiet bool) int {
+	// Restore reports an unreadable file. An old file may undo a repair that overwrote other content.
+	detects, _ := undo.DetectsChanges(path)
+	if detects && !allow.signatures {
+		if rc, bad := a.fsckFailed(name, target, fsck.CheckSignatures(d)); bad {
+			return rc
+		}
+	}
 	n, err := undo.Restore(d, path)
 	if errors.Is(err, undo.ErrChanged) {
 		fmt.Fprintf(a.Err, "%s: %s: %v\nThe undo would corrupt the filesystem, so nothing was written.\n"+
@@ -51,7 +59,7 @@ func (a *App) undoRepair(name, target string, d disk.Device, path string, quiet 
 		}
 		return fsckError
 	}
-	if detects, err := undo.DetectsChanges(path); err == nil && !detects {
+	if !detects {
 		fmt.Fprintf(a.Err, "%s: warning: %s was written by an older release and does not record the state after the repair. "+
 			"If the filesystem was changed after the repair, it is now inconsistent.\nnext: %[1]s -n %[3]s\n", name, path, target)
 	}

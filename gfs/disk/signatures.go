@@ -148,7 +148,12 @@ func gfs2Size(d fs.Reader) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read the size of a GFS2 filesystem: %w", err)
 	}
-	return fs.End(rgs) << f.Geometry().Shift, nil
+	blocks := fs.End(rgs)
+	// If the rindex has lost its last entries, the statfs file still counts their blocks.
+	if counters, err := f.Statfs(); err == nil {
+		blocks = max(blocks, counters.Total)
+	}
+	return blocks << f.Geometry().Shift, nil
 }
 
 // window holds a part of a device.

@@ -68,8 +68,11 @@ func TestAReusedDiskIsNotWritten(t *testing.T) {
 		{name: "LVM that has left the superblock", magic: "LVM2 001", at: 512 + 24, want: fsck.ErrForeign},
 		{name: "RAID that has left the superblock", magic: "\xfc\x4e\x2b\xa9", at: 4096, want: fsck.ErrForeign},
 		{name: "Btrfs", magic: "_BHRfS_M", at: 65536 + 64, wipeSuper: true, want: fsck.ErrForeign},
-		{name: "a GPT at the end", magic: "EFI PART", at: size - 512, wipeSuper: true, want: fsck.ErrForeign},
-		{name: "an old GPT behind an intact filesystem", magic: "EFI PART", at: size - 512},
+		{name: "an SBD device", magic: "SBD_SBD_", wipeSuper: true, want: fsck.ErrForeign},
+		{name: "RAID with its superblock at the end", magic: "\xfc\x4e\x2b\xa9", at: size - 8192, wipeSuper: true,
+			want: fsck.ErrForeign},
+		{name: "old RAID behind an intact filesystem", magic: "\xfc\x4e\x2b\xa9", at: size - 8192},
+		{name: "the backup of an old GPT", magic: "EFI PART", at: size - 512, wipeSuper: true},
 		{name: "no signature, unattended", wipeSuper: true, keep: true, want: fsck.ErrSuperblock},
 	} {
 		reused := disk.NewOverlay(gfstest.Open(t, path))
@@ -82,8 +85,13 @@ func TestAReusedDiskIsNotWritten(t *testing.T) {
 		}
 		writes := disk.NewOverlay(reused)
 		_, err := fsck.Check(t.Context(), writes, fsck.Config{Repair: true, KeepSuperblock: c.keep})
-		if !errors.Is(err, c.want) || writes.Pages() > 0 {
-			t.Errorf("%s: error %v after %d written pages, want %v and none", c.name, err, writes.Pages(), c.want)
+		if !errors.Is(err, c.want) || c.want != nil && writes.Pages() > 0 {
+			t.Errorf("%s: error %v after %d written pages, want %v", c.name, err, writes.Pages(), c.want)
+		}
+		for _, cfg := range []fsck.Config{{}, {Repair: true, IgnoreSignatures: true}} {
+			if _, err := fsck.Check(t.Context(), writes, cfg); err != nil {
+				t.Errorf("%s, with Repair %v: %v", c.name, cfg.Repair, err)
+			}
 		}
 	}
 }
@@ -137,6 +145,43 @@ func TestAShortRindexLosesNoFile(t *testing.T) {
 		if _, after := open(t, short); len(after) != len(rgs) {
 			t.Errorf("without %d bytes: %d resource groups after the repair, want %d", missing, len(after), len(rgs))
 		}
+	}
+
+	setRindexSize(t, d, f, (len(rgs)-1)*ondisk.RindexSize)
+	last := rgs[len(rgs)-1].Addr
+	edit(t, d, f, last, func(b []byte) { b[31] ^= 1 }) // a wrong counter and checksum
+	repairKeeps(t, disk.NewOverlay(d), had)
+
+	edit(t, d, f, last, func(b []byte) { clear(b) })
+	writes := disk.NewOverlay(d)
+	if _, err := fsck.Check(t.Context(), writes, fsck.Config{Repair: true}); !errors.Is(err, fsck.ErrLostGroups) || writes.Pages() > 0 {
+		t.Errorf("without the header: error %v after %d written pages", err, writes.Pages())
+	}
+	if _, err := fsck.Check(t.Context(), writes, fsck.Config{Repair: true, DiscardLostGroups: true}); err != nil {
+		t.Fatal(err)
+	}
+	wantClean(t, writes)
+}
+
+// One damaged pointer must not make the groups of an earlier, larger filesystem part of this one.
+func TestAnEarlierFilesystemIsNotAdopted(t *testing.T) {
+	t.Parallel()
+	d := grown(t)
+	_, earlier := open(t, d)
+	present, err := os.ReadFile(gfstest.Load(t, gfstest.Clean4096))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, rgs := open(t, gfstest.Open(t, gfstest.Load(t, gfstest.Clean4096)))
+	if _, err := d.WriteAt(present[:fs.End(rgs)<<12], 0); err != nil {
+		t.Fatal(err)
+	}
+	f, _ := open(t, d)
+	had := filesOf(t, d)
+	edit(t, d, f, lookup(t, f, "f4096").Num.Addr, func(b []byte) { put64(b, lastPointer(b), earlier[len(rgs)].Data0) })
+	check(t, d, true)
+	if _, after := open(t, d); len(after) != len(rgs) || len(had.Lost(filesOf(t, d), nil)) != 1 {
+		t.Errorf("%d resource groups, want %d; damaged files: %v", len(after), len(rgs), had.Lost(filesOf(t, d), nil))
 	}
 }
 

@@ -46,6 +46,9 @@ type Config struct {
 	Now    int64 // Unix time in seconds, for recreated inodes
 	// KeepSuperblock makes Check return ErrSuperblock instead of rebuilding a damaged superblock.
 	KeepSuperblock bool
+	// IgnoreSignatures and DiscardLostGroups let a repair continue in spite of ErrForeign and
+	// ErrLostGroups. A check without Repair always continues, and reports a warning.
+	IgnoreSignatures, DiscardLostGroups bool
 	// Report receives one line of text for each problem. Info receives status messages.
 	Report func(text string)
 	Info   func(text string)
@@ -128,11 +131,16 @@ type inode struct {
 }
 
 // Check checks the filesystem on dev. It returns an error if the device fails or the superblock is
-// unusable (ErrNoFS, or an error from ondisk.ReadSuperblock), and ErrForeign if the device has been
-// reused. Problems in the filesystem are counted in the Result.
+// unusable (ErrNoFS, or an error from ondisk.ReadSuperblock), and a repair stops with ErrForeign or
+// ErrLostGroups. Problems in the filesystem are counted in the Result.
 func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) {
 	src := &source{Device: dev}
-	if err := refuseForeign(src); err != nil {
+	switch err := CheckSignatures(src); {
+	case errors.Is(err, ErrForeign) && (cfg.IgnoreSignatures || !cfg.Repair):
+		if cfg.Report != nil {
+			cfg.Report("Warning: " + err.Error())
+		}
+	case err != nil:
 		return Result{}, err
 	}
 	replayed := 0
@@ -157,6 +165,7 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 		{"lock protocol", c.checkLockProto},
 		{"system inodes", c.checkSystem}, {"rindex", c.checkRindex}, {"journals", c.checkJournals},
 		{"inodes", c.checkInodes}, {"duplicate blocks", c.checkDups}, {"directories", c.checkDirs},
+		{"lost groups", c.checkLostGroups},
 		{"bitmaps", c.checkBitmaps}, {"repair", c.repair}, {"link counts", c.checkLinks}, {"statfs", c.checkStatfs},
 	} {
 		if err := ctx.Err(); err != nil {
@@ -177,7 +186,7 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 	if err := apply(src, mem, c.g); err != nil {
 		return c.res, fmt.Errorf("write repairs: %w", err)
 	}
-	return c.res, nil
+	return c.res, c.unblockMounts(src)
 }
 
 func newChecker(ctx context.Context, cfg Config, mem journal.Device) *checker {

@@ -2,25 +2,65 @@ package fsck
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
+	"math"
 
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// lostLastGroups reports whether the rindex has lost its last entries. The argument end is the
-// first block after the known groups.
+// ErrLostGroups means that files have blocks in resource groups that cannot be found. A repair would
+// discard those blocks.
+var ErrLostGroups = errors.New("the last resource groups are lost")
+
+// lostLastGroups returns the groups whose entries the rindex has lost after those in known.
 //
-// A group header after end does not prove that, because an interrupted growth and an earlier,
-// larger filesystem also leave headers there. The groups belong to this filesystem only if one of
-// its pointers leads past end, so a silent check of a copy in memory looks for such a pointer.
-func (c *checker) lostLastGroups(end uint64) (bool, error) {
-	if c.trial {
-		return false, nil
+// A header after the known groups does not prove such a loss, because an interrupted growth and an
+// earlier, larger filesystem also leave headers there. The statfs file must not contradict the loss,
+// and a pointer of this filesystem must lead there.
+func (c *checker) lostLastGroups(known []ondisk.Rindex) (lost []ondisk.Rindex, err error) {
+	missing, readable := c.unlistedBlocks(known)
+	if !readable {
+		missing = math.MaxInt64
 	}
-	if found, err := c.headerAfter(end); err != nil || !found {
-		return false, err
+	for end := fs.End(known); missing > 0 && !c.trial; {
+		r, ok, err := c.groupAfter(end)
+		if err != nil {
+			return nil, err
+		}
+		if !ok {
+			break
+		}
+		lost, end, missing = append(lost, r), r.Data0+uint64(r.Data), missing-int64(r.Data)
 	}
+	if len(lost) == 0 {
+		return nil, nil
+	}
+	if used, err := c.usesBlocksPastEnd(); err != nil || !used {
+		return nil, err
+	}
+	for _, r := range lost {
+		c.problem("Resource group at block %d is not in the rindex", r.Addr)
+	}
+	return lost, nil
+}
+
+// unlistedBlocks returns by how many blocks the total in the statfs file exceeds that of the groups.
+// It also reports whether the file can be read.
+func (c *checker) unlistedBlocks(groups []ondisk.Rindex) (int64, bool) {
+	counters, err := c.f.Statfs()
+	n := int64(counters.Total)
+	for _, r := range groups {
+		n -= int64(r.Data)
+	}
+	return n, err == nil
+}
+
+// usesBlocksPastEnd checks a copy in memory silently, and reports whether a pointer leads past the
+// last group of the rindex.
+func (c *checker) usesBlocksPastEnd() (bool, error) {
 	c.cfg.Info("checking whether the resource groups after the last rindex entry are in use")
 	mem := disk.NewOverlay(c.dev)
 	trial := newChecker(c.ctx, Config{}, mem)
@@ -39,22 +79,44 @@ func (c *checker) lostLastGroups(end uint64) (bool, error) {
 	return false, nil
 }
 
-// headerAfter reports whether a resource group starts at block end, or at the next stripe boundary.
-func (c *checker) headerAfter(end uint64) (bool, error) {
+// groupAfter returns the resource group that starts at block end or at the next stripe boundary, if
+// it fits on the device. It accepts a wrong checksum, because a later pass rebuilds the header.
+func (c *checker) groupAfter(end uint64) (ondisk.Rindex, bool, error) {
 	blocks := min(c.f.Blocks()-end, maxAlignment>>c.g.Shift)
 	if blocks <= ondisk.NBBY {
-		return false, nil
+		return ondisk.Rindex{}, false, nil
 	}
 	buf := make([]byte, blocks<<c.g.Shift)
 	if err := c.f.ReadBlocks(buf, end); err != nil {
-		return false, err
+		return ondisk.Rindex{}, false, err
 	}
 	for k := range blocks {
-		if _, _, ok := groupAt(buf[k<<c.g.Shift:], int64((end+k)<<c.g.Shift)); ok {
-			return true, nil
+		b := buf[k<<c.g.Shift : (k+1)<<c.g.Shift]
+		if ondisk.TypeOf(b) != ondisk.TypeRG {
+			continue
 		}
+		ondisk.SealRgrp(b)
+		if r, ok := c.header(b, end+k); ok {
+			return r, true, nil
+		}
+		c.missingBlocks = 0 // only the rindex can show that the device has shrunk
 	}
-	return false, nil
+	return ondisk.Rindex{}, false, nil
+}
+
+// checkLostGroups stops a repair that has discarded pointers into groups that the statfs file counts.
+func (c *checker) checkLostGroups() error {
+	missing, readable := c.unlistedBlocks(c.rgs)
+	if !c.pointsPastEnd || !readable || missing <= 0 || c.cfg.DiscardLostGroups {
+		return nil
+	}
+	err := fmt.Errorf("%w: the statfs file counts %d more blocks than the groups have, and files use blocks after block %d",
+		ErrLostGroups, missing, fs.End(c.rgs))
+	if c.cfg.Repair {
+		return err
+	}
+	c.cfg.Report("Warning: " + err.Error())
+	return nil
 }
 
 // validPointer is like valid, for a pointer that the caller discards if it is invalid. It records

@@ -51,11 +51,12 @@ func (c *checker) checkRindex() error {
 		bad = true
 	}
 	if !bad {
-		if bad, err = c.lostLastGroups(end); err != nil {
+		lost, err := c.lostLastGroups(good)
+		if err != nil {
 			return err
 		}
-	}
-	if bad {
+		good = append(good, lost...)
+	} else {
 		if good, err = c.scan(good); err != nil {
 			return err
 		}
@@ -65,6 +66,8 @@ func (c *checker) checkRindex() error {
 		if len(good) == 0 {
 			return fmt.Errorf("%w: no resource group was found", fs.ErrCorrupt)
 		}
+	}
+	if bad || len(good) > len(rgs) {
 		switch err := c.writeRindex(good); {
 		case damaged(err):
 			c.problem("The rindex file is lost (%v): recreating it", err)

@@ -38,7 +38,7 @@ func openSuper(dev journal.Device, keep bool, report func(format string, a ...an
 		}
 		return nil, cause
 	}
-	if keep {
+	if keep && cause != nil {
 		return nil, ErrSuperblock
 	}
 	b := make([]byte, g.BlockSize)
@@ -93,6 +93,12 @@ func openSuper(dev journal.Device, keep bool, report func(format string, a ...an
 				}
 				return nil, fmt.Errorf("%w: no %s directory was found", cause, x.name)
 			}
+			if x.found == *x.is {
+				continue // the inode is damaged, and not the superblock
+			}
+			if keep {
+				return nil, ErrSuperblock
+			}
 			report("The superblock records the %s directory as inode %d, but it is inode %d", x.name, x.is.Addr, x.found.Addr)
 			*x.is = x.found
 		}
@@ -111,24 +117,33 @@ const maxAlignment = 16 << 20
 // all mounts.
 var lockProtos = []string{"lock_dlm", "lock_nolock", "fsck_dlm", "fsck_nolock"}
 
-// checkLockProto restores the lock protocol that an interrupted fsck.gfs2 has replaced.
+// checkLockProto reports the lock protocol that an interrupted fsck.gfs2 has left.
 func (c *checker) checkLockProto() error {
-	was := ondisk.CString(c.f.Super.LockProto[:])
-	manager, blocked := strings.CutPrefix(was, "fsck_")
-	if !blocked {
+	if proto := ondisk.CString(c.f.Super.LockProto[:]); strings.HasPrefix(proto, "fsck_") {
+		c.problem("An interrupted fsck.gfs2 has left the lock protocol %q, which blocks mounts: restoring it", proto)
+	}
+	return nil
+}
+
+// unblockMounts restores that lock protocol on the device. It is the last step of a repair, so that
+// no node mounts a half-repaired filesystem.
+func (c *checker) unblockMounts(dev journal.Device) error {
+	sb := c.f.Super
+	if !strings.HasPrefix(ondisk.CString(sb.LockProto[:]), "fsck_") {
 		return nil
 	}
-	c.problem("An interrupted fsck.gfs2 has left the lock protocol %q, which blocks mounts: setting it to %q",
-		was, "lock_"+manager)
+	copy(sb.LockProto[:], "lock_")
 	b, err := c.block(c.g.SBBlock())
+	if err == nil {
+		err = sb.Encode(b)
+	}
+	if err == nil {
+		err = putFlush(dev, c.g, []fs.Change{{Addr: c.g.SBBlock(), Data: b}})
+	}
 	if err != nil {
-		return err
+		return fmt.Errorf("restore the lock protocol: %w", err)
 	}
-	copy(c.f.Super.LockProto[:], "lock_")
-	if err := c.f.Super.Encode(b); err != nil {
-		return err
-	}
-	return c.put(c.g.SBBlock(), b)
+	return nil
 }
 
 // topDir reports whether num is a directory that is its own parent, which is true only of master

@@ -7,14 +7,24 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
 // sectorSize is the largest write that a power failure cannot tear.
 const sectorSize = 512
 
-// sectorSums returns the checksum of each sector of b, in the format of the file.
-func sectorSums(b []byte) (sums []byte) {
+// These offsets in the superblock enclose the lock protocol and the lock table. No other block depends
+// on them, and an administrator sets them to inspect a repair.
+const lockingFrom, lockingTo = 96, 96 + 2*ondisk.LockNameLen
+
+// sectorSums returns the checksum of each sector of b, the data at the offset off, in the format of
+// the file.
+func sectorSums(off int64, b []byte) (sums []byte) {
 	for sector := range slices.Chunk(b, sectorSize) {
+		if off == ondisk.SBOffset && len(sector) == sectorSize {
+			sector = slices.Concat(sector[:lockingFrom], sector[lockingTo:])
+		}
+		off += sectorSize
 		sums = be.AppendUint32(sums, crc32.Checksum(sector, castagnoli))
 	}
 	return sums
@@ -60,7 +70,7 @@ func (s *states) add(p piece) error {
 	case kindHead:
 		s.heads = append(s.heads, head{p.off, be.Uint64(p.data)})
 	case kindOld:
-		s.addSums(p.off, sectorSums(p.data))
+		s.addSums(p.off, sectorSums(p.off, p.data))
 	case kindSums:
 		s.addSums(p.off, p.data)
 	}
@@ -84,7 +94,7 @@ func (s *states) checkPiece(dev Device, p piece) error {
 		return fmt.Errorf("read at offset %d: %w", p.off, err)
 	}
 	off := p.off
-	for sum := range slices.Chunk(sectorSums(now), 4) {
+	for sum := range slices.Chunk(sectorSums(p.off, now), 4) {
 		if !slices.Contains(s.sectors[off], be.Uint32(sum)) {
 			return fmt.Errorf("%w: the data at offset %d is new", ErrChanged, off)
 		}
@@ -96,11 +106,15 @@ func (s *states) checkPiece(dev Device, p piece) error {
 // checkJournals returns ErrChanged if something other than the repair has written to a journal, as
 // every writable mount does. A head in an overwritten sector is left to checkPiece.
 func (s *states) checkJournals(dev Device) error {
-	if len(s.heads) == 0 {
-		return nil // an interrupted repair of a filesystem whose journals could not be found
-	}
-	for _, h := range journalHeads(dev) {
-		if s.sectors[h.off] == nil && !slices.Contains(s.heads, h) {
+	now := journalHeads(dev)
+	// An interrupted repair has not recorded the heads of the journals that it made readable.
+	unrecorded := len(now) - len(s.heads)
+	for _, h := range now {
+		if s.sectors[h.off] != nil || slices.Contains(s.heads, h) {
+			continue
+		}
+		unrecorded--
+		if unrecorded < 0 {
 			return fmt.Errorf("%w: a journal has a new header at offset %d", ErrChanged, h.off)
 		}
 	}

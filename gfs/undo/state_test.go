@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
 // logHeader writes a new header to a journal, as a mount does.
@@ -58,7 +59,8 @@ func TestRestoreRefusesAnotherState(t *testing.T) {
 		_, err := dev.WriteAt([]byte(text), off)
 		return err
 	}
-	if err := errors.Join(logHeader(r, 0), write(r, repaired, "a"), write(r, repaired+1024, "b"), r.Flush(), r.Close()); err != nil {
+	if err := errors.Join(logHeader(r, 0), write(r, repaired, "a"), write(r, repaired+1024, "b"),
+		write(r, ondisk.SBOffset+500, "c"), r.Flush(), r.Close()); err != nil {
 		t.Fatal(err)
 	}
 	undo := func(dev Device) error { _, err := Restore(dev, path); return err }
@@ -79,9 +81,10 @@ func TestRestoreRefusesAnotherState(t *testing.T) {
 		"an edit of a repaired block":       {func(d Device) error { return write(d, repaired+2048, "c") }, ErrChanged},
 		"a mount after an undo":             {func(d Device) error { return errors.Join(undo(d), logHeader(d, 1)) }, ErrChanged},
 		"a write to unused space":           {func(d Device) error { return write(d, untouched, "c") }, nil},
+		"a new lock table":                  {func(d Device) error { return write(d, ondisk.SBOffset+160, "demo:fs") }, nil},
 		"a complete undo":                   {undo, nil},
 		"an undo that tore its first write": {interrupted(0), nil},
-		"an undo that tore its last write":  {interrupted(1), nil},
+		"an undo that tore its last write":  {interrupted(2), nil},
 	} {
 		changed := disk.NewOverlay(after)
 		if err := c.change(changed); err != nil {

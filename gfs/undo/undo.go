@@ -95,7 +95,7 @@ func (r *Recorder) Flush() error {
 			r.kept[off] = true
 			record = piece{kindOld, off, before}.appendTo(record)
 		}
-		record = piece{kindSums, off, sectorSums(after)}.appendTo(record)
+		record = piece{kindSums, off, sectorSums(off, after)}.appendTo(record)
 		return nil
 	})
 	if err == nil {
