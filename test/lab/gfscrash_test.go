@@ -26,9 +26,16 @@ for ((i = 0; ; i++)); do
 	exec {fd}>d1/open; rm d1/open; echo $i >&$fd; ((i % 2)) || exec {fd}>&-
 done`
 
-// fillAndEmpty makes the kernel reclaim the deleted files, which it does when it needs their space.
-const fillAndEmpty = `for i in 1 2 3; do dd if=/dev/zero of=fill bs=1M status=none 2>/dev/null || true; rm fill; sync; done
-rm -r d? synced; cd /; umount /mnt/g`
+// fillAndEmpty fills and empties the filesystem until only the given number of inodes is left. The
+// kernel reclaims deleted files in the background when it needs their space, and it searches each
+// resource group for them only once in each mount.
+const fillAndEmpty = `rm -r d? synced
+for try in {1..20}; do
+	dd if=/dev/zero of=fill bs=1M status=none 2>/dev/null || true; rm fill; sync; sleep 0.2
+	left=$(df --output=iused . | tail -n 1); cd /; umount /mnt/g
+	((left != %d)) || exit 0
+	` + mountCrashed + `done
+echo "$left inodes are left"; exit 1`
 
 // TestRepairAfterACrash crashes a kernel that has deleted files open, repairs the filesystem, and
 // lets the next kernel use all of its space. BLOCKHOUSE_PROVE sets the number of rounds.
@@ -38,6 +45,10 @@ func TestRepairAfterACrash(t *testing.T) {
 	l := New(t)
 	image := gfstest.Make(t, 80<<20, mkfs.Config{Journals: 1, JournalMB: 8, RGMB: 32})
 	d := gfstest.Open(t, image)
+	empty, err := fsck.Check(t.Context(), d, fsck.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
 	g := l.Boot(Config{Name: "crash", Timeout: 3 * time.Minute, Modules: []string{"gfs2"}, Disks: []string{image}})[0]
 	for round := range testproc.Count(t, 1) {
 		workload, files := g.Start(mountCrashed+crashWorkload), 3+rand.IntN(20)
@@ -58,7 +69,7 @@ func TestRepairAfterACrash(t *testing.T) {
 		}
 
 		g = g.Reboot()
-		g.MustRun(fmt.Sprintf("%smd5sum --strict --quiet -c <<'END'\n%sEND\n%s", mountCrashed, sums, fillAndEmpty))
+		g.MustRun(fmt.Sprintf("%smd5sum --strict --quiet -c <<'END'\n%sEND\n"+fillAndEmpty, mountCrashed, sums, empty.Inodes))
 		gfstest.FsckClean(t, image)
 	}
 }
