@@ -97,7 +97,7 @@ func TestDebiansAgents(t *testing.T) {
 	}
 	for _, c := range debian {
 		t.Run(c.agent, func(t *testing.T) {
-			// The agent nfsserver mounts a directory over /var/lib/nfs, where exportfs keeps its table.
+			// The agent nfsserver mounts a directory over /var/lib/nfs, which holds the table of exports.
 			if c.agent != "exportfs" {
 				t.Parallel()
 			}
