@@ -80,7 +80,7 @@ func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkLVIdentity(v, d); err != nil {
+	if err := errors.Join(s.checkLVIdentity(v, d), s.checkJournalPresent(node, v)); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	s.keepInactive(ctx, lvOf(d))

@@ -32,6 +32,9 @@ func (s deviceStack) withJournal(ctx context.Context, v *fsmstorage.Volume, d bl
 	log := s.log.With(zap.String("volume", v.Name), zap.String("journal", path))
 	j, err := s.openJournal(ctx, path)
 	if errors.Is(err, errNoJournal) {
+		if empty, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o600); err == nil { // for checkJournalPresent
+			_ = empty.Close()
+		}
 		log.Warn("atomic writes are disabled for this volume", zap.Error(err))
 		return d, nil
 	}
@@ -55,19 +58,35 @@ func (s deviceStack) withJournal(ctx context.Context, v *fsmstorage.Volume, d bl
 	return a, nil
 }
 
+// checkJournalPresent returns an error if the data file of an existing replica has been separated from
+// its journal (SAFETY §1.54). Only a volume with one replica has atomic writes. An operator gives a
+// journal up by leaving an empty file in its place, or by renaming it to end in ".old".
+func (f volumeFiles) checkJournalPresent(node string, v *fsmstorage.Volume) error {
+	path := f.journalPath(v.Config.UUID)
+	if !v.Made(node) || v.Store != "" || len(v.Config.Members()) > 1 {
+		return nil
+	}
+	for _, p := range []string{path, path + ".old"} {
+		if _, err := os.Lstat(p); !errors.Is(err, fs.ErrNotExist) {
+			return nil //nolint:nilerr // opening the journal reports any other error
+		}
+	}
+	return fmt.Errorf("journal %s is missing; restore it together with all other files %s, or to serve the volume "+
+		"although it may contain a partial write: touch %[1]s", path, f.path(v.Config.UUID, ".*"))
+}
+
 // errNoJournal means that no journal exists and none can be created.
 var errNoJournal = errors.New("cannot create the atomic write journal")
 
-// openJournal opens a journal, or creates it if it is missing. The volume may predate journals, and
-// a lost journal can only be replaced. Journal writes are durable on their own, and the page cache
-// is used to avoid alignment requirements.
+// openJournal opens a journal, or creates it if it is missing or empty. Journal writes are durable on
+// their own, and the page cache is used to avoid alignment requirements.
 func (s deviceStack) openJournal(ctx context.Context, path string) (*file.File, error) {
 	o := file.Options{Cache: file.Buffered, Logger: s.log}
 	st, err := os.Stat(path)
 	if err == nil && st.Size() > 0 {
 		return file.Open(path, o)
 	}
-	if err == nil { // creation was interrupted
+	if err == nil { // creation was interrupted, or an operator gave the journal up
 		err = os.Remove(path)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -215,7 +215,7 @@ func tear(t *testing.T, path string, off int64, p []byte) {
 }
 
 // TestJournalsThatCannotBeUsed checks that a volume is served without a journal if none can be
-// created, and is not served if an existing journal cannot be applied.
+// created, and is not served if its journal is missing or cannot be applied.
 func TestJournalsThatCannotBeUsed(t *testing.T) {
 	ctx := t.Context()
 	w := testWorker(t)
@@ -240,7 +240,15 @@ func TestJournalsThatCannotBeUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	open(true)
-	if err := os.Remove(journal); err != nil { // a volume older than journals
+	if err := os.Remove(journal); err != nil { // the replica was moved without it
+		t.Fatal(err)
+	}
+	for range 2 {
+		if _, err := openStore(ctx, w, rec); err == nil || !strings.Contains(err.Error(), "touch "+journal) {
+			t.Fatalf("a missing journal: %v", err)
+		}
+	}
+	if err := os.WriteFile(journal, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	open(true)
@@ -256,6 +264,10 @@ func TestJournalsThatCannotBeUsed(t *testing.T) {
 		t.Errorf("a journal that is too short: %v", err)
 	}
 	if err := os.Truncate(journal, atomic.JournalSize); err != nil {
+		t.Fatal(err)
+	}
+	open(true)
+	if err := os.Rename(journal, journal+".old"); err != nil {
 		t.Fatal(err)
 	}
 	open(true)
