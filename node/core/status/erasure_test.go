@@ -56,3 +56,13 @@ func TestAnUnlistedReplicaIsNamed(t *testing.T) {
 		t.Errorf("got %q for another volume", got)
 	}
 }
+
+func TestRecordedUnverifiedBlocksOutlastTheirReplica(t *testing.T) {
+	t.Parallel()
+	p := View{Members: &members.State{}, Storage: &storage.State{}, Unverified: map[string]struct{}{"u": {}}}
+	for id, want := range map[string]bool{"u": true, "other": false} {
+		if got := ErasureGate(&p).Unverified(&storage.Volume{Config: replica.Config{UUID: id}}); got != want {
+			t.Errorf("volume %s: got %v", id, got)
+		}
+	}
+}

@@ -16,19 +16,21 @@ func AdoptSetAsideCommand(id, volume string) string {
 	return fmt.Sprintf("clusteradm volume adopt %s --as %.40s-%.8s", id, volume, id)
 }
 
-// StorageUnmounted reports whether the node with the lease l does not use its volume directory.
-func StorageUnmounted(l lease.Seen) bool {
-	if l.Renewal.Reports[ipc.SetAsideFeature] == nil {
-		return false
+// SetAsideReportOf returns what the node with the lease l reports about its volume directory.
+func SetAsideReportOf(l lease.Seen) (r ipc.SetAsideReport) {
+	if l.Renewal.Reports[ipc.SetAsideFeature] != nil { // most nodes send none, and planners ask often
+		r, _ = lease.FeatureReport[ipc.SetAsideReport](l, ipc.SetAsideFeature)
 	}
-	r, _ := lease.FeatureReport[ipc.SetAsideReport](l, ipc.SetAsideFeature)
-	return r.Unmounted != ""
+	return r
 }
+
+// StorageUnmounted reports whether the node with the lease l does not use its volume directory.
+func StorageUnmounted(l lease.Seen) bool { return SetAsideReportOf(l).Unmounted != "" }
 
 // NodeWithSetAside returns a member of v that reports a set-aside replica of v, or "".
 func (p *View) NodeWithSetAside(v *storage.Volume) string {
 	for _, node := range v.Config.Members() {
-		r, _ := lease.FeatureReport[ipc.SetAsideReport](p.Leases[node], ipc.SetAsideFeature)
+		r := SetAsideReportOf(p.Leases[node])
 		if slices.ContainsFunc(r.Oldest, func(s ipc.SetAside) bool { return s.Volume == v.Config.UUID }) {
 			return node
 		}
@@ -40,10 +42,7 @@ func (p *View) NodeWithSetAside(v *storage.Volume) string {
 // replica that the volume's record does not list.
 func (p *View) unlistedReplicaNote(uuid string) string {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
-		if p.Leases[node].Renewal.Reports[ipc.SetAsideFeature] == nil {
-			continue
-		}
-		if r, _ := lease.FeatureReport[ipc.SetAsideReport](p.Leases[node], ipc.SetAsideFeature); slices.Contains(r.Unlisted, uuid) {
+		if slices.Contains(SetAsideReportOf(p.Leases[node]).Unlisted, uuid) {
 			return "; " + node + " also has a replica, which the cluster state does not list and which may be the newest; " +
 				"if you promote another one, it is set aside, and you can then adopt it as a new volume"
 		}
@@ -54,8 +53,8 @@ func (p *View) unlistedReplicaNote(uuid string) string {
 // SetAsideProblems returns the problems that the nodes report about their volume directories.
 func SetAsideProblems(p View) (out []api.Problem) {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
-		r, ok := lease.FeatureReport[ipc.SetAsideReport](p.Leases[node], ipc.SetAsideFeature)
-		if !ok || p.Stale || p.Leases[node].Left <= 0 {
+		r := SetAsideReportOf(p.Leases[node])
+		if p.Stale || p.Leases[node].Left <= 0 {
 			continue
 		}
 		if r.Unmounted != "" {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -17,7 +16,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -48,7 +46,7 @@ func (m *Admin) lostRoutes(mux *httpapi.Router) {
 // strays returns the replicas on this node's disk that the cluster state has no record of.
 func (m *Admin) strays() (map[string]backup.Stray, error) {
 	// The directory underneath an unmounted disk says nothing about the node's replicas.
-	if err := (volumedir.Dir{Path: m.Config.VolumeDir(), DataDir: m.Config.DataDir}).Check(); errors.Is(err, volumedir.ErrUnmounted) {
+	if err := m.checkMounted(); err != nil {
 		return nil, err
 	}
 	var st *storage.State

@@ -147,13 +147,12 @@ func (m *Admin) rebuildForPromotion(ctx context.Context, c *storage.VolumeForce)
 		v, _ = view.Storage.Volume(c.UUID)
 		possible = view.Storage.CheckForce(c) == nil
 	})
-	p, err := m.Peer(c.Node)
-	if !possible || err != nil || v.Reaches() {
-		return nil //nolint:nilerr // Apply reports the obstacle
+	if !possible || v.Reaches() {
+		return nil // Apply reports the obstacle
 	}
 	query, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	seen, _ := m.replicasOn(query, p, map[string]bool{c.UUID: v.Store == ""})
+	seen, _ := m.replicasOn(query, c.Node, map[string]bool{c.UUID: v.Store == ""})
 	facts := seen[c.UUID].Facts()
 	if _, err := m.RebuildRecord(ctx, &v, storage.OnRestore, facts); err != nil {
 		return err

@@ -99,9 +99,18 @@ func (m *Admin) diskProbeHandler(*http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version, Message: "the disk is writable"}, nil
 }
 
+// checkMounted returns an error if the disk of this node's volume directory is not mounted.
+func (m *Admin) checkMounted() error {
+	err := volumedir.Dir{Path: m.Config.VolumeDir(), DataDir: m.Config.DataDir}.Check()
+	if errors.Is(err, volumedir.ErrUnmounted) {
+		return err
+	}
+	return nil
+}
+
 // testVolumeDir returns an error if this node's volume directory cannot take a replica.
 func (m *Admin) testVolumeDir() error {
-	if err := (volumedir.Dir{Path: m.Config.VolumeDir(), DataDir: m.Config.DataDir}).Check(); errors.Is(err, volumedir.ErrUnmounted) {
+	if err := m.checkMounted(); err != nil {
 		return err
 	}
 	return testWrite(m.Config.VolumeDir())

@@ -14,9 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -76,7 +74,7 @@ func (m *Admin) requestSetAside(ctx context.Context, node string, op ipc.SetAsid
 func (m *Admin) setAsideReplicas(ctx context.Context) (out []api.LostVolume) {
 	leases, known := m.Table.Leases(), m.Storage()
 	for _, node := range slices.Sorted(maps.Keys(leases)) {
-		if r, _ := lease.FeatureReport[ipc.SetAsideReport](leases[node], ipc.SetAsideFeature); r.Count == 0 || leases[node].Left <= 0 {
+		if status.SetAsideReportOf(leases[node]).Count == 0 || leases[node].Left <= 0 {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
@@ -159,16 +157,9 @@ func (m *Admin) volumeDiscard(r *http.Request) (any, error) {
 // replicas whether they have diverged. Set newest if that replica is known to have every write.
 func (m *Admin) ForcedLineage(ctx context.Context, v *storage.Volume, node string, newest bool) string {
 	id := v.Config.UUID
-	q := map[string]bool{id: v.Store == ""}
-	var seen map[string]backup.Replica
-	if node == m.Self().Node {
-		seen = backup.ReadReplicas(m.Config.VolumeDir(), m.Boot, q)
-	} else if p, err := m.Peer(node); err == nil {
-		ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
-		defer cancel()
-		// Without a response, all other replicas are kept.
-		seen, _ = api.Post[map[string]backup.Replica](ctx, m.Client(p), PathReplicaMetadata, q)
-	}
+	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
+	defer cancel()
+	seen, _ := m.replicasOn(ctx, node, map[string]bool{id: v.Store == ""}) // without a response, all other replicas are kept
 	known := seen[id].Config
 	from := known.LastInSync(node)
 	if newest {

@@ -29,7 +29,7 @@ func (m *Admin) QueryReplicas(ctx context.Context,
 	}
 	ask := m.storagePeers()
 	answers := localnode.AskAll(ask, func(p localnode.Peer) (map[string]backup.Replica, error) {
-		return m.replicasOn(ctx, p, own)
+		return m.replicasOn(ctx, p.Name, own)
 	})
 	for _, p := range ask {
 		if _, ok := answers[p.Name]; !ok {
@@ -62,12 +62,16 @@ func (m *Admin) storagePeers() (out []localnode.Peer) {
 	return out
 }
 
-// replicasOn returns the result of backup.ReadReplicas on one node.
-func (m *Admin) replicasOn(ctx context.Context, p localnode.Peer, own map[string]bool) (map[string]backup.Replica, error) {
-	if p.Name != m.Self().Node {
-		return api.Post[map[string]backup.Replica](ctx, m.Client(p), PathReplicaMetadata, own)
+// replicasOn returns the result of backup.ReadReplicas on one node, which may be this one.
+func (m *Admin) replicasOn(ctx context.Context, node string, own map[string]bool) (map[string]backup.Replica, error) {
+	if node == m.Self().Node {
+		return backup.ReadReplicas(m.Config.VolumeDir(), m.Boot, own), nil
 	}
-	return backup.ReadReplicas(m.Config.VolumeDir(), m.Boot, own), nil
+	p, err := m.Peer(node)
+	if err != nil {
+		return nil, err
+	}
+	return api.Post[map[string]backup.Replica](ctx, m.Client(p), PathReplicaMetadata, own)
 }
 
 // RecordReplicas makes nodes the members of a volume that no node serves, and returns the new

@@ -154,24 +154,25 @@ func (m *Admin) acceptUnverified(r *http.Request, v *storage.Volume, q api.Volum
 	ctx, id := r.Context(), v.Config.UUID
 	recorded, _ := unverifiedBlocks.Get(m.Host) // Update reports the error
 	reported := reportedUnverified(m.reports(), v)
-	if recorded[id].with(reported).keeper() != "" {
+	all := recorded[id].with(reported)
+	if all.keeper() != "" {
 		if err := requireAdmin(principalOf(r), "discard a version of the blocks of volume "+v.Name); err != nil {
 			return nil, err
 		}
 	}
 	text := "the current blocks of volume " + v.Name + " were accepted"
 	if q.Accept == ipc.AcceptKept {
-		if err := m.checkKeptRestorable(r, v, recorded[id].with(reported), reported); err != nil {
+		if err := m.checkKeptRestorable(r, v, all, reported); err != nil {
 			return nil, err
 		}
 		text = "the kept blocks of volume " + v.Name + " were restored, except those that hosts have overwritten since"
 	}
 	var done []string
-	for _, node := range slices.Sorted(maps.Keys(recorded[id].with(reported))) {
+	for _, node := range slices.Sorted(maps.Keys(all)) {
 		s := ipc.Scrub{UUID: id, Accept: ipc.AcceptCurrent}
 		if q.Accept == ipc.AcceptKept && node == v.Config.Primary {
 			s.Accept = ipc.AcceptKept
-		} else if q.Accept == ipc.AcceptKept && recorded[id].with(reported)[node].Kept > 0 {
+		} else if q.Accept == ipc.AcceptKept && all[node].Kept > 0 {
 			text += "; " + node + " has kept further blocks"
 			continue
 		}
