@@ -99,6 +99,23 @@ const (
 	// ReserveLeased returns GOOD for a PERSISTENT RESERVE OUT only while the node lease is valid
 	// (SAFETY §2).
 	ReserveLeased Rule = "reserve-leased"
+	// AddressResetsFirst closes the sessions at a floating address before the node drops the address
+	// (SAFETY §4).
+	AddressResetsFirst Rule = "address-resets-first"
+	// AddressHidesMove makes a floating address refuse logins and reset sessions, instead of
+	// reporting errors, while its volumes move (SAFETY §4).
+	AddressHidesMove Rule = "address-hides-move"
+	// AddressExpires makes the kernel remove a floating address that its worker no longer renews
+	// (SAFETY §4).
+	AddressExpires Rule = "address-expires"
+	// AddressOwnPort gives a floating address the same target port on every node (SAFETY §4).
+	AddressOwnPort Rule = "address-own-port"
+	// AddressKeepsOldPort delays that port for a target whose reservations name a node's port
+	// (SAFETY §4).
+	AddressKeepsOldPort Rule = "address-keeps-old-port"
+	// ReserveNamesWorker releases a RESERVE at a floating address only for the loss of the session
+	// that made it (SAFETY §4).
+	ReserveNamesWorker Rule = "reserve-names-worker"
 	// RaceWaitsForLeases prevents either of two partitioned voters from claiming the arbiter while
 	// an earlier lease may be valid (SAFETY §6).
 	RaceWaitsForLeases Rule = "race-waits-for-leases"

@@ -33,3 +33,7 @@ func Raise(counter uint64, now time.Time) uint64 {
 	}
 	return counter + rollbackMargin
 }
+
+// FirstAddressPort is the lowest relative target port of a floating address. The ports below it belong
+// to the nodes, which use their index.
+const FirstAddressPort = 20001

@@ -119,6 +119,17 @@ func genVolumeChange(c *machines.Cluster, r *rand.Rand, vol *storage.NewVolume, 
 	}[r.IntN(9)]
 }
 
+// genAddress draws a change of a floating address.
+func genAddress(r *rand.Rand, iqn string) fsm.Command {
+	ip := fmt.Sprintf("192.0.2.%d", 50+r.IntN(2))
+	return []fsm.Command{
+		storage.AddressBind{Target: iqn, Address: ip, Bits: 24},
+		storage.AddressBind{Target: iqn, Address: ip, IfPortal: r.IntN(2) == 0},
+		storage.AddressUnbind{Target: iqn, Address: ip},
+		storage.AddressAdopt{Address: ip, Release: r.IntN(3) == 0},
+	}[r.IntN(4)]
+}
+
 // genCommand draws commands from small sets of values, so that many commands refer to existing
 // names, incarnations, epochs and requests, including stale and repeated ones.
 func genCommand(t *rapid.T, i int, c *machines.Cluster) fsm.Command {
@@ -190,6 +201,9 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 96, 97, 98, 99, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109:
 		return genService(c, node, inc, r.IntN(1000), now)
 	case 94, 95:
+		if r.IntN(3) > 0 {
+			return genAddress(r, iqn)
+		}
 		return members.PortalTakeover{Node: node, Address: fmt.Sprintf("192.0.2.%d", seed),
 			Mode: []string{"rst", "serve"}[r.IntN(2)]}
 	case 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 92, 93:

@@ -113,11 +113,16 @@ func (m *Machine) Volume(uuid string) (Volume, bool) {
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.PR }
 
-// Version implements fsm.Machine. Version 2 added mode pages.
-func (*Machine) Version() uint32 { return 2 }
+// Version implements fsm.Machine. Version 2 added mode pages, and version 3 Volume.LegacyWorker.
+func (*Machine) Version() uint32 { return 3 }
 
 // SectionVersion implements fsm.Sectioned.
-func (*Machine) SectionVersion(format uint32) uint32 { return min(format, 2) }
+func (*Machine) SectionVersion(format uint32) uint32 {
+	if format < 4 {
+		return min(format, 2)
+	}
+	return 3
+}
 
 // Kinds implements fsm.Machine.
 func (*Machine) Kinds() []fsm.Kind {
@@ -191,6 +196,9 @@ func (m *Machine) decide(index uint64, b *Barrier, c *Change) (any, error) {
 	case c.Request.Kind == pr.KindNexusLoss && c.LegacySeq != v.LegacySeq: // that reservation no longer exists
 	default:
 		res, changed = v.run(index, &c.Request)
+		if changed && v.LegacySeq == v.Seq && v.Legacy.Port >= fsm.FirstAddressPort {
+			v.LegacyWorker = c.Worker
+		}
 	}
 	v.Last = Done{Worker: b.Worker, Seq: b.Seq, Index: index, At: v.Seq, Changed: changed, Outcome: OutcomeOf(&res)}
 	return v.Last.clone(), nil
@@ -204,7 +212,7 @@ func (v *Volume) run(index uint64, q *pr.Request) (pr.Result, bool) {
 		v.Registrations = nil // always nil when empty, as after a snapshot restore
 	}
 	if v.Legacy == nil {
-		v.LegacySeq = 0
+		v.LegacySeq, v.LegacyWorker = 0, ""
 	}
 	reserved := q.Kind == pr.KindReserve && res.Status == scsi.StatusGood
 	if v.State.Equal(before) && !reserved && len(res.Notify)+len(res.Abort) == 0 {
@@ -245,6 +253,12 @@ func (m *Machine) Purge(index uint64, names []string) {
 	for _, id := range m.s.IDs() {
 		m.s.Volumes[id].run(index, &pr.Request{Kind: pr.KindPurge, Names: names})
 	}
+}
+
+// Reserved reports whether a volume has a registration or a reservation.
+func (m *Machine) Reserved(uuid string) bool {
+	v := m.s.Volumes[uuid]
+	return v != nil && (len(v.Registrations) > 0 || v.Legacy != nil)
 }
 
 // VolumeGone deletes a volume's record. storage.Machine calls it while removing the volume.

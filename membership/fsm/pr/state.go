@@ -28,6 +28,10 @@ type Volume struct {
 	// LegacySeq is the Seq at which the holder of Legacy last requested the reservation. A nexus
 	// loss must specify it, so that it cannot release the reservation of a newer session.
 	LegacySeq uint64 `json:"legacy_seq,omitempty"`
+	// LegacyWorker is the storage worker whose session requested the reservation in Legacy. It is set
+	// only for the port of a floating address, where the same nexus can have a stale session on
+	// another node. Since section version 3.
+	LegacyWorker string `json:"legacy_worker,omitempty"`
 	// Notices holds the latest notice of each kind for each nexus, ordered by At.
 	Notices []Notice `json:"notices,omitempty"`
 	// Horizon is the Seq up to which notices may have been dropped. A worker that has processed

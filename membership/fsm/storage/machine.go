@@ -567,6 +567,7 @@ func (m *Machine) targetDelete(c *TargetDelete) (any, error) {
 			Next: "delete the LUNs first, or add --force (the volumes are kept)"}
 	}
 	delete(m.s.Targets, c.IQN)
+	m.s.unbindDeleted(c.IQN)
 	m.retire(slices.Collect(maps.Values(t.LUNs))...)
 	m.next()
 	return nil, nil

@@ -275,6 +275,9 @@ type State struct {
 	// RetiredLUNs holds the UUID of the last volume whose LUN was deleted, by IQN and LUN number. The
 	// maps are replaced and never modified. Since FormatWithUses.
 	RetiredLUNs map[string]map[int]string `json:"retired_luns,omitempty"`
+	// Addresses holds the floating addresses by IP address. The map is replaced and never modified.
+	// Since FormatWithAddresses.
+	Addresses map[string]*Address `json:"addresses,omitempty"`
 }
 
 func newState() *State {
@@ -285,7 +288,7 @@ func newState() *State {
 func (s *State) Clone() *State {
 	c := newState()
 	c.Generation, c.Hosts = s.Generation, maps.Clone(s.Hosts)
-	c.Discovery, c.RetiredLUNs = s.Discovery.Clone(), s.RetiredLUNs
+	c.Discovery, c.RetiredLUNs, c.Addresses = s.Discovery.Clone(), s.RetiredLUNs, s.Addresses
 	if s.Workers != nil {
 		c.Workers = make(map[string]*Worker, len(s.Workers))
 	}
