@@ -47,6 +47,8 @@ type ServiceEdit struct {
 	Timeouts []ServiceTimeout  `json:"timeouts,omitempty"`
 	// Order names all resources in the order in which they must start.
 	Order []string `json:"order,omitempty"`
+	// Series sets the release series of databases. It restarts nothing.
+	Series []ServiceSeries `json:"series,omitempty"`
 
 	// Nodes lists the only nodes that may run the service, the best one first. An empty list allows
 	// all.
@@ -76,4 +78,25 @@ type ServiceTimeout struct {
 	Action string `json:"action"`
 	// Limit is the timeout. Zero selects the default.
 	Limit time.Duration `json:"limit_ns"`
+}
+
+// ServiceSeries sets the release series of a database. A later series than that of the data allows
+// the next server of that series to upgrade the data. An earlier series is for a stopped service
+// whose data was restored.
+type ServiceSeries struct {
+	// Resource names the database. It may be empty if the service has only one.
+	Resource string `json:"resource,omitempty"`
+	// Series has the first two numbers of the server's version, such as "11.8".
+	Series string `json:"series"`
+}
+
+// ServiceDatabase is what the cluster has recorded about a database resource.
+type ServiceDatabase struct {
+	Resource string `json:"resource" yaml:"resource"`
+	// Series is the release series of the data. It is empty before the first start.
+	Series string `json:"series,omitempty" yaml:"series,omitempty"`
+	// Upgrade is a later series that an operator has allowed and that has not run yet.
+	Upgrade string `json:"upgrade,omitempty" yaml:"upgrade,omitempty"`
+	// Pinned is true if only an operator raises the series.
+	Pinned bool `json:"pinned,omitempty" yaml:"pinned,omitempty"`
 }

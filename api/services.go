@@ -84,6 +84,8 @@ type Service struct {
 	Warnings []string `json:"warnings,omitempty" yaml:"warnings,omitempty"`
 	// Policy has the settings that differ from the defaults.
 	Policy ServicePolicy `json:"policy,omitzero" yaml:"policy,omitempty"`
+	// Databases has the release series of the service's databases.
+	Databases []ServiceDatabase `json:"databases,omitempty" yaml:"databases,omitempty"`
 }
 
 // Values of Service.For, which states what a service is waiting for.

@@ -55,9 +55,9 @@ These parameters, and any other parameter that looks like a password, are
 encrypted in the cluster state and shown as ***.
 
 --mariadb and --mysql run a database server with its data in the subdirectory
-"mysql" of the service's filesystem. The database is initialized if it does not
-exist. The server listens on the service's IP addresses, and locally on
-/run/mysqld/NAME.sock, where root needs no password. First disable the
+"mysql" of the service's filesystem. The first start initializes a database if
+the filesystem has none. The server listens on the service's IP addresses, and
+locally on /run/mysqld/NAME.sock, where root needs no password. First disable the
 distribution's own server with "systemctl disable --now mariadb mariadb.socket",
 or the same for mysql.`
 	c.Example = `  clusteradm service add db --volume db --mkfs ext4 --fs /srv/db --ip 192.0.2.50/24 --mariadb
@@ -99,7 +99,8 @@ func (a *app) serviceEditCmd() *cobra.Command {
 The resource flags, such as --ip, add a resource. --set, --unset and --remove
 change existing resources, using the names that "clusteradm service show" lists.
 --mariadb=KEY=VALUE and --mysql=KEY=VALUE set an option of the existing database
-server.
+server. --series allows the next server of a later release series to upgrade the
+data, which is irreversible. It restarts nothing.
 
 If the service is running, the first changed resource and all resources that
 start after it are restarted. Changing timeouts, restart limits or constraints
@@ -156,6 +157,15 @@ func printServiceSettings(w io.Writer, _ *app, s api.Service) {
 			}
 		}
 		f.add(clean(r.Type+":"+r.Name), dash(strings.Join(words, " ")), false)
+	}
+	for _, d := range s.Databases {
+		text := dash(d.Series)
+		if d.Upgrade != "" {
+			text += ", may be upgraded to " + d.Upgrade
+		} else if !d.Pinned {
+			text += ", any later series may upgrade it"
+		}
+		f.add(clean(d.Resource)+" series", text, false)
 	}
 	p := s.Policy
 	addSetting(&f, "prefer", p.Prefer)

@@ -34,6 +34,7 @@ type serviceFlags struct {
 	device, dir, volume, mkfs, fstype, options, link []string
 
 	params, secrets, unset, remove, order []string
+	series                                []string
 	timeouts                              [len(serviceActions)][]string
 
 	nodes, prefer, after, apart, with []string
@@ -58,6 +59,8 @@ func (s *serviceFlags) register(f *pflag.FlagSet) {
 	f.StringArrayVar(&s.mariadb, "mariadb", nil, "run a MariaDB server; --mariadb=KEY=VALUE also sets an option of mariadbd")
 	f.StringArrayVar(&s.mysql, "mysql", nil, "run a MySQL server; --mysql=KEY=VALUE also sets an option of mysqld")
 	f.Lookup("mariadb").NoOptDefVal, f.Lookup("mysql").NoOptDefVal = noValue, noValue
+	f.StringArrayVar(&s.series, "series", nil,
+		"allow the database to run with this release series of its server, given as `[RESOURCE=]SERIES`, such as 11.8")
 	f.StringArrayVar(&s.scripts, "script", nil, "run the init script at this `PATH`; use --systemd for a script in /etc/init.d")
 	f.StringArrayVar(&s.units, "systemd", nil, "run this systemd `UNIT`, such as smbd; the unit must not be enabled at boot")
 	f.StringArrayVar(&s.agents, "ocf", nil, "run an OCF agent, given as `PROVIDER:AGENT[,KEY=VALUE...]`")
@@ -110,6 +113,13 @@ func (s *serviceFlags) edit(existing []api.ServiceResource) (api.ServiceEdit, er
 	if len(s.with) > 1 {
 		return q, fmt.Errorf("--with is given %d times: a service can be colocated with only one service, "+
 			"which can in turn use --with", len(s.with))
+	}
+	for _, text := range s.series {
+		resource, series, named := strings.Cut(text, "=")
+		if !named {
+			resource, series = "", text
+		}
+		q.Series = append(q.Series, api.ServiceSeries{Resource: resource, Series: series})
 	}
 	b := &editBuilder{q: &q, kept: slices.DeleteFunc(slices.Clone(existing), func(r api.ServiceResource) bool {
 		return slices.Contains(s.remove, r.Name) || slices.Contains(s.remove, r.Type+":"+r.Name)

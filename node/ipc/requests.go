@@ -41,6 +41,7 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: LocksClaim, Worker: Locks},
 	{Kind: LocksLost, Worker: Locks, Evicted: true}, // the node requests its own eviction
 	{Kind: ServiceReport, Worker: Services},
+	{Kind: ServiceDatabase, Worker: Services},
 }
 
 // FindRequest returns the entry for a request kind.

@@ -11,6 +11,25 @@ type ServiceReportBody struct {
 	Report service.Report `json:"report"`
 }
 
+// ServiceDatabase is the request with which the services worker records a database before its
+// server starts. The body is a service.RecordDatabase, whose node the leader fills in. It is sent
+// since service.FormatWithDatabases.
+const ServiceDatabase = "service.database"
+
+// ServiceSpace is the part of the services worker's report from which control exports metrics.
+type ServiceSpace struct {
+	// Filesystems has the results of the last check of each service that runs on the node.
+	Filesystems map[string][]FilesystemSpace `json:"filesystems,omitempty"`
+}
+
+// FilesystemSpace has the size of a service's filesystem and the part that users other than root can
+// still fill, in bytes.
+type FilesystemSpace struct {
+	Directory string `json:"directory"`
+	Size      int64  `json:"size"`
+	Free      int64  `json:"free"`
+}
+
 // ServiceWarnings is the part of the services worker's report that control passes on to the leader.
 type ServiceWarnings struct {
 	// Warnings describes, by service, a condition that is not a failure yet.

@@ -303,8 +303,16 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 		return genSharing(c, name, n, now)
 	}
 	yes := n%3 == 0
+	series := []string{"10.5", "10.11", "11.8"}[n/20%3]
+	if format >= service.FormatWithDatabases && n/2%10 == 7 && !yes {
+		return service.RecordDatabase{Name: name, Resource: "sql", Node: owner, Facts: service.DatabaseFacts{Series: series}}
+	}
 	switch n / 2 % 10 {
 	case 0:
+		if format >= service.FormatWithDatabases && n%7 > 1 {
+			return service.Define{Request: "d" + name + series, Spec: withDatabase(newService(name)), Version: version,
+				RecordsDatabases: true, Series: map[string]string{"sql": series}}
+		}
 		return service.Define{Request: "s" + name + string(rune('a'+n%7)), Spec: newService(name), Version: version}
 	case 1:
 		if yes {

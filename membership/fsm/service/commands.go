@@ -28,6 +28,7 @@ const (
 	kindSeal
 	kindShareChange
 	kindShareSnapshots
+	kindRecordDatabase
 )
 
 // Define creates a service or changes its configuration. Unless Live is set, the service must have
@@ -39,6 +40,10 @@ type Define struct {
 	Disabled bool   `json:"disabled,omitempty"`
 	// Live allows the change while the service has an owner, which then restarts the changed resources.
 	Live bool `json:"live,omitempty"`
+	// RecordsDatabases begins a record for each database resource that the command adds.
+	RecordsDatabases bool `json:"records_databases,omitempty"`
+	// Series has, by database resource, the release series that an operator has set.
+	Series map[string]string `json:"series,omitempty"`
 }
 
 // Remove deletes a service that has no owner. It has no effect if the service does not exist.
@@ -118,6 +123,9 @@ type Standby struct {
 
 // FSMKind implements fsm.Command.
 func (c Define) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.RecordsDatabases || len(c.Series) > 0 {
+		return fsm.Service, kindDefine, 3
+	}
 	return fsm.Service, kindDefine, version(c.Live || c.Spec.NeedsEditFormat())
 }
 func (Remove) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindRemove, 1 }
@@ -149,7 +157,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		return k
 	}
 	return []fsm.Kind{
-		extended(row(kindDefine, "service-define", func() any { return new(Define) })),
+		{Number: kindDefine, Name: "service-define", Since: format, MaxVersion: 3,
+			Later: []uint32{FormatWithEdits, FormatWithDatabases}, New: func() any { return new(Define) }},
 		row(kindRemove, "service-remove", func() any { return new(Remove) }),
 		row(kindWish, "service-wish", func() any { return new(Wish) }),
 		row(kindPlace, "service-place", func() any { return new(Place) }),
@@ -164,6 +173,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			Since: FormatWithShares, MaxVersion: 1, New: func() any { return new(ShareChange) }},
 		{Number: kindShareSnapshots, Name: "share-snapshots",
 			Since: FormatWithShares, MaxVersion: 1, New: func() any { return new(ShareSnapshots) }},
+		{Number: kindRecordDatabase, Name: "service-database",
+			Since: FormatWithDatabases, MaxVersion: 1, New: func() any { return new(RecordDatabase) }},
 	}
 }
 
@@ -214,7 +225,7 @@ func (c *Define) ValidateOpen() error {
 	if s.Domain.Restricted && len(s.Domain.Nodes) == 0 {
 		return fmt.Errorf("service %s cannot run on any node, because its restricted failover domain is empty", s.Name)
 	}
-	return cmp.Or(check(s.Name, s.Resources, map[string]bool{}, maxDepth), s.validateLimits())
+	return cmp.Or(check(s.Name, s.Resources, map[string]bool{}, maxDepth), s.validateLimits(), c.validateDatabases())
 }
 
 func check(service string, rs []Resource, seen map[string]bool, depth int) error {

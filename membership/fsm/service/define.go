@@ -42,6 +42,11 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 	if err := m.refuseWithShares(op, name); err != nil && !c.Spec.IsNAS() {
 		return nil, err
 	}
+	databases, err := s.databasesAfter(op, c)
+	if err != nil {
+		return nil, err
+	}
+	s.Databases = databases
 	if s.Owner != nil && changesResources {
 		previous := s.Spec
 		s.Owner.Previous = &previous

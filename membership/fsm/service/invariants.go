@@ -31,7 +31,7 @@ func (c *checker) Check() error {
 	s := c.m.s
 	ownerships := invariants.Unique[uint64]{}
 	for name, x := range s.Services {
-		if err := cmp.Or(c.checkOwner(x), c.checkRequired(x)); err != nil {
+		if err := cmp.Or(c.checkOwner(x), c.checkRequired(x), checkDatabases(x)); err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
 		if x.Seq == 0 {
@@ -76,6 +76,15 @@ func (c *checker) checkRequired(x *Service) error {
 	for _, name := range x.Requires() {
 		if c.m.s.Services[name] == nil {
 			return fmt.Errorf("the required service %s does not exist", name)
+		}
+	}
+	return nil
+}
+
+func checkDatabases(x *Service) error {
+	for name, d := range x.Databases {
+		if d.Upgrade != "" && (!d.Pinned || CompareSeries(d.Upgrade, d.Series) <= 0) || d.New && d.Series != "" {
+			return fmt.Errorf("the record of database %s contradicts itself: %+v", name, d)
 		}
 	}
 	return nil

@@ -39,8 +39,9 @@ func (m *Machine) StandbyNodes() map[string]bool { return maps.Clone(m.s.Standby
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.Service }
 
-// Version implements fsm.Machine. Version 2 has the fields that FormatWithEdits added.
-func (*Machine) Version() uint32 { return 2 }
+// Version implements fsm.Machine. Version 2 has the fields that FormatWithEdits added, and
+// version 3 those of FormatWithDatabases.
+func (*Machine) Version() uint32 { return 3 }
 
 // SectionVersion implements fsm.Sectioned. Cluster format 1 has no services.
 func (*Machine) SectionVersion(f uint32) uint32 {
@@ -49,8 +50,10 @@ func (*Machine) SectionVersion(f uint32) uint32 {
 		return 0
 	case f < FormatWithEdits:
 		return 1
+	case f < FormatWithDatabases:
+		return 2
 	}
-	return 2
+	return 3
 }
 
 // Snapshot implements fsm.Machine.
@@ -94,6 +97,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return nil, m.release(c)
 	case *Standby:
 		return nil, m.standby(c)
+	case *RecordDatabase:
+		return nil, m.recordDatabase(c)
 	case *Seal:
 		return nil, m.seal(c)
 	case *ShareSnapshots:

@@ -64,6 +64,8 @@ type Service struct {
 	Last  string `json:"last,omitempty"` // node of the last ownership that ended
 	// Failures lists the most recent failures, oldest first.
 	Failures []Failure `json:"failures,omitempty"`
+	// Databases has the records of the database resources, by name. It is never changed in place.
+	Databases map[string]Database `json:"databases,omitempty"`
 }
 
 // Spec is the configuration of a service.

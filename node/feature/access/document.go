@@ -32,7 +32,7 @@ var publicFields = setOf(`account accounts action add add_volumes address addres
 	order plan plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
 	target tenant to type volume volumes waiting with without
 	location region repository
-	access gateway groups guest interface network service
+	access gateway groups guest interface network series service
 	cert_file key_file
 	hosts mount mount_options
 	accept

@@ -153,7 +153,10 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 	if err != nil {
 		return nil, invalidService(c.Spec.Name, help, err)
 	}
-	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) {
+	if err := s.setDatabases(&c, q.Series); err != nil {
+		return nil, err
+	}
+	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) && len(c.Series) == 0 {
 		return s.show(old.Name)
 	}
 	if err := s.checkReferences(q); err != nil {

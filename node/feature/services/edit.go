@@ -114,8 +114,6 @@ func resourceOf(x api.ServiceResource) service.Resource {
 		Secret:   slices.Clone(x.Secret)}
 }
 
-func isDatabase(r *service.Resource) bool { return r.Type == "mariadb" || r.Type == "mysql" }
-
 // resources lists the resources of one service in start order.
 type resources []service.Resource
 
@@ -161,7 +159,7 @@ func (list resources) setParam(p api.ServiceParam) error {
 		return err
 	}
 	r := &list[i]
-	if isDatabase(r) { // the servers treat both spellings as one option
+	if r.IsDatabase() { // the servers treat both spellings as one option
 		p.Key = strings.ReplaceAll(p.Key, "_", "-")
 	}
 	if p.Value == nil {
@@ -245,7 +243,7 @@ func (list resources) rebind(before string, params []api.ServiceParam) {
 		return
 	}
 	for i := range list {
-		if r := &list[i]; isDatabase(r) && r.Params != nil && r.Params[option] == before {
+		if r := &list[i]; r.IsDatabase() && r.Params != nil && r.Params[option] == before {
 			delete(r.Params, option)
 			if now := list.addresses(); now != "" {
 				r.Params[option] = now

@@ -44,6 +44,7 @@ func checkRequestSize(id string, resources []api.ServiceResource, q *api.Service
 		{"resources", max(len(resources)+len(q.Add), len(q.Remove), len(q.Order))},
 		{"parameters", len(q.Params)},
 		{"timeouts", len(q.Timeouts)},
+		{"release series", len(q.Series)},
 		{"nodes", max(length(q.Nodes), length(q.Policy.Prefer))},
 		{"other services", max(length(q.Policy.After), length(q.Policy.ApartFrom))},
 	} {

@@ -109,7 +109,8 @@ func (s *services) plan(r *http.Request) (any, error) {
 func toAPI(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warning) api.Service {
 	w := p.Waits[x.Name]
 	out := api.Service{Name: x.Name, State: api.ServiceStopped, Last: x.Last, Why: w.Why, For: string(w.For), Next: w.Next,
-		Frozen: x.Frozen, Failback: x.Domain.Failback, Run: x.Seq, Since: sinceOf(x), Policy: policyOf(&x.Spec)}
+		Frozen: x.Frozen, Failback: x.Domain.Failback, Run: x.Seq, Since: sinceOf(x), Policy: policyOf(&x.Spec),
+		Databases: databasesOf(x)}
 	if x.Disabled {
 		out.State = api.ServiceDisabled
 	}

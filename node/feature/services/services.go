@@ -71,14 +71,15 @@ const planInterval = 100 * time.Millisecond
 func New(n feature.Deps) (feature.Feature, Definer) {
 	s := &services{Deps: n, waits: map[owner]env.Boot{}}
 	return feature.Feature{
-		Routes:         s.routes,
-		NodeRoutes:     nodeRoutes,
-		WorkerRequests: feature.All(s.commitReport, ipc.ServiceReport),
-		Name:           reportKey,
-		Stopping:       s.evacuate,
-		NodeReport:     s.report,
-		Loops:          []func(context.Context){s.findStrays},
-		Summarize:      s.summarize,
+		Routes:     s.routes,
+		NodeRoutes: nodeRoutes,
+		WorkerRequests: map[string]feature.WorkerHandler{
+			ipc.ServiceReport: s.commitReport, ipc.ServiceDatabase: s.commitDatabase},
+		Name:       reportKey,
+		Stopping:   s.evacuate,
+		NodeReport: s.report,
+		Loops:      []func(context.Context){s.findStrays},
+		Summarize:  s.summarize,
 		Problems: func(p status.View) []api.Problem {
 			if p.Stale {
 				return nil // there is no quorum, which is reported separately
