@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -29,10 +30,37 @@ type change struct {
 	recached               []*logicalUnit // whose write cache was turned off
 }
 
-// removal is a logical unit that was removed from a session. Its commands are aborted.
+// removal is a logical unit that was removed from a session. Its commands are dismissed.
 type removal struct {
 	sess *session
 	u    *logicalUnit
+}
+
+// removalGrace is how long the commands of a removed unit may stay in its backend before their
+// session is reset. Only the loss of the session makes the initiator send them on another path before
+// its timeout.
+const removalGrace = time.Second
+
+// execute dismisses the commands, and calls done when they have left the backend.
+func (r removal) execute(done func()) {
+	left := make(chan struct{})
+	g := &group{done: func() {
+		close(left)
+		done()
+	}}
+	n := r.sess.dismissInto(g, func(t *task) bool { return t.lu == r.u })
+	if g.release(); n == 0 {
+		return
+	}
+	r.sess.srv.wg.Go(func() {
+		timer := time.NewTimer(removalGrace)
+		defer timer.Stop()
+		select {
+		case <-left:
+		case <-timer.C:
+			r.sess.end(errReconfigured)
+		}
+	})
 }
 
 var errReconfigured = errors.New("the target's configuration changed")
@@ -168,7 +196,14 @@ func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 				ch.units[l.Volume] = u
 				continue
 			}
-			ch.units[l.Volume] = s.newUnit(*l)
+			next := s.newUnit(*l)
+			if u != nil && u.placeholder {
+				next.size.Store(u.size.Load()) // so that a different capacity is announced
+				if told[next] = scsi.ASCAsymmetricAccessChanged; l.Serving.PowerLost {
+					told[next] = scsi.ASCPowerOn
+				}
+			}
+			ch.units[l.Volume] = next
 		}
 	}
 	return told
@@ -280,7 +315,7 @@ func (ch *change) mapLUNs(n *servedTarget, t *Target) (luns map[scsi.LUN]*entry,
 		luns[l.Number] = &entry{num: l.Number, gen: l.Generation, lu: u, readOnly: l.ReadOnly,
 			stats: s.statsOf(n.iqn, l.Number, l.Volume)}
 		if o != nil {
-			reset = true
+			reset = reset || !luns[l.Number].opens(o)
 			continue
 		}
 		changed = true
@@ -409,18 +444,7 @@ func (ch *change) execute() <-chan struct{} {
 	for _, u := range ch.recached {
 		all.Go(func() { s.announceCache(u) })
 	}
-	for _, r := range ch.removals {
-		unanswered := false
-		r.sess.abort(func(t *task) bool {
-			unanswered = unanswered || t.lu == r.u && t.state != stateDone
-			return t.lu == r.u
-		}, s.beginDrain(r.u, &all))
-		// An aborted command gets no response. Only the loss of the session makes the initiator
-		// send it on another path before its timeout.
-		if unanswered && len(*r.sess.tgt.luns.Load()) == 0 {
-			r.sess.end(errReconfigured)
-		}
-	}
+	// End the sessions first, so that they get no response that makes them repeat a command.
 	for _, sess := range ch.drop {
 		sess.end(errReconfigured)
 		for _, u := range sess.busyUnits() {
@@ -428,11 +452,13 @@ func (ch *change) execute() <-chan struct{} {
 		}
 		all.Go(func() { <-sess.drained })
 	}
-
 	// Do not wait for fenced sessions. CutInitiator waits for their I/O in a stuck disk, and the
 	// other volumes continue.
 	for _, sess := range ch.fenced {
 		sess.end(errCut)
+	}
+	for _, r := range ch.removals {
+		r.execute(s.beginDrain(r.u, &all))
 	}
 	drained := make(chan struct{})
 	s.wg.Go(func() {

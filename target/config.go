@@ -1,6 +1,7 @@
 package target
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -175,6 +176,10 @@ type Target struct {
 	ACL     ACL
 	Auth    Auth
 	LUNs    []LUN
+	// Elsewhere lists the LUNs of the target that only other servers export. REPORT LUNS omits them.
+	// Their commands fail with NOT READY, because initiators take LOGICAL UNIT NOT SUPPORTED for the
+	// permanent loss of a device.
+	Elsewhere []scsi.LUN
 	// Offline refuses logins with "service unavailable", for drains.
 	Offline bool
 	// The following fields apply to new sessions. Zero values select the server's settings. Want
@@ -254,11 +259,15 @@ type LUN struct {
 	// NoCache forces WCE to 0 (SBC-3 6.5.5), regardless of what hosts select. A write is then
 	// durable before its status is sent.
 	NoCache bool
+	// Placeholder is set if Device only describes a volume that cannot be opened yet, and Gate admits
+	// no I/O. Sessions continue when the real device replaces it.
+	Placeholder bool
 }
 
 // sameUnit reports whether another LUN has the same device, gate, reservations and identity.
 func (l *LUN) sameUnit(o *LUN) bool {
-	return l.Device == o.Device && l.Gate == o.Gate && l.Reservations == o.Reservations && l.Identity == o.Identity
+	return l.Device == o.Device && l.Gate == o.Gate && l.Reservations == o.Reservations && l.Identity == o.Identity &&
+		l.Placeholder == o.Placeholder
 }
 
 // Serving identifies the period in which this node serves a volume that other nodes could also
@@ -268,8 +277,9 @@ type Serving struct {
 	// PowerLost is set if unflushed writes may be lost. The unit attention is then 29/00 instead of
 	// 2A/06.
 	PowerLost bool
-	// Intact is set if no acknowledged write is known to be lost. A first login then gets 29/07
-	// instead of 29/00, so that an initiator can treat 29/00 as the loss of its unflushed writes.
+	// Intact is set if no acknowledged write is known to be lost. A first login that begins with
+	// READ CAPACITY then gets 29/07 instead of 29/00, so that its initiator can treat 29/00 as the loss
+	// of its unflushed writes.
 	Intact bool
 	// WritesLost is set if writes were in the cache when the power was lost. The first flush of each
 	// host that continues without scanning the disk then fails.
@@ -282,6 +292,27 @@ type Identity struct {
 	Revision string // 4 bytes
 	Serial   string // VPD 80
 	UUID     [16]byte
+	// NAA holds the 8 or 16 bytes of the NAA designator in VPD page 83h. If it is empty, the designator
+	// is derived from UUID.
+	NAA string
+}
+
+// designators returns the designators of the logical unit in VPD page 83h.
+func (id *Identity) designators() []scsi.Designator {
+	naa := []byte(id.NAA)
+	if len(naa) == 0 {
+		derived := scsi.NAA6(id.UUID)
+		naa = derived[:]
+	}
+	return []scsi.Designator{scsi.DesignatorNAAValue(naa), scsi.DesignatorUUIDValue(id.UUID),
+		scsi.DesignatorT10Value(Vendor, id.serial())}
+}
+
+func (id *Identity) serial() string {
+	if id.Serial != "" {
+		return id.Serial
+	}
+	return hex.EncodeToString(id.UUID[:])
 }
 
 // Vendor is the T10 vendor identification of every logical unit.
@@ -363,6 +394,8 @@ func (t *Target) validate() error {
 			return fmt.Errorf("target %s lun %d: no device is configured", t.IQN, l.Number)
 		case l.Volume == "":
 			return fmt.Errorf("target %s lun %d: no volume is configured", t.IQN, l.Number)
+		case !slices.Contains([]int{0, 8, 16}, len(l.Identity.NAA)):
+			return fmt.Errorf("target %s lun %d: the NAA designator must have 8 or 16 bytes", t.IQN, l.Number)
 		}
 		nums[l.Number] = true
 	}

@@ -107,10 +107,7 @@ func (x *exec) find(d scsi.Designator) *entry {
 		return nil
 	}
 	for _, e := range *x.s.tgt.luns.Load() {
-		naa := scsi.NAA6(e.lu.id.UUID)
-		serial := (&exec{task: &task{lu: e.lu}}).serial()
-		for _, own := range []scsi.Designator{scsi.DesignatorNAAValue(naa[:]), scsi.DesignatorUUIDValue(e.lu.id.UUID),
-			scsi.DesignatorT10Value(Vendor, serial)} {
+		for _, own := range e.lu.id.designators() {
 			if own.Type == d.Type && (bytes.Equal(own.Value, d.Value) ||
 				own.Type == scsi.DesignatorT10 && len(d.Value) == 20 && bytes.HasPrefix(own.Value, d.Value)) {
 				return e
@@ -198,7 +195,7 @@ func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 		in := x.s.incarnation(p.u)
 		if p.u != x.lu { // run has already entered the gate of x.lu
 			if err := x.enterUnit(p.u, in, p.op, p.u.gate.Now()); err != nil {
-				return 0, done(err)
+				return 0, done(unreachable(err))
 			}
 			leave = append(leave, func() error { return p.u.gate.Leave(in, p.op, p.u.gate.Now()) })
 		}
@@ -207,6 +204,15 @@ func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 		}
 	}
 	return n, done(x.move(src.lu, dst.lu, int64(g.SrcLBA)*sb, int64(g.DestLBA)*db, n))
+}
+
+// unreachable converts the refusal by the gate of another unit into a copy manager error. NOT READY
+// would describe the path to the unit that received the command.
+func unreachable(err error) error {
+	if errors.Is(err, ErrStandby) || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrNotReady) {
+		return copyAborted(scsi.ASCCopyTargetUnreachable)
+	}
+	return err
 }
 
 // move copies n bytes. It copies backward if overlapping ranges within one unit require it.

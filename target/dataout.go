@@ -61,6 +61,11 @@ func (t *task) advance(own bool) (run *task) {
 	case t.verdict != nil:
 		s.mu.Unlock()
 		t.respond(*t.verdict)
+	case t.dismissed:
+		complete := len(t.r2ts) == 0
+		if s.mu.Unlock(); complete {
+			t.cancel()
+		}
 	case t.arrived < t.want || len(t.holes) > 0 || t.again > 0:
 		t.sendR2Ts()
 		s.mu.Unlock()

@@ -18,7 +18,7 @@ func (t *Target) same(o *Target) bool {
 		t.MaxSend == o.MaxSend && t.QueueDepth == o.QueueDepth && t.NopInterval == o.NopInterval &&
 		t.NopTimeout == o.NopTimeout &&
 		t.Redirect == o.Redirect && t.RedirectForever == o.RedirectForever && slices.Equal(t.Portals, o.Portals) &&
-		t.ACL.same(&o.ACL) && t.Auth.same(&o.Auth) && sameWant(&t.Want, &o.Want) &&
+		t.ACL.same(&o.ACL) && t.Auth.same(&o.Auth) && sameWant(&t.Want, &o.Want) && slices.Equal(t.Elsewhere, o.Elsewhere) &&
 		slices.EqualFunc(t.LUNs, o.LUNs, func(a, b LUN) bool { return a.same(&b) })
 }
 
@@ -58,6 +58,7 @@ func sameGroups(a, b []scsi.PortGroup) bool {
 func (t *Target) clone() *Target {
 	c := *t
 	c.Portals, c.LUNs = slices.Clone(t.Portals), slices.Clone(t.LUNs)
+	c.Elsewhere = slices.Clone(t.Elsewhere)
 	for i := range c.LUNs {
 		l := &c.LUNs[i]
 		l.Groups = slices.Clone(l.Groups)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/iscsi"
@@ -52,8 +53,13 @@ func (t *task) check() *outcome {
 	if t.bad == nil && t.h != nil {
 		t.classify()
 	}
-	if t.lu == nil && (t.bad != nil || t.h == nil || !t.h.noLUN) {
-		return bad(scsi.Check(scsi.IllegalRequest, scsi.ASCLUNotSupported))
+	if t.lu == nil {
+		if n, ok := t.wireLUN.Number(); ok && t.s.tgt.entry(scsi.LUN(n)) != nil { // mapped since the command arrived
+			return &outcome{status: scsi.StatusBusy}
+		}
+		if t.bad != nil || t.h == nil || !t.h.noLUN {
+			return bad(t.missingUnit())
+		}
 	}
 	if t.bad != nil {
 		switch {
@@ -81,7 +87,7 @@ func (t *task) check() *outcome {
 		switch cmd.Op {
 		case scsi.OpInquiry, scsi.OpReportLuns, scsi.OpRequestSense:
 		default:
-			if code, ok := t.s.takeAttention(t.lu); ok {
+			if code, ok := t.s.takeAttention(t.lu, cmd); ok {
 				return bad(scsi.Check(scsi.UnitAttention, code))
 			}
 		}
@@ -142,6 +148,14 @@ func (t *task) check() *outcome {
 	return nil
 }
 
+// missingUnit returns the sense data for a command whose LUN has no logical unit on this server.
+func (t *task) missingUnit() *scsi.Sense {
+	if n, ok := t.wireLUN.Number(); ok && slices.Contains(t.s.tgt.conf.Load().Elsewhere, scsi.LUN(n)) {
+		return scsi.Check(scsi.NotReady, scsi.ASCUnavailable)
+	}
+	return scsi.Check(scsi.IllegalRequest, scsi.ASCLUNotSupported)
+}
+
 // invalidBit returns sense data that points to the error in the CDB. A bit of -1 means the whole
 // field that starts at that byte.
 func invalidBit(code scsi.ASC, at int, bit int8) *scsi.Sense {
@@ -200,8 +214,7 @@ func (t *task) mediumReady(cmd *scsi.Command) *scsi.Sense {
 // checkRange compares LBA and length with the capacity, without wrapping.
 func (t *task) checkRange() *scsi.Sense {
 	cmd := t.cdb.Cmd
-	if !cmd.Has(scsi.FLBA) || cmd.Op == scsi.OpReadCapacity10 ||
-		cmd.Op == scsi.OpServiceActionIn16 && cmd.SA == scsi.SAReadCapacity16 {
+	if !cmd.Has(scsi.FLBA) || isReadCapacity(cmd) {
 		return nil
 	}
 	lba, n, capacity := t.cdb.LBA(), uint64(0), t.lu.blocks()
@@ -242,6 +255,8 @@ func senseOf(err error, e scsi.Effect) *scsi.Sense {
 	}
 	code := func(k scsi.Key, a scsi.ASC) *scsi.Sense { return scsi.Check(k, a) }
 	switch {
+	case errors.Is(err, errAborted): // the command has been executed in part
+		return code(scsi.AbortedCommand, scsi.ASCNone)
 	case errors.Is(err, ErrNotReady), errors.Is(err, ErrUnsure):
 		return code(scsi.NotReady, scsi.ASCTransition)
 	case errors.Is(err, ErrStandby):

@@ -1,7 +1,6 @@
 package target
 
 import (
-	"encoding/hex"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -9,19 +8,12 @@ import (
 
 // vpdPages are the supported VPD pages other than 00h.
 var vpdPages = map[uint8]func(*exec) []byte{
-	scsi.VPDSerial:        func(x *exec) []byte { return scsi.VPD(scsi.VPDSerial, []byte(x.serial())) },
+	scsi.VPDSerial:        func(x *exec) []byte { return scsi.VPD(scsi.VPDSerial, []byte(x.lu.id.serial())) },
 	scsi.VPDDeviceID:      vpdDeviceID,
 	scsi.VPDExtended:      vpdExtended,
 	scsi.VPDBlockLimits:   vpdBlockLimits,
 	scsi.VPDBlockDevice:   vpdBlockDevice,
 	scsi.VPDLogicalBlocks: vpdProvisioning,
-}
-
-func (x *exec) serial() string {
-	if x.lu.id.Serial != "" {
-		return x.lu.id.Serial
-	}
-	return hex.EncodeToString(x.lu.id.UUID[:])
 }
 
 func checkInquiry(t *task) *scsi.Sense {
@@ -77,16 +69,12 @@ func runInquiry(x *exec) error {
 }
 
 func vpdDeviceID(x *exec) []byte {
-	naa := scsi.NAA6(x.lu.id.UUID)
 	c := x.s.tgt.conf.Load()
-	return scsi.DeviceID(
-		scsi.DesignatorNAAValue(naa[:]),
-		scsi.DesignatorUUIDValue(x.lu.id.UUID),
-		scsi.DesignatorT10Value(Vendor, x.serial()),
+	return scsi.DeviceID(append(x.lu.id.designators(),
 		scsi.DesignatorPortValue(c.RelPort),
 		scsi.DesignatorTPGValue(c.TPGT),
 		scsi.DesignatorName(scsi.AssocTarget, x.s.tgt.iqn),
-	)
+	)...)
 }
 
 func vpdBlockDevice(x *exec) []byte {
@@ -192,10 +180,10 @@ func runRequestSense(x *exec) error {
 	s := scsi.Check(scsi.NoSense, scsi.ASCNone)
 	desc := x.cdb.Is(scsi.FDesc)
 	if x.lu == nil {
-		s = scsi.Check(scsi.IllegalRequest, scsi.ASCLUNotSupported)
+		s = x.missingUnit()
 	} else if p := x.lu.medium.sanitizing.Load(); p >= 0 {
 		s = x.lu.medium.progress(p)
-	} else if code, ok := x.s.takeAttention(x.lu); ok {
+	} else if code, ok := x.s.takeAttention(x.lu, x.cdb.Cmd); ok {
 		s = scsi.Check(scsi.UnitAttention, code)
 	}
 	x.reply(s.Bytes(desc))

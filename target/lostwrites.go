@@ -38,8 +38,7 @@ func (t *task) classify() {
 		return
 	}
 	cmd := t.cdb.Cmd
-	scans := cmd.Op == scsi.OpInquiry && !t.cdb.Is(scsi.FEVPD) || cmd.Op == scsi.OpReadCapacity10 ||
-		cmd.Op == scsi.OpServiceActionIn16 && cmd.SA == scsi.SAReadCapacity16
+	scans := cmd.Op == scsi.OpInquiry && !t.cdb.Is(scsi.FEVPD) || isReadCapacity(cmd)
 	if !scans && cmd.Effect != scsi.EffectRead && cmd.Effect != scsi.EffectWrite && cmd.Effect != scsi.EffectFlush {
 		return
 	}

@@ -22,6 +22,8 @@ type logicalUnit struct {
 	id        Identity
 	removable bool
 	block     int // block size in bytes; never changes
+	// placeholder is LUN.Placeholder.
+	placeholder bool
 
 	size      atomic.Int64 // as last reported to initiators
 	mode      modeState
@@ -54,7 +56,7 @@ type logicalUnit struct {
 
 func newLogicalUnit(l *LUN, wg *sync.WaitGroup) *logicalUnit {
 	u := &logicalUnit{volume: l.Volume, dev: l.Device, gate: l.Gate, res: l.Reservations, id: l.Identity,
-		ranges: &rangeQueue{}, removable: l.Removable, block: l.Device.Info().BlockSize}
+		ranges: &rangeQueue{}, removable: l.Removable, block: l.Device.Info().BlockSize, placeholder: l.Placeholder}
 	if u.gate == nil {
 		u.gate = Open{}
 	}
@@ -94,11 +96,31 @@ func (u *logicalUnit) access(l *LUN) (code scsi.ASC) {
 
 // loginAttention returns the first unit attention for a new nexus. Server.mu is held.
 func (u *logicalUnit) loginAttention(n pr.Nexus, knownNexus bool) scsi.ASC {
-	if _, told := u.knowsLoss.Load(n); told && u.serving.PowerLost || u.serving.Intact ||
-		knownNexus && !u.serving.PowerLost {
+	switch _, told := u.knowsLoss.Load(n); {
+	case told && u.serving.PowerLost, knownNexus && !u.serving.PowerLost:
+		return scsi.ASCNexusLoss
+	case u.serving.Intact:
+		return ascFirstLogin
+	}
+	return scsi.ASCPowerOn
+}
+
+// ascFirstLogin is queued for an unknown nexus of a unit that has lost no writes. It is never sent:
+// firstLoginCode replaces it.
+const ascFirstLogin = scsi.ASCPowerOn | 0xFF
+
+// firstLoginCode returns the unit attention that cmd receives for ascFirstLogin. libiscsi's tools and
+// libvirt accept only 29/00. Package multipath, also in released versions, takes 29/00 for the loss of
+// its unflushed writes. It opens a path with READ CAPACITY, so that command receives 29/07.
+func firstLoginCode(cmd *scsi.Command) scsi.ASC {
+	if isReadCapacity(cmd) {
 		return scsi.ASCNexusLoss
 	}
 	return scsi.ASCPowerOn
+}
+
+func isReadCapacity(c *scsi.Command) bool {
+	return c.Op == scsi.OpReadCapacity10 || c.Op == scsi.OpServiceActionIn16 && c.SA == scsi.SAReadCapacity16
 }
 
 func (u *logicalUnit) same(l *LUN) bool {
@@ -107,7 +129,7 @@ func (u *logicalUnit) same(l *LUN) bool {
 		g = Open{}
 	}
 	return u.dev == l.Device && u.gate == g && (l.Reservations == nil || u.res == l.Reservations) &&
-		u.id == l.Identity && u.removable == l.Removable &&
+		u.id == l.Identity && u.removable == l.Removable && u.placeholder == l.Placeholder &&
 		(l.NoCache || !u.mode.noCache) // a host that has read WCE=0 must log in again before the cache is turned on
 }
 
@@ -126,6 +148,14 @@ type entry struct {
 	lu       *logicalUnit
 	readOnly bool
 	stats    *lunStats
+}
+
+// opens reports whether e replaces old only because the volume's device has been opened. Sessions
+// continue then, because a placeholder has run no command that concerns the medium.
+func (e *entry) opens(old *entry) bool {
+	a, b := old.lu, e.lu
+	return a.placeholder && old.gen == e.gen && old.readOnly == e.readOnly && a.volume == b.volume && a.id == b.id &&
+		a.block == b.block && a.removable == b.removable && (b.mode.noCache || !a.mode.noCache)
 }
 
 // mediumState is what START STOP UNIT and PREVENT ALLOW change.

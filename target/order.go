@@ -145,7 +145,7 @@ func (t *task) resume() {
 	o.mu.Unlock()
 	if t.aborted {
 		t.s.mu.Unlock()
-		t.end()
+		t.cancel()
 		return
 	}
 	t.lockRange(false)
@@ -161,7 +161,7 @@ func (t *task) queueError() {
 			if x.tgt == nil || !x.tgt.has(t.lu) {
 				continue
 			}
-			if n := x.abortInto(g, func(o *task) bool { return o.lu == t.lu && o != t }); n > 0 && x != t.s {
+			if n := x.stopTasks(g, func(o *task) bool { return o.lu == t.lu && o != t }, x != t.s); n > 0 && x != t.s {
 				x.queueAttention(t.lu, scsi.ASCCommandsCleared)
 			}
 		}

@@ -220,8 +220,8 @@ func TestQErr(t *testing.T) {
 		if ends(c, own.ITT) == x.own {
 			t.Errorf("QERR %d: own task aborted: %v, want %v", x.qerr, !x.own, x.own)
 		}
-		if ends(d, other.ITT) == x.both {
-			t.Errorf("QERR %d: other nexus's task aborted: %v, want %v", x.qerr, !x.both, x.both)
+		if !ends(d, other.ITT) {
+			t.Errorf("QERR %d: the other nexus's task got no response", x.qerr)
 		}
 		if x.both {
 			d.do(0, scsi.TestUnitReady(), nil, 0).want(t, "cleared", scsi.StatusCheckCondition, scsi.UnitAttention,

@@ -28,6 +28,16 @@ type Reservations interface {
 	Apply(ctx context.Context, q pr.Request) (pr.Result, error)
 }
 
+// Replicated is implemented by the Reservations of a volume that several servers export. One of them,
+// the primary, executes the reads and writes.
+type Replicated interface {
+	// Refresh returns nil once Snapshot has every change that completed on any server before the call.
+	Refresh(ctx context.Context) error
+	// ClearPrimary returns nil once the primary is this server, or has run Server.ClearTasks with the
+	// given code (SAFETY §4.16).
+	ClearPrimary(ctx context.Context, code scsi.ASC) error
+}
+
 // Local keeps the reservations of a logical unit in memory.
 type Local struct {
 	mu    sync.RWMutex

@@ -12,7 +12,7 @@ import (
 
 func init() {
 	for _, sa := range []int{scsi.SAReadKeys, scsi.SAReadReservation, scsi.SAReportCapabilities, scsi.SAReadFullStatus} {
-		handle(scsi.OpPersistentReserveIn, sa, handler{run: runReserveIn, memory: true})
+		handle(scsi.OpPersistentReserveIn, sa, handler{run: runReserveIn, slow: true, unlocked: true})
 	}
 	for _, sa := range []int{scsi.SARegister, scsi.SAReserve, scsi.SARelease, scsi.SAClear, scsi.SAPreempt,
 		scsi.SAPreemptAndAbort,
@@ -42,6 +42,9 @@ func persistent(r Reservations) bool {
 }
 
 func runReserveIn(x *exec) error {
+	if err := x.refreshReservations(); err != nil {
+		return err
+	}
 	s := x.lu.res.Snapshot()
 	switch x.cdb.Cmd.SA {
 	case scsi.SAReadKeys:
@@ -54,6 +57,26 @@ func runReserveIn(x *exec) error {
 			PersistNowActive: p && s.APTPL, TypeMask: scsi.PRTypeMask}).Bytes())
 	case scsi.SAReadFullStatus:
 		x.reply(scsi.PRReadFullStatus(s.Generation, s.FullStatus()))
+	}
+	return nil
+}
+
+// refreshReservations waits until the unit's Snapshot has every change that has completed on any
+// server.
+func (x *exec) refreshReservations() error {
+	r, ok := x.lu.res.(Replicated)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(x.ctx)
+	defer cancel()
+	x.s.mu.Lock()
+	if x.onAbort = cancel; x.aborted { // a fence must not wait for the primary
+		cancel()
+	}
+	x.s.mu.Unlock()
+	if err := r.Refresh(ctx); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotReady, err)
 	}
 	return nil
 }
@@ -145,7 +168,7 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 		}
 		// Match by volume, because a unit that Apply has just replaced may still have commands.
 		if slices.ContainsFunc(r.Abort, func(v pr.Victim) bool { return v.Is(x.nexus) }) {
-			x.abortInto(g, func(t *task) bool {
+			x.dismissInto(g, func(t *task) bool {
 				return t.lu != nil && t.lu.volume == volume && !t.isReservationCommand()
 			})
 		}
@@ -180,11 +203,12 @@ func (t *task) conflictsInBackend(volume string, u *logicalUnit) bool {
 	return false
 }
 
-// isReservationCommand reports whether the command is one that Reservations.Apply serializes. Such
+// isReservationCommand reports whether the command is one that Reservations carries out. Such
 // a command may be waiting for the enforcer, so the enforcer must not wait for it.
 func (t *task) isReservationCommand() bool {
 	cmd := t.cdb.Cmd
-	return cmd.Effect == scsi.EffectReserve || cmd.Op == scsi.OpModeSelect6 || cmd.Op == scsi.OpModeSelect10
+	return cmd.Effect == scsi.EffectReserve || cmd.Op == scsi.OpModeSelect6 || cmd.Op == scsi.OpModeSelect10 ||
+		cmd.Op == scsi.OpPersistentReserveIn
 }
 
 func checkReserve(t *task) *scsi.Sense {

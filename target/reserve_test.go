@@ -141,6 +141,7 @@ func TestPreemptAndAbortDrains(t *testing.T) {
 	if n := f.Hits(); n > 1 {
 		t.Errorf("%d writes of the victim reached the backend", n)
 	}
+	c.wantStatuses(scsi.StatusBusy, scsi.StatusGood) // the second write has had no effect
 	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention,
 		scsi.ASCRegistrationsPreempted)
 	c.do(0, scsi.Write(0, 1, false), fill(3, 1), 0).want(t, "preempted", scsi.StatusReservationConflict, 0, 0)
@@ -166,6 +167,7 @@ func TestEnforce(t *testing.T) {
 	if err := srv.Enforce(t.Context(), vol, pr.Result{}); err != nil {
 		t.Fatal(err)
 	}
+	c.wantStatuses(scsi.StatusBusy, scsi.StatusGood)
 	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention,
 		scsi.ASCRegistrationsPreempted)
 	if r := a.do(0, scsi.Read(0, 2), nil, 1024); bytes.Contains(r.data, []byte{'2'}) {

@@ -369,8 +369,8 @@ func (s *session) queueAttention(u *logicalUnit, code scsi.ASC) {
 	s.attentions.Add(1)
 }
 
-// takeAttention takes the oldest unit attention of a logical unit off the queue.
-func (s *session) takeAttention(u *logicalUnit) (scsi.ASC, bool) {
+// takeAttention takes the oldest unit attention of a logical unit off the queue, for cmd to report.
+func (s *session) takeAttention(u *logicalUnit, cmd *scsi.Command) (scsi.ASC, bool) {
 	if s.attentions.Load() == 0 {
 		return 0, false
 	}
@@ -382,6 +382,9 @@ func (s *session) takeAttention(u *logicalUnit) (scsi.ASC, bool) {
 	}
 	s.ua[u] = slices.Delete(slices.Clone(q), 0, 1)
 	s.attentions.Add(-1)
+	if q[0] == ascFirstLogin {
+		return firstLoginCode(cmd), true
+	}
 	if q[0] == scsi.ASCPowerOn && u.powerLost.Load() {
 		u.knowsLoss.Store(s.nexus, true)
 	}
@@ -424,69 +427,6 @@ func (s *session) add(t *task) (ok, tooMany bool) {
 	t.begin()
 	delete(t.c.tombs, t.itt)
 	return true, false
-}
-
-// abort ends tasks that match without a response and calls done when the last
-// of them has left the backend, at once if there is none.
-func (s *session) abort(match func(*task) bool, done func()) {
-	g := &group{done: done}
-	s.abortInto(g, match)
-	g.release()
-}
-
-// group counts tasks that have to end before done is called.
-type group struct {
-	n    atomic.Int32
-	done func()
-}
-
-func (g *group) hold() { g.n.Add(1) }
-
-func (g *group) release() {
-	if g.n.Add(-1) < 0 {
-		g.done()
-	}
-}
-
-func (s *session) abortInto(g *group, match func(*task) bool) (n int) {
-	var now []*task
-	s.mu.Lock()
-	for _, t := range s.tasks {
-		if !match(t) {
-			continue
-		}
-		n++
-		g.hold()
-		t.ends = append(t.ends, g.release)
-		if t.aborted {
-			continue
-		}
-		t.aborted = true
-		if t.onAbort != nil {
-			t.onAbort()
-		}
-		switch {
-		case t.state == stateReceive && !t.reading:
-			now = append(now, t)
-		case t.state == stateQueue:
-			ok, comes := t.lu.order.cancel(t)
-			var ready []*task
-			if !ok && !comes {
-				ok, ready = t.lu.ranges.cancel(&t.lock)
-			}
-			if ok {
-				now = append(now, t)
-			}
-			if len(ready) > 0 {
-				t.lu.pool.submit(ready...)
-			}
-		}
-	}
-	s.mu.Unlock()
-	for _, t := range now {
-		t.end()
-	}
-	return n
 }
 
 // attach adds a connection. If the session already has a connection with the same CID, the new one

@@ -387,12 +387,11 @@ func TestApplyDrains(t *testing.T) {
 	}
 	close(hold)
 	<-done
-	// The command has no response, so the initiator must not keep waiting on this session.
-	waitFor(t, func() bool {
-		b.srv.mu.Lock()
-		defer b.srv.mu.Unlock()
-		return len(b.srv.sessions) == 0
-	})
+	// The command gets its response, unless the disk took longer than removalGrace.
+	var timeout net.Error
+	if _, _, err := c.recv(); errors.As(err, &timeout) && timeout.Timeout() {
+		t.Error("the command has no response, and its session continues")
+	}
 }
 
 func waitFor(t testing.TB, f func() bool) {

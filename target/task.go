@@ -36,7 +36,7 @@ type task struct {
 	edtl      uint32
 	wireLUN   iscsi.LUN
 	attr      iscsi.Attr
-	wave      *wave // position in the task set, nil = none; set once, on delivery
+	wave      *wave // position in the task set, nil = none; set on delivery
 	turn      taskTurn
 
 	ent *entry       // nil: no such LUN
@@ -85,11 +85,13 @@ type task struct {
 	seen     int64        // when Server.Oldest first found it running, in ns since the start; 0: not yet
 	inPieces bool         // it reports its calls to a backend with waitFor
 	calling  *logicalUnit // whose backend it is in, if inPieces
-	aborted  bool
-	forgone  bool // aborted by its initiator, which will not resend it
-	reading  bool // the connection's reader copies into buf
-	ends     []func()
-	onAbort  func()
+	aborted  bool         // it must not start; also set for a dismissed task that has all its data
+	// dismissed is set if the task gets a response although it was stopped (abort.go).
+	dismissed bool
+	forgone   bool // aborted by its initiator, which will not resend it
+	reading   bool // the connection's reader copies into buf
+	ends      []func()
+	onAbort   func()
 }
 
 // outcome is how a command ends.
@@ -261,7 +263,7 @@ func (t *task) deliver(own bool) (run *task) {
 	}
 	if t.verdict != nil {
 		t.want = 0
-	} else if t.lu != nil && !t.aborted && t.state != stateDone {
+	} else if t.lu != nil && !t.aborted && !t.dismissed && t.state != stateDone {
 		t.lu.order.join(t)
 	}
 	if t.reading { // the reader will advance the task
@@ -367,7 +369,7 @@ var errAborted = errors.New("task was aborted")
 // gateOp returns the gate class of a command.
 func gateOp(c *scsi.Command) Op {
 	switch {
-	case c.Op == scsi.OpReadCapacity10, c.Op == scsi.OpServiceActionIn16 && c.SA == scsi.SAReadCapacity16:
+	case isReadCapacity(c):
 		return OpInquire // answered in every access state
 	case c.Op == scsi.OpPreventAllow:
 		return OpRead // the ejection that it prevents runs on the serving node
@@ -413,7 +415,7 @@ func (t *task) run(ctx context.Context) {
 	s.mu.Lock()
 	if t.aborted {
 		s.mu.Unlock()
-		t.end()
+		t.cancel()
 		return
 	}
 
@@ -430,7 +432,10 @@ func (t *task) run(ctx context.Context) {
 	if t.now == 0 {
 		t.now = t.lu.gate.Now()
 	}
-	if err := t.enterUnit(t.lu, x.in, gateOp(t.cdb.Cmd), t.now); err != nil {
+	if err := t.enterUnit(t.lu, x.in, gateOp(t.cdb.Cmd), t.now); errors.Is(err, errAborted) {
+		t.cancel()
+		return
+	} else if err != nil {
 		t.conclude(err)
 		return
 	}
@@ -555,8 +560,6 @@ func (t *task) exit(err error, now env.Boot) error {
 func (t *task) conclude(err error) {
 	x, s := &t.x, t.s
 	switch {
-	case errors.Is(err, errAborted):
-		t.end()
 	case errors.Is(err, ErrReset), errors.Is(err, block.ErrFenced):
 		x.drop()
 		t.end()
@@ -610,7 +613,7 @@ func (t *task) finish(o *outcome, r *response) (first, answer bool, ends []func(
 
 	s.running--
 	t.unreserve(t.held)
-	answer = o != nil && !t.aborted && !s.ended
+	answer = o != nil && (!t.aborted || t.dismissed) && !s.ended
 	// Count the command before the session can end, because its counters are summed then.
 	if answer {
 		t.c.queue(*r) // under the lock, so that it precedes any reply that reports the task as ended
@@ -633,10 +636,13 @@ func (t *task) unlock() {
 // leave resumes the tasks that wait for this one in taskOrder. It is called after the response is
 // queued, because the initiator must not see a later response first (SAM-5 8.6.2).
 func (t *task) leave() {
-	if t.wave == nil {
-		return
+	if t.wave != nil {
+		t.lu.leaveWave(t.wave)
 	}
-	for _, r := range t.lu.order.leave(t.wave) {
+}
+
+func (u *logicalUnit) leaveWave(w *wave) {
+	for _, r := range u.order.leave(w) {
 		r.resume()
 	}
 }

@@ -3,6 +3,9 @@ package target
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -33,6 +36,7 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 	}
 
 	complete := func() { s.afterAcks(c, func() { answer(iscsi.TaskComplete) }) }
+	cleared := func(r iscsi.TaskResp) { s.afterAcks(c, func() { answer(r) }) }
 	c.log.Info("task management request received", zap.Stringer("function", p.Function), zap.Stringer("lun", p.LUN),
 		zap.Uint32("ref", p.RefTag))
 	if s.readOnly && abortsOthers(p.Function) {
@@ -80,16 +84,16 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 		s.discardAllDataOut(match)
 		s.abort(match, complete)
 	case iscsi.FuncClearTaskSet:
-		c.srv.clear([]*logicalUnit{ent.lu}, s, p.CmdSN, scsi.ASCCommandsCleared, false, complete)
+		c.srv.clear([]*logicalUnit{ent.lu}, s, p.CmdSN, scsi.ASCCommandsCleared, cleared)
 	case iscsi.FuncLUReset:
-		c.srv.clear([]*logicalUnit{ent.lu}, s, p.CmdSN, scsi.ASCDeviceReset, true, complete)
+		c.srv.clear([]*logicalUnit{ent.lu}, s, p.CmdSN, scsi.ASCDeviceReset, cleared)
 	case iscsi.FuncTargetWarmReset:
-		c.srv.clear(s.tgt.units(), s, p.CmdSN, scsi.ASCBusReset, true, complete)
+		c.srv.clear(s.tgt.units(), s, p.CmdSN, scsi.ASCBusReset, cleared)
 	case iscsi.FuncTargetColdReset:
 		// Every session of the target ends, this one last (§11.5.1).
 		tgt := s.tgt
-		c.srv.clear(tgt.units(), s, p.CmdSN, scsi.ASCPowerOnOccurred, true, func() {
-			answer(iscsi.TaskComplete)
+		c.srv.clear(tgt.units(), s, p.CmdSN, scsi.ASCPowerOnOccurred, func(r iscsi.TaskResp) {
+			answer(r)
 			for _, x := range c.srv.sessionsOf(tgt) {
 				if x != s {
 					x.end(errColdReset)
@@ -125,47 +129,91 @@ func (s *session) discardAllDataOut(match func(*task) bool) {
 	}
 }
 
-// clear aborts all sessions' tasks on the given logical units, except those that by sent after
-// CmdSN sn. It queues the unit attention code, and calls done when all aborted tasks have ended. If
-// reset is set, it also resets the units' state.
-func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scsi.ASC, reset bool, done func()) {
-	g := &group{done: done}
+// clear stops all tasks on the given logical units, here and on their primaries, except those that by
+// sent after CmdSN sn. It calls done when those tasks have ended, or with a rejection if a primary has
+// not confirmed that. code is the unit attention, and tells a reset from CLEAR TASK SET.
+func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scsi.ASC, done func(iscsi.TaskResp)) {
+	var failed atomic.Bool
+	g := &group{done: func() {
+		if failed.Load() {
+			done(iscsi.TaskRejected)
+		} else {
+			done(iscsi.TaskComplete)
+		}
+	}}
+	own := func(t *task) bool { return slices.Contains(us, t.lu) && t.precedes(sn) }
+	by.discardAllDataOut(own)
+	by.abortInto(g, own)
+	for _, u := range us {
+		s.clearUnit(g, u, by, code)
+		g.hold()
+		s.wg.Go(func() { // can be slow in a cluster; do not block the reader
+			defer g.release()
+			if err := s.clearCluster(u, by, code); err != nil {
+				failed.Store(true)
+				by.log.Warn("rejecting a task management request because the volume's primary has not confirmed it",
+					zap.String("volume", u.volume), zap.Error(err))
+			}
+		})
+	}
+	g.release()
+}
+
+// clearUnit dismisses the tasks of all sessions except by, which may be nil, and queues the unit
+// attention. A reset also resets the unit's state on this server.
+func (s *Server) clearUnit(g *group, u *logicalUnit, by *session, code scsi.ASC) {
+	reset := code != scsi.ASCCommandsCleared
 	for _, x := range s.list() {
-		if x.tgt == nil {
+		if x.tgt == nil || !x.tgt.has(u) {
 			continue
 		}
-		for _, u := range us {
-			if !x.tgt.has(u) {
-				continue
-			}
-			match := func(t *task) bool { return t.lu == u && (x != by || t.precedes(sn)) }
-			x.discardAllDataOut(match)
-			n := x.abortInto(g, match)
-			if reset || x != by && n > 0 { // a reset also notifies its sender (SAM-5 7.6)
-				x.queueAttention(u, code)
-			}
+		if reset { // also for its sender (SAM-5 7.6), and before a dismissed command can be repeated
+			x.queueAttention(u, code)
+		}
+		if x != by && x.dismissInto(g, func(t *task) bool { return t.lu == u }) > 0 && !reset {
+			x.queueAttention(u, code)
 		}
 	}
-	for _, u := range us {
-		s.holdUntilDrained(g, u.volume)
-	}
+	s.holdUntilDrained(g, u.volume)
 	if reset {
-		for _, u := range us {
-			u.medium.reset()
-			u.mode.reset()
-			g.hold()
-			s.wg.Add(1)
-			go func() { // can be slow in a cluster; do not block the reader
-				defer s.wg.Done()
-				defer g.release()
-				if _, err := u.res.Apply(context.Background(),
-					pr.Request{Kind: pr.KindReset, Nexus: by.nexus}); err != nil {
-					s.log.Warn("cannot release the reservation during a reset", zap.String("volume", u.volume),
-						zap.Error(err))
-				}
-			}()
-		}
+		u.medium.reset()
+		u.mode.reset()
 	}
+}
 
+// clearCluster clears the tasks on the unit's primary. A reset then releases a RESERVE.
+func (s *Server) clearCluster(u *logicalUnit, by *session, code scsi.ASC) (err error) {
+	if r, ok := u.res.(Replicated); ok {
+		err = r.ClearPrimary(context.Background(), code)
+	}
+	if code == scsi.ASCCommandsCleared {
+		return err
+	}
+	if _, err := u.res.Apply(context.Background(), pr.Request{Kind: pr.KindReset, Nexus: by.nexus}); err != nil {
+		s.log.Warn("cannot release the reservation during a reset", zap.String("volume", u.volume), zap.Error(err))
+	}
+	return err
+}
+
+// ClearTasks carries out a reset or a CLEAR TASK SET that another server has received for a volume.
+// code is its unit attention. ClearTasks returns nil once the backend holds no command that this server
+// had received before the call. The only possible error is that of ctx.
+func (s *Server) ClearTasks(ctx context.Context, volume string, code scsi.ASC) error {
+	s.mu.Lock()
+	u := s.lus[volume]
+	s.mu.Unlock()
+	done := make(chan struct{})
+	g := &group{done: func() { close(done) }}
+	if u != nil {
+		s.clearUnit(g, u, nil, code)
+	} else {
+		s.holdUntilDrained(g, volume)
+	}
 	g.release()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("volume %s: the cleared commands have not completed: %w", volume, ctx.Err())
+	}
 }

@@ -116,6 +116,9 @@ const (
 	// ReserveNamesWorker releases a RESERVE at a floating address only for the loss of the session
 	// that made it (SAFETY §4).
 	ReserveNamesWorker Rule = "reserve-names-worker"
+	// ResetReachesPrimary completes a reset or a CLEAR TASK SET on a standby only after the primary
+	// has aborted and drained its commands (SAFETY §4.16).
+	ResetReachesPrimary Rule = "reset-reaches-primary"
 	// RaceWaitsForLeases prevents either of two partitioned voters from claiming the arbiter while
 	// an earlier lease may be valid (SAFETY §6).
 	RaceWaitsForLeases Rule = "race-waits-for-leases"

@@ -39,6 +39,7 @@ var elsewhere = map[string]string{
 	"RestoredHearsCopies": "../../node/core/backup/replicas_test.go",
 	// The simulated targets have no reservations. These tests use a real worker.
 	"ReserveAppliedFirst": "../../node/worker/storage/reservations_test.go",
+	"ResetReachesPrimary": "../../node/worker/storage/reservations_test.go",
 	"ReserveLeased":       "../../node/worker/storage/reservations_test.go",
 	// The simulation has no certificates, saved clusters or keys. Real processes have them.
 	"HistoriesAnswerAll":     "../../test/recovery/rules_test.go",

@@ -25,45 +25,67 @@ type forwarded struct {
 	Void    string        `json:"void,omitempty"` // why the request had no effect
 }
 
+// forwardedRequest is a reservation request or a consultation (primary.go).
+type forwardedRequest struct {
+	ipc.ReserveRequest
+	Consult *consultation `json:"consult,omitempty"` // since formatWithConsult
+}
+
 // forward sends a request to the primary, which decides and applies it.
 func (r *reservations) forward(ctx context.Context, body ipc.ReserveRequest) (pr.Result, error) {
-	ask, err := json.Marshal(body)
-	if err != nil {
-		return pr.Result{}, fmt.Errorf("encode the request: %w", err)
-	}
-	b, err := r.primary(ctx, ask)
-	if errors.Is(err, replica.ErrNotAsked) {
-		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, err)
-	}
+	a, err := r.askPrimary(ctx, forwardedRequest{ReserveRequest: body})
 	if err != nil {
 		return pr.Result{}, err
 	}
-	var a forwarded
-	if err := json.Unmarshal(b, &a); err != nil {
-		return pr.Result{}, fmt.Errorf("decode the primary's response: %w", err)
-	}
-	if a.Void != "" {
-		return pr.Result{}, fmt.Errorf("%w: the primary reported: %s", target.ErrNotReady, a.Void)
-	}
-	for {
-		r.mu.Lock()
-		acted, next := r.mu.acted, r.mu.changed
-		r.mu.Unlock()
-		if acted >= a.Seq {
-			break
-		}
-		select {
-		case <-next:
-		case <-ctx.Done():
-			return pr.Result{}, ctx.Err()
-		case <-r.over:
-			return pr.Result{}, errors.New("the storage worker is shutting down")
-		}
+	if err := r.awaitActed(ctx, a.Seq); err != nil {
+		return pr.Result{}, err
 	}
 	if r.gate.node.State() != "serving" {
 		return pr.Result{}, errNotLeased
 	}
 	return a.Outcome.Result(), nil
+}
+
+// askPrimary returns the primary's response. The error is target.ErrNotReady if the request has had no
+// effect.
+func (r *reservations) askPrimary(ctx context.Context, q forwardedRequest) (a forwarded, err error) {
+	ask, err := json.Marshal(q)
+	if err != nil {
+		return a, fmt.Errorf("encode the request: %w", err)
+	}
+	b, err := r.primary(ctx, ask)
+	if errors.Is(err, replica.ErrNotAsked) {
+		return a, fmt.Errorf("%w: %w", target.ErrNotReady, err)
+	}
+	if err != nil {
+		return a, err
+	}
+	if err := json.Unmarshal(b, &a); err != nil {
+		return a, fmt.Errorf("decode the primary's response: %w", err)
+	}
+	if a.Void != "" {
+		return a, fmt.Errorf("%w: the primary reported: %s", target.ErrNotReady, a.Void)
+	}
+	return a, nil
+}
+
+// awaitActed waits until this node has applied the effects of the record up to seq.
+func (r *reservations) awaitActed(ctx context.Context, seq uint64) error {
+	for {
+		r.mu.Lock()
+		acted, next := r.mu.acted, r.mu.changed
+		r.mu.Unlock()
+		if acted >= seq {
+			return nil
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-r.over:
+			return errors.New("the storage worker is shutting down")
+		}
+	}
 }
 
 // forwardToPrimary sends a request to the node that the volume's record names as primary.
@@ -82,17 +104,27 @@ func (w *worker) handleForwarded(ctx context.Context, _, volume string, ask []by
 	w.res.Lock()
 	r := w.res.list[volume]
 	w.res.Unlock()
-	var body ipc.ReserveRequest
+	if r == nil {
+		return json.Marshal(forwarded{Void: "this node has no replica of the volume"})
+	}
+	return r.answer(ctx, ask)
+}
+
+// answer returns the response to a forwarded request.
+func (r *reservations) answer(ctx context.Context, ask []byte) ([]byte, error) {
+	var body forwardedRequest
 	if err := json.Unmarshal(ask, &body); err != nil {
 		return nil, fmt.Errorf("read the request: %w", err)
 	}
 	switch {
+	case body.Consult != nil:
+		return r.confirm(ctx, *body.Consult)
 	case body.Request == nil:
 		return nil, errors.New("the reservation request is empty")
-	case r == nil || !r.gate.role.Load().Primary:
+	case !r.gate.role.Load().Primary:
 		return json.Marshal(forwarded{Void: "this node is no longer the volume's primary"})
 	}
-	res, err := r.change(ctx, ipc.ReserveChange, body)
+	res, err := r.change(ctx, ipc.ReserveChange, body.ReserveRequest)
 	if errors.Is(err, target.ErrNotReady) || errors.Is(err, target.ErrStandby) {
 		return json.Marshal(forwarded{Void: err.Error()})
 	}

@@ -36,11 +36,13 @@ type reservations struct {
 	worker func() string                                                       // our incarnation
 	// primary sends a request to the worker of the node that serves the volume (forward.go).
 	primary func(ctx context.Context, ask []byte) ([]byte, error)
-	act     func(ctx context.Context, volume string, r pr.Result) error // target.Server.Enforce
+	act     func(ctx context.Context, volume string, r pr.Result) error   // target.Server.Enforce
+	clear   func(ctx context.Context, volume string, code scsi.ASC) error // target.Server.ClearTasks
 	// forget schedules a reset of the volume's sessions. It does not block.
 	forget func()
-	modes  *atomic.Bool // the Raft log stores mode pages
-	wake   func()       // wakes the enforcer
+	modes  *atomic.Bool   // the Raft log stores mode pages
+	format *atomic.Uint32 // the cluster format
+	wake   func()         // wakes the enforcer
 	over   <-chan struct{}
 
 	cur  atomic.Pointer[fsmpr.Volume] // never nil; the value is immutable
@@ -378,7 +380,7 @@ func (w *worker) reservationsOf(id string, gate *VolumeGate) *reservations {
 		return r
 	}
 	r := &reservations{volume: id, gate: gate, clock: w.clock, log: w.log, act: w.srv.Enforce, ask: w.link.Request,
-		worker: w.link.Incarnation, over: w.stopping, modes: &w.res.modes}
+		worker: w.link.Incarnation, over: w.stopping, modes: &w.res.modes, format: &w.reps.format, clear: w.srv.ClearTasks}
 	r.forget = func() { w.resetVolume(id) }
 	r.primary = func(ctx context.Context, ask []byte) ([]byte, error) { return w.forwardToPrimary(ctx, id, ask) }
 	r.wake = func() {

@@ -428,6 +428,7 @@ func TestRulesAreMissed(t *testing.T) {
 	run := testproc.Mutated(t)
 	for rule, test := range map[mutation.Rule]string{
 		mutation.ReserveAppliedFirst: "^TestAnsweredWhenThePrimaryAppliedIt$",
+		mutation.ResetReachesPrimary: "^TestResetOnAStandbyDrainsThePrimary$",
 		mutation.ReserveLeased:       "^TestNeverGoodWithoutALease$",
 	} {
 		if out, err := run(string(rule), test); err == nil || !bytes.Contains(out, []byte("--- FAIL: ")) {

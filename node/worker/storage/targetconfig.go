@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"github.com/blockhouse-san/blockhouse/block"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target"
@@ -39,7 +40,8 @@ func (x *builtTarget) current(w *worker, want *desired, t *fsmstorage.Target, r 
 
 // buildTarget builds the configuration of a target. old is the previous one. Every node that has a replica
 // of a volume or could serve it exports the volume, and the volume's gate determines how that
-// node's ports respond. Other nodes export the target without that volume.
+// node's ports respond. Other nodes export the target without that volume, and respond to its
+// commands with NOT READY.
 func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, old *builtTarget) (*builtTarget, error) {
 	x := &builtTarget{rec: t, volumes: make(map[string]*volume, len(t.LUNs)), accounts: map[string]*fsmstorage.Account{}}
 	x.conf = target.Target{IQN: t.IQN, Alias: aliasOf(t), TPGT: uint16(want.index), RelPort: uint16(want.index), Portals: w.ports,
@@ -72,18 +74,23 @@ func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, o
 		l := t.LUNs[n]
 		v, rec := w.vols[l.Volume], want.storage.Volumes[l.Volume]
 		x.volumes[l.Volume] = v
-		if v == nil || rec == nil || v.dev() == nil || rec.State == fsmstorage.Creating {
+		if v == nil || rec == nil || rec.State == fsmstorage.Creating {
+			x.conf.Elsewhere = append(x.conf.Elsewhere, scsi.LUN(n))
 			continue
+		}
+		dev := v.dev()
+		if dev == nil {
+			dev = v.placeholderFor(rec)
 		}
 		id, err := identity(rec)
 		if err != nil {
 			return nil, err
 		}
 		x.conf.LUNs = append(x.conf.LUNs, target.LUN{Number: scsi.LUN(n), Volume: l.Volume, Generation: l.Generation,
-			Device: v.dev(), Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.servingNotice(rec),
+			Device: dev, Placeholder: v.dev() == nil, Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.servingNotice(rec),
 			Reservations: w.reservationsOf(l.Volume, v.gate), Identity: id, Limits: target.Limits(rec.Limits),
 			ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache || rec.WriteThrough || w.syncsWrites(want, rec)})
-		x.sizes = append(x.sizes, v.dev().Info().Size)
+		x.sizes = append(x.sizes, dev.Info().Size)
 	}
 
 	for _, name := range append(t.Auth.Incoming[:len(t.Auth.Incoming):len(t.Auth.Incoming)], t.Auth.Outgoing) {
@@ -99,4 +106,13 @@ func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, o
 	}
 	w.names.number(x, old)
 	return x, nil
+}
+
+// placeholderFor returns the device that is exported while the replica is not open, so that hosts do
+// not take the LUN for deleted. It reports a write cache, because hosts may read that setting only once.
+func (v *volume) placeholderFor(rec *fsmstorage.Volume) block.Device {
+	c := &rec.Config
+	v.placeholder.info.Store(&block.Info{Size: c.Size, BlockSize: c.BlockSize, PhysBlock: max(c.BlockSize, 4096),
+		Caps: block.Caps{WriteCache: true, Thin: rec.Store == "", ReadOnly: rec.IsView()}})
+	return &v.placeholder
 }

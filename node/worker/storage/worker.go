@@ -131,6 +131,9 @@ type volume struct {
 	drained chan struct{} // closed when running commands complete or time out
 	freed   atomic.Uint64 // epoch in which this node released its lock
 
+	// placeholder is exported while there is no device. It is never opened.
+	placeholder sharedDevice
+
 	failovers failoverMeter
 	label     labelUpdate
 	lastCheck lastCheck
@@ -140,7 +143,7 @@ type volume struct {
 	storedSize int64
 }
 
-// dev returns the device for the target, or nil if the volume cannot be exported yet.
+// dev returns the device for the target, or nil if the replica is not open.
 func (v *volume) dev() block.Device {
 	switch {
 	case v.shared != nil:
