@@ -232,6 +232,10 @@ type Volume struct {
 	Labels Labels `json:"labels,omitempty" yaml:"labels,omitempty"`
 	// Clone is set if the volume was created from a snapshot or from another volume.
 	Clone *Clone `json:"clone,omitempty" yaml:"clone,omitempty"`
+	// WWID is set if the volume was created with a WWID or a serial number.
+	WWID string `json:"wwid,omitempty" yaml:"wwid,omitempty"`
+	// Serial is the serial number, if WWID is set. Otherwise it is the UUID without hyphens.
+	Serial string `json:"serial,omitempty" yaml:"serial,omitempty"`
 	// UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}.
 	UsedBy []VolumeUse `json:"used_by,omitempty" yaml:"used_by,omitempty"`
 }
@@ -305,6 +309,11 @@ type VolumeCreate struct {
 	Labels *Labels `json:"labels,omitempty"`
 	// Source makes the volume a clone. Size may then be 0, or larger than the source.
 	Source *VolumeSource `json:"source,omitempty"`
+	// WWID replaces the generated WWID with that of a LUN from another target. It is an NAA identifier in
+	// hex, which may follow 3, naa. or 0x. No other volume may have it, and tenants cannot set it.
+	WWID string `json:"wwid,omitempty"`
+	// Serial replaces the generated serial number, under the same conditions as WWID.
+	Serial string `json:"serial,omitempty"`
 }
 
 // Target is an iSCSI target.
@@ -454,7 +463,9 @@ type LUNCreate struct {
 	MinReplicas int `json:"min_replicas,omitempty"`
 	// Shared marks the LUN as meant for several writing hosts. With IfNotExists, it also marks an
 	// existing LUN.
-	Shared bool `json:"shared,omitempty"`
+	Shared bool   `json:"shared,omitempty"`
+	WWID   string `json:"wwid,omitempty"`   // VolumeCreate.WWID for a new volume
+	Serial string `json:"serial,omitempty"` // VolumeCreate.Serial for a new volume
 }
 
 // LUNSet changes a LUN. Nil fields keep their values.

@@ -163,8 +163,9 @@ type Device struct {
 
 	mu struct {
 		sync.Mutex
-		paths   []*path       // only appended to
-		id      string        // designator of the logical unit
+		paths   []*path // only appended to
+		id      string  // designator of the logical unit
+		vendor  string
 		changed chan struct{} // closed and replaced when a path changes
 		closed  bool
 		calls   int
@@ -265,6 +266,13 @@ func (d *Device) ID() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.id
+}
+
+// Vendor returns the INQUIRY vendor of the logical unit, without padding.
+func (d *Device) Vendor() string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.vendor
 }
 
 // Info implements block.Device.

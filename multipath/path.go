@@ -296,7 +296,7 @@ func (l *pathSession) identify(ctx context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.mu.id == "" {
-		d.mu.id = id
+		d.mu.id, d.mu.vendor = id, strings.TrimSpace(inq.Vendor)
 	}
 	if d.mu.id != id {
 		return fmt.Errorf("the path leads to a different logical unit: found %s, expected %s", id, d.mu.id)

@@ -172,8 +172,8 @@ func (a *App) open(ctx context.Context, target string, write bool) (disk.Device,
 	if err != nil || !write {
 		return d, err
 	}
-	q, clustered := a.describeDisk(target, d, api.ClaimTool)
-	c, err := a.takeClaim(ctx, q, clustered)
+	q, use := a.describeDisk(target, d, api.ClaimTool)
+	c, err := a.takeClaim(ctx, q, use)
 	if err != nil {
 		return nil, errors.Join(err, d.Close())
 	}

@@ -37,16 +37,21 @@ type claim struct {
 	sound    bool // sound is set once the whole filesystem has been checked or replaced.
 }
 
-// describeDisk returns the request for a claim on d. It also reports whether the superblock says
-// that several nodes can mount the filesystem.
-func (a *App) describeDisk(target string, d disk.Device, kind api.DiskClaimKind) (q api.DiskClaim, clustered bool) {
+// diskUse is what decides whether a disk needs a claim.
+type diskUse struct {
+	clustered bool // the superblock says that several nodes can mount the filesystem
+	volume    bool // a Blockhouse cluster serves the disk
+}
+
+// describeDisk returns the request for a claim on d.
+func (a *App) describeDisk(target string, d disk.Device, kind api.DiskClaimKind) (q api.DiskClaim, use diskUse) {
 	q = api.DiskClaim{Kind: kind, Holder: fmt.Sprintf("%s (pid %d)", cmp.Or(a.name, "clusteradm"), os.Getpid()),
 		Confirmed: a.confirmed}
 	if lun, ok := d.(*identifiedLUN); ok && lun.wwid != "" {
-		q.WWIDs = []string{lun.wwid}
+		q.WWIDs, use.volume = []string{lun.wwid}, lun.vendor == diskclaim.Vendor
 	} else if !strings.Contains(target, "://") {
 		dev := diskclaim.Identify(target)
-		q.Device, q.WWIDs, q.Part, q.Image = dev.Number, dev.WWIDs, dev.Part, dev.Image
+		q.Device, q.WWIDs, q.Part, q.Image, use.volume = dev.Number, dev.WWIDs, dev.Part, dev.Image, dev.Blockhouse
 		q.Path, _ = filepath.Abs(target) // without a path, clusterd waits instead of flushing
 		dropCache(q)
 	}
@@ -55,9 +60,9 @@ func (a *App) describeDisk(target string, d disk.Device, kind api.DiskClaimKind)
 		if id := uuid.UUID(sb.UUID); id != uuid.Nil {
 			q.UUID = id.String()
 		}
-		clustered = !strings.HasSuffix(ondisk.CString(sb.LockProto[:]), "_nolock")
+		use.clustered = !strings.HasSuffix(ondisk.CString(sb.LockProto[:]), "_nolock")
 	}
-	return q, clustered
+	return q, use
 }
 
 // dropCache discards this host's cached pages of a block device, which may be older than what
@@ -74,17 +79,17 @@ func dropCache(q api.DiskClaim) {
 
 // takeClaim claims a disk. If the cluster cannot decide, the operator's confirmation stands in for
 // the claim of a clustered filesystem or a volume, and any other disk needs none.
-func (a *App) takeClaim(ctx context.Context, q api.DiskClaim, clustered bool) (*claim, error) {
+func (a *App) takeClaim(ctx context.Context, q api.DiskClaim, use diskUse) (*claim, error) {
 	c := &claim{socket: a.Socket}
-	if !clustered && len(q.WWIDs) == 0 || !a.onNode() {
+	if !use.clustered && len(q.WWIDs) == 0 || !a.onNode() {
 		return c, nil
 	}
 	// A user who may not register with clusterd can still read the status.
 	if socket, err := filepath.EvalSymlinks(a.Socket); err == nil {
 		c.holder, _ = diskclaim.Hold(filepath.Dir(socket))
 	}
-	needed := clustered || slices.ContainsFunc(q.WWIDs, diskclaim.IsBlockhouse)
-	err := a.requestClaim(ctx, c, &q, clustered)
+	needed := use.clustered || use.volume || slices.ContainsFunc(q.WWIDs, diskclaim.IsBlockhouse)
+	err := a.requestClaim(ctx, c, &q, use.clustered)
 	if err != nil && !errors.Is(err, ErrInUse) && ctx.Err() == nil && (a.confirmed || !needed) {
 		err = nil
 	}

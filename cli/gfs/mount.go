@@ -175,7 +175,7 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 	if err != nil {
 		return nil, errors.New(pathText(dev, err))
 	}
-	q, clustered := a.describeDisk(dev, d, api.ClaimSoleMount)
+	q, use := a.describeDisk(dev, d, api.ClaimSoleMount)
 	sb, err := tool.ReadSuper(d)
 	if err := errors.Join(err, d.Close()); err != nil {
 		return nil, fmt.Errorf("%s: %w", dev, err)
@@ -196,7 +196,7 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 		if _, norecovery := m.Opts["norecovery"]; spectator || norecovery || diskclaim.Identify(dev).ReadOnly {
 			return &claim{}, nil
 		}
-		return a.takeClaim(ctx, q, clustered)
+		return a.takeClaim(ctx, q, use)
 	}
 	if err := a.mayJoin(ctx, dev, table); err != nil {
 		return nil, err
@@ -211,7 +211,7 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 			"fenced, and you must reboot it")
 	}
 	q.Kind, q.Table = api.ClaimSharedMount, table
-	return a.takeClaim(ctx, q, true)
+	return a.takeClaim(ctx, q, diskUse{clustered: true})
 }
 
 // mayJoin checks with clusterd whether this node may mount a filesystem with this lock table.

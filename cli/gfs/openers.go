@@ -36,16 +36,28 @@ func openISCSI(ctx context.Context, target string, _ bool) (disk.Device, error) 
 	// After an interrupt, the command still has to flush, and to allow mounts again.
 	grace, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() { time.AfterFunc(interruptGrace, cancel) })
-	return &identifiedLUN{disk.FromBlock(grace, d), wwidOf(ctx, d)}, nil
+	return &identifiedLUN{disk.FromBlock(grace, d), wwidOf(ctx, d), vendorOf(ctx, d)}, nil
 }
 
 // interruptGrace is how long the I/O to a LUN continues after an interrupt.
 const interruptGrace = 3 * time.Second
 
-// identifiedLUN is a LUN with its WWID, which is empty if it is unknown.
+// identifiedLUN is a LUN with its WWID and its vendor, which are empty if they are unknown.
 type identifiedLUN struct {
 	disk.Device
-	wwid string
+	wwid, vendor string
+}
+
+func vendorOf(ctx context.Context, d block.Device) string {
+	switch d := d.(type) {
+	case *multipath.Device:
+		return d.Vendor()
+	case *initiator.Device:
+		if inquiry, err := d.Inquiry(ctx); err == nil {
+			return strings.TrimSpace(inquiry.Vendor)
+		}
+	}
+	return ""
 }
 
 func wwidOf(ctx context.Context, d block.Device) string {

@@ -460,7 +460,8 @@ func (s *session) lunUpdate(r *request) error {
 				return nil
 			}
 			return invalid("%s=%s: the SCSI identity of a LUN is fixed when its volume is created, "+
-				"so that it is the same on every node; the value is %q", k, v, have)
+				"so that it is the same on every node; the value is %q; "+
+				"clusteradm lun create sets the identity with --wwid and --serial", k, v, have)
 		}
 		var b bool
 		switch k {

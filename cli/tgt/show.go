@@ -1,6 +1,7 @@
 package tgt
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"slices"
@@ -23,7 +24,7 @@ func scsiSN(v *api.Volume) string {
 	if v == nil {
 		return ""
 	}
-	return strings.ReplaceAll(v.UUID, "-", "")
+	return cmp.Or(v.Serial, strings.ReplaceAll(v.UUID, "-", ""))
 }
 
 func thin(v *api.Volume) bool { return v != nil && !strings.HasPrefix(v.Store, "block:") }

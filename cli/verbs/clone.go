@@ -114,6 +114,7 @@ func (q *cloneFlags) register(c *cobra.Command) {
 	f.StringVar(&q.Tenant, "tenant", "", "create the clone for this tenant; its name must be TENANT.NAME")
 	f.StringArrayVar(&q.labels, "label", nil, "set the label `KEY=VALUE`; may be repeated")
 	f.BoolVar(&q.Integrity, "integrity", false, "store checksums even if the source has none")
+	identityFlags(c, &q.WWID, &q.Serial)
 	f.BoolVar(&q.Encrypted, "encrypt", false, "encrypt the clone even if the source is not encrypted")
 	f.BoolVar(&q.IfNotExists, "if-not-exists", false, "succeed if the clone exists with the same source and parameters")
 	f.BoolVar(&q.readOnly, "read-only", false, "create a write-protected view that copies nothing")

@@ -144,6 +144,9 @@ Without --lun, a volume gets the number that it had in the target before, or
 else a number that no other volume has had. The command warns if another target
 already exports the volume for writing, unless you pass --shared.
 
+To replace a LUN of another iSCSI target, pass its --wwid and --serial, so that
+hosts recognize the disk (see initiators.md in the manual).
+
 Specify a size as ` + size.Help + `.`
 	create.Example = "  clusteradm lun create v1 --target iqn.2026-11.example:disks --size 64M"
 	f := create.Flags()
@@ -159,6 +162,7 @@ Specify a size as ` + size.Help + `.`
 		"for a new volume, store a checksum for every 4 KiB and verify it on each read")
 	f.BoolVar(&req.Encrypted, "encrypt", false, "encrypt a new volume and its snapshots at rest")
 	f.BoolVar(&req.Reserved, "reserve", false, "for a new volume, "+reserveHelp)
+	identityFlags(create, &req.WWID, &req.Serial)
 	f.IntVar(&req.LUN, "lun", -1, "LUN number; -1 selects an unused number")
 	f.BoolVar(&req.ReadOnly, "read-only", false, "export the volume read-only")
 	f.BoolVar(&req.Shared, "shared", false, "mark the LUN as meant for several hosts that coordinate their writes")

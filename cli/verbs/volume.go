@@ -61,6 +61,10 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Reserved }) {
 		more = append(more, col[api.Volume]{head: "RESERVED", cell: reservedCell})
 	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.WWID != "" }) {
+		more = append(more, col[api.Volume]{head: "WWID", wide: true, cell: func(v api.Volume) string { return dash(v.WWID) }},
+			col[api.Volume]{head: "SERIAL", wide: true, cell: func(v api.Volume) string { return dash(v.Serial) }})
+	}
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Clone != nil }) {
 		more = append(more, col[api.Volume]{head: "SOURCE", cell: sourceCell})
 	}
@@ -267,6 +271,7 @@ every 4 KiB and verified on each read.`
 	f.StringVar(&req.Store, "store", "", storeHelp)
 	f.BoolVar(&req.Integrity, "integrity", false, "store a checksum for every 4 KiB and verify it on each read")
 	f.BoolVar(&req.Encrypted, "encrypt", false, "encrypt the volume and its snapshots at rest (see encryption.md in the manual)")
+	identityFlags(create, &req.WWID, &req.Serial)
 	f.BoolVar(&req.Reserved, "reserve", false, reserveHelp)
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the volume exists with the same parameters")
 	a.completeNodes(create, "node")

@@ -58,6 +58,7 @@ whole import.`
 	f.StringVar(&q.Node, "node", "", "place the replicas on these nodes, comma-separated (default: automatic)")
 	f.BoolVar(&q.Integrity, "integrity", false, "store a checksum for every 4 KiB and verify it on each read")
 	f.BoolVar(&q.Encrypted, "encrypt", false, "encrypt the volume and its snapshots at rest")
+	identityFlags(c, &q.WWID, &q.Serial)
 	a.completeNodes(c, "node")
 	c.ValidArgsFunction = nil // completes files
 	return c

@@ -31,10 +31,10 @@ func (p *Proof) Clean() string {
 // vendor is the INQUIRY vendor ID of Blockhouse LUNs, which the kernel pads to 8 bytes.
 const vendor = "BLKHOUSE"
 
-// VerifyKernelClean checks the kernel state under root, which is "/" except in tests. The set iqns
-// contains the cluster's targets. An unreadable file is an error, because state that cannot be
+// VerifyKernelClean checks the kernel state under root, which is "/" except in tests. The set names
+// contains the cluster's targets and imported WWIDs. An unreadable file is an error, because state that cannot be
 // inspected is not proved clean.
-func VerifyKernelClean(root string, iqns map[string]bool) (Proof, error) {
+func VerifyKernelClean(root string, names map[string]bool) (Proof, error) {
 	var p Proof
 	for _, c := range []struct {
 		name string
@@ -45,7 +45,7 @@ func VerifyKernelClean(root string, iqns map[string]bool) (Proof, error) {
 		{"iSCSI sessions", kernelSessions},
 		{"Blockhouse disks", leftoverDisks},
 	} {
-		found, err := c.fn(root, iqns)
+		found, err := c.fn(root, names)
 		if err != nil {
 			return p, fmt.Errorf("verify that no %s remain: %w", c.name, err)
 		}
@@ -112,7 +112,7 @@ func kernelSessions(root string, iqns map[string]bool) ([]string, error) {
 // leftoverDisks finds SCSI disks with the Blockhouse vendor ID, and the device-mapper maps on top
 // of them. Maps matter because a multipath map keeps the queued writes of a session that no longer
 // exists.
-func leftoverDisks(root string, _ map[string]bool) ([]string, error) {
+func leftoverDisks(root string, wwids map[string]bool) ([]string, error) {
 	blocks := filepath.Join(root, "sys/block")
 	es, err := os.ReadDir(blocks)
 	if os.IsNotExist(err) {
@@ -148,8 +148,9 @@ func leftoverDisks(root string, _ map[string]bool) ([]string, error) {
 				}
 			}
 			// A multipath map without paths queues writes until a path returns. No disk is left to
-			// query, so the map is recognized by the Blockhouse NAA prefix in its UUID.
-			if mpath && len(slaves) == 0 && strings.Contains(string(uuid), naaPrefix) {
+			// query, so the map is recognized by the WWID in its UUID.
+			wwid := strings.TrimPrefix(strings.TrimSpace(string(uuid)), "mpath-")
+			if mpath && len(slaves) == 0 && (strings.Contains(string(uuid), naaPrefix) || wwids[wwid]) {
 				out = append(out, "multipath map /dev/"+e.Name()+" has no paths and may hold queued writes: "+
 					"remove it with multipath -f")
 			}
@@ -158,6 +159,6 @@ func leftoverDisks(root string, _ map[string]bool) ([]string, error) {
 	return out, nil
 }
 
-// naaPrefix is the start of the multipath UUID of every Blockhouse LUN: designator type 3, NAA 6,
+// naaPrefix is the start of the multipath UUID of a generated identity: designator type 3, NAA 6,
 // with Blockhouse's locally administered company ID (scsi.NAA6).
 const naaPrefix = "mpath-3602424b"

@@ -55,10 +55,13 @@ func TestProofFindsLeftovers(t *testing.T) {
 			"sys/block/dm-0/slaves/sda": "", "sys/block/dm-0/dm/uuid": "mpath-3602424baa\n"}},
 		{"map that queues", "has no paths",
 			map[string]string{"sys/block/dm-0/slaves/": "", "sys/block/dm-0/dm/uuid": "mpath-3602424baabb\n"}},
+		{"map with an imported WWID", "has no paths",
+			map[string]string{"sys/block/dm-0/slaves/": "", "sys/block/dm-0/dm/uuid": "mpath-36001405aa\n"}},
+		{"another array's map", "", map[string]string{"sys/block/dm-0/slaves/": "", "sys/block/dm-0/dm/uuid": "mpath-36001405bb\n"}},
 		{"lvm map", "", map[string]string{"sys/block/dm-0/slaves/vda": "", "sys/block/dm-0/dm/uuid": "LVM-xyz\n"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p, err := VerifyKernelClean(tree(t, c.files), map[string]bool{iqn: true})
+			p, err := VerifyKernelClean(tree(t, c.files), map[string]bool{iqn: true, "36001405aa": true})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -12,12 +12,12 @@ import (
 // VerifyNodeClean runs VerifyKernelClean for this node. It also looks for services that the node has run since
 // the kernel booted (SAFETY §8), for volumes of shared groups and for jobs of "lock run", because
 // other nodes may be about to take them over.
-func VerifyNodeClean(cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
-	return proveGone("/", cfg, boot, iqns)
+func VerifyNodeClean(cfg config.Config, boot string, names map[string]bool) (Proof, error) {
+	return proveGone("/", cfg, boot, names)
 }
 
-func proveGone(root string, cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
-	p, err := VerifyKernelClean(root, iqns)
+func proveGone(root string, cfg config.Config, boot string, names map[string]bool) (Proof, error) {
+	p, err := VerifyKernelClean(root, names)
 	if err != nil {
 		return p, err
 	}

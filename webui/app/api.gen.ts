@@ -1582,6 +1582,10 @@ export interface LUNCreate {
    * existing LUN.
    */
   shared?: boolean;
+  /** VolumeCreate.WWID for a new volume */
+  wwid?: string;
+  /** VolumeCreate.Serial for a new volume */
+  serial?: string;
 }
 
 /** LUNSet changes a LUN. Nil fields keep their values. */
@@ -4043,6 +4047,10 @@ export interface Volume {
   labels?: Record<string, string>;
   /** Clone is set if the volume was created from a snapshot or from another volume. */
   clone?: Clone;
+  /** WWID is set if the volume was created with a WWID or a serial number. */
+  wwid?: string;
+  /** Serial is the serial number, if WWID is set. Otherwise it is the UUID without hyphens. */
+  serial?: string;
   /** UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}. */
   used_by?: VolumeUse[];
 }
@@ -4104,6 +4112,13 @@ export interface VolumeCreate {
   labels?: Record<string, string>;
   /** Source makes the volume a clone. Size may then be 0, or larger than the source. */
   source?: VolumeSource;
+  /**
+   * WWID replaces the generated WWID with that of a LUN from another target. It is an NAA identifier in
+   * hex, which may follow 3, naa. or 0x. No other volume may have it, and tenants cannot set it.
+   */
+  wwid?: string;
+  /** Serial replaces the generated serial number, under the same conditions as WWID. */
+  serial?: string;
 }
 
 /**

@@ -154,8 +154,8 @@ const (
 	Stopped  Phase = "stopped"
 )
 
-// clusterDiskID is part of the /dev/disk/by-id name of every disk that the cluster serves
-// (scsi.NAA6).
+// clusterDiskID is part of the /dev/disk/by-id name of every disk with a generated identity
+// (scsi.NAA6). An imported WWID proves nothing, because the former target may still serve it.
 const clusterDiskID = "602424b"
 
 // Uncut returns a disk that the service mounts and that the cluster's targets may not serve, or ""

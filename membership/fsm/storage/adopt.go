@@ -18,7 +18,7 @@ type VolumeAdopt struct {
 
 // FSMKind implements fsm.Command.
 func (c VolumeAdopt) FSMKind() (fsm.ID, uint16, uint32) {
-	if c.Volume.Reserved {
+	if c.Volume.Reserved || c.Volume.Identity.Imported {
 		return fsm.Storage, kindVolumeAdopt, 3
 	}
 	if c.Volume.extended() {

@@ -278,9 +278,10 @@ func (v *NewVolume) extended() bool {
 }
 
 // version returns the payload version of a command that creates the volume. Version 2 added
-// logical volumes of LVM2, version 3 the fields that extended checks, and version 4 Reserved.
+// logical volumes of LVM2, version 3 the fields that extended checks, and version 4 Reserved and
+// Identity.Imported.
 func (v *NewVolume) version() uint32 {
-	if v.Reserved {
+	if v.Reserved || v.Identity.Imported {
 		return 4
 	}
 	if v.extended() {
@@ -581,9 +582,8 @@ func (v *NewVolume) Validate() error {
 		return fmt.Errorf("volume %s: a volume on a shared logical volume requires a backing store and cannot have "+
 			"checksums, which would be stored on only one node", v.Name)
 	}
-	id := v.Identity
-	if len(id.Product) != 8 || len(id.NAA) != 32 || id.NAA[0] != '6' || id.Serial == "" {
-		return fmt.Errorf("volume %s: identity %+v is incomplete", v.Name, id)
+	if !v.Identity.valid() {
+		return fmt.Errorf("volume %s: identity %+v is incomplete", v.Name, v.Identity)
 	}
 	for i, node := range v.Absent {
 		if node == "" || v.Store != "" || v.Config.InSync(node) || slices.Contains(v.Absent[:i], node) {

@@ -306,13 +306,8 @@ func (m *Machine) checkNew(n *NewVolume) error {
 	if m.s.Volumes[n.Config.UUID] != nil || m.Gone(n.Config.UUID) {
 		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: n.Name, Why: "UUID " + n.Config.UUID + " is or was in use"}
 	}
-	for _, vs := range []map[string]*Volume{m.s.Volumes, m.s.Deleted} {
-		for _, v := range vs {
-			if a, b := &v.Identity, &n.Identity; a.Product == b.Product || a.NAA == b.NAA || a.Serial == b.Serial {
-				return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name,
-					Why: "the generated SCSI identity is already used by another volume", Next: "try again"}
-			}
-		}
+	if err := m.s.checkIdentity(op, n); err != nil {
+		return err
 	}
 	v := m.s.VolumeOfLV(n.LV)
 	if v == nil {

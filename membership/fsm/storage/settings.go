@@ -19,6 +19,9 @@ type Settings struct {
 	// SnapshotQuota is Volume.SnapshotQuota, so the zero value means no quota.
 	SnapshotQuota int64 `json:"snapshot_quota,omitempty"`
 	Reserved      bool  `json:"reserved,omitempty"`
+	// WWID and Serial are set only for an imported identity (Identity.Imported).
+	WWID   string `json:"wwid,omitempty"`
+	Serial string `json:"serial,omitempty"`
 }
 
 // Derivation is a way in which a volume gets its settings from a stored value.
@@ -53,6 +56,9 @@ var settingRules = map[string][derivations]inheritance{
 	"WriteThrough":  {copied, copiedIfSet, notCopied, copied},
 	"SnapshotQuota": {copied, copied, notCopied, copied},
 	"Reserved":      {copied, copied, notCopied, copied},
+	// The identity never changes, so a restored record has it already.
+	"WWID":   {copied, notCopied, notCopied, copied},
+	"Serial": {copied, notCopied, notCopied, copied},
 }
 
 // Inherit returns s with those settings of source that the derivation copies.
@@ -93,8 +99,12 @@ func (s Settings) Validate() error {
 // Settings returns the settings of the volume. The record stores them in separate fields, because
 // its format is released. The result shares its labels with the record.
 func (v *Volume) Settings() Settings {
-	return Settings{Integrity: v.Integrity, Encrypted: v.Encrypted, Owner: v.Owner, Labels: v.Labels, Limits: v.Limits,
+	s := Settings{Integrity: v.Integrity, Encrypted: v.Encrypted, Owner: v.Owner, Labels: v.Labels, Limits: v.Limits,
 		WriteThrough: v.WriteThrough, SnapshotQuota: v.SnapshotQuota, Reserved: v.IsReserved()}
+	if v.Identity.Imported {
+		s.WWID, s.Serial = v.Identity.WWID(), v.Identity.Serial
+	}
+	return s
 }
 
 // setSettings stores those settings that can change after the creation of a volume.

@@ -10,7 +10,8 @@ import (
 // allSettings returns settings in which every field is set.
 func allSettings(t *testing.T) Settings {
 	s := Settings{Integrity: true, Encrypted: true, Owner: "t", Labels: map[string]string{"app": "db"},
-		Limits: Limits{IOPS: 500}, WriteThrough: true, SnapshotQuota: 1 << 30, Reserved: true}
+		Limits: Limits{IOPS: 500}, WriteThrough: true, SnapshotQuota: 1 << 30, Reserved: true,
+		WWID: "3" + lioNAA, Serial: "beaf11"}
 	for field, value := range reflect.ValueOf(s).Fields() {
 		if value.IsZero() {
 			t.Fatalf("set %s in allSettings", field.Name)
@@ -65,6 +66,7 @@ func TestEverySettingPassesThroughTheLabel(t *testing.T) {
 	all, l := allSettings(t), newLab(t)
 	v := l.vol()
 	v.Integrity, v.Encrypted, v.Owner = true, true, "t" // these never change
+	v.Identity = v.Identity.Import(lioNAA, all.Serial)
 	v.setSettings(11, Settings{}.Inherit(OnRestore, all))
 	text, err := json.Marshal(v.Label())
 	var label Label

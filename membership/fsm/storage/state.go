@@ -27,11 +27,14 @@ type Identity struct {
 	// Product has 8 characters and is unique. It is the first half of the INQUIRY product ID, and
 	// the volume's first name is the second half (see Volume.ProductID).
 	Product string `json:"product"`
-	NAA     string `json:"naa"`    // 32 hex digits, NAA type 6 with a locally administered OUI
+	NAA     string `json:"naa"`    // hex digits; type 6 with a locally administered OUI, unless Imported
 	Serial  string `json:"serial"` // VPD 80h
 	// Name is the name that the volume had before its first rename. It is empty if the volume has
 	// that name now. Since FormatWithRename.
 	Name string `json:"name,omitempty"`
+	// Imported is set if a user has chosen NAA or Serial. Otherwise both follow from the volume's UUID.
+	// Since FormatWithImportedIdentity.
+	Imported bool `json:"imported,omitempty"`
 }
 
 // Volume is the record of a volume in the cluster state.

@@ -136,7 +136,7 @@ func lunOf(p View, l *storage.LUN, v api.Volume) api.LUN {
 	if sv == nil {
 		return x
 	}
-	x.WWID = "3" + sv.Identity.NAA
+	x.WWID = sv.Identity.WWID()
 	var paths []string // the primary first; the others are standby paths
 	for _, r := range v.Members {
 		if sv.Config.InSync(r.Node) {

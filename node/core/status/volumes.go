@@ -74,6 +74,9 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 		a.State = "loading"
 	}
 	a.Clone = cloneOf(&p, v)
+	if v.Identity.Imported {
+		a.WWID, a.Serial = v.Identity.WWID(), v.Identity.Serial
+	}
 	a.Reserved, a.ReserveError = v.IsReserved(), reserveError(&p, v)
 	a.Health, a.Cause = volumeHealth(p, v)
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {

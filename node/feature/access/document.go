@@ -36,7 +36,8 @@ var publicFields = setOf(`account accounts action add add_volumes address addres
 	cert_file key_file
 	hosts mount mount_options
 	accept
-	holder id kind part path table uuid wwids`)
+	holder id kind part path table uuid wwids
+	serial wwid`)
 
 func setOf(words string) map[string]bool {
 	set := map[string]bool{}

@@ -96,7 +96,7 @@ func failureProblem(f *lockspace.Failure, claims []lockspace.Claim, st *storage.
 	device := "/dev/disk/by-uuid/" + f.Disk.UUID
 	if len(f.Disk.WWIDs) == 1 && f.Disk.Part == "" {
 		if v := volumeOf(st, f.Disk.WWIDs[0]); v != nil && v.Disk != nil {
-			device = hostdisk.DevicePath("3" + v.Identity.NAA)
+			device = hostdisk.DevicePath(v.Identity.WWID())
 		}
 	}
 	p := api.Problem{Code: api.ProblemFilesystemOutOfService, Severity: api.HealthDegraded, Kind: "filesystem",

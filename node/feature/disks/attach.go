@@ -251,7 +251,7 @@ func hasOwnGrant(s *storage.State, c *storage.DiskAttach) bool {
 }
 
 func accessOf(view machines.View, v *storage.Volume, h *storage.DiskHost) *api.DiskAccess {
-	a := &api.DiskAccess{Grant: v.Disk.GrantOf(h), WWID: "3" + v.Identity.NAA}
+	a := &api.DiskAccess{Grant: v.Disk.GrantOf(h), WWID: v.Identity.WWID()}
 	for _, n := range v.Paths(view.Members.State().Storage()) {
 		rec, _ := view.Members.Get(n)
 		for _, at := range slices.Concat(rec.Addresses.ISCSI, rec.Portals) {

@@ -153,7 +153,7 @@ func (c *cluster) attached(r *record, node string) bool {
 }
 
 // wwidOf returns the identifier under which hosts know the disk of a volume.
-func wwidOf(v *storage.Volume) string { return "3" + v.Identity.NAA }
+func wwidOf(v *storage.Volume) string { return v.Identity.WWID() }
 
 func (r *record) hostNames() []string { return slices.Sorted(maps.Keys(r.Hosts)) }
 

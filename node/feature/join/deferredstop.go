@@ -19,7 +19,7 @@ import (
 // node's lease.
 type DeferredStop struct {
 	Stopping stopping          `json:"stopping"`
-	Targets  map[string]bool   `json:"targets"` // the IQNs of the cluster's targets
+	Targets  map[string]bool   `json:"targets"` // the result of Joins.targets
 	Peers    []localnode.Peer  `json:"peers"`
 	Headers  map[string]string `json:"headers"` // sent with each request to another node
 }

@@ -100,12 +100,18 @@ func (jo *Joins) inspectSelf() admission {
 	return inspect(jo.Config, id.Node, id.Incarnation, jo.member.BootID(), jo.targets())
 }
 
-// targets returns the IQNs of the targets to which this node must have no session.
+// targets returns the IQNs of the targets to which this node must have no session, and the imported
+// WWIDs for which it must have no multipath map.
 func (jo *Joins) targets() map[string]bool {
 	iqns := map[string]bool{}
 	jo.Cluster().Read(func(v machines.View) {
 		for iqn := range v.Storage.State().Targets {
 			iqns[iqn] = true
+		}
+		for _, volume := range v.Storage.Shared().Volumes {
+			if volume.Identity.Imported {
+				iqns[volume.Identity.WWID()] = true
+			}
 		}
 	})
 	for _, iqn := range jo.Standing.Get().Targets {

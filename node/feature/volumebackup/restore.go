@@ -66,9 +66,10 @@ func (b *Backups) createTarget(req *http.Request, j *job, q api.BackupRestore, o
 			"volume %s had %d replicas, but this cluster has storage nodes for only %d", original.Name, original.Replicas, nodes)
 	}
 	settings := storage.Settings{Encrypted: q.Encrypted}.Inherit(storage.OnBackupRestore, original.AllSettings())
-	v, err := b.admin.BeginLoad(req, api.VolumeCreate{Name: q.Volume, Size: original.Size, BlockSize: original.BlockSize,
+	create := api.VolumeCreate{Name: q.Volume, Size: original.Size, BlockSize: original.BlockSize,
 		Replicas: cmp.Or(replicas, original.Replicas), Node: strings.Join(q.Nodes, ","), RequestID: j.targetRequest(),
-		Integrity: settings.Integrity, Encrypted: settings.Encrypted}, storage.LoadRestore, "backup "+j.Backup)
+		Integrity: settings.Integrity, Encrypted: settings.Encrypted, WWID: settings.WWID, Serial: settings.Serial}
+	v, err := b.beginLoad(req, create, "backup "+j.Backup)
 	if err != nil {
 		return v, err
 	}
@@ -77,6 +78,26 @@ func (b *Backups) createTarget(req *http.Request, j *job, q api.BackupRestore, o
 		v.Warning = strings.TrimPrefix(v.Warning+"; "+warning, "; ")
 	}
 	return v, nil
+}
+
+// beginLoad creates the volume of a restore. If the imported identity of the original is not available,
+// for example because the original still exists, the volume gets a generated one.
+func (b *Backups) beginLoad(req *http.Request, q api.VolumeCreate, source string) (api.Volume, error) {
+	v, refusal := b.admin.BeginLoad(req, q, storage.LoadRestore, source)
+	if q.WWID == "" {
+		return v, refusal
+	}
+	var err error
+	if refusal != nil {
+		q.WWID, q.Serial = "", ""
+		v, err = b.admin.BeginLoad(req, q, storage.LoadRestore, source)
+	}
+	note := "the volume has the WWID " + v.WWID + " of the original, so no host may see both"
+	if v.WWID == "" && refusal != nil {
+		note = "the volume has a new WWID and serial number: " + api.AsError(refusal).Message
+	}
+	v.Warning = strings.TrimPrefix(v.Warning+"; "+note, "; ")
+	return v, err
 }
 
 // discardTarget erases the volume of a restore, unless hosts may have used it.

@@ -198,6 +198,9 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	if m.Format() >= storage.FormatWithTenants && storage.CheckLabels(settings.Labels) == nil {
 		nv.Labels = settings.Labels // no schedule with a selector may miss the volume
 	}
+	if err := m.requireIdentitySupport(r.Context(), &nv); err != nil {
+		return nil, err
+	}
 	if err := m.prepareEncryption(r.Context(), &nv); err != nil {
 		return nil, err
 	}

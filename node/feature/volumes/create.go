@@ -33,6 +33,7 @@ type creation struct {
 	nodes  []string   // Node as a list
 	labels api.Labels // Labels, or nil
 	lv     string     // storage.NewVolume.LV
+	naa    string     // WWID as in storage.Identity
 	// noMinReplicas is set for the commands that have no --min-replicas.
 	noMinReplicas bool
 	// reserveLater is set if the caller tries to reserve the space once the volume exists.
@@ -103,7 +104,7 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	if c.Tenant, err = tenantFor(c.who, c.Tenant); err != nil {
 		return err
 	}
-	if err := cmp.Or(checkEncryption(&c.VolumeCreate), m.checkReserve(c)); err != nil {
+	if err := cmp.Or(checkEncryption(&c.VolumeCreate), m.checkReserve(c), c.parseIdentity()); err != nil {
 		return err
 	}
 	if c.Source != nil && c.Store != "" {
@@ -214,6 +215,12 @@ func (c *creation) differences(v *storage.Volume) (out []string) {
 	if c.Reserved {
 		compare("reserved", v.IsReserved(), true)
 	}
+	if c.naa != "" {
+		compare("the WWID", v.Identity.WWID(), "3"+c.naa)
+	}
+	if c.Serial != "" {
+		compare("the serial number", v.Identity.Serial, c.Serial)
+	}
 	compare("the backing store", v.Store, c.Store)
 	compare("the tenant", v.Owner, c.Tenant)
 	if has := len(v.Config.Members()) - len(v.Replacing); c.Replicas > 0 && c.Replicas != has+v.Short {
@@ -254,10 +261,13 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	if err != nil {
 		return nil, err
 	}
-	nv := storage.NewVolume{Name: c.Name, Identity: identity, Store: c.Store, Integrity: c.Integrity, LV: c.lv,
-		Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
+	nv := storage.NewVolume{Name: c.Name, Identity: identity.Import(c.naa, c.Serial), Store: c.Store, Integrity: c.Integrity,
+		LV: c.lv, Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString()}}
+	if err := m.requireIdentitySupport(ctx, &nv); err != nil {
+		return nil, err
+	}
 	if err := m.prepareEncryption(ctx, &nv); err != nil {
 		return nil, err
 	}

@@ -182,12 +182,16 @@ func identity(v *fsmstorage.Volume) (target.Identity, error) {
 	if err != nil {
 		return target.Identity{}, fmt.Errorf("identity of volume %s: %w", v.Name, err)
 	}
-	if naa := scsi.NAA6(id); v.Identity.NAA != hex.EncodeToString(naa[:]) {
+	naa, err := hex.DecodeString(v.Identity.NAA)
+	if err != nil {
+		return target.Identity{}, fmt.Errorf("NAA identifier of volume %s: %w", v.Name, err)
+	}
+	if derived := scsi.NAA6(id); !v.Identity.Imported && string(naa) != string(derived[:]) {
 		return target.Identity{},
 			fmt.Errorf("SCSI identity of volume %s: the recorded NAA identifier is %s, but its UUID yields %x", v.Name,
-				v.Identity.NAA, naa)
+				v.Identity.NAA, derived)
 	}
-	return target.Identity{Product: v.ProductID(), Revision: "0001", Serial: v.Identity.Serial, UUID: id}, nil
+	return target.Identity{Product: v.ProductID(), Revision: "0001", Serial: v.Identity.Serial, UUID: id, NAA: string(naa)}, nil
 }
 
 func portals(listen []string) ([]netip.AddrPort, error) {
