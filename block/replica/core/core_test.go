@@ -104,6 +104,46 @@ func TestHandoverToOneThatDies(t *testing.T) {
 	}
 }
 
+// A change of the record invalidates the successor's request. The successor has not declined, so the
+// primary hands over again without a delay.
+func TestHandoverThatAChangeOfTheRecordInterrupts(t *testing.T) {
+	p := newPair(t)
+	a, b := p.m[0], p.m[1]
+	c := a.record.Clone()
+	c.Epoch, c.Preferred = c.Epoch+1, "b"
+	interrupted := false
+	for range 100 {
+		p.now = p.now.Add(10 * time.Millisecond)
+		for i, m := range p.m {
+			m.Configure(c, p.now)
+			m.Tick(p.now)
+			r := m.Ready()
+			for k := range r.Sends {
+				p.m[1-i].Receive(m.opts.Node, &r.Sends[k].Msg, p.now)
+			}
+			for _, x := range r.Actions {
+				m.Done(x.ID, Result{}, p.now)
+			}
+			for _, cas := range r.CAS {
+				switch {
+				case m == b && !interrupted:
+					interrupted = true
+					c.Epoch++
+					m.Answered(cas.Request, Refused, p.now)
+				case cas.Epoch == c.Epoch:
+					c = cas.Config
+					m.Answered(cas.Request, Committed, p.now)
+				default:
+					m.Answered(cas.Request, Refused, p.now)
+				}
+			}
+		}
+	}
+	if r := b.State(); !interrupted || r.Role != Serving {
+		t.Errorf("b is %s, and its first request was refused: %v", r.Role, interrupted)
+	}
+}
+
 // The write path must not allocate, because it runs for every write in production.
 func TestWriteAllocatesNothing(t *testing.T) {
 	p := newPair(t)

@@ -57,6 +57,8 @@ func (m *Member) applyRecord(c Config) {
 		if m.promotion.handedOver {
 			m.promotion.handedOver, m.promotion.notBefore = false, 0 // the new primary may fail right away
 		}
+	} else if m.promotion.handedOver && m.now < m.promotion.notBefore {
+		m.promotion.retryHandoverAt = 0 // the successor has not declined; this change has invalidated its request
 	}
 	m.promotion.release = nil
 	switch {
