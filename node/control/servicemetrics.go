@@ -1,12 +1,14 @@
 package control
 
 import (
+	"encoding/json"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
@@ -17,6 +19,10 @@ var (
 		"1 on the node where the service runs and has passed its last check.", "service")
 	descServiceFailures = metricDesc("blockhouse_service_recent_failures",
 		"Failed checks of the service on any node within the last 10 minutes.", "service")
+	descServiceSize = metricDesc("blockhouse_service_filesystem_size_bytes",
+		"Size of a filesystem of a service that runs on this node.", "service", "directory")
+	descServiceFree = metricDesc("blockhouse_service_filesystem_free_bytes",
+		"Space in a filesystem of a service that users other than root can still fill.", "service", "directory")
 )
 
 // serviceView is the input of the service metrics.
@@ -27,6 +33,7 @@ type serviceView struct {
 	node        string
 	incarnation uint64
 	now         time.Time
+	space       ipc.ServiceSpace
 }
 
 // serviceView returns the services as this node knows them. It is empty outside of a cluster.
@@ -41,6 +48,9 @@ func (d *Daemon) serviceView() (out serviceView) {
 	if m.leaseLeft() > 0 {
 		out.incarnation = self.Incarnation
 	}
+	if r, _ := m.workers.Report(ipc.Services); r.Connected {
+		_ = json.Unmarshal(r.Detail, &out.space) // a worker that has reported nothing has no filesystems
+	}
 	return out
 }
 
@@ -51,7 +61,8 @@ type serviceMetrics struct {
 
 // Describe implements prometheus.Collector.
 func (serviceMetrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descServiceEnabled, descServiceRunning, descServiceFailures} {
+	for _, d := range []*prometheus.Desc{descServiceEnabled, descServiceRunning, descServiceFailures, descServiceSize,
+		descServiceFree} {
 		ch <- d
 	}
 }
@@ -68,5 +79,13 @@ func (c serviceMetrics) Collect(ch chan<- prometheus.Metric) {
 		send(descServiceRunning,
 			boolValue(o != nil && o.Phase == service.Started && o.Node == v.node && o.Incarnation == v.incarnation))
 		send(descServiceFailures, float64(len(plan.RecentFailures(s, v.now))))
+		seen := map[string]bool{} // a repeated series would fail the whole scrape
+		for _, f := range v.space.Filesystems[name] {
+			if !seen[f.Directory] {
+				seen[f.Directory] = true
+				ch <- prometheus.MustNewConstMetric(descServiceSize, prometheus.GaugeValue, float64(f.Size), name, f.Directory)
+				ch <- prometheus.MustNewConstMetric(descServiceFree, prometheus.GaugeValue, float64(f.Free), name, f.Directory)
+			}
+		}
 	}
 }

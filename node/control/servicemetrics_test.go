@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 func TestServiceMetrics(t *testing.T) {
@@ -35,6 +36,19 @@ func TestServiceMetrics(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestServiceSpaceMetrics(t *testing.T) {
+	t.Parallel()
+	families := gather(t, serviceMetrics{func() serviceView {
+		return serviceView{services: map[string]*service.Service{"db": {}}, space: ipc.ServiceSpace{
+			Filesystems: map[string][]ipc.FilesystemSpace{"db": {{Directory: "/srv/db", Size: 100, Free: 7}}}}}
+	}})
+	for metric, want := range map[string]float64{"size": 100, "free": 7} {
+		if got := families["blockhouse_service_filesystem_"+metric+"_bytes"].GetMetric()[0].GetGauge().GetValue(); got != want {
+			t.Errorf("%s: got %v, want %v", metric, got, want)
 		}
 	}
 }

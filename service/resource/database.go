@@ -14,12 +14,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // database is the resource type for a MariaDB or MySQL server. Neither can read the other's data.
 //
-// The parameter `datadir` names the data directory, which is initialized if it is missing. `config`
+// The parameter `datadir` names the data directory, which the first start may initialize. `config`
 // names an additional configuration file, `user` the account that the server runs as (mysql), and
 // `socket` its Unix socket (/run/mysqld/SERVICE.sock). Every other parameter is an option of the
 // server, such as `innodb_buffer_pool_size`.
@@ -45,11 +46,11 @@ const (
 	silence = 15 * time.Minute
 	// upgradeTime limits mariadb-upgrade. The server accepts clients meanwhile.
 	upgradeTime = time.Hour
-	// quitTime limits a shutdown, as in Debian's unit. A server that is killed recovers at its next
-	// start.
+	// quitTime limits how long a shutdown may continue without progress. A server that is killed
+	// recovers at its next start.
 	quitTime = 900 * time.Second
-	// hungQuitTime limits the shutdown of a server that has stopped responding, so that it fails
-	// over soon.
+	// hungQuitTime replaces quitTime for a server that has stopped responding, so that it fails over
+	// soon.
 	hungQuitTime = time.Minute
 	// commitTime limits a health check. It outlasts a failover of the volume and a backup that
 	// freezes the filesystem for a moment, because a restart would not help then.
@@ -104,6 +105,8 @@ type launch struct {
 	// optionFile has the secret options and includes the parameter config. It is empty without secret
 	// options.
 	optionFile string
+	record     service.Database // record is what the cluster knew before this start.
+	exists     bool             // exists is true if the data directory had a database before this start.
 }
 
 func (x database) start(ctx context.Context, m *Machine, j job) error {
@@ -136,6 +139,13 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err != nil {
 		return hardError{err}
 	}
+	if err := l.refuseLinks(ctx, mounts, l.Params["datadir"], l.Params["config"], filepath.Dir(x.socket(j))); err != nil {
+		return err
+	}
+	l.record = m.databaseRecord(j)
+	if l.exists, err = l.findData(ctx); err != nil {
+		return err
+	}
 	remove, err := l.writeSecretOptions()
 	if err != nil {
 		return err
@@ -145,21 +155,25 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err != nil {
 		return err
 	}
-	if err := s.refuseDowngrade(); err != nil {
+	if err := l.checkSeries(s); err != nil {
 		return hardError{err}
 	}
-	fixes, err := l.corrections(ctx, s)
+	fixes, logs, err := l.corrections(ctx, s)
 	if err != nil {
 		return err
 	}
-	if err := l.prepare(ctx, fixes); err != nil {
+	if err := l.prepare(ctx, s, fixes); err != nil {
 		return err
 	}
 	if err := l.apply(ctx, fixes); err != nil {
 		return err
 	}
-	if err := l.serveWithAccount(ctx, s, slices.Concat(l.command(), argumentsOf(fixes))); err != nil {
+	facts := service.DatabaseFacts{Series: s.series(), Imported: l.imported(), Binlog: logs.binlog, RelayLog: logs.relayLog}
+	if err := l.remember(ctx, m, s, facts); err != nil {
 		return err
+	}
+	if err := l.serveWithAccount(ctx, s, slices.Concat(l.command(), argumentsOf(fixes))); err != nil {
+		return l.undoUpgrade(ctx, m, s, facts, err)
 	}
 	return l.upgrade(ctx, s)
 }
@@ -190,34 +204,31 @@ func (l *launch) command() []string {
 	}
 	// The server has to open its log itself, or it could not reopen the log after a rotation.
 	args = append(args, "--user="+x.user(l.placed), "--datadir="+l.Params["datadir"], "--socket="+x.socket(l.job),
-		"--pid-file="+x.runFile(l.job, ".pid"), "--log-error="+x.log(l.job), "--sync-binlog=1", "--skip-name-resolve")
+		"--pid-file="+x.runFile(l.job, ".pid"), "--log-error="+x.log(l.job), "--sync-binlog=1")
+	if !l.imported() { // An existing database may have accounts with host names.
+		args = append(args, "--skip-name-resolve")
+	}
 	if x == mysql {
 		args = append(args, "--loose-mysqlx=OFF") // The X protocol would listen on every address of the node.
 	}
 	return append(args, x.options(l.placed)...)
 }
 
-// run runs a program under the supervisor and returns its output. It returns soon after limit even
-// if the program cannot be killed.
+// run is runWith with the server's environment.
 func (l *launch) run(ctx context.Context, what string, limit time.Duration, args ...string) (string, error) {
-	bounded, cancel := context.WithTimeout(ctx, limit+supervisorSlack)
-	defer cancel()
-	r, err := l.supervisor.Run(bounded, limit, l.env, args...)
-	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
-		return "", fmt.Errorf("%s: the process did not exit within %v and cannot be killed; the filesystem may hang",
-			what, limit)
-	}
-	output := r.Output // The caller parses it, so only the error is masked.
-	r.Output = l.mask(output)
-	return output, outcome(what, r, err)
+	return l.runWith(ctx, l.env, what, limit, args...)
+}
+
+// asUser returns the command that runs a program as the server's user.
+func (l *launch) asUser(args ...string) []string {
+	return append([]string{"setpriv", "--reuid=" + strconv.Itoa(l.uid), "--regid=" + strconv.Itoa(l.gid), "--init-groups"},
+		args...)
 }
 
 // runAsUser runs a shell script as the server's user. Scripts that follow paths which that user
 // controls must not run as root.
 func (l *launch) runAsUser(ctx context.Context, what, script string, args ...string) error {
-	command := []string{"setpriv", "--reuid=" + strconv.Itoa(l.uid), "--regid=" + strconv.Itoa(l.gid), "--init-groups",
-		"/bin/sh", "-c", script, "sh"}
-	_, err := l.run(ctx, what, prepareTime, append(command, args...)...)
+	_, err := l.run(ctx, what, prepareTime, append(l.asUser("/bin/sh", "-c", script, "sh"), args...)...)
 	return err
 }
 
@@ -325,31 +336,4 @@ func (x database) gone(ctx context.Context, j job, limit time.Duration, logged i
 		return err
 	}
 	return fmt.Errorf("the server exited with status %d: %s", r.Exit, cmp.Or(exitReason(x.log(j), logged), "see "+x.log(j)))
-}
-
-func (x database) monitor(ctx context.Context, _ *Machine, j job) error {
-	if err := x.gone(ctx, j, 0, max(0, sizeOf(x.log(j))-1<<16)); err != nil {
-		return err
-	}
-	return x.probe(ctx, j, j.timeout("check", commitTime))
-}
-
-func (x database) stop(ctx context.Context, _ *Machine, j job) error {
-	return x.quit(ctx, j, loginTime, j.timeout("stop", quitTime), hungQuitTime)
-}
-
-// quit shuts the server down and waits up to limit. If the server does not complete a health check
-// within checkLimit, quit waits no longer than hungLimit. That includes a server without a free
-// connection, because the clients of a hung server use up its connections.
-func (x database) quit(ctx context.Context, j job, checkLimit, limit, hungLimit time.Duration) error {
-	if err := x.commit(ctx, j, checkLimit); errors.Is(err, errHung) || errorNumber(err) == tooManyConnections {
-		limit = min(limit, hungLimit)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit+supervisorSlack)
-	defer cancel()
-	r, err := j.supervisor.Quit(ctx, j.Name, limit)
-	if err == nil && r.TimedOut {
-		err = fmt.Errorf("the server did not shut down within %v and will be killed", limit)
-	}
-	return err
 }

@@ -5,12 +5,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 )
 
 // checkAccount is the account with which the node checks and upgrades a server. The server creates
@@ -21,14 +19,14 @@ const checkAccount = "blockhouse_check"
 
 // The extensions of the files next to the server's socket.
 const (
-	passwordFile = ".check"
-	initFile     = ".init"
+	passwordFile      = ".check"
+	initFile          = ".init"
+	failedUpgradeFile = ".upgrade" // exists if mariadb-upgrade has failed since the server started
 )
 
 // accountBlockers are the settings with which a server may be unable to create an account. It must
 // not try then, because it skips the rest of an init file after an error.
-var accountBlockers = []string{"innodb-force-recovery", "innodb-read-only", "skip-grant-tables", "super-read-only",
-	"transaction-read-only"}
+var accountBlockers = []string{"innodb-force-recovery", "innodb-read-only", "skip-grant-tables"}
 
 // account is a login to a server.
 type account struct{ name, password string }
@@ -38,16 +36,10 @@ type account struct{ name, password string }
 // dump.
 func (x database) accounts(j job) []account {
 	root := account{name: "root"}
-	f, err := os.OpenFile(x.runFile(j, passwordFile), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return []account{root}
+	if password := readRunFile(x.runFile(j, passwordFile)); password != "" {
+		return []account{{checkAccount, password}, root}
 	}
-	defer f.Close()
-	password, err := io.ReadAll(io.LimitReader(f, 256))
-	if err != nil || len(password) == 0 {
-		return []account{root}
-	}
-	return []account{{checkAccount, string(password)}, root}
+	return []account{root}
 }
 
 // createPrivate replaces a file with one that only the user uid can read. It does not follow a
@@ -75,15 +67,21 @@ func (l *launch) initStatements(password string) string {
 			}
 		}
 	}
-	if password != "" {
-		fmt.Fprintf(&b, `SET SESSION sql_log_bin = 0;
+	if password == "" {
+		return b.String()
+	}
+	create := fmt.Sprintf(`SET SESSION TRANSACTION READ WRITE;
+SET SESSION sql_log_bin = 0;
 CREATE USER IF NOT EXISTS %[1]s@localhost IDENTIFIED BY '%[2]s';
 ALTER USER %[1]s@localhost IDENTIFIED BY '%[2]s' PASSWORD EXPIRE NEVER;
 GRANT ALL ON *.* TO %[1]s@localhost;
 SET SESSION sql_log_bin = 1;
 `, checkAccount, password)
+	if l.kind == mysql { // No client is connected yet, so none can write meanwhile.
+		create = "SET @blockhouse_read_only = @@GLOBAL.super_read_only;\nSET GLOBAL super_read_only = 0;\n" + create +
+			"SET GLOBAL super_read_only = @blockhouse_read_only;\n"
 	}
-	return b.String()
+	return b.String() + create
 }
 
 // serveWithAccount starts the server with an init file that creates the check account and then runs

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -23,34 +24,38 @@ var errHung = errors.New("the server did not complete a test transaction")
 // reserves for privileged accounts.
 const tooManyConnections = 1040
 
+const noConnection = "all connections are in use, so new clients are refused: close connections, or raise max_connections"
+
+// checkSession makes a session independent of the server's defaults. The short lock timeouts turn the
+// wait for a backup's lock into an error that differs from a hang.
+const checkSession = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION', sql_log_bin = 0, autocommit = 1, " +
+	"lock_wait_timeout = 1, innodb_lock_wait_timeout = 1, sql_select_limit = 1000000, sql_big_selects = 1"
+
 // The numbers of the server's errors that the check handles.
 var (
 	// deniedErrors reject an account, so another account may work.
 	deniedErrors = []uint16{1045, 1698}
 	// missingErrors report that the check's database or table does not exist.
-	missingErrors = []uint16{1049, 1146}
-	// harmlessErrors come from a working server that an administrator, a backup or the load keeps from
-	// committing. A restart would only interrupt its work.
-	harmlessErrors = []uint16{
-		1036, 1290, 1792, 1836, 1874, 1881, // The server is read-only.
-		1205, 1213, 1223, 1637, // A lock is held, or too many transactions are open.
-		1044, 1142, 1227, 1820, // The account lacks a privilege, or its password has expired.
-		1053, 1317, 1927, 1969, 3024, // An administrator or a time limit interrupted the statement.
-		1226,       // The account has reached a resource limit.
-		1021, 1114, // The filesystem is full.
-	}
+	missingErrors = []uint16{1049, 1146, 1932}
 	// systemErrors have an error number of the operating system in their text.
-	systemErrors = []uint16{1005, 1006, 1030}
+	systemErrors = []uint16{3, 1004, 1005, 1006, 1024, 1026, 1030, 1180}
 )
 
-// noSpace matches ENOSPC in the text of one of systemErrors.
-var noSpace = regexp.MustCompile(`(?i)\b(errno|error):? 28\b`)
+// brokenDisk matches EIO and EROFS in the text of one of systemErrors.
+var brokenDisk = regexp.MustCompile(`(?i)\b(errno|errcode|error):? (5|30)\b`)
 
-// harmless reports whether err is an error of the server that neither a restart nor a move would
-// cure.
-func harmless(err error) bool {
-	n := errorNumber(err)
-	return slices.Contains(harmlessErrors, n) || slices.Contains(systemErrors, n) && noSpace.MatchString(err.Error())
+// loginError means that the server has refused every account of the node.
+type loginError struct{ error }
+
+func (e loginError) Unwrap() error { return e.error }
+
+// answered reports whether err is a response of the server.
+func answered(err error) bool { return errorNumber(err) != 0 || errors.As(err, new(loginError)) }
+
+// fatal reports whether the result of a check calls for a restart. Of the server's own errors, only
+// those of a failed disk do, because the restart mounts the filesystem again.
+func fatal(err error) bool {
+	return err != nil && !answered(err) || slices.Contains(systemErrors, errorNumber(err)) && brokenDisk.MatchString(err.Error())
 }
 
 // errorNumber returns the number of an error that the server sent, or 0 for any other error.
@@ -63,9 +68,9 @@ func errorNumber(err error) uint16 {
 
 // session logs in to the server, calls use, and logs out in a way that the server does not count as
 // an aborted connection. If the server refuses the login with an error other than
-// tooManyConnections, session returns nil without calling use, because a server that rejects our
-// accounts is working.
+// tooManyConnections, session returns a loginError.
 func (x database) session(ctx context.Context, j job, use func(*sql.Conn) error) error {
+	var first error
 	for _, a := range x.accounts(j) {
 		config := client.NewConfig()
 		config.Net, config.Addr, config.User, config.Passwd = "unix", x.socket(j), a.name, a.password
@@ -82,14 +87,24 @@ func (x database) session(ctx context.Context, j job, use func(*sql.Conn) error)
 			_ = c.Close() // The result of use is what counts.
 		}
 		_ = db.Close() // This error does not matter either.
-		switch {
-		case refused == tooManyConnections, refused == 0 && !unsupportedLogin(err):
+		if refused == tooManyConnections || refused == 0 && !unsupportedLogin(err) {
 			return err
-		case refused != 0 && !slices.Contains(deniedErrors, refused):
-			return nil
+		}
+		if first = cmp.Or(first, err); refused != 0 && !slices.Contains(deniedErrors, refused) {
+			break
 		}
 	}
-	return nil
+	return loginError{fmt.Errorf("the node cannot log in (%w): %s", first, x.accountRepair(j))}
+}
+
+// accountRepair tells an administrator how to restore the check account.
+func (x database) accountRepair(j job) string {
+	if len(x.accounts(j)) == 1 { // The start has not created the account.
+		return "restart the service while the server can write, which creates the account " + checkAccount
+	}
+	return fmt.Sprintf("restart the service, or run SET sql_log_bin = 0; DROP USER IF EXISTS %[1]s@localhost; "+
+		"CREATE USER %[1]s@localhost IDENTIFIED BY '<contents of %[2]s>'; GRANT ALL ON *.* TO %[1]s@localhost",
+		checkAccount, x.runFile(j, passwordFile))
 }
 
 // unsupportedLogin reports whether the server asked for an authentication method that the client
@@ -104,30 +119,49 @@ func (x database) answers(ctx context.Context, j job) bool {
 	ctx, cancel := context.WithTimeout(ctx, loginTime)
 	defer cancel()
 	err := x.session(ctx, j, func(*sql.Conn) error { return nil })
-	return err == nil || errorNumber(err) == tooManyConnections
+	return err == nil || answered(err)
 }
 
-// probe returns an error unless the server commits a transaction within limit, or has a harmless
-// reason not to.
-func (x database) probe(ctx context.Context, j job, limit time.Duration) error {
-	if err := x.commit(ctx, j, limit); errorNumber(err) != tooManyConnections {
+// monitor has three results. The server is healthy if it commits. It is dead if it has exited, hangs
+// or reports a failed disk. Any other server is degraded, because a restart would only interrupt it.
+func (x database) monitor(ctx context.Context, m *Machine, j job) error {
+	if err := x.gone(ctx, j, 0, max(0, sizeOf(x.log(j))-1<<16)); err != nil {
 		return err
+	}
+	switch err := x.commit(ctx, j, j.timeout("check", commitTime)); {
+	case errors.Is(err, errHung) && j.hasFullFilesystem(ctx):
+		j.degrade("%v, and is probably waiting for free space", err)
+		return nil
+	case fatal(err):
+		return err
+	case errorNumber(err) == tooManyConnections:
+		j.degrade("%s", noConnection)
+		return nil
+	case errors.As(err, new(loginError)):
+		j.degrade("%v", err)
+		return nil
+	case err != nil:
+		j.degrade("%v", err)
+	}
+	x.inspect(ctx, m, j)
+	if series := readRunFile(x.runFile(j, failedUpgradeFile)); series != "" {
+		j.degrade("mariadb-upgrade to %.20s has failed: see %s, then restart the service", series, x.log(j))
 	}
 	return nil
 }
 
-// commit is like probe, but also returns an error if the server has too many connections.
+// commit returns an error unless the server commits a transaction within limit or is read-only.
 func (x database) commit(ctx context.Context, j job, limit time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	use := func(c *sql.Conn) error { return exercise(bounded, c) }
 	err := x.session(bounded, j, use)
-	if err != nil && errorNumber(err) == 0 && bounded.Err() == nil { // An administrator may have killed the connection.
+	if err != nil && !answered(err) && bounded.Err() == nil { // An administrator may have killed the connection.
 		err = x.session(bounded, j, use)
 	}
 	switch {
-	case err == nil || harmless(err):
-		return nil
+	case err == nil || errors.As(err, new(loginError)):
+		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case bounded.Err() != nil:
@@ -147,9 +181,7 @@ func exercise(ctx context.Context, c *sql.Conn) error {
 		}
 		return nil
 	}
-	// The short lock timeouts turn the wait for a backup's lock into an error that differs from a
-	// hang.
-	err := execute("SET SESSION sql_log_bin = 0, autocommit = 1, lock_wait_timeout = 1, innodb_lock_wait_timeout = 1")
+	err := execute(checkSession, "SET SESSION TRANSACTION READ WRITE")
 	if err != nil {
 		return err
 	}
@@ -183,7 +215,8 @@ func exercise(ctx context.Context, c *sql.Conn) error {
 	// backup's lock.
 	const write = "REPLACE INTO " + checkTable + " VALUES (CONNECTION_ID() % 64, UUID())"
 	if err = execute(write); slices.Contains(missingErrors, errorNumber(err)) {
-		err = execute("CREATE DATABASE IF NOT EXISTS "+checkAccount,
+		// After the restore of a partial backup, InnoDB still has the table although its files are gone.
+		err = execute("CREATE DATABASE IF NOT EXISTS "+checkAccount, "DROP TABLE IF EXISTS "+checkTable,
 			"CREATE TABLE IF NOT EXISTS "+checkTable+" (id INT PRIMARY KEY, token CHAR(36) NOT NULL) ENGINE = InnoDB", write)
 	}
 	if err == nil && !flushes { // The commit did not wait for the disk.

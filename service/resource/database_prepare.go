@@ -2,20 +2,26 @@ package resource
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
 // prepare is the script that readies the directories of a server. It initializes a new data
 // directory under another name and then renames it, so that a partial one is never used. Until then
-// nothing has to be durable, which saves a thousand flushes of the volume. It also corrects the
-// owner, because the user's ID may differ between nodes.
-const prepare = `set -eu
-program=$1 user=$2 data=$3 run=$4 log=$5 config=${6:+--defaults-extra-file=$6}
-shift 6
-fail() { echo "$1" >&2; exit 1; }
+// nothing has to be durable, which saves a thousand flushes of the volume.
+//
+// It also corrects the owner, because the user's ID may differ between nodes. Outside the data
+// directory, it changes only the files of the previous ID, in the directories that $7 lists and in
+// those of tables with a DATA DIRECTORY. The data directory changes last, so that an interrupted
+// change is repeated.
+const prepare = confinement + `program=$1 user=$2 data=$3 run=$4 log=$5 config=${6:+--defaults-extra-file=$6} others=$7
+shift 7
 # explain prints the output of a failed initialization and then repeats its first error, which is the cause.
 explain() {
 	printf '%s\n' "$1"
@@ -32,26 +38,36 @@ done
 # The server opens its log itself. Links in a directory of the server's user are not followed.
 [ -e "$log" ] || install -m 640 /dev/null "$log"
 chown -h "$user:" "$log"
+# own gives the user the directories on the standard input if they are empty, and their files of the ID $1.
+own() {
+	while IFS= read -r dir; do
+		[ -d "$dir" ] && inside "$dir" && { [ -n "$mounts" ] || [ "$(device "$dir")" = "$(device "$data")" ]; } || continue
+		dir=$(realpath -- "$dir")
+		[ -n "$(ls -A "$dir")" ] || chown -h "$user:" "$dir"
+		[ -n "$1" ] || continue
+		find "$dir" -xdev -maxdepth 2 -samefile "$data/" -prune -o -uid "$1" -execdir chown -h "$user:" {} +
+		while dir=${dir%/*}; [ -n "$dir" ] && inside "$dir"; do
+			[ "$dir" -ef "$data" ] || chown -h --from="$1" "$user:" "$dir"
+		done
+	done
+}
+printf '%s\n' "$others" | own ""
 if [ -n "$(ls -A "$data/" 2>/dev/null)" ]; then # The slash follows a link.
-	case $program in
-	*/mariadbd)
-		[ ! -e "$data/mysql.ibd" ] ||
-			fail "$data holds the data of MySQL, which MariaDB cannot read: add the service with --mysql" ;;
-	*)
-		[ ! -e "$data/aria_log_control" ] ||
-			fail "$data holds the data of MariaDB, which MySQL cannot read: add the service with --mariadb" ;;
-	esac
-	[ -d "$data/mysql" ] || [ -e "$data/ibdata1" ] ||
-		fail "$data is not empty and contains no database: set datadir to another directory, such as $data/mysql"
-	if [ "$(stat -c %u "$data/")" != "$(id -u "$user")" ]; then
-		find "$data/" -mindepth 1 -exec chown -h "$user:" {} +
-		chown "$user:" "$data"
+	uid=$(id -u "$user") previous=$(stat -c %u "$data/")
+	if [ "$previous" != "$uid" ] && [ "$previous" != 0 ]; then
+		{
+			printf '%s\n' "$others"
+			find "$data/" -maxdepth 2 -type f -name '*.isl' -exec grep -h ^/ {} + | sed 's|/[^/]*/[^/]*$||'
+		} | sort -u | own "$previous"
 	fi
+	if [ "$previous" != "$uid" ] || [ -n "$(find "$data/" -maxdepth 1 \( -name mysql -o -name 'ib*' \) ! -uid "$uid")" ]; then
+		chown -R -P -h "$user:" "$(realpath -- "$data")"
+	fi
+	find "$data/" -maxdepth 1 -name '*_upgrade_info' ! -uid "$uid" -execdir chown -h "$user:" {} + # Debian writes it as root.
 	exit 0
 fi
-[ ! -L "$data" ] || fail "$data is a link to an empty or missing directory: mount it, or set datadir to the link's target"
 new=$data.blockhouse-new
-rm -rf "$new"
+rm -rf "$new" "$new.sql" "$new.err"
 mkdir -p "$new"
 chmod 700 "$new"
 chown "$user:" "$new"
@@ -81,65 +97,70 @@ func shapesData(argument string) bool {
 		name == "log-tc" || name == "log-ddl-recovery"
 }
 
-// prepare runs the script of the same name.
-func (l *launch) prepare(ctx context.Context, fixes []correction) error {
-	x := l.kind
+// ownedSettings name directories and files of the server's user, in addition to pathSettings. Those
+// that name directories are in directorySettings.
+var (
+	directorySettings = []string{"tmpdir", "innodb-tmpdir", "innodb-directories", "innodb-temp-tablespaces-dir", "secure-file-priv"}
+	ownedSettings     = append([]string{relayLogSetting, "relay-log-index", "relay-log-info-file", "master-info-file",
+		"slow-query-log-file", "general-log-file", "ssl-key", "file-key-management-filename"}, directorySettings...)
+)
+
+// otherDirs returns the directories outside the data directory that the settings name.
+func otherDirs(values map[string]string, datadir string) (dirs []string) {
+	add := func(name string, isDir bool) {
+		paths := pathsIn(values, name, datadir)
+		if slices.Contains(directorySettings, name) {
+			paths = strings.FieldsFunc(values[name], func(r rune) bool { return r == ':' || r == ';' })
+		}
+		for _, p := range paths {
+			if !isDir {
+				p, _ = filepath.Split(p)
+			}
+			if filepath.IsAbs(p) && !within(p, []string{datadir}) && !slices.Contains(dirs, p) {
+				dirs = append(dirs, p)
+			}
+		}
+	}
+	for _, p := range pathSettings {
+		add(p.name, p.files != "")
+	}
+	for _, name := range ownedSettings {
+		add(name, slices.Contains(directorySettings, name))
+	}
+	return dirs
+}
+
+// prepare releases reserved space if the start needs it, and runs the script of the same name.
+func (l *launch) prepare(ctx context.Context, s settings, fixes []correction) error {
+	if err := l.releaseReserves(ctx); err != nil {
+		return err
+	}
+	x, datadir := l.kind, l.Params["datadir"]
 	options := slices.DeleteFunc(append(x.options(l.placed), argumentsOf(fixes)...), func(a string) bool {
 		return !shapesData(a)
 	})
-	args := []string{"/bin/sh", "-c", prepare, "sh", l.program, x.user(l.placed), l.Params["datadir"],
-		filepath.Dir(x.socket(l.job)), x.log(l.job), l.Params["config"]}
+	args := confined(prepare, l.mounts, l.program, x.user(l.placed), datadir, filepath.Dir(x.socket(l.job)), x.log(l.job),
+		l.Params["config"], strings.Join(otherDirs(s.values, datadir), "\n"))
 	_, err := l.run(ctx, "prepare the data directory", prepareTime, append(args, options...)...)
 	return err
-}
-
-// series returns the release series of a MariaDB version, such as {10, 11}, or nil if the version
-// is unknown. The format of the data changes only between series.
-func series(version string) []int {
-	var major, minor int
-	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err != nil {
-		return nil
-	}
-	return []int{major, minor}
-}
-
-// refuseDowngrade returns an error if a later release series of MariaDB has upgraded the data. That
-// happens when a service fails over to a node that still has the old packages.
-func (s settings) refuseDowngrade() error {
-	if server := series(s.version); server != nil && slices.Compare(series(s.dataVersion), server) > 0 {
-		return fmt.Errorf("the data belongs to version %s, and the older server %s on this node could corrupt it: "+
-			"upgrade %s on this node",
-			s.dataVersion, s.version, mariadb.needs)
-	}
-	return nil
 }
 
 // upgrade runs mariadb-upgrade if the data is from an earlier release series or an unknown one.
 // Debian does that in its systemd unit, which services do not use. A failure is logged and does not
 // stop the running server, because the upgrade would fail on every other node too. The next start
-// tries again.
+// tries again. The program writes to the data directory, so it does not run as root.
 func (l *launch) upgrade(ctx context.Context, s settings) error {
-	if slices.Compare(series(s.dataVersion), series(s.version)) >= 0 {
+	x := l.kind
+	_ = os.Remove(x.runFile(l.job, failedUpgradeFile)) // The file is usually missing.
+	if x != mariadb || !l.exists || service.CompareSeries(service.SeriesOf(s.values["data-version"]), s.series()) >= 0 {
 		return nil
 	}
-	x := l.kind
-	if s.dataVersion == "" { // The start may have initialized the data directory just now.
-		if at, err := l.locate(ctx, l.Params["datadir"], "*_upgrade_info"); err != nil || at.newest != "" {
-			return err
-		}
+	a := x.accounts(l.job)[0]
+	_, err := l.runWith(ctx, append(slices.Clone(l.env), "MYSQL_PWD="+a.password), "mariadb-upgrade", upgradeTime,
+		l.asUser("mariadb-upgrade", "--no-defaults", "--silent", "--socket="+x.socket(l.job), "--user="+a.name)...)
+	if err == nil || ctx.Err() != nil {
+		return ctx.Err()
 	}
-	var err error
-	for _, a := range x.accounts(l.job) {
-		client := *l
-		client.env = append(slices.Clone(l.env), "MYSQL_PWD="+a.password)
-		_, err = client.run(ctx, "mariadb-upgrade", upgradeTime, "mariadb-upgrade", "--no-defaults", "--silent",
-			"--socket="+x.socket(l.job), "--user="+a.name)
-		if err == nil || ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err = x.note(l.job, fmt.Sprintf("%v; run mariadb-upgrade --socket=%s", err, x.socket(l.job))); err != nil {
-			break
-		}
-	}
-	return err
+	return errors.Join(createPrivate(x.runFile(l.job, failedUpgradeFile), s.series(), os.Geteuid()),
+		x.note(l.job, fmt.Sprintf("%v; run mariadb-upgrade --socket=%s", err, x.socket(l.job))))
 }

@@ -60,6 +60,8 @@ func serves(t *testing.T, x database, programs string) {
 	s.unsafeConfigurationFile()
 	s.secretOption()
 	s.quietCheck()
+	s.reportedConditions()
+	s.persistedReadOnly()
 	s.snapshotLock()
 	s.otherUsersAreDenied()
 	s.rotatedLog()
@@ -109,8 +111,8 @@ func (s *realServer) refused(want ...string) {
 
 func (s *realServer) healthy(when string) {
 	s.t.Helper()
-	if f := s.Monitor(s.t.Context(), s.rig, s.spec); f != nil {
-		s.t.Errorf("%s: %s", when, f.Text())
+	if got := s.findings(when); got != "" {
+		s.t.Errorf("%s: the check reports %s", when, got)
 	}
 }
 
@@ -231,7 +233,7 @@ func (s *realServer) quietCheck() {
 	s.sql("DROP DATABASE " + checkAccount)
 	s.commits("dropped table")
 	s.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 2")
-	s.commits("weakened flushing")
+	s.degraded("weakened flushing", "innodb_flush_log_at_trx_commit=2 can lose")
 	s.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1")
 }
 
@@ -256,20 +258,22 @@ func (s *realServer) pid() int {
 	return pid
 }
 
-// busyServer verifies that the check passes while the server has a good reason not to commit.
+// busyServer verifies that the check reports a server that cannot commit, and does not fail.
 func (s *realServer) busyServer() {
 	cases := [][]string{{"FLUSH TABLES WITH READ LOCK"}, {"SET GLOBAL read_only = 1"}, {"SET GLOBAL TRANSACTION READ ONLY"}}
 	if s.kind == mariadb {
 		cases = append(cases, []string{"BACKUP STAGE START", "BACKUP STAGE BLOCK_COMMIT"})
 	} else {
-		cases = append(cases, []string{"LOCK INSTANCE FOR BACKUP"}, []string{"SET GLOBAL super_read_only = 1"})
+		cases = append(cases, []string{"SET GLOBAL super_read_only = 1"})
 	}
 	for _, statements := range cases {
 		disconnect, err := s.connect(statements...)
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		s.healthy(statements[0])
+		if s.findings(statements[0]) == "" {
+			s.t.Errorf("%s is not reported", statements[0])
+		}
 		disconnect()
 		s.sql("SET GLOBAL TRANSACTION READ WRITE; SET GLOBAL read_only = 0")
 	}
@@ -283,7 +287,7 @@ func (s *realServer) busyServer() {
 			s.t.Fatalf("the server has no connection limit: %v", err)
 		}
 	}
-	s.healthy("too many connections")
+	s.degraded("too many connections", "all connections are in use")
 	for _, disconnect := range sessions {
 		disconnect()
 	}
@@ -296,7 +300,7 @@ func (s *realServer) busyServer() {
 	s.sql("DROP USER " + checkAccount + "@localhost")
 	s.commits("dropped account")
 	s.setRootPassword()
-	s.healthy("no account")
+	s.restoreAccount()
 }
 
 func (s *realServer) setRootPassword() {
@@ -323,7 +327,7 @@ func (s *realServer) hungServer() {
 		s.t.Fatal(err)
 	}
 	s.eventually("the check detects the hang", func() bool {
-		return errors.Is(s.kind.probe(s.t.Context(), s.job, 100*time.Millisecond), errHung)
+		return errors.Is(s.kind.commit(s.t.Context(), s.job, 100*time.Millisecond), errHung)
 	})
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		s.t.Fatal(err)
@@ -338,14 +342,23 @@ func (s *realServer) hungServer() {
 // after a crash. It has no check account, root has a password, the binary log is on the node's own
 // disk, and MariaDB's version is old.
 func (s *realServer) takeOverOldService() {
-	const script = `sed "s|^\./|$1/|" bin.index >"$1/bin.index"; rm bin.index blockhouse-log-bin; mv bin.* "$1"
+	const script = `sed "s|^\./|$1/|" bin.index >"$1/bin.index"; rm bin.index blockhouse-log-bin blockhouse-series; mv bin.* "$1"
 [ ! -e mysql_upgrade_info ] || printf 10.5.29-MariaDB >mysql_upgrade_info
 echo "INSERT INTO d.t VALUES (43);" >../init.sql`
 	if out, err := shell(s.t, s.params["datadir"], script, s.local); err != nil {
 		s.t.Fatalf("%v: %s", err, out)
 	}
 	s.params["init-file"] = "../init.sql"
+	record := &oneRecord{}
+	s.Databases = record
 	s.start()
+	if record.Series == "" || record.Imported {
+		s.t.Errorf("the record of the database is %+v", record.Database)
+	}
+	record.Database = service.Database{}
+	if s.healthy("started by an earlier release"); record.Series == "" {
+		s.t.Error("the check has not recorded the database")
+	}
 	s.expect("SELECT a FROM d.t", "42\n43")
 	s.commits("root has a password")
 	if err := os.RemoveAll(s.local); err != nil {
@@ -360,9 +373,7 @@ echo "INSERT INTO d.t VALUES (43);" >../init.sql`
 	}
 
 	s.sql("ALTER TABLE " + checkTable + " ADD COLUMN surplus INT")
-	if err := s.kind.probe(s.t.Context(), s.job, loginTime); errorNumber(err) != 1136 {
-		s.t.Errorf("a failed commit is reported as %v", err)
-	}
+	s.degraded("an unknown error", "1136")
 	s.stop()
 }
 
@@ -377,7 +388,7 @@ func (s *realServer) withoutAccount() {
 		s.params["skip-grant-tables"] = ""
 	}
 	s.start()
-	s.healthy("innodb-read-only")
+	s.findings("innodb-read-only") // The check cannot log in to MySQL.
 	s.expect("SELECT @@max_connections", "77")
 	s.stop()
 	delete(s.params, "innodb-read-only")

@@ -4,18 +4,34 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
 // settings describes how a server would run on this node without corrections.
 type settings struct {
-	values      map[string]string // values has those settings of interest that are set.
-	version     string            // version is that of the server's binary, such as "10.11.19-MariaDB".
-	dataVersion string            // dataVersion is the MariaDB version that last created or upgraded the data.
+	// values has those settings of interest that are set. server-version is the version of the binary,
+	// such as "10.11.19-MariaDB". data-version is the version that last created or upgraded the data
+	// completely. seriesFile has the contents of that file.
+	values map[string]string
 }
+
+// series returns the release series of the server, or "" if it is unknown.
+func (s settings) series() string { return service.SeriesOf(s.values["server-version"]) }
+
+// dataVersion returns the latest version that is known to have run on the data, or "".
+func (s settings) dataVersion() string {
+	if v := s.values["data-version"]; service.CompareSeries(service.SeriesOf(v), service.SeriesOf(s.values[seriesFile])) >= 0 {
+		return v
+	}
+	return s.values[seriesFile]
+}
+
+// dataSeries returns the release series of dataVersion.
+func (s settings) dataSeries() string { return service.SeriesOf(s.dataVersion()) }
 
 // enabled reports whether a flag or a level is switched on.
 func (s settings) enabled(name string) bool {
@@ -23,8 +39,9 @@ func (s settings) enabled(name string) bool {
 }
 
 // printSettings prints the lines of the server's help text that match the pattern in $1, and the
-// version of the data directory $2. The supervisor keeps only the tail of the output, so the script
-// does the filtering.
+// versions of the data directory $2. The supervisor keeps only the tail of the output, so the script
+// does the filtering. The help text lacks the values from MySQL's SET PERSIST_ONLY, of which the
+// script adds those that can keep the server from writing.
 const printSettings = `pattern=$1 data=$2
 shift 2
 help=$("$@" --verbose --help 2>&1)
@@ -37,18 +54,21 @@ case $help in
 esac
 printf '%s\n' "$help" | sed -n 's/^.*  Ver \([^ ]*\) .*/server-version \1/p; /^Variables (--/,$p' |
 	grep -E "^(server-version|$pattern) " | sed 's/  */ /'
-for file in "$data/mariadb_upgrade_info" "$data/mysql_upgrade_info"; do
-	[ ! -f "$file" ] || { echo "data-version $(head -c 40 "$file" | tr -cd '0-9A-Za-z.-')"; break; }
-done`
+show() { [ -f "$data/$1" ] && [ ! -L "$data/$1" ] && head -c 1000000 "$data/$1" | tr -d '\n\0 '; }
+version=$(show mysql_upgrade_history | sed -n 's/.*"version":"\([^"]*\)".*/\1/p')
+[ -n "$version" ] || version=$(show mariadb_upgrade_info || show mysql_upgrade_info)
+echo "data-version $(echo "$version" | head -c 40 | tr -cd '0-9A-Za-z.-')"
+echo "` + seriesFile + ` $(show ` + seriesFile + ` | head -c 40 | tr -cd '0-9.')"
+show mysqld-auto.cnf | grep -Eo '"innodb_(force_recovery|read_only)":[{]"Value":"[0-9A-Z]*' | sed 's/":.*"/ /; s/"//; y/_/-/'`
 
 // missingDataDir returns a directory that does not exist. MariaDB opens files in its data directory
-// even to print its help.
-func (l *launch) missingDataDir() string { return l.Params["datadir"] + ".blockhouse-none" }
+// even to print its help. The directory is not on the service's filesystems, where it could be a link.
+func (*launch) missingDataDir() string { return "/nonexistent/blockhouse" }
 
 // settings asks the server for the values that result from its configuration files and the
 // service's options.
 func (l *launch) settings(ctx context.Context) (settings, error) {
-	names := append([]string{"init-file"}, accountBlockers...)
+	names := slices.Concat([]string{"init-file"}, accountBlockers, ownedSettings)
 	for _, f := range flushSettings {
 		names = append(names, f.name)
 	}
@@ -68,16 +88,13 @@ func (l *launch) settings(ctx context.Context) (settings, error) {
 			values[name] = strings.TrimPrefix(value, missing+"/")
 		}
 	}
-	s := settings{values: values}
-	if l.kind == mariadb { // MySQL upgrades its data and refuses a downgrade without help.
-		s.version, s.dataVersion = values["server-version"], values["data-version"]
-	}
-	return s, nil
+	return settings{values: values}, nil
 }
 
 // correction overrides a setting from the configuration files, or only warns about it.
 type correction struct {
 	name, from, to string
+	why            string   // why states what the value from would do, unless that is to lose transactions.
 	script         []string // script is a shell script with arguments that adapts the data directory, or nil.
 	warning        string   // warning is the text for the server's log if the setting stays as it is.
 }
@@ -93,8 +110,8 @@ func argumentsOf(fixes []correction) (args []string) {
 
 // corrections returns the overrides that make acknowledged transactions survive a failover. It
 // changes nothing, and it leaves the service's own options alone. It returns an error if an
-// override would hide existing data.
-func (l *launch) corrections(ctx context.Context, s settings) (fixes []correction, err error) {
+// override would hide existing data. names are those of the logs in the data directory.
+func (l *launch) corrections(ctx context.Context, s settings) (fixes []correction, names logNames, err error) {
 	given := l.kind.given(l.placed)
 	for _, f := range flushSettings {
 		_, explicit := given[f.name]
@@ -103,22 +120,14 @@ func (l *launch) corrections(ctx context.Context, s settings) (fixes []correctio
 		}
 	}
 
-	data, err := l.locate(ctx, l.Params["datadir"], "*")
-	if err != nil {
-		return nil, err
+	y := layout{launch: l, values: s.values}
+	if err := y.resolve(ctx); err != nil {
+		return nil, names, err
 	}
-	y := layout{launch: l, values: s.values, data: data}
-	for _, dir := range l.mounts {
-		at, err := l.locate(ctx, dir, "")
-		if err != nil {
-			return nil, err
-		}
-		y.resolvedMounts = append(y.resolvedMounts, at.dir)
-	}
-	if y.isNew() && len(l.mounts) > 0 && !within(data.dir, y.resolvedMounts) {
-		return nil, fmt.Errorf("data directory %s is empty and outside the service's filesystems, "+
+	if y.isNew() && len(l.mounts) > 0 && !within(y.data.dir, y.resolvedMounts) {
+		return nil, names, fmt.Errorf("data directory %s is empty and outside the service's filesystems, "+
 			"so the data may be on another node: "+
-			"move the data below %s and set datadir", data.dir, l.mounts[0])
+			"move the data below %s and set datadir", y.data.dir, l.mounts[0])
 	}
 	for _, p := range pathSettings {
 		if _, explicit := given[p.name]; explicit || p.name == binlogSetting || p.name == binlogIndexSetting {
@@ -126,12 +135,16 @@ func (l *launch) corrections(ctx context.Context, s settings) (fixes []correctio
 		}
 		more, err := y.correctPath(ctx, p)
 		if err != nil {
-			return nil, err
+			return nil, names, err
 		}
 		fixes = append(fixes, more...)
 	}
+	renames, names, err := y.keepLogNames(ctx, given)
+	if err != nil {
+		return nil, names, err
+	}
 	more, err := y.correctBinlog(ctx, given)
-	return append(fixes, more...), err
+	return slices.Concat(fixes, renames, more), names, err
 }
 
 // apply adapts the data directory to the corrections, and records each correction in the server's
@@ -143,8 +156,8 @@ func (l *launch) apply(ctx context.Context, fixes []correction) error {
 				return err
 			}
 		}
-		text := fmt.Sprintf("using %s=%s instead of %s, which could lose acknowledged transactions in a failover",
-			c.name, c.to, c.from)
+		text := fmt.Sprintf("using %s=%s instead of %s, which %s", c.name, c.to, c.from,
+			cmp.Or(c.why, "could lose acknowledged transactions in a failover"))
 		if err := l.kind.note(l.job, cmp.Or(c.warning, text)); err != nil {
 			return err
 		}
@@ -160,8 +173,7 @@ type location struct {
 	newest string // newest is the last modified file that matches the patterns, or "".
 }
 
-// printLocation prints the fields of a location for the directory $1 and the patterns $2. Relay
-// logs are left out because their names match the pattern for binary logs.
+// printLocation prints the fields of a location for the directory $1 and the patterns $2.
 const printLocation = `set -eu
 dir=$(realpath -m -- "$1")
 existing=$dir
@@ -171,7 +183,7 @@ stat -c %d "$existing"
 stat -f -c %T "$existing"
 if [ -n "$2" ] && [ -d "$dir" ]; then
 	cd "$dir"
-	ls -dt -- $2 2>/dev/null | grep -v -e '-relay-bin\.index$' | head -n 1
+	ls -dt -- $2 2>/dev/null | head -n 1
 fi`
 
 // locate inspects a directory. It uses another process, because the directory's filesystem may
@@ -188,6 +200,19 @@ type layout struct {
 	values         map[string]string
 	data           location
 	resolvedMounts []string
+}
+
+// resolve locates the data directory and the mount points.
+func (y *layout) resolve(ctx context.Context) (err error) {
+	for _, dir := range y.mounts {
+		at, err := y.locate(ctx, dir, "")
+		if err != nil {
+			return err
+		}
+		y.resolvedMounts = append(y.resolvedMounts, at.dir)
+	}
+	y.data, err = y.locate(ctx, y.Params["datadir"], "*")
+	return err
 }
 
 func (y layout) isNew() bool { return y.data.newest == "" }
@@ -340,37 +365,35 @@ func (y layout) binlogStays(ctx context.Context, index string) (why string, err 
 	return why, err
 }
 
+func (y layout) hasBinlog() bool {
+	base := y.values[binlogSetting]
+	return base != "" && base != "0" // MariaDB prints 0 after skip-log-bin.
+}
+
+// binlogIndex returns the path of the binary log's index, and reports whether that is the default.
+func (y layout) binlogIndex() (path string, isDefault bool) {
+	datadir := y.Params["datadir"]
+	base, index := pathsIn(y.values, binlogSetting, datadir)[0], y.values[binlogIndexSetting]
+	// By default the index is next to the logs. MySQL prints that default without its directory.
+	if index == "" || y.kind == mysql && index == filepath.Base(base)+".index" {
+		return base + ".index", true
+	}
+	if path = pathsIn(y.values, binlogIndexSetting, datadir)[0]; filepath.Ext(path) == "" {
+		path += ".index"
+	}
+	return path, false
+}
+
 // correctBinlog returns the corrections that let every node find the binary log. A crash recovery
 // needs the binary log to decide which prepared transactions were acknowledged.
 func (y layout) correctBinlog(ctx context.Context, given map[string]string) (fixes []correction, err error) {
 	base, datadir := y.values[binlogSetting], y.Params["datadir"]
-	if base == "" || base == "0" { // MariaDB prints 0 after skip-log-bin.
+	if !y.hasBinlog() {
 		return nil, nil
 	}
 	basePath := pathsIn(y.values, binlogSetting, datadir)[0]
 	dir, name := filepath.Split(basePath)
-	index, indexPath := y.values[binlogIndexSetting], pathsIn(y.values, binlogIndexSetting, datadir)[0]
-	// By default the index is next to the logs. MySQL prints that default without its directory.
-	defaultIndex := index == "" || y.kind == mysql && index == name+".index"
-	if defaultIndex {
-		indexPath = basePath + ".index"
-	} else if filepath.Ext(indexPath) == "" {
-		indexPath += ".index"
-	}
-
-	// MySQL names the logs after the node if log-bin has no value. The name that was used last has to
-	// stay.
-	host, _ := os.Hostname() // Without a name, MySQL uses the same default on every node.
-	short, _, _ := strings.Cut(host, ".")
-	if y.kind == mysql && given[binlogSetting] == "" && (base == short+"-bin" || base == host+"-bin") {
-		last, err := y.locate(ctx, datadir, "*-bin.index")
-		if err != nil {
-			return nil, err
-		}
-		if to := cmp.Or(strings.TrimSuffix(last.newest, ".index"), base); to != base && defaultIndex {
-			return []correction{{name: binlogSetting, from: base, to: to + ".log"}}, nil
-		}
-	}
+	indexPath, defaultIndex := y.binlogIndex()
 
 	var moveLogs, moveIndex bool
 	if _, explicit := given[binlogSetting]; !explicit {

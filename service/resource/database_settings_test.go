@@ -69,7 +69,7 @@ func TestCorrectionsOfPaths(t *testing.T) {
 		{setting: "log-bin=LOCAL/bin", before: onNFS + oldLog + "touch LOCAL/bin.1", mounts: "DIR", warns: true},
 		{setting: "log-bin=bin log-bin-index=LOCAL/list", corrections: "--log-bin-index=list.index"},
 		{setting: "log-bin=0 log-bin-index=LOCAL/list"},
-		{kind: mysql, setting: "log-bin=" + host + "-bin", corrections: "--log-bin=last-bin.log",
+		{kind: mysql, setting: "log-bin=" + host + "-bin", corrections: "--log-bin=last-bin.log --relay-log=last-relay-bin",
 			before: "touch -d yesterday data/first-bin.index; touch -d '1 hour ago' data/last-bin.index; touch data/last-relay-bin.index"},
 		{mounts: "LOCAL", refusalText: "the data may be on another node"},
 		{mounts: "LOCAL", before: "touch data/ibdata1"},
@@ -91,7 +91,7 @@ func TestCorrectionsOfPaths(t *testing.T) {
 		}
 		l := &launch{job: job{placed: placed{Resource: &service.Resource{Params: params}}, supervisor: r}, kind: c.kind,
 			env: []string{"PATH=" + dir + "/bin:" + path}, mounts: strings.Fields(expand(c.mounts))}
-		fixes, err := l.corrections(t.Context(), settings{values: values})
+		fixes, _, err := l.corrections(t.Context(), settings{values: values})
 		got := strings.Join(argumentsOf(fixes), " ")
 		if got != c.corrections || (err == nil) != (c.refusalText == "") ||
 			err != nil && !strings.Contains(err.Error(), c.refusalText) {

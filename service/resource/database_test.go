@@ -197,7 +197,7 @@ func TestShutdownOfAHungServer(t *testing.T) {
 	}
 }
 
-// A server without a free connection passes its check, but does not get the full shutdown timeout.
+// A server without a free connection is alive, and gets only a shutdown timeout that an operator has set.
 func TestServerWithoutAFreeConnection(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -219,30 +219,34 @@ func TestServerWithoutAFreeConnection(t *testing.T) {
 	}()
 	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}},
 		supervisor: stubborn{}}
-	if err := mariadb.probe(t.Context(), j, commitTime); err != nil || !mariadb.answers(t.Context(), j) {
+	if err := mariadb.commit(t.Context(), j, commitTime); fatal(err) || !mariadb.answers(t.Context(), j) {
 		t.Errorf("the server counts as failed: %v", err)
 	}
 	if err := mariadb.stop(t.Context(), r.Machine, j); err == nil || !strings.Contains(err.Error(), "within 1m0s") {
 		t.Errorf("stop: %v", err)
 	}
+	j.Timeouts.Stop = time.Hour
+	if err := mariadb.stop(t.Context(), r.Machine, j); err == nil || !strings.Contains(err.Error(), "within 1h0m0s") {
+		t.Errorf("stop with a timeout: %v", err)
+	}
 }
 
-func TestFullFilesystemIsHarmless(t *testing.T) {
+func TestOnlyAFailedDiskIsFatal(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		number uint16
 		text   string
 		want   bool
 	}{
-		{1021, "Disk full", true},
-		{1114, "The table 'health' is full", true},
-		{1030, "Got error 28 from storage engine", true},
-		{1005, "Can't create table 'health' (errno: 28)", true},
-		{1006, "Can't create database 'd' (errno: 28)", true},
-		{1030, "Got error 5 from storage engine", false},
-		{1030, "Got error 280 from storage engine", false},
+		{1021, "Disk full", false},
+		{1064, "You have an error in your SQL syntax near 'error 5'", false},
+		{9999, "An error of a future release", false},
+		{1030, "Got error 28 from storage engine", false},
+		{1030, "Got error 50 from storage engine", false},
+		{1030, "Got error 5 from storage engine", true},
+		{1005, "Can't create table 'health' (errno: 30)", true},
 	} {
-		if got := harmless(&client.MySQLError{Number: c.number, Message: c.text}); got != c.want {
+		if got := fatal(&client.MySQLError{Number: c.number, Message: c.text}); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}

@@ -83,6 +83,7 @@ const checkScript = `rm -f -- "$0"; dd if=/dev/zero of="$0" bs=512 count=1 conv=
 	`status=$?; rm -f -- "$0"; exit $status`
 
 // harmlessWriteErrors do not indicate a broken filesystem, and would recur on any other node.
+// Examine reports a full filesystem.
 var harmlessWriteErrors = []string{"No space left on device", "Disk quota exceeded", "Permission denied",
 	"Operation not permitted"}
 
@@ -92,7 +93,7 @@ func checkWrite(ctx context.Context, j job) error {
 	if readOnly(j.placed) {
 		return nil
 	}
-	r, err := j.supervisor.Run(ctx, j.timeout("check", writeTime), []string{"PATH=" + path, "LC_ALL=C"},
+	r, err := j.supervisor.Run(ctx, j.timeout("check", writeTime), plainEnv,
 		"/bin/sh", "-c", checkScript, filepath.Join(dir, ".blockhouse-check-"+j.service))
 	reports := func(text string) bool { return !r.TimedOut && strings.Contains(r.Output, text) }
 	// A share or the source of a bind mount may be read-only although the options do not say so.

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // shell runs a script in dir, with the test's programs first in PATH.
@@ -31,17 +33,14 @@ func TestDataOfANewServer(t *testing.T) {
 	if me.Uid == "0" {
 		name = "nobody"
 	}
-	for _, c := range []struct{ before, refused, after string }{
-		{":", "", "test -e data/mysql/db"},
-		{"mkdir data", "", "test -e data/mysql/db"},
-		{"mkdir -p data/mysql; echo 42 >data/mysql/t", "", "grep 42 data/mysql/t"},
-		{"mkdir -p disk/mysql; echo 42 >disk/mysql/t; ln -s disk data", "", "test $(stat -c %U disk/mysql/t) = " + name},
-		{"mkdir data.new; echo 42 >data.new/copy", "", "test -e data/mysql/db && grep 42 data.new/copy"},
-		{"mkdir -p data/lost+found", "such as", "test ! -e data/mysql"},
-		{"mkdir data; touch data/mysql.ibd data/ibdata1", "add the service with --mysql", ":"},
-		{"mkdir data; echo 42 >data/letter", "contains no database", "grep 42 data/letter"},
-		{"ln -s disk/mysql data", "is a link", "test -L data"},
-		{"mkdir disk; ln -s disk data", "is a link", "test -L data"},
+	for _, c := range []struct{ before, after string }{
+		{":", "test -e data/mysql/db"},
+		{"mkdir data", "test -e data/mysql/db"},
+		{"mkdir -p data/mysql; echo 42 >data/mysql/t", "grep 42 data/mysql/t"},
+		{"mkdir -p disk/mysql; echo 42 >disk/mysql/t; ln -s disk data", "test $(stat -c %U disk/mysql/t) = " + name},
+		{"mkdir data.new; echo 42 >data.new/copy", "test -e data/mysql/db && grep 42 data.new/copy"},
+		{"ln -s victim data.blockhouse-new.sql; echo 42 >victim", "grep 42 victim && test ! -L data.blockhouse-new.sql"},
+		{"mkdir -p data/mysql; touch private; ln -s ../private data/link", "test $(stat -c %U private) = " + me.Username},
 	} {
 		dir := t.TempDir()
 		tools := `mkdir bin run; cat >bin/mariadb-install-db <<'END'
@@ -53,9 +52,9 @@ chmod +x bin/*
 		if out, err := shell(t, dir, tools+c.before); err != nil {
 			t.Fatalf("%s: %v: %s", c.before, err, out)
 		}
-		out, err := shell(t, dir, prepare, dir+"/bin/mariadbd", name, dir+"/data", dir+"/run", dir+"/log/db.log", "")
-		if (err != nil) != (c.refused != "") || !strings.Contains(out, c.refused) {
-			t.Errorf("%s: %v: %s; want %q", c.before, err, out, c.refused)
+		out, err := shell(t, dir, prepare, dir, dir+"/bin/mariadbd", name, dir+"/data", dir+"/run", dir+"/log/db.log", "", "")
+		if err != nil {
+			t.Errorf("%s: %v: %s", c.before, err, out)
 		}
 		if out, err := shell(t, dir, c.after); err != nil {
 			t.Errorf("%s: not %s: %s", c.before, c.after, out)
@@ -63,5 +62,29 @@ chmod +x bin/*
 		if s, err := os.Stat(filepath.Join(dir, "run")); err != nil || int(s.Sys().(*syscall.Stat_t).Uid) != os.Getuid() {
 			t.Errorf("%s: the folder of the socket, which was there, has another owner: %v", c.before, err)
 		}
+	}
+}
+
+// The server's files outside the data directory follow its user to another ID, and no other files do.
+func TestFilesOfAnotherUserID(t *testing.T) {
+	t.Parallel()
+	testproc.NeedRoot(t, "to change the owner of files")
+	dir := t.TempDir()
+	const before = `mkdir -p fs/data/shop fs/logs/bin fs/far/shop fs/empty fs/app node
+touch fs/logs/bin/bin.1 fs/far/shop/t.ibd fs/app/file node/file; ln -s ../node fs/link
+echo $PWD/fs/far/shop/t.ibd >fs/data/shop/t.isl; echo $PWD/node/shop/u.ibd >fs/data/shop/u.isl
+chown -R 4242 fs/data fs/logs fs/far fs/app node; touch fs/logs/bin/README`
+	if out, err := shell(t, dir, before); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	others := otherDirs(map[string]string{binlogSetting: dir + "/fs/logs/bin/bin", "tmpdir": dir + "/fs/empty:" + dir + "/fs/link"},
+		dir+"/fs/data")
+	if out, err := shell(t, dir, prepare, dir+"/fs", "mariadbd", "nobody", dir+"/fs/data", dir+"/run", dir+"/log/db.log", "",
+		strings.Join(others, "\n")); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	const want = "fs fs/app fs/app/file fs/link fs/logs/bin/README node node/file"
+	if out, err := shell(t, dir, "find fs node ! -user nobody | sort"); err != nil || strings.Join(strings.Fields(out), " ") != want {
+		t.Errorf("these files have kept their owner: %s %v", out, err)
 	}
 }

@@ -62,7 +62,7 @@ func (s *realServer) snapshotLock() {
 	}
 	unlock := lock(time.Hour)
 	err := s.kind.session(s.t.Context(), s.job, func(c *sql.Conn) error { return exercise(s.t.Context(), c) })
-	if !harmless(err) {
+	if !answered(err) {
 		s.t.Errorf("a commit during the lock returned %v", err)
 	}
 	if err := unlock(s.t.Context()); err != nil {

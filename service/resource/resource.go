@@ -76,10 +76,14 @@ type Machine struct {
 	// FileServers is nil if this node does not support nas resources.
 	FileServers FileServers
 
+	// Databases is nil if this node records nothing about databases outside their data directories.
+	Databases Databases
+
 	// Log receives the events that an administrator may need to know of. It may be nil.
 	Log func(event string, fields ...zap.Field)
 
-	metadata sync.Map // by agent: the tail of its metadata
+	metadata    sync.Map // by agent: the tail of its metadata
+	tablespaces sync.Map // by socket: the last tablespaceList of a database
 }
 
 // Here returns a Machine for this node, without support for volumes.
@@ -143,9 +147,35 @@ type job struct {
 	placed
 	service    string
 	supervisor Holder
-	mounts     []string // for a start: the mount points of the whole service
-	// degraded collects, during a check, the agents' reports of conditions that are not failures.
+	mounts     []string // for a start and a check: the mount points of the whole service
+	datadirs   []string // for a start: the data directories of the whole service
+	// degraded collects, during a check, the conditions that are not failures.
 	degraded *[]string
+}
+
+// plainEnv is the environment of the node's own scripts.
+var plainEnv = []string{"PATH=" + path, "LC_ALL=C"}
+
+// degrade reports a condition that needs attention and that a restart would not cure.
+func (j job) degrade(format string, args ...any) {
+	if j.degraded != nil {
+		*j.degraded = append(*j.degraded, label(j.placed)+": "+j.mask(fmt.Sprintf(format, args...)))
+	}
+}
+
+// runWith runs a program under the supervisor and returns its output. It returns soon after limit even
+// if the program cannot be killed.
+func (j job) runWith(ctx context.Context, env []string, what string, limit time.Duration, args ...string) (string, error) {
+	bounded, cancel := context.WithTimeout(ctx, limit+supervisorSlack)
+	defer cancel()
+	r, err := j.supervisor.Run(bounded, limit, env, args...)
+	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
+		return "", fmt.Errorf("%s: the process did not exit within %v and cannot be killed; the filesystem may hang",
+			what, limit)
+	}
+	output := r.Output // The caller parses it, so only the error is masked.
+	r.Output = j.mask(output)
+	return output, outcome(what, r, err)
 }
 
 func kindOf(r placed) (kind, error) {
@@ -240,10 +270,13 @@ func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) 
 	all := ordered(part.Resources, "")
 	for i, r := range all {
 		k, err := kindOf(r)
-		if err == nil {
-			err = k.start(ctx, m, job{placed: r, service: s.Name, supervisor: h, mounts: mountPoints(s)})
-		} else {
+		switch {
+		case err != nil:
 			err = hardError{err}
+		case leavesService(s, r):
+			err = errLinkedMountPoint
+		default:
+			err = k.start(ctx, m, job{placed: r, service: s.Name, supervisor: h, mounts: mountPoints(s), datadirs: datadirsOf(s)})
 		}
 		if err == nil {
 			continue
@@ -270,16 +303,42 @@ func (m *Machine) Monitor(ctx context.Context, h Holder, s *service.Spec) *servi
 // Health is like Monitor, but also describes the resources that work but report that they are
 // degraded.
 func (m *Machine) Health(ctx context.Context, h Holder, s *service.Spec) (degraded []string, f *service.Failure) {
+	c, f := m.Examine(ctx, h, s)
+	return c.Degraded, f
+}
+
+// Condition describes a service that has passed a check.
+type Condition struct {
+	// Degraded describes what needs attention although a restart would not cure it.
+	Degraded []string
+	// Filesystems has the service's writable filesystems.
+	Filesystems []Space
+}
+
+// Examine is like Health, but also returns the space of the service's filesystems.
+func (m *Machine) Examine(ctx context.Context, h Holder, s *service.Spec) (c Condition, f *service.Failure) {
+	mounts, hasDatabase := mountPoints(s), len(s.DatabaseNames()) > 0
 	for _, r := range ordered(s.Resources, "") {
+		j := job{placed: r, service: s.Name, supervisor: h, mounts: mounts, degraded: &c.Degraded}
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.monitor(ctx, m, job{placed: r, service: s.Name, supervisor: h, degraded: &degraded})
+			err = k.monitor(ctx, m, j)
 		}
 		if err != nil {
-			return nil, failure(service.Started, r, err)
+			return Condition{}, failure(service.Started, r, err)
+		}
+		dir := j.measuredDir()
+		if dir == "" {
+			continue
+		}
+		if space, known := j.measure(ctx, dir, hasDatabase); known {
+			c.Filesystems = append(c.Filesystems, space)
+			if text := space.warning(); text != "" {
+				j.degrade("%s", text)
+			}
 		}
 	}
-	return degraded, nil
+	return c, nil
 }
 
 // Stop runs the stop action of every resource in reverse order, and continues after errors. The
@@ -288,7 +347,7 @@ func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 	var errs []error
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
-		if err == nil {
+		if err == nil && !leavesService(s, r) {
 			err = k.stop(ctx, m, job{placed: r, service: s.Name, supervisor: h})
 		}
 		if err != nil {
@@ -305,7 +364,7 @@ func (m *Machine) Clear(ctx context.Context, s *service.Spec, late bool) *servic
 	var first *service.Failure
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
-		if err != nil {
+		if err != nil || leavesService(s, r) {
 			continue // it never started
 		}
 		if n, ok := k.(native); ok {

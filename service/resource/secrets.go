@@ -53,7 +53,8 @@ func CheckSecrets(s *service.Spec) error {
 func interpreted(key string) bool {
 	name, _ := settingOf(key)
 	return shapesData(key) ||
-		slices.Contains(slices.Concat(ownParameters, accountBlockers, []string{"init-file", "bind-address"}), name) ||
+		slices.Contains(slices.Concat(ownParameters, accountBlockers, readOnlySettings, ownedSettings,
+			[]string{"init-file", "bind-address", "name-resolve"}), name) ||
 		slices.ContainsFunc(flushSettings, func(f flushSetting) bool { return f.name == name }) ||
 		slices.ContainsFunc(pathSettings, func(p pathSetting) bool { return p.name == name })
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/reconcile"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 	"github.com/blockhouse-san/blockhouse/service/secret"
@@ -61,10 +63,12 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 // monitor checks a service, and returns its new state, or nil if that has not changed.
 func (r *runner) monitor(ctx context.Context, h supervisor.Holder, x *work) *reconcile.Local {
 	l := x.l
-	degraded, f := r.m.Health(ctx, h, &l.Spec)
-	x.degraded = service.Short(strings.Join(degraded, "; "))
-	if f != nil && r.marker(x.name).Overlaps(x.began) {
-		return nil // a snapshot may have caused the failure, so the next check decides
+	c, f := r.m.Examine(ctx, h, &l.Spec)
+	x.degraded, x.filesystems = service.Short(strings.Join(c.Degraded, "; ")), c.Filesystems
+	// A snapshot may have caused what the check has found, so the next check decides.
+	x.inconclusive = (f != nil || x.degraded != "") && r.marker(x.name).Overlaps(x.began)
+	if x.inconclusive {
+		return nil
 	}
 	if err := h.Holds(ctx); err != nil {
 		f = &service.Failure{During: service.Started, Why: err.Error()}
@@ -84,4 +88,24 @@ func (r *runner) monitor(ctx context.Context, h supervisor.Holder, x *work) *rec
 // would then stop the service when the lease expires.
 func (x *work) ignores() bool {
 	return x.do == check && x.frozen && x.next.Failure != nil && x.next.Failure.Resource != ""
+}
+
+// recordCondition stores what a check has found. Any other work makes that outdated.
+func (r *runner) recordCondition(x *work) {
+	if delete(r.degraded, x.name); x.degraded != "" {
+		r.degraded[x.name] = x.degraded
+	}
+	var space []ipc.FilesystemSpace
+	for _, s := range x.filesystems {
+		space = append(space, ipc.FilesystemSpace{Directory: s.Directory, Size: s.Size, Free: s.Free})
+	}
+	r.w.mu.Lock()
+	changed := !slices.Equal(r.w.detail.Filesystems[x.name], space)
+	if delete(r.w.detail.Filesystems, x.name); space != nil {
+		r.w.detail.Filesystems[x.name] = space
+	}
+	r.w.mu.Unlock()
+	if changed {
+		r.srv.Changed()
+	}
 }

@@ -27,6 +27,8 @@ const (
 	// detachTime limits a detach whose context has no deadline. The last writes have to reach the
 	// disk in that time.
 	detachTime = time.Minute
+	// growTime limits how long a start waits for a filesystem to grow.
+	growTime = 2 * time.Minute
 	// backTime limits one attempt to release a volume to the cluster.
 	backTime = 5 * time.Second
 )
@@ -45,7 +47,9 @@ type disks struct {
 		Has(volume string) (bool, error)
 		PendingLogouts() ([]string, error)
 		Follow(ctx context.Context, c hostdisk.Cluster, volume string) error
+		Grow(ctx context.Context, c hostdisk.Cluster, volume string) (size int64, err error)
 	}
+	log     *zap.Logger
 	cluster hostdisk.Cluster
 	// has returns another host that has attached the volume exclusively and is not lost, or "".
 	has func(ctx context.Context, volume string) (host string, err error)
@@ -66,7 +70,8 @@ func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 	host := &hostdisk.Host{Socket: cfg.Socket(),
 		Log:  func(format string, a ...any) { log.Info("disk: " + fmt.Sprintf(format, a...)) },
 		Warn: func(format string, a ...any) { log.Warn("disk: " + fmt.Sprintf(format, a...)) }}
-	d := &disks{host: host, cluster: kernelDisksOnly{hostdisk.Through(c), c, node}, owed: filepath.Join(cfg.DataDir, "owed")}
+	d := &disks{host: host, log: log,
+		cluster: kernelDisksOnly{hostdisk.Through(c), c, node}, owed: filepath.Join(cfg.DataDir, "owed")}
 	d.has = func(ctx context.Context, volume string) (string, error) {
 		l, err := api.Get[api.List[api.Disk]](ctx, c, api.PathDisks)
 		for _, x := range l.Items {
@@ -93,6 +98,9 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 	wish := hostdisk.Wish{Volume: w.Volume, Mount: w.Mount, Options: w.Options, Mkfs: w.Mkfs, Shared: w.Shared}
 	for end := time.Now().Add(handover); ; {
 		_, err := d.attach(ctx, wish)
+		if err == nil && w.Mount != "" && !w.Shared {
+			d.grow(ctx, w.Volume)
+		}
 		if err == nil || api.AsError(err).Code != api.CodeRefused || time.Now().After(end) {
 			return err
 		}
@@ -104,6 +112,16 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 		case <-ctx.Done():
 			return err
 		}
+	}
+}
+
+// grow grows the filesystem of a volume that was resized while its service was stopped, because the
+// service may need the space to start. After a failure the service starts anyway, and maintain retries.
+func (d *disks) grow(ctx context.Context, volume string) {
+	ctx, cancel := context.WithTimeout(ctx, growTime)
+	defer cancel()
+	if _, err := d.host.Grow(ctx, d.cluster, volume); err != nil {
+		d.log.Warn("cannot grow the filesystem of a service before its start", zap.String("volume", volume), zap.Error(err))
 	}
 }
 

@@ -30,6 +30,7 @@ type site struct {
 	here   bool          // the disk is attached on the node
 	holder string        // the host that has the volume according to the cluster
 	down   bool          // the cluster does not respond
+	grown  int           // number of attempts to grow the filesystem
 	tries  int           // number of attach attempts
 	limit  time.Duration // time limit of the last detach, once no other process is changing disks
 	waits  time.Duration // how long that detach may wait for other processes
@@ -59,6 +60,23 @@ func (s *site) Has(string) (bool, error) { s.mu.Lock(); defer s.mu.Unlock(); ret
 func (*site) PendingLogouts() ([]string, error) { return nil, nil }
 
 func (*site) Follow(context.Context, hostdisk.Cluster, string) error { return nil }
+
+func (s *site) Grow(context.Context, hostdisk.Cluster, string) (int64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.grown++
+	return 0, hostdisk.ErrFilesystemNotGrown
+}
+
+// A filesystem grows before the next resource starts, and one that cannot grow is still used.
+func TestAttachGrowsTheFilesystem(t *testing.T) {
+	t.Parallel()
+	s := &site{}
+	d := &disks{host: s, cluster: cluster{s}, owed: t.TempDir(), log: zaptest.NewLogger(t)}
+	if err := d.Attach(t.Context(), resource.Disk{Volume: "db", Mount: "/srv/db"}); err != nil || s.grown != 1 {
+		t.Errorf("%d attempts to grow: %v", s.grown, err)
+	}
+}
 
 type cluster struct{ *site }
 

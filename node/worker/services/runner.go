@@ -91,7 +91,9 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 	defer func() { _ = lease.Close() }() // the process is about to exit
 
 	w := &worker{clock: env.Real{}, kick: make(chan struct{}, 1), lease: lease}
+	w.detail.Filesystems = map[string][]ipc.FilesystemSpace{}
 	return ipc.Run(ctx, runDir, ipc.Services, w, func(ctx context.Context, srv *ipc.Server) error {
+		m.Databases = databases{w, srv}
 		r := &runner{w: w, srv: srv, dir: dir, boot: boot, local: mem, m: m, supervisorCommand: holder, log: log,
 			busy: map[string]*work{}, reporting: map[string]bool{}, lastCheck: map[string]env.Boot{},
 			stopAsked: map[string]env.Boot{}, toResume: map[string]*service.Spec{}, unrun: map[string][]string{},
@@ -119,6 +121,7 @@ type worker struct {
 type Detail struct {
 	Services map[string]service.Phase `json:"services,omitempty"` // services that may be active here
 	ipc.ServiceWarnings
+	ipc.ServiceSpace
 }
 
 func (w *worker) wake() {
@@ -171,7 +174,7 @@ func (w *worker) Report(r *ipc.Report) {
 	if w.clock.Now() < w.end {
 		r.Gate = "serving"
 	}
-	r.Detail, _ = json.Marshal(w.detail) // maps of strings always marshal
+	r.Detail, _ = json.Marshal(w.detail) // maps of strings and numbers always marshal
 }
 
 // view returns the state that service/reconcile needs, and the key of the secrets in that state.

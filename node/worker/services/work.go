@@ -34,6 +34,10 @@ type work struct {
 	frozen bool // for a check: the service was frozen at some time during it
 	// degraded describes the degraded resources that a check has found.
 	degraded string
+	// filesystems has the space that a check has measured.
+	filesystems []resource.Space
+	// inconclusive is true if the result of a check is discarded, because it ran during a snapshot.
+	inconclusive bool
 	// to is the new configuration of a reload. For the start that follows, it has the resources to start.
 	to *service.Spec
 	// here lists the other services that may be active on this node, and rivals lists those that
@@ -121,8 +125,8 @@ func (r *runner) do(ctx context.Context, x *work) {
 func (r *runner) done(x *work) {
 	delete(r.busy, x.name)
 	r.lastCheck[x.name] = r.w.clock.Now()
-	if delete(r.degraded, x.name); x.degraded != "" {
-		r.degraded[x.name] = x.degraded
+	if !x.inconclusive {
+		r.recordCondition(x)
 	}
 	if x.next == nil || x.ignores() {
 		return

@@ -1,0 +1,210 @@
+package resource
+
+import (
+	"context"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
+)
+
+// oneRecord is a Databases with one record.
+type oneRecord struct {
+	mu sync.Mutex
+	service.Database
+}
+
+func (r *oneRecord) Get(string, string) service.Database {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.Database
+}
+
+func (r *oneRecord) Record(_ context.Context, _, _ string, facts service.DatabaseFacts) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.DatabaseFacts, r.New = facts, false
+	return nil
+}
+
+// launchIn returns a launch of MariaDB whose only filesystem is dir/fs, after it has run a script there.
+func launchIn(t *testing.T, r *rig, script string) (l *launch, dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	if out, err := shell(t, dir, `db() { mkdir -p $1/mysql; touch $1/ibdata1; }; mkdir fs; cd fs; `+script); err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	resource := &service.Resource{Type: "mariadb", Params: map[string]string{"datadir": dir + "/fs/mysql"}}
+	return &launch{job: job{placed: placed{Resource: resource}, service: "db", supervisor: r}, kind: mariadb,
+		program: "/usr/sbin/mariadbd", env: plainEnv, mounts: []string{dir + "/fs"}}, dir
+}
+
+func mentions(err error, text string) bool {
+	return err == nil && text == "" || err != nil && text != "" && strings.Contains(err.Error(), text)
+}
+
+func TestOnlyAFilesystemWithoutADatabaseIsInitialized(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for _, c := range []struct {
+		before, recorded, refusal string
+		exists                    bool
+	}{
+		{before: ":"},
+		{before: "mkdir mysql lost+found"},
+		{before: "db mysql.blockhouse-new"},
+		{before: "db second"},
+		{before: "db mysql; db copy", recorded: "10.11", exists: true},
+		{before: "db disk; ln -s disk mysql", exists: true},
+		{before: "db data", refusal: "set datadir to DIR/fs/data"},
+		{before: "db .; touch mysql/user.frm", refusal: "set datadir to DIR/fs\n"},
+		{before: "db mysql/mysql", refusal: "set datadir to DIR/fs/mysql/mysql"},
+		{before: "db var/lib/mysql; touch var/lib/mysql/" + seriesFile, refusal: "set datadir to DIR/fs/var/lib/mysql"},
+		{before: "mkdir mysql", recorded: "10.11", refusal: "although the service has one"},
+		{before: "db mysql; touch mysql/mysql.ibd", refusal: "add the service with --mysql"},
+		{before: "mkdir -p mysql/lost+found", refusal: "such as"},
+		{before: "ln -s disk/mysql mysql", refusal: "is a link"},
+		{before: "mkdir disk; ln -s disk mysql", refusal: "is a link"},
+	} {
+		l, dir := launchIn(t, r, c.before)
+		l.record.Series, l.datadirs = c.recorded, []string{dir + "/fs/mysql", dir + "/fs/second"}
+		exists, err := l.findData(t.Context())
+		want, last := strings.CutSuffix(strings.ReplaceAll(c.refusal, "DIR", dir), "\n")
+		if exists != c.exists || !mentions(err, want) || last && !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("%+v: got %v, %v", c, exists, err)
+		}
+	}
+}
+
+func TestNoLinkLeadsOutOfTheFilesystems(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for before, refused := range map[string]bool{
+		":":                               false,
+		"db disk/data; ln -s disk mysql":  false,
+		"db ../node; ln -s ../node mysql": true,
+		"ln -s ../missing mysql":          true,
+		"mkdir mysql; ln -s / mysql/data": true,
+		"ln -s b mysql; ln -s ../fs2 b":   true,
+	} {
+		l, dir := launchIn(t, r, before)
+		path := dir + "/fs/mysql/data"
+		if err := l.refuseLinks(t.Context(), l.mounts, "", path); (err != nil) != refused {
+			t.Errorf("%s: %v", before, err)
+		}
+		inner := service.Resource{Type: "fs", Name: "inner", Params: map[string]string{"directory": path + "/a/b"}}
+		whole := spec(service.Resource{Type: "fs", Name: "outer", Params: map[string]string{"directory": dir + "/fs"}}, inner)
+		if got := leavesService(whole, placed{Resource: &inner}); got != refused {
+			t.Errorf("%s: a mount point leaves the service: %v", before, got)
+		}
+	}
+}
+
+func TestWhichSeriesMayStart(t *testing.T) {
+	t.Parallel()
+	pinned := func(series, upgrade string) service.Database {
+		return service.Database{DatabaseFacts: service.DatabaseFacts{Series: series}, Pinned: true, New: series == "",
+			Upgrade: upgrade}
+	}
+	for _, c := range []struct {
+		record                      service.Database
+		server, data, file, refusal string
+	}{
+		{pinned("10.11", ""), "10.11.3", "10.11.19", "10.11", ""},
+		{pinned("10.11", ""), "11.8.3", "10.11.19", "10.11", "--series 11.8"},
+		{pinned("10.11", "11.8"), "11.8.3", "10.11.19", "10.11", ""},
+		{pinned("10.11", "11.8"), "10.11.3", "10.11.19", "10.11", ""},
+		{pinned("10.11", "11.4"), "11.8.3", "10.11.19", "10.11", "--series 11.8"},
+		{pinned("11.8", ""), "10.11.3", "", "", "upgrade mariadb-server"},
+		{pinned("10.11", ""), "10.11.3", "10.11.19", "11.8", "could corrupt"},
+		{pinned("", ""), "10.11.3", "10.11.19", "", ""},
+		{pinned("", ""), "10.11.3", "10.5.29", "", "from release series 10.5 to 10.11"},
+		{pinned("", ""), "10.11.3", "", "", "does not show"},
+		{pinned("", "10.11"), "10.11.3", "10.5.29", "", ""},
+		{service.Database{}, "11.8.3", "10.11.19", "", ""},
+		{service.Database{}, "10.11.3", "10.11.19", "11.8", "could corrupt"},
+	} {
+		l := &launch{job: job{service: "db"}, kind: mariadb, record: c.record, exists: true}
+		err := l.checkSeries(settings{map[string]string{"server-version": c.server, "data-version": c.data, seriesFile: c.file}})
+		if !mentions(err, c.refusal) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestLogsKeepTheirNames(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	host, _ := os.Hostname()
+	host, _, _ = strings.Cut(host, ".")
+	const twoLogs = "touch -d yesterday old-bin.index; touch mysqld-bin.index"
+	for _, c := range []struct {
+		isMySQL, importing                bool
+		before, binlog, option, recorded  string
+		corrections, refusal, recordAfter string
+	}{
+		{binlog: "db-bin", recordAfter: "db-bin"},
+		{before: twoLogs, binlog: "db-bin", corrections: "--log-bin=mysqld-bin.log", recordAfter: "mysqld-bin"},
+		{before: twoLogs, binlog: "db-bin", recorded: "old-bin", corrections: "--log-bin=old-bin.log", recordAfter: "old-bin"},
+		{before: twoLogs, binlog: "own", recordAfter: "own"},
+		{before: "touch mysqld-relay-bin-shop.index", corrections: "--relay-log=mysqld-relay-bin"},
+		{isMySQL: true, before: "touch n0-relay-bin.index n0-bin.index", binlog: "binlog",
+			corrections: "--log-bin=n0-bin.log --relay-log=n0-relay-bin", recordAfter: "n0-bin"},
+		{importing: true},
+		{importing: true, before: twoLogs, refusal: "--mariadb=log_bin=mysqld-bin"},
+		{importing: true, before: twoLogs, binlog: "own", refusal: "would abandon"},
+		{importing: true, before: twoLogs, option: "skip-log-bin"},
+		{importing: true, binlog: "db-bin", refusal: "is missing"},
+		{importing: true, binlog: "db-bin", option: "log_bin", recordAfter: "db-bin"},
+		{importing: true, before: twoLogs, binlog: "/var/log/none/mysqld-bin"},
+	} {
+		l, _ := launchIn(t, r, "db mysql; cd mysql; "+c.before)
+		values := map[string]string{binlogSetting: c.binlog}
+		if c.isMySQL {
+			l.kind, values[relayLogSetting] = mysql, host+"-relay-bin"
+		}
+		if c.option != "" {
+			l.Params[c.option] = ""
+		}
+		l.exists, l.record.New, l.record.Binlog = true, c.importing, c.recorded
+		fixes, names, err := layout{launch: l, values: values}.keepLogNames(t.Context(), l.kind.given(l.placed))
+		if got := strings.Join(argumentsOf(fixes), " "); got != c.corrections || !mentions(err, c.refusal) ||
+			err == nil && names.binlog != c.recordAfter {
+			t.Errorf("%+v: got %q, %+v, %v", c, got, names, err)
+		}
+	}
+}
+
+// slowShutdown is a Holder whose server writes during the first waits for its exit, and never exits.
+type slowShutdown struct {
+	Holder
+	busy int
+}
+
+func (s *slowShutdown) Quit(ctx context.Context, name string, limit time.Duration) (supervisor.Result, error) {
+	return s.Await(ctx, name, limit)
+}
+
+func (s *slowShutdown) Await(context.Context, string, time.Duration) (supervisor.Result, error) {
+	s.busy--
+	return supervisor.Result{TimedOut: s.busy >= 0}, os.WriteFile(os.DevNull, make([]byte, progressBytes), 0)
+}
+
+func TestAShutdownThatMakesProgressIsNotKilled(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if out, err := shell(t, dir, "echo $PPID >s.pid"); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for timeout, refusal := range map[time.Duration]string{0: "", 20 * time.Minute: "within 20m0s"} {
+		j := job{placed: placed{Resource: &service.Resource{Params: map[string]string{"socket": dir + "/s.sock"},
+			Timeouts: service.Timeouts{Stop: timeout}}}, supervisor: &slowShutdown{busy: 5}}
+		if err := mariadb.stop(t.Context(), nil, j); !mentions(err, refusal) {
+			t.Errorf("stop timeout %v: %v", timeout, err)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package resource
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+)
+
+func TestSpaceWarnings(t *testing.T) {
+	t.Parallel()
+	for s, want := range map[Space]string{
+		{Size: 100 << 20, Used: 80 << 20, Free: 15 << 20}:             "",
+		{Size: 100 << 20, Used: 86 << 20, Free: 9 << 20}:              "is 90% full, with 9 MiB free",
+		{Size: 100 << 20, Used: 95 << 20}:                             "is full",
+		{Size: 100 << 20, Free: 95 << 20, Inodes: 100, FreeInodes: 5}: "95% of its inodes",
+		{Size: 100 << 20, Free: 95 << 20, Inodes: 100}:                "is full",
+	} {
+		if got := s.warning(); !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%+v: got %q, want %q", s, got, want)
+		}
+	}
+}
+
+// A start on a full filesystem gets the reserve, and a check takes it back only when there is ample space.
+func TestReserve(t *testing.T) {
+	t.Parallel()
+	testproc.NeedRoot(t, "to mount a filesystem")
+	testproc.Need(t, "unshare", "fallocate")
+	r, dir := newRig(t, "unshare", "-m", "--propagation", "private"), t.TempDir()
+	l := &launch{job: job{placed: placed{Resource: &service.Resource{}}, service: "db", supervisor: r, mounts: []string{dir}},
+		env: plainEnv, mounts: []string{dir}}
+	for _, step := range []struct {
+		script  string
+		start   bool
+		freeMiB int64
+	}{
+		{"mount -t tmpfs -o size=64M none $0", false, 48},
+		{":", true, 48},
+		{"fallocate -l 48M $0/data", false, 0},
+		{":", true, 16},
+		{"rm $0/data", false, 48},
+	} {
+		if _, err := l.run(t.Context(), step.script, prepareTime, "/bin/sh", "-c", step.script, dir); err != nil {
+			t.Fatal(err)
+		}
+		if step.start {
+			if err := l.releaseReserves(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if s, known := l.measure(t.Context(), dir, true); !known || s.Free>>20 != step.freeMiB ||
+			l.hasFullFilesystem(t.Context()) != (step.freeMiB == 0) {
+			t.Fatalf("%+v: got %+v", step, s)
+		}
+	}
+}
