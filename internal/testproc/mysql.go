@@ -24,3 +24,27 @@ func MySQL(t testing.TB) string {
 	}
 	return dir + "/sbin"
 }
+
+// EarlierMySQL returns the directory that contains the server and the clients of an earlier release
+// series than that of MySQL. It has the same effects on the test.
+func EarlierMySQL(t testing.TB) string {
+	t.Helper()
+	MySQL(t)
+	return labPackage(t, "mysql-earlier") + "/bin"
+}
+
+// LaterMariaDB returns the root directory of the unpacked server packages of a later release series
+// than the installed one, with their libraries. It fails the test if they are missing.
+func LaterMariaDB(t testing.TB) string {
+	t.Helper()
+	return labPackage(t, "mariadb-later")
+}
+
+func labPackage(t testing.TB, name string) string {
+	t.Helper()
+	dir := "/usr/local/lib/blockhouse-lab/" + name
+	if _, err := os.Stat(dir + "/done"); err != nil {
+		t.Fatalf("%s is not installed; run: sudo make deps", dir)
+	}
+	return dir
+}
