@@ -22,7 +22,8 @@ func init() {
 type Portal struct {
 	Node    string `json:"node" yaml:"node"`
 	Address string `json:"address" yaml:"address"` // ADDRESS:PORT, IPv6 in brackets
-	// From is "file" (listen.iscsi of the node) or "cluster" (PortalAdd).
+	// From is "file" (listen.iscsi of the node), "cluster" (PortalAdd) or "target" (a floating address
+	// of a target, for which Node is the current holder, or empty).
 	From string `json:"from" yaml:"from"`
 	// State is open, closed (there is no target to serve), failed, opening (the node has not
 	// applied the configuration yet) or unknown (the node is not reporting).
@@ -32,6 +33,8 @@ type Portal struct {
 	// for none (see PortalTakeover). Holder is the node that has taken over the address.
 	Takeover string `json:"takeover,omitempty" yaml:"takeover,omitempty"`
 	Holder   string `json:"holder,omitempty" yaml:"holder,omitempty"`
+	// Targets lists the IQNs of the targets that are bound to a floating address, separated by commas.
+	Targets string `json:"targets,omitempty" yaml:"targets,omitempty"`
 }
 
 // PortalTakeover sets what happens to a portal address when its node is lost. In mode rst, another

@@ -331,6 +331,9 @@ type Target struct {
 	Outgoing string            `json:"outgoing,omitempty" yaml:"outgoing,omitempty"`
 	Params   map[string]string `json:"params,omitempty" yaml:"params,omitempty"`   // non-default parameters
 	Offline  bool              `json:"offline,omitempty" yaml:"offline,omitempty"` // refuses logins
+	// Addresses lists the floating addresses of the target, as ADDRESS or ADDRESS/PREFIX.
+	Addresses []string `json:"addresses,omitempty" yaml:"addresses,omitempty"`
+	Warning   string   `json:"warning,omitempty" yaml:"warning,omitempty"` // about the change that was just requested
 }
 
 // TargetSet changes a target. An empty value in Params resets a parameter to its default. The names
@@ -339,6 +342,8 @@ type Target struct {
 type TargetSet struct {
 	Params  map[string]string `json:"params,omitempty"`
 	Offline *bool             `json:"offline,omitempty"`
+	// Addresses replaces the floating addresses of the target. An empty list removes them.
+	Addresses *[]string `json:"addresses,omitempty"`
 }
 
 // TargetCreate is a request to create a target. If no IQN is given, one is generated from the names
@@ -348,6 +353,9 @@ type TargetCreate struct {
 	Alias       string `json:"alias"`
 	TID         int    `json:"tid"` // 0 = next free
 	IfNotExists bool   `json:"if_not_exists"`
+	// Address is a floating address for hosts with a single path, as ADDRESS or ADDRESS/PREFIX. With
+	// IfNotExists, it is added to the addresses of an existing target.
+	Address string `json:"address,omitempty"`
 }
 
 // LUN maps a logical unit number of a target to a volume.
@@ -361,7 +369,7 @@ type LUN struct {
 	NoCache    bool   `json:"no_cache,omitempty" yaml:"no_cache,omitempty"` // every write is durable before its status (WCE 0)
 	State      Health `json:"state" yaml:"state"`
 	WWID       string `json:"wwid" yaml:"wwid"` // as in multipath: 3 + NAA in hex
-	// iscsi:// URLs, active portals before standby portals
+	// iscsi:// URLs: floating addresses, then active portals, then standby portals
 	URLs    []string `json:"urls,omitempty" yaml:"urls,omitempty"`
 	Warning string   `json:"warning,omitempty" yaml:"warning,omitempty"` // about the change that was just requested
 	// Shared is set if several hosts are meant to write to the volume.

@@ -105,6 +105,7 @@ func (s *Server) Reconfigure(c Config) (drained <-chan struct{}, err error) {
 		ch.setTarget(name, t)
 	}
 	ch.recheck()
+	ch.setAddresses(c.Addresses)
 	ch.replaceUnits(told)
 
 	s.discovery, s.unopened = c.Discovery, unopened

@@ -551,6 +551,6 @@ func runReportTPG(x *exec) error {
 	if gs == nil {
 		gs = []scsi.PortGroup{{State: scsi.AccessOptimized, Group: c.TPGT, Ports: []uint16{c.RelPort}}}
 	}
-	x.reply(scsi.PortGroups(gs, x.cdb.Get(scsi.FDataFormat) == 1, transitionTime))
+	x.reply(scsi.PortGroups(x.s.withAddressGroup(gs, c.TPGT), x.cdb.Get(scsi.FDataFormat) == 1, transitionTime))
 	return nil
 }

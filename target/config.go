@@ -161,6 +161,8 @@ type Config struct {
 	Floating []netip.AddrPort
 	// Refuse lists local addresses at which connections are reset.
 	Refuse []netip.Addr
+	// Addresses lists the floating addresses, even those that a wildcard portal covers.
+	Addresses []Address
 }
 
 // Target is an iSCSI target node.

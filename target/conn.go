@@ -25,6 +25,8 @@ import (
 // block go to the logical unit's pool. If a command run inline blocks after all, another goroutine
 // becomes the reader (see inline). One writer goroutine flushes the responses that the pool queues.
 type conn struct {
+	closeAfter atomic.Pointer[chan struct{}] // delays the closing of the socket; see Server.LeaveAddress
+
 	srv           *Server
 	nc            net.Conn
 	remote, local netip.AddrPort
@@ -159,7 +161,7 @@ func (c *conn) shut(why error) {
 	c.once.Do(func() {
 		c.cause = why
 		close(c.closed)
-		_ = c.nc.Close()
+		c.closeSocket()
 	})
 }
 

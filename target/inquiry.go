@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -71,8 +72,8 @@ func runInquiry(x *exec) error {
 func vpdDeviceID(x *exec) []byte {
 	c := x.s.tgt.conf.Load()
 	return scsi.DeviceID(append(x.lu.id.designators(),
-		scsi.DesignatorPortValue(c.RelPort),
-		scsi.DesignatorTPGValue(c.TPGT),
+		scsi.DesignatorPortValue(cmp.Or(x.s.addressPort, c.RelPort)),
+		scsi.DesignatorTPGValue(cmp.Or(x.s.addressPort, c.TPGT)),
 		scsi.DesignatorName(scsi.AssocTarget, x.s.tgt.iqn),
 	)...)
 }

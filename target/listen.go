@@ -134,6 +134,9 @@ func (s *Server) accept(l *listener) {
 			continue
 		}
 		c := newConn(s, nc)
+		if s.address(c.local.Addr()) != nil {
+			c.outliveAddress()
+		}
 		out, room := s.evictPendingLogin(c.remote.Addr())
 		if s.closed || !room {
 			s.mu.Unlock()

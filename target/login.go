@@ -2,6 +2,7 @@ package target
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -40,14 +41,14 @@ func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 		return no(iscsi.StatusNotFound)
 	}
 
-	t := n.conf.Load()
-	if !s.reachable(t, c) {
+	t, floating := n.conf.Load(), s.address(c.local.Addr())
+	if !s.reachable(t, c) || !floating.exposes(n.iqn) {
 		return no(iscsi.StatusNotFound)
 	}
 	if !t.ACL.Allows(id.InitiatorName, c.remote.Addr()) {
 		return no(iscsi.StatusForbidden)
 	}
-	if t.Offline {
+	if t.Offline || floating.refusesLogins() {
 		return no(iscsi.StatusServiceUnavailable)
 	}
 	if t.Redirect != "" && !t.redirectsTo(c.local) {
@@ -62,6 +63,10 @@ func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 	if id.TSIH != 0 {
 		x := s.sessions[id.TSIH]
 		if x == nil || x.tgt != n || x.name != id.InitiatorName || x.isid != id.ISID {
+			return no(iscsi.StatusNoSession)
+		}
+		// A session leaves with its floating address, so all of its connections must use that address.
+		if x.local != c.local.Addr() && (floating != nil || s.address(x.local) != nil) {
 			return no(iscsi.StatusNoSession)
 		}
 		join = x
@@ -82,7 +87,7 @@ func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 
 	c.proof = string(s.own[id.InitiatorName].Secret)
 	c.auth = s.authOf(id.InitiatorName, t)
-	a := iscsi.Admission{Alias: t.Alias, TPGT: t.TPGT, Auth: c.loginAuth(c.auth)}
+	a := iscsi.Admission{Alias: t.Alias, TPGT: cmp.Or(floating.portOf(n.iqn), t.TPGT), Auth: c.loginAuth(c.auth)}
 	if t.Want.MaxRecv != 0 {
 		a.Want = &t.Want
 	}
@@ -199,7 +204,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 	x := &session{
 		srv: s, isid: id.ISID, name: id.InitiatorName, alias: id.InitiatorAlias, user: id.User, proof: c.proof,
 		params: p, limits: s.opt.limits(nil),
-		since: time.Now(), conns: []*conn{c}, remote: c.remote,
+		since: time.Now(), conns: []*conn{c}, remote: c.remote, local: c.local.Addr(),
 		in: map[*logicalUnit]Incarnation{}, tasks: map[uint32]*task{}, drained: make(chan struct{}),
 	}
 
@@ -221,9 +226,14 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 			s.mu.Unlock()
 			return 0, iscsi.StatusAuthFailure
 		}
-		x.tgt, x.limits = n, s.opt.limits(t)
+		floating := s.address(x.local)
+		if floating.refusesLogins() || !floating.exposes(n.iqn) {
+			s.mu.Unlock()
+			return 0, iscsi.StatusServiceUnavailable
+		}
+		x.tgt, x.limits, x.addressPort = n, s.opt.limits(t), floating.portOf(n.iqn)
 		x.nexus = pr.Nexus{ID: scsi.TransportID{Name: id.InitiatorName, ISID: id.ISID, HasISID: true},
-			Port: t.RelPort}
+			Port: cmp.Or(x.addressPort, t.RelPort)}
 		again := false
 		for _, o := range s.sessions {
 			switch {

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -47,9 +48,10 @@ func (s *Server) shownTo(c *conn, what string) (names []string, here [][]iscsi.P
 	}
 
 	floating := slices.ContainsFunc(s.floating, func(p netip.AddrPort) bool { return p.Addr() == c.local.Addr() })
+	address := s.address(c.local.Addr())
 	for _, name := range asked {
 		n := s.targets[name]
-		if n == nil {
+		if n == nil || !address.exposes(name) {
 			continue
 		}
 		t := n.conf.Load()
@@ -66,7 +68,8 @@ func (s *Server) shownTo(c *conn, what string) (names []string, here [][]iscsi.P
 			if a.IsUnspecified() {
 				a = c.local.Addr()
 			}
-			at = append(at, iscsi.Portal{Host: a.String(), Port: l.addr.Port(), TPGT: t.TPGT, HasTPGT: true})
+			tag := cmp.Or(address.portOf(name), t.TPGT)
+			at = append(at, iscsi.Portal{Host: a.String(), Port: l.addr.Port(), TPGT: tag, HasTPGT: true})
 		}
 		names, here = append(names, name), append(here, at)
 	}

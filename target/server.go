@@ -48,6 +48,8 @@ type Server struct {
 	limit    eventLimit
 	hosts    continuedHosts
 
+	addresses atomic.Pointer[map[netip.Addr]*Address] // written under mu
+
 	applyMu sync.Mutex // serializes Apply and Close
 
 	mu        sync.Mutex

@@ -40,6 +40,9 @@ type session struct {
 
 	readOnly bool           // ACL.ReadOnly named the initiator at its login
 	remote   netip.AddrPort // of the first connection
+	local    netip.Addr     // of the first connection
+	// addressPort is the target port of the session's floating address, or 0 for the target's own port.
+	addressPort uint16
 	// loggedOut is set when the initiator has logged out.
 	loggedOut atomic.Bool
 	// classified is set once Server.hosts has the nexus.
@@ -241,12 +244,18 @@ func (u *turn) do(own bool) (run *task) {
 	return nil
 }
 
+func (s *session) hasEnded() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ended
+}
+
 // order delivers a request to the device server when CmdSN sn is due. It reports whether sn was
 // inside the window; a PDU outside the window is dropped silently. Due requests are run by one
 // reader at a time in CmdSN order, across all connections. A command that should run on the reader
 // is returned instead of being run, so that it does not delay other turns.
 func (s *session) order(u turn, sn iscsi.Serial, immediate bool) (taken bool, run *task) {
-	if immediate {
+	if immediate && (u.t != nil || !s.hasEnded()) { // the end of a session aborts its tasks
 		return true, u.do(true)
 	}
 	s.mu.Lock()

@@ -673,6 +673,11 @@ func (t *task) runCallbacks(ends []func()) {
 
 // respond finishes a task with a response, unless it was aborted.
 func (t *task) respond(o outcome) {
+	if t.hidesFailure(&o) {
+		t.end()
+		t.s.end(errNotServedYet)
+		return
+	}
 	r := t.response(&o)
 	first, answer, ends := t.finish(&o, &r)
 	if !first {

@@ -17,11 +17,12 @@ func portalView() view[api.Portal] {
 		kind: "Portal",
 		name: func(p api.Portal) string { return p.Node + " " + p.Address },
 		cols: []col[api.Portal]{
-			{head: "NODE", cell: func(p api.Portal) string { return p.Node }},
+			{head: "NODE", cell: func(p api.Portal) string { return dash(p.Node) }},
 			{head: "ADDRESS", cell: func(p api.Portal) string { return p.Address }},
 			{head: "FROM", cell: func(p api.Portal) string { return p.From }},
 			{head: "TAKEOVER", wide: true, cell: func(p api.Portal) string { return dash(p.Takeover) }},
 			{head: "HOLDER", wide: true, cell: func(p api.Portal) string { return dash(p.Holder) }},
+			{head: "TARGETS", wide: true, cell: func(p api.Portal) string { return dash(p.Targets) }},
 			{head: "STATE", state: true, cell: func(p api.Portal) string { return p.State }},
 			{head: "REASON", cell: func(p api.Portal) string { return dash(p.Error) }},
 		},
@@ -54,8 +55,9 @@ func (a *app) portalCmd() *cobra.Command {
 			return printList(a, l, portalView())
 		})
 	list.Long = `List the addresses on which nodes accept iSCSI logins. FROM is "file" for a
-portal from listen.iscsi in clusterd.toml, and "cluster" for a portal from
-"portal add". STATE is one of:
+portal from listen.iscsi in clusterd.toml, "cluster" for a portal from
+"portal add", and "target" for a floating address from "target address", which
+is listed under the node that has it now. STATE is one of:
 
   open     The portal accepts logins.
   opening  The portal is being opened.
@@ -107,14 +109,14 @@ address without a port.
   rst    For hosts with multipath. Another node takes over the address for 20
          seconds and resets the connections to it. Hosts then switch paths
          immediately instead of waiting for a timeout.
-  serve  For hosts without multipath. The address is a floating IP address on
-         the node that serves the most volumes, and it moves with the volumes.
-         Do not configure this address on any machine.
+  serve  For hosts without multipath. The address is a floating IP address for
+         all targets. A target that a host uses there is bound to it, as with
+         "target address". Do not configure this address on any machine.
   none   The address is not taken over. This is the default.
 
 A node never takes over an address while another machine responds on it. If an
-address moves more than three times in 10 minutes, its takeover is suspended for
-a period that grows each time.`
+address in mode rst moves more than three times in 10 minutes, its takeover is
+suspended for a period that grows each time.`
 	over.Example = "  clusteradm portal takeover n1 192.0.2.11 rst\n  clusteradm portal takeover n1 192.0.2.100 serve"
 	nodes := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	list.ValidArgsFunction, add.ValidArgsFunction, rm.ValidArgsFunction, over.ValidArgsFunction = nodes, nodes, nodes, nodes

@@ -26,6 +26,7 @@ func targetView() view[api.Target] {
 			{head: "ACL", cell: func(t api.Target) string { return aclText(t.ACL) }},
 			{head: "SESSIONS", right: true, cell: func(t api.Target) string { return strconv.Itoa(t.Sessions) }},
 			{head: "PORTALS", cell: func(t api.Target) string { return join(t.Portals) }},
+			{head: "ADDRESS", wide: true, cell: func(t api.Target) string { return dash(join(t.Addresses)) }},
 			{head: "REDIRECT", wide: true, cell: func(t api.Target) string { return redirectText(t) }},
 			{head: "ALIAS", wide: true, cell: func(t api.Target) string { return dash(t.Alias) }},
 			{head: "STATE", wide: true, cell: func(t api.Target) string {
@@ -58,7 +59,7 @@ func (a *app) targetCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printOne(a, t, targetView())
+		return a.printTarget(t)
 	})
 	create.Long = `Create an iSCSI target. NAME is an IQN, or a short name from which an IQN is
 generated.
@@ -66,6 +67,8 @@ generated.
 No initiator can log in to a new target until you run "clusteradm acl add" or
 "clusteradm acl open".`
 	f := create.Flags()
+	f.StringVar(&req.Address, "address", "",
+		"give the target a floating `ADDRESS[/PREFIX]` for hosts with a single path (see \"target address\")")
 	f.StringVar(&req.Alias, "alias", "", "set the TargetAlias, which initiators display")
 	f.IntVar(&req.TID, "tid", 0, "target ID for tgtadm (default: the next free ID)")
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the target already exists")
@@ -138,7 +141,7 @@ sessions to that node. Existing sessions are not affected.`
 	show.ValidArgsFunction = a.targets()
 	del.ValidArgsFunction = a.targets()
 	return a.group(&cobra.Command{Use: "target", Short: "Manage iSCSI targets", Aliases: []string{"tgt"}}, create,
-		alias(list, "ls"), show, redirect, alias(del, "rm"))
+		alias(list, "ls"), show, a.targetAddressCmd(), redirect, alias(del, "rm"))
 }
 
 func redirectText(t api.Target) string {

@@ -75,14 +75,7 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 		if err := on.Taken(ctx, a); err != nil {
 			return err
 		}
-		// Use a host prefix, so that adding or removing the address changes no route.
-		x := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
-		if a.Is6() {
-			// Taken has just done the duplicate address detection. The preferred lifetime is zero,
-			// so that the node's own connections do not use an address that will move away.
-			x.Flags, x.ValidLft = unix.IFA_F_NODAD, infiniteLifetime
-		}
-		if err := netlink.AddrAdd(l, x); err != nil && !errors.Is(err, unix.EEXIST) {
+		if err := netlink.AddrAdd(l, on.hostAddress(a)); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add address %s to %s: %w", a, l.Attrs().Name, err)
 		}
 	}

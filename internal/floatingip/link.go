@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/vishvananda/netlink"
 )
@@ -20,6 +21,9 @@ type Link struct {
 	Name string
 	// Bits is the prefix length of the address's network, or 0 if it is not known.
 	Bits int
+	// Lifetime makes the kernel remove the address unless Renew is called in time. It is in whole
+	// seconds, and 0 means no limit.
+	Lifetime time.Duration
 }
 
 // Interface returns the interface for the address.

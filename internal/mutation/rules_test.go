@@ -41,6 +41,13 @@ var elsewhere = map[string]string{
 	"ReserveAppliedFirst": "../../node/worker/storage/reservations_test.go",
 	"ResetReachesPrimary": "../../node/worker/storage/reservations_test.go",
 	"ReserveLeased":       "../../node/worker/storage/reservations_test.go",
+	"ReserveNamesWorker":  "../../node/worker/storage/reservations_test.go",
+	// The simulation has no floating addresses.
+	"AddressResetsFirst":  "../../target/addresses_test.go",
+	"AddressHidesMove":    "../../target/addresses_test.go",
+	"AddressOwnPort":      "../../target/addresses_test.go",
+	"AddressKeepsOldPort": "../../membership/fsm/storage/addresses_test.go",
+	"AddressExpires":      "../../test/failover/address_test.go",
 	// The simulation has no certificates, saved clusters or keys. Real processes have them.
 	"HistoriesAnswerAll":     "../../test/recovery/rules_test.go",
 	"HistoriesCrossKeys":     "../../test/recovery/rules_test.go",

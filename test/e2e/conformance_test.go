@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/interop/libiscsi"
@@ -31,11 +32,36 @@ func onSmallVolumes(test string) bool {
 func TestVolumesConform(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, libiscsi.Program)
+	c := cluster.New(t, 3).Up()
+	runConformance(t, c, nil, func(_ int, _ string, v *api.Volume) string { return c.Node(v.Primary).IP })
+}
+
+// TestFloatingAddressesConform is like TestVolumesConform, but reaches each target at a floating address.
+func TestFloatingAddressesConform(t *testing.T) {
+	t.Parallel()
+	testproc.Tier(t, testproc.Soak)
+	testproc.Need(t, libiscsi.Program)
+	network := testnet.New(t)
+	segment := network.Bridge("10.81.0.254/24")
+	var ports []*testnet.Port
+	for i := 1; i <= 3; i++ {
+		ports = append(ports, segment.Attach(network.Node(fmt.Sprint("n", i)), fmt.Sprintf("10.81.0.%d/24", i)))
+	}
+	c := cluster.New(t, 3, cluster.Apart(ports...)).Up()
+	runConformance(t, c, network.Hub().Command("env"), func(i int, iqn string, _ *api.Volume) string {
+		ip := fmt.Sprint("10.81.0.", 50+i)
+		expectExit(t, c.Nodes[0], 0, "target address "+iqn+" "+ip)
+		return ip
+	})
+}
+
+// runConformance runs the suite with a command prefix. The function address returns the IP address at
+// which the suite reaches the i-th target.
+func runConformance(t *testing.T, c *cluster.Cluster, prefix []string, address func(i int, iqn string, v *api.Volume) string) {
 	all, err := libiscsi.List(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := cluster.New(t, 3).Up()
 	n, ctx := c.Nodes[0], t.Context()
 	all = slices.DeleteFunc(all, func(name string) bool { return slices.Contains(unfit, name) })
 	queue := func(small bool) chan string {
@@ -69,8 +95,8 @@ func TestVolumesConform(t *testing.T) {
 		v := waitVolume(ctx, t, c, n.API(), q.Volume, "the volume is served", func(v *api.Volume) bool {
 			return len(v.ISR) == q.Replicas && v.Members[0].Role == "serving"
 		})
-		runners = append(runners,
-			&libiscsi.Runner{URL: fmt.Sprintf("iscsi://%s:3260/%s/%d", c.Node(v.Primary).IP, iqn, q.LUN), Limit: 3 * time.Minute})
+		runners = append(runners, &libiscsi.Runner{Prefix: prefix, Limit: 3 * time.Minute,
+			URL: fmt.Sprintf("iscsi://%s:3260/%s/%d", address(i, iqn, &v), iqn, q.LUN)})
 	}
 
 	var results struct {

@@ -1541,7 +1541,7 @@ export interface LUN {
   state: Health;
   /** as in multipath: 3 + NAA in hex */
   wwid: string;
-  /** iscsi:// URLs, active portals before standby portals */
+  /** iscsi:// URLs: floating addresses, then active portals, then standby portals */
   urls?: string[];
   /** about the change that was just requested */
   warning?: string;
@@ -2065,7 +2065,10 @@ export interface Portal {
   node: string;
   /** ADDRESS:PORT, IPv6 in brackets */
   address: string;
-  /** From is "file" (listen.iscsi of the node) or "cluster" (PortalAdd). */
+  /**
+   * From is "file" (listen.iscsi of the node), "cluster" (PortalAdd) or "target" (a floating address
+   * of a target, for which Node is the current holder, or empty).
+   */
   from: string;
   /**
    * State is open, closed (there is no target to serve), failed, opening (the node has not
@@ -2080,6 +2083,8 @@ export interface Portal {
    */
   takeover?: string;
   holder?: string;
+  /** Targets lists the IQNs of the targets that are bound to a floating address, separated by commas. */
+  targets?: string;
 }
 
 /** PortalAdd adds a portal to a node. */
@@ -2957,6 +2962,8 @@ export interface Service {
   warnings?: string[];
   /** Policy has the settings that differ from the defaults. */
   policy?: ServicePolicy;
+  /** Databases has the release series of the service's databases. */
+  databases?: ServiceDatabase[];
 }
 
 /** ServiceAdd creates a service, which starts immediately unless Disabled is set. */
@@ -2984,6 +2991,17 @@ export interface ServiceChange {
   restart?: boolean;
 }
 
+/** ServiceDatabase is what the cluster has recorded about a database resource. */
+export interface ServiceDatabase {
+  resource: string;
+  /** Series is the release series of the data. It is empty before the first start. */
+  series?: string;
+  /** Upgrade is a later series that an operator has allowed and that has not run yet. */
+  upgrade?: string;
+  /** Pinned is true if only an operator raises the series. */
+  pinned?: boolean;
+}
+
 /**
  * ServiceEdit changes the configuration of a service. The changes to resources are applied in the
  * order of the fields. A running service restarts from the first resource that has changed.
@@ -2997,6 +3015,8 @@ export interface ServiceEdit {
   timeouts?: ServiceTimeout[];
   /** Order names all resources in the order in which they must start. */
   order?: string[];
+  /** Series sets the release series of databases. It restarts nothing. */
+  series?: ServiceSeries[];
   /**
    * Nodes lists the only nodes that may run the service, the best one first. An empty list allows
    * all.
@@ -3168,6 +3188,18 @@ export interface ServiceResourceInput {
   secret?: string[];
   /** Timeouts has the timeouts that differ from the defaults of the type. */
   timeouts?: ServiceTimeoutsInput;
+}
+
+/**
+ * ServiceSeries sets the release series of a database. A later series than that of the data allows
+ * the next server of that series to upgrade the data. An earlier series is for a stopped service
+ * whose data was restored.
+ */
+export interface ServiceSeries {
+  /** Resource names the database. It may be empty if the service has only one. */
+  resource?: string;
+  /** Series has the first two numbers of the server's version, such as "11.8". */
+  series?: string;
 }
 
 /** ServiceSnapshot takes a consistent snapshot of all volumes of a service. */
@@ -3734,6 +3766,10 @@ export interface Target {
   params?: Record<string, string>;
   /** refuses logins */
   offline?: boolean;
+  /** Addresses lists the floating addresses of the target, as ADDRESS or ADDRESS/PREFIX. */
+  addresses?: string[];
+  /** about the change that was just requested */
+  warning?: string;
 }
 
 /**
@@ -3747,6 +3783,11 @@ export interface TargetCreate {
   /** 0 = next free */
   tid?: number;
   if_not_exists?: boolean;
+  /**
+   * Address is a floating address for hosts with a single path, as ADDRESS or ADDRESS/PREFIX. With
+   * IfNotExists, it is added to the addresses of an existing target.
+   */
+  address?: string;
 }
 
 /**
@@ -3757,6 +3798,8 @@ export interface TargetCreate {
 export interface TargetSet {
   params?: Record<string, string>;
   offline?: boolean;
+  /** Addresses replaces the floating addresses of the target. An empty list removes them. */
+  addresses?: string[];
 }
 
 /**

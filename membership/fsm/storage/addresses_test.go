@@ -1,10 +1,13 @@
 package storage
 
 import (
+	"bytes"
 	"reflect"
 	"slices"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -79,5 +82,13 @@ func TestPortalKeepsOldPortWhileReserved(t *testing.T) {
 		if a.PortOf(iqnA) != step.port || slices.Contains(a.NodePorts, iqnB) {
 			t.Fatalf("step %d: %+v, want port %d for the target with the volume", i, *a, step.port)
 		}
+	}
+}
+
+func TestOldPortRuleIsMissed(t *testing.T) {
+	testproc.AllRulesOn(t)
+	out, err := testproc.Mutated(t)(string(mutation.AddressKeepsOldPort), "^TestPortalKeepsOldPortWhileReserved$")
+	if err == nil || !bytes.Contains(out, []byte("--- FAIL: ")) {
+		t.Errorf("the rule is disabled, but its test does not fail: %v\n%s", err, out)
 	}
 }

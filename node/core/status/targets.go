@@ -3,7 +3,6 @@ package status
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -118,7 +117,8 @@ func newTargets(p View) *targets {
 // target returns the document of one target. The function volume returns the document of a volume,
 // or the zero value if the volume does not exist.
 func (x *targets) target(t *storage.Target, volume func(uuid string) api.Volume) api.Target {
-	a := api.Target{IQN: t.IQN, TID: t.TID, Alias: t.Alias, LUNs: []api.LUN{}, Portals: slices.Clone(x.portals),
+	a := api.Target{IQN: t.IQN, TID: t.TID, Alias: t.Alias, LUNs: []api.LUN{},
+		Portals: append(floatingPortalsOf(&x.p, t.IQN), x.portals...), Addresses: addressesOf(&x.p, t.IQN),
 		Sessions: x.sessions[t.IQN],
 		ACL: api.ACL{Open: t.ACL.Open, Initiators: append([]string{}, t.ACL.Initiators...),
 			Addresses: append([]string{}, t.ACL.CIDRs...), Accounts: maps.Clone(t.ACL.Accounts)},
@@ -137,6 +137,9 @@ func lunOf(p View, l *storage.LUN, v api.Volume) api.LUN {
 		return x
 	}
 	x.WWID = sv.Identity.WWID()
+	for _, ip := range p.Storage.AddressesOf(l.Target) {
+		x.URLs = append(x.URLs, fmt.Sprintf("iscsi://%s/%s/%d", FloatingPortal(&p, ip), l.Target, l.Number))
+	}
 	var paths []string // the primary first; the others are standby paths
 	for _, r := range v.Members {
 		if sv.Config.InSync(r.Node) {

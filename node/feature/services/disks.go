@@ -83,7 +83,8 @@ func (s *services) checkUnique(spec *service.Spec) (err error) {
 // the stored configuration of the service, or nil.
 func (s *services) checkNodeConflicts(spec, before *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
-		err = cmp.Or(filesystems.RefuseService(v, spec, before), refuseNodeAddress(v.Members.State(), spec, before))
+		err = cmp.Or(filesystems.RefuseService(v, spec, before), refuseNodeAddress(v.Members.State(), spec, before),
+			refuseTargetAddress(v, spec, before))
 	})
 	return err
 }
@@ -101,6 +102,18 @@ func refuseNodeAddress(nodes *members.State, spec, before *service.Spec) error {
 				return api.Errorf(api.CodeRefused, "give the service an unused address",
 					"service %s: %s is the address of node %s", spec.Name, c.Name, r.Name)
 			}
+		}
+	}
+	return nil
+}
+
+// refuseTargetAddress is like refuseNodeAddress, but for the floating addresses of targets.
+func refuseTargetAddress(v machines.View, spec, before *service.Spec) error {
+	for _, c := range spec.Claims() {
+		known := before != nil && slices.Contains(before.Claims(), c)
+		if c.Kind == "address" && !known && v.Storage.Shared().Addresses[c.Name] != nil {
+			return api.Errorf(api.CodeRefused, "give the service an unused address",
+				"service %s: %s is a floating address of iSCSI targets", spec.Name, c.Name)
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
@@ -25,7 +26,10 @@ type exports struct {
 func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 	ex := &exports{Deps: deps, admin: admin}
 	return feature.Feature{
-		Routes:         ex.routes,
+		Routes: ex.routes,
+		NodeRoutes: []api.Route{{Method: "POST", Path: pathAddressCheck, Who: api.ForMembers, In: addressCheck{},
+			Out: addressProbe{}, Text: "reports whether the node could take a floating address"}},
+		LeaderTasks:    []leader.Task{deps.InfrequentTask("record floating portals", ex.recordPortals)},
 		WorkerRequests: feature.All(ex.applyReserve, ipc.ReserveChange, ipc.ReserveBarrier),
 		Problems: func(p status.View) []api.Problem {
 			return slices.Concat(portalProblems(p), secondWriterAdvice(p), unflushedAdvice(p))
@@ -36,5 +40,6 @@ func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 func (ex *exports) routes(mux *httpapi.Router) {
 	ex.targetRoutes(mux)
 	ex.portalRoutes(mux)
+	mux.Handle("POST "+pathAddressCheck, httpapi.Handler(addressCheckHandler))
 	ex.reservationRoutes(mux)
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -36,9 +37,12 @@ func (ex *exports) portalTakeover(r *http.Request) (any, error) {
 	mode := q.Mode
 	if mode == "none" {
 		mode = ""
+	} else if refusal := ex.refuseTargetAddress(a.Unmap().String()); refusal != nil {
+		return nil, refusal
 	}
 	res, err := ex.Apply(r.Context(), members.PortalTakeover{Node: node, Address: a.Unmap().String(), Mode: mode})
 	if err == nil {
+		ex.recordPortals(r.Context()) // before a host can register through the portal
 		ex.Settle(r.Context(), res.Index)
 	}
 	return httpapi.Done(res, err, "the takeover mode of address "+a.Unmap().String()+" of node "+node+" is now "+q.Mode)
@@ -69,6 +73,11 @@ func (ex *exports) portalAdd(r *http.Request) (any, error) {
 		q.Node = ex.receivingNode(r)
 	}
 	if q.Address, err = portalAddress(q.Address); err != nil {
+		return nil, err
+	}
+	host, _, _ := net.SplitHostPort(q.Address)
+	err = ex.refuseTargetAddress(host)
+	if err != nil {
 		return nil, err
 	}
 	res, err := ex.Apply(r.Context(), members.PortalAdd{Node: q.Node, Address: q.Address})
@@ -114,6 +123,14 @@ func portalProblems(p status.View) (out []api.Problem) {
 		}
 		switch {
 		case x.State != "failed":
+		case x.From == "target":
+			first, _, _ := strings.Cut(x.Targets, ",")
+			out = append(out, api.Problem{Severity: api.HealthDegraded,
+				Code: api.ProblemPortalTakeoverFailed, Kind: "portal", Name: x.Address,
+				What:    "the floating address " + host + " is not active on any node",
+				Cause:   x.Holder + " cannot take over the address: " + x.Error,
+				Action:  "fix the error on " + x.Holder + ", which keeps retrying, or give the target another address",
+				Command: "clusteradm target show " + first})
 		case x.Takeover == members.TakeoverServe && x.Holder != "":
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
 				Code: api.ProblemPortalTakeoverFailed, Kind: "portal", Name: x.Address,
@@ -137,15 +154,7 @@ func portalProblems(p status.View) (out []api.Problem) {
 // portals combines the portal records with the states that the nodes report. It is a pure function.
 func portals(p status.View) []api.Portal {
 	out := []api.Portal{}
-	type at struct{ node, state, err string }
-	moved := map[string]at{} // addresses that a node took over or failed to take over
-	for _, r := range p.Members.List() {
-		for _, x := range p.Leases[r.Name].Workers["storage"].Portals {
-			if x.From == "takeover" && (x.State == "open" || moved[x.Address].state != "open") {
-				moved[x.Address] = at{r.Name, x.State, x.Error}
-			}
-		}
-	}
+	moved := addressHolders(&p)
 	for _, r := range p.Members.List() {
 		if !r.Roles.Storage {
 			continue
@@ -182,27 +191,31 @@ func portals(p status.View) []api.Portal {
 		}
 		for _, a := range slices.Sorted(maps.Keys(r.Takeover)) {
 			h := moved[a]
-			known := false
+			known, bound := false, ""
+			if p.Storage != nil && p.Storage.Addresses[a] != nil {
+				bound = strings.Join(p.Storage.Addresses[a].Targets, ",")
+			}
 			for i := first; i < len(out); i++ {
 				if host, _, err := net.SplitHostPort(out[i].Address); err == nil && host == a {
-					out[i].Takeover, known = r.Takeover[a], true
+					out[i].Takeover, out[i].Targets, known = r.Takeover[a], bound, true
 					switch {
-					case h.state == "open":
-						out[i].Holder = h.node
+					case h.State == "open":
+						out[i].Holder = h.Node
 					// no node has the address
-					case h.state == "failed" && !p.Stale && r.Takeover[a] == members.TakeoverServe:
-						out[i].State, out[i].Error, out[i].Holder = h.state, h.err, h.node
+					case h.State == "failed" && !p.Stale && r.Takeover[a] == members.TakeoverServe:
+						out[i].State, out[i].Error, out[i].Holder = h.State, h.Error, h.Node
 					}
 				}
 			}
 			if !known {
-				x := api.Portal{Node: r.Name, Address: a, From: "cluster", State: "unknown", Takeover: r.Takeover[a]}
-				if h.state != "" {
-					x.State, x.Error, x.Holder = h.state, h.err, h.node
+				x := api.Portal{Node: r.Name, Address: a, From: "cluster", State: "unknown", Takeover: r.Takeover[a],
+					Targets: bound}
+				if h.State != "" {
+					x.State, x.Error, x.Holder = h.State, h.Error, h.Node
 				}
 				out = append(out, x)
 			}
 		}
 	}
-	return out
+	return append(out, targetPortals(&p, moved)...)
 }

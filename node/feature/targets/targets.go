@@ -48,9 +48,19 @@ func (ex *exports) targetCreate(r *http.Request) (any, error) {
 	if err := iscsi.CheckAlias(q.Alias); err != nil {
 		return nil, api.Errorf(api.CodeUsage, "", "create target %s: %v", iqn, err)
 	}
+	var change *addressChange
+	if q.Address != "" {
+		change, err = ex.prepareAddresses(r.Context(), iqn, append(ex.Storage().AddressesOf(iqn), q.Address))
+		if err != nil {
+			return nil, err
+		}
+	}
 	res, err := ex.Apply(r.Context(), storage.TargetCreate{Request: uuid.NewString(), IQN: iqn, TID: q.TID, Alias: q.Alias})
 	if err != nil && (!q.IfNotExists || !errors.Is(err, fsm.ErrExists)) {
 		return nil, err
+	}
+	if change != nil {
+		return ex.applyAddresses(r.Context(), change)
 	}
 	ex.Settle(r.Context(), res.Index)
 	return status.Target(ex.View(r.Context()), iqn)
@@ -145,9 +155,19 @@ func (ex *exports) targetSet(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeUsage, "", "change target %s: %v", iqn, err)
 		}
 	}
+	var change *addressChange
+	if q.Addresses != nil {
+		change, err = ex.prepareAddresses(r.Context(), iqn, *q.Addresses)
+		if err != nil {
+			return nil, err
+		}
+	}
 	res, err := ex.Apply(r.Context(), storage.TargetSet{Target: iqn, Params: q.Params, Offline: q.Offline})
 	if err != nil {
 		return nil, err
+	}
+	if change != nil {
+		return ex.applyAddresses(r.Context(), change)
 	}
 	ex.Settle(r.Context(), res.Index)
 	return status.Target(ex.View(r.Context()), iqn)

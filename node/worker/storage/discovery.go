@@ -46,10 +46,6 @@ func (d *desired) fixed(r *members.Record) (out []iscsi.Portal) {
 
 // floats reports whether a is a floating address, which follows the volumes.
 func (d *desired) floats(a netip.Addr) bool {
-	for _, r := range d.members.Members {
-		if r.Takeover[a.Unmap().String()] == members.TakeoverServe {
-			return true
-		}
-	}
-	return false
+	_, found := d.floatingAddresses()[a.Unmap()]
+	return found
 }

@@ -253,6 +253,12 @@ func (g *VolumeGate) enter(in target.Incarnation, op target.Op, now env.Boot) er
 	return nil
 }
 
+// admitsWrites reports whether the local replica would run a write now, if the node's gate is open.
+func (g *VolumeGate) admitsWrites(now env.Boot) bool {
+	r := g.role.Load()
+	return r.Access == Serving && !g.held.Load() && !g.suspended.Load() && r.valid(now)
+}
+
 // acceptedOnStandby reports whether every node with a replica accepts op. That is true of logins and of
 // reservation requests, which the Raft log decides and the primary applies.
 func acceptedOnStandby(op target.Op) bool { return op == target.OpLogin || op == target.OpReserve }

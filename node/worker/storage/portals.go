@@ -18,6 +18,8 @@ import (
 type portalFeature struct {
 	*worker
 	takeovers takeovers
+	planner   addressPlanner
+	plans     []addressPlan                // of the current round
 	last      atomic.Pointer[[]api.Portal] // portal states after the last round
 }
 
@@ -27,8 +29,29 @@ func (w *portalFeature) configure(want *desired, file []netip.AddrPort, c *targe
 			c.Optional = append(c.Optional, p.AddrPort)
 		}
 	}
-	c.Floating, c.Refuse = w.floats(want, slices.Concat(file, c.Optional)), w.takeovers.refused()
-	c.Optional = slices.Concat(c.Optional, c.Floating)
+	c.Refuse = w.takeovers.refused()
+	w.plans = w.planner.plan(want, w.round.gate, w.clock.Now(), w.localVolume)
+	for i := range w.plans {
+		c.Addresses = append(c.Addresses, w.plans[i].conf)
+		listenOnFloating(w.plans[i].conf.Addr, file, c)
+	}
+}
+
+// listenOnFloating adds the portal of a floating address, which has the TCP port of the node's first
+// portal. Every node listens there before it may take the address.
+func listenOnFloating(a netip.Addr, file []netip.AddrPort, c *target.Config) {
+	for _, p := range c.Optional {
+		if p.Addr() == a {
+			c.Floating = append(c.Floating, p)
+		}
+	}
+	ports := slices.Concat(file, c.Optional)
+	if len(ports) == 0 {
+		return
+	}
+	if p := netip.AddrPortFrom(a, ports[0].Port()); !(addedPortal{p}).covered(ports) {
+		c.Floating, c.Optional = append(c.Floating, p), append(c.Optional, p)
+	}
 }
 
 func (w *portalFeature) act(ctx context.Context, want *desired, gate string, failure error) bool {
@@ -44,9 +67,19 @@ func (w *portalFeature) report(d *ipc.StorageDetail) {
 	if now := w.last.Load(); now != nil {
 		d.Portals = slices.Clone(*now)
 	}
+	w.mu.Lock()
+	want := w.mu.want
+	w.mu.Unlock()
+	if want == nil {
+		return
+	}
+	if unbound := unboundSessions(want, w.srv.Sessions); unbound != nil {
+		d.Said.Add(ipc.AddressesFeature, ipc.AddressesReport{Unbound: unbound})
+	}
 }
 
-func (w *portalFeature) end() { w.takeovers.dropAll(w.log) }
+// end does nothing, because the goroutine of each address releases that address.
+func (*portalFeature) end() {}
 
 // addedPortal is a portal of this node's record in the cluster.
 type addedPortal struct{ netip.AddrPort }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -178,8 +179,12 @@ func (r *reservations) Apply(ctx context.Context, q pr.Request) (pr.Result, erro
 	v := r.cur.Load()
 	body := ipc.ReserveRequest{Request: &q}
 	switch q.Kind {
+	case pr.KindReserve:
+		if q.Nexus.Port >= fsm.FirstAddressPort && !r.gate.role.Load().Primary {
+			return pr.Result{}, target.ErrStandby // the primary could not detect the loss of this session
+		}
 	case pr.KindNexusLoss:
-		if v.Legacy == nil || *v.Legacy != q.Nexus {
+		if v.Legacy == nil || *v.Legacy != q.Nexus || r.madeElsewhere(v) {
 			return pr.Result{}, nil // tidy handles a RESERVE that is still in progress
 		}
 		body.LegacySeq = v.LegacySeq
@@ -200,6 +205,12 @@ func (r *reservations) Apply(ctx context.Context, q pr.Request) (pr.Result, erro
 		return r.forward(ctx, body)
 	}
 	return r.change(ctx, ipc.ReserveChange, body)
+}
+
+// madeElsewhere reports whether a RESERVE was made at a floating address through another worker. A
+// session of this worker with the same nexus is then not the session that holds it (SAFETY §4.21).
+func (r *reservations) madeElsewhere(v *fsmpr.Volume) bool {
+	return v.LegacyWorker != "" && v.LegacyWorker != r.worker() && !mutation.Off(mutation.ReserveNamesWorker)
 }
 
 var (
@@ -327,7 +338,7 @@ func (r *reservations) cleanUp(ctx context.Context, wg *sync.WaitGroup, alive fu
 	switch {
 	case r.mu.doubt:
 		kind = ipc.ReserveBarrier
-	case v.Legacy != nil && !alive(*v.Legacy):
+	case v.Legacy != nil && (r.madeElsewhere(v) || !alive(*v.Legacy)):
 		kind = ipc.ReserveChange
 		body = ipc.ReserveRequest{Request: &pr.Request{Kind: pr.KindNexusLoss, Nexus: *v.Legacy}, LegacySeq: v.LegacySeq}
 	default:
@@ -448,10 +459,10 @@ func (w *worker) cleanUpReservations(ctx context.Context, want *desired) (untidy
 	return untidy
 }
 
-// nexusMayExist reports whether a nexus may have a session. The result is exact for this node's ports.
-// A nexus on another node's port counts as alive while that node is an active member.
+// nexusMayExist reports whether a nexus may have a session. The result is exact for this node's ports
+// and for floating addresses. A nexus on another node's port counts as alive while that node is active.
 func (w *worker) nexusMayExist(want *desired, n pr.Nexus) bool {
-	if int(n.Port) == want.index {
+	if int(n.Port) == want.index || n.Port >= fsm.FirstAddressPort {
 		return w.srv.Nexus(n)
 	}
 	for _, m := range want.members.Members {

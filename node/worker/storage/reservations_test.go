@@ -430,6 +430,7 @@ func TestRulesAreMissed(t *testing.T) {
 		mutation.ReserveAppliedFirst: "^TestAnsweredWhenThePrimaryAppliedIt$",
 		mutation.ResetReachesPrimary: "^TestResetOnAStandbyDrainsThePrimary$",
 		mutation.ReserveLeased:       "^TestNeverGoodWithoutALease$",
+		mutation.ReserveNamesWorker:  "^TestStaleSessionKeepsReserve$",
 	} {
 		if out, err := run(string(rule), test); err == nil || !bytes.Contains(out, []byte("--- FAIL: ")) {
 			t.Errorf("%s is off and nobody notices: %v\n%s", rule, err, out)

@@ -27,7 +27,7 @@ func TestWhoTakesAnAddress(t *testing.T) {
 	want.storage.Targets = map[string]*fsmstorage.Target{"t": {LUNs: map[int]*fsmstorage.LUN{}}}
 	check := func(what, has, resets string) {
 		t.Helper()
-		if got := holder(want, "n2"); got != has {
+		if got := holder(want, exportedVolumes(want), "n2"); got != has {
 			t.Errorf("%s: %q has n2's address, want %q", what, got, has)
 		}
 		if got := nextActiveNode(want, want.members.Members["n2"]); got != resets {

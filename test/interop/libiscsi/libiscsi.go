@@ -89,6 +89,8 @@ type Runner struct {
 	URL2  string        // a second path, or empty
 	Limit time.Duration // per test, 0 = 60 s
 	Args  []string      // further arguments
+	// Prefix is a command that runs the suite, for example in another network namespace. It may be empty.
+	Prefix []string
 }
 
 // Run runs one test.
@@ -104,7 +106,8 @@ func (r *Runner) Run(ctx context.Context, test string) Result {
 	if r.URL2 != "" {
 		args = append(args, r.URL2)
 	}
-	cmd := exec.CommandContext(ctx, Program, args...)
+	args = slices.Concat(r.Prefix, []string{Program}, args)
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	var log bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &log, &log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}

@@ -8,10 +8,10 @@ import { between, isInitiatorName, parseNetwork, words } from "./parse";
 import { exclusive, volumesWithUse } from "./usage";
 
 /** createTargetStep returns the step that creates a target. */
-export function createTargetStep(name: string, alias = ""): Step {
+export function createTargetStep(name: string, alias = "", address = ""): Step {
   return {
-    args: args("target create", [name], { alias }),
-    request: post<api.TargetCreate>("/v1/targets", { name, alias }),
+    args: args("target create", [name], { alias, address }),
+    request: post<api.TargetCreate>("/v1/targets", { name, alias, address: address || undefined }),
     done: `target ${name} was created`,
   };
 }
@@ -26,8 +26,14 @@ export function createTarget(): Action {
     fields: [
       { ...nameField("vmware"), help: "Enter an IQN, or a short name from which the cluster generates the IQN." },
       { name: "alias", label: "Alias", kind: "text", help: "Initiators display this text next to the IQN." },
+      {
+        name: "address",
+        label: "Floating address",
+        kind: "text",
+        help: "For hosts with a single path, enter an unused address such as 192.0.2.50/24. It moves with the volumes.",
+      },
     ],
-    steps: (v) => createTargetStep(v.name, v.alias),
+    steps: (v) => createTargetStep(v.name, v.alias, v.address),
     outcome: (_, target) => `Target ${target.iqn} was created.`,
   });
 }

@@ -269,6 +269,7 @@ function TargetPage({ iqn }: { iqn: string }) {
               <Card title="Connect a host">
                 <Facts
                   items={[
+                    ["Floating address", t.addresses && <Tags items={t.addresses} />],
                     ["Portals", <Tags key="" items={portals} />],
                     ["Parameters", t.params && <Tags items={Object.entries(t.params).map((p) => p.join("="))} />],
                   ]}

@@ -1,0 +1,48 @@
+package verbs
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+func (a *app) targetAddressCmd() *cobra.Command {
+	c := a.verb("address IQN ADDRESS[/PREFIX]|none", "Set or remove the floating address of a target",
+		func(ctx context.Context, args []string) error {
+			addresses := []string{}
+			if args[1] != "none" {
+				addresses = strings.Split(args[1], ",")
+			}
+			t, err := post[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]), api.TargetSet{Addresses: &addresses})
+			if err != nil {
+				return err
+			}
+			return a.printTarget(t)
+		})
+	c.Long = `Give a target a highly available address for hosts that use a single path. The
+volumes of the target then share one primary, which holds the address. The
+address moves with the volumes, and the hosts log in to it again.
+
+Choose an unused address on a network of the storage nodes, and do not configure
+it on any machine. Several targets may share an address. To give a target
+several addresses, separate them with commas.
+
+The command replaces the target's previous addresses, and "none" removes them.
+Hosts that are logged in at a removed address lose their disks.`
+	c.Example = "  clusteradm target address vms 192.0.2.50/24\n  clusteradm target address vms none"
+	c.ValidArgsFunction = a.targets()
+	return c
+}
+
+// printTarget prints a target that was just changed, and the warning about that change.
+func (a *app) printTarget(t api.Target) error {
+	if t.Warning != "" {
+		fmt.Fprintf(a.Err, "warning: %s\n", clean(t.Warning))
+	}
+	return printOne(a, t, targetView())
+}

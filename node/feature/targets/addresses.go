@@ -1,0 +1,243 @@
+package targets
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// addressWait is how long a request waits until a new address serves the target's volumes.
+const addressWait = 10 * time.Second
+
+// addressChange is a validated request to replace the floating addresses of a target.
+type addressChange struct {
+	iqn      string
+	binds    []storage.AddressBind
+	warnings []string
+}
+
+// parseAddress converts ADDRESS[/PREFIX] to the command that binds a target to it.
+func parseAddress(iqn, text string) (storage.AddressBind, error) {
+	invalid := func(why string) (storage.AddressBind, error) {
+		return storage.AddressBind{}, api.Errorf(api.CodeUsage, "clusteradm target address --help", "%s", why)
+	}
+	ip, _, hasPrefix := strings.Cut(text, "/")
+	a, err := netip.ParseAddr(ip)
+	prefix := netip.PrefixFrom(a, 0)
+	if err == nil && hasPrefix {
+		prefix, err = netip.ParsePrefix(text)
+	}
+	if err != nil {
+		return invalid(fmt.Sprintf("invalid floating address %q: must be ADDRESS or ADDRESS/PREFIX, without a port", text))
+	}
+	if a.Is4() && hasPrefix && prefix.Bits() < 31 && (a == prefix.Masked().Addr() || !prefix.Contains(a.Next())) {
+		return invalid(fmt.Sprintf("invalid floating address %s: must not be the first or last address of its network", text))
+	}
+	c := storage.AddressBind{Target: iqn, Address: a.String(), Bits: prefix.Bits()}
+	err = c.Validate()
+	if err != nil {
+		return invalid(err.Error())
+	}
+	return c, nil
+}
+
+// prepareAddresses validates the addresses that a target is to have. The target need not exist yet.
+func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []string) (*addressChange, error) {
+	change := &addressChange{iqn: iqn}
+	for _, text := range texts {
+		c, err := parseAddress(iqn, text)
+		if err != nil {
+			return nil, err
+		}
+		change.binds = append(change.binds, c)
+	}
+	if len(change.binds) == 0 {
+		return change, nil
+	}
+
+	const operation = "give a target a floating address"
+	if format := ex.activeFormat(); format < storage.FormatWithAddresses {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"cannot %s: this needs cluster format %d, but format %d is active", operation, storage.FormatWithAddresses, format)
+	}
+	view := ex.View(ctx)
+	err := status.RequireWorkers(&view, view.Members.Storage(), storage.FormatWithAddresses, operation)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range change.binds {
+		warning, err := ex.checkAddress(ctx, &view, c.Address)
+		if err != nil {
+			return nil, err
+		}
+		change.warnings = append(change.warnings, warning)
+	}
+	return change, nil
+}
+
+// applyAddresses commits a change, and returns the target once its addresses work or cannot work soon.
+func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (api.Target, error) {
+	var index uint64
+	// Removing the old addresses first lets a new address inherit their port, and so the reservations.
+	for _, ip := range ex.Storage().AddressesOf(change.iqn) {
+		if slices.ContainsFunc(change.binds, func(c storage.AddressBind) bool { return c.Address == ip }) {
+			continue
+		}
+		res, err := ex.Apply(ctx, storage.AddressUnbind{Target: change.iqn, Address: ip})
+		if err != nil {
+			return api.Target{}, err
+		}
+		index = res.Index
+	}
+	ex.recordPortals(ctx)
+	portals := floatingPortals(ex.View(ctx).Members)
+	for _, c := range change.binds {
+		c.IfPortal = portals[c.Address]
+		res, err := ex.Apply(ctx, c)
+		if err != nil {
+			return api.Target{}, err
+		}
+		index = res.Index
+	}
+	ex.Settle(ctx, index)
+
+	warning := ex.awaitAddresses(ctx, change.iqn)
+	t, err := status.Target(ex.View(ctx), change.iqn)
+	warnings := slices.DeleteFunc(append(change.warnings, warning), func(w string) bool { return w == "" })
+	t.Warning = strings.Join(warnings, "; ")
+	return t, err
+}
+
+// awaitAddresses waits until one node has the addresses and the volumes of a target. It returns the
+// reason if that does not happen.
+func (ex *exports) awaitAddresses(ctx context.Context, iqn string) string {
+	for end := ex.Clock.Now().Add(addressWait); ; {
+		view := ex.View(ctx)
+		groups := view.Storage.Groups()
+		i := slices.IndexFunc(groups, func(g storage.Group) bool { return slices.Contains(g.Targets, iqn) })
+		if i < 0 {
+			return ""
+		}
+		if conflict := groupConflict(view.Storage, &groups[i], view.Members.Storage()); conflict != "" {
+			return conflict
+		}
+		pending := pendingInGroup(&view, &groups[i])
+		if pending == "" {
+			return ""
+		}
+		if ex.Clock.Now() > end || ex.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
+			return pending + "; run clusteradm status"
+		}
+	}
+}
+
+// groupConflict describes why the volumes of a group cannot have one primary, or returns "". Only an
+// operator may resolve such a conflict.
+func groupConflict(s *storage.State, g *storage.Group, nodes []string) string {
+	const consequence = ", so hosts cannot reach all of them at one address; "
+	var replicas []string
+	pins := map[string]string{} // a pinned volume, by node
+	for _, id := range g.Volumes {
+		v := s.Volumes[id]
+		nodes = slices.DeleteFunc(nodes, func(node string) bool { return !v.Shown(node) })
+		replicas = append(replicas, v.Name+" is on "+strings.Join(v.Config.Members(), ","))
+		if v.Stay && v.Config.Preferred != "" {
+			pins[v.Config.Preferred] = v.Name + " stays on " + v.Config.Preferred
+		}
+	}
+	slices.Sort(replicas)
+	switch {
+	case len(nodes) == 0:
+		return "the volumes have no replica node in common (" + strings.Join(replicas, "; ") + ")" + consequence +
+			"add replicas with clusteradm volume replica add"
+	case len(pins) > 1:
+		return "the volumes are pinned to different nodes (" + strings.Join(slices.Sorted(maps.Values(pins)), "; ") + ")" +
+			consequence + "move them to one node with clusteradm volume handover"
+	}
+	return ""
+}
+
+// pendingInGroup describes what keeps hosts from using a group now, or returns "".
+func pendingInGroup(p *status.View, g *storage.Group) string {
+	holders := addressHolders(p)
+	for _, ip := range g.Addresses {
+		h := holders[ip]
+		if h.State != "open" {
+			return strings.TrimSuffix("no node has the address "+ip+" yet: "+h.Error, ": ")
+		}
+		for _, id := range g.Volumes {
+			if v := p.Storage.Volumes[id]; v.Config.Primary != h.Node {
+				return fmt.Sprintf("the address %s is on %s, but volume %s is still on %s", ip, h.Node, v.Name, v.Config.Primary)
+			}
+		}
+	}
+	return ""
+}
+
+// addressHolders returns, by IP address, the report of the node that has taken over the address or has
+// failed to do so. The last report of a node that has lost its lease counts only if there is no other.
+func addressHolders(p *status.View) map[string]api.Portal {
+	out := map[string]api.Portal{}
+	rank := func(x api.Portal) (n int) {
+		if p.Leases[x.Node].Left > 0 {
+			n += 2
+		}
+		if x.State == "open" {
+			n++
+		}
+		return n
+	}
+	for _, r := range p.Members.List() {
+		for _, x := range p.Leases[r.Name].Workers["storage"].Portals {
+			if x.Node = r.Name; x.From == "takeover" && rank(x) >= rank(out[x.Address]) {
+				out[x.Address] = x
+			}
+		}
+	}
+	return out
+}
+
+// floatingPortals returns the set of the addresses that have the takeover mode serve.
+func floatingPortals(nodes *members.State) map[string]bool {
+	out := map[string]bool{}
+	for _, r := range nodes.Members {
+		for ip, mode := range r.Takeover {
+			if mode == members.TakeoverServe {
+				out[ip] = true
+			}
+		}
+	}
+	return out
+}
+
+// targetPortals returns a portal for each floating address that is not the portal of a node.
+func targetPortals(p *status.View, holders map[string]api.Portal) (out []api.Portal) {
+	if p.Storage == nil {
+		return nil
+	}
+	for _, ip := range slices.Sorted(maps.Keys(p.Storage.Addresses)) {
+		a, h := p.Storage.Addresses[ip], holders[ip]
+		if a.Portal {
+			continue
+		}
+		x := api.Portal{Address: status.FloatingPortal(p, ip), From: "target", State: "opening",
+			Takeover: members.TakeoverServe, Targets: strings.Join(a.Targets, ",")}
+		switch {
+		case p.Stale:
+			x.State = "unknown"
+		case h.State != "" && p.Leases[h.Node].Left > 0:
+			x.Node, x.Holder, x.State, x.Error = h.Node, h.Node, h.State, h.Error
+		}
+		out = append(out, x)
+	}
+	return out
+}

@@ -1,0 +1,90 @@
+package targets
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// A portal with the takeover mode serve is a floating address for every target. The leader gives it an
+// address record, and binds the targets that hosts use there.
+
+func (ex *exports) activeFormat() (format uint32) {
+	ex.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
+	return format
+}
+
+// recordPortals brings the address records of the floating portals up to date. It runs on the leader.
+func (ex *exports) recordPortals(ctx context.Context) {
+	var changes []fsm.Command
+	ex.Cluster().Read(func(v machines.View) {
+		if v.Settings.Format() >= storage.FormatWithAddresses {
+			changes = portalChanges(v.Storage.Shared(), floatingPortals(v.Members.State()), v.Storage.HasReservations)
+		}
+	})
+	changes = append(changes, sessionBindings(ex.Table.Leases())...)
+	if len(changes) == 0 {
+		return
+	}
+	// An old worker would choose another holder and another port (SAFETY §4.22).
+	view := ex.View(ctx)
+	if status.RequireWorkers(&view, view.Members.Storage(), storage.FormatWithAddresses, "record a floating portal") != nil {
+		return
+	}
+	for _, c := range changes {
+		if bind, ok := c.(storage.AddressBind); ok && !mayBind(view.Storage, &bind) {
+			continue
+		}
+		_, err := ex.Apply(ctx, c)
+		if err != nil && ctx.Err() == nil {
+			ex.Log.Warn("cannot update the record of a floating portal yet", zap.Any("change", c), zap.Error(err))
+		}
+	}
+}
+
+// portalChanges returns the commands that make the address records match the floating portals.
+func portalChanges(s *storage.State, portals map[string]bool, reserved func(iqn string) bool) (out []fsm.Command) {
+	for _, ip := range slices.Sorted(maps.Keys(s.Addresses)) {
+		if s.Addresses[ip].Portal && !portals[ip] {
+			out = append(out, storage.AddressAdopt{Address: ip, Release: true})
+		}
+	}
+	for _, ip := range slices.Sorted(maps.Keys(portals)) {
+		a := s.Addresses[ip]
+		if a == nil || slices.ContainsFunc(a.NodePorts, func(iqn string) bool { return !reserved(iqn) }) {
+			out = append(out, storage.AddressAdopt{Address: ip})
+		}
+	}
+	return out
+}
+
+// sessionBindings returns a binding for each session that a worker has reported as unbound.
+func sessionBindings(leases map[string]lease.Seen) (out []fsm.Command) {
+	for _, l := range leases {
+		if l.Left <= 0 || l.Reports[ipc.AddressesFeature] == nil {
+			continue
+		}
+		report, _ := lease.FeatureReport[ipc.AddressesReport](l, ipc.AddressesFeature)
+		for ip, targets := range report.Unbound {
+			for _, iqn := range targets {
+				out = append(out, storage.AddressBind{Target: iqn, Address: ip, IfPortal: true})
+			}
+		}
+	}
+	return out
+}
+
+// mayBind reports whether a reported binding is still missing and possible.
+func mayBind(s *storage.State, c *storage.AddressBind) bool {
+	a := s.Addresses[c.Address]
+	return a != nil && a.Portal && !a.Binds(c.Target) && s.Targets[c.Target] != nil
+}
