@@ -129,7 +129,7 @@ EXHAUSTIVE := $(addprefix Test,EveryField NoWorseThanPeer Mutations LargeRepair 
 # runs with the race detector in its own package.
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
   ./internal/diskimage ./membership/fsm/machines ./node/core/backup ./test/compat ./test/docs \
-  ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service \
+  ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service ./test/sim/placement \
   ./membership/fsm/storage ./node/core/placement ./clvm/meta
 
 # Stage 4: these tests and test/race each keep every processor busy, so they run one after the other.
@@ -231,8 +231,8 @@ year: testsum ## compare a cluster with a model during random operations and fau
 SEEDS ?= 200
 
 .PHONY: sim
-sim: testsum ## simulate the cluster and its services: make sim [SEEDS=200]
-	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim ./test/sim/service
+sim: testsum ## simulate the cluster, its services and the placement of volumes: make sim [SEEDS=200]
+	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim ./test/sim/service ./test/sim/placement
 
 .PHONY: sim-lockspace
 sim-lockspace: testsum ## simulate kernel lockspaces on nodes that crash: make sim-lockspace [SEEDS=200]

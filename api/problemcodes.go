@@ -150,6 +150,26 @@ const (
 	// ProblemVolumeReplicaMissing means that the volume has fewer replicas than before a node was
 	// lost, and a node is available for a new replica.
 	ProblemVolumeReplicaMissing ProblemCode = "volume.replica-missing"
+	// ProblemVolumeUnreachable means that a host that uses the volume is running, but has no path to
+	// the volume's primary.
+	ProblemVolumeUnreachable ProblemCode = "volume.unreachable"
+	// ProblemVolumeFull means that writes to the volume fail, because its disk is full.
+	ProblemVolumeFull ProblemCode = "volume.full"
+	// ProblemVolumeReplacementWaits means that a replaced replica stays, because a host or the
+	// volume's group still needs it. It is advice.
+	ProblemVolumeReplacementWaits ProblemCode = "volume.replacement-waits"
+	// ProblemTargetNoPrimaryPath means that a host is logged in only to standby nodes of a volume that
+	// it is not known to use. It is advice.
+	ProblemTargetNoPrimaryPath ProblemCode = "target.no-primary-path"
+	// ProblemTargetNoStandbyPath means that a host would lose a replicated volume in a failover. It is
+	// advice.
+	ProblemTargetNoStandbyPath ProblemCode = "target.no-standby-path"
+	// ProblemTargetGroupSplit means that the volumes behind a floating address have different
+	// primaries. It is advice while the leader is moving them together.
+	ProblemTargetGroupSplit ProblemCode = "target.group-split"
+	// ProblemTargetGroupNoStandby means that the volumes behind a floating address cannot fail over
+	// together, because their replicas are on different nodes. It is advice.
+	ProblemTargetGroupNoStandby ProblemCode = "target.group-no-standby"
 	// ProblemTargetUnflushed means that a host writes to a write cache and never sends a flush. It is
 	// advice.
 	ProblemTargetUnflushed ProblemCode = "target.unflushed"

@@ -553,9 +553,12 @@ type Session struct {
 	// NeverFlushed is set if the session wrote to a write cache over ten minutes ago, and has never
 	// sent a flush to that LUN.
 	NeverFlushed bool `json:"never_flushed,omitempty" yaml:"never_flushed,omitempty"`
+	// LUNs lists the LUNs to which the session has sent a command, sorted. It is set from cluster format 4.
+	LUNs []int `json:"luns,omitempty" yaml:"luns,omitempty"`
+	// Local is the portal's address. Before cluster format 4, it is set like the following fields.
+	Local string `json:"local,omitempty" yaml:"local,omitempty"`
 
 	// The following fields are set only if the session's node could be queried.
-	Local       string            `json:"local,omitempty" yaml:"local,omitempty"` // the portal's address
 	Alias       string            `json:"alias,omitempty" yaml:"alias,omitempty"` // the initiator's
 	User        string            `json:"user,omitempty" yaml:"user,omitempty"`   // CHAP name
 	Discovery   bool              `json:"discovery,omitempty" yaml:"discovery,omitempty"`

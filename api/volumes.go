@@ -84,9 +84,11 @@ type VolumeAdopt struct {
 
 // VolumeHandover moves the primary of a volume; the initiators see a pause.
 type VolumeHandover struct {
-	To string `json:"to,omitempty"` // empty: the in-sync member that serves the fewest volumes
+	To string `json:"to,omitempty"` // empty: the least busy in-sync member that the hosts reach
 	// Stay makes the primary return to this node after a failover, and exempts it from rebalancing.
 	Stay bool `json:"stay,omitempty"`
+	// Force hands the volume over even if a host that is logged in has no path to the new primary.
+	Force bool `json:"force,omitempty"`
 }
 
 // ReplicaAdd adds a replica to a volume.

@@ -134,6 +134,7 @@ type SessionInfo struct {
 	Params                            iscsi.Params
 	Tasks                             int // commands in progress
 	Connections                       int
+	LUNs                              []int // that have received a command, sorted
 
 	IOStats
 	// Unflushed is the time since the session first wrote to the write cache of a LUN to which it has
@@ -153,7 +154,7 @@ func (s *session) info() SessionInfo {
 		i.Target = s.tgt.iqn
 	}
 	s.mu.Lock()
-	i.Tasks = s.running
+	i.Tasks, i.LUNs = s.running, s.stats.luns()
 	i.IOStats, i.Unflushed = s.stats.sum(), s.stats.unflushed(s.srv.now())
 	conns := s.conns
 	s.mu.Unlock()

@@ -193,6 +193,8 @@ type lunStats struct {
 	mu    sync.Mutex
 	live  map[*ioStats]bool // of sessions that exist
 	ended IOStats           // of ended sessions
+
+	noSpace atomic.Uint64 // commands that failed because the backing store was full
 }
 
 func (l *lunStats) snapshot() IOStats {
@@ -290,6 +292,15 @@ func (s *sessionStats) sum() IOStats {
 	return out
 }
 
+// luns returns the LUNs that have received a command, sorted. The caller holds session.mu.
+func (s *sessionStats) luns() (out []int) {
+	for l := range s.io {
+		out = append(out, int(l.number))
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
 func (s *session) retireStats() {
 	s.mu.Lock()
 	io := s.stats.io
@@ -318,6 +329,7 @@ func (t *task) account(o *outcome, now int64) {
 	class := classOf(t.cdb.Cmd)
 	if k, bad := kindOf(o); bad {
 		c.errors[k].Add(1)
+		t.countNoSpace(o)
 	}
 	switch {
 	case class == IORead && t.read:

@@ -194,9 +194,13 @@ func (a *app) replicaCmds() []*cobra.Command {
 		})
 	handover.Long = `Move the primary of a volume to another node with an in-sync replica. The
 current primary completes the I/O in progress, and the other node takes over.
-Initiators with multipath see a pause of less than a second.`
+Initiators with multipath see a pause of less than a second.
+
+All volumes behind the same floating address move together. The handover is
+refused if a host that is logged in has no path to the new primary.`
+	handover.Flags().BoolVar(&to.Force, "force", false, "hand over even if a host loses its path to the volume")
 	handover.Flags().StringVar(&to.To, "to", "",
-		"move the primary to this node (default: the in-sync node that serves the fewest volumes)")
+		"move the primary to this node (default: the least busy in-sync node that the hosts reach)")
 	handover.Flags().BoolVar(&to.Stay, "stay", false,
 		"prefer this node: move the primary back after a failover, and do not move it for load balancing")
 	a.completeNodes(handover, "to")

@@ -359,6 +359,21 @@ const (
 	CloneRecordsBeforeAck Rule = "clone-records-before-ack"
 )
 
+// The rules of placement.
+const (
+	// PathsNeedInSync keeps the paths of hosts from making an outdated replica a candidate for the
+	// primary (SAFETY §12.1).
+	PathsNeedInSync Rule = "paths-need-in-sync"
+	// GroupMovesTogether requests the move of all volumes of a group in one log entry (SAFETY §12.2).
+	GroupMovesTogether Rule = "group-moves-together"
+	// GroupKeepsSurvivor delays a change that leaves a group no common in-sync node (SAFETY §12.3).
+	GroupKeepsSurvivor Rule = "group-keeps-survivor"
+	// MoveStrandsNoHost prevents a planned move from taking a volume from a host (SAFETY §12.4).
+	MoveStrandsNoHost Rule = "move-strands-no-host"
+	// MoveBacksOff spaces out the moves that follow hosts (SAFETY §12.5).
+	MoveBacksOff Rule = "move-backs-off"
+)
+
 // CSIChecksGrant keeps a Kubernetes node from logging in again under the device of a volume that
 // was taken from it (SAFETY §4.12).
 const CSIChecksGrant Rule = "csi-checks-grant"

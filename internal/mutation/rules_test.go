@@ -84,7 +84,8 @@ func TestRulesAreSwitchedOff(t *testing.T) {
 	off := map[string]bool{}
 	for _, sim := range []string{
 		"test/sim/mutation_test.go", "test/sim/replica/mutation_test.go", "test/sim/lockspace/lockspace_test.go",
-		"test/sim/service/service_test.go", "dlm/core/mutation_test.go", "dlm/mutation_test.go",
+		"test/sim/service/service_test.go", "test/sim/placement/placement_test.go",
+		"dlm/core/mutation_test.go", "dlm/mutation_test.go",
 	} {
 		list := regexp.MustCompile(`(?s)\nvar mutations = .*?\n}\n`).FindString(read("../../" + sim))
 		for _, r := range regexp.MustCompile(`mutation\.(\w+)`).FindAllStringSubmatch(list, -1) {

@@ -33,6 +33,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/maintenance"
 	"github.com/blockhouse-san/blockhouse/node/feature/notify"
 	"github.com/blockhouse-san/blockhouse/node/feature/overview"
+	"github.com/blockhouse-san/blockhouse/node/feature/paths"
 	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/relocation"
@@ -131,6 +132,7 @@ func (m *member) makeFeatures() {
 		upgrade.New(deps, m.admin.VerifyAll),
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
+		paths.New(deps),
 		disks.New(deps),
 		images.New(deps, m.admin),
 		snapshots.New(deps, m.volumeBackups.BackingUp),

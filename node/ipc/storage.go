@@ -35,6 +35,9 @@ type VolumeReport struct {
 	Error string `json:"error,omitempty"`
 	// Lost is true if this node cannot reach the disks of a volume that another node could serve.
 	Lost bool `json:"lost,omitempty"`
+	// NoSpace is the Unix time at which a host's write last failed because the disk was full, or 0. It
+	// is reported since cluster format 4.
+	NoSpace int64 `json:"no_space,omitempty"`
 	// Checks holds the replica's checksum statistics, or nil if it has no checksums. The numbers
 	// are coarse, so that they do not change with every command.
 	Checks *integrity.Stats `json:"checks,omitempty"`

@@ -1343,6 +1343,28 @@ export interface HostCreate {
   valid_for_ns?: number;
 }
 
+/**
+ * HostPaths describes how an initiator has used a target. The initiator chooses its name, so
+ * Initiator is untrusted text.
+ */
+export interface HostPaths {
+  initiator: string;
+  target: string;
+  /** Nodes lists the nodes at whose own portals the initiator has logged in. */
+  nodes: string[] | null;
+  /** LoggedIn lists the nodes with which the initiator has a session now. */
+  logged_in: string[] | null;
+  /** LUNs lists the LUNs that the initiator has used. */
+  luns: number[] | null;
+}
+
+/** HostPathsForget deletes the recorded paths of an initiator. */
+export interface HostPathsForget {
+  initiator?: string;
+  /** Target limits the request to one target. */
+  target?: string;
+}
+
 /** HostSet changes which volumes a host may attach. Exactly one of its fields must be set. */
 export interface HostSet {
   /** Volumes replaces the list of volumes. */
@@ -2221,6 +2243,13 @@ export type ProblemCode =
   | "volume.replica-failed"
   | "volume.resync-blocked"
   | "volume.replica-missing"
+  | "volume.unreachable"
+  | "volume.full"
+  | "volume.replacement-waits"
+  | "target.no-primary-path"
+  | "target.no-standby-path"
+  | "target.group-split"
+  | "target.group-no-standby"
   | "target.unflushed"
   | "volume.second-writer"
   | "volume.single-replica"
@@ -3257,9 +3286,11 @@ export interface Session {
    * sent a flush to that LUN.
    */
   never_flushed?: boolean;
-  /** The following fields are set only if the session's node could be queried. */
+  /** LUNs lists the LUNs to which the session has sent a command, sorted. It is set from cluster format 4. */
+  luns?: number[];
+  /** Local is the portal's address. Before cluster format 4, it is set like the following fields. */
   local?: string;
-  /** the initiator's */
+  /** The following fields are set only if the session's node could be queried. */
   alias?: string;
   /** CHAP name */
   user?: string;
@@ -4186,10 +4217,12 @@ export interface VolumeForce {
 
 /** VolumeHandover moves the primary of a volume; the initiators see a pause. */
 export interface VolumeHandover {
-  /** empty: the in-sync member that serves the fewest volumes */
+  /** empty: the least busy in-sync member that the hosts reach */
   to?: string;
   /** Stay makes the primary return to this node after a failover, and exempts it from rebalancing. */
   stay?: boolean;
+  /** Force hands the volume over even if a host that is logged in has no path to the new primary. */
+  force?: boolean;
 }
 
 /**
@@ -4844,6 +4877,10 @@ export interface Routes {
   "GET /v1/history": { request: undefined; response: History };
   /** covers the last 10 seconds; ?volume=NAME, which may be repeated, selects volumes; works without quorum */
   "GET /v1/rates": { request: undefined; response: List<VolumeRates> };
+  /** lists the nodes and LUNs that each initiator has used, even if it is not logged in now */
+  "GET /v1/sessions/paths": { request: undefined; response: List<HostPaths> };
+  /** an initiator that is still logged in is recorded again */
+  "POST /v1/sessions/paths/forget": { request: HostPathsForget; response: Done };
   "GET /v1/hosts": { request: undefined; response: List<Host> };
   /** replaces the host's previous token */
   "POST /v1/hosts": { request: HostCreate; response: HostToken };
@@ -5248,6 +5285,8 @@ export const callers: Record<keyof Routes, Who> = {
   "DELETE /v1/managed-filesystems/{name}": "admins",
   "GET /v1/history": "readers",
   "GET /v1/rates": "readers",
+  "GET /v1/sessions/paths": "readers",
+  "POST /v1/sessions/paths/forget": "operators",
   "GET /v1/hosts": "readers+tenants",
   "POST /v1/hosts": "admins",
   "POST /v1/hosts/{name}": "admins",
@@ -5464,6 +5503,9 @@ export const PathHistory = "/v1/history";
 
 /** PathRates is the path of the current I/O rates of the volumes. */
 export const PathRates = "/v1/rates";
+
+/** PathHostPaths is the path of the recorded paths of initiators. */
+export const PathHostPaths = "/v1/sessions/paths";
 
 /** PathHosts is the path of the hosts outside the cluster that may attach disks. */
 export const PathHosts = "/v1/hosts";

@@ -201,6 +201,10 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 96, 97, 98, 99, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109:
 		return genService(c, node, inc, r.IntN(1000), now)
 	case 94, 95:
+		if r.IntN(3) == 0 {
+			return []fsm.Command{storage.PathsForget{Initiator: "host"}, storage.PathsAdd{Hosts: []storage.HostPaths{
+				{Target: iqn, Initiator: "host", Nodes: []string{node}, LUNs: []int{r.IntN(3)}, Stranded: []int{r.IntN(3)}}}}}[r.IntN(2)]
+		}
 		if r.IntN(3) > 0 {
 			return genAddress(r, iqn)
 		}

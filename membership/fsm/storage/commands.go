@@ -78,6 +78,8 @@ const (
 	kindAddressBind
 	kindAddressUnbind
 	kindAddressAdopt
+	kindPathsAdd
+	kindPathsForget
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -314,7 +316,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 4,
 			Later: []uint32{2, FormatWithTenants, FormatWithReserve}, New: mk}
 	}
-	kinds := slices.Concat(diskKinds(), hostKinds(), addressKinds(), []fsm.Kind{
+	kinds := slices.Concat(diskKinds(), hostKinds(), addressKinds(), pathKinds(), []fsm.Kind{
 		creating(kindVolumeCreate, "volume-create", func() any { return new(VolumeCreate) }),
 		{Number: kindVolumeReady, Name: "volume-ready", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithTenants},
 			New: func() any { return new(VolumeReady) }},

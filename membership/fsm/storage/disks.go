@@ -237,6 +237,7 @@ func (m *Machine) dropDiskHost(d *Disk, host string) {
 		return
 	}
 	delete(m.s.Targets, d.Target)
+	m.s.prunePaths(d.Target)
 	m.next()
 	*d = Disk{Last: d.Last, Grant: d.Grant} // a different filesystem may be created now
 }

@@ -20,7 +20,8 @@ type encoded[T any] struct {
 	raw     map[string]json.RawMessage
 }
 
-// Encoded is a State as JSON, without the volumes that can be undeleted and the retired LUNs.
+// Encoded is a State as JSON, without the volumes that can be undeleted, the retired LUNs and the
+// paths of hosts.
 type Encoded struct {
 	Volumes map[string]json.RawMessage // by uuid
 	Targets map[string]json.RawMessage // by IQN
@@ -36,7 +37,7 @@ func (e *Encoder) Encode(s *State) (out Encoded, err error) {
 		return out, fmt.Errorf("encode target %w", err)
 	}
 	rest := *s
-	rest.Volumes, rest.Targets, rest.Deleted, rest.RetiredLUNs = nil, nil, nil, nil
+	rest.Volumes, rest.Targets, rest.Deleted, rest.RetiredLUNs, rest.Paths = nil, nil, nil, nil, nil
 	if out.Rest, err = json.Marshal(&rest); err != nil {
 		return out, fmt.Errorf("encode the storage state: %w", err)
 	}

@@ -48,7 +48,7 @@ func (c *checker) Check() error {
 	s := c.m.s
 	defer func() { c.format = c.m.format() }()
 	return cmp.Or(c.checkVolumes(), s.checkUniqueVolumes(), s.checkTargets(), c.checkRemovals(), c.checkWorkers(),
-		s.checkAddresses(), c.generation.Advance("the LUN map generation", s.Generation))
+		s.checkAddresses(), s.checkPaths(), c.generation.Advance("the LUN map generation", s.Generation))
 }
 
 func (c *checker) checkVolumes() error {

@@ -562,6 +562,7 @@ func (m *Machine) targetDelete(c *TargetDelete) (any, error) {
 			Next: "delete the LUNs first, or add --force (the volumes are kept)"}
 	}
 	delete(m.s.Targets, c.IQN)
+	m.s.prunePaths(c.IQN)
 	m.s.unbindDeleted(c.IQN)
 	m.retire(slices.Collect(maps.Values(t.LUNs))...)
 	m.next()
@@ -631,6 +632,7 @@ func (m *Machine) lunDelete(c *LunDelete) (any, error) {
 	}
 	delete(t.LUNs, c.Number)
 	m.retire(l)
+	m.s.prunePaths(t.IQN)
 	t.Generation = m.next()
 	return *l, nil
 }

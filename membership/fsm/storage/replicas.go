@@ -20,7 +20,8 @@ import (
 
 // VolumePrefer sets the in-sync member that should be the primary (Config.Preferred). The current
 // primary then hands the volume over to it. An empty Node clears the preference. With Stay, the
-// preference persists after the handover, so the volume returns to Node after a failover. Value:
+// preference persists after the handover, so the volume returns to Node after a failover. If the
+// volume belongs to a Group, the other volumes get the same preference unless they have Stay. Value:
 // Volume.
 type VolumePrefer struct {
 	UUID string `json:"uuid"`
@@ -313,16 +314,13 @@ func (m *Machine) volumePrefer(index uint64, c *VolumePrefer) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.Node != "" && !v.Config.InSync(c.Node) && !(v.Reaches() && m.members.IsStorage(c.Node)) {
+	if !m.mayPrefer(v, c.Node) {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: c.Node + " has no in-sync replica",
 			Next: "run clusteradm volume status " + v.Name}
 	}
 	v.Stay = c.Stay && c.Node != ""
-	if c.Node != v.Config.Preferred {
-		n := v.Config.Clone()
-		n.Preferred = c.Node
-		v.changeTo(index, fmt.Sprintf("preferred@%d", index), n)
-	}
+	v.prefer(index, c.Node)
+	m.preferForGroup(index, c.UUID, c.Node)
 	return v.Clone(), nil
 }
 

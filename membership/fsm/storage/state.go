@@ -278,6 +278,9 @@ type State struct {
 	// RetiredLUNs holds the UUID of the last volume whose LUN was deleted, by IQN and LUN number. The
 	// maps are replaced and never modified. Since FormatWithUses.
 	RetiredLUNs map[string]map[int]string `json:"retired_luns,omitempty"`
+	// Paths holds the paths of hosts, by IQN and initiator name. The maps are replaced and never
+	// modified. Since FormatWithPaths.
+	Paths map[string]map[string]*HostPaths `json:"paths,omitempty"`
 	// Addresses holds the floating addresses by IP address. The map is replaced and never modified.
 	// Since FormatWithAddresses.
 	Addresses map[string]*Address `json:"addresses,omitempty"`
@@ -290,7 +293,7 @@ func newState() *State {
 // Clone returns a deep copy.
 func (s *State) Clone() *State {
 	c := newState()
-	c.Generation, c.Hosts = s.Generation, maps.Clone(s.Hosts)
+	c.Generation, c.Hosts, c.Paths = s.Generation, maps.Clone(s.Hosts), s.Paths
 	c.Discovery, c.RetiredLUNs, c.Addresses = s.Discovery.Clone(), s.RetiredLUNs, s.Addresses
 	if s.Workers != nil {
 		c.Workers = make(map[string]*Worker, len(s.Workers))

@@ -34,6 +34,7 @@ type Leader struct {
 		sync.Mutex
 		why      map[string]string   // what each open fence is waiting for, by node
 		draining map[string]env.Boot // when each stopping node began to drain
+		cutOff   map[string][]string // see CutOffHosts
 		// proving holds the nodes that were stopped cleanly, each with its deadline for proving
 		// that.
 		proving map[string]cleanStopDeadline
@@ -115,6 +116,7 @@ func (ld *Leader) runAsLeader(ctx context.Context) {
 		}
 	}
 	ld.Table.Lead()
+	defer ld.setCutOffHosts(nil)
 	var kept sync.WaitGroup
 	defer kept.Wait()
 	kept.Go(func() { ld.checkLeases(ctx) })

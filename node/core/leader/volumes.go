@@ -27,6 +27,42 @@ func (ld *Leader) StorageNodes() ([]placement.StorageNode, map[string]*storage.V
 	return placement.StorageNodes(nodes, vols), vols
 }
 
+// Paths returns the leader's view of how the hosts reach the volumes.
+func (ld *Leader) Paths() *placement.Paths { return placement.NewPaths(ld.pathView()) }
+
+func (ld *Leader) pathView() *status.View {
+	p := &status.View{Leases: ld.Table.Leases()}
+	ld.Cluster().Read(func(v machines.View) { p.Storage, p.Members = v.Storage.Shared(), v.Members.State() })
+	return p
+}
+
+// CutOffHosts returns the running hosts that have no path to the primary of a volume that they use, by
+// volume UUID. The caller must not modify the result.
+func (ld *Leader) CutOffHosts() map[string][]string {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	return ld.mu.cutOff
+}
+
+func (ld *Leader) setCutOffHosts(hosts map[string][]string) {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	ld.mu.cutOff = hosts
+}
+
+// recordPaths commits the paths of hosts that the cluster state does not have yet.
+func (ld *Leader) recordPaths(ctx context.Context, paths *placement.Paths) {
+	if ld.Format() < storage.FormatWithPaths {
+		return
+	}
+	if hosts := paths.Unrecorded(); len(hosts) > 0 {
+		_, err := ld.Apply(ctx, storage.PathsAdd{Hosts: hosts})
+		if err != nil && ctx.Err() == nil {
+			ld.Log.Warn("cannot record the paths of hosts", zap.Error(err))
+		}
+	}
+}
+
 // nodesWithoutLoad returns the storage nodes without accounting for the volumes on them.
 func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 	leases := ld.Table.Leases()
@@ -45,9 +81,7 @@ func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 					Online: here && w.State != "down", Starting: here && w.State == "down"}
 				s.Size, s.Domain = leases[r.Name].Room.Volumes.Size, placement.DomainOf(labels[r.Name])
 				_, s.Evacuating = evacuations[r.Name]
-				if leases[r.Name].Left > 0 {
-					s.Sessions = leases[r.Name].Sessions
-				}
+				s.LastResort = !drained[r.Name].IsZero() && leases[r.Name].Left > 0 && w.State == "serving" && !stopping[r.Name]
 				nodes[r.Name] = s
 			}
 		}
@@ -69,18 +103,24 @@ const maintenanceInterval = 5 * time.Second
 // maintainVolumes runs one round of automatic volume maintenance on the leader.
 func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	now, records, online := ld.Clock.Now(), ld.Records(), map[string]bool{}
-	for name, s := range ld.nodesWithoutLoad() {
+	nodes, view := ld.nodesWithoutLoad(), ld.pathView()
+	for name, s := range nodes {
 		online[name] = s.Online
 	}
+	paths := placement.NewPaths(view)
+	ld.setCutOffHosts(t.Observe(now, paths))
+	defer ld.recordPaths(ctx, paths)
 	if records == t.records && maps.Equal(online, t.online) && !t.Waits && now < t.again {
 		return
 	}
 	t.records, t.online, t.again = records, online, now.Add(maintenanceInterval)
 
-	spots, vols := ld.StorageNodes()
-	t.Leases, t.Format, t.Gate = ld.Table.Leases(), ld.Format(), ld.ErasureGate()
-	ld.Cluster().Read(func(v machines.View) { t.Targets = v.Storage.Shared().Targets })
-	commands, removals := t.Next(now, vols, spots)
+	t.Format, t.Gate = ld.Format(), ld.ErasureGate()
+	commands, removals := t.Next(now, placement.StorageNodes(nodes, view.Storage.Volumes))
+	for _, h := range t.Handovers {
+		ld.Event("volume.handover", h.Why+"; handing volume "+h.Volume+" over to "+h.Node,
+			map[string]any{"volume": h.Volume, "node": h.Node})
+	}
 	for _, o := range removals {
 		cctx, cancel := context.WithTimeout(ctx, ld.Config.Times().TTL)
 		_, err := erasure.Perform(cctx, ld.Host, ld.ErasureGate, o)

@@ -28,10 +28,10 @@ type Cluster struct {
 	// failing is the set of nodes that report an unusable replica.
 	failing map[string]bool
 	// stuck is the set of replicas that do not start to synchronize. LossTimer.Observe fills it.
-	stuck  map[replicaID]bool
-	logins Logins
+	stuck map[replicaID]bool
+	paths *Paths
 	// planned is the set of volumes that a rebalance plan changes.
-	planned map[*layout]bool
+	planned map[*storage.Volume]bool
 	// examined counts the candidate nodes that planning has examined, as a measure of its cost.
 	examined int
 }
@@ -46,16 +46,12 @@ func NewCluster(p *status.View) *Cluster {
 		l := p.Leases[name]
 		// A node that has just started has not reported its disk yet, so it has no share.
 		online := p.RunsStorage(name) && p.Drained[name].IsZero() && !p.Stopping[name] && l.Room.Volumes.Size > 0
-		s := StorageNode{Node: name, Online: online, Space: l.Space,
+		nodes[name] = StorageNode{Node: name, Online: online, Space: l.Space,
 			Size: l.Room.Volumes.Size, Domain: DomainOf(p.NodeLabels[name])}
-		if l.Left > 0 {
-			s.Sessions = l.Sessions
-		}
-		nodes[name] = s
 	}
 	c := &Cluster{view: p, gate: status.ErasureGate(p), nodes: StorageNodes(nodes, p.Storage.Volumes), byName: map[string]*StorageNode{},
 		reserved: map[string]int64{}, failing: map[string]bool{}, stuck: map[replicaID]bool{}}
-	c.ranking, c.logins = rankingOf(c.nodes), LoginsOf(p.Storage.Targets, c.nodes)
+	c.ranking, c.paths = rankingOf(c.nodes), NewPaths(p)
 	for i := range c.nodes {
 		c.byName[c.nodes[i].Node] = &c.nodes[i]
 	}
@@ -108,6 +104,7 @@ func (c *Cluster) domains(nodes []string, without string) (out []Domain) {
 
 // target returns the best eligible node for a replica of v next to the kept domains, or nil.
 func (c *Cluster) target(v *storage.Volume, kept []Domain, eligible func(*StorageNode) bool) (best *StorageNode) {
+	c.paths.setAffinity(v, c.nodes)
 	for i := range c.nodes {
 		s := &c.nodes[i]
 		if c.accepts(s, v) && (best == nil || c.compare(s, best, kept, 0) < 0) && (eligible == nil || eligible(s)) {
@@ -121,6 +118,9 @@ func (c *Cluster) target(v *storage.Volume, kept []Domain, eligible func(*Storag
 func (c *Cluster) reserve(v *storage.Volume, from string, to *StorageNode) {
 	c.reserved[to.Node] += c.need(v)
 	to.Bytes += v.Config.Size
+	if g := c.paths.groupOf[v.Config.UUID]; g != nil {
+		g.replicas[to.Node]++
+	}
 	if s := c.byName[from]; s != nil {
 		s.Bytes -= v.Config.Size
 	}
@@ -226,15 +226,15 @@ func (c *Cluster) replacement(v *storage.Volume, from string) api.Move {
 	m.To, m.State = v.Replacing[from], api.MoveRunning
 	if v.Config.InSync(m.To) {
 		m.Copied = m.Size
-		if hosts := BlockingHosts(v, c.nodes, from); len(hosts) > 0 {
-			return blocked(m, strings.Join(hosts, ", ")+" must log in to "+m.To+" first")
+		if why := c.paths.replacementWaits(v, c.nodes, from); why != "" {
+			return c.awaitGroup(v, blocked(m, why))
 		}
 		switch {
 		case !c.serving(v):
 			return blocked(m, notServed)
 		case !c.view.RunsStorage(m.To):
 			return blocked(m, m.To+" is down")
-		case from == v.Config.Primary && reachableNextPrimary(v, c.nodes, c.logins) == "":
+		case from == v.Config.Primary && c.paths.successor(v, c.nodes) == nil:
 			return blocked(m, "every other node with an in-sync replica is down or drained")
 		}
 		if w := c.gate.Check(replacedReplica(v, from)); w != nil {
@@ -247,6 +247,17 @@ func (c *Cluster) replacement(v *storage.Volume, from string) api.Move {
 	}
 	if why := c.stalled(v, m.To); why != "" {
 		return blocked(m, why)
+	}
+	return m
+}
+
+// awaitGroup reports a blocked move of v as running if it waits only for a volume of its group, and that
+// volume is making the same move or may be about to.
+func (c *Cluster) awaitGroup(v *storage.Volume, m api.Move) api.Move {
+	x := c.paths.awaitedByGroup(v, m.From)
+	if x != nil && c.byName[m.To] != nil && len(c.paths.BlockingHosts(v, c.nodes, m.From)) == 0 &&
+		(x.Replacing[m.From] == m.To && c.stalled(x, m.To) == "" || c.immovable(x) == "" && c.accepts(c.byName[m.To], x)) {
+		m.State = api.MoveRunning
 	}
 	return m
 }
@@ -357,7 +368,7 @@ func (c *Cluster) evacuate(v *storage.Volume, node string) api.Move {
 	}
 	var missingLogin string
 	to := c.target(v, c.domains(v.Config.Members(), node), func(s *StorageNode) bool {
-		why := c.logins.missing(v, node, s.Node)
+		why := c.paths.missingLogin(v, node, s.Node)
 		missingLogin = cmp.Or(missingLogin, why)
 		return why == ""
 	})

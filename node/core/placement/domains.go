@@ -52,7 +52,8 @@ func (r ranking) load(s *StorageNode, extra int64) float64 {
 }
 
 // compare returns a negative number if a is the better node for a replica that needs size bytes,
-// next to replicas in the kept domains. Free space comes first, then failure domains, then load.
+// next to replicas in the kept domains. The volume's group comes first, then free space, failure
+// domains, the paths of hosts, and load.
 func (r ranking) compare(a, b *StorageNode, kept []Domain, size int64) int {
 	full := func(s *StorageNode) int {
 		if s.Space != 0 && s.Space < size {
@@ -60,6 +61,7 @@ func (r ranking) compare(a, b *StorageNode, kept []Domain, size int64) int {
 		}
 		return 0
 	}
-	return cmp.Or(cmp.Compare(full(a), full(b)), cmp.Compare(a.Domain.overlap(kept), b.Domain.overlap(kept)),
+	return cmp.Or(cmp.Compare(b.affinity.group, a.affinity.group), cmp.Compare(full(a), full(b)),
+		cmp.Compare(a.Domain.overlap(kept), b.Domain.overlap(kept)), cmp.Compare(b.affinity.hosts, a.affinity.hosts),
 		cmp.Compare(r.load(a, 0), r.load(b, 0)), cmp.Compare(roughly(b.Space), roughly(a.Space)))
 }

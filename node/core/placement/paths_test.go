@@ -2,101 +2,274 @@ package placement
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-// attach attaches a volume to the host web1.
-func attach(v *storage.Volume) *storage.Volume {
-	v.Disk = &storage.Disk{Target: "iqn.disk." + v.Name, Hosts: []storage.DiskHost{{Name: "web1", Initiator: "iqn.web1"}}}
-	return v
+const floating = "192.0.2.50"
+
+// export maps volumes to the LUNs 1, 2 and so on of a target.
+func export(st *storage.State, iqn string, volumes ...*storage.Volume) *storage.Target {
+	t := &storage.Target{IQN: iqn, LUNs: map[int]*storage.LUN{}}
+	for i, v := range volumes {
+		t.LUNs[i+1] = &storage.LUN{Target: iqn, Number: i + 1, Volume: v.Config.UUID}
+	}
+	if st.Targets == nil {
+		st.Targets = map[string]*storage.Target{}
+	}
+	st.Targets[iqn] = t
+	return t
 }
 
-// login adds a session of an initiator to nodes.
-func (w *plannerWorld) login(v *storage.Volume, initiator string, nodes ...string) {
+// bind exports volumes as a group.
+func bind(st *storage.State, volumes ...*storage.Volume) {
+	export(st, "iqn.t", volumes...)
+	st.Addresses = map[string]*storage.Address{floating: {Targets: []string{"iqn.t"}}}
+}
+
+// use adds sessions with the target iqn.t that have addressed a LUN.
+func (w *plannerWorld) use(initiator string, lun int, nodes ...string) {
 	for _, n := range nodes {
-		s := w.online[n]
-		s.Sessions = append(s.Sessions, api.Session{Target: v.Disk.Target, Initiator: initiator})
-		w.online[n] = s
+		w.sessions[n] = append(w.sessions[n],
+			api.Session{Target: "iqn.t", Initiator: initiator, LUNs: []int{lun}, Local: "192.0.2.1:3260"})
 	}
 }
 
-// A replacement waits until the attached host has a path to another replica.
-func TestReplacementKeepsTheLastPath(t *testing.T) {
-	t.Parallel()
-	for _, isr := range [][]string{{"n1", "n2"}, {"n2", "n1"}} { // the old replica is the primary, or it is not
-		w := newPlannerWorld()
-		v := attach(w.add("db", isr...))
-		v.Replacing = map[string]string{"n1": "n2"}
-		w.login(v, "iqn.web1", "n1")
-		w.login(v, "iqn.other", "n2")
-		w.run(time.Minute)
-		spots := StorageNodes(w.online, w.vols)
-		if len(w.log) > 0 || !slices.Equal(BlockingHosts(v, spots, "n1"), []string{"web1"}) {
-			t.Errorf("%v: did %v, and waits for %v", isr, w.log, BlockingHosts(v, spots, "n1"))
-		}
-		if err := RefuseLastPath(v, spots, "n1"); err == nil || api.AsError(err).Code != api.CodeRefused {
-			t.Errorf("%v: removing the last path: %v", isr, err)
-		}
-		w.login(v, "iqn.web1", "n2")
-		if err := RefuseLastPath(v, StorageNodes(w.online, w.vols), "n1"); err != nil {
-			t.Errorf("%v: removing one of two paths: %v", isr, err)
-		}
-		if w.run(time.Minute); v.Config.InSync("n1") {
-			t.Errorf("%v: the old replica stays after %v", isr, w.log)
-		}
+func (w *plannerWorld) problems() (codes []api.ProblemCode, text string) {
+	for _, p := range w.paths().Problems(w.spots()) {
+		codes, text = append(codes, p.Code), text+p.Cause+"; "+p.Command+"\n"
 	}
+	return codes, text
 }
 
-// A host that is not logged in anywhere, for example because it is off, does not delay a
-// replacement.
-func TestReplacementIgnoresAbsentHosts(t *testing.T) {
-	t.Parallel()
-	w := newPlannerWorld()
-	v := attach(w.add("db", "n1", "n2"))
-	v.Replacing = map[string]string{"n1": "n2"}
-	if w.run(time.Minute); v.Config.InSync("n1") {
-		t.Errorf("the old replica stays after %v", w.log)
-	}
-}
-
-// The leader does not move a primary to a node that an attached host cannot use, unless the primary
-// has to go.
-func TestPrimariesStayReachable(t *testing.T) {
-	t.Parallel()
-	w := newPlannerWorld()
-	for _, id := range []string{"a", "b", "c"} {
-		w.login(attach(w.add(id, "n1", "n2", "n3")), "iqn.web1", "n1")
-	}
-	if w.run(3 * balanceAfter); len(w.log) > 0 {
-		t.Errorf("balancing did %v", w.log)
-	}
-	a := w.vols["a"]
-	if to := NextPrimary(a, StorageNodes(w.online, w.vols), Logins{}); to != "n2" {
-		t.Errorf("without another path, the volume of a stopping node goes to %q", to)
-	}
-	w.login(a, "iqn.web1", "n3")
-	if to := NextPrimary(a, StorageNodes(w.online, w.vols), Logins{}); to != "n3" {
-		t.Errorf("with a path over n3, the volume goes to %q", to)
-	}
-}
-
-// The primary of a replaced replica must go to a node that the volume's initiators are logged in to.
-func TestReplacementFollowsManualLogins(t *testing.T) {
+func TestPrimaryFollowsItsHosts(t *testing.T) {
 	t.Parallel()
 	w := newPlannerWorld()
 	v := w.add("db", "n1", "n2", "n3")
-	v.Replacing = map[string]string{"n1": "n3"}
-	w.t.Targets = map[string]*storage.Target{"iqn.t": {IQN: "iqn.t", LUNs: map[int]*storage.LUN{1: {Volume: "db"}}}}
-	for _, n := range []string{"n1", "n3"} {
-		s := w.online[n]
-		s.Sessions = []api.Session{{Target: "iqn.t", Initiator: "iqn.web1"}}
-		w.online[n] = s
+	export(w.state, "iqn.t", v)
+	w.use("a", 1, "n1", "n2", "n3")
+	w.use("b", 1, "n1", "n3")
+	w.run(time.Second)
+	delete(w.sessions, "n1")
+	if w.run(CutOffAfter); len(w.log) > 0 || len(w.t.cutOff) > 0 {
+		t.Fatalf("reacted too early: %v, %v", w.log, w.t.cutOff)
 	}
-	if w.run(time.Minute); v.Config.Primary != "n3" {
-		t.Errorf("the initiator has no path to %s after %v", v.Config.Primary, w.log)
+	if w.run(time.Minute); !slices.Equal(w.log, []string{"db→n3", "db→"}) || len(w.t.cutOff) > 0 {
+		t.Errorf("did %v, and %v are cut off", w.log, w.t.cutOff)
+	}
+}
+
+func TestPrimaryStays(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change func(w *plannerWorld, v *storage.Volume)
+		cutOff []string
+	}{
+		"the host is switched off": {func(*plannerWorld, *storage.Volume) {}, nil},
+		"only another guest of the host runs": {
+			func(w *plannerWorld, _ *storage.Volume) { w.use("a", 2, "n2") }, nil},
+		"a new host logs in to a standby": {
+			func(w *plannerWorld, _ *storage.Volume) { w.use("new", 1, "n2") }, nil},
+		"the move would cut off another host": {func(w *plannerWorld, _ *storage.Volume) {
+			w.use("a", 1, "n2")
+			w.use("b", 1, "n1")
+		}, []string{"a"}},
+		"the host reaches only an outdated replica": {func(w *plannerWorld, v *storage.Volume) {
+			w.use("a", 1, "n2")
+			v.Config.ISR = []string{"n1"}
+		}, []string{"a"}},
+		"the volume is pinned": {func(w *plannerWorld, v *storage.Volume) {
+			w.use("a", 1, "n2")
+			v.Config.Preferred, v.Stay = "n1", true
+		}, []string{"a"}},
+		"an operator has forced a handover": {func(w *plannerWorld, v *storage.Volume) {
+			w.use("a", 1, "n1")
+			w.record(w.paths().Abandoned(v, "n2"))
+			v.Config.Primary = "n2"
+		}, []string{"a"}},
+	} {
+		w := newPlannerWorld()
+		v := w.add("db", "n1", "n2")
+		export(w.state, "iqn.t", v, w.add("other", "n2", "n1"))
+		w.use("a", 1, "n1", "n2")
+		w.run(time.Second)
+		clear(w.sessions)
+		c.change(w, v)
+		if w.run(time.Minute); len(w.log) > 0 || !slices.Equal(w.t.cutOff["db"], c.cutOff) {
+			t.Errorf("%s: did %v, and %v are cut off", name, w.log, w.t.cutOff)
+		}
+	}
+}
+
+func TestHandoverIsRefusedIfItCutsOffAHost(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	v := w.add("db", "n1", "n2")
+	export(w.state, "iqn.t", v)
+	refused := func() bool { return w.paths().RefuseStranding(v, "n2") != nil }
+	w.use("qemu", 1, "n1")
+	w.run(time.Second)
+	if codes, text := w.problems(); !refused() || !slices.Equal(codes, []api.ProblemCode{api.ProblemTargetNoStandbyPath}) ||
+		!strings.Contains(text, "qemu") {
+		t.Errorf("a host with one path: refused: %v, problems: %s", refused(), text)
+	}
+	w.members.Members["n1"].Takeover = map[string]string{floating: members.TakeoverServe}
+	for _, local := range []string{floating + ":3260", ""} { // an old worker does not report the portal
+		if w.sessions["n1"][0].Local = local; refused() {
+			t.Errorf("refused for a host at the portal %q", local)
+		}
+	}
+	clear(w.sessions)
+	if codes, _ := w.problems(); refused() || len(codes) > 0 {
+		t.Errorf("a host that is switched off: refused: %v, problems: %v", refused(), codes)
+	}
+	w.use("new", 1, "n2")
+	if codes, _ := w.problems(); !slices.Equal(codes, []api.ProblemCode{api.ProblemTargetNoPrimaryPath}) {
+		t.Errorf("a host on the standby: %v", codes)
+	}
+}
+
+func TestGroupLeavesANodeWithoutALink(t *testing.T) {
+	t.Parallel()
+	unreached := func(l map[string]lease.Seen, prober string, nodes ...string) {
+		seen := l[prober]
+		for _, n := range nodes {
+			seen.Unreached = append(seen.Unreached, lease.Unreached{Port: lease.Port{Node: n, What: "iscsi", Address: n + ":3260"}})
+		}
+		l[prober] = seen
+	}
+	for name, c := range map[string]struct {
+		fault func(map[string]lease.Seen)
+		want  string
+	}{
+		"no carrier": {func(l map[string]lease.Seen) {
+			seen := l["n1"]
+			seen.Reports.Add(LinksFeature, LinkReport{floating: "no carrier"})
+			l["n1"] = seen
+		}, "n2"},
+		"a blocked port": {func(l map[string]lease.Seen) { unreached(l, "n3", "n1") }, "n2"},
+		"the prober's link is broken": {func(l map[string]lease.Seen) {
+			unreached(l, "n3", "n1", "n2")
+			unreached(l, "n1", "n3")
+		}, "n1"},
+	} {
+		w := newPlannerWorld()
+		a, b := w.add("a", "n1", "n2"), w.add("b", "n1", "n2")
+		bind(w.state, a, b)
+		w.fault = c.fault
+		if w.run(time.Minute); a.Config.Primary != c.want || b.Config.Primary != c.want {
+			t.Errorf("%s: did %v", name, w.log)
+		}
+	}
+}
+
+func TestSplitGroup(t *testing.T) {
+	t.Parallel()
+	pin := func(v *storage.Volume) { v.Config.Preferred, v.Stay = v.Config.Primary, true }
+	for name, c := range map[string]struct {
+		change       func(w *plannerWorld, a, b *storage.Volume)
+		want, reason string
+	}{
+		"the majority stays": {func(*plannerWorld, *storage.Volume, *storage.Volume) {}, "n2 n2 n2", ""},
+		"a pin attracts":     {func(_ *plannerWorld, a, _ *storage.Volume) { pin(a) }, "n1 n1 n1", ""},
+		"only one node has all": {func(_ *plannerWorld, a, b *storage.Volume) {
+			a.Config.ISR, b.Config.ISR = []string{"n1", "n3"}, []string{"n2", "n3"}
+		}, "n3 n3 n3", ""},
+		"two pins": {func(_ *plannerWorld, a, b *storage.Volume) { pin(a); pin(b) }, "n1 n2 n2", "volume handover a --to n1"},
+		"no common node": {func(_ *plannerWorld, a, b *storage.Volume) {
+			a.Config.ISR, b.Config.ISR = []string{"n1"}, []string{"n2"}
+		}, "n1 n2 n2", "volume replica add a n2"},
+		"hosts at the nodes' own portals": {func(w *plannerWorld, _, _ *storage.Volume) {
+			w.use("x", 1, "n1")
+			w.use("y", 2, "n2")
+		}, "n1 n2 n2", "x has no path to n2"},
+	} {
+		w := newPlannerWorld()
+		a, b, third := w.add("a", "n1", "n2", "n3"), w.add("b", "n2", "n1", "n3"), w.add("c", "n2", "n3", "n1")
+		bind(w.state, a, b, third)
+		c.change(w, a, b)
+		w.run(500 * time.Millisecond) // one round
+		_, text := w.problems()
+		if got := a.Config.Primary + " " + b.Config.Primary + " " + third.Config.Primary; got != c.want ||
+			!strings.Contains(text, c.reason) {
+			t.Errorf("%s: the primaries are %s, and the problems %q", name, got, text)
+		}
+		if w.run(time.Minute); len(w.log) > 2 {
+			t.Errorf("%s: did %v", name, w.log)
+		}
+	}
+}
+
+func TestGroupKeepsItsStandbyDuringAReplacement(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	a, b := w.add("a", "n1", "n2", "n3"), w.add("b", "n1", "n2")
+	bind(w.state, a, b)
+	a.Replacing = map[string]string{"n2": "n3"}
+	w.run(time.Minute)
+	if codes, _ := w.problems(); len(w.log) > 0 || !slices.Contains(codes, api.ProblemVolumeReplacementWaits) {
+		t.Fatalf("did %v, and reported %v", w.log, codes)
+	}
+	b.Config.ISR, b.Replacing = []string{"n1", "n2", "n3"}, map[string]string{"n2": "n3"}
+	if w.run(time.Minute); a.Config.InSync("n2") || b.Config.InSync("n2") {
+		t.Errorf("the old replicas stay after %v", w.log)
+	}
+}
+
+func TestNewLUNJoinsItsGroup(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	bind(w.state, w.add("a", "n3", "n2"))
+	for n, want := range []string{"n3", "n3 n2", "n3 n2 n1"} {
+		got, err := Choose(w.paths().ForLUN("iqn.t", w.spots()), nil, n+1, 1)
+		if err != nil || strings.Join(got, " ") != want {
+			t.Errorf("%d replicas: got %v, %v, want %s", n+1, got, err, want)
+		}
+	}
+}
+
+// Each volume alone would go to the emptiest node.
+func TestReplicasOfAGroupMoveTogether(t *testing.T) {
+	t.Parallel()
+	for name, plan := range map[string]func(*model) []api.Move{
+		"self-healing": func(m *model) []api.Move {
+			m.kill("n2")
+			moves, _ := m.planner().Heal(Healing{Timer: &LossTimer{}})
+			return moves
+		},
+		"evacuation": func(m *model) []api.Move { return m.planner().Evacuate("n2") },
+		"rebalance":  func(m *model) []api.Move { return m.planner().Rebalance().Moves },
+	} {
+		m := newModel()
+		for range 5 {
+			m.addNode(100*gib, "", "")
+		}
+		bind(m.Storage, m.addVolume(gib, "n1", "n2"), m.addVolume(gib, "n1", "n2"), m.addVolume(gib, "n1", "n2"))
+		m.addVolume(2*gib, "n1", "n2")
+		moves := map[string]string{}
+		for _, move := range plan(m) {
+			moves[move.Volume] += string(move.Kind) + " " + move.From + "→" + move.To + " "
+		}
+		if moves["v0"] == "" || moves["v0"] != moves["v1"] || moves["v0"] != moves["v2"] {
+			t.Errorf("%s: %v", name, moves)
+		}
+	}
+}
+
+func TestNewReplicaPrefersNodesThatHostsReach(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	v := w.add("db", "n1")
+	export(w.state, "iqn.t", v, w.add("other", "n3"))
+	w.use("a", 1, "n1")
+	w.use("a", 2, "n3")
+	if node, err := ChooseAnother(w.paths().ForReplica(v, w.spots()), v, ""); node != "n3" {
+		t.Errorf("got %q, %v", node, err)
 	}
 }

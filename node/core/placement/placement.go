@@ -9,16 +9,10 @@ import (
 	"math/bits"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
 
 // StorageNode holds the properties of a storage node that placement needs.
@@ -32,8 +26,12 @@ type StorageNode struct {
 	Primaries  int
 	Size       int64 // size of its filesystem for replicas; 0 if unknown
 	Domain     Domain
-	Evacuating bool          // must not get a replica, even on request
-	Sessions   []api.Session // iSCSI sessions that the node has reported under its current lease
+	Evacuating bool // must not get a replica, even on request
+	// LastResort is set if the node is drained but serves storage. It takes over a volume only if the volume
+	// would otherwise be down.
+	LastResort bool
+
+	affinity affinity // for the volume that is being placed
 }
 
 // StorageNodes returns the storage nodes sorted by name, with Bytes and Primaries counted from vols.
@@ -55,9 +53,10 @@ func StorageNodes(nodes map[string]StorageNode, vols map[string]*storage.Volume)
 
 // Choose selects the nodes for n replicas of size bytes and returns them, primary first. The nodes
 // in given come first, in their order. The others are chosen from the online nodes, preferring
-// those with enough free space, then those in other failure domains, and then those that store the
-// fewest bytes for the size of their disks. If no node is given, the primary is the chosen node that
-// serves the fewest volumes.
+// those of the volume's group (see Paths.ForLUN), those with enough free space, those in other failure
+// domains, those that hosts reach, and then those that store the fewest bytes for the size of their disks.
+// If no node is given, the primary is the chosen node that suits the group and the hosts best, and then
+// the one that serves the fewest volumes.
 func Choose(spots []StorageNode, given []string, n int, size int64) ([]string, error) {
 	return choose(spots, given, nil, n, size)
 }
@@ -137,7 +136,10 @@ func choose(spots []StorageNode, given []string, kept []Domain, n int, size int6
 		kept = append(kept, rest[i].Domain)
 	}
 	rest = rest[:n-len(given)]
-	slices.SortStableFunc(rest, func(a, b StorageNode) int { return cmp.Compare(a.Primaries, b.Primaries) })
+	slices.SortStableFunc(rest, func(a, b StorageNode) int {
+		return cmp.Or(cmp.Compare(b.affinity.group, a.affinity.group), cmp.Compare(b.affinity.hosts, a.affinity.hosts),
+			cmp.Compare(a.Primaries, b.Primaries))
+	})
 	out := slices.Clone(given)
 	for _, s := range rest {
 		out = append(out, s.Node)
@@ -150,198 +152,6 @@ func choose(spots []StorageNode, given []string, kept []Domain, n int, size int6
 func roughly(n int64) int64 {
 	low := max(bits.Len64(uint64(max(n, 0)))-3, 0)
 	return n >> low << low
-}
-
-// NextPrimary returns the node that a volume's primary should move to, or "" if there is none. It chooses
-// the online node with an in-sync replica that serves the fewest volumes, and prefers nodes to
-// which every attached host and every other initiator has a path.
-func NextPrimary(v *storage.Volume, spots []StorageNode, manual Logins) string {
-	if to := reachableNextPrimary(v, spots, manual); to != "" {
-		return to
-	}
-	return nextPrimaryAmong(v, spots, func(string) bool { return true })
-}
-
-// reachableNextPrimary is like NextPrimary, but returns "" rather than a node to which an attached
-// host has no path.
-func reachableNextPrimary(v *storage.Volume, spots []StorageNode, manual Logins) string {
-	from := v.Config.Primary
-	byHosts := func(node string) bool { return len(Stranded(v, spots, from, node)) == 0 }
-	byAll := func(node string) bool { return byHosts(node) && manual.missing(v, from, node) == "" }
-	return cmp.Or(nextPrimaryAmong(v, spots, byAll), nextPrimaryAmong(v, spots, byHosts))
-}
-
-func nextPrimaryAmong(v *storage.Volume, spots []StorageNode, eligible func(node string) bool) string {
-	var best *StorageNode
-	for i, s := range spots {
-		if s.Online && s.Node != v.Config.Primary && v.Config.InSync(s.Node) && (best == nil || s.Primaries < best.Primaries) &&
-			eligible(s.Node) {
-			best = &spots[i]
-		}
-	}
-	if best == nil {
-		return ""
-	}
-	return best.Node
-}
-
-// These durations control the automatic maintenance of volumes.
-const (
-	// preferenceTime is how long a preferred primary serves before the preference is cleared. If a
-	// failover happens within that time, the volume moves back afterwards.
-	preferenceTime = time.Second
-	// Settle is how long a volume must stay unchanged before it is moved. It is also how long a
-	// preferred primary may be absent before the preference is cleared.
-	Settle = 5 * time.Second
-	// balanceAfter is how long the cluster must stay unchanged before primaries are rebalanced,
-	// because each move pauses the I/O of the volume's initiators.
-	balanceAfter = 2 * time.Minute
-)
-
-// Planner plans the automatic maintenance of volumes, and tracks how long volumes and nodes have
-// been unchanged. A new leader starts with an empty Planner.
-type Planner struct {
-	epochs map[string]uint64
-	since  map[string]env.Boot // when that epoch was first seen, by volume
-	quiet  env.Boot            // time of the last change to any volume or node
-	online string
-	pins   storage.Pins // as of the current call of Next
-
-	// Targets holds the iSCSI targets. The caller sets it before each call of Next.
-	Targets map[string]*storage.Target
-	// Leases holds the leases and reports of the nodes. The caller sets it before each call of Next.
-	Leases map[string]lease.Seen
-	// Format is the active cluster format. The caller sets it before each call of Next.
-	Format uint32
-	// Gate withholds the removal of replicas. The caller sets it before each call of Next.
-	Gate erasure.Gate
-
-	// Waits is set if an action will become due for some volume after a delay, even if the state
-	// does not change.
-	Waits bool
-}
-
-// Next returns the maintenance that is due, at most one step per volume. The commands clear primary
-// preferences that are fulfilled or cannot be fulfilled, and balance the primaries across the nodes.
-// The orders remove replicas that have been replaced.
-func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []StorageNode) (out []fsm.Command, removals []erasure.Order) {
-	if t.epochs == nil {
-		t.epochs, t.since, t.quiet = map[string]uint64{}, map[string]env.Boot{}, now
-	}
-	online := ""
-	for _, s := range spots {
-		online += fmt.Sprint(s.Node, s.Online, " ")
-	}
-	if online != t.online {
-		t.online, t.quiet = online, now
-	}
-	t.Waits, t.pins = false, (&storage.State{Volumes: vols}).Pins()
-	manual := sync.OnceValue(func() Logins { return LoginsOf(t.Targets, spots) })
-	for _, id := range slices.Sorted(maps.Keys(vols)) {
-		v := vols[id]
-		t.Waits = t.Waits || v.Config.Preferred != "" && !v.Stay || len(v.Replacing) > 0
-		if e, ok := t.epochs[id]; !ok || e != v.Config.Epoch {
-			t.epochs[id], t.since[id], t.quiet = v.Config.Epoch, now, now
-		}
-		if v.State != storage.Ready {
-			continue
-		}
-		due := replacedReplicas(v, spots, t.Leases, t.pins)
-		if i := slices.IndexFunc(due, func(o erasure.Order) bool { return t.Gate.Check(o) == nil }); i >= 0 {
-			removals = append(removals, due[i].IfUnchanged(t.Format))
-		} else if c := t.planVolume(now, v, spots, manual); c != nil {
-			out = append(out, c)
-		}
-	}
-	for id := range t.epochs {
-		if vols[id] == nil {
-			delete(t.epochs, id)
-			delete(t.since, id)
-		}
-	}
-	if len(out)+len(removals) == 0 && now.Sub(t.quiet) >= balanceAfter {
-		if c := balance(vols, spots, manual()); c != nil {
-			out = append(out, c)
-		}
-	}
-	return out, removals
-}
-
-// provenInSync reports whether the replica of v on node is known to have the current data and to
-// work (SAFETY §1.42). The in-sync set alone does not prove that. After a restore it lists every
-// replica, after a forced quorum it may be outdated, and it keeps a dead replica while no primary
-// serves. A rollback clears Config.Incarnation until a primary has been promoted.
-func provenInSync(v *storage.Volume, node string, leases map[string]lease.Seen) bool {
-	c := &v.Config
-	reports := func(node, state string) bool {
-		return leases[node].Left > 0 && status.ReplicaWorks(leases[node].Report(c.UUID), state)
-	}
-	return c.InSync(node) && c.Incarnation != "" && !v.Unproven() && reports(c.Primary, "serving") &&
-		(node == c.Primary || reports(node, "standby"))
-}
-
-// superseded reports whether the replica of v on old has a working successor, and no host needs it.
-func superseded(v *storage.Volume, old string, spots []StorageNode, leases map[string]lease.Seen) bool {
-	by := v.Replacing[old]
-	return by != "" && provenInSync(v, by, leases) && len(LastPathOf(v, spots, old)) == 0
-}
-
-// replacedReplicas returns the orders for the replicas of v whose replacement is complete.
-func replacedReplicas(v *storage.Volume, spots []StorageNode, leases map[string]lease.Seen, pins storage.Pins) (out []erasure.Order) {
-	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
-		if old != v.Config.Primary && superseded(v, old, spots, leases) && len(unmovedSnapshots(v, pins, old)) == 0 {
-			out = append(out, replacedReplica(v, old))
-		}
-	}
-	return out
-}
-
-func replacedReplica(v *storage.Volume, old string) erasure.Order {
-	return erasure.Replica(erasure.Automatic, v, old, fmt.Sprintf("replaced/%s/%d", old, v.Config.Epoch),
-		"the replica on "+v.Replacing[old]+" has replaced it")
-}
-
-func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNode, manual func() Logins) fsm.Command {
-	c := &v.Config
-	if superseded(v, c.Primary, spots, t.Leases) {
-		if to := reachableNextPrimary(v, spots, manual()); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
-			return storage.VolumePrefer{UUID: c.UUID, Node: to}
-		}
-	}
-	gone := !slices.ContainsFunc(spots, func(s StorageNode) bool {
-		return s.Node == c.Preferred && s.Online
-	}) || !c.InSync(c.Preferred)
-	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay &&
-		(c.Preferred == c.Primary && still >= preferenceTime || gone && still >= Settle) {
-		return storage.VolumePrefer{UUID: c.UUID}
-	}
-	return nil
-}
-
-// balance moves one primary from a busy node to a node that serves at least two fewer volumes,
-// choosing the largest difference. With a difference of one, the primary would move back and forth.
-func balance(vols map[string]*storage.Volume, spots []StorageNode, manual Logins) fsm.Command {
-	at := map[string]StorageNode{}
-	for _, s := range spots {
-		at[s.Node] = s
-	}
-	var best storage.VolumePrefer
-	most := 1
-	for _, id := range slices.Sorted(maps.Keys(vols)) {
-		v := vols[id]
-		to := reachableNextPrimary(v, spots, manual)
-		if to == "" || v.State != storage.Ready || v.Config.Preferred != "" || len(v.Config.Others) > 0 {
-			continue // do not disturb a resync
-		}
-		if d := at[v.Config.Primary].Primaries - at[to].Primaries; d > most &&
-			manual.missing(v, v.Config.Primary, to) == "" {
-			most, best = d, storage.VolumePrefer{UUID: id, Node: to}
-		}
-	}
-	if best.UUID == "" {
-		return nil
-	}
-	return best
 }
 
 // TooLarge returns an error if a replica of size bytes exceeds the maximum file size on any of the

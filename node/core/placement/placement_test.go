@@ -10,8 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure/erasuretest"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -59,20 +61,23 @@ func TestChoose(t *testing.T) {
 
 // plannerWorld is a set of volumes and nodes to which the Planner's commands are applied.
 type plannerWorld struct {
-	now    env.Boot
-	vols   map[string]*storage.Volume
-	online map[string]StorageNode
-	t      Planner
-	log    []string
+	now      env.Boot
+	vols     map[string]*storage.Volume // the volumes of state
+	state    *storage.State
+	members  *members.State
+	sessions map[string][]api.Session // by node
+	online   map[string]StorageNode
+	t        Planner
+	log      []string
 	// fault, if it is set, changes the leases before each round.
 	fault func(leases map[string]lease.Seen)
 }
 
-// renew gives every node a lease, and reports that all replicas work.
-func (w *plannerWorld) renew() {
-	w.t.Leases = map[string]lease.Seen{}
+// paths gives every node a lease, reports that all replicas work, and returns the resulting paths.
+func (w *plannerWorld) paths() *Paths {
+	leases := map[string]lease.Seen{}
 	for node := range w.online {
-		l := lease.Seen{Left: time.Second}
+		l := lease.Seen{Left: time.Second, Renewal: lease.Renewal{Sessions: w.sessions[node]}}
 		for id, v := range w.vols {
 			r := ipc.VolumeReport{UUID: id, State: "standby"}
 			if v.Config.Primary == node {
@@ -80,10 +85,27 @@ func (w *plannerWorld) renew() {
 			}
 			l.Volumes = append(l.Volumes, r)
 		}
-		w.t.Leases[node] = l
+		leases[node] = l
 	}
 	if w.fault != nil {
-		w.fault(w.t.Leases)
+		w.fault(leases)
+	}
+	return NewPaths(&status.View{Storage: w.state, Members: w.members, Leases: leases})
+}
+
+func (w *plannerWorld) spots() []StorageNode { return StorageNodes(w.online, w.vols) }
+
+// record adds paths to the state.
+func (w *plannerWorld) record(hosts []storage.HostPaths) {
+	for _, h := range hosts {
+		if w.state.Paths[h.Target] == nil {
+			w.state.Paths[h.Target] = map[string]*storage.HostPaths{}
+		}
+		if old := w.state.Paths[h.Target][h.Initiator]; old != nil {
+			h.Nodes, h.LUNs = append(h.Nodes, old.Nodes...), append(h.LUNs, old.LUNs...)
+		}
+		slices.Sort(h.LUNs)
+		w.state.Paths[h.Target][h.Initiator] = &h
 	}
 }
 
@@ -97,17 +119,22 @@ func (w *plannerWorld) add(id string, isr ...string) *storage.Volume {
 // run advances the time. A change of the preferred primary takes effect immediately.
 func (w *plannerWorld) run(d time.Duration) {
 	for end := w.now.Add(d); w.now < end; w.now = w.now.Add(500 * time.Millisecond) {
-		w.renew()
-		for _, c := range erasuretest.Commands(w.t.Next(w.now, w.vols, StorageNodes(w.online, w.vols))) {
+		paths := w.paths()
+		w.t.Observe(w.now, paths)
+		w.record(paths.Unrecorded())
+		for _, c := range erasuretest.Commands(w.t.Next(w.now, w.spots())) {
 			switch c := c.(type) {
 			case storage.VolumePrefer:
-				v := w.vols[c.UUID]
-				v.Config.Preferred = c.Node
-				v.Config.Epoch++
 				w.log = append(w.log, c.UUID+"→"+c.Node)
-				if c.Node != "" {
-					v.Config.Primary = c.Node
+				for _, v := range paths.Together(w.vols[c.UUID]) {
+					if v.Stay && v.Config.UUID != c.UUID {
+						continue
+					}
+					v.Config.Preferred = c.Node
 					v.Config.Epoch++
+					if v.Config.InSync(c.Node) {
+						v.Config.Primary = c.Node
+					}
 				}
 			case storage.ReplicaRemove:
 				v := w.vols[c.UUID]
@@ -121,9 +148,15 @@ func (w *plannerWorld) run(d time.Duration) {
 }
 
 func newPlannerWorld() *plannerWorld {
-	return &plannerWorld{vols: map[string]*storage.Volume{},
-		online: map[string]StorageNode{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true},
-			"n3": {Node: "n3", Online: true}}}
+	w := &plannerWorld{vols: map[string]*storage.Volume{}, online: map[string]StorageNode{}, sessions: map[string][]api.Session{},
+		members: &members.State{Members: map[string]*members.Record{}}}
+	w.state = &storage.State{Volumes: w.vols, Paths: map[string]map[string]*storage.HostPaths{}}
+	for _, n := range []string{"n1", "n2", "n3"} {
+		w.online[n] = StorageNode{Node: n, Online: true}
+		w.members.Members[n] = &members.Record{Name: n, Status: members.Member, Roles: members.Roles{Storage: true},
+			Addresses: members.Addresses{ISCSI: []string{n + ":3260"}}}
+	}
+	return w
 }
 
 // TestBalance checks that primaries move one at a time until no move improves the balance, and then

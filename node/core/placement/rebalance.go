@@ -4,16 +4,22 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// layout is the planned placement of one volume. Each replica moves at most once, and never to a
-// node that has a replica now, so the moves of a volume can be recognized in its record.
+// layout is the planned placement of one volume, or of a group whose volumes have the same nodes. Each
+// replica moves at most once, and never to a node that has a replica now, so the moves of a volume can be
+// recognized in its record.
 type layout struct {
-	*storage.Volume
+	*storage.Volume // the first of volumes
+
+	volumes []*storage.Volume
+	size    int64    // of all volumes
+	pin     string   // the node to which one of the volumes is pinned, or ""
 	nodes   []string // nodes[i] takes the place of Config.ISR[i]
 	primary string
 	// moved holds the indexes of the moved replicas in the order of planning. In another order, a
@@ -30,12 +36,47 @@ func (c *Cluster) needsRepair(v *storage.Volume) bool {
 // layouts returns the current placement of the volumes that a rebalance may move.
 func (c *Cluster) layouts() (out []*layout) {
 	for _, v := range c.volumes {
-		away := slices.ContainsFunc(v.Config.ISR, func(n string) bool { return c.byName[n] == nil || !c.byName[n].Online })
-		if !away && !c.needsRepair(v) && c.immovable(v) == "" {
-			out = append(out, &layout{Volume: v, nodes: slices.Clone(v.Config.ISR), primary: v.Config.Primary})
+		volumes := c.paths.Together(v)
+		if v != volumes[0] || slices.ContainsFunc(volumes, func(x *storage.Volume) bool { return !c.movesLike(x, v) }) {
+			continue
 		}
+		l := &layout{Volume: v, volumes: volumes, nodes: slices.Clone(v.Config.ISR), primary: v.Config.Primary}
+		for _, x := range volumes {
+			l.size += x.Config.Size
+			if x.Stay {
+				l.pin = x.Config.Preferred
+			}
+		}
+		out = append(out, l)
 	}
 	return out
+}
+
+// movesLike reports whether a rebalance may move v, and v is placed exactly like first.
+func (c *Cluster) movesLike(v, first *storage.Volume) bool {
+	misplaced := func(n string) bool { return c.byName[n] == nil || !c.byName[n].Online || !first.Config.InSync(n) }
+	return !slices.ContainsFunc(v.Config.ISR, misplaced) && len(v.Config.ISR) == len(first.Config.ISR) &&
+		v.Config.Primary == first.Config.Primary && !c.needsRepair(v) && c.immovable(v) == ""
+}
+
+// acceptsGroup reports whether a node that accepts the first volume of a layout has room for all of them.
+func (c *Cluster) acceptsGroup(s *StorageNode, l *layout) bool {
+	before := c.reserved[s.Node]
+	defer func() { c.reserved[s.Node] = before }()
+	for i, v := range l.volumes[1:] {
+		c.reserved[s.Node] += c.need(l.volumes[i])
+		if !c.accepts(s, v) {
+			return false
+		}
+	}
+	return true
+}
+
+// plan adds the volumes of a layout to those that the rebalance changes.
+func (c *Cluster) plan(l *layout) {
+	for _, v := range l.volumes {
+		c.planned[v] = true
+	}
 }
 
 // bestMove returns the index of the replica to move and its new node, or nil if no move is
@@ -44,7 +85,7 @@ func (c *Cluster) layouts() (out []*layout) {
 func (c *Cluster) bestMove(l *layout, evens func(from, to *StorageNode) bool) (index int, to *StorageNode) {
 	bestGain := 0
 	for i, node := range l.nodes {
-		if node != l.Config.ISR[i] || l.Stay && node == l.Config.Preferred {
+		if node != l.Config.ISR[i] || node == l.pin {
 			continue
 		}
 		from, kept := c.byName[node], c.domains(l.nodes, node)
@@ -54,7 +95,8 @@ func (c *Cluster) bestMove(l *layout, evens func(from, to *StorageNode) bool) (i
 		}
 		s := c.target(l.Volume, kept, func(s *StorageNode) bool {
 			after := s.Domain.overlap(kept)
-			return !slices.Contains(l.nodes, s.Node) && (after < before || after == before && evens != nil && evens(from, s))
+			return !slices.Contains(l.nodes, s.Node) && (after < before || after == before && evens != nil && evens(from, s)) &&
+				c.acceptsGroup(s, l)
 		})
 		if s == nil {
 			continue
@@ -72,7 +114,9 @@ func (c *Cluster) bestMove(l *layout, evens func(from, to *StorageNode) bool) (i
 func (c *Cluster) SharingDomains() (names []string) {
 	for _, l := range c.layouts() {
 		if _, to := c.bestMove(l, nil); to != nil {
-			names = append(names, l.Name)
+			for _, v := range l.volumes {
+				names = append(names, v.Name)
+			}
 		}
 	}
 	return names
@@ -92,8 +136,8 @@ const (
 // and the primaries of the online nodes. Its cost is proportional to volumes times nodes.
 func (c *Cluster) Rebalance() api.Relocation {
 	layouts, before := c.layouts(), slices.Clone(c.nodes)
-	c.planned = map[*layout]bool{}
-	slices.SortStableFunc(layouts, func(a, b *layout) int { return cmp.Compare(b.Config.Size, a.Config.Size) })
+	c.planned = map[*storage.Volume]bool{}
+	slices.SortStableFunc(layouts, func(a, b *layout) int { return cmp.Compare(b.size, a.size) })
 	var bytes, weight float64
 	for i := range c.nodes {
 		if s := &c.nodes[i]; s.Online {
@@ -115,18 +159,22 @@ func (c *Cluster) Rebalance() api.Relocation {
 	c.spreadReplicas(layouts, improves)
 	c.spreadPrimaries(layouts)
 
-	plan := api.Relocation{State: api.RelocationIdle, Excluded: len(c.volumes) - len(layouts),
-		Partial: len(c.planned) >= maxPlanned}
+	plan := api.Relocation{State: api.RelocationIdle, Excluded: len(c.volumes), Partial: len(c.planned) >= maxPlanned}
 	var primaries []api.Move
 	for _, l := range layouts {
+		plan.Excluded -= len(l.volumes)
 		for _, i := range l.moved {
-			m := replicaMove(l.Volume, l.Config.ISR[i])
-			m.To, m.Reason = l.nodes[i], c.logins.missing(l.Volume, m.From, l.nodes[i])
-			plan.Moves, plan.Size = append(plan.Moves, m), plan.Size+m.Size
+			for _, v := range l.volumes {
+				m := replicaMove(v, l.Config.ISR[i])
+				m.To, m.Reason = l.nodes[i], c.paths.missingLogin(v, m.From, l.nodes[i])
+				plan.Moves, plan.Size = append(plan.Moves, m), plan.Size+m.Size
+			}
 		}
-		if from := l.Config.Primary; l.primary != from {
-			primaries = append(primaries, api.Move{Volume: l.Name, UUID: l.Config.UUID, Kind: api.MovePrimary, From: from,
-				To: l.primary, State: api.MovePending, Reason: c.logins.missing(l.Volume, from, l.primary)})
+		for _, v := range l.volumes {
+			if from := v.Config.Primary; l.primary != from {
+				primaries = append(primaries, api.Move{Volume: v.Name, UUID: v.Config.UUID, Kind: api.MovePrimary, From: from,
+					To: l.primary, State: api.MovePending, Reason: c.paths.missingLogin(v, from, l.primary)})
+			}
 		}
 	}
 	plan.Moves = append(plan.Moves, primaries...)
@@ -145,14 +193,16 @@ func (c *Cluster) spreadReplicas(layouts []*layout, evens func(from, to *Storage
 		for _, l := range layouts {
 			var evensVolume func(from, to *StorageNode) bool
 			if evens != nil {
-				evensVolume = func(from, to *StorageNode) bool { return evens(from, to, l.Config.Size) }
+				evensVolume = func(from, to *StorageNode) bool { return evens(from, to, l.size) }
 			}
 			i, to := c.bestMove(l, evensVolume)
 			if to == nil || len(c.planned) >= maxPlanned {
 				continue
 			}
-			c.planned[l] = true
-			c.reserve(l.Volume, l.nodes[i], to)
+			c.plan(l)
+			for _, v := range l.volumes {
+				c.reserve(v, l.nodes[i], to)
+			}
 			if l.primary == l.nodes[i] {
 				c.setPrimary(l, to.Node)
 			}
@@ -162,9 +212,10 @@ func (c *Cluster) spreadReplicas(layouts []*layout, evens func(from, to *Storage
 }
 
 func (c *Cluster) setPrimary(l *layout, node string) {
-	c.byName[l.primary].Primaries--
-	c.byName[node].Primaries++
-	l.primary, c.planned[l] = node, true
+	c.byName[l.primary].Primaries -= len(l.volumes)
+	c.byName[node].Primaries += len(l.volumes)
+	l.primary = node
+	c.plan(l)
 }
 
 // handovers holds, for each pair of a primary and another node, the volumes that could be handed
@@ -173,7 +224,7 @@ type handovers map[[2]string][]*layout
 
 func (h handovers) add(l *layout) {
 	for _, n := range l.nodes {
-		if pair := [2]string{l.primary, n}; n != l.primary && !l.Stay {
+		if pair := [2]string{l.primary, n}; n != l.primary && l.pin == "" {
 			h[pair] = append(h[pair], l)
 		}
 	}
@@ -196,7 +247,15 @@ func (h handovers) find(from, to string) *layout {
 func (c *Cluster) spreadPrimaries(layouts []*layout) {
 	h := handovers{}
 	for _, l := range layouts {
-		h.add(l)
+		if len(l.volumes) == 1 {
+			h.add(l)
+			continue
+		}
+		// A group moves as a whole. The single volumes then even out the rest.
+		idlest := slices.MinFunc(l.nodes, func(a, b string) int { return cmp.Compare(c.byName[a].Primaries, c.byName[b].Primaries) })
+		if l.pin == "" && c.byName[l.primary].Primaries-c.byName[idlest].Primaries > len(l.volumes) && len(c.planned) < maxPlanned {
+			c.setPrimary(l, idlest)
+		}
 	}
 	busiest := slices.Collect(maps.Values(c.byName))
 	for moved := true; moved && len(c.planned) < maxPlanned; {
@@ -302,8 +361,8 @@ func (c *Cluster) replicaProgress(v *storage.Volume, m api.Move, afterAnother bo
 		m.State = api.MoveSkipped
 	case !c.accepts(c.byName[m.To], v):
 		return blocked(m, m.To+" is down or drained, has a failed replica, or does not have enough free space")
-	case c.logins.missing(v, m.From, m.To) != "":
-		return blocked(m, c.logins.missing(v, m.From, m.To))
+	case c.paths.missingLogin(v, m.From, m.To) != "":
+		return blocked(m, c.paths.missingLogin(v, m.From, m.To))
 	default:
 		c.reserve(v, m.From, c.byName[m.To])
 	}
@@ -311,11 +370,10 @@ func (c *Cluster) replicaProgress(v *storage.Volume, m api.Move, afterAnother bo
 }
 
 func (c *Cluster) primaryProgress(v *storage.Volume, m api.Move, replicasMove bool) api.Move {
-	from := v.Config.Primary
 	m.Volume = v.Name
 	switch {
 	case replicasMove:
-	case from == m.To:
+	case v.Config.Primary == m.To:
 		m.State = api.MoveDone
 	case v.Stay || !slices.Contains(v.Config.Members(), m.To):
 		m.State = api.MoveSkipped
@@ -325,10 +383,23 @@ func (c *Cluster) primaryProgress(v *storage.Volume, m api.Move, replicasMove bo
 		return blocked(m, m.To+" is down or drained, or the volume is degraded")
 	case v.Config.Preferred == m.To:
 		m.State = api.MoveRunning
-	case len(Stranded(v, c.nodes, from, m.To)) > 0:
-		return blocked(m, "an attached host must log in to "+m.To+" first")
-	case c.logins.missing(v, from, m.To) != "":
-		return blocked(m, c.logins.missing(v, from, m.To))
+	default:
+		return c.checkHandover(v, m)
+	}
+	return m
+}
+
+// checkHandover returns the state of a handover that only hosts or the volume's group can hold up.
+func (c *Cluster) checkHandover(v *storage.Volume, m api.Move) api.Move {
+	to := c.paths.Consider(v, m.To)
+	switch {
+	case slices.ContainsFunc(c.paths.Together(v), func(x *storage.Volume) bool { return x.Stay }):
+		m.State = api.MoveSkipped
+	case len(to.Absent) > 0:
+		return blocked(m, "volume "+to.Absent[0].Name+" must have an in-sync replica on "+m.To+" first")
+	case len(to.Stranded) > 0:
+		return blocked(m, cmp.Or(c.paths.missingLogin(v, v.Config.Primary, m.To),
+			strings.Join(to.Stranded, ", ")+" must have a path to "+m.To+" first"))
 	}
 	return m
 }

@@ -50,7 +50,7 @@ func fillCloneHealth(p *View, v *storage.Volume, a *api.Volume) {
 func withoutSource(p View, uuid string) api.Volume {
 	v := *p.Storage.Volumes[uuid]
 	v.Source = nil
-	return volumeOf(p, &v, p.Storage.LUNsOf(uuid))
+	return storedVolumeOf(p, &v, p.Storage.LUNsOf(uuid))
 }
 
 // hideForeignSource removes the source from c, which may be nil, if an administrator has cloned

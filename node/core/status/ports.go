@@ -57,8 +57,17 @@ func portProblems(p View, nodes []api.Node) (out problems) {
 // there is no target. It can also have failed, which is reported as a separate problem.
 func isListening(n api.Node, at lease.Port) bool {
 	return at.What != "iscsi" || slices.ContainsFunc(n.Workers["storage"].Portals, func(x api.Portal) bool {
-		return x.Address == at.Address && x.State == "open"
+		return x.State == "open" && listensOn(x.Address, at.Address)
 	})
+}
+
+// listensOn reports whether a listener accepts connections to an advertised address. The listener may
+// have a wildcard address, and the advertised address may be a host name.
+func listensOn(listener, advertised string) bool {
+	host, _, _ := net.SplitHostPort(listener)
+	name, _, _ := net.SplitHostPort(advertised)
+	own, want := net.ParseIP(host), net.ParseIP(name)
+	return portNumber(listener) == portNumber(advertised) && (own == nil || own.IsUnspecified() || want == nil || own.Equal(want))
 }
 
 func portNumber(addr string) string {

@@ -61,6 +61,9 @@ type View struct {
 	NodeLabels map[string]api.Labels
 	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
 	Restored map[string]backup.Verdict
+	// CutOff holds the running hosts that have no path to the primary of a volume that they use, by volume
+	// UUID. It is set only on the leader.
+	CutOff map[string][]string
 	// Differences holds the recorded differences between replicas, by the UUID of the volume.
 	Differences map[string]Difference
 	// Unverified holds the UUIDs of the volumes with recorded unverified blocks.

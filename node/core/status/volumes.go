@@ -61,7 +61,17 @@ func VolumesOf(p View, who api.Principal, volumes ...*storage.Volume) []api.Volu
 	return out
 }
 
+// volumeOf returns the document of a volume, with the health that its hosts see.
 func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
+	a := storedVolumeOf(p, v, luns)
+	if cause := hostFaultCause(&p, v); cause != "" && a.Health != api.HealthFaulted {
+		a.Health, a.Cause = api.HealthFaulted, cause
+	}
+	return a
+}
+
+// storedVolumeOf returns the document of a volume, with the health of its replicas.
+func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	a := api.Volume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, BlockSize: v.Config.BlockSize,
 		State: string(v.State), Epoch: v.Config.Epoch, Primary: v.Config.Primary,
 		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{},
@@ -202,6 +212,10 @@ func Checksums(c *integrity.Stats) *api.Checksums {
 // has the form "volume NAME ... is STATE", by which the CLI of release 0.2.0 merges problems.
 func volumeProblems(p View, s *api.Status) (out problems) {
 	for _, v := range s.Volumes {
+		rec := p.Storage.Volumes[v.UUID]
+		if hostFaultCause(&p, rec) != "" {
+			v = storedVolumeOf(p, rec, p.Storage.LUNsOf(v.UUID))
+		}
 		if v.Rollback != nil {
 			v = out.addSnapshotRollback(p, &v)
 		} else if v.Clone != nil && v.Health == api.HealthFaulted {
@@ -212,8 +226,9 @@ func volumeProblems(p View, s *api.Status) (out problems) {
 			is += " (" + strings.Join(v.LUNs, ", ") + ")"
 		}
 		is += " is "
+		out.addHostFaults(&p, rec, is)
 		out.addReserve(&v)
-		if d := DifferenceOf(&p, p.Storage.Volumes[v.UUID]); d.Bytes > 0 {
+		if d := DifferenceOf(&p, rec); d.Bytes > 0 {
 			out.add(api.ProblemVolumeReplicasDiffer, v.Name, api.Problem{Severity: api.HealthDegraded,
 				What: is + "inconsistent across replicas",
 				Cause: "the replicas differ in " + Bytes(d.Bytes) + ", and it is not known which one is correct; " +

@@ -35,7 +35,7 @@ var publicFields = setOf(`account accounts action add add_volumes address addres
 	access gateway groups guest interface network series service
 	cert_file key_file
 	hosts mount mount_options
-	accept
+	accept initiator
 	holder id kind part path table uuid wwids
 	serial wwid`)
 

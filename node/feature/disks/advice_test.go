@@ -50,7 +50,7 @@ func TestHostBlocksReplacement(t *testing.T) {
 	view := l.picture(t.Context())
 	v := *view.Storage.Volumes[idOf("db")]
 	v.Config.ISR, v.Replacing = []string{"n1", "n2"}, map[string]string{"n1": "n2"}
-	view.Storage = &storage.State{Volumes: map[string]*storage.Volume{v.Config.UUID: &v}}
+	view.Storage = &storage.State{Volumes: map[string]*storage.Volume{v.Config.UUID: &v}, Targets: view.Storage.Targets}
 	loggedIn := lease.Seen{Left: 1,
 		Renewal: lease.Renewal{Sessions: []api.Session{{Target: v.Disk.Target, Initiator: v.Disk.Hosts[0].Initiator}}}}
 

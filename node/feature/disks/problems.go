@@ -93,12 +93,16 @@ func blockedReplacements(p status.View) (out []api.Problem) {
 	var spots []placement.StorageNode
 	for node, l := range p.Leases {
 		if l.Left > 0 {
-			spots = append(spots, placement.StorageNode{Node: node, Online: true, Sessions: l.Sessions})
+			spots = append(spots, placement.StorageNode{Node: node, Online: true})
 		}
 	}
+	paths := sync.OnceValue(func() *placement.Paths { return placement.NewPaths(&p) })
 	for _, v := range p.Storage.Volumes {
 		for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
-			for _, host := range placement.BlockingHosts(v, spots, old) {
+			for _, host := range paths().BlockingHosts(v, spots, old) {
+				if v.Disk.Host(host) == nil {
+					continue
+				}
 				out = append(out, api.Problem{Severity: api.HealthDegraded,
 					Code: api.ProblemDiskBlocksReplacement, Kind: "disk", Name: v.Name,
 					What: fmt.Sprintf("the replacement of the replica of volume %s on %s is waiting for host %s",

@@ -163,7 +163,7 @@ func (m *maintenance) movePrimaries(ctx context.Context) {
 				failed[v.Name] = failedMove{err.Error(), m.Clock.Now().Add(moveRetryDelay)}
 				continue
 			}
-			t.primaries[node]++
+			t.paths.Assign(v, node)
 			m.Event("volume.handover", fmt.Sprintf("node %s is drained; handing volume %s over to %s", c.Primary, v.Name, node),
 				map[string]any{"volume": v.Name, "node": node})
 		case v.Stay && t.drained(c.Preferred): // the volume would return to the drained node

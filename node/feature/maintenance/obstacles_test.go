@@ -37,9 +37,8 @@ func threeNodes() *status.View {
 }
 
 func withLUN(p *status.View) *topology {
-	t := newTopology(p)
-	t.luns = map[string][]storage.LUN{"u": {{Target: "t"}}}
-	return t
+	p.Storage.Targets = map[string]*storage.Target{"t": {IQN: "t", LUNs: map[int]*storage.LUN{0: {Target: "t", Volume: "u"}}}}
+	return newTopology(p)
 }
 
 // kinds returns the kinds of obstacles, with a question mark after each temporary one.

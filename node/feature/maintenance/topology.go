@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -16,16 +17,12 @@ import (
 type topology struct {
 	*status.View
 	volumes   []*storage.Volume // the ready volumes, sorted by name
-	luns      map[string][]storage.LUN
-	logins    map[path]map[string]bool // the initiators that have a session, in lowercase
-	primaries map[string]int           // the number of volumes that each node serves
+	paths     *placement.Paths
+	primaries map[string]int // the number of volumes that each node serves
 }
 
-// path is a target on one node.
-type path struct{ node, target string }
-
 func newTopology(p *status.View) *topology {
-	t := &topology{View: p, luns: p.Storage.AllLUNs(), logins: map[path]map[string]bool{}, primaries: map[string]int{}}
+	t := &topology{View: p, paths: placement.NewPaths(p), primaries: map[string]int{}}
 	for _, v := range p.Storage.Volumes {
 		if v.State == storage.Ready {
 			t.volumes = append(t.volumes, v)
@@ -33,15 +30,6 @@ func newTopology(p *status.View) *topology {
 		}
 	}
 	slices.SortFunc(t.volumes, func(a, b *storage.Volume) int { return cmp.Compare(a.Name, b.Name) })
-	for node, l := range p.Leases {
-		for _, s := range l.Sessions {
-			at := path{node, s.Target}
-			if t.logins[at] == nil {
-				t.logins[at] = map[string]bool{}
-			}
-			t.logins[at][strings.ToLower(s.Initiator)] = true
-		}
-	}
 	return t
 }
 
@@ -71,20 +59,6 @@ func (t *topology) usable(v *storage.Volume, node string) bool {
 func (t *topology) served(v *storage.Volume) bool {
 	r := t.Leases[v.Config.Primary].Report(v.Config.UUID)
 	return t.serving(v.Config.Primary) && status.ReplicaWorks(r, "serving")
-}
-
-// stranded returns the initiators that reach a volume through its primary, but have no session with
-// the node to. If to is "", it returns all initiators that reach the volume.
-func (t *topology) stranded(v *storage.Volume, to string) (initiators []string) {
-	for _, l := range t.luns[v.Config.UUID] {
-		for name := range t.logins[path{v.Config.Primary, l.Target}] {
-			if !t.logins[path{to, l.Target}][name] {
-				initiators = append(initiators, name)
-			}
-		}
-	}
-	slices.Sort(initiators)
-	return slices.Compact(initiators)
 }
 
 // peers returns the nodes other than node that have the current data of a volume, or that may be
@@ -139,23 +113,33 @@ func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obst
 }
 
 // destinations returns the nodes to which the primary of a volume can move without leaving an
-// initiator behind, the least busy node first. If there are none, it returns the reason.
-func (t *topology) destinations(v *storage.Volume) ([]string, api.Obstacle) {
-	nodes, b := t.survivors(v, v.Config.Primary)
-	if len(nodes) == 0 {
-		return nil, b
+// initiator or a volume of its group behind, the best node first. If there are none, it returns the reason.
+func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstacle) {
+	survivors, b := t.survivors(v, v.Config.Primary)
+	var spots []placement.StorageNode
+	for _, n := range survivors {
+		spots = append(spots, placement.StorageNode{Node: n, Online: true, Primaries: t.primaries[n]})
 	}
-	slices.SortStableFunc(nodes, func(a, b string) int { return cmp.Compare(t.primaries[a], t.primaries[b]) })
-	best := nodes[0]
-	if nodes = slices.DeleteFunc(nodes, func(n string) bool { return len(t.stranded(v, n)) > 0 }); len(nodes) > 0 {
-		return nodes, api.Obstacle{}
+	ranked := t.paths.Destinations(v, spots)
+	for _, c := range ranked {
+		if len(c.Stranded) == 0 && c.LeftBehind(v) == nil {
+			nodes = append(nodes, c.Node)
+		}
 	}
-	initiators := strings.Join(t.stranded(v, best), ", ")
-	b = api.Obstacle{Kind: api.ObstacleLastPath, Name: v.Name,
-		Why:  "volume " + v.Name + " cannot leave " + v.Config.Primary + ", because " + initiators + " would have no path to it",
-		Next: "log " + initiators + " in to the portal of " + best + " too, with multipath"}
+	if len(nodes) > 0 || len(ranked) == 0 {
+		return nodes, b
+	}
+	best, cannot := &ranked[0], "volume "+v.Name+" cannot leave "+v.Config.Primary+", because "
+	if x := best.LeftBehind(v); x != nil {
+		return nil, api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Temporary: x.Shown(best.Node),
+			Why:  cannot + "volume " + x.Name + " is behind the same floating address and has no in-sync replica on " + best.Node,
+			Next: "clusteradm volume status " + x.Name}
+	}
+	hosts := strings.Join(best.Stranded, ", ")
+	b = api.Obstacle{Kind: api.ObstacleLastPath, Name: v.Name, Why: cannot + hosts + " would have no path to it",
+		Next: "log " + hosts + " in to the portal of " + best.Node + " too, with multipath"}
 	if v.Disk != nil {
-		b.Next = "clusteradm disk attach " + v.Name + ", on the host " + initiators
+		b.Next = "clusteradm disk attach " + v.Name + ", on the host " + hosts
 	}
 	return nil, b
 }

@@ -229,7 +229,7 @@ func planRestart(t *topology, node string, old []string, allowPause bool) (moves
 		switch to, b := t.destinations(v); {
 		case len(to) > 0:
 			moves = append(moves, v)
-		case len(t.stranded(v, "")) == 0: // no initiator uses the volume
+		case !t.paths.InUse(v):
 		case len(t.peers(v, node)) > 0: // the volume would fail over, and not return
 			found = append(found, b)
 		case !allowPause:
@@ -250,7 +250,7 @@ func (m *maintenance) handOver(ctx context.Context, t *topology, moves []*storag
 		if err != nil {
 			return fmt.Errorf("hand over volume %s: %w", v.Name, err)
 		}
-		t.primaries[to]++
+		t.paths.Assign(v, to)
 	}
 	for waiting := slices.Clone(moves); len(waiting) > 0; {
 		if m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -26,6 +27,8 @@ type Admin struct {
 	adopting nameLock
 	// verifying is held while a comparison of a volume with a queued verification is started or stopped.
 	verifying nameLock
+	// survivors delays the changes of replicas that would split a group.
+	survivors placement.SurvivorGuard
 }
 
 // Features returns the features of this package.

@@ -40,6 +40,8 @@ type creation struct {
 	reserveLater bool
 	// loaded is set if an image or a backup fills the volume.
 	loaded bool
+	// target is the IQN of the target in which the volume gets a LUN, or empty.
+	target string
 
 	source *storage.Source // the resolved Source, unless the volume exists
 	near   []string        // the online nodes that have the snapshot of source
@@ -300,6 +302,9 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string, err error) {
 	for end := m.Clock.Now().Add(placement.Settle); ; {
 		spots, vols := m.Lead.StorageNodes()
+		if c.target != "" {
+			spots = m.Lead.Paths().ForLUN(c.target, spots)
+		}
 		var lost []placement.StorageNode
 		if c.MinReplicas > 0 {
 			lost = placement.StorageNodes(m.lostStorageNodes(), vols)

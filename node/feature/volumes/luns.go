@@ -73,7 +73,7 @@ func (m *Admin) CreateLUN(r *http.Request) (any, error) {
 
 // lunOfNewVolume creates a volume and its LUN in one step.
 func (m *Admin) lunOfNewVolume(r *http.Request, iqn string, q api.LUNCreate) (any, error) {
-	c := creation{VolumeCreate: api.VolumeCreate{Name: q.Volume, Size: q.Size, BlockSize: q.BlockSize,
+	c := creation{target: iqn, VolumeCreate: api.VolumeCreate{Name: q.Volume, Size: q.Size, BlockSize: q.BlockSize,
 		Replicas: q.Replicas, MinReplicas: q.MinReplicas, Node: q.Node, RequestID: q.RequestID,
 		IfNotExists: q.IfNotExists, Store: q.Store, Integrity: q.Integrity, Encrypted: q.Encrypted, Reserved: q.Reserved,
 		WWID: q.WWID, Serial: q.Serial}}

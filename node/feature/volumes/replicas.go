@@ -17,7 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -103,96 +102,6 @@ func (m *Admin) awaitVolume(ctx context.Context, id string, ok func(v *storage.V
 	}
 }
 
-func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeHandover) (any, error) {
-	show := "clusteradm volume status " + v.Name
-	if err := m.refuseStuck(r.Context(), v); err != nil {
-		return nil, err
-	}
-	if _, drained := drain.Nodes(m.Host)[q.To]; drained {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node undrain "+q.To,
-			"cannot hand volume %s over to %s: the node is drained", v.Name, q.To)
-	}
-	if v.Reaches() {
-		err := m.refuseUnfencedPrimary(v)
-		if err != nil {
-			return nil, err
-		}
-		if q.To != v.Config.Primary {
-			if err = m.awaitLockspace(r.Context(), v, 5*time.Second); err == nil {
-				q.To, err = m.successor(r.Context(), v, q.To)
-			}
-			if err != nil {
-				return nil, err
-			}
-		}
-		q.Stay = false // only another handover moves a shared volume back
-	}
-	if q.To == "" {
-		spots, _ := m.Lead.StorageNodes()
-		if q.To = placement.NextPrimary(v, spots, m.manualLogins(spots)); q.To == "" {
-			return nil, api.Errorf(api.CodeRefused, show, "no other online node has an in-sync replica of volume %s", v.Name)
-		}
-	}
-	from, began := v.Config.Primary, m.Clock.Now()
-	res, err := m.Apply(r.Context(), storage.VolumePrefer{UUID: v.Config.UUID, Node: q.To, Stay: q.Stay})
-	if err != nil {
-		return nil, err
-	}
-	if from == q.To {
-		return httpapi.Done(res, nil, fmt.Sprintf("%s already serves volume %s", q.To, v.Name))
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), 15*time.Second)
-	defer cancel()
-	if !m.awaitVolume(ctx, v.Config.UUID,
-		func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.served(x.Config.UUID, q.To) }) {
-		back := storage.VolumePrefer{UUID: v.Config.UUID}
-		why := ""
-		if v.Reaches() {
-			if why = m.handoverFailure(v.Config.UUID, q.To); why != "" {
-				back.Node = from
-			}
-		}
-		if !q.Stay { // with Stay, the volume moves as soon as it can
-			if _, err := m.Apply(r.Context(), back); err != nil {
-				m.Log.Warn("cannot cancel a failed handover", zap.String("volume", v.Name), zap.Error(err))
-			}
-		}
-		if why != "" {
-			return nil, api.Errorf(api.CodeRefused, show, "%s cannot serve volume %s, so the volume returns to %s: %s",
-				q.To, v.Name, from, why)
-		}
-		return nil, api.Errorf(api.CodeTimeout, show,
-			"%s did not take over volume %s from %s in time; the volume stays on its current node", q.To, v.Name, from)
-	}
-	took := m.Clock.Now().Sub(began).Round(time.Millisecond)
-	if !q.Stay {
-		m.forgetHandover(r.Context(), v.Config.UUID, q.To)
-	}
-	return httpapi.Done(res, nil,
-		fmt.Sprintf("%s now serves volume %s instead of %s; the handover took %v", q.To, v.Name, from, took))
-}
-
-// manualLogins returns the sessions of the initiators that do not follow a volume automatically.
-func (m *Admin) manualLogins(spots []placement.StorageNode) placement.Logins {
-	var targets map[string]*storage.Target
-	m.Cluster().Read(func(v machines.View) { targets = v.Storage.Shared().Targets })
-	return placement.LoginsOf(targets, spots)
-}
-
-// forgetHandover removes the request for a completed handover from the cluster state, so that
-// a failover right after it does not move the volume back. If this fails, the leader removes
-// the request a second later.
-func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
-	var v storage.Volume
-	m.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(uuid) })
-	if v.Config.Preferred != to || v.Stay { // a later request has replaced it
-		return
-	}
-	if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: uuid}); err != nil {
-		m.Log.Warn("cannot remove the request for a completed handover", zap.String("volume", v.Name), zap.Error(err))
-	}
-}
-
 func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd) (any, error) {
 	spots, _ := m.Lead.StorageNodes()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
@@ -223,7 +132,7 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		return m.recreateReplica(r, v, spots, q.Node)
 	}
 	if q.Node == "" {
-		node, err := placement.ChooseAnother(m.withoutOldWorkers(r.Context(), v, spots), v, q.Replaces)
+		node, err := placement.ChooseAnother(m.withoutOldWorkers(r.Context(), v, m.Lead.Paths().ForReplica(v, spots)), v, q.Replaces)
 		switch {
 		case err != nil && q.Replaces != "" && m.replicaIsBroken(v, q.Replaces):
 			return m.recreateReplica(r, v, spots, q.Replaces)
@@ -324,8 +233,7 @@ func (m *Admin) replicaRemove(r *http.Request) (any, error) {
 	if err := m.refuseAwaited(r.Context(), &v, r.PathValue("node")); err != nil {
 		return nil, err
 	}
-	spots, _ := m.Lead.StorageNodes()
-	if err := placement.RefuseLastPath(&v, spots, r.PathValue("node")); err != nil {
+	if err := m.Lead.Paths().RefuseLastPath(&v, r.PathValue("node")); err != nil {
 		return nil, err
 	}
 	res, err := m.Erase(r.Context(), erasure.Replica(erasure.Requested, &v, r.PathValue("node"), uuid.NewString(), erasure.ByUser))
@@ -411,95 +319,6 @@ func (m *Admin) oldReleaseAdvice() string {
 		return ""
 	}
 	return "; a node with release 0.3.0 or older overwrites its replica instead, so upgrade it before you start it"
-}
-
-// DrainRequest names the node that is about to stop.
-type DrainRequest struct {
-	Node string `json:"node"`
-}
-
-// Drain hands the volumes that this node serves over to other in-sync members before the node
-// stops, so that their initiators see a short pause instead of a failover.
-func (m *Admin) Drain(ctx context.Context) {
-	me := m.Self().Node
-	serves := false
-	m.Cluster().Read(func(v machines.View) {
-		for _, x := range v.Storage.State().Volumes {
-			serves = serves || x.Config.Primary == me && (len(x.Config.ISR) > 1 || x.Reaches())
-		}
-	})
-	if !serves {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, leader.DrainTime)
-	defer cancel()
-	q := DrainRequest{me}
-	p, us := m.Leader()
-	var err error
-	if us {
-		_, err = m.drainNode(ctx, me)
-	} else if p.API != "" {
-		_, err = api.Post[api.Done](ctx, m.Client(p), PathDrain, q)
-	}
-	if err != nil {
-		m.Log.Warn("cannot hand over all volumes before the shutdown; the remaining volumes will fail over", zap.Error(err))
-	}
-}
-
-// DrainHandler handles a Drain request on the leader.
-func (m *Admin) DrainHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[DrainRequest](r)
-	if err != nil {
-		return nil, err
-	}
-	if err := httpapi.AsItself(r, q.Node); err != nil {
-		return nil, err
-	}
-	return m.drainNode(r.Context(), q.Node)
-}
-
-func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
-	m.Lead.Drain(node)
-	spots, vols := m.Lead.StorageNodes()
-	manual, moved := m.manualLogins(spots), map[string]string{}
-	for id, v := range vols {
-		if v.Config.Primary != node || v.State != storage.Ready {
-			continue
-		}
-		to := placement.NextPrimary(v, spots, manual)
-		if to == "" {
-			to = placement.NextPrimary(v, m.lastResort(), manual)
-		}
-		if v.Reaches() {
-			err := m.awaitLockspace(ctx, v, time.Second)
-			if err == nil {
-				to, err = m.successor(ctx, v, "")
-			}
-			if err != nil {
-				m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name),
-					zap.Error(err))
-			}
-		}
-		if to == "" {
-			continue
-		}
-		if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: id, Node: to}); err != nil {
-			return nil, err
-		}
-		moved[id] = to
-		for i := range spots {
-			if spots[i].Node == to {
-				spots[i].Primaries++
-			}
-		}
-	}
-	for id, to := range moved {
-		if !m.awaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
-			return nil, api.Errorf(api.CodeTimeout, "", "%s did not take over volume %s in time", to, vols[id].Name)
-		}
-	}
-	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
-		Message: fmt.Sprintf("handed over %d volumes", len(moved))}, nil
 }
 
 // RemoveReplicasOf removes the replicas of a node that is leaving the cluster. Each affected volume

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -185,7 +186,11 @@ func (m *Admin) setLosersAside(r *http.Request, v *storage.Volume, winner string
 		return nil, nil, err
 	}
 	if v.Config.Primary != winner || v.Config.Preferred != "" && v.Config.Preferred != winner {
-		if _, err := m.volumeHandover(r, v, api.VolumeHandover{To: winner}); err != nil {
+		if err := cmp.Or(m.refuseStuck(r.Context(), v), m.refuseDrained(v, winner)); err != nil {
+			return nil, nil, err
+		}
+		// A host without a path to the winner gets the volume back when its node is in sync again.
+		if _, err := m.handOver(r.Context(), v, api.VolumeHandover{To: winner}, []*storage.Volume{v}); err != nil {
 			return nil, nil, err
 		}
 	}

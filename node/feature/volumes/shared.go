@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -16,7 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/placement"
 )
 
 // This file decides which nodes can serve a volume on a shared logical volume, and when such a
@@ -99,35 +97,39 @@ func (m *Admin) handoverFailure(id, node string) string {
 	return cmp.Or(why, "the node did not open the volume in time")
 }
 
-// successor returns the next primary of a shared volume. This is the node to or, if to is empty,
-// the node that serves the fewest volumes. The chosen node must be able to access the disks.
+// successor returns the next primary of a shared volume. This is the node to or, if to is empty, the
+// best of the other nodes. The chosen node must be able to access the disks.
 func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (string, error) {
 	spots, _ := m.Lead.StorageNodes()
-	slices.SortStableFunc(spots, func(a, b placement.StorageNode) int { return cmp.Compare(a.Primaries, b.Primaries) })
-	if to == "" {
-		spots = append(spots, m.lastResort()...)
+	var nodes []string
+	for _, c := range m.Lead.Paths().Destinations(v, spots) {
+		if to == "" || c.Node == to && !c.LastResort {
+			nodes = append(nodes, c.Node)
+		}
 	}
-	spots = slices.DeleteFunc(spots, func(s placement.StorageNode) bool {
-		r, _ := m.Record(s.Node) // a node needs the host role to take cluster locks
-		return !s.Online || !r.Roles.Host || s.Node == v.Config.Primary || to != "" && s.Node != to
-	})
 	why := "no other node with both the storage role and the host role is online"
 	if to != "" {
 		why = to + " is not online, or does not have both the storage role and the host role"
 	}
-	for _, s := range spots {
+	return m.firstWithDisks(ctx, v, nodes, why)
+}
+
+// firstWithDisks returns the first of the nodes that can access the disks of a shared volume. why is the
+// cause to report if there are no nodes.
+func (m *Admin) firstWithDisks(ctx context.Context, v *storage.Volume, nodes []string, why string) (string, error) {
+	for _, node := range nodes {
 		pctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		got, err := m.probeOn(pctx, s.Node, StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
+		got, err := m.probeOn(pctx, node, StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
 		cancel()
 		switch {
 		case err != nil:
-			why = s.Node + ": " + err.Error()
+			why = node + ": " + err.Error()
 		case got.LV != v.LV:
-			why = s.Node + " sees a different logical volume with the same name"
+			why = node + " sees a different logical volume with the same name"
 		case got.Size < v.Config.Size:
-			why = fmt.Sprintf("%s sees only %d bytes of the logical volume", s.Node, got.Size)
+			why = fmt.Sprintf("%s sees only %d bytes of the logical volume", node, got.Size)
 		default:
-			return s.Node, nil
+			return node, nil
 		}
 	}
 	return "", api.Errorf(api.CodeRefused, "clusteradm node list", "no other node can serve volume %s: %s", v.Name, why)

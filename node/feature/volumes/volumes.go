@@ -76,6 +76,10 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 			return 0, api.Errorf(api.CodeUsage, "",
 				"decode worker request %s: the replica configuration of volume %s is missing", q.Kind, b.UUID)
 		}
+		err := m.survivors.Check(m.Clock.Now(), m.Storage(), b.Config, m.mayBeRunning)
+		if err != nil {
+			return 0, err
+		}
 		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from}
 	case ipc.VolumeRemoved:
 		c = storage.VolumeRemoved{UUID: b.UUID, Epoch: b.Epoch}
@@ -104,6 +108,11 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 		m.emitConfigEvents(v.Name, &v.Config, &now.Config)
 	}
 	return res.Index, err
+}
+
+// mayBeRunning reports whether a node has a lease, or may not have reported to this leader yet.
+func (m *Admin) mayBeRunning(node string) bool {
+	return m.Table.Leases()[node].Left > 0 || m.Table.TimeAsLeader() < m.Config.Times().TTL
 }
 
 // MaxSize is the largest size of a volume: 8 PiB, or 2^44 blocks of 512 bytes.

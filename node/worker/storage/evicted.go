@@ -83,8 +83,9 @@ func (w *worker) excludeEvictedPrimaries(want *desired, hasLease bool) {
 
 // prefersInactiveNode reports whether the preferred primary of a volume is not an active member.
 // The replica on such a node can be in sync, but the leader refuses its promotion, so a handover
-// would only interrupt I/O.
+// would only interrupt I/O. A pinned volume treats its node in the same way until its whole group is
+// in sync there.
 func prefersInactiveNode(want *desired, rec *fsmstorage.Volume) bool {
 	r := want.members.Members[rec.Config.Preferred]
-	return r != nil && !r.Active()
+	return r != nil && !r.Active() || want.storage.PinWaits(rec)
 }

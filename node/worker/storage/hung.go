@@ -21,12 +21,13 @@ type hungDisks struct {
 }
 
 // findHung examines the commands once a second, and makes the loop check the volumes that are or
-// were hung.
+// were hung, or that have refused a write.
 func (w *worker) findHung() {
 	now := w.clock.Now()
 	if now < w.hung.next {
 		return
 	}
+	w.findRefusedWrites()
 	ages := w.srv.Oldest()
 	maps.DeleteFunc(ages, func(_ string, age time.Duration) bool { return age < hungAfter })
 	for id := range ages {

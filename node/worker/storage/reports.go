@@ -75,6 +75,9 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 	if want.format >= fsmstorage.FormatWithCacheMode {
 		r.Failover = v.failovers.last
 	}
+	if want.format >= formatWithNoSpace {
+		r.NoSpace = w.refused[v.uuid].last
+	}
 	if err := v.unreachableDisks(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
 		r.Lost = true
 		if r.Error == "" {

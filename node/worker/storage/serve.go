@@ -228,7 +228,11 @@ const (
 )
 
 func (w *worker) sessionOf(node string, s target.SessionInfo) api.Session {
-	return api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
+	out := api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
 		TSIH: s.TSIH, Since: s.Since, Commands: s.Commands, ReadBytes: s.ReadBytes, WriteBytes: s.WriteBytes,
 		NeverFlushed: s.Unflushed > neverFlushedAfter && w.reps.format.Load() >= formatWithNeverFlushed}
+	if w.reps.format.Load() >= fsmstorage.FormatWithPaths {
+		out.LUNs, out.Local = s.LUNs, s.Local.String()
+	}
+	return out
 }

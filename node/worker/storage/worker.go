@@ -207,6 +207,7 @@ type worker struct {
 	lastErr         error
 	draining        []string // volumes with aborted commands still in a disk, as of given
 	hung            hungDisks
+	refused         map[string]refusedWrites // by volume UUID
 	evicted         evictedNodes
 	lastTargetError string // last error reported by emitTargetEvent
 	retryAt         env.Boot

@@ -1,0 +1,31 @@
+package api
+
+// PathHostPaths is the path of the recorded paths of initiators.
+const PathHostPaths = PathSessions + "/paths"
+
+func init() {
+	serve(Route{"GET", PathHostPaths, ForReaders, nil, List[HostPaths]{},
+		"lists the nodes and LUNs that each initiator has used, even if it is not logged in now"},
+		Route{"POST", PathHostPaths + "/forget", ForOperators, HostPathsForget{}, Done{},
+			"an initiator that is still logged in is recorded again"})
+}
+
+// HostPaths describes how an initiator has used a target. The initiator chooses its name, so
+// Initiator is untrusted text.
+type HostPaths struct {
+	Initiator string `json:"initiator"`
+	Target    string `json:"target"`
+	// Nodes lists the nodes at whose own portals the initiator has logged in.
+	Nodes []string `json:"nodes"`
+	// LoggedIn lists the nodes with which the initiator has a session now.
+	LoggedIn []string `json:"logged_in"`
+	// LUNs lists the LUNs that the initiator has used.
+	LUNs []int `json:"luns"`
+}
+
+// HostPathsForget deletes the recorded paths of an initiator.
+type HostPathsForget struct {
+	Initiator string `json:"initiator"`
+	// Target limits the request to one target.
+	Target string `json:"target,omitempty"`
+}

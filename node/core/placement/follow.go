@@ -1,0 +1,98 @@
+package placement
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+const (
+	// CutOffAfter is how long a running host must have had no path to a primary before the leader reports
+	// that and moves the volume. The sessions of a host that boots or loses power do not all begin or end
+	// at the same moment.
+	CutOffAfter = 3 * time.Second
+	// The pause between two moves that follow hosts doubles from firstFollowPause up to MaxFollowPause. It
+	// starts again when no host has been cut off for calmAfter.
+	firstFollowPause = 5 * time.Second
+	calmAfter        = 30 * time.Second
+	// MaxFollowPause is the longest time for which a volume waits before it follows its hosts again.
+	MaxFollowPause = time.Minute
+)
+
+// hostOfVolume identifies a host that misses the primary of a volume.
+type hostOfVolume struct{ uuid, primary, host string }
+
+// backoff spaces out the moves of one volume or group.
+type backoff struct {
+	next   env.Boot // the earliest time of the next move
+	pause  time.Duration
+	needed env.Boot // when a host was last cut off
+}
+
+// Observe sets the paths for the next call of Next, and measures for how long each host has missed its
+// primary. It returns the hosts that are cut off, by volume UUID.
+func (t *Planner) Observe(now env.Boot, p *Paths) map[string][]string {
+	since := map[hostOfVolume]env.Boot{}
+	t.paths, t.cutOff = p, map[string][]string{}
+	for _, v := range p.usedVolumes() {
+		if !p.served(v) {
+			continue
+		}
+		c := &v.Config
+		for _, name := range p.hostsWhere(v, func(h *host) bool { return h.uses && h.misses(c.Primary) }) {
+			key := hostOfVolume{c.UUID, c.Primary, name}
+			began, known := t.missing[key]
+			if !known {
+				began = now
+			}
+			since[key] = began
+			if now.Sub(began) >= CutOffAfter {
+				t.cutOff[c.UUID], t.Waits = append(t.cutOff[c.UUID], name), true
+			}
+		}
+	}
+	t.missing = since
+	for id, b := range t.backoffs {
+		if now.Sub(b.needed) >= calmAfter {
+			delete(t.backoffs, id)
+		}
+	}
+	return t.cutOff
+}
+
+// followHosts moves a volume or group whose hosts have lost its primary to a node that they still reach.
+// The move must gain a host and lose none (SAFETY §12.4), and it backs off (SAFETY §12.5).
+func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []StorageNode) fsm.Command {
+	var cutOff []string
+	for _, v := range volumes {
+		cutOff = append(cutOff, t.cutOff[v.Config.UUID]...)
+	}
+	if len(cutOff) == 0 {
+		return nil
+	}
+	v := volumes[0]
+	b := t.backoffs[v.Config.UUID]
+	if b == nil {
+		b = &backoff{pause: firstFollowPause}
+		t.backoffs[v.Config.UUID] = b
+	}
+	b.needed = now
+	if now < b.next && !mutation.Off(mutation.MoveBacksOff) || slices.ContainsFunc(volumes, hasPreference) {
+		return nil
+	}
+	c := t.paths.destination(v, nodes, func(c *Candidate) bool {
+		return slices.ContainsFunc(c.regained, func(name string) bool { return slices.Contains(cutOff, name) })
+	})
+	if c == nil {
+		return nil
+	}
+	b.next, b.pause = now.Add(b.pause), min(2*b.pause, MaxFollowPause)
+	return t.handOver(v, c.Node, strings.Join(c.regained, ", ")+" has no path to "+v.Config.Primary)
+}
+
+func hasPreference(v *storage.Volume) bool { return v.Config.Preferred != "" }

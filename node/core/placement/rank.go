@@ -1,0 +1,212 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// Candidate describes what it would mean to serve a volume, and the rest of its group, on one node.
+type Candidate struct {
+	Node string
+	// Absent lists the volumes of the group that the node cannot serve.
+	Absent []*storage.Volume
+	// Stranded lists the hosts that have a path to the current primary, but none to the node.
+	Stranded []string
+	// CutsOff is set if a host in Stranded is certain to lose its volume. Before cluster format 4, the
+	// leader cannot tell whether a host uses a floating address.
+	CutsOff bool
+	// LastResort is set if the node is drained.
+	LastResort bool
+
+	regained  []string // the hosts that have lost the current primary, and reach the node
+	suspect   bool     // probes suggest that the hosts behind a floating address cannot reach the node
+	present   int      // grows with the volumes that the node serves already or is about to serve
+	unknownTo int      // the number of hosts that have never logged in to the node
+	primaries int
+}
+
+// compare returns a negative number if a is the better primary. This is the only order in which primaries
+// are chosen. Availability comes first, then the cost of the move, and then the load.
+func (a *Candidate) compare(b *Candidate) int {
+	return cmp.Or(
+		cmp.Compare(len(a.Absent), len(b.Absent)),
+		cmp.Compare(len(a.Stranded), len(b.Stranded)),
+		falseFirst(a.suspect, b.suspect),
+		falseFirst(a.LastResort, b.LastResort),
+		cmp.Compare(len(b.regained), len(a.regained)),
+		cmp.Compare(b.present, a.present),
+		cmp.Compare(a.unknownTo, b.unknownTo),
+		cmp.Compare(a.primaries, b.primaries),
+		strings.Compare(a.Node, b.Node))
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// harmless reports whether the leader may move a primary to the node although nothing forces it to.
+func (a *Candidate) harmless() bool {
+	return len(a.Absent) == 0 && !a.CutsOff && !a.LastResort
+}
+
+// canServe reports whether a node has what it needs to become the primary of a volume. The paths of
+// hosts play no part in this (SAFETY §12.1).
+func (p *Paths) canServe(v *storage.Volume, node string) bool {
+	r := p.view.Leases[node].Report(v.Config.UUID)
+	switch {
+	case v.Reaches(): // a node needs the host role to take cluster locks
+		m := p.view.Members.Members[node]
+		return m != nil && m.Roles.Host && (r == nil || !r.Lost)
+	case mutation.Off(mutation.PathsNeedInSync):
+		return v.Shown(node)
+	}
+	return v.Config.InSync(node) &&
+		(r == nil || r.State != "error" && r.State != "failed" && (r.Replica == nil || r.Replica.Role != core.Suspended))
+}
+
+// Consider returns what it would mean to serve a volume and its group on a node, even on one that is down.
+func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
+	c := Candidate{Node: node, primaries: p.assigned[node]}
+	volumes := p.Together(v)
+	if g := p.groupOf[v.Config.UUID]; g != nil && g.assigned == node {
+		c.present = 4 * len(volumes)
+	}
+	for i, x := range volumes {
+		if !p.canServe(x, node) {
+			c.Absent = append(c.Absent, x)
+			continue
+		}
+		if x.Config.Primary == node || x.Config.Preferred == node {
+			c.present += 2
+			if i == 0 { // in a tie, a new volume comes to the old one
+				c.present++
+			}
+		}
+		hosts := p.hostsOf(x)
+		for k := range hosts {
+			c.addHost(&hosts[k], x.Config.Primary)
+		}
+	}
+	return c
+}
+
+func (a *Candidate) addHost(h *host, primary string) {
+	add := func(names *[]string) {
+		if !slices.Contains(*names, h.name) {
+			*names = append(*names, h.name)
+		}
+	}
+	switch {
+	case h.floats:
+		return
+	case h.dependsOn(primary) && !h.reaches(a.Node) && !mutation.Off(mutation.MoveStrandsNoHost):
+		add(&a.Stranded)
+		a.CutsOff = a.CutsOff || !h.unsure
+	case h.uses && !h.forced && h.misses(primary) && slices.Contains(h.using, a.Node):
+		add(&a.regained)
+	}
+	if h.address {
+		a.suspect = a.suspect || len(h.using) > 0 && !slices.Contains(h.using, a.Node)
+	} else if !h.reaches(a.Node) && len(h.known) > 0 && !slices.Contains(h.known, a.Node) {
+		a.unknownTo++
+	}
+}
+
+// rank returns the running nodes that can serve at least one volume of the group of v, the best first.
+func (p *Paths) rank(v *storage.Volume, nodes []StorageNode) (out []Candidate) {
+	volumes := p.Together(v)
+	for i := range nodes {
+		s := &nodes[i]
+		if !s.Online && !s.LastResort ||
+			!slices.ContainsFunc(volumes, func(x *storage.Volume) bool { return p.canServe(x, s.Node) }) {
+			continue
+		}
+		c := p.Consider(v, s.Node)
+		c.LastResort, c.primaries = !s.Online, c.primaries+s.Primaries
+		out = append(out, c)
+	}
+	slices.SortFunc(out, func(a, b Candidate) int { return a.compare(&b) })
+	return out
+}
+
+// Destinations returns the nodes to which the primary of a volume can move, the best first.
+func (p *Paths) Destinations(v *storage.Volume, nodes []StorageNode) []Candidate {
+	return slices.DeleteFunc(p.rank(v, nodes), func(c Candidate) bool {
+		return c.Node == v.Config.Primary || !p.canServe(v, c.Node)
+	})
+}
+
+// destination returns the best harmless destination of a volume for which wanted returns true, or nil.
+func (p *Paths) destination(v *storage.Volume, nodes []StorageNode, wanted func(*Candidate) bool) *Candidate {
+	for _, c := range p.Destinations(v, nodes) {
+		if c.harmless() && wanted(&c) {
+			return &c
+		}
+	}
+	return nil
+}
+
+// Assign accounts for a handover that the caller has requested. Later calls of Destinations see the load
+// on the node, and send the other volumes of the group to the same node.
+func (p *Paths) Assign(v *storage.Volume, node string) {
+	p.assigned[node]++
+	if g := p.groupOf[v.Config.UUID]; g != nil {
+		g.assigned = node
+	}
+}
+
+// LeftBehind returns a volume of the group that has the same primary as v and could not follow v to
+// the node, or nil.
+func (a *Candidate) LeftBehind(v *storage.Volume) *storage.Volume {
+	for _, x := range a.Absent {
+		if x.Config.UUID != v.Config.UUID && x.Config.Primary == v.Config.Primary {
+			return x
+		}
+	}
+	return nil
+}
+
+// RefuseSplit returns an error if a handover of v to a node would split its group, or override the pin
+// of another volume.
+func (p *Paths) RefuseSplit(v *storage.Volume, to string) error {
+	if to == v.Config.Primary || !p.canServe(v, to) { // the state machine has the more relevant error
+		return nil
+	}
+	c := p.Consider(v, to)
+	if x := c.LeftBehind(v); x != nil {
+		return api.Errorf(api.CodeRefused, "clusteradm volume status "+x.Name,
+			"cannot hand volume %s over to %s: volume %s is behind the same floating address, and has no in-sync replica there",
+			v.Name, to, x.Name)
+	}
+	for _, x := range p.Together(v) {
+		if x.Stay && x.Config.UUID != v.Config.UUID && x.Config.Preferred != to {
+			return api.Errorf(api.CodeRefused, "clusteradm volume handover "+x.Name+" --to "+x.Config.Primary,
+				"cannot hand volume %s over to %s: volume %s is behind the same floating address, and is pinned to %s; "+
+					"remove that pin first", v.Name, to, x.Name, x.Config.Preferred)
+		}
+	}
+	return nil
+}
+
+// RefuseStranding returns an error if a handover of v to a node would cut off a host (SAFETY §12.4).
+func (p *Paths) RefuseStranding(v *storage.Volume, to string) error {
+	c := p.Consider(v, to)
+	if !c.CutsOff || !p.canServe(v, to) {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm volume handover "+v.Name+" --to "+to+" --force",
+		"cannot hand volume %s over to %s: %s would have no path to it; give each host a path to %s first, "+
+			"or force the handover and let its I/O fail", v.Name, to, strings.Join(c.Stranded, ", "), to)
+}

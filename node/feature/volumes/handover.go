@@ -1,0 +1,158 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+)
+
+// volumeHandover moves the primary of a volume and of its group, unless that would cut off a host.
+func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeHandover) (any, error) {
+	ctx := r.Context()
+	if err := m.refuseStuck(ctx, v); err != nil {
+		return nil, err
+	}
+	paths := m.Lead.Paths()
+	to, err := m.handoverDestination(ctx, paths, v, q.To)
+	if err == nil && paths.RefuseStranding(v, to) != nil {
+		// The host may have logged out, or logged in to the node, since the last reports. If a node does
+		// not report, those last reports decide.
+		_, _ = m.ViewWithSessions(ctx, "hand over volume "+v.Name)
+		paths = m.Lead.Paths()
+		to, err = m.handoverDestination(ctx, paths, v, q.To)
+	}
+	if err == nil {
+		err = paths.RefuseSplit(v, to)
+	}
+	if err == nil && !q.Force {
+		err = paths.RefuseStranding(v, to)
+	}
+	if err != nil {
+		return nil, err
+	}
+	q.To = to
+	absent := paths.Consider(v, to).Absent
+	moving := slices.DeleteFunc(slices.Clone(paths.Together(v)), func(x *storage.Volume) bool {
+		return x.Config.UUID != v.Config.UUID && (slices.Contains(absent, x) || x.Stay && x.Config.Preferred != to)
+	})
+	done, err := m.handOver(ctx, v, q, moving)
+	if hosts := paths.Abandoned(v, to); err == nil && len(hosts) > 0 && m.Format() >= storage.FormatWithPaths {
+		_, err = m.Apply(ctx, storage.PathsAdd{Hosts: hosts})
+	}
+	return done, err
+}
+
+// handoverDestination checks the node that a user has named, or chooses one if to is empty.
+func (m *Admin) handoverDestination(ctx context.Context, paths *placement.Paths, v *storage.Volume, to string) (string, error) {
+	if err := m.refuseDrained(v, to); err != nil {
+		return "", err
+	}
+	if v.Reaches() {
+		err := m.refuseUnfencedPrimary(v)
+		if err == nil && to != v.Config.Primary {
+			err = m.awaitLockspace(ctx, v, 5*time.Second)
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+	switch {
+	case v.Reaches() && to != v.Config.Primary:
+		return m.successor(ctx, v, to)
+	case to != "":
+		return to, nil
+	}
+	spots, _ := m.Lead.StorageNodes()
+	for _, c := range paths.Destinations(v, spots) {
+		if !c.LastResort {
+			return c.Node, nil
+		}
+	}
+	return "", api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
+		"no other online node has an in-sync replica of volume %s", v.Name)
+}
+
+func (m *Admin) refuseDrained(v *storage.Volume, to string) error {
+	if _, drained := drain.Nodes(m.Host)[to]; drained {
+		return api.Errorf(api.CodeRefused, "clusteradm node undrain "+to,
+			"cannot hand volume %s over to %s: the node is drained", v.Name, to)
+	}
+	return nil
+}
+
+// handOver makes q.To the primary of v, and waits until that node serves the moving volumes, which
+// include v.
+func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHandover, moving []*storage.Volume) (any, error) {
+	q.Stay = q.Stay && !v.Reaches() // only another handover moves a shared volume back
+	from, began := v.Config.Primary, m.Clock.Now()
+	res, err := m.Apply(ctx, storage.VolumePrefer{UUID: v.Config.UUID, Node: q.To, Stay: q.Stay})
+	if err != nil {
+		return nil, err
+	}
+	if from == q.To {
+		return httpapi.Done(res, nil, fmt.Sprintf("%s already serves volume %s", q.To, v.Name))
+	}
+	wait, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	arrived := func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.served(x.Config.UUID, q.To) }
+	for _, x := range moving {
+		if !m.awaitVolume(wait, x.Config.UUID, arrived) {
+			return nil, m.cancelHandover(ctx, x, q)
+		}
+	}
+	took, what := m.Clock.Now().Sub(began).Round(time.Millisecond), "volume "+v.Name
+	if !q.Stay {
+		m.forgetHandover(ctx, v.Config.UUID, q.To)
+	}
+	if len(moving) > 1 {
+		what += fmt.Sprintf(" and %d more behind the same floating address", len(moving)-1)
+	}
+	return httpapi.Done(res, nil, fmt.Sprintf("%s now serves %s instead of %s; the handover took %v", q.To, what, from, took))
+}
+
+// cancelHandover withdraws a handover that v has not completed in time, and returns the error to report.
+func (m *Admin) cancelHandover(ctx context.Context, v *storage.Volume, q api.VolumeHandover) error {
+	show, from := "clusteradm volume status "+v.Name, v.Config.Primary
+	back, why := storage.VolumePrefer{UUID: v.Config.UUID}, ""
+	if v.Reaches() {
+		if why = m.handoverFailure(v.Config.UUID, q.To); why != "" {
+			back.Node = from
+		}
+	}
+	if !q.Stay { // with Stay, the volume moves as soon as it can
+		if _, err := m.Apply(ctx, back); err != nil {
+			m.Log.Warn("cannot cancel a failed handover", zap.String("volume", v.Name), zap.Error(err))
+		}
+	}
+	if why != "" {
+		return api.Errorf(api.CodeRefused, show, "%s cannot serve volume %s, so the volume returns to %s: %s",
+			q.To, v.Name, from, why)
+	}
+	return api.Errorf(api.CodeTimeout, show,
+		"%s did not take over volume %s from %s in time; the volume stays on its current node", q.To, v.Name, from)
+}
+
+// forgetHandover removes the request for a completed handover from the cluster state, so that
+// a failover right after it does not move the volume back. If this fails, the leader removes
+// the request a second later.
+func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
+	var v storage.Volume
+	m.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(uuid) })
+	if v.Config.Preferred != to || v.Stay { // a later request has replaced it
+		return
+	}
+	if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: uuid}); err != nil {
+		m.Log.Warn("cannot remove the request for a completed handover", zap.String("volume", v.Name), zap.Error(err))
+	}
+}
