@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 )
 
 // A logical volume may be the backing store of a cluster volume. The logical volume's lock shows
@@ -94,7 +95,7 @@ func (r *run) clusterVolumeOn(g *groups.Group, v *meta.LV) (found *clusterVolume
 				continue
 			}
 			u, err := storeurl.Parse(x.Store)
-			if x.Store == "" || err != nil || u.Base().Group != g.Name || u.Base().Volume != v.Name {
+			if x.Store == "" || err != nil || !r.mayBack(x, u.Base().Group, u.Base().Volume, g, v) {
 				continue
 			}
 			if r.node == "" { // other hosts may have a group with the same name
@@ -111,6 +112,19 @@ func (r *run) clusterVolumeOn(g *groups.Group, v *meta.LV) (found *clusterVolume
 		return nil
 	})
 	return found, err
+}
+
+// mayBack reports whether a logical volume of a local group backs a cluster volume, provided that
+// the cluster volume is on this node. group and name are those in the cluster volume's URL.
+func (r *run) mayBack(x *clusterVolume, group, name string, g *groups.Group, v *meta.LV) bool {
+	recorded, _ := volumedir.RecordedLV(volumedir.Link(r.runDir()), x.UUID) // without the UUID, the names decide
+	if recorded == "" {
+		return group == g.Name && name == v.Name
+	}
+	// Another group is either the renamed original, or was imported from a copy of the disks. It
+	// is certainly a copy only while the original is being served.
+	served := x.Health == api.HealthOK || x.Health == api.HealthDegraded
+	return recorded == v.ID.String() && (group == g.Name || !served)
 }
 
 // checkNotBackingStore returns an error, with a hint for the next step, if the cluster needs a

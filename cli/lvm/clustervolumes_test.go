@@ -3,6 +3,7 @@ package lvm
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 )
 
 // cluster starts a fake clusterd for node n2, whose leader is n1.
@@ -60,6 +62,26 @@ func TestDeletedVolumeIsProtected(t *testing.T) {
 	})
 	b.refused("lvremove -y vg0/ours", 5, "deleted volume db, which can still be undeleted until")
 	b.must("lvremove -y vg0/theirs")
+}
+
+// lvm2 can rename a logical volume that backs a LUN, so the protection follows the recorded UUID.
+func TestRenamedVolumeIsProtected(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, 1)
+	b.must("vgcreate vg0 DIR/disk0", "lvcreate -L 4M -n data vg0")
+	id := b.must("lvs --noheadings -o lv_uuid vg0/data")
+	b.must("lvrename vg0 data shop", "lvcreate -L 4M -n data vg0")
+	b.cluster(map[string]any{
+		api.PathVolumes: api.List[api.Volume]{Items: []api.Volume{
+			{Name: "db", UUID: "id", Store: "lvm:vg0/data", Replicas: []string{"n2"}}}},
+		api.PathDeleted: api.List[api.DeletedVolume]{},
+	})
+	if err := errors.Join(os.WriteFile(filepath.Join(b.dir, "id"+volumedir.LVSuffix), []byte(id), 0o600),
+		volumedir.CreateLink(filepath.Join(b.dir, "none"), b.dir)); err != nil {
+		t.Fatal(err)
+	}
+	b.refused("lvremove -y vg0/shop", 5, "backing store of cluster volume db")
+	b.must("lvremove -y vg0/data")
 }
 
 // everywhere wraps local locks so that they pass for cluster locks.

@@ -21,6 +21,10 @@ type Here struct {
 	// ID is the UUID of a shared volume, if it is already known. It is checked because another
 	// volume may have taken over the name.
 	ID string
+	// Recorded is the UUID that a volume of a local group had when it was served before, or "". The
+	// volume with this UUID in the same group is used even if it has been renamed. Other groups are
+	// not searched, because a group that was imported from a copy of the disks has the same UUIDs.
+	Recorded string
 	// Owner and Note are set on the volume's lock (see lockd.Direct).
 	Owner, Note string
 	// Size is the number of bytes that must be served, or 0 for the whole volume. The remainder may
@@ -92,14 +96,14 @@ type Seen struct {
 }
 
 // Look describes a logical volume. The volume may be open on this host or on another one.
-func (Here) Look(ctx context.Context, group, volume string) (Seen, error) {
+func (x Here) Look(ctx context.Context, group, volume string) (Seen, error) {
 	h, err := thisHost()
 	if err != nil {
 		return Seen{}, err
 	}
-	s, err := Look(ctx, h, group, volume)
+	s, err := look(ctx, h, group, volume, x.Recorded)
 	if err != nil && !errors.Is(err, groups.ErrNotFound) && ctx.Err() == nil {
-		s, err = Look(ctx, h, group, volume) // another host may have been writing the metadata
+		s, err = look(ctx, h, group, volume, x.Recorded) // another host may have been writing the metadata
 	}
 	return s, err
 }
@@ -111,10 +115,14 @@ type reader struct{ locks.Locker }
 func (reader) Cluster() bool { return true }
 
 // Look describes a logical volume, even if it is open.
-func Look(ctx context.Context, h *groups.Host, group, volume string) (s Seen, err error) {
+func Look(ctx context.Context, h *groups.Host, group, volume string) (Seen, error) {
+	return look(ctx, h, group, volume, "")
+}
+
+func look(ctx context.Context, h *groups.Host, group, volume, recorded string) (s Seen, err error) {
 	r := *h
 	r.Locker = reader{h.Locker}
-	d := &Device{host: &r, group: group, volume: volume}
+	d := &Device{host: &r, group: group, volume: volume, recorded: recorded}
 	err = d.withMetadata(ctx, func(g *groups.Group, v *meta.LV) error {
 		s.Size = int64(v.Extents() * g.ExtentSize * meta.SectorSize)
 		if g.Shared() {

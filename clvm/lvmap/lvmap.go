@@ -45,6 +45,7 @@ type Device struct {
 	host          *groups.Host
 	group, volume string
 	id            string // expected UUID of a shared volume; empty accepts any volume with the name
+	recorded      string // UUID of a local volume, which takes precedence over the name; may be empty
 	lock          locks.Lock
 	vg, lv        ondisk.ID    // UUIDs of the group and the volume at open time
 	has           atomic.Int64 // see Has
@@ -103,12 +104,12 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	if blockSize == 0 {
 		blockSize = 512
 	}
-	d := &Device{host: h, group: group, volume: volume, id: x.ID}
+	d := &Device{host: h, group: group, volume: volume, id: x.ID, recorded: x.Recorded}
 	d.mu.info = block.Info{BlockSize: blockSize, PhysBlock: max(blockSize, 4096), Caps: block.Caps{WriteCache: true}}
 	d.mu.disks = map[ondisk.ID]*disks.Disk{}
 	err = d.withMetadata(ctx, func(g *groups.Group, v *meta.LV) error {
 		if dirs, _ := groups.Mapped(); dirs[groups.MapperID(g.ID, v.ID)] != "" {
-			return fmt.Errorf("%w: deactivate it with lvchange -an %s/%s", ErrActive, group, volume)
+			return fmt.Errorf("%w: deactivate it with lvchange -an %s/%s", ErrActive, group, v.Name)
 		}
 		l, err := h.Locker.Lock(ctx, locks.Resource{Group: group, Args: g.LockArgs, Volume: v.ID.String()},
 			locks.Exclusive)
@@ -116,6 +117,9 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 			return err
 		}
 		d.lock, d.vg, d.lv, d.shared = l, g.ID, v.ID, g.Shared()
+		if !d.shared {
+			d.recorded = v.ID.String()
+		}
 		d.vgNow.Store(&d.vg)
 		d.autoactivates.Store(!d.shared && !v.Is(meta.NoAutoActivate))
 		d.mu.info.Caps.ReadOnly = !v.Is(meta.Write) || !g.Is(meta.Write)
@@ -164,7 +168,7 @@ func (d *Device) withMetadata(ctx context.Context, f func(*groups.Group, *meta.L
 	if err != nil {
 		return err
 	}
-	v := g.LV(d.volume)
+	v := d.findIn(g)
 	// an outdated mapping would write into other volumes
 	err = g.Newest(l)
 	// For a mistyped volume name, report "not found" instead of the missing cluster locks.
@@ -193,6 +197,14 @@ func (d *Device) withMetadata(ctx context.Context, f func(*groups.Group, *meta.L
 		return fmt.Errorf("the logical volume cannot be served without device-mapper: %w", err)
 	}
 	return f(g, v)
+}
+
+// findIn returns the volume with the recorded UUID, or else the one with the name, or nil.
+func (d *Device) findIn(g *groups.Group) *meta.LV {
+	if i := slices.IndexFunc(g.LVs, func(v *meta.LV) bool { return v.ID.String() == d.recorded }); i >= 0 && d.recorded != "" {
+		return g.LVs[i]
+	}
+	return g.LV(d.volume)
 }
 
 // layout returns the mapping of v to its physical volumes.

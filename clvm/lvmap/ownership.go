@@ -56,7 +56,7 @@ func (d *Device) checkExtents(inv *groups.Inventory) *groups.Group {
 			id := g.ID
 			d.vgNow.Store(&id)
 			d.autoactivates.Store(!d.shared && !g.LVs[i].Is(meta.NoAutoActivate))
-			if g.Name == d.group && g.LVs[i].Name == d.volume { // Resize finds the volume by name
+			if g.Name == d.group && d.findIn(g) == g.LVs[i] { // otherwise Resize would not find the volume
 				d.has.Store(sizeOf(runsWithinBlockSize(g, runs, d.mu.info.BlockSize)))
 			}
 			return g

@@ -1,4 +1,5 @@
-// Package volumedir detects that the disk of a node's volume directory is not mounted.
+// Package volumedir detects that the disk of a node's volume directory is not mounted. It also reads
+// the directory's records of logical volumes.
 //
 // A volume directory that is not on the filesystem of the data directory gets a random identity. The
 // data directory stores that identity together with the mount point (docs/formats/replica.md).

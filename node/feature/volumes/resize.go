@@ -126,8 +126,8 @@ func (m *Admin) refuseSegments(ctx context.Context, v *storage.Volume, size int6
 }
 
 // storeSize returns the size of a backing store that may be in use. It takes no lock and writes
-// nothing.
-func storeSize(ctx context.Context, u *storeurl.URL, blockSize int) (int64, error) {
+// nothing. recorded is the value of lvmap.Here.Recorded.
+func storeSize(ctx context.Context, u *storeurl.URL, blockSize int, recorded string) (int64, error) {
 	switch u.Scheme {
 	case storeurl.File, storeurl.Block:
 		f, err := os.Open(u.Path)
@@ -141,7 +141,7 @@ func storeSize(ctx context.Context, u *storeurl.URL, blockSize int) (int64, erro
 		}
 		return size, nil
 	case storeurl.LVM:
-		s, err := lvmap.Here{}.Look(ctx, u.Group, u.Volume)
+		s, err := lvmap.Here{Recorded: recorded}.Look(ctx, u.Group, u.Volume)
 		if err = cmp.Or(err, s.Lacks); err != nil {
 			return 0, api.Errorf(api.CodeRefused, "clusteradm lv list", "read the size of %s: %v", u, err)
 		}

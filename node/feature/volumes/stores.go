@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/store"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -47,7 +48,7 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 	}
 	lv := sharedLVOf(ctx, u)
 	if q.Look {
-		size, err := storeSize(ctx, u.Base(), q.BlockSize)
+		size, err := storeSize(ctx, u.Base(), q.BlockSize, m.recordedLV(q.Store))
 		return StoreProbed{size, lv}, err
 	}
 	o := store.Options{BlockSize: q.BlockSize, Cache: file.Buffered, LVM: lvmap.Here{}}
@@ -74,6 +75,17 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 		return StoreProbed{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	return StoreProbed{size, lv}, nil
+}
+
+// recordedLV returns the UUID of the logical volume from which this node has served a store, or "".
+func (m *Admin) recordedLV(store string) string {
+	for id, v := range m.Storage().Volumes {
+		if v.Store == store && v.Config.Primary == m.Self().Node {
+			lv, _ := volumedir.RecordedLV(m.Config.VolumeDir(), id) // without the UUID, the name decides
+			return lv
+		}
+	}
+	return ""
 }
 
 // sameFile returns the name of the volume on this node whose backing store is the same file or

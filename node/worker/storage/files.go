@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -40,7 +41,7 @@ func (f volumeFiles) labelPath(uuid string) string { return f.path(uuid, fsmstor
 
 // lvPath returns the path of the file that holds the UUID of the volume's logical volume in a local
 // volume group.
-func (f volumeFiles) lvPath(uuid string) string { return f.path(uuid, ".lv") }
+func (f volumeFiles) lvPath(uuid string) string { return f.path(uuid, volumedir.LVSuffix) }
 
 // discardedMarkPath returns the path of the file that marks a replica from a discarded history. The mark
 // is needed if the volume was already deleted when this was detected, because the volume may be

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -205,7 +206,8 @@ const openShared = 15 * time.Second
 // lvSettings returns the settings for finding and opening a volume's logical volume.
 func (w *worker) lvSettings(v *fsmstorage.Volume) lvmap.Here {
 	if !v.Reaches() {
-		return lvmap.Here{Size: v.Config.Size}
+		recorded, _ := volumedir.RecordedLV(w.cfg.VolumeDir(), v.Config.UUID) // checkLVIdentity reports an error
+		return lvmap.Here{Size: v.Config.Size, Recorded: recorded}
 	}
 	u, err := storeurl.Parse(v.Store)
 	if err != nil {

@@ -2,17 +2,14 @@ package storage
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"strings"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -25,9 +22,8 @@ func (s deviceStack) checkLVIdentity(v *fsmstorage.Volume, d block.Device) error
 		return nil
 	}
 	path := s.lvPath(v.Config.UUID)
-	b, err := os.ReadFile(path)
-	switch was := strings.TrimSpace(string(b)); {
-	case errors.Is(err, fs.ErrNotExist):
+	switch was, err := volumedir.RecordedLV(s.dir, v.Config.UUID); {
+	case err == nil && was == "":
 		// No UUID is recorded, so accept this logical volume. A failed write is retried at the next
 		// open.
 		if err := durable.WriteFile(path, []byte(lv.ID()+"\n"), 0o600); err != nil {
@@ -37,7 +33,7 @@ func (s deviceStack) checkLVIdentity(v *fsmstorage.Volume, d block.Device) error
 		return fmt.Errorf("read the recorded UUID of logical volume %s: %w", v.Store, err)
 	case was != lv.ID():
 		return fmt.Errorf("logical volume %s has the UUID %s, but the one that was served before has %.38q; "+
-			"restore the old logical volume's name with lvm2's lvrename, or serve the new one instead: rm %s", v.Store,
+			"restore the old logical volume in this volume group, or serve the new one instead: rm %s", v.Store,
 			lv.ID(), was, path)
 	}
 	return nil

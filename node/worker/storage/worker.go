@@ -30,6 +30,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -81,6 +82,9 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		StallLimit: stallLimit, OnEvent: w.onEvent, Elsewhere: w.otherPortals})
 	if err != nil {
 		return err
+	}
+	if err := volumedir.CreateLink(cfg.RunDir, cfg.VolumeDir()); err != nil {
+		log.Warn("cannot link the volume directory; the LVM commands will not recognize a renamed logical volume", zap.Error(err))
 	}
 	return ipc.Run(ctx, cfg.RunDir, ipc.Storage, w, w.work, log)
 }
