@@ -7,18 +7,66 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
 )
 
-// lockStatements returns the statements that block commits, and the statement that ends that.
-// MariaDB's backup lock does not wait for running queries, whereas MySQL's read lock does.
-func (x database) lockStatements() (lock []string, unlock string) {
+// lockStatements returns the statements that prepare a server for the freeze of its filesystems, and
+// those that end that. None of them leaves other sessions waiting after it has timed out. FLUSH TABLES
+// WITH READ LOCK would, because a table that it has marked cannot be opened until its last query ends.
+//
+// MariaDB's backup lock blocks commits. MySQL's blocks only changes of the schema, and leaves the
+// commits of InnoDB to the freeze. Its tables of other engines have no crash recovery, so they are
+// locked and closed.
+func (x database) lockStatements(ctx context.Context, c *sql.Conn) (lock, unlock []string, err error) {
 	if x == mariadb {
-		return []string{"BACKUP STAGE START", "BACKUP STAGE BLOCK_COMMIT"}, "BACKUP STAGE END"
+		return []string{"BACKUP STAGE START", "BACKUP STAGE BLOCK_COMMIT"}, []string{"BACKUP STAGE END"}, nil
 	}
-	return []string{"FLUSH LOCAL TABLES WITH READ LOCK"}, "UNLOCK TABLES"
+	var version string
+	var readOnly bool
+	if err := c.QueryRowContext(ctx, "SELECT @@version, @@super_read_only LIMIT 1").Scan(&version, &readOnly); err != nil {
+		return nil, nil, err
+	}
+	if strings.HasPrefix(version, "5.") { // The backup lock came with MySQL 8.0.
+		return []string{"FLUSH LOCAL TABLES WITH READ LOCK"}, []string{"UNLOCK TABLES"}, nil
+	}
+	// The list of tables cannot change under this lock.
+	if err := executeUntilDeadline(ctx, c, []string{"LOCK INSTANCE FOR BACKUP"}); err != nil {
+		return nil, nil, err
+	}
+	tables, err := tablesWithoutRecovery(ctx, c)
+	switch {
+	case len(tables) == 0:
+	case readOnly: // The server grants no write lock, so the tables stay marked as open.
+		lock = []string{"LOCK TABLES " + strings.Join(tables, " READ, ") + " READ"}
+	default: // With the write lock, no query has a table open, so the flush does not wait.
+		lock = []string{"LOCK TABLES " + strings.Join(tables, " WRITE, ") + " WRITE",
+			"FLUSH LOCAL TABLES " + strings.Join(tables, ", ")}
+	}
+	return lock, []string{"UNLOCK TABLES", "UNLOCK INSTANCE"}, err
+}
+
+// tablesWithoutRecovery returns the quoted names of the tables that MySQL stores in files of another
+// engine than InnoDB. It leaves out the log tables, which cannot be locked.
+func tablesWithoutRecovery(ctx context.Context, c *sql.Conn) (tables []string, err error) {
+	rows, err := c.QueryContext(ctx, "SELECT table_schema, table_name FROM information_schema.tables "+
+		"WHERE engine IN ('MyISAM', 'ARCHIVE', 'CSV') AND (table_schema, table_name) NOT IN "+
+		"(('mysql', 'general_log'), ('mysql', 'slow_log')) LIMIT 18446744073709551615") // overrides sql_select_limit
+	if err != nil {
+		return nil, fmt.Errorf("list the tables: %w", err)
+	}
+	defer rows.Close()
+	quoted := func(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+	for rows.Next() {
+		var schema, table string
+		if err := rows.Scan(&schema, &table); err != nil {
+			return nil, err
+		}
+		tables = append(tables, quoted(schema)+"."+quoted(table))
+	}
+	return tables, rows.Err()
 }
 
 var errLoginRefused = errors.New("the server refused the accounts " + checkAccount + " and root; " +
@@ -31,14 +79,22 @@ func (x database) lock(j job) quiesce.Lock {
 		locked, release, ended := make(chan struct{}), make(chan context.Context), make(chan error)
 		go func() {
 			ended <- x.session(ctx, j, func(c *sql.Conn) error {
-				lock, unlock := x.lockStatements()
+				lock, unlock, err := x.lockStatements(ctx, c)
+				if err != nil {
+					return err
+				}
 				// The flush covers the commits of a server that is configured not to wait for the disk.
 				if err := executeUntilDeadline(ctx, c, append(lock, "FLUSH LOCAL ENGINE LOGS")); err != nil {
 					return err
 				}
 				close(locked)
-				_, err := c.ExecContext(<-release, unlock)
-				return err
+				releasing := <-release
+				for _, statement := range unlock {
+					if _, err := c.ExecContext(releasing, statement); err != nil {
+						return err
+					}
+				}
+				return nil
 			})
 		}()
 		select {
@@ -61,10 +117,12 @@ func (x database) lock(j job) quiesce.Lock {
 func executeUntilDeadline(ctx context.Context, c *sql.Conn, statements []string) error {
 	deadline, _ := ctx.Deadline()
 	for _, statement := range statements {
-		left := max(1, int(math.Ceil(time.Until(deadline).Seconds())))
-		for _, s := range []string{fmt.Sprintf("SET SESSION lock_wait_timeout = %d, wait_timeout = %[1]d", left), statement} {
+		left := time.Until(deadline).Seconds() // The server counts whole seconds.
+		limits := fmt.Sprintf("SET SESSION lock_wait_timeout = %d, wait_timeout = %d", max(1, int(left)),
+			max(1, int(math.Ceil(left))))
+		for _, s := range []string{limits, statement} {
 			if _, err := c.ExecContext(ctx, s); err != nil {
-				return fmt.Errorf("%s: %w", s, err)
+				return fmt.Errorf("%.120s: %w", s, err)
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package resource
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"os"
@@ -48,22 +49,33 @@ func TestSnapshotPlan(t *testing.T) {
 	}
 }
 
-// snapshotLock checks that the lock blocks commits, and that the server ends it at the deadline.
+// snapshotLock checks that the lock blocks the writes that the freeze must not interrupt, that the
+// server ends it at the deadline, and that a long query makes no other query wait beyond the deadline.
 func (s *realServer) snapshotLock() {
-	const write = "REPLACE INTO " + checkTable + " VALUES (99, UUID())"
-	lock := func(limit time.Duration) func(context.Context) error {
+	const write = "INSERT INTO locks.`my``isam` VALUES (2)"
+	s.sql("CREATE DATABASE locks; CREATE TABLE locks.innodb (i INT) ENGINE = InnoDB; INSERT INTO locks.innodb VALUES (1); " +
+		"CREATE TABLE locks.`my``isam` (i INT) ENGINE = MyISAM; " + write)
+	try := func(limit time.Duration) (func(context.Context) error, error) {
 		ctx, cancel := context.WithTimeout(s.t.Context(), limit)
 		defer cancel()
-		unlock, err := s.kind.lock(s.job)(ctx)
+		return s.kind.lock(s.job)(ctx)
+	}
+	lock := func(limit time.Duration) func(context.Context) error {
+		unlock, err := try(limit)
 		if err != nil {
 			s.t.Fatal(err)
 		}
 		return unlock
 	}
 	unlock := lock(time.Hour)
-	err := s.kind.session(s.t.Context(), s.job, func(c *sql.Conn) error { return exercise(s.t.Context(), c) })
-	if !answered(err) {
-		s.t.Errorf("a commit during the lock returned %v", err)
+	const lockWaitTimeout = 1205
+	err := s.kind.session(s.t.Context(), s.job, func(c *sql.Conn) error {
+		_, _ = c.ExecContext(s.t.Context(), "SET lock_wait_timeout = 1") // otherwise the test times out
+		_, err := c.ExecContext(s.t.Context(), write)
+		return err
+	})
+	if errorNumber(err) != lockWaitTimeout {
+		s.t.Errorf("a write during the lock returned %v", err)
 	}
 	if err := unlock(s.t.Context()); err != nil {
 		s.t.Error(err)
@@ -72,4 +84,33 @@ func (s *realServer) snapshotLock() {
 	if s.sql("SET lock_wait_timeout = 60; " + write); unlock(s.t.Context()) == nil {
 		s.t.Error("the end of the lock was not noticed")
 	}
+
+	for _, table := range []string{"locks.innodb", "locks.`my``isam`"} {
+		id := s.startLongQuery(table)
+		if unlock, err := try(3 * time.Second); err == nil {
+			_ = unlock(s.t.Context()) // the deadline may have passed
+		} else if table == "locks.innodb" {
+			s.t.Errorf("a query of an InnoDB table has prevented the lock: %v", err)
+		}
+		s.sql("SET lock_wait_timeout = 10; SELECT COUNT(*) FROM " + table + "; KILL " + id)
+	}
+	s.sql("DROP DATABASE locks")
+}
+
+// startLongQuery begins a query that keeps a table open until it is killed, and returns its ID.
+func (s *realServer) startLongQuery(table string) (id string) {
+	marker := rand.Text()
+	go func() {
+		_ = s.kind.session(s.t.Context(), s.job, func(c *sql.Conn) error { // the query is killed
+			_, _ = c.ExecContext(s.t.Context(), "SELECT SLEEP(600), '"+marker+"' FROM "+table)
+			return nil
+		})
+	}()
+	for end := time.Now().Add(time.Minute); id == ""; time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(end) {
+			s.t.Fatalf("the query of %s did not begin", table)
+		}
+		id = s.sql("SELECT id FROM information_schema.processlist WHERE state = 'User sleep' AND info LIKE '%" + marker + "%'")
+	}
+	return id
 }
