@@ -1,7 +1,9 @@
 package faults
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,6 +31,7 @@ mkdir -p /run/mysqld /var/log/mysql /etc/iscsi
 for d in /run/mysqld /var/log/mysql /etc/iscsi DIR/own; do mount -t tmpfs -o mode=755 none $d; done
 mkdir DIR/own/db
 test -z "MYSQL" || mount -t overlay -o "lowerdir=MYSQL:/usr/sbin" none /usr/sbin
+test ! -e DIR/hosts || mount --bind DIR/hosts /etc/hosts
 echo InitiatorName=iqn.2026-11.test:NODE >/etc/iscsi/initiatorname.iscsi
 echo "adm=\"BIN/clusteradm --socket RUN/clusterd.sock\"" >DIR/own/env
 exec BIN/clusterd "$@"' sh "$@"
@@ -36,7 +39,7 @@ exec BIN/clusterd "$@"' sh "$@"
 
 // disk is an init script that mounts the volume db without the kernel's iSCSI initiator, by
 // exposing it as a file through our own initiator. It records whether two machines ever have the
-// volume at the same time.
+// volume at the same time. If DIR/import exists, it moves that directory to the volume first.
 const disk = `#!/bin/sh
 cd DIR/own; . ./env
 case $1 in
@@ -49,7 +52,8 @@ start)
 	for i in $(seq 600); do test -s disk && break; sleep 0.05; done
 	test -s disk || { tail -n 3 log; exit 1; }
 	blkid -p disk >/dev/null || mkfs.ext4 -q -E nodiscard disk
-	exec mount -o loop,noatime disk db 9>&- ;;
+	mount -o loop,noatime disk db 9>&- || exit
+	test ! -d DIR/import || { cp -a DIR/import db/mysql && sync -f db && rm -r DIR/import; } ;;
 stop)
 	umount db && kill $(cat pid) && while kill -0 $(cat pid); do sleep 0.05; done 2>/dev/null ;;
 status) mountpoint -q db ;;
@@ -73,6 +77,29 @@ const address = "10.77.0.50"
 // every initiator may access.
 func newDatabase(t *testing.T, kind string, off ...mutation.Rule) *database {
 	t.Helper()
+	d := newMachines(t, kind, off)
+	users := d.write("users.sql", "CREATE USER IF NOT EXISTS acked@'%' IDENTIFIED BY 'secret';\nGRANT ALL ON *.* TO acked@'%';\n")
+	d.addService(kind, map[string]string{"init-file": users, "loose-innodb-log-file-size": "16M", "innodb-buffer-pool-size": "32M"},
+		len(off) > 0)
+	d.startClients()
+	return d
+}
+
+// write creates an executable file in the shared directory, and returns its path. more has pairs of
+// placeholders and their values.
+func (d *database) write(name, text string, more ...string) string {
+	d.t.Helper()
+	name = filepath.Join(d.dir, name)
+	text = strings.NewReplacer(append(more, "DIR", d.dir, "BIN", cluster.Bin(d.t))...).Replace(text)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o755)); err != nil {
+		d.t.Fatal(err)
+	}
+	return name
+}
+
+// newMachines prepares three machines without starting them.
+func newMachines(t *testing.T, kind string, off []mutation.Rule) *database {
+	t.Helper()
 	testproc.Need(t, "mariadbd", "mariadb", "mkfs.ext4", "losetup", "flock")
 	testproc.NeedFUSE(t)
 	testproc.NeedRoot(t, "to mount a filesystem")
@@ -85,18 +112,6 @@ func newDatabase(t *testing.T, kind string, off ...mutation.Rule) *database {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	write := func(name, text string, more ...string) string {
-		t.Helper()
-		name = filepath.Join(dir, name)
-		text = strings.NewReplacer(append(more, "DIR", dir, "BIN", cluster.Bin(t))...).Replace(text)
-		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		return name
-	}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -112,12 +127,21 @@ func newDatabase(t *testing.T, kind string, off ...mutation.Rule) *database {
 	for _, n := range d.Nodes {
 		n.Env = []string{testproc.MutationEnv + "=" + rules}
 		n.WriteConfig("[iscsi]\ninitiator_name = \"iqn.2026-11.test:" + n.Name + "\"\n")
-		n.Programs = filepath.Dir(write(n.Name+"/clusterd", machine, "NODE", n.Name, "RUN", n.Run, "MYSQL", mysql))
+		n.Programs = filepath.Dir(d.write(n.Name+"/clusterd", machine, "NODE", n.Name, "RUN", n.Run, "MYSQL", mysql))
 	}
+	return d
+}
+
+// addService starts the machines, and the service with the given options of its server. With open, its
+// disk is a LUN that every initiator may access.
+func (d *database) addService(kind string, options map[string]string, open bool) {
+	t := d.t
+	t.Helper()
 	d.up()
 	add := api.ServiceAdd{Name: "db"}
 	volume := "db"
-	if len(off) == 0 {
+	var err error
+	if !open {
 		_, err = api.Post[api.Volume](t.Context(), d.lead(), api.PathVolumes,
 			api.VolumeCreate{Name: "db", Size: 256 << 20, Replicas: 2})
 	} else { // any initiator can access the LUN; n3 never fails
@@ -129,21 +153,25 @@ func newDatabase(t *testing.T, kind string, off ...mutation.Rule) *database {
 	if err != nil {
 		t.Fatal(err)
 	}
-	users := write("users.sql", "CREATE USER IF NOT EXISTS acked@'%' IDENTIFIED BY 'secret';\nGRANT ALL ON *.* TO acked@'%';\n")
+	params := map[string]string{"datadir": d.dir + "/own/db/mysql", "bind-address": address}
+	maps.Copy(params, options)
 	add.Resources = []api.ServiceResource{
 		{Type: "ip", Name: "address", Params: map[string]string{"address": address}},
-		{Type: "script", Name: "disk", Params: map[string]string{"path": write("disk", disk, "VOLUME", volume)}},
-		{Type: kind, Name: kind, Params: map[string]string{"datadir": dir + "/own/db/mysql", "bind-address": address,
-			"init-file": users, "loose-innodb-log-file-size": "16M", "innodb-buffer-pool-size": "32M"}},
+		{Type: "script", Name: "disk", Params: map[string]string{"path": d.write("disk", disk, "VOLUME", volume)}},
+		{Type: kind, Name: kind, Params: params},
 	}
 	if _, err = api.Post[api.Service](t.Context(), d.lead(), api.PathServices, add); err != nil {
 		t.Fatal(err)
 	}
 	d.runs("")
-	d.rows = rows.New(t, 4, d.net.Hub().Command("mariadb", "--no-defaults", "-h", address, "-u", "acked", "-psecret")...)
+}
+
+// startClients creates the table, and starts the clients that write to it.
+func (d *database) startClients() {
+	d.t.Helper()
+	d.rows = rows.New(d.t, 4, d.net.Hub().Command("mariadb", "--no-defaults", "-h", address, "-u", "acked", "-psecret")...)
 	d.rows.Load(5 * time.Millisecond)
-	t.Cleanup(d.rows.Halt)
-	return d
+	d.t.Cleanup(d.rows.Halt)
 }
 
 func (d *database) lead() *api.Client { return d.Leader().API() }
@@ -191,19 +219,21 @@ func (d *database) silence(node string) {
 
 // TestMariaDB checks that a MariaDB service survives the loss of its machine. No acknowledged row
 // may be lost, and the service must never run twice.
-func TestMariaDB(t *testing.T) { survives(t, "mariadb", testproc.Count(t, 2)) }
+func TestMariaDB(t *testing.T) {
+	newDatabase(t, "mariadb").survives("mariadb", testproc.Count(t, 2), func() {})
+}
 
 // TestMySQL is TestMariaDB for a MySQL server.
 func TestMySQL(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
-	survives(t, "mysql", testproc.Count(t, 2))
+	newDatabase(t, "mysql").survives("mysql", testproc.Count(t, 2), func() {})
 }
 
-// survives repeatedly kills the machine that runs the database and verifies the rows.
-func survives(t *testing.T, kind string, losses int) {
-	began := time.Now()
+// survives repeatedly kills the machine that runs the database and verifies the rows. It calls
+// verifyMore when the clients have stopped and the server still runs.
+func (d *database) survives(kind string, losses int, verifyMore func()) {
+	t, began := d.t, time.Now()
 	step := func(what string) { t.Logf("%5.1f s  %s", time.Since(began).Seconds(), what) }
-	d := newDatabase(t, kind)
 	step("it runs on " + d.owner)
 	for range losses {
 		d.inSync()
@@ -224,6 +254,7 @@ func survives(t *testing.T, kind string, losses int) {
 	if len(lost) > 0 || len(ghosts) > 0 {
 		t.Errorf("of %d acknowledged rows %d are lost: %v; no client sent %v", count, len(lost), lost[:min(5, len(lost))], ghosts)
 	}
+	verifyMore()
 	yes := true
 	if _, err := api.Post[api.Service](t.Context(), d.lead(), api.PathServices+"/db",
 		api.ServiceChange{Disabled: &yes}); err != nil {
