@@ -88,9 +88,15 @@ const (
 	// ProblemNodeNoPowerFence means that a node that may be a virtual machine runs a service and has
 	// no power fence, so the service can run twice if the node is paused. It is advice.
 	ProblemNodeNoPowerFence ProblemCode = "node.no-power-fence"
-	// ProblemServiceNoFailover means that a service is running, but cannot fail over because its
-	// start has recently failed on the other nodes.
+	// ProblemServiceNoFailover means that a service is running, but cannot fail over because the
+	// other nodes are not ready for it, or have recently failed to start it.
 	ProblemServiceNoFailover ProblemCode = "service.no-failover"
+	// ProblemServiceStandbyNotReady means that a node that is allowed to run a service reports that
+	// it could not start it. It is advice, unless the service must follow another service.
+	ProblemServiceStandbyNotReady ProblemCode = "service.standby-not-ready"
+	// ProblemServiceEditReverted means that a service did not start after an edit within the last
+	// 10 minutes, so the cluster has restored its previous definition.
+	ProblemServiceEditReverted ProblemCode = "service.edit-reverted"
 	// ProblemServiceUnsafeOption means that an option of a database service can lose acknowledged
 	// transactions in a failover.
 	ProblemServiceUnsafeOption ProblemCode = "service.unsafe-option"

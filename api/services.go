@@ -80,6 +80,8 @@ type Service struct {
 
 	// Editing is true until the service's node has applied the last edit.
 	Editing bool `json:"editing,omitempty" yaml:"editing,omitempty"`
+	// Reverted explains why the cluster has undone the last edit. The next edit or start clears it.
+	Reverted string `json:"reverted,omitempty" yaml:"reverted,omitempty"`
 	// Warnings describe conditions that need attention although the service may run.
 	Warnings []string `json:"warnings,omitempty" yaml:"warnings,omitempty"`
 	// Policy has the settings that differ from the defaults.

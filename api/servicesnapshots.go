@@ -25,3 +25,11 @@ type ServiceSnapshot struct {
 	// RequestID makes a repeated request return the first result.
 	RequestID string `json:"request_id,omitempty"`
 }
+
+// ScheduledService makes a schedule cover the volumes of a service, with a consistent snapshot.
+type ScheduledService struct {
+	// Service names the service. A schedule with a service selects no volumes in any other way.
+	Service string `json:"service,omitempty"`
+	// MaxFreeze has the same meaning as in ServiceSnapshot.
+	MaxFreeze time.Duration `json:"max_freeze_ns,omitempty"`
+}

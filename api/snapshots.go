@@ -195,6 +195,7 @@ type SnapshotJob struct {
 	Selector string   `json:"selector,omitempty"`
 	// Together takes the snapshots of all volumes at the same point.
 	Together bool `json:"together,omitempty"`
+	ScheduledService
 	// Keep is the number of most recent snapshots that each volume keeps. 0 selects the default.
 	Keep int `json:"keep,omitempty"`
 	// KeepDaily, KeepWeekly and KeepMonthly also keep the last snapshot of that many days, weeks and

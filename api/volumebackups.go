@@ -186,6 +186,7 @@ type BackupSchedule struct {
 	Repository string `json:"repository"`
 	// Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes.
 	Volumes []string `json:"volumes,omitempty"`
+	ScheduledService
 	// Keep is the number of this schedule's newest backups that are kept for each volume, together
 	// with the backups that they depend on. 0 selects the default.
 	Keep int `json:"keep,omitempty"`

@@ -16,13 +16,18 @@ func (a *app) scheduleAddBackupCmd() *cobra.Command {
 	c := a.scheduleAddJobCmd(api.JobBackup, "Back up volumes regularly",
 		`Back up all volumes, or those named with --volume, one after another. After each
 successful backup, the schedule deletes its own older backups of that volume. It
-keeps the newest --keep backups, and every backup that another backup depends on.`,
+keeps the newest --keep backups, and every backup that another backup depends on.
+
+With --service, each run backs up the volumes of that service from one consistent
+snapshot, which it takes as "service snapshot" does.`,
 		func(c *cobra.Command) (api.ScheduleJob, error) {
 			switch {
 			case p.Repository == "":
 				return api.ScheduleJob{}, flagUsage(c, "--repository is required")
 			case emptyName(c, "volume", p.Volumes):
 				return api.ScheduleJob{}, flagUsage(c, "--volume must not be empty")
+			case emptyName(c, "service", []string{p.Service}):
+				return api.ScheduleJob{}, flagUsage(c, "--service must not be empty")
 			case p.Keep < 1 || p.FullEvery < 1:
 				return api.ScheduleJob{}, flagUsage(c, "--keep and --full-every must be at least 1")
 			}
@@ -36,14 +41,15 @@ keeps the newest --keep backups, and every backup that another backup depends on
 	f.IntVar(&p.FullEvery, "full-every", 14, "write a full backup when a chain has this many backups")
 	f.BoolVar(&p.Verify, "verify", false, "read each new backup back before older backups are deleted")
 	f.Var((*sizeFlag)(&p.Rate), "rate", backupRateUsage)
+	scheduledServiceFlags(c, &p.ScheduledService)
 	onlyOnce(c, "repository", "keep", "full-every", "rate")
 	return c
 }
 
 // backupScheduleSummary formats the parameters of a schedule of backups.
 func backupScheduleSummary(p *api.BackupSchedule) string {
-	text := fmt.Sprintf("%s to %s, newest %d, full every %d", cmp.Or(strings.Join(p.Volumes, ","), "all volumes"),
-		p.Repository, p.Keep, p.FullEvery)
+	text := fmt.Sprintf("%s to %s, newest %d, full every %d",
+		cmp.Or(suffix("service ", p.Service), strings.Join(p.Volumes, ","), "all volumes"), p.Repository, p.Keep, p.FullEvery)
 	if p.Verify {
 		text += ", verified"
 	}

@@ -88,11 +88,11 @@ func (a *app) serviceEditCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !s.Editing || s.State == api.ServiceLost {
+			// The node may have applied the edit, and even failed, before the response was written.
+			if !s.Editing && (s.Reverted == "" || s.Reverted == was.Reverted) || s.State == api.ServiceLost {
 				return printOne(a, s, serviceView())
 			}
-			err = a.serviceWait(ctx, args[0], func(s api.Service) bool { return isRunning(s) && !s.Editing })
-			return alsoSuggest(err, "undo the change with clusteradm service edit "+args[0]+" and --remove, --set or --unset")
+			return a.awaitEdit(ctx, args[0])
 		})
 	c.Long = `Change a service. Settings that you do not specify are kept.
 
@@ -105,7 +105,11 @@ data, which is irreversible. It restarts nothing.
 If the service is running, the first changed resource and all resources that
 start after it are restarted. Changing timeouts, restart limits or constraints
 restarts nothing, but the service moves if its node no longer satisfies the
-constraints.`
+constraints.
+
+If a service that was running does not start with the new resources, the cluster
+restores the previous definition and starts the service again. The command then
+fails with the error of the start.`
 	c.Example = `  clusteradm service edit db --mariadb=innodb_buffer_pool_size=8G
   clusteradm service edit db --remove ip-192.0.2.50-24 --ip 192.0.2.60/24
   clusteradm service edit db --set fs:options=noatime --stop-timeout mariadb=30m --prefer n2,n3`
@@ -113,6 +117,22 @@ constraints.`
 	c.Flags().StringArrayVar(&flags.remove, "remove", nil, "remove the resource with this `NAME`")
 	c.Flags().StringArrayVar(&flags.unset, "unset", nil, "remove a parameter, given as `RESOURCE:KEY`")
 	return c
+}
+
+// awaitEdit waits until a service runs after an edit, and returns an error if the edit was undone.
+func (a *app) awaitEdit(ctx context.Context, name string) error {
+	s, err := a.serviceUntil(ctx, name, func(s api.Service) bool { return isRunning(s) && !s.Editing })
+	switch {
+	case s.Reverted != "" && err != nil:
+		e := api.AsError(err)
+		return api.Errorf(e.Code, e.Next, "%s; %s", s.Reverted, e.Message)
+	case s.Reverted != "":
+		return api.Errorf(api.CodeInternal, "correct the edit, and repeat clusteradm service edit "+name,
+			"service %s runs on %s with its previous definition: %s", name, s.Node, s.Reverted)
+	case err != nil:
+		return alsoSuggest(err, "undo the change with clusteradm service edit "+name+" and --remove, --set or --unset")
+	}
+	return printOne(a, s, serviceView())
 }
 
 // serviceEdit returns the change that the flags of the command describe, and reads its secrets.
@@ -179,6 +199,9 @@ func printServiceSettings(w io.Writer, _ *app, s api.Service) {
 	addSetting(&f, "with", p.With)
 	addSetting(&f, "apart from", p.ApartFrom)
 	addSetting(&f, "no probe", p.NoProbe)
+	if s.Reverted != "" && !slices.Contains(s.Warnings, s.Reverted) {
+		f.add("last edit", s.Reverted, false)
+	}
 	for _, text := range s.Warnings {
 		f.add("warning", text, false)
 	}

@@ -16,11 +16,16 @@ func (a *app) scheduleAddSnapshotCmd() *cobra.Command {
 		`Take snapshots of all volumes, or of those chosen with --volume or --selector.
 Each snapshot is named after the schedule and the time in UTC. After a successful
 snapshot, the schedule removes its own snapshots of that volume that none of the
---keep flags covers. Removing the schedule keeps its snapshots.`,
+--keep flags covers. Removing the schedule keeps its snapshots.
+
+With --service, each run takes a consistent snapshot of that service's volumes,
+as "service snapshot" does.`,
 		func(c *cobra.Command) (api.ScheduleJob, error) {
 			switch {
 			case emptyName(c, "volume", p.Volumes), emptyName(c, "selector", []string{p.Selector}):
 				return api.ScheduleJob{}, flagUsage(c, "--volume and --selector must not be empty")
+			case emptyName(c, "service", []string{p.Service}):
+				return api.ScheduleJob{}, flagUsage(c, "--service must not be empty")
 			case p.Keep < 1:
 				return api.ScheduleJob{}, flagUsage(c, "--keep must be at least 1")
 			}
@@ -35,12 +40,21 @@ snapshot, the schedule removes its own snapshots of that volume that none of the
 	f.IntVar(&p.KeepDaily, "keep-daily", 0, "also keep the last snapshot of this many days")
 	f.IntVar(&p.KeepWeekly, "keep-weekly", 0, "also keep the last snapshot of this many weeks")
 	f.IntVar(&p.KeepMonthly, "keep-monthly", 0, "also keep the last snapshot of this many months")
+	scheduledServiceFlags(c, &p.ScheduledService)
 	onlyOnce(c, "selector", "keep", "keep-daily", "keep-weekly", "keep-monthly")
 	return c
 }
 
+// scheduledServiceFlags adds the flags with which a schedule covers a service.
+func scheduledServiceFlags(c *cobra.Command, p *api.ScheduledService) {
+	c.Flags().StringVar(&p.Service, "service", "", "cover the volumes of this service, with a consistent snapshot")
+	c.Flags().DurationVar(&p.MaxFreeze, "max-freeze", 0,
+		"with --service, hold the service's writes for at most this long (default: "+api.DefaultFreeze.String()+")")
+	onlyOnce(c, "service", "max-freeze")
+}
+
 func snapshotJobSummary(p *api.SnapshotJob) string {
-	text := cmp.Or(strings.Join(p.Volumes, ","), suffix("volumes with ", p.Selector), "all volumes")
+	text := cmp.Or(suffix("service ", p.Service), strings.Join(p.Volumes, ","), suffix("volumes with ", p.Selector), "all volumes")
 	if p.Together {
 		text += " together"
 	}

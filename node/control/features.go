@@ -142,7 +142,7 @@ func (m *member) makeFeatures() {
 		lockspaces.New(deps),
 		diskClaims.Feature(),
 		m.volumeBackups.Feature(),
-		schedules.New(deps, m.admin, m.backups, m.volumeBackups),
+		schedules.New(deps, m.admin, m.backups, m.volumeBackups, definer),
 		haServices,
 		shares.New(deps, m.admin, definer),
 		isns.New(deps),

@@ -81,7 +81,7 @@ func (p *picker) strandedFollowers(s *service.Service, node string) (n int) {
 			continue
 		}
 		conflicts := slices.ContainsFunc(p.apart[f.Name], func(name string) bool { return p.at[name] == node })
-		if conflicts || !f.Domain.Allows(node) || p.ban(f, node) != nil {
+		if conflicts || !f.Domain.Allows(node) || p.ban(f, node) != nil || p.unready(f, node) != "" {
 			n++
 		}
 		n += p.strandedFollowers(f, node)

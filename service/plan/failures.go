@@ -129,15 +129,17 @@ func (p *picker) retryNode(s *service.Service) string {
 }
 
 // LostStandby returns, by service, why a running service could not fail over now. It covers
-// only services whose every standby node has recently failed to start them.
+// only services with a standby node that is unready, or that has recently failed to start them.
 func LostStandby(c Cluster) map[string]string {
 	out, p := map[string]string{}, newPicker(c)
 	for _, s := range p.all {
 		if s.Owner == nil || s.With != "" {
 			continue
 		}
-		banned := slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name != s.Owner.Node && p.ban(s, n.Name) != nil })
-		if node, why := p.pick(s); banned && node == "" {
+		unfit := slices.ContainsFunc(c.Nodes, func(n Node) bool {
+			return n.Name != s.Owner.Node && (p.ban(s, n.Name) != nil || p.unready(s, n.Name) != "")
+		})
+		if node, why := p.pick(s); unfit && node == "" {
 			out[s.Name] = why
 		}
 	}

@@ -37,6 +37,17 @@ type Cluster struct {
 	Locked   bool // no service may start on any node
 	Now      time.Time
 	Site     Site // the zero value puts no limit on a plan
+	// Unready has, by service and node, why the node expects that it could not start the service. A
+	// node without an entry counts as ready.
+	Unready map[string]map[string]string
+	// VolumesBelow has, by service, the UUIDs of the volumes that its owner has found below the
+	// service's disks, in addition to those that the service names.
+	VolumesBelow map[string][]string
+	// Rechecking is the set of services whose volume has just returned. Their owners repeat a failed
+	// check, so the planner does not act on it yet.
+	Rechecking map[string]bool
+
+	predicting bool // a start on an unready node counts as failed
 }
 
 // Do is the action of a step.
@@ -244,6 +255,10 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	case service.Failed:
 		if w := p.waitsForVolume(s); w.Why != "" {
 			return nil, w // the stop would hang, and no node could start the service
+		}
+		if p.c.Rechecking[s.Name] {
+			return nil, inProgress("its volume has returned, and %s is checking it again; last failure: %s", o.Node,
+				lastFailure(s))
 		}
 		return p.recover(s), inProgress("it has failed on %s; last failure: %s", o.Node, lastFailure(s))
 	}
@@ -488,6 +503,9 @@ func (p *picker) cannot(s *service.Service, node string) string {
 	if p.recentlyLeft(s, node) {
 		return "it has failed too often on " + node
 	}
+	if p.c.predicting && !own {
+		return p.unready(s, node)
+	}
 	return ""
 }
 
@@ -531,14 +549,19 @@ func (p *picker) pick(s *service.Service) (node, why string) {
 }
 
 // candidates returns all nodes from which pick chooses, best first, or the reason why there are
-// none.
+// none. A service never leaves its owner for an unready node. Once it has no owner, such nodes come
+// last, because their reports may be outdated or wrong.
 func (p *picker) candidates(s *service.Service) (ok []string, why string) {
 	not := refusals{}
 	for _, n := range slices.Sorted(maps.Keys(p.nodes)) {
 		if s.Owner != nil && s.Owner.Node == n {
 			continue
 		}
-		if w := p.refuses(s, n); w == "" {
+		w := p.refuses(s, n)
+		if w == "" && s.Owner != nil {
+			w = p.unready(s, n)
+		}
+		if w == "" {
 			ok = append(ok, n)
 		} else if s.Domain.Allows(n) {
 			not.add(n, w)
@@ -547,9 +570,18 @@ func (p *picker) candidates(s *service.Service) (ok []string, why string) {
 	if len(ok) == 0 {
 		return nil, not.String()
 	}
+	unready := func(node string) int { return min(1, len(p.unready(s, node))) }
 	slices.SortStableFunc(ok, func(a, b string) int {
-		return cmp.Or(p.strandedFollowers(s, a)-p.strandedFollowers(s, b), rank(&s.Domain, a)-rank(&s.Domain, b),
-			p.load[a]-p.load[b])
+		return cmp.Or(unready(a)-unready(b), p.strandedFollowers(s, a)-p.strandedFollowers(s, b),
+			rank(&s.Domain, a)-rank(&s.Domain, b), p.load[a]-p.load[b])
 	})
 	return ok, ""
+}
+
+// unready returns why a node has reported that it could not start a service, or "".
+func (p *picker) unready(s *service.Service, node string) string {
+	if why := p.c.Unready[s.Name][node]; why != "" {
+		return node + ": " + why
+	}
+	return ""
 }

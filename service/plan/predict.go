@@ -79,11 +79,11 @@ func (c *Cluster) takesOver(s *service.Service, lost *Node) bool {
 	return lost.Power || c.Site.TargetFencing && s.Owner.Phase != service.Stuck && s.InUse().ForeignDisk() == ""
 }
 
-// Settled returns the state that results if all steps are executed and succeed. It also returns the
-// remaining plan, which explains why services are not running.
+// Settled returns the state that results if all steps are executed and succeed, except for starts
+// on unready nodes. It also returns the remaining plan, which explains why services are not running.
 func Settled(c Cluster) (*service.State, Plan) {
 	st := c.Services.Clone()
-	c.Services = st
+	c.Services, c.predicting = st, true
 	if !c.Site.quorate() {
 		p := Plan{Waits: map[string]Wait{}}
 		for _, s := range st.Services {

@@ -62,12 +62,27 @@ func (p *picker) lossByFence(s *service.Service, node string) string {
 			return "the node has the last in-sync replica of volume " + v.Name
 		}
 	}
-	return p.waitsForVolume(s).Why
+	if why := p.waitsForVolume(s).Why; why != "" || !p.c.Rechecking[s.Name] {
+		return why
+	}
+	return "the service's volume has only just returned"
+}
+
+// WithoutVolume returns the services that have an owner, and a volume that no running node can serve.
+func WithoutVolume(c Cluster) (names []string) {
+	p := &picker{c: c}
+	for name, s := range c.Services.Services {
+		if s.Owner != nil && p.waitsForVolume(s).Why != "" {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // waitsForVolume returns the wait for a volume of the service that no running node can serve.
 func (p *picker) waitsForVolume(s *service.Service) Wait {
-	for _, name := range s.Volumes() {
+	for _, name := range append(s.Volumes(), p.c.VolumesBelow[s.Name]...) {
 		for _, v := range p.c.Site.Volumes {
 			if (v.Name == name || v.UUID == name) && len(v.InSync) > 0 && p.c.Site.running(v.InSync, nil) == 0 {
 				return Wait{"every node with an in-sync replica of volume " + v.Name + " is down: " +

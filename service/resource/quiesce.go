@@ -37,6 +37,23 @@ func PlanSnapshot(s *service.Spec, find VolumeFinder, own ...string) (SnapshotPl
 	return volumeMounts{mounttable.Parse(string(text), nil), "/sys", find}.plan(s, append(own, "/"))
 }
 
+// VolumesBelow returns the UUIDs of the volumes that store the filesystems and databases of a service
+// that runs on this node.
+func VolumesBelow(s *service.Spec, find VolumeFinder) (volumes []string) {
+	text, _ := os.ReadFile("/proc/self/mountinfo") // without the list, no volume is found
+	t := volumeMounts{mounttable.Parse(string(text), nil), "/sys", find}
+	for _, r := range ordered(s.Resources, "") {
+		dir := mountPointOf(r)
+		if _, ok := databaseOf(r); ok {
+			dir = r.Params["datadir"]
+		}
+		if dir != "" {
+			volumes = append(volumes, t.volumesOf(t.holding(dir))...)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(volumes)))
+}
+
 // FreezableMount returns the filesystem that is mounted on dir, a path without symbolic links. Like
 // PlanSnapshot, it refuses a filesystem that holds one of the node's own directories.
 func FreezableMount(dir string, own ...string) (quiesce.Filesystem, error) {

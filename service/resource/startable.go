@@ -25,8 +25,9 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 		if m.cannotRun(r) && !within(r.Params["path"], mountPoints(s)) {
 			return fmt.Errorf("%s is missing or cannot be executed", label(r))
 		}
-		if err := cmp.Or(m.unitProblem(ctx, r),
-			m.optionProblem(ctx, job{placed: r, service: s.Name}, mountPoints(s))); err != nil {
+		_, rejected := m.checkOptions(ctx, job{placed: r, service: s.Name},
+			func(value string) bool { return !within(value, mountPoints(s)) })
+		if err := cmp.Or(m.unitProblem(ctx, r), rejected); err != nil {
 			return fmt.Errorf("%s: %w", label(r), err)
 		}
 	}
@@ -73,31 +74,35 @@ func (m *Machine) unitProblem(ctx context.Context, r placed) error {
 	return nil
 }
 
-// optionProblem returns an error if MariaDB rejects an option of the resource. Options that name a
-// file below one of the service's mounts are left out, because most nodes cannot see that file.
-// MySQL is not checked, because its validation does not know the options of plugins.
-func (m *Machine) optionProblem(ctx context.Context, j job, mounts []string) error {
+// checkOptions returns an error if MariaDB rejects an option of the resource, and otherwise the
+// server's help text, which lists the resulting settings. keep selects the options by their values,
+// because most nodes cannot see the files on the service's filesystems. MySQL is not checked, because
+// its validation does not know the options of plugins.
+func (m *Machine) checkOptions(ctx context.Context, j job, keep func(value string) bool) (help string, err error) {
 	if x, _ := databaseOf(j.placed); x != mariadb {
-		return nil
+		return "", nil
 	}
-	why, exit, err := m.rejection(ctx, j, func(value string) bool { return !within(value, mounts) })
+	out, exit, err := m.helpText(ctx, j, keep)
 	if err != nil || exit == 0 {
-		return err
+		return out, err
 	}
 	const unknownOption, unknownVariable, invalidValue = 2, 7, 9
 	if !slices.Contains([]int{unknownOption, unknownVariable, invalidValue}, exit) {
 		// Any other exit status is attributed to the options only if the server succeeds without
 		// them.
-		if _, exit, err := m.rejection(ctx, j, func(string) bool { return false }); err != nil || exit != 0 {
-			return err
+		if _, exit, err := m.helpText(ctx, j, func(string) bool { return false }); err != nil || exit != 0 {
+			return "", err
 		}
 	}
-	return errors.New(why)
+	if _, message, found := strings.Cut(out, "[ERROR] "); found {
+		out = message
+	}
+	why, _, _ := strings.Cut(j.mask(out), "\n")
+	return "", errors.New(cmp.Or(why, fmt.Sprint("the server exited with status ", exit)))
 }
 
-// rejection returns the first error and the exit status of MariaDB for the options that keep
-// selects.
-func (m *Machine) rejection(ctx context.Context, j job, keep func(value string) bool) (why string, exit int, err error) {
+// helpText returns the output and the exit status of MariaDB's help for the options that keep selects.
+func (m *Machine) helpText(ctx context.Context, j job, keep func(value string) bool) (out string, exit int, err error) {
 	r := *j.Resource
 	r.Params, j.Resource = maps.Clone(r.Params), &r
 	maps.DeleteFunc(r.Params, func(name, value string) bool { return name != "datadir" && name != "user" && !keep(value) })
@@ -111,11 +116,7 @@ func (m *Machine) rejection(ctx context.Context, j job, keep func(value string) 
 	}
 	defer remove()
 	missing := l.missingDataDir() // the service's own server may be running
-	out, exit := m.ask(ctx, append(l.command(), "--datadir="+missing, "--aria-log-dir-path="+missing,
+	out, exit = m.ask(ctx, append(l.command(), "--datadir="+missing, "--aria-log-dir-path="+missing,
 		"--log-bin-index="+missing+"/index", "--skip-log-bin", "--skip-log-error", "--verbose", "--help")...)
-	if _, message, found := strings.Cut(out, "[ERROR] "); found {
-		out = message
-	}
-	why, _, _ = strings.Cut(j.mask(out), "\n")
-	return cmp.Or(why, fmt.Sprint("the server exited with status ", exit)), exit, nil
+	return out, exit, nil
 }

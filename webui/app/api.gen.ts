@@ -249,6 +249,10 @@ export interface BackupSchedule {
   repository: string;
   /** Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes. */
   volumes?: string[];
+  /** Service names the service. A schedule with a service selects no volumes in any other way. */
+  service?: string;
+  /** MaxFreeze has the same meaning as in ServiceSnapshot. */
+  max_freeze_ns?: number;
   /**
    * Keep is the number of this schedule's newest backups that are kept for each volume, together
    * with the backups that they depend on. 0 selects the default.
@@ -267,6 +271,10 @@ export interface BackupScheduleInput {
   repository?: string;
   /** Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes. */
   volumes?: string[];
+  /** Service names the service. A schedule with a service selects no volumes in any other way. */
+  service?: string;
+  /** MaxFreeze has the same meaning as in ServiceSnapshot. */
+  max_freeze_ns?: number;
   /**
    * Keep is the number of this schedule's newest backups that are kept for each volume, together
    * with the backups that they depend on. 0 selects the default.
@@ -2295,6 +2303,8 @@ export type ProblemCode =
   | "service.flapping"
   | "node.no-power-fence"
   | "service.no-failover"
+  | "service.standby-not-ready"
+  | "service.edit-reverted"
   | "service.unsafe-option"
   | "service.resource-conflict"
   | "service.degraded"
@@ -2987,6 +2997,8 @@ export interface Service {
   since?: string;
   /** Editing is true until the service's node has applied the last edit. */
   editing?: boolean;
+  /** Reverted explains why the cluster has undone the last edit. The next edit or start clears it. */
+  reverted?: string;
   /** Warnings describe conditions that need attention although the service may run. */
   warnings?: string[];
   /** Policy has the settings that differ from the defaults. */
@@ -3567,6 +3579,10 @@ export interface SnapshotJob {
   selector?: string;
   /** Together takes the snapshots of all volumes at the same point. */
   together?: boolean;
+  /** Service names the service. A schedule with a service selects no volumes in any other way. */
+  service?: string;
+  /** MaxFreeze has the same meaning as in ServiceSnapshot. */
+  max_freeze_ns?: number;
   /** Keep is the number of most recent snapshots that each volume keeps. 0 selects the default. */
   keep?: number;
   /**
@@ -3588,6 +3604,10 @@ export interface SnapshotJobInput {
   selector?: string;
   /** Together takes the snapshots of all volumes at the same point. */
   together?: boolean;
+  /** Service names the service. A schedule with a service selects no volumes in any other way. */
+  service?: string;
+  /** MaxFreeze has the same meaning as in ServiceSnapshot. */
+  max_freeze_ns?: number;
   /** Keep is the number of most recent snapshots that each volume keeps. 0 selects the default. */
   keep?: number;
   /**

@@ -313,6 +313,10 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 			return service.Define{Request: "d" + name + series, Spec: withDatabase(newService(name)), Version: version,
 				RecordsDatabases: true, Series: map[string]string{"sql": series}}
 		}
+		if format >= service.FormatWithRevert && n%7 == 1 && version != 0 {
+			return service.Define{Request: "e" + name + series, Spec: newService(name), Version: version, Live: true,
+				Revertible: true}
+		}
 		return service.Define{Request: "s" + name + string(rune('a'+n%7)), Spec: newService(name), Version: version}
 	case 1:
 		if yes {

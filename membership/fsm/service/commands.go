@@ -44,6 +44,8 @@ type Define struct {
 	RecordsDatabases bool `json:"records_databases,omitempty"`
 	// Series has, by database resource, the release series that an operator has set.
 	Series map[string]string `json:"series,omitempty"`
+	// Revertible restores the configuration of a started service if the new resources do not start.
+	Revertible bool `json:"revertible,omitempty"`
 }
 
 // Remove deletes a service that has no owner. It has no effect if the service does not exist.
@@ -123,7 +125,7 @@ type Standby struct {
 
 // FSMKind implements fsm.Command.
 func (c Define) FSMKind() (fsm.ID, uint16, uint32) {
-	if c.RecordsDatabases || len(c.Series) > 0 {
+	if c.RecordsDatabases || len(c.Series) > 0 || c.Revertible {
 		return fsm.Service, kindDefine, 3
 	}
 	return fsm.Service, kindDefine, version(c.Live || c.Spec.NeedsEditFormat())

@@ -47,6 +47,7 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 		return nil, err
 	}
 	s.Databases = databases
+	s.Fallback, s.Reverted = fallbackAfter(s, c, changesResources), nil
 	if s.Owner != nil && changesResources {
 		previous := s.Spec
 		s.Owner.Previous = &previous

@@ -31,7 +31,7 @@ func (c *checker) Check() error {
 	s := c.m.s
 	ownerships := invariants.Unique[uint64]{}
 	for name, x := range s.Services {
-		if err := cmp.Or(c.checkOwner(x), c.checkRequired(x), checkDatabases(x)); err != nil {
+		if err := cmp.Or(c.checkOwner(x), c.checkRequired(x), checkDatabases(x), checkFallback(x)); err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
 		if x.Seq == 0 {
@@ -86,6 +86,13 @@ func checkDatabases(x *Service) error {
 		if d.Upgrade != "" && (!d.Pinned || CompareSeries(d.Upgrade, d.Series) <= 0) || d.New && d.Series != "" {
 			return fmt.Errorf("the record of database %s contradicts itself: %+v", name, d)
 		}
+	}
+	return nil
+}
+
+func checkFallback(x *Service) error {
+	if x.Fallback != nil && (x.Fallback.Name != x.Name || x.Reverted != nil) {
+		return fmt.Errorf("the fallback %s belongs to another service, or to an edit that was reverted", x.Fallback.Name)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (m *Machine) StandbyNodes() map[string]bool { return maps.Clone(m.s.Standby
 func (*Machine) ID() fsm.ID { return fsm.Service }
 
 // Version implements fsm.Machine. Version 2 has the fields that FormatWithEdits added, and
-// version 3 those of FormatWithDatabases.
+// version 3 those of FormatWithDatabases and FormatWithRevert.
 func (*Machine) Version() uint32 { return 3 }
 
 // SectionVersion implements fsm.Sectioned. Cluster format 1 has no services.
@@ -88,7 +88,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	case *Stop:
 		return nil, m.stop(c)
 	case *Report:
-		m.report(c)
+		m.report(index, c)
 		return nil, nil
 	case *Lapse:
 		m.lapse(c)
@@ -186,8 +186,10 @@ func (m *Machine) setDesired(c *Wish) (any, error) {
 	}
 	if c.Disabled != nil {
 		s.Disabled = *c.Disabled
-		if !s.Disabled {
-			s.Failures = nil
+		if s.Disabled {
+			s.Fallback = nil // the next start may be much later, and fail for another reason
+		} else {
+			s.Failures, s.Reverted = nil, nil
 		}
 	}
 	if c.Frozen != nil {
@@ -253,7 +255,7 @@ func (m *Machine) stop(c *Stop) error {
 	return nil
 }
 
-func (m *Machine) report(c *Report) {
+func (m *Machine) report(index uint64, c *Report) {
 	s := m.s.Services[c.Name]
 	if s == nil || s.Owner == nil || s.Owner.Node != c.Node {
 		return
@@ -265,10 +267,17 @@ func (m *Machine) report(c *Report) {
 	if c.Failure != nil && (c.Phase == Stopped || c.Phase != o.Phase) {
 		f := *c.Failure
 		f.Node, f.Incarnation, f.At = c.Node, c.Incarnation, c.Now.UTC()
-		s.failed(f)
+		if s.Fallback != nil && c.Phase == Stopped && f.During == Starting {
+			m.revert(index, s, f)
+		} else {
+			s.failed(f)
+		}
 	}
 	if c.Applied == s.Version {
 		o.Previous = nil
+	}
+	if c.Phase == Started && o.Previous == nil {
+		s.Fallback = nil
 	}
 	if c.Phase == Stopped {
 		s.endOwnership()

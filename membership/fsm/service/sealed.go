@@ -86,8 +86,12 @@ func (m *Machine) seal(c *Seal) error {
 	return nil
 }
 
-// previous marks the secrets of Owner.Previous in members.Sealed.Name. No service name has a slash.
-const previous = "/previous"
+// These suffixes mark the secrets of Owner.Previous and Service.Fallback in members.Sealed.Name. No
+// service name has a slash.
+const (
+	previous = "/previous"
+	fallback = "/fallback"
+)
 
 // Sealed implements members.Secrets.
 func (m *Machine) Sealed() (out []members.Sealed) {
@@ -99,6 +103,7 @@ func (m *Machine) Sealed() (out []members.Sealed) {
 		}
 	}
 	for name, s := range m.s.Services {
+		add(name+fallback, s.Fallback)
 		if add(name, &s.Spec); s.Owner != nil {
 			add(name+previous, s.Owner.Previous)
 		}
@@ -114,8 +119,13 @@ func (m *Machine) Reseal(index uint64, name, key string, next []byte) {
 		return
 	}
 	name, isPrevious := strings.CutSuffix(name, previous)
+	name, isFallback := strings.CutSuffix(name, fallback)
 	s := m.s.Services[name]
 	spec := &s.Spec
+	if isFallback {
+		spec = new(*s.Fallback) // readers share the old one
+		s.Fallback = spec
+	}
 	if isPrevious {
 		spec = new(*s.Owner.Previous) // readers share the old one
 		s.Owner.Previous = spec

@@ -60,3 +60,17 @@ func TestSecretsNeedTheirSealedValues(t *testing.T) {
 		t.Error("a secret parameter without a sealed value is accepted")
 	}
 }
+
+// A revert after a key rotation must restore secrets that the nodes can still open.
+func TestTheFallbackIsResealed(t *testing.T) {
+	t.Parallel()
+	m := New(nil)
+	before := &Spec{Name: "db", Sealed: &Sealed{ID: "one", Key: "old key", Data: []byte("one")}}
+	m.s.Services["db"] = &Service{Spec: Spec{Name: "db"}, Fallback: before}
+	for _, x := range m.Sealed() {
+		m.Reseal(1, x.Name, "new key", x.Was)
+	}
+	if got := m.s.Services["db"].Fallback.Sealed; got.Key != "new key" || before.Sealed.Key != "old key" {
+		t.Errorf("the fallback has %+v, and its earlier readers have %+v", got, before.Sealed)
+	}
+}

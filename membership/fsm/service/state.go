@@ -66,6 +66,12 @@ type Service struct {
 	Failures []Failure `json:"failures,omitempty"`
 	// Databases has the records of the database resources, by name. It is never changed in place.
 	Databases map[string]Database `json:"databases,omitempty"`
+
+	// Fallback is the configuration that ran before an edit, until the edited service has started
+	// once. It is never changed in place.
+	Fallback *Spec `json:"fallback,omitempty"`
+	// Reverted is the failed start that undid the last edit, or nil. It is never changed in place.
+	Reverted *Failure `json:"reverted,omitempty"`
 }
 
 // Spec is the configuration of a service.

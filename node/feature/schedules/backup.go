@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
@@ -32,7 +33,8 @@ const (
 // backupJob backs up volumes, one after another.
 type backupJob struct {
 	localnode.Base
-	backups *volumebackup.Backups
+	backups  *volumebackup.Backups
+	services serviceSnapshots
 }
 
 // backupProgress is the checkpoint of a run.
@@ -41,8 +43,8 @@ type backupProgress struct {
 	After string `json:"after,omitempty"`
 }
 
-func newBackupJob(base localnode.Base, backups *volumebackup.Backups) *backupJob {
-	j := &backupJob{Base: base, backups: backups}
+func newBackupJob(base localnode.Base, backups *volumebackup.Backups, ofServices serviceSnapshots) *backupJob {
+	j := &backupJob{Base: base, backups: backups, services: ofServices}
 	backups.RefuseRemoval = j.refuseRemoval
 	return j
 }
@@ -77,6 +79,9 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 		return nil, "", usage("too many volumes: %d, but a schedule can name at most %d; name none to back up all",
 			len(q.Backup.Volumes), maxChosen)
 	}
+	if err := j.services.check(p.ScheduledService, len(q.Backup.Volumes) > 0); err != nil {
+		return nil, "", err
+	}
 	s := j.Storage()
 	for _, name := range q.Backup.Volumes {
 		v := s.FindVolume(name)
@@ -87,8 +92,16 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 	}
 	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
 	var sources []*storage.Volume
-	for _, id := range backedUp(s, p) {
-		sources = append(sources, s.Volumes[id])
+	if p.Service == "" {
+		for _, id := range backedUp(s, p) {
+			sources = append(sources, s.Volumes[id])
+		}
+	} else if x := j.services.find(p.Service); x != nil {
+		for _, name := range x.Volumes() {
+			if v := s.FindVolume(name); v != nil {
+				sources = append(sources, v)
+			}
+		}
 	}
 	return p, "", cmp.Or(volumebackup.CheckRate(p.Rate), j.backups.Accepts(p.Repository, sources...))
 }
@@ -118,6 +131,14 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
 	}
 	ids := backedUp(j.Storage(), p)
+	backUp := func(id string) (api.RunItem, error) { return j.backUp(ctx, r, p, id, "") }
+	if p.Service != "" {
+		taken, err := j.services.forRun(ctx, r, p.ScheduledService)
+		if ids = slices.Sorted(slices.Values(taken.Volumes)); len(ids) == 0 {
+			return err
+		}
+		backUp = func(id string) (api.RunItem, error) { return j.backUpTaken(ctx, r, p, id, &taken) }
+	}
 	var rest []string
 	err := checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
 		rest = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id <= progress.After })
@@ -125,7 +146,7 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 	})
 	for ; err == nil && len(rest) > 0; rest = rest[1:] {
 		var item api.RunItem
-		if item, err = j.backUp(ctx, r, p, rest[0]); err == nil {
+		if item, err = backUp(rest[0]); err == nil {
 			err = checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
 				progress.After = rest[0]
 				addItem(result, item)
@@ -135,8 +156,34 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 	return err
 }
 
-// backUp takes one volume to a result. It returns an error only if the run is interrupted.
-func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id string) (api.RunItem, error) {
+// backUpTaken is like backUp for a volume of a service's snapshot. The volume then keeps only the
+// snapshot of its last successful backup.
+func (j *backupJob) backUpTaken(ctx context.Context, r *run, p api.BackupSchedule, id string,
+	taken *services.Snapshot) (api.RunItem, error) {
+	v := j.Storage().Volumes[id]
+	if v == nil || v.Snapshot(taken.ID) == nil {
+		return api.RunItem{Name: nameOf(j.Storage(), id), State: api.RunFailed, Next: "clusteradm snapshot list",
+			Detail: "the snapshot or its volume was removed before the backup"}, nil
+	}
+	item, err := j.backUp(ctx, r, p, id, v.Snapshot(taken.ID).Name)
+	if err != nil {
+		return item, err
+	}
+	if item.State == api.RunOK {
+		item.Detail = withWarnings(item.Detail, taken)
+		err = prune(ctx, j.services.Deps, id, r.schedule, keptBase, time.UTC)
+	} else {
+		err = snapshots.Expire(ctx, j.services.Deps, id, taken.ID, expiryReason(r.schedule))
+	}
+	if err != nil && ctx.Err() == nil { // the next successful run removes the snapshot
+		j.Log.Warn("cannot remove a snapshot that a backup no longer needs", zap.String("volume", v.Name), zap.Error(err))
+	}
+	return item, ctx.Err()
+}
+
+// backUp takes one volume to a result. snapshot names the snapshot to back up, or is empty for a new
+// one. backUp returns an error only if the run is interrupted.
+func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id, snapshot string) (api.RunItem, error) {
 	v := j.Storage().Volumes[id]
 	if v == nil {
 		return deletedItem(r.schedule, id, len(p.Volumes) > 0), nil
@@ -146,7 +193,8 @@ func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id
 	}
 	// The request ID lets a new leader find the job that its predecessor has started.
 	started, err := j.backups.Start(context.WithoutCancel(ctx), p.Repository,
-		api.BackupCreate{Volume: id, Verify: p.Verify, BackupOptions: api.BackupOptions{Rate: p.Rate, RequestID: r.id}},
+		api.BackupCreate{Volume: id, Snapshot: snapshot, Verify: p.Verify,
+			BackupOptions: api.BackupOptions{Rate: p.Rate, RequestID: r.id}},
 		volumebackup.Policy{Schedule: r.schedule, Keep: p.Keep, FullEvery: p.FullEvery})
 	if err != nil {
 		return failedItem(v.Name, err), ctx.Err()

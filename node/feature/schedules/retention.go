@@ -1,6 +1,7 @@
 package schedules
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
 
 // retained returns the IDs of the snapshots that p keeps. The list is sorted, oldest first.
@@ -50,15 +53,47 @@ func expiredSnapshots(v *storage.Volume, schedule string, p api.SnapshotJob, zon
 	return ids
 }
 
+// prune removes the snapshots of a volume that a schedule no longer keeps.
+func prune(ctx context.Context, deps *feature.Deps, volume, schedule string, p api.SnapshotJob, zone *time.Location) error {
+	v := deps.Storage().Volumes[volume]
+	if v == nil || v.Rollback != nil {
+		return nil
+	}
+	for _, id := range expiredSnapshots(v, schedule, p, zone) {
+		if err := snapshots.Expire(ctx, deps, volume, id, expiryReason(schedule)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keptBase is the retention of the snapshots that a schedule of backups takes of a service. The
+// newest one is the base of the next incremental backup.
+var keptBase = api.SnapshotJob{Keep: 1}
+
+// retentionOf returns which of its snapshots a schedule keeps, and false if it takes none.
+func retentionOf(rec *record) (p api.SnapshotJob, ok bool) {
+	switch rec.Job {
+	case api.JobSnapshot:
+		err := json.Unmarshal(rec.Params, &p)
+		return p, err == nil
+	case api.JobBackup:
+		var b api.BackupSchedule
+		err := json.Unmarshal(rec.Params, &b)
+		return keptBase, err == nil && b.Service != "" && rec.Current == "" // a run needs the old base too
+	}
+	return p, false
+}
+
 func expiryReason(schedule string) string { return "schedule " + schedule + " no longer keeps it" }
 
 // erasures returns the orders for the snapshots that the next runs remove even without a new snapshot.
 func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
 	all, _ := stored.Get(s.Host) // no schedule runs after an error
 	for name, rec := range all {
-		var params api.SnapshotJob
+		params, ok := retentionOf(rec)
 		zone, err := time.LoadLocation(rec.TimeZone)
-		if rec.Job != api.JobSnapshot || err != nil || json.Unmarshal(rec.Params, &params) != nil {
+		if !ok || err != nil {
 			continue
 		}
 		ids, _ := snapshotVolumes(p.Storage, params) // a run fails with the same error

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
@@ -54,13 +55,15 @@ func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
 }
 
 // New returns the feature of the control process that manages and runs schedules.
-func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volumeBackups *volumebackup.Backups) feature.Feature {
+func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volumeBackups *volumebackup.Backups,
+	haServices services.Definer) feature.Feature {
+	ofServices := serviceSnapshots{&deps, haServices.Snapshot}
 	saves := &saveJob{Base: deps.Base, encode: backups.Encode}
 	s := newScheduler(deps.Base, map[string]job{
-		api.JobSnapshot: snapshotJob{&deps},
+		api.JobSnapshot: snapshotJob{&deps, ofServices},
 		api.JobScrub:    &scrubJob{Base: deps.Base, scrubber: admin},
 		api.JobSave:     saves,
-		api.JobBackup:   newBackupJob(deps.Base, volumeBackups),
+		api.JobBackup:   newBackupJob(deps.Base, volumeBackups, ofServices),
 	})
 	s.view = deps.View
 	return feature.Feature{

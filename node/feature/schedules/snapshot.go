@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
 
@@ -27,7 +28,10 @@ const (
 
 // snapshotJob takes snapshots and removes those that have expired. Its parameters are an
 // api.SnapshotJob with the UUIDs of the volumes.
-type snapshotJob struct{ *feature.Deps }
+type snapshotJob struct {
+	*feature.Deps
+	services serviceSnapshots
+}
 
 func (snapshotJob) role() api.Role { return api.RoleOperator }
 
@@ -50,8 +54,12 @@ func checkSnapshotJob(p api.SnapshotJob) error {
 func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, error) {
 	p, s := *q.Snapshot, j.Storage()
 	p.Keep = cmp.Or(p.Keep, defaultKeptSnapshots)
-	if err := checkSnapshotJob(p); err != nil {
+	if err := cmp.Or(checkSnapshotJob(p), j.services.check(p.ScheduledService, len(p.Volumes) > 0 || p.Selector != "")); err != nil {
 		return nil, "", err
+	}
+	if p.Service != "" {
+		p.Together = false // the snapshot of a service always covers all of its volumes
+		return p, "", nil
 	}
 	p.Volumes = nil
 	for _, name := range q.Snapshot.Volumes {
@@ -129,6 +137,8 @@ type snapshotRun struct {
 	params  api.SnapshotJob
 	zone    *time.Location
 	began   time.Time
+	// ofService is the snapshot of the schedule's service, if it has one.
+	ofService services.Snapshot
 }
 
 func (j snapshotJob) run(ctx context.Context, r *run) error {
@@ -137,6 +147,12 @@ func (j snapshotJob) run(ctx context.Context, r *run) error {
 		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
 	}
 	ids, err := snapshotVolumes(j.Storage(), w.params)
+	if w.params.Service != "" {
+		w.ofService, err = j.services.forRun(ctx, r, w.params.ScheduledService)
+		if ids = w.ofService.Volumes; len(ids) == 0 {
+			return err
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -159,7 +175,7 @@ func (j snapshotJob) run(ctx context.Context, r *run) error {
 // batches returns the volumes of each snapshot. Volumes that are down come last, so that they do not
 // delay the others.
 func (w *snapshotRun) batches(ctx context.Context, ids []string) (out [][]string) {
-	if w.params.Together {
+	if w.params.Together || w.params.Service != "" {
 		return [][]string{ids}
 	}
 	var down [][]string
@@ -192,9 +208,9 @@ func (w *snapshotRun) cover(ctx context.Context, ids []string) error {
 	}
 	name, failure := w.take(ctx, volumes)
 	for _, v := range volumes {
-		item, err := api.RunItem{Name: v.Name, State: api.RunOK, Detail: name}, failure
+		item, err := api.RunItem{Name: v.Name, State: api.RunOK, Detail: withWarnings(name, &w.ofService)}, failure
 		if err == nil {
-			err = w.prune(ctx, v.Config.UUID)
+			err = prune(ctx, w.Deps, v.Config.UUID, w.current.schedule, w.params, w.zone)
 		}
 		if err != nil {
 			item = failedItem(v.Name, httpapi.Error(err))
@@ -216,6 +232,11 @@ func (w *snapshotRun) take(ctx context.Context, volumes []*storage.Volume) (stri
 	if len(volumes) == 0 {
 		return "", nil
 	}
+	if x := volumes[0].Snapshot(w.ofService.ID); x != nil {
+		return x.Name, nil
+	} else if w.params.Service != "" {
+		return "", api.Errorf(api.CodeConflict, "clusteradm snapshot list", "the snapshot was removed meanwhile")
+	}
 	c := storage.SnapshotCreate{Request: w.current.id, Purpose: storage.ForSchedule, By: w.current.schedule,
 		Name: snapshots.TimedName(volumes[0], w.current.schedule, w.began)}
 	for _, s := range status.SnapshotsWhere(volumes[0], func(s *storage.Snapshot) bool { return s.Request == c.Request }) {
@@ -231,17 +252,4 @@ func (w *snapshotRun) take(ctx context.Context, volumes []*storage.Volume) (stri
 			return c.Name, err
 		}
 	}
-}
-
-func (w *snapshotRun) prune(ctx context.Context, volume string) error {
-	v := w.Storage().Volumes[volume]
-	if v == nil || v.Rollback != nil {
-		return nil
-	}
-	for _, id := range expiredSnapshots(v, w.current.schedule, w.params, w.zone) {
-		if err := snapshots.Expire(ctx, w.Deps, volume, id, expiryReason(w.current.schedule)); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -133,7 +133,7 @@ func (s *services) edit(r *http.Request) (any, error) {
 		return nil, err
 	}
 	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: old.Spec, Version: old.Version,
-		Live: old.Owner != nil}
+		Live: old.Owner != nil, Revertible: old.Owner != nil && s.Format() >= service.FormatWithRevert}
 	return s.define(r.Context(), c, &q, old)
 }
 

@@ -2,11 +2,13 @@ package services
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Definer lets the handlers of other features add services. It works only on the leader.
+// Definer lets other features add services and take their snapshots. It works only on the leader.
 type Definer struct{ s *services }
 
 // Check makes those checks of Add that do not need the service's volumes.
@@ -19,4 +21,21 @@ func (d Definer) Check(ctx context.Context, q api.ServiceAdd) error {
 func (d Definer) Add(ctx context.Context, q api.ServiceAdd) error {
 	_, err := d.s.addService(ctx, q)
 	return err
+}
+
+// Snapshot takes a consistent snapshot of a service. If an earlier request with the same ID has
+// succeeded, Snapshot returns that result, even if the service no longer runs.
+func (d Definer) Snapshot(ctx context.Context, q SnapshotRequest) (taken Snapshot, err error) {
+	volumes, prefix := d.s.Storage().Volumes, requestPrefix(q.RequestID)
+	for _, id := range slices.Sorted(maps.Keys(volumes)) {
+		for i := range volumes[id].Snapshots {
+			if x := &volumes[id].Snapshots[i]; takenFor(x, prefix) {
+				taken.ID, taken.Volumes = x.ID, append(taken.Volumes, id)
+			}
+		}
+	}
+	if taken.ID != 0 {
+		return taken, nil
+	}
+	return d.s.takeSnapshot(ctx, q)
 }

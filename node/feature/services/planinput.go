@@ -16,6 +16,7 @@ import (
 // cluster returns the input of the planner.
 func (s *services) cluster() plan.Cluster {
 	out := plan.Cluster{Now: s.Clock.Wall(), Locked: s.locked().Locked, Site: plan.Site{Up: map[string]bool{}}}
+	out.Rechecking = s.rechecks.current(s.Clock.Now())
 	_, leads := s.Leader()
 	leases := s.Table.Leases()
 	s.Cluster().Read(func(v machines.View) {
@@ -26,7 +27,6 @@ func (s *services) cluster() plan.Cluster {
 		if len(out.Services.Services) == 0 {
 			return
 		}
-		out.Site.Volumes = volumesFor(v, out.Services)
 		drained := drain.In(v)
 		for _, r := range v.Members.State().List() {
 			seen := leases[r.Name]
@@ -37,13 +37,21 @@ func (s *services) cluster() plan.Cluster {
 			}
 			n := plan.Node{Name: r.Name, Incarnation: r.Incarnation, Member: r.Active(), Up: r.Active(),
 				Power: len(v.Fencing.PowerWays(r.Name).Ways) > 0, Drained: !drained[r.Name].IsZero()}
-			if w, _ := lease.FeatureReport[nodeReport](seen, reportKey); w.Leaves && seen.Renewal.Incarnation == r.Incarnation {
+			var w nodeReport
+			if seen.Renewal.Incarnation == r.Incarnation {
+				w, _ = lease.FeatureReport[nodeReport](seen, reportKey)
+			}
+			if out.Site.Up[r.Name] {
+				addReport(&out, r.Name, &w)
+			}
+			if w.Leaves {
 				n.Down, n.Leaving = r.Name+" is shutting down", true
 			} else if expired {
 				n.Down = r.Name + " has no valid lease"
 			}
 			out.Nodes = append(out.Nodes, n)
 		}
+		out.Site.Volumes = volumesFor(v, out.Services, out.VolumesBelow)
 	})
 	if len(out.Services.Services) > 0 {
 		out.Site.Voters = s.Raft.Configuration().Voters()
@@ -51,6 +59,31 @@ func (s *services) cluster() plan.Cluster {
 		out.Site.Arbiter = arbiter != nil && arbiter.State == api.ArbiterReady
 	}
 	return out
+}
+
+// addReport adds to c those parts of a node's report that still apply.
+func addReport(c *plan.Cluster, node string, w *nodeReport) {
+	for name, result := range w.Unready {
+		if x := c.Services.Services[name]; x == nil || x.Version != result.Version || !isStandby(x, node) {
+			continue
+		}
+		if c.Unready == nil {
+			c.Unready = map[string]map[string]string{}
+		}
+		if c.Unready[name] == nil {
+			c.Unready[name] = map[string]string{}
+		}
+		c.Unready[name][node] = result.Why
+	}
+	for name, volumes := range w.Volumes {
+		if x := c.Services.Services[name]; x == nil || x.Owner == nil || x.Owner.Node != node {
+			continue
+		}
+		if c.VolumesBelow == nil {
+			c.VolumesBelow = map[string][]string{}
+		}
+		c.VolumesBelow[name] = volumes
+	}
 }
 
 // excludeSuspects makes a prediction count on no node that has stopped renewing its lease, even if
@@ -75,11 +108,11 @@ func (s *services) targetFencing() (possible bool) {
 
 // volumesFor returns the volumes that a plan depends on: those of services, and all others if a
 // service is stuck, because then the planner considers a fence.
-func volumesFor(v machines.View, st *service.State) (out []plan.Volume) {
+func volumesFor(v machines.View, st *service.State, below map[string][]string) (out []plan.Volume) {
 	used, stuck := map[string]bool{}, false
 	for _, x := range st.Services {
 		stuck = stuck || x.Owner != nil && x.Owner.Phase == service.Stuck
-		for _, name := range x.Volumes() {
+		for _, name := range append(x.Volumes(), below[x.Name]...) {
 			used[name] = true
 		}
 	}

@@ -115,12 +115,7 @@ func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err er
 		return plan, api.Errorf(api.CodeRefused, "clusteradm upgrade restart-workers",
 			"cannot take a snapshot of service %s: the services worker on %s still runs an old version", name, node)
 	}
-	uuids := map[string]string{}
-	for id, v := range s.Storage().Volumes {
-		uuids[id], uuids[v.Name], uuids["naa."+v.Identity.NAA] = id, id, id
-	}
-	plan, err = resource.PlanSnapshot(&x.Spec, func(name string) string { return uuids[name] },
-		s.Config.DataDir, s.Config.RunDir, s.Config.VolumeDir())
+	plan, err = resource.PlanSnapshot(&x.Spec, s.volumeFinder(), s.Config.DataDir, s.Config.RunDir, s.Config.VolumeDir())
 	switch {
 	case err != nil:
 		err = api.Errorf(api.CodeRefused, "clusteradm service show "+name, "cannot take a snapshot of service %s: %v", name, err)
@@ -129,6 +124,15 @@ func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err er
 			"service %s has no writable filesystem on a volume of the cluster, so there is nothing to freeze", name)
 	}
 	return plan, err
+}
+
+// volumeFinder returns a function that knows the current volumes.
+func (s *services) volumeFinder() resource.VolumeFinder {
+	uuids := map[string]string{}
+	for id, v := range s.Storage().Volumes {
+		uuids[id], uuids[v.Name], uuids["naa."+v.Identity.NAA] = id, id, id
+	}
+	return func(name string) string { return uuids[name] }
 }
 
 // runsSteadily reports whether a service is started, and is neither being stopped nor edited.

@@ -110,7 +110,7 @@ func toAPI(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warnin
 	w := p.Waits[x.Name]
 	out := api.Service{Name: x.Name, State: api.ServiceStopped, Last: x.Last, Why: w.Why, For: string(w.For), Next: w.Next,
 		Frozen: x.Frozen, Failback: x.Domain.Failback, Run: x.Seq, Since: sinceOf(x), Policy: policyOf(&x.Spec),
-		Databases: databasesOf(x)}
+		Databases: databasesOf(x), Reverted: revertedText(x)}
 	if x.Disabled {
 		out.State = api.ServiceDisabled
 	}

@@ -34,14 +34,18 @@ type services struct {
 	waits map[owner]env.Boot
 	term  uint64 // the Raft term to which waits belongs
 
-	outages outages
-	holds   sync.Map // a *serviceHold for each service of which this node has held the writes
+	outages   outages
+	rechecks  rechecks
+	readiness readiness
+	holds     sync.Map // a *serviceHold for each service of which this node has held the writes
 
 	placing sync.RWMutex // read-locked to place a service, write-locked to lock all services
 
 	evacuating atomic.Bool                       // this node is shutting down and takes no services
 	defining   sync.Mutex                        // held from the validation of a configuration until it is committed
 	strays     atomic.Pointer[map[string]string] // the last result of findStrays
+
+	volumesBelow atomic.Pointer[map[string][]string] // the last result of findVolumesBelow
 }
 
 // owner identifies a node that owns services, and the incarnation in which it became their owner.
@@ -60,8 +64,15 @@ type nodeReport struct {
 	Pausable bool `json:"pausable,omitempty"`
 	// Strays has, by service, the resources that run on the node outside the cluster.
 	Strays map[string]string `json:"strays,omitempty"`
+	// Unready has the services that the node expects it could not start.
+	Unready map[string]unready `json:"unready,omitempty"`
+	// Volumes has plan.Cluster.VolumesBelow for the services that the node owns.
+	Volumes map[string][]string `json:"volumes,omitempty"`
 	ipc.ServiceWarnings
 }
+
+// formatWithReadiness is the first cluster format in which a nodeReport has Unready and Volumes.
+const formatWithReadiness = 4
 
 // planInterval is the interval at which the leader plans. It adds to the recovery time of a failed
 // service.
@@ -78,7 +89,7 @@ func New(n feature.Deps) (feature.Feature, Definer) {
 		Name:       reportKey,
 		Stopping:   s.evacuate,
 		NodeReport: s.report,
-		Loops:      []func(context.Context){s.findStrays},
+		Loops:      []func(context.Context){s.findStrays, s.checkReadiness, s.findVolumesBelow},
 		Summarize:  s.summarize,
 		Problems: func(p status.View) []api.Problem {
 			if p.Stale {
@@ -118,6 +129,9 @@ func (s *services) commitReport(ctx context.Context, from string, q ipc.Request)
 		data["resource"], data["reason"] = f.Resource, f.Why
 	}
 	s.Event("service."+string(c.Phase), text, data)
+	if x := s.state().Services[c.Name]; x != nil && x.Reverted != nil && x.Version == res.Index {
+		s.Event("service.edit-reverted", "service "+c.Name+": "+revertedText(x), data)
+	}
 	return res.Index, nil
 }
 
@@ -125,6 +139,8 @@ func (s *services) commitReport(ctx context.Context, from string, q ipc.Request)
 // committed.
 func (s *services) advance(ctx context.Context) {
 	c := s.cluster()
+	s.rechecks.observe(s.Raft.Term(), s.Clock.Now(), c)
+	c.Rechecking = s.rechecks.current(s.Clock.Now())
 	next := plan.Next(c)
 	s.outages.observe(s.Raft.Term(), s.Clock.Now(), c.Services, next)
 	if len(c.Services.Services) == 0 {

@@ -31,31 +31,70 @@ func (s *services) snapshot(r *http.Request) (any, error) {
 		return nil, err
 	}
 	ctx := r.Context()
-	hold := quiesceRequest{Step: stepPlan, Service: r.PathValue("name"), Attempt: uuid.NewString(),
-		Limit: cmp.Or(q.MaxFreeze, api.DefaultFreeze)}
-	node, err := s.nodeToQuiesce(hold)
-	if err != nil {
-		return nil, err
-	}
-	plan, err := s.quiesceOn(ctx, node, hold)
-	if err != nil {
-		return nil, err
-	}
-	// With the attempt in its request ID, a snapshot from an earlier freeze is never confirmed.
-	request := "service/" + uuid.NewSHA1(uuid.Nil, []byte(cmp.Or(q.RequestID, hold.Attempt))).String()
-	c := storage.SnapshotCreate{Request: request + "/" + hold.Attempt, Volumes: plan.Volumes, Name: q.Name,
-		Purpose: storage.ForUser, By: "service " + hold.Service, Labels: q.Labels}
-	id, err := s.prepareSnapshot(&c, hold.Service, request)
-	if id == 0 && err == nil {
-		id, err = s.takeQuiesced(ctx, node, hold, c)
-	}
+	taken, err := s.takeSnapshot(ctx, SnapshotRequest{Service: r.PathValue("name"), MaxFreeze: q.MaxFreeze,
+		RequestID: q.RequestID, Name: q.Name, Labels: q.Labels})
 	if err != nil {
 		return nil, err
 	}
 	p := s.View(ctx)
-	group, err := snapshots.Describe(&p, httpapi.CallerOf(r).Principal, id, c.Volumes...)
-	group.Warning = strings.TrimSuffix(strings.Join(append(plan.Warnings, group.Warning), "; "), "; ")
+	group, err := snapshots.Describe(&p, httpapi.CallerOf(r).Principal, taken.ID, taken.Volumes...)
+	group.Warning = strings.TrimSuffix(strings.Join(append(taken.Warnings, group.Warning), "; "), "; ")
 	return group, err
+}
+
+// SnapshotRequest describes a consistent snapshot of a service.
+type SnapshotRequest struct {
+	Service string
+	// MaxFreeze, RequestID, Name and Labels have the same meaning as in api.ServiceSnapshot.
+	MaxFreeze time.Duration
+	RequestID string
+	Name      string
+	Labels    api.Labels
+	// Schedule names the schedule to which the snapshot belongs, or is empty for a user's snapshot.
+	Schedule string
+}
+
+// Snapshot is a consistent snapshot of a service.
+type Snapshot struct {
+	ID      uint64
+	Volumes []string // UUIDs
+	// Warnings describe the data that the snapshot leaves out, or that was not frozen.
+	Warnings []string
+}
+
+// requestPrefix returns the start of storage.Snapshot.Request for all attempts at one request.
+func requestPrefix(requestID string) string {
+	return "service/" + uuid.NewSHA1(uuid.Nil, []byte(requestID)).String()
+}
+
+// takenFor reports whether a snapshot is the complete result of the request with the given prefix.
+func takenFor(x *storage.Snapshot, prefix string) bool {
+	return x.Usable() && x.Consistent && strings.HasPrefix(x.Request, prefix)
+}
+
+func (s *services) takeSnapshot(ctx context.Context, q SnapshotRequest) (Snapshot, error) {
+	hold := quiesceRequest{Step: stepPlan, Service: q.Service, Attempt: uuid.NewString(),
+		Limit: cmp.Or(q.MaxFreeze, api.DefaultFreeze)}
+	node, err := s.nodeToQuiesce(hold)
+	if err != nil {
+		return Snapshot{}, err
+	}
+	plan, err := s.quiesceOn(ctx, node, hold)
+	if err != nil {
+		return Snapshot{}, err
+	}
+	// With the attempt in its request ID, a snapshot from an earlier freeze is never confirmed.
+	request := requestPrefix(cmp.Or(q.RequestID, hold.Attempt))
+	c := storage.SnapshotCreate{Request: request + "/" + hold.Attempt, Volumes: plan.Volumes, Name: q.Name,
+		Purpose: storage.ForUser, By: "service " + q.Service, Labels: q.Labels}
+	if q.Schedule != "" {
+		c.Purpose, c.By = storage.ForSchedule, q.Schedule
+	}
+	id, err := s.prepareSnapshot(&c, cmp.Or(q.Schedule, strings.ToLower(q.Service)), request)
+	if id == 0 && err == nil {
+		id, err = s.takeQuiesced(ctx, node, hold, c)
+	}
+	return Snapshot{id, c.Volumes, plan.Warnings}, err
 }
 
 // nodeToQuiesce validates a request, and returns the node that runs its service.
@@ -79,19 +118,18 @@ func (s *services) nodeToQuiesce(q quiesceRequest) (string, error) {
 
 // prepareSnapshot names the snapshot, and finds mistakes before they cost the service a pause. It
 // returns the ID of the snapshot that an earlier request with the same ID has taken, or 0.
-func (s *services) prepareSnapshot(c *storage.SnapshotCreate, name, request string) (uint64, error) {
+func (s *services) prepareSnapshot(c *storage.SnapshotCreate, stem, request string) (uint64, error) {
 	for _, id := range c.Volumes {
 		v := s.Storage().Volumes[id]
 		if v == nil {
 			return 0, status.VolumeNotFound(id)
 		}
 		for i := range v.Snapshots {
-			if x := &v.Snapshots[i]; x.Usable() && x.Consistent && strings.HasPrefix(x.Request, request) &&
-				(c.Name == "" || c.Name == x.Name) {
+			if x := &v.Snapshots[i]; takenFor(x, request) && (c.Name == "" || c.Name == x.Name) {
 				return x.ID, nil
 			}
 		}
-		c.Name = cmp.Or(c.Name, snapshots.TimedName(v, strings.ToLower(name), s.Clock.Wall()))
+		c.Name = cmp.Or(c.Name, snapshots.TimedName(v, stem, s.Clock.Wall()))
 		if v.SnapshotNamed(c.Name) != nil {
 			return 0, api.Errorf(api.CodeExists, "clusteradm snapshot list "+v.Name, "snapshot %s@%s already exists", v.Name, c.Name)
 		}
@@ -115,7 +153,7 @@ func (s *services) takeQuiesced(ctx context.Context, node string, hold quiesceRe
 	case err != nil:
 		return 0, err
 	case interrupted != nil:
-		return 0, s.discardSnapshot(ctx, c, id, interrupted)
+		return 0, s.discardSnapshot(ctx, hold.Service, c, id, interrupted)
 	}
 	took := s.Clock.Now().Sub(began).Round(time.Millisecond)
 	if _, err := s.Apply(ctx, storage.SnapshotConfirm{Volumes: c.Volumes, ID: id}); err != nil {
@@ -141,7 +179,7 @@ func (s *services) holdAndTake(ctx context.Context, node string, hold quiesceReq
 }
 
 // discardSnapshot removes a snapshot whose hold may have ended early, and returns the error for the client.
-func (s *services) discardSnapshot(ctx context.Context, c storage.SnapshotCreate, id uint64, cause error) error {
+func (s *services) discardSnapshot(ctx context.Context, name string, c storage.SnapshotCreate, id uint64, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
 	defer cancel()
 	outcome := "was discarded"
@@ -150,6 +188,7 @@ func (s *services) discardSnapshot(ctx context.Context, c storage.SnapshotCreate
 			outcome = "is only crash-consistent"
 		}
 	}
-	return api.Errorf(api.CodeConflict, retrySnapshot, "snapshot %s of %s %s, because the freeze may have ended early: %s",
-		c.Name, c.By, outcome, api.AsError(cause).Message)
+	return api.Errorf(api.CodeConflict, retrySnapshot,
+		"snapshot %s of service %s %s, because the freeze may have ended early: %s",
+		c.Name, name, outcome, api.AsError(cause).Message)
 }

@@ -40,9 +40,21 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 					len(recent), plan.Retry.Minutes(), recent[len(recent)-1].Text()),
 				"find the cause, then clear the failures", forget)
 		}
-		if why := lostStandby[x.Name]; why != "" {
-			add(api.ProblemServiceNoFailover, "the service cannot fail over to any other node: "+why,
-				"fix the other nodes, then clear the failures", forget)
+		if f := x.Reverted; f != nil && c.Now.Sub(f.At).Abs() < plan.Retry {
+			add(api.ProblemServiceEditReverted, revertedText(x), "correct the edit and repeat it, or clear this report", forget)
+		}
+		const noFailover = "the service cannot fail over to any other node: "
+		switch why, unready := lostStandby[x.Name], c.Unready[x.Name]; {
+		case why != "" && len(unready) > 0 && len(x.Failures) == 0:
+			add(api.ProblemServiceNoFailover, noFailover+why, "fix the other nodes, which repeat their check automatically",
+				"clusteradm service show "+x.Name)
+		case why != "":
+			add(api.ProblemServiceNoFailover, noFailover+why, "fix the other nodes, then clear the failures", forget)
+		default:
+			for _, node := range slices.Sorted(maps.Keys(unready)) {
+				add(api.ProblemServiceStandbyNotReady, node+" could not start the service: "+unready[node],
+					"fix "+node+", or restrict the service to other nodes with --nodes", edit)
+			}
 		}
 		for _, text := range resource.Warnings(&x.Spec) {
 			add(api.ProblemServiceUnsafeOption, text, "change the option, unless you accept the risk", edit)
@@ -53,6 +65,14 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 		}
 	}
 	return out
+}
+
+// revertedText explains why the last edit of a service was undone, or returns "".
+func revertedText(x *service.Service) string {
+	if x.Reverted == nil {
+		return ""
+	}
+	return "the last edit was undone, because the service did not start with it: " + x.Reverted.Text()
 }
 
 // warnings returns the result of warningsOf plus the warnings that the nodes have reported to the
@@ -83,7 +103,11 @@ func (s *services) warnings(c plan.Cluster) map[string][]warning {
 func warningProblems(st *service.State, warnings map[string][]warning) (out []api.Problem) {
 	for _, name := range slices.Sorted(maps.Keys(st.Services)) {
 		for _, w := range warnings[name] {
-			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: w.code, Kind: "service", Name: name,
+			severity := api.HealthDegraded
+			if w.code == api.ProblemServiceStandbyNotReady && st.Services[name].With == "" {
+				severity = api.HealthOK // another node can take the service
+			}
+			out = append(out, api.Problem{Severity: severity, Code: w.code, Kind: "service", Name: name,
 				What:  "service " + name + " needs attention",
 				Cause: w.text, Action: w.action, Command: w.command})
 		}
@@ -101,7 +125,13 @@ func (s *services) report() any {
 		w.Strays = *strays
 	}
 	w.Pausable = s.Config.Roles.Host && !s.Config.Fence.AssumeNoPause && isVirtual() && s.Format() >= formatWithPausable
-	if (w.Pausable || len(w.Warnings)+len(w.Strays) > 0) && s.Format() >= service.FormatWithEdits {
+	if s.Format() >= formatWithReadiness {
+		w.Unready = s.readiness.report(s.Clock.Now())
+		if volumes := s.volumesBelow.Load(); volumes != nil {
+			w.Volumes = *volumes
+		}
+	}
+	if (w.Pausable || len(w.Warnings)+len(w.Strays)+len(w.Unready)+len(w.Volumes) > 0) && s.Format() >= service.FormatWithEdits {
 		return w
 	}
 	if w.Leaves {

@@ -23,8 +23,12 @@ const check reconcile.Do = "check"
 // longer, because a restart does not help against a disk that stalls for a while.
 const slowCheck = 20 * time.Second
 
+// recheckInterval is the longest pause between two checks of a failed service.
+const recheckInterval = 5 * time.Second
+
 // check starts the checks that are due, and reports those that take long or find a degraded
-// resource. A failed service is checked too, so that an operator can repair it while it is frozen.
+// resource. A failed service is checked too, because its recovery may have to wait for a volume or
+// for an operator, and must not then act on a failure that has passed.
 func (r *runner) check(ctx context.Context, v reconcile.View) {
 	now, warnings := r.w.clock.Now(), maps.Clone(r.degraded)
 	for name, s := range v.Services {
@@ -38,6 +42,10 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 		if s != nil {
 			spec = &s.Spec
 		}
+		interval := resource.IntervalOf(spec)
+		if l.Phase == service.Failed {
+			interval = min(interval, recheckInterval)
+		}
 		switch {
 		case x != nil && x.do == check:
 			x.frozen = x.frozen || frozen
@@ -45,9 +53,9 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 				warnings[name] = fmt.Sprintf("the health check has been running for more than %v, so the service or "+
 					"its disk may hang", slowCheck)
 			}
-		case x != nil, secret.Locked(&l.Spec), now.Sub(r.lastCheck[name]) <= resource.IntervalOf(spec):
+		case x != nil, secret.Locked(&l.Spec), now.Sub(r.lastCheck[name]) <= interval:
 		case r.marker(name).Overlaps(now): // a snapshot is holding the writes
-		case l.Phase == service.Started, l.Phase == service.Failed && frozen:
+		case l.Phase == service.Started, l.Phase == service.Failed:
 			r.do(ctx, &work{name: name, do: check, l: l, frozen: frozen})
 		}
 	}

@@ -126,6 +126,23 @@ func TestAFrozenServiceMayBeRepaired(t *testing.T) {
 	r.says("1 started", "1 failed", "1 started", "1 failed")
 }
 
+// The leader may leave a failure alone for a long time, for example while a volume is down.
+func TestAFailedServiceIsCheckedAgain(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.change(func() { r.s.Interval = time.Millisecond })
+	r.started(r.script("a", ""))
+	on := filepath.Join(r.dir, "a.on")
+	if err := os.Remove(on); err != nil {
+		t.Fatal(err)
+	}
+	r.says("1 started", "1 failed")
+	if err := os.WriteFile(on, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.says("1 started", "1 failed", "1 started")
+}
+
 func TestDependentsStopFirst(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

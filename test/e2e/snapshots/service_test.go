@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -151,6 +152,29 @@ func (d *databaseSite) missDeadline() {
 	d.awaitRows()
 }
 
+// runSchedules runs a schedule of snapshots and one of backups twice. Each keeps one consistent
+// snapshot, and the second backup is incremental.
+func (d *databaseSite) runSchedules() {
+	d.refused(api.CodeNotFound, "schedule add snapshot x --when monthly --service other")
+	d.refused(api.CodeUsage, "schedule add snapshot x --when monthly --service db --volume sqldata")
+	d.refused(api.CodeUsage, "schedule add snapshot x --when monthly --max-freeze 5s")
+	d.adm("backup repository add offsite " + d.t.TempDir())
+	d.adm("schedule add snapshot regular --when monthly --service db --max-freeze 45s --keep 1")
+	d.adm("schedule add backup nightly --when monthly --service db --max-freeze 45s --repository offsite")
+	for _, name := range []string{"regular", "nightly"} {
+		d.adm("schedule run " + name + " --wait")
+		d.adm("schedule run " + name + " --wait")
+		own := slices.DeleteFunc(admJSON[api.List[api.Snapshot]](d.site, "snapshot list sqldata").Items,
+			func(s api.Snapshot) bool { return !strings.HasPrefix(s.Name, name) })
+		if len(own) != 1 || !own[0].Consistent {
+			d.t.Errorf("schedule %s has left %s", name, cluster.JSON(own))
+		}
+	}
+	if run := admJSON[api.Schedule](d.site, "schedule show nightly").Runs[0]; !strings.Contains(run.Items[0].Detail, "incremental") {
+		d.t.Errorf("the second backup: %s", cluster.JSON(run))
+	}
+}
+
 func TestServiceSnapshots(t *testing.T) {
 	d := newDatabaseSite(t)
 	d.refused(api.CodeUsage, "service snapshot db --max-freeze 1h")
@@ -172,6 +196,7 @@ func TestServiceSnapshots(t *testing.T) {
 	}
 	d.refused(api.CodeExists, "service snapshot db s0")
 	d.missDeadline()
+	d.runSchedules()
 	if starts, err := os.ReadFile(d.dir + "/starts"); len(starts) != 1 {
 		t.Errorf("the service was started %d times: %v", len(starts), err)
 	}
@@ -179,6 +204,10 @@ func TestServiceSnapshots(t *testing.T) {
 	d.adm("service stop db")
 	await(d.site, "the service stops", api.PathServices+"/db", func(s api.Service) bool { return s.Node == "" })
 	d.refused(api.CodeRefused, "service snapshot db")
+	d.adm("schedule run regular --wait")
+	if run := admJSON[api.Schedule](d.site, "schedule show regular").Runs[0]; run.Skipped != 1 || run.Done != 0 {
+		t.Errorf("a run for the stopped service: %s", cluster.JSON(run))
+	}
 	if !t.Failed() {
 		t.Logf("PROOF %d snapshots of MariaDB under load: each recovered as a clone with every acknowledged row", count)
 	}

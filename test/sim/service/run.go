@@ -270,7 +270,7 @@ func (w *world) edit(name string) {
 	spec := s.Spec
 	spec.Resources = slices.Clone(spec.Resources)
 	spec.Resources[0].Params = map[string]string{"device": spec.Resources[0].Params["device"], "edit": w.now.String()}
-	err := w.apply(service.Define{Request: w.now.String(), Spec: spec, Version: s.Version, Live: true})
+	err := w.apply(service.Define{Request: w.now.String(), Spec: spec, Version: s.Version, Live: true, Revertible: true})
 	w.log("%s is edited: %v", name, err)
 }
 

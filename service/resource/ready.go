@@ -1,0 +1,125 @@
+package resource
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+)
+
+// Ready returns an error if this node could not start a service that runs elsewhere. It starts
+// nothing, runs no script or agent, and reads none of the service's disks. databases has the
+// service's records.
+//
+// Ready does not look for a file, disk or interface that the service may provide itself. Any of these
+// may come from an earlier script, agent or attached volume, or from the service that s runs with.
+func (m *Machine) Ready(ctx context.Context, s *service.Spec, databases map[string]service.Database) error {
+	if missing := m.Lacks(s); len(missing) > 0 {
+		return fmt.Errorf("required packages are not installed: run apt install %s", strings.Join(missing, " "))
+	}
+	own := nodeView{mounts: mountPoints(s), incomplete: s.With != ""}
+	for _, r := range ordered(s.Resources, "") {
+		k, err := kindOf(r)
+		if err != nil {
+			return err
+		}
+		if err := m.ready(ctx, job{placed: r, service: s.Name}, own, databases[r.Name]); err != nil {
+			return fmt.Errorf("%s: %s", label(r), r.mask(err.Error()))
+		}
+		_, isExternal := k.(external)
+		own.incomplete = own.incomplete || isExternal || r.Type == "volume"
+	}
+	return nil
+}
+
+// nodeView decides what a node can see of a resource's environment before the service starts.
+type nodeView struct {
+	mounts     []string // the service's mount points
+	incomplete bool     // something that starts earlier may add files, disks and interfaces
+}
+
+// shows reports whether a value is a path that must exist before the service starts.
+func (v nodeView) shows(value string) bool {
+	return filepath.IsAbs(value) && !v.incomplete && !within(value, v.mounts)
+}
+
+// missing returns an error for the first path that the view shows and that does not exist.
+func (v nodeView) missing(paths ...string) error {
+	for _, p := range slices.DeleteFunc(paths, func(p string) bool { return !v.shows(p) }) {
+		if _, err := os.Stat(p); errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("%s does not exist", p)
+		}
+	}
+	return nil
+}
+
+// ready is Ready for one resource.
+func (m *Machine) ready(ctx context.Context, j job, own nodeView, record service.Database) error {
+	if a, isAgent := agentOf(j.Type); isAgent {
+		return cmp.Or(runnable(a.file(m)), m.unitProblem(ctx, j.placed), own.missing(j.Device()))
+	}
+	if x, isDatabase := databaseOf(j.placed); isDatabase {
+		return x.readyOn(ctx, m, j, own, record)
+	}
+	switch network, isLinked := m.addressesFor(j.placed).(linked); {
+	case j.Type == "script" && own.shows(j.Params["path"]):
+		return runnable(j.Params["path"])
+	case j.hasAddress() && isLinked && !own.incomplete:
+		a, err := addressOf(j.placed)
+		if err != nil {
+			return err
+		}
+		return network.Carrier(a)
+	}
+	return own.missing(j.Device())
+}
+
+// These patterns match settings in the help text of MariaDB.
+var (
+	tlsEnabled = regexp.MustCompile(`(?m)^ssl +TRUE$`)
+	tlsFile    = regexp.MustCompile(`(?m)^ssl-(?:ca|cert|key) +(/.*)$`)
+)
+
+// readyOn is Ready for a database.
+func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, record service.Database) error {
+	l, err := x.newLaunch(m, j, nil)
+	if err != nil {
+		return err
+	}
+	version, _ := m.ask(ctx, l.program, "--version")
+	err = cmp.Or(x.seriesProblem(j, version, record), own.missing(j.Params["config"], x.given(j.placed)["init-file"]))
+	if err != nil {
+		return err
+	}
+	help, err := m.checkOptions(ctx, j, func(value string) bool { return !filepath.IsAbs(value) || own.shows(value) })
+	if err != nil || !tlsEnabled.MatchString(help) {
+		return err
+	}
+	var files []string // the server does not start without them
+	for _, match := range tlsFile.FindAllStringSubmatch(help, -1) {
+		files = append(files, match[1])
+	}
+	return own.missing(files...)
+}
+
+// seriesProblem returns an error if the record of a database does not allow the server that has
+// printed the given version text.
+func (x database) seriesProblem(j job, versionText string, record service.Database) error {
+	_, version, _ := strings.Cut(versionText, "  Ver ")
+	server, recorded := service.SeriesOf(version), cmp.Or(record.Series, record.Upgrade)
+	switch {
+	case server == "" || record.Accepts(server):
+		return nil
+	case service.CompareSeries(server, recorded) < 0:
+		return fmt.Errorf("the database has release series %s, but the node's server has %s: upgrade %s", recorded, server, x.needs)
+	}
+	return fmt.Errorf("the node's server would irreversibly upgrade the database from release series %s to %s: "+
+		"to allow that, make a backup and run clusteradm service edit %s --series %s", recorded, server, j.service, server)
+}
