@@ -1,10 +1,8 @@
 package resource
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -69,9 +67,6 @@ func tablesWithoutRecovery(ctx context.Context, c *sql.Conn) (tables []string, e
 	return tables, rows.Err()
 }
 
-var errLoginRefused = errors.New("the server refused the accounts " + checkAccount + " and root; " +
-	"a restart of the service recreates the former")
-
 // lock returns the quiesce.Lock of a server. The lock belongs to one connection, so a successful
 // unlock on that connection proves that the lock was held throughout.
 func (x database) lock(j job) quiesce.Lock {
@@ -99,7 +94,7 @@ func (x database) lock(j job) quiesce.Lock {
 		}()
 		select {
 		case err := <-ended:
-			return nil, fmt.Errorf("lock %s: %w", x.name, cmp.Or(err, errLoginRefused))
+			return nil, fmt.Errorf("lock %s: %w", x.name, err)
 		case <-locked:
 		}
 		return func(ctx context.Context) error {
