@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -159,7 +160,7 @@ func (l *launch) remember(ctx context.Context, m *Machine, s settings, facts ser
 		return nil
 	}
 	err := l.markSeries(ctx, facts.Series)
-	if facts.Series == s.dataSeries() { // Another file has the same series, and the filesystem may be read-only.
+	if data := s.dataSeries(); data == "" || data == facts.Series { // Only an upgrade must not begin without the file.
 		return ctx.Err()
 	}
 	return err
@@ -169,12 +170,15 @@ func (l *launch) markSeries(ctx context.Context, series string) error {
 	return l.runAsUser(ctx, "record the release series", writeSeries, l.Params["datadir"]+"/"+seriesFile, series)
 }
 
+// needsRecovery matches the error with which either server refuses the redo log of an earlier series.
+var needsRecovery = regexp.MustCompile(`Upgrade (is not supported )?after a crash`)
+
 // undoUpgrade returns the error of a failed start. If a server of a later series has refused to
 // recover the data after a crash, the data is unchanged and only the earlier series can start on
 // it. undoUpgrade then restores both records.
 func (l *launch) undoUpgrade(ctx context.Context, m *Machine, s settings, facts service.DatabaseFacts, failure error) error {
 	before := cmp.Or(s.dataSeries(), l.record.Series)
-	if before == "" || before == facts.Series || !strings.Contains(failure.Error(), "after a crash") {
+	if before == "" || before == facts.Series || !needsRecovery.MatchString(failure.Error()) {
 		return failure
 	}
 	facts.Series = before

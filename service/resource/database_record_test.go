@@ -2,12 +2,14 @@ package resource
 
 import (
 	"context"
+	"errors"
 	"os"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -132,6 +134,34 @@ func TestWhichSeriesMayStart(t *testing.T) {
 		err := l.checkSeries(settings{map[string]string{"server-version": c.server, "data-version": c.data, seriesFile: c.file}})
 		if !mentions(err, c.refusal) {
 			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// An upgrade counts as begun, unless the server has refused the data of a crashed one.
+func TestAnUpgradeThatLeavesTheDataUnchanged(t *testing.T) {
+	t.Parallel()
+	testproc.NeedRoot(t, "because the server's log is in /var/log")
+	r := newRig(t)
+	for message, want := range map[string]string{
+		"InnoDB: Upgrade after a crash is not supported.": "10.5",
+		"Upgrade is not supported after a crash":          "10.5",
+		"Plugin 'InnoDB' registration failed":             "11.8",
+	} {
+		s := fake(t, r, "")
+		server := `#!/bin/sh
+case "$*" in *--help) printf 'mariadbd  Ver 11.8.3-MariaDB for Linux\nVariables (--variable-name=value)\n'; exit ;; esac
+echo "1 [ERROR] ` + message + `"; exit 1`
+		file := r.dir + "/data/" + seriesFile
+		if err := errors.Join(writeScript(r.dir+"/bin/mariadbd", []byte(server)), os.WriteFile(file, []byte("10.5"), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		record := &oneRecord{Database: service.Database{DatabaseFacts: service.DatabaseFacts{Series: "10.5"}, Pinned: true,
+			Upgrade: "11.8"}}
+		r.Databases = record
+		f := r.Start(t.Context(), r, s)
+		if b, err := os.ReadFile(file); f == nil || err != nil || string(b) != want+"\n" || record.Series != want {
+			t.Errorf("%s: the file has %q and the record %q: %+v, %v", message, b, record.Series, f, err)
 		}
 	}
 }

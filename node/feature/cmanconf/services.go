@@ -88,7 +88,7 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 		c.note(x.Line, clusterconf.Refused, what, "%v, or export the file with clusteradm config export --secrets", err)
 		return false
 	}
-	set.Spec = spec
+	set.Spec, set.RecordsDatabases = spec, c.format >= service.FormatWithDatabases && len(spec.DatabaseNames()) > 0
 	unchanged := have != nil && sameService(&spec, &have.Spec, c.nodes)
 	err = cmp.Or(set.ValidateOpen(), resource.CheckSecrets(&spec))
 	if err == nil && !unchanged {
