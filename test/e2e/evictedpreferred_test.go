@@ -52,6 +52,7 @@ func TestNoHandoverToEvictedNode(t *testing.T) {
 		t.Errorf("the epoch is %d instead of %d, so n2 has stopped serving in between", v.Epoch, want)
 	}
 
+	p.s.Cut() // the host has no path to n1
 	mustRun(t, c, n3, "clusteradm fence unfence n1")
 	waitFor("n1")
 }

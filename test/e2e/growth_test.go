@@ -115,6 +115,7 @@ func TestVolumeGrowth(t *testing.T) {
 	lun(p, cdb(scsi.OpWrite16, 32*mib/512-1), data, nil)
 	away.Start()
 	waitVolume(ctx, t, c, a, "db", "n3 has grown", whole)
+	p.s.Cut() // the host has no path to n3
 	if _, err := api.Post[api.Done](ctx, a, api.PathVolumes+"/db/handover", api.VolumeHandover{To: "n3"}); err != nil {
 		t.Fatal(err)
 	}

@@ -75,6 +75,7 @@ func TestCreateWithNodeDown(t *testing.T) {
 				t.Fatal(res.Err())
 			}
 		}
+		writer.s.Cut() // a host with one path would prevent the handover
 	}
 	p.CreateVolume(api.VolumeCreate{Name: "brief", Size: 1 << 20, Replicas: 3, MinReplicas: 2})
 	p.OK("DELETE", api.PathVolumes+"/brief?now=1", nil, nil)

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -79,10 +80,14 @@ func TestRenameUnderIO(t *testing.T) {
 	if wrong := writer.Verify(); len(wrong) > 0 {
 		t.Errorf("the writer found errors:\n%s", strings.Join(wrong, "\n"))
 	}
-	if after := identity(primaryPath(t, c, name, iqn)); !bytes.Equal(after, before) {
+	session = primaryPath(t, c, name, iqn)
+	if after := identity(session); !bytes.Equal(after, before) {
 		t.Errorf("the SCSI identity changed from %q to %q", before, after)
 	}
 
+	if err := errors.Join(session.s.Close(), dev.Close()); err != nil { // neither host has a path to n3
+		t.Fatal(err)
+	}
 	succeeds("clusteradm volume replica add Mail n3")
 	succeeds("clusteradm volume handover Mail --to n3 --stay")
 	if after := identity(primaryPath(t, c, name, iqn)); !bytes.Equal(after, before) {

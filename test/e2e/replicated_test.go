@@ -330,6 +330,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 			})
 		}
 		stranger := newPath(t, c, active("").node, "iqn.2026-11.test:b", iqn)
+		defer stranger.s.Cut() // a host with one path would prevent the handover
 		if res := stranger.exec(scsi.Write(0, 1, false), make([]byte, 512), nil); res.Status != scsi.StatusReservationConflict {
 			t.Errorf("%s: write by an unregistered initiator: %v %v", when, res.Status, res.Err())
 		}

@@ -49,6 +49,7 @@ func replicasDuringAnUpgrade(t *testing.T, from release.Release) {
 		round++
 		whole(copies)
 		p := primaryPath(t, c, "v1", iqn)
+		defer p.s.Cut() // a host with one path would prevent the handover
 		for off := int64(round) << 12; off < size; off += 5 << 20 {
 			b := bytes.Repeat([]byte{round}, 8192)
 			if err := p.exec(scsi.Write(uint64(off/512), 16, false), b, nil).Err(); err != nil {

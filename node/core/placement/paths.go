@@ -31,7 +31,8 @@ type login struct {
 	node     string
 	luns     []int // the LUNs that the session has addressed; empty if there are none or they are unknown
 	floating bool  // the session uses a floating address
-	unsure   bool  // the node does not report whether the session uses a floating address
+	vague    bool  // the node reports neither the session's LUNs nor its portal
+	unsure   bool  // the session is vague, and the cluster has a floating address
 }
 
 // addressed reports whether the session is known to have sent a command to a LUN.
@@ -49,6 +50,8 @@ type host struct {
 	// using lists the nodes of live whose session may be for this volume. A hypervisor opens one
 	// session for each disk, and all of them have the same initiator name.
 	using []string
+	// seeks is set if one of the sessions has sent a command to the volume, or may have.
+	seeks bool
 	known []string // the nodes at which the host has logged in before
 	// uses is set if the host is known to use the volume, and not only other LUNs of the target.
 	uses bool
@@ -76,7 +79,7 @@ func (h *host) misses(primary string) bool {
 	if h.address {
 		return len(h.using) > 0 && !slices.Contains(h.using, primary)
 	}
-	return len(h.using) > 0 && !slices.Contains(h.live, primary)
+	return h.seeks && !slices.Contains(h.live, primary)
 }
 
 // NewPaths returns the paths in a view. It uses only the view's Storage, Members and Leases.
@@ -120,7 +123,7 @@ func (p *Paths) addSession(node string, s *api.Session) {
 	if err == nil {
 		l.floating = p.floating[local.Addr().Unmap().String()]
 	} else {
-		l.unsure = len(p.floating) > 0
+		l.vague, l.unsure = true, len(p.floating) > 0
 	}
 	if p.logins[s.Target] == nil {
 		p.logins[s.Target] = map[string][]login{}
@@ -186,6 +189,7 @@ func (h *host) addLogin(l *login, lun int, grouped bool) {
 	h.live = append(h.live, l.node)
 	if len(l.luns) == 0 || l.addressed(lun) {
 		h.using, h.floats, h.unsure = append(h.using, l.node), h.floats || l.floating, h.unsure || l.unsure
+		h.seeks = h.seeks || l.vague || l.addressed(lun)
 		h.uses = h.uses || grouped && l.floating && l.addressed(lun)
 	}
 }

@@ -200,6 +200,14 @@ func (p *Paths) RefuseSplit(v *storage.Volume, to string) error {
 	return nil
 }
 
+// ExpectsLogin reports whether every host that a handover of v to a node would cut off is likely to log in
+// there soon, because it has done so before or does so automatically.
+func (p *Paths) ExpectsLogin(v *storage.Volume, to string) bool {
+	return len(p.hostsWhere(v, func(h *host) bool {
+		return h.dependsOn(v.Config.Primary) && !h.reaches(to) && !h.attached && !slices.Contains(h.known, to)
+	})) == 0
+}
+
 // RefuseStranding returns an error if a handover of v to a node would cut off a host (SAFETY §12.4).
 func (p *Paths) RefuseStranding(v *storage.Volume, to string) error {
 	c := p.Consider(v, to)

@@ -25,11 +25,8 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 	}
 	paths := m.Lead.Paths()
 	to, err := m.handoverDestination(ctx, paths, v, q.To)
-	if err == nil && paths.RefuseStranding(v, to) != nil {
-		// The host may have logged out, or logged in to the node, since the last reports. If a node does
-		// not report, those last reports decide.
-		_, _ = m.ViewWithSessions(ctx, "hand over volume "+v.Name)
-		paths = m.Lead.Paths()
+	if err == nil && !q.Force && paths.RefuseStranding(v, to) != nil {
+		paths = m.awaitPaths(ctx, v, to)
 		to, err = m.handoverDestination(ctx, paths, v, q.To)
 	}
 	if err == nil {
@@ -51,6 +48,24 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		_, err = m.Apply(ctx, storage.PathsAdd{Hosts: hosts})
 	}
 	return done, err
+}
+
+// reconnectTime is how long a handover waits for a host that is expected to log in to the new primary.
+const reconnectTime = 8 * time.Second
+
+// awaitPaths gives the hosts of a volume time to get a path to a node, and returns the paths as of then.
+// A host may have logged in or out since the last reports, or may be reconnecting to a node that has
+// just returned.
+func (m *Admin) awaitPaths(ctx context.Context, v *storage.Volume, to string) *placement.Paths {
+	for began := m.Clock.Now(); ; {
+		paths, patience := m.Lead.Paths(), m.Config.Times().TTL
+		if paths.ExpectsLogin(v, to) {
+			patience = max(patience, reconnectTime)
+		}
+		if paths.RefuseStranding(v, to) == nil || m.Clock.Now().Sub(began) >= patience || m.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
+			return paths
+		}
+	}
 }
 
 // handoverDestination checks the node that a user has named, or chooses one if to is empty.
