@@ -81,7 +81,8 @@ func (d *databaseSite) client(socket string) []string {
 	return []string{"mariadb", "--no-defaults", "-S", d.dir + "/run/" + socket}
 }
 
-func newDatabaseSite(t *testing.T) *databaseSite {
+// newDatabaseSite starts the service. placement has the flags that place the replicas of its volume.
+func newDatabaseSite(t *testing.T, placement string) *databaseSite {
 	testproc.Need(t, "mariadbd", "mariadb", "mkfs.ext4", "fsfreeze", "unshare")
 	testproc.NeedFUSE(t)
 	testproc.NeedRoot(t, "to mount a filesystem")
@@ -93,7 +94,7 @@ func newDatabaseSite(t *testing.T) *databaseSite {
 	d.Node("n2").Programs = filepath.Dir(d.script("clusterd", privateNode))
 	d.script("recover", recoverClone)
 	d.Up()
-	d.adm("volume create sqldata --size 256M --replicas 2")
+	d.adm("volume create sqldata --size 256M " + placement)
 	_, err = api.Post[api.Service](t.Context(), d.node().API(), api.PathServices, api.ServiceAdd{Name: "db",
 		Nodes: []string{"n2"}, Resources: []api.ServiceResource{
 			{Type: "script", Name: "disk", Params: map[string]string{"path": d.script("served", servedDisk)}},
@@ -176,7 +177,7 @@ func (d *databaseSite) runSchedules() {
 }
 
 func TestServiceSnapshots(t *testing.T) {
-	d := newDatabaseSite(t)
+	d := newDatabaseSite(t, "--replicas 2")
 	d.refused(api.CodeUsage, "service snapshot db --max-freeze 1h")
 	d.refused(api.CodeNotFound, "service snapshot other")
 	count := testproc.Count(t, 2)
@@ -211,4 +212,24 @@ func TestServiceSnapshots(t *testing.T) {
 	if !t.Failed() {
 		t.Logf("PROOF %d snapshots of MariaDB under load: each recovered as a clone with every acknowledged row", count)
 	}
+}
+
+// TestADatabaseOutlastsItsVolume stops the only node of a volume that the service does not name, until
+// the health check has failed. The server has only waited for its disk, so it must not be restarted.
+func TestADatabaseOutlastsItsVolume(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	d := newDatabaseSite(t, "--node n3")
+	d.adm("service edit db --check-interval 1s --check-timeout sql=30s")
+	d.awaitRows()
+	d.Node("n3").Stop()
+	await(d.site, "the service waits for its volume", api.PathServices+"/db",
+		func(s api.Service) bool { return s.State == api.ServiceFailed && s.For == api.ForVolume })
+	d.Node("n3").Start()
+	await(d.site, "the service runs", api.PathServices+"/db", func(s api.Service) bool { return s.State == api.ServiceStarted })
+	d.awaitRows()
+	if starts, err := os.ReadFile(d.dir + "/starts"); len(starts) != 1 {
+		t.Errorf("the service was started %d times: %v", len(starts), err)
+	}
+	d.rows.Halt()
+	d.adm("service stop db")
 }
