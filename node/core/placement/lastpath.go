@@ -79,6 +79,9 @@ func (p *Paths) BlockingHosts(v *storage.Volume, nodes []StorageNode, old string
 // replacementWaits returns which host or group still needs the replaced replica of v on old, or "".
 func (p *Paths) replacementWaits(v *storage.Volume, nodes []StorageNode, old string) string {
 	if hosts := p.BlockingHosts(v, nodes, old); len(hosts) > 0 {
+		if old == v.Config.Primary && p.Consider(v, v.Replacing[old]).NoLink {
+			return v.Replacing[old] + " has no working link for the floating address"
+		}
 		return strings.Join(hosts, ", ") + " must log in to " + v.Replacing[old] + " first"
 	}
 	if x := p.awaitedByGroup(v, old); x != nil {

@@ -21,6 +21,8 @@ type Candidate struct {
 	// CutsOff is set if a host in Stranded is certain to lose its volume. Before cluster format 4, the
 	// leader cannot tell whether a host uses a floating address.
 	CutsOff bool
+	// NoLink is set if Stranded includes a floating address, for which the node has no working link.
+	NoLink bool
 	// LastResort is set if the node is drained.
 	LastResort bool
 
@@ -113,7 +115,7 @@ func (a *Candidate) addHost(h *host, primary string) {
 		return
 	case h.dependsOn(primary) && !h.reaches(a.Node) && !mutation.Off(mutation.MoveStrandsNoHost):
 		add(&a.Stranded)
-		a.CutsOff = a.CutsOff || !h.unsure
+		a.CutsOff, a.NoLink = a.CutsOff || !h.unsure, a.NoLink || h.address
 	case h.uses && !h.forced && h.misses(primary) && slices.Contains(h.using, a.Node):
 		add(&a.regained)
 	}
@@ -214,7 +216,11 @@ func (p *Paths) RefuseStranding(v *storage.Volume, to string) error {
 	if !c.CutsOff || !p.canServe(v, to) {
 		return nil
 	}
+	remedy := "give each host a path to " + to
+	if c.NoLink {
+		remedy = "connect " + to + " to the network of the floating address"
+	}
 	return api.Errorf(api.CodeRefused, "clusteradm volume handover "+v.Name+" --to "+to+" --force",
-		"cannot hand volume %s over to %s: %s would have no path to it; give each host a path to %s first, "+
-			"or force the handover and let its I/O fail", v.Name, to, strings.Join(c.Stranded, ", "), to)
+		"cannot hand volume %s over to %s: %s would have no path to it; %s first, or force the handover and let I/O fail",
+		v.Name, to, strings.Join(c.Stranded, ", "), remedy)
 }

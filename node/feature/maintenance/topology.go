@@ -138,7 +138,10 @@ func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstac
 	hosts := strings.Join(best.Stranded, ", ")
 	b = api.Obstacle{Kind: api.ObstacleLastPath, Name: v.Name, Why: cannot + hosts + " would have no path to it",
 		Next: "log " + hosts + " in to the portal of " + best.Node + " too, with multipath"}
-	if v.Disk != nil {
+	switch {
+	case best.NoLink:
+		b.Next = "connect " + best.Node + " to the network of the floating address"
+	case v.Disk != nil:
 		b.Next = "clusteradm disk attach " + v.Name + ", on the host " + hosts
 	}
 	return nil, b
