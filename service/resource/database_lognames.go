@@ -39,13 +39,13 @@ func (y layout) existingLogs(ctx context.Context) (binlogs, relayLogs []string, 
 	return binlogs, relayLogs, err
 }
 
-// isDefaultName reports whether the server has derived the name of a log that ends with suffix.
-func (y layout) isDefaultName(name, suffix string) bool {
+// isDefaultName reports whether the server has chosen the name of its binary log.
+func (y layout) isDefaultName(name string) bool {
 	source := filepath.Base(y.kind.runFile(y.job, ".pid"))
 	if y.kind == mysql {
 		source, _ = os.Hostname() // Without a name, MySQL uses the same default on every node.
 	}
-	prefix, ok := strings.CutSuffix(name, suffix)
+	prefix, ok := strings.CutSuffix(name, "-bin")
 	return ok && strings.HasPrefix(source+".", prefix+".") || y.kind == mysql && name == "binlog"
 }
 
@@ -69,8 +69,7 @@ func (y layout) keepLogNames(ctx context.Context, given map[string]string) (fixe
 	if y.hasBinlog() && !strings.Contains(base, "/") {
 		names.binlog = strings.TrimSuffix(base, filepath.Ext(base))
 	}
-	if _, standard := y.binlogIndex(); names.binlog != "" && standard && given[binlogSetting] == "" &&
-		y.isDefaultName(base, "-bin") {
+	if _, standard := y.binlogIndex(); names.binlog != "" && standard && given[binlogSetting] == "" && y.isDefaultName(base) {
 		if names.binlog = continued(y.record.Binlog, binlogs, base); names.binlog != base { // The server drops the extension.
 			fixes = append(fixes, correction{name: binlogSetting, from: base, to: names.binlog + ".log", why: why})
 		}
@@ -82,7 +81,8 @@ func (y layout) keepLogNames(ctx context.Context, given map[string]string) (fixe
 	}
 
 	relay, index := y.values[relayLogSetting], y.values["relay-log-index"]
-	derived := relay == "" || y.kind == mysql && y.isDefaultName(relay, "-relay-bin")
+	// A relay log must never change its name, so it does not matter if a configuration file has such a name.
+	derived := relay == "" || y.kind == mysql && strings.HasSuffix(relay, "-relay-bin") && !strings.Contains(relay, "/")
 	if given[relayLogSetting] == "" && derived && (index == "" || index == relay+".index") {
 		if names.relayLog = continued(y.record.RelayLog, relayLogs, relay); names.relayLog != relay {
 			fixes = append(fixes, correction{name: relayLogSetting, from: cmp.Or(relay, "the default"), to: names.relayLog, why: why})

@@ -25,6 +25,7 @@ shift 7
 # explain prints the output of a failed initialization and then repeats its first error, which is the cause.
 explain() {
 	printf '%s\n' "$1"
+	set -- "$(printf '%s\n' "$1" | grep -v '\[ERROR\].* Aborting$')"
 	fail "$(printf '%s\n' "$1" | grep -m 1 -o '\[ERROR\].*' || printf '%s\n' "$1" | grep -m 1 ERROR || printf '%s\n' "$1" | grep -m 1 .)"
 }
 for dir in "$run" "${log%/*}"; do
@@ -72,9 +73,9 @@ mkdir -p "$new"
 chmod 700 "$new"
 chown "$user:" "$new"
 case $program in
-*/mariadbd)
+*/mariadbd) # Any other server that starts deletes the temporary tables in a shared tmpdir.
 	out=$(mariadb-install-db ${config:+"$config"} --user="$user" --datadir="$new" --auth-root-authentication-method=socket \
-		--skip-test-db "$@" --loose-debug-no-sync --skip-log-bin --skip-log-error 2>&1) || explain "$out" ;;
+		--skip-test-db "$@" --tmpdir="$new" --loose-debug-no-sync --skip-log-bin --skip-log-error 2>&1) || explain "$out" ;;
 *) # The root account gets no password, and only the node's root user can log in to it.
 	printf '%s;\n' "INSTALL PLUGIN auth_socket SONAME 'auth_socket.so'" \
 		"ALTER USER root@localhost IDENTIFIED WITH auth_socket" >"$new.sql"

@@ -169,8 +169,6 @@ echo "1 [ERROR] ` + message + `"; exit 1`
 func TestLogsKeepTheirNames(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	host, _ := os.Hostname()
-	host, _, _ = strings.Cut(host, ".")
 	const twoLogs = "touch -d yesterday old-bin.index; touch mysqld-bin.index"
 	for _, c := range []struct {
 		isMySQL, importing                bool
@@ -195,7 +193,7 @@ func TestLogsKeepTheirNames(t *testing.T) {
 		l, _ := launchIn(t, r, "db mysql; cd mysql; "+c.before)
 		values := map[string]string{binlogSetting: c.binlog}
 		if c.isMySQL {
-			l.kind, values[relayLogSetting] = mysql, host+"-relay-bin"
+			l.kind, values[relayLogSetting] = mysql, "n1-relay-bin"
 		}
 		if c.option != "" {
 			l.Params[c.option] = ""
