@@ -49,7 +49,8 @@ func TestAddressHasItsOwnPort(t *testing.T) {
 		t.Fatalf("the nexus has port %d, which belongs to the node", port)
 	}
 	groups := b.srv.list()[0].withAddressGroup([]scsi.PortGroup{{State: scsi.AccessOptimized, Group: 1}}, 1)
-	if g := groups[1]; g.State != scsi.AccessOptimized || g.Group != addressPort || !slices.Equal(g.Ports, []uint16{addressPort}) {
+	if g := groups[1]; g.State != scsi.AccessOptimized || g.Group != addressPort ||
+		!slices.Equal(g.Ports, []uint16{addressPort}) {
 		t.Errorf("port groups %+v", groups)
 	}
 	a.OwnPorts = []string{testIQN}

@@ -20,7 +20,8 @@ func TestAddressFollowsItsGroup(t *testing.T) {
 	want := &desired{node: "n1"}
 	want.members.Members = map[string]*members.Record{}
 	for i, n := range []string{"n1", "n2"} {
-		want.members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member, Roles: members.Roles{Storage: true}}
+		want.members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member,
+			Roles: members.Roles{Storage: true}}
 	}
 	luns, gates := map[int]*fsmstorage.LUN{}, map[string]*VolumeGate{}
 	want.storage = fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{},
