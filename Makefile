@@ -207,6 +207,12 @@ RUNS ?= 200
 failover: testsum ## lose a volume's primary RUNS times under a verifying writer: make failover [RUNS=200]
 	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(RUNS) $(TESTSUM) -- $(GOTEST) -race -timeout 8h -run 'TestFailover$$' -v ./test/failover
 
+HOST_EVENTS ?= 100
+
+.PHONY: host-failover
+host-failover: testsum ## fail nodes under QEMU, open-iscsi and multipath, and report their pauses; as root: make host-failover [HOST_EVENTS=100] [HOST_SEED=1]
+	$(SLACK) BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(HOST_EVENTS) $(TESTSUM) -v -- $(GOTEST) -timeout 8h -run 'TestHostsKeepTheirDisks$$' ./test/lab
+
 MINUTES ?= 10
 
 .PHONY: torture

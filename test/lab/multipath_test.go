@@ -25,9 +25,8 @@ func (l *Lab) apart(br *testnet.Bridge, nodes int) cluster.Option {
 	return cluster.Apart(ports...)
 }
 
-// multipath logs the guest in to every node that has a replica of the volume, and returns the
-// dm-multipath device for those paths. The guest's initiator must be running.
-func (g *Guest) multipath(c *cluster.Cluster, v api.Volume, lun api.LUN) string {
+// configureMultipath installs the settings that `clusteradm multipath conf` prints.
+func (g *Guest) configureMultipath() {
 	g.t.Helper()
 	conf := func(what string) string {
 		out, err := exec.Command(filepath.Join(cluster.Bin(g.t), "clusteradm"), "multipath", "conf", what).Output()
@@ -47,6 +46,13 @@ cat >/tmp/ours <<'X'
 ` + conf("iscsid") + `X
 awk -F' = ' 'NR == FNR { ours[$1]; next } !($1 in ours)' /tmp/ours /etc/iscsi/iscsid.conf >/tmp/theirs
 cat /tmp/theirs /tmp/ours >/etc/iscsi/iscsid.conf`)
+}
+
+// multipath logs the guest in to every node that has a replica of the volume, and returns the
+// dm-multipath device for those paths. The guest's initiator must be running.
+func (g *Guest) multipath(c *cluster.Cluster, v api.Volume, lun api.LUN) string {
+	g.t.Helper()
+	g.configureMultipath()
 	found := strings.Join(g.Discover(c.Node(v.ISR[0]).IP), "\n") // any node reports all portals
 	for _, n := range v.ISR {
 		at := c.Node(n).IP

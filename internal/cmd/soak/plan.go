@@ -32,6 +32,7 @@ var longTests = map[string][]string{
 	"csi/test/TestMoveFromLostNode":      {"N=30"},
 	"test/failover/TestFailover":         {"N=200"},
 	"test/failover/TestMatrix":           slices.Repeat([]string{"N=4"}, 5),
+	"test/lab/TestHostsKeepTheirDisks":   {"N=100 RACE="},
 	"test/lab/TestServiceAdministration": slices.Repeat([]string{"N=7"}, 3), // seven rounds include every chore
 	"test/lifecycle/TestYear":            slices.Repeat([]string{"N=3000 RACE="}, 3),
 	"test/recovery/TestAllCombinations":  recoveryShards(8),

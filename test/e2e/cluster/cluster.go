@@ -4,6 +4,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -242,6 +243,7 @@ type Node struct {
 	c          *Cluster
 	Name       string
 	IP         string
+	Portal     string // address for iSCSI, if that is not IP; WriteConfig applies it
 	Dir        string // data
 	Run        string // sockets
 	Index      int
@@ -273,7 +275,7 @@ iscsi = ["%s:3260"]
 level = "debug"
 %s
 %s
-`, n.Name, filepath.Join(n.Dir, "data"), n.Run, n.c.Profile, n.IP, n.IP, n.IP, n.IP, n.c.Extra, extra)
+`, n.Name, filepath.Join(n.Dir, "data"), n.Run, n.c.Profile, n.IP, n.IP, n.IP, cmp.Or(n.Portal, n.IP), n.c.Extra, extra)
 	if err := os.WriteFile(n.ConfigPath, []byte(text), 0o600); err != nil {
 		n.c.t.Fatal(err)
 	}
