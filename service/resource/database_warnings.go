@@ -173,8 +173,9 @@ func (i *inspection) checkAccounts(ctx context.Context) {
 	}
 	for _, row := range i.rows(ctx, "SELECT user, host FROM mysql.user") {
 		if host := row["host"]; host != "localhost" && hostName.MatchString(host) {
-			i.degrade("%s@%s cannot log in, because the server resolves no host names: "+
-				"run clusteradm service edit %s --%s=skip-name-resolve=OFF", row["user"], host, i.service, i.Type)
+			option := "--" + i.Type + "=skip-name-resolve=OFF"
+			i.degrade("%s@%s cannot log in, because the server resolves no host names: run clusteradm service edit %s %s",
+				row["user"], host, i.service, option)
 			return
 		}
 	}
