@@ -48,44 +48,53 @@ func localGroup(t *testing.T) *groups.Host {
 	return h
 }
 
-// A logical volume that has taken the name of a LUN's logical volume is not served until an
-// operator confirms it.
+// A LUN follows its logical volume through a rename. If that logical volume is gone, another one that
+// has taken its name is not served until an operator confirms it.
 func TestAnotherLogicalVolumeHasTheName(t *testing.T) {
 	h, w := localGroup(t), testWorker(t)
 	rec := record(theID, fsmstorage.Ready, 1<<20)
 	rec.Store = "lvm:vg0/data"
-	open := func() error {
+	id := func(n int) ondisk.ID { return ondisk.ID(fmt.Sprintf("%032d", n)) }
+	serves := func(want ondisk.ID) {
+		t.Helper()
 		d, err := openStore(t.Context(), w, rec)
 		if err != nil {
-			return err
+			t.Fatal(err)
 		}
-		return d.Close()
+		if got, err := lvOf(d).ID(), d.Close(); err != nil || got != want.String() {
+			t.Fatalf("served %s instead of %s: %v", got, want, err)
+		}
 	}
-	swap := func() error {
-		return h.Edit(t.Context(), "vg0", groups.What{}, func(c *groups.Change) error {
-			a, b := c.LV("data"), c.LV("other")
-			a.Name, b.Name = b.Name, a.Name
+	edit := func(change func(data, other *meta.LV)) {
+		t.Helper()
+		err := h.Edit(t.Context(), "vg0", groups.What{}, func(c *groups.Change) error {
+			change(c.LV("data"), c.LV("other"))
 			return nil
 		})
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 	refused := func() {
 		t.Helper()
-		if err := open(); err == nil || !strings.HasSuffix(err.Error(), "rm "+w.files().lvPath(theID)) {
+		_, err := openStore(t.Context(), w, rec)
+		if err == nil || !strings.HasSuffix(err.Error(), "rm "+w.files().lvPath(theID)) {
 			t.Fatalf("another volume of that name: %v", err)
 		}
 	}
 
-	if err := errors.Join(open(), swap()); err != nil {
+	serves(id(3))
+	edit(func(data, other *meta.LV) { data.Name, other.Name = other.Name, data.Name })
+	serves(id(3))
+	edit(func(_, other *meta.LV) { other.ID = id(5) })
+	refused()
+	edit(func(_, other *meta.LV) { other.ID = id(3) })
+	serves(id(3))
+	if err := os.Remove(w.files().lvPath(theID)); err != nil {
 		t.Fatal(err)
 	}
-	refused()
-	if err := errors.Join(swap(), open(), swap()); err != nil {
-		t.Fatalf("with its name back: %v", err)
-	}
-	refused()
-	if err := errors.Join(os.Remove(w.files().lvPath(theID)), open(), swap()); err != nil {
-		t.Fatalf("after the operator's word: %v", err)
-	}
+	serves(id(4))
+	edit(func(data, _ *meta.LV) { data.ID = id(6) })
 	refused()
 
 	if err := w.stack().erase(theID); err != nil {
