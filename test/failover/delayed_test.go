@@ -46,12 +46,11 @@ func (c *delayingConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// delayWrite logs in as the initiator of x at a portal, and sends a write of block 0 that stays in the
+// delayWrite logs x in, calls prepare, and sends a write of block 0 that stays in the
 // network. deliver lets the write continue, and fails the test if it then changes the block.
-func (r *rig) delayWrite(x *nexus, portal string, prepare func()) (deliver func()) {
+func (r *rig) delayWrite(x *nexus, prepare func()) (deliver func()) {
 	r.t.Helper()
 	var c *delayingConn
-	x.node = &cluster.Node{Name: portal, IP: portal}
 	x.cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		inner, err := r.client.Node().Dial(ctx, network, address)
 		c = &delayingConn{Conn: inner}
@@ -93,10 +92,9 @@ func (r *rig) delayWrite(x *nexus, portal string, prepare func()) (deliver func(
 // TestDelayedWrites delays a write in the network across each operation after which a host may assume
 // that the write will not happen.
 func TestDelayedWrites(t *testing.T) {
-	const floating = "10.81.0.50"
 	r := newRig(t, 3, 3)
 	cluster.NewCaller(t, r.Leader().API()).OK("POST", api.PathTargets,
-		api.TargetCreate{Name: r.iqn, Address: floating + "/24", IfNotExists: true}, nil)
+		api.TargetCreate{Name: r.iqn, Address: floatingIP + "/24", IfNotExists: true}, nil)
 	standby := func(host []*nexus) *nexus { return host[r.primary().Index%len(host)] }
 	step := func(name string, f func()) {
 		t.Log(name)
@@ -106,20 +104,17 @@ func TestDelayedWrites(t *testing.T) {
 	}
 
 	step("a move of the address and its return", func() {
-		deliver, first := r.delayWrite(r.host("moved")[0], floating, func() {}), r.primary()
+		deliver, first := r.delayWrite(r.atAddress("moved"), func() {}), r.primary()
 		for _, n := range []*cluster.Node{r.Nodes[first.Index%len(r.Nodes)], first} {
 			r.handover(n.Name)
-			r.Wait("the address is at "+n.Name, time.Minute, func() (bool, string) {
-				out, err := r.port[n.Name].Node().Run("ip", "-4", "-o", "addr", "show", "to", floating)
-				return err == nil && out != "", out
-			})
+			r.Wait("the address is at "+n.Name, time.Minute, func() (bool, string) { return r.hasAddress(n), "" })
 		}
 		deliver()
 	})
 	step("a reset on a standby", func() {
 		host := r.host("reset")
 		other := standby(host)
-		deliver := r.delayWrite(r.host("slow")[0], floating, func() {})
+		deliver := r.delayWrite(r.atAddress("slow"), func() {})
 		other.do(scsi.ReadCapacity16CDB(32), nil, make([]byte, 32))
 		if err := other.s.LUReset(t.Context(), r.lun); err != nil {
 			t.Fatal(err)
@@ -128,7 +123,7 @@ func TestDelayedWrites(t *testing.T) {
 	})
 	step("PREEMPT AND ABORT on a standby", func() {
 		const kind = scsi.PRWriteExclusiveRegOnly
-		victim, winner := r.host("victim")[0], standby(r.host("winner"))
+		victim, winner := r.atAddress("victim"), standby(r.host("winner"))
 		good := func(statuses ...scsi.Status) {
 			for _, status := range statuses {
 				if status != scsi.StatusGood {
@@ -136,7 +131,7 @@ func TestDelayedWrites(t *testing.T) {
 				}
 			}
 		}
-		deliver := r.delayWrite(victim, floating, func() {
+		deliver := r.delayWrite(victim, func() {
 			good(victim.prout(scsi.SARegister, 0, 0, 1), victim.prout(scsi.SAReserve, kind, 1, 0))
 		})
 		good(winner.prout(scsi.SARegister, 0, 0, 2), winner.prout(scsi.SAPreemptAndAbort, kind, 2, 1))
@@ -145,7 +140,7 @@ func TestDelayedWrites(t *testing.T) {
 	})
 	step("a fence of the writing node", func() {
 		primary := r.primary()
-		victim, x := r.Nodes[primary.Index%len(r.Nodes)], r.host("")[0]
+		victim, x := r.Nodes[primary.Index%len(r.Nodes)], r.atAddress("node")
 		state := func() api.Node {
 			s, _ := primary.Status()
 			for _, n := range s.Nodes {
@@ -156,7 +151,7 @@ func TestDelayedWrites(t *testing.T) {
 			return api.Node{}
 		}
 		x.cfg = initiator.Config{InitiatorName: state().Initiator, NopTimeout: time.Minute}
-		deliver := r.delayWrite(x, floating, func() {})
+		deliver := r.delayWrite(x, func() {})
 		victim.PowerCut()
 		r.Wait(victim.Name+" is fenced", time.Minute, func() (bool, string) {
 			n := state()
