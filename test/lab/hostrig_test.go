@@ -1,7 +1,9 @@
 package lab
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -71,19 +73,19 @@ func newHostRig(t *testing.T, lifetime time.Duration) *hostRig {
 	r.settle()
 
 	qemu := san.Attach(l.Net.Node("qemu"), "10.99.0.13/24").Node()
-	sockets := []string{r.startQEMU(qemu), r.startSinglePath(guests[0]), r.startMultipath(guests[1])}
+	daemons := []dialer{r.startQEMU(qemu), r.startSinglePath(guests[0]), r.startMultipath(guests[1])}
 	// The pauses between writes set the resolution of the measurements. A guest's I/O costs more CPU time.
 	r.hosts = []*writingHost{
-		l.startWriters(t, "QEMU", sockets[0], hostLUNs, 25*time.Millisecond),
-		l.startWriters(t, "one path", sockets[1], hostLUNs, 150*time.Millisecond),
-		l.startWriters(t, "multipath", sockets[2], hostLUNs, 150*time.Millisecond),
+		l.startWriters(t, "QEMU", daemons[0], hostLUNs, 25*time.Millisecond),
+		l.startWriters(t, "one path", daemons[1], hostLUNs, 150*time.Millisecond),
+		l.startWriters(t, "multipath", daemons[2], hostLUNs, 150*time.Millisecond),
 	}
 	r.settle()
 	return r
 }
 
 // startQEMU opens the LUNs with QEMU's iSCSI driver at the floating address.
-func (r *hostRig) startQEMU(host *testnet.Node) (socket string) {
+func (r *hostRig) startQEMU(host *testnet.Node) dialer {
 	var disks []string
 	for _, l := range r.luns {
 		disks = append(disks, fmt.Sprintf("driver=iscsi,transport=tcp,portal=%s,target=%s,lun=%d,initiator-name=%s",
@@ -93,21 +95,21 @@ func (r *hostRig) startQEMU(host *testnet.Node) (socket string) {
 		out, err := host.Run("timeout", "5", "iscsi-ls", "--show-luns", "iscsi://"+floatingIP)
 		return err == nil && strings.Count(out, "Size:") == hostLUNs, fmt.Sprint(out, err)
 	})
-	socket = socketPath(r.t)
+	socket := socketPath(r.t)
 	host.Start(testproc.Spec{Name: "qemu", Args: storageDaemon("addr.type=unix,addr.path="+socket, 0, disks)})
-	return socket
+	return func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "unix", socket) }
 }
 
 // startSinglePath logs a guest in at the floating address, with the settings of the manual.
-func (r *hostRig) startSinglePath(g *Guest) (socket string) {
+func (r *hostRig) startSinglePath(g *Guest) dialer {
 	g.MustRun(`sed -i -E 's/^(node.conn\[0\].timeo.noop_out_(interval|timeout)) =.*/\1 = 1/' /etc/iscsi/iscsid.conf`)
 	g.StartInitiator("iqn.2026-11.lab.blockhouse:single")
 	g.Discover(floatingIP)
-	return g.exportDisks(r.t, "10.99.0.11", 1, g.Login(r.luns[0].Target, floatingIP, hostLUNs))
+	return g.exportDisks("10.99.0.11", 1, g.Login(r.luns[0].Target, floatingIP, hostLUNs))
 }
 
 // startMultipath logs a guest in to every node, including the one that has no replica yet.
-func (r *hostRig) startMultipath(g *Guest) (socket string) {
+func (r *hostRig) startMultipath(g *Guest) dialer {
 	g.StartInitiator("iqn.2026-11.lab.blockhouse:multi")
 	// Debian's udev rules start dozens of programs for each path, which takes a guest several seconds.
 	g.MustRun(`find /lib/udev/rules.d -name '*.rules' ! -name 55-dm.rules ! -name 95-dm-notify.rules -delete
@@ -128,7 +130,7 @@ echo 'ACTION=="add|change", KERNEL=="sd*", IMPORT{program}="scsi_id --export --w
 	r.multipath = g
 	r.settle()
 	g.MustRun("udevadm settle -t 60")
-	return g.exportDisks(r.t, "10.99.0.12", 2, devices)
+	return g.exportDisks("10.99.0.12", 2, devices)
 }
 
 // run runs a command of clusteradm on the leader.

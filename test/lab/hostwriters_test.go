@@ -49,28 +49,28 @@ func socketPath(t *testing.T) string {
 	return filepath.Join(dir, "nbd")
 }
 
-// exportDisks starts the daemon in a guest, and returns a socket of the test that leads to it.
-func (g *Guest) exportDisks(t *testing.T, ip string, index int, devices []string) string {
+// dialer connects to a host's daemon.
+type dialer = func(context.Context) (net.Conn, error)
+
+// exportDisks starts the daemon in a guest.
+func (g *Guest) exportDisks(ip string, index int, devices []string) dialer {
 	var disks []string
 	for _, device := range devices {
 		disks = append(disks, "driver=host_device,aio=native,locking=off,filename="+device)
 	}
 	g.Start(strings.Join(storageDaemon("addr.type=inet,addr.host="+ip+",addr.port=10809", index, disks), " "))
-	path := socketPath(t)
-	listener, err := net.Listen("unix", path)
+	return func(ctx context.Context) (net.Conn, error) { return g.lab.Net.Hub().Dial(ctx, "tcp", ip+":10809") }
+}
+
+// startWriters starts a writer for each export of a daemon. A writer verifies each block before it
+// overwrites the block, so no lost write goes unnoticed. Every eighth write is flushed.
+func (l *Lab) startWriters(t *testing.T, name string, dial dialer, exports int, pause time.Duration) *writingHost {
+	h, socket := &writingHost{name: name}, socketPath(t)
+	listener, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	testnet.StartProxy(t, listener, func(ctx context.Context) (net.Conn, error) {
-		return g.lab.Net.Hub().Dial(ctx, "tcp", ip+":10809")
-	})
-	return path
-}
-
-// startWriters starts a writer for each export at the socket. A writer verifies each block before it
-// overwrites the block, so no lost write goes unnoticed. Every eighth write is flushed.
-func (l *Lab) startWriters(t *testing.T, name, socket string, exports int, pause time.Duration) *writingHost {
-	h := &writingHost{name: name}
+	proxy := testnet.StartProxy(t, listener, dial)
 	var writers sync.WaitGroup
 	t.Cleanup(writers.Wait)
 	for i := range exports {
@@ -80,7 +80,10 @@ func (l *Lab) startWriters(t *testing.T, name, socket string, exports int, pause
 			disk, err = nbd.Open(t.Context(), nbd.Options{Network: "unix", Addr: socket, Export: fmt.Sprint("lun", i)})
 			return err == nil
 		})
-		t.Cleanup(func() { disk.Close() })
+		t.Cleanup(func() {
+			proxy.Reset() // the nodes may be gone by now, and the host would hold its I/O indefinitely
+			disk.Close()
+		})
 		led := ledger.New(disk, hostBlocks)
 		led.Mark()
 		h.ledgers = append(h.ledgers, led)
