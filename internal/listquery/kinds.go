@@ -24,6 +24,7 @@ var kinds = map[string]kind{
 	"FenceEvent":    {key: []string{"index", "node", "event"}, ownOrder: true},
 	"FenceMethods":  {key: []string{"node"}},
 	"Filesystem":    {key: []string{"table"}},
+	"HostPaths":     {key: []string{"initiator", "target"}},
 	"ISNSControl":   {key: []string{"name", "from"}},
 	"ISNSServer":    {key: []string{"node"}},
 	"LUN":           {key: []string{"target", "lun"}},
