@@ -43,7 +43,8 @@ exec `+cluster.Bin(l.t)+`/clusterd "$@"' sh "$@"
 	o.add(api.ServiceAdd{Name: "db", Resources: []api.ServiceResource{
 		{Type: "ip", Name: "address", Params: map[string]string{"address": o.address()}},
 		{Type: "mariadb", Name: "sql", Params: map[string]string{"datadir": l.dir + "/ours/mysql", "bind-address": "0.0.0.0",
-			"init-file": l.dir + "/init.sql", "innodb-log-file-size": "16M", "innodb-buffer-pool-size": "32M"}},
+			"init-file": l.dir + "/init.sql", "innodb-log-file-size": "16M", "innodb-buffer-pool-size": "32M",
+			"skip-name-resolve": ""}}, // as under Pacemaker; an existing database would look up each client
 	}})
 	return o
 }
