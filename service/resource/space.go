@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strconv"
 	"time"
 )
 
@@ -58,11 +59,30 @@ const measureScript = `if [ -n "$2" ] && [ ! -e "$2" ] && [ ! -L "$2" ]; then
 fi
 stat -f -c '%S %b %f %a %c %d' -- "$1"`
 
-// releaseScript deletes each reserve that is larger than the free space next to it.
-const releaseScript = `for file; do
-	[ -f "$file" ] && [ ! -L "$file" ] || continue
-	[ $(($(stat -f -c '%S * %a' -- "$file"))) -ge "$(stat -c %s -- "$file")" ] || { rm -f -- "$file" && sync -f "${file%/*}/"; } || true
-done`
+// releaseScript deletes each reserve that is larger than the free space next to it. $1 is the ID of
+// the server's user, and the other arguments are the reserves.
+//
+// If root has filled an ext4 filesystem, the released blocks only refill root's own share. While the
+// server then lacks the 12 MiB for its temporary tablespace, a remount lets it use that share. The
+// filesystem behind a bind mount of a directory is not the service's, and keeps its options.
+const releaseScript = `uid=$1
+shift
+available() { echo $(($(stat -f -c '%S * %a' -- "$dir"))); }
+for file; do
+	dir=${file%/*}/
+	[ -w "$dir" ] || continue
+	free=$(available)
+	[ "$free" -lt $((256 << 20)) ] || continue
+	if [ -f "$file" ] && [ ! -L "$file" ] && [ "$free" -lt "$(stat -c %s -- "$file")" ]; then
+		rm -f -- "$file" && sync -f "$dir"
+		free=$(available)
+	fi
+	[ "$free" -lt $((12 << 20)) ] || continue
+	case $(findmnt -rn -o FSTYPE,FSROOT -M "$dir" | tail -n 1) in
+	ext[234]" /") mount --options-source mtab -o "remount,resuid=$uid" "$dir" ;;
+	esac
+done
+true`
 
 // reserveIn returns the file that holds back space for the next start of a service's database. A
 // server needs space to start, and without a running server its filesystems are mounted nowhere.
@@ -121,7 +141,7 @@ func (j job) hasFullFilesystem(ctx context.Context) bool {
 
 // releaseReserves frees the reserves on those filesystems that are too full for a start.
 func (l *launch) releaseReserves(ctx context.Context) error {
-	args := []string{"/bin/sh", "-c", releaseScript, "sh"}
+	args := []string{"/bin/sh", "-c", releaseScript, "sh", strconv.Itoa(l.uid)}
 	for _, dir := range l.dataDirs() {
 		args = append(args, l.reserveIn(dir))
 	}

@@ -56,3 +56,28 @@ func TestReserve(t *testing.T) {
 		}
 	}
 }
+
+// ext4 gives released blocks to root first, so the reserve alone does not help after root has filled it.
+func TestReserveAfterRootHasFilledTheFilesystem(t *testing.T) {
+	t.Parallel()
+	testproc.Tier(t, testproc.System)
+	testproc.NeedRoot(t, "to mount a filesystem")
+	testproc.Need(t, "unshare", "fallocate", "mkfs.ext4", "findmnt", "setpriv")
+	r, dir := newRig(t, "unshare", "-m", "--propagation", "private"), t.TempDir()
+	l := &launch{job: job{placed: placed{Resource: &service.Resource{}}, service: "db", supervisor: r},
+		env: plainEnv, mounts: []string{dir}, uid: 65534}
+	l.job.mounts = l.mounts
+	run := func(script string) {
+		t.Helper()
+		if _, err := l.run(t.Context(), script, prepareTime, "/bin/sh", "-ec", script, dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run(`truncate -s 96M $0/image; mkfs.ext4 -q -b 4096 -m 25 $0/image; mount -o loop $0/image $0; chmod 777 $0`)
+	l.measure(t.Context(), dir, true)
+	run(`test -s $0/.blockhouse-reserve-db; ! dd if=/dev/zero of=$0/dump bs=1M 2>/dev/null`)
+	if err := l.releaseReserves(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	run(`cd $0; setpriv --reuid=65534 --regid=65534 --clear-groups fallocate -l 12M ibtmp1; cd /; umount $0`)
+}
