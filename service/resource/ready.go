@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -94,7 +95,8 @@ func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, 
 		return err
 	}
 	version, _ := m.ask(ctx, l.program, "--version")
-	err = cmp.Or(x.seriesProblem(j, version, record), own.missing(j.Params["config"], x.given(j.placed)["init-file"]))
+	err = cmp.Or(x.seriesProblem(j, version, record), own.missing(j.Params["config"]),
+		l.unreadable(ctx, m, own, x.given(j.placed)["init-file"]))
 	if err != nil {
 		return err
 	}
@@ -106,7 +108,26 @@ func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, 
 	for _, match := range tlsFile.FindAllStringSubmatch(help, -1) {
 		files = append(files, match[1])
 	}
-	return own.missing(files...)
+	return l.unreadable(ctx, m, own, files...)
+}
+
+// unreadable returns an error for the first file that the view shows and that the server's user cannot
+// read.
+func (l *launch) unreadable(ctx context.Context, m *Machine, own nodeView, files ...string) error {
+	const denied = 66 // Any other status is a failure of the test itself.
+	for _, file := range files {
+		if !own.shows(file) {
+			continue
+		}
+		if err := own.missing(file); err != nil {
+			return err
+		}
+		_, exit := m.ask(ctx, l.asUser("/bin/sh", "-c", `[ -r "$0" ] || exit `+strconv.Itoa(denied), file)...)
+		if exit == denied {
+			return fmt.Errorf("the user %s cannot read %s: correct the owner or the mode of the file", l.kind.user(l.placed), file)
+		}
+	}
+	return nil
 }
 
 // seriesProblem returns an error if the record of a database does not allow the server that has

@@ -51,6 +51,8 @@ func TestReadyForADatabase(t *testing.T) {
 	for option, want := range map[[2]string]string{
 		{"max-connections", "200"}:          "<nil>",
 		{"max-connections", "lots"}:         "max_connections",
+		{"server-audit-logging", "ON"}:      "<nil>", // INSTALL SONAME may have added the plugin
+		{"server-audit-typo", "ON"}:         "unknown variable 'server-audit-typo=ON'",
 		{"user", "no-such-user"}:            "no-such-user",
 		{"config", dir + "/none.cnf"}:       "none.cnf does not exist",
 		{"ssl-cert", dir + "/none.pem"}:     "none.pem does not exist",
@@ -68,6 +70,24 @@ func TestReadyForADatabase(t *testing.T) {
 			map[string]service.Database{"sql": record})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%+v: %v", record, err)
+		}
+	}
+}
+
+func TestReadyNeedsFilesThatTheServerCanRead(t *testing.T) {
+	t.Parallel()
+	testproc.NeedRoot(t, "to become the server's user")
+	testproc.Need(t, "mariadbd", "setpriv")
+	file := otherFilesystem(t) + "/file"
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for mode, want := range map[os.FileMode]string{0o600: "the user mysql cannot read " + file, 0o644: "<nil>"} {
+		if err := os.Chmod(file, mode); err != nil {
+			t.Fatal(err)
+		}
+		for _, option := range []string{"ssl-key", "init-file"} {
+			expectReady(t, new(Machine), spec(of("mariadb", "sql", "datadir", "/srv/db/mysql", option, file)), want)
 		}
 	}
 }

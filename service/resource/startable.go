@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -82,11 +84,18 @@ func (m *Machine) checkOptions(ctx context.Context, j job, keep func(value strin
 	if x, _ := databaseOf(j.placed); x != mariadb {
 		return "", nil
 	}
+	const unknownOption, unknownVariable, invalidValue = 2, 7, 9
 	out, exit, err := m.helpText(ctx, j, keep)
+	if plugins := loadPlugins(out); (exit == unknownOption || exit == unknownVariable) && len(plugins) > 0 {
+		// The option may belong to a plugin that INSTALL SONAME has recorded in the data directory.
+		out, exit, err = m.helpText(ctx, j, keep, plugins...)
+		if line := unknownSetting.FindString(out); exit != 0 && line != "" { // Earlier errors are about conflicting plugins.
+			out = line
+		}
+	}
 	if err != nil || exit == 0 {
 		return out, err
 	}
-	const unknownOption, unknownVariable, invalidValue = 2, 7, 9
 	if !slices.Contains([]int{unknownOption, unknownVariable, invalidValue}, exit) {
 		// Any other exit status is attributed to the options only if the server succeeds without
 		// them.
@@ -101,8 +110,32 @@ func (m *Machine) checkOptions(ctx context.Context, j job, keep func(value strin
 	return "", errors.New(cmp.Or(why, fmt.Sprint("the server exited with status ", exit)))
 }
 
-// helpText returns the output and the exit status of MariaDB's help for the options that keep selects.
-func (m *Machine) helpText(ctx context.Context, j job, keep func(value string) bool) (out string, exit int, err error) {
+// These patterns match lines of MariaDB's help text.
+var (
+	pluginDir      = regexp.MustCompile(`(?m)^plugin-dir +(/.*)$`)
+	unknownSetting = regexp.MustCompile(`\[ERROR\] .*unknown (variable|option) .*`)
+)
+
+// loadPlugins returns the arguments that load every plugin in the directory that a help text names.
+// A server that only prints its help initializes none of them.
+func loadPlugins(help string) (args []string) {
+	dir := pluginDir.FindStringSubmatch(help)
+	if dir == nil {
+		return nil
+	}
+	files, _ := os.ReadDir(dir[1]) // Without the directory, the server has no plugins either.
+	for _, f := range files {
+		if strings.HasSuffix(f.Name(), ".so") {
+			args = append(args, "--plugin-load-add="+f.Name())
+		}
+	}
+	return args
+}
+
+// helpText returns the output and the exit status of MariaDB's help for the options that keep selects,
+// followed by the arguments in more.
+func (m *Machine) helpText(ctx context.Context, j job, keep func(value string) bool,
+	more ...string) (out string, exit int, err error) {
 	r := *j.Resource
 	r.Params, j.Resource = maps.Clone(r.Params), &r
 	maps.DeleteFunc(r.Params, func(name, value string) bool { return name != "datadir" && name != "user" && !keep(value) })
@@ -116,7 +149,7 @@ func (m *Machine) helpText(ctx context.Context, j job, keep func(value string) b
 	}
 	defer remove()
 	missing := l.missingDataDir() // the service's own server may be running
-	out, exit = m.ask(ctx, append(l.command(), "--datadir="+missing, "--aria-log-dir-path="+missing,
+	out, exit = m.ask(ctx, append(slices.Concat(l.command(), more), "--datadir="+missing, "--aria-log-dir-path="+missing,
 		"--log-bin-index="+missing+"/index", "--skip-log-bin", "--skip-log-error", "--verbose", "--help")...)
 	return out, exit, nil
 }
