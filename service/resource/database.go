@@ -168,6 +168,9 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err := l.apply(ctx, fixes); err != nil {
 		return err
 	}
+	if err := l.relinkImportedBinlog(ctx, logs.binlog); err != nil {
+		return err
+	}
 	facts := service.DatabaseFacts{Series: s.series(), Imported: l.imported(), Binlog: logs.binlog, RelayLog: logs.relayLog}
 	if err := l.remember(ctx, m, s, facts); err != nil {
 		return err

@@ -18,7 +18,14 @@ import (
 const relayLogSetting = "relay-log"
 
 // logNames has the names of logs in a data directory, without the extensions of their files.
-type logNames struct{ binlog, relayLog string }
+type logNames struct {
+	binlog, relayLog string
+	// overridden is true if the recorded binary log replaces the one in the configuration files.
+	overridden bool
+}
+
+// abandons is the reason for a correction that continues a log.
+const abandons = "would abandon the existing log"
 
 // existingLogs returns the names of the logs in the data directory, the most recently used first.
 func (y layout) existingLogs(ctx context.Context) (binlogs, relayLogs []string, err error) {
@@ -64,20 +71,10 @@ func (y layout) keepLogNames(ctx context.Context, given map[string]string) (fixe
 	if err != nil {
 		return nil, names, err
 	}
-	const why = "would abandon the existing log"
-	base := y.values[binlogSetting]
-	if y.hasBinlog() && !strings.Contains(base, "/") {
-		names.binlog = strings.TrimSuffix(base, filepath.Ext(base))
-	}
-	if _, standard := y.binlogIndex(); names.binlog != "" && standard && given[binlogSetting] == "" && y.isDefaultName(base) {
-		if names.binlog = continued(y.record.Binlog, binlogs, base); names.binlog != base { // The server drops the extension.
-			fixes = append(fixes, correction{name: binlogSetting, from: base, to: names.binlog + ".log", why: why})
-		}
-	}
-	if _, explicit := given[binlogSetting]; y.importing() && !explicit && !slices.Contains(binlogs, names.binlog) {
-		if err := y.refuseNewBinlog(ctx, binlogs); err != nil {
-			return nil, names, err
-		}
+	if fixes = y.continueRecordedBinlog(given, binlogs); fixes != nil {
+		names.binlog, names.overridden = y.record.Binlog, true
+	} else if fixes, names.binlog, err = y.keepBinlogName(ctx, given[binlogSetting], binlogs); err != nil {
+		return nil, names, err
 	}
 
 	relay, index := y.values[relayLogSetting], y.values["relay-log-index"]
@@ -85,15 +82,69 @@ func (y layout) keepLogNames(ctx context.Context, given map[string]string) (fixe
 	derived := relay == "" || y.kind == mysql && strings.HasSuffix(relay, "-relay-bin") && !strings.Contains(relay, "/")
 	if given[relayLogSetting] == "" && derived && (index == "" || index == relay+".index") {
 		if names.relayLog = continued(y.record.RelayLog, relayLogs, relay); names.relayLog != relay {
-			fixes = append(fixes, correction{name: relayLogSetting, from: cmp.Or(relay, "the default"), to: names.relayLog, why: why})
+			fixes = append(fixes, correction{name: relayLogSetting, from: cmp.Or(relay, "the default"), to: names.relayLog,
+				why: abandons})
 		}
 	}
 	return fixes, names, nil
 }
 
-// refuseNewBinlog returns an error if the configuration files of this node do not continue the
-// binary log of a database that is being imported. binlogs are the logs in the data directory.
-func (y layout) refuseNewBinlog(ctx context.Context, binlogs []string) error {
+// configuredBinlog returns the name of the binary log that the settings put into the data directory,
+// or "".
+func (y layout) configuredBinlog() string {
+	base := strings.TrimPrefix(y.values[binlogSetting], y.Params["datadir"]+"/")
+	if !y.hasBinlog() || strings.Contains(base, "/") {
+		return ""
+	}
+	return strings.TrimSuffix(base, filepath.Ext(base))
+}
+
+// continueRecordedBinlog returns the corrections for a node whose configuration files have no binary
+// log, or another one than the record. Only an option of the service ends or renames the recorded log,
+// because the files may differ between nodes. A service of an earlier release follows the files.
+func (y layout) continueRecordedBinlog(given map[string]string, binlogs []string) (fixes []correction) {
+	recorded := y.record.Binlog
+	if !y.record.Pinned || !slices.Contains(binlogs, recorded) || given[binlogSetting] != "" || given[binlogIndexSetting] != "" {
+		return nil
+	}
+	if y.configuredBinlog() == recorded {
+		return nil
+	}
+	from := y.values[binlogSetting]
+	if !y.hasBinlog() {
+		from = "skip-log-bin"
+	}
+	fixes = []correction{{name: binlogSetting, from: from, to: recorded + ".log", why: abandons}} // The server drops the extension.
+	if index, standard := y.binlogIndex(); !standard {
+		fixes = append(fixes, correction{name: binlogIndexSetting, from: index, to: recorded + ".index", why: abandons})
+	}
+	return fixes
+}
+
+// keepBinlogName returns the name of the binary log in the data directory, or "", and the correction
+// that replaces a default name. option is the value of the service's option log_bin.
+func (y layout) keepBinlogName(ctx context.Context, option string, binlogs []string) (fixes []correction, name string, err error) {
+	base, name := y.values[binlogSetting], y.configuredBinlog()
+	if _, standard := y.binlogIndex(); name != "" && standard && option == "" && y.isDefaultName(base) {
+		if name = continued(y.record.Binlog, binlogs, base); name != base { // The server drops the extension.
+			fixes = append(fixes, correction{name: binlogSetting, from: base, to: name + ".log", why: abandons})
+		}
+	}
+	switch {
+	case option == "0" || slices.Contains(binlogs, name):
+	case y.importing():
+		err = y.refuseNewBinlog(ctx, binlogs, option != "")
+	case name != "" && len(binlogs) > 0:
+		fixes = append(fixes, correction{name: binlogSetting,
+			warning: "the new binary log " + name + " replaces " + binlogs[0] + ", so set the replicas up again"})
+	}
+	return fixes, name, err
+}
+
+// refuseNewBinlog returns an error if the settings do not continue the binary log of a database that
+// is being imported. binlogs are the logs in the data directory. If there are none, an option that
+// names the log is the consent to a new one. A bare log_bin is not, because every import has it.
+func (y layout) refuseNewBinlog(ctx context.Context, binlogs []string, named bool) error {
 	flag := "--" + y.Type + "="
 	if y.hasBinlog() {
 		index, _ := y.binlogIndex()
@@ -104,11 +155,38 @@ func (y layout) refuseNewBinlog(ctx context.Context, binlogs []string) error {
 	}
 	switch {
 	case len(binlogs) > 0:
-		return fmt.Errorf("the data directory has the binary log %s, which this node's configuration would abandon, "+
+		return fmt.Errorf("the data directory has the binary log %s, which the server's settings would abandon, "+
 			"so replicas would miss transactions: add %slog_bin=%[1]s to continue it, or %[2]sskip-log-bin", binlogs[0], flag)
-	case y.hasBinlog() && y.kind == mariadb: // MySQL also has its GTIDs in a table.
+	case y.hasBinlog() && y.kind == mariadb && !named: // MySQL also has its GTIDs in a table.
 		return fmt.Errorf("the binary log of the database is missing, and a new one restarts the GTIDs, so replicas would "+
-			"skip transactions: copy the log into the data directory, or add %slog_bin to begin a new one", flag)
+			"skip transactions: copy the log and its index into the data directory, or use %slog_bin=%s-bin to begin a new one",
+			flag, y.service)
 	}
 	return nil
+}
+
+// relinkBinlog rewrites the index $2 in the data directory $1. An entry with an absolute path becomes
+// the file of that name in the data directory, unless that path exists on the same filesystem.
+const relinkBinlog = `set -eu
+cd "$1"
+grep -qs ^/ "$2" || exit 0
+umask 007
+device=$(stat -c %d .)
+while IFS= read -r file; do
+	case $file in
+	/*) [ ! -f "${file##*/}" ] || [ "$(stat -L -c %d -- "$file" 2>/dev/null)" = "$device" ] || file=./${file##*/} ;;
+	esac
+	printf '%s\n' "$file"
+done <"$2" >"$2.blockhouse-new"
+sync "$2.blockhouse-new"
+mv "$2.blockhouse-new" "$2"
+sync .`
+
+// relinkImportedBinlog makes the index of an imported binary log name the copied files instead of
+// those on the old server.
+func (l *launch) relinkImportedBinlog(ctx context.Context, name string) error {
+	if !l.importing() || name == "" {
+		return nil
+	}
+	return l.runAsUser(ctx, "update the index of the binary log", relinkBinlog, l.Params["datadir"], "./"+name+".index")
 }

@@ -42,7 +42,8 @@ chown -h "$user:" "$log"
 # own gives the user the directories on the standard input if they are empty, and their files of the ID $1.
 own() {
 	while IFS= read -r dir; do
-		[ -d "$dir" ] && inside "$dir" && { [ -n "$mounts" ] || [ "$(device "$dir")" = "$(device "$data")" ]; } || continue
+		[ -d "$dir" ] && { [ -n "$1" ] || [ -z "$(ls -A "$dir")" ]; } || continue # Most starts end here.
+		inside "$dir" && { [ -n "$mounts" ] || [ "$(device "$dir")" = "$(device "$data")" ]; } || continue
 		dir=$(realpath -- "$dir")
 		[ -n "$(ls -A "$dir")" ] || chown -h "$user:" "$dir"
 		[ -n "$1" ] || continue

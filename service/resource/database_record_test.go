@@ -187,7 +187,11 @@ func TestLogsKeepTheirNames(t *testing.T) {
 		{importing: true, before: twoLogs, binlog: "own", refusal: "would abandon"},
 		{importing: true, before: twoLogs, option: "skip-log-bin"},
 		{importing: true, binlog: "db-bin", refusal: "is missing"},
-		{importing: true, binlog: "db-bin", option: "log_bin", recordAfter: "db-bin"},
+		{importing: true, binlog: "db-bin", option: "log_bin", refusal: "--mariadb=log_bin=db-bin to begin"},
+		{importing: true, binlog: "db-bin", option: "log_bin=db-bin", recordAfter: "db-bin"},
+		{importing: true, before: twoLogs, binlog: "db-bin", option: "log_bin", corrections: "--log-bin=mysqld-bin.log",
+			recordAfter: "mysqld-bin"},
+		{importing: true, before: twoLogs, binlog: "own", option: "log_bin=own", refusal: "would abandon"},
 		{importing: true, before: twoLogs, binlog: "/var/log/none/mysqld-bin"},
 	} {
 		l, _ := launchIn(t, r, "db mysql; cd mysql; "+c.before)
@@ -196,7 +200,8 @@ func TestLogsKeepTheirNames(t *testing.T) {
 			l.kind, values[relayLogSetting] = mysql, "n1-relay-bin"
 		}
 		if c.option != "" {
-			l.Params[c.option] = ""
+			name, value, _ := strings.Cut(c.option, "=")
+			l.Params[name] = value
 		}
 		l.exists, l.record.New, l.record.Binlog = true, c.importing, c.recorded
 		fixes, names, err := layout{launch: l, values: values}.keepLogNames(t.Context(), l.kind.given(l.placed))
@@ -204,6 +209,56 @@ func TestLogsKeepTheirNames(t *testing.T) {
 			err == nil && names.binlog != c.recordAfter {
 			t.Errorf("%+v: got %q, %+v, %v", c, got, names, err)
 		}
+	}
+}
+
+// The configuration files may differ between nodes, so only an option of the service ends its binary log.
+func TestTheRecordedBinlogContinues(t *testing.T) {
+	t.Parallel()
+	r, local := newRig(t), otherFilesystem(t)
+	const continues = "--log-bin=bin.log"
+	for _, c := range []struct {
+		binlog, index, option, recorded string
+		earlierRelease                  bool
+		corrections, recordAfter        string
+	}{
+		{recorded: "bin", corrections: continues, recordAfter: "bin"},
+		{recorded: "bin", binlog: "0", corrections: continues, recordAfter: "bin"},
+		{recorded: "bin", binlog: "other", corrections: continues, recordAfter: "bin"},
+		{recorded: "bin", binlog: local + "/other", index: local + "/list", corrections: continues + " --log-bin-index=bin.index",
+			recordAfter: "bin"},
+		{recorded: "bin", binlog: "bin", recordAfter: "bin"},
+		{recorded: "bin", binlog: "0", option: "skip-log-bin"},
+		{recorded: "bin", binlog: "other", option: "log_bin=other", recordAfter: "other"},
+		{recorded: "bin", earlierRelease: true},
+		{recorded: "deleted"},
+		{binlog: local + "/bin", corrections: continues + " --log-bin-index=bin.index", recordAfter: "bin"},
+	} {
+		l, _ := launchIn(t, r, "db mysql; touch mysql/bin.index")
+		if name, value, _ := strings.Cut(c.option, "="); name != "" {
+			l.Params[name] = value
+		}
+		l.exists, l.record.Pinned, l.record.Binlog = true, !c.earlierRelease, c.recorded
+		values := map[string]string{binlogSetting: c.binlog, binlogIndexSetting: c.index}
+		fixes, names, err := l.corrections(t.Context(), settings{values})
+		if got := strings.Join(argumentsOf(fixes), " "); err != nil || got != c.corrections || names.binlog != c.recordAfter {
+			t.Errorf("%+v: got %q, %+v, %v", c, got, names, err)
+		}
+	}
+}
+
+func TestAnImportedIndexNamesTheCopiedLogs(t *testing.T) {
+	t.Parallel()
+	dir, local := t.TempDir(), otherFilesystem(t)
+	out, err := shell(t, dir, `mkdir data logs; touch data/bin.2 data/bin.3 data/bin.4 data/bin.5 logs/bin.4 "$1/bin.3"
+printf '%s\n' /gone/bin.1 /gone/bin.2 "$1/bin.3" "$2/logs/bin.4" ./bin.5 >data/bin.index`, local, dir)
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	out, err = shell(t, dir, relinkBinlog, dir+"/data", "./bin.index")
+	got, _ := os.ReadFile(dir + "/data/bin.index")
+	if want := "/gone/bin.1\n./bin.2\n./bin.3\n" + dir + "/logs/bin.4\n./bin.5\n"; err != nil || string(got) != want {
+		t.Errorf("got %q, want %q: %v: %s", got, want, err, out)
 	}
 }
 

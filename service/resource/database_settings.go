@@ -54,12 +54,20 @@ case $help in
 esac
 printf '%s\n' "$help" | sed -n 's/^.*  Ver \([^ ]*\) .*/server-version \1/p; /^Variables (--/,$p' |
 	grep -E "^(server-version|$pattern) " | sed 's/  */ /'
-show() { [ -f "$data/$1" ] && [ ! -L "$data/$1" ] && head -c 1000000 "$data/$1" | tr -d '\n\0 '; }
-version=$(show mysql_upgrade_history | sed -n 's/.*"version":"\([^"]*\)".*/\1/p')
-[ -n "$version" ] || version=$(show mariadb_upgrade_info || show mysql_upgrade_info)
-echo "data-version $(echo "$version" | head -c 40 | tr -cd '0-9A-Za-z.-')"
-echo "` + seriesFile + ` $(show ` + seriesFile + ` | head -c 40 | tr -cd '0-9.')"
-show mysqld-auto.cnf | grep -Eo '"innodb_(force_recovery|read_only)":[{]"Value":"[0-9A-Z]*' | sed 's/":.*"/ /; s/"//; y/_/-/'`
+# Every failover waits for this script, so it starts no process for a missing file.
+has() { [ -f "$data/$1" ] && [ ! -L "$data/$1" ]; }
+show() { head -c 1000000 "$data/$1" | tr -d '\n\0 '; }
+word() { has "$1" && head -c 40 "$data/$1" | tr -cd "$2"; }
+version=
+! has mysql_upgrade_history ||
+	version=$(show mysql_upgrade_history | sed -n 's/.*"version":"\([^"]*\)".*/\1/p' | head -c 40 | tr -cd 0-9A-Za-z.-)
+printf 'data-version %s' "$version"
+[ -n "$version" ] || word mariadb_upgrade_info 0-9A-Za-z.- || word mysql_upgrade_info 0-9A-Za-z.-
+printf '\n` + seriesFile + ` '
+word ` + seriesFile + ` 0-9.
+echo
+! has mysqld-auto.cnf || show mysqld-auto.cnf |
+	grep -Eo '"innodb_(force_recovery|read_only)":[{]"Value":"[0-9A-Z]*' | sed 's/":.*"/ /; s/"//; y/_/-/'`
 
 // missingDataDir returns a directory that does not exist. MariaDB opens files in its data directory
 // even to print its help. The directory is not on the service's filesystems, where it could be a link.
@@ -140,10 +148,15 @@ func (l *launch) corrections(ctx context.Context, s settings) (fixes []correctio
 		fixes = append(fixes, more...)
 	}
 	renames, names, err := y.keepLogNames(ctx, given)
-	if err != nil {
-		return nil, names, err
+	if err != nil || names.overridden {
+		return append(fixes, renames...), names, err
 	}
 	more, err := y.correctBinlog(ctx, given)
+	for _, c := range more {
+		if c.name == binlogSetting && c.warning == "" { // The log moves into the data directory.
+			names.binlog = strings.TrimSuffix(c.to, ".log")
+		}
+	}
 	return slices.Concat(fixes, renames, more), names, err
 }
 
