@@ -133,7 +133,7 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 	ids := backedUp(j.Storage(), p)
 	backUp := func(id string) (api.RunItem, error) { return j.backUp(ctx, r, p, id, "") }
 	if p.Service != "" {
-		taken, err := j.services.forRun(ctx, r, p.ScheduledService)
+		taken, err := j.services.forRun(ctx, r, p.ScheduledService, baseOwner(r.schedule))
 		if ids = slices.Sorted(slices.Values(taken.Volumes)); len(ids) == 0 {
 			return err
 		}
@@ -171,7 +171,7 @@ func (j *backupJob) backUpTaken(ctx context.Context, r *run, p api.BackupSchedul
 	}
 	if item.State == api.RunOK {
 		item.Detail = withWarnings(item.Detail, taken)
-		err = prune(ctx, j.services.Deps, id, r.schedule, keptBase, time.UTC)
+		err = prune(ctx, j.services.Deps, id, baseOwner(r.schedule), keptBase, time.UTC)
 	} else {
 		err = snapshots.Expire(ctx, j.services.Deps, id, taken.ID, expiryReason(r.schedule))
 	}

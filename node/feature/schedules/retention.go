@@ -71,18 +71,23 @@ func prune(ctx context.Context, deps *feature.Deps, volume, schedule string, p a
 // newest one is the base of the next incremental backup.
 var keptBase = api.SnapshotJob{Keep: 1}
 
-// retentionOf returns which of its snapshots a schedule keeps, and false if it takes none.
-func retentionOf(rec *record) (p api.SnapshotJob, ok bool) {
+// baseOwner returns what stands for a schedule of backups in storage.Snapshot.By. No schedule can have
+// that name, so keptBase never applies to the snapshots of an earlier schedule with the same name.
+func baseOwner(schedule string) string { return schedule + " (backups)" }
+
+// retentionOf returns storage.Snapshot.By of a schedule's snapshots and which of them the schedule
+// keeps, and false if it takes none.
+func retentionOf(name string, rec *record) (by string, p api.SnapshotJob, ok bool) {
 	switch rec.Job {
 	case api.JobSnapshot:
 		err := json.Unmarshal(rec.Params, &p)
-		return p, err == nil
+		return name, p, err == nil
 	case api.JobBackup:
 		var b api.BackupSchedule
 		err := json.Unmarshal(rec.Params, &b)
-		return keptBase, err == nil && b.Service != "" && rec.Current == "" // a run needs the old base too
+		return baseOwner(name), keptBase, err == nil && b.Service != "" && rec.Current == "" // a run needs the old base too
 	}
-	return p, false
+	return "", p, false
 }
 
 func expiryReason(schedule string) string { return "schedule " + schedule + " no longer keeps it" }
@@ -91,7 +96,7 @@ func expiryReason(schedule string) string { return "schedule " + schedule + " no
 func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
 	all, _ := stored.Get(s.Host) // no schedule runs after an error
 	for name, rec := range all {
-		params, ok := retentionOf(rec)
+		by, params, ok := retentionOf(name, rec)
 		zone, err := time.LoadLocation(rec.TimeZone)
 		if !ok || err != nil {
 			continue
@@ -102,7 +107,7 @@ func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
 			if v == nil {
 				continue
 			}
-			for _, expired := range expiredSnapshots(v, name, params, zone) {
+			for _, expired := range expiredSnapshots(v, by, params, zone) {
 				out = append(out, erasure.Snapshot(erasure.Automatic, v, v.Snapshot(expired), expiryReason(name)))
 			}
 		}

@@ -55,9 +55,9 @@ func (s serviceSnapshots) check(p api.ScheduledService, selects bool) error {
 
 // forRun returns the run's snapshot of a service, and takes it unless it exists. If there is no
 // snapshot, forRun records the reason as the result of the run and returns a snapshot without
-// volumes. It returns an error only if the run is interrupted.
-func (s serviceSnapshots) forRun(ctx context.Context, r *run, p api.ScheduledService) (services.Snapshot, error) {
-	q := services.SnapshotRequest{Service: p.Service, MaxFreeze: p.MaxFreeze, RequestID: r.id, Schedule: r.schedule}
+// volumes. It returns an error only if the run is interrupted. by is storage.Snapshot.By.
+func (s serviceSnapshots) forRun(ctx context.Context, r *run, p api.ScheduledService, by string) (services.Snapshot, error) {
+	q := services.SnapshotRequest{Service: p.Service, MaxFreeze: p.MaxFreeze, RequestID: r.id, Schedule: r.schedule, By: by}
 	var item api.RunItem
 	for attempt := 1; ; attempt++ {
 		taken, err := s.take(ctx, q)

@@ -148,7 +148,7 @@ func (j snapshotJob) run(ctx context.Context, r *run) error {
 	}
 	ids, err := snapshotVolumes(j.Storage(), w.params)
 	if w.params.Service != "" {
-		w.ofService, err = j.services.forRun(ctx, r, w.params.ScheduledService)
+		w.ofService, err = j.services.forRun(ctx, r, w.params.ScheduledService, r.schedule)
 		if ids = w.ofService.Volumes; len(ids) == 0 {
 			return err
 		}

@@ -52,6 +52,8 @@ type SnapshotRequest struct {
 	Labels    api.Labels
 	// Schedule names the schedule to which the snapshot belongs, or is empty for a user's snapshot.
 	Schedule string
+	// By is storage.Snapshot.By for the snapshot of a schedule. It selects the retention that applies.
+	By string
 }
 
 // Snapshot is a consistent snapshot of a service.
@@ -88,7 +90,7 @@ func (s *services) takeSnapshot(ctx context.Context, q SnapshotRequest) (Snapsho
 	c := storage.SnapshotCreate{Request: request + "/" + hold.Attempt, Volumes: plan.Volumes, Name: q.Name,
 		Purpose: storage.ForUser, By: "service " + q.Service, Labels: q.Labels}
 	if q.Schedule != "" {
-		c.Purpose, c.By = storage.ForSchedule, q.Schedule
+		c.Purpose, c.By = storage.ForSchedule, q.By
 	}
 	id, err := s.prepareSnapshot(&c, cmp.Or(q.Schedule, strings.ToLower(q.Service)), request)
 	if id == 0 && err == nil {

@@ -154,21 +154,27 @@ func (d *databaseSite) missDeadline() {
 }
 
 // runSchedules runs a schedule of snapshots and one of backups twice. Each keeps one consistent
-// snapshot, and the second backup is incremental.
+// snapshot, and the second backup is incremental. The schedule of backups leaves the snapshot of an
+// earlier schedule with its name alone.
 func (d *databaseSite) runSchedules() {
 	d.refused(api.CodeNotFound, "schedule add snapshot x --when monthly --service other")
 	d.refused(api.CodeUsage, "schedule add snapshot x --when monthly --service db --volume sqldata")
 	d.refused(api.CodeUsage, "schedule add snapshot x --when monthly --max-freeze 5s")
 	d.adm("backup repository add offsite " + d.t.TempDir())
 	d.adm("schedule add snapshot regular --when monthly --service db --max-freeze 45s --keep 1")
+	d.adm("schedule add snapshot nightly --when monthly --volume sqldata")
+	d.adm("schedule run nightly --wait")
+	d.adm("schedule remove nightly --yes")
 	d.adm("schedule add backup nightly --when monthly --service db --max-freeze 45s --repository offsite")
-	for _, name := range []string{"regular", "nightly"} {
+	for earlier, name := range []string{"regular", "nightly"} {
 		d.adm("schedule run " + name + " --wait")
 		d.adm("schedule run " + name + " --wait")
 		own := slices.DeleteFunc(admJSON[api.List[api.Snapshot]](d.site, "snapshot list sqldata").Items,
 			func(s api.Snapshot) bool { return !strings.HasPrefix(s.Name, name) })
-		if len(own) != 1 || !own[0].Consistent {
-			d.t.Errorf("schedule %s has left %s", name, cluster.JSON(own))
+		all := len(own)
+		own = slices.DeleteFunc(own, func(s api.Snapshot) bool { return !s.Consistent })
+		if len(own) != 1 || all != 1+earlier {
+			d.t.Errorf("schedule %s has left %d snapshots, of which these are consistent: %s", name, all, cluster.JSON(own))
 		}
 	}
 	if run := admJSON[api.Schedule](d.site, "schedule show nightly").Runs[0]; !strings.Contains(run.Items[0].Detail, "incremental") {
