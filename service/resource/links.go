@@ -3,6 +3,7 @@ package resource
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -68,8 +69,8 @@ func (j job) refuseLinks(ctx context.Context, mounts []string, paths ...string) 
 }
 
 // leavesService reports whether a resource has a mount point on another filesystem of the service,
-// and a link there leads out of the service's filesystems. Such a resource neither starts nor stops,
-// because its stop would unmount whatever is mounted at the link's target.
+// and a link there leads out of the service's filesystems. Such a resource does not start, and
+// clearLinked replaces its stop, which would unmount whatever is mounted at the link's target.
 func leavesService(s *service.Spec, r placed) bool {
 	dir := mountPointOf(r)
 	outer := slices.DeleteFunc(mountPoints(s), func(m string) bool { return m == dir || !isUnder(dir, m) })
@@ -83,6 +84,27 @@ func leavesService(s *service.Spec, r placed) bool {
 		}
 	}
 	return false
+}
+
+// clearLinked removes the disk of a resource for which leavesService is true, because release 0.3.0
+// and earlier may have mounted it. Any other filesystem at the link's target stays.
+func (m *Machine) clearLinked(ctx context.Context, r placed, late bool) error {
+	if r.onVolume() {
+		return detach(ctx, m, r, late)
+	}
+	on, err := mountsOn(mountPointOf(r))
+	if err != nil || len(on) == 0 || r.Device() == "" {
+		return err
+	}
+	own := diskID(ctx, r.Device())
+	foreign := func(x mount) bool { return !filepath.IsAbs(x.source) || diskID(ctx, x.source) != own }
+	if !slices.ContainsFunc(on, foreign) {
+		return fs{}.clear(ctx, m, r, late)
+	}
+	if slices.ContainsFunc(on, func(x mount) bool { return !foreign(x) }) {
+		return fmt.Errorf("%s and another filesystem are both mounted on %s: unmount %[1]s", r.Device(), on[0].dir)
+	}
+	return nil
 }
 
 var errLinkedMountPoint = errors.New("a link leads the mount point out of the service's filesystems: replace the link")

@@ -17,6 +17,7 @@ type mount struct {
 	device string // MAJOR:MINOR
 	dir    string
 	kind   string
+	source string
 }
 
 // mountsOf returns the mounts that a process sees. pid is a number or "self".
@@ -28,7 +29,7 @@ func mountsOf(pid string) ([]mount, error) {
 // parseMounts parses the contents of a mountinfo file.
 func parseMounts(text string) (out []mount) {
 	for _, m := range mounttable.Parse(text, nil) {
-		out = append(out, mount{device: fmt.Sprintf("%d:%d", m.Major, m.Minor), dir: m.Mountpoint, kind: m.FSType})
+		out = append(out, mount{device: fmt.Sprintf("%d:%d", m.Major, m.Minor), dir: m.Mountpoint, kind: m.FSType, source: m.Source})
 	}
 	return out
 }

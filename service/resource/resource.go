@@ -327,6 +327,9 @@ func (m *Machine) Examine(ctx context.Context, h Holder, s *service.Spec) (c Con
 		if err != nil {
 			return Condition{}, failure(service.Started, r, err)
 		}
+		if leavesService(s, r) { // An earlier release has started the resource.
+			j.degrade("the next start will fail, because %v", errLinkedMountPoint)
+		}
 		dir := j.measuredDir()
 		if dir == "" {
 			continue
@@ -347,7 +350,11 @@ func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 	var errs []error
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
-		if err == nil && !leavesService(s, r) {
+		switch {
+		case err != nil:
+		case leavesService(s, r):
+			err = m.clearLinked(ctx, r, false)
+		default:
 			err = k.stop(ctx, m, job{placed: r, service: s.Name, supervisor: h})
 		}
 		if err != nil {
@@ -364,13 +371,16 @@ func (m *Machine) Clear(ctx context.Context, s *service.Spec, late bool) *servic
 	var first *service.Failure
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
-		if err != nil || leavesService(s, r) {
+		if err != nil {
 			continue // it never started
 		}
-		if n, ok := k.(native); ok {
-			if err := n.clear(ctx, m, r, late); err != nil && first == nil {
-				first = failure(service.Stuck, r, err)
-			}
+		if leavesService(s, r) {
+			err = m.clearLinked(ctx, r, late)
+		} else if n, ok := k.(native); ok {
+			err = n.clear(ctx, m, r, late)
+		}
+		if err != nil && first == nil {
+			first = failure(service.Stuck, r, err)
 		}
 	}
 	return first
