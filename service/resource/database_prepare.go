@@ -17,9 +17,9 @@ import (
 // nothing has to be durable, which saves a thousand flushes of the volume.
 //
 // It also corrects the owner, because the user's ID may differ between nodes. Outside the data
-// directory, it changes only the files of the previous ID, in the directories that $7 lists and in
-// those of tables with a DATA DIRECTORY. The data directory changes last, so that an interrupted
-// change is repeated.
+// directory, it changes only the files of the previous ID, in the directories that $7 lists, in
+// those of tables with a DATA DIRECTORY, and in those of linked schemas. The data directory changes
+// last, so that an interrupted change is repeated.
 const prepare = confinement + `program=$1 user=$2 data=$3 run=$4 log=$5 config=${6:+--defaults-extra-file=$6} others=$7
 shift 7
 # explain prints the output of a failed initialization and then repeats its first error, which is the cause.
@@ -60,6 +60,10 @@ if [ -n "$(ls -A "$data/" 2>/dev/null)" ]; then # The slash follows a link.
 		{
 			printf '%s\n' "$others"
 			find "$data/" -maxdepth 2 -type f -name '*.isl' -exec grep -h ^/ {} + | sed 's|/[^/]*/[^/]*$||'
+			find "$data/" -maxdepth 2 -type l -exec realpath -m -- {} + | while IFS= read -r target; do
+				[ -d "$target" ] || target=${target%/*}
+				printf '%s\n' "$target"
+			done
 		} | sort -u | own "$previous"
 	fi
 	if [ "$previous" != "$uid" ] || [ -n "$(find "$data/" -maxdepth 1 \( -name mysql -o -name 'ib*' \) ! -uid "$uid")" ]; then

@@ -94,7 +94,7 @@ func (l *launch) findData(ctx context.Context) (exists bool, err error) {
 	recorded := ""
 	if l.record.Series != "" {
 		recorded = "although the service has one: correct datadir or restore the data; " +
-			"to begin with an empty database, remove the resource and add it again"
+			"to begin with an empty database, remove the resource in one edit and add it again in another"
 	}
 	args := append([]string{l.Params["datadir"], l.program, recorded}, l.datadirs...)
 	out, err := l.runWith(ctx, append([]string{"SHARED=" + strings.Join(sharedFilesystems, " ")}, l.env...),

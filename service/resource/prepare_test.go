@@ -73,7 +73,9 @@ func TestFilesOfAnotherUserID(t *testing.T) {
 	const before = `mkdir -p fs/data/shop fs/logs/bin fs/far/shop fs/empty fs/app node
 touch fs/logs/bin/bin.1 fs/far/shop/t.ibd fs/app/file node/file; ln -s ../node fs/link
 echo $PWD/fs/far/shop/t.ibd >fs/data/shop/t.isl; echo $PWD/node/shop/u.ibd >fs/data/shop/u.isl
-chown -R 4242 fs/data fs/logs fs/far fs/app node; touch fs/logs/bin/README`
+mkdir fs/crm fs/isam; touch fs/crm/t.ibd fs/isam/m.MYD; ln -s ../crm fs/data/crm; ln -s $PWD/fs/isam/m.MYD fs/data/shop
+ln -s ../../node fs/data/out; ln -s $PWD/node/file fs/data/shop/out.MYD
+chown -R 4242 fs/data fs/logs fs/far fs/crm fs/isam fs/app node; touch fs/logs/bin/README`
 	if out, err := shell(t, dir, before); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
