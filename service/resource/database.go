@@ -158,8 +158,14 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err := l.checkSeries(s); err != nil {
 		return hardError{err}
 	}
+	if err := l.checkUpgradeOptions(ctx, s); err != nil {
+		return err
+	}
 	fixes, logs, err := l.corrections(ctx, s)
 	if err != nil {
+		return err
+	}
+	if err := l.checkSystemTablespace(ctx, s, fixes); err != nil {
 		return err
 	}
 	if err := l.prepare(ctx, s, fixes); err != nil {
@@ -171,12 +177,28 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err := l.relinkImportedBinlog(ctx, logs.binlog); err != nil {
 		return err
 	}
+	return l.serveAndRecord(ctx, m, s, slices.Concat(l.command(), argumentsOf(fixes)), logs)
+}
+
+// serveAndRecord starts the server on a prepared data directory. It records the series first. Except
+// at the first start, it records new names of the logs only when the server runs, because an edit that
+// fails is undone and the previous logs must then continue.
+func (l *launch) serveAndRecord(ctx context.Context, m *Machine, s settings, args []string, logs logNames) error {
 	facts := service.DatabaseFacts{Series: s.series(), Imported: l.imported(), Binlog: logs.binlog, RelayLog: logs.relayLog}
-	if err := l.remember(ctx, m, s, facts); err != nil {
+	before := facts
+	if l.record.Series != "" {
+		before.Binlog, before.RelayLog = l.record.Binlog, l.record.RelayLog
+	}
+	if err := l.remember(ctx, m, s, before); err != nil {
 		return err
 	}
-	if err := l.serveWithAccount(ctx, s, slices.Concat(l.command(), argumentsOf(fixes))); err != nil {
-		return l.undoUpgrade(ctx, m, s, facts, err)
+	if err := l.serveWithAccount(ctx, s, args); err != nil {
+		return l.undoUpgrade(ctx, m, s, before, err)
+	}
+	if facts != before {
+		if err := m.recordDatabase(ctx, l.job, facts); err != nil {
+			return err
+		}
 	}
 	return l.upgrade(ctx, s)
 }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -140,6 +142,70 @@ func (l *launch) checkSeries(s settings) error {
 			"irreversibly to %s: to allow that, make a backup and %s", server, allow)
 	}
 	return nil
+}
+
+// printUnknownOption prints the first option that the MySQL server in its arguments does not know.
+const printUnknownOption = `"$@" --skip-log-error --validate-config 2>&1 | grep -m 1 -Eo "unknown (variable|option) '.*'" || true`
+
+// validation returns the command that runs printUnknownOption.
+func (l *launch) validation() []string {
+	return slices.Concat([]string{"/bin/sh", "-c", printUnknownOption, "sh"}, l.command(), []string{"--datadir=" + l.missingDataDir()})
+}
+
+// unknownOptionError returns an error if the output of the validation names an option.
+func (l *launch) unknownOptionError(output string) error {
+	if !strings.HasPrefix(output, "unknown ") {
+		return nil
+	}
+	return fmt.Errorf("the server would upgrade the data and then exit with %s: remove that option from the service or from "+
+		"/etc/mysql, or give it the prefix loose- if a plugin provides it", l.mask(strings.TrimSpace(output)))
+}
+
+// checkUpgradeOptions returns an error if MySQL is about to upgrade the data and does not know an
+// option. The server itself detects that only after the upgrade. Other starts are not checked,
+// because the validation does not know the options of plugins.
+func (l *launch) checkUpgradeOptions(ctx context.Context, s settings) error {
+	if l.kind != mysql || !l.exists || l.record.Upgrade == "" || l.record.Upgrade != s.series() {
+		return nil
+	}
+	out, err := l.run(ctx, "validate the options", prepareTime, l.validation()...)
+	if err != nil {
+		return err
+	}
+	if err := l.unknownOptionError(out); err != nil {
+		return hardError{err}
+	}
+	return nil
+}
+
+// needsSystemTablespace fails if the file $2 is missing although the data directory $1 has InnoDB
+// tables of the user.
+const needsSystemTablespace = `[ ! -e "$2" ] || exit 0
+for table in "$1"/*/*.ibd; do
+	case ${table#"$1"/} in mysql/* | ` + checkAccount + `/*) continue ;; esac
+	[ -e "$table" ] || continue
+	echo "$2 is missing, and a new one would hide every InnoDB table:" \
+		"copy that file and the redo log from the database's innodb_data_home_dir and innodb_log_group_home_dir" >&2
+	exit 1
+done`
+
+// checkSystemTablespace returns an error if MariaDB would create an empty InnoDB in an existing
+// database. MySQL refuses that itself.
+func (l *launch) checkSystemTablespace(ctx context.Context, s settings, fixes []correction) error {
+	file, _, _ := strings.Cut(s.values[dataFilesSetting], ":")
+	if l.kind != mariadb || !l.exists || file == "" {
+		return nil
+	}
+	home, datadir := s.values[dataHomeSetting], l.Params["datadir"]
+	moved := slices.ContainsFunc(fixes, func(c correction) bool { return c.name == dataHomeSetting && c.warning == "" })
+	if home != "" && !moved {
+		file = strings.TrimSuffix(home, "/") + "/" + file
+	}
+	if !filepath.IsAbs(file) {
+		file = datadir + "/" + file
+	}
+	_, err := l.run(ctx, "find the system tablespace", prepareTime, "/bin/sh", "-c", needsSystemTablespace, "sh", datadir, file)
+	return err
 }
 
 // writeSeries replaces the file $1 durably with one that has the text $2.

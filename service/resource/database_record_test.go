@@ -166,6 +166,80 @@ echo "1 [ERROR] ` + message + `"; exit 1`
 	}
 }
 
+// An edit that does not start is undone, so the name that it gives the binary log must not be recorded.
+func TestAFailedStartKeepsTheRecordedLog(t *testing.T) {
+	t.Parallel()
+	testproc.NeedRoot(t, "because the server's log is in /var/log")
+	r := newRig(t)
+	s := fake(t, r, "")
+	const server = `#!/bin/sh
+case "$*" in *--help) printf 'mariadbd  Ver 10.11.3-MariaDB for Linux\nVariables (--name=value)\nlog-bin other\n'; exit ;; esac
+echo "1 [ERROR] Failed to setup SSL"; exit 1`
+	if err := writeScript(r.dir+"/bin/mariadbd", []byte(server)); err != nil {
+		t.Fatal(err)
+	}
+	s.Resources[0].Params["log-bin"] = "other"
+	record := &oneRecord{Database: service.Database{DatabaseFacts: service.DatabaseFacts{Series: "10.11", Binlog: "db-bin"},
+		Pinned: true}}
+	r.Databases = record
+	if f := r.Start(t.Context(), r, s); f == nil || !strings.Contains(f.Why, "SSL") || record.Binlog != "db-bin" {
+		t.Errorf("the record has the log %q: %+v", record.Binlog, f)
+	}
+}
+
+// MySQL upgrades the data before it detects an option that its series has removed.
+func TestAnUpgradeWithARemovedOption(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := fake(t, r, "")
+	const server = `#!/bin/sh
+case "$*" in
+*--help | --version) printf 'mysqld  Ver 9.6.0 for Linux\nVariables (--variable-name=value)\n' ;;
+*--validate-config) echo "0 [ERROR] [MY-000067] [Server] unknown variable 'removed=ON'." >&2; exit 1 ;;
+esac`
+	if err := writeScript(r.dir+"/bin/mysqld", []byte(server)); err != nil {
+		t.Fatal(err)
+	}
+	s.Resources[0].Type = "mysql"
+	record := &oneRecord{Database: service.Database{DatabaseFacts: service.DatabaseFacts{Series: "8.4"}, Pinned: true, Upgrade: "9.6"}}
+	r.Databases = record
+	const want = "exit with unknown variable 'removed=ON'"
+	if err := r.Ready(t.Context(), s, map[string]service.Database{"sql": record.Database}); !mentions(err, want) {
+		t.Errorf("the readiness check returns %v", err)
+	}
+	if f := r.Start(t.Context(), r, s); f == nil || !strings.Contains(f.Why, want) || record.Series != "8.4" {
+		t.Errorf("the record has the series %s: %+v", record.Series, f)
+	}
+}
+
+func TestNoEmptyInnoDBInAnExistingDatabase(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for _, c := range []struct {
+		before, home, refusal string
+		moved                 bool
+	}{
+		{before: "touch shop/t.ibd ibdata1"},
+		{before: "touch mysql/stats.ibd shop/t.MYD"},
+		{before: "touch shop/t.ibd", refusal: "/fs/mysql/ibdata1 is missing"},
+		{before: "touch shop/t.ibd ../ibdata1", home: "../"},
+		{before: "touch shop/t.ibd ibdata1", home: "DIR/fs", refusal: "/fs/ibdata1 is missing"},
+		{before: "touch shop/t.ibd ibdata1", home: "DIR/node", moved: true},
+	} {
+		l, dir := launchIn(t, r, "mkdir -p mysql/mysql mysql/shop; cd mysql; "+c.before)
+		l.exists = true
+		var fixes []correction
+		if c.moved {
+			fixes = []correction{{name: dataHomeSetting, to: "./"}}
+		}
+		s := settings{map[string]string{dataFilesSetting: "ibdata1:12M:autoextend",
+			dataHomeSetting: strings.ReplaceAll(c.home, "DIR", dir)}}
+		if err := l.checkSystemTablespace(t.Context(), s, fixes); !mentions(err, c.refusal) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
 func TestLogsKeepTheirNames(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -106,8 +106,13 @@ func (i *inspection) checkReplication(ctx context.Context) (isReplica bool) {
 	}
 	channels := i.rows(ctx, query)
 	for _, row := range channels {
-		if n := cmp.Or(atoi(row["last_sql_errno"]), atoi(row["last_io_errno"])); n != 0 {
-			i.degrade("replication from %s has error %d: run %s", cmp.Or(row["source_host"], row["master_host"]), n, query)
+		source := cmp.Or(row["source_host"], row["master_host"])
+		threads := []string{row["slave_io_running"], row["slave_sql_running"], row["replica_io_running"], row["replica_sql_running"]}
+		switch n := cmp.Or(atoi(row["last_sql_errno"]), atoi(row["last_io_errno"])); {
+		case n != 0:
+			i.degrade("replication from %s has error %d: run %s", source, n, query)
+		case slices.Contains(threads, "No") && !strings.HasPrefix(row["channel_name"], "group_replication_"):
+			i.degrade("replication from %s is stopped: run START REPLICA, or RESET REPLICA ALL to remove it", source)
 		}
 	}
 	return len(channels) > 0

@@ -39,10 +39,14 @@ func (s *realServer) reportedConditions() {
 			condition{"CREATE TABLE d.far (i INT) DATA DIRECTORY = '" + s.local + "'", "leave the tables in " + s.local,
 				"DROP TABLE d.far"},
 			condition{"CHANGE MASTER TO master_host = '127.0.0.1', master_port = 1; SET GLOBAL server_id = 7; START SLAVE; DO SLEEP(1)",
-				"replication from 127.0.0.1 has error", "STOP SLAVE; RESET SLAVE ALL"})
+				"replication from 127.0.0.1 has error", "STOP SLAVE; RESET SLAVE ALL"},
+			condition{"CHANGE MASTER TO master_host = '127.0.0.1', master_port = 1", "replication from 127.0.0.1 is stopped",
+				"RESET SLAVE ALL"})
 	} else {
 		cases = append(cases,
 			condition{"ALTER INSTANCE DISABLE INNODB REDO_LOG", "redo log is disabled", "ALTER INSTANCE ENABLE INNODB REDO_LOG"},
+			condition{"CHANGE REPLICATION SOURCE TO source_host = '127.0.0.1', source_port = 1",
+				"replication from 127.0.0.1 is stopped", "RESET REPLICA ALL"},
 			condition{"SET GLOBAL offline_mode = 1", "offline-mode", "SET GLOBAL offline_mode = 0"})
 	}
 	for _, c := range cases {

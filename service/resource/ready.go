@@ -100,6 +100,15 @@ func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, 
 	if err != nil {
 		return err
 	}
+	if x == mysql && record.Upgrade != "" && seriesIn(version) == record.Upgrade {
+		remove, err := l.writeSecretOptions()
+		if err != nil {
+			return err
+		}
+		defer remove()
+		out, _ := m.ask(ctx, l.validation()...)
+		return l.unknownOptionError(out)
+	}
 	help, err := m.checkOptions(ctx, j, func(value string) bool { return !filepath.IsAbs(value) || own.shows(value) })
 	if err != nil || !tlsEnabled.MatchString(help) {
 		return err
@@ -130,11 +139,16 @@ func (l *launch) unreadable(ctx context.Context, m *Machine, own nodeView, files
 	return nil
 }
 
+// seriesIn returns the release series in the version text of a server, or "".
+func seriesIn(versionText string) string {
+	_, version, _ := strings.Cut(versionText, "  Ver ")
+	return service.SeriesOf(version)
+}
+
 // seriesProblem returns an error if the record of a database does not allow the server that has
 // printed the given version text.
 func (x database) seriesProblem(j job, versionText string, record service.Database) error {
-	_, version, _ := strings.Cut(versionText, "  Ver ")
-	server, recorded := service.SeriesOf(version), cmp.Or(record.Series, record.Upgrade)
+	server, recorded := seriesIn(versionText), cmp.Or(record.Series, record.Upgrade)
 	switch {
 	case server == "" || record.Accepts(server):
 		return nil
