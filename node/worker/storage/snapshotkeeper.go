@@ -153,13 +153,16 @@ func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsm
 	layer := k.m.snapshots
 	news = fsmstorage.SnapshotCopies{UUID: k.m.uuid, Node: node, Gone: map[uint64]string{}}
 	for _, l := range local {
-		s, labeled := rec.Snapshot(l.ID), l.Label != ""
+		var label fsmstorage.Snapshot
+		readable := json.Unmarshal([]byte(l.Label), &label) == nil
+		provisional := label.State == fsmstorage.SnapshotCreating // see commitSnapshot
+		s, labeled := rec.Snapshot(l.ID), l.Label != "" && !provisional
 		_, imported := k.imported.Load(l.ID)
 		switch {
-		case labeled && (s == nil || s.RevivedBy(node) && !l.Pending):
-			var found fsmstorage.Snapshot
-			if json.Unmarshal([]byte(l.Label), &found) == nil {
-				news.Found = append(news.Found, found)
+		case labeled && (s == nil || s.RevivedBy(node) && !l.Pending),
+			provisional && s == nil && l.ID > rec.LastSnapshot: // a discarded history may have acknowledged it
+			if readable {
+				news.Found = append(news.Found, label)
 			}
 		case s != nil && s.State == fsmstorage.SnapshotCreating:
 		case s == nil || !pins.Keeps(rec, s) || l.Pending:

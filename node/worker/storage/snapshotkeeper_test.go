@@ -42,3 +42,36 @@ func TestSnapshotsThatANewClusterFinds(t *testing.T) {
 		t.Errorf("the leftover was kept: %v", err)
 	}
 }
+
+// A node can lose power after a snapshot was acknowledged and before the keeper has labeled it.
+func TestASnapshotWithOnlyItsProvisionalLabel(t *testing.T) {
+	for name, c := range map[string]struct {
+		last     uint64
+		recorded []fsmstorage.Snapshot
+		found    bool
+	}{
+		"the record is older":       {found: true},
+		"the record has dropped it": {last: 1},
+		"other replicas have it":    {last: 1, recorded: []fsmstorage.Snapshot{{ID: 1, State: fsmstorage.SnapshotReady, Nodes: []string{"n2"}}}},
+	} {
+		store, err := mem.New(1<<20, 512)
+		if err != nil {
+			t.Fatal(err)
+		}
+		layer := snap.Open(store, snap.Options{Files: snap.Dir(t.TempDir())})
+		t.Cleanup(func() { _ = layer.Close() })
+		k, rec := &snapshotKeeper{m: &localReplica{uuid: theID, snapshots: layer}}, record(theID, fsmstorage.Ready, 1<<20)
+		rec.LastSnapshot, rec.Snapshots = c.last, c.recorded
+		creating := fsmstorage.Snapshot{ID: 1, Name: "s", State: fsmstorage.SnapshotCreating}
+		if err := errors.Join(layer.Prepare(1), layer.Cut(t.Context(), 1, nil), k.m.commitSnapshot(t.Context(), creating, 1<<20)); err != nil {
+			t.Fatal(err)
+		}
+		local, _ := layer.Status()
+		news, err := k.reconcile("n1", rec, nil, local.Snapshots)
+		local, _ = layer.Status()
+		found := len(news.Found) == 1 && news.Found[0].Name == "s" && news.Found[0].Size == 1<<20
+		if err != nil || found != c.found || hasSnapshot(local.Snapshots, 1) != c.found || len(news.Held) > 0 {
+			t.Errorf("%s: reported %+v, kept %+v, error %v", name, news, local.Snapshots, err)
+		}
+	}
+}

@@ -78,7 +78,7 @@ func (w *worker) handleCutRequest(ctx context.Context, q cutRequest) (none fsmst
 		if c.prepared != q.Attempt {
 			return none, errOtherAttempt
 		}
-		return none, s.local.snapshots.Commit(ctx, q.ID, q.Size)
+		return none, s.local.commitSnapshot(ctx, *s.rec.CreatingSnapshot(), q.Size)
 	}
 	return none, fmt.Errorf("unknown step %q", q.Step)
 }
@@ -92,6 +92,16 @@ func (m *localReplica) prepareSnapshot(q cutRequest) error {
 		m.cut.prepared = q.Attempt
 	}
 	return err
+}
+
+// commitSnapshot makes a snapshot that was cut durable. It also gives it a provisional label, because
+// the snapshot is acknowledged before the keeper writes the final one.
+func (m *localReplica) commitSnapshot(ctx context.Context, creating fsmstorage.Snapshot, size int64) error {
+	if err := m.snapshots.Commit(ctx, creating.ID, size); err != nil {
+		return err
+	}
+	creating.Size = size
+	return m.snapshots.SetLabel(creating.ID, snapshotLabel(creating))
 }
 
 // holdWrites returns when no write to the volume is in flight.
