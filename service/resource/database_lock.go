@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,15 +36,39 @@ func (x database) lockStatements(ctx context.Context, c *sql.Conn) (lock, unlock
 		return nil, nil, err
 	}
 	tables, err := tablesWithoutRecovery(ctx, c)
-	switch {
-	case len(tables) == 0:
-	case readOnly: // The server grants no write lock, so the tables stay marked as open.
-		lock = []string{"LOCK TABLES " + strings.Join(tables, " READ, ") + " READ"}
-	default: // With the write lock, no query has a table open, so the flush does not wait.
-		lock = []string{"LOCK TABLES " + strings.Join(tables, " WRITE, ") + " WRITE",
-			"FLUSH LOCAL TABLES " + strings.Join(tables, ", ")}
+	if err == nil {
+		tables, err = lockTables(ctx, c, tables, readOnly)
+	}
+	if len(tables) > 0 && !readOnly { // With the write lock, no query has a table open, so the flush does not wait.
+		lock = []string{"FLUSH LOCAL TABLES " + strings.Join(tables, ", ")}
 	}
 	return lock, []string{"UNLOCK TABLES", "UNLOCK INSTANCE"}, err
+}
+
+// damagedErrors report that the files of a table are missing or corrupt.
+var damagedErrors = []uint16{29, 130, 144, 145, 1017, 1034, 1194, 1195}
+
+// lockTables locks the tables, and returns those that it has locked. It leaves out a damaged table,
+// which no query can change, because the backup lock also blocks its repair.
+func lockTables(ctx context.Context, c *sql.Conn, tables []string, readOnly bool) ([]string, error) {
+	mode := " WRITE"
+	if readOnly { // The server grants no write lock, so the tables stay marked as open.
+		mode = " READ"
+	}
+	lock := func() error {
+		if len(tables) == 0 {
+			return nil
+		}
+		return executeUntilDeadline(ctx, c, []string{"LOCK TABLES " + strings.Join(tables, mode+", ") + mode})
+	}
+	damaged := func(err error) bool { return slices.Contains(damagedErrors, errorNumber(err)) }
+	if err := lock(); !damaged(err) {
+		return tables, err
+	}
+	tables = slices.DeleteFunc(tables, func(table string) bool {
+		return damaged(executeUntilDeadline(ctx, c, []string{"SELECT 1 FROM " + table + " LIMIT 0"}))
+	})
+	return tables, lock()
 }
 
 // tablesWithoutRecovery returns the quoted names of the tables that MySQL stores in files of another

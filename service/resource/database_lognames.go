@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -37,13 +38,21 @@ func (y layout) existingLogs(ctx context.Context) (binlogs, relayLogs []string, 
 		switch prefix, _, usual := strings.Cut(name, "-relay-bin"); {
 		case usual: // The name of a replication channel may follow.
 			relayLogs = append(relayLogs, prefix+"-relay-bin")
-		case strings.Contains(name, "relay") && name != filepath.Base(y.values[binlogSetting]), name == own:
+		case looksLikeRelayLog(name) && name != filepath.Base(y.values[binlogSetting]), name == own:
 			relayLogs = append(relayLogs, name)
 		default:
 			binlogs = append(binlogs, name)
 		}
 	}
 	return binlogs, relayLogs, err
+}
+
+// relayWord matches a name in which "relay" is not just a part of a longer word, such as a host name.
+var relayWord = regexp.MustCompile(`(^|[-_.])relay(log)?[-_.]`)
+
+// looksLikeRelayLog reports whether an administrator has probably chosen a name for a relay log.
+func looksLikeRelayLog(name string) bool {
+	return strings.Contains(name, "relay") && (!strings.HasSuffix(name, "-bin") || relayWord.MatchString(name))
 }
 
 // isDefaultName reports whether the server has chosen the name of its binary log.

@@ -256,6 +256,8 @@ func TestLogsKeepTheirNames(t *testing.T) {
 		{before: "touch mysqld-relay-bin-shop.index", corrections: "--relay-log=mysqld-relay-bin"},
 		{isMySQL: true, before: "touch n0-relay-bin.index n0-bin.index", binlog: "binlog",
 			corrections: "--log-bin=n0-bin.log --relay-log=n0-relay-bin", recordAfter: "n0-bin"},
+		{before: "touch mailrelay-bin.index myrelay.index", binlog: "db-bin",
+			corrections: "--log-bin=mailrelay-bin.log --relay-log=myrelay", recordAfter: "mailrelay-bin"},
 		{importing: true},
 		{importing: true, before: twoLogs, refusal: "--mariadb=log_bin=mysqld-bin"},
 		{importing: true, before: twoLogs, binlog: "own", refusal: "would abandon"},
@@ -339,7 +341,12 @@ printf '%s\n' /gone/bin.1 /gone/bin.2 "$1/bin.3" "$2/logs/bin.4" ./bin.5 >data/b
 // slowShutdown is a Holder whose server writes during the first waits for its exit, and never exits.
 type slowShutdown struct {
 	Holder
-	busy int
+	busy  int
+	space string // the output of measureScript
+}
+
+func (s *slowShutdown) Run(context.Context, time.Duration, []string, ...string) (supervisor.Result, error) {
+	return supervisor.Result{Output: s.space}, nil
 }
 
 func (s *slowShutdown) Quit(ctx context.Context, name string, limit time.Duration) (supervisor.Result, error) {
@@ -362,6 +369,18 @@ func TestAShutdownThatMakesProgressIsNotKilled(t *testing.T) {
 			Timeouts: service.Timeouts{Stop: timeout}}}, supervisor: &slowShutdown{busy: 5}}
 		if err := mariadb.stop(t.Context(), nil, j); !mentions(err, refusal) {
 			t.Errorf("stop timeout %v: %v", timeout, err)
+		}
+	}
+}
+
+// The shutdown of a server whose binary log cannot grow waits for free space, and makes no progress.
+func TestAShutdownOnAFullFilesystemIsShort(t *testing.T) {
+	t.Parallel()
+	for space, want := range map[string]string{"4096 100000 5000 0 0 0": "within 1m0s", "4096 100000 55000 50000 0 0": "within 15m0s"} {
+		j := job{placed: placed{Resource: &service.Resource{Params: map[string]string{"socket": t.TempDir() + "/s.sock"}}},
+			supervisor: &slowShutdown{busy: 5, space: space}}
+		if err := mariadb.stop(t.Context(), nil, j); !mentions(err, want) {
+			t.Errorf("with the space %s: %v", space, err)
 		}
 	}
 }

@@ -26,11 +26,12 @@ func (x database) stop(ctx context.Context, _ *Machine, j job) error {
 //
 // If the server does not complete a health check within checkLimit, it may be without progress only
 // for hungLimit. Unless the resource has a stop timeout, that also applies to a server without a free
-// connection, because the clients of a hung server use up its connections.
+// connection, because the clients of a hung server use up its connections. It applies to a server with
+// a full filesystem too, whose shutdown waits for the space that only the next start releases.
 func (x database) quit(ctx context.Context, j job, checkLimit, limit, hungLimit time.Duration) error {
 	limit, total := j.timeout("stop", limit), j.timeout("stop", service.MaxTimeout)
 	err := x.commit(ctx, j, checkLimit)
-	if errors.Is(err, errHung) || errorNumber(err) == tooManyConnections && j.Timeouts.Stop == 0 {
+	if errors.Is(err, errHung) || j.Timeouts.Stop == 0 && (errorNumber(err) == tooManyConnections || j.hasFullFilesystem(ctx)) {
 		limit = min(limit, hungLimit)
 	}
 	pid, wait := atoi(strings.TrimSpace(readRunFile(x.runFile(j, ".pid")))), j.supervisor.Quit

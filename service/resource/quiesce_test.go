@@ -94,6 +94,12 @@ func (s *realServer) snapshotLock() {
 		}
 		s.sql("SET lock_wait_timeout = 10; SELECT COUNT(*) FROM " + table + "; KILL " + id)
 	}
+	if s.kind == mysql { // A damaged table does not prevent the lock.
+		s.sql("CREATE TABLE locks.damaged (i INT) ENGINE = MyISAM; FLUSH LOCAL TABLES locks.damaged")
+		if err := errors.Join(os.Truncate(s.params["datadir"]+"/locks/damaged.MYI", 0), lock(time.Hour)(s.t.Context())); err != nil {
+			s.t.Error(err)
+		}
+	}
 	s.sql("DROP DATABASE locks")
 }
 

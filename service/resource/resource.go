@@ -147,7 +147,7 @@ type job struct {
 	placed
 	service    string
 	supervisor Holder
-	mounts     []string // for a start and a check: the mount points of the whole service
+	mounts     []string // the mount points of the whole service; for a stop, the writable ones
 	datadirs   []string // for a start: the data directories of the whole service
 	// degraded collects, during a check, the conditions that are not failures.
 	degraded *[]string
@@ -354,6 +354,8 @@ func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 		case err != nil:
 		case leavesService(s, r):
 			err = m.clearLinked(ctx, r, false)
+		case r.IsDatabase():
+			err = k.stop(ctx, m, job{placed: r, service: s.Name, supervisor: h, mounts: writableMountPoints(s)})
 		default:
 			err = k.stop(ctx, m, job{placed: r, service: s.Name, supervisor: h})
 		}

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
 // Space describes how full a filesystem of a service is.
@@ -59,8 +61,12 @@ const measureScript = `if [ -n "$2" ] && [ ! -e "$2" ] && [ ! -L "$2" ]; then
 fi
 stat -f -c '%S %b %f %a %c %d' -- "$1"`
 
-// releaseScript deletes each reserve that is larger than the free space next to it. $1 is the ID of
-// the server's user, and the other arguments are the reserves.
+// reservePrefix begins the file name of a reserve.
+const reservePrefix = ".blockhouse-reserve-"
+
+// releaseScript deletes each reserve that is larger than the free space next to it, even one that the
+// service has left under an earlier name. $1 is the ID of the server's user, and the other arguments
+// are the directories of the reserves.
 //
 // If root has filled an ext4 filesystem, the released blocks only refill root's own share. While the
 // server then lacks the 12 MiB for its temporary tablespace, a remount lets it use that share. The
@@ -68,15 +74,15 @@ stat -f -c '%S %b %f %a %c %d' -- "$1"`
 const releaseScript = `uid=$1
 shift
 available() { echo $(($(stat -f -c '%S * %a' -- "$dir"))); }
-for file; do
-	dir=${file%/*}/
+for dir; do
 	[ -w "$dir" ] || continue
 	free=$(available)
 	[ "$free" -lt $((256 << 20)) ] || continue
-	if [ -f "$file" ] && [ ! -L "$file" ] && [ "$free" -lt "$(stat -c %s -- "$file")" ]; then
+	for file in "$dir"/` + reservePrefix + `*; do
+		[ -f "$file" ] && [ ! -L "$file" ] && [ "$free" -lt "$(stat -c %s -- "$file")" ] || continue
 		rm -f -- "$file" && sync -f "$dir"
 		free=$(available)
-	fi
+	done
 	[ "$free" -lt $((12 << 20)) ] || continue
 	case $(findmnt -rn -o FSTYPE,FSROOT -M "$dir" | tail -n 1) in
 	ext[234]" /") mount --options-source mtab -o "remount,resuid=$uid" "$dir" ;;
@@ -87,7 +93,7 @@ true`
 // reserveIn returns the file that holds back space for the next start of a service's database. A
 // server needs space to start, and without a running server its filesystems are mounted nowhere.
 func (j job) reserveIn(dir string) string {
-	return filepath.Join(dir, ".blockhouse-reserve-"+j.service)
+	return filepath.Join(dir, reservePrefix+j.service)
 }
 
 // measure returns the space of the filesystem of dir, and reports whether that is known. With
@@ -129,6 +135,17 @@ func (j job) dataDirs() []string {
 	return j.mounts
 }
 
+// writableMountPoints returns the mount points of a service without those that are read-only, and
+// therefore always look full.
+func writableMountPoints(s *service.Spec) (dirs []string) {
+	for _, r := range ordered(s.Resources, "") {
+		if dir := mountPointOf(r); dir != "" && !readOnly(r) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
 // hasFullFilesystem reports whether a filesystem that a database may write to is full.
 func (j job) hasFullFilesystem(ctx context.Context) bool {
 	for _, dir := range j.dataDirs() {
@@ -142,9 +159,6 @@ func (j job) hasFullFilesystem(ctx context.Context) bool {
 // releaseReserves frees the reserves on those filesystems that are too full for a start.
 func (l *launch) releaseReserves(ctx context.Context) error {
 	args := []string{"/bin/sh", "-c", releaseScript, "sh", strconv.Itoa(l.uid)}
-	for _, dir := range l.dataDirs() {
-		args = append(args, l.reserveIn(dir))
-	}
-	_, err := l.run(ctx, "release the reserved space", prepareTime, args...)
+	_, err := l.run(ctx, "release the reserved space", prepareTime, append(args, l.dataDirs()...)...)
 	return err
 }

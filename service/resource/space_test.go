@@ -41,6 +41,7 @@ func TestReserve(t *testing.T) {
 		{"fallocate -l 48M $0/data", false, 0},
 		{":", true, 16},
 		{"rm $0/data", false, 48},
+		{"mv $0/.blockhouse-reserve-db $0/.blockhouse-reserve-former; fallocate -l 48M $0/data", true, 16},
 	} {
 		if _, err := l.run(t.Context(), step.script, prepareTime, "/bin/sh", "-c", step.script, dir); err != nil {
 			t.Fatal(err)
