@@ -155,6 +155,7 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err != nil {
 		return err
 	}
+	m.installedSeries(l.program, s.series) // This saves the first check a run of the binary.
 	if err := l.checkSeries(s); err != nil {
 		return hardError{err}
 	}

@@ -144,6 +144,7 @@ func (x database) monitor(ctx context.Context, m *Machine, j job) error {
 		j.degrade("%v", err)
 	}
 	x.inspect(ctx, m, j)
+	x.checkInstalledServer(ctx, m, j)
 	if series := readRunFile(x.runFile(j, failedUpgradeFile)); series != "" {
 		j.degrade("mariadb-upgrade to %.20s has failed: see %s, then restart the service", series, x.log(j))
 	}

@@ -134,6 +134,9 @@ func (l *launch) checkSeries(s settings) error {
 		return fmt.Errorf("the database has release series %s, but the server on this node has %s: upgrade %s on "+
 			"this node; if you have restored data from before an upgrade, stop the service and %s",
 			recorded, server, l.kind.needs, allow)
+	case !d.Accepts(server) && data == server && d.Series != "":
+		return fmt.Errorf("the data already has release series %s, but the cluster has recorded %s, as after the restore of "+
+			"an older configuration: %s", server, d.Series, allow)
 	case !d.Accepts(server), l.importing() && data != "" && data != server && d.Upgrade != server:
 		return fmt.Errorf("the server on this node would irreversibly upgrade the database from release series %s to %s: "+
 			"to allow that, make a backup and %s", cmp.Or(d.Series, data, d.Upgrade), server, allow)

@@ -95,7 +95,7 @@ func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, 
 		return err
 	}
 	version, _ := m.ask(ctx, l.program, "--version")
-	err = cmp.Or(x.seriesProblem(j, version, record), own.missing(j.Params["config"]),
+	err = cmp.Or(x.seriesProblem(j, seriesIn(version), record), own.missing(j.Params["config"]),
 		l.unreadable(ctx, m, own, x.given(j.placed)["init-file"]))
 	if err != nil {
 		return err
@@ -145,10 +145,9 @@ func seriesIn(versionText string) string {
 	return service.SeriesOf(version)
 }
 
-// seriesProblem returns an error if the record of a database does not allow the server that has
-// printed the given version text.
-func (x database) seriesProblem(j job, versionText string, record service.Database) error {
-	server, recorded := seriesIn(versionText), cmp.Or(record.Series, record.Upgrade)
+// seriesProblem returns an error if the record of a database does not allow a server of the given series.
+func (x database) seriesProblem(j job, server string, record service.Database) error {
+	recorded := cmp.Or(record.Series, record.Upgrade)
 	switch {
 	case server == "" || record.Accepts(server):
 		return nil
@@ -157,4 +156,46 @@ func (x database) seriesProblem(j job, versionText string, record service.Databa
 	}
 	return fmt.Errorf("the node's server would irreversibly upgrade the database from release series %s to %s: "+
 		"to allow that, make a backup and run clusteradm service edit %s --series %s", recorded, server, j.service, server)
+}
+
+// installedServer is the binary of a server and its release series.
+type installedServer struct {
+	file   os.FileInfo
+	series string
+}
+
+// installedSeries returns the release series of a server's binary, or "". It calls find only if the
+// file has changed.
+func (m *Machine) installedSeries(program string, find func() string) string {
+	file, err := os.Stat(program)
+	if err != nil {
+		return ""
+	}
+	if v, known := m.servers.Load(program); known {
+		if last := v.(installedServer); os.SameFile(last.file, file) && last.file.ModTime().Equal(file.ModTime()) {
+			return last.series
+		}
+	}
+	series := find()
+	if series != "" {
+		m.servers.Store(program, installedServer{file, series})
+	}
+	return series
+}
+
+// checkInstalledServer reports a running database as degraded if its package has been replaced by one
+// that may not start on the data.
+func (x database) checkInstalledServer(ctx context.Context, m *Machine, j job) {
+	record := m.databaseRecord(j)
+	program, err := x.program(m)
+	if err != nil || record.Series == "" {
+		return
+	}
+	series := m.installedSeries(program, func() string {
+		version, _ := m.ask(ctx, program, "--version")
+		return seriesIn(version)
+	})
+	if err := x.seriesProblem(j, series, record); err != nil {
+		j.degrade("the next start on this node will fail, because %v", err)
+	}
 }

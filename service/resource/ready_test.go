@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -88,6 +89,24 @@ func TestReadyNeedsFilesThatTheServerCanRead(t *testing.T) {
 		}
 		for _, option := range []string{"ssl-key", "init-file"} {
 			expectReady(t, new(Machine), spec(of("mariadb", "sql", "datadir", "/srv/db/mysql", option, file)), want)
+		}
+	}
+}
+
+func TestAReplacedPackageOfARunningDatabase(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	m := &Machine{Path: dir,
+		Databases: &oneRecord{Database: service.Database{DatabaseFacts: service.DatabaseFacts{Series: "10.11"}, Pinned: true}}}
+	for _, c := range []struct{ version, want string }{{"10.11.3", ""}, {"11.8.3", "--series 11.8"}} {
+		err := writeScript(dir+"/new", []byte("#!/bin/sh\necho 'mariadbd  Ver "+c.version+"-MariaDB'\n"))
+		if err := errors.Join(err, os.Rename(dir+"/new", dir+"/mariadbd")); err != nil {
+			t.Fatal(err)
+		}
+		j := job{placed: placed{Resource: &service.Resource{Type: "mariadb"}}, service: "db", degraded: new([]string)}
+		mariadb.checkInstalledServer(t.Context(), m, j)
+		if got := strings.Join(*j.degraded, ""); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("with version %s, the check reports %q", c.version, got)
 		}
 	}
 }

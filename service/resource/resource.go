@@ -83,6 +83,7 @@ type Machine struct {
 	Log func(event string, fields ...zap.Field)
 
 	metadata    sync.Map // by agent: the tail of its metadata
+	servers     sync.Map // by path: the installedServer that was last seen
 	tablespaces sync.Map // by socket: the last tablespaceList of a database
 }
 
