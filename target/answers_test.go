@@ -60,6 +60,9 @@ func TestLUNOfAnotherServerIsNotReady(t *testing.T) {
 	c := b.ready(loginOpt{})
 	c.do(1, scsi.TestUnitReady(), nil, 0).want(t, "configured", scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCUnavailable)
 	c.do(2, scsi.TestUnitReady(), nil, 0).want(t, "deleted", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
+	if luns := b.srv.Sessions()[0].LUNs; !slices.Contains(luns, 1) || slices.Contains(luns, 2) {
+		t.Errorf("the session reports the LUNs %v, want the configured LUN and not the deleted one", luns)
+	}
 }
 
 func TestSessionSurvivesTheOpeningOfAVolume(t *testing.T) {

@@ -148,9 +148,15 @@ func (t *task) check() *outcome {
 	return nil
 }
 
+// lunElsewhere returns the number of the command's LUN, and reports whether only other servers export it.
+func (t *task) lunElsewhere() (int, bool) {
+	n, ok := t.wireLUN.Number()
+	return int(n), ok && slices.Contains(t.s.tgt.conf.Load().Elsewhere, scsi.LUN(n))
+}
+
 // missingUnit returns the sense data for a command whose LUN has no logical unit on this server.
 func (t *task) missingUnit() *scsi.Sense {
-	if n, ok := t.wireLUN.Number(); ok && slices.Contains(t.s.tgt.conf.Load().Elsewhere, scsi.LUN(n)) {
+	if _, ok := t.lunElsewhere(); ok {
 		return scsi.Check(scsi.NotReady, scsi.ASCUnavailable)
 	}
 	return scsi.Check(scsi.IllegalRequest, scsi.ASCLUNotSupported)

@@ -260,6 +260,7 @@ func (s *Server) dropStats() {
 type sessionStats struct {
 	none        ioStats // commands to a LUN that does not exist
 	io          map[*lunStats]*ioStats
+	elsewhere   []int         // the LUNs of Target.Elsewhere that have received a command
 	digests     atomic.Uint64 // PDUs with a wrong header or data digest
 	retransmits atomic.Uint64 // PDUs sent again because the initiator asked (SNACK)
 	rejects     atomic.Uint64 // PDUs that were rejected
@@ -294,6 +295,7 @@ func (s *sessionStats) sum() IOStats {
 
 // luns returns the LUNs that have received a command, sorted. The caller holds session.mu.
 func (s *sessionStats) luns() (out []int) {
+	out = slices.Clone(s.elsewhere)
 	for l := range s.io {
 		out = append(out, int(l.number))
 	}
@@ -318,6 +320,12 @@ func (s *session) retireStats() {
 func (t *task) begin() {
 	t.st = t.s.stats.of(t.ent)
 	t.st.commands.Add(1)
+	if t.ent != nil {
+		return
+	}
+	if n, ok := t.lunElsewhere(); ok && !slices.Contains(t.s.stats.elsewhere, n) {
+		t.s.stats.elsewhere = append(t.s.stats.elsewhere, n)
+	}
 }
 
 // account counts a command that ends with a status.
