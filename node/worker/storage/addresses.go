@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -14,9 +15,14 @@ import (
 
 // This file decides what a node does with each floating address. takeover.go carries that out.
 
-// groupPatience is how long an address waits for a volume of its group. After that it serves the
-// other volumes, so that one dead volume does not block them all (SAFETY §4.18).
-const groupPatience = 30 * time.Second
+// An address that could serve some volumes waits only so long for the others, so that one dead volume
+// does not block them all (SAFETY §4.18).
+const (
+	// groupPatience applies to a volume of which the holder has a replica.
+	groupPatience = 30 * time.Second
+	// reunionPatience applies to the other volumes. It lets the leader move the group to a better node.
+	reunionPatience = 10 * time.Second
+)
 
 // addressPlan is the decision about one floating address in one round.
 type addressPlan struct {
@@ -29,9 +35,15 @@ type addressPlan struct {
 
 // addressPlanner derives the plans from the records and the local replicas.
 type addressPlanner struct {
-	// waitUntil holds, for each volume of a group, when the address stops waiting for it. It is 0 while
-	// the volume is served by the address's holder.
-	waitUntil map[string]env.Boot
+	waits map[string]volumeWait // for each volume of a group
+}
+
+// volumeWait is the state of an address's wait for one volume. It is zero while the holder serves the volume.
+type volumeWait struct {
+	// since is when the volume began to hold up other volumes, or 0 if it holds up none.
+	since env.Boot
+	// failed is set if the address has stopped waiting. It stays set when the rest of the group moves.
+	failed bool
 }
 
 // floatingAddresses returns the floating addresses, each with the node on which it was configured as a
@@ -80,6 +92,28 @@ func holder(want *desired, volumes []string, home string) (node string) {
 	return node
 }
 
+// groupHolder returns the node that should hold the addresses of a group. A tie goes to the oldest
+// replicated volume, so that neither a new volume nor the return of an unreplicated one pulls the address away.
+func groupHolder(want *desired, volumes []string, home string) string {
+	var served []*fsmstorage.Volume
+	for _, id := range volumes {
+		if v := want.storage.Volumes[id]; v != nil && v.State == fsmstorage.Ready && want.isActive(v.Config.Primary) {
+			served = append(served, v)
+		}
+	}
+	slices.SortStableFunc(served, func(a, b *fsmstorage.Volume) int { return cmp.Compare(a.Created, b.Created) })
+	if len(served) > 0 {
+		i := slices.IndexFunc(served, func(v *fsmstorage.Volume) bool { return len(v.Config.Members()) > 1 })
+		home = served[max(i, 0)].Config.Primary
+	}
+	return holder(want, volumes, home)
+}
+
+func (d *desired) isActive(node string) bool {
+	r := d.members.Members[node]
+	return r != nil && r.Active()
+}
+
 // exportedVolumes returns the volume of every LUN. A portal without bound targets follows all of them.
 func exportedVolumes(want *desired) (out []string) {
 	for _, t := range want.storage.Targets {
@@ -99,12 +133,12 @@ type localVolume struct {
 
 // plan returns the plans of all floating addresses, sorted by address.
 func (p *addressPlanner) plan(want *desired, gate string, now env.Boot, local func(id string) localVolume) []addressPlan {
-	homes, waited := want.floatingAddresses(), p.waitUntil
-	p.waitUntil = map[string]env.Boot{}
+	homes, waited := want.floatingAddresses(), p.waits
+	p.waits = map[string]volumeWait{}
 	byAddress := map[string]addressPlan{}
 	for _, g := range want.storage.Groups() {
 		first, _ := netip.ParseAddr(g.Addresses[0])
-		x := p.planGroup(want, holder(want, g.Volumes, homes[first]), g.Volumes, groupRound{now, waited, local})
+		x := p.planGroup(want, groupHolder(want, g.Volumes, homes[first]), g.Volumes, groupRound{now, gate == "serving", waited, local})
 		for _, text := range g.Addresses {
 			byAddress[text] = x
 		}
@@ -130,7 +164,8 @@ func (p *addressPlanner) plan(want *desired, gate string, now env.Boot, local fu
 // groupRound holds the inputs that all groups of a round share.
 type groupRound struct {
 	now    env.Boot
-	waited map[string]env.Boot // addressPlanner.waitUntil of the previous round
+	leased bool                  // this node has its lease, so its records are current
+	waited map[string]volumeWait // addressPlanner.waits of the previous round
 	local  func(id string) localVolume
 }
 
@@ -138,6 +173,8 @@ type groupRound struct {
 func (p *addressPlanner) planGroup(want *desired, node string, volumes []string, r groupRound) addressPlan {
 	mine := node == want.node
 	x := addressPlan{keep: mine, take: mine}
+	var missing []string
+	usable := false // the address could serve a volume now
 	for _, id := range volumes {
 		rec := want.storage.Volumes[id]
 		if rec == nil || rec.State != fsmstorage.Ready || rec.Withheld() {
@@ -145,33 +182,56 @@ func (p *addressPlanner) planGroup(want *desired, node string, volumes []string,
 			continue
 		}
 		v := r.local(id)
-		here := rec.Config.Primary == want.node
-		served := here && v.gate != nil && !v.handing && v.gate.admitsWrites(r.now)
+		served := rec.Config.Primary == want.node && v.gate != nil && !v.handing && v.gate.admitsWrites(r.now)
 		if served {
 			x.gates = append(x.gates, v.gate)
 		}
 		if rec.Config.Primary == node && (served || !mine) {
-			p.waitUntil[id] = 0
-			continue
+			p.waits[id], usable = volumeWait{}, r.leased
+		} else {
+			missing = append(missing, id)
 		}
+	}
 
-		until, known := r.waited[id]
+	// A worker that has just started, or a group that is new, cannot tell which volumes hosts are using.
+	established := slices.ContainsFunc(volumes, func(id string) bool {
+		_, known := r.waited[id]
+		return known
+	})
+	for _, id := range missing {
+		rec := want.storage.Volumes[id]
+		w, known := r.waited[id]
 		switch {
-		case !known && rec.Config.Primary != node:
-			until = r.now // no host has used the volume at this address, so it must not hold up the others
-		case until == 0:
-			until = r.now.Add(groupPatience)
+		case w.failed:
+		case !usable: // giving up would free no other volume, and would only fail the I/O of this one
+			w.since = 0
+		case !known && established:
+			w.failed = true // no host has used the volume at this address, so it must not hold up the others
+		default:
+			w.since = cmp.Or(w.since, r.now)
+			w.failed = r.now.Sub(w.since) >= patienceFor(want, rec, node)
 		}
-		if p.waitUntil[id] = until; r.now >= until {
+		if p.waits[id] = w; w.failed {
 			x.conf.Failed = append(x.conf.Failed, id)
 			continue
 		}
 		x.take = false
-		if here && prefersOtherNode(want, rec) {
+		if rec.Config.Primary == want.node && prefersOtherNode(want, rec) {
 			x.keep = false // a planned move has begun
 		}
 	}
 	return x
+}
+
+// patienceFor returns how long a volume may hold up the other volumes of an address on the given node.
+func patienceFor(want *desired, rec *fsmstorage.Volume, node string) time.Duration {
+	switch {
+	case rec.Shown(node):
+		return groupPatience
+	case slices.ContainsFunc(rec.Config.ISR, want.isActive):
+		return reunionPatience
+	}
+	return 0 // neither this node nor another one can serve the volume
 }
 
 // prefersOtherNode reports whether a record requests a handover to a node that could take the volume.

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -11,48 +12,66 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/target"
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
+
+// groupBench plans the address of one group on n1, in a cluster of three nodes.
+type groupBench struct {
+	t       *testing.T
+	want    *desired
+	gates   map[string]*VolumeGate
+	planner addressPlanner
+	gate    string
+	now     env.Boot
+}
+
+func newGroupBench(t *testing.T) *groupBench {
+	want := &desired{node: "n1"}
+	want.members.Members = map[string]*members.Record{}
+	for i, n := range []string{"n1", "n2", "n3"} {
+		want.members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member,
+			Roles: members.Roles{Storage: true}}
+	}
+	want.storage = fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{},
+		Targets:   map[string]*fsmstorage.Target{"t": {LUNs: map[int]*fsmstorage.LUN{}}},
+		Addresses: map[string]*fsmstorage.Address{"192.0.2.50": {Port: fsm.FirstAddressPort, Targets: []string{"t"}}}}
+	return &groupBench{t: t, want: want, gates: map[string]*VolumeGate{}, gate: "serving", now: env.Boot(time.Hour)}
+}
+
+// set exports a volume with replicas on n1 and n2. The volumes are created in the order of their names.
+func (b *groupBench) set(id, primary, preferred string, access Access) *fsmstorage.Volume {
+	v := &fsmstorage.Volume{State: fsmstorage.Ready, Created: uint64(id[0]),
+		Config: replica.Config{Primary: primary, Preferred: preferred, ISR: []string{"n1", "n2"}}}
+	b.want.storage.Targets["t"].LUNs[int(id[0])], b.want.storage.Volumes[id] = &fsmstorage.LUN{Volume: id}, v
+	b.gates[id] = NewVolumeGate(nil)
+	b.gates[id].SetRole(Role{Access: access})
+	return v
+}
+
+func (b *groupBench) check(when string, keep, take bool, failed ...string) {
+	b.t.Helper()
+	p := b.planner.plan(b.want, b.gate, b.now, func(id string) localVolume { return localVolume{gate: b.gates[id]} })[0]
+	if p.keep != keep || p.take != take || p.conf.Closed == take || !slices.Equal(p.conf.Failed, failed) {
+		b.t.Errorf("%s: %+v, want keep %v, take %v and the failed volumes %v", when, p, keep, take, failed)
+	}
+}
 
 // TestAddressFollowsItsGroup follows the plans of n1 for a group of three volumes.
 func TestAddressFollowsItsGroup(t *testing.T) {
 	t.Parallel()
-	want := &desired{node: "n1"}
-	want.members.Members = map[string]*members.Record{}
-	for i, n := range []string{"n1", "n2"} {
-		want.members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member,
-			Roles: members.Roles{Storage: true}}
-	}
-	luns, gates := map[int]*fsmstorage.LUN{}, map[string]*VolumeGate{}
-	want.storage = fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{},
-		Targets:   map[string]*fsmstorage.Target{"t": {LUNs: luns}},
-		Addresses: map[string]*fsmstorage.Address{"192.0.2.50": {Port: fsm.FirstAddressPort, Targets: []string{"t"}}}}
-	set := func(id, primary, preferred string, access Access) {
-		luns[int(id[0])] = &fsmstorage.LUN{Volume: id}
-		want.storage.Volumes[id] = &fsmstorage.Volume{State: fsmstorage.Ready,
-			Config: replica.Config{Primary: primary, Preferred: preferred, ISR: []string{"n1", "n2"}}}
-		gates[id] = NewVolumeGate(nil)
-		gates[id].SetRole(Role{Access: access})
-	}
-	var planner addressPlanner
-	now := env.Boot(time.Hour)
-	check := func(when string, keep, take bool, failed ...string) {
-		t.Helper()
-		p := planner.plan(want, "serving", now, func(id string) localVolume { return localVolume{gate: gates[id]} })[0]
-		if p.keep != keep || p.take != take || p.conf.Closed == take || !slices.Equal(p.conf.Failed, failed) {
-			t.Errorf("%s: %+v, want keep %v, take %v and the failed volumes %v", when, p, keep, take, failed)
-		}
-	}
-
+	b := newGroupBench(t)
+	set, check := b.set, b.check
 	set("a", "n1", "", Serving)
 	set("b", "n1", "", Serving)
+	check("the group is served", true, true)
 	set("c", "n2", "", Standby)
 	check("a volume joins the group on another node", true, true, "c")
 	set("c", "n1", "", Serving)
 	check("the group is united", true, true)
 	set("a", "n1", "n2", Serving)
 	check("a handover cannot begin", true, true)
-	gates["a"].Hold(true)
+	b.gates["a"].Hold(true)
 	check("a handover begins", false, false)
 	set("a", "n2", "", Standby)
 	check("one volume has moved", true, false)
@@ -60,16 +79,101 @@ func TestAddressFollowsItsGroup(t *testing.T) {
 	set("c", "n2", "", Standby)
 	check("the group has moved", false, false)
 
-	now = now.Add(time.Hour)
+	b.now = b.now.Add(time.Hour)
 	check("the group stays away", false, false)
 	set("a", "n1", "", Serving)
 	set("b", "n1", "", Serving)
 	set("c", "n1", "", Transition)
 	check("a volume recovers", true, false)
-	now = now.Add(groupPatience)
+	b.now = b.now.Add(groupPatience)
 	check("a volume does not recover", true, true, "c")
 	set("c", "n1", "", Serving)
 	check("the volume has recovered", true, true)
+}
+
+// An outage of the whole group does not use up the time for which the address waits for a volume.
+func TestAddressWaitsAfterALongOutage(t *testing.T) {
+	t.Parallel()
+	b := newGroupBench(t)
+	b.set("a", "n1", "", Transition)
+	b.set("b", "n3", "", Standby)
+	for _, b.gate = range []string{"shut", "serving"} {
+		b.check("no volume is served", true, false)
+		b.now = b.now.Add(time.Hour)
+		b.check("no volume has been served for an hour", true, false)
+	}
+	b.set("a", "n1", "", Serving)
+	b.check("the first volume recovers", true, false)
+	b.set("b", "n1", "", Serving)
+	b.check("the second volume recovers", true, true)
+}
+
+func TestNewVolumeDoesNotAttractTheAddress(t *testing.T) {
+	t.Parallel()
+	b := newGroupBench(t)
+	b.set("a", "n2", "", Standby)
+	b.check("the group is on n2", false, false)
+	b.set("b", "n1", "", Serving)
+	b.check("a newer volume joins on n1", false, false, "b")
+}
+
+func TestNewVolumeDoesNotCloseTheAddress(t *testing.T) {
+	t.Parallel()
+	b := newGroupBench(t)
+	b.set("a", "n1", "", Serving)
+	b.check("the group is served", true, true)
+	b.set("b", "n1", "", Transition)
+	b.check("a new volume is not open yet", true, true, "b")
+	b.set("b", "n1", "", Serving)
+	b.check("the new volume is open", true, true)
+}
+
+func TestReturningNodeLeavesTheAddressToItsHosts(t *testing.T) {
+	t.Parallel()
+	b := newGroupBench(t)
+	b.set("a", "n1", "", Serving).Config.ISR = []string{"n1"}
+	b.set("b", "n2", "", Standby)
+	b.check("n1 returns with an unreplicated volume", false, false)
+
+	b = newGroupBench(t)
+	b.set("a", "n1", "", Serving)
+	b.set("b", "n2", "", Standby)
+	b.check("a new worker finds a split group", true, false)
+}
+
+func TestAddressHasThePortsOfAllNodes(t *testing.T) {
+	t.Parallel()
+	want := newGroupBench(t).want
+	for name, portal := range map[string]string{"n1": "192.0.2.1:3261", "n2": "n2.example:3260", "n3": "192.0.2.3:3260"} {
+		want.members.Members[name].Addresses.ISCSI = []string{portal}
+	}
+	var c target.Config
+	listenOnOtherPorts(want, netip.MustParseAddr("192.0.2.50"), []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:3261")}, &c)
+	if !slices.Equal(c.Floating, []netip.AddrPort{netip.MustParseAddrPort("192.0.2.50:3260")}) {
+		t.Errorf("the added portals are %v", c.Floating)
+	}
+}
+
+func TestAddressLeavesAnUnreplicatedVolumeBehind(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []bool{true, false} {
+		b := newGroupBench(t)
+		b.set("a", "n3", "", Standby)
+		b.set("b", "n3", "", Standby).Config.ISR = []string{"n3"}
+		b.check("the group is on n3", false, false)
+		b.set("a", "n1", "", Serving)
+		if lost {
+			b.want.members.Members["n3"].Status = members.Fenced
+		} else {
+			b.check("the group may return to n3", true, false)
+			b.now = b.now.Add(reunionPatience)
+		}
+		b.check("only n3 has the volume", true, true, "b")
+		b.set("a", "n1", "", Transition)
+		b.check("the other volume pauses", true, false, "b")
+		b.set("a", "n1", "", Serving)
+		b.check("the other volume continues", true, true, "b")
+	}
 }
 
 // After a move, the old node and the new node can both have a session with the same nexus.

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -34,6 +36,9 @@ func (w *portalFeature) configure(want *desired, file []netip.AddrPort, c *targe
 	for i := range w.plans {
 		c.Addresses = append(c.Addresses, w.plans[i].conf)
 		listenOnFloating(w.plans[i].conf.Addr, file, c)
+		if !w.plans[i].conf.Public {
+			listenOnOtherPorts(want, w.plans[i].conf.Addr, file, c)
+		}
 	}
 }
 
@@ -49,7 +54,27 @@ func listenOnFloating(a netip.Addr, file []netip.AddrPort, c *target.Config) {
 	if len(ports) == 0 {
 		return
 	}
-	if p := netip.AddrPortFrom(a, ports[0].Port()); !(addedPortal{p}).covered(ports) {
+	addFloatingPortal(netip.AddrPortFrom(a, ports[0].Port()), file, c)
+}
+
+// listenOnOtherPorts adds a portal at a floating address for the TCP port of each storage node's first
+// portal. The URLs of the address then work on every node, even if the nodes use different ports.
+func listenOnOtherPorts(want *desired, a netip.Addr, file []netip.AddrPort, c *target.Config) {
+	for _, name := range want.members.Storage() {
+		portals := want.members.Members[name].LoginAddresses()
+		if len(portals) == 0 {
+			continue
+		}
+		_, text, _ := net.SplitHostPort(portals[0])
+		port, err := strconv.ParseUint(text, 10, 16)
+		if err == nil {
+			addFloatingPortal(netip.AddrPortFrom(a, uint16(port)), file, c)
+		}
+	}
+}
+
+func addFloatingPortal(p netip.AddrPort, file []netip.AddrPort, c *target.Config) {
+	if !(addedPortal{p}).covered(slices.Concat(file, c.Optional)) {
 		c.Floating, c.Optional = append(c.Floating, p), append(c.Optional, p)
 	}
 }
