@@ -15,39 +15,57 @@ import (
 // configuration key.
 const KernelLocks = "dlm"
 
-// portProblems reports each port of an online node that other nodes cannot reach.
-func portProblems(p View, nodes []api.Node) (out problems) {
-	type report struct{ from, why string }
-	seen := map[lease.Port]report{}
-	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
-		for _, u := range p.Leases[node].Unreached {
-			if _, ok := seen[u.Port]; !ok {
-				seen[u.Port] = report{node, u.Why}
+// failedProbe is one node's report that it cannot reach a port.
+type failedProbe struct {
+	lease.Unreached
+	from string
+}
+
+// failedProbes returns the reports about ports on which an online node is listening, sorted by reporter.
+// The loss of a node is already reported.
+func failedProbes(p View, nodes []api.Node) (out []failedProbe) {
+	for _, from := range slices.Sorted(maps.Keys(p.Leases)) {
+		for _, u := range p.Leases[from].Unreached {
+			i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == u.Node })
+			if i >= 0 && nodes[i].State == api.NodeOnline && isListening(nodes[i], u.Port) {
+				out = append(out, failedProbe{u, from})
 			}
 		}
 	}
+	return out
+}
 
-	for _, n := range nodes {
-		if n.State != api.NodeOnline {
-			continue // the loss of the node is already reported
+// inDoubt reports whether the probe of a portal may have failed because of the prober's own link. That
+// is so if a third node cannot reach the prober's portal either.
+func (f *failedProbe) inDoubt(all []failedProbe) bool {
+	return f.What == "iscsi" && slices.ContainsFunc(all, func(o failedProbe) bool {
+		return o.What == f.What && o.Node == f.from && o.from != f.Node
+	})
+}
+
+// portProblems reports each port of an online node that other nodes cannot reach.
+func portProblems(p View, nodes []api.Node) (out problems) {
+	all, seen := failedProbes(p, nodes), map[lease.Port]bool{}
+	for _, f := range all {
+		if seen[f.Port] || f.inDoubt(all) {
+			continue
 		}
-		for at, s := range seen {
-			if at.Node != n.Name || !isListening(n, at) {
-				continue
-			}
-			code, x := api.ProblemNodePortUnreachable, api.Problem{Severity: api.HealthDegraded,
-				What:  fmt.Sprintf("%s cannot reach port %s on %s", s.from, portNumber(at.Address), n.Name),
-				Cause: fmt.Sprintf("%s (listen.%s): %s", at.Address, at.What, s.why),
-				Action: "open the port in the firewalls between the two nodes, or correct the address in clusterd.toml on " +
-					n.Name}
-			if at.What == KernelLocks {
-				code = api.ProblemNodeDLMUnreachable
-				x.Cause = fmt.Sprintf("%s (kernel lock manager, DLM): %s", at.Address, s.why)
-				x.Action = "open the port in both directions in the firewalls between the two nodes; " +
-					"otherwise shared filesystems hang"
-			}
-			out.add(code, n.Name, x)
+		seen[f.Port] = true
+		code, x := api.ProblemNodePortUnreachable, api.Problem{Severity: api.HealthDegraded,
+			What:  fmt.Sprintf("%s cannot reach port %s on %s", f.from, portNumber(f.Address), f.Node),
+			Cause: fmt.Sprintf("%s (listen.%s): %s", f.Address, f.What, f.Why),
+			Action: "open the port in the firewalls between the two nodes, or correct the address in clusterd.toml on " +
+				f.Node}
+		switch f.What {
+		case "iscsi":
+			x.Action = "check the link to the iSCSI network, " + x.Action
+		case KernelLocks:
+			code = api.ProblemNodeDLMUnreachable
+			x.Cause = fmt.Sprintf("%s (kernel lock manager, DLM): %s", f.Address, f.Why)
+			x.Action = "open the port in both directions in the firewalls between the two nodes; " +
+				"otherwise shared filesystems hang"
 		}
+		out.add(code, f.Node, x)
 	}
 	slices.SortFunc(out, func(a, b api.Problem) int { return strings.Compare(a.What, b.What) })
 	return out

@@ -45,6 +45,17 @@ func TestStatusOfUnhealthyNodes(t *testing.T) {
 				Why: "connection refused"}}
 			p.Leases["n1"] = l
 		}, wantProblem{}, 3},
+		{"the leader has lost its iSCSI cable", func(p *View) {
+			for from, targets := range map[string][]string{"n1": {"n2", "n3"}, "n2": {"n1"}, "n3": {"n1"}} {
+				l := p.Leases[from]
+				l.Workers["storage"].Portals[0] = api.Portal{Address: "0.0.0.0:3260", State: "open"}
+				for _, n := range targets {
+					l.Unreached = append(l.Unreached, lease.Unreached{Port: lease.Port{Node: n, What: "iscsi", Address: n + ":3260"},
+						Why: "no route to host"})
+				}
+				p.Leases[from] = l
+			}
+		}, degraded(api.ProblemNodePortUnreachable, "n1", ""), 3},
 		{"a voter gets no heartbeats", func(p *View) { p.Hears = []string{"n1", "n3"} },
 			degraded(api.ProblemNodeNoHeartbeats, "n2", ""), 2},
 		{"heartbeats are not known yet", func(p *View) { p.Hears = nil }, wantProblem{}, 3},
