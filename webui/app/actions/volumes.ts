@@ -312,10 +312,21 @@ export function handoverVolume(volume: api.Volume): Action {
         help: "The primary returns to this node after a failover.",
         when: (v) => v.to !== "" && !volume.lv,
       },
+      {
+        name: "force",
+        label: "Hand over even if a host has no path to the new primary",
+        kind: "checkbox",
+        advanced: true,
+        help: "The I/O of such a host fails until it has a path.",
+      },
     ],
     steps: (v) => ({
-      args: args("volume handover", [volume.name], { to: v.to, stay: !!v.stay }),
-      request: post<api.VolumeHandover>(route`/v1/volumes/${volume.name}/handover`, { to: v.to, stay: !!v.stay }),
+      args: args("volume handover", [volume.name], { to: v.to, stay: !!v.stay, force: !!v.force }),
+      request: post<api.VolumeHandover>(route`/v1/volumes/${volume.name}/handover`, {
+        to: v.to,
+        stay: !!v.stay,
+        force: !!v.force,
+      }),
     }),
     outcome: () => `Volume ${volume.name} has a new primary.`,
   });
