@@ -56,7 +56,7 @@ func TestImportedIdentity(t *testing.T) {
 	run("backup create nas sr", "sr")
 	listed, _ := n.Command(t.Context(), "clusteradm backup list nas")
 	backup := regexp.MustCompile(`\d{8}-\d{6}-[0-9a-f]{12}`).FindString(listed)
-	run("backup restore nas "+backup+" beside", "a new WWID")
+	run("backup restore nas "+backup+" beside", "already has the WWID 3"+naa+"; to keep the original ones")
 	run("lun delete sr --yes", "deleted")
 	run("volume delete sr --now --yes", "sr")
 	c.Wait("the volume is erased", time.Minute, func() (bool, string) {

@@ -94,7 +94,9 @@ func (b *Backups) beginLoad(req *http.Request, q api.VolumeCreate, source string
 	}
 	note := "the volume has the WWID " + v.WWID + " of the original, so no host may see both"
 	if v.WWID == "" && refusal != nil {
-		note = "the volume has a new WWID and serial number: " + api.AsError(refusal).Message
+		// The refusal's hint is left out, because following it now would not bring the identity back.
+		note = "the volume has a new WWID and serial number: " + httpapi.Error(refusal).Message +
+			"; to keep the original ones, resolve that and restore the backup again"
 	}
 	v.Warning = strings.TrimPrefix(v.Warning+"; "+note, "; ")
 	return v, err
