@@ -67,7 +67,7 @@ generated.
 No initiator can log in to a new target until you run "clusteradm acl add" or
 "clusteradm acl open".`
 	f := create.Flags()
-	f.StringVar(&req.Address, "address", "",
+	f.Var((*nonEmptyFlag)(&req.Address), "address",
 		"give the target a floating `ADDRESS[/PREFIX]` for hosts with a single path (see \"target address\")")
 	f.StringVar(&req.Alias, "alias", "", "set the TargetAlias, which initiators display")
 	f.IntVar(&req.TID, "tid", 0, "target ID for tgtadm (default: the next free ID)")

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -155,6 +157,7 @@ func TestTargetAddress(t *testing.T) {
 	r := newRig(t, 3, 3)
 	for address, want := range map[string]string{
 		"10.81.0.2": "it belongs to node n2", "10.81.0.100/24": "it is in use", "10.82.0.50/24": "no storage node can take it",
+		"10.81.0.255": "the first or last address",
 	} {
 		r.adm("target create other --address "+address, want)
 	}
@@ -202,6 +205,44 @@ func TestTargetAddress(t *testing.T) {
 	for _, n := range r.Nodes {
 		r.Wait(n.Name+" drops the address", time.Minute, func() (bool, string) { return !r.hasAddress(n), "" })
 	}
+}
+
+// TestVolumeOfAnotherNodeCannotJoinAnAddress tries each command that adds a volume to a group.
+func TestVolumeOfAnotherNodeCannotJoinAnAddress(t *testing.T) {
+	r := newRig(t, 3, 1)
+	other := r.otherThan(r.primary()).Name
+	r.adm("target address disks "+floatingIP, "")
+	r.adm("target create second", "")
+	r.adm("lun create far --target second --size 1M --if-not-exists --node "+other, "")
+	for _, command := range []string{"lun create far --target disks", "lun create new --target disks --size 1M --node " + other,
+		"target address second " + floatingIP} {
+		r.adm(command, "must share a primary")
+	}
+}
+
+// TestAddressSurvivesARestore checks that a saved cluster has the address of a target and its port.
+func TestAddressSurvivesARestore(t *testing.T) {
+	r := newRig(t, 1, 1)
+	n, dir := r.Nodes[0], t.TempDir()
+	err := os.WriteFile(filepath.Join(dir, "passphrase"), []byte("correct horse\n"), 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := fmt.Sprintf("%s/saved --passphrase-file %s/passphrase", dir, dir)
+	r.adm("target address disks "+floatingIP+"/24", "")
+	r.adm("cluster save "+file, "")
+	n.Shutdown()
+	err = os.RemoveAll(filepath.Join(n.Dir, "data", "raft"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.Start()
+	r.Wait("the restore", 2*time.Minute, func() (bool, string) {
+		out, err := n.Command(t.Context(), "clusteradm init --restore "+file+" --yes-i-reset-them n1")
+		return err == nil, out
+	})
+	r.adm("target show disks", floatingIP+":3260,20001")
+	r.startGuest(1)
 }
 
 // TestReservationsAtAddress reserves through the floating address, moves the address, and resumes the

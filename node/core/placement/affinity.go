@@ -47,6 +47,13 @@ func (p *Paths) ForLUN(iqn string, nodes []StorageNode) []StorageNode {
 		if !slices.Contains(g.Targets, iqn) {
 			continue
 		}
+		if len(g.Volumes) == 0 { // the first volume decides where the group lives
+			for _, h := range p.addressHosts(g.Addresses) {
+				for _, node := range h.live {
+					add(node, 1, 0)
+				}
+			}
+		}
 		for _, id := range g.Volumes { // also those that are being created
 			c := &p.view.Storage.Volumes[id].Config
 			for _, node := range append(c.Members(), c.Primary) {

@@ -66,7 +66,8 @@ func (t *Planner) Observe(now env.Boot, p *Paths) map[string][]string {
 }
 
 // followHosts moves a volume or group whose hosts have lost its primary to a node that they still reach.
-// The move must gain a host and lose none (SAFETY §12.4), and it backs off (SAFETY §12.5).
+// The move must gain a host and lose none (SAFETY §12.4), and it backs off (SAFETY §12.5). Like a failover,
+// it uses a drained node if no other node helps.
 func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []StorageNode) fsm.Command {
 	var cutOff []string
 	for _, v := range volumes {
@@ -85,14 +86,28 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 	if now < b.next && !mutation.Off(mutation.MoveBacksOff) || slices.ContainsFunc(volumes, hasPreference) {
 		return nil
 	}
-	c := t.paths.destination(v, nodes, func(c *Candidate) bool {
-		return slices.ContainsFunc(c.regained, func(name string) bool { return slices.Contains(cutOff, name) })
-	})
-	if c == nil {
-		return nil
+	for _, c := range t.paths.rank(v, nodes) {
+		regains := slices.ContainsFunc(c.regained, func(name string) bool { return slices.Contains(cutOff, name) })
+		if c.Node == v.Config.Primary || !regains || c.CutsOff || len(c.Absent) > 0 && !t.paths.rescues(&c, volumes) {
+			continue
+		}
+		b.next, b.pause = now.Add(b.pause), min(2*b.pause, MaxFollowPause)
+		first := slices.IndexFunc(volumes, func(x *storage.Volume) bool { return !slices.Contains(c.Absent, x) })
+		return t.handOver(volumes[first], c.Node, strings.Join(c.regained, ", ")+" has no path to "+v.Config.Primary)
 	}
-	b.next, b.pause = now.Add(b.pause), min(2*b.pause, MaxFollowPause)
-	return t.handOver(v, c.Node, strings.Join(c.regained, ", ")+" has no path to "+v.Config.Primary)
+	return nil
+}
+
+// rescues reports whether a group should move to a node that cannot serve all of its volumes. That is so
+// if the primary has no link, because the hosts have then lost the absent volumes anyway. The address
+// follows the majority of the volumes, and in a tie the oldest replicated one.
+func (p *Paths) rescues(c *Candidate, volumes []*storage.Volume) bool {
+	g, absent := p.groupOf[volumes[0].Config.UUID], 2*len(c.Absent)
+	if g == nil || !g.unlinked(volumes[0].Config.Primary) || c.unlinked {
+		return false
+	}
+	i := slices.IndexFunc(volumes, func(v *storage.Volume) bool { return len(v.Config.Members()) > 1 })
+	return absent < len(volumes) || absent == len(volumes) && !slices.Contains(c.Absent, volumes[max(i, 0)])
 }
 
 func hasPreference(v *storage.Volume) bool { return v.Config.Preferred != "" }

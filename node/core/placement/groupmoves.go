@@ -28,6 +28,9 @@ type groupMove struct {
 // planGroup returns the command that the group needs now, or nil. settled reports whether the group is
 // on one node and is not moving.
 func (t *Planner) planGroup(now env.Boot, g *group, m *groupMove, nodes []StorageNode) (c fsm.Command, settled bool) {
+	if c = t.releasePin(g, nodes); c != nil {
+		return c, false
+	}
 	free := slices.DeleteFunc(slices.Clone(g.volumes), func(v *storage.Volume) bool { return v.Stay })
 	moving := slices.IndexFunc(free, hasPreference)
 	if moving < 0 {
@@ -63,6 +66,21 @@ func (t *Planner) planGroup(now env.Boot, g *group, m *groupMove, nodes []Storag
 		return storage.VolumePrefer{UUID: free[moving].Config.UUID}, false
 	}
 	return nil, false
+}
+
+// releasePin moves a pinned volume that is cut off because its node has no link for the group's addresses.
+// The move removes the pin (SAFETY §12.7), because the replicas know nothing of links and would return the volume.
+func (t *Planner) releasePin(g *group, nodes []StorageNode) fsm.Command {
+	for _, v := range g.volumes {
+		at := v.Config.Primary
+		if !v.Stay || v.Config.Preferred != at || len(t.cutOff[v.Config.UUID]) == 0 || !g.unlinked(at) {
+			continue
+		}
+		if c := t.paths.destination(v, nodes, func(c *Candidate) bool { return !c.unlinked }); c != nil {
+			return t.handOver(v, c.Node, at+" has no link for "+g.Addresses[0]+", so the pin is removed")
+		}
+	}
+	return nil
 }
 
 // continueMove brings the volumes that have missed the request to the group's preferred node, and clears the
@@ -103,7 +121,7 @@ func (p *Paths) viable(g *group, ranked []Candidate, node string) bool {
 	if pinned, at, _ := p.anchor(g, ranked); pinned != nil {
 		return at == node
 	}
-	return len(c.Absent) == len(ranked[0].Absent)
+	return len(c.Absent) <= len(ranked[0].Absent)
 }
 
 // allReported reports whether every node with an in-sync replica of the group has a lease.

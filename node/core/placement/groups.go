@@ -54,6 +54,11 @@ func (g *group) split() bool {
 	return slices.ContainsFunc(g.volumes, func(v *storage.Volume) bool { return v.Config.Primary != g.volumes[0].Config.Primary })
 }
 
+// unlinked reports whether a node has a working link for none of the group's addresses.
+func (g *group) unlinked(node string) bool {
+	return !slices.ContainsFunc(g.links, func(h host) bool { return h.reaches(node) })
+}
+
 // common returns the nodes on which all replicated volumes of the group are in sync.
 func (g *group) common() []string {
 	return commonNodes(g.volumes, func(v *storage.Volume) []string { return v.Config.ISR })
@@ -94,7 +99,7 @@ func (p *Paths) awaitedByGroup(v *storage.Volume, old string) *storage.Volume {
 }
 
 // anchor returns a pinned volume of the group and the node on which that volume is or will be served. The
-// leader never moves a pinned volume, so the others must come to it. If two volumes are pinned to
+// leader moves a pinned volume only in releasePin, so the others must come to it. If two volumes are pinned to
 // different nodes, anchor describes that conflict instead.
 func (p *Paths) anchor(g *group, ranked []Candidate) (pinned *storage.Volume, node, conflict string) {
 	for _, v := range g.volumes {

@@ -1,8 +1,10 @@
 package placement
 
 import (
+	"net/netip"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
@@ -12,9 +14,15 @@ import (
 // LinksFeature is the name under which nodes send a LinkReport.
 const LinksFeature = "links"
 
-// LinkReport maps each floating address for which a node has no working link to the reason. Nodes send
-// it from cluster format 4.
-type LinkReport map[string]string
+// LinkReport describes a node's links for the floating addresses. Nodes send it from cluster format 4.
+type LinkReport struct {
+	// Down maps each address for which the node has no working link to the reason.
+	Down map[string]string `json:"down,omitempty"`
+	// Probes maps an address to whether its holder answers the node's ARP or neighbor probes. That reveals
+	// a link that has carrier but forwards nothing. An address is missing if the node holds it, or has
+	// never received an answer, because some networks isolate the nodes from each other.
+	Probes map[string]bool `json:"probes,omitempty"`
+}
 
 // addressHosts returns a host for each of the floating addresses.
 func (p *Paths) addressHosts(addresses []string) (out []host) {
@@ -26,18 +34,58 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 	}
 	for _, ip := range addresses {
 		h := host{name: "the floating address " + ip, address: true, uses: true}
-		for node, down := range reports {
-			if down[ip] != "" {
-				continue
+		for node, r := range reports {
+			if r.Down[ip] == "" {
+				h.live = append(h.live, node)
 			}
-			h.live = append(h.live, node)
-			if !p.portBlocked(node, reports) {
+		}
+		silent := p.silentLinks(ip, h.live, reports)
+		for _, node := range h.live {
+			if !slices.Contains(silent, node) && !p.portBlocked(node, reports) {
 				h.using = append(h.using, node)
 			}
 		}
 		out = append(out, h)
 	}
 	return out
+}
+
+// silentLinks returns those of the linked nodes whose link for an address seems to forward nothing. If
+// probes fail, the holder of the address is to blame, unless another node or a host still reaches it.
+func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport) []string {
+	var holders, unanswered []string
+	reached := false
+	for _, node := range linked {
+		l := p.view.Leases[node]
+		answered, probed := reports[node].Probes[ip]
+		switch {
+		case slices.ContainsFunc(l.Workers["storage"].Portals, func(x api.Portal) bool {
+			return x.From == "takeover" && x.Address == ip && x.State == "open"
+		}):
+			holders = append(holders, node)
+			reached = reached || slices.ContainsFunc(l.Sessions, func(s api.Session) bool { return localIP(&s) == ip })
+		case answered:
+			reached = true
+		case probed:
+			unanswered = append(unanswered, node)
+		}
+	}
+	switch {
+	case len(holders) == 0 || len(unanswered) == 0:
+		return nil
+	case reached:
+		return unanswered
+	}
+	return holders
+}
+
+// localIP returns the IP address of a session's portal, or "" if the node does not report it.
+func localIP(s *api.Session) string {
+	local, err := netip.ParseAddrPort(s.Local)
+	if err != nil {
+		return ""
+	}
+	return local.Addr().Unmap().String()
 }
 
 // portBlocked reports whether a node has no session, and probes confirm that its portals are
@@ -47,7 +95,7 @@ func (p *Paths) portBlocked(node string, reports map[string]LinkReport) bool {
 		return false
 	}
 	return slices.ContainsFunc(p.failedProbers(node), func(prober string) bool {
-		return len(reports[prober]) == 0 && len(p.failedProbers(prober)) == 0
+		return len(reports[prober].Down) == 0 && len(p.failedProbers(prober)) == 0
 	})
 }
 

@@ -2,7 +2,6 @@ package placement
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -74,10 +73,11 @@ func (h *host) dependsOn(node string) bool {
 	return !h.floats && (slices.Contains(h.using, node) || h.uses && slices.Contains(h.live, node))
 }
 
-// misses reports whether the host is running and looks for the volume on other nodes than primary.
+// misses reports whether the host is running and looks for the volume on other nodes than primary. An
+// address also misses a primary without a link if no other node has one.
 func (h *host) misses(primary string) bool {
 	if h.address {
-		return len(h.using) > 0 && !slices.Contains(h.using, primary)
+		return !slices.Contains(h.live, primary) || len(h.using) > 0 && !slices.Contains(h.using, primary)
 	}
 	return h.seeks && !slices.Contains(h.live, primary)
 }
@@ -119,9 +119,8 @@ func (p *Paths) addSession(node string, s *api.Session) {
 		return
 	}
 	l := login{node: node, luns: s.LUNs}
-	local, err := netip.ParseAddrPort(s.Local)
-	if err == nil {
-		l.floating = p.floating[local.Addr().Unmap().String()]
+	if ip := localIP(s); ip != "" {
+		l.floating = p.floating[ip]
 	} else {
 		l.vague, l.unsure = true, len(p.floating) > 0
 	}

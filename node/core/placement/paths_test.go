@@ -135,6 +135,97 @@ func TestHandoverIsRefusedIfItCutsOffAHost(t *testing.T) {
 	}
 }
 
+func reportLink(l map[string]lease.Seen, node string, r LinkReport) {
+	seen := l[node]
+	seen.Reports.Add(LinksFeature, r)
+	l[node] = seen
+}
+
+func unplug(l map[string]lease.Seen, nodes ...string) {
+	for _, n := range nodes {
+		reportLink(l, n, LinkReport{Down: map[string]string{floating: "no carrier"}})
+	}
+}
+
+func TestAddressWithoutAnyLinkIsCutOff(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	bind(w.state, w.add("a", "n1", "n2"))
+	w.fault = func(l map[string]lease.Seen) { unplug(l, "n1", "n2", "n3") }
+	if w.run(time.Minute); len(w.log) > 0 || len(w.t.cutOff["a"]) != 1 {
+		t.Errorf("did %v, and %v are cut off", w.log, w.t.cutOff)
+	}
+}
+
+func TestPinYieldsToALostLink(t *testing.T) {
+	t.Parallel()
+	for _, second := range []string{"n1", "n2"} { // the pinned volume may have returned alone
+		w := newPlannerWorld()
+		a, b := w.add("a", "n1", "n2"), w.add("b", "n1", "n2")
+		bind(w.state, a, b)
+		a.Config.Preferred, a.Stay, b.Config.Primary = "n1", true, second
+		w.fault = func(l map[string]lease.Seen) { unplug(l, "n1", "n2") }
+		if w.run(time.Minute); !a.Stay {
+			t.Errorf("the pin was removed although no replica has a link: %v", w.log)
+		}
+		w.fault = func(l map[string]lease.Seen) { unplug(l, "n1") }
+		if w.run(time.Minute); a.Config.Primary != "n2" || b.Config.Primary != "n2" || a.Stay {
+			t.Errorf("with b on %s: did %v", second, w.log)
+		}
+	}
+}
+
+func TestGroupLeavesASilentLink(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		answered map[string]bool // by probing node, while n1 has the address
+		session  bool
+		want     string
+	}{
+		"no node gets an answer":    {map[string]bool{"n2": false, "n3": false}, false, "n2"},
+		"one node gets an answer":   {map[string]bool{"n2": false, "n3": true}, false, "n1"},
+		"a host has a session":      {map[string]bool{"n2": false, "n3": false}, true, "n1"},
+		"probes have never arrived": {nil, false, "n1"},
+	} {
+		w := newPlannerWorld()
+		a := w.add("a", "n1", "n2")
+		bind(w.state, a)
+		if c.session {
+			w.sessions["n1"] = []api.Session{{Target: "iqn.t", Initiator: "qemu", LUNs: []int{1}, Local: floating + ":3260"}}
+		}
+		w.fault = func(l map[string]lease.Seen) {
+			holder := l[a.Config.Primary]
+			holder.Workers = map[string]api.Worker{"storage": {Portals: []api.Portal{{Address: floating, From: "takeover", State: "open"}}}}
+			l[a.Config.Primary] = holder
+			answered := c.answered
+			if a.Config.Primary != "n1" {
+				answered = map[string]bool{"n1": false, "n3": true}
+			}
+			for node, ok := range answered {
+				reportLink(l, node, LinkReport{Probes: map[string]bool{floating: ok}})
+			}
+		}
+		if w.run(time.Minute); a.Config.Primary != c.want || len(w.log) > 2 || len(w.t.cutOff) > 0 {
+			t.Errorf("%s: did %v, and %v are cut off", name, w.log, w.t.cutOff)
+		}
+	}
+}
+
+func TestUnreplicatedVolumeDoesNotHoldItsGroupWithoutALink(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	a, b, c := w.add("a", "n1"), w.add("b", "n1", "n2"), w.add("c", "n1", "n2")
+	bind(w.state, a, b, c)
+	w.fault = func(l map[string]lease.Seen) { unplug(l, "n1") }
+	if w.run(time.Minute); b.Config.Primary != "n2" || c.Config.Primary != "n2" || len(w.log) > 2 {
+		t.Fatalf("without the link: did %v", w.log)
+	}
+	w.fault = nil
+	if w.run(time.Minute); b.Config.Primary != "n1" || c.Config.Primary != "n1" {
+		t.Errorf("with the link: did %v", w.log)
+	}
+}
+
 func TestGroupLeavesANodeWithoutALink(t *testing.T) {
 	t.Parallel()
 	unreached := func(l map[string]lease.Seen, prober string, nodes ...string) {
@@ -148,11 +239,7 @@ func TestGroupLeavesANodeWithoutALink(t *testing.T) {
 		fault func(map[string]lease.Seen)
 		want  string
 	}{
-		"no carrier": {func(l map[string]lease.Seen) {
-			seen := l["n1"]
-			seen.Reports.Add(LinksFeature, LinkReport{floating: "no carrier"})
-			l["n1"] = seen
-		}, "n2"},
+		"no carrier":     {func(l map[string]lease.Seen) { unplug(l, "n1") }, "n2"},
 		"a blocked port": {func(l map[string]lease.Seen) { unreached(l, "n3", "n1") }, "n2"},
 		"the prober's link is broken": {func(l map[string]lease.Seen) {
 			unreached(l, "n3", "n1", "n2")
@@ -231,6 +318,30 @@ func TestNewLUNJoinsItsGroup(t *testing.T) {
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%d replicas: got %v, %v, want %s", n+1, got, err, want)
 		}
+	}
+}
+
+func TestFirstLUNAvoidsANodeWithoutALink(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	bind(w.state)
+	w.fault = func(l map[string]lease.Seen) { unplug(l, "n1") }
+	if got, err := Choose(w.paths().ForLUN("iqn.t", w.spots()), nil, 2, 1); err != nil || slices.Contains(got, "n1") {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
+
+func TestPrimaryFollowsItsHostsToADrainedNode(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	v := w.add("db", "n1", "n2")
+	export(w.state, "iqn.t", v)
+	w.online["n2"] = StorageNode{Node: "n2", LastResort: true}
+	w.use("a", 1, "n1", "n2")
+	w.run(time.Second)
+	delete(w.sessions, "n1")
+	if w.run(time.Minute); v.Config.Primary != "n2" || len(w.log) > 2 {
+		t.Errorf("did %v", w.log)
 	}
 }
 

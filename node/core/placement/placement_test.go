@@ -130,7 +130,7 @@ func (w *plannerWorld) run(d time.Duration) {
 					if v.Stay && v.Config.UUID != c.UUID {
 						continue
 					}
-					v.Config.Preferred = c.Node
+					v.Config.Preferred, v.Stay = c.Node, false
 					v.Config.Epoch++
 					if v.Config.InSync(c.Node) {
 						v.Config.Primary = c.Node

@@ -26,6 +26,7 @@ type Candidate struct {
 	// LastResort is set if the node is drained.
 	LastResort bool
 
+	unlinked  bool     // the node has no working link for any floating address of the group
 	regained  []string // the hosts that have lost the current primary, and reach the node
 	suspect   bool     // probes suggest that the hosts behind a floating address cannot reach the node
 	present   int      // grows with the volumes that the node serves already or is about to serve
@@ -37,6 +38,7 @@ type Candidate struct {
 // are chosen. Availability comes first, then the cost of the move, and then the load.
 func (a *Candidate) compare(b *Candidate) int {
 	return cmp.Or(
+		falseFirst(a.unlinked, b.unlinked),
 		cmp.Compare(len(a.Absent), len(b.Absent)),
 		cmp.Compare(len(a.Stranded), len(b.Stranded)),
 		falseFirst(a.suspect, b.suspect),
@@ -82,8 +84,11 @@ func (p *Paths) canServe(v *storage.Volume, node string) bool {
 func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 	c := Candidate{Node: node, primaries: p.assigned[node]}
 	volumes := p.Together(v)
-	if g := p.groupOf[v.Config.UUID]; g != nil && g.assigned == node {
-		c.present = 4 * len(volumes)
+	if g := p.groupOf[v.Config.UUID]; g != nil {
+		c.unlinked = g.unlinked(node)
+		if g.assigned == node {
+			c.present = 4 * len(volumes)
+		}
 	}
 	for i, x := range volumes {
 		if !p.canServe(x, node) {

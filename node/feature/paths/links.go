@@ -2,6 +2,8 @@ package paths
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"net/netip"
 	"sync/atomic"
 	"time"
@@ -13,36 +15,95 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// linkInterval is how often the links are checked.
-const linkInterval = 500 * time.Millisecond
+const (
+	// linkInterval is how often the links are checked.
+	linkInterval = 500 * time.Millisecond
+	// silentAfter is the number of consecutive unanswered probes after which an address is reported.
+	silentAfter = 3
+)
 
-// linkWatcher checks this node's link for each floating address. It runs in a loop of its own, because a
-// netlink request can block, and a lease renewal must not.
+// linkWatcher checks this node's link for each floating address. It runs in loops of its own, because a
+// netlink request or a probe can block, and a lease renewal must not.
 type linkWatcher struct {
 	feature.Deps
-	down atomic.Pointer[placement.LinkReport]
+	down   atomic.Value // LinkReport.Down
+	probes atomic.Value // LinkReport.Probes
 }
 
-func (w *linkWatcher) run(ctx context.Context) {
+// addresses returns the records of the floating addresses.
+func (w *linkWatcher) addresses() (out map[string]*storage.Address) {
+	w.Cluster().Read(func(v machines.View) { out = v.Storage.Shared().Addresses })
+	return out
+}
+
+func (w *linkWatcher) watchCarrier(ctx context.Context) {
 	for w.Clock.Sleep(ctx, linkInterval) == nil {
-		var addresses map[string]*storage.Address
-		w.Cluster().Read(func(v machines.View) { addresses = v.Storage.Shared().Addresses })
-		var down placement.LinkReport // stays nil, so that nothing is reported, if all links work
-		for ip, a := range addresses {
+		down := map[string]string{}
+		for ip, a := range w.addresses() {
 			addr, err := netip.ParseAddr(ip)
 			if err == nil {
 				err = floatingip.Link{Bits: a.Bits}.Carrier(addr)
 			}
-			if err == nil {
-				continue
+			if err != nil {
+				down[ip] = err.Error()
 			}
-			if down == nil {
-				down = placement.LinkReport{}
-			}
-			down[ip] = err.Error()
 		}
-		w.down.Store(&down)
+		w.down.Store(down)
 	}
 }
 
-func (w *linkWatcher) report() any { return w.down.Load() }
+// probeHolders probes the network for the addresses that other nodes hold.
+func (w *linkWatcher) probeHolders(ctx context.Context) {
+	missed := missedProbes{}
+	for w.Clock.Sleep(ctx, linkInterval) == nil {
+		w.probes.Store(missed.update(w.addresses(), func(ip string) (bool, bool) { return probe(ctx, ip) }))
+	}
+}
+
+// missedProbes counts the consecutive unanswered probes of each address that has ever answered.
+type missedProbes map[string]int
+
+// update probes each of the addresses once, and returns the new value of LinkReport.Probes.
+func (m missedProbes) update(addresses map[string]*storage.Address, probe func(ip string) (answered, probed bool)) map[string]bool {
+	maps.DeleteFunc(m, func(ip string, _ int) bool { return addresses[ip] == nil })
+	out := map[string]bool{}
+	for ip := range addresses {
+		answered, probed := probe(ip)
+		n, known := m[ip]
+		switch {
+		case answered:
+			m[ip], out[ip] = 0, true
+		case known && probed:
+			m[ip], out[ip] = n+1, n+1 < silentAfter
+		case known:
+			m[ip] = 0
+		}
+	}
+	return out
+}
+
+// probe reports whether another machine answers for an address. probed is false if this node has the
+// address or cannot send the probe.
+func probe(ctx context.Context, ip string) (answered, probed bool) {
+	addr, err := netip.ParseAddr(ip)
+	if err != nil {
+		return false, false
+	}
+	own, err := floatingip.Has(addr)
+	if own || err != nil {
+		return false, false
+	}
+	err = floatingip.Link{}.Taken(ctx, addr)
+	answered = errors.Is(err, floatingip.ErrTaken)
+	return answered, answered || err == nil
+}
+
+func (w *linkWatcher) report() any {
+	var r placement.LinkReport
+	r.Down, _ = w.down.Load().(map[string]string)
+	r.Probes, _ = w.probes.Load().(map[string]bool)
+	if len(r.Down)+len(r.Probes) == 0 {
+		return nil
+	}
+	return r
+}

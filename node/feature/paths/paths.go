@@ -22,7 +22,7 @@ type paths struct{ feature.Deps }
 func New(deps feature.Deps) feature.Feature {
 	p, links := &paths{deps}, &linkWatcher{Deps: deps}
 	return feature.Feature{Routes: p.routes, Problems: p.problems,
-		Name: placement.LinksFeature, NodeReport: links.report, Loops: feature.Loops(links.run)}
+		Name: placement.LinksFeature, NodeReport: links.report, Loops: feature.Loops(links.watchCarrier, links.probeHolders)}
 }
 
 func (p *paths) routes(mux *httpapi.Router) {

@@ -56,6 +56,13 @@ func (q addressCheck) run(ctx context.Context) addressProbe {
 	if own, _ := floatingip.Has(q.Address); own { // after an error, the probe fails too
 		return addressProbe{InUse: "that node has the address"}
 	}
+	local, _ := net.InterfaceAddrs()
+	for _, x := range local {
+		network, err := netip.ParsePrefix(x.String())
+		if err == nil && isReservedIn(network, q.Address) {
+			return addressProbe{InUse: "it is the first or last address of the network " + network.Masked().String()}
+		}
+	}
 	switch err := (floatingip.Link{}).Taken(ctx, q.Address); {
 	case errors.Is(err, floatingip.ErrTaken):
 		return addressProbe{InUse: err.Error()}

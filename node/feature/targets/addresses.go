@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -39,8 +41,11 @@ func parseAddress(iqn, text string) (storage.AddressBind, error) {
 	if err != nil {
 		return invalid(fmt.Sprintf("invalid floating address %q: must be ADDRESS or ADDRESS/PREFIX, without a port", text))
 	}
-	if a.Is4() && hasPrefix && prefix.Bits() < 31 && (a == prefix.Masked().Addr() || !prefix.Contains(a.Next())) {
+	if hasPrefix && isReservedIn(prefix, a) {
 		return invalid(fmt.Sprintf("invalid floating address %s: must not be the first or last address of its network", text))
+	}
+	if a.Is6() && a.IsLinkLocalUnicast() {
+		return invalid(fmt.Sprintf("invalid floating address %s: must not be link-local, because its URL would need a zone", text))
 	}
 	c := storage.AddressBind{Target: iqn, Address: a.String(), Bits: prefix.Bits()}
 	err = c.Validate()
@@ -50,15 +55,21 @@ func parseAddress(iqn, text string) (storage.AddressBind, error) {
 	return c, nil
 }
 
+// isReservedIn reports whether an address is the network address or the broadcast address of an IPv4 network.
+func isReservedIn(network netip.Prefix, a netip.Addr) bool {
+	return a.Is4() && network.Bits() < 31 && network.Contains(a) && (a == network.Masked().Addr() || !network.Contains(a.Next()))
+}
+
 // prepareAddresses validates the addresses that a target is to have. The target need not exist yet.
 func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []string) (*addressChange, error) {
 	change := &addressChange{iqn: iqn}
+	var ips []string
 	for _, text := range texts {
 		c, err := parseAddress(iqn, text)
 		if err != nil {
 			return nil, err
 		}
-		change.binds = append(change.binds, c)
+		change.binds, ips = append(change.binds, c), append(ips, c.Address)
 	}
 	if len(change.binds) == 0 {
 		return change, nil
@@ -71,6 +82,9 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 	}
 	view := ex.View(ctx)
 	err := status.RequireWorkers(&view, view.Members.Storage(), storage.FormatWithAddresses, operation)
+	if err == nil {
+		err = placement.RefuseAddresses(view.Storage, iqn, ips)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -87,8 +101,9 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 // applyAddresses commits a change, and returns the target once its addresses work or cannot work soon.
 func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (api.Target, error) {
 	var index uint64
+	before := ex.Storage()
 	// Removing the old addresses first lets a new address inherit their port, and so the reservations.
-	for _, ip := range ex.Storage().AddressesOf(change.iqn) {
+	for _, ip := range before.AddressesOf(change.iqn) {
 		if slices.ContainsFunc(change.binds, func(c storage.AddressBind) bool { return c.Address == ip }) {
 			continue
 		}
@@ -110,11 +125,28 @@ func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (a
 	}
 	ex.Settle(ctx, index)
 
+	ex.Cluster().Read(func(v machines.View) {
+		if v.Storage.HasReservations(change.iqn) {
+			change.warnings = append(change.warnings, lostPortWarning(before, v.Storage.Shared(), change.iqn))
+		}
+	})
 	warning := ex.awaitAddresses(ctx, change.iqn)
 	t, err := status.Target(ex.View(ctx), change.iqn)
 	warnings := slices.DeleteFunc(append(change.warnings, warning), func(w string) bool { return w == "" })
 	t.Warning = strings.Join(warnings, "; ")
 	return t, err
+}
+
+// lostPortWarning returns a warning if a target with reservations has lost the port of an address, or "".
+func lostPortWarning(before, after *storage.State, iqn string) string {
+	for _, old := range before.AddressesOf(iqn) {
+		port := before.Addresses[old].PortOf(iqn)
+		if !slices.ContainsFunc(after.AddressesOf(iqn), func(ip string) bool { return after.Addresses[ip].PortOf(iqn) == port }) {
+			return "the target has reservations, and no longer has the target port of " + old +
+				"; hosts that registered through that address must register again and preempt their old keys"
+		}
+	}
+	return ""
 }
 
 // awaitAddresses waits until one node has the addresses and the volumes of a target. It returns the

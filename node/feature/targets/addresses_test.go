@@ -3,9 +3,12 @@ package targets
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 func TestParseAddress(t *testing.T) {
@@ -14,6 +17,7 @@ func TestParseAddress(t *testing.T) {
 		"192.0.2.50/24": true, "192.0.2.50": true, "2001:DB8::50/64": true, "192.0.2.0/31": true,
 		"": false, "vms": false, "192.0.2.50:3260": false, "192.0.2.50/33": false, "192.0.2.0/24": false,
 		"192.0.2.255/24": false, "127.0.0.9/8": false, "0.0.0.0": false, "224.0.0.1": false, "fe80::1%eth0": false,
+		"fe80::50": false,
 	} {
 		c, err := parseAddress("iqn", text)
 		if (err == nil) != valid {
@@ -40,6 +44,39 @@ func TestGroupConflict(t *testing.T) {
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("got %q, want %q", got, c.want)
 		}
+	}
+}
+
+func TestLoginDoesNotTakeAPortalFromOtherTargets(t *testing.T) {
+	t.Parallel()
+	const ip = "192.0.2.50"
+	s := &storage.State{Volumes: map[string]*storage.Volume{}, Targets: map[string]*storage.Target{},
+		Addresses: map[string]*storage.Address{ip: {Portal: true}}}
+	for name, node := range map[string]string{"far": "n1", "near": "n2"} {
+		s.Volumes[name] = &storage.Volume{Name: name, Config: replica.Config{UUID: name, Primary: node, ISR: []string{node}}}
+		s.Targets[name] = &storage.Target{IQN: name, LUNs: map[int]*storage.LUN{1: {Volume: name}}}
+	}
+	holder := lease.Seen{Left: time.Second}
+	holder.Reports.Add(ipc.AddressesFeature, ipc.AddressesReport{Unbound: map[string][]string{ip: {"far", "near"}}})
+	leases := map[string]lease.Seen{"n2": holder}
+	if got := sessionBindings(s, leases); len(got) != 2 || got[0].(storage.AddressBind).Target != "near" {
+		t.Fatalf("got %v, want the target that works first", got)
+	}
+	s.Addresses[ip].Targets = []string{"near"}
+	if got := sessionBindings(s, leases); len(got) > 0 {
+		t.Errorf("got %v, although the targets have no node in common", got)
+	}
+}
+
+func TestLostPortWarning(t *testing.T) {
+	t.Parallel()
+	at := func(ip string, port uint16) *storage.State {
+		return &storage.State{Addresses: map[string]*storage.Address{ip: {Port: port, Targets: []string{"t"}}}}
+	}
+	before := at("192.0.2.50", 20002)
+	same, other := lostPortWarning(before, at("192.0.2.51", 20002), "t"), lostPortWarning(before, at("192.0.2.51", 20001), "t")
+	if same != "" || !strings.Contains(other, "192.0.2.50") {
+		t.Errorf("the warnings are %q for the same port, and %q for another", same, other)
 	}
 }
 

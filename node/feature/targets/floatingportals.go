@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -31,7 +32,7 @@ func (ex *exports) recordPortals(ctx context.Context) {
 			changes = portalChanges(v.Storage.Shared(), floatingPortals(v.Members.State()), v.Storage.HasReservations)
 		}
 	})
-	changes = append(changes, sessionBindings(ex.Table.Leases())...)
+	changes = append(changes, sessionBindings(ex.Storage(), ex.Table.Leases())...)
 	if len(changes) == 0 {
 		return
 	}
@@ -41,7 +42,7 @@ func (ex *exports) recordPortals(ctx context.Context) {
 		return
 	}
 	for _, c := range changes {
-		if bind, ok := c.(storage.AddressBind); ok && !mayBind(view.Storage, &bind) {
+		if bind, ok := c.(storage.AddressBind); ok && !mayBind(ex.Storage(), &bind) {
 			continue
 		}
 		_, err := ex.Apply(ctx, c)
@@ -67,24 +68,39 @@ func portalChanges(s *storage.State, portals map[string]bool, reserved func(iqn 
 	return out
 }
 
-// sessionBindings returns a binding for each session that a worker has reported as unbound.
-func sessionBindings(leases map[string]lease.Seen) (out []fsm.Command) {
-	for _, l := range leases {
+// sessionBindings returns a binding for each session that a worker has reported as unbound. The targets
+// that work at the address come first, because a binding can exclude later ones.
+func sessionBindings(s *storage.State, leases map[string]lease.Seen) []fsm.Command {
+	var working, others []fsm.Command
+	for node, l := range leases {
 		if l.Left <= 0 || l.Reports[ipc.AddressesFeature] == nil {
 			continue
 		}
 		report, _ := lease.FeatureReport[ipc.AddressesReport](l, ipc.AddressesFeature)
 		for ip, targets := range report.Unbound {
 			for _, iqn := range targets {
-				out = append(out, storage.AddressBind{Target: iqn, Address: ip, IfPortal: true})
+				switch c := (storage.AddressBind{Target: iqn, Address: ip, IfPortal: true}); {
+				case !mayBind(s, &c):
+				case servesTarget(s, node, s.Targets[iqn]):
+					working = append(working, c)
+				default:
+					others = append(others, c)
+				}
 			}
 		}
 	}
-	return out
+	return append(working, others...)
 }
 
-// mayBind reports whether a reported binding is still missing and possible.
+// servesTarget reports whether a node is the primary of one of a target's volumes.
+func servesTarget(s *storage.State, node string, t *storage.Target) bool {
+	return slices.ContainsFunc(t.Numbers(), func(n int) bool { return s.Volumes[t.LUNs[n].Volume].Config.Primary == node })
+}
+
+// mayBind reports whether a reported binding is still missing and possible. A login must not take the
+// address from the hosts of other targets.
 func mayBind(s *storage.State, c *storage.AddressBind) bool {
 	a := s.Addresses[c.Address]
-	return a != nil && a.Portal && !a.Binds(c.Target) && s.Targets[c.Target] != nil
+	return a != nil && a.Portal && !a.Binds(c.Target) && s.Targets[c.Target] != nil &&
+		placement.RefuseAddresses(s, c.Target, append(s.AddressesOf(c.Target), c.Address)) == nil
 }

@@ -267,6 +267,10 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		LV: c.lv, Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString()}}
+	err = placement.RefuseLUN(m.Storage(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
+	if err != nil {
+		return nil, err
+	}
 	if err := m.requireIdentitySupport(ctx, &nv); err != nil {
 		return nil, err
 	}

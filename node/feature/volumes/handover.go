@@ -89,10 +89,14 @@ func (m *Admin) handoverDestination(ctx context.Context, paths *placement.Paths,
 		return to, nil
 	}
 	spots, _ := m.Lead.StorageNodes()
-	for _, c := range paths.Destinations(v, spots) {
+	candidates := paths.Destinations(v, spots)
+	for _, c := range candidates {
 		if !c.LastResort {
 			return c.Node, nil
 		}
+	}
+	if len(candidates) > 0 {
+		return candidates[0].Node, m.refuseDrained(v, candidates[0].Node)
 	}
 	return "", api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
 		"no other online node has an in-sync replica of volume %s", v.Name)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -58,6 +59,9 @@ func (m *Admin) CreateLUN(r *http.Request) (any, error) {
 		return nil, err
 	}
 	l, err := existingLUN(m.Storage(), iqn, &v, q)
+	if l == nil && err == nil {
+		err = placement.RefuseLUN(m.Storage(), iqn, &v)
+	}
 	if l == nil && err == nil {
 		c := storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: v.Config.UUID, ReadOnly: q.ReadOnly}
 		l = new(storage.LUN)
@@ -140,7 +144,8 @@ func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, w
 	p := m.View(ctx)
 	if l.Request == q.RequestID { // if_not_exists has not found an older LUN
 		l.Shared = q.Shared
-		warning = warnings(warning, m.SecondWriterWarning(l), reusedNumberWarning(p.Storage, l))
+		warning = warnings(warning, m.SecondWriterWarning(l), reusedNumberWarning(p.Storage, l),
+			placement.FailoverWarning(p.Storage, l.Volume))
 	}
 	shown, err := status.LUN(p, l.Target, l.Number)
 	shown.Warning = warning

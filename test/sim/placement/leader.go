@@ -99,8 +99,11 @@ func (w *world) plan() {
 func (w *world) checkPlanned(paths *placement.Paths, c storage.VolumePrefer) {
 	v := w.volume(c.UUID)
 	volumes := paths.Together(v)
+	unplugged := func(name string) bool { return name != "" && w.now < w.node(name).unplugged }
+	// Only the loss of the address's link removes a pin (SAFETY §12.7).
+	rescued := slices.Contains(w.grouped, c.UUID) && unplugged(v.Config.Primary) && c.Node != "" && !unplugged(c.Node)
 	switch {
-	case v.Stay:
+	case v.Stay && !rescued:
 		w.fail("the leader overrides the pin of %s", c.UUID)
 	case c.Node == "":
 	case !v.Config.InSync(c.Node):

@@ -208,7 +208,7 @@ func (w *world) report(st *storage.State, n *node) lease.Seen {
 		}
 	}
 	if w.now < n.unplugged {
-		l.Reports.Add(placement.LinksFeature, placement.LinkReport{address: "no carrier"})
+		l.Reports.Add(placement.LinksFeature, placement.LinkReport{Down: map[string]string{address: "no carrier"}})
 	}
 	return l
 }

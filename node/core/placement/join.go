@@ -1,0 +1,108 @@
+package placement
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// An address follows the majority of its volumes. Volumes that join a group, but cannot be served on
+// one node with it, could therefore take the address from the group's hosts (SAFETY §12.6).
+
+// RefuseLUN returns an error if a LUN for v in a target would leave a group without a node that can
+// serve all of its volumes. v need not be recorded yet.
+func RefuseLUN(st *storage.State, iqn string, v *storage.Volume) error {
+	addresses := st.AddressesOf(iqn)
+	if len(addresses) == 0 {
+		return nil
+	}
+	return refuseJoin(st, addresses, []*storage.Volume{v}, "export volume "+v.Name+" in target "+iqn)
+}
+
+// RefuseAddresses is like RefuseLUN for a target whose floating addresses are to be replaced.
+func RefuseAddresses(st *storage.State, iqn string, addresses []string) error {
+	t, bound := st.Targets[iqn], st.AddressesOf(iqn)
+	if t == nil || !slices.ContainsFunc(addresses, func(ip string) bool { return !slices.Contains(bound, ip) }) {
+		return nil
+	}
+	others := *st
+	others.Addresses = maps.Clone(st.Addresses)
+	for _, ip := range bound {
+		a := *st.Addresses[ip]
+		a.Targets = slices.DeleteFunc(slices.Clone(a.Targets), func(name string) bool { return name == iqn })
+		others.Addresses[ip] = &a
+	}
+	var joining []*storage.Volume
+	for _, n := range t.Numbers() {
+		joining = append(joining, st.Volumes[t.LUNs[n].Volume])
+	}
+	return refuseJoin(&others, addresses, joining, "give target "+iqn+" the address "+strings.Join(addresses, ","))
+}
+
+// refuseJoin checks the merger of some volumes with the groups that have one of them or one of the addresses.
+func refuseJoin(st *storage.State, addresses []string, joining []*storage.Volume, operation string) error {
+	all := slices.Clone(joining)
+	var intact *group // a group that has a common node now
+	for _, record := range st.Groups() {
+		g := &group{Group: record, volumes: volumesOf(st, &record)}
+		if !slices.ContainsFunc(addresses, func(ip string) bool { return slices.Contains(g.Addresses, ip) }) &&
+			!slices.ContainsFunc(joining, func(v *storage.Volume) bool { return slices.Contains(g.Volumes, v.Config.UUID) }) {
+			continue
+		}
+		all = append(all, g.volumes...)
+		if intact == nil && len(commonNodes(g.volumes, possiblePrimaries)) > 0 {
+			intact = g
+		}
+	}
+	if intact == nil || len(commonNodes(all, possiblePrimaries)) > 0 {
+		return nil
+	}
+	nodes := commonNodes(intact.volumes, possiblePrimaries)
+	v := all[slices.IndexFunc(all, func(v *storage.Volume) bool { return !v.Reaches() && !slices.Contains(possiblePrimaries(v), nodes[0]) })]
+	why := "has no in-sync replica on " + nodes[0]
+	_, next := replicaAdvice(v, nodes[0], intact)
+	switch {
+	case st.Volumes[v.Config.UUID] == nil:
+		next = "create the volume on " + strings.Join(nodes, " or ") + ", or export it through another target"
+	case v.Config.InSync(nodes[0]):
+		why, next = "is pinned to "+v.Config.Preferred, "clusteradm volume handover "+v.Name+" --to "+v.Config.Primary
+	}
+	return api.Errorf(api.CodeRefused, next, "cannot %s: the volumes behind %s must share a primary, which can be %s, but volume %s %s",
+		operation, intact.Addresses[0], strings.Join(nodes, " or "), v.Name, why)
+}
+
+// possiblePrimaries returns the nodes to which the leader can move a volume.
+func possiblePrimaries(v *storage.Volume) []string {
+	if v.Stay && v.Config.InSync(v.Config.Preferred) {
+		return []string{v.Config.Preferred}
+	}
+	return v.Config.ISR
+}
+
+func volumesOf(st *storage.State, g *storage.Group) (out []*storage.Volume) {
+	for _, id := range g.Volumes {
+		out = append(out, st.Volumes[id])
+	}
+	return out
+}
+
+// FailoverWarning returns a warning if a volume is the only one that ties its group to one node, or "".
+func FailoverWarning(st *storage.State, uuid string) string {
+	for _, g := range st.Groups() {
+		if !slices.Contains(g.Volumes, uuid) {
+			continue
+		}
+		v := st.Volumes[uuid]
+		others := slices.DeleteFunc(volumesOf(st, &g), func(x *storage.Volume) bool { return x == v })
+		nodes := commonNodes(others, func(x *storage.Volume) []string { return x.Config.Members() })
+		absent := slices.DeleteFunc(slices.Clone(nodes), v.Shown)
+		if len(absent) > 0 && len(nodes)-len(absent) == 1 {
+			return "volume " + v.Name + " cannot fail over with the other volumes behind " + g.Addresses[0] +
+				", because it has no replica on " + strings.Join(absent, " or ") + "; run clusteradm status"
+		}
+	}
+	return ""
+}
