@@ -168,7 +168,7 @@ func (l *launch) unknownOptionError(output string) error {
 // option. The server itself detects that only after the upgrade. Other starts are not checked,
 // because the validation does not know the options of plugins.
 func (l *launch) checkUpgradeOptions(ctx context.Context, s settings) error {
-	if l.kind != mysql || !l.exists || l.record.Upgrade == "" || l.record.Upgrade != s.series() {
+	if l.kind != mysql || !l.exists || l.record.Upgrade == "" || l.record.Upgrade != s.series() || s.dataSeries() == s.series() {
 		return nil
 	}
 	out, err := l.run(ctx, "validate the options", prepareTime, l.validation()...)

@@ -213,6 +213,36 @@ esac`
 	}
 }
 
+// The validation does not know the options of plugins, so it must not stop a server that upgrades nothing.
+func TestNamingTheCurrentSeriesIsNoUpgrade(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := fake(t, r, "")
+	const server = `#!/bin/sh
+case "$*" in
+*--help | --version) printf 'mysqld  Ver 8.4.0 for Linux\nVariables (--variable-name=value)\n' ;;
+*--validate-config) echo "0 [ERROR] [MY-000067] [Server] unknown variable 'plugin_option=ON'." >&2; exit 1 ;;
+esac`
+	if err := writeScript(r.dir+"/bin/mysqld", []byte(server)); err != nil {
+		t.Fatal(err)
+	}
+	s.Resources[0].Type = "mysql"
+	if err := r.Ready(t.Context(), s, map[string]service.Database{"sql": {Pinned: true, Upgrade: "8.4"}}); err != nil {
+		t.Errorf("the readiness check returns %v", err)
+	}
+}
+
+func TestTheBinaryLogOfARunningServerIsRecorded(t *testing.T) {
+	t.Parallel()
+	for path, want := range map[string]string{"/fs/mysql/db-bin": "db-bin", "/fs/logs/db-bin": "", "": ""} {
+		i := inspection{values: map[string]string{"version": "10.11.6", "log-bin": "ON", "log-bin-basename": path}}
+		i.Resource = &service.Resource{Params: map[string]string{"datadir": "/fs/mysql/"}}
+		if got := i.facts(); got != (service.DatabaseFacts{Series: "10.11", Binlog: want}) {
+			t.Errorf("log %q: got %+v", path, got)
+		}
+	}
+}
+
 func TestNoEmptyInnoDBInAnExistingDatabase(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

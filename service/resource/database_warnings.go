@@ -51,10 +51,19 @@ func (x database) inspect(ctx context.Context, m *Machine, j job) {
 		return nil
 	})
 	if m.databaseRecord(j) == (service.Database{}) {
-		if err := m.recordDatabase(bounded, j, service.DatabaseFacts{Series: service.SeriesOf(i.values["version"])}); err != nil {
+		if err := m.recordDatabase(bounded, j, i.facts()); err != nil {
 			m.log("cannot record a running database", zap.String("service", j.service), zap.Error(err))
 		}
 	}
+}
+
+// facts returns what the cluster records about the running server.
+func (i *inspection) facts() service.DatabaseFacts {
+	facts := service.DatabaseFacts{Series: service.SeriesOf(i.values["version"])}
+	if path := i.values["log-bin-basename"]; i.enabled("log-bin") && filepath.Dir(path) == filepath.Clean(i.Params["datadir"]) {
+		facts.Binlog = filepath.Base(path)
+	}
+	return facts
 }
 
 // rows returns the result of a query, with the names of the columns in lowercase.
@@ -85,7 +94,7 @@ var readOnlySettings = []string{"super-read-only", "read-only", "transaction-rea
 
 func (i *inspection) readValues(ctx context.Context) {
 	names := append([]string{"version", "log-bin", "max-connections", "skip-name-resolve", "relay-log-basename",
-		"threads-connected", "innodb-redo-log-enabled"}, readOnlySettings...)
+		"log-bin-basename", "threads-connected", "innodb-redo-log-enabled"}, readOnlySettings...)
 	for _, f := range flushSettings {
 		names = append(names, f.name)
 	}

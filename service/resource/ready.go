@@ -100,7 +100,7 @@ func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, 
 	if err != nil {
 		return err
 	}
-	if x == mysql && record.Upgrade != "" && seriesIn(version) == record.Upgrade {
+	if x == mysql && record.Series != "" && record.Upgrade != "" && seriesIn(version) == record.Upgrade {
 		remove, err := l.writeSecretOptions()
 		if err != nil {
 			return err
