@@ -52,6 +52,7 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 
 // silentLinks returns those of the linked nodes whose link for an address seems to forward nothing. If
 // probes fail, the holder of the address is to blame, unless another node or a host still reaches it.
+// The probes of one node prove nothing, because its own link may be the silent one.
 func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport) []string {
 	var holders, unanswered []string
 	reached := false
@@ -75,6 +76,8 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 		return nil
 	case reached:
 		return unanswered
+	case len(unanswered) == 1:
+		return nil
 	}
 	return holders
 }

@@ -185,6 +185,7 @@ func TestGroupLeavesASilentLink(t *testing.T) {
 		"no node gets an answer":    {map[string]bool{"n2": false, "n3": false}, false, "n2"},
 		"one node gets an answer":   {map[string]bool{"n2": false, "n3": true}, false, "n1"},
 		"a host has a session":      {map[string]bool{"n2": false, "n3": false}, true, "n1"},
+		"only one node probes":      {map[string]bool{"n2": false}, false, "n1"},
 		"probes have never arrived": {nil, false, "n1"},
 	} {
 		w := newPlannerWorld()
