@@ -61,6 +61,7 @@ export const cases = [
   of(a.stopVerify, [volume]),
   of(a.handoverVolume, [volume], { stay: "on" }),
   of(a.handoverVolume, [volume], { to: "n2", stay: "on" }),
+  of(a.handoverVolume, [volume], { to: "n2", force: "on" }),
   of(a.forcePromote, [db], { node: "n1", reason: text, force: "on" }, { replies: { "GET /v1/volumes/db": db } }),
   of(a.forcePromote, [db], { node: "n1", reason: text, give_up: "n2,n3" }, { replies: { "GET /v1/volumes/db": db } }),
   of(a.deleteVolume, [volume]),

@@ -126,7 +126,7 @@ assert.deepEqual(
   ["n1", "n2"].map((name) => handover.fields[0].source?.option({ name, state: "online", roles: ["storage"] } as never)?.value),
   [undefined, "n2"],
 );
-assert.deepEqual(a.visibleFields(handover, { to: "n2" }), [handover.fields[0]]);
+assert.deepEqual(a.visibleFields(handover, { to: "n2" }), [handover.fields[0], handover.fields[2]]);
 
 // An unmount is permanent, and its dialog says so.
 assert.match(a.unmountFilesystem({ name: "shared" }, "n1").description, /n1 leaves .* host list.* after a reboot/);
