@@ -76,7 +76,7 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 	}
 
 	const operation = "give a target a floating address"
-	if format := ex.activeFormat(); format < storage.FormatWithAddresses {
+	if format := ex.Format(); format < storage.FormatWithAddresses {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"cannot %s: this needs cluster format %d, but format %d is active", operation, storage.FormatWithAddresses, format)
 	}

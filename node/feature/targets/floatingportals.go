@@ -19,11 +19,6 @@ import (
 // A portal with the takeover mode serve is a floating address for every target. The leader gives it an
 // address record, and binds the targets that hosts use there.
 
-func (ex *exports) activeFormat() (format uint32) {
-	ex.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
-	return format
-}
-
 // recordPortals brings the address records of the floating portals up to date. It runs on the leader.
 func (ex *exports) recordPortals(ctx context.Context) {
 	var changes []fsm.Command

@@ -19,17 +19,23 @@ import (
 // StartHandover requests that the first of the nodes that can serve the volume becomes its primary,
 // and returns that node. It does not wait for the handover. nodes must not be empty.
 func (m *Admin) StartHandover(ctx context.Context, v *storage.Volume, nodes []string) (to string, err error) {
-	to = nodes[0]
-	if v.Reaches() {
-		if err := m.awaitLockspace(ctx, v, time.Second); err != nil {
-			return "", err
-		}
-		to, err = m.firstWithDisks(ctx, v, nodes, "")
-		if err != nil {
-			return "", err
-		}
+	to, err = m.firstAble(ctx, v, nodes)
+	if err != nil {
+		return "", err
 	}
 	return to, m.prefer(ctx, v, to)
+}
+
+// firstAble returns the first of the nodes that can take over a volume. Only a shared volume can fail
+// that check. nodes must not be empty.
+func (m *Admin) firstAble(ctx context.Context, v *storage.Volume, nodes []string) (string, error) {
+	if !v.Reaches() {
+		return nodes[0], nil
+	}
+	if err := m.awaitLockspace(ctx, v, time.Second); err != nil {
+		return "", err
+	}
+	return m.firstWithDisks(ctx, v, nodes, "")
 }
 
 // prefer requests the handover of a volume, unless the request for another volume of its group has done so.
@@ -105,16 +111,11 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 		if len(nodes) == 0 {
 			continue
 		}
-		to, err := nodes[0], error(nil)
-		if v.Reaches() {
-			if err = m.awaitLockspace(ctx, v, time.Second); err == nil {
-				to, err = m.firstWithDisks(ctx, v, nodes, "")
-			}
-			if err != nil {
-				m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name),
-					zap.Error(err))
-				continue
-			}
+		to, err := m.firstAble(ctx, v, nodes)
+		if err != nil {
+			m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name),
+				zap.Error(err))
+			continue
 		}
 		if err := m.prefer(ctx, v, to); err != nil {
 			return nil, err
