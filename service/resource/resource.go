@@ -148,10 +148,17 @@ type job struct {
 	placed
 	service    string
 	supervisor Holder
-	mounts     []string // the mount points of the whole service; for a stop, the writable ones
-	datadirs   []string // for a start: the data directories of the whole service
+	mounts     []string // the mount points of the whole service
+	writable   []string // those of mounts that are not read-only
+	datadirs   []string // the data directories of the whole service
 	// degraded collects, during a check, the conditions that are not failures.
 	degraded *[]string
+}
+
+// newJob returns the job for starting, checking or stopping a resource of the service s.
+func newJob(s *service.Spec, r placed, h Holder) job {
+	return job{placed: r, service: s.Name, supervisor: h,
+		mounts: mountPoints(s), writable: writableMountPoints(s), datadirs: datadirsOf(s)}
 }
 
 // plainEnv is the environment of the node's own scripts.
@@ -277,7 +284,7 @@ func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) 
 		case leavesService(s, r):
 			err = errLinkedMountPoint
 		default:
-			err = k.start(ctx, m, job{placed: r, service: s.Name, supervisor: h, mounts: mountPoints(s), datadirs: datadirsOf(s)})
+			err = k.start(ctx, m, newJob(s, r, h))
 		}
 		if err == nil {
 			continue
@@ -318,9 +325,10 @@ type Condition struct {
 
 // Examine is like Health, but also returns the space of the service's filesystems.
 func (m *Machine) Examine(ctx context.Context, h Holder, s *service.Spec) (c Condition, f *service.Failure) {
-	mounts, hasDatabase := mountPoints(s), len(s.DatabaseNames()) > 0
+	hasDatabase := len(s.DatabaseNames()) > 0
 	for _, r := range ordered(s.Resources, "") {
-		j := job{placed: r, service: s.Name, supervisor: h, mounts: mounts, degraded: &c.Degraded}
+		j := newJob(s, r, h)
+		j.degraded = &c.Degraded
 		k, err := kindOf(r)
 		if err == nil {
 			err = k.monitor(ctx, m, j)
@@ -356,7 +364,7 @@ func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 		case leavesService(s, r):
 			err = m.clearLinked(ctx, r, false)
 		case r.IsDatabase():
-			err = k.stop(ctx, m, job{placed: r, service: s.Name, supervisor: h, mounts: writableMountPoints(s)})
+			err = k.stop(ctx, m, newJob(s, r, h))
 		default:
 			err = k.stop(ctx, m, job{placed: r, service: s.Name, supervisor: h})
 		}

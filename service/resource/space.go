@@ -129,10 +129,10 @@ func (j job) measuredDir() string {
 
 // dataDirs returns one directory on each filesystem that a database may write to.
 func (j job) dataDirs() []string {
-	if len(j.mounts) == 0 {
+	if len(j.writable) == 0 {
 		return []string{j.Params["datadir"]}
 	}
-	return j.mounts
+	return j.writable
 }
 
 // writableMountPoints returns the mount points of a service without those that are read-only, and

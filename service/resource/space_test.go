@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,7 +30,7 @@ func TestReserve(t *testing.T) {
 	testproc.NeedRoot(t, "to mount a filesystem")
 	testproc.Need(t, "unshare", "fallocate")
 	r, dir := newRig(t, "unshare", "-m", "--propagation", "private"), t.TempDir()
-	l := &launch{job: job{placed: placed{Resource: &service.Resource{}}, service: "db", supervisor: r, mounts: []string{dir}},
+	l := &launch{job: job{placed: placed{Resource: &service.Resource{}}, service: "db", supervisor: r, writable: []string{dir}},
 		env: plainEnv, mounts: []string{dir}}
 	for _, step := range []struct {
 		script  string
@@ -58,6 +59,18 @@ func TestReserve(t *testing.T) {
 	}
 }
 
+// A read-only filesystem always looks full. If it counted, a hung server would never be restarted.
+func TestReadOnlyFilesystemIsNotADataDirectory(t *testing.T) {
+	t.Parallel()
+	s := &service.Spec{Name: "db", Resources: []service.Resource{
+		{Type: "fs", Name: "data", Params: map[string]string{"directory": "/srv/db"}},
+		{Type: "fs", Name: "archive", Params: map[string]string{"directory": "/srv/archive", "options": "ro"}},
+	}}
+	if j := newJob(s, placed{Resource: &s.Resources[0]}, nil); !slices.Equal(j.dataDirs(), []string{"/srv/db"}) || len(j.mounts) != 2 {
+		t.Errorf("the data directories are %v, and the mount points %v", j.dataDirs(), j.mounts)
+	}
+}
+
 // ext4 gives released blocks to root first, so the reserve alone does not help after root has filled it.
 func TestReserveAfterRootHasFilledTheFilesystem(t *testing.T) {
 	t.Parallel()
@@ -67,7 +80,7 @@ func TestReserveAfterRootHasFilledTheFilesystem(t *testing.T) {
 	r, dir := newRig(t, "unshare", "-m", "--propagation", "private"), t.TempDir()
 	l := &launch{job: job{placed: placed{Resource: &service.Resource{}}, service: "db", supervisor: r},
 		env: plainEnv, mounts: []string{dir}, uid: 65534}
-	l.job.mounts = l.mounts
+	l.writable = l.mounts
 	run := func(script string) {
 		t.Helper()
 		if _, err := l.run(t.Context(), script, prepareTime, "/bin/sh", "-ec", script, dir); err != nil {

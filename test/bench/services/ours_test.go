@@ -34,6 +34,11 @@ exec `+cluster.Bin(l.t)+`/clusterd "$@"' sh "$@"
 	for _, n := range o.c.Nodes {
 		n.Programs = filepath.Dir(machine)
 	}
+	l.t.Cleanup(func() { // A service outlives its node's daemon.
+		for _, p := range o.ports {
+			killAll(p.Node())
+		}
+	})
 	o.c.Up()
 	for _, n := range o.c.Nodes {
 		o.adm("clusteradm fence device add off-" + n.Name + " fence_dummy --set status_file=" + filepath.Join(l.dir,
