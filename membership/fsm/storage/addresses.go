@@ -68,6 +68,9 @@ type AddressBind struct {
 	Bits    int    `json:"bits,omitempty"`
 	// IfPortal refuses the command unless the address is recorded as a portal.
 	IfPortal bool `json:"if_portal,omitempty"`
+	// Port is the port that a new address gets if no other address has it. An address that replaces
+	// another one inherits its port, and so its reservations.
+	Port uint16 `json:"port,omitempty"`
 }
 
 // AddressUnbind removes a binding. The address goes with its last target, unless it is a portal.
@@ -133,7 +136,7 @@ func (c *AddressBind) apply(m *Machine, _ uint64) (any, error) {
 	if old := m.s.Addresses[c.Address]; c.IfPortal && (old == nil || !old.Portal) {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Target, Why: c.Address + " is no longer a portal"}
 	}
-	a, err := m.s.addressOrNew(op, c.Address)
+	a, err := m.s.addressOrNew(op, c.Address, c.Port)
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +173,7 @@ func (c *AddressAdopt) apply(m *Machine, _ uint64) (any, error) {
 		m.s.setAddress(c.Address, Address{})
 		return nil, nil
 	}
-	a, err := m.s.addressOrNew(op, c.Address)
+	a, err := m.s.addressOrNew(op, c.Address, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -204,15 +207,18 @@ func (m *Machine) HasReservations(iqn string) bool {
 	return false
 }
 
-// addressOrNew returns a copy of an address's record, or a new record with the lowest free port. An
-// address that replaces another one therefore usually inherits its port, and so its reservations.
-func (s *State) addressOrNew(op, ip string) (Address, error) {
+// addressOrNew returns a copy of an address's record, or a new record. That has the wanted port if
+// the port is free, and otherwise the lowest free port.
+func (s *State) addressOrNew(op, ip string, wanted uint16) (Address, error) {
 	if a := s.Addresses[ip]; a != nil {
 		return *a, nil
 	}
 	used := map[uint16]bool{}
 	for _, a := range s.Addresses {
 		used[a.Port] = true
+	}
+	if wanted >= fsm.FirstAddressPort && wanted <= lastAddressPort && !used[wanted] {
+		return Address{Port: wanted}, nil
 	}
 	for port := uint16(fsm.FirstAddressPort); port <= lastAddressPort; port++ {
 		if !used[port] {

@@ -41,6 +41,18 @@ func TestGroupsMerge(t *testing.T) {
 	}
 }
 
+func TestAddressInheritsAFreePort(t *testing.T) {
+	t.Parallel()
+	l := newLabWithTargets(t)
+	const inherited = fsm.FirstAddressPort + 5
+	l.must(AddressBind{Target: iqnA, Address: "192.0.2.1", Port: inherited})
+	l.must(AddressBind{Target: iqnB, Address: "192.0.2.2", Port: inherited})
+	if first, second := l.s.Addresses["192.0.2.1"].Port, l.s.Addresses["192.0.2.2"].Port; first != inherited ||
+		second != fsm.FirstAddressPort {
+		t.Fatalf("the addresses have the ports %d and %d", first, second)
+	}
+}
+
 func TestAddressGoesWithItsLastTarget(t *testing.T) {
 	t.Parallel()
 	l := newLabWithTargets(t)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 )
@@ -45,6 +46,29 @@ func (s *State) Groups() []Group {
 	}
 	slices.SortFunc(groups, func(a, b Group) int { return cmpString(a.Addresses[0], b.Addresses[0]) })
 	return groups
+}
+
+// AddressHolder returns the node that the addresses of a group follow, or "" if no node serves a volume.
+// primary returns the node that serves a volume, or "". The holder serves the most volumes, and in a tie
+// the oldest one, so that a new volume does not pull the address away. Unreplicated volumes count only
+// while no replicated volume is served, so that they never keep the others from failing over.
+func AddressHolder(volumes []*Volume, primary func(*Volume) string) (node string) {
+	served := slices.DeleteFunc(slices.Clone(volumes), func(v *Volume) bool { return primary(v) == "" })
+	unreplicated := func(v *Volume) bool { return len(v.Config.Members()) < 2 }
+	if replicated := slices.DeleteFunc(slices.Clone(served), unreplicated); len(replicated) > 0 {
+		served = replicated
+	}
+	slices.SortStableFunc(served, func(a, b *Volume) int { return cmp.Compare(a.Created, b.Created) })
+	count := map[string]int{}
+	for _, v := range served {
+		count[primary(v)]++
+	}
+	for _, v := range served {
+		if count[primary(v)] > count[node] {
+			node = primary(v)
+		}
+	}
+	return node
 }
 
 // union returns the distinct elements of two lists, sorted.

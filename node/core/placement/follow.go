@@ -99,15 +99,19 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 }
 
 // rescues reports whether a group should move to a node that cannot serve all of its volumes. That is so
-// if the primary has no link, because the hosts have then lost the absent volumes anyway. The address
-// follows the majority of the volumes, and in a tie the oldest replicated one.
+// if the primary has no link, because the hosts have then lost the absent volumes anyway, and if the
+// address would follow the volumes that move.
 func (p *Paths) rescues(c *Candidate, volumes []*storage.Volume) bool {
-	g, absent := p.groupOf[volumes[0].Config.UUID], 2*len(c.Absent)
+	g := p.groupOf[volumes[0].Config.UUID]
 	if g == nil || !g.unlinked(volumes[0].Config.Primary) || c.unlinked {
 		return false
 	}
-	i := slices.IndexFunc(volumes, func(v *storage.Volume) bool { return len(v.Config.Members()) > 1 })
-	return absent < len(volumes) || absent == len(volumes) && !slices.Contains(c.Absent, volumes[max(i, 0)])
+	return c.Node == storage.AddressHolder(volumes, func(v *storage.Volume) string {
+		if slices.Contains(c.Absent, v) {
+			return v.Config.Primary
+		}
+		return c.Node
+	})
 }
 
 func hasPreference(v *storage.Volume) bool { return v.Config.Preferred != "" }

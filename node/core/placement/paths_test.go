@@ -216,7 +216,7 @@ func TestUnreplicatedVolumeDoesNotHoldItsGroupWithoutALink(t *testing.T) {
 	t.Parallel()
 	w := newPlannerWorld()
 	a, b, c := w.add("a", "n1"), w.add("b", "n1", "n2"), w.add("c", "n1", "n2")
-	bind(w.state, a, b, c)
+	bind(w.state, a, b, c, w.add("d", "n1"), w.add("e", "n1"))
 	w.fault = func(l map[string]lease.Seen) { unplug(l, "n1") }
 	if w.run(time.Minute); b.Config.Primary != "n2" || c.Config.Primary != "n2" || len(w.log) > 2 {
 		t.Fatalf("without the link: did %v", w.log)

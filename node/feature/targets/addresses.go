@@ -103,6 +103,7 @@ func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (a
 	var index uint64
 	before := ex.Storage()
 	// Removing the old addresses first lets a new address inherit their port, and so the reservations.
+	var freed []uint16
 	for _, ip := range before.AddressesOf(change.iqn) {
 		if slices.ContainsFunc(change.binds, func(c storage.AddressBind) bool { return c.Address == ip }) {
 			continue
@@ -111,12 +112,15 @@ func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (a
 		if err != nil {
 			return api.Target{}, err
 		}
-		index = res.Index
+		index, freed = res.Index, append(freed, before.Addresses[ip].Port)
 	}
 	ex.recordPortals(ctx)
 	portals := floatingPortals(ex.View(ctx).Members)
 	for _, c := range change.binds {
 		c.IfPortal = portals[c.Address]
+		if before.Addresses[c.Address] == nil && len(freed) > 0 {
+			c.Port, freed = freed[0], freed[1:]
+		}
 		res, err := ex.Apply(ctx, c)
 		if err != nil {
 			return api.Target{}, err

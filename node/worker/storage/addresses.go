@@ -92,21 +92,21 @@ func holder(want *desired, volumes []string, home string) (node string) {
 	return node
 }
 
-// groupHolder returns the node that should hold the addresses of a group. A tie goes to the oldest
-// replicated volume, so that neither a new volume nor the return of an unreplicated one pulls the address away.
+// groupHolder returns the node that should hold the addresses of a group.
 func groupHolder(want *desired, volumes []string, home string) string {
-	var served []*fsmstorage.Volume
+	var ready []*fsmstorage.Volume
 	for _, id := range volumes {
-		if v := want.storage.Volumes[id]; v != nil && v.State == fsmstorage.Ready && want.isActive(v.Config.Primary) {
-			served = append(served, v)
+		if v := want.storage.Volumes[id]; v != nil && v.State == fsmstorage.Ready {
+			ready = append(ready, v)
 		}
 	}
-	slices.SortStableFunc(served, func(a, b *fsmstorage.Volume) int { return cmp.Compare(a.Created, b.Created) })
-	if len(served) > 0 {
-		i := slices.IndexFunc(served, func(v *fsmstorage.Volume) bool { return len(v.Config.Members()) > 1 })
-		home = served[max(i, 0)].Config.Primary
-	}
-	return holder(want, volumes, home)
+	node := fsmstorage.AddressHolder(ready, func(v *fsmstorage.Volume) string {
+		if !want.isActive(v.Config.Primary) {
+			return ""
+		}
+		return v.Config.Primary
+	})
+	return cmp.Or(node, holder(want, nil, home))
 }
 
 func (d *desired) isActive(node string) bool {

@@ -133,7 +133,8 @@ func TestReturningNodeLeavesTheAddressToItsHosts(t *testing.T) {
 	b := newGroupBench(t)
 	b.set("a", "n1", "", Serving).Config.ISR = []string{"n1"}
 	b.set("b", "n2", "", Standby)
-	b.check("n1 returns with an unreplicated volume", false, false)
+	b.set("c", "n1", "", Serving).Config.ISR = []string{"n1"}
+	b.check("n1 returns with two unreplicated volumes", false, false)
 
 	b = newGroupBench(t)
 	b.set("a", "n1", "", Serving)
