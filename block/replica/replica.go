@@ -56,7 +56,7 @@ type Options struct {
 	Mesh *Mesh // nil if the volume will never have another replica
 	// CAS requests a change of the record from the control process. It returns nil if the change
 	// was committed and ErrConflict if it was refused. After any other error the outcome is
-	// unknown.
+	// unknown. It may refuse a contested change (core.Contest).
 	CAS func(ctx context.Context, c core.CAS) error
 	// Read performs a linearizable read. It returns nil after Configure and Attest have been called
 	// with a record that is at least as new as the start of the call.
@@ -115,6 +115,9 @@ type State struct {
 	// Failed means that the backing store has failed. Recovery needs a new process or another
 	// replica.
 	Failed bool `json:"failed,omitempty"`
+	// BelowMinimum means that fewer replicas are in sync than Config.MinInSync. Writes and flushes then
+	// return block.ErrFenced, so the caller should make them wait.
+	BelowMinimum bool `json:"below_minimum,omitempty"`
 	// Commit is the LSN up to which this replica has all writes. It is set only while suspended.
 	Commit core.LSN `json:"commit,omitzero"`
 	// LastFailover is the duration of this replica's last promotion, from its request for the role

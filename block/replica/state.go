@@ -37,7 +37,7 @@ func (v *Volume) updateState() {
 	old := &v.mu.st
 	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd,
 		Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit,
-		Mended:    blocks(c.Repaired),
+		Mended: blocks(c.Repaired), BelowMinimum: c.BelowMinimum,
 		PowerLost: old.PowerLost, LastFailover: old.LastFailover, Verify: v.mu.verify}
 	all := st.Mended
 	for _, p := range c.Peers {
@@ -61,7 +61,8 @@ func (v *Volume) updateState() {
 		v.mu.since = v.o.Clock.Now()
 	}
 	// A store failure known to core prevents direct mode, even when no other replica is left.
-	if direct := serves && c.Why == "" && len(c.Peers) == 0 && !v.mu.others && !v.mu.closing; direct != v.mu.direct {
+	direct := serves && c.Why == "" && len(c.Peers) == 0 && !c.BelowMinimum && !v.mu.others && !v.mu.closing
+	if direct != v.mu.direct {
 		v.mu.direct, v.mu.past = direct, v.mu.past || direct
 		v.dev.setDirect(direct)
 	}

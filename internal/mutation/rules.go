@@ -326,6 +326,10 @@ const (
 	// ReplicaDropsInOrder keeps the activity log at a shutdown if an earlier update of the
 	// configuration or of a dirty map is incomplete (SAFETY §1.44).
 	ReplicaDropsInOrder Rule = "replica-drops-in-order"
+	// ReplicaIsolatedYields makes a replica that is cut off let the other replicas continue (SAFETY §1.55).
+	ReplicaIsolatedYields Rule = "replica-isolated-yields"
+	// ReplicaKeepsMinimum acknowledges no write while too few replicas are in sync (SAFETY §1.56).
+	ReplicaKeepsMinimum Rule = "replica-keeps-minimum"
 	// ReplicaKeepsLiving prevents a manual confirmation that other nodes are dead from removing a
 	// running replica from the in-sync set (SAFETY §1.29).
 	ReplicaKeepsLiving Rule = "replica-keeps-living"

@@ -12,7 +12,7 @@ import (
 // record's last_cas.
 const (
 	VolumeReady = "volume.ready" // {uuid, epoch}: this node has created its replica
-	VolumeCAS   = "volume.cas"   // {uuid, request, epoch, config}
+	VolumeCAS   = "volume.cas"   // {uuid, request, epoch, config, isolated}
 	VolumeRead  = "volume.read"  // {}: get the index of the latest change to any record
 	// {uuid, epoch}: the primary of a volume that is being removed has drained
 	VolumeRemoved = "volume.removed"
@@ -44,4 +44,10 @@ type VolumeRequest struct {
 	Size    int64           `json:"size,omitempty"` // bytes
 	// Label is the state in the label file of the replica.
 	Label *storage.LabelState `json:"label,omitempty"`
+	// Isolated means that the replica seems to be cut off from the replication network, so the leader
+	// may refuse the change for the sake of the other replicas. Since FormatWithIsolation.
+	Isolated bool `json:"isolated,omitempty"`
 }
+
+// FormatWithIsolation is the first cluster format that has VolumeRequest.Isolated.
+const FormatWithIsolation = 4

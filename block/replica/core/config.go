@@ -25,6 +25,9 @@ type Config struct {
 	// Want is the size that the volume should grow to. It is 0 or greater than Size. Every in-sync
 	// replica grows its backing store first, and then the primary commits Size = Want (SAFETY §4).
 	Want int64 `json:"want,omitempty"`
+	// MinInSync is the number of replicas that must be in sync for a write to be acknowledged, or 0 if
+	// one is enough (SAFETY §1.56). It needs cluster format 4.
+	MinInSync int `json:"min_in_sync,omitempty"`
 }
 
 // Other is a replica outside the in-sync set.

@@ -218,6 +218,7 @@ type CAS struct {
 	Request string // unique ID; a retry uses the same one
 	Epoch   uint64
 	Config  Config
+	Contest Contest // may differ between the retries of a request
 }
 
 // Outcome is the result of a CAS.
@@ -366,6 +367,8 @@ type State struct {
 	Failed   bool  // the backing store failed; needs a new process or another replica
 	Repaired int64 // damaged or differing bytes of this replica that were replaced from another
 	Peers    []PeerState
+	// BelowMinimum is set while writes and flushes end with ErrBelowMinimum.
+	BelowMinimum bool
 	// LastPrimary is used only to measure failovers.
 	LastPrimary LastPrimary
 }

@@ -92,6 +92,8 @@ type peer struct {
 	ageless    bool   // it does not track its age
 	age        uint64 // age that its process reported in a grant
 
+	contestedUntil env.Boot // until when its removal is contested (contest.go)
+
 	repaired int64 // bytes on the peer that a verification has replaced
 }
 
@@ -309,6 +311,10 @@ func (m *Member) Submit(op Op, now env.Boot) {
 	if m.term == nil || m.term.phase != serving || !m.hasLease() {
 		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: ErrNotServing})
 		m.runPending()
+		return
+	}
+	if err := m.checkMinimum(op.Kind); err != nil {
+		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: err})
 		return
 	}
 	if op.Len > MaxLen {

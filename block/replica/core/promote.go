@@ -489,7 +489,7 @@ func (m *Member) State() State {
 		Failed:   m.health.failure != "" && !m.health.temporary,
 		Repaired: m.verification.repaired,
 	}
-	s.LastPrimary = m.secondary.lastPrimary
+	s.LastPrimary, s.BelowMinimum = m.secondary.lastPrimary, m.checkMinimum(Write) != nil
 	if s.Role, s.Why = m.role(); s.Role == Suspended {
 		s.Commit = m.writes.commit
 	}

@@ -74,8 +74,8 @@ func (m *Member) applyRecord(c Config) {
 func (m *Member) requestCAS(c Config, bid bool) {
 	m.lastRequestID++
 	m.pendingCAS = &casRequest{CAS: CAS{Request: m.opts.Incarnation + "-" + strconv.FormatUint(m.lastRequestID, 10),
-		Epoch: m.record.Epoch, Config: c}, promotion: bid, sentAt: m.now}
-	m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch, c.Clone()})
+		Epoch: m.record.Epoch, Config: c}, promotion: bid}
+	m.sendCAS()
 	if m.term != nil {
 		m.updateEffectiveSet()
 	}
@@ -121,9 +121,7 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 func (m *Member) propose() {
 	if m.pendingCAS != nil {
 		if m.pendingCAS.unknown && m.now >= m.pendingCAS.sentAt.Add(retryCAS) {
-			m.pendingCAS.sentAt = m.now
-			m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch,
-				m.pendingCAS.Config.Clone()})
+			m.sendCAS()
 		}
 		return
 	}

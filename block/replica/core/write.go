@@ -181,7 +181,7 @@ func (m *Member) maybeAcknowledge(t *task) {
 		}
 		t.answered = true
 		m.unlock(t)
-		m.answer(t, nil)
+		m.answer(t, m.checkMinimum(t.kind))
 	}
 	if t.answered && !t.fullyAcked && t.acks&t.sent == t.sent {
 		t.fullyAcked = true
@@ -303,7 +303,7 @@ func (m *Member) advanceFlushes() {
 			if !m.hasLease() {
 				return
 			}
-			m.answer(t, nil)
+			m.answer(t, m.checkMinimum(t.kind))
 		} else {
 			tm.flushes[n] = t
 			n++
@@ -356,6 +356,7 @@ func (m *Member) dropPeer(p *peer, why string, pause time.Duration) {
 	if tm == nil || p.mode == away {
 		return
 	}
+	m.noteLoss(p)
 	p.mode, p.failed, p.reason, p.retryAt = away, true, why, m.now.Add(pause)
 	p.resync, p.finishing, p.ready = nil, false, false
 	if p.up {

@@ -29,6 +29,8 @@ type Admin struct {
 	verifying nameLock
 	// survivors delays the changes of replicas that would split a group.
 	survivors placement.SurvivorGuard
+	// isolation delays the changes that a replica requests although it is cut off.
+	isolation placement.IsolationGuard
 }
 
 // Features returns the features of this package.

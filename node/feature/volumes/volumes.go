@@ -76,8 +76,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 			return 0, api.Errorf(api.CodeUsage, "",
 				"decode worker request %s: the replica configuration of volume %s is missing", q.Kind, b.UUID)
 		}
-		err := m.survivors.Check(m.Clock.Now(), m.Storage(), b.Config, m.mayBeRunning)
-		if err != nil {
+		if err := m.delayChange(&v, from, &b); err != nil {
 			return 0, err
 		}
 		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from}
@@ -108,6 +107,24 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 		m.emitConfigEvents(v.Name, &v.Config, &now.Config)
 	}
 	return res.Index, err
+}
+
+// delayChange returns an error if a replica must wait with its VolumeCAS, because it is better that other
+// replicas continue.
+func (m *Admin) delayChange(v *storage.Volume, from string, b *ipc.VolumeRequest) error {
+	if b.Isolated {
+		if err := m.isolation.Check(m.Clock.Now(), v, from, b.Config, m.workerResponds, m.Lead.Paths); err != nil {
+			return err
+		}
+	}
+	return m.survivors.Check(m.Clock.Now(), m.Storage(), b.Config, m.mayBeRunning)
+}
+
+// workerResponds reports whether a node has a storage worker and is renewing its lease. The lease of a node
+// that has lost power is still valid when the replicas notice the loss, but less than half of it remains.
+func (m *Admin) workerResponds(node string) bool {
+	w := m.Storage().Workers[node]
+	return w != nil && w.Incarnation != "" && m.Table.Leases()[node].Left > m.Config.Times().TTL/2
 }
 
 // mayBeRunning reports whether a node has a lease, or may not have reported to this leader yet.

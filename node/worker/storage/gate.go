@@ -179,6 +179,8 @@ type Role struct {
 	Valid func(lease uint64, now env.Boot) error
 	// Handing is set during a handover. Commands that have started may still complete.
 	Handing bool
+	// WritesWait is set while fewer replicas are in sync than the volume requires (SAFETY §1.56).
+	WritesWait bool
 	// Primary and Epoch come from the volume's record and are used for reservation changes.
 	Primary bool
 	Epoch   uint64
@@ -247,7 +249,8 @@ func (g *VolumeGate) enter(in target.Incarnation, op target.Op, now env.Boot) er
 		return target.ErrStandby
 	case r.Access == Unavailable:
 		return target.ErrUnavailable
-	case r.Access == Transition, g.held.Load(), !r.valid(now):
+	case r.Access == Transition, g.held.Load(), !r.valid(now),
+		r.WritesWait && (op == target.OpWrite || op == target.OpFlush):
 		return target.ErrUnsure
 	}
 	return nil

@@ -44,6 +44,8 @@ type replicas struct {
 	advanced chan struct{}      // closed when index rises
 	read     *recordRead        // next read, not yet started; nil: no caller is waiting
 	reading  chan struct{}      // holds a token while read is set
+
+	link linkCheck // has its own lock
 }
 
 // recordRead is a query for the Raft log index that covers every change committed so far.
@@ -375,7 +377,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 // cas forwards a compare-and-set of a volume's record to the control process.
 func (w *worker) cas(ctx context.Context, c core.CAS) error {
 	_, err := w.link.Request(ctx, ipc.VolumeCAS, ipc.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch,
-		Request: c.Request, Config: &c.Config})
+		Request: c.Request, Config: &c.Config, Isolated: w.isIsolated(ctx, &c)})
 	var refused *ipc.RefusedError
 	if errors.As(err, &refused) && final(api.Code(refused.Code)) {
 		return fmt.Errorf("%w: %w", replica.ErrConflict, err)

@@ -154,7 +154,7 @@ func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
 	}
 	switch st.Role {
 	case core.Serving:
-		r.Lease, r.Access = st.Incarnation, Transition
+		r.Lease, r.Access, r.WritesWait = st.Incarnation, Transition, st.BelowMinimum
 		if v.lease == st.Incarnation || r.Primary && rec.Config.Epoch >= st.Epoch && !v.regainsSize(rec) {
 			v.lease, r.Access = st.Incarnation, Serving
 		}

@@ -29,6 +29,7 @@ type op struct {
 	call   time.Duration
 	era    int
 	done   bool
+	void   bool        // it arrived while too few replicas were in sync, so it must have no effect
 	then   func(error) // callback of a Verify or Snap, for which no client waits
 	cut    *core.Cut   // result of a Snap
 }
@@ -46,6 +47,8 @@ type history struct {
 	ends    map[*op]time.Duration // completion times of acknowledged writes
 	flushed time.Duration         // when the latest acknowledged flush began
 	busy    map[int]int           // outstanding operations, by client
+	lastAck time.Duration         // when the latest write was acknowledged
+	pause   time.Duration         // the longest time between two acknowledged writes
 	acked   int
 	reads   int
 	lost    int
@@ -217,6 +220,7 @@ func (c *cluster) submit(o *op, p *proc) {
 			if o.kind == core.Snap {
 				off = int64(o.id)
 			}
+			o.void = c.o.MinInSync > 0 && p.m.State().BelowMinimum
 			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: off, Len: n, Flags: fl, Data: o.data}, p.now())
 			if o.id%4 > 0 { // the runner may also submit several operations before it pushes them
 				p.m.Push()
@@ -262,7 +266,7 @@ func (h *history) unknown(o *op) {
 		return
 	}
 	h.lost++
-	if o.writes() {
+	if o.writes() && !o.void {
 		h.add(o, never, nil)
 	}
 }
@@ -314,6 +318,8 @@ func (h *history) ok(o *op, p *proc) {
 		c.checkDurable(p, o, h.blocks)
 	default:
 		h.acked++
+		h.pause, h.lastAck = max(h.pause, c.now-h.lastAck), c.now
+		c.checkMinimum(p, o)
 		h.add(o, c.now, nil)
 		h.ends[o] = c.now
 		if c.log.rec.Primary != p.n.name || c.log.rec.Incarnation != p.inc {

@@ -10,6 +10,7 @@ import (
 	dev "github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/referee"
 )
 
 // cluster holds the simulated nodes, Raft log and clients.
@@ -24,6 +25,9 @@ type cluster struct {
 	stop  time.Duration // clients issue no operations after this time
 
 	snapshots []*snapshot // oldest first
+
+	referee    referee.Referee
+	singlePath bool // a host has a path only to the primary
 
 	rotten uint64          // number of corrupt values created so far
 	taken  map[uint64]bool // corrupt values that can no longer be distinguished from data
@@ -47,6 +51,9 @@ type node struct {
 	undo   []*undoLog // its committed snapshots, and the ones that its process is taking
 	seen   uint64     // last Raft index delivered to its worker
 	erased bool       // its replica was removed and has not been replaced yet
+
+	unplugged bool            // it reaches no node on the replication network
+	written   map[uint64]bool // the values that its disk has ever received
 
 	lostPower  time.Duration
 	rolledBack time.Duration           // when it was last rolled back to its image
@@ -330,6 +337,7 @@ func (p *proc) act(a core.Action) {
 			n.preserve(b, repairs && n.disk.was[b] == v)
 		}
 		n.disk.write(b, v, c.now)
+		n.written[v] = true
 	}
 	var res core.Result
 	f := &io{tear: func() {}, sync: a.Kind == core.Flush || a.Flags&core.FUA != 0}

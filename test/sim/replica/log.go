@@ -137,6 +137,11 @@ func (l *raftState) cas(p *proc, k core.CAS) {
 		l.send(way, p, k, func(bool) {})
 		return
 	}
+	if !c.admits(p, &k) {
+		c.logf("the leader refuses %s", k.Request)
+		answer(way, core.Refused)
+		return
+	}
 	lost := c.chance(c.o.LostAnswers)
 	if len(k.Config.ISR) > len(l.rec.ISR) && l.rec.Epoch == k.Epoch && c.now < c.o.Faults && c.chance(c.o.Mean) {
 		// The request is committed, but its sender never learns the outcome.

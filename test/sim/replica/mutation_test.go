@@ -52,6 +52,8 @@ var mutations = []struct {
 	{off: mutation.ReplicaMarksSyncs, from: 83, with: "late"},
 	{off: mutation.ReplicaStaysSuspect, from: 11, with: "stops"},
 	{off: mutation.ReplicaDropsInOrder, from: 1713, with: "stops"},
+	{off: mutation.ReplicaIsolatedYields, with: "unplug"},
+	{off: mutation.ReplicaKeepsMinimum, with: "minimum"},
 	{off: mutation.SnapshotIsOrdered, snapshots: true},
 	{off: mutation.SnapshotOnlyInSync, from: 7, snapshots: true},
 	{off: mutation.SnapshotNeedsOwnData, from: 20, snapshots: true},

@@ -74,6 +74,26 @@ func TestCleanStops(t *testing.T) {
 	})
 }
 
+// TestLostLinks checks which replicas continue after the loss of replication links, and how soon.
+func TestLostLinks(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n, func(seed uint64) Options {
+		o := Shape(seed)
+		o.unplug()
+		return o
+	})
+}
+
+// TestMinimum runs a volume with a minimum number of in-sync replicas through random faults.
+func TestMinimum(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n/2, func(seed uint64) Options {
+		o := Shape(seed)
+		o.requireMinimum()
+		return o
+	})
+}
+
 // TestRefusedWriteStaysOutOfSnapshots runs seeds in which the primary refuses a partial write, and
 // then fetches the block from a replica that has applied that write.
 func TestRefusedWriteStaysOutOfSnapshots(t *testing.T) {

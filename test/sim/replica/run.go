@@ -42,6 +42,9 @@ type Options struct {
 	Rejoin      bool          // a disk is rolled back right after another replica has rejoined
 	Stops       bool          // workers shut down cleanly
 	Snapshots   bool          // snapshots of the volume are taken
+	Referee     bool          // the leader refuses the changes of a replica that is cut off
+	Unplug      bool          // the only fault is the loss of replication links
+	MinInSync   int           // the volume's minimum number of in-sync replicas
 	Breaks      float64       // probability of interrupting a resync, per range compared
 	Format      uint32        // the active cluster format
 	Loud        bool
@@ -105,6 +108,12 @@ func Shape(seed uint64) Options {
 	if os.Getenv("SIM_WITH") == "stops" {
 		o.stops()
 	}
+	if os.Getenv("SIM_WITH") == "unplug" {
+		o.unplug()
+	}
+	if os.Getenv("SIM_WITH") == "minimum" {
+		o.requireMinimum()
+	}
 	return o
 }
 
@@ -128,10 +137,10 @@ func Run(o Options) Result {
 	slices.Sort(c.hist.blocks)
 	c.log = raftState{c: c, ages: map[string]uint64{}, alive: map[string]string{}, asked: map[string]time.Duration{},
 		since: map[string]time.Duration{}}
-	cfg := core.Config{UUID: "v", Size: c.size(), BlockSize: 4096, Epoch: 1, Lineage: "l1"}
+	cfg := core.Config{UUID: "v", Size: c.size(), BlockSize: 4096, Epoch: 1, Lineage: "l1", MinInSync: o.MinInSync}
 	for i := range o.Nodes {
 		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i), disk: newDisk(c.size(), &o), on: true, raft: true, boots: 1,
-			forgot: map[int64]time.Duration{}}
+			forgot: map[int64]time.Duration{}, written: map[uint64]bool{}}
 		n.clock = clock{w: &c.world, rate: 1 + 0.02*(2*c.r.Float64()-1), base: env.Boot(time.Hour)}
 		c.nodes = append(c.nodes, n)
 		cfg.ISR = append(cfg.ISR, n.name)
@@ -145,7 +154,11 @@ func Run(o Options) Result {
 		c.client(i)
 	}
 	c.compareLoop()
-	c.faults()
+	if o.Unplug {
+		c.unplugLinks()
+	} else {
+		c.faults()
+	}
 	if o.Snapshots {
 		c.snapshotLoop()
 	}
@@ -471,6 +484,7 @@ func (c *cluster) heal() {
 	c.slow = 0
 	for _, n := range c.nodes {
 		n.slow, n.disk.dying, n.disk.late, n.disk.full, n.disk.flaky = 0, nil, nil, false, 0
+		n.unplugged = false
 		c.joinRaft(n)
 		if n.clock.held {
 			n.clock.hold(false)
