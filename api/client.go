@@ -67,8 +67,20 @@ const KeptConns = 8
 
 // DialTLS returns a client for addr (host:port) that uses the client certificate in cfg.
 func DialTLS(addr string, cfg *tls.Config) *Client {
+	return DialTLSWith(addr, cfg, func(ctx context.Context) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	})
+}
+
+// DialTLSWith is like DialTLS, but opens its TCP connections with dial.
+func DialTLSWith(addr string, cfg *tls.Config, dial func(context.Context) (net.Conn, error)) *Client {
 	t := &http.Transport{TLSClientConfig: cfg, MaxIdleConnsPerHost: KeptConns, IdleConnTimeout: 10 * time.Second,
-		DialContext: (&net.Dialer{Timeout: 3 * time.Second}).DialContext, TLSHandshakeTimeout: 3 * time.Second}
+		TLSHandshakeTimeout: 3 * time.Second}
+	t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		return dial(ctx)
+	}
 	return &Client{base: "https://" + addr, http: &http.Client{Transport: t}, name: addr}
 }
 

@@ -83,6 +83,9 @@ const (
 	// ProblemNodePortUnreachable means that another node cannot connect to a port on which clusterd
 	// listens on this node.
 	ProblemNodePortUnreachable ProblemCode = "node.port-unreachable"
+	// ProblemNodeLinkFailed means that one of the node's two cluster networks is dead, loses packets
+	// or is slow. The other network carries the traffic.
+	ProblemNodeLinkFailed ProblemCode = "node.link-failed"
 	// ProblemNodeDLMUnreachable means that the kernel lock manager (DLM) of another node has no
 	// connection to this node.
 	ProblemNodeDLMUnreachable ProblemCode = "node.dlm-unreachable"

@@ -95,8 +95,10 @@ type Node struct {
 	Raft        string    `json:"raft" yaml:"raft"`   // address
 	API         string    `json:"api" yaml:"api"`
 	Gossip      string    `json:"gossip" yaml:"gossip"`
-	Portals     []string  `json:"portals" yaml:"portals"` // iSCSI addresses
-	Initiator   string    `json:"initiator" yaml:"initiator"`
+	// AltAddress is the node's IP address on the second network, if it has one.
+	AltAddress string   `json:"alt_address,omitempty" yaml:"alt_address,omitempty"`
+	Portals    []string `json:"portals" yaml:"portals"` // iSCSI addresses
+	Initiator  string   `json:"initiator" yaml:"initiator"`
 	// CHAP is set if the node's initiator needs its own secret, which changes each time the node is
 	// admitted.
 	CHAP       bool              `json:"chap" yaml:"chap"`

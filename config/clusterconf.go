@@ -16,8 +16,8 @@ func IsClusterConf(b []byte) bool {
 	return err == nil && strings.HasPrefix(strings.TrimSpace(text), "<")
 }
 
-// fromClusterConf extracts the settings that a node needs before it is a member: its name and its
-// lease duration. Every other setting either keeps its default, or is cluster-wide and is imported
+// fromClusterConf extracts the settings that a node needs before it is a member: its name, its
+// second address and its lease duration. Every other setting either keeps its default, or is cluster-wide and is imported
 // into the cluster state separately.
 func fromClusterConf(file string, b []byte) (Config, error) {
 	cc, _, err := clusterconf.Parse(file, b, clusterconf.Options{})
@@ -34,6 +34,11 @@ func fromClusterConf(file string, b []byte) (Config, error) {
 	c := Default()
 	if c.Name, err = nodeOf(cc, host); err != nil {
 		return Config{}, err
+	}
+	for _, n := range cc.Nodes {
+		if strings.EqualFold(n.Name, c.Name) && len(n.AltNames) > 0 {
+			c.Listen.AdvertiseAlt = n.AltNames[0]
+		}
 	}
 	c.Lease.TTL = Duration(cc.Lease())
 	if err := c.Validate(); err != nil {

@@ -26,6 +26,10 @@ func TestClusterConf(t *testing.T) {
 			t.Errorf("%q: %v, %+v", token, err, c)
 		}
 	}
+	withAlt := strings.Replace(string(file(host, "")), `nodeid="1"/>`, `nodeid="1"><altname name="10.0.2.1"/></clusternode>`, 1)
+	if c, err := Parse("f", []byte(withAlt)); err != nil || c.Listen.AdvertiseAlt != "10.0.2.1" {
+		t.Errorf("altname: %v, %+v", err, c.Listen)
+	}
 	if _, err := Parse("f", file("else.example", "")); err == nil || !strings.Contains(err.Error(),
 		"f:2: no <clusternode> matches this host, "+host+" (the file lists else.example, other.example)") {
 		t.Error(err)

@@ -47,15 +47,16 @@ type Config struct {
 
 // Listen holds the addresses of a node.
 type Listen struct {
-	Advertise string   `toml:"advertise" comment:"Address that other nodes use to reach this node: an IP address, or a name that is resolved at startup, without a port. Empty: the host part of api, or the first global address."`
-	API       string   `toml:"api" comment:"Admin API (HTTP/JSON over mTLS). New nodes also join through this address."`
-	Raft      string   `toml:"raft" comment:"Raft and lease streams (mTLS)."`
-	Gossip    string   `toml:"gossip" comment:"Gossip (memberlist) over TCP and UDP. It provides hints only; membership is decided through Raft."`
-	ISCSI     []string `toml:"iscsi" comment:"Portals of the iSCSI target."`
-	Replica   string   `toml:"replica" comment:"Replication traffic between the replicas of volumes (mTLS). Empty: port 7424 on the raft address."`
-	Locks     string   `toml:"locks" comment:"Traffic between hosts for cluster locks and for POSIX locks on shared filesystems (mTLS). Empty: port 7425 on the raft address."`
-	Web       string   `toml:"web" comment:"The web console (HTTPS). Nothing listens here until the first clusteradm web link. Empty: port 7426 on the api address. off: this node never serves the console."`
-	Arbiter   string   `toml:"arbiter" comment:"Used only by clusterd --arbiter, which breaks ties between two voters on other machines (TLS with token authentication)."`
+	Advertise    string   `toml:"advertise" comment:"Address that other nodes use to reach this node: an IP address, or a name that is resolved at startup, without a port. Empty: the host part of api, or the first global address."`
+	AdvertiseAlt string   `toml:"advertise_alt" comment:"Second address of this node, on another network: an IP address, or a name that is resolved at startup, without a port. Nodes that both have one survive the loss of either network. It needs cluster format 4. Empty: one network."`
+	API          string   `toml:"api" comment:"Admin API (HTTP/JSON over mTLS). New nodes also join through this address."`
+	Raft         string   `toml:"raft" comment:"Raft and lease streams (mTLS)."`
+	Gossip       string   `toml:"gossip" comment:"Gossip (memberlist) over TCP and UDP. It provides hints only; membership is decided through Raft."`
+	ISCSI        []string `toml:"iscsi" comment:"Portals of the iSCSI target."`
+	Replica      string   `toml:"replica" comment:"Replication traffic between the replicas of volumes (mTLS). Empty: port 7424 on the raft address."`
+	Locks        string   `toml:"locks" comment:"Traffic between hosts for cluster locks and for POSIX locks on shared filesystems (mTLS). Empty: port 7425 on the raft address."`
+	Web          string   `toml:"web" comment:"The web console (HTTPS). Nothing listens here until the first clusteradm web link. Empty: port 7426 on the api address. off: this node never serves the console."`
+	Arbiter      string   `toml:"arbiter" comment:"Used only by clusterd --arbiter, which breaks ties between two voters on other machines (TLS with token authentication)."`
 }
 
 // Roles selects what a node does.
@@ -493,6 +494,9 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 	}
 	if why := advertiseProblem(c.Listen.Advertise); why != "" {
 		bad("listen.advertise", "%q: %s", c.Listen.Advertise, why)
+	}
+	if why := c.altProblem(); why != "" {
+		bad("listen.advertise_alt", "%q: %s", c.Listen.AdvertiseAlt, why)
 	}
 }
 

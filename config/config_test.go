@@ -156,3 +156,13 @@ func TestForms(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestAdvertiseAlt(t *testing.T) {
+	for alt, want := range map[string]string{"10.0.2.1": "", "[fd00::1]": "", "n1-b": "", "10.0.1.1": "must differ",
+		"0.0.0.0": "second network", "10.0.2.1:7421": "without a port"} {
+		_, err := Parse("f", []byte("name = 'n1'\n[listen]\nadvertise = '10.0.1.1'\nadvertise_alt = '"+alt+"'\n"))
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", alt, err)
+		}
+	}
+}

@@ -10,11 +10,12 @@ import (
 // normalize normalizes commonly pasted values: an address in brackets, and a whole line from
 // open-iscsi's initiator name file.
 func (c *Config) normalize() {
-	a := strings.TrimSpace(c.Listen.Advertise)
-	if ip := strings.TrimSuffix(strings.TrimPrefix(a, "["), "]"); net.ParseIP(ip) != nil {
-		a = ip
+	for _, host := range []*string{&c.Listen.Advertise, &c.Listen.AdvertiseAlt} {
+		*host = strings.TrimSpace(*host)
+		if ip := strings.TrimSuffix(strings.TrimPrefix(*host, "["), "]"); net.ParseIP(ip) != nil {
+			*host = ip
+		}
 	}
-	c.Listen.Advertise = a
 	c.ISCSI.InitiatorName = openiscsi.NameOf(c.ISCSI.InitiatorName)
 }
 
@@ -41,4 +42,22 @@ func advertiseProblem(s string) string {
 		return "must be an address without a port; the ports are set by listen.api and the other listen keys"
 	}
 	return "must be an IP address or a host name"
+}
+
+// altProblem returns why listen.advertise_alt cannot be this node's second address, or "" if it can.
+func (c *Config) altProblem() string {
+	alt := c.Listen.AdvertiseAlt
+	first, _, _ := net.SplitHostPort(c.Listen.Raft)
+	if first == "" || net.ParseIP(first).IsUnspecified() {
+		first = c.Listen.Advertise
+	}
+	switch ip := net.ParseIP(alt); {
+	case alt == "":
+		return ""
+	case ip.IsUnspecified() || ip.IsMulticast():
+		return "must be an address of this node on the second network"
+	case strings.EqualFold(alt, first) || ip != nil && ip.Equal(net.ParseIP(first)):
+		return "must differ from the node's first address; use its address on the second network"
+	}
+	return advertiseProblem(alt)
 }

@@ -1,12 +1,10 @@
 package replica
 
 import (
-	"errors"
 	"net"
 	"sync"
-	"syscall"
 
-	"golang.org/x/sys/unix"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 // batchConn is the TCP connection beneath a stream's TLS layer. TLS reads and writes one record of
@@ -14,8 +12,7 @@ import (
 // a nonblocking send, so that a sender need not hand its data to another goroutine, which would
 // cost more than sending it.
 type batchConn struct {
-	*net.TCPConn
-	raw syscall.RawConn
+	net.Conn
 
 	// in[r:w] is the read-ahead data, owned by the reader. left is the number of bytes of the
 	// current record that TLS has not yet read.
@@ -38,11 +35,6 @@ const (
 	recordLen = 5         // of a TLS record's header
 )
 
-func newBatchConn(c *net.TCPConn) (*batchConn, error) {
-	raw, err := c.SyscallConn()
-	return &batchConn{TCPConn: c, raw: raw}, err
-}
-
 // Read returns at most the rest of the current record, so that whole knows the record boundaries.
 func (c *batchConn) Read(p []byte) (int, error) {
 	if c.in == nil {
@@ -55,7 +47,7 @@ func (c *batchConn) Read(p []byte) (int, error) {
 				c.in = make([]byte, maxReadAhead)
 			}
 			c.r, c.w = 0, copy(c.in, unread)
-			n, err := c.TCPConn.Read(c.in[c.w:])
+			n, err := c.Conn.Read(c.in[c.w:])
 			c.w += max(n, 0)
 			if n <= 0 {
 				return 0, err
@@ -100,7 +92,7 @@ func (c *batchConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.gather {
-		return c.TCPConn.Write(p)
+		return c.Conn.Write(p)
 	}
 	c.out = append(c.out, p...)
 	if c.patient && len(c.out) >= sendAt {
@@ -122,19 +114,11 @@ func (c *batchConn) flush() error {
 		return nil
 	}
 	if c.patient {
-		_, err := c.TCPConn.Write(c.out)
+		_, err := c.Conn.Write(c.out)
 		c.out = c.out[:0]
 		return err
 	}
-	n := 0
-	var werr error
-	err := c.raw.Write(func(fd uintptr) bool {
-		n, werr = unix.Write(int(fd), c.out)
-		return true // never block
-	})
-	if err == nil && werr != nil && !errors.Is(werr, unix.EAGAIN) && !errors.Is(werr, unix.EINTR) {
-		err = werr
-	}
+	n, err := multihome.TryWrite(c.Conn, c.out)
 	if n > 0 {
 		c.out = c.out[:copy(c.out, c.out[n:])]
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 const (
@@ -43,6 +44,8 @@ type MeshOptions struct {
 	Peer func(tls.ConnectionState) (node string, err error)
 	// Addr returns the address on which a node's mesh listens, or false if it is currently unknown.
 	Addr func(node string) (addr string, ok bool)
+	// Network opens the connections to other nodes. If it is nil, they use plain TCP.
+	Network *multihome.Network
 	// Answer handles another node's request about a volume (see Mesh.Ask). If it is nil, requests
 	// are refused.
 	Answer func(ctx context.Context, node, volume string, ask []byte) ([]byte, error)
@@ -291,18 +294,19 @@ func (m *Mesh) hello(volume string) *wire.Hello {
 // tuneTCP configures TCP for a stream, so that the connection fails when the peer's kernel stops
 // responding. Streams also need TCP_NODELAY, which is Go's default.
 func tuneTCP(c net.Conn) (*batchConn, error) {
-	t, ok := c.(*net.TCPConn)
-	if !ok {
+	if multihome.Socket(c) == nil {
 		return nil, fmt.Errorf("%T is not a TCP connection", c)
 	}
-	_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 2})
-	p, err := newBatchConn(t)
-	if err == nil {
-		_ = p.raw.Control(func(fd uintptr) {
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
-		})
-	}
-	return p, err
+	return &batchConn{Conn: multihome.Prepare(c, func(socket net.Conn) net.Conn {
+		t := multihome.Socket(socket)
+		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 2})
+		if raw, err := t.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) {
+				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
+			})
+		}
+		return socket
+	})}, nil
 }
 
 func (m *Mesh) route(node string) *route {
@@ -325,8 +329,9 @@ func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshake)
 	defer cancel()
-	d := net.Dialer{Timeout: silence}
-	tcp, err := d.DialContext(ctx, "tcp", addr)
+	dctx, stop := context.WithTimeout(ctx, silence)
+	defer stop()
+	tcp, err := m.o.Network.Dial(dctx, node, addr)
 	if err != nil {
 		return nil, err
 	}

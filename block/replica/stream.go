@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 const (
@@ -68,7 +69,7 @@ func newStream(v *Volume, peer string, conn *tls.Conn, r *bufio.Reader) *stream 
 func (s *stream) kill() {
 	s.once.Do(func() {
 		close(s.end)
-		_ = s.tcp.SetLinger(0)
+		_ = multihome.Socket(s.tcp.Conn).SetLinger(0)
 		_ = s.tcp.Close()
 	})
 }

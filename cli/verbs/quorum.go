@@ -90,7 +90,8 @@ machine, a third voter (clusterd --witness) is the better choice.
 
 The arbiter is either a third machine that runs "clusterd --arbiter", or a
 dedicated LUN on another storage system. An arbiter machine stores its token in
-/var/lib/blockhouse/arbiter/token.
+/var/lib/blockhouse/arbiter/token. If the machine is on two networks, give both
+of its addresses, separated by a comma.
 
 An arbiter on one of the two nodes, or on a LUN of this cluster, is refused
 because it would fail together with a node.`

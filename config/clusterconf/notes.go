@@ -159,7 +159,7 @@ func (c *Config) quorumNotes(add adder, voters int) {
 	for _, m := range c.root.all("cman") {
 		for _, a := range m.all("altmulticast") {
 			add(a.Line, Ignored, "altmulticast "+a.attr("addr"),
-				"redundant rings are not supported: use a bonded interface on each node")
+				"multicast is not used")
 		}
 	}
 	for _, n := range c.Nodes {
@@ -170,9 +170,12 @@ func (c *Config) quorumNotes(add adder, voters int) {
 			add(n.Line, Ignored, fmt.Sprintf("weight=%s of %s", n.Weight, n.Name),
 				"each lock is mastered on a node that uses it")
 		}
-		for _, a := range n.AltNames {
-			add(n.Line, Ignored, fmt.Sprintf("altname %s of %s", a, n.Name),
-				"redundant rings are not supported: use a bonded interface on the node")
+		for i, a := range n.AltNames {
+			if what := fmt.Sprintf("altname %s of %s", a, n.Name); i == 0 {
+				add(n.Line, Changed, what, "becomes the node's second address. The kernel's DLM uses only the first address")
+			} else {
+				add(n.Line, Ignored, what, "a node has at most two addresses")
+			}
 		}
 	}
 	if len(c.Nodes)%2 == 0 && !c.Cman.TwoNode {

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 // Options configures NewService.
@@ -31,6 +33,8 @@ type Options struct {
 	Peer    func(tls.ConnectionState) (node string, err error) // identifies the connecting node
 	Node    func(id int32) (name, addr string, ok bool)        // returns another node's listen address
 	ID      func(node string) (id int32, ok bool)
+	// Network opens the connections to other nodes. If it is nil, they use plain TCP.
+	Network *multihome.Network
 	Log     *zap.Logger
 }
 
@@ -388,16 +392,34 @@ func (s *Service) connectPeers() {
 	}
 }
 
+// connect opens a TLS connection to another node.
+func (s *Service) connect(ctx context.Context, name, addr string) (*tls.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	raw, err := s.o.Network.Dial(ctx, name, addr)
+	if err != nil {
+		return nil, err
+	}
+	c := tls.Client(multihome.Prepare(raw, func(socket net.Conn) net.Conn {
+		_ = multihome.Socket(socket).SetKeepAliveConfig(
+			net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
+		return socket
+	}), s.o.Client(name))
+	if err := c.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
 func (s *Service) dial(ctx context.Context, id int32) {
-	d := net.Dialer{Timeout: 2 * time.Second,
-		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3}}
 	for last := ""; ctx.Err() == nil; {
 		name, addr, ok := s.o.Node(id)
 		if !ok {
 			s.pause(ctx)
 			continue
 		}
-		c, err := (&tls.Dialer{NetDialer: &d, Config: s.o.Client(name)}).DialContext(ctx, "tcp", addr)
+		c, err := s.connect(ctx, name, addr)
 		if err != nil {
 			if err.Error() != last && ctx.Err() == nil {
 				last = err.Error()

@@ -41,13 +41,15 @@ type Arbiter interface {
 // Home describes where a record is stored.
 type Home struct {
 	Host    string   // address or name of the host to connect to
+	AltHost string   // second address or name of the same host, if any
 	Machine string   // the arbiter's result of Machine, if it reports one
 	Disks   []string // NAA identifiers of the LUN, lower-case hex
 }
 
 // Spec is the address of an arbiter.
 type Spec struct {
-	// Address is HOST:PORT of clusterd --arbiter, or iscsi://HOST[:PORT]/IQN/LUN.
+	// Address is HOST:PORT of clusterd --arbiter, or iscsi://HOST[:PORT]/IQN/LUN. From cluster
+	// format 4, a comma and the service's address on a second network may follow HOST:PORT.
 	Address string `json:"address"`
 	// Secret is the token of the arbiter service, or USER%PASSWORD for the LUN's target.
 	Secret string `json:"secret,omitempty"`
@@ -80,17 +82,31 @@ func ParseSpec(address, secret string) (Spec, error) {
 	if strings.Contains(s.Address, "://") {
 		return s, fmt.Errorf("invalid arbiter address %q: must be HOST:PORT or iscsi://HOST/IQN/LUN", redact.Text(s.Address))
 	}
-	if _, _, err := net.SplitHostPort(s.Address); err != nil {
-		s.Address = net.JoinHostPort(strings.Trim(s.Address, "[]"), DefaultPort)
+	addrs := s.Addresses()
+	for i, a := range addrs {
+		a = strings.TrimSpace(a)
+		if _, _, err := net.SplitHostPort(a); err != nil {
+			a = net.JoinHostPort(strings.Trim(a, "[]"), DefaultPort)
+		}
+		if h, _, err := net.SplitHostPort(a); err != nil || h == "" || i > 1 {
+			return s, fmt.Errorf("invalid arbiter address %q: must be HOST:PORT or iscsi://HOST/IQN/LUN", address)
+		}
+		addrs[i] = a
 	}
-	if h, _, err := net.SplitHostPort(s.Address); err != nil || h == "" {
-		return s, fmt.Errorf("invalid arbiter address %q: must be HOST:PORT or iscsi://HOST/IQN/LUN", address)
-	}
+	s.Address = strings.Join(addrs, ",")
 	if _, err := pki.ParseToken(s.Secret); err != nil {
 		return s, fmt.Errorf("invalid arbiter token: copy the entire file arbiter/%s from the data_dir of the arbiter",
 			TokenFile)
 	}
 	return s, nil
+}
+
+// Addresses returns the one or two addresses of the arbiter.
+func (s Spec) Addresses() []string {
+	if strings.HasPrefix(s.Address, lunScheme) {
+		return []string{s.Address}
+	}
+	return strings.Split(s.Address, ",")
 }
 
 // url returns the LUN's address including its secret.

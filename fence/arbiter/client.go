@@ -12,8 +12,12 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
+
+// dialTimeout limits the TCP and TLS handshakes together.
+const dialTimeout = 4 * time.Second
 
 // service is the client of clusterd --arbiter.
 type service struct {
@@ -29,8 +33,11 @@ func openService(s Spec, o Options) (Arbiter, error) {
 		return nil, fmt.Errorf("arbiter %s: %w", s.Address, err)
 	}
 	return &service{spec: s, cluster: o.Cluster, proof: t.SecretSHA256(), http: &http.Client{Transport: &http.Transport{
-		TLSClientConfig: t.JoinTLS(o.Clock.Wall, nil, "http/1.1"),
-		DialContext:     (&net.Dialer{Timeout: 3 * time.Second}).DialContext, TLSHandshakeTimeout: 3 * time.Second,
+		DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+			defer cancel()
+			return multihome.ConnectTLS(ctx, t.JoinTLS(o.Clock.Wall, nil, "http/1.1"), s.Addresses()...)
+		},
 		// Each request uses a new connection. The network failure that caused the tiebreak may also
 		// have broken an idle connection, and detecting that would cost a timeout.
 		DisableKeepAlives: true,
@@ -48,7 +55,7 @@ func (c *service) do(ctx context.Context, method string, in any) (reply, error) 
 		}
 		body = bytes.NewReader(b)
 	}
-	r, err := http.NewRequestWithContext(ctx, method, "https://"+c.spec.Address+recordsPath+c.cluster, body)
+	r, err := http.NewRequestWithContext(ctx, method, "https://"+c.spec.Addresses()[0]+recordsPath+c.cluster, body)
 	if err != nil {
 		return fail(err)
 	}
@@ -85,8 +92,11 @@ func (c *service) Home(ctx context.Context) (Home, error) {
 	if err != nil {
 		return Home{}, err
 	}
-	host, _, err := net.SplitHostPort(c.spec.Address)
-	return Home{Host: host, Machine: r.Machine}, err
+	h, addrs := Home{Machine: r.Machine}, c.spec.Addresses()
+	if h.Host, _, err = net.SplitHostPort(addrs[0]); err == nil && len(addrs) > 1 {
+		h.AltHost, _, err = net.SplitHostPort(addrs[1])
+	}
+	return h, err
 }
 
 // Close implements Arbiter.

@@ -153,6 +153,9 @@ const (
 	// CloneGetsNoLease denies a lease to a second machine that has a member's boot ID (SAFETY
 	// §3.23).
 	CloneGetsNoLease Rule = "clone-gets-no-lease"
+	// DeadDLMLinkFences evicts a member whose kernel lock manager has lost its link, although the
+	// member renews its lease over the second network (SAFETY §5.24).
+	DeadDLMLinkFences Rule = "dead-dlm-link-fences"
 	// ReplicaBeginsLineage makes the first primary after a forced quorum compare every other
 	// replica in full (SAFETY §1.35).
 	ReplicaBeginsLineage Rule = "replica-begins-lineage"

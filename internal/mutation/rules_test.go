@@ -68,6 +68,8 @@ var elsewhere = map[string]string{
 	"CloneRecordsBeforeAck":  "../../block/clone/clone_test.go",
 	"ChecksumsAreExact":      "../../block/integrity/outdated_test.go",
 	"ChecksumsKeepBoth":      "../../block/integrity/outdated_test.go",
+	// The simulation has one network.
+	"DeadDLMLinkFences": "../../node/core/leader/dlmlinks_test.go",
 	// This test checks the leader's response with a manual clock.
 	"LockWaitsForLease": "../../node/core/leader/lockholders_test.go",
 }

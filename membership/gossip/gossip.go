@@ -71,6 +71,10 @@ type Config struct {
 	Bind    string // host:port; port 0 = any
 	// Advertise is the host:port that other nodes use. It defaults to Bind.
 	Advertise string
+	// Alt is this node's IP address on a second network, or "". The port is also opened on it.
+	Alt string
+	// Addresses, if not nil, returns all addresses of the node that advertises addr.
+	Addresses func(addr string) []string
 	// Keys are AES keys of 16, 24 or 32 bytes. The first key encrypts, and all keys decrypt.
 	Keys [][]byte
 	Meta Meta
@@ -144,11 +148,12 @@ func Start(cfg Config) (*Gossip, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	g.hangUp = cancel
-	tr, err := newTransport(ctx, mc, g.rejected)
+	tr, err := newTransport(ctx, mc, cfg.Alt, g.rejected)
 	if err != nil {
 		cancel()
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
+	tr.addresses = cfg.Addresses
 	if cfg.Divert != nil {
 		tr.divert(cfg.Divert)
 	}

@@ -12,13 +12,15 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 // transport wraps memberlist's transport and closes outgoing connections when ctx ends. Otherwise
 // an unreachable peer would delay a leaving node until TCP gives up.
 type transport struct {
 	*memberlist.NetTransport
-	ctx context.Context
+	ctx       context.Context
+	addresses func(addr string) []string // see Config.Addresses
 
 	gate    *connlimit.Gate
 	streams chan net.Conn // streams has the accepted connections that the gate counts.
@@ -37,15 +39,19 @@ var streamLimits = connlimit.Limits{Total: 256, PerSource: 32}
 const maxStream = 256 << 10
 
 // newTransport binds the ports in the same way as memberlist's default transport.
-func newTransport(ctx context.Context, mc *memberlist.Config, events *connlimit.Log) (*transport, error) {
+func newTransport(ctx context.Context, mc *memberlist.Config, alt string, events *connlimit.Log) (*transport, error) {
 	tries := 1
 	if mc.BindPort == 0 {
 		tries = 10 // the port must be free for UDP and TCP
 	}
+	binds := []string{mc.BindAddr}
+	if alt != "" && alt != mc.BindAddr && !net.ParseIP(mc.BindAddr).IsUnspecified() {
+		binds = append(binds, alt)
+	}
 	var t *memberlist.NetTransport
 	var err error
 	for range tries {
-		t, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{mc.BindAddr},
+		t, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: binds,
 			BindPort: mc.BindPort, Logger: mc.Logger})
 		if err == nil {
 			break
@@ -135,6 +141,31 @@ func (c *incoming) Close() error {
 	return c.Conn.Close()
 }
 
+// addressesOf returns all addresses of the node that advertises addr.
+func (t *transport) addressesOf(addr string) []string {
+	if t.addresses == nil {
+		return []string{addr}
+	}
+	return t.addresses(addr)
+}
+
+// WriteTo implements memberlist.Transport.
+func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
+	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
+}
+
+// WriteToAddress implements memberlist.NodeAwareTransport. It sends the packet over each network,
+// because memberlist ignores duplicates. It fails only if no network accepts the packet.
+func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (sent time.Time, err error) {
+	for i, addr := range t.addressesOf(a.Addr) {
+		at, failure := t.NetTransport.WriteTo(b, addr)
+		if i == 0 || err != nil {
+			sent, err = at, failure
+		}
+	}
+	return sent, err
+}
+
 // DialTimeout implements memberlist.Transport.
 func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
@@ -142,7 +173,9 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	c, err := (&net.Dialer{Timeout: timeout}).DialContext(t.ctx, "tcp", a.Addr)
+	ctx, cancel := context.WithTimeout(t.ctx, timeout)
+	defer cancel()
+	c, err := multihome.Connect(ctx, t.addressesOf(a.Addr)...)
 	if err != nil {
 		return nil, err
 	}

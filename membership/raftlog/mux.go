@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -56,6 +57,8 @@ type MuxConfig struct {
 	// Now is the clock used to validate certificates. If it is nil, time.Now is used.
 	Now func() time.Time
 	Log *zap.Logger
+	// Network opens and accepts the connections. If it is nil, they use plain TCP.
+	Network *multihome.Network
 	// Registerer is where the counters are registered. It may be nil.
 	Registerer prometheus.Registerer
 }
@@ -188,7 +191,7 @@ func (m *Mux) Hello() Hello {
 // Listen opens the port and accepts connections until Close is called. addr is host:port, and port
 // 0 selects a free port.
 func (m *Mux) Listen(addr string) error {
-	ln, err := (&net.ListenConfig{}).Listen(m.ctx, "tcp", addr)
+	ln, err := m.cfg.Network.Listen(addr)
 	if err != nil {
 		return fmt.Errorf("listen for cluster connections on %s: %w", addr, err)
 	}
@@ -230,11 +233,11 @@ func (m *Mux) accept(ln net.Listener) {
 				return
 			}
 		}
+		c = multihome.Prepare(c, useLinearTimeouts)
 		if !m.track(c) {
 			_ = c.Close()
 			return
 		}
-		useLinearTimeouts(c)
 		m.gate.Add(c)
 		m.wg.Go(func() {
 			defer m.untrack(c)
@@ -247,14 +250,14 @@ func (m *Mux) accept(ln net.Listener) {
 // further loss doubles the interval, so at 25% packet loss a renewal or heartbeat can be delayed
 // for longer than a lease lasts. The setting applies only to thin streams, which have few segments
 // in flight.
-func useLinearTimeouts(c net.Conn) {
+func useLinearTimeouts(c net.Conn) net.Conn {
 	tc, ok := c.(*net.TCPConn)
 	if !ok {
-		return
+		return c
 	}
 	raw, err := tc.SyscallConn()
 	if err != nil {
-		return
+		return c
 	}
 	_ = raw.Control(func(fd uintptr) {
 		// Errors are ignored, because recovery is only slower without these options. Reno is
@@ -269,19 +272,7 @@ func useLinearTimeouts(c net.Conn) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
 	})
 	_ = tc.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: silence, Interval: silence / 3, Count: 3})
-}
-
-// connect opens a TCP connection and makes its first attempts at short, constant intervals. TCP
-// itself would retransmit a lost SYN only after one second, and then after two more.
-func connect(ctx context.Context, addr string) (net.Conn, error) {
-	for range 6 {
-		c, err := (&net.Dialer{Timeout: 250 * time.Millisecond}).DialContext(ctx, "tcp", addr)
-		var ne net.Error
-		if err == nil || !errors.As(err, &ne) || !ne.Timeout() || ctx.Err() != nil {
-			return c, err
-		}
-	}
-	return (&net.Dialer{}).DialContext(ctx, "tcp", addr) // the round trip may exceed 250 ms
+	return c
 }
 
 func (m *Mux) track(c net.Conn) bool {
@@ -574,11 +565,11 @@ func (m *Mux) Dial(ctx context.Context, addr, alpn, node string) (Peer, net.Conn
 func (m *Mux) dial(ctx context.Context, addr, alpn, node string) (_ Peer, _ net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	raw, err := connect(ctx, addr)
+	raw, err := m.cfg.Network.Dial(ctx, node, addr)
 	if err != nil {
 		return Peer{}, nil, err
 	}
-	useLinearTimeouts(raw)
+	raw = multihome.Prepare(raw, useLinearTimeouts)
 	// Closing the connection interrupts every blocking call below.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	stopMux := context.AfterFunc(m.ctx, func() { _ = raw.Close() })

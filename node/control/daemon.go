@@ -110,6 +110,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	}
 	d.advertiseName = d.cfg.Listen.Advertise
 	d.cfg.Listen.Advertise = d.advertiseIP(ctx, net.DefaultResolver.LookupNetIP)
+	d.cfg.Listen.AdvertiseAlt = d.advertiseAltIP(ctx, net.DefaultResolver.LookupNetIP)
 	d.bootTime = d.clock.Wall().Add(-time.Duration(d.clock.Now()))
 	if d.exe, err = d.binary.Installed(); err != nil {
 		return err
@@ -422,9 +423,10 @@ func (d *Daemon) startedAt(ticks uint64) time.Time {
 	return d.bootTime.Add(time.Duration(ticks) * time.Second / hz)
 }
 
-// advertised returns the addresses at which other nodes reach this node. The argument known is the
-// address that they already have for it, if any.
-func (d *Daemon) advertised(known string) members.Addresses {
+// advertised returns the addresses at which other nodes reach this node. The argument id has the
+// addresses that they already know, if any. The result has no second address, which only lease
+// renewals report.
+func (d *Daemon) advertised(id identity.Identity) members.Addresses {
 	own := d.cfg.Listen.Advertise
 	if own == "" {
 		own = localnode.WithoutPort(d.cfg.Listen.API)
@@ -434,7 +436,7 @@ func (d *Daemon) advertised(known string) members.Addresses {
 		if err != nil {
 			has = nil
 		}
-		own = addrbook.OwnHost(has, known)
+		own = addrbook.OwnHost(has, id.Host, d.alt(id))
 	}
 	at := func(addr string) string {
 		h, p, err := net.SplitHostPort(addr)
@@ -461,7 +463,7 @@ func (d *Daemon) advertised(known string) members.Addresses {
 
 func (d *Daemon) newNode() members.NewNode {
 	r := d.cfg.Roles
-	n := members.NewNode{Name: d.cfg.Name, BootID: d.bootID, Addresses: d.advertised(""), Format: machines.Format,
+	n := members.NewNode{Name: d.cfg.Name, BootID: d.bootID, Addresses: d.advertised(identity.Identity{}), Format: machines.Format,
 		Roles:         members.Roles{Storage: r.Storage, Host: r.Host, Witness: r.Witness, Voter: r.Voter},
 		InitiatorName: d.cfg.ISCSI.InitiatorName}
 	if n.InitiatorName == "" && r.Host {
@@ -581,7 +583,7 @@ func (d *Daemon) readyz(w http.ResponseWriter) {
 
 // listenAPI opens the port that other nodes and administrators use.
 func (m *member) listenAPI() error {
-	ln, err := net.Listen("tcp", m.d.cfg.Listen.API)
+	ln, err := m.network.Listen(m.d.cfg.Listen.API)
 	if err != nil {
 		return fmt.Errorf("listen for the API: %w", err)
 	}

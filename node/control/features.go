@@ -104,7 +104,7 @@ func (m *member) makeFeatures() {
 	haServices, definer := services.New(deps)
 	diskClaims := claims.New(deps)
 	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
-		Advertised: m.advertised, Console: diskClaims.ConsoleMessage}
+		Network: m.network, Advertised: m.advertised, Console: diskClaims.ConsoleMessage}
 
 	// Add a new feature to this list.
 	m.features.all = slices.Concat([]feature.Feature{
@@ -160,7 +160,7 @@ func addressFeature(deps feature.Deps, book *addrbook.Book, checks *netcheck.Che
 	return feature.Feature{
 		Routes:      book.Routes,
 		NodeRoutes:  addrbook.NodeRoutes,
-		Loops:       feature.Loops(checks.ProbePorts, checks.Gossip),
+		Loops:       feature.Loops(checks.ProbePorts, checks.WatchLinks, checks.Gossip),
 		LeaderTasks: []leader.Task{deps.InfrequentTask("record node addresses", book.UpdateRecords)},
 	}
 }

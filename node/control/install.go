@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 )
@@ -17,7 +18,7 @@ import (
 // restoreNode adapts a Daemon to the backup.Node interface.
 type restoreNode struct{ d *Daemon }
 
-func (n restoreNode) Advertised() members.Addresses        { return n.d.advertised("") }
+func (n restoreNode) Advertised() members.Addresses        { return n.d.advertised(identity.Identity{}) }
 func (n restoreNode) Install(in backup.Installation) error { return n.d.install(in) }
 
 func (n restoreNode) AwaitLease(ctx context.Context, msg string) (any, error) {

@@ -24,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -62,6 +63,7 @@ type member struct {
 	files      *pki.Files
 	keys       *keyring.Ring
 	cluster    *machines.Cluster
+	network    *multihome.Network
 	mux        *raftlog.Mux
 	raft       *raftlog.Node
 	workers    *supervisor.Workers
@@ -127,7 +129,7 @@ func (m *member) identity() identity.Identity { return m.id.Get() }
 func (m *member) incarnation() uint64 { return m.identity().Incarnation }
 
 // advertised returns the addresses at which other nodes reach this node.
-func (m *member) advertised() members.Addresses { return m.d.advertised(m.identity().Host) }
+func (m *member) advertised() members.Addresses { return m.d.advertised(m.identity()) }
 
 // record returns the record of a member for the lease granter. The stamp's index is that of the
 // last change to members or fences. A gate opens only on a state that has reached this index.
@@ -224,8 +226,9 @@ func (m *member) client(p peer) *api.Client {
 	if c := m.mu.clients[key]; c != nil {
 		return c
 	}
-	c := api.DialTLS(p.API, m.files.ClientTLS(m.d.clock.Wall, pki.Want{Role: pki.Node, Name: p.Name,
-		Former: pki.NamesFunc(func(id pki.Identity) bool { return raftlog.Former(m.cluster, id) })}))
+	c := api.DialTLSWith(p.API, m.files.ClientTLS(m.d.clock.Wall, pki.Want{Role: pki.Node, Name: p.Name,
+		Former: pki.NamesFunc(func(id pki.Identity) bool { return raftlog.Former(m.cluster, id) })}),
+		func(ctx context.Context) (net.Conn, error) { return m.network.Dial(ctx, p.Name, p.API) })
 	c.SetHeader(httpapi.Incarnation, fmt.Sprint(inc))
 	c.SetHeader(httpapi.Forwarded, m.identity().Node)
 	c.SetHeader(httpapi.Life, fmt.Sprint(m.mux.Life()))
@@ -637,7 +640,9 @@ func (m *member) renewal() lease.Renewal {
 	r.SelfFence, _ = m.selfFence.State()
 	r.Clock = m.d.clock.Wall().Unix()
 	r.Unreached, r.Keys = m.netChecks.Unreached(), m.keys.Report()
+	r.FailedLinks = m.netChecks.FailedLinks()
 	r.Mounts, r.Addresses = kernelstate.Mounts("/"), m.advertised()
+	r.Addresses.Alt = m.d.cfg.Listen.AdvertiseAlt // the leader records it when the cluster format allows
 	for _, k := range m.workers.Kinds {
 		if _, began := m.workers.Report(k.Name); k.Needed != nil && !began {
 			continue

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
@@ -57,6 +58,8 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	if m.readOnly, err = d.mustOpenReadOnly(id); err != nil {
 		return nil, err
 	}
+	m.network = multihome.New(multihome.Config{Hosts: m.hosts, Heartbeat: d.cfg.Times().Heartbeat, Log: m.log})
+	undo = append(undo, m.network.Close)
 	if err := m.openMux(); err != nil {
 		return nil, err
 	}
@@ -129,7 +132,7 @@ func (m *member) openKeys() (err error) {
 func (m *member) openMux() (err error) {
 	m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: m.files, Cluster: m.cluster, BootID: m.d.bootID,
 		Incarnation: m.incarnation, Life: m.d.standing.Get().Incarnation, Newer: m.laterIncarnations.Report,
-		Now: m.d.clock.Wall, Log: m.log.Named("stream"), Registerer: m.d.reg})
+		Now: m.d.clock.Wall, Log: m.log.Named("stream"), Registerer: m.d.reg, Network: m.network})
 	return err
 }
 
@@ -233,6 +236,7 @@ func (m *member) close() error {
 	m.witness.Wait()
 	m.selfFence.Wait()
 	err = errors.Join(err, m.raft.Close(), m.mux.Close())
+	m.network.Close()
 	m.d.reg.Unregister(m.refused)
 	for _, c := range m.mu.clients {
 		c.Close()

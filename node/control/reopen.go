@@ -79,7 +79,7 @@ func (d *Daemon) mustOpenReadOnly(id identity.Identity) (bool, error) {
 
 // logConfig returns the configuration for accessing the Raft log while it is closed.
 func (d *Daemon) logConfig(id identity.Identity) raftlog.Config {
-	return raftlog.Config{Dir: raftDir(d.cfg), Name: id.Node, Address: d.advertised(id.Host).Raft,
+	return raftlog.Config{Dir: raftDir(d.cfg), Name: id.Node, Address: d.advertised(id).Raft,
 		Profile: raftlog.Profile(d.cfg.Profile), Log: d.log.Named("raft")}
 }
 

@@ -20,6 +20,7 @@ type host struct {
 	*Guest
 	t      *testing.T
 	ip     string
+	alt    string // address on a second network, if any
 	disk   string // the volume's device path in the guest
 	daemon *Cmd
 }
@@ -47,6 +48,10 @@ func (l *Lab) hosts(t *testing.T, c *cluster.Cluster, br *testnet.Bridge, from, 
 		if err := os.Mkdir(filepath.Join(l.Share, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
+		alt := ""
+		if h.alt != "" {
+			alt = fmt.Sprintf("advertise_alt = %q\n", h.alt)
+		}
 		conf := fmt.Sprintf(`name = %q
 data_dir = "/lab/%s"
 run_dir = "/run/blockhouse"
@@ -55,13 +60,13 @@ profile = %[5]q
 api = "%[3]s:7420"
 raft = "%[3]s:7421"
 gossip = "%[3]s:7422"
-[roles]
+%[7]s[roles]
 storage = false
 voter = false
 host = true
 [iscsi]
 initiator_name = "%[4]s"
-%[6]s`, name, name, h.ip, initiatorOf(name), c.Profile, c.Extra)
+%[6]s`, name, name, h.ip, initiatorOf(name), c.Profile, c.Extra, alt)
 		if err := os.WriteFile(filepath.Join(l.Share, name+".toml"), []byte(conf), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -86,15 +91,21 @@ initiator_name = "%[4]s"
 	return hs
 }
 
-// guests boots the guests host<from> to host<to>, which can mount gfs2.
+// guests boots the guests host<from> to host<to>, which can mount gfs2. If like has a link, the
+// guests also get an address in 10.99.1.0/24 on its bridge.
 func (l *Lab) guests(t *testing.T, br *testnet.Bridge, from, to int, like Config) (hs []*host) {
 	t.Helper()
 	like.Modules = append([]string{"gfs2"}, like.Modules...)
 	var cfgs []Config
+	second := like.Links
 	for i := from; i <= to; i++ {
 		h := &host{t: t, ip: fmt.Sprintf("10.99.0.%d", 10+i)}
 		hs = append(hs, h)
 		like.Name, like.Links = fmt.Sprintf("host%d", i), []Link{{Bridge: br, CIDR: h.ip + "/24"}}
+		if len(second) > 0 {
+			h.alt = fmt.Sprintf("10.99.1.%d", 10+i)
+			like.Links = append(like.Links, Link{Bridge: second[0].Bridge, CIDR: h.alt + "/24"})
+		}
 		cfgs = append(cfgs, like)
 	}
 	for i, g := range l.Boot(cfgs...) {

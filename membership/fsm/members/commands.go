@@ -179,7 +179,6 @@ func (Evict) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, ki
 func (Leave) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, kindLeave, 1 }
 func (Remove) FSMKind() (fsm.ID, uint16, uint32)        { return fsm.Members, kindRemove, 1 }
 func (SetRoles) FSMKind() (fsm.ID, uint16, uint32)      { return fsm.Members, kindSetRoles, 1 }
-func (SetAddresses) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Members, kindSetAddresses, 1 }
 func (ReportFormat) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Members, kindReportFormat, 1 }
 func (PortalAdd) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Members, kindPortalAdd, 1 }
 func (PortalRemove) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Members, kindPortalRemove, 1 }
@@ -192,6 +191,14 @@ func (c AddNode) FSMKind() (fsm.ID, uint16, uint32) {
 		return fsm.Members, kindAddNode, 2
 	}
 	return fsm.Members, kindAddNode, 1
+}
+
+// FSMKind implements fsm.Command.
+func (c SetAddresses) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Addresses.Alt != "" {
+		return fsm.Members, kindSetAddresses, 2
+	}
+	return fsm.Members, kindSetAddresses, 1
 }
 
 // Kinds implements fsm.Machine.
@@ -211,7 +218,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindLeave, "leave", func() any { return new(Leave) }),
 		row(kindRemove, "remove", func() any { return new(Remove) }, fsm.Service),
 		row(kindSetRoles, "set-roles", func() any { return new(SetRoles) }),
-		row(kindSetAddresses, "set-addresses", func() any { return new(SetAddresses) }),
+		{Number: kindSetAddresses, Name: "set-addresses", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithAlt},
+			New: func() any { return new(SetAddresses) }},
 		row(kindReportFormat, "report-format", func() any { return new(ReportFormat) }),
 		row(kindPortalAdd, "portal-add", func() any { return new(PortalAdd) }),
 		row(kindPortalRemove, "portal-remove", func() any { return new(PortalRemove) }),
@@ -277,6 +285,9 @@ func (a Addresses) Validate() error {
 			return err
 		}
 	}
+	if a.Alt != "" && net.ParseIP(a.Alt) == nil {
+		return fmt.Errorf("invalid second address %q: must be an IP address", a.Alt)
+	}
 	for _, p := range a.ISCSI {
 		if err := validHostPort("iscsi", p); err != nil {
 			return err
@@ -292,6 +303,9 @@ func (n NewNode) Validate() error {
 	}
 	if n.BootID == "" {
 		return fmt.Errorf("node %s: boot ID is missing", n.Name)
+	}
+	if n.Addresses.Alt != "" {
+		return fmt.Errorf("node %s: only set-addresses records a second address", n.Name)
 	}
 	if n.Format == 0 {
 		return fmt.Errorf("node %s: cluster format is missing", n.Name)

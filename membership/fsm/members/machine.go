@@ -191,7 +191,8 @@ func (m *Machine) IsOut(node string) bool {
 func (*Machine) ID() fsm.ID { return fsm.Members }
 
 // Version implements fsm.Machine. Version 2 added portals, version 3 node secrets, version 4
-// floating addresses, version 5 member keys and version 6 reported initiator names.
+// floating addresses, version 5 member keys and version 6 reported initiator names and second
+// addresses.
 func (*Machine) Version() uint32 { return 6 }
 
 // SectionVersion implements fsm.Sectioned.

@@ -15,6 +15,7 @@ package members
 
 import (
 	"maps"
+	"net"
 	"slices"
 	"time"
 )
@@ -53,7 +54,23 @@ type Addresses struct {
 	// Locks is the address for lock manager traffic. An empty value has the same meaning as for
 	// Replica.
 	Locks string `json:"locks,omitempty"`
+	// Alt is the node's IP address on a second network, without a port (since section version 6).
+	// The ports of the other addresses, except the portals, are also open on it.
+	Alt string `json:"alt,omitempty"`
 }
+
+// Host returns the node's second address if alt is set, and otherwise the host of its Raft address,
+// which the kernel's lock manager also uses.
+func (a Addresses) Host(alt bool) string {
+	if alt {
+		return a.Alt
+	}
+	host, _, _ := net.SplitHostPort(a.Raft)
+	return host
+}
+
+// FormatWithAlt is the first cluster format that records Addresses.Alt.
+const FormatWithAlt = 4
 
 // Record describes one member.
 type Record struct {

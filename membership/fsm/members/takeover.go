@@ -62,7 +62,7 @@ func (r *Record) hasStaticAddress(addr string) bool {
 			return true
 		}
 	}
-	return false
+	return addr != "" && addr == r.Addresses.Alt
 }
 
 func (m *Machine) portalTakeover(c *PortalTakeover) (any, error) {

@@ -112,7 +112,11 @@ func (wh *Book) saveHint(at localnode.Peer) {
 	}
 	known := wh.recorded()
 	i := slices.IndexFunc(known, func(p localnode.Peer) bool { return p.Name == at.Name })
-	if i < 0 || wh.withHint(known[i]) == at {
+	if i < 0 {
+		return
+	}
+	at.Alt = known[i].Alt // a hint replaces only the first address
+	if wh.withHint(known[i]) == at {
 		return
 	}
 	err := wh.ID.Amend(func(id *identity.Identity) bool {
@@ -143,6 +147,10 @@ func (wh *Book) HintFromRenewal(r lease.Renewal) {
 	}
 }
 
+// ImportedAltKey returns the key of the setting with the second address that a cluster.conf gave to a
+// member. The address applies unless the member's own configuration has one.
+func ImportedAltKey(r *members.Record) string { return "node.alt-address." + strconv.Itoa(r.Index) }
+
 // UpdateRecords is the leader task that keeps the members' addresses in the cluster state up to date. The
 // separate task that maintains the voters compares them with the Raft configuration and updates it.
 func (wh *Book) UpdateRecords(ctx context.Context) {
@@ -152,6 +160,12 @@ func (wh *Book) UpdateRecords(ctx context.Context) {
 	wh.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			a, ok := said[lease.NodeIncarnation{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID}]
+			if imported, _ := v.Settings.Get(ImportedAltKey(&r)); a.Alt == "" {
+				a.Alt = imported.Value
+			}
+			if v.Settings.Format() < members.FormatWithAlt || a.Alt == a.Host(false) {
+				a.Alt = ""
+			}
 			at := localnode.PeerOf(r.Name, r.Addresses)
 			if ok && a.Raft == at.Raft && a.API == at.API && wh.withHint(at) != at {
 				back = append(back, at)
@@ -175,10 +189,17 @@ func (wh *Book) UpdateRecords(ctx context.Context) {
 			return
 		}
 		wh.Log.Info("node addresses updated", zap.String("peer", r.Name), zap.String("address", r.Addresses.Raft))
-		wh.Event("node.moved", "node "+r.Name+" is now at "+localnode.WithoutPort(r.Addresses.Raft),
+		wh.Event("node.moved", "node "+r.Name+" is now at "+describeHosts(r.Addresses),
 			map[string]any{"node": r.Name, "address": r.Addresses.API})
 	}
 	wh.freeAddresses(ctx)
+}
+
+func describeHosts(a members.Addresses) string {
+	if a.Alt == "" {
+		return localnode.WithoutPort(a.Raft)
+	}
+	return localnode.WithoutPort(a.Raft) + " and " + a.Alt
 }
 
 // freeAddresses frees addresses in the Raft configuration, which does not allow duplicates.
@@ -327,17 +348,22 @@ func DescribeAttempts(ps []localnode.Peer) string {
 // OwnHost chooses the address to advertise if the configuration does not set one. It prefers known,
 // the address that the other nodes already have, as long as the machine still has it. The first
 // address is not stable, because it changes with every bridge and floating IP address.
-func OwnHost(has []net.Addr, known string) string {
+//
+// The second address alt is never chosen. A machine that has alt keeps known even while the link of
+// known is down, because either recorded address identifies the member (SAFETY §3.23).
+func OwnHost(has []net.Addr, known, alt string) string {
 	first := ""
 	for _, a := range has {
 		n, ok := a.(*net.IPNet)
 		if !ok || !n.IP.IsGlobalUnicast() {
 			continue
 		}
-		if n.IP.Equal(net.ParseIP(known)) {
+		switch isAlt := n.IP.Equal(net.ParseIP(alt)); {
+		case n.IP.Equal(net.ParseIP(known)) != isAlt && known != "":
 			return known
+		case !isAlt:
+			first = cmp.Or(first, n.IP.String())
 		}
-		first = cmp.Or(first, n.IP.String())
 	}
 	return cmp.Or(first, known, "127.0.0.1") // no network at the moment; assume that it returns
 }

@@ -37,7 +37,20 @@ func TestTheKnownAddressStays(t *testing.T) {
 		{"the cable is out", "10.0.0.1", "10.0.0.1", has("127.0.0.1")},
 		{"there never was a network", "", "127.0.0.1", nil},
 	} {
-		if got := OwnHost(c.has, c.known); got != c.want {
+		if got := OwnHost(c.has, c.known, ""); got != c.want {
+			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+		}
+	}
+	// A machine with the second address is the member (SAFETY §3.23). A clone has neither address.
+	for _, c := range []struct {
+		name, known, want string
+		has               []net.Addr
+	}{
+		{"the second address is listed first", "", "10.0.0.1", has("10.0.2.1", "10.0.0.1")},
+		{"the first network is down", "10.0.0.1", "10.0.0.1", has("10.0.3.1", "10.0.2.1")},
+		{"a clone", "10.0.0.1", "10.0.0.7", has("10.0.0.7", "10.0.2.7")},
+	} {
+		if got := OwnHost(c.has, c.known, "10.0.2.1"); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}

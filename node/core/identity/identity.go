@@ -36,6 +36,8 @@ type Identity struct {
 	Signers []Signer `json:"signers,omitempty"`
 	// Host is the address that the other nodes have for this node, without a port.
 	Host string `json:"host,omitempty"`
+	// Alt is the second address that the cluster has recorded for this node.
+	Alt string `json:"alt,omitempty"`
 	// Moved holds, by node name, the addresses to try instead of those in the cluster state.
 	Moved map[string]Hint `json:"moved,omitempty"`
 	// Founding is set if the cluster was created on this node and its first record may not be
@@ -82,9 +84,10 @@ func (id *Identity) Save(dataDir string) error {
 // anything changed.
 func (id *Identity) Learn(own members.Record, others []localnode.Peer) bool {
 	was := *id
-	id.Host = localnode.WithoutPort(own.Addresses.API)
+	id.Host, id.Alt = localnode.WithoutPort(own.Addresses.API), own.Addresses.Alt
 	id.Peers, id.Moved = others, Valid(id.Moved, others)
-	return id.Host != was.Host || !slices.Equal(id.Peers, was.Peers) || !maps.Equal(id.Moved, was.Moved)
+	return id.Host != was.Host || id.Alt != was.Alt ||
+		!slices.Equal(id.Peers, was.Peers) || !maps.Equal(id.Moved, was.Moved)
 }
 
 // Valid returns a new map with the hints that the recorded addresses have not superseded.

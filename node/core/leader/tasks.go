@@ -40,6 +40,7 @@ func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 		{"erase deleted volumes", SlowInterval, 5 * ttl, func(ctx context.Context) { ld.eraseDeleted(ctx, &kept) }},
 		{"evict nodes that block a lockspace", SlowInterval, 5 * ttl,
 			func(ctx context.Context) { ld.evictLockspaceBlockers(ctx, term) }},
+		{"evict nodes whose DLM link is dead", SlowInterval, 5 * ttl, func(ctx context.Context) { ld.evictUnlinked(ctx, term) }},
 	}, ld.Duties...)
 }
 

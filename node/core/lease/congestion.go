@@ -4,6 +4,8 @@ import (
 	"net"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
 // congested reports whether at least two packets on c are unacknowledged. TCP retransmits at
@@ -18,8 +20,8 @@ func congested(c net.Conn) bool {
 		}
 		c = in.NetConn()
 	}
-	tc, ok := c.(*net.TCPConn)
-	if !ok {
+	tc := multihome.Socket(c)
+	if tc == nil {
 		return false
 	}
 	raw, err := tc.SyscallConn()

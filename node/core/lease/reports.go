@@ -32,6 +32,19 @@ type Unreached struct {
 	Why string
 }
 
+// FailedLink is a node's report about its path to another node over one of the cluster networks.
+type FailedLink struct {
+	Node string `json:"node"`
+	// Alt is set for the second network.
+	Alt bool `json:"alt,omitempty"`
+	// Faulty is set if several recent probes were lost or late.
+	Faulty bool `json:"faulty,omitempty"`
+	// Dead is how long no probe has returned.
+	Dead time.Duration `json:"dead_ns,omitempty"`
+	// NoCarrier is set if the reporting node's own interface to the network is down.
+	NoCarrier bool `json:"no_carrier,omitempty"`
+}
+
 // Keys is a node's report about the cluster keys that it holds.
 type Keys struct {
 	Own          string    `json:"own,omitempty"`     // ID of its certificate's key (members.Record.Key)

@@ -68,6 +68,8 @@ type Renewal struct {
 	Unfence Unfence `json:"unfence,omitzero"`
 	// Unreached lists the ports of other nodes that this node cannot reach.
 	Unreached []Unreached `json:"unreached,omitempty"`
+	// FailedLinks lists the links to other nodes that do not work, in a cluster with two networks.
+	FailedLinks []FailedLink `json:"failed_links,omitempty"`
 	// Arbiter is the version of the arbiter setting that the node has on disk.
 	Arbiter uint64 `json:"arbiter,omitempty"`
 	Keys    Keys   `json:"keys,omitzero"`

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -176,11 +177,19 @@ type Peer struct {
 	Name string `json:"name"`
 	API  string `json:"api"`
 	Raft string `json:"raft"`
+	// Alt is the node's second address, without a port. Only cluster format 4 has it.
+	Alt string `json:"alt,omitempty"`
 }
 
 // PeerOf returns the Peer for a member with the given addresses.
 func PeerOf(name string, a members.Addresses) Peer {
-	return Peer{Name: name, API: a.API, Raft: a.Raft}
+	return Peer{Name: name, API: a.API, Raft: a.Raft, Alt: a.Alt}
+}
+
+// ConnectAPI opens a connection to the API port on whichever address of p responds first. It is for
+// short requests of processes that have no multihome.Network.
+func (p Peer) ConnectAPI(ctx context.Context) (net.Conn, error) {
+	return multihome.Connect(ctx, multihome.OnHosts(p.API, multihome.Pair(p.API, p.Alt))...)
 }
 
 // WithoutPort returns the host part of an address.

@@ -1,6 +1,7 @@
 package netcheck
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -9,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/netconsole"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/gossip"
@@ -21,13 +23,17 @@ import (
 func (re *Checker) Gossip(ctx context.Context) {
 	id, a := re.ID.Get(), re.Advertised()
 	var g *gossip.Gossip
-	for {
+	for alt := cmp.Or(re.Config.Listen.AdvertiseAlt, id.Alt); ; alt = "" {
 		var err error
 		g, err = gossip.Start(gossip.Config{Name: id.Node, Cluster: id.UUID, Bind: bindAddr(re.Config.Listen.Gossip),
 			Advertise: a.Gossip, Keys: id.Ring(), Log: re.Log.Named("gossip"), Divert: re.divertConsole,
+			Alt: alt, Addresses: re.gossipAddresses,
 			Meta: gossip.Meta{Incarnation: id.Incarnation, Raft: a.Raft, API: a.API, ISCSI: a.ISCSI}})
 		if err == nil {
 			break
+		}
+		if alt != "" {
+			continue // the machine may not have the second address at the moment
 		}
 		re.Log.Warn("cannot start gossip; failure detection by leases is not affected", zap.Error(err))
 		if re.Clock.Sleep(ctx, 5*time.Second) != nil {
@@ -83,6 +89,21 @@ func (re *Checker) gossipPeers() []string {
 		}
 	})
 	return out
+}
+
+// gossipAddresses returns all addresses of the member whose gossip address is addr.
+func (re *Checker) gossipAddresses(addr string) []string {
+	var alt string
+	if re.ID.Get().Alt != "" {
+		re.Cluster().Read(func(v machines.View) {
+			for _, r := range v.Members.State().Members {
+				if r.Addresses.Gossip == addr {
+					alt = r.Addresses.Alt
+				}
+			}
+		})
+	}
+	return multihome.OnHosts(addr, multihome.Pair(addr, alt))
 }
 
 // bindAddr adds the explicit host that memberlist needs if the configured address has none.

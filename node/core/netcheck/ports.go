@@ -77,6 +77,7 @@ func (re *Checker) ProbePorts(ctx context.Context) {
 				}
 			}
 			ports = append(ports, lockPorts(v, re.Self().Node)...)
+			ports = append(ports, altPorts(v, re.Self().Node, ports)...)
 		})
 
 		var wg sync.WaitGroup
@@ -104,9 +105,13 @@ func (re *Checker) ProbePorts(ctx context.Context) {
 func (re *Checker) probe(ctx context.Context, p lease.Port) error {
 	switch p.What {
 	case "raft":
-		_, c, err := re.Mux.Dial(ctx, p.Address, raftlog.ALPNProbe, p.Node)
+		// Without the node's name, the dialer does not try the node's other address.
+		peer, c, err := re.Mux.Dial(ctx, p.Address, raftlog.ALPNProbe, "")
 		if err != nil {
 			return err
+		}
+		if peer.Node != p.Node {
+			return errors.Join(fmt.Errorf("node %s responds at this address", peer.Node), c.Close())
 		}
 		return c.Close()
 	case "api":

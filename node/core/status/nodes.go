@@ -35,7 +35,7 @@ func Nodes(p View) []api.Node {
 		n := api.Node{Name: r.Name, Index: r.Index, Incarnation: r.Incarnation, BootID: r.BootID,
 			Roles: roleNames(r.Roles), Raft: r.Addresses.Raft, API: r.Addresses.API, Gossip: r.Addresses.Gossip,
 			Portals: r.LoginAddresses(), Initiator: r.InitiatorName, CHAP: r.Secret != nil, Control: "unknown",
-			Format: r.Format, QuorumDisk: p.Disks[r.Name]}
+			AltAddress: r.Addresses.Alt, Format: r.Format, QuorumDisk: p.Disks[r.Name]}
 		n.Labels = p.NodeLabels[r.Name]
 		switch {
 		case p.Raft.Leader == r.Name:

@@ -27,7 +27,7 @@ func failedProbes(p View, nodes []api.Node) (out []failedProbe) {
 	for _, from := range slices.Sorted(maps.Keys(p.Leases)) {
 		for _, u := range p.Leases[from].Unreached {
 			i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == u.Node })
-			if i >= 0 && nodes[i].State == api.NodeOnline && isListening(nodes[i], u.Port) {
+			if i >= 0 && nodes[i].State == api.NodeOnline && isListening(nodes[i], u.Port) && !p.onFailedLink(from, u.Port) {
 				out = append(out, failedProbe{u, from})
 			}
 		}

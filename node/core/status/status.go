@@ -164,6 +164,7 @@ func problemsOf(p View, s *api.Status) []api.Problem {
 		noQuorumProblems(p, s),
 		resetProblems(p),
 		stuckTaskProblems(p),
+		networkProblems(p),
 		portProblems(p, s.Nodes),
 		nodeHealthProblems(p, s.Nodes),
 		clockProblems(p, s.Nodes),

@@ -429,10 +429,15 @@ func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
 	if err != nil {
 		return api.Errorf(api.CodeRefused, "", "%s cannot resolve the arbiter's host name: %v", me, err)
 	}
+	if h.AltHost != "" {
+		alts, _ := net.DefaultResolver.LookupHost(ctx, h.AltHost) // the arbiter has responded at one address
+		ips = append(ips, alts...)
+	}
 	var on, disk string
 	vo.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
-			for _, ad := range append([]string{r.Addresses.API, r.Addresses.Raft, r.Addresses.Gossip}, r.LoginAddresses()...) {
+			for _, ad := range append([]string{r.Addresses.API, r.Addresses.Raft, r.Addresses.Gossip, r.Addresses.Alt},
+				r.LoginAddresses()...) {
 				if slices.Contains(ips, localnode.WithoutPort(ad)) || localnode.WithoutPort(ad) == h.Host {
 					on = r.Name
 				}

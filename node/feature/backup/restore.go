@@ -188,7 +188,8 @@ func (re *Restorer) refuseRestore(ctx context.Context, s *backupFile, a quorum.A
 func (re *Restorer) refuseReplaced(ctx context.Context, s *backupFile, k *keySet, a quorum.Answer) error {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
-	c := api.DialTLS(a.At.API, k.files.ClientTLS(re.Clock.Wall, pki.Want{Role: pki.Node, Name: a.ID.Name}))
+	c := api.DialTLSWith(a.At.API, k.files.ClientTLS(re.Clock.Wall, pki.Want{Role: pki.Node, Name: a.ID.Name}),
+		a.At.ConnectAPI)
 	defer c.Close()
 	c.SetHeader(httpapi.Forwarded, s.me.Name)
 	c.SetHeader(httpapi.Life, fmt.Sprint(a.Life))

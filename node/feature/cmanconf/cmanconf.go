@@ -16,6 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -62,6 +64,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	}
 	ctx := r.Context()
 	c := confImport{conf: conf, lenient: q.Lenient, ways: map[string]fencing.Ways{},
+		imported: map[string]settings.Value{}, resolve: resolver(ctx),
 		voters:   len(cc.Raft.Configuration().Voters()),
 		metadata: func(name string) (*agent.Metadata, error) { return cc.fences.Fencer.Agents.Metadata(ctx, name) }}
 	cc.Cluster().Read(func(v machines.View) {
@@ -69,6 +72,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		for _, n := range v.Members.State().List() {
 			if n.Status != members.Left {
 				c.nodes = append(c.nodes, n)
+				c.imported[n.Name], _ = v.Settings.Get(addrbook.ImportedAltKey(&n))
 			}
 		}
 		c.devices = v.Fencing.Devices()
@@ -118,6 +122,13 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	}
 	for _, w := range c.setWays {
 		res, err := cc.Apply(ctx, fencing.WaysSet{Ways: w, Version: w.Changed})
+		if err != nil {
+			return nil, again(err)
+		}
+		c.out.Index = res.Index
+	}
+	for _, set := range c.setAlts {
+		res, err := cc.Apply(ctx, set)
 		if err != nil {
 			return nil, again(err)
 		}
@@ -246,6 +257,9 @@ func confOf(p status.View, devices []fencing.Device, secrets map[string]map[stri
 			votes = "1"
 		}
 		n := add(nodes, el("clusternode", "name", r.Name, "nodeid", fmt.Sprint(r.Index), "votes", votes))
+		if r.Addresses.Alt != "" {
+			add(n, el("altname", "name", r.Addresses.Alt))
+		}
 		if len(ways[r.Name].Ways) == 0 {
 			continue
 		}

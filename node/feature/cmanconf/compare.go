@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	fences "github.com/blockhouse-san/blockhouse/node/feature/fencing"
 )
 
@@ -35,7 +36,11 @@ type confImport struct {
 	format uint32                      // the cluster format
 	have   map[string]*service.Service // the existing services
 
+	imported map[string]settings.Value // the second addresses of earlier imports, by node
+	resolve  func(name string) (ip string, err error)
+
 	out         api.ClusterConfImported
+	setAlts     []settings.Set
 	setDevices  []confDevice
 	setWays     []fencing.Ways
 	setServices []service.Define
@@ -109,6 +114,7 @@ func (c *confImport) compare() {
 	if !c.out.Refused {
 		c.methods(slices.Collect(maps.Values(merged)))
 	}
+	c.altAddresses()
 	c.services()
 	slices.SortStableFunc(c.out.Notes, func(a, b api.ClusterConfNote) int { return a.Line - b.Line })
 }

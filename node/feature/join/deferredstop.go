@@ -58,7 +58,7 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 		if p.Name == s.Stopping.Node {
 			continue
 		}
-		c := api.DialTLS(p.API, files.ClientTLS(time.Now, pki.Want{Role: pki.Node, Name: p.Name}))
+		c := api.DialTLSWith(p.API, files.ClientTLS(time.Now, pki.Want{Role: pki.Node, Name: p.Name}), p.ConnectAPI)
 		defer c.Close()
 		for name, value := range s.Headers {
 			c.SetHeader(name, value)

@@ -62,6 +62,10 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 					"then confirm that with clusteradm fence_manual %s",
 				node, b.Space, node)
 		}
+		if node = lo.Lead.UnreachableMember(from, b.Space); node != "" {
+			return 0, api.Errorf(api.CodeTimeout, "clusteradm status",
+				"node %s cannot join lockspace %s while its link to %s on the first cluster network is dead", from, b.Space, node)
+		}
 	case cmd != nil:
 	case q.Kind == ipc.LocksReplayed:
 		return lo.recordReplay(ctx, from, b)

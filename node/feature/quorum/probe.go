@@ -82,7 +82,7 @@ func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Ans
 
 // AskOne probes one peer. It returns an error if no node of this cluster answers at its address.
 func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error) {
-	c := p.client(peer.API)
+	c := p.client(peer)
 	log, err := api.Get[voters.LogReport](ctx, c.Client, PathLog)
 	chain := c.chain.Load()
 	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
@@ -94,7 +94,7 @@ func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error
 	if id.Cluster != p.Files.ID.Cluster || id.Role != pki.Node {
 		return Answer{}, fmt.Errorf("%s is not a node of this cluster", peer.API)
 	}
-	a := Answer{ID: id, At: localnode.Peer{Name: id.Name, API: peer.API}, NewKeys: newKeys}
+	a := Answer{ID: id, At: localnode.Peer{Name: id.Name, API: peer.API, Alt: peer.Alt}, NewKeys: newKeys}
 	switch {
 	case untrusted != nil:
 		c.Close()
@@ -123,14 +123,14 @@ func (p *Prober) verify(chain []*x509.Certificate) (id pki.Identity, newKeys boo
 	return id, false, err
 }
 
-func (p *Prober) client(address string) *probeClient {
+func (p *Prober) client(peer localnode.Peer) *probeClient {
 	own := ""
 	if p.Address != nil {
 		own = p.Address()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	key := address + " " + own
+	key := peer.API + " " + peer.Alt + " " + own
 	if c := p.clients[key]; c != nil {
 		return c
 	}
@@ -146,7 +146,7 @@ func (p *Prober) client(address string) *probeClient {
 		_, _, err := p.verify(cs.PeerCertificates)
 		return err
 	}
-	c.Client = api.DialTLS(address, cfg)
+	c.Client = api.DialTLSWith(peer.API, cfg, peer.ConnectAPI)
 	c.SetHeader(httpapi.Forwarded, p.Files.ID.Name)
 	c.SetHeader(httpapi.Life, fmt.Sprint(p.Life))
 	// Releases before cluster format 3 reject an incarnation that is lower than the one in their

@@ -95,6 +95,10 @@ func (vo *voting) arbiterSet(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
 	}
+	if len(spec.Addresses()) > 1 && vo.Format() < members.FormatWithAlt {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"a second address of the arbiter needs cluster format %d", members.FormatWithAlt)
+	}
 	if n := vo.Raft.Configuration().Voters(); len(n) > 2 {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm quorum show",
 			"the cluster has %d voters (%s) and decides by majority; an arbiter is only useful with two voters", len(n),
@@ -107,7 +111,7 @@ func (vo *voting) arbiterSet(r *http.Request) (any, error) {
 	vo.Cluster().Read(func(v machines.View) {
 		for _, x := range v.Members.State().List() {
 			if x.Name != vo.Self().Node && x.Active() && (x.Roles.Voter || x.Roles.Witness) {
-				others = append(others, localnode.Peer{Name: x.Name, API: x.Addresses.API, Raft: x.Addresses.Raft})
+				others = append(others, localnode.PeerOf(x.Name, x.Addresses))
 			}
 		}
 	})

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/control"
-	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/dlm/manager"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
 )
@@ -180,25 +179,31 @@ func (o *nativeManager) dial(ctx context.Context, conf peernet.TLS, id int) (net
 	if !ok {
 		return nil, fmt.Errorf("node %d is not a cluster member", id)
 	}
-	d := &net.Dialer{
-		Timeout:         2 * time.Second,
-		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 5},
-		Control: func(_, _ string, c syscall.RawConn) error {
-			return c.Control(func(fd uintptr) {
-				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unheard.Milliseconds()))
-			})
-		},
-	}
-	raw, err := d.DialContext(ctx, "tcp", addr)
+	dctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	raw, err := o.w.port.network.Dial(dctx, name, addr)
 	if err != nil {
 		return nil, err
 	}
-	c := tls.Client(local.Quick(raw), conf.Client(name))
+	c := tls.Client(multihome.Prepare(raw, tunePeerSocket), conf.Client(name))
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, err
 	}
 	return c, nil
+}
+
+// tunePeerSocket makes a connection fail when the peer's kernel stops responding, and optimizes it
+// for short messages.
+func tunePeerSocket(socket net.Conn) net.Conn {
+	tcp := multihome.Socket(socket)
+	_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 5})
+	if raw, err := tcp.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unheard.Milliseconds()))
+		})
+	}
+	return quick(socket)
 }
 
 // accept accepts connections from the lock managers of other nodes.

@@ -27,9 +27,9 @@ func (d *driver) openPlocks(s ipc.State) (*plock.Service, error) {
 	svc, err := plock.NewService(plock.Options{
 		Me: int32(s.Index), Device: dev, Journal: d.k.journal(),
 		Listen: d.w.port.onAccept(plockALPN), Server: conf.Server, Client: conf.Client, Peer: peernet.Name,
-		Node: func(id int32) (string, string, bool) { return lockAddress(d.w.members(), int(id)) },
-		ID:   func(node string) (int32, bool) { return caller(d.w.members(), node) },
-		Log:  d.log.Named("plock"),
+		Node:    func(id int32) (string, string, bool) { return lockAddress(d.w.members(), int(id)) },
+		ID:      func(node string) (int32, bool) { return caller(d.w.members(), node) },
+		Network: d.w.port.network, Log: d.log.Named("plock"),
 	})
 	if err != nil {
 		_ = dev.Close()

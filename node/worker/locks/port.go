@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
 )
@@ -18,15 +19,17 @@ import (
 // port is the TCP port to which the locks workers of other nodes connect. It is opened on first
 // use.
 type port struct {
-	open  func() *peernet.Port
-	mu    sync.Mutex
-	ports *peernet.Port
+	network *multihome.Network // also dials the other nodes
+	open    func() *peernet.Port
+	mu      sync.Mutex
+	ports   *peernet.Port
 }
 
 func newPort(ctx context.Context, w *worker, cfg config.Config, log *zap.Logger) *port {
-	return &port{open: func() *peernet.Port {
+	network := peernet.NewNetwork(&cfg, w.members, log)
+	return &port{network: network, open: func() *peernet.Port {
 		conf := peernet.ServerTLS(filepath.Join(cfg.DataDir, "pki"), w.clock.Wall, w.members, plockALPN, ownALPN)
-		return peernet.Share(quickListener{peernet.Listen(ctx, cfg.LocksAddr(), "listen.locks", log)}, conf, log)
+		return peernet.Share(quickListener{peernet.Listen(ctx, network, cfg.LocksAddr(), "listen.locks", log)}, conf, log)
 	}}
 }
 
@@ -45,6 +48,7 @@ func (p *port) close() {
 	if p.ports != nil {
 		_ = p.ports.Close()
 	}
+	p.network.Close()
 }
 
 // lockAddress returns the name of the member with the given ID, and the address of its locks
@@ -67,5 +71,7 @@ func (l quickListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return local.Quick(c), nil
+	return multihome.Prepare(c, quick), nil
 }
+
+func quick(socket net.Conn) net.Conn { return local.Quick(socket) }

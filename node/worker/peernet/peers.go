@@ -12,6 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
@@ -65,12 +67,25 @@ func Name(cs tls.ConnectionState) (string, error) {
 	return id.Name, err
 }
 
+// NewNetwork returns the dialer of a worker. The function told is that of NewTLS. The addresses come
+// from the cluster state, because a worker keeps running when the configuration file changes.
+func NewNetwork(cfg *config.Config, told func() *members.State, log *zap.Logger) *multihome.Network {
+	return multihome.New(multihome.Config{Heartbeat: cfg.Times().Heartbeat, Log: log, Hosts: func() (h multihome.Hosts) {
+		for name, r := range told().Members {
+			h.Add(name, r.Addresses.Raft, r.Addresses.Alt)
+		}
+		h.Own = h.Peers[cfg.Name]
+		return h
+	}})
+}
+
 // retry is the interval between attempts to open a port that is in use.
 const retry = time.Second
 
 // port is a listener that opens its address as soon as it can. A port that is in use must not keep
 // a worker from the work that needs no other nodes.
 type port struct {
+	network   *multihome.Network
 	addr, key string
 	log       *zap.Logger
 	ctx       context.Context
@@ -81,9 +96,9 @@ type port struct {
 
 // Listen returns a listener that opens addr as soon as it is free. The argument key is the
 // configuration key of the address, for log messages.
-func Listen(ctx context.Context, addr, key string, log *zap.Logger) net.Listener {
+func Listen(ctx context.Context, n *multihome.Network, addr, key string, log *zap.Logger) net.Listener {
 	ctx, cancel := context.WithCancel(ctx)
-	return &port{addr: addr, key: key, log: log, ctx: ctx, stop: cancel}
+	return &port{network: n, addr: addr, key: key, log: log, ctx: ctx, stop: cancel}
 }
 
 // Accept implements net.Listener.
@@ -94,7 +109,7 @@ func (p *port) Accept() (net.Conn, error) {
 		ln := p.ln
 		var err error
 		if ln == nil && p.ctx.Err() == nil {
-			if ln, err = net.Listen("tcp", p.addr); err == nil {
+			if ln, err = p.network.Listen(p.addr); err == nil {
 				p.ln = ln
 			}
 		}

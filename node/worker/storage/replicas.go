@@ -117,7 +117,7 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 	conf := peernet.NewTLS(keys, replicaALPN, w.clock.Wall, w.reps.members)
 	w.reps.cluster = want.cluster
 	w.reps.mesh = replica.NewMesh(replica.MeshOptions{Cluster: want.cluster, Node: want.node, Incarnation: w.link.Incarnation(),
-		Listen: peernet.Listen(ctx, w.cfg.ReplicaAddr(), "listen.replica", w.log),
+		Listen: peernet.Listen(ctx, w.network, w.cfg.ReplicaAddr(), "listen.replica", w.log), Network: w.network,
 		Server: peernet.ServerTLS(keys, w.clock.Wall, w.reps.members, replicaALPN, snapshotALPN),
 		Client: conf.Client, Peer: peernet.Name, Addr: w.reps.addr,
 		Protocols: map[string]func(net.Conn){snapshotALPN: w.acceptSnapshotPeer},

@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
@@ -120,7 +121,20 @@ func (w *worker) dialSnapshotPeer(ctx context.Context, node string) (net.Conn, e
 		return nil, errors.New("node " + node + " is not an active member")
 	}
 	conf := peernet.NewTLS(filepath.Join(w.cfg.DataDir, "pki"), snapshotALPN, w.clock.Wall, w.reps.members)
-	d := tls.Dialer{Config: conf.Client(node), NetDialer: &net.Dialer{Timeout: 5 * time.Second,
-		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3}}}
-	return d.DialContext(ctx, "tcp", addr)
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	raw, err := w.network.Dial(ctx, node, addr)
+	if err != nil {
+		return nil, err
+	}
+	c := tls.Client(multihome.Prepare(raw, func(socket net.Conn) net.Conn {
+		_ = multihome.Socket(socket).SetKeepAliveConfig(
+			net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
+		return socket
+	}), conf.Client(node))
+	if err := c.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	return c, nil
 }

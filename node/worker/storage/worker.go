@@ -28,6 +28,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/internal/volumedir"
@@ -35,6 +36,7 @@ import (
 	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -57,6 +59,8 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	w.stopping, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
 	w.generations.news, w.generations.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
 	w.keys.command.Line, w.keys.command.Clock = cfg.Storage.KeyCommand, clock
+	w.network = peernet.NewNetwork(&cfg, w.reps.members, w.log)
+	defer w.network.Close()
 	aside := &setAsideFeature{worker: w}
 	aside.load()
 	w.features = []feature{aside, &portalFeature{worker: w}}
@@ -171,9 +175,10 @@ type worker struct {
 	events      eventLog
 	link        *ipc.Server // set before the target serves anything
 	srv         *target.Server
-	reserving   sync.Mutex     // held while a replica reserves disk space
-	room        *file.Room     // free space that stores must leave for the Raft log
-	wg          sync.WaitGroup // requests to control
+	network     *multihome.Network // connects to the storage workers of other nodes
+	reserving   sync.Mutex         // held while a replica reserves disk space
+	room        *file.Room         // free space that stores must leave for the Raft log
+	wg          sync.WaitGroup     // requests to control
 	keys        replicaKeys
 	aside       setAsideState
 

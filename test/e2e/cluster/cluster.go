@@ -244,6 +244,7 @@ type Node struct {
 	Name       string
 	IP         string
 	Portal     string // address for iSCSI, if that is not IP; WriteConfig applies it
+	Alt        string // second cluster address, if any; WriteConfig applies it
 	Dir        string // data
 	Run        string // sockets
 	Index      int
@@ -262,6 +263,10 @@ type Node struct {
 func (n *Node) WriteConfig(extra string) {
 	n.c.t.Helper()
 	n.ConfigPath = filepath.Join(n.Dir, "clusterd.toml")
+	alt := ""
+	if n.Alt != "" { // earlier releases do not know the key
+		alt = fmt.Sprintf("advertise_alt = %q\n", n.Alt)
+	}
 	text := fmt.Sprintf(`name = %q
 data_dir = %q
 run_dir = %q
@@ -271,11 +276,11 @@ api = "%s:7420"
 raft = "%s:7421"
 gossip = "%s:7422"
 iscsi = ["%s:3260"]
-[log]
+%s[log]
 level = "debug"
 %s
 %s
-`, n.Name, filepath.Join(n.Dir, "data"), n.Run, n.c.Profile, n.IP, n.IP, n.IP, cmp.Or(n.Portal, n.IP), n.c.Extra, extra)
+`, n.Name, filepath.Join(n.Dir, "data"), n.Run, n.c.Profile, n.IP, n.IP, n.IP, cmp.Or(n.Portal, n.IP), alt, n.c.Extra, extra)
 	if err := os.WriteFile(n.ConfigPath, []byte(text), 0o600); err != nil {
 		n.c.t.Fatal(err)
 	}

@@ -1,0 +1,89 @@
+package leader
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// arbiterTurn is how long the leader of two voters, which cannot reach the arbiter, keeps its role while
+// a DLM link is dead. The other voter may reach the arbiter, and can then evict this one.
+const arbiterTurn = time.Minute
+
+// linkView returns what decisions about DLM links need, or nil if no node reports a failed link.
+func (ld *Leader) linkView() *status.View {
+	p := &status.View{Leases: ld.Table.Leases()}
+	for _, l := range p.Leases {
+		if len(l.FailedLinks) > 0 {
+			p.Raft = status.Raft{Leader: ld.Self().Node, Voters: ld.Raft.Configuration().Voters()}
+			ld.Cluster().Read(func(v machines.View) { p.Members, p.Locks = v.Members.State(), v.Locks.State() })
+			return p
+		}
+	}
+	return nil
+}
+
+// UnreachableMember returns a member of a kernel lockspace to which the DLM link of node is dead, or "".
+func (ld *Leader) UnreachableMember(node, space string) string {
+	p := ld.linkView()
+	if p == nil {
+		return ""
+	}
+	return status.UnreachableMember(p, node, space)
+}
+
+// evictUnlinked evicts the nodes whose dead DLM link blocks other nodes, unless the cluster would lose
+// its quorum (SAFETY §5.24). A new leader first waits for the reports of all nodes.
+func (ld *Leader) evictUnlinked(ctx context.Context, term uint64) {
+	p := ld.linkView()
+	if p == nil || ld.Table.TimeAsLeader() < ld.Config.Times().TTL || mutation.Off(mutation.DeadDLMLinkFences) {
+		return
+	}
+	pair := len(p.Raft.Voters) == 2
+	if pair && ld.Votes.Pair() {
+		p.Arbiter = &api.Arbiter{State: api.ArbiterReady}
+	}
+	victims, quorate := status.DLMVictims(p)
+	includes := func(node string) bool {
+		return slices.ContainsFunc(victims, func(v status.DLMVictim) bool { return v.Node == node })
+	}
+	switch {
+	case !slices.ContainsFunc(victims, func(v status.DLMVictim) bool { return v.Overdue }):
+	case !quorate && pair && ld.Table.TimeAsLeader() > arbiterTurn:
+		ld.TransferLeadership("", "a DLM link is dead, and the leader cannot reach the arbiter")
+	case !quorate:
+	case includes(p.Raft.Leader):
+		i := slices.IndexFunc(p.Raft.Voters, func(n string) bool { return !includes(n) && p.Leases[n].Left > 0 })
+		ld.TransferLeadership(p.Raft.Voters[i], "the DLM link of the leader is dead")
+	default:
+		ld.evictDLMVictims(ctx, term, p, victims)
+	}
+}
+
+func (ld *Leader) evictDLMVictims(ctx context.Context, term uint64, p *status.View, victims []status.DLMVictim) {
+	if err := ld.Raft.VerifyTerm(ctx, term); err != nil {
+		ld.Log.Debug("cannot confirm leadership before evicting nodes with a dead DLM link", zap.Error(err))
+		return
+	}
+	for _, v := range victims {
+		if !v.Overdue {
+			continue
+		}
+		rec := p.Members.Members[v.Node]
+		why := fmt.Sprintf("the link of its kernel lock manager (DLM) at %s to %s has been dead for %v, "+
+			"which blocks shared filesystems", rec.Addresses.Host(false), strings.Join(v.Peers, ", "), status.DLMLinkTimeout)
+		if _, err := ld.Evict(ctx, localnode.MemberOf(rec), why); err != nil && ctx.Err() == nil {
+			ld.Log.Warn("cannot evict a node", zap.String("victim", v.Node), zap.Error(err))
+		}
+	}
+}
