@@ -245,7 +245,7 @@ func TestManualPages(t *testing.T) {
 	const head, tail = `<cluster name="a" config_version="1">`,
 		`<clusternodes><clusternode name="n1" nodeid="1"/></clusternodes></cluster>`
 	for section, note := range map[string]string{
-		`<cman><multicast addr="239.255.1.1"/><altmulticast addr="239.255.2.1" port="5405" ttl="2"/></cman>`: "altmulticast 239.255.2.1: redundant rings are not supported",
+		`<cman><multicast addr="239.255.1.1"/><altmulticast addr="239.255.2.1" port="5405" ttl="2"/></cman>`: "altmulticast 239.255.2.1: multicast is not used",
 		`<aisexec user="root" group="root"/>`: "<aisexec>: corosync is not used",
 		`<uidgid uid="ha" gid="ha"/>`:         "<uidgid>: corosync is not used",
 		`<event delivery_queue_size="1000"/>`: "<event>: corosync is not used",

@@ -1874,6 +1874,8 @@ export interface Node {
   raft: string;
   api: string;
   gossip: string;
+  /** AltAddress is the node's IP address on the second network, if it has one. */
+  alt_address?: string;
   /** iSCSI addresses */
   portals: string[] | null;
   initiator: string;
@@ -2229,6 +2231,7 @@ export type ProblemCode =
   | "node.no-heartbeats"
   | "node.leader-task-stuck"
   | "node.port-unreachable"
+  | "node.link-failed"
   | "node.dlm-unreachable"
   | "node.worker-starting"
   | "node.worker-down"
