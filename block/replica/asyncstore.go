@@ -24,19 +24,21 @@ type asyncAction struct {
 	v     *Volume
 	a     core.Action
 	r     core.Result
-	begin time.Time // start time of a lone write, or zero if it is not timed
+	begin time.Time
+	lone  bool // it is a write that had the backing store to itself
 }
 
 // startAsync starts reads and writes on a backing store that supports asynchronous I/O, and returns
 // the remaining actions. These are other kinds of action, reads with AsItIs or without a buffer,
-// and a lone write that is faster when done synchronously. A lone write that is started anyway is
-// timed, because otherwise a store that was slow once would be considered slow permanently.
+// and a lone write that is faster when done synchronously. A lone write that is started anyway
+// updates Volume.wait, because otherwise a store that was slow once would be considered slow permanently.
 func (v *Volume) startAsync(as []core.Action, wait time.Duration) []core.Action {
+	lone := len(as) == 1 && as[0].Kind == core.Write && as[0].Len <= joined && v.landed.under.Load() == 0
+	if lone && wait <= latency.Short {
+		return as
+	}
 	var begin time.Time
-	if len(as) == 1 && as[0].Kind == core.Write && as[0].Len <= joined && v.landed.under.Load() == 0 {
-		if wait <= latency.Short {
-			return as
-		}
+	if len(as) > 0 {
 		begin = time.Now()
 	}
 	rest := as[:0]
@@ -44,10 +46,10 @@ func (v *Volume) startAsync(as []core.Action, wait time.Duration) []core.Action 
 		switch {
 		case a.Kind == core.Write:
 			v.landed.under.Add(1)
-			v.dev.starter.StartWrite(a.Data, a.Off, block.Flags(a.Flags), &asyncAction{v: v, a: a, begin: begin})
+			v.dev.starter.StartWrite(a.Data, a.Off, block.Flags(a.Flags), &asyncAction{v: v, a: a, begin: begin, lone: lone})
 		case a.Kind == core.Read && a.Data != nil && a.Flags&core.AsItIs == 0:
 			v.landed.under.Add(1)
-			v.dev.starter.StartRead(a.Data, a.Off, &asyncAction{v: v, a: a})
+			v.dev.starter.StartRead(a.Data, a.Off, &asyncAction{v: v, a: a, begin: begin})
 		default:
 			rest = append(rest, a)
 		}
@@ -60,8 +62,9 @@ func (v *Volume) startAsync(as []core.Action, wait time.Duration) []core.Action 
 func (l *asyncAction) Ended(err error, _ env.Boot) {
 	d := &l.v.landed
 	d.under.Add(-1)
-	if !l.begin.IsZero() {
-		l.v.wait.Observe(int64(time.Since(l.begin)), l.a.Len)
+	l.r.Took = time.Since(l.begin)
+	if l.lone {
+		l.v.wait.Observe(int64(l.r.Took), l.a.Len)
 	}
 	l.r.Err = withCoreError(err)
 	d.Lock()

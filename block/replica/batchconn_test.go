@@ -72,7 +72,7 @@ func pushPair(t *testing.T) (*batchConn, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := tuneTCP(tcp)
+	c, err := tuneTCP(tcp, silence)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -53,6 +53,8 @@ type MeshOptions struct {
 	// Server must offer. The mesh closes a connection when its handler returns.
 	Protocols map[string]func(c net.Conn)
 	Log       *zap.Logger // nil = none
+	// Lease is Options.Lease of the volumes. A connection survives a silence of three quarters of it.
+	Lease time.Duration
 }
 
 // Mesh carries the replication streams between this process's volumes and other storage workers,
@@ -186,7 +188,7 @@ func (m *Mesh) serveConn(raw net.Conn) {
 // acceptHello authenticates a connection. It returns no hello if the connection uses one of the
 // other protocols.
 func (m *Mesh) acceptHello(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error) {
-	raw, err := tuneTCP(tcp)
+	raw, err := tuneTCP(tcp, max(silence, m.o.Lease*3/4))
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -293,7 +295,7 @@ func (m *Mesh) hello(volume string) *wire.Hello {
 
 // tuneTCP configures TCP for a stream, so that the connection fails when the peer's kernel stops
 // responding. Streams also need TCP_NODELAY, which is Go's default.
-func tuneTCP(c net.Conn) (*batchConn, error) {
+func tuneTCP(c net.Conn, silence time.Duration) (*batchConn, error) {
 	if multihome.Socket(c) == nil {
 		return nil, fmt.Errorf("%T is not a TCP connection", c)
 	}
@@ -335,7 +337,7 @@ func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw, err := tuneTCP(tcp)
+	raw, err := tuneTCP(tcp, max(silence, m.o.Lease*3/4))
 	if err != nil {
 		return nil, errors.Join(err, tcp.Close())
 	}

@@ -74,6 +74,9 @@ type Options struct {
 	ConfirmReads bool
 	// LogSize limits the activity log, in bytes of the volume. 0 = core.DefaultLogSize.
 	LogSize int64
+	// Lease is the primary's lease on a slow network, from which the other timeouts follow. 0 = the
+	// default. See core.Options.WithLease and MeshOptions.Lease.
+	Lease time.Duration
 	// Shown means that nodes without a replica also have target ports for the volume, and may query
 	// its state (Mesh.Ask).
 	Shown bool
@@ -129,6 +132,9 @@ type State struct {
 	Mended   int64  `json:"mended,omitempty"`
 	Peers    []Peer `json:"peers,omitempty"`
 	Verify   Verify `json:"verify,omitzero"`
+	// SlowDisks lists the replicas whose disks this replica has recently found to be slow while it was
+	// the primary. It is reported since cluster format 4.
+	SlowDisks []core.SlowDisk `json:"slow_disks,omitempty"`
 }
 
 // Peer is the primary's view of another replica.
@@ -148,6 +154,10 @@ type Peer struct {
 	UnreadAt int64 `json:"unread_at,omitempty"`
 	// Mended counts the blocks on the peer that this node replaced during verification.
 	Mended int64 `json:"mended,omitempty"`
+	// Failures counts the consecutive attempts to resync the peer that have failed without progress, and
+	// LastError is why the last one failed. Both are reported since cluster format 4.
+	Failures  int    `json:"failures,omitempty"`
+	LastError string `json:"last_error,omitempty"`
 }
 
 // Verify is the status of one verification of all in-sync replicas.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -37,13 +38,13 @@ func (v *Volume) updateState() {
 	old := &v.mu.st
 	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd,
 		Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit,
-		Mended: blocks(c.Repaired), BelowMinimum: c.BelowMinimum,
+		Mended: blocks(c.Repaired), BelowMinimum: c.BelowMinimum, SlowDisks: c.SlowDisks,
 		PowerLost: old.PowerLost, LastFailover: old.LastFailover, Verify: v.mu.verify}
 	all := st.Mended
 	for _, p := range c.Peers {
 		q := Peer{Node: p.Node, InSync: p.InSync, Connected: p.Connected, Syncing: p.Syncing, Dirty: p.Dirty,
 			Done: p.Done, Sent: p.Sent, Mended: blocks(p.Repaired),
-			Unread: p.Unread.Len, UnreadAt: p.Unread.Off}
+			Unread: p.Unread.Len, UnreadAt: p.Unread.Off, Failures: p.Failures, LastError: p.LastError}
 		all += q.Mended
 		if s := v.mu.peers[p.Node]; s != nil && p.Syncing && s.rate > 0 {
 			q.Rate, q.ETA = s.rate, time.Duration(float64(p.Dirty)/float64(s.rate)*float64(time.Second))
@@ -70,14 +71,21 @@ func (v *Volume) updateState() {
 		v.dev.size.Store(size)
 	}
 	tell := old.Role != st.Role || old.Why != st.Why || old.Epoch != st.Epoch || old.Incarnation != st.Incarnation ||
-		len(old.Peers) != len(st.Peers)
+		len(old.Peers) != len(st.Peers) || !slices.Equal(old.SlowDisks, st.SlowDisks)
 	for i := 0; !tell && i < len(st.Peers); i++ {
 		a, b := &old.Peers[i], &st.Peers[i]
-		tell = a.Node != b.Node || a.InSync != b.InSync || a.Connected != b.Connected || a.Syncing != b.Syncing
+		tell = a.Node != b.Node || a.InSync != b.InSync || a.Connected != b.Connected || a.Syncing != b.Syncing ||
+			a.Failures != b.Failures
 	}
 	if old.Role != st.Role || began {
 		v.log.Info("replica role changed", zap.String("role", string(st.Role)), zap.Uint64("epoch", st.Epoch),
 			zap.Uint64("incarnation", st.Incarnation), zap.String("why", st.Why))
+	}
+	for _, d := range st.SlowDisks {
+		if !slices.Contains(old.SlowDisks, d) {
+			v.log.Warn("the disk of a replica is slow", zap.String("node", d.Node), zap.Bool("flushes", d.Flushes),
+				zap.Duration("latency", d.Latency), zap.Duration("others", d.Others))
+		}
 	}
 	v.mu.st = st
 	if tell {

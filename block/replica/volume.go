@@ -156,7 +156,7 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	if o.LogSize > 0 {
 		member = member.WithLogSize(o.LogSize)
 	}
-	v.mu.m = core.New(member, known, now)
+	v.mu.m = core.New(member.WithLease(o.Lease), known, now)
 	v.mu.since = now
 	// A sole replica has no activity log, so core cannot detect whether it has lost writes.
 	v.mu.lost = len(o.Config.Members()) == 1 && known.MayHaveLostWrites(o.Boot) && o.Store.Info().Caps.WriteCache
@@ -629,6 +629,7 @@ func (v *Volume) perform(as []core.Action) {
 		begin := time.Now()
 		rs = append(rs, v.do(&as[i]))
 		took := time.Since(begin)
+		rs[i].Took = took
 		if as[i].Kind == core.Write {
 			v.wait.Observe(int64(took), as[i].Len)
 		}

@@ -366,6 +366,30 @@ const (
 	CloneRecordsBeforeAck Rule = "clone-records-before-ack"
 )
 
+// The rules for slow replicas and slow networks.
+const (
+	// ReplicaTimesProgress keeps a replica whose disk makes progress, or is as slow as the others
+	// (SAFETY §1.57).
+	ReplicaTimesProgress Rule = "replica-times-progress"
+	// ReplicaEndsHungWrite drops a replica on which one operation hangs while others complete (SAFETY §1.58).
+	ReplicaEndsHungWrite Rule = "replica-ends-hung-write"
+	// ReplicaKeepsTwo removes a slow replica only if two others remain (SAFETY §1.59).
+	ReplicaKeepsTwo Rule = "replica-keeps-two"
+	// ReplicaProvesSpeed keeps a slow replica out of the in-sync set until it is fast (SAFETY §1.60).
+	ReplicaProvesSpeed Rule = "replica-proves-speed"
+	// ResyncBacksOff spaces out the attempts of a failing resync (SAFETY §1.61).
+	ResyncBacksOff Rule = "resync-backs-off"
+	// ResyncHoldsNoLock releases a range while its resync waits for the replica (SAFETY §1.62).
+	ResyncHoldsNoLock Rule = "resync-holds-no-lock"
+	// ResyncKeepsMarks keeps a chunk dirty that was marked during its comparison (SAFETY §1.63).
+	ResyncKeepsMarks Rule = "resync-keeps-marks"
+	// ReplicaAgreesLease makes a lease last only as long as the granting replica has stated (SAFETY §1.64).
+	ReplicaAgreesLease Rule = "replica-agrees-lease"
+	// ReplicaRemembersLease makes a restarted replica wait for the long leases of its predecessor
+	// (SAFETY §1.65).
+	ReplicaRemembersLease Rule = "replica-remembers-lease"
+)
+
 // The rules of placement.
 const (
 	// PathsNeedInSync keeps the paths of hosts from making an outdated replica a candidate for the

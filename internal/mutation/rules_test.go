@@ -61,6 +61,16 @@ var elsewhere = map[string]string{
 	"ReplicaBeginsLineage":   "../../test/recovery/rules_test.go",
 	"HistoriesNeedTrust":     "../../node/feature/quorum/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/core/voters/rollback_test.go",
+	// These need disks with queues, or replicas with different settings. The tests of core have both.
+	"ReplicaTimesProgress":  "../../block/replica/core/rules_test.go",
+	"ReplicaEndsHungWrite":  "../../block/replica/core/rules_test.go",
+	"ReplicaKeepsTwo":       "../../block/replica/core/rules_test.go",
+	"ReplicaProvesSpeed":    "../../block/replica/core/rules_test.go",
+	"ResyncBacksOff":        "../../block/replica/core/rules_test.go",
+	"ResyncHoldsNoLock":     "../../block/replica/core/rules_test.go",
+	"ResyncKeepsMarks":      "../../block/replica/core/rules_test.go",
+	"ReplicaAgreesLease":    "../../block/replica/core/rules_test.go",
+	"ReplicaRemembersLease": "../../block/replica/core/rules_test.go",
 	// These layers have their own models of a power cut.
 	"SnapshotPreservesFirst": "../../block/snap/model_test.go",
 	"SnapshotFlushesFirst":   "../../block/snap/model_test.go",

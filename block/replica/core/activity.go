@@ -202,7 +202,7 @@ func (m *Member) holdsNewExtents() bool {
 	if a.heldAt == 0 {
 		a.heldAt = m.now
 	}
-	return m.now.Sub(a.heldAt) < m.opts.Timeout/3 || m.now.Sub(a.evictingAt) > m.opts.FlushTimeout
+	return m.now.Sub(a.heldAt) < m.silenceLimit(m.opts.TTL)/3 || m.now.Sub(a.evictingAt) > m.opts.FlushTimeout
 }
 
 // persistNewExtents makes new extents durable, using one Persist for all extents of an event.

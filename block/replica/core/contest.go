@@ -33,7 +33,7 @@ func (m *Member) contestTime() time.Duration {
 
 // missesBeacons reports whether a peer that receives beacons has granted none of the latest ones.
 func (m *Member) missesBeacons(p *peer) bool {
-	return p.mode >= following && max(p.since, env.Boot(p.granted)) < m.now.Add(-m.opts.Timeout/2)
+	return p.mode >= following && max(p.since, env.Boot(p.granted)) < m.now.Add(-m.silenceLimit(p.ttl)/2)
 }
 
 // noteLoss records whether a peer is being dropped for a loss of contact. A peer that has reported an

@@ -142,6 +142,8 @@ type Result struct {
 	// Holes lists, in order, the ranges of whole SumSize blocks that are unallocated and read as
 	// zeroes. It is set for Kind Holes.
 	Holes []Range
+	// Took is how long the backing store needed, or 0 if that is unknown.
+	Took time.Duration
 }
 
 // Message is a message between replicas. Type determines which fields are used. A stream between
@@ -153,6 +155,11 @@ type Result struct {
 //   - Len of a status is the age that the sender remembers for the receiver.
 //   - Ranges of an install, and of a write, beacon or release that has a Commit, lists the ages of
 //     all replicas as (0, age) in configuration order, whenever one of them has changed.
+//
+// From FormatWithLatencies, Off also carries durations in nanoseconds, with 0 meaning none.
+//   - Off of an ack, and of the response to a flush, is Result.Took.
+//   - Off of a beacon is the requested lease, and Off of a grant the granted one, if it exceeds
+//     Options.TTL.
 type Message struct {
 	Type    MessageType
 	Epoch   uint64 // of the sender's configuration
@@ -290,9 +297,10 @@ type Options struct {
 	// ConfirmReads delays the completion of a read until every other in-sync replica has responded
 	// to a beacon sent after the read arrived (SAFETY §1.16). Otherwise clock rates are trusted.
 	ConfirmReads bool
-	TTL          time.Duration // lease duration; default 2 s
+	TTL          time.Duration // lease duration, which must be the same on all replicas; default 2 s
+	MaxTTL       time.Duration // longest lease that is requested or granted; see WithLease
 	Beacon       time.Duration // interval between beacons; default 250 ms
-	Timeout      time.Duration // for a replica's ack; default 1.5 s
+	Timeout      time.Duration // for a replica's next ack; default 1.5 s
 	FlushTimeout time.Duration // for a replica's flush; default 5 s
 	Extents      int           // target size of the activity log; see WithLogSize
 	MaxExtents   int           // log size at which writes to new extents wait on the primary; default 8 x Extents
@@ -320,6 +328,14 @@ func (o Options) WithLogSize(size int64) Options {
 	return o
 }
 
+// WithLease returns o with the timeouts for a slow network, on which a lease should last for ttl. Two
+// replicas use the shorter of their leases, and Options.TTL before FormatWithLatencies.
+func (o Options) WithLease(ttl time.Duration) Options {
+	d := o.WithDefaults()
+	o.MaxTTL, o.Timeout, o.FlushTimeout = ttl, max(d.Timeout, ttl*3/4), max(d.FlushTimeout, ttl*3/4)
+	return o
+}
+
 // WithDefaults returns o with zero values replaced by the defaults.
 func (o Options) WithDefaults() Options {
 	def := func(v *time.Duration, d time.Duration) {
@@ -328,6 +344,7 @@ func (o Options) WithDefaults() Options {
 		}
 	}
 	def(&o.TTL, 2*time.Second)
+	o.MaxTTL = max(o.MaxTTL, o.TTL)
 	def(&o.Beacon, 250*time.Millisecond)
 	def(&o.Timeout, 1500*time.Millisecond)
 	def(&o.FlushTimeout, 5*time.Second)
@@ -369,6 +386,9 @@ type State struct {
 	Peers    []PeerState
 	// BelowMinimum is set while writes and flushes end with ErrBelowMinimum.
 	BelowMinimum bool
+	// SlowDisks lists the replicas, including this one, whose disks this replica has recently found to be
+	// slow while it was the primary.
+	SlowDisks []SlowDisk
 	// LastPrimary is used only to measure failovers.
 	LastPrimary LastPrimary
 }
@@ -394,4 +414,8 @@ type PeerState struct {
 	Holes     int64 // bytes of Done that were unallocated, and so took almost no time
 	Unread    Range // first range that the peer needs but that cannot be read locally
 	Repaired  int64 // damaged or differing bytes on the peer that a verification replaced
+	// Failures counts the consecutive attempts to resync the peer that have failed without progress, and
+	// LastError is why the last one failed. Both are reported from FormatWithLatencies.
+	Failures  int
+	LastError string
 }

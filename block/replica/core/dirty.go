@@ -15,6 +15,8 @@ type dirtyMap struct {
 	since uint64
 	bits  []uint64
 	n     int // bits set
+	// parked lists the comparisons that are in progress without a range lock (parked.go).
+	parked []*task
 }
 
 func (d *dirtyMap) set(i int64) {
@@ -33,6 +35,9 @@ func (d *dirtyMap) mark(off, end int64) {
 	}
 	for i := off / ChunkSize; i <= (end-1)/ChunkSize; i++ {
 		d.set(i)
+	}
+	for _, t := range d.parked {
+		t.stale = t.stale || t.off < end && off < t.end
 	}
 }
 

@@ -1,5 +1,7 @@
 package core
 
+import "time"
+
 // This file defines the metadata that a replica keeps across restarts. The runner stores it in one
 // file next to the backing store (../DESIGN.md, "On disk"). The file is locked, because a second
 // process on this node that opened the volume while the first is alive would violate SAFETY §1.12.
@@ -27,6 +29,8 @@ type Durable struct {
 	Unsure []Range
 	// Granted lists the worker processes that may hold a lease granted by this replica.
 	Granted []Holder
+	// GrantedTTL is the longest duration of those leases, or 0 for Options.TTL.
+	GrantedTTL time.Duration
 	// Age is the data generation of this replica, and Ages holds the known generations of the other
 	// replicas (age.go). Zero means none.
 	Age  uint64
@@ -70,6 +74,8 @@ type Persist struct {
 	Ages     map[string]uint64 // replaces the peers' ages; must be durable before any bit of Clear
 	Boot     string            // boot ID under which the store is open; also sets Clean to false
 	Sync     bool
+	// GrantedTTL replaces Durable.GrantedTTL if Granted is not nil.
+	GrantedTTL time.Duration
 }
 
 // Mark specifies ranges in a peer's dirty map. Since replaces the map's value without resetting its

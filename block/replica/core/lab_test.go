@@ -40,6 +40,8 @@ type lab struct {
 	lost func(n *node, c *core.CAS) bool
 	// saw is called before every Action.
 	saw func(n *node, a *core.Action)
+	// took returns Result.Took for an Action.
+	took func(n *node, a *core.Action) time.Duration
 
 	id    uint64
 	ended map[uint64]error
@@ -325,6 +327,9 @@ func (l *lab) do(n *node, a core.Action) {
 		return // saw killed it
 	}
 	var r core.Result
+	if l.took != nil {
+		r.Took = l.took(n, &a)
+	}
 	if l.fails != nil {
 		r.Err = l.fails(n, &a)
 	}

@@ -13,12 +13,16 @@ import (
 // and a margin for transit time. The lease ends with the earliest grant, so a single missing grant
 // ends it (SAFETY §1.13).
 //
+// A primary on a slow network requests a longer lease. Each replica grants at most its own maximum,
+// and states the duration in its grant, so both sides count the same time (SAFETY §1.64).
+//
 // Only reads need the lease to be safe. Writes do not, because no replica acknowledges a write that
 // another term does not know about.
 
 type grant struct {
 	Holder
 	last env.Boot
+	ttl  time.Duration
 	dead bool // the cluster state reports that the holder has died
 	// released is set when the holder has given up its lease.
 	released bool
@@ -27,8 +31,28 @@ type grant struct {
 // ended reports whether the holder cannot use the grant, even if it has not expired.
 func (g *grant) ended() bool { return g.dead || g.released }
 
-// grantTimeout returns how long after a grant it has certainly expired.
-func (m *Member) grantTimeout() time.Duration { return m.opts.TTL*21/20 + 200*time.Millisecond }
+// expiry returns when the grant has certainly expired.
+func (g *grant) expiry() env.Boot { return g.last.Add(withMargin(g.ttl)) }
+
+// withMargin returns how long after a grant of ttl it has certainly expired.
+func withMargin(ttl time.Duration) time.Duration { return ttl*21/20 + 200*time.Millisecond }
+
+// grantTimeout returns how long after a grant of the current duration it has certainly expired.
+func (m *Member) grantTimeout() time.Duration { return withMargin(m.ttl) }
+
+// silenceLimit returns how long a replica that grants leases of ttl may be silent. The rest of the lease
+// is the time in which the primary removes it.
+func (m *Member) silenceLimit(ttl time.Duration) time.Duration {
+	return min(m.opts.Timeout, max(ttl, m.opts.TTL)*3/4)
+}
+
+// longLease returns the value with which a beacon or a grant states a lease of ttl.
+func (m *Member) longLease(ttl time.Duration) int64 {
+	if m.format < FormatWithLatencies || ttl <= m.opts.TTL {
+		return 0
+	}
+	return int64(ttl)
+}
 
 // visibleCommit returns the commit that other replicas may act on. It is zero until this term
 // serves, because the previous term's ranges in doubt have not been reconciled yet.
@@ -47,7 +71,7 @@ func (m *Member) sendBeacon() {
 	for _, p := range m.peers {
 		if p.mode >= following {
 			m.send(p, Message{Type: MsgBeacon, Epoch: m.record.Epoch, Seq: tm.beacon, Commit: m.visibleCommit(),
-				Lineage: m.record.Lineage})
+				Lineage: m.record.Lineage, Off: m.longLease(m.opts.MaxTTL)})
 		}
 	}
 	m.updateLease()
@@ -61,6 +85,19 @@ func (m *Member) handleBeacon(p *peer, msg *Message) {
 		return
 	}
 	m.handleCommit(msg)
+	m.grant(p, msg)
+}
+
+// grantWhileDraining responds to a deferred beacon. When a term continues under a new epoch, a disk with
+// a deep queue may need longer to drain than the lease lasts. The holder is already in the metadata.
+func (m *Member) grantWhileDraining(p *peer, msg *Message) {
+	if msg.Type == MsgBeacon && m.pendingPromise.sameTerm && msg.Lineage == m.installedConfig.Lineage {
+		m.grant(p, msg)
+	}
+}
+
+// grant responds to a beacon of the primary p.
+func (m *Member) grant(p *peer, msg *Message) {
 	if m.pendingCAS != nil || m.record.Epoch > m.installedConfig.Epoch &&
 		(m.record.Primary != p.node || m.record.Incarnation != p.incarnation) {
 		return
@@ -73,11 +110,17 @@ func (m *Member) handleBeacon(p *peer, msg *Message) {
 	if i == len(m.secondary.grants) {
 		m.secondary.grants = append(m.secondary.grants, grant{Holder: Holder{p.node, p.incarnation}})
 	}
-	m.secondary.grants[i].last = m.now
+	long := m.longLease(min(time.Duration(msg.Off), m.opts.MaxTTL))
+	m.ttl = max(m.opts.TTL, time.Duration(long))
+	if g := &m.secondary.grants[i]; m.now.Add(withMargin(m.ttl)) >= g.expiry() { // a longer lease may still run
+		g.last, g.ttl = m.now, m.ttl
+	}
 	if msg.Commit.Epoch != 0 { // the primary serves; see visibleCommit
 		m.secondary.lastPrimary = LastPrimary{Node: p.node, Seen: m.now}
+		// It has therefore waited for all earlier leases, and a handover to this replica need not wait again.
+		m.secondary.grants = m.secondary.grants[i : i+1]
 	}
-	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own)})
+	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own), Off: long})
 }
 
 func (m *Member) handleGrant(p *peer, msg *Message) {
@@ -86,6 +129,11 @@ func (m *Member) handleGrant(p *peer, msg *Message) {
 		return
 	}
 	p.granted, p.age = msg.Seq, uint64(msg.Len)
+	p.ttl = max(m.opts.TTL, time.Duration(msg.Off))
+	if mutation.Off(mutation.ReplicaAgreesLease) {
+		p.ttl = m.opts.MaxTTL
+	}
+	m.ttl = p.ttl
 	m.recordPeerAge(p.node, p.age)
 	m.updateLease()
 	m.completeConfirmedReads()
@@ -94,18 +142,20 @@ func (m *Member) handleGrant(p *peer, msg *Message) {
 	}
 }
 
-// updateLease computes the end of the lease from the oldest grant in the effective set.
+// updateLease computes the end of the lease from the grant that ends first in the effective set.
 func (m *Member) updateLease() {
 	tm := m.term
 	least, most, alone := tm.beacon, uint64(0), true
+	end := never
 	for _, p := range m.peers {
 		if tm.effective&p.bit != 0 {
 			alone = false
 			least, most = min(least, p.granted), max(most, p.granted)
+			end = min(end, env.Boot(p.granted).Add(p.ttl))
 		}
 	}
 	if mutation.Off(mutation.ReplicaAllGrant) && !alone {
-		least = most
+		least, end = most, env.Boot(most).Add(m.opts.TTL)
 	}
 	tm.ackedBeacon = least
 	switch {
@@ -114,7 +164,7 @@ func (m *Member) updateLease() {
 	case least == 0:
 		tm.leaseEnd = 0
 	default:
-		tm.leaseEnd = env.Boot(least).Add(m.opts.TTL)
+		tm.leaseEnd = end
 	}
 }
 
@@ -133,8 +183,8 @@ func (m *Member) hasLease() bool {
 func (m *Member) checkTimeouts() {
 	// After this process was paused, messages from its peers are still waiting to be read. Do not
 	// count the pause as their silence.
-	if m.now.Sub(m.lastTick) > m.opts.Timeout/2 {
-		m.promotion.primarySeenAt, m.noTimeoutBefore = m.now, m.now.Add(m.opts.Timeout/2)
+	if pause := m.silenceLimit(m.opts.TTL) / 2; m.now.Sub(m.lastTick) > pause {
+		m.promotion.primarySeenAt, m.noTimeoutBefore = m.now, m.now.Add(pause)
 	}
 	m.lastTick = m.now
 	tm := m.term
@@ -147,31 +197,10 @@ func (m *Member) checkTimeouts() {
 	if m.now < m.noTimeoutBefore {
 		return
 	}
-	late := m.now.Add(-m.opts.Timeout)
 	for _, p := range m.peers {
-		switch {
-		case p.mode == installing && p.since < late:
-			m.dropPeer(p, "the replica did not accept the new epoch in time", time.Second)
-		case p.mode >= following && p.since < late && env.Boot(p.granted) < late:
-			m.dropPeer(p, "the replica is not responding", time.Second)
-		}
+		m.watchPeer(p)
 	}
-	for i := tm.head; i < len(tm.window) && tm.window[i].at < late; i++ {
-		for _, p := range m.peers {
-			if p.mode != away && tm.window[i].sent&^(tm.window[i].acks|tm.window[i].refusedBy)&p.bit != 0 {
-				m.dropPeer(p, "the replica did not acknowledge a write in time", time.Second)
-				i = tm.head - 1 // the window has changed
-				break
-			}
-		}
-	}
-	for i := 0; i < len(tm.requests); i++ {
-		if q := &tm.requests[i]; m.now >= q.deadline {
-			m.dropPeer(q.p, "the replica did not respond to a request in time", time.Second)
-			i = -1
-		}
-	}
-	m.watchStore() // last, so that an equally slow peer is dropped first
+	m.watchStore()
 }
 
 // attest applies the cluster's list of live worker processes. The evidence refers to processes
@@ -224,7 +253,7 @@ func (m *Member) grantsExpireAt() env.Boot {
 	var end env.Boot
 	for _, g := range m.secondary.grants {
 		if !g.ended() {
-			end = max(end, g.last.Add(m.grantTimeout()))
+			end = max(end, g.expiry())
 		}
 	}
 	return end
@@ -235,7 +264,7 @@ func (m *Member) leaseHolders(next Holder) []Holder {
 	var hs []Holder
 	keep := m.secondary.grants[:0]
 	for _, g := range m.secondary.grants {
-		if !g.ended() && g.last.Add(m.grantTimeout()) > m.now {
+		if !g.ended() && g.expiry() > m.now {
 			keep = append(keep, g)
 			if g.Holder != next {
 				hs = append(hs, g.Holder)
@@ -247,6 +276,19 @@ func (m *Member) leaseHolders(next Holder) []Holder {
 		hs = append(hs, next)
 	}
 	return hs
+}
+
+// grantedTTL returns Persist.GrantedTTL for the leases that this replica has granted or may grant. The
+// next process may have a shorter maximum (SAFETY §1.65).
+func (m *Member) grantedTTL() time.Duration {
+	ttl := m.opts.MaxTTL
+	for _, g := range m.secondary.grants {
+		ttl = max(ttl, g.ttl)
+	}
+	if ttl <= m.opts.TTL {
+		return 0
+	}
+	return ttl
 }
 
 // nextWakeup returns the next time at which a check is due, as far as is currently known.

@@ -41,7 +41,8 @@ type task struct {
 	locked     bool   // holds the range lock
 	canceled   bool   // belongs to an earlier term or stream and is not continued
 	then       func(ok bool)
-	cut        *Cut // result of a Snap
+	cut        *Cut      // result of a Snap
+	watch      *dirtyMap // the map of a resync whose task may be parked, or nil
 }
 
 // span is a locked or requested range, and a node of the treap that orders all spans by offset. A

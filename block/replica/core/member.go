@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
@@ -46,6 +47,8 @@ type Member struct {
 	term             *term   // term is the current term as the primary, or nil
 	leaseIncarnation uint64  // leaseIncarnation increases whenever this replica starts to serve
 
+	ttl time.Duration // ttl is the duration of the lease that was last granted or received
+
 	health       healthState       // health lists the impairments of the local replica
 	ages         ages              // ages holds the data generations, which reveal a rollback
 	actions      actionTable       // actions tracks the Actions that the runner is performing
@@ -55,6 +58,7 @@ type Member struct {
 	promotion    promotionState    // promotion decides when to request the primary role
 	resync       resyncState       // resync tracks what the absent replicas are missing
 	verification verificationState // verification is the state of comparing the replicas
+	disks        diskComparison    // disks is the state of comparing the latencies of the replicas
 }
 
 // actionTable tracks the Actions that were passed to the runner and are not done yet.
@@ -63,6 +67,8 @@ type actionTable struct {
 	freeSlots  []int32 // freeSlots lists the unused indexes of jobs
 	writing    int     // writing is the number of Actions that modify the backing store
 	persisting int     // persisting is the number of Actions that update the configuration or a dirty map
+
+	progress progress // progress summarizes the completed Actions
 }
 
 // peer is another replica of the volume.
@@ -95,6 +101,11 @@ type peer struct {
 	contestedUntil env.Boot // until when its removal is contested (contest.go)
 
 	repaired int64 // bytes on the peer that a verification has replaced
+
+	ttl      time.Duration  // duration of its last grant
+	progress progress       // its responses to writes and requests (stall.go)
+	disk     diskRecord     // the latencies that it reports (slowdisk.go)
+	failures resyncFailures // its failed resyncs (backoff.go)
 }
 
 // peerMode is the state of a peer from the primary's point of view.
@@ -113,7 +124,7 @@ type job struct {
 	gen    uint32
 	used   bool
 	writes bool
-	flush  bool
+	kind   Kind
 	meta   bool     // it counts in actionTable.persisting
 	at     env.Boot // start time, or a later time for slow Actions (stall.go)
 	t      *task
@@ -130,6 +141,7 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	m := &Member{
 		opts:            o,
 		now:             now,
+		ttl:             o.TTL,
 		lastTick:        now,
 		installedConfig: d.Config.Clone(),
 		promised:        d.Promised,
@@ -163,8 +175,11 @@ func New(o Options, d Durable, now env.Boot) *Member {
 		t.markAll(m.writes.doubts)
 		m.resync.dirtyMaps[x.Peer] = t
 	}
+	if !mutation.Off(mutation.ReplicaRemembersLease) {
+		m.ttl = max(m.ttl, d.GrantedTTL)
+	}
 	for _, h := range d.Granted {
-		m.secondary.grants = append(m.secondary.grants, grant{Holder: h, last: now})
+		m.secondary.grants = append(m.secondary.grants, grant{Holder: h, last: now, ttl: m.ttl})
 	}
 	if mutation.Off(mutation.ReplicaRemembersGrants) {
 		m.secondary.grants, m.promotion.primarySeenAt = nil, 0
@@ -220,6 +235,9 @@ func (m *Member) Connected(node, incarnation string, now env.Boot) {
 	m.advanceClock(now)
 	p := m.peer(node)
 	m.disconnected(p)
+	if p.incarnation != incarnation && p.failures.count >= FailingResync {
+		p.failures, p.retryAt = resyncFailures{}, 0 // an operator may have repaired the node
+	}
 	p.up, p.incarnation, p.hasStatus, p.age = true, incarnation, false, 0
 	m.sendStatus(p)
 	m.needControl = true
@@ -258,6 +276,7 @@ func (m *Member) Receive(node string, msg *Message, now env.Boot) {
 	if p := m.peer(node); p.up {
 		if m.pendingPromise != nil && m.pendingPromise.from == p && msg.Type != MsgRefuse {
 			m.secondary.deferred = append(m.secondary.deferred, *msg)
+			m.grantWhileDraining(p, msg)
 		} else {
 			m.receive(p, msg)
 		}
@@ -352,13 +371,15 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	if i < 0 || i >= len(m.actions.jobs) || m.actions.jobs[i].gen != uint32(id>>32) || !m.actions.jobs[i].used {
 		return
 	}
-	if r.Err != nil && !m.actions.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) &&
+	if r.Err != nil && m.actions.jobs[i].kind != Flush && errors.Is(r.Err, ErrUnflushed) &&
 		!mutation.Off(mutation.ReplicaCountsSyncs) {
 		m.Unflushed(r.Err, now) // the callback would assume that only this Action failed
 	}
 	j := m.actions.jobs[i]
 	m.actions.jobs[i] = job{gen: j.gen + 1}
 	m.actions.freeSlots = append(m.actions.freeSlots, int32(i))
+	m.actions.progress.complete(j.at, m.now)
+	m.recordOwnLatency(&j, &r)
 	if j.writes {
 		if m.actions.writing--; m.actions.writing == 0 && m.pendingPromise != nil {
 			m.needControl = true
@@ -382,6 +403,7 @@ func (m *Member) Tick(now env.Boot) {
 	m.advanceClock(now)
 	m.needControl = true
 	m.checkTimeouts()
+	m.compareDisks()
 	m.runPending()
 }
 
@@ -415,7 +437,7 @@ func (m *Member) runPending() {
 
 // control runs all work that is not on the I/O path.
 func (m *Member) control() {
-	if m.health.temporary && m.term == nil && !m.storeIsStalled() &&
+	if m.health.temporary && m.term == nil && !m.hasLateAction() &&
 		(!m.record.InSync(m.opts.Node) || m.health.flushErr == nil && m.now >= m.health.failedAt.Add(failedPeerDelay)) {
 		// Any write that this replica is missing is in the peers' dirty maps, was never
 		// acknowledged, or is in its own activity log.
@@ -485,7 +507,7 @@ func (m *Member) startAction(a Action, j job) {
 	}
 	j.writes = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap || a.Kind == Snap || a.Kind == DiscardSnaps ||
 		a.Kind == Offer
-	j.flush = a.Kind == Flush
+	j.kind = a.Kind
 	if j.writes {
 		m.actions.writing++
 	}

@@ -184,6 +184,7 @@ func (m *Member) startTerm() {
 		failingAtStart: m.health.failure != ""}
 	for _, p := range m.peers {
 		p.mode, p.failed, p.retryAt, p.resync, p.granted = away, false, 0, nil, 0
+		p.failures = resyncFailures{}
 	}
 	m.pendingPromise = &promise{cfg: m.record.Clone()}
 	m.updateEffectiveSet()
@@ -426,8 +427,8 @@ func (m *Member) handover() {
 		m.tasks.locks.n == 0 && p.mode == inSync {
 		m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visibleCommit()})
 		m.endTerm()
-		m.promotion.handedOver, m.promotion.notBefore = true, m.now.Add(m.opts.TTL)
-	} else if m.now >= tm.handoverAt.Add(m.opts.TTL) || p.mode != inSync {
+		m.promotion.handedOver, m.promotion.notBefore = true, m.now.Add(m.ttl)
+	} else if m.now >= tm.handoverAt.Add(m.ttl+m.actions.progress.recent(tm.handoverAt)) || p.mode != inSync {
 		tm.phase = serving // abort the handover and keep the sessions
 	}
 }
@@ -489,7 +490,7 @@ func (m *Member) State() State {
 		Failed:   m.health.failure != "" && !m.health.temporary,
 		Repaired: m.verification.repaired,
 	}
-	s.LastPrimary, s.BelowMinimum = m.secondary.lastPrimary, m.checkMinimum(Write) != nil
+	s.LastPrimary, s.BelowMinimum, s.SlowDisks = m.secondary.lastPrimary, m.checkMinimum(Write) != nil, m.slowDisks()
 	if s.Role, s.Why = m.role(); s.Role == Suspended {
 		s.Commit = m.writes.commit
 	}
@@ -503,6 +504,7 @@ func (m *Member) State() State {
 		p := m.peer(n)
 		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up,
 			Syncing: p.mode == following || p.mode == joining, Done: p.done, Sent: p.sent, Repaired: p.repaired}
+		ps.Failures, ps.LastError = m.reportedFailures(p)
 		if p.resync != nil {
 			ps.Unread, ps.Holes = p.resync.unread, p.resync.holes
 		}

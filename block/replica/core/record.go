@@ -151,6 +151,9 @@ func (m *Member) propose() {
 			return
 		}
 	}
+	if m.proposeWithoutSlow() {
+		return
+	}
 	if m.record.Want > m.record.Size && tm.allGrownTo(m.record.Want) {
 		c := m.record.Clone()
 		c.Epoch++
@@ -197,7 +200,7 @@ func (m *Member) continueTerm() {
 	for _, p := range m.peers {
 		switch in := m.record.InSync(p.node); {
 		case in && p.mode == joining:
-			p.mode, p.resync = inSync, nil
+			p.mode, p.resync, p.failures = inSync, nil, resyncFailures{}
 			m.dropUntrackedAge(p)
 		case in && tm.phase >= serving && p.mode != inSync:
 			// The replica was added by a CAS whose response was delayed, and has been dropped

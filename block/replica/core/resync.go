@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
@@ -16,8 +17,8 @@ import (
 // When nothing is left to copy, its acks become required, it receives the dirty maps of other
 // absent replicas, and it flushes. Only then is it added to the in-sync set in the record.
 
-// resyncUnit is the number of bytes compared at a time. Writes to that range wait, but reads do
-// not.
+// resyncUnit is the number of bytes compared at a time. Writes to that range wait while the local
+// store reads it.
 const resyncUnit = 4 * ChunkSize
 
 // resyncState is the part of the resync state that outlives a single attempt.
@@ -40,9 +41,14 @@ func (m *Member) advanceResync() {
 		switch p.mode {
 		case following:
 			busy = true
-			if !p.resync.done() {
+			switch {
+			case m.staysOut(p) && slices.ContainsFunc(m.peers, func(o *peer) bool { return m.awaitsResync(o) && !o.disk.isSlow() }):
+				m.dropPeer(p, "the replica's disk is slow, so another replica is resynced first", failedPeerDelay)
+			case !p.resync.done():
 				m.continueResync(p, m.resync.window)
-			} else if m.now.Sub(env.Boot(p.granted)) < m.opts.TTL/2 && m.sentAllPending(p) {
+			case m.staysOut(p):
+				p.reason = "the replica's disk is slow"
+			case m.now.Sub(env.Boot(p.granted)) < m.opts.TTL/2 && m.sentAllPending(p):
 				p.mode, p.barrier = joining, m.term.lastN
 				m.updateEffectiveSet()
 				m.finishResync(p)
@@ -55,10 +61,7 @@ func (m *Member) advanceResync() {
 		}
 	}
 	for _, p := range m.peers {
-		if !busy && m.record.Other(p.node) != nil && p.mode == away && p.up && p.hasStatus && m.now >= p.retryAt &&
-			m.resync.dirtyMaps[p.node] != nil &&
-			// a pending CAS may make it in sync, and it must leave the set first
-			(m.pendingCAS == nil || !m.pendingCAS.Config.InSync(p.node)) {
+		if !busy && m.awaitsResync(p) {
 			busy = true
 			p.mode, p.since = installing, m.now
 			m.sendInstall(p, 0)
@@ -66,10 +69,19 @@ func (m *Member) advanceResync() {
 	}
 }
 
+// awaitsResync reports whether a resync of p could start now.
+func (m *Member) awaitsResync(p *peer) bool {
+	return m.record.Other(p.node) != nil && p.mode == away && p.up && p.hasStatus && m.now >= p.retryAt &&
+		m.resync.dirtyMaps[p.node] != nil &&
+		// a pending CAS may make it in sync, and it must leave the set first
+		(m.pendingCAS == nil || !m.pendingCAS.Config.InSync(p.node))
+}
+
 // startResync starts the resync of p, which has promised the epoch and reported its ranges in
 // doubt.
 func (m *Member) startResync(p *peer, msg *Message) {
 	d := m.resync.dirtyMaps[p.node]
+	d.parked = nil // of an earlier attempt
 	if msg.Flags&flagBlank != 0 {
 		d.mark(0, m.record.Size)
 	}
@@ -164,6 +176,7 @@ type resyncAttempt struct {
 	lost        Range    // first range of this round that the local store could not read
 	unread      Range    // value of lost in the previous round
 	nextRoundAt env.Boot // when the next round begins
+	flushing    bool     // a flush from mirrorFlush is outstanding
 }
 
 func (s *resyncAttempt) done() bool { return s.work.n == 0 && s.units == 0 }
@@ -188,19 +201,19 @@ func (m *Member) continueResync(p *peer, window int64) {
 		}
 		s.cursor = first + n
 		s.units++
-		t := m.newTask()
-		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.record.Size)
+		t := m.newUnit(p, first*ChunkSize, min((first+n)*ChunkSize, m.record.Size))
 		if t.off >= t.end {
 			s.work.clear(t.off, (first+n)*ChunkSize, 0)
 			s.units--
 			continue
 		}
 		t.run = func(m *Member, t *task) {
-			m.syncRange(p, t, t.whole(), func(differ int64, ok bool) {
+			own := func(then func([]digest, bool)) { m.localDigests(t, t.whole(), then) }
+			m.syncRangeWith(p, t, t.whole(), own, func(differ int64, ok bool) {
 				if t.canceled || m.term != tm {
 					return
 				}
-				m.unlock(t)
+				m.endUnit(t)
 				if p.resync != s {
 					return // p was dropped in the meantime
 				}

@@ -128,7 +128,7 @@ func (m *Member) persistPromise() {
 		next = Holder{s.from.node, s.from.incarnation}
 	}
 	p := &Persist{Promised: s.cfg.Epoch, Lineage: m.lineageAfter(s), Config: &s.cfg, Granted: m.leaseHolders(next),
-		Sync: true}
+		GrantedTTL: m.grantedTTL(), Sync: true}
 	m.updateDirtyMaps(&s.cfg, !s.sameTerm, p)
 	if s.from == nil && m.beginsLineage(&s.cfg) {
 		m.markOthers(&s.cfg, p)
@@ -230,7 +230,7 @@ func (m *Member) storeWriteDone(t *task, r Result) {
 		return
 	}
 	m.unlock(t)
-	a := Message{Type: MsgAck, Epoch: m.installedConfig.Epoch, LSN: t.lsn, Seq: m.ages.own}
+	a := Message{Type: MsgAck, Epoch: m.installedConfig.Epoch, LSN: t.lsn, Seq: m.ages.own, Off: m.reportedLatency(r)}
 	if r.Err != nil {
 		a.Err = r.Err.Error()
 		switch {
@@ -300,6 +300,9 @@ func (m *Member) handleAsk(p *peer, msg *Message) {
 	}
 	if kind == Flush || kind == Grow {
 		m.runAction(Action{Kind: msg.Kind, Len: msg.Len}, func(r Result) {
+			if kind == Flush {
+				a.Off = m.reportedLatency(r)
+			}
 			switch {
 			case r.Err == nil && whole && m.secondary.primary == p:
 				m.markComplete(tell)

@@ -65,12 +65,20 @@ func (m *Member) sendRanges(p *peer, t *task, holes, data []Range, then func(ok 
 	for _, r := range holes {
 		send(Unmap, r, Result{})
 	}
+	unread := len(data)
 	for _, r := range data {
 		m.runAction(Action{Kind: Read, Off: r.Off, Len: r.Len}, func(res Result) {
-			if !t.canceled {
-				send(Write, r, res)
+			if t.canceled {
+				return
+			}
+			send(Write, r, res)
+			if unread--; unread == 0 {
+				m.park(t)
 			}
 		})
+	}
+	if len(data) == 0 {
+		m.park(t)
 	}
 	done(true)
 }
@@ -89,11 +97,10 @@ func (m *Member) sendHoles(p *peer, window int64) {
 		}
 		s.cursor = first + n
 		s.units++
-		t := m.newTask()
-		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.record.Size)
+		t := m.newUnit(p, first*ChunkSize, min((first+n)*ChunkSize, m.record.Size))
 		t.run = func(m *Member, t *task) {
 			m.punchHoles(p, t, func(equal []Range) {
-				if m.unlock(t); p.resync != s {
+				if m.endUnit(t); p.resync != s {
 					return // p was dropped in the meantime
 				}
 				s.units--
@@ -117,7 +124,7 @@ func (m *Member) sendHoles(p *peer, window int64) {
 func (m *Member) punchHoles(p *peer, t *task, then func(equal []Range)) {
 	m.holes(t, t.whole(), func(holes []Range) {
 		holes = wholeChunks(holes, m.record.Size)
-		send := func(theirs []Range) {
+		send := func(holes, theirs []Range) {
 			m.sendRanges(p, t, subtract(holes, theirs), nil, func(ok bool) {
 				switch {
 				case t.canceled:
@@ -129,16 +136,24 @@ func (m *Member) punchHoles(p *peer, t *task, then func(equal []Range)) {
 			})
 		}
 		if len(holes) == 0 || m.format < FormatWithHoles {
-			send(nil)
+			send(holes, nil)
 			return
 		}
+		m.park(t)
 		m.sendRequest(p, Message{Type: MsgAsk, Kind: Holes, Off: t.off, Len: t.end - t.off}, func(a *Message) {
 			switch {
 			case t.canceled:
 			case a == nil:
 				then(nil)
+			case len(subtract(holes, a.Ranges)) == 0:
+				then(holes)
 			default:
-				send(a.Ranges) // an older replica reports none
+				theirs := a.Ranges // an older replica reports none
+				m.resume(t, func() {
+					m.holes(t, t.whole(), func(now []Range) { // hosts may have filled some since
+						send(subtract(holes, subtract(holes, wholeChunks(now, m.record.Size))), theirs)
+					})
+				})
 			}
 		})
 	})

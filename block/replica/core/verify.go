@@ -335,12 +335,6 @@ func (m *Member) pushRepairs(t *task, copies []replicaDigests, p *repairPlan, th
 	done(true)
 }
 
-// syncRange makes the range x of p equal to the local replica. t has locked the range, so no write
-// changes it in the meantime, and earlier writes reach p before the checksum request.
-func (m *Member) syncRange(p *peer, t *task, x Range, then func(differ int64, ok bool)) {
-	m.syncRangeWith(p, t, x, func(then func([]digest, bool)) { m.localDigests(t, x, then) }, then)
-}
-
 // syncRangeOnAll makes the range x of every replica in the effective set equal to the local
 // replica. It reads the local range only once, because reading may repair it. then receives the
 // replicas that could not be made equal, and whether the local replica was readable. It is not
@@ -371,7 +365,9 @@ func (m *Member) syncRangeOnAll(t *task, x Range, then func(unequal []*peer, rea
 	})
 }
 
-// syncRangeWith is like syncRange, but obtains the local checksums from the function own.
+// syncRangeWith makes the range x of p equal to the local replica, whose checksums it obtains from the
+// function own. t has locked the range, so earlier writes reach p before the checksum request, and later
+// ones after it.
 func (m *Member) syncRangeWith(p *peer, t *task, x Range, own func(then func([]digest, bool)),
 	then func(differ int64, ok bool)) {
 	var mine, its []digest
@@ -384,7 +380,12 @@ func (m *Member) syncRangeWith(p *peer, t *task, x Range, own func(then func([]d
 			then(0, false)
 			return
 		}
-		m.transfer(p, t, differing(x.Off, x.Off+x.Len, mine, its), then)
+		rs := differing(x.Off, x.Off+x.Len, mine, its)
+		if len(rs) == 0 {
+			then(0, true)
+			return
+		}
+		m.resume(t, func() { m.transfer(p, t, rs, then) })
 	}
 	m.sendRequest(p, Message{Type: MsgAsk, Kind: Sum, Off: x.Off, Len: x.Len}, func(a *Message) {
 		if a == nil {
@@ -396,6 +397,7 @@ func (m *Member) syncRangeWith(p *peer, t *task, x Range, own func(then func([]d
 	})
 	own(func(sums []digest, ok bool) {
 		mine, failed = sums, failed || !ok
+		m.park(t)
 		compare()
 	})
 }

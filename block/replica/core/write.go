@@ -25,10 +25,10 @@ type writeState struct {
 
 // peerRequest is an outstanding request to a replica.
 type peerRequest struct {
-	p        *peer
-	seq      uint64
-	deadline env.Boot
-	then     func(*Message) // called with nil if the replica is dropped
+	p    *peer
+	seq  uint64
+	at   env.Boot       // when it was sent
+	then func(*Message) // called with nil if the replica is dropped
 }
 
 // failedPeerDelay is how long to wait before retrying a replica that has failed a request.
@@ -145,6 +145,10 @@ func (m *Member) handleAck(p *peer, msg *Message) {
 		return
 	}
 	t := tm.window[i]
+	p.progress.complete(t.at, m.now)
+	if t.sent&self != 0 {
+		p.disk.record(t.kind, time.Duration(msg.Off))
+	}
 	if msg.Err != "" {
 		switch {
 		case msg.Flags&(flagFull|flagPartial) != 0 && tm.effective&p.bit != 0 && !t.answered:
@@ -242,6 +246,7 @@ func (m *Member) flush(t *task) {
 		return
 	}
 	m.term.flushes = append(m.term.flushes, t)
+	m.mirrorFlush()
 	t.sent = self
 	m.runTaskAction(Action{Kind: Flush}, t, func(m *Member, t *task, r Result) {
 		switch {
@@ -325,7 +330,7 @@ func (m *Member) sendRequest(p *peer, msg Message, then func(*Message)) {
 	tm := m.term
 	m.lastRequestID++ // unique across terms, so that a late response is never mismatched
 	msg.Seq, msg.Epoch = m.lastRequestID, m.record.Epoch
-	tm.requests = append(tm.requests, peerRequest{p, m.lastRequestID, m.now.Add(m.opts.FlushTimeout), then})
+	tm.requests = append(tm.requests, peerRequest{p, m.lastRequestID, m.now, then})
 	m.send(p, msg)
 }
 
@@ -339,6 +344,10 @@ func (m *Member) handleTell(p *peer, msg *Message) {
 			continue
 		}
 		tm.requests = append(tm.requests[:i], tm.requests[i+1:]...)
+		p.progress.complete(q.at, m.now)
+		if msg.Kind == Flush {
+			p.disk.record(Flush, time.Duration(msg.Off))
+		}
 		if msg.Err != "" && msg.Kind != Read && msg.Kind != Sum && msg.Kind != Holes && msg.Kind != Snap {
 			q.then(nil)
 			m.dropPeer(p, msg.Err, failedPeerDelay)
@@ -357,6 +366,9 @@ func (m *Member) dropPeer(p *peer, why string, pause time.Duration) {
 		return
 	}
 	m.noteLoss(p)
+	if p.mode != inSync && !m.record.InSync(p.node) {
+		pause = max(pause, m.recordFailedResync(p, why))
+	}
 	p.mode, p.failed, p.reason, p.retryAt = away, true, why, m.now.Add(pause)
 	p.resync, p.finishing, p.ready = nil, false, false
 	if p.up {

@@ -21,6 +21,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -107,6 +108,7 @@ type state struct {
 	Config   core.Config       `json:"config"`
 	Commit   core.LSN          `json:"commit"`
 	Granted  []core.Holder     `json:"granted,omitempty"`
+	GrantTTL time.Duration     `json:"granted_ttl,omitempty"`
 	Age      uint64            `json:"age,omitempty"`
 	Ages     map[string]uint64 `json:"ages,omitempty"` // of the other replicas
 	Boot     string            `json:"boot,omitempty"`
@@ -349,8 +351,8 @@ func (f *File) load(m *dirty) {
 func (f *File) Durable() core.Durable {
 	s := &f.st
 	d := core.Durable{Lineage: s.Lineage, Promised: s.Promised, Config: s.Config.Clone(), Commit: s.Commit,
-		Granted: slices.Clone(s.Granted),
-		Age:     s.Age, Ages: maps.Clone(s.Ages), Boot: s.Boot, Clean: s.Clean, Active: slices.Sorted(maps.Keys(f.active))}
+		Granted: slices.Clone(s.Granted), GrantedTTL: s.GrantTTL,
+		Age: s.Age, Ages: maps.Clone(s.Ages), Boot: s.Boot, Clean: s.Clean, Active: slices.Sorted(maps.Keys(f.active))}
 	words := (s.Config.Size + 64*core.ChunkSize - 1) / (64 * core.ChunkSize)
 	for _, m := range s.Maps {
 		bits := make([]uint64, words)
@@ -443,7 +445,7 @@ func (f *File) change(p *core.Persist) (changed bool) {
 		s.Commit, changed = p.Commit, true
 	}
 	if p.Granted != nil {
-		s.Granted, changed = slices.Clone(p.Granted), true
+		s.Granted, s.GrantTTL, changed = slices.Clone(p.Granted), p.GrantedTTL, true
 	}
 	if p.Age != 0 {
 		s.Age, changed = p.Age, true

@@ -45,5 +45,6 @@ func Look(path, uuid string) (core.Durable, error) {
 		return core.Durable{}, fmt.Errorf("read replica metadata %s: %w", path, err)
 	}
 	return core.Durable{Lineage: best.Lineage, Promised: best.Promised, Config: best.Config.Clone(), Commit: best.Commit,
-		Active: active, Granted: best.Granted, Age: best.Age, Ages: best.Ages, Boot: best.Boot, Clean: best.Clean}, nil
+		Active: active, Granted: best.Granted, GrantedTTL: best.GrantTTL,
+		Age: best.Age, Ages: best.Ages, Boot: best.Boot, Clean: best.Clean}, nil
 }

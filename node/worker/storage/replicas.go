@@ -98,6 +98,14 @@ func inputFor(want *desired, uuid string, alive *map[string]string) replicaInput
 	return replicaInput{rec, alive, rec != nil && prefersInactiveNode(want, rec)}
 }
 
+// replicaLease returns replica.Options.Lease for a profile.
+func replicaLease(profile string) time.Duration {
+	if profile == "wan" {
+		return 10 * time.Second
+	}
+	return 0
+}
+
 // replicaALPN names the replication protocol.
 const replicaALPN = "blockhouse-replica/1"
 
@@ -121,7 +129,7 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 		Server: peernet.ServerTLS(keys, w.clock.Wall, w.reps.members, replicaALPN, snapshotALPN),
 		Client: conf.Client, Peer: peernet.Name, Addr: w.reps.addr,
 		Protocols: map[string]func(net.Conn){snapshotALPN: w.acceptSnapshotPeer},
-		Answer:    w.handleForwarded, Log: w.log.Named("mesh"),
+		Answer:    w.handleForwarded, Log: w.log.Named("mesh"), Lease: replicaLease(w.cfg.Profile),
 	})
 	return w.reps.mesh
 }
@@ -366,7 +374,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
 		Ages: func(a core.Ages) { w.generations.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
 		LogSize: int64(w.cfg.Storage.ActivityLogGiB) << 30, Snapshots: snapshots, KeepLineage: true, MayFollow: mayFollow,
-		Verifier: verifierOf(store),
+		Verifier: verifierOf(store), Lease: replicaLease(w.cfg.Profile),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open this node's replica: %w", err)
@@ -462,10 +470,11 @@ func sameReplica(a, b *replica.State) bool {
 		return a == b
 	}
 	return a.Role == b.Role && a.Epoch == b.Epoch && a.Incarnation == b.Incarnation && a.Why == b.Why &&
+		slices.Equal(a.SlowDisks, b.SlowDisks) &&
 		a.Verify.State == b.Verify.State && a.Verify.Began.Equal(b.Verify.Began) &&
 		slices.EqualFunc(a.Peers, b.Peers, func(x, y replica.Peer) bool {
 			return x.Node == y.Node && x.InSync == y.InSync && x.Connected == y.Connected && x.Syncing == y.Syncing &&
-				(x.Dirty == 0) == (y.Dirty == 0)
+				(x.Dirty == 0) == (y.Dirty == 0) && x.Failures == y.Failures
 		})
 }
 
