@@ -86,6 +86,12 @@ const (
 	// ProblemNodeLinkFailed means that one of the node's two cluster networks is dead, loses packets
 	// or is slow. The other network carries the traffic.
 	ProblemNodeLinkFailed ProblemCode = "node.link-failed"
+	// ProblemNodeLinkMTU means that a network link of the node passes small packets but drops
+	// full-size ones (an MTU black hole).
+	ProblemNodeLinkMTU ProblemCode = "node.link-mtu"
+	// ProblemNodeLinkDegraded means that a network link of the node is slow, loses packets or is
+	// flapping.
+	ProblemNodeLinkDegraded ProblemCode = "node.link-degraded"
 	// ProblemNodeDLMUnreachable means that the kernel lock manager (DLM) of another node has no
 	// connection to this node.
 	ProblemNodeDLMUnreachable ProblemCode = "node.dlm-unreachable"
@@ -150,6 +156,11 @@ const (
 	// ProblemVolumeResyncBlocked means that a replica cannot be resynchronized because the primary
 	// cannot read a part of the volume.
 	ProblemVolumeResyncBlocked ProblemCode = "volume.resync-blocked"
+	// ProblemVolumeResyncFailing means that several attempts to resynchronize a replica have failed
+	// without progress.
+	ProblemVolumeResyncFailing ProblemCode = "volume.resync-failing"
+	// ProblemVolumeSlowDisk means that the disk of one replica is much slower than those of the others.
+	ProblemVolumeSlowDisk ProblemCode = "volume.slow-disk"
 	// ProblemVolumeReplicaMissing means that the volume has fewer replicas than before a node was
 	// lost, and a node is available for a new replica.
 	ProblemVolumeReplicaMissing ProblemCode = "volume.replica-missing"

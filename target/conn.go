@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -201,7 +202,7 @@ func (c *conn) serve() {
 		switch {
 		case c.s != nil:
 			c.s.detach(c, err, nil)
-		case closing, errors.Is(err, io.EOF) && id.InitiatorName == "":
+		case closing, id.InitiatorName == "" && connlimit.HungUp(err): // a health check, or another node's probe
 		case c.loginFailed(err, &id):
 			level := zap.WarnLevel
 			if le := new(iscsi.LoginError); errors.As(err, &le) && le.Status == iscsi.StatusServiceUnavailable {

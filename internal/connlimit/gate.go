@@ -70,11 +70,16 @@ func (g *Gate) Authenticated(c net.Conn) {
 // connection that was merely closed, because nodes check each other's ports that way.
 func (g *Gate) Failed(c net.Conn, err error) {
 	g.Remove(c)
-	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, net.ErrClosed) {
+	if HungUp(err) || errors.Is(err, net.ErrClosed) {
 		return
 	}
 	g.log.Info("TLS handshake failed", zap.Stringer("remote", c.RemoteAddr()), zap.Stringer("local", c.LocalAddr()),
 		Text("error", err.Error()))
+}
+
+// HungUp reports whether err means that the client has closed or reset the connection, as a probe does.
+func HungUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 }
 
 // Len returns the number of connections that are counted.

@@ -3,6 +3,7 @@ package connlimit
 import (
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -113,12 +114,15 @@ func (l *Log) Close() {
 }
 
 // Write implements io.Writer for http.Server.ErrorLog, which mostly reports failed handshakes. A
-// handler's panic is always logged in full.
+// handler's panic is always logged in full. A reset during the handshake is not logged, because that is
+// how the probes of other nodes end.
 func (l *Log) Write(b []byte) (int, error) {
 	text := strings.TrimSpace(string(b))
-	if strings.HasPrefix(text, "http: panic") {
+	switch {
+	case strings.HasPrefix(text, "http: panic"):
 		l.log.Error(text)
-	} else {
+	case strings.HasPrefix(text, "http: TLS handshake error") && strings.HasSuffix(text, syscall.ECONNRESET.Error()):
+	default:
 		l.Warn("connection failed", Text("error", text))
 	}
 	return len(b), nil

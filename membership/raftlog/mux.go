@@ -324,7 +324,7 @@ func (m *Mux) serve(raw net.Conn) {
 	_ = raw.SetDeadline(time.Now().Add(handshakeTimeout))
 	c := tls.Server(raw, m.cfg.Files.ServerTLS(m.protocols()...))
 	if err := c.HandshakeContext(m.ctx); err != nil {
-		if m.ctx.Err() == nil {
+		if m.ctx.Err() == nil && !connlimit.HungUp(err) {
 			m.refused.WithLabelValues("", string(BadFrame), "here").Inc()
 			m.events.WarnReason("cluster stream refused", "tls", zap.Stringer("remote", raw.RemoteAddr()),
 				connlimit.Text("error", err.Error()))

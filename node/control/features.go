@@ -160,7 +160,9 @@ func addressFeature(deps feature.Deps, book *addrbook.Book, checks *netcheck.Che
 	return feature.Feature{
 		Routes:      book.Routes,
 		NodeRoutes:  addrbook.NodeRoutes,
-		Loops:       feature.Loops(checks.ProbePorts, checks.WatchLinks, checks.Gossip),
+		Name:        status.LinkQualityFeature,
+		NodeReport:  checks.BadLinks,
+		Loops:       feature.Loops(checks.ProbePorts, checks.ProbeQuality, checks.WatchLinks, checks.Gossip),
 		LeaderTasks: []leader.Task{deps.InfrequentTask("record node addresses", book.UpdateRecords)},
 	}
 }

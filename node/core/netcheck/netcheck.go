@@ -30,6 +30,7 @@ type Checker struct {
 	// Console, if not nil, receives the messages that other kernels send to the gossip port.
 	Console func(from netip.Addr, packet []byte)
 
-	links atomic.Pointer[[]lease.FailedLink] // see FailedLinks
-	ports status.FailureTracker              // unreachable ports of other nodes
+	links    atomic.Pointer[[]lease.FailedLink] // see FailedLinks
+	badLinks atomic.Pointer[[]status.BadLink]   // see BadLinks
+	ports    status.FailureTracker              // unreachable ports of other nodes
 }

@@ -187,6 +187,8 @@ func (c *Cluster) stalled(v *storage.Volume, node string) string {
 		return v.Config.Primary + " has unreadable blocks"
 	case s.Space < headroom(s)/4 && !c.resync(v, node).Syncing:
 		return "the disk of " + node + " is full"
+	case c.paths.isSlow(v, node):
+		return "the disk of " + node + " is slow"
 	case c.stuck[replicaID{v.Config.UUID, node}]:
 		return "the replica on " + node + " does not synchronize"
 	}

@@ -31,7 +31,26 @@ type hostOfVolume struct{ uuid, primary, host string }
 type backoff struct {
 	next   env.Boot // the earliest time of the next move
 	pause  time.Duration
-	needed env.Boot // when a host was last cut off
+	needed env.Boot // when a move was last needed
+}
+
+// backoffOf returns the backoff of a volume that needs a move now.
+func (t *Planner) backoffOf(v *storage.Volume, now env.Boot) *backoff {
+	b := t.backoffs[v.Config.UUID]
+	if b == nil {
+		b = &backoff{pause: firstFollowPause}
+		t.backoffs[v.Config.UUID] = b
+	}
+	b.needed = now
+	return b
+}
+
+func (b *backoff) waits(now env.Boot) bool {
+	return now < b.next && !mutation.Off(mutation.MoveBacksOff)
+}
+
+func (b *backoff) moved(now env.Boot) {
+	b.next, b.pause = now.Add(b.pause), min(2*b.pause, MaxFollowPause)
 }
 
 // Observe sets the paths for the next call of Next, and measures for how long each host has missed its
@@ -77,13 +96,8 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 		return nil
 	}
 	v := volumes[0]
-	b := t.backoffs[v.Config.UUID]
-	if b == nil {
-		b = &backoff{pause: firstFollowPause}
-		t.backoffs[v.Config.UUID] = b
-	}
-	b.needed = now
-	if now < b.next && !mutation.Off(mutation.MoveBacksOff) || slices.ContainsFunc(volumes, hasPreference) {
+	b := t.backoffOf(v, now)
+	if b.waits(now) || slices.ContainsFunc(volumes, hasPreference) {
 		return nil
 	}
 	for _, c := range t.paths.rank(v, nodes) {
@@ -91,7 +105,7 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 		if c.Node == v.Config.Primary || !regains || c.CutsOff || len(c.Absent) > 0 && !t.paths.rescues(&c, volumes) {
 			continue
 		}
-		b.next, b.pause = now.Add(b.pause), min(2*b.pause, MaxFollowPause)
+		b.moved(now)
 		first := slices.IndexFunc(volumes, func(x *storage.Volume) bool { return !slices.Contains(c.Absent, x) })
 		return t.handOver(volumes[first], c.Node, strings.Join(c.regained, ", ")+" has no path to "+v.Config.Primary)
 	}

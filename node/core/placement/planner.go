@@ -146,8 +146,8 @@ func replacedReplica(v *storage.Volume, old string) erasure.Order {
 		"the replica on "+v.Replacing[old]+" has replaced it")
 }
 
-// planPrimary moves the common primary of some volumes if its replica has been replaced, or if the hosts
-// have lost it.
+// planPrimary moves the common primary of some volumes if its replica has been replaced, if the hosts
+// have lost it, or if its disk is slow.
 func (t *Planner) planPrimary(now env.Boot, volumes []*storage.Volume, spots []StorageNode) fsm.Command {
 	for _, v := range volumes {
 		c := &v.Config
@@ -159,7 +159,10 @@ func (t *Planner) planPrimary(now env.Boot, volumes []*storage.Volume, spots []S
 			return storage.VolumePrefer{UUID: c.UUID, Node: to.Node}
 		}
 	}
-	return t.followHosts(now, volumes, spots)
+	if c := t.followHosts(now, volumes, spots); c != nil {
+		return c
+	}
+	return t.leaveSlowDisk(now, volumes, spots)
 }
 
 // planVolume returns the command that a volume needs now, or nil. It leaves groups to planGroups.
@@ -200,7 +203,7 @@ func (p *Paths) balance(spots []StorageNode) fsm.Command {
 			continue
 		}
 		gain := func(c *Candidate) int { return primaries[v.Config.Primary] - primaries[c.Node] - len(volumes) }
-		c := p.destination(v, spots, func(c *Candidate) bool { return gain(c) > most && len(c.Stranded) == 0 && !c.suspect })
+		c := p.destination(v, spots, func(c *Candidate) bool { return gain(c) > most && c.improves() })
 		if c != nil {
 			most, best = gain(c), storage.VolumePrefer{UUID: id, Node: c.Node}
 		}

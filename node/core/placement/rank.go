@@ -29,6 +29,7 @@ type Candidate struct {
 	unlinked  bool     // the node has no working link for any floating address of the group
 	regained  []string // the hosts that have lost the current primary, and reach the node
 	suspect   bool     // probes suggest that the hosts behind a floating address cannot reach the node
+	slow      bool     // the node's disk is slow for a volume of the group
 	present   int      // grows with the volumes that the node serves already or is about to serve
 	unknownTo int      // the number of hosts that have never logged in to the node
 	primaries int
@@ -44,6 +45,7 @@ func (a *Candidate) compare(b *Candidate) int {
 		falseFirst(a.suspect, b.suspect),
 		falseFirst(a.LastResort, b.LastResort),
 		cmp.Compare(len(b.regained), len(a.regained)),
+		falseFirst(a.slow, b.slow),
 		cmp.Compare(b.present, a.present),
 		cmp.Compare(a.unknownTo, b.unknownTo),
 		cmp.Compare(a.primaries, b.primaries),
@@ -64,6 +66,9 @@ func falseFirst(a, b bool) int {
 func (a *Candidate) harmless() bool {
 	return len(a.Absent) == 0 && !a.CutsOff && !a.LastResort
 }
+
+// improves reports whether the node is fit for a move that only improves performance.
+func (a *Candidate) improves() bool { return len(a.Stranded) == 0 && !a.suspect && !a.slow }
 
 // canServe reports whether a node has what it needs to become the primary of a volume. The paths of
 // hosts play no part in this (SAFETY §12.1).
@@ -101,6 +106,7 @@ func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 				c.present++
 			}
 		}
+		c.slow = c.slow || p.isSlow(x, node)
 		hosts := p.hostsOf(x)
 		for k := range hosts {
 			c.addHost(&hosts[k], x.Config.Primary)

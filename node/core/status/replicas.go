@@ -150,8 +150,20 @@ func (p *View) whyNotServing(v *storage.Volume, nodes []string) (why string) {
 func redundancy(p View, v *storage.Volume) (api.Health, string) {
 	c := &v.Config
 	var out []string
+	slow := p.SlowDisks(c)
+	for _, d := range slow {
+		out = append(out, p.slowDiskCause(v, d))
+	}
 	for _, o := range c.Others {
 		s := "the replica on " + o.Node + " is out of sync"
+		if x := p.failingResync(c, o.Node); x != nil {
+			out = append(out, s+", and its resync keeps failing: "+x.LastError)
+			continue
+		}
+		if slices.ContainsFunc(slow, func(d core.SlowDisk) bool { return d.Node == o.Node }) {
+			out = append(out, s)
+			continue
+		}
 		if why := p.outOfSync(c, o.Node); why != "" {
 			s += ": " + why
 		}
@@ -269,6 +281,11 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 		if p.Leases[r.Node].Left <= 0 {
 			action, command = p.missingNodeAdvice(v.UUID, r.Node)
 			return api.ProblemVolumeDegraded, action, command
+		}
+	}
+	if rec := p.Storage.Volumes[v.UUID]; rec != nil {
+		if code, action = p.slownessAdvice(&rec.Config); action != "" {
+			return code, action, show
 		}
 	}
 	return api.ProblemVolumeDegraded, "wait for the replicas to resync automatically", show

@@ -165,6 +165,7 @@ func problemsOf(p View, s *api.Status) []api.Problem {
 		resetProblems(p),
 		stuckTaskProblems(p),
 		networkProblems(p),
+		linkQualityProblems(p),
 		portProblems(p, s.Nodes),
 		nodeHealthProblems(p, s.Nodes),
 		clockProblems(p, s.Nodes),
