@@ -3,14 +3,14 @@ package storage
 import (
 	"context"
 	"errors"
-	"maps"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -34,46 +34,57 @@ func (w *worker) isIsolated(ctx context.Context, c *core.CAS) bool {
 	check.mu.Lock()
 	defer check.mu.Unlock()
 	if w.clock.Now() >= check.until {
-		w.reps.mu.Lock()
-		node, addrs := w.reps.want.node, maps.Clone(w.reps.addrs)
-		w.reps.mu.Unlock()
-		check.cutOff = isCutOff(ctx, node, addrs, limit, connectOnce)
+		own, others := w.reps.allAddrs()
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		check.cutOff = isCutOff(ctx, own, others, connectOnce)
 		check.until = w.clock.Now().Add(limit)
 	}
 	return check.cutOff
 }
 
-// isCutOff reports whether the replication port of node is blocked, or whether node reaches none of the
-// other nodes. One other node proves nothing, because its link may be the broken one. A node without
-// replicas refuses the connection, which also shows that the network works. The function takes ownership
-// of addrs.
-func isCutOff(ctx context.Context, node string, addrs map[string]string, limit time.Duration,
-	connect func(ctx context.Context, addr string) error) bool {
-	own, known := addrs[node]
-	if !known {
-		return false // the node is not active, so the leader refuses its requests anyway
-	}
-	delete(addrs, node)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	results := make(chan error, len(addrs))
-	for _, addr := range addrs {
-		wg.Go(func() { results <- connect(ctx, addr) })
-	}
-	if connect(ctx, own) != nil {
-		return true
-	}
-	if len(addrs) < 2 {
-		return false
-	}
-	for range addrs {
-		if err := <-results; err == nil || errors.Is(err, syscall.ECONNREFUSED) {
-			return false
+// allAddrs returns the replication addresses, on all networks, of this node and of each other active
+// storage node.
+func (s *replicas) allAddrs() (own []string, others [][]string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for node, addr := range s.addrs {
+		a := s.want.members.Members[node].Addresses
+		if all := multihome.OnHosts(addr, multihome.Pair(a.Raft, a.Alt)); node == s.want.node {
+			own = all
+		} else {
+			others = append(others, all)
 		}
 	}
-	return true
+	return own, others
+}
+
+// isCutOff reports whether this node's own replication port is blocked, or whether this node reaches none
+// of the others before ctx ends. One other node proves nothing, because its link may be the broken one. A
+// node without replicas refuses the connection, which also shows that the network works.
+func isCutOff(ctx context.Context, own []string, others [][]string, connect func(context.Context, string) error) bool {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	// try connects to all addresses at once, and reports whether ok accepts any of the results.
+	try := func(addrs []string, ok func(error) bool) bool {
+		results := make(chan error, len(addrs))
+		for _, addr := range addrs {
+			wg.Go(func() { results <- connect(ctx, addr) })
+		}
+		for range addrs {
+			if ok(<-results) {
+				return true
+			}
+		}
+		return false
+	}
+	if !try(own, func(err error) bool { return err == nil }) {
+		return true
+	}
+	return len(others) > 1 &&
+		!try(slices.Concat(others...), func(err error) bool { return err == nil || errors.Is(err, syscall.ECONNREFUSED) })
 }
 
 // connectOnce opens a TCP connection and closes it again.

@@ -20,18 +20,21 @@ func TestIsCutOff(t *testing.T) {
 		return ctx.Err()
 	}
 	for name, c := range map[string]struct {
-		addrs map[string]string
-		want  bool
+		own    []string
+		others [][]string
+		want   bool
 	}{
-		"a third node responds":             {map[string]string{"n1": "open", "n2": "silent", "n3": "open"}, false},
-		"the third node has no replicas":    {map[string]string{"n1": "open", "n2": "silent", "n3": "closed"}, false},
-		"no node responds":                  {map[string]string{"n1": "open", "n2": "silent", "n3": "silent"}, true},
-		"the own port is blocked":           {map[string]string{"n1": "silent", "n2": "open", "n3": "open"}, true},
-		"one other node proves nothing":     {map[string]string{"n1": "open", "n2": "silent"}, false},
-		"the own port of a pair is blocked": {map[string]string{"n1": "silent", "n2": "open"}, true},
+		"a third node responds":          {[]string{"open"}, [][]string{{"silent"}, {"open"}}, false},
+		"the third node has no replicas": {[]string{"open"}, [][]string{{"silent"}, {"closed"}}, false},
+		"the second network works":       {[]string{"silent", "open"}, [][]string{{"silent", "silent"}, {"silent", "open"}}, false},
+		"no node responds":               {[]string{"open"}, [][]string{{"silent"}, {"silent"}}, true},
+		"one other node proves nothing":  {[]string{"open"}, [][]string{{"silent", "silent"}}, false},
+		"the own port is blocked":        {[]string{"silent"}, [][]string{{"open"}}, true},
 	} {
-		if got := isCutOff(t.Context(), "n1", c.addrs, 20*time.Millisecond, connect); got != c.want {
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		if got := isCutOff(ctx, c.own, c.others, connect); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
+		cancel()
 	}
 }
