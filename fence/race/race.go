@@ -147,6 +147,8 @@ type Seen struct {
 	// Leases is how long after Shut an earlier lease can remain valid, including the margin for
 	// clock rates.
 	Leases time.Duration
+	// Delay is how long this node lets the other voter go first, because that voter has newer data.
+	Delay time.Duration
 	// Answer is the arbiter's response to the last Read or Swap, or nil if there is none. Each
 	// response is passed only once.
 	Answer *Record
@@ -208,6 +210,9 @@ func (r *Racer) vote(in Seen) Act {
 	}
 	if in.Now.Sub(r.lost) < r.cfg.Patience {
 		return Act{Why: "the other voter is not responding"}
+	}
+	if in.Now.Sub(r.lost) < r.cfg.Patience+in.Delay && !mutation.Off(mutation.RacePrefersCurrentData) {
+		return Act{Why: "the other voter is not responding, and may go first because this node's replicas are outdated"}
 	}
 	// Read the arbiter before entering the tiebreak. While the arbiter is unreachable too, the two
 	// voters can still reconnect and continue as if nothing had happened.

@@ -122,6 +122,10 @@ const (
 	// RaceWaitsForLeases prevents either of two partitioned voters from claiming the arbiter while
 	// an earlier lease may be valid (SAFETY §6).
 	RaceWaitsForLeases Rule = "race-waits-for-leases"
+	// RacePrefersCurrentData makes the voter with outdated replicas enter a tiebreak later (SAFETY §6.23).
+	RacePrefersCurrentData Rule = "race-prefers-current-data"
+	// VotesSpreadOverZones chooses the voters from different zones (SAFETY §6.22).
+	VotesSpreadOverZones Rule = "votes-spread-over-zones"
 	// HalvesStop stops both partitions of a split brain when they detect each other (SAFETY §6).
 	HalvesStop Rule = "halves-stop"
 	// HistoriesAnswerAll makes a node report its history to every node that ever belonged to the

@@ -347,6 +347,12 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	return vo.step(ctx, c)
 }
 
+// TiebreakTime returns how long after the expiry of its lease a node has won an undelayed tiebreak, at the
+// latest.
+func (vo *Votes) TiebreakTime() time.Duration {
+	return vo.Config.Times().TTL/2 + vo.Rules.Patience(detect.Member{}) + 3*time.Second
+}
+
 // Resign gives up this node's vote before a planned stop of its control process, if the node is one
 // of two voters. The other voter then continues alone immediately, without a tiebreak.
 func (vo *Votes) Resign(ctx context.Context) error {
@@ -411,7 +417,7 @@ func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
 	// The winner of a tiebreak has no lease until it has won, and its watchdog must not reset it
 	// during that time.
 	t := vo.Config.Times()
-	if need := t.TTL/2 + vo.Rules.Patience(detect.Member{}) + 3*time.Second; vo.Config.Watchdog.Device != "" && t.TOrphan < need {
+	if need := vo.TiebreakTime(); vo.Config.Watchdog.Device != "" && t.TOrphan < need {
 		return api.Errorf(api.CodeRefused,
 			fmt.Sprintf("set lease.t_orphan = %q in clusterd.toml on both nodes", need.Round(time.Second)),
 			"the watchdog resets %s %v after its lease expires, but a tiebreak can take up to %v", me, t.TOrphan, need)

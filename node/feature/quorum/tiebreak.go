@@ -115,6 +115,9 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 			Answer: answer, Quorate: pa.CaughtUp() && pa.LeaseLeft() > 0,
 			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, pa.Self().Node) &&
 				!pa.member.MayBeClone()}
+		if in.Pair && !in.Quorate {
+			in.Delay = pa.tiebreakDelay(voters)
+		}
 		answer = nil
 		was := r.State()
 		act := r.Step(in)

@@ -1,0 +1,39 @@
+package quorum
+
+import (
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// tiebreakDelay returns how long this node lets the other voter go first in a tiebreak (SAFETY §6.23). If
+// that voter is dead, the delay must not make the watchdog reset this node.
+func (pa *Partitions) tiebreakDelay(voters []string) time.Duration {
+	me := pa.Self().Node
+	i := slices.Index(voters, me)
+	if len(voters) != 2 || i < 0 || !isMoreOutdated(pa.Storage(), me, voters[1-i]) {
+		return 0
+	}
+	times := pa.Config.Times()
+	if pa.Config.Watchdog.Device != "" {
+		return max(0, min(2*times.TTL, times.TOrphan-pa.Votes.TiebreakTime()))
+	}
+	return 2 * times.TTL
+}
+
+// isMoreOutdated reports whether more replicated volumes depend on other than on node. Volumes with one
+// replica do not count, because they would delay every tiebreak of a healthy cluster.
+func isMoreOutdated(s *storage.State, node, other string) bool {
+	behind := 0
+	for _, v := range s.Volumes {
+		switch c := &v.Config; {
+		case v.State != storage.Ready || len(c.ISR) != 1 || len(c.Others) == 0:
+		case c.Primary == other:
+			behind++
+		case c.Primary == node:
+			behind--
+		}
+	}
+	return behind > 0
+}
