@@ -60,6 +60,7 @@ type VoterInput struct {
 	Members []members.Record // from the cluster state
 	Config  Configuration
 	Health  map[string]Health // by node; missing = not alive
+	Zones   map[string]string // by node; a node without a zone shares it with no other node
 	Leader  string            // this node
 	Index   uint64            // the leader's applied index
 }
@@ -79,6 +80,7 @@ type VoterInput struct {
 //     of voters would fall below MinQuorum.
 //   - A node that left or was removed is dropped as soon as the others have a majority without it.
 //   - The plan aims for two voters only if VoterPolicy.Pair is set.
+//   - The voters are spread over as many zones as possible.
 //   - A witness does not lead while another voter can.
 func PlanVoters(in VoterInput) []Change {
 	p := newVoterPlan(in)
@@ -86,6 +88,7 @@ func PlanVoters(in VoterInput) []Change {
 	cand, bad := p.candidates(), p.surplus()
 	p.elect(cand, bad)
 	p.removeNonvoters()
+	p.spreadOverZones(p.candidates())
 	p.makeOdd()
 	p.transferLeadership()
 	return p.out
@@ -228,8 +231,9 @@ func (p *voterPlan) elect(cand []*members.Record, bad []surplus) {
 		aim-- // do not promote into an even number
 	}
 	for ; good < aim && len(cand) > 0; good++ {
-		p.step(OpAddVoter, cand[0].Name, "the node is caught up and stable")
-		cand = cand[1:]
+		best := p.bestCandidate(cand)
+		p.step(OpAddVoter, best.Name, "the node is caught up and stable")
+		cand = slices.DeleteFunc(cand, func(r *members.Record) bool { return r == best })
 	}
 
 	slices.SortStableFunc(bad, func(a, b surplus) int { return boolInt(b.must) - boolInt(a.must) })
@@ -258,8 +262,9 @@ func (p *voterPlan) removeNonvoters() {
 }
 
 // makeOdd demotes a voter that adds no fault tolerance. If the number of voters is even and above
-// two, it demotes the voter with the highest node index, preferring witnesses. It does nothing
-// while a voter is down, so the choice waits until that voter is fenced or returns.
+// two, it demotes a voter of the most crowded zone, preferring witnesses and then the highest node
+// index. It does nothing while a voter is down, so the choice waits until that voter is fenced or
+// returns.
 func (p *voterPlan) makeOdd() {
 	for id := range p.voters {
 		if !p.alive(id) {
@@ -277,13 +282,11 @@ func (p *voterPlan) makeOdd() {
 		}
 	}
 	slices.Reverse(ids)
-	slices.SortStableFunc(ids, func(a, b *members.Record) int {
-		return boolInt(b.Roles.Witness) - boolInt(a.Roles.Witness)
-	})
-	for _, r := range ids {
-		if n := len(p.voters); n <= p.Policy.MaxVoters && n%2 == 1 {
-			break
-		}
+	for len(ids) > 0 && (len(p.voters) > p.Policy.MaxVoters || len(p.voters)%2 == 0) {
+		r := slices.MaxFunc(ids, func(a, b *members.Record) int {
+			return cmp.Or(p.zoneMates(a.Name)-p.zoneMates(b.Name), boolInt(a.Roles.Witness)-boolInt(b.Roles.Witness))
+		})
+		ids = slices.DeleteFunc(ids, func(o *members.Record) bool { return o == r })
 		if p.safe(r.Name) {
 			p.step(OpDemote, r.Name, "an even number of voters tolerates no more failures than one voter fewer")
 		}

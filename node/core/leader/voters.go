@@ -7,10 +7,12 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 )
 
 // voterPlan records since when each node has held its lease without interruption.
@@ -28,7 +30,12 @@ func (ld *Leader) updateVoters(ctx context.Context, plan *voterPlan) {
 		Leader: ld.Self().Node, Index: ld.Cluster().Index(),
 		// A node that has held its lease for a further lease period is not flapping.
 		Policy: raftlog.VoterPolicy{Stabilise: ld.Config.Times().TTL, MaxVoters: ld.Votes.Wanted(), Pair: ld.Votes.Pair()}}
-	ld.Cluster().Read(func(v machines.View) { in.Members = v.Members.State().List() })
+	ld.Cluster().Read(func(v machines.View) {
+		in.Members, in.Zones = v.Members.State().List(), map[string]string{}
+		for node, labels := range policy.LabelsIn(v) {
+			in.Zones[node] = labels[api.LabelZone]
+		}
+	})
 	for _, r := range in.Members {
 		applied, alive := ld.Table.Applied(localnode.MemberOf(&r))
 		if !alive {

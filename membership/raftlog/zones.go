@@ -1,0 +1,46 @@
+package raftlog
+
+import (
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+)
+
+// zoneMates returns the number of other live voters in the zone of a node.
+func (p *voterPlan) zoneMates(id string) (n int) {
+	zone := p.Zones[id]
+	if zone == "" || mutation.Off(mutation.VotesSpreadOverZones) {
+		return 0
+	}
+	for other := range p.voters {
+		if other != id && p.Zones[other] == zone && p.alive(other) {
+			n++
+		}
+	}
+	return n
+}
+
+// bestCandidate returns the first of the candidates whose zone has the fewest voters.
+func (p *voterPlan) bestCandidate(cand []*members.Record) *members.Record {
+	return slices.MinFunc(cand, func(a, b *members.Record) int { return p.zoneMates(a.Name) - p.zoneMates(b.Name) })
+}
+
+// spreadOverZones promotes a candidate if its vote would be better placed than that of a current voter
+// (SAFETY §6.22). makeOdd then demotes a voter of the most crowded zone. That voter need not be the leader,
+// because its zone has at least two. Nothing moves while a voter is down or another change is due.
+func (p *voterPlan) spreadOverZones(cand []*members.Record) {
+	if n := len(p.voters); len(p.out) > 0 || len(cand) == 0 || n < 3 || n%2 == 0 || n > p.Policy.MaxVoters {
+		return
+	}
+	most := 0
+	for id := range p.voters {
+		if !p.alive(id) {
+			return
+		}
+		most = max(most, p.zoneMates(id))
+	}
+	if best := p.bestCandidate(cand); p.zoneMates(best.Name) < most {
+		p.step(OpAddVoter, best.Name, "another zone has more voters than the node's zone")
+	}
+}

@@ -1,0 +1,58 @@
+package raftlog
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
+
+// zoneCases lists clusters in the form of voterInput, with the zone of each node.
+var zoneCases = []struct{ name, in, zones, want string }{
+	{"a vote leaves a crowded zone", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Nv", "a a b c", "add-voter n4, demote n2"},
+	{"the leader keeps its vote", "n1 Vv\nn2 LVv\nn3 Vv\nn4 Nv", "a a b c", "add-voter n4, demote n1"},
+	{"the next round completes the move", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Vv", "a a b c", "demote n2"},
+	{"a witness takes the vote", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Nw", "a b b c", "add-voter n4, demote n3"},
+	{"spread votes stay", "n1 LVv\nn2 Nv\nn3 Vv\nn4 Vv", "a a b c", ""},
+	{"two zones cannot be improved", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Nv", "a a b b", ""},
+	{"not while a voter is down", "n1 LVv\nn2 Vv\nn3 Vvd\nn4 Nv", "a a b c", ""},
+	{"not to an unstable node", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Nvs", "a a b c", ""},
+	{"the first voters are spread", "n1 LVv\nn2 Nv\nn3 Nv\nn4 Nv", "a a b c", "add-voter n3, add-voter n4"},
+}
+
+// wrongZonePlans returns the cases for which PlanVoters returns another plan.
+func wrongZonePlans() (wrong []string) {
+	for _, c := range zoneCases {
+		in := voterInput(c.in)
+		in.Zones = map[string]string{}
+		for i, zone := range strings.Fields(c.zones) {
+			in.Zones[fmt.Sprint("n", i+1)] = zone
+		}
+		if got := show(PlanVoters(in)); got != c.want {
+			wrong = append(wrong, fmt.Sprintf("%s: got %q, want %q", c.name, got, c.want))
+		}
+	}
+	return wrong
+}
+
+func TestVotesSpreadOverZones(t *testing.T) {
+	t.Parallel()
+	for _, w := range wrongZonePlans() {
+		t.Error(w)
+	}
+}
+
+// TestMutations checks that zoneCases detect the absence of the rule.
+func TestMutations(t *testing.T) {
+	testproc.AllRulesOn(t)
+	testproc.RequireDetected(t, []testproc.Mutation{{Rules: string(mutation.VotesSpreadOverZones)}})
+}
+
+func TestOneMutation(t *testing.T) {
+	testproc.MutationChild(t)
+	if wrong := wrongZonePlans(); len(wrong) > 0 {
+		fmt.Println("MISSED 0 " + wrong[0])
+	}
+}
