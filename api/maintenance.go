@@ -56,7 +56,7 @@ const (
 	ObstacleQuorum      ObstacleKind = "quorum"       // the remaining voters would not be a majority
 	ObstacleLeader      ObstacleKind = "leader"       // the node is the Raft leader
 	ObstaclePrimary     ObstacleKind = "primary"      // no other node serves the volume yet
-	ObstacleLastReplica ObstacleKind = "last_replica" // no other node can serve the volume
+	ObstacleLastReplica ObstacleKind = "last_replica" // no other node can serve the volume, or too few would be in sync
 	ObstacleLastPath    ObstacleKind = "last_path"    // an initiator reaches the volume only through the node
 	ObstacleResync      ObstacleKind = "resync"       // a replica is not in sync
 	ObstacleService     ObstacleKind = "service"      // a service has not moved to another node

@@ -28,6 +28,9 @@ const (
 	// ProblemClusterEvenVoters means that the number of voters is even, which tolerates no more
 	// failures than one voter fewer.
 	ProblemClusterEvenVoters ProblemCode = "cluster.even-voters"
+	// ProblemClusterZoneHasMajority means that one zone has a majority of the voters, so its loss also
+	// stops the nodes in the other zones. It is advice.
+	ProblemClusterZoneHasMajority ProblemCode = "cluster.zone-has-majority"
 	// ProblemClusterQuorumAtRisk means that voters are down, and the loss of another voter stops
 	// the cluster.
 	ProblemClusterQuorumAtRisk ProblemCode = "cluster.quorum-at-risk"
@@ -190,6 +193,9 @@ const (
 	// ProblemVolumeSecondWriter means that several initiators have written to a LUN that is not
 	// marked as shared. It is advice.
 	ProblemVolumeSecondWriter ProblemCode = "volume.second-writer"
+	// ProblemVolumeBelowMinimum means that writes wait, because fewer replicas are in sync than the
+	// volume requires.
+	ProblemVolumeBelowMinimum ProblemCode = "volume.below-minimum"
 	// ProblemVolumeSingleReplica means that the volume has only one replica, so the loss of that
 	// node loses its data.
 	ProblemVolumeSingleReplica ProblemCode = "volume.single-replica"

@@ -130,6 +130,8 @@ var Routes = []Route{
 		"write-back is refused while a host is logged in"},
 	{"POST", PathVolumes + "/{name}/reserve", ForOperators, VolumeReserve{}, Volume{},
 		"changes nothing if a running replica does not have the space"},
+	{"POST", PathVolumes + "/{name}/min-in-sync", ForOperators, VolumeMinInSync{}, Volume{},
+		"refuses to raise the minimum above the number of in-sync replicas"},
 	{"POST", PathVolumes + "/{name}/force", ForAdmins, VolumeForce{}, Done{},
 		"force-promotes one replica, which starts a new history of the volume's data"},
 

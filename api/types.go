@@ -218,6 +218,9 @@ type Volume struct {
 	WriteThrough bool `json:"write_through,omitempty" yaml:"write_through,omitempty"`
 	// Reserved is set if every replica keeps the disk space of the whole volume allocated.
 	Reserved bool `json:"reserved,omitempty" yaml:"reserved,omitempty"`
+	// MinInSync is the number of replicas that must be in sync for writes to continue. It is omitted if
+	// one replica is enough.
+	MinInSync int `json:"min_in_sync,omitempty" yaml:"min_in_sync,omitempty"`
 	// ReserveError is why replicas of a reserved volume do not have that space.
 	ReserveError string `json:"reserve_error,omitempty" yaml:"reserve_error,omitempty"`
 	// PageCache is why the primary uses the page cache although direct I/O is configured.
@@ -304,6 +307,8 @@ type VolumeCreate struct {
 	// MinReplicas allows the creation while only this many of the Replicas have a node that is
 	// online. The other replicas are filled when their nodes return. 0 means all of them.
 	MinReplicas int `json:"min_replicas,omitempty"`
+	// MinInSync makes writes wait while fewer than this many replicas are in sync. 0 means 1.
+	MinInSync int `json:"min_in_sync,omitempty"`
 	// Tenant owns the new volume, whose name must be TENANT.NAME. Only administrators need it: a
 	// tenant always owns the volumes that it creates.
 	Tenant string `json:"tenant,omitempty"`
@@ -471,6 +476,8 @@ type LUNCreate struct {
 	Reserved  bool   `json:"reserved,omitempty"`  // of a new volume
 	// MinReplicas is VolumeCreate.MinReplicas for a new volume.
 	MinReplicas int `json:"min_replicas,omitempty"`
+	// MinInSync is VolumeCreate.MinInSync for a new volume.
+	MinInSync int `json:"min_in_sync,omitempty"`
 	// Shared marks the LUN as meant for several writing hosts. With IfNotExists, it also marks an
 	// existing LUN.
 	Shared bool   `json:"shared,omitempty"`

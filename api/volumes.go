@@ -142,6 +142,11 @@ type VolumeReserve struct {
 	Reserved bool `json:"reserved" yaml:"reserved"`
 }
 
+// VolumeMinInSync sets the minimum number of in-sync replicas of a volume, below which writes wait.
+type VolumeMinInSync struct {
+	Replicas int `json:"replicas" yaml:"replicas"` // 1 to 3
+}
+
 // VolumeCache sets the cache mode of a volume.
 type VolumeCache struct {
 	WriteThrough bool `json:"write_through" yaml:"write_through"`

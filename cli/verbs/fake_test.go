@@ -384,6 +384,7 @@ func sample() map[string]any {
 		"DELETE /v1/deleted-volumes/v0":              done,
 		"POST /v1/deleted-volumes/v0/undelete":       sampleVolume,
 		"POST /v1/volumes/v2/cache":                  sampleVolume,
+		"POST /v1/volumes/v2/min-in-sync":            sampleVolume,
 		"POST /v1/volumes/v2/limit":                  sampleVolume,
 		"GET /v1/targets":                            listOf(sampleTarget),
 		"POST /v1/targets":                           sampleTarget,

@@ -155,6 +155,7 @@ Specify a size as ` + size.Help + `.`
 	f.IntVar(&req.BlockSize, "block-size", 512, "logical block size of a new volume in bytes: 512 or 4096")
 	f.IntVar(&req.Replicas, "replicas", 1, "number of replicas of a new volume, each on a different node: 1 to 3")
 	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
+	f.IntVar(&req.MinInSync, "min-in-sync", 0, "for a new volume, "+minInSyncHelp)
 	f.StringVar(&req.Node, "node", "",
 		"place the replicas of a new volume on these nodes, comma-separated (default: automatic)")
 	f.StringVar(&req.Store, "store", "", "for a new volume, "+storeHelp)

@@ -24,6 +24,7 @@ func TestReplicaChanges(t *testing.T) {
 		{"volume limit v2 --iops 500 --rate 8M --burst 2s", "POST /v1/volumes/v2/limit",
 			map[string]any{"iops": 500.0, "bytes": 8.0 * (1 << 20), "burst_ns": 2e9}},
 		{"volume cache v2 --mode Write-Through", "POST /v1/volumes/v2/cache", map[string]any{"write_through": true}},
+		{"volume min-in-sync v2 --replicas 2", "POST /v1/volumes/v2/min-in-sync", map[string]any{"replicas": 2.0}},
 		{"volume limit v2 --none", "POST /v1/volumes/v2/limit", map[string]any{}},
 		{"volume resize v2 --size 2T", "POST /v1/volumes/v2/resize", map[string]any{"size": 2.0 * (1 << 40)}},
 		{"volume replica add v2", "POST /v1/volumes/v2/replicas", map[string]any{}},

@@ -61,6 +61,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Reserved }) {
 		more = append(more, col[api.Volume]{head: "RESERVED", cell: reservedCell})
 	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.MinInSync > 1 }) {
+		more = append(more, col[api.Volume]{head: "MIN-IN-SYNC", right: true, cell: minInSyncCell})
+	}
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.WWID != "" }) {
 		more = append(more, col[api.Volume]{head: "WWID", wide: true, cell: func(v api.Volume) string { return dash(v.WWID) }},
 			col[api.Volume]{head: "SERIAL", wide: true, cell: func(v api.Volume) string { return dash(v.Serial) }})
@@ -265,6 +268,7 @@ every 4 KiB and verified on each read.`
 	f.IntVar(&req.BlockSize, "block-size", 512, "logical block size in bytes: 512 or 4096")
 	f.IntVar(&req.Replicas, "replicas", 1, "number of replicas, each on a different node: 1 to 3")
 	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
+	f.IntVar(&req.MinInSync, "min-in-sync", 0, minInSyncHelp)
 	f.StringVar(&req.Tenant, "tenant", "", "create the volume for this tenant; its name must be TENANT.NAME")
 	f.StringArrayVar(&labels, "label", nil, "set the label `KEY=VALUE`; may be repeated")
 	f.StringVar(&req.Node, "node", "", "place the replicas on these nodes, comma-separated (default: automatic)")
@@ -311,12 +315,14 @@ repairs, as a comparison of the replicas.`
 	scrub.Flags().Var(&rate, "rate", "maximum bytes per second (default: no limit): "+size.Help)
 	scrub.Flags().BoolVar(&stop, "stop", false, "stop a running scrub")
 	limit, cache, label, reserve := a.volumeLimitCmd(), a.volumeCacheCmd(), a.volumeLabelCmd(), a.volumeReserveCmd()
+	minimum := a.volumeMinInSyncCmd()
+	minimum.ValidArgsFunction = volumes
 	cache.ValidArgsFunction, label.ValidArgsFunction, reserve.ValidArgsFunction = volumes, volumes, volumes
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes,
 		volumes, volumes
 	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"),
 		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), a.volumeDiscardCmd(), a.volumeKeyCmd(), a.volumeCloneCmd(),
-		limit, cache, label, reserve},
+		limit, cache, label, reserve, minimum},
 		a.replicaCmds()...)
 	return a.group(&cobra.Command{Use: "volume", Short: "Manage volumes and their replicas", Aliases: []string{"vol"}}, cmds...)
 }

@@ -23,6 +23,9 @@ var exemptions = map[string][]string{
 	"it configures votes or fencing, which test/recovery and test/failover cover": {
 		"POST /v1/quorum/arbiter", "POST /v1/quorum/expected", "/v1/fence", "POST /v1/cluster-conf",
 	},
+	"it makes writes wait, but the model expects every write to complete; test/features covers it": {
+		"POST /v1/volumes/{name}/min-in-sync",
+	},
 	"it needs a cluster without volumes": {"POST /v1/init", "POST /v1/volume-keys"},
 	"the operator types the command during an upgrade or maintenance, after which the model is checked": {
 		"POST /v1/upgrade", "POST /v1/upgrade/workers/{name}",

@@ -1607,6 +1607,8 @@ export interface LUNCreate {
   reserved?: boolean;
   /** MinReplicas is VolumeCreate.MinReplicas for a new volume. */
   min_replicas?: number;
+  /** MinInSync is VolumeCreate.MinInSync for a new volume. */
+  min_in_sync?: number;
   /**
    * Shared marks the LUN as meant for several writing hosts. With IfNotExists, it also marks an
    * existing LUN.
@@ -2213,6 +2215,7 @@ export type ProblemCode =
   | "cluster.arbiter-unavailable"
   | "cluster.running-alone"
   | "cluster.even-voters"
+  | "cluster.zone-has-majority"
   | "cluster.quorum-at-risk"
   | "cluster.clocks-differ"
   | "cluster.key-rotation-waiting"
@@ -2267,6 +2270,7 @@ export type ProblemCode =
   | "target.group-no-standby"
   | "target.unflushed"
   | "volume.second-writer"
+  | "volume.below-minimum"
   | "volume.single-replica"
   | "volume.checksum-errors"
   | "volume.replicas-differ"
@@ -4132,6 +4136,11 @@ export interface Volume {
   write_through?: boolean;
   /** Reserved is set if every replica keeps the disk space of the whole volume allocated. */
   reserved?: boolean;
+  /**
+   * MinInSync is the number of replicas that must be in sync for writes to continue. It is omitted if
+   * one replica is enough.
+   */
+  min_in_sync?: number;
   /** ReserveError is why replicas of a reserved volume do not have that space. */
   reserve_error?: string;
   /** PageCache is why the primary uses the page cache although direct I/O is configured. */
@@ -4204,6 +4213,8 @@ export interface VolumeCreate {
    * online. The other replicas are filled when their nodes return. 0 means all of them.
    */
   min_replicas?: number;
+  /** MinInSync makes writes wait while fewer than this many replicas are in sync. 0 means 1. */
+  min_in_sync?: number;
   /**
    * Tenant owns the new volume, whose name must be TENANT.NAME. Only administrators need it: a
    * tenant always owns the volumes that it creates.
@@ -4285,6 +4296,12 @@ export interface VolumeLimitsInput {
   bytes?: number;
   /** Burst is how much unused allowance, measured in time, a volume that was idle may use at once. */
   burst_ns?: number;
+}
+
+/** VolumeMinInSync sets the minimum number of in-sync replicas of a volume, below which writes wait. */
+export interface VolumeMinInSync {
+  /** 1 to 3 */
+  replicas?: number;
 }
 
 /** VolumeRates describes a volume during the last 10 seconds. */
@@ -4793,6 +4810,8 @@ export interface Routes {
   "POST /v1/volumes/{name}/cache": { request: VolumeCache; response: Volume };
   /** changes nothing if a running replica does not have the space */
   "POST /v1/volumes/{name}/reserve": { request: VolumeReserve; response: Volume };
+  /** refuses to raise the minimum above the number of in-sync replicas */
+  "POST /v1/volumes/{name}/min-in-sync": { request: VolumeMinInSync; response: Volume };
   /** force-promotes one replica, which starts a new history of the volume's data */
   "POST /v1/volumes/{name}/force": { request: VolumeForce; response: Done };
   "GET /v1/targets": { request: undefined; response: List<Target> };
@@ -5240,6 +5259,7 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/volumes/{name}/limit": "operators+tenants",
   "POST /v1/volumes/{name}/cache": "operators",
   "POST /v1/volumes/{name}/reserve": "operators",
+  "POST /v1/volumes/{name}/min-in-sync": "operators",
   "POST /v1/volumes/{name}/force": "admins",
   "GET /v1/targets": "readers",
   "POST /v1/targets": "operators",

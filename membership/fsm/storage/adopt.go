@@ -18,7 +18,7 @@ type VolumeAdopt struct {
 
 // FSMKind implements fsm.Command.
 func (c VolumeAdopt) FSMKind() (fsm.ID, uint16, uint32) {
-	if c.Volume.Reserved || c.Volume.Identity.Imported {
+	if c.Volume.version() >= 4 {
 		return fsm.Storage, kindVolumeAdopt, 3
 	}
 	if c.Volume.extended() {

@@ -80,6 +80,7 @@ const (
 	kindAddressAdopt
 	kindPathsAdd
 	kindPathsForget
+	kindVolumeMinInSync
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -280,10 +281,10 @@ func (v *NewVolume) extended() bool {
 }
 
 // version returns the payload version of a command that creates the volume. Version 2 added
-// logical volumes of LVM2, version 3 the fields that extended checks, and version 4 Reserved and
-// Identity.Imported.
+// logical volumes of LVM2, version 3 the fields that extended checks, and version 4 Reserved,
+// Identity.Imported and Config.MinInSync.
 func (v *NewVolume) version() uint32 {
-	if v.Reserved || v.Identity.Imported {
+	if v.Reserved || v.Identity.Imported || v.Config.MinInSync != 0 {
 		return 4
 	}
 	if v.extended() {
@@ -368,6 +369,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeCache) }},
 		{Number: kindVolumeReserve, Name: "volume-reserve", Since: FormatWithReserve, MaxVersion: 1,
 			New: func() any { return new(VolumeReserve) }},
+		{Number: kindVolumeMinInSync, Name: "volume-min-in-sync", Since: FormatWithMinInSync, MaxVersion: 1,
+			New: func() any { return new(VolumeMinInSync) }},
 		{Number: kindVolumeLabels, Name: "volume-labels", Since: FormatWithTenants, MaxVersion: 1,
 			New: func() any { return new(VolumeLabels) }},
 		{Number: kindVolumeRename, Name: "volume-rename", Since: FormatWithRename, MaxVersion: 1,
@@ -530,7 +533,7 @@ func validConfig(c *replica.Config) error {
 			return fmt.Errorf("volume %s: the replica on %s has the invalid state %q", c.UUID, o.Node, o.State)
 		}
 	}
-	return nil
+	return CheckMinInSync(c.MinInSync)
 }
 
 func validName(what, s string) error {

@@ -214,7 +214,7 @@ func (c *checker) checkChange(v *Volume) error {
 
 func sameConfig(a, b *replica.Config) bool {
 	return a.Primary == b.Primary && a.Incarnation == b.Incarnation && a.Lineage == b.Lineage &&
-		a.Preferred == b.Preferred && a.Size == b.Size && a.Want == b.Want &&
+		a.Preferred == b.Preferred && a.Size == b.Size && a.Want == b.Want && a.MinInSync == b.MinInSync &&
 		slices.Equal(a.ISR, b.ISR) && slices.Equal(a.Others, b.Others)
 }
 

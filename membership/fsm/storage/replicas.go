@@ -271,6 +271,8 @@ func (m *Machine) checkCAS(v *Volume, by string, n *replica.Config) string {
 	case (n.Size != old.Size || n.Want != old.Want) &&
 		(by != old.Primary || old.Want == 0 || n.Size != old.Want || n.Want != 0):
 		return "only the primary can change the size, and only to the requested size"
+	case n.MinInSync != old.MinInSync:
+		return "a replica cannot change the minimum of in-sync replicas"
 	case n.Preferred != old.Preferred && n.Preferred != "":
 		return "a replica cannot change the preferred primary"
 	}
@@ -393,6 +395,8 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 			Next: "run clusteradm volume handover " + v.Name}
 	case v.State == Creating:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
+	case v.NeedsForMinimum(c.Node) && m.members.IsStorage(c.Node): // the replica of a lost node takes no writes anyway
+		return nil, v.RefuseBelowMinimum(c.Node)
 	}
 	n := v.Config.Clone()
 	n.ISR = slices.DeleteFunc(n.ISR, func(s string) bool { return s == c.Node })

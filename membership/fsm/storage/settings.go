@@ -19,6 +19,8 @@ type Settings struct {
 	// SnapshotQuota is Volume.SnapshotQuota, so the zero value means no quota.
 	SnapshotQuota int64 `json:"snapshot_quota,omitempty"`
 	Reserved      bool  `json:"reserved,omitempty"`
+	// MinInSync is Config.MinInSync.
+	MinInSync int `json:"min_in_sync,omitempty"`
 	// WWID and Serial are set only for an imported identity (Identity.Imported).
 	WWID   string `json:"wwid,omitempty"`
 	Serial string `json:"serial,omitempty"`
@@ -56,6 +58,7 @@ var settingRules = map[string][derivations]inheritance{
 	"WriteThrough":  {copied, copiedIfSet, notCopied, copied},
 	"SnapshotQuota": {copied, copied, notCopied, copied},
 	"Reserved":      {copied, copied, notCopied, copied},
+	"MinInSync":     {copied, copied, notCopied, copied},
 	// The identity never changes, so a restored record has it already.
 	"WWID":   {copied, notCopied, notCopied, copied},
 	"Serial": {copied, notCopied, notCopied, copied},
@@ -73,10 +76,10 @@ func (s Settings) Inherit(d Derivation, source Settings) Settings {
 	return s
 }
 
-// Safer returns s with the cache mode and the snapshot quota of other, where those protect more
-// data. It is for two values of which it is unknown which is newer.
+// Safer returns s with the cache mode, the minimum of in-sync replicas and the snapshot quota of other,
+// where those protect more data. It is for two values of which it is unknown which is newer.
 func (s Settings) Safer(other Settings) Settings {
-	s.WriteThrough = s.WriteThrough || other.WriteThrough
+	s.WriteThrough, s.MinInSync = s.WriteThrough || other.WriteThrough, max(s.MinInSync, other.MinInSync)
 	if s.SnapshotQuota > 0 && (other.SnapshotQuota <= 0 || other.SnapshotQuota > s.SnapshotQuota) {
 		s.SnapshotQuota = other.SnapshotQuota
 	}
@@ -93,14 +96,15 @@ func (s Settings) Equal(other Settings) bool {
 // Validate returns an error if a volume cannot have these settings.
 func (s Settings) Validate() error {
 	return cmp.Or(CheckLabels(s.Labels), (&VolumeLimit{Limits: s.Limits}).Validate(),
-		(&SnapshotQuotaSet{Bytes: s.SnapshotQuota}).Validate())
+		(&SnapshotQuotaSet{Bytes: s.SnapshotQuota}).Validate(), CheckMinInSync(s.MinInSync))
 }
 
 // Settings returns the settings of the volume. The record stores them in separate fields, because
 // its format is released. The result shares its labels with the record.
 func (v *Volume) Settings() Settings {
 	s := Settings{Integrity: v.Integrity, Encrypted: v.Encrypted, Owner: v.Owner, Labels: v.Labels, Limits: v.Limits,
-		WriteThrough: v.WriteThrough, SnapshotQuota: v.SnapshotQuota, Reserved: v.IsReserved()}
+		WriteThrough: v.WriteThrough, SnapshotQuota: v.SnapshotQuota, Reserved: v.IsReserved(),
+		MinInSync: v.Config.MinInSync}
 	if v.Identity.Imported {
 		s.WWID, s.Serial = v.Identity.WWID(), v.Identity.Serial
 	}
@@ -113,6 +117,7 @@ func (v *Volume) setSettings(index uint64, s Settings) {
 	if len(s.Labels) > 0 {
 		v.Labels = maps.Clone(s.Labels)
 	}
+	v.setMinInSync(index, s.MinInSync)
 	switch {
 	case s.Reserved == v.IsReserved() || v.Store != "" || v.IsView():
 	case s.Reserved:

@@ -10,7 +10,7 @@ import (
 // allSettings returns settings in which every field is set.
 func allSettings(t *testing.T) Settings {
 	s := Settings{Integrity: true, Encrypted: true, Owner: "t", Labels: map[string]string{"app": "db"},
-		Limits: Limits{IOPS: 500}, WriteThrough: true, SnapshotQuota: 1 << 30, Reserved: true,
+		Limits: Limits{IOPS: 500}, WriteThrough: true, SnapshotQuota: 1 << 30, Reserved: true, MinInSync: 2,
 		WWID: "3" + lioNAA, Serial: "beaf11"}
 	for field, value := range reflect.ValueOf(s).Fields() {
 		if value.IsZero() {

@@ -134,7 +134,8 @@ func (p *Paths) superseded(v *storage.Volume, old string) bool {
 // replacedReplicas returns the orders for the replicas of v whose replacement is complete.
 func (t *Planner) replacedReplicas(v *storage.Volume) (out []erasure.Order) {
 	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
-		if old != v.Config.Primary && t.paths.superseded(v, old) && len(unmovedSnapshots(v, t.pins, old)) == 0 {
+		if old != v.Config.Primary && !v.NeedsForMinimum(old) &&
+			t.paths.superseded(v, old) && len(unmovedSnapshots(v, t.pins, old)) == 0 {
 			out = append(out, replacedReplica(v, old))
 		}
 	}

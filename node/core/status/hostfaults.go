@@ -27,6 +27,8 @@ func hostFaultCause(p *View, v *storage.Volume) string {
 	switch {
 	case len(p.CutOff[v.Config.UUID]) > 0:
 		return "a host has no path to its primary " + v.Config.Primary + "; for details, run clusteradm status"
+	case writesWait(p, v):
+		return writesWaitCause(v)
 	case refusesWrites(p, v):
 		return "writes fail, because its disk on " + v.Config.Primary + " is full"
 	}
@@ -46,6 +48,7 @@ func (out *problems) addHostFaults(p *View, v *storage.Volume, is string) {
 			Cause:  "there is no path to its primary " + primary + " for " + strings.Join(hosts, ", "),
 			Action: action, Command: "clusteradm session list"})
 	}
+	out.addWritesWait(p, v, is)
 	if refusesWrites(p, v) {
 		out.add(api.ProblemVolumeFull, v.Name, api.Problem{Severity: api.HealthFaulted, What: is + "out of space",
 			Cause:   "writes that need more space fail, because the disk on " + primary + " is full",

@@ -16,6 +16,8 @@ const MaxReplicas = 3
 // settings of a volume, or 0 if every worker enforces them.
 func FormatToServe(v *storage.Volume) uint32 {
 	switch {
+	case v.Config.MinInSync > 0:
+		return storage.FormatWithMinInSync
 	case v.IsReserved():
 		return storage.FormatWithReserve
 	case v.HeldSnapshot() != nil:

@@ -110,6 +110,7 @@ func Of(p View, more ...func(View) []api.Problem) api.Status {
 	s.LUNs, s.Fences = lunsOf(s.Targets), Fences(p)
 	s.Problems = problemsOf(p, &s)
 	s.Advice = append(s.Advice, maintenanceAdvice(s.Nodes)...)
+	s.Advice = append(s.Advice, zoneAdvice(&s)...)
 	for _, problems := range more {
 		for _, x := range problems(p) {
 			if x.Severity == api.HealthOK {
@@ -180,5 +181,5 @@ func problemsOf(p View, s *api.Status) []api.Problem {
 		// as removing a node, would do harm.
 		return out
 	}
-	return slices.Concat(out, nodeProblems(p, s), voteProblems(s), volumeProblems(p, s))
+	return append(out, slices.Concat(nodeProblems(p, s), voteProblems(s), volumeProblems(p, s))...) // never null in JSON
 }

@@ -87,7 +87,7 @@ func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	if v.Identity.Imported {
 		a.WWID, a.Serial = v.Identity.WWID(), v.Identity.Serial
 	}
-	a.Reserved, a.ReserveError = v.IsReserved(), reserveError(&p, v)
+	a.Reserved, a.ReserveError, a.MinInSync = v.IsReserved(), reserveError(&p, v), v.Config.MinInSync
 	a.Health, a.Cause = volumeHealth(p, v)
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {
 		a.Checksums, a.Engine, a.PageCache = Checksums(r.Checks), r.Engine, r.PageCache

@@ -81,6 +81,10 @@ func quorumObstacles(p *status.View, nodes []api.Node, node string) (out []api.O
 // volumeObstacles returns the volumes that depend on a node.
 func volumeObstacles(t *topology, node string) (out []api.Obstacle) {
 	for _, v := range t.volumes {
+		if b := t.minimumObstacle(v, node); b != nil {
+			out = append(out, *b)
+			continue
+		}
 		moving := api.Obstacle{Kind: api.ObstaclePrimary, Name: v.Name, Next: "clusteradm volume status " + v.Name,
 			Temporary: true}
 		switch c := &v.Config; {

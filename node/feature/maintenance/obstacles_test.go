@@ -87,6 +87,8 @@ func TestObstaclesToStoppingANode(t *testing.T) {
 			[]string{"last_replica?"}},
 		"the other replica has failed": {"n1", func(p *status.View) { p.Leases["n2"].Volumes[0].State = "failed" },
 			[]string{"last_replica?"}},
+		"the volume requires the replica": {"n2", func(p *status.View) { p.Storage.Volumes["u"].Config.MinInSync = 2 },
+			[]string{"last_replica"}},
 		"two voters": {"n2", func(p *status.View) { p.Raft.Voters = []string{"n2", "n3"} }, []string{"quorum"}},
 		"two voters and an arbiter": {"n2", func(p *status.View) {
 			p.Raft.Voters, p.Arbiter = []string{"n2", "n3"}, &api.Arbiter{State: api.ArbiterReady}

@@ -2,6 +2,7 @@ package maintenance
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -110,6 +111,24 @@ func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obst
 		}
 	}
 	return nil, b
+}
+
+// minimumObstacle returns an obstacle if the writes to a volume would wait without a node, although other
+// replicas could serve it. Otherwise it returns nil.
+func (t *topology) minimumObstacle(v *storage.Volume, node string) *api.Obstacle {
+	c := &v.Config
+	if c.MinInSync == 0 || !c.InSync(node) {
+		return nil
+	}
+	ready, _ := t.survivors(v, node)
+	if len(ready) == 0 || len(ready) >= c.MinInSync {
+		return nil
+	}
+	available := slices.DeleteFunc(c.Members(), func(n string) bool { return n == node || !t.active(n) || t.drained(n) })
+	return &api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Next: storage.LowerMinimumCommand(v.Name, len(ready)),
+		Why: fmt.Sprintf("writes to volume %s would wait without %s, because it requires %d in-sync replicas",
+			v.Name, node, c.MinInSync),
+		Temporary: len(available) >= c.MinInSync}
 }
 
 // destinations returns the nodes to which the primary of a volume can move without leaving an

@@ -223,6 +223,10 @@ func planRestart(t *topology, node string, old []string, allowPause bool) (moves
 		return nil, found
 	}
 	for _, v := range t.volumes {
+		if b := t.minimumObstacle(v, node); b != nil && !allowPause && t.paths.InUse(v) {
+			b.Next = restartCommand + " --allow-pause"
+			found = append(found, *b)
+		}
 		if v.Config.Primary != node {
 			continue
 		}

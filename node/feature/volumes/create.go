@@ -106,7 +106,7 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	if c.Tenant, err = tenantFor(c.who, c.Tenant); err != nil {
 		return err
 	}
-	if err := cmp.Or(checkEncryption(&c.VolumeCreate), m.checkReserve(c), c.parseIdentity()); err != nil {
+	if err := cmp.Or(checkEncryption(&c.VolumeCreate), m.checkReserve(c), c.parseIdentity(), c.checkMinInSync()); err != nil {
 		return err
 	}
 	if c.Source != nil && c.Store != "" {
@@ -217,6 +217,9 @@ func (c *creation) differences(v *storage.Volume) (out []string) {
 	if c.Reserved {
 		compare("reserved", v.IsReserved(), true)
 	}
+	if c.MinInSync > 0 {
+		compare("the minimum of in-sync replicas", max(v.Config.MinInSync, 1), c.MinInSync)
+	}
 	if c.naa != "" {
 		compare("the WWID", v.Identity.WWID(), "3"+c.naa)
 	}
@@ -266,7 +269,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	nv := storage.NewVolume{Name: c.Name, Identity: identity.Import(c.naa, c.Serial), Store: c.Store, Integrity: c.Integrity,
 		LV: c.lv, Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
-			ISR: nodes, Lineage: uuid.NewString()}}
+			ISR: nodes, Lineage: uuid.NewString(), MinInSync: storage.StoredMinInSync(c.MinInSync)}}
 	err = placement.RefuseLUN(m.Storage(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
 	if err != nil {
 		return nil, err
@@ -279,6 +282,11 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	}
 	if nv.Reserved {
 		if err := m.requireReserveWorkers(ctx, nv.Name, slices.Concat(nodes, absent)); err != nil {
+			return nil, err
+		}
+	}
+	if nv.Config.MinInSync > 0 {
+		if err := m.requireMinInSync(ctx, nv.Name, slices.Concat(nodes, absent)); err != nil {
 			return nil, err
 		}
 	}

@@ -36,6 +36,10 @@ func (m *Admin) CreateLUN(r *http.Request) (any, error) {
 	if q.Reserved {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm volume reserve "+q.Volume, "--reserve applies only to a new volume")
 	}
+	if q.MinInSync != 0 {
+		return nil, api.Errorf(api.CodeUsage, storage.LowerMinimumCommand(q.Volume, q.MinInSync),
+			"--min-in-sync applies only to a new volume")
+	}
 	if q.WWID != "" || q.Serial != "" {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm volume clone "+q.Volume+" NAME --wwid WWID --serial SERIAL",
 			"--wwid and --serial apply only to a new volume, because hosts rely on a volume's identity")
@@ -80,7 +84,7 @@ func (m *Admin) lunOfNewVolume(r *http.Request, iqn string, q api.LUNCreate) (an
 	c := creation{target: iqn, VolumeCreate: api.VolumeCreate{Name: q.Volume, Size: q.Size, BlockSize: q.BlockSize,
 		Replicas: q.Replicas, MinReplicas: q.MinReplicas, Node: q.Node, RequestID: q.RequestID,
 		IfNotExists: q.IfNotExists, Store: q.Store, Integrity: q.Integrity, Encrypted: q.Encrypted, Reserved: q.Reserved,
-		WWID: q.WWID, Serial: q.Serial}}
+		WWID: q.WWID, Serial: q.Serial, MinInSync: q.MinInSync}}
 	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
 		return storage.LunCreateVolume{Request: c.RequestID, Volume: nv, Target: iqn, Number: q.LUN, ReadOnly: q.ReadOnly}
 	})

@@ -125,6 +125,9 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 	if want.Reserved && !v.IsReserved() {
 		note("reserved space", "volume reserve", m.reserve(ctx, id, v.Config.Size))
 	}
+	if want.MinInSync > v.Config.MinInSync {
+		note("minimum of in-sync replicas", "volume min-in-sync", m.setMinInSync(ctx, v, want.MinInSync))
+	}
 	return warning
 }
 
@@ -154,11 +157,16 @@ func (m *Admin) rebuildForPromotion(ctx context.Context, c *storage.VolumeForce)
 	defer cancel()
 	seen, _ := m.replicasOn(query, c.Node, map[string]bool{c.UUID: v.Store == ""})
 	facts := seen[c.UUID].Facts()
-	if _, err := m.RebuildRecord(ctx, &v, storage.OnRestore, facts); err != nil {
+	now, err := m.RebuildRecord(ctx, &v, storage.OnRestore, facts)
+	if err != nil {
 		return err
 	}
+	// Any other change since the operator's decision still fails the promotion.
 	if v.OlderThan(storage.ReplicaFacts{Size: facts.Size}) {
-		c.Epoch++ // any other change since the operator's decision still fails the promotion
+		c.Epoch++
+	}
+	if now.Config.MinInSync != v.Config.MinInSync {
+		c.Epoch++
 	}
 	return nil
 }

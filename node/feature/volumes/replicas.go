@@ -45,6 +45,7 @@ func (m *Admin) replicaRoutes(mux *httpapi.Router) {
 		"POST " + api.PathVolumes + "/{name}/limit":             ofVolume(m, m.volumeLimit),
 		"POST " + api.PathVolumes + "/{name}/cache":             ofVolume(m, m.volumeCache),
 		"POST " + api.PathVolumes + "/{name}/reserve":           ofVolume(m, m.volumeReserve),
+		"POST " + api.PathVolumes + "/{name}/min-in-sync":       ofVolume(m, m.volumeMinInSync),
 		"POST " + api.PathVolumes + "/{name}/force":             ofVolume(m, m.volumeForce),
 		"POST " + api.PathVolumes + "/{name}/verify":            ofVolume(m, m.volumeVerify),
 		"POST " + api.PathVolumes + "/{name}/scrub":             ofVolume(m, m.volumeScrub),
@@ -325,6 +326,11 @@ func (m *Admin) oldReleaseAdvice() string {
 // must have a replica on another node.
 func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
 	_, vols := m.Lead.StorageNodes()
+	for _, v := range vols { // before the first removal, so that a refusal changes nothing
+		if err := v.RefuseBelowMinimum(node); err != nil {
+			return err
+		}
+	}
 	for _, v := range vols {
 		if !slices.Contains(v.Config.Members(), node) {
 			continue

@@ -1,0 +1,38 @@
+package status
+
+import (
+	"fmt"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// writesWait reports whether a volume is served, but has too few in-sync replicas to accept writes.
+func writesWait(p *View, v *storage.Volume) bool {
+	if !v.Config.BelowMinimum() {
+		return false
+	}
+	r := p.reportOf(v.Config.Primary, v.Config.UUID)
+	return r != nil && r.State == "serving"
+}
+
+func writesWaitCause(v *storage.Volume) string {
+	return fmt.Sprintf("writes wait, because the volume requires %d in-sync replicas and has %d",
+		v.Config.MinInSync, len(v.Config.ISR))
+}
+
+// addWritesWait reports a volume that is below its minimum. The problem about its redundancy has the
+// advice for each missing replica.
+func (out *problems) addWritesWait(p *View, v *storage.Volume, is string) {
+	if !writesWait(p, v) {
+		return
+	}
+	action := "bring the other replicas back in sync"
+	if len(v.Config.Members()) < v.Config.MinInSync {
+		action = "add a replica with clusteradm volume replica add " + v.Name
+	}
+	out.add(api.ProblemVolumeBelowMinimum, v.Name, api.Problem{Severity: api.HealthFaulted,
+		What: is + "not accepting writes", Cause: writesWaitCause(v),
+		Action:  action + ", and writes continue automatically; to accept writes with less redundancy now, lower the minimum",
+		Command: storage.LowerMinimumCommand(v.Name, len(v.Config.ISR))})
+}

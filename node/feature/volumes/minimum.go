@@ -1,0 +1,64 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (m *Admin) volumeMinInSync(r *http.Request, v *storage.Volume, q api.VolumeMinInSync) (any, error) {
+	if err := storage.CheckMinInSync(cmp.Or(q.Replicas, -1)); err != nil {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm volume min-in-sync --help",
+			"invalid number of replicas %d: must be 1 to %d", q.Replicas, maxReplicas)
+	}
+	if err := m.setMinInSync(r.Context(), v, q.Replicas); err != nil {
+		return nil, err
+	}
+	return showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
+}
+
+// setMinInSync changes the minimum number of in-sync replicas of a volume.
+func (m *Admin) setMinInSync(ctx context.Context, v *storage.Volume, n int) error {
+	if n = storage.StoredMinInSync(n); n == 0 && m.Format() < storage.FormatWithMinInSync {
+		return nil
+	}
+	if n > v.Config.MinInSync { // lowering must work while nodes are down
+		if err := m.requireMinInSync(ctx, v.Name, v.Config.Members()); err != nil {
+			return err
+		}
+	}
+	res, err := m.Apply(ctx, storage.VolumeMinInSync{UUID: v.Config.UUID, Replicas: n})
+	if err == nil {
+		m.Settle(ctx, res.Index)
+	}
+	return err
+}
+
+// requireMinInSync returns an error unless the cluster and the storage workers of the nodes can enforce
+// a minimum.
+func (m *Admin) requireMinInSync(ctx context.Context, name string, nodes []string) error {
+	err := localnode.RequireFormat(m.Format(), storage.FormatWithMinInSync, "a minimum of in-sync replicas")
+	if err != nil {
+		return err
+	}
+	p := m.View(ctx)
+	return status.RequireWorkers(&p, nodes, storage.FormatWithMinInSync, "require in-sync replicas for volume "+name)
+}
+
+// checkMinInSync returns an error if a new volume could not meet its minimum from the start.
+func (c *creation) checkMinInSync() error {
+	switch replicas := max(c.Replicas, 1); {
+	case c.MinInSync < 0 || c.MinInSync > replicas:
+		return api.Errorf(api.CodeUsage, "", "invalid min_in_sync %d: must be between 1 and the number of replicas, %d",
+			c.MinInSync, replicas)
+	case c.MinReplicas > 0 && c.MinReplicas < c.MinInSync:
+		return api.Errorf(api.CodeUsage, "", "invalid min_replicas %d: must not be below min_in_sync, %d",
+			c.MinReplicas, c.MinInSync)
+	}
+	return nil
+}
