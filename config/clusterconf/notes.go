@@ -226,7 +226,7 @@ func (c *Config) totemNotes(add adder) {
 		case "token":
 		case "rrp_mode":
 			add(c.Totem.Line, Ignored, a.Name+"="+a.Value,
-				"redundant rings are not supported: use a bonded interface on each node")
+				"a node with an <altname> uses its second network while the first one fails, whatever the mode")
 		case "secauth", "keyfile":
 			add(c.Totem.Line, Changed, a.Name+"="+a.Value,
 				"all connections are secured with certificates from the cluster's own CA")

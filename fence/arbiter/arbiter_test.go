@@ -268,3 +268,26 @@ func TestParseSpec(t *testing.T) {
 		}
 	}
 }
+
+// The first address accepts connections and never completes a handshake, as on a link that passes only
+// small packets.
+func TestTheSecondAddressOfTheArbiterIsUsed(t *testing.T) {
+	second, _ := serve(t, t.TempDir())
+	first, err := net.Listen("tcp", "127.0.0.2:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer first.Close()
+	both, err := ParseSpec(first.Addr().String()+", "+second.Address, second.Secret)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if h, err := open(t, both, "n1").Home(t.Context()); err != nil || h.Host != "127.0.0.2" || h.AltHost != "127.0.0.1" {
+		t.Errorf("home: %+v, %v", h, err)
+	}
+	for _, invalid := range []string{"a,", "a,b,c"} {
+		if _, err := ParseSpec(invalid, second.Secret); err == nil {
+			t.Errorf("%q is accepted", invalid)
+		}
+	}
+}

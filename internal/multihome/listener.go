@@ -109,6 +109,9 @@ func (l *listener) accept(ln net.Listener) {
 			case <-l.ctx.Done():
 			}
 		case l.n.redundant.Load():
+			if l.n.isPeer(c.RemoteAddr()) {
+				l.gate.Authenticated(c) // a node moves the connections of all its replicas at the same time
+			}
 			l.gate.Add(c)
 			l.wg.Go(func() { l.classify(c.(*net.TCPConn)) })
 		default:

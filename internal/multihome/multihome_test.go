@@ -33,16 +33,19 @@ type pair struct {
 	second         atomic.Bool // both nodes have their second address
 }
 
-func newPair(t *testing.T, second bool) *pair {
+func newPair(t *testing.T, second bool) *pair { return newPairAt(t, second, 0) }
+
+// newPairAt is like newPair, but the server's port has that many addresses before its cluster addresses.
+func newPairAt(t *testing.T, second bool, private int) *pair {
 	t.Helper()
 	block := fmt.Sprintf("127.%d.%d.", 200+mathrand.IntN(50), mathrand.IntN(250))
-	p := &pair{t: t, hosts: []string{block + "1", block + "2"}}
+	p := &pair{t: t, hosts: []string{block + "1", block + "2", block + "3"}[:2+private]}
 	p.second.Store(second)
 	cfg := Config{Heartbeat: 100 * time.Millisecond, Log: zap.NewNop(), Hosts: func() Hosts {
 		if !p.second.Load() {
 			return Hosts{}
 		}
-		return Hosts{Own: p.hosts, Peers: map[string][]string{"server": p.hosts}}
+		return Hosts{Own: p.hosts[private:], Peers: map[string][]string{"server": p.hosts[private:]}}
 	}}
 	p.client, p.server = New(cfg), New(cfg)
 	t.Cleanup(p.client.Close)
@@ -240,6 +243,16 @@ func TestAConnectionSurvivesTheLossOfResponses(t *testing.T) {
 	})
 	p.apply(0, fault{dead.filter, false, true})
 	s.uses(1)
+}
+
+// Replication may have a network of its own.
+func TestAPrivateNetworkFallsBackToBothClusterNetworks(t *testing.T) {
+	p := newPairAt(t, true, 1)
+	s := p.stream()
+	for link := range 2 {
+		p.apply(link, dead)
+		s.uses(link + 1)
+	}
 }
 
 func TestMovesLoseNoByte(t *testing.T) {

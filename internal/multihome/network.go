@@ -95,6 +95,7 @@ type Network struct {
 	wg       sync.WaitGroup
 	// redundant is set while this node has two addresses. Only then do connections retain sent bytes.
 	redundant atomic.Bool
+	known     atomic.Pointer[Hosts] // the last result of Config.Hosts
 
 	mu        sync.Mutex
 	routes    map[routeKey]*route
@@ -128,8 +129,20 @@ func (n *Network) Close() {
 // hosts returns the current addresses, and records whether this node has two.
 func (n *Network) hosts() Hosts {
 	h := n.cfg.Hosts()
+	n.known.Store(&h)
 	n.redundant.Store(len(h.Own) > 1)
 	return h
+}
+
+// isPeer reports whether from is a cluster address of another node.
+func (n *Network) isPeer(from net.Addr) bool {
+	ip := from.(*net.TCPAddr).IP
+	for _, hosts := range n.known.Load().Peers {
+		if slices.ContainsFunc(hosts, func(h string) bool { return ip.Equal(net.ParseIP(h)) }) {
+			return true
+		}
+	}
+	return false
 }
 
 func (n *Network) run() {
