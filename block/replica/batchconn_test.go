@@ -115,7 +115,7 @@ func TestPushNeverWaits(t *testing.T) {
 		t.Fatalf("patient send: %v, something is left: %v", err, c.hasUnsent())
 	}
 	put(k + 1)
-	_ = c.CloseWrite()
+	_ = c.Conn.(*net.TCPConn).CloseWrite()
 	if b := <-got; !bytes.Equal(b, want.Bytes()) {
 		t.Errorf("%d bytes arrived, %d were written", len(b), want.Len())
 	}

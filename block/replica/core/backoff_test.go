@@ -84,7 +84,5 @@ func TestWriteRefusedDuringAComparison(t *testing.T) {
 	q[0], q[len(q)-1] = q[len(q)-1], q[0]
 	l.flow("b", "a")
 	l.pass(3 * time.Second)
-	if l.equal(); t.Failed() {
-		t.Log("wrong outcome")
-	}
+	l.equal()
 }

@@ -423,7 +423,7 @@ func (l *lab) equal() {
 		}
 		for off := int64(0); off < l.size; off += 4096 {
 			if a, b := p.data[off:off+4096], n.data[off:off+4096]; !bytes.Equal(a, b) {
-				l.t.Errorf("in sync, and the block at %d KiB differs: the primary %s has %d, %s has %d",
+				l.t.Errorf("wrong outcome: in sync, and the block at %d KiB differs: the primary %s has %d, %s has %d",
 					off>>10, p.name, a[0], n.name, b[0])
 			}
 		}

@@ -12,6 +12,7 @@ import (
 func TestRulesAreNeeded(t *testing.T) {
 	run := testproc.Mutated(t)
 	for rule, test := range map[mutation.Rule]string{
+		mutation.ReplicaClearsOwn:      "TestInterruptedResync",
 		mutation.ReplicaTimesProgress:  "TestDeepQueueOnTheSecondaries",
 		mutation.ReplicaEndsHungWrite:  "TestOneHungWrite$",
 		mutation.ReplicaKeepsTwo:       "TestSlowDiskOfTwo",

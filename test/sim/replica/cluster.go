@@ -122,7 +122,7 @@ func (n *node) start() {
 		n.part.write(core.SyncInterrupted(&d))
 		n.marked = false
 	}
-	p.m = core.New(o, n.part.read(), n.clock.now())
+	p.m = core.New(c.profile(o), n.part.read(), n.clock.now())
 	p.m.UseFormat(c.o.Format)
 	c.logf("%s starts", p.inc)
 	n.seen = 0
@@ -415,6 +415,8 @@ func (p *proc) act(a core.Action) {
 	if n.slow > 0 {
 		d += c.between(0, n.slow)
 	}
+	d += c.diskDelay(n)
+	res.Took = d
 	var end func()
 	end = func() {
 		if f.gone || p.hangs(&a, end) {

@@ -230,7 +230,7 @@ func apply(d *core.Durable, p *core.Persist) {
 		d.Commit = p.Commit
 	}
 	if p.Granted != nil {
-		d.Granted = slices.Clone(p.Granted)
+		d.Granted, d.GrantedTTL = slices.Clone(p.Granted), p.GrantedTTL
 	}
 	d.Age = max(d.Age, p.Age)
 	if p.Ages != nil {

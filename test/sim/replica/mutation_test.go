@@ -33,7 +33,6 @@ var mutations = []struct {
 	{off: mutation.ReplicaConfirmsReads, from: 22},
 	{off: mutation.ReplicaReconciles, from: 6},
 	{off: mutation.ReplicaSuspects, from: 67},
-	{off: mutation.ReplicaClearsOwn, from: 2730},
 	{off: mutation.ReplicaMendsDurably, from: 488},
 	{off: mutation.ReplicaHearsCopies, from: 433},
 	{off: mutation.ReplicaAnswersFailures, from: 43},

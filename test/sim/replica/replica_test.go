@@ -37,6 +37,16 @@ func TestTogether(t *testing.T) {
 	})
 }
 
+// TestSlowDisk adds a disk that stays slow, and leases of different durations, to the faults.
+func TestSlowDisk(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n/3, func(seed uint64) Options {
+		o := Shape(seed)
+		o.slowDown()
+		return o
+	})
+}
+
 // TestLateFlush simulates flushes that hang during other events and then fail.
 func TestLateFlush(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)

@@ -44,6 +44,7 @@ type Options struct {
 	Snapshots   bool          // snapshots of the volume are taken
 	Referee     bool          // the leader refuses the changes of a replica that is cut off
 	Unplug      bool          // the only fault is the loss of replication links
+	Slow        bool          // one disk stays slow, and workers have different leases
 	MinInSync   int           // the volume's minimum number of in-sync replicas
 	Breaks      float64       // probability of interrupting a resync, per range compared
 	Format      uint32        // the active cluster format
@@ -105,6 +106,9 @@ func Shape(seed uint64) Options {
 	if os.Getenv("SIM_WITH") == "late" {
 		o.delay()
 	}
+	if os.Getenv("SIM_WITH") == "slow" {
+		o.slowDown()
+	}
 	if os.Getenv("SIM_WITH") == "stops" {
 		o.stops()
 	}
@@ -122,6 +126,9 @@ func Run(o Options) Result {
 	c := &cluster{o: o, cut: map[[2]int]bool{}, taken: map[uint64]bool{}, stop: o.Faults + 14*time.Second}
 	if o.Dying || o.Late {
 		c.stop += 18 * time.Second // a replica whose disk failed is not retried for a while
+	}
+	if o.Slow {
+		c.stop += slowRecovery
 	}
 	c.world = world{r: rand.New(rand.NewPCG(o.Seed, 0xB10C)), loud: o.Loud, seen: map[string]int{}}
 	c.hist.c, c.hist.ends, c.hist.busy = c, map[*op]time.Duration{}, map[int]int{}
