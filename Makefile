@@ -112,7 +112,7 @@ CLUSTERS := ./test/failover ./test/interop/libiscsi ./test/monitoring ./test/e2e
   ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
 # These packages run up to four clusters at once, so no two of them may overlap. Like test/web, they run
 # without the race detector, which would instrument only the clients and not the daemons.
-MANY_CLUSTERS := ./test/e2e ./test/faults ./test/recovery ./test/lifecycle ./test/e2e/snapshots
+MANY_CLUSTERS := ./test/e2e ./test/faults ./test/recovery ./test/lifecycle ./test/e2e/snapshots ./test/gray
 
 # Stage 3: guests. A guest kernel needs several context switches for each system call, so it runs ten
 # times slower next to clusters whose control processes have a higher priority, and then loses its
@@ -218,6 +218,10 @@ MINUTES ?= 10
 .PHONY: torture
 torture: testsum ## inject random pairs of faults under a verifying writer: make torture [MINUTES=10] [TORTURE_SEED=n]
 	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(TESTSUM) -v -- $(GOTEST) -race -timeout 24h -run 'TestTorture$$' ./test/failover
+
+.PHONY: gray
+gray: testsum ## run the matrix of single faults, and report the pauses; as root: make gray [GRAY_CELLS=regexp] [GRAY_CLUSTERS=3]
+	$(SLACK) BLOCKHOUSE_TIER=soak $(TESTSUM) -v -- $(GOTEST) -timeout 4h -run 'TestMatrix$$' ./test/gray
 
 EVENTS ?= 3000
 

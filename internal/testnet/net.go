@@ -10,7 +10,7 @@
 //
 // Faults are nftables rules of the netdev family on the hub's end of each link. They therefore act
 // below ARP and IP and affect guests and nodes alike. Each direction has its own rule. Latency is
-// added by Proxy, because netem may not be available.
+// added by Proxy or Port.Delay, because netem may not be available.
 //
 // A test that uses the package needs no setup in TestMain.
 package testnet
@@ -146,6 +146,7 @@ type Port struct {
 
 	bridge *Bridge
 	node   *Node
+	line   *delayLine // created by the first call of Delay
 }
 
 // Node returns the namespace at the far end, or nil for a tap and for the hub's own port.
@@ -232,7 +233,7 @@ func (p *Port) ownAddr() *Node {
 	return p.node
 }
 
-// Fault is a set of drop rules.
+// Fault is a set of rules that drop or delay frames.
 type Fault struct {
 	net   *Net
 	rules []rule
@@ -288,14 +289,21 @@ func (n *Net) Loss(from, to *Port, percent float64) *Fault {
 	}
 	f := &Fault{net: n}
 	for _, c := range chains {
-		out := n.hub.mustRun("nft", "-e", "-a", "add", "rule", "netdev", table, c, match+"counter drop")
-		_, handle, ok := strings.Cut(out, "# handle ")
-		if !ok {
-			n.t.Fatalf("inject packet loss: nft printed no rule handle: %q", out)
-		}
-		f.rules = append(f.rules, rule{c, strings.Fields(handle)[0]})
+		f.add(c, match+"counter drop")
 	}
 	return f
+}
+
+// add appends a rule to a chain of the hub.
+func (f *Fault) add(chain, text string) {
+	n := f.net
+	n.t.Helper()
+	out := n.hub.mustRun("nft", "-e", "-a", "add", "rule", "netdev", table, chain, text)
+	_, handle, ok := strings.Cut(out, "# handle ")
+	if !ok {
+		n.t.Fatalf("inject a network fault: nft printed no rule handle: %q", out)
+	}
+	f.rules = append(f.rules, rule{chain, strings.Fields(handle)[0]})
 }
 
 func (p *Port) isHub() bool { return p.bridge.hub == p }

@@ -293,6 +293,8 @@ func open(msg []byte) (*os.File, error) {
 		}
 		defer c.Close()
 		return c.(*net.TCPConn).File()
+	case "tap":
+		return openTap(rq.Addr)
 	}
 	return nil, fmt.Errorf("unknown request %q", rq.Op)
 }

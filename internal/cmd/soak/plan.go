@@ -22,8 +22,8 @@ var defaults = []string{"N=20", "RUN=.", "RACE=-race", "TIMEOUT=55m"}
 
 // byTest lists the directories in which each test is a part. Elsewhere each package is a part.
 var byTest = []string{
-	"csi/test", "gfs/fsck", "test/e2e", "test/failover", "test/faults", "test/lab", "test/lifecycle",
-	"test/recovery", "test/web",
+	"csi/test", "gfs/fsck", "test/e2e", "test/failover", "test/faults", "test/gray", "test/lab",
+	"test/lifecycle", "test/recovery", "test/web",
 }
 
 // longTests gives the make variables for each part of a test that does not simply run once with the
@@ -32,6 +32,7 @@ var longTests = map[string][]string{
 	"csi/test/TestMoveFromLostNode":      {"N=30"},
 	"test/failover/TestFailover":         {"N=200"},
 	"test/failover/TestMatrix":           slices.Repeat([]string{"N=4"}, 5),
+	"test/gray/TestMatrix":               {"RACE="},
 	"test/lab/TestHostsKeepTheirDisks":   {"N=100 RACE="},
 	"test/lab/TestServiceAdministration": slices.Repeat([]string{"N=7"}, 3), // seven rounds include every chore
 	"test/lifecycle/TestYear":            slices.Repeat([]string{"N=3000 RACE="}, 3),
