@@ -22,6 +22,8 @@ const (
 	// ProblemClusterArbiterUnavailable means that the arbiter cannot break a tie now, so the loss
 	// of either voter stops the cluster.
 	ProblemClusterArbiterUnavailable ProblemCode = "cluster.arbiter-unavailable"
+	// ProblemClusterArbiterUnreliable means that requests to the arbiter are repeatedly slow or fail.
+	ProblemClusterArbiterUnreliable ProblemCode = "cluster.arbiter-unreliable"
 	// ProblemClusterRunningAlone means that one node of a two-node cluster with an arbiter is
 	// running as the only voter.
 	ProblemClusterRunningAlone ProblemCode = "cluster.running-alone"
@@ -109,6 +111,12 @@ const (
 	// ProblemNodeWorkerError means that a worker process of the node cannot apply the cluster's
 	// configuration.
 	ProblemNodeWorkerError ProblemCode = "node.worker-error"
+	// ProblemNodeProcessUnreliable means that the control process or a worker of the node is slow,
+	// hangs or keeps restarting.
+	ProblemNodeProcessUnreliable ProblemCode = "node.process-unreliable"
+	// ProblemNodeDataDirFailing means that the disk that holds the node's data_dir and Raft log is slow
+	// or returns errors.
+	ProblemNodeDataDirFailing ProblemCode = "node.data-dir-failing"
 	// ProblemNodeDataDirFull means that the filesystem that holds the node's data_dir and Raft log
 	// is almost full.
 	ProblemNodeDataDirFull ProblemCode = "node.data-dir-full"

@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/claims"
 	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
+	"github.com/blockhouse-san/blockhouse/node/feature/diagnosis"
 	"github.com/blockhouse-san/blockhouse/node/feature/disks"
 	"github.com/blockhouse-san/blockhouse/node/feature/erasures"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
@@ -133,6 +134,7 @@ func (m *member) makeFeatures() {
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
 		paths.New(deps),
+		diagnosis.New(deps),
 		disks.New(deps),
 		images.New(deps, m.admin),
 		snapshots.New(deps, m.volumeBackups.BackingUp),

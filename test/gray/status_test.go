@@ -35,7 +35,7 @@ func names(p api.Problem, c cell, n *cluster.Node) bool {
 		return p.Name == n.Name && has(`\b%d\b`, c.part.number)
 	case process:
 		if c.part.name == controlName {
-			return p.Name == n.Name && has(`clusterd|control process`)
+			return p.Name == n.Name && has(`control process|clusterd (does not respond|is not running)`)
 		}
 		return p.Name == n.Name && has(`%s worker`, c.part.name)
 	}

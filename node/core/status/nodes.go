@@ -202,7 +202,7 @@ func nodeProblems(p View, s *api.Status) (out problems) {
 		}
 		switch n.State {
 		case api.NodeLost:
-			cause := n.Reason
+			cause := n.Reason + p.exitedNote(n.Name, n.Reason)
 			for _, f := range s.Fences {
 				if f.Node == n.Name && f.Waiting != "" {
 					cause += "; fencing is waiting for: " + f.Waiting
@@ -245,6 +245,9 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		Action: "power the node on, or start clusterd if the node is running" + newAddressAdvice(n)}
 	if h, _ := p.lastEvent(n.Name, fencing.EventEvicted); h.Text != "" && h.Text != n.Reason && !fencing.StoppedInOrder(n.Reason) {
 		x.Cause = "the node was evicted (" + h.Text + "); " + n.Reason
+	}
+	if !fencing.StoppedInOrder(n.Reason) {
+		x.Cause += p.exitedNote(n.Name, x.Cause)
 	}
 	switch {
 	case fencing.StoppedInOrder(n.Reason):

@@ -168,6 +168,7 @@ func problemsOf(p View, s *api.Status) []api.Problem {
 		networkProblems(p),
 		linkQualityProblems(p),
 		portProblems(p, s.Nodes),
+		findingProblems(p),
 		nodeHealthProblems(p, s.Nodes),
 		clockProblems(p, s.Nodes),
 		certificateProblems(p, s.Nodes),

@@ -1,0 +1,72 @@
+// Package diagnosis finds parts that work, but badly: a process that is slow or keeps restarting, a failing
+// disk under data_dir, and an unreliable arbiter. Each node probes about once a second, and sends its findings
+// with its lease renewals. Status reports them (status.Finding), and a leader with a slow disk or process steps down.
+// Package netcheck probes the network.
+package diagnosis
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+// formatWithFindings is the first cluster format in which nodes probe and send findings.
+const formatWithFindings = 4
+
+type diagnosis struct {
+	feature.Deps
+
+	mu       sync.Mutex
+	findings map[string][]status.Finding // by the name of the check
+}
+
+// check runs one round of probes, and returns what it has found in this and earlier rounds.
+type check func(context.Context) []status.Finding
+
+// New returns the feature.
+func New(deps feature.Deps) feature.Feature {
+	d := &diagnosis{Deps: deps, findings: map[string][]status.Finding{}}
+	return feature.Feature{Name: status.FindingsFeature, NodeReport: func() any { return d.current() },
+		LeaderTasks: []leader.Task{deps.InfrequentTask("transfer leadership away from a slow disk or process", d.stepDown)},
+		Loops: feature.Loops(
+			d.loop("control", d.checkControl()), d.loop("workers", d.checkWorkers()), d.loop("disk", d.checkDataDir()),
+			d.loop("peers", d.checkPeers()), d.loop("arbiter", d.checkArbiter()))}
+}
+
+// loop returns a function that repeats a check. The intervals are random, because probes at a fixed rate could
+// always miss a periodic fault.
+func (d *diagnosis) loop(name string, c check) func(context.Context) {
+	return func(ctx context.Context) {
+		for d.Clock.Sleep(ctx, 500*time.Millisecond+rand.N(500*time.Millisecond)) == nil {
+			if d.Format() < formatWithFindings {
+				continue
+			}
+			found := c(ctx)
+			d.mu.Lock()
+			d.findings[name] = found
+			d.mu.Unlock()
+		}
+	}
+}
+
+// current returns the findings of all checks.
+func (d *diagnosis) current() []status.Finding {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var all []status.Finding
+	for _, name := range slices.Sorted(maps.Keys(d.findings)) {
+		all = append(all, d.findings[name]...)
+	}
+	return all
+}
+
+// wasPaused reports whether a probe took so much longer than its timeout that this process cannot have run
+// all the time. The result of such a probe means nothing.
+func wasPaused(took, timeout time.Duration) bool { return took > timeout+timeout/4 }
