@@ -126,6 +126,7 @@ type Node struct {
 	// commit index may lag behind entries that were already acknowledged (Raft dissertation §6.4).
 	settled atomic.Uint64
 
+	closing   atomic.Bool
 	closeOnce sync.Once
 	closeErr  error
 
@@ -185,7 +186,8 @@ func Open(cfg Config) (_ *Node, err error) {
 			return nil, fmt.Errorf("open Raft without a transport: %w", err)
 		}
 	}
-	n.raft, err = raft.NewRaft(rc, cfg.Cluster, n.cache, n.store, n.snaps, n.trans)
+	stable := patientStore{n.store, n.log, func() bool { return n.ready.Load() != nil && !n.closing.Load() }}
+	n.raft, err = raft.NewRaft(rc, cfg.Cluster, n.cache, stable, n.snaps, n.trans)
 	if err != nil {
 		return nil, fmt.Errorf("open Raft: %w", err)
 	}
@@ -738,6 +740,7 @@ func (n *Node) closeTransport() error {
 // first. It returns when all state is on disk and every goroutine has exited.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
+		n.closing.Store(true)
 		n.cfg.Mux.Handle(ALPNRaft, nil)
 		err := n.raft.Shutdown().Error()
 		close(n.stop)
