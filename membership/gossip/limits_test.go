@@ -63,3 +63,27 @@ func TestUnauthenticatedInputIsLimited(t *testing.T) {
 		t.Errorf("logged %d lines: %v", logs.Len(), logs.All())
 	}
 }
+
+// Other nodes measure the path to the port with an incomplete TLS record, which must be accepted and not logged.
+func TestProbeIsReadToItsEnd(t *testing.T) {
+	t.Parallel()
+	core, logs := observer.New(zap.InfoLevel)
+	g, err := Start(Config{Name: "n1", Cluster: "u1", Bind: "127.0.0.1:0", Keys: [][]byte{key}, Log: zap.New(core), Tune: trusting})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer g.Close(0)
+	c, err := net.Dial("tcp", g.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	before := logs.Len()
+	if _, err := c.Write(append([]byte{probeStart}, make([]byte, 9000)...)); err != nil {
+		t.Fatal(err)
+	}
+	c.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || logs.Len() > before {
+		t.Errorf("the probe ended with %v, and the log is %v", err, logs.All())
+	}
+}

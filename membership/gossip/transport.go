@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -77,15 +78,34 @@ func (t *transport) forward(running context.Context) {
 		select {
 		case c := <-t.NetTransport.StreamCh():
 			t.gate.Add(c)
-			in := &incoming{Conn: c, limited: io.LimitReader(c, maxStream), gate: t.gate}
-			select {
-			case t.streams <- in:
-			case <-t.ctx.Done():
-				_ = in.Close()
-			}
+			t.wg.Go(func() {
+				t.admit(running, &incoming{Conn: c, limited: bufio.NewReader(io.LimitReader(c, maxStream)), gate: t.gate})
+			})
 		case <-running.Done():
 			return
 		}
+	}
+}
+
+// probeStart is the first byte of another node's probe of this port, which resembles a TLS record. A gossip stream
+// starts with its label instead.
+const probeStart = 22
+
+// admit passes a connection to memberlist, unless it is silent or a probe. A probe is read to its end, because the
+// sender measures whether full-size packets arrive.
+func (t *transport) admit(running context.Context, in *incoming) {
+	defer context.AfterFunc(running, func() { _ = in.Close() })()
+	in.SetReadDeadline(time.Now().Add(10 * time.Second))
+	if first, err := in.limited.Peek(1); err != nil || first[0] == probeStart {
+		_, _ = io.Copy(io.Discard, in.limited) // the sender resets the connection
+		_ = in.Close()
+		return
+	}
+	in.SetReadDeadline(time.Time{})
+	select {
+	case t.streams <- in:
+	case <-t.ctx.Done():
+		_ = in.Close()
 	}
 }
 
@@ -128,7 +148,7 @@ func (t *transport) Shutdown() error {
 // incoming is an accepted connection.
 type incoming struct {
 	net.Conn
-	limited io.Reader
+	limited *bufio.Reader
 	gate    *connlimit.Gate
 }
 

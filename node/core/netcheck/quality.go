@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/bits"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -120,21 +118,18 @@ func (h *linkHistory) interval() time.Duration {
 }
 
 // neighborPorts returns the ports to which the node me sends bursts. It is a pure function.
-func neighborPorts(all []members.Record, st *storage.State, me string) (out []lease.Port) {
-	all = slices.DeleteFunc(all, func(r members.Record) bool { return !r.Active() })
+func neighborPorts(v machines.View, me string) (out []lease.Port) {
+	all := slices.DeleteFunc(v.Members.State().List(), func(r members.Record) bool { return !r.Active() })
 	own := slices.IndexFunc(all, func(r members.Record) bool { return r.Name == me })
 	for i := 1; own >= 0 && i <= min(neighbors, len(all)-1); i++ {
 		r := &all[(own+i)%len(all)]
-		for _, p := range portsOf(st, r) {
-			out = append(out, p)
-			if p.What != "iscsi" && r.Addresses.Alt != "" && all[own].Addresses.Alt != "" {
-				_, port, _ := net.SplitHostPort(p.Address)
-				p.Address = net.JoinHostPort(r.Addresses.Alt, port)
-				out = append(out, p)
-			}
+		out = append(out, portsOf(v.Storage.Shared(), r)...)
+		if r.Addresses.Gossip != "" {
+			out = append(out, lease.Port{Node: r.Name, What: "gossip", Address: r.Addresses.Gossip})
 		}
 	}
-	return out
+	out = append(out, slices.DeleteFunc(lockPorts(v, me), func(p lease.Port) bool { return p.What == status.KernelLocks })...)
+	return append(out, altPorts(v, me, out)...)
 }
 
 // ProbeQuality sends bursts to the ports of this node's neighbors periodically.
@@ -145,9 +140,7 @@ func (re *Checker) ProbeQuality(ctx context.Context) {
 			continue
 		}
 		var ports []lease.Port
-		re.Cluster().Read(func(v machines.View) {
-			ports = neighborPorts(v.Members.State().List(), v.Storage.Shared(), re.Self().Node)
-		})
+		re.Cluster().Read(func(v machines.View) { ports = neighborPorts(v, re.Self().Node) })
 		maps.DeleteFunc(links, func(p lease.Port, _ *linkHistory) bool { return !slices.Contains(ports, p) })
 		now := re.Clock.Now()
 		for _, p := range ports {
