@@ -23,6 +23,8 @@ type Paths struct {
 	groupOf  map[string]*group // by volume UUID
 	hosts    map[string][]host // caches hostsOf, by volume UUID
 	assigned map[string]int    // the primaries that Assign has added, by node
+
+	badPortals map[string]bool // caches hasBadPortals
 }
 
 // login is a session with a node that holds its lease.

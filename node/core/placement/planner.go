@@ -148,7 +148,7 @@ func replacedReplica(v *storage.Volume, old string) erasure.Order {
 }
 
 // planPrimary moves the common primary of some volumes if its replica has been replaced, if the hosts
-// have lost it, or if its disk is slow.
+// have lost it, or if it slows them down.
 func (t *Planner) planPrimary(now env.Boot, volumes []*storage.Volume, spots []StorageNode) fsm.Command {
 	for _, v := range volumes {
 		c := &v.Config
@@ -163,7 +163,7 @@ func (t *Planner) planPrimary(now env.Boot, volumes []*storage.Volume, spots []S
 	if c := t.followHosts(now, volumes, spots); c != nil {
 		return c
 	}
-	return t.leaveSlowDisk(now, volumes, spots)
+	return t.leaveSlowNode(now, volumes, spots)
 }
 
 // planVolume returns the command that a volume needs now, or nil. It leaves groups to planGroups.

@@ -29,7 +29,7 @@ type Candidate struct {
 	unlinked  bool     // the node has no working link for any floating address of the group
 	regained  []string // the hosts that have lost the current primary, and reach the node
 	suspect   bool     // probes suggest that the hosts behind a floating address cannot reach the node
-	slow      bool     // the node's disk is slow for a volume of the group
+	slow      bool     // the node's disk is slow for a volume of the group, or its portals lose packets
 	present   int      // grows with the volumes that the node serves already or is about to serve
 	unknownTo int      // the number of hosts that have never logged in to the node
 	primaries int
@@ -106,7 +106,7 @@ func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 				c.present++
 			}
 		}
-		c.slow = c.slow || p.isSlow(x, node)
+		c.slow = c.slow || p.isSlow(x, node) || p.hasBadPortals(node)
 		hosts := p.hostsOf(x)
 		for k := range hosts {
 			c.addHost(&hosts[k], x.Config.Primary)

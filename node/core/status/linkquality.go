@@ -137,3 +137,30 @@ func badLinkProblem(end linkEnd, links []probedLink) (api.ProblemCode, api.Probl
 	}
 	return code, x
 }
+
+// NodesWithBadPortals returns the set of nodes whose configured portals all lose packets. The probes of one node count
+// only if there is no third node, because the prober's own link may be the faulty one. A long round trip does not
+// count, because the hosts may be closer to the portal than the other nodes are.
+func (p *View) NodesWithBadPortals() map[string]bool {
+	probers, online := map[lease.Port]int{}, 0
+	for _, l := range p.Leases {
+		if l.Left <= 0 {
+			continue
+		}
+		online++
+		reported, _ := lease.FeatureReport[[]BadLink](l, LinkQualityFeature)
+		for _, bad := range reported {
+			if bad.Fault != LinkSlow {
+				probers[bad.Port]++
+			}
+		}
+	}
+	out := map[string]bool{}
+	for port := range probers {
+		portals := p.Leases[port.Node].Addresses.ISCSI
+		out[port.Node] = len(portals) > 0 && !slices.ContainsFunc(portals, func(at string) bool {
+			return probers[lease.Port{Node: port.Node, What: "iscsi", Address: at}] < min(2, max(1, online-1))
+		})
+	}
+	return out
+}
