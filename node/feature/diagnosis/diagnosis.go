@@ -1,6 +1,6 @@
 // Package diagnosis finds parts that work, but badly: a process that is slow or keeps restarting, a failing
 // disk under data_dir, and an unreliable arbiter. Each node probes about once a second, and sends its findings
-// with its lease renewals. Status reports them (status.Finding), and a leader with a slow disk or process steps down.
+// with its lease renewals. Status reports them (status.Finding), and a leader that has such a fault steps down.
 // Package netcheck probes the network.
 package diagnosis
 
@@ -34,7 +34,7 @@ type check func(context.Context) []status.Finding
 func New(deps feature.Deps) feature.Feature {
 	d := &diagnosis{Deps: deps, findings: map[string][]status.Finding{}}
 	return feature.Feature{Name: status.FindingsFeature, NodeReport: func() any { return d.current() },
-		LeaderTasks: []leader.Task{deps.InfrequentTask("transfer leadership away from a slow disk or process", d.stepDown)},
+		LeaderTasks: []leader.Task{deps.InfrequentTask("transfer leadership away from an impaired node", d.stepDown)},
 		Loops: feature.Loops(
 			d.loop("control", d.checkControl()), d.loop("workers", d.checkWorkers()), d.loop("disk", d.checkDataDir()),
 			d.loop("peers", d.checkPeers()), d.loop("arbiter", d.checkArbiter()))}
@@ -44,7 +44,7 @@ func New(deps feature.Deps) feature.Feature {
 // always miss a periodic fault.
 func (d *diagnosis) loop(name string, c check) func(context.Context) {
 	return func(ctx context.Context) {
-		for d.Clock.Sleep(ctx, 500*time.Millisecond+rand.N(500*time.Millisecond)) == nil {
+		for d.Clock.Sleep(ctx, 250*time.Millisecond+rand.N(time.Second)) == nil {
 			if d.Format() < formatWithFindings {
 				continue
 			}

@@ -91,12 +91,13 @@ func TestSuccessor(t *testing.T) {
 		return l
 	}
 	leases := map[string]lease.Seen{
-		"me":          {},
+		"me":          {Renewal: lease.Renewal{Unreached: []lease.Unreached{{Port: lease.Port{Node: "no API", What: "api"}}}}},
+		"no API":      {},
 		"bad disk":    with(status.Finding{Kind: status.FailingDataDir, Node: "bad disk"}),
 		"silent":      {},
 		"slow worker": with(status.Finding{Kind: status.SlowProcess, Node: "slow worker", Part: "locks"}),
 	}
-	voters, responds := []string{"me", "bad disk", "silent", "unknown"}, func(v string) bool { return v != "silent" }
+	voters, responds := []string{"me", "bad disk", "no API", "silent", "unknown"}, func(v string) bool { return v != "silent" }
 	if got := successor("me", voters, leases, responds); got != "" {
 		t.Errorf("leadership goes to %q", got)
 	}

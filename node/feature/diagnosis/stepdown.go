@@ -8,18 +8,39 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// stepDown transfers leadership if this node's own disk or control process is unreliable. Such a leader still
-// sends heartbeats, so no election replaces it, but it grants every lease too late.
+// stepDown transfers leadership if this node is a bad leader. It still sends heartbeats, so no election replaces it.
+// But with an unreliable disk or control process it grants every lease too late, and without its API port the other
+// nodes can neither fail volumes over nor show the status.
 func (d *diagnosis) stepDown(context.Context) {
-	me := d.Self().Node
+	me, voters, leases := d.Self().Node, d.Raft.Configuration().Voters(), d.Table.Leases()
+	var why string
 	own := d.current()
-	i := slices.IndexFunc(own, func(f status.Finding) bool { return hindersLeader(f, me) })
-	if i < 0 {
+	if i := slices.IndexFunc(own, func(f status.Finding) bool { return hindersLeader(f, me) }); i >= 0 {
+		why = "the control process of " + me + " or the disk of its Raft log is unreliable: " + own[i].Why
+	} else if !slices.ContainsFunc(voters, func(v string) bool { return v != me && leases[v].Left > 0 && reachesAPI(leases, v, me) }) {
+		why = "no other voter can reach the API port of " + me
+		voters = slices.DeleteFunc(voters, func(v string) bool { return leases[v].Left <= 0 })
+	} else {
 		return
 	}
-	if to := successor(me, d.Raft.Configuration().Voters(), d.Table.Leases(), d.Raft.Answers); to != "" {
-		d.Lead.TransferLeadership(to, "the control process of "+me+" or the disk of its Raft log is unreliable: "+own[i].Why)
+	if to := successor(me, voters, leases, d.Raft.Answers); to != "" {
+		d.Lead.TransferLeadership(to, why)
 	}
+}
+
+// reachesAPI reports whether the node from can reach the API port of the node to at one of its addresses, as far as
+// it has reported.
+func reachesAPI(leases map[string]lease.Seen, from, to string) bool {
+	addresses := 1
+	if leases[from].Addresses.Alt != "" && leases[to].Addresses.Alt != "" {
+		addresses = 2
+	}
+	for _, u := range leases[from].Unreached {
+		if u.Node == to && u.What == "api" {
+			addresses--
+		}
+	}
+	return addresses > 0
 }
 
 // hindersLeader reports whether a finding makes the node a bad leader.
@@ -27,14 +48,15 @@ func hindersLeader(f status.Finding, node string) bool {
 	return f.Node == node && (f.Kind == status.FailingDataDir || f.Kind == status.SlowProcess && f.Part == status.ControlProcess)
 }
 
-// successor returns another voter that responds and has no such finding itself, or "". If all nodes are slow,
+// successor returns another voter that responds and has no such fault itself, or "". If all nodes have it,
 // leadership therefore stays where it is. The voter's lease does not matter, because this leader may be the reason
 // why it has expired.
 func successor(me string, voters []string, leases map[string]lease.Seen, responds func(string) bool) string {
 	for _, v := range voters {
 		l, reported := leases[v]
 		findings, _ := lease.FeatureReport[[]status.Finding](l, status.FindingsFeature)
-		if v != me && reported && responds(v) && !slices.ContainsFunc(findings, func(f status.Finding) bool { return hindersLeader(f, v) }) {
+		if v != me && reported && responds(v) && reachesAPI(leases, me, v) &&
+			!slices.ContainsFunc(findings, func(f status.Finding) bool { return hindersLeader(f, v) }) {
 			return v
 		}
 	}
