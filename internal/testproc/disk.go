@@ -4,6 +4,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,9 +14,10 @@ import (
 
 // Disk controls a filesystem that can start returning EIO while it is in use, like a failing disk.
 type Disk struct {
-	dead atomic.Bool
-	slow atomic.Int64 // delay of each call, in ns
-	hung sync.RWMutex // locked while the disk hangs
+	dead   atomic.Bool
+	cached atomic.Bool  // see KeepCached
+	slow   atomic.Int64 // delay of each call, in ns
+	hung   sync.RWMutex // locked while the disk hangs
 }
 
 // FailingFS mounts a filesystem at dir until the test ends. The filesystem exposes the files of the
@@ -63,6 +65,10 @@ func (d *Disk) Die() { d.dead.Store(true) }
 // Repair makes a dead disk work again, with the same files.
 func (d *Disk) Repair() { d.dead.Store(false) }
 
+// KeepCached lets buffered reads of open files succeed while the disk is dead, as if the files were in the page
+// cache. After a failed write, FUSE discards cached pages that the filesystem of a real disk would keep.
+func (d *Disk) KeepCached() { d.cached.Store(true) }
+
 // Slow delays every call that reaches the disk by each.
 func (d *Disk) Slow(each time.Duration) { d.slow.Store(int64(each)) }
 
@@ -97,6 +103,9 @@ func (d *failing) either(f func() fuse.Status) fuse.Status {
 }
 
 func (d *failing) Read(c <-chan struct{}, in *fuse.ReadIn, buf []byte) (r fuse.ReadResult, s fuse.Status) {
+	if d.disk.cached.Load() && in.Flags&syscall.O_DIRECT == 0 {
+		return d.RawFileSystem.Read(c, in, buf)
+	}
 	s = d.either(func() fuse.Status { r, s = d.RawFileSystem.Read(c, in, buf); return s })
 	return r, s
 }

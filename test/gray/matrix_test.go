@@ -206,7 +206,7 @@ func (r *rig) awaitRecovery(t *testing.T, c cell) (s api.Status) {
 	r.Wait("the cluster is ok again", patience, func() (ok bool, saw string) {
 		s, ok, saw = r.isOK()
 		p := cluster.Problem(s, api.ProblemVolumeReplicaFailed, volume)
-		if mayType && p != nil && time.Since(began) > 20*time.Second {
+		if mayType && p != nil && time.Since(began) > 12*time.Second {
 			mayType = false
 			out, err := r.Leader().Type(t.Context(), p.Command)
 			t.Logf("%v: %s", err, out)

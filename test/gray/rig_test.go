@@ -90,6 +90,7 @@ func (r *rig) prepare(t *testing.T, n *cluster.Node) {
 		testproc.SmallFS(t, platter(n, name), "256m")
 		r.disks[mountPoint(n, name)] = testproc.FailingFS(t, mountPoint(n, name), platter(n, name))
 	}
+	r.disks[mountPoint(n, dataDisk)].KeepCached() // the Raft log is mapped into memory
 	writeFile(t, n.ConfigPath, "name = %q\ndata_dir = %q\nrun_dir = %q\n[listen]\nadvertise = %q\nadvertise_alt = %q\n[storage]\ndir = %q\n",
 		n.Name, filepath.Join(mountPoint(n, dataDisk), "state"), n.Run, address(1, n.Index), address(2, n.Index),
 		mountPoint(n, volumesDisk))
