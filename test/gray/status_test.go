@@ -28,9 +28,8 @@ func names(p api.Problem, c cell, n *cluster.Node) bool {
 		return has(`\b(link|network)s?\b`) && strings.Contains(text, subnet(c.part.number))
 	case link:
 		// Two nodes cannot determine which end of the link between them is faulty.
-		ownEnd := has(`%s\b`, regexp.QuoteMeta(address(c.part.number, n.Index)))
-		return has(`\b(link|network)s?\b`) && has(`\b%s\b`, n.Name) && strings.Contains(text, subnet(c.part.number)) &&
-			(ownEnd || c.shape == pair)
+		return has(`\b(link|network)s?\b`) && has(`%s\b`, regexp.QuoteMeta(address(c.part.number, n.Index))) &&
+			(p.Name == n.Name || c.shape == pair)
 	case port:
 		return p.Name == n.Name && has(`\b%d\b`, c.part.number)
 	case process:
