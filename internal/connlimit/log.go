@@ -114,14 +114,15 @@ func (l *Log) Close() {
 }
 
 // Write implements io.Writer for http.Server.ErrorLog, which mostly reports failed handshakes. A
-// handler's panic is always logged in full. A reset during the handshake is not logged, because that is
-// how the probes of other nodes end.
+// handler's panic is always logged in full. A client that hangs up during the handshake is not logged,
+// because that is how the probes of other nodes end.
 func (l *Log) Write(b []byte) (int, error) {
 	text := strings.TrimSpace(string(b))
 	switch {
 	case strings.HasPrefix(text, "http: panic"):
 		l.log.Error(text)
-	case strings.HasPrefix(text, "http: TLS handshake error") && strings.HasSuffix(text, syscall.ECONNRESET.Error()):
+	case strings.HasPrefix(text, "http: TLS handshake error") &&
+		(strings.HasSuffix(text, syscall.ECONNRESET.Error()) || strings.HasSuffix(text, ": EOF")):
 	default:
 		l.Warn("connection failed", Text("error", text))
 	}

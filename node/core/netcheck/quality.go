@@ -38,7 +38,7 @@ const (
 
 // linkLimits are the limits of a healthy link.
 type linkLimits struct {
-	timeout  time.Duration // for each step of a burst
+	timeout  time.Duration // for each step of a burst; a server gives up on a handshake after 5 s
 	rtt      time.Duration
 	reliable bool // losses and outages are faults
 }
@@ -46,7 +46,7 @@ type linkLimits struct {
 // limitsOf returns the limits for a profile.
 func limitsOf(profile string) linkLimits {
 	if profile == "wan" {
-		return linkLimits{timeout: 4 * probeTimeout, rtt: time.Second}
+		return linkLimits{timeout: 3 * time.Second, rtt: time.Second}
 	}
 	return linkLimits{timeout: probeTimeout, rtt: 100 * time.Millisecond, reliable: true}
 }
