@@ -172,7 +172,6 @@ type ReportFormat struct {
 }
 
 // FSMKind implements fsm.Command.
-func (Bootstrap) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Members, kindBootstrap, 1 }
 func (TokenCreate) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Members, kindTokenCreate, 1 }
 func (TokenRevoke) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Members, kindTokenRevoke, 1 }
 func (Evict) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, kindEvict, 1 }
@@ -186,7 +185,18 @@ func (SecretSet) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Members, ki
 func (SecretsForAll) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Members, kindSecretsForAll, 1 }
 
 // FSMKind implements fsm.Command.
+func (c Bootstrap) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Node.Addresses.Alt != "" {
+		return fsm.Members, kindBootstrap, 2
+	}
+	return fsm.Members, kindBootstrap, 1
+}
+
+// FSMKind implements fsm.Command.
 func (c AddNode) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Node.Addresses.Alt != "" {
+		return fsm.Members, kindAddNode, 3
+	}
 	if c.Key != "" {
 		return fsm.Members, kindAddNode, 2
 	}
@@ -207,10 +217,11 @@ func (*Machine) Kinds() []fsm.Kind {
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 1, New: mk, Touches: touches}
 	}
 	return []fsm.Kind{
-		row(kindBootstrap, "bootstrap", func() any { return new(Bootstrap) }),
+		{Number: kindBootstrap, Name: "bootstrap", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithAlt},
+			New: func() any { return new(Bootstrap) }},
 		row(kindTokenCreate, "token-create", func() any { return new(TokenCreate) }),
 		row(kindTokenRevoke, "token-revoke", func() any { return new(TokenRevoke) }),
-		{Number: kindAddNode, Name: "add-node", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithKeys},
+		{Number: kindAddNode, Name: "add-node", Since: 1, MaxVersion: 3, Later: []uint32{FormatWithKeys, FormatWithAlt},
 			New: func() any { return new(AddNode) }},
 		{Number: kindAdmit, Name: "admit", Since: 1, MaxVersion: 2, Later: []uint32{fsm.FormatWithRollbacks},
 			New: func() any { return new(Admit) }, Touches: []fsm.ID{fsm.Fence}},
@@ -303,9 +314,6 @@ func (n NewNode) Validate() error {
 	}
 	if n.BootID == "" {
 		return fmt.Errorf("node %s: boot ID is missing", n.Name)
-	}
-	if n.Addresses.Alt != "" {
-		return fmt.Errorf("node %s: only set-addresses records a second address", n.Name)
 	}
 	if n.Format == 0 {
 		return fmt.Errorf("node %s: cluster format is missing", n.Name)

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -23,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -121,7 +123,8 @@ func TestJoinWaitsForALostWriter(t *testing.T) {
 		Store: "lvm:vg0/data", LV: "lv-1", Config: replica.Config{UUID: id, Size: 1 << 20, BlockSize: 512,
 			Epoch: 1, Lineage: "l1", Primary: "n2", ISR: []string{"n2"}}}})
 	needs := feature.Deps{Base: h.Base(), Raft: h.Raft}
-	needs.Lead = leader.New(t.Context(), leader.Deps{Base: needs.Base, Raft: h.Raft})
+	needs.Lead = leader.New(t.Context(), leader.Deps{Base: needs.Base, Raft: h.Raft,
+		Table: lease.NewTable(detect.Default(time.Second), needs.Clock)})
 	lo := &lockspaces{Deps: needs}
 	join := func(group string) error {
 		body, err := json.Marshal(ipc.LockspaceRequest{Incarnation: 1, Space: lockspace.Own(lockd.Space(group))})
