@@ -541,7 +541,9 @@ func (m *Machine) fenced(index uint64, c *Fenced) (any, error) {
 	}
 	delete(m.s.Open, c.Node)
 	for _, v := range c.Evidence.Pending {
-		m.s.Pending = append(m.s.Pending, PendingCut{Node: c.Node, Epoch: c.Epoch, Volume: v})
+		if !m.ackedMeanwhile(o, v) {
+			m.s.Pending = append(m.s.Pending, PendingCut{Node: c.Node, Epoch: c.Epoch, Volume: v})
+		}
 	}
 	m.nodes.NodeFenced(index, c.Node, o.Incarnation, m.provesDead(c))
 	ev := c.Evidence
@@ -550,6 +552,18 @@ func (m *Machine) fenced(index uint64, c *Fenced) (any, error) {
 		Index: index, At: c.Now.UTC(), Event: EventFenced, Node: c.Node, Incarnation: o.Incarnation, Epoch: c.Epoch,
 		Method: ev.Method, Attempt: ev.Attempt, Text: ev.Reason, Evidence: &ev,
 	}), nil
+}
+
+// formatWithLateAcks is the first cluster format in which Apply uses ackedMeanwhile.
+const formatWithLateAcks = 4
+
+// ackedMeanwhile reports whether a target has acknowledged a volume after the leader listed it as
+// pending, and before the fence was closed. The target never repeats that acknowledgment, so the
+// volume would stay pending and the node could never be removed.
+func (m *Machine) ackedMeanwhile(o *Open, volume string) bool {
+	_, acked := o.Cuts[volume]
+	in, ok := m.nodes.(interface{ Format() uint32 })
+	return acked && ok && in.Format() >= formatWithLateAcks
 }
 
 // provesDead reports whether the evidence proves that no process of the node is still running,

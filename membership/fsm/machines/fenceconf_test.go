@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
 func bmc(user string) fencing.Device {
@@ -122,6 +123,27 @@ func TestCutAcks(t *testing.T) {
 	l.apply(ack)
 	if p := pending(); len(p) != 0 {
 		t.Fatalf("pending %+v", p)
+	}
+}
+
+// TestAckThatOvertakesTheFence commits an acknowledgment after the leader has listed its volume as pending.
+func TestAckThatOvertakesTheFence(t *testing.T) {
+	t.Parallel()
+	for format, want := range map[uint32]int{3: 2, 4: 1} { // a released format must not change
+		l := bootstrapped(t)
+		l.join("n2")
+		l.reports("n1", format)
+		l.reports("n2", format)
+		must[uint32](l, settings.Activate{Format: format})
+		e := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "off"})
+		l.apply(fencing.CutAck{Victim: "n2", Epoch: e.Epoch, By: "n1", Volumes: []string{"acked"}})
+		must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2", Epoch: e.Epoch,
+			Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset", Pending: []string{"acked", "other"}}})
+		l.c.Read(func(v machines.View) {
+			if p := v.Fencing.PendingCuts(); len(p) != want || p[want-1].Volume != "other" {
+				t.Errorf("format %d: pending %+v", format, p)
+			}
+		})
 	}
 }
 
