@@ -52,6 +52,8 @@ type Webhook struct {
 	CA  string // PEM certificate that verifies the server
 	// Status, unless it is 0, makes the server refuse requests with this HTTP status.
 	Status atomic.Int32
+	// Failures is the number of the next requests that the server refuses with the status 503.
+	Failures atomic.Int32
 	// Hold, while it is locked, delays the responses to the requests that were accepted.
 	Hold sync.RWMutex
 }
@@ -64,6 +66,8 @@ func NewWebhook(t testing.TB) *Webhook {
 		if status := int(h.Status.Load()); status != 0 {
 			w.Header().Set("Location", r.URL.String())
 			http.Error(w, r.URL.String()+" "+r.Header.Get("Authorization"), status) // some real servers echo secrets too
+		} else if h.Failures.Load() > 0 && h.Failures.Add(-1) >= 0 {
+			w.WriteHeader(http.StatusServiceUnavailable)
 		} else if err == nil {
 			h.add(Request{r.URL.Path, r.Header, body})
 			h.Hold.RLock()

@@ -176,7 +176,10 @@ func (n *notifier) deliverQueued(ctx context.Context, r *receiver) {
 	}
 	if !sent {
 		var failures int
-		if done.Warning, failures, err = n.attempt(ctx, r, x); err != nil {
+		done.Warning, failures, err = n.attempt(ctx, r, x)
+		if err != nil && n.relay(ctx, &done, relayOrder(peers, failures)) {
+			n.retryNow(r)
+		} else if err != nil {
 			// Later failures are not committed, so that retries do not grow the Raft log.
 			if failures >= failuresBeforeProblem && rec.Error == "" {
 				n.setError(ctx, r, err.Error())

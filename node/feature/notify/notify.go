@@ -3,7 +3,7 @@
 // The leader compares the status with a replicated record of what each receiver has been notified
 // of. It commits a notification to the receiver's queue, delivers it, and then commits its removal,
 // so a new leader continues where its predecessor stopped. Nothing is committed while nothing
-// changes.
+// changes. If the leader cannot deliver a notification, it has other nodes try.
 //
 // Without quorum nothing can be committed. The nodes that still reach each other then agree on one
 // sender, keep a report of the notification on disk, and pass that report to the next leader, which

@@ -20,6 +20,7 @@ const peerTimeout = 2 * time.Second
 var nodeRoutes = []api.Route{
 	{Method: "GET", Path: pathPeer, Who: api.ForApplicants, Out: peerState{}, Text: "works without quorum"},
 	{Method: "POST", Path: pathPeer, Who: api.ForMembers, In: report{}, Out: api.Done{}},
+	{Method: "POST", Path: pathRelay, Who: api.ForMembers, In: delivery{}, Out: relayResult{}},
 }
 
 // peerState describes what a node is sending and has sent.

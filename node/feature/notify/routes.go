@@ -36,6 +36,7 @@ func (n *notifier) routes(mux *httpapi.Router) {
 
 	mux.Handle("GET "+pathPeer, httpapi.Handler(func(*http.Request) (any, error) { return n.ownState(), nil }))
 	mux.Change("POST "+pathPeer, n.handleReport)
+	mux.Handle("POST "+pathRelay, httpapi.Handler(n.handleRelay))
 }
 
 // named returns the receiver that the path of a request names.

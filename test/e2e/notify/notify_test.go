@@ -199,6 +199,21 @@ func TestEachNotificationArrivesOnceWhenTheLeaderChanges(t *testing.T) {
 	s.checkUnique()
 }
 
+func TestAnotherNodeSendsWhatTheLeaderCannot(t *testing.T) {
+	t.Parallel()
+	const single = api.ProblemVolumeSingleReplica
+	s := newSite(t, 3)
+	s.awaitIdle(0)
+	s.hook.Failures.Store(2) // the leader and the first other node
+	s.adm("volume create v --size 4MiB --replicas 1")
+	s.await(single, "+")
+	s.awaitIdle(1)
+	s.checkUnique()
+	if !slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return strings.Contains(n.Logs(), "sent by another node") }) {
+		t.Error("the leader has sent the notification itself")
+	}
+}
+
 func TestLossOfQuorumIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	const noQuorum = api.ProblemClusterNoQuorum
