@@ -173,7 +173,7 @@ const (
 	// ProblemVolumeSlowDisk means that the disk of one replica is much slower than those of the others.
 	ProblemVolumeSlowDisk ProblemCode = "volume.slow-disk"
 	// ProblemVolumeReplicaMissing means that the volume has fewer replicas than before a node was
-	// lost, and a node is available for a new replica.
+	// lost, and a node is available or awaited for a new replica.
 	ProblemVolumeReplicaMissing ProblemCode = "volume.replica-missing"
 	// ProblemVolumeUnreachable means that a host that uses the volume is running, but has no path to
 	// the volume's primary.

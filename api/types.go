@@ -181,6 +181,8 @@ type Volume struct {
 	ISR       []string `json:"isr" yaml:"isr"`
 	Replicas  []string `json:"replicas" yaml:"replicas"`
 	LUNs      []string `json:"luns" yaml:"luns"` // "iqn…/3"
+	// MissingReplicas is the number of replicas that were lost with their nodes and are still wanted.
+	MissingReplicas int `json:"missing_replicas,omitempty" yaml:"missing_replicas,omitempty"`
 	// Members lists the replicas, the primary first. Without quorum, the details that only the
 	// leader has are missing.
 	Members []Replica `json:"members" yaml:"members"`

@@ -394,6 +394,14 @@ const (
 	ReplicaRemembersLease Rule = "replica-remembers-lease"
 )
 
+// The rules of the replacement of a node.
+const (
+	// ReplaceNeedsFence removes the replicas of a node only after its fence is committed (SAFETY §11.7).
+	ReplaceNeedsFence Rule = "replace-needs-fence"
+	// ReplaceConfirmsLosses gives up only the data that the operator has named (SAFETY §11.8).
+	ReplaceConfirmsLosses Rule = "replace-confirms-losses"
+)
+
 // The rules of placement.
 const (
 	// PathsNeedInSync keeps the paths of hosts from making an outdated replica a candidate for the

@@ -77,7 +77,7 @@ type features struct {
 func (m *member) deps() feature.Deps {
 	return feature.Deps{
 		Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader, Keys: m.keys, Workers: m.workers,
-		View: m.view, Identity: m.id, Votes: m.votes, Standing: m.d.standing, Life: m.mux.Life,
+		View: m.view, LastKnown: m.lastKnown, Identity: m.id, Votes: m.votes, Standing: m.d.standing, Life: m.mux.Life,
 		Arbiter: func() *api.Arbiter { return m.votes.Status(true) },
 	}
 }

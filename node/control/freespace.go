@@ -25,6 +25,7 @@ func (m *member) measureSpace(ctx context.Context) {
 	volumes, data := m.d.cfg.VolumeDir(), m.d.cfg.DataDir
 	var r lease.DiskSpace
 	for {
+		m.measureReplicas()
 		r.Deleted = m.deletedHere() // measure before the free space, so that nothing counts twice
 		r.Volumes, r.Data = spaceOf(volumes), spaceOf(data)
 		for _, n := range r.Deleted {
@@ -60,11 +61,11 @@ func (m *member) deletedHere() map[string]int64 {
 	if len(st.Deleted) == 0 {
 		return nil
 	}
-	return deletedIn(m.d.cfg.VolumeDir(), func(id string) bool { return st.Deleted[id] != nil || st.Gone[id] != nil })
+	return allocatedIn(m.d.cfg.VolumeDir(), func(id string) bool { return st.Deleted[id] != nil || st.Gone[id] != nil })
 }
 
-// deletedIn returns the bytes that the files of each deleted volume occupy in dir.
-func deletedIn(dir string, deleted func(id string) bool) map[string]int64 {
+// allocatedIn returns the bytes that the files of each selected volume occupy in dir.
+func allocatedIn(dir string, selected func(id string) bool) map[string]int64 {
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return nil // the storage worker reports problems with the directory
@@ -73,7 +74,7 @@ func deletedIn(dir string, deleted func(id string) bool) map[string]int64 {
 	for _, f := range files {
 		id, _, _ := strings.Cut(f.Name(), ".")
 		var st unix.Stat_t
-		if !deleted(id) || unix.Stat(filepath.Join(dir, f.Name()), &st) != nil {
+		if !selected(id) || unix.Stat(filepath.Join(dir, f.Name()), &st) != nil {
 			continue
 		}
 		if out == nil {

@@ -47,7 +47,7 @@ func TestDeletedVolumesUseSpace(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got := deletedIn(dir, func(id string) bool { return id == "a" || id == "b" || id == "erased" })
+	got := allocatedIn(dir, func(id string) bool { return id == "a" || id == "b" || id == "erased" })
 	if len(got) != 2 || got["b"] < 64<<10 || got["a"] != 2*got["b"] {
 		t.Errorf("deleted volumes take %v", got)
 	}

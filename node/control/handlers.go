@@ -21,7 +21,7 @@ func (m *member) routes() *httpapi.Router {
 			p.Routes(mux)
 		}
 	}
-	mux.Read(api.PathStatus, func(r *http.Request) (any, error) { return m.status(r.Context()), nil })
+	mux.Read(api.PathStatus, func(r *http.Request) (any, error) { return m.lastKnownStatus(r), nil })
 	mux.HandleFunc("GET "+api.PathEvents, m.d.events.serve)
 	mux.Handle("GET "+api.PathEventHistory, httpapi.Handler(m.eventHistory))
 	mux.Handle("POST "+api.PathInit, httpapi.Handler(m.alreadyMember))

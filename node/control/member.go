@@ -68,6 +68,8 @@ type member struct {
 	raft       *raftlog.Node
 	workers    *supervisor.Workers
 	space      atomic.Pointer[lease.DiskSpace]
+	allocated  allocations
+	preview    logPreview
 	meter      capacity.Meter
 	granter    *lease.Granter
 	fencer     *fencing.Fencer
@@ -650,7 +652,7 @@ func (m *member) renewal() lease.Renewal {
 		r.Workers[string(k.Name)] = m.workerStatus(k.Name)
 	}
 	if d, ok := m.workers.Storage(); ok {
-		r.Volumes, r.Sessions, r.Reports = d.Volumes, d.Sessions, maps.Clone(d.Said)
+		r.Volumes, r.Sessions, r.Reports = m.allocated.addTo(d.Volumes), d.Sessions, maps.Clone(d.Said)
 	}
 	for _, p := range m.features.all {
 		if p.NodeReport != nil {

@@ -83,17 +83,7 @@ func (m *member) view(ctx context.Context) status.View {
 		}
 		p.Race = m.partitions.TiebreakStatus()
 	}
-	m.cluster.Read(func(v machines.View) {
-		p.Index, p.Format = v.Index, v.Settings.Format()
-		p.Members, p.Storage, p.Reserved, p.Locks = v.Members.State(), v.Storage.Shared(), v.PR.State(), v.Locks.State()
-		p.NodeLabels, p.Differences = policy.LabelsIn(v), policy.DifferencesIn(v)
-		p.Unverified = policy.UnverifiedIn(v)
-		p.ErasurePause = leader.ErasurePauseIn(v)
-		p.Fences = v.Fencing.OpenFences()
-		p.History, _ = v.Fencing.History(0, 0)
-		p.Held = v.Fencing.AllHeld()
-		p.Drained, p.Standby = drain.In(v), v.Services.StandbyNodes()
-	})
+	readState(&p, m.cluster)
 	if !p.Stale {
 		p.Disks = map[string]*api.QuorumDisk{}
 		for _, r := range p.Members.List() {
@@ -112,4 +102,19 @@ func (m *member) view(ctx context.Context) status.View {
 		}
 	}
 	return p
+}
+
+// readState sets the fields of p that come from the cluster state.
+func readState(p *status.View, state *machines.Cluster) {
+	state.Read(func(v machines.View) {
+		p.Index, p.Format = v.Index, v.Settings.Format()
+		p.Members, p.Storage, p.Reserved, p.Locks = v.Members.State(), v.Storage.Shared(), v.PR.State(), v.Locks.State()
+		p.NodeLabels, p.Differences = policy.LabelsIn(v), policy.DifferencesIn(v)
+		p.Unverified, p.Replacements = policy.UnverifiedIn(v), policy.ReplacementsIn(v)
+		p.ErasurePause = leader.ErasurePauseIn(v)
+		p.Fences = v.Fencing.OpenFences()
+		p.History, _ = v.Fencing.History(0, 0)
+		p.Held = v.Fencing.AllHeld()
+		p.Drained, p.Standby = drain.In(v), v.Services.StandbyNodes()
+	})
 }

@@ -80,6 +80,9 @@ type Deps struct {
 	Keys    *keyring.Ring // seals and opens the secrets in the Raft log
 	Workers *supervisor.Workers
 	View    func(ctx context.Context) status.View
+	// LastKnown is View for a response that only displays nodes or volumes. On a node that has started
+	// without quorum, it includes log entries that may not be committed, so nothing may act on it.
+	LastKnown func(r *http.Request) status.View
 	// Arbiter returns the arbiter of a two-node cluster as the leader sees it, or nil.
 	Arbiter func() *api.Arbiter
 	// Filesystems may be nil if there are no managed filesystems.

@@ -62,6 +62,9 @@ type VolumeReport struct {
 	Snapshots *SnapshotReport `json:"snapshots,omitempty"`
 	// Clone is set while the replica copies the snapshot from which its volume was created.
 	Clone *CloneReport `json:"clone,omitempty"`
+	// Allocated is the disk space of the replica without its snapshots, in bytes and rounded up, or 0 if
+	// it is unknown. The control process sets it, since cluster format 4.
+	Allocated int64 `json:"allocated,omitempty"`
 	// LeaseLeft is the time that remained of the volume's lease when the control process received
 	// the report. The worker does not set it.
 	LeaseLeft time.Duration `json:"lease_left,omitempty"`

@@ -30,6 +30,9 @@ var exemptions = map[string][]string{
 	"the operator types the command during an upgrade or maintenance, after which the model is checked": {
 		"POST /v1/upgrade", "POST /v1/upgrade/workers/{name}",
 	},
+	"the operator types the command when status advises it for a lost machine, after which the model is checked": {
+		"POST /v1/nodes/{name}/replace",
+	},
 	"it starts, stops or configures services, which reach volumes only as hosts do": {
 		"POST /v1/services", "POST /v1/services/{name}", "POST /v1/services/{name}/edit", "POST /v1/services/{name}/release",
 		"DELETE /v1/services/{name}", "POST /v1/service-lock", "POST /v1/service-evacuation", "POST /v1/nodes/{name}/standby",

@@ -319,7 +319,7 @@ func (w *world) obey(h *hand) {
 
 // boots reports whether a command would remove a machine that the operator has already powered on.
 func (w *world) boots(command string) bool {
-	name, gives := strings.CutPrefix(command, "clusteradm node remove ")
+	name, gives := strings.CutPrefix(command, "clusteradm node replace ")
 	return gives && w.Node(name).Running()
 }
 

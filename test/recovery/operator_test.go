@@ -120,7 +120,7 @@ func (w *world) remove(via *cluster.Node, node string) {
 	w.eventually("node "+node+" is removed", func() error {
 		out, err := w.run(via, "node remove %s --yes", node)
 		_, next, _ := strings.Cut(strings.TrimSpace(out), "next: clusteradm ")
-		if strings.HasPrefix(next, "volume replica ") {
+		if strings.HasPrefix(next, "node replace ") {
 			_, failed := w.run(via, "%s --yes", next)
 			return errors.Join(err, failed)
 		}

@@ -1974,6 +1974,26 @@ export interface NodeLabels {
   remove?: string[];
 }
 
+/** NodeReplace requests the replacement of a lost node. */
+export interface NodeReplace {
+  /**
+   * GiveUp lists the data that may be lost with the node. An entry is VOLUME for a whole volume,
+   * VOLUME@SNAPSHOT for a snapshot, VOLUME/NODE for a replica that may have data that the other replicas
+   * are missing, or the UUID of a deleted volume. A refusal lists the entries that are required.
+   */
+  give_up?: string[];
+}
+
+/** NodeReplaced is the result of a NodeReplace. */
+export interface NodeReplaced {
+  apiVersion: string;
+  message: string;
+  /** Notes lists what the operator must still do, or what the new machine does not inherit. */
+  notes?: string[];
+  /** Token lets the new machine join. If it is nil, a note gives the reason. */
+  token?: Token;
+}
+
 /**
  * NodeSecret holds the login credentials of a node's own initiator. They are valid for one
  * incarnation of the node.
@@ -2346,6 +2366,7 @@ export type ProblemCode =
   | "receiver.delivery-failed"
   | "cluster.self-healing-off"
   | "cluster.self-healing-paused"
+  | "cluster.rebuild-blocked"
   | "cluster.shared-failure-domain"
   | "cluster.rebalancing"
   | "node.evacuating"
@@ -4090,6 +4111,8 @@ export interface Volume {
   replicas: string[] | null;
   /** "iqn…/3" */
   luns: string[] | null;
+  /** MissingReplicas is the number of replicas that were lost with their nodes and are still wanted. */
+  missing_replicas?: number;
   /**
    * Members lists the replicas, the primary first. Without quorum, the details that only the
    * leader has are missing.
@@ -4987,6 +5010,8 @@ export interface Routes {
   /** restarts the old workers of one node; fails with `conflict` while the cluster is not in sync */
   "POST /v1/upgrade/workers/{name}": { request: WorkerRestart; response: Done };
   "GET /v1/capacity/nodes": { request: undefined; response: List<NodeCapacity> };
+  /** removes a fenced node with all its replicas, and returns a join token for its replacement; may be repeated */
+  "POST /v1/nodes/{name}/replace": { request: NodeReplace; response: NodeReplaced };
   /** lists the receivers of notifications; omits the secrets */
   "GET /v1/receivers": { request: undefined; response: List<Receiver> };
   /** omits the secrets */
@@ -5368,6 +5393,7 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/upgrade/workers": "readers",
   "POST /v1/upgrade/workers/{name}": "admins",
   "GET /v1/capacity/nodes": "readers",
+  "POST /v1/nodes/{name}/replace": "admins",
   "GET /v1/receivers": "readers",
   "GET /v1/receivers/{name}": "readers",
   "POST /v1/receivers": "admins",
@@ -5595,6 +5621,9 @@ export const PathOldWorkers = "/v1/upgrade/workers";
 
 /** PathNodeCapacity is the path of the disk space of each node. */
 export const PathNodeCapacity = "/v1/capacity/nodes";
+
+/** PathNodeReplace is the path at which a lost node is replaced. */
+export const PathNodeReplace = "/v1/nodes/{name}/replace";
 
 /** PathReceivers is the path of the receivers of notifications. */
 export const PathReceivers = "/v1/receivers";

@@ -155,7 +155,8 @@ func (m *Machine) checkJoin(c *AddNode) (*Record, error) {
 
 	if known != nil {
 		return refuse(fsm.KindExists,
-			"join under another name, or run clusteradm node remove "+c.Node.Name+" on a member first",
+			"join under another name, or if this machine takes that node's place, run clusteradm node replace "+
+				c.Node.Name+" on a member first",
 			"a node with this name already exists (status: %s)", known.Status)
 	}
 	if f := m.config.Format(); c.Node.Format < f {

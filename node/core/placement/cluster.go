@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -60,7 +61,7 @@ func NewCluster(p *status.View) *Cluster {
 	for _, v := range c.volumes {
 		for _, o := range v.Config.Others {
 			if o.State == core.NewCopy {
-				c.reserved[o.Node] += c.need(v)
+				c.reserved[o.Node] += max(c.need(v)-c.allocated(v, o.Node), 0)
 			}
 			if c.broken(v, o.Node) {
 				c.failing[o.Node] = true
@@ -70,11 +71,24 @@ func NewCluster(p *status.View) *Cluster {
 	return c
 }
 
-// need returns an upper bound of the space that a new replica takes. Replicas are sparse, so a
-// replica cannot need more than is in use on the disk of its primary, unless the volume is reserved.
+// allocated returns the disk space of the replica of v on a node, without its snapshots, or 0 if it is
+// unknown.
+func (c *Cluster) allocated(v *storage.Volume, node string) int64 {
+	if r := c.view.Leases[node].Report(v.Config.UUID); r != nil {
+		return r.Allocated
+	}
+	return 0
+}
+
+// need returns the space that a new replica takes with its snapshots. Replicas are sparse, so that is
+// what the primary has allocated, unless the volume is reserved. If the primary does not report that, or
+// still reads from the snapshot of another volume, need returns an upper bound.
 func (c *Cluster) need(v *storage.Volume) int64 {
 	if v.IsReserved() {
 		return v.ReservedSize() + c.view.SnapshotReport(v, v.Config.Primary).Used
+	}
+	if n := c.allocated(v, v.Config.Primary); n > 0 && !v.IsView() && !v.IsFilling(v.Config.Primary) {
+		return n + c.view.SnapshotReport(v, v.Config.Primary).Used
 	}
 	if disk := c.view.Leases[v.Config.Primary].Room.Volumes; disk.Size > 0 {
 		return min(v.Config.Size+c.view.SnapshotReport(v, v.Config.Primary).Used, disk.Size-disk.Free)
@@ -88,8 +102,21 @@ func headroom(s *StorageNode) int64 { return min(s.Size/20, 16<<30) }
 // accepts reports whether a node can take a new replica of v, and has room for its data.
 func (c *Cluster) accepts(s *StorageNode, v *storage.Volume) bool {
 	c.examined++
-	return s.Online && !c.failing[s.Node] && s.Space-c.reserved[s.Node]-headroom(s) >= c.need(v) &&
-		!s.cannotReserve(v, c.reserved[s.Node]) && c.view.CanTake(v, s.Node)
+	return c.missingSpace(s, v) == 0 && c.usable(s, v)
+}
+
+// usable reports whether a node can take a new replica of v if it has the space.
+func (c *Cluster) usable(s *StorageNode, v *storage.Volume) bool {
+	return s.Online && !c.failing[s.Node] && c.view.CanTake(v, s.Node)
+}
+
+// missingSpace returns how many more free bytes a node needs for a new replica of v.
+func (c *Cluster) missingSpace(s *StorageNode, v *storage.Volume) int64 {
+	missing := c.reserved[s.Node] + c.need(v) + headroom(s) - s.Space
+	if s.cannotReserve(v, c.reserved[s.Node]) {
+		missing = max(missing, c.reserved[s.Node]+v.ReservedSize()-file.Spare(s.Space, s.Size))
+	}
+	return max(missing, 0)
 }
 
 // domains returns the failure domains of the nodes, except for that of the node without.
@@ -165,7 +192,7 @@ func (c *Cluster) whyNoTarget(v *storage.Volume) string {
 	for i := range c.nodes {
 		switch s := &c.nodes[i]; {
 		case slices.Contains(members, s.Node):
-		case s.Online && !c.failing[s.Node] && c.view.CanTake(v, s.Node):
+		case c.usable(s, v):
 			return noSpace
 		default:
 			why = noUsable

@@ -121,12 +121,22 @@ type Healing struct {
 	Now     env.Boot
 	Delay   time.Duration
 	Leading time.Duration // how long this node has been the leader
+	Off     bool          // only the replicas of replaced nodes become due
 }
 
+// urgent reports whether a replica was removed with a node that an operator is replacing. That node will
+// not return, so the rebuild has nothing to wait for.
+func (c *Cluster) urgent(l loss) bool { return l.node == "" && c.view.Replacements.Rebuilding }
+
 // left returns the time until a lost replica is due.
-func (h Healing) left(l loss) time.Duration {
+func (c *Cluster) left(h Healing, l loss) time.Duration {
 	since, known := h.Timer.since[l]
-	if !known {
+	switch {
+	case c.urgent(l):
+		return 0
+	case h.Off:
+		return MaxHealingDelay
+	case !known:
 		return h.Delay
 	}
 	return max(h.Delay-h.Now.Sub(since), min(h.Delay, leaderGrace)-h.Leading)
@@ -159,7 +169,7 @@ func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
 	for _, v := range degraded {
 		planned := false
 		for _, l := range c.losses(v) {
-			m, left := replicaMove(v, l.node), h.left(l)
+			m, left := replicaMove(v, l.node), c.left(h, l)
 			switch old, why := ReplacedBy(v, l.node), c.immovable(v); {
 			case old != "":
 				if left <= 0 && !paused && c.serving(v) {
@@ -180,6 +190,8 @@ func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
 				switch to := c.target(v, c.domains(v.Config.ISR, l.node), nil); {
 				case to == nil:
 					m = blocked(m, c.whyNoTarget(v))
+				case left > 0 && h.Off:
+					m = blocked(m, "self-healing is off")
 				case left > 0:
 					m.Reason = fmt.Sprintf("the rebuild starts in %v", (left + time.Second - 1).Truncate(time.Second))
 				default:

@@ -18,7 +18,7 @@ import (
 // TestNodeProblemCodes checks the code and the command for each state of a node.
 func TestNodeProblemCodes(t *testing.T) {
 	t.Parallel()
-	const remove, unfence = "clusteradm node remove n2", "clusteradm fence unfence n2"
+	const remove, unfence = "clusteradm node replace n2", "clusteradm fence unfence n2"
 	worker := func(w api.Worker) api.Node {
 		return api.Node{State: api.NodeOnline, Workers: map[string]api.Worker{"storage": w}}
 	}

@@ -58,8 +58,8 @@ func keyProblems(p View) (out problems) {
 			out.add(api.ProblemNodeKeysOutdated, r.Name, api.Problem{Severity: api.HealthDegraded,
 				What:    "node " + r.Name + " does not have the cluster's current keys",
 				Cause:   "the node was down during a key rotation and was excluded from it",
-				Action:  "remove the node; then run clusteradm leave --force and clusteradm join on it",
-				Command: "clusteradm node remove " + r.Name})
+				Action:  "remove the node and its replicas; then run clusteradm leave --force and clusteradm join on it",
+				Command: "clusteradm node replace " + r.Name})
 		} else if c.Open() && c.TakesPart(&r) && !there {
 			away = append(away, r.Name)
 		}
@@ -86,7 +86,7 @@ func excludedFromRotationProblem(p View) (out problems) {
 		What: "node " + p.Node + " does not have the cluster's current keys",
 		Cause: p.Keys.Stranger + " presents a certificate from a different CA, " +
 			"so this node was excluded from a key rotation while it was down",
-		Action: "run clusteradm node remove " + p.Node + " on another node; " +
+		Action: "run clusteradm node replace " + p.Node + " on another node; " +
 			"then make this node leave the cluster and join it again",
 		Command: "clusteradm leave --force"})
 	return out

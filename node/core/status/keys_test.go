@@ -35,7 +35,7 @@ func TestKeyProblems(t *testing.T) {
 		Leases: map[string]lease.Seen{"n1": there},
 		Keys:   Keys{Change: identity.Change{Number: 1, Phase: identity.Spread, Without: map[string]int{"n3": 3}}}}
 	checkProblems(t, "during the rotation", keyProblems(p),
-		degraded(api.ProblemNodeKeysOutdated, "n3", "clusteradm node remove n3"),
+		degraded(api.ProblemNodeKeysOutdated, "n3", "clusteradm node replace n3"),
 		degraded(api.ProblemClusterKeyRotationWaiting, wholeCluster, "clusteradm cluster rotate-keys --without n2"))
 	p.Keys.Change.Phase, p.Members.Members["n3"].Index = identity.Done, 4
 	checkProblems(t, "n3 has rejoined and is merely down", keyProblems(p))

@@ -10,16 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// NextLostNodeAdvice calls LostNodeAdvice for the first volume that can be saved, or for the first
-// volume if none can. That way no volume is given up before the operator knows what else the
-// removal requires.
-func NextLostNodeAdvice(p *View, volumes []storage.Volume, node string) (action, command string) {
-	i := slices.IndexFunc(volumes, func(v storage.Volume) bool { return anotherHasData(&v.Config, node) })
-	return LostNodeAdvice(p, &volumes[max(i, 0)], node)
-}
-
-// LostNodeAdvice returns the next step that makes a volume independent of a permanently lost node,
-// as a description and a command. Every step that loses data asks for confirmation.
+// LostNodeAdvice returns the next step, as a description and a command, for a volume that is not served
+// without a permanently lost node. Every step that loses data asks for confirmation. It returns empty
+// strings if no other node has data of the volume, so that the volume can only be deleted.
 func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command string) {
 	c := &v.Config
 	show := "clusteradm volume status " + v.Name
@@ -36,12 +29,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 	case v.State == storage.Removing:
 		return "wait until the volume has been removed", show
 	case v.State == storage.Creating:
-		return deleteVolumeAdvice(p, v)
-	case c.Primary != node && (len(c.ISR) > 1 || !c.InSync(node)):
-		if action, command = p.replacementAdvice(v, node); action != "" {
-			return action, command
-		}
-		return "remove its replica of " + v.Name, "clusteradm volume replica remove " + v.Name + " " + node
+		return "", ""
 	case v.Reaches():
 		return "wait until another node has taken over the volume, or, if no node can access its disks, " +
 			"delete it, starting with " + deleteVolumeCommand(p, v), show
@@ -53,7 +41,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 			return "bring another node with a replica of " + v.Name + " back online, " +
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
-		return deleteVolumeAdvice(p, v)
+		return "", ""
 	case !c.InSync(other):
 		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes",
 			forcePromoteCommand(v.Name, other)
@@ -72,15 +60,6 @@ func anotherHasData(c *replica.Config, node string) bool {
 	})
 }
 
-// deleteVolumeAdvice returns the next step in deleting a volume whose data is lost.
-func deleteVolumeAdvice(p *View, v *storage.Volume) (action, command string) {
-	action = "delete volume " + v.Name + " and accept the loss of its data"
-	if v.Store != "" {
-		action = "delete volume " + v.Name + ", which leaves its backing store " + v.Store + " untouched"
-	}
-	return action, deleteVolumeCommand(p, v)
-}
-
 func deleteVolumeCommand(p *View, v *storage.Volume) string {
 	if luns := p.Storage.LUNsOf(v.Config.UUID); len(luns) > 0 {
 		return fmt.Sprintf("clusteradm lun delete %s/%d", luns[0].Target, luns[0].Number)
@@ -91,6 +70,6 @@ func deleteVolumeCommand(p *View, v *storage.Volume) string {
 // permanentLossAdvice returns the last part of the advice for a volume whose data exists only on a
 // node that is down.
 func permanentLossAdvice(node string) string {
-	return "; if the node is permanently lost, run clusteradm node remove " + node +
-		", which prints the commands that delete the volume"
+	return "; if the node is permanently lost, run clusteradm node replace " + node +
+		", which asks before it deletes the volume"
 }

@@ -14,7 +14,7 @@ import (
 // The advice for removing node x gives a volume up only if no other node may have its data.
 func TestLostNodeAdvice(t *testing.T) {
 	t.Parallel()
-	const show, remove, force, giveUp = "status v1", "replica remove v1 x", "force-promote v1 --node a", "delete v1"
+	const show, force, giveUp = "status v1", "force-promote v1 --node a", ""
 	runs := map[string]replica.State{"a": {}}
 	alone := replica.Config{Primary: "x", ISR: []string{"x"}}
 	with := func(state string) replica.Config {
@@ -27,10 +27,8 @@ func TestLostNodeAdvice(t *testing.T) {
 		restored string // the node with the best replica after a restore
 		want     string
 	}{
-		"the only replica":            {config: alone, want: giveUp},
-		"the volume is being removed": {config: alone, state: storage.Removing, want: show},
-		"a secondary": {config: replica.Config{Primary: "a", ISR: []string{"a", "x"}}, reports: runs,
-			want: remove},
+		"the only replica":              {config: alone, want: giveUp},
+		"the volume is being removed":   {config: alone, state: storage.Removing, want: show},
 		"an outdated replica runs":      {config: with("stale"), reports: runs, want: force},
 		"an outdated replica is away":   {config: with("stale"), want: show},
 		"a replica was never complete":  {config: with(core.NewCopy), reports: runs, want: giveUp},
@@ -47,10 +45,12 @@ func TestLostNodeAdvice(t *testing.T) {
 			p.Restored = map[string]backup.Verdict{"u": {Best: c.restored}}
 		}
 		action, command := LostNodeAdvice(&p, v, "x")
-		if command != "clusteradm volume "+c.want {
+		if strings.TrimPrefix(command, "clusteradm volume ") != c.want {
 			t.Errorf("%s: %s: %s; want %s", name, action, command, c.want)
 		}
-		checkWording(t, name, action)
+		if c.want != giveUp {
+			checkWording(t, name, action)
+		}
 	}
 }
 
@@ -61,7 +61,7 @@ func TestSharedVolumeIsNotGivenUp(t *testing.T) {
 	v := p.Storage.Volumes["u"]
 	v.LV, v.Store = "lv-uuid", "lv://vg/lv"
 	p.Storage.Workers["x"] = &storage.Worker{} // it is known to be dead
-	if action, command := LostNodeAdvice(&p, v, "x"); strings.Contains(command, "delete") {
+	if action, command := LostNodeAdvice(&p, v, "x"); command == "" || strings.Contains(command, "delete") {
 		t.Errorf("%s: %s", action, command)
 	}
 }

@@ -5,10 +5,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
+// Replacements describes the unfinished replacements of lost nodes.
+type Replacements struct {
+	// Rebuilding is set while the replicas that were lost with removed nodes are rebuilt without a delay.
+	Rebuilding bool
+	// Awaited lists the removed nodes whose place no machine has taken yet.
+	Awaited []string
+}
+
 // missesReplica reports whether a volume has fewer replicas than before nodes were lost, and a node
-// is available for another replica.
+// is available or expected for another replica.
 func missesReplica(p *View, v *storage.Volume) bool {
-	return v != nil && v.Short > 0 && p.hasSpareNode(v)
+	return v != nil && v.Short > 0 &&
+		(p.hasSpareNode(v) || p.Replacements.Rebuilding && len(v.Config.Members()) < MaxReplicas)
 }
 
 // missingReplicaAdvice returns the advice that restores a volume's former number of replicas, or ""
@@ -21,6 +30,13 @@ func missingReplicaAdvice(p *View, v *api.Volume) (action, command string) {
 		if r.State != "primary" && r.State != "in-sync" || p.Leases[r.Node].Left <= 0 {
 			return "", "" // the existing replicas must recover first
 		}
+	}
+	switch r := p.Replacements; {
+	case len(r.Awaited) > 0 && !p.hasSpareNode(p.Storage.Volumes[v.UUID]):
+		return "join the machine that replaces " + r.Awaited[0] + ", and the replica is rebuilt automatically; " +
+			"if there will be no such machine, run clusteradm node remove " + r.Awaited[0], "clusteradm token create"
+	case r.Rebuilding:
+		return "wait for the replica to be rebuilt", "clusteradm cluster self-heal"
 	}
 	return "add a replica to the volume", "clusteradm volume replica add " + v.Name
 }

@@ -257,8 +257,8 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		x.Action += "; if the node will not return soon, rebuild its replicas with clusteradm node evacuate " + n.Name
 	default:
 		x.What = "node " + n.Name + " is fenced and has not rejoined"
-		x.Action += "; only if the node will never return, remove it from the cluster"
-		x.Command = "clusteradm node remove " + n.Name
+		x.Action += "; only if the node will never return or was reinstalled, replace it"
+		x.Command = "clusteradm node replace " + n.Name
 	}
 	out.add(code, n.Name, x)
 	return out

@@ -67,8 +67,8 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 		x.Command = "clusteradm node address NODE HOST"
 	}
 	if n := p.Raft.Unapplied; n > 0 {
-		x.Cause += fmt.Sprintf("; %s needs quorum to apply the last %d entries of its Raft log, so it lists nodes and "+
-			"volumes as they were at its last Raft snapshot, possibly long before this outage", p.Node, n)
+		x.Cause += fmt.Sprintf("; %s needs quorum to apply the last %d entries of its Raft log, so objects other than "+
+			"nodes and volumes are listed as they were at its last Raft snapshot", p.Node, n)
 	}
 	if len(q.Voters) == 0 {
 		code, name = api.ProblemNodeRaftLogMissing, p.Node

@@ -59,6 +59,8 @@ type View struct {
 	Standby map[string]bool
 	// NodeLabels holds the labels of each node, by node name.
 	NodeLabels map[string]api.Labels
+	// Replacements describes the lost nodes that an operator is replacing.
+	Replacements Replacements
 	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
 	Restored map[string]backup.Verdict
 	// CutOff holds the running hosts that have no path to the primary of a volume that they use, by volume

@@ -279,6 +279,9 @@ func TestStatusOfAMissingReplica(t *testing.T) {
 			Volumes: []ipc.VolumeReport{{UUID: "u", State: "serving", Replica: &replica.State{}}}}}
 	}
 	checkProblems(t, "no node can take another replica", volumeProblems(p, &api.Status{Volumes: Volumes(p)}))
+	p.Replacements = Replacements{Rebuilding: true, Awaited: []string{"n3"}}
+	checkVolumeProblem(t, "a replacement is awaited", p, degraded(api.ProblemVolumeReplicaMissing, "db", "clusteradm token create"))
+	p.Replacements = Replacements{}
 	p.Members.Members["n4"] = &members.Record{Name: "n4", Status: members.Member, Roles: members.Roles{Storage: true}}
 	p.Leases["n4"] = p.Leases["n2"]
 	checkVolumeProblem(t, "", p, degraded(api.ProblemVolumeReplicaMissing, "db", "clusteradm volume replica add db"))

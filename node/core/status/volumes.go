@@ -89,6 +89,9 @@ func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	}
 	a.Reserved, a.ReserveError, a.MinInSync = v.IsReserved(), reserveError(&p, v), v.Config.MinInSync
 	a.Health, a.Cause = volumeHealth(p, v)
+	if missesReplica(&p, v) {
+		a.MissingReplicas = v.Short
+	}
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {
 		a.Checksums, a.Engine, a.PageCache = Checksums(r.Checks), r.Engine, r.PageCache
 	}

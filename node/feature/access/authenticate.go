@@ -198,3 +198,9 @@ func (a *Access) recordFirstUse(ctx context.Context, c httpapi.Certificate) erro
 	_, err := a.Apply(ctx, cmd)
 	return err
 }
+
+// AcceptedIn reports whether the given state accepts the certificate of a user, tenant or host.
+func AcceptedIn(state *machines.Cluster, c httpapi.Certificate, now time.Time) (ok bool) {
+	state.Read(func(v machines.View) { ok = resolve(v, c, now).denial == nil })
+	return ok
+}

@@ -205,7 +205,7 @@ func (re *Restorer) refuseReplaced(ctx context.Context, s *backupFile, k *keySet
 }
 
 func joinAgain(member, me string) string {
-	return "clusteradm status, on " + member + "; once that node has a quorum, run clusteradm node remove " + me +
+	return "clusteradm status, on " + member + "; once that node has a quorum, run clusteradm node replace " + me +
 		" there, and clusteradm join " + member + " here"
 }
 

@@ -28,7 +28,7 @@ func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
 			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) {
 				names = append(names, x.Name)
 				if r, _ := v.Members.Get(x.Config.Primary); r.Status == members.Fenced && r.Name != node {
-					next = "start " + r.Name + ", or if it is also permanently lost, run clusteradm node remove " + r.Name
+					next = "start " + r.Name + ", or if it is also permanently lost, run clusteradm node replace " + r.Name
 				}
 			}
 		}

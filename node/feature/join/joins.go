@@ -12,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
@@ -101,9 +100,10 @@ var nodeRoutes = []api.Route{
 
 // routes registers the handlers for nodes, join tokens and membership changes.
 func (jo *Joins) routes(mux *httpapi.Router) {
-	feature.ReadList(jo.View, mux, api.PathNodes, "NodeList", status.Nodes)
+	mux.Read(api.PathNodes, jo.listNodes)
 	mux.Read(api.PathNodes+"/{name}", jo.getNode)
 	mux.Change("DELETE "+api.PathNodes+"/{name}", jo.nodeRemove)
+	mux.Change("POST "+api.PathNodeReplace, jo.nodeReplace)
 	mux.Handle("POST "+api.PathLeave, httpapi.Handler(jo.leave))
 
 	mux.Read(api.PathTokens, jo.getTokens)

@@ -22,7 +22,7 @@ func TestCheckRemoval(t *testing.T) {
 		next   string
 	}{
 		{"n1", members.Member, "clusteradm leave, on n1"},
-		{"n3", members.Fenced, "clusteradm volume replica remove db n3"},
+		{"n3", members.Fenced, "clusteradm node replace n3"},
 		{"n3", members.Evicted, ""}, // the state machine reports the open fence
 		{"n4", members.Fenced, ""},
 	} {

@@ -14,13 +14,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
+func (jo *Joins) listNodes(r *http.Request) (any, error) {
+	p := jo.LastKnown(r)
+	return httpapi.List("NodeList", api.Status{Stale: p.Stale, Index: p.Index}, status.Nodes(p)), nil
+}
+
 func (jo *Joins) getNode(r *http.Request) (any, error) {
 	name := r.PathValue("name")
-	for _, n := range status.Nodes(jo.View(r.Context())) {
+	for _, n := range status.Nodes(jo.LastKnown(r)) {
 		if n.Name == name {
 			return n, nil
 		}
@@ -46,6 +52,7 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 		return nil, err
 	}
 	methods, err := jo.forgetRemoved(r.Context(), name)
+	err = errors.Join(err, policy.CancelReplacement(r.Context(), jo.Host, name))
 	if !member { // it left, or was removed before
 		return httpapi.Done(res, err, "node "+name+" is no longer a cluster member")
 	}
@@ -89,19 +96,15 @@ func checkRemoval(p *status.View, node string) error {
 	for i := range volumes {
 		names = append(names, volumes[i].Name)
 	}
-	action, command := status.NextLostNodeAdvice(p, volumes, node)
-	return api.Errorf(api.CodeRefused, command,
-		"%s still has a replica of these volumes: %s. If %s is permanently lost, %s, and then repeat this command",
-		node, strings.Join(names, ", "), node, action)
+	return api.Errorf(api.CodeRefused, "clusteradm node replace "+node,
+		"%s still has a replica of these volumes: %s. If %s is permanently lost, replace it, which removes all its replicas. "+
+			"If no machine will take its place, repeat this command afterward", node, strings.Join(names, ", "), node)
 }
 
 // refuseLastDeletedReplica returns an error if a deleted volume could no longer be undeleted without
 // the node (SAFETY §11.6).
 func refuseLastDeletedReplica(st *storage.State, node string) error {
-	last := slices.DeleteFunc(st.ListDeleted(), func(v storage.Volume) bool {
-		return !slices.Equal(v.Config.ISR, []string{node}) || v.Kept.Left != "" || v.Reaches() || v.IsView() ||
-			st.CheckOriginKept(&v) != nil
-	})
+	last := placement.LastDeletedReplicas(st, node)
 	if len(last) == 0 {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"context"
 	"crypto/rand"
 	"net/http"
 	"time"
@@ -25,6 +26,10 @@ func (jo *Joins) tokenCreate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	return jo.createToken(r.Context(), q)
+}
+
+func (jo *Joins) createToken(ctx context.Context, q api.TokenCreate) (api.Token, error) {
 	if q.TTL == 0 {
 		q.TTL = time.Hour
 	}
@@ -32,26 +37,26 @@ func (jo *Joins) tokenCreate(r *http.Request) (any, error) {
 		q.Uses = 1
 	}
 	if q.TTL < time.Second || q.TTL > 30*24*time.Hour {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid token lifetime %v: must be between 1s and 720h", q.TTL)
+		return api.Token{}, api.Errorf(api.CodeUsage, "", "invalid token lifetime %v: must be between 1s and 720h", q.TTL)
 	}
 	if err := jo.Keys.Busy(); err != nil {
-		return nil, err
+		return api.Token{}, err
 	}
 	t, err := pki.NewToken(pki.Hash(jo.Keys.Files.CAs()[0]), rand.Reader)
 	if err != nil {
-		return nil, err
+		return api.Token{}, err
 	}
 	roles := members.Roles{Storage: true, Host: true, Voter: true, Witness: true}
 	if q.Roles != "" {
 		if roles, err = members.RolesOf(q.Roles.List()); err != nil {
-			return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+			return api.Token{}, api.Errorf(api.CodeUsage, "", "%v", err)
 		}
 	}
 	now := jo.Clock.Wall()
 	c := members.TokenCreate{Now: now, ID: t.ID, SHA256: members.StoredProof(jo.Format(), t.SecretSHA256()),
 		Expires: now.Add(q.TTL), Uses: q.Uses, Roles: roles}
-	if _, err := jo.Apply(r.Context(), c); err != nil {
-		return nil, err
+	if _, err := jo.Apply(ctx, c); err != nil {
+		return api.Token{}, err
 	}
 	addr := jo.member.Advertised().API
 	return api.Token{ID: t.ID, Secret: t.Text(), Expires: c.Expires, Uses: q.Uses, Roles: api.WordsOf(roles.Names()...),

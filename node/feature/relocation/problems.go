@@ -18,7 +18,11 @@ func (r *relocator) problems(p status.View) []api.Problem {
 	if err != nil || p.Stale || p.Format < setting.Format {
 		return nil // the leader task logs the error
 	}
-	return advice(&p, s)
+	out := advice(&p, s)
+	if s.rebuilds() && slices.ContainsFunc(slices.Collect(maps.Values(p.Storage.Volumes)), missesReplica) {
+		out = append(out, r.blockedRebuilds(placement.NewCluster(&p), s.healing)...)
+	}
+	return out
 }
 
 // advice returns the advice about placement. None of it affects the health of the cluster.

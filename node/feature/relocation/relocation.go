@@ -69,13 +69,18 @@ type settings struct {
 	healing     policy.SelfHealing
 	evacuations map[string]policy.Evacuation
 	rebalance   policy.Rebalance
+	replacing   bool // the replicas of a replaced node are being rebuilt
 }
+
+// rebuilds reports whether any lost replicas are rebuilt automatically.
+func (s settings) rebuilds() bool { return s.healing.On() || s.replacing }
 
 func (r *relocator) settings() (s settings, err error) {
 	r.Cluster().Read(func(v machines.View) {
 		var healingErr error
 		s.healing, healingErr = policy.Healing.In(v)
 		s.rebalance, err = policy.RebalanceIn(v)
+		s.replacing = policy.ReplacementsIn(v).Rebuilding
 		s.healing, s.evacuations, err = s.healing.WithDefaults(), policy.EvacuationsIn(v), errors.Join(healingErr, err)
 	})
 	return s, err
@@ -93,7 +98,7 @@ func (r *relocator) current(ctx context.Context) (*status.View, settings, error)
 }
 
 func (r *relocator) run(ctx context.Context) {
-	err := errors.Join(policy.ForgetObsolete(ctx, r.Host), r.advance(ctx))
+	err := errors.Join(policy.ForgetObsolete(ctx, r.Host), policy.AdvanceReplacements(ctx, r.Host), r.advance(ctx))
 	switch {
 	case err == nil:
 		r.lastError = ""
@@ -103,12 +108,14 @@ func (r *relocator) run(ctx context.Context) {
 	}
 }
 
+func missesReplica(v *storage.Volume) bool { return len(v.Config.Others) > 0 || v.Short > 0 }
+
 // idle reports whether nothing needs to move. It is much cheaper than a view.
 func (r *relocator) idle(s settings) bool {
 	var volumes map[string]*storage.Volume
 	r.Cluster().Read(func(v machines.View) { volumes = v.Storage.Shared().Volumes })
 	for _, v := range volumes {
-		if s.healing.On() && (len(v.Config.Others) > 0 || v.Short > 0) {
+		if s.rebuilds() && missesReplica(v) {
 			return false
 		}
 		for node := range s.evacuations {
@@ -138,7 +145,7 @@ func (r *relocator) advance(ctx context.Context) error {
 	r.observe(c)
 	all, repairs := c.Copying()
 
-	if s.healing.On() {
+	if s.rebuilds() {
 		rebuilds, abandoned := r.heal(c, s.healing)
 		for _, m := range abandoned {
 			b.cancel(ctx, m, "self-healing")

@@ -28,7 +28,20 @@ func (r *relocator) observe(c *placement.Cluster) {
 func (r *relocator) heal(c *placement.Cluster, s policy.SelfHealing) (moves, cancel []api.Move) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return c.Heal(placement.Healing{Timer: &r.losses, Now: r.Clock.Now(), Delay: s.Delay, Leading: r.Table.TimeAsLeader()})
+	return c.Heal(r.healing(s))
+}
+
+// blockedRebuilds returns the problems of the lost replicas in c that no node can take.
+func (r *relocator) blockedRebuilds(c *placement.Cluster, s policy.SelfHealing) []api.Problem {
+	r.observe(c)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return c.BlockedRebuilds(r.healing(s))
+}
+
+// healing returns the inputs of self-healing. The caller must hold r.mu while it uses them.
+func (r *relocator) healing(s policy.SelfHealing) placement.Healing {
+	return placement.Healing{Timer: &r.losses, Now: r.Clock.Now(), Delay: s.Delay, Leading: r.Table.TimeAsLeader(), Off: !s.On()}
 }
 
 func (r *relocator) showSelfHealing(req *http.Request) (any, error) {
@@ -39,11 +52,6 @@ func (r *relocator) showSelfHealing(req *http.Request) (any, error) {
 	c := placement.NewCluster(p)
 	r.observe(c)
 	moves, _ := r.heal(c, s.healing)
-	for i := range moves {
-		if m := &moves[i]; !s.healing.On() && m.State == api.MovePending {
-			m.State, m.To, m.Reason = api.MoveBlocked, "", "self-healing is off"
-		}
-	}
 	return api.SelfHealing{APIVersion: api.Version, Enabled: s.healing.On(), Delay: s.healing.Delay,
 		Parallel: s.healing.Parallel, Rebuilds: append([]api.Move{}, moves...)}, nil
 }

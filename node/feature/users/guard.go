@@ -58,6 +58,7 @@ func needsRecentPassword(route api.Route) bool {
 	switch route.Path {
 	case api.PathFenceAck, api.PathVolumes + "/{name}/force", api.PathServices + "/{name}/release",
 		api.PathRepositories, // chooses where the data of volumes is sent
+		api.PathNodeReplace,  // returns a join token
 		api.PathTokens, api.PathWebLinks, api.PathCredentials + "/{id}/renew", api.PathTenants + "/{name}/tokens":
 		return true
 	}
@@ -209,7 +210,7 @@ func (u *Users) confirmation(r *http.Request, route api.Route) (string, error) {
 	case route.Path == api.PathSnapshots+"/{volume}/{name}" && len(params) == 2:
 		return u.snapshotName(params[0], params[1]), nil
 	case route.Method == http.MethodDelete, route.Path == api.PathManagedFilesystems+"/{name}/retire",
-		route.Path == api.PathSnapshots+"/{volume}/{name}/rollback":
+		route.Path == api.PathSnapshots+"/{volume}/{name}/rollback", route.Path == api.PathNodeReplace:
 		if len(params) > 0 && params[0] != "" {
 			return params[0], nil
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 func (m *Admin) getVolume(r *http.Request) (any, error) {
-	p, who := m.View(r.Context()), principalOf(r)
+	p, who := m.LastKnown(r), principalOf(r)
 	v, err := showVolume(p, who, r.PathValue("name"))
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (m *Admin) listVolumes(r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	p := m.View(r.Context())
+	p := m.LastKnown(r)
 	var page []*storage.Volume
 	total, after := 0, q.Get("after")
 	if q.Get("q") != "" || q.Has("sort") { // package httpapi selects the page

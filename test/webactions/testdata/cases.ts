@@ -107,6 +107,8 @@ export const cases = [
   of(a.standbyNode, [{ ...node, standby: true }]),
   of(a.labelNode, [node], { labels: "zone=a" }),
   of(a.removeNode, [node]),
+  of(a.replaceNode, [node]),
+  of(a.replaceNode, [node], { give_up: "scratch, db@monday" }),
   of(a.rebalance, [{ plan: "p1" }], {}, { replies: { "GET /v1/rebalance": {}, "GET /v1/rebalance/plan": { plan: "p1", moves: [{}] } } }),
   of(a.stopRebalance, []),
   of(a.configureSelfHealing, [{ enabled: true, delay_ns: 900e9, parallel: 2 }]),

@@ -1,7 +1,7 @@
 // The actions on nodes, their portals and the placement of replicas.
 
 import type * as api from "../api.gen";
-import type { Action } from "./action";
+import type { Action, Output } from "./action";
 import { args, define, del, post, route } from "./define";
 import { choices, labelChange, labelsField, type Named } from "./fields";
 import { between, checkDuration, cut, durationText, parseDuration, words } from "./parse";
@@ -44,13 +44,18 @@ export function addNode(): Action {
     }),
     outcome: (_, token) => ({
       message: "The join token was created. It is shown only once.",
-      outputs: [
-        // The command leaves out the token, which would remain in the shell's history.
-        { label: "Run this command as root on the new node", text: `clusteradm join ${cut(token.join ?? "", "@")[1]}` },
-        { label: "Enter this token at the prompt", text: token.secret ?? "" },
-      ],
+      outputs: joinOutputs(token),
     }),
   });
+}
+
+/** joinOutputs returns what the user must enter on a new node. */
+function joinOutputs(token: api.Token): Output[] {
+  return [
+    // The command leaves out the token, which would remain in the shell's history.
+    { label: "Run this command as root on the new node", text: `clusteradm join ${cut(token.join ?? "", "@")[1]}` },
+    { label: "Enter this token at the prompt", text: token.secret ?? "" },
+  ];
 }
 
 /** drainNode prepares a node for maintenance. */
@@ -143,6 +148,36 @@ export function labelNode(node: api.Node): Action {
       };
     },
     outcome: () => `The labels of node ${node.name} were saved.`,
+  });
+}
+
+/** replaceNode removes a lost node with its replicas, and shows the command for the new machine. */
+export function replaceNode(node: Named): Action {
+  return define<api.NodeReplaced>({
+    title: `Replace node ${node.name}`,
+    label: "Replace",
+    description:
+      "Use this for a node that is dead or was reinstalled. Its replicas are rebuilt as soon as a node can take them.",
+    role: "admin",
+    danger: true,
+    fields: [
+      {
+        name: "give_up",
+        label: "Data to give up",
+        kind: "text",
+        help: "Leave this empty at first. If data would be lost with the node, the error lists what to enter here.",
+      },
+    ],
+    confirm: { word: node.name, warning: "The cluster no longer admits the old machine, and gives up its replicas." },
+    steps: (v) => ({
+      args: args("node replace", [node.name], { "give-up": words(v.give_up).join(",") }),
+      request: post<api.NodeReplace>(route`/v1/nodes/${node.name}/replace`, { give_up: words(v.give_up) }),
+    }),
+    outcome: (_, { token, notes }) => ({
+      message: `Node ${node.name} was removed. The new machine can join now.`,
+      warning: notes?.join("\n"),
+      outputs: token && joinOutputs(token),
+    }),
   });
 }
 

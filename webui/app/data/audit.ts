@@ -58,6 +58,7 @@ const wordings: Partial<Record<keyof Routes, Wording>> = {
   "POST /v1/nodes/{name}/drain": onOrOff("on", "Drain node {1}", "Undrain node {1}"),
   "POST /v1/nodes/{name}/standby": onOrOff("on", "Put node {1} in standby", "Take node {1} out of standby"),
   "POST /v1/nodes/{name}/evacuation": "Evacuate node {1}",
+  "POST /v1/nodes/{name}/replace": "Replace node {1}",
   "DELETE /v1/nodes/{name}": "Remove node {1}",
   "POST /v1/tokens": "Create a join token",
   "POST /v1/fence/run": "Fence node {node}",

@@ -37,6 +37,7 @@ export function nodeActions(n: Node, impact: NodeImpact | undefined): MenuEntry[
     n.state === "lost" && { href: "/fencing", label: "Show the pending fence" },
     isRunning(n) && actions.fenceNode(n, impact && costOf(impact).text),
     n.state === "fenced" && actions.unfenceNode(n),
+    n.state === "fenced" && { action: actions.replaceNode(n), onDone: leave },
     (n.state === "fenced" || n.state === "left") && { action: actions.removeNode(n), onDone: leave },
   ];
 }

@@ -242,7 +242,7 @@ function Content({ volume: v }: { volume: Volume }) {
         />
         <Stat
           label="Replicas in sync"
-          value={unknown || `${v.isr?.length ?? 0} of ${v.replicas?.length ?? 0}`}
+          value={unknown || `${v.isr?.length ?? 0} of ${(v.replicas?.length ?? 0) + (v.missing_replicas ?? 0)}`}
           note={v.health === "faulted" ? "but the volume is down" : v.isr?.join(", ")}
         />
         <RateStats history={history} />
