@@ -50,6 +50,9 @@ var faults = []fault{
 	{"F06_PrimaryCutFromReplicasOnly", false, false, func(r *rig, p *cluster.Node, _ int) {
 		r.blockPorts(p, portsReplica)
 		time.Sleep(2 * lease)
+		if v := r.inSync(r.replicas-1, time.Minute); v.Primary == p.Name {
+			r.t.Errorf("%s still serves the volume", p.Name)
+		}
 	}},
 	{"F07_PrimaryAloneWithItsClient", false, false, func(r *rig, p *cluster.Node, _ int) {
 		for _, n := range r.Nodes {
