@@ -311,7 +311,8 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 14:
 		return members.Remove{Node: node}
 	case 15:
-		return members.SetAddresses{Node: node, Addresses: members.Addresses{Raft: "127.0.0.1:7002", Alt: []string{"", "127.0.1.1"}[seed%2]},
+		return members.SetAddresses{Node: node,
+			Addresses:     members.Addresses{Raft: "127.0.0.1:7002", Alt: []string{"", "127.0.1.1"}[seed%2]},
 			InitiatorName: "iqn.2026-01.org.blockhouse:" + boot}
 	case 28, 29, 30:
 		return storage.LunCreateVolume{Request: req, Volume: vol, Target: iqn, Number: storage.NextFree}

@@ -76,7 +76,8 @@ func (re *Checker) comparedLinks(r *members.Record) (out []lease.FailedLink) {
 	raft, api := re.Network.Links(r.Name, r.Addresses.Raft), re.Network.Links(r.Name, r.Addresses.API)
 	for _, alt := range []bool{false, true} {
 		a, b := linkTo(raft, r.Addresses.Host(alt)), linkTo(api, r.Addresses.Host(alt))
-		if l := (lease.FailedLink{Node: r.Name, Alt: alt, Faulty: a.Faulty && b.Faulty, Dead: min(a.Dead, b.Dead)}); l.Faulty || l.Dead > 0 {
+		l := lease.FailedLink{Node: r.Name, Alt: alt, Faulty: a.Faulty && b.Faulty, Dead: min(a.Dead, b.Dead)}
+		if l.Faulty || l.Dead > 0 {
 			out = append(out, l)
 		}
 	}

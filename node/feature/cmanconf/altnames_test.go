@@ -26,7 +26,8 @@ func TestAltNamesAreImported(t *testing.T) {
 		{"an old cluster", "10.0.2.1", "", "", 3, "[]", "cluster format 4"},
 	} {
 		node := clusterconf.Node{Name: "n1", AltNames: strings.Fields(c.altname)}
-		imp := &confImport{conf: &clusterconf.Config{Nodes: []clusterconf.Node{node}}, format: c.format, resolve: resolver(t.Context()),
+		imp := &confImport{conf: &clusterconf.Config{Nodes: []clusterconf.Node{node}}, format: c.format,
+			resolve:  resolver(t.Context()),
 			nodes:    []members.Record{{Name: "n1", Addresses: members.Addresses{Raft: "10.0.1.1:7421", Alt: c.recorded}}},
 			imported: map[string]settings.Value{"n1": {Value: c.imported}}}
 		imp.altAddresses()
