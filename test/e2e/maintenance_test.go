@@ -138,7 +138,7 @@ func TestDrain(t *testing.T) {
 
 	victim.Stop()
 	await("the node is stopped", func(_ api.Status, n api.Node) bool { return n.Stopped })
-	if out := expectExit(t, by, 0, "status"); strings.Contains(out, "node remove") || strings.Contains(out, "fenced") {
+	if out := expectExit(t, by, 0, "status"); strings.Contains(out, "node replace") || strings.Contains(out, "fenced") {
 		t.Errorf("status treats the stopped node as failed:\n%s", out)
 	}
 	victim.Start()

@@ -33,5 +33,5 @@ func TestFindingProblems(t *testing.T) {
 	}
 	exited := viewWithFindings(of(ExitedProcess, ControlProcess))
 	checkProblems(t, "exited", fencedNodeProblems(&exited, &api.Node{Name: "n2", State: api.NodeFenced, Reason: "REASON"}),
-		degraded(api.ProblemNodeFenced, "n2", "clusteradm node remove n2"))
+		degraded(api.ProblemNodeFenced, "n2", "clusteradm node replace n2"))
 }
