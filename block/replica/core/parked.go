@@ -6,7 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
-// A resync holds a range lock only while it reads the local store, and never while it waits for the
+// A resync holds a range lock only while it reads the local store, and not while it waits for the
 // returning replica (SAFETY §1.62). That is enough, because the replica receives every write in the
 // same stream as the requests of the resync, and applies them in that order. Blocks that were equal
 // when both sides computed their checksums stay equal, and a copy arrives before any later write. If a
@@ -18,10 +18,19 @@ import (
 func (m *Member) newUnit(p *peer, off, end int64) *task {
 	t := m.newTask()
 	t.off, t.end = off, end
-	if p.mode == following && !mutation.Off(mutation.ResyncHoldsNoLock) {
+	if p.mode == following && !m.fallsBehind(p) && !mutation.Off(mutation.ResyncHoldsNoLock) {
 		t.watch = p.resync.work
 	}
 	return t
+}
+
+// maxBacklog is the number of uncommitted writes from which a returning replica counts as falling behind.
+const maxBacklog = 64
+
+// fallsBehind reports whether p is responding, but more slowly than the hosts write. Its resync then keeps
+// its locks, which slows the hosts down. Otherwise its backlog would grow until it is dropped.
+func (m *Member) fallsBehind(p *peer) bool {
+	return len(m.term.window)-m.term.head >= maxBacklog && m.now.Sub(p.progress.last) < m.opts.Beacon
 }
 
 // park releases the lock of a resync's task, which is about to wait for the replica. From then on, a
