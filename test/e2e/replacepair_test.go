@@ -22,10 +22,12 @@ func TestOneOfTwoVotersIsReplaced(t *testing.T) {
 	n1.WaitInSync("v", 2)
 
 	n2.PowerCut()
-	d.Wait("the node is replaced", time.Minute, func() (bool, string) {
-		out, err := n1.Type(t.Context(), "clusteradm node replace n2 --yes")
-		return err == nil, out
-	})
+	for _, command := range []string{"fence_manual n2 --yes-i-reset-it n2", "node replace n2 --yes"} {
+		d.Wait(command, time.Minute, func() (bool, string) {
+			out, err := n1.Command(t.Context(), "clusteradm "+command)
+			return err == nil, out
+		})
+	}
 	if err := os.RemoveAll(filepath.Join(n2.Dir, "data")); err != nil {
 		t.Fatal(err)
 	}
