@@ -251,7 +251,12 @@ func (c VolumeReady) FSMKind() (fsm.ID, uint16, uint32) {
 	}
 	return fsm.Storage, kindVolumeReady, 1
 }
-func (VolumeCAS) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Storage, kindVolumeCAS, 1 }
+func (c VolumeCAS) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Config.MinInSync != 0 {
+		return fsm.Storage, kindVolumeCAS, 2
+	}
+	return fsm.Storage, kindVolumeCAS, 1
+}
 func (VolumeRemoved) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindVolumeRemoved, 1 }
 func (c VolumeRemove) FSMKind() (fsm.ID, uint16, uint32) {
 	if c.Keep == nil {
@@ -321,7 +326,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		creating(kindVolumeCreate, "volume-create", func() any { return new(VolumeCreate) }),
 		{Number: kindVolumeReady, Name: "volume-ready", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithTenants},
 			New: func() any { return new(VolumeReady) }},
-		row(kindVolumeCAS, "volume-cas", func() any { return new(VolumeCAS) }),
+		{Number: kindVolumeCAS, Name: "volume-cas", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithMinInSync},
+			New: func() any { return new(VolumeCAS) }},
 		later(kindVolumeRemove, "volume-remove", func() any { return new(VolumeRemove) }),
 		{Number: kindVolumeRemoved, Name: "volume-removed",
 			Since: 1, MaxVersion: 1, New: func() any { return new(VolumeRemoved) }, Touches: []fsm.ID{fsm.PR}},
