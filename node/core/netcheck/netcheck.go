@@ -33,4 +33,5 @@ type Checker struct {
 	links    atomic.Pointer[[]lease.FailedLink] // see FailedLinks
 	badLinks atomic.Pointer[[]status.BadLink]   // see BadLinks
 	ports    status.FailureTracker              // unreachable ports of other nodes
+	gossip   status.FailureTracker              // gossip ports of the nodes that memberlist does not see
 }

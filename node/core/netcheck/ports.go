@@ -64,6 +64,15 @@ func portsOf(st *storage.State, r *members.Record) []lease.Port {
 	return slices.DeleteFunc(out, func(p lease.Port) bool { return p.Address == "" })
 }
 
+// gossipPort returns the TCP port for gossip of the node r, if it can be probed. Memberlist does not notice that this
+// port is blocked as long as the node's own connections work. Earlier releases log a probe as an invalid stream.
+func gossipPort(v machines.View, r *members.Record) []lease.Port {
+	if r.Addresses.Gossip == "" || v.Settings.Format() < formatWithBursts {
+		return nil
+	}
+	return []lease.Port{{Node: r.Name, What: "gossip", Address: r.Addresses.Gossip}}
+}
+
 // ProbePorts probes ports periodically. The leader probes those of every other member, and a follower
 // probes the leader's.
 func (re *Checker) ProbePorts(ctx context.Context) {
@@ -73,7 +82,7 @@ func (re *Checker) ProbePorts(ctx context.Context) {
 		re.Cluster().Read(func(v machines.View) {
 			for _, r := range v.Members.State().List() {
 				if r.Active() && r.Name != re.Self().Node && (us || r.Name == lead.Name) {
-					ports = append(ports, portsOf(v.Storage.Shared(), &r)...)
+					ports = slices.Concat(ports, portsOf(v.Storage.Shared(), &r), gossipPort(v, &r))
 				}
 			}
 			ports = append(ports, lockPorts(v, re.Self().Node)...)
@@ -96,7 +105,8 @@ func (re *Checker) ProbePorts(ctx context.Context) {
 			})
 		}
 		wg.Wait()
-		re.ports.Retain(append(names, re.gossipKeys()...))
+		re.ports.Retain(names)
+		re.gossip.Retain(re.gossipKeys())
 	}
 }
 
@@ -150,9 +160,9 @@ func (re *Checker) recordGossip(alive []gossip.Peer) {
 	for _, k := range re.gossipKeys() {
 		p := portFrom(k)
 		if slices.ContainsFunc(alive, func(a gossip.Peer) bool { return a.Node == p.Node }) {
-			re.ports.Clear(k)
+			re.gossip.Clear(k)
 		} else {
-			re.ports.Fail(k, "no response", now)
+			re.gossip.Fail(k, "no response", now)
 		}
 	}
 }
@@ -179,8 +189,9 @@ func portFrom(key string) (p lease.Port) {
 
 // Unreached returns the ports that this node has been unable to reach for some time.
 func (re *Checker) Unreached() (out []lease.Unreached) {
-	for _, l := range re.ports.List(re.Clock.Now(), unreachableAfter) {
-		if p := portFrom(l.Name); p.What != "gossip" || l.For >= gossipUnreachableAfter {
+	now := re.Clock.Now()
+	for _, l := range slices.Concat(re.ports.List(now, unreachableAfter), re.gossip.List(now, gossipUnreachableAfter)) {
+		if p := portFrom(l.Name); !slices.ContainsFunc(out, func(u lease.Unreached) bool { return u.Port == p }) {
 			out = append(out, lease.Unreached{Port: p, Why: l.Why})
 		}
 	}

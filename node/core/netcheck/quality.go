@@ -123,10 +123,7 @@ func neighborPorts(v machines.View, me string) (out []lease.Port) {
 	own := slices.IndexFunc(all, func(r members.Record) bool { return r.Name == me })
 	for i := 1; own >= 0 && i <= min(neighbors, len(all)-1); i++ {
 		r := &all[(own+i)%len(all)]
-		out = append(out, portsOf(v.Storage.Shared(), r)...)
-		if r.Addresses.Gossip != "" {
-			out = append(out, lease.Port{Node: r.Name, What: "gossip", Address: r.Addresses.Gossip})
-		}
+		out = slices.Concat(out, portsOf(v.Storage.Shared(), r), gossipPort(v, r))
 	}
 	out = append(out, slices.DeleteFunc(lockPorts(v, me), func(p lease.Port) bool { return p.What == status.KernelLocks })...)
 	return append(out, altPorts(v, me, out)...)
