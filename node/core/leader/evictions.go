@@ -29,7 +29,7 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 	// Skip this node: its renewals use the same kind of stream, and other nodes will notice if they
 	// fail. Also skip the nodes that were evicted since the leases were checked.
 	lost = slices.DeleteFunc(lost, func(l detect.Lost) bool { return l.Node == me || !slices.Contains(active, l.Member) })
-	if voters := ld.Raft.Configuration().Voters(); ld.Table.LeaderIsolated(lost, voters) {
+	if voters := ld.Raft.Configuration().Voters(); ld.Table.LeaderIsolated(me, lost, voters) {
 		if ld.Rules.MayHandOn(ld.Table.TimeAsLeader()) {
 			ld.TransferLeadership("", "Raft replication works, but too few lease renewals reach the leader in time, "+
 				"so the leader's network is probably at fault")

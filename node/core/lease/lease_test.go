@@ -471,8 +471,35 @@ func TestRebootedNodesDoNotIsolateTheLeader(t *testing.T) {
 				break
 			}
 		}
-		if len(lost) != 2 || tb.LeaderIsolated(lost, voters) == asks {
-			t.Errorf("they ask: %v; lost are %v, and the leader hears badly: %v", asks, lost, tb.LeaderIsolated(lost, voters))
+		if len(lost) != 2 || tb.LeaderIsolated("n1", lost, voters) == asks {
+			t.Errorf("they ask: %v; lost are %v, and the leader hears badly: %v", asks, lost, tb.LeaderIsolated("n1", lost, voters))
+		}
+	}
+}
+
+// When the leader's port fails, the leases of the other nodes expire a moment apart. The first of them must not be
+// evicted as if it were the only one.
+func TestLeaderIsIsolatedAtTheFirstExpiry(t *testing.T) {
+	for _, n3Renews := range []bool{false, true} {
+		clock := env.NewManual(env.Boot(time.Hour))
+		cfg := detect.Default(time.Second)
+		tb := NewTable(cfg, clock)
+		tb.Lead()
+		ms := []detect.Member{{Node: "n2", Incarnation: 1}, {Node: "n3", Incarnation: 1}}
+		var lost []detect.Lost
+		for tick := 0; len(lost) == 0; tick++ {
+			clock.Step(cfg.Tick)
+			tb.Tick()
+			for i, m := range ms {
+				if tick < 40+3*i || i == 1 && n3Renews {
+					tb.RecordArrival(Renewal{Node: m.Node, Incarnation: 1})
+					tb.t.Heard(m.Node, 1, clock.Now())
+				}
+			}
+			lost = tb.lost("n1", ms)
+		}
+		if got := tb.LeaderIsolated("n1", lost, []string{"n1", "n2", "n3"}); len(lost) != 1 || got == n3Renews {
+			t.Errorf("n3 renews: %v; lost are %v, and the leader is isolated: %v", n3Renews, lost, got)
 		}
 	}
 }

@@ -247,20 +247,29 @@ func (t *Table) renewalArrived(m detect.Member, now env.Boot, d time.Duration) b
 
 // LeaderIsolated wraps detect.Deaf. A node whose renewals arrive but are denied because another
 // boot was admitted does not count as silent. After a reboot of the whole cluster, that applies to
-// every node.
-func (t *Table) LeaderIsolated(lost []detect.Lost, voters []string) bool {
+// every node. Leases expire one after the other, so a node whose lease is about to expire counts too.
+func (t *Table) LeaderIsolated(leader string, lost []detect.Lost, voters []string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.clock.Now()
-	silent := slices.DeleteFunc(slices.Clone(lost), func(l detect.Lost) bool {
+	arrived := func(node string, within time.Duration) bool {
 		for life, at := range t.arrivedAt {
-			if life.Node == l.Node && now.Sub(at) < t.cfg.TTL {
+			if life.Node == node && now.Sub(at) < within {
 				return true
 			}
 		}
 		return false
-	})
-	return len(silent) > 0 && detect.Deaf(silent, voters)
+	}
+	silent := slices.DeleteFunc(slices.Clone(lost), func(l detect.Lost) bool { return arrived(l.Node, t.cfg.TTL) })
+	if len(silent) == 0 {
+		return false
+	}
+	for suspect := range t.probers {
+		if suspect != leader && !arrived(suspect, t.cfg.TTL/2) {
+			silent = append(silent, detect.Lost{Member: detect.Member{Node: suspect}})
+		}
+	}
+	return detect.Deaf(silent, voters)
 }
 
 // Left returns the remaining time of a member's lease, and whether the member has renewed at all.
