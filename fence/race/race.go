@@ -147,7 +147,7 @@ type Seen struct {
 	// Leases is how long after Shut an earlier lease can remain valid, including the margin for
 	// clock rates.
 	Leases time.Duration
-	// Delay is how long this node lets the other voter go first, because that voter has newer data.
+	// Delay is how long this node lets the other voter go first, because that voter has newer data or is healthier.
 	Delay time.Duration
 	// Answer is the arbiter's response to the last Read or Swap, or nil if there is none. Each
 	// response is passed only once.
@@ -212,7 +212,7 @@ func (r *Racer) vote(in Seen) Act {
 		return Act{Why: "the other voter is not responding"}
 	}
 	if in.Now.Sub(r.lost) < r.cfg.Patience+in.Delay && !mutation.Off(mutation.RacePrefersCurrentData) {
-		return Act{Why: "the other voter is not responding, and may go first because this node's replicas are outdated"}
+		return Act{Why: "the other voter is not responding, and may go first because this node's replicas are outdated or the node is impaired"}
 	}
 	// Read the arbiter before entering the tiebreak. While the arbiter is unreachable too, the two
 	// voters can still reconnect and continue as if nothing had happened.

@@ -62,6 +62,7 @@ type features struct {
 	acks       *problems.Acks
 	admin      *volumes.Admin
 	backups    *backup.Backups
+	diagnosis  *diagnosis.Diagnosis
 	partitions *quorum.Partitions
 	joins      *join.Joins
 	netChecks  *netcheck.Checker
@@ -85,6 +86,8 @@ func (m *member) deps() feature.Deps {
 // makeFeatures creates the features. They depend on all other components of the member.
 func (m *member) makeFeatures() {
 	deps, self := m.deps(), memberAdapter{m}
+	m.diagnosis = diagnosis.New(deps)
+	deps.Findings = m.diagnosis.Current
 	m.access = access.New(deps, &m.d.audit)
 	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation
@@ -134,7 +137,7 @@ func (m *member) makeFeatures() {
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
 		paths.New(deps),
-		diagnosis.New(deps),
+		m.diagnosis.Feature(),
 		disks.New(deps),
 		images.New(deps, m.admin),
 		snapshots.New(deps, m.volumeBackups.BackingUp),

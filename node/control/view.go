@@ -45,6 +45,7 @@ func (m *member) view(ctx context.Context) status.View {
 		p.Stale = m.raft.VerifyLeader(vctx) != nil
 		cancel()
 	}
+	p.Findings, p.Unreached = append(m.diagnosis.Current(), m.partitions.PeerFindings()...), m.netChecks.Unreached()
 	_, p.Resets = m.selfFence.State()
 	p.Admission, p.Tried = m.joins.Status(), addrbook.DescribeAttempts(m.addresses.Peers())
 	p.Keys = status.Keys{Own: m.keys.Report(), Stranger: m.keys.UntrustedPeer()}

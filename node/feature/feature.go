@@ -85,6 +85,8 @@ type Deps struct {
 	LastKnown func(r *http.Request) status.View
 	// Arbiter returns the arbiter of a two-node cluster as the leader sees it, or nil.
 	Arbiter func() *api.Arbiter
+	// Findings returns what this node's own probes have found (node/feature/diagnosis).
+	Findings func() []status.Finding
 	// Filesystems may be nil if there are no managed filesystems.
 	Filesystems ManagedFilesystems
 

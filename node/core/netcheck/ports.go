@@ -74,14 +74,14 @@ func gossipPort(v machines.View, r *members.Record) []lease.Port {
 }
 
 // ProbePorts probes ports periodically. The leader probes those of every other member, and a follower
-// probes the leader's.
+// probes the leader's. Without a leader, a node probes the voters, because a blocked port may be the cause.
 func (re *Checker) ProbePorts(ctx context.Context) {
 	for re.Clock.Sleep(ctx, probeInterval) == nil {
 		lead, us := re.Leader()
 		var ports []lease.Port
 		re.Cluster().Read(func(v machines.View) {
 			for _, r := range v.Members.State().List() {
-				if r.Active() && r.Name != re.Self().Node && (us || r.Name == lead.Name) {
+				if r.Active() && r.Name != re.Self().Node && (us || r.Name == lead.Name || lead.Name == "" && r.Roles.Voter) {
 					ports = slices.Concat(ports, portsOf(v.Storage.Shared(), &r), gossipPort(v, &r))
 				}
 			}

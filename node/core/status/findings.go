@@ -37,17 +37,28 @@ type Finding struct {
 	from string // the node that reports it
 }
 
-// findings returns the findings of the nodes that hold a lease, once for each part.
+// Impairs reports whether the finding makes the node a bad leader.
+func (f Finding) Impairs(node string) bool {
+	return f.Node == node && (f.Kind == FailingDataDir || f.Kind == SlowProcess && f.Part == ControlProcess)
+}
+
+// findings returns the findings of the responding node and of the nodes that hold a lease, once for each part.
 func (p *View) findings() (out []Finding) {
-	for _, from := range slices.Sorted(maps.Keys(p.Leases)) {
-		reported, _ := lease.FeatureReport[[]Finding](p.Leases[from], FindingsFeature)
+	add := func(from string, reported []Finding) {
 		for _, f := range reported {
 			same := func(x Finding) bool { return x.Kind == f.Kind && x.Node == f.Node && x.Part == f.Part }
-			if f.from = from; p.Leases[from].Left > 0 && !slices.ContainsFunc(out, same) {
+			if f.from = from; !slices.ContainsFunc(out, same) {
 				out = append(out, f)
 			}
 		}
 	}
+	for _, from := range slices.Sorted(maps.Keys(p.Leases)) {
+		if p.Leases[from].Left > 0 {
+			reported, _ := lease.FeatureReport[[]Finding](p.Leases[from], FindingsFeature)
+			add(from, reported)
+		}
+	}
+	add(p.Node, p.Findings)
 	return out
 }
 

@@ -35,3 +35,16 @@ func TestFindingProblems(t *testing.T) {
 	checkProblems(t, "exited", fencedNodeProblems(&exited, &api.Node{Name: "n2", State: api.NodeFenced, Reason: "REASON"}),
 		degraded(api.ProblemNodeFenced, "n2", "clusteradm node replace n2"))
 }
+
+// Without a quorum, a node reports what its own probes have found.
+func TestOwnProbesWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	unreached := func(node, what, address string) lease.Unreached {
+		return lease.Unreached{Port: lease.Port{Node: node, What: what, Address: address}, Why: "WHY"}
+	}
+	p := View{Node: "n1", Stale: true, Findings: []Finding{{Kind: FailingDataDir, Node: "n1", Why: "WHY"}},
+		Unreached: []lease.Unreached{unreached("n2", "raft", "10.0.0.2:7421"),
+			unreached("n3", "raft", "10.0.0.3:7421"), unreached("n3", "api", "10.0.0.3:7420")}}
+	checkProblems(t, "disk", findingProblems(p), degraded(api.ProblemNodeDataDirFailing, "n1", ""))
+	checkProblems(t, "port", portProblems(p, nil), degraded(api.ProblemNodePortUnreachable, "n2", ""))
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 // KernelLocks is the value of Port.What for the port of the kernel's lock manager, which has no
@@ -30,6 +31,23 @@ func failedProbes(p View, nodes []api.Node) (out []failedProbe) {
 			if i >= 0 && nodes[i].State == api.NodeOnline && isListening(nodes[i], u.Port) && !p.onFailedLink(from, u.Port) {
 				out = append(out, failedProbe{u, from})
 			}
+		}
+	}
+	if p.Stale {
+		out = append(out, blockedRaftPorts(&p)...)
+	}
+	return out
+}
+
+// blockedRaftPorts returns the Raft ports that the responding node cannot reach although the API port at the same
+// address works. They may be the reason why there is no quorum.
+func blockedRaftPorts(p *View) (out []failedProbe) {
+	for _, u := range p.Unreached {
+		down := func(o lease.Unreached) bool {
+			return o.Node == u.Node && o.What == "api" && localnode.WithoutPort(o.Address) == localnode.WithoutPort(u.Address)
+		}
+		if u.What == "raft" && !slices.ContainsFunc(p.Unreached, down) {
+			out = append(out, failedProbe{u, p.Node})
 		}
 	}
 	return out

@@ -78,6 +78,9 @@ type View struct {
 	Leases map[string]lease.Seen
 	Hangs  []Failure // leader tasks that are stuck
 	Ills   map[string]NodeHealth
+	// Findings and Unreached hold the results of the responding node's own probes, which need no leader.
+	Findings  []Finding
+	Unreached []lease.Unreached
 	// Hears lists the voters that the leader's heartbeats reach.
 	Hears []string
 	// Resets is the time left until this node resets itself, or 0 if no reset is pending.

@@ -9,7 +9,7 @@ import (
 
 // checkArbiter returns the leader's check whether the arbiter responds every time, and well within the timeout
 // of a tiebreak's request.
-func (d *diagnosis) checkArbiter() check {
+func (d *Diagnosis) checkArbiter() check {
 	var h history
 	return func(ctx context.Context) []status.Finding {
 		spec := d.Standing.Get().Arbiter

@@ -17,7 +17,7 @@ import (
 // checkDataDir returns the check of the disk that holds data_dir. An idle cluster writes nothing to the Raft
 // log, so a failed disk would otherwise be noticed only when the next failover needs it. The probe only reads,
 // because a sync would flush the cache of a disk that may also hold volumes.
-func (d *diagnosis) checkDataDir() check {
+func (d *Diagnosis) checkDataDir() check {
 	var h history
 	var result chan error // of the read in progress, which may hang indefinitely
 	return func(ctx context.Context) []status.Finding {

@@ -20,7 +20,8 @@ import (
 // formatWithFindings is the first cluster format in which nodes probe and send findings.
 const formatWithFindings = 4
 
-type diagnosis struct {
+// Diagnosis runs the probes of one node.
+type Diagnosis struct {
 	feature.Deps
 
 	mu       sync.Mutex
@@ -30,11 +31,15 @@ type diagnosis struct {
 // check runs one round of probes, and returns what it has found in this and earlier rounds.
 type check func(context.Context) []status.Finding
 
-// New returns the feature.
-func New(deps feature.Deps) feature.Feature {
-	d := &diagnosis{Deps: deps, findings: map[string][]status.Finding{}}
-	return feature.Feature{Name: status.FindingsFeature, NodeReport: func() any { return d.current() },
-		LeaderTasks: []leader.Task{deps.InfrequentTask("transfer leadership away from an impaired node", d.stepDown)},
+// New returns the probes of a node, which start with the loops of Feature.
+func New(deps feature.Deps) *Diagnosis {
+	return &Diagnosis{Deps: deps, findings: map[string][]status.Finding{}}
+}
+
+// Feature returns the loops, the report and the leader task.
+func (d *Diagnosis) Feature() feature.Feature {
+	return feature.Feature{Name: status.FindingsFeature, NodeReport: func() any { return d.Current() },
+		LeaderTasks: []leader.Task{d.InfrequentTask("transfer leadership away from an impaired node", d.stepDown)},
 		Loops: feature.Loops(
 			d.loop("control", d.checkControl()), d.loop("workers", d.checkWorkers()), d.loop("disk", d.checkDataDir()),
 			d.loop("peers", d.checkPeers()), d.loop("arbiter", d.checkArbiter()))}
@@ -42,7 +47,7 @@ func New(deps feature.Deps) feature.Feature {
 
 // loop returns a function that repeats a check. The intervals are random, because probes at a fixed rate could
 // always miss a periodic fault.
-func (d *diagnosis) loop(name string, c check) func(context.Context) {
+func (d *Diagnosis) loop(name string, c check) func(context.Context) {
 	return func(ctx context.Context) {
 		for d.Clock.Sleep(ctx, 250*time.Millisecond+rand.N(time.Second)) == nil {
 			if d.Format() < formatWithFindings {
@@ -56,8 +61,8 @@ func (d *diagnosis) loop(name string, c check) func(context.Context) {
 	}
 }
 
-// current returns the findings of all checks.
-func (d *diagnosis) current() []status.Finding {
+// Current returns the findings of all checks.
+func (d *Diagnosis) Current() []status.Finding {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var all []status.Finding

@@ -18,7 +18,7 @@ import (
 
 // checkPeers returns the check whether the control processes of other nodes run. A machine that refuses
 // connections to its Raft port is up, and its control process is not.
-func (d *diagnosis) checkPeers() check {
+func (d *Diagnosis) checkPeers() check {
 	histories := map[string]history{}
 	return func(ctx context.Context) (out []status.Finding) {
 		peers, old := d.watchedPeers(), histories
@@ -46,7 +46,7 @@ func (d *diagnosis) checkPeers() check {
 
 // watchedPeers returns the nodes that this node probes. The leader probes all nodes. The voters also probe each
 // other, because the leader may be the one that fails.
-func (d *diagnosis) watchedPeers() (out []members.Record) {
+func (d *Diagnosis) watchedPeers() (out []members.Record) {
 	_, leads := d.Leader()
 	me, voters := d.Self().Node, d.Raft.Configuration().Voters()
 	d.Cluster().Read(func(v machines.View) { out = v.Members.State().List() })

@@ -14,12 +14,12 @@ import (
 )
 
 // processLimit returns how long a process may fail to run before a probe counts it as slow.
-func (d *diagnosis) processLimit() time.Duration {
+func (d *Diagnosis) processLimit() time.Duration {
 	return max(400*time.Millisecond, d.Config.Times().TTL/5)
 }
 
 // checkControl returns the check whether this process wakes up in time.
-func (d *diagnosis) checkControl() check {
+func (d *Diagnosis) checkControl() check {
 	var h history
 	return func(ctx context.Context) []status.Finding {
 		// The sleep is long enough that a process which runs only in short bursts cannot finish it in one.
@@ -42,7 +42,7 @@ func (h *history) finding(f status.Finding) []status.Finding {
 }
 
 // checkWorkers returns the check whether the workers respond in time.
-func (d *diagnosis) checkWorkers() check {
+func (d *Diagnosis) checkWorkers() check {
 	type worker struct {
 		history
 		incarnation string

@@ -11,11 +11,11 @@ import (
 // stepDown transfers leadership if this node is a bad leader. It still sends heartbeats, so no election replaces it.
 // But with an unreliable disk or control process it grants every lease too late, and without its API port the other
 // nodes can neither fail volumes over nor show the status.
-func (d *diagnosis) stepDown(context.Context) {
+func (d *Diagnosis) stepDown(context.Context) {
 	me, voters, leases := d.Self().Node, d.Raft.Configuration().Voters(), d.Table.Leases()
 	var why string
-	own := d.current()
-	if i := slices.IndexFunc(own, func(f status.Finding) bool { return hindersLeader(f, me) }); i >= 0 {
+	own := d.Current()
+	if i := slices.IndexFunc(own, func(f status.Finding) bool { return f.Impairs(me) }); i >= 0 {
 		why = "the control process of " + me + " or the disk of its Raft log is unreliable: " + own[i].Why
 	} else if !slices.ContainsFunc(voters, func(v string) bool { return v != me && leases[v].Left > 0 && reachesAPI(leases, v, me) }) {
 		why = "no other voter can reach the API port of " + me
@@ -43,11 +43,6 @@ func reachesAPI(leases map[string]lease.Seen, from, to string) bool {
 	return addresses > 0
 }
 
-// hindersLeader reports whether a finding makes the node a bad leader.
-func hindersLeader(f status.Finding, node string) bool {
-	return f.Node == node && (f.Kind == status.FailingDataDir || f.Kind == status.SlowProcess && f.Part == status.ControlProcess)
-}
-
 // successor returns another voter that responds and has no such fault itself, or "". If all nodes have it,
 // leadership therefore stays where it is. The voter's lease does not matter, because this leader may be the reason
 // why it has expired.
@@ -56,7 +51,7 @@ func successor(me string, voters []string, leases map[string]lease.Seen, respond
 		l, reported := leases[v]
 		findings, _ := lease.FeatureReport[[]status.Finding](l, status.FindingsFeature)
 		if v != me && reported && responds(v) && reachesAPI(leases, me, v) &&
-			!slices.ContainsFunc(findings, func(f status.Finding) bool { return hindersLeader(f, v) }) {
+			!slices.ContainsFunc(findings, func(f status.Finding) bool { return f.Impairs(v) }) {
 			return v
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // Two histories of a cluster may disagree about which nodes are members. This file decides which
@@ -108,5 +109,21 @@ func (pa *Partitions) trusted(id pki.Identity) (yes bool) {
 func (pa *Partitions) histories(ctx context.Context, ask []localnode.Peer) map[string]Answer {
 	answers := pa.probe.Ask(ctx, ask)
 	maps.DeleteFunc(answers, func(_ string, a Answer) bool { return a.Refusal != nil || !a.NewKeys && !pa.trusted(a.ID) })
+	latest := maps.Clone(answers)
+	pa.answers.Store(&latest)
 	return answers
+}
+
+// PeerFindings returns why the nodes that have answered the latest probes are impaired.
+func (pa *Partitions) PeerFindings() (out []status.Finding) {
+	if answers := pa.answers.Load(); answers != nil {
+		for _, node := range slices.Sorted(maps.Keys(*answers)) {
+			for _, f := range (*answers)[node].Findings {
+				if f.Impairs(node) {
+					out = append(out, f)
+				}
+			}
+		}
+	}
+	return out
 }

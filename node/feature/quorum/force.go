@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
@@ -45,7 +46,9 @@ func (pa *Partitions) OwnLog() (voters.LogReport, error) {
 
 func (pa *Partitions) logState(r *http.Request) (any, error) {
 	pa.noteCaller(r)
-	return pa.OwnLog()
+	log, err := pa.OwnLog()
+	own := slices.DeleteFunc(pa.Findings(), func(f status.Finding) bool { return !f.Impairs(pa.Self().Node) })
+	return logResponse{log, own}, err
 }
 
 // survey probes every known node for its history. The local Raft log may be outdated, so fenced and

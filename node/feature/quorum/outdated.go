@@ -5,14 +5,20 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// tiebreakDelay returns how long this node lets the other voter go first in a tiebreak (SAFETY §6.23). If
-// that voter is dead, the delay must not make the watchdog reset this node.
+// tiebreakDelay returns how long this node lets the other voter go first in a tiebreak (SAFETY §6.23). Current
+// data counts first, and then a working disk and control process. If the other voter is dead, the delay must not make
+// the watchdog reset this node.
 func (pa *Partitions) tiebreakDelay(voters []string) time.Duration {
 	me := pa.Self().Node
 	i := slices.Index(voters, me)
-	if len(voters) != 2 || i < 0 || !isMoreOutdated(pa.Storage(), me, voters[1-i]) {
+	if len(voters) != 2 || i < 0 {
+		return 0
+	}
+	impaired := slices.ContainsFunc(pa.Findings(), func(f status.Finding) bool { return f.Impairs(me) })
+	if !yields(pa.Storage(), me, voters[1-i], impaired) {
 		return 0
 	}
 	times := pa.Config.Times()
@@ -20,6 +26,11 @@ func (pa *Partitions) tiebreakDelay(voters []string) time.Duration {
 		return max(0, min(2*times.TTL, times.TOrphan-pa.Votes.TiebreakTime()))
 	}
 	return 2 * times.TTL
+}
+
+// yields reports whether node should let other go first.
+func yields(s *storage.State, node, other string, impaired bool) bool {
+	return isMoreOutdated(s, node, other) || impaired && !isMoreOutdated(s, other, node)
 }
 
 // isMoreOutdated reports whether more replicated volumes depend on other than on node. Volumes with one

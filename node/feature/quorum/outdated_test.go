@@ -31,5 +31,9 @@ func TestIsMoreOutdated(t *testing.T) {
 		if got := isMoreOutdated(s, "n1", "n2"); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
+		// An impaired node goes first only if the other node has less of the data.
+		if got := yields(s, "n1", "n2", true); got != (name != "n2 is outdated") {
+			t.Errorf("%s: an impaired n1 yields: %v", name, got)
+		}
 	}
 }

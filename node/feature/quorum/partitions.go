@@ -60,6 +60,8 @@ type Partitions struct {
 	noted env.Boot
 	// written is the result of NoteWrites, or nil.
 	written atomic.Pointer[time.Time]
+	// answers holds the responses to the latest round of probes, or nil.
+	answers atomic.Pointer[map[string]Answer]
 
 	mu struct {
 		sync.Mutex
@@ -129,7 +131,7 @@ const PathLog = "/v1/cluster/log"
 
 // nodeRoutes lists the node-to-node routes of Partitions.
 var nodeRoutes = []api.Route{
-	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: voters.LogReport{},
+	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: logResponse{},
 		Text: "also for removed nodes, retired keys and other incarnations of the cluster"},
 }
 

@@ -16,12 +16,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
+
+// logResponse is the response on PathLog.
+type logResponse struct {
+	voters.LogReport
+	// Findings explains why the node is impaired. A node that cannot rejoin has no other way to report that.
+	Findings []status.Finding `json:"findings,omitempty"`
+}
 
 // Answer is the response of a node of this cluster to a probe for its history.
 type Answer struct {
 	voters.LogReport
+	// Findings explains why the node is impaired, if it is.
+	Findings []status.Finding
 	// ID is the identity in the certificate of the node.
 	ID pki.Identity
 	// At is the address at which the node answered.
@@ -83,7 +93,7 @@ func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Ans
 // AskOne probes one peer. It returns an error if no node of this cluster answers at its address.
 func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error) {
 	c := p.client(peer)
-	log, err := api.Get[voters.LogReport](ctx, c.Client, PathLog)
+	log, err := api.Get[logResponse](ctx, c.Client, PathLog)
 	chain := c.chain.Load()
 	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
 		return Answer{}, errors.Join(fmt.Errorf("no response from %s", peer.API), err)
@@ -102,7 +112,7 @@ func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error
 	case err != nil:
 		a.Refusal = err
 	default:
-		a.LogReport = log
+		a.LogReport, a.Findings = log.LogReport, log.Findings
 	}
 	if a.Refusal != nil && mutation.Off(mutation.RefusalIsAnswer) {
 		return Answer{}, a.Refusal
