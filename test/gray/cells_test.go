@@ -129,10 +129,31 @@ func validCells() (out []cell) {
 	return out
 }
 
-// matrix returns cells that together contain every valid pair of choices. It repeatedly takes the cell
-// with the most new pairs, and among those the cell whose pairs have been used least.
+// hardCells holds the combinations of more than two choices that have revealed faults.
+var hardCells = []cell{
+	{three, part{port, "raft", 7421}, oneWay, leaderPrimary},
+	{three, part{port, "raft", 7421}, flapping, leader},
+	{pair, part{port, "raft", 7421}, dead, leader},
+	{three, part{port, "iscsi", 3260}, small, primary},
+	{three, part{port, "api", 7420}, dead, leader},
+	{three, part{disk, dataDisk, 0}, slow, leaderPrimary},
+	{pair, part{disk, dataDisk, 0}, slow, leader},
+	{pair, part{disk, dataDisk, 0}, dead, leader},
+}
+
+// matrix returns cells that together contain every valid pair of choices. It starts with hardCells, and then
+// repeatedly takes the cell with the most new pairs, and among those the cell whose pairs have been used least.
 func matrix() (out []cell) {
 	all, used := validCells(), map[string]int{}
+	take := func(c cell) {
+		out = append(out, c)
+		for _, p := range c.pairs() {
+			used[p]++
+		}
+	}
+	for _, c := range hardCells {
+		take(c)
+	}
 	for {
 		var best cell
 		mostNew, leastUsed := 0, 0
@@ -151,10 +172,7 @@ func matrix() (out []cell) {
 		if mostNew == 0 {
 			return out
 		}
-		out = append(out, best)
-		for _, p := range best.pairs() {
-			used[p]++
-		}
+		take(best)
 	}
 }
 
