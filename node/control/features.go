@@ -87,7 +87,7 @@ func (m *member) deps() feature.Deps {
 func (m *member) makeFeatures() {
 	deps, self := m.deps(), memberAdapter{m}
 	m.diagnosis = diagnosis.New(deps)
-	deps.Findings = m.diagnosis.Current
+	deps.Findings, deps.MayBeImpaired = m.diagnosis.Current, m.diagnosis.MayBeImpaired
 	m.access = access.New(deps, &m.d.audit)
 	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation

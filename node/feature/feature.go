@@ -87,6 +87,9 @@ type Deps struct {
 	Arbiter func() *api.Arbiter
 	// Findings returns what this node's own probes have found (node/feature/diagnosis).
 	Findings func() []status.Finding
+	// MayBeImpaired reports whether this node's control process or the disk of its Raft log seems to be at fault. It
+	// does not wait until a finding is certain.
+	MayBeImpaired func() bool
 	// Filesystems may be nil if there are no managed filesystems.
 	Filesystems ManagedFilesystems
 

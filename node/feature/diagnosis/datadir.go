@@ -39,6 +39,7 @@ func (d *Diagnosis) checkDataDir() check {
 			h.add(impaired, fmt.Sprintf("reads repeatedly took more than %v", limit))
 		case <-ctx.Done():
 		}
+		d.diskFailed.Store(count(last(h.outcomes, 1), impaired) > 0)
 		return h.finding(status.Finding{Kind: status.FailingDataDir, Node: d.Self().Node})
 	}
 }

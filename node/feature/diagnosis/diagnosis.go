@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -23,6 +24,8 @@ const formatWithFindings = 4
 // Diagnosis runs the probes of one node.
 type Diagnosis struct {
 	feature.Deps
+
+	diskFailed atomic.Bool // the last probe of data_dir was slow or returned an error
 
 	mu       sync.Mutex
 	findings map[string][]status.Finding // by the name of the check
@@ -70,6 +73,12 @@ func (d *Diagnosis) Current() []status.Finding {
 		all = append(all, d.findings[name]...)
 	}
 	return all
+}
+
+// MayBeImpaired reports whether this node has a finding that makes it a bad leader, or its last probe of data_dir has
+// failed. A slow disk can start a tiebreak before there is a finding.
+func (d *Diagnosis) MayBeImpaired() bool {
+	return d.diskFailed.Load() || slices.ContainsFunc(d.Current(), func(f status.Finding) bool { return f.Impairs(d.Self().Node) })
 }
 
 // wasPaused reports whether a probe took so much longer than its timeout that this process cannot have run

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // tiebreakDelay returns how long this node lets the other voter go first in a tiebreak (SAFETY §6.23). Current
@@ -17,8 +16,7 @@ func (pa *Partitions) tiebreakDelay(voters []string) time.Duration {
 	if len(voters) != 2 || i < 0 {
 		return 0
 	}
-	impaired := slices.ContainsFunc(pa.Findings(), func(f status.Finding) bool { return f.Impairs(me) })
-	if !yields(pa.Storage(), me, voters[1-i], impaired) {
+	if !yields(pa.Storage(), me, voters[1-i], pa.MayBeImpaired()) {
 		return 0
 	}
 	times := pa.Config.Times()
@@ -26,6 +24,13 @@ func (pa *Partitions) tiebreakDelay(voters []string) time.Duration {
 		return max(0, min(2*times.TTL, times.TOrphan-pa.Votes.TiebreakTime()))
 	}
 	return 2 * times.TTL
+}
+
+// leadsTooSlowly reports whether this node lacks a lease only through its own fault. The other voter still follows it
+// and would not enter a tiebreak, so this node would win however long it waits.
+func (pa *Partitions) leadsTooSlowly(voters []string) bool {
+	return pa.MayBeImpaired() && pa.Raft.IsLeader() &&
+		slices.ContainsFunc(voters, func(v string) bool { return v != pa.Self().Node && pa.Raft.Answers(v) })
 }
 
 // yields reports whether node should let other go first.

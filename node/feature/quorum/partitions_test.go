@@ -357,7 +357,7 @@ func newTestPartition(t *testing.T) *testPartition {
 	base := w.Base()
 	base.Host, base.Config.DataDir = w, t.TempDir()
 	deps := feature.Deps{Base: base, Raft: w.Raft, Standing: st, Life: func() uint64 { return 0 },
-		Findings: func() []status.Finding { return nil }}
+		Findings: func() []status.Finding { return nil }, MayBeImpaired: func() bool { return false }}
 	return &testPartition{world: w, Partitions: &Partitions{Deps: deps, member: fakeMember{w: w}, probe: probe,
 		rules: detect.Default(base.Config.Times().TTL), newer: make(LaterIncarnations, 1)}}
 }

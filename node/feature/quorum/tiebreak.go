@@ -116,7 +116,7 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, pa.Self().Node) &&
 				!pa.member.MayBeClone()}
 		if in.Pair && !in.Quorate {
-			in.Delay = pa.tiebreakDelay(voters)
+			in.Delay, in.Touch = pa.tiebreakDelay(voters), in.Touch || pa.leadsTooSlowly(voters)
 		}
 		answer = nil
 		was := r.State()
