@@ -129,11 +129,13 @@ func validCells() (out []cell) {
 	return out
 }
 
-// hardCells holds the combinations of more than two choices that have revealed faults.
+// hardCells holds the combinations of more than two choices that have revealed faults or long pauses.
 var hardCells = []cell{
 	{three, part{port, "raft", 7421}, oneWay, leaderPrimary},
 	{three, part{port, "raft", 7421}, flapping, leader},
 	{pair, part{port, "raft", 7421}, dead, leader},
+	{three, part{port, "iscsi", 3260}, dead, primary},
+	{pair, part{port, "iscsi", 3260}, oneWay, primary},
 	{three, part{port, "iscsi", 3260}, small, primary},
 	{three, part{port, "api", 7420}, dead, leader},
 	{three, part{disk, dataDisk, 0}, slow, leaderPrimary},
