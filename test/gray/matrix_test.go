@@ -29,7 +29,7 @@ const (
 // sample holds the cells that `make check` runs.
 var sample = []cell{
 	{three, part{link, "first", 1}, dead, leaderPrimary},
-	{three, part{disk, volumesDisk, 0}, dead, primary},
+	{three, part{process, "storage", 0}, dead, primary},
 }
 
 func TestMain(m *testing.M) {
