@@ -7,18 +7,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// zoneMates returns the number of other live voters in the zone of a node.
-func (p *voterPlan) zoneMates(id string) (n int) {
-	zone := p.Zones[id]
-	if zone == "" || mutation.Off(mutation.VotesSpreadOverZones) {
+// zoneMates returns the number of other live voters in the zone of a node. A node without a zone may be in any
+// zone, so the most crowded one counts. Only a witness, which exists to be elsewhere, is assumed to be alone.
+func (p *voterPlan) zoneMates(id string) (most int) {
+	if r := p.recs[id]; p.Zones[id] == "" && r != nil && r.Roles.Witness || mutation.Off(mutation.VotesSpreadOverZones) {
 		return 0
 	}
+	voters := map[string]int{}
 	for other := range p.voters {
-		if other != id && p.Zones[other] == zone && p.alive(other) {
-			n++
+		if zone := p.Zones[other]; other != id && zone != "" && p.alive(other) {
+			voters[zone]++
+			most = max(most, voters[zone])
 		}
 	}
-	return n
+	if zone := p.Zones[id]; zone != "" {
+		return voters[zone]
+	}
+	return most
 }
 
 // bestCandidate returns the first of the candidates whose zone has the fewest voters.
@@ -28,8 +33,10 @@ func (p *voterPlan) bestCandidate(cand []*members.Record) *members.Record {
 
 // spreadOverZones promotes a candidate if its vote would be better placed than that of a current voter
 // (SAFETY §6.22). makeOdd then demotes a voter of the most crowded zone. That voter need not be the leader,
-// because its zone has at least two. Nothing moves while a voter is down or another change is due.
+// because its zone has at least two. Nothing moves while a voter is down or another change is due, and no vote
+// moves to a node without a zone.
 func (p *voterPlan) spreadOverZones(cand []*members.Record) {
+	cand = slices.DeleteFunc(cand, func(r *members.Record) bool { return p.Zones[r.Name] == "" })
 	if n := len(p.voters); len(p.out) > 0 || len(cand) == 0 || n < 3 || n%2 == 0 || n > p.Policy.MaxVoters {
 		return
 	}
@@ -38,7 +45,9 @@ func (p *voterPlan) spreadOverZones(cand []*members.Record) {
 		if !p.alive(id) {
 			return
 		}
-		most = max(most, p.zoneMates(id))
+		if p.Zones[id] != "" {
+			most = max(most, p.zoneMates(id))
+		}
 	}
 	if best := p.bestCandidate(cand); p.zoneMates(best.Name) < most {
 		p.step(OpAddVoter, best.Name, "another zone has more voters than the node's zone")
