@@ -436,7 +436,7 @@ func (d *Daemon) advertised(id identity.Identity) members.Addresses {
 		if err != nil {
 			has = nil
 		}
-		own = addrbook.OwnHost(has, id.Host, d.alt(id))
+		own = addrbook.OwnHost(has, addrbook.InterfaceAddrs(id.Interface), id.Host, d.alt(id))
 	}
 	at := func(addr string) string {
 		h, p, err := net.SplitHostPort(addr)

@@ -546,6 +546,7 @@ func (m *member) followMembership(ctx context.Context) {
 					return false
 				}
 				moved := id.Learn(rec, peers)
+				moved = addrbook.LearnInterface(id) || moved
 				return id.LearnSigners(ms, keyring.Signs) || moved
 			})
 			if err != nil {

@@ -154,7 +154,7 @@ func ImportedAltKey(r *members.Record) string { return "node.alt-address." + str
 // UpdateRecords is the leader task that keeps the members' addresses in the cluster state up to date. The
 // separate task that maintains the voters compares them with the Raft configuration and updates it.
 func (wh *Book) UpdateRecords(ctx context.Context) {
-	said := wh.Table.Addresses()
+	said, leases := wh.Table.Addresses(), wh.Table.Leases()
 	var moved []members.Record
 	var back []localnode.Peer // nodes that have a hint but are back at their recorded address
 	wh.Cluster().Read(func(v machines.View) {
@@ -165,6 +165,9 @@ func (wh *Book) UpdateRecords(ctx context.Context) {
 			}
 			if v.Settings.Format() < members.FormatWithAlt || a.Alt == a.Host(false) {
 				a.Alt = ""
+			}
+			if a.Alt == "" && needsAlt(leases[r.Name].FailedLinks) {
+				a.Alt = r.Addresses.Alt // the removal waits for the first network
 			}
 			at := localnode.PeerOf(r.Name, r.Addresses)
 			if ok && a.Raft == at.Raft && a.API == at.API && wh.withHint(at) != at {
@@ -193,6 +196,13 @@ func (wh *Book) UpdateRecords(ctx context.Context) {
 			map[string]any{"node": r.Name, "address": r.Addresses.API})
 	}
 	wh.freeAddresses(ctx)
+}
+
+// needsAlt reports whether a node with these failed links reaches another node only over the second network.
+func needsAlt(failed []lease.FailedLink) bool {
+	return slices.ContainsFunc(failed, func(first lease.FailedLink) bool {
+		return first.Faulty && !slices.ContainsFunc(failed, func(l lease.FailedLink) bool { return l.Alt && l.Node == first.Node })
+	})
 }
 
 func describeHosts(a members.Addresses) string {
@@ -349,23 +359,64 @@ func DescribeAttempts(ps []localnode.Peer) string {
 // the address that the other nodes already have, as long as the machine still has it. The first
 // address is not stable, because it changes with every bridge and floating IP address.
 //
-// The second address alt is never chosen. A machine that has alt keeps known even while the link of
-// known is down, because either recorded address identifies the member (SAFETY §3.23).
-func OwnHost(has []net.Addr, known, alt string) string {
-	first := ""
+// The second address alt is never chosen. A machine that has alt keeps known while the link of known is
+// down, because either recorded address identifies the member (SAFETY §3.23). It does not if another address
+// has replaced known, as on a clone: one in the subnet of known, or one of link, which lists the addresses of
+// the interface that last had known.
+func OwnHost(has, link []net.Addr, known, alt string) string {
+	knownIP, altIP := net.ParseIP(known), net.ParseIP(alt)
+	var first, replacement string
+	hasAlt := false
 	for _, a := range has {
 		n, ok := a.(*net.IPNet)
-		if !ok || !n.IP.IsGlobalUnicast() {
-			continue
-		}
-		switch isAlt := n.IP.Equal(net.ParseIP(alt)); {
-		case n.IP.Equal(net.ParseIP(known)) != isAlt && known != "":
+		switch {
+		case !ok || !n.IP.IsGlobalUnicast():
+		case n.IP.Equal(altIP):
+			hasAlt = true
+		case n.IP.Equal(knownIP):
 			return known
-		case !isAlt:
+		default:
 			first = cmp.Or(first, n.IP.String())
+			if n.Contains(knownIP) || includes(link, n.IP) && (n.IP.To4() == nil) == (knownIP.To4() == nil) {
+				replacement = cmp.Or(replacement, n.IP.String())
+			}
 		}
 	}
+	if hasAlt && known != "" {
+		return cmp.Or(replacement, known)
+	}
 	return cmp.Or(first, known, "127.0.0.1") // no network at the moment; assume that it returns
+}
+
+func includes(addrs []net.Addr, ip net.IP) bool {
+	return slices.ContainsFunc(addrs, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && n.IP.Equal(ip) })
+}
+
+// InterfaceAddrs returns the addresses of a network interface, or nil if it has none or does not exist.
+func InterfaceAddrs(name string) []net.Addr {
+	i, err := net.InterfaceByName(name)
+	if err != nil {
+		return nil
+	}
+	addrs, _ := i.Addrs()
+	return addrs
+}
+
+// LearnInterface records which interface has the first address of a node with two addresses, for OwnHost. It
+// reports whether that was a change.
+func LearnInterface(id *identity.Identity) bool {
+	ip := net.ParseIP(id.Host)
+	if id.Alt == "" || includes(InterfaceAddrs(id.Interface), ip) {
+		return false
+	}
+	all, _ := net.Interfaces() // the next change of the cluster state repeats the search
+	for _, i := range all {
+		if addrs, _ := i.Addrs(); includes(addrs, ip) {
+			id.Interface = i.Name
+			return true
+		}
+	}
+	return false
 }
 
 // Dial checks that another node's control process is reachable by opening a connection and closing

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -37,22 +38,35 @@ func TestTheKnownAddressStays(t *testing.T) {
 		{"the cable is out", "10.0.0.1", "10.0.0.1", has("127.0.0.1")},
 		{"there never was a network", "", "127.0.0.1", nil},
 	} {
-		if got := OwnHost(c.has, c.known, ""); got != c.want {
+		if got := OwnHost(c.has, nil, c.known, ""); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}
-	// A machine with the second address is the member (SAFETY §3.23). A clone has neither address.
+	// A machine with the second address is the member (SAFETY §3.23). A clone has another first address.
 	for _, c := range []struct {
 		name, known, want string
 		has               []net.Addr
 	}{
 		{"the second address is listed first", "", "10.0.0.1", has("10.0.2.1", "10.0.0.1")},
-		{"the first network is down", "10.0.0.1", "10.0.0.1", has("10.0.3.1", "10.0.2.1")},
+		{"the first network is down", "10.0.0.1", "10.0.0.1", has("10.0.3.1", "10.0.2.1", "2001:db8::1")},
+		{"a clone with the same second address", "10.0.0.1", "10.0.0.7", has("10.0.3.1", "10.0.2.1", "10.0.0.7")},
+		{"the interface is in another subnet", "10.0.0.1", "10.1.0.1", has("10.0.3.1", "10.0.2.1", "10.1.0.1")},
 		{"a clone", "10.0.0.1", "10.0.0.7", has("10.0.0.7", "10.0.2.7")},
 	} {
-		if got := OwnHost(c.has, c.known, "10.0.2.1"); got != c.want {
+		if got := OwnHost(c.has, has("10.1.0.1", "2001:db8::1"), c.known, "10.0.2.1"); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
+	}
+}
+
+func TestTheInterfaceIsRemembered(t *testing.T) {
+	id := identity.Identity{Host: "127.0.0.1", Alt: "10.0.2.1"}
+	if !LearnInterface(&id) || LearnInterface(&id) || id.Interface != "lo" {
+		t.Errorf("the interface is %q", id.Interface)
+	}
+	id.Host = "198.51.100.77"
+	if LearnInterface(&id) || id.Interface != "lo" {
+		t.Errorf("while the address is missing, the interface is %q", id.Interface)
 	}
 }
 
@@ -141,5 +155,34 @@ func TestRenewalClearsAHint(t *testing.T) {
 	m.UpdateRecords(t.Context())
 	if at := m.Locate("n2"); at != "n2:1" {
 		t.Errorf("n2 renews its lease from n2:1, and is looked for at %s", at)
+	}
+}
+
+func TestASecondAddressInUseIsNotRemoved(t *testing.T) {
+	t.Parallel()
+	clock := env.NewManual(env.Boot(time.Hour))
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft, "n2")
+	for _, n := range []string{"n1", "n2"} {
+		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: members.FormatWithAlt})
+	}
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: members.FormatWithAlt})
+	m := &Book{Base: h.Base(), ID: identity.Keep(identity.Identity{Node: "n1"}, t.TempDir()),
+		Table: lease.NewTable(detect.Default(3*time.Second), clock), Raft: h.Raft}
+	m.Table.Lead()
+	for _, c := range []struct {
+		name, configured, want string
+		failed                 []lease.FailedLink
+	}{
+		{"the address is added", "10.0.2.2", "10.0.2.2", nil},
+		{"the first link is dead", "", "10.0.2.2", []lease.FailedLink{{Node: "n1", Faulty: true}}},
+		{"another node is down", "", "", []lease.FailedLink{{Node: "n3", Faulty: true}, {Node: "n3", Alt: true, Faulty: true}}},
+	} {
+		m.Table.RecordRenewal(lease.Renewal{Node: "n2", Incarnation: 1, BootID: "b", FailedLinks: c.failed,
+			Addresses: members.Addresses{API: "10.0.1.2:2", Raft: "10.0.1.2:1", Alt: c.configured}}, 1, nil)
+		m.UpdateRecords(t.Context())
+		if rec, _ := m.Record("n2"); rec.Addresses.Alt != c.want {
+			t.Errorf("%s: the second address is %q", c.name, rec.Addresses.Alt)
+		}
 	}
 }

@@ -38,6 +38,8 @@ type Identity struct {
 	Host string `json:"host,omitempty"`
 	// Alt is the second address that the cluster has recorded for this node.
 	Alt string `json:"alt,omitempty"`
+	// Interface is the network interface that last had Host. It is recorded only while Alt is set.
+	Interface string `json:"interface,omitempty"`
 	// Moved holds, by node name, the addresses to try instead of those in the cluster state.
 	Moved map[string]Hint `json:"moved,omitempty"`
 	// Founding is set if the cluster was created on this node and its first record may not be
