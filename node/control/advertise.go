@@ -78,7 +78,7 @@ func (m *member) hosts() (h multihome.Hosts) {
 	return h
 }
 
-// apiHosts returns the names and the address under which clients reach this node's API port.
+// apiHosts returns the names and the addresses under which clients reach this node's API port.
 func (m *member) apiHosts() []string {
-	return []string{m.identity().Node, localnode.WithoutPort(m.advertised().API), m.d.advertiseName}
+	return []string{m.identity().Node, localnode.WithoutPort(m.advertised().API), m.d.advertiseName, m.identity().Alt}
 }

@@ -232,17 +232,17 @@ func (kr *Ring) certifyServer(r *http.Request) (any, error) {
 }
 
 // confirmedHosts returns the requested hosts that belong to node, so that a node without the CA key
-// cannot pose as another machine to a scraper. These are the node's name, its recorded API address,
-// and host names that resolve to that address. The name of another member and the address of
+// cannot pose as another machine to a scraper. These are the node's name, its recorded addresses,
+// and host names that resolve to one of them. The name of another member and the address of
 // another active member are never confirmed.
 func confirmedHosts(list []members.Record, node string, requested []string, resolve func(string) []string) []string {
 	var own, foreign []string
 	for _, r := range list {
 		switch address := localnode.WithoutPort(r.Addresses.API); {
 		case r.Name == node:
-			own = pki.ServerHosts(address)
+			own = pki.ServerHosts(address, r.Addresses.Alt)
 		case r.Active():
-			foreign = append(foreign, r.Name, address)
+			foreign = append(foreign, r.Name, address, r.Addresses.Alt)
 		default:
 			foreign = append(foreign, r.Name)
 		}

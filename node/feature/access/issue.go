@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
@@ -83,21 +85,25 @@ func (a *Access) token(x issued) api.HostToken {
 
 func (a *Access) authorities() string { return string(pki.EncodeCAs(a.Keys.Files.CAs()...)) }
 
-// addresses returns the API addresses of the members. Witnesses come last, because they refuse most
-// changes.
-func (a *Access) addresses() []string {
+func (a *Access) addresses() (out []string) {
+	a.Cluster().Read(func(v machines.View) { out = apiAddresses(v.Members.State().List()) })
+	return out
+}
+
+// apiAddresses returns the API addresses of the members. Witnesses come last, because they refuse most
+// changes. The second address of a node follows its first, so that a dead network costs a client one timeout.
+func apiAddresses(list []members.Record) []string {
 	var full, witnesses []string
-	a.Cluster().Read(func(v machines.View) {
-		for _, m := range v.Members.State().List() {
-			switch {
-			case m.Addresses.API == "":
-			case m.Roles.Storage || m.Roles.Host:
-				full = append(full, m.Addresses.API)
-			default:
-				witnesses = append(witnesses, m.Addresses.API)
-			}
+	for _, m := range list {
+		both := multihome.OnHosts(m.Addresses.API, multihome.Pair(m.Addresses.API, m.Addresses.Alt))
+		switch {
+		case m.Addresses.API == "":
+		case m.Roles.Storage || m.Roles.Host:
+			full = append(full, both...)
+		default:
+			witnesses = append(witnesses, both...)
 		}
-	})
+	}
 	return append(full, witnesses...)
 }
 

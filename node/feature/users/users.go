@@ -32,7 +32,7 @@ type Users struct {
 	feature.Deps
 	access  *access.Access
 	targets Targets
-	// ownHosts returns this node's name, its address, and the configured name of that address.
+	// ownHosts returns this node's name, its address, the configured name of that address, and its second address.
 	ownHosts func() []string
 	// router returns the handler of the member's API.
 	router func() http.Handler
