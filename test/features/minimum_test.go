@@ -74,7 +74,21 @@ func TestMinInSync(t *testing.T) {
 		}
 	}
 
+	run("volume create idle --size 1M --replicas 2 --min-in-sync 2 --node n1,n2", "idle")
+	run("volume show idle", "health: ok")
+	run("snapshot create idle s", "ready")
 	done, _ := stall()
+	c.Wait("the idle volume is below its minimum", time.Minute, func() (bool, string) {
+		s, err := n1.Status()
+		return err == nil && cluster.Problem(s, api.ProblemVolumeBelowMinimum, "idle") != nil, cluster.JSON(s.Problems)
+	})
+	run("snapshot rollback idle s --yes --timeout 5s", "cannot roll back volume idle: writes wait")
+	// A forced rollback waits like any other write.
+	_, _ = n1.Command(ctx, "clusteradm snapshot rollback idle s --yes --force --timeout 2s")
+	run("status", "is stuck: writes wait")
+	if s, err := n1.Status(); err != nil || cluster.Problem(s, api.ProblemVolumeFailingOver, "idle") != nil {
+		t.Errorf("status reports a failover: %v %s", err, cluster.JSON(s.Problems))
+	}
 	n2.Start()
 	completes(done)
 	c.WaitForVoters()

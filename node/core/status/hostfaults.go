@@ -28,7 +28,7 @@ func hostFaultCause(p *View, v *storage.Volume) string {
 	case len(p.CutOff[v.Config.UUID]) > 0:
 		return "a host has no path to its primary " + v.Config.Primary + "; for details, run clusteradm status"
 	case writesWait(p, v):
-		return writesWaitCause(v)
+		return WritesWaitCause(v)
 	case refusesWrites(p, v):
 		return "writes fail, because its disk on " + v.Config.Primary + " is full"
 	}

@@ -16,7 +16,8 @@ func writesWait(p *View, v *storage.Volume) bool {
 	return r != nil && r.State == "serving"
 }
 
-func writesWaitCause(v *storage.Volume) string {
+// WritesWaitCause describes a volume that has fewer in-sync replicas than its minimum.
+func WritesWaitCause(v *storage.Volume) string {
 	return fmt.Sprintf("writes wait, because the volume requires %d in-sync replicas and has %d",
 		v.Config.MinInSync, len(v.Config.ISR))
 }
@@ -32,7 +33,7 @@ func (out *problems) addWritesWait(p *View, v *storage.Volume, is string) {
 		action = "add a replica with clusteradm volume replica add " + v.Name
 	}
 	out.add(api.ProblemVolumeBelowMinimum, v.Name, api.Problem{Severity: api.HealthFaulted,
-		What: is + "not accepting writes", Cause: writesWaitCause(v),
+		What: is + "not accepting writes", Cause: WritesWaitCause(v),
 		Action:  action + ", and writes continue automatically; to accept writes with less redundancy now, lower the minimum",
 		Command: storage.LowerMinimumCommand(v.Name, len(v.Config.ISR))})
 }

@@ -109,6 +109,8 @@ func (p *View) RollbackOf(v *storage.Volume) *api.VolumeRollback {
 		out.Paused, out.Why = true, "the cluster state was restored or forced, so the rollback may already have finished"
 	case p.Leases != nil && !p.RunsStorage(v.Config.Primary):
 		out.Why = "the primary " + v.Config.Primary + " is not available"
+	case writesWait(p, v):
+		out.Why = WritesWaitCause(v)
 	}
 	return out
 }
@@ -165,5 +167,5 @@ func (out *problems) addSnapshotRollback(p View, a *api.Volume) api.Volume {
 		out.add(x.Code, v.Name, x)
 	}
 	v.Rollback = nil
-	return volumeOf(p, &v, p.Storage.LUNsOf(a.UUID))
+	return storedVolumeOf(p, &v, p.Storage.LUNsOf(a.UUID))
 }

@@ -96,6 +96,10 @@ func planRollback(p *status.View, who api.Principal, v *storage.Volume, s *stora
 	if len(plan.Obstacles) > 0 && !who.Sees("") { // the names may belong to the cluster
 		plan.Obstacles = []api.Error{obstacle(v, api.ReasonAttached, "clusteradm disk list", "it is in use")}
 	}
+	if v.Config.BelowMinimum() {
+		plan.Obstacles = append(plan.Obstacles, obstacle(v, "", storage.LowerMinimumCommand(v.Name, len(v.Config.ISR)),
+			status.WritesWaitCause(v)))
+	}
 	for _, node := range v.Config.ISR {
 		if l := p.Leases[node]; l.Left > 0 && l.Space < plan.Space {
 			plan.Obstacles = append(plan.Obstacles, obstacle(v, api.ReasonNoSpace, "clusteradm node show "+node,
