@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -28,6 +29,8 @@ type Node struct {
 	Power       bool   // a fence device can power it off
 	Leaving     bool   // the node is shutting down, so its services must stop
 	Drained     bool   // the node is drained, which has the same effect on services as standby
+	// DeadNetwork is a subnet to which the node's link is dead. Services with an address in it avoid the node.
+	DeadNetwork netip.Prefix
 }
 
 // Cluster is the input from which a plan is computed.
@@ -287,7 +290,7 @@ func (p *picker) planMove(s *service.Service, stop func(why, to string) *Step) (
 		wait = Wait{why + ", but no other node can run it: " + cmp.Or(others, "there is no other node"), ForNode,
 			"clusteradm service edit " + s.Name + " --help"}
 	}
-	if excluded := p.excluded(o.Node); excluded != "" {
+	if excluded := p.excluded(s, o.Node); excluded != "" {
 		to, why := p.pick(s)
 		if to != "" {
 			return stop(excluded+", so the service is moving to "+to, to), Wait{}
@@ -454,21 +457,28 @@ func rank(d *service.Domain, node string) int {
 
 // refuses returns why a node does not accept a service, or "" if it does.
 func (p *picker) refuses(s *service.Service, node string) string {
-	return cmp.Or(p.cannot(s, node), p.excluded(node))
+	return cmp.Or(p.cannot(s, node), p.excluded(s, node))
 }
 
-// excluded returns why an operator keeps services away from a node, or "".
-func (p *picker) excluded(node string) string {
+// excluded returns why a service should leave and avoid a node that could run it, or "".
+func (p *picker) excluded(s *service.Service, node string) string {
+	dead := p.nodes[node].DeadNetwork
+	inDead := func(c service.Claim) bool {
+		a, err := netip.ParseAddr(c.Name)
+		return err == nil && c.Kind == "address" && dead.Contains(a)
+	}
 	switch {
 	case p.c.Services.Standby[node]:
 		return node + " is in standby"
 	case p.nodes[node].Drained:
 		return node + " is drained"
+	case dead.IsValid() && slices.ContainsFunc(s.Claims(), inDead):
+		return "the link of " + node + " to " + dead.String() + " is dead"
 	}
 	return ""
 }
 
-// cannot is like refuses, but ignores whether the node is drained or in standby.
+// cannot is like refuses, but ignores the reasons of excluded.
 func (p *picker) cannot(s *service.Service, node string) string {
 	n, known := p.nodes[node]
 	own := s.Owner != nil && s.Owner.Node == node

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"encoding/json"
+	"net/netip"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -43,6 +44,8 @@ type FailedLink struct {
 	Dead time.Duration `json:"dead_ns,omitempty"`
 	// NoCarrier is set if the reporting node's own interface to the network is down.
 	NoCarrier bool `json:"no_carrier,omitempty"`
+	// Subnet is the subnet of the reporting node's address on the network, if an interface has that address.
+	Subnet netip.Prefix `json:"subnet,omitzero"`
 }
 
 // Keys is a node's report about the cluster keys that it holds.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"syscall"
@@ -31,7 +32,8 @@ func (re *Checker) WatchLinks(ctx context.Context) {
 		}
 		failed = append(failed, re.singleLinks(ctx, single, &silent)...)
 		for i := range failed {
-			failed[i].NoCarrier = !hasCarrier(own.Host(failed[i].Alt))
+			host := own.Host(failed[i].Alt)
+			failed[i].NoCarrier, failed[i].Subnet = !hasCarrier(host), subnetOf(host)
 		}
 		re.links.Store(&failed)
 	}
@@ -163,4 +165,16 @@ func hasCarrier(host string) bool {
 		}
 	}
 	return false
+}
+
+// subnetOf returns the subnet of a local address, or the zero value if no interface has the address.
+func subnetOf(host string) netip.Prefix {
+	ip, _ := netip.ParseAddr(host)
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
+		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr() == ip {
+			return p.Masked()
+		}
+	}
+	return netip.Prefix{}
 }

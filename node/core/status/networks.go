@@ -3,10 +3,13 @@ package status
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
@@ -70,6 +73,57 @@ func (b brokenPairs) suspects(p *View, alt bool, nodes []string) []string {
 	}
 	most := score(slices.MaxFunc(nodes, func(x, y string) int { return score(x) - score(y) }))
 	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return score(n) < most })
+}
+
+// StrandsMembers reports whether node, as the leader, would be out of reach for the members without a second
+// address: its first link is dead, and that of another running voter with two addresses is in a better state.
+func StrandsMembers(p *View, node string) bool {
+	all := p.Members.List()
+	if !slices.ContainsFunc(all, func(r members.Record) bool { return r.Status != members.Left && r.Addresses.Alt == "" }) {
+		return false
+	}
+	damage := func(n string) int {
+		peers := slices.DeleteFunc(slices.Clone(all), func(r members.Record) bool {
+			return r.Name == n || r.Addresses.Alt == "" || !p.hasLease(r.Name)
+		})
+		works := func(r members.Record) bool { l := p.failedLink(n, r.Name, false); return !l.Faulty || l.Dead == 0 }
+		switch {
+		case p.lacksCarrier(n, false):
+			return 2
+		case len(peers) > 0 && !slices.ContainsFunc(peers, works):
+			return 1
+		}
+		return 0
+	}
+	own := damage(node)
+	return own > 0 && slices.ContainsFunc(p.Raft.Voters, func(v string) bool {
+		return p.hasLease(v) && p.Members.Members[v].Addresses.Alt != "" && damage(v) < own
+	})
+}
+
+// deadNetworkAfter is how long a node's link may be dead before services leave it. It equals the time that a
+// service waits for a carrier.
+const deadNetworkAfter = 10 * time.Second
+
+// DeadNetworks returns, by node, the subnet of a cluster network to which that node alone has a dead link. Links
+// that have just recovered still count as failed, so the last port of a returning switch is not blamed.
+//
+// DeadNetworks reads the members and leases of p.
+func DeadNetworks(p *View) map[string]netip.Prefix {
+	out := map[string]netip.Prefix{}
+	for _, alt := range []bool{false, true} {
+		broken := brokenPairsOf(p, alt, func(a, b lease.FailedLink) bool { return a.Faulty || b.Faulty })
+		if len(broken) == 0 {
+			continue
+		}
+		suspects := broken.suspects(p, alt, slices.Sorted(maps.Keys(broken)))
+		node := suspects[0]
+		recent := func(peer string) bool { return p.failedLink(node, peer, alt).Dead < deadNetworkAfter }
+		if len(suspects) == 1 && !slices.ContainsFunc(broken[node], recent) {
+			out[node] = p.failedLink(node, broken[node][0], alt).Subnet
+		}
+	}
+	return out
 }
 
 // networkProblems reports the failed links of both cluster networks, at the nodes that explain them.

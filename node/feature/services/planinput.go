@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
@@ -27,7 +28,7 @@ func (s *services) cluster() plan.Cluster {
 		if len(out.Services.Services) == 0 {
 			return
 		}
-		drained := drain.In(v)
+		drained, dead := drain.In(v), status.DeadNetworks(&status.View{Members: v.Members.State(), Leases: leases})
 		for _, r := range v.Members.State().List() {
 			seen := leases[r.Name]
 			expired := leads && seen.Left <= 0
@@ -36,7 +37,7 @@ func (s *services) cluster() plan.Cluster {
 				continue
 			}
 			n := plan.Node{Name: r.Name, Incarnation: r.Incarnation, Member: r.Active(), Up: r.Active(),
-				Power: len(v.Fencing.PowerWays(r.Name).Ways) > 0, Drained: !drained[r.Name].IsZero()}
+				Power: len(v.Fencing.PowerWays(r.Name).Ways) > 0, Drained: !drained[r.Name].IsZero(), DeadNetwork: dead[r.Name]}
 			var w nodeReport
 			if seen.Renewal.Incarnation == r.Incarnation {
 				w, _ = lease.FeatureReport[nodeReport](seen, reportKey)
