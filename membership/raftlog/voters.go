@@ -33,6 +33,7 @@ type Health struct {
 	Alive   bool          // its lease is valid
 	Stable  time.Duration // how long it has been alive without interruption
 	Applied uint64        // index its state has reached
+	Unfit   bool          // as the leader, it would transfer leadership away again
 }
 
 // VoterPolicy bounds what PlanVoters does. Zero fields take the defaults.
@@ -60,7 +61,7 @@ type VoterInput struct {
 	Members []members.Record // from the cluster state
 	Config  Configuration
 	Health  map[string]Health // by node; missing = not alive
-	Zones   map[string]string // by node; a node without a zone shares it with no other node
+	Zones   map[string]string // by node; "" or missing = unknown
 	Leader  string            // this node
 	Index   uint64            // the leader's applied index
 }
@@ -81,7 +82,7 @@ type VoterInput struct {
 //   - A node that left or was removed is dropped as soon as the others have a majority without it.
 //   - The plan aims for two voters only if VoterPolicy.Pair is set.
 //   - The voters are spread over as many zones as possible.
-//   - A witness does not lead while another voter can.
+//   - A witness does not lead while another voter is fit to.
 func PlanVoters(in VoterInput) []Change {
 	p := newVoterPlan(in)
 	p.addNonvoters()
@@ -300,8 +301,15 @@ func (p *voterPlan) transferLeadership() {
 	if l == nil || !l.Roles.Witness && l.Status != members.Leaving && p.present(p.Leader) {
 		return
 	}
-	for _, r := range sortedRecords(p.Members) {
+	recs := sortedRecords(p.Members)
+	slices.SortStableFunc(recs, func(a, b *members.Record) int {
+		return boolInt(p.Health[a.Name].Unfit) - boolInt(p.Health[b.Name].Unfit)
+	})
+	for _, r := range recs {
 		h := p.Health[r.Name]
+		if h.Unfit && l.Status != members.Leaving && p.present(p.Leader) {
+			return // the node would return leadership to this witness
+		}
 		if p.voters[r.Name] && r.Name != p.Leader && r.Status == members.Member && !r.Roles.Witness && h.Alive &&
 			h.Applied+p.Policy.MaxLag >= p.Index {
 			why := "the leader is a witness"

@@ -16,6 +16,7 @@ import (
 //
 //	L leader            V voter in raft   N nonvoter in raft   (neither: not in raft)
 //	v wants a vote      w witness         d not alive          s alive but not stable
+//	u unfit to lead
 //	b behind            a has an old address in raft
 //	status: j joining, m member (default), g leaving, l left, e evicted, f fenced, x no record
 func voterInput(lines string) VoterInput {
@@ -53,6 +54,7 @@ func voterInput(lines string) VoterInput {
 			if has("b") {
 				h.Applied = 100
 			}
+			h.Unfit = has("u")
 			in.Health[name] = h
 		}
 	}
@@ -110,6 +112,8 @@ func TestPlanVoters(t *testing.T) {
 		{"four with one down wait", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Vve d", ""},
 		{"witnesses vote last", "n1 LVv\nn2 Nw\nn3 Nv\nn4 Nv", "add-voter n3, add-voter n4"},
 		{"but they do", "n1 LVv\nn2 Nw\nn3 Nv", "add-voter n3, add-voter n2"},
+		{"a witness skips an unfit voter", "n1 Vvu\nn2 LVw\nn3 Vv", "transfer-leadership n3"},
+		{"a witness leads if no other voter is fit", "n1 Vvu\nn2 LVw\nn3 Vvd", ""},
 		{"a witness does not lead", "n1 LVw\nn2 Vv\nn3 Vv", "transfer-leadership n2"},
 		{"unless nobody else can", "n1 LVw\nn2 Vv d\nn3 Vvb", ""},
 		{"an evicted voter keeps its place until it is fenced", "n1 LVv\nn2 Vv\nn3 Vve d\nn4 Nv", ""},

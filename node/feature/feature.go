@@ -119,8 +119,8 @@ func Loops(loops ...func(context.Context)) []func(context.Context) { return loop
 // Raft choose.
 func (n *Deps) Successor() string {
 	l := n.Table.Leases()
-	for _, v := range n.Raft.Configuration().Voters() {
-		if v != n.Self().Node && l[v].Left > 0 && n.Raft.Answers(v) {
+	for _, v := range n.Lead.Successors() {
+		if l[v].Left > 0 && n.Raft.Answers(v) {
 			return v
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -20,13 +21,39 @@ import (
 // a DLM link is dead. The other voter may reach the arbiter, and can then evict this one.
 const arbiterTurn = time.Minute
 
-// linkView returns what decisions about DLM links need, or nil if no node reports a failed link.
+// linkWatch delays evictions while links are recovering. The ports of a switch return one by one, and so do
+// the reports about them, so the last dead link would look like the fault of one node.
+type linkWatch struct {
+	victims string   // the victims of the previous round, with their peers
+	until   env.Boot // no node is evicted before this time
+}
+
+// settled records the result of status.DLMVictims. It reports whether the same links have been dead for half
+// of the timeout, and whether the evictions have been possible for the whole timeout. A plain failure is not
+// delayed, because its victim is listed from half of the timeout.
+func (w *linkWatch) settled(victims []status.DLMVictim, quorate bool, now env.Boot) bool {
+	var links strings.Builder
+	for _, v := range victims {
+		fmt.Fprintln(&links, v.Node, v.Peers)
+	}
+	if links.String() != w.victims {
+		w.victims, w.until = links.String(), max(w.until, now.Add(status.DLMLinkTimeout/2))
+	}
+	if len(victims) > 0 && !quorate {
+		w.until = now.Add(status.DLMLinkTimeout)
+	}
+	return now >= w.until
+}
+
+// linkView returns what decisions about links need, or nil if no node reports a failed link.
 func (ld *Leader) linkView() *status.View {
 	p := &status.View{Leases: ld.Table.Leases()}
 	for _, l := range p.Leases {
 		if len(l.FailedLinks) > 0 {
 			p.Raft = status.Raft{Leader: ld.Self().Node, Voters: ld.Raft.Configuration().Voters()}
-			ld.Cluster().Read(func(v machines.View) { p.Members, p.Locks = v.Members.State(), v.Locks.State() })
+			ld.Cluster().Read(func(v machines.View) {
+				p.Members, p.Locks, p.Storage = v.Members.State(), v.Locks.State(), v.Storage.Shared()
+			})
 			return p
 		}
 	}
@@ -44,9 +71,10 @@ func (ld *Leader) UnreachableMember(node, space string) string {
 
 // evictUnlinked evicts the nodes whose dead DLM link blocks other nodes, unless the cluster would lose
 // its quorum (SAFETY §5.24). A new leader first waits for the reports of all nodes.
-func (ld *Leader) evictUnlinked(ctx context.Context, term uint64) {
+func (ld *Leader) evictUnlinked(ctx context.Context, term uint64, watch *linkWatch) {
 	p := ld.linkView()
 	if p == nil || ld.Table.TimeAsLeader() < ld.Config.Times().TTL || mutation.Off(mutation.DeadDLMLinkFences) {
+		watch.victims = ""
 		return
 	}
 	pair := len(p.Raft.Voters) == 2
@@ -54,6 +82,7 @@ func (ld *Leader) evictUnlinked(ctx context.Context, term uint64) {
 		p.Arbiter = &api.Arbiter{State: api.ArbiterReady}
 	}
 	victims, quorate := status.DLMVictims(p)
+	settled := watch.settled(victims, quorate, ld.Clock.Now())
 	includes := func(node string) bool {
 		return slices.ContainsFunc(victims, func(v status.DLMVictim) bool { return v.Node == node })
 	}
@@ -61,10 +90,12 @@ func (ld *Leader) evictUnlinked(ctx context.Context, term uint64) {
 	case !slices.ContainsFunc(victims, func(v status.DLMVictim) bool { return v.Overdue }):
 	case !quorate && pair && ld.Table.TimeAsLeader() > arbiterTurn:
 		ld.TransferLeadership("", "a DLM link is dead, and the leader cannot reach the arbiter")
-	case !quorate:
+	case !settled:
 	case includes(p.Raft.Leader):
-		i := slices.IndexFunc(p.Raft.Voters, func(n string) bool { return !includes(n) && p.Leases[n].Left > 0 })
-		ld.TransferLeadership(p.Raft.Voters[i], "the DLM link of the leader is dead")
+		others := slices.DeleteFunc(ld.Successors(), func(n string) bool { return includes(n) || p.Leases[n].Left <= 0 })
+		if len(others) > 0 {
+			ld.TransferLeadership(others[0], "the DLM link of the leader is dead")
+		}
 	default:
 		ld.evictDLMVictims(ctx, term, p, victims)
 	}

@@ -40,6 +40,7 @@ func TestADeadDLMLinkEvictsItsNode(t *testing.T) {
 		return rec.Active()
 	}
 	unreachable := map[string][]string{"n1": {"n2", "n4"}, "n2": {"n1", "n3", "n4"}, "n3": {"n2", "n4"}, "n4": {"n1", "n2", "n3"}}
+	var watch linkWatch
 	for dead := time.Second; dead < 2*status.DLMLinkTimeout; dead += time.Second {
 		clock.Step(time.Second)
 		for n, peers := range unreachable {
@@ -49,7 +50,7 @@ func TestADeadDLMLinkEvictsItsNode(t *testing.T) {
 			}
 			m.Table.RecordRenewal(r, h.Raft.Term(), nil)
 		}
-		m.evictUnlinked(t.Context(), h.Raft.Term())
+		m.evictUnlinked(t.Context(), h.Raft.Term(), &watch)
 		if dead < status.DLMLinkTimeout && !active("n2") {
 			t.Fatalf("n2 was evicted after %v", dead)
 		}
@@ -62,5 +63,48 @@ func TestADeadDLMLinkEvictsItsNode(t *testing.T) {
 	}
 	if m.UnreachableMember("n4", "fs") != "n3" || m.UnreachableMember("n1", "fs") != "" {
 		t.Error("n1 must be able to join the lockspace, and n4 must not")
+	}
+}
+
+// The first switch returns, and the port of n4 needs a few seconds longer than the others.
+func TestAReturningSwitchEvictsNoNode(t *testing.T) {
+	clock := env.NewManual(env.Boot(time.Hour))
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft, "n2", "n3", "n4")
+	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(2*time.Second), clock)})
+	m.Table.Lead()
+	nodes := []string{"n1", "n2", "n3", "n4"}
+	for _, n := range nodes {
+		localnodetest.Must(t, h.Raft, lockspace.Join{Member: lockspace.Member{Node: n, Incarnation: 1, Space: "fs"}})
+	}
+	var watch linkWatch
+	const returns = 25 * time.Second
+	for dead := time.Second; dead <= returns+status.DLMLinkTimeout; dead += time.Second {
+		clock.Step(time.Second)
+		for _, n := range nodes {
+			r := lease.Renewal{Node: n, Incarnation: 1}
+			for _, p := range nodes {
+				// The only voter has no carrier, so the evictions would cost the quorum until the switch returns.
+				if p != n && (dead <= returns || n == "n4" || p == "n4") {
+					r.FailedLinks = append(r.FailedLinks, lease.FailedLink{Node: p, Dead: dead, NoCarrier: n == "n1" && dead <= returns})
+				}
+			}
+			m.Table.RecordRenewal(r, h.Raft.Term(), nil)
+		}
+		m.evictUnlinked(t.Context(), h.Raft.Term(), &watch)
+		if rec, _ := m.Record("n4"); rec.Active() != (dead < returns+status.DLMLinkTimeout) {
+			t.Fatalf("n4 has the status %s, %v after the switch returned", rec.Status, dead-returns)
+		}
+	}
+}
+
+// A switch that returns just before the timeout also leaves a dead link for a moment.
+func TestChangingLinksDelayEvictions(t *testing.T) {
+	var w linkWatch
+	now, half := env.Boot(time.Hour), status.DLMLinkTimeout/2
+	two, one := []status.DLMVictim{{Node: "n3", Peers: []string{"n1", "n2"}}}, []status.DLMVictim{{Node: "n3", Peers: []string{"n1"}}}
+	if w.settled(two, true, now) || !w.settled(two, true, now.Add(half)) ||
+		w.settled(one, true, now.Add(half)) || !w.settled(one, true, now.Add(2*half)) {
+		t.Error("the links must settle half a timeout after each change")
 	}
 }

@@ -31,6 +31,7 @@ func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 	var plan voterPlan
 	var vols volumeMaintenance
 	var kept purgePlanner
+	var links linkWatch
 
 	return append([]Task{
 		{"evict lost nodes", often, 0, func(context.Context) { ld.evictLost(termCtx, term) }},
@@ -40,7 +41,8 @@ func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 		{"erase deleted volumes", SlowInterval, 5 * ttl, func(ctx context.Context) { ld.eraseDeleted(ctx, &kept) }},
 		{"evict nodes that block a lockspace", SlowInterval, 5 * ttl,
 			func(ctx context.Context) { ld.evictLockspaceBlockers(ctx, term) }},
-		{"evict nodes whose DLM link is dead", SlowInterval, 5 * ttl, func(ctx context.Context) { ld.evictUnlinked(ctx, term) }},
+		{"evict nodes whose DLM link is dead", SlowInterval, 5 * ttl,
+			func(ctx context.Context) { ld.evictUnlinked(ctx, term, &links) }},
 	}, ld.Duties...)
 }
 

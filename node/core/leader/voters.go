@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
@@ -36,6 +37,8 @@ func (ld *Leader) updateVoters(ctx context.Context, plan *voterPlan) {
 			in.Zones[node] = labels[api.LabelZone]
 		}
 	})
+	me, _ := ld.Record(in.Leader)
+	resigns := me.Roles.Witness || me.Status == members.Leaving
 	for _, r := range in.Members {
 		applied, alive := ld.Table.Applied(localnode.MemberOf(&r))
 		if !alive {
@@ -46,7 +49,8 @@ func (ld *Leader) updateVoters(ctx context.Context, plan *voterPlan) {
 			plan.since[r.Name] = now
 		}
 		plan.since[r.Name] = max(plan.since[r.Name], ld.Table.MayVote(r.Name))
-		in.Health[r.Name] = raftlog.Health{Alive: true, Stable: now.Sub(plan.since[r.Name]), Applied: applied}
+		in.Health[r.Name] = raftlog.Health{Alive: true, Stable: now.Sub(plan.since[r.Name]), Applied: applied,
+			Unfit: resigns && ld.unfit(r.Name, r.Incarnation)}
 	}
 	steps := raftlog.PlanVoters(in)
 	if len(steps) == 0 {

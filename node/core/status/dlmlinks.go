@@ -45,7 +45,7 @@ type DLMVictim struct {
 // whether the cluster has a quorum without them. A link counts only if both ends report it as dead. It
 // counts from half the timeout, so that links which failed together are judged together.
 //
-// DLMVictims reads the members, lockspaces, leases, voters and arbiter of p.
+// DLMVictims reads the members, volumes, lockspaces, leases, voters and arbiter of p.
 func DLMVictims(p *View) (victims []DLMVictim, quorate bool) {
 	dead := brokenPairsOf(p, false, func(a, b lease.FailedLink) bool { return min(a.Dead, b.Dead) >= DLMLinkTimeout/2 })
 	blocked := func(node string) []string {
@@ -66,8 +66,9 @@ func DLMVictims(p *View) (victims []DLMVictim, quorate bool) {
 	}
 }
 
-// compareLosses orders nodes by the cost of their loss: a node without a vote comes first, and the leader
-// last. Among equals, the node that joined last comes first.
+// compareLosses orders nodes by the cost of their loss: first by the number of volumes whose only in-sync
+// replica they have, and then a node without a vote comes first, and the leader last. Among equals, the node
+// that joined last comes first.
 func (p *View) compareLosses(a, b string) int {
 	cost := func(n string) int {
 		switch {
@@ -78,7 +79,20 @@ func (p *View) compareLosses(a, b string) int {
 		}
 		return 0
 	}
-	return cmp.Or(cost(a)-cost(b), p.Members.Members[b].Index-p.Members.Members[a].Index)
+	return cmp.Or(p.soleReplicas(a)-p.soleReplicas(b), cost(a)-cost(b), p.Members.Members[b].Index-p.Members.Members[a].Index)
+}
+
+// soleReplicas returns the number of volumes whose only in-sync replica is on node.
+func (p *View) soleReplicas(node string) (n int) {
+	if p.Storage == nil {
+		return 0
+	}
+	for _, v := range p.Storage.Volumes {
+		if len(v.Config.ISR) == 1 && v.Config.ISR[0] == node {
+			n++
+		}
+	}
+	return n
 }
 
 // quorateWithout reports whether the other running voters are a majority, or can win a tiebreak.

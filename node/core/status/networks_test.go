@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
@@ -60,6 +61,11 @@ func TestDLMVictims(t *testing.T) {
 		{"two voters", "12", "12", "12", "12", nil, "2", false},
 		{"two voters and an arbiter", "12", "12", "12", "12", arbiter, "2", true},
 		{"no carrier", "12", "12", "12", "12", func(p *View) { arbiter(p); p.Leases["1"].FailedLinks[0].NoCarrier = true }, "1", true},
+		{"the only in-sync replica stays", "123", "123", "23", "23", func(p *View) {
+			v := &storage.Volume{}
+			v.Config.ISR = []string{"3"}
+			p.Storage = &storage.State{Volumes: map[string]*storage.Volume{"v": v}}
+		}, "2", true},
 		{"only one end reports", "123", "123", "12", "12", func(p *View) { p.Leases["1"].FailedLinks[0].Dead = 0 }, "", true},
 		{"the second network", "123", "123", "12", "12", func(p *View) {
 			p.Leases["1"].FailedLinks[0].Alt, p.Leases["2"].FailedLinks[0].Alt = true, true
@@ -101,5 +107,54 @@ func TestNetworkProblemsNameTheFaultyPart(t *testing.T) {
 	}
 	if got := fmt.Sprint(networkProblems(*twoNetworks("123", "123", "123", "12 13 23"))); !strings.Contains(got, "lose its quorum") {
 		t.Errorf("the dead DLM links are not reported: %s", got)
+	}
+}
+
+func TestWhoStrandsMembers(t *testing.T) {
+	for _, c := range []struct {
+		name, dead, fourth string
+		want               bool
+	}{
+		{"the leader's cable", "12 13", "", true},
+		{"all nodes have two addresses", "12 13", "10.0.2.4", false},
+		{"another node's cable", "12 23", "", false},
+		{"the switch", "12 13 23", "", false},
+	} {
+		p := twoNetworks("1234", "123", "", c.dead)
+		p.Members.Members["4"].Addresses.Alt = c.fourth
+		delete(p.Leases, "4")
+		if StrandsMembers(p, "1") != c.want {
+			t.Errorf("%s: the result is not %v", c.name, c.want)
+		}
+	}
+}
+
+func TestOnePairBlamesNoLeader(t *testing.T) {
+	p := twoNetworks("123", "123", "", "12")
+	p.Members.Members["3"].Addresses.Alt = ""
+	if StrandsMembers(p, "1") {
+		t.Error("the leader is blamed, although the link of 2 may be the dead one")
+	}
+}
+
+func TestDeadNetworksBlameOneNode(t *testing.T) {
+	recovered := func(p *View) { p.Leases["2"].FailedLinks[1].Dead, p.Leases["3"].FailedLinks[1].Dead = 0, 0 }
+	for _, c := range []struct {
+		name, dead string
+		change     func(*View)
+		want       bool
+	}{
+		{"a port", "12 13", func(*View) {}, true},
+		{"a port that has just failed", "12 13", func(p *View) { p.Leases["1"].FailedLinks[0].Dead = time.Second }, false},
+		{"one pair", "12", func(*View) {}, false},
+		{"the switch", "12 13 23", func(*View) {}, false},
+		{"the last port of a returning switch", "12 13 23", recovered, false},
+	} {
+		p := twoNetworks("123", "123", "", c.dead)
+		c.change(p)
+		got := DeadNetworks(p)
+		if _, blamed := got["1"]; blamed != c.want || !c.want && len(got) > 0 {
+			t.Errorf("%s: %v", c.name, got)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -12,12 +13,12 @@ import (
 // But with an unreliable disk or control process it grants every lease too late, and without its API port the other
 // nodes can neither fail volumes over nor show the status.
 func (d *Diagnosis) stepDown(context.Context) {
-	me, voters, leases := d.Self().Node, d.Raft.Configuration().Voters(), d.Table.Leases()
+	me, voters, leases := d.Self().Node, d.Lead.Successors(), d.Table.Leases()
 	var why string
 	own := d.Current()
 	if i := slices.IndexFunc(own, func(f status.Finding) bool { return f.Impairs(me) }); i >= 0 {
 		why = "the control process of " + me + " or the disk of its Raft log is unreliable: " + own[i].Why
-	} else if !slices.ContainsFunc(voters, func(v string) bool { return v != me && leases[v].Left > 0 && reachesAPI(leases, v, me) }) {
+	} else if !leader.APIReachable(leases, voters, me) {
 		why = "no other voter can reach the API port of " + me
 		voters = slices.DeleteFunc(voters, func(v string) bool { return leases[v].Left <= 0 })
 	} else {
@@ -28,21 +29,6 @@ func (d *Diagnosis) stepDown(context.Context) {
 	}
 }
 
-// reachesAPI reports whether the node from can reach the API port of the node to at one of its addresses, as far as
-// it has reported.
-func reachesAPI(leases map[string]lease.Seen, from, to string) bool {
-	addresses := 1
-	if leases[from].Addresses.Alt != "" && leases[to].Addresses.Alt != "" {
-		addresses = 2
-	}
-	for _, u := range leases[from].Unreached {
-		if u.Node == to && u.What == "api" {
-			addresses--
-		}
-	}
-	return addresses > 0
-}
-
 // successor returns another voter that responds and has no such fault itself, or "". If all nodes have it,
 // leadership therefore stays where it is. The voter's lease does not matter, because this leader may be the reason
 // why it has expired.
@@ -50,7 +36,7 @@ func successor(me string, voters []string, leases map[string]lease.Seen, respond
 	for _, v := range voters {
 		l, reported := leases[v]
 		findings, _ := lease.FeatureReport[[]status.Finding](l, status.FindingsFeature)
-		if v != me && reported && responds(v) && reachesAPI(leases, me, v) &&
+		if v != me && reported && responds(v) && leader.ReachesAPI(leases, me, v) &&
 			!slices.ContainsFunc(findings, func(f status.Finding) bool { return f.Impairs(v) }) {
 			return v
 		}
