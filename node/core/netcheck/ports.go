@@ -86,7 +86,9 @@ func (re *Checker) ProbePorts(ctx context.Context) {
 				}
 			}
 			ports = append(ports, lockPorts(v, re.Self().Node)...)
-			ports = append(ports, altPorts(v, re.Self().Node, ports)...)
+			// Gossip on one address opens an imported second address only at its next start.
+			alt := slices.DeleteFunc(altPorts(v, re.Self().Node, ports), func(p lease.Port) bool { return p.What == "gossip" })
+			ports = append(ports, alt...)
 		})
 
 		var wg sync.WaitGroup
