@@ -385,6 +385,8 @@ const (
 	ResyncBacksOff Rule = "resync-backs-off"
 	// ResyncHoldsNoLock releases a range while its resync waits for the replica (SAFETY §1.62).
 	ResyncHoldsNoLock Rule = "resync-holds-no-lock"
+	// ResyncSlowsHosts slows the hosts down for a returning replica that falls behind (SAFETY §1.66).
+	ResyncSlowsHosts Rule = "resync-slows-hosts"
 	// ResyncKeepsMarks keeps a chunk dirty that was marked during its comparison (SAFETY §1.63).
 	ResyncKeepsMarks Rule = "resync-keeps-marks"
 	// ReplicaAgreesLease makes a lease last only as long as the granting replica has stated (SAFETY §1.64).

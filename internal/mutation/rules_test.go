@@ -70,6 +70,7 @@ var elsewhere = map[string]string{
 	"ReplicaProvesSpeed":    "../../block/replica/core/rules_test.go",
 	"ResyncBacksOff":        "../../block/replica/core/rules_test.go",
 	"ResyncHoldsNoLock":     "../../block/replica/core/rules_test.go",
+	"ResyncSlowsHosts":      "../../block/replica/core/rules_test.go",
 	"ResyncKeepsMarks":      "../../block/replica/core/rules_test.go",
 	"ReplicaAgreesLease":    "../../block/replica/core/rules_test.go",
 	"ReplicaRemembersLease": "../../block/replica/core/rules_test.go",

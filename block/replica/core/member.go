@@ -358,7 +358,7 @@ func (m *Member) Submit(op Op, now env.Boot) {
 		m.lock(t)
 	default:
 		t.excl = true
-		t.run = (*Member).write
+		t.run = (*Member).admitWrite
 		m.lock(t)
 	}
 	m.runPending()

@@ -99,6 +99,8 @@ type term struct {
 	growing    bool
 	retryGrow  env.Boot
 	handoverAt env.Boot
+
+	pressure backPressure // pressure slows the hosts down for a returning replica
 }
 
 // maybeRequestPromotion requests promotion if this replica may and should become the primary.
@@ -252,6 +254,7 @@ func (m *Member) advanceTerm() {
 	if tm.phase == reconciling {
 		m.maybeStartServing()
 	}
+	m.updateBackPressure()
 	m.propose()
 }
 

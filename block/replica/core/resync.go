@@ -177,6 +177,7 @@ type resyncAttempt struct {
 	unread      Range    // value of lost in the previous round
 	nextRoundAt env.Boot // when the next round begins
 	flushing    bool     // a flush from mirrorFlush is outstanding
+	pacedUntil  env.Boot // until when the hosts count as slowed down for the replica (backpressure.go)
 }
 
 func (s *resyncAttempt) done() bool { return s.work.n == 0 && s.units == 0 }

@@ -19,6 +19,7 @@ func TestRulesAreNeeded(t *testing.T) {
 		mutation.ReplicaProvesSpeed:    "TestSlowSecondary",
 		mutation.ResyncBacksOff:        "TestFailingResyncBacksOff",
 		mutation.ResyncHoldsNoLock:     "TestFailingResyncStallsNoHost",
+		mutation.ResyncSlowsHosts:      "TestResyncOnBusyDisks",
 		mutation.ResyncKeepsMarks:      "TestWriteRefusedDuringAComparison",
 		mutation.ReplicaAgreesLease:    "TestLeaseOfMixedProfiles",
 		mutation.ReplicaRemembersLease: "TestRestartWithAShorterLease",

@@ -105,11 +105,15 @@ func (d *diskRecord) isSlow() bool {
 // the total latency of this disk's reads.
 func (d *diskRecord) judge(i int, others, reading time.Duration, now env.Boot) {
 	r := &d.kinds[i]
-	// Only the primary reads, so the reads that are ahead of a write do not count against its disk.
-	mean := time.Duration(float64(r.mean) / (1 + inFlight(reading)))
 	// Hosts wait for all replicas, so their whole queue builds up on the disk that is slightly slower than
 	// the rest. The comparison therefore uses the time for one operation, without the queue.
 	service := time.Duration(float64(r.mean) / max(1, inFlight(d.kinds[0].total+d.kinds[1].total+reading)))
+	// Only the primary reads, so the reads that are ahead of a write do not count against its disk, unless
+	// each operation takes longer than on a hard disk.
+	mean := r.mean
+	if service <= hardDiskService {
+		mean = time.Duration(float64(mean) / (1 + inFlight(reading)))
+	}
 	// A single long pause, as on an overloaded machine, raises the mean but not the share of long operations.
 	if mean >= slowFloor && service >= slowFactor*others && 4*r.long >= r.count {
 		r.strikes, r.fast = min(r.strikes+1, slowRounds), 0
@@ -231,9 +235,11 @@ func (m *Member) referenceLatency(d *diskRecord, i int) time.Duration {
 // isDispensable reports whether the disk of p is slow, and enough other replicas are in sync to
 // continue without it (SAFETY §1.59).
 func (m *Member) isDispensable(p *peer) bool {
-	if !p.disk.isSlow() {
-		return false
-	}
+	return p.disk.isSlow() && m.hasEnoughWithout(p)
+}
+
+// hasEnoughWithout reports whether two replicas other than p, and the volume's minimum, are in sync.
+func (m *Member) hasEnoughWithout(p *peer) bool {
 	others := 1
 	for _, o := range m.peers {
 		if o != p && o.mode == inSync {

@@ -51,6 +51,27 @@ func TestSlowDiskWithAQueue(t *testing.T) {
 	d.expect(2, "c")
 }
 
+// A slow primary is also found when most of its queue consists of reads. A hard disk is not slow, even if
+// the other disks, which do not read, complete their writes in their caches.
+func TestSlowDiskWithReads(t *testing.T) {
+	for service, slow := range map[time.Duration][]string{40 * time.Millisecond: {"a"}, 10 * time.Millisecond: nil} {
+		d := newQueuedDisks(newLab(t, 8<<20, core.Options{}, "a", "b", "c"), func(node string, _ *core.Action) time.Duration {
+			if node == "a" {
+				return service
+			}
+			return 300 * time.Microsecond
+		})
+		d.run(20*time.Second, 32, func() core.Op {
+			op := d.nextWrite()
+			if d.blocks%10 < 7 {
+				op.Kind = core.Read
+			}
+			return op
+		})
+		d.expect(3, slow...)
+	}
+}
+
 // A disk that is slow again soon after its return must be fast for longer each time.
 func TestFlappingDisk(t *testing.T) {
 	slow := ""

@@ -10,7 +10,8 @@ import (
 
 // This file decides when a replica's disk counts as stalled. The age of an operation proves nothing
 // by itself, because a healthy hard disk needs seconds for a deep queue. A replica is stalled if it
-// completes nothing, or if one operation takes far longer than its others. Both limits grow with the
+// completes nothing, if one operation takes far longer than its others, or if it is so much slower than
+// the other replicas that its queue would outlast the hosts' timeouts. All limits grow with the
 // latency of the other replicas, because removing one of several equally slow disks gains nothing.
 
 // Stalled is the prefix of State.Why for a replica whose backing store hangs. Status reports match
@@ -24,6 +25,11 @@ const (
 	// maxSharedStall limits for how long an incomplete operation of one replica excuses another replica.
 	// Two hung operations would otherwise excuse each other indefinitely.
 	maxSharedStall = 10 * time.Second
+	// maxOwnQueue limits the time that a disk may add to its timeouts if it is much slower than the others.
+	// Hosts abort a command after 30 seconds.
+	maxOwnQueue = 10 * time.Second
+	// hardDiskService is the longest time per operation that is normal for a hard disk.
+	hardDiskService = 25 * time.Millisecond
 )
 
 // progress summarizes the operations that a replica has completed, including their time in queues.
@@ -32,16 +38,20 @@ type progress struct {
 	mean   time.Duration // mean is the moving average of the latency
 	peak   time.Duration // peak is the highest recent latency, as of peakAt
 	peakAt env.Boot
+	// service is the moving average of the time per operation, which leaves out the time in queues.
+	service time.Duration
 }
 
 // complete records the completion of an operation that was submitted at began.
 func (g *progress) complete(began, now env.Boot) {
+	previous := g.last
 	g.last = now
 	if began > now {
 		return // a background operation with extra time; see job.at
 	}
 	took := now.Sub(began)
 	g.mean += (took - g.mean) / 8
+	g.service += (now.Sub(max(began, previous)) - g.service) / 32
 	if took >= g.recent(now) {
 		g.peak, g.peakAt = took, now
 	}
@@ -58,13 +68,15 @@ func (g *progress) latency(oldest, now env.Boot) time.Duration {
 }
 
 // overdue reports whether an operation that was submitted at began has exceeded limit (SAFETY §1.57
-// and §1.58).
-func (g *progress) overdue(began, now env.Boot, limit time.Duration) bool {
+// and §1.58). slow is the result of slowService for the replica.
+func (g *progress) overdue(began, now env.Boot, limit, slow time.Duration) bool {
 	switch age := now.Sub(min(began, now)); {
 	case age <= limit:
 		return false
 	case now.Sub(g.last) > limit, mutation.Off(mutation.ReplicaTimesProgress):
 		return true
+	case age > limit+maxOwnQueue && g.service > max(slow, hardDiskService):
+		return !mutation.Off(mutation.ReplicaEndsHungWrite)
 	default:
 		return age > limit+hungFactor*g.mean && !mutation.Off(mutation.ReplicaEndsHungWrite)
 	}
@@ -89,6 +101,21 @@ func (m *Member) allowance(except *peer) time.Duration {
 		return 0
 	}
 	return 2 * fastest
+}
+
+// slowService returns the time per operation above which the replica except, which is nil for the local
+// one, is much slower than each of the other in-sync replicas.
+func (m *Member) slowService(except *peer) time.Duration {
+	var slowest time.Duration
+	if except != nil {
+		slowest = m.actions.progress.service
+	}
+	for _, p := range m.peers {
+		if p != except && p.mode == inSync {
+			slowest = max(slowest, p.progress.service)
+		}
+	}
+	return slowFactor * slowest
 }
 
 // oldestAction returns when the oldest Action in progress began, or never.
@@ -127,20 +154,20 @@ func (m *Member) watchPeer(p *peer) {
 	if p.mode == away {
 		return
 	}
-	g, extra := &p.progress, m.allowance(p)
-	if p.mode < joining {
+	g, extra, slow := &p.progress, m.allowance(p), m.slowService(p)
+	if p.mode == installing || p.mode == following && m.now >= p.resync.pacedUntil {
 		// Hosts do not wait for this replica, so only the age of its writes limits its backlog.
 		g = &progress{}
 	}
 	why := ""
 	switch {
-	case p.mode == installing && g.overdue(p.since, m.now, m.opts.Timeout+extra):
+	case p.mode == installing && g.overdue(p.since, m.now, m.opts.Timeout+extra, slow):
 		why = "the replica did not accept the new epoch in time"
 	case p.mode >= following && m.now.Sub(max(p.since, env.Boot(p.granted))) > m.silenceLimit(p.ttl):
 		why = "the replica is not responding"
-	case g.overdue(m.oldestWrite(p), m.now, m.opts.Timeout+extra):
+	case g.overdue(m.oldestWrite(p), m.now, m.opts.Timeout+extra, slow):
 		why = "the replica did not acknowledge a write in time, so its disk may be slow or hung"
-	case g.overdue(m.oldestRequest(p), m.now, m.opts.FlushTimeout+extra):
+	case g.overdue(m.oldestRequest(p), m.now, m.opts.FlushTimeout+extra, slow):
 		why = "the replica did not respond to a request in time, so its disk may be slow or hung"
 	default:
 		return
@@ -160,7 +187,7 @@ func (m *Member) watchStore() {
 	for _, p := range m.peers {
 		others = others || p.mode == inSync
 	}
-	if others && m.actions.progress.overdue(m.oldestAction(), m.now, m.opts.FlushTimeout+m.allowance(nil)) {
+	if others && m.actions.progress.overdue(m.oldestAction(), m.now, m.opts.FlushTimeout+m.allowance(nil), m.slowService(nil)) {
 		m.failTemporarily(fmt.Sprintf("%s for %v", Stalled, m.opts.FlushTimeout))
 	}
 }

@@ -75,6 +75,21 @@ func TestDeepQueueOfReads(t *testing.T) {
 	l.expect(3)
 }
 
+// A disk that completes only a few operations per second does not keep the hosts waiting for its queue.
+func TestCrawlingDisk(t *testing.T) {
+	for _, crawling := range []string{"a", "b"} {
+		slow := ""
+		d := slowLab(t, &slow, core.Write, 250*time.Millisecond, "a", "b")
+		d.run(time.Second, 128, d.nextWrite)
+		slow = crawling
+		d.run(10*time.Second, 128, d.nextWrite)
+		d.waiting = nil // a failover ends these writes with an error
+		if d.run(10*time.Second, 0, nil); d.rec.InSync(crawling) {
+			t.Errorf("wrong outcome: the replica on %s is still in sync", crawling)
+		}
+	}
+}
+
 // One write hangs on a secondary while its other writes complete.
 func TestOneHungWrite(t *testing.T) {
 	for service, limit := range map[time.Duration]time.Duration{

@@ -145,7 +145,7 @@ func (m *Member) handleAck(p *peer, msg *Message) {
 		return
 	}
 	t := tm.window[i]
-	p.progress.complete(t.at, m.now)
+	m.recordResponse(p, t.at)
 	if t.sent&self != 0 {
 		p.disk.record(t.kind, time.Duration(msg.Off))
 	}
@@ -344,7 +344,7 @@ func (m *Member) handleTell(p *peer, msg *Message) {
 			continue
 		}
 		tm.requests = append(tm.requests[:i], tm.requests[i+1:]...)
-		p.progress.complete(q.at, m.now)
+		m.recordResponse(p, q.at)
 		if msg.Kind == Flush {
 			p.disk.record(Flush, time.Duration(msg.Off))
 		}
