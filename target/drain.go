@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -62,6 +63,47 @@ func (s *session) busyUnits() (out []*logicalUnit) {
 // regularly. A command that works in pieces counts from its latest piece.
 func (s *Server) Oldest() map[string]time.Duration {
 	now, ages := s.now(), map[string]time.Duration{}
+	for volume, b := range s.oldestBatches(now) {
+		ages[volume] = time.Duration(now - b.seen)
+	}
+	return ages
+}
+
+// batch describes the commands of a volume that were first found in the backend at the same time.
+type batch struct {
+	seen  int64
+	count int
+}
+
+// stallTracker remembers since when the oldest batch of each volume has been unchanged.
+type stallTracker struct {
+	mu    sync.Mutex
+	since map[stall]int64
+}
+
+type stall struct {
+	volume string
+	oldest batch
+}
+
+// Stalled returns, by volume, for how long none of its oldest commands has left the backend. Unlike the
+// result of Oldest, that time stays short while a deep queue is moving. Call it regularly.
+func (s *Server) Stalled() map[string]time.Duration {
+	s.stalls.mu.Lock()
+	defer s.stalls.mu.Unlock()
+	now, times, next := s.now(), map[string]time.Duration{}, map[stall]int64{}
+	for volume, b := range s.oldestBatches(now) {
+		key := stall{volume, b}
+		next[key] = cmp.Or(s.stalls.since[key], now)
+		times[volume] = time.Duration(now - next[key])
+	}
+	s.stalls.since = next
+	return times
+}
+
+// oldestBatches returns the oldest batch of each volume that has commands in the backend.
+func (s *Server) oldestBatches(now int64) map[string]batch {
+	oldest := map[string]batch{}
 	for _, x := range s.list() {
 		x.mu.Lock()
 		for _, t := range x.tasks {
@@ -72,11 +114,16 @@ func (s *Server) Oldest() map[string]time.Duration {
 			if t.seen == 0 {
 				t.seen = now
 			}
-			ages[u.volume] = max(ages[u.volume], time.Duration(now-t.seen))
+			switch b := oldest[u.volume]; {
+			case b.count == 0 || t.seen < b.seen:
+				oldest[u.volume] = batch{t.seen, 1}
+			case t.seen == b.seen:
+				oldest[u.volume] = batch{b.seen, b.count + 1}
+			}
 		}
 		x.mu.Unlock()
 	}
-	return ages
+	return oldest
 }
 
 // backend returns the unit whose backend the task waits for, or nil. s.mu is held.

@@ -62,6 +62,31 @@ func TestOldestCommand(t *testing.T) {
 	waitFor(t, func() bool { return b.srv.Oldest()[hung.Volume] == 0 })
 }
 
+// A queue that is moving has old commands, but is not stalled. One command that stays behind is stalled.
+func TestMovingQueueIsNotStalled(t *testing.T) {
+	t.Parallel()
+	const depth = 3
+	l, hold := lunOf(t, 0), make(chan struct{})
+	defer close(hold)
+	disk := fault.New(l.Device, fault.Rule{Ops: fault.Read, Hold: hold})
+	l.Device = disk
+	b := newBench(t, Options{}, l)
+	c := b.ready(loginOpt{})
+	for range depth {
+		c.send(c.command(0, scsi.Read(0, 1), nil, 512))
+	}
+	waitFor(t, func() bool { return disk.Hits() == depth })
+	for range depth - 1 {
+		waitFor(t, func() bool { return b.srv.Stalled()[l.Volume] > 20*time.Millisecond })
+		hold <- struct{}{}
+		waitFor(t, func() bool { return b.srv.Stalled()[l.Volume] == 0 })
+		if age := b.srv.Oldest()[l.Volume]; age < 20*time.Millisecond {
+			t.Errorf("the oldest command counts as %v old", age)
+		}
+	}
+	waitFor(t, func() bool { return b.srv.Stalled()[l.Volume] > 20*time.Millisecond })
+}
+
 // A LUN is removed and added again while its disk hangs. Other LUNs are served meanwhile, and a
 // newer write does not overtake the one in the disk.
 func TestReconfigureWhileAVolumeDrains(t *testing.T) {

@@ -47,6 +47,7 @@ type Server struct {
 	totals   totals
 	limit    eventLimit
 	hosts    continuedHosts
+	stalls   stallTracker
 
 	addresses atomic.Pointer[map[netip.Addr]*Address] // written under mu
 

@@ -10,11 +10,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// hungAfter is how long a command may be in a volume's backend before the volume is reported as hung.
-// It exceeds the time in which a replicated volume replaces a primary whose disk hangs.
+// hungAfter is how long a volume's backend may complete none of its oldest commands before the volume is
+// reported as hung. It exceeds the time in which a replicated volume replaces a primary whose disk hangs.
 const hungAfter = 10 * time.Second
 
-// hungDisks holds the age of the oldest command of each hung volume.
+// hungDisks holds for how long each hung volume has been stalled.
 type hungDisks struct {
 	ages map[string]time.Duration // by uuid
 	next env.Boot                 // when the commands are examined again
@@ -28,7 +28,7 @@ func (w *worker) findHung() {
 		return
 	}
 	w.findRefusedWrites()
-	ages := w.srv.Oldest()
+	ages := w.srv.Stalled()
 	maps.DeleteFunc(ages, func(_ string, age time.Duration) bool { return age < hungAfter })
 	for id := range ages {
 		if w.hung.ages[id] == 0 {
