@@ -178,6 +178,30 @@ func TestRemovingAReplacedNodeEndsTheWait(t *testing.T) {
 	awaitVolumes(t, c, "two replicas are enough", func(v api.Volume) bool { return v.Health == api.HealthOK })
 }
 
+// TestReplacementRestoresTheMinimum also has a volume that is deleted during the replacement.
+func TestReplacementRestoresTheMinimum(t *testing.T) {
+	t.Parallel()
+	c := inprocess.New(t, 3).Up()
+	n1, n3 := c.Nodes[0], c.Nodes[2]
+	run := func(command string) string { t.Helper(); return typeCommand(t, c, n1, command) }
+	run("volume create strict --size 1M --replicas 3 --min-in-sync 3")
+	run("volume create old --size 1M --replicas 3")
+	run("volume delete old --yes")
+	n3.PowerCut()
+	run("fence_manual n3 --yes-i-reset-it n3")
+	out := run("node replace n3 --yes")
+	await(t, c, api.PathStatus, "the writes wait for the new machine", func(s api.Status) bool {
+		p := cluster.Problem(s, api.ProblemVolumeBelowMinimum, "strict")
+		return p != nil && strings.HasPrefix(p.Action, "join the machine that replaces n3")
+	})
+	run("volume undelete old")
+	reinstall(t, n3)
+	typeCommand(t, c, n3, joinCommand(t, out))
+	awaitVolumes(t, c, "both volumes have three replicas", func(v api.Volume) bool {
+		return v.Health == api.HealthOK && len(v.ISR) == 3 && (v.Name != "strict" || v.MinInSync == 3)
+	})
+}
+
 // TestAThinVolumeIsRebuilt has a volume that is larger than the disk, and a node that is lost for too long.
 func TestAThinVolumeIsRebuilt(t *testing.T) {
 	t.Parallel()

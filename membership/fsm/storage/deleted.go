@@ -15,6 +15,10 @@ import (
 // earlier formats, a volume is erased when it is deleted.
 const FormatWithDeleted = 2
 
+// formatWithShortDeleted is the first cluster format in which a deleted volume counts the replicas that it
+// loses with their nodes (Volume.Short).
+const formatWithShortDeleted = 4
+
 // Deleted is the state of a volume that can be undeleted (State.Deleted). No node serves the
 // volume, and its replicas remain as they were when they were closed.
 const Deleted VolumeState = "deleted"
@@ -243,6 +247,9 @@ func (m *Machine) dropNodeFromDeleted(index uint64, node string) {
 		n.Others = slices.DeleteFunc(n.Others, func(o replica.Other) bool { return o.Node == node })
 		if n.Primary == node {
 			n.Primary, n.Incarnation = n.ISR[0], ""
+		}
+		if in, ok := m.members.(formats); ok && in.Format() >= formatWithShortDeleted {
+			m.replicaRemoved(&v, node)
 		}
 		v.without(index, fmt.Sprintf("left@%d", index), node, n)
 	}

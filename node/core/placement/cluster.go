@@ -26,7 +26,7 @@ type Cluster struct {
 	volumes []*storage.Volume // sorted by name
 	// reserved holds the bytes that running and planned copies may still write, by node.
 	reserved map[string]int64
-	// failing is the set of nodes that report an unusable replica.
+	// failing is the set of nodes that report an unusable replica, or on which a resync keeps failing.
 	failing map[string]bool
 	// stuck is the set of replicas that do not start to synchronize. LossTimer.Observe fills it.
 	stuck map[replicaID]bool
@@ -63,7 +63,7 @@ func NewCluster(p *status.View) *Cluster {
 			if o.State == core.NewCopy {
 				c.reserved[o.Node] += max(c.need(v)-c.allocated(v, o.Node), 0)
 			}
-			if c.broken(v, o.Node) {
+			if c.broken(v, o.Node) || c.keepsFailing(v, o.Node) {
 				c.failing[o.Node] = true
 			}
 		}
@@ -112,7 +112,8 @@ func (c *Cluster) usable(s *StorageNode, v *storage.Volume) bool {
 
 // missingSpace returns how many more free bytes a node needs for a new replica of v.
 func (c *Cluster) missingSpace(s *StorageNode, v *storage.Volume) int64 {
-	missing := c.reserved[s.Node] + c.need(v) + headroom(s) - s.Space
+	// A resync cannot use the space that is kept for the writes of hosts.
+	missing := c.reserved[s.Node] + c.need(v) + max(headroom(s), file.Kept(s.Size)+file.Margin(s.Size)) - s.Space
 	if s.cannotReserve(v, c.reserved[s.Node]) {
 		missing = max(missing, c.reserved[s.Node]+v.ReservedSize()-file.Spare(s.Space, s.Size))
 	}
@@ -178,6 +179,16 @@ func (c *Cluster) resync(v *storage.Volume, node string) replica.Peer {
 	return replica.Peer{}
 }
 
+// keepsFailing reports whether the resync of the replica of v on a running node keeps failing.
+func (c *Cluster) keepsFailing(v *storage.Volume, node string) bool {
+	return c.view.RunsStorage(node) && c.resync(v, node).Failures >= core.FailingResync
+}
+
+// advances reports whether the replica of v on a node is synchronizing, and not only repeating failed attempts.
+func (c *Cluster) advances(v *storage.Volume, node string) bool {
+	return c.resync(v, node).Syncing && !c.keepsFailing(v, node)
+}
+
 const (
 	notServed   = "the volume has no serving in-sync replica"
 	noSpace     = "no online node without a replica of the volume has enough free space"
@@ -216,6 +227,8 @@ func (c *Cluster) stalled(v *storage.Volume, node string) string {
 		return "the disk of " + node + " is full"
 	case c.paths.isSlow(v, node):
 		return "the disk of " + node + " is slow"
+	case c.keepsFailing(v, node):
+		return "the resync of the replica on " + node + " keeps failing"
 	case c.stuck[replicaID{v.Config.UUID, node}]:
 		return "the replica on " + node + " does not synchronize"
 	}

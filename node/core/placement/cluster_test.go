@@ -436,6 +436,30 @@ func TestReplicaThatNeverSynchronizesIsLost(t *testing.T) {
 	}
 }
 
+// A resync that keeps failing holds up no other rebuild, its node gets no new replica, and its replica is
+// rebuilt elsewhere although the attempts continue.
+func TestFailingResyncIsReplaced(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "", "", "")
+	v := m.addVolume(gib, "n1")
+	v.Config.Others = []replica.Other{{Node: "n3"}}
+	m.planner()
+	m.Leases["n1"].Volumes[0].Replica = &replica.State{Role: core.Serving,
+		Peers: []replica.Peer{{Node: "n3", Syncing: true, Failures: core.FailingResync}}}
+	c := NewCluster(&m.View)
+	if copying, _ := c.Copying(); copying != 0 || !c.failing["n3"] {
+		t.Errorf("%d copies count, and the failing nodes are %v", copying, c.failing)
+	}
+	h := Healing{Timer: &LossTimer{}, Delay: time.Minute, Leading: time.Hour}
+	for range 4 {
+		h.Now, c = h.Now.Add(time.Minute), NewCluster(&m.View)
+		h.Timer.Observe(c, h.Now, time.Time{})
+	}
+	if moves, _ := c.Heal(h); len(moves) != 1 || moves[0].From != "n3" || moves[0].To == "" {
+		t.Errorf("the rebuilds are %+v", moves)
+	}
+}
+
 // The plan is one entry of the Raft log, and the leader reads it every second.
 func TestRebalancePlanIsLimited(t *testing.T) {
 	t.Parallel()

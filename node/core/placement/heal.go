@@ -41,7 +41,7 @@ type LossTimer struct {
 	drained map[string]env.Boot
 }
 
-// stuckAfter is how long a replica on a member may fail to start its resync before it is stuck.
+// stuckAfter is how long a replica on a member may fail to start or to advance its resync before it is stuck.
 const stuckAfter = time.Minute
 
 // markStuck finds the replicas that stay out of sync although their node is a member and reports no
@@ -51,7 +51,7 @@ func (t *LossTimer) markStuck(c *Cluster, now env.Boot) {
 	next := map[replicaID]env.Boot{}
 	for _, v := range c.volumes {
 		for _, o := range v.Config.Others {
-			if r := c.view.Members.Members[o.Node]; r == nil || !r.Active() || c.resync(v, o.Node).Syncing {
+			if r := c.view.Members.Members[o.Node]; r == nil || !r.Active() || c.advances(v, o.Node) {
 				continue
 			}
 			id := replicaID{v.Config.UUID, o.Node}
@@ -59,7 +59,7 @@ func (t *LossTimer) markStuck(c *Cluster, now env.Boot) {
 			if !known {
 				since = now
 			}
-			busy := slices.ContainsFunc(v.Config.Members(), func(n string) bool { return c.resync(v, n).Syncing })
+			busy := slices.ContainsFunc(v.Config.Members(), func(n string) bool { return c.advances(v, n) })
 			if c.stuck[id] = now.Sub(since) >= stuckAfter; c.stuck[id] || c.serving(v) && !busy {
 				next[id] = since
 			}
@@ -128,12 +128,47 @@ type Healing struct {
 // not return, so the rebuild has nothing to wait for.
 func (c *Cluster) urgent(l loss) bool { return l.node == "" && c.view.Replacements.Rebuilding }
 
+// betterNode returns the name of a node that is about to become usable, and with which the replicas of v
+// would share fewer failure domains than with the node to. It returns "" if there is no such node, or if
+// the volume's writes are waiting for the rebuild.
+func (c *Cluster) betterNode(v *storage.Volume, to *StorageNode) string {
+	if v.Config.BelowMinimum() {
+		return ""
+	}
+	kept := c.domains(v.Config.ISR, "")
+	shared := to.Domain.overlap(kept)
+	for _, name := range c.view.Replacements.Awaited {
+		if DomainOf(c.view.Replacements.Labels[name]).overlap(kept) < shared {
+			return name
+		}
+	}
+	for i := range c.nodes {
+		s := &c.nodes[i]
+		if c.isStarting(s) && s.Domain.overlap(kept) < shared {
+			return s.Node
+		}
+	}
+	return ""
+}
+
+// isStarting reports whether a node is a member, but does not report its storage yet.
+func (c *Cluster) isStarting(s *StorageNode) bool {
+	r := c.view.Members.Members[s.Node]
+	return r != nil && r.Active() && c.view.Drained[s.Node].IsZero() && (!c.view.RunsStorage(s.Node) || s.Size == 0)
+}
+
 // left returns the time until a lost replica is due.
 func (c *Cluster) left(h Healing, l loss) time.Duration {
+	if c.urgent(l) {
+		return 0
+	}
+	return h.left(l)
+}
+
+// left returns the rest of the normal delay for a lost replica.
+func (h Healing) left(l loss) time.Duration {
 	since, known := h.Timer.since[l]
 	switch {
-	case c.urgent(l):
-		return 0
 	case h.Off:
 		return MaxHealingDelay
 	case !known:
@@ -190,6 +225,9 @@ func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
 				switch to := c.target(v, c.domains(v.Config.ISR, l.node), nil); {
 				case to == nil:
 					m = blocked(m, c.whyNoTarget(v))
+				case c.urgent(l) && h.left(l) > 0 && c.betterNode(v, to) != "":
+					m.Reason = "the rebuild waits for " + c.betterNode(v, to) + ", because " + to.Node +
+						" shares a zone or rack with another replica"
 				case left > 0 && h.Off:
 					m = blocked(m, "self-healing is off")
 				case left > 0:

@@ -118,12 +118,13 @@ func (r NodeReplacement) detachment(v *storage.Volume, pins storage.Pins) Detach
 	c, d := &v.Config, Detachment{Volume: v}
 	_, undecided := r.View.Restored[c.UUID]
 	served := provenInSync(v, c.Primary, r.View.Leases)
+	mayFailOver := v.State != storage.Ready || v.Reaches() || !status.AllFenced(r.View, c)
 	if v.State == storage.Ready && !undecided && c.Primary != r.Node && (served || !c.InSync(r.Node)) {
-		d.losses, d.unsettled = r.lossesWithReplica(v, pins, served), !served
+		d.losses, d.unsettled = r.lossesWithReplica(v, pins, served), !served && mayFailOver
 		return d
 	}
 	if action, command := status.LostNodeAdvice(r.View, v, r.Node); action != "" {
-		d.unsettled, d.obstacle = true, api.Errorf(api.CodeRefused, command,
+		d.unsettled, d.obstacle = mayFailOver, api.Errorf(api.CodeRefused, command,
 			"replace node %s: volume %s still depends on the node; %s, and then repeat this command", r.Node, v.Name, action)
 		return d
 	}

@@ -131,3 +131,70 @@ func TestReplicasOfAReplacedNodeAreRebuiltAtOnce(t *testing.T) {
 		}
 	}
 }
+
+// The rebuild waits for the new machine if the only other node is in the zone of another replica.
+func TestRebuildWaitsForTheZoneOfAReplacedNode(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		spare, lost string // the zones of n3 and of the replaced node
+		minimum     int
+		delay       time.Duration
+		starting    bool
+		waits       bool
+	}{
+		"the spare node shares a zone":    {spare: "a", lost: "c", delay: time.Hour, waits: true},
+		"the new machine is starting":     {spare: "a", lost: "c", delay: time.Hour, starting: true, waits: true},
+		"the spare node has its own zone": {spare: "d", lost: "c", delay: time.Hour},
+		"the lost node shared a zone too": {spare: "a", lost: "b", delay: time.Hour},
+		"writes wait":                     {spare: "a", lost: "c", delay: time.Hour, minimum: 3},
+		"the delay has passed":            {spare: "a", lost: "c"},
+	} {
+		m := modelOfZones("a", "b", c.spare)
+		v := m.addVolume(gib, "n1", "n2")
+		v.Short, v.Config.MinInSync, m.Replacements.Rebuilding = 1, c.minimum, true
+		if c.starting {
+			m.addNode(m.disks["n1"], c.lost, "")
+		} else {
+			m.Replacements.Awaited, m.Replacements.Labels = []string{"n4"}, map[string]api.Labels{"n4": {api.LabelZone: c.lost}}
+		}
+		m.planner()
+		delete(m.Leases, "n4")
+		moves, _ := NewCluster(&m.View).Heal(Healing{Timer: &LossTimer{}, Delay: c.delay})
+		if len(moves) != 1 || (moves[0].To == "") != c.waits || strings.Contains(moves[0].Reason, "waits for n4") != c.waits {
+			t.Errorf("%s: %+v", name, moves)
+		}
+	}
+}
+
+// If both nodes of a volume are lost, the hints lead through their replacement, and no command waits.
+func TestReplacementOfAllNodesOfAVolume(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "", "")
+	v := m.addVolume(gib, "n2", "n3")
+	v.Copies = v.Config.Members()
+	m.kill("n2")
+	m.kill("n3")
+	m.planner()
+	r := m.replacementOfN3()
+	for _, next := range []string{"n2", "n2 --give-up v0/n2"} {
+		if _, waits, err := r.Plan(); err == nil || waits || api.AsError(err).Next != "clusteradm node replace "+next {
+			t.Fatalf("got %v (waits: %v), want the hint to replace %s", err, waits, next)
+		}
+		r.Node = "n2"
+	}
+	r.GiveUp = []string{"v0/n2"}
+	if steps, _, err := r.Plan(); err != nil || len(steps) != 1 || steps[0].Delete {
+		t.Errorf("with a confirmation: %+v, %v", steps, err)
+	}
+}
+
+// A small disk takes no replica whose resync would need the space that is kept for the hosts.
+func TestRebuildLeavesTheKeptSpace(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "")
+	v := m.addVolume(gib*92/100, "n1")
+	m.disks["n2"] = gib
+	if c := m.planner(); c.accepts(c.byName["n2"], v) {
+		t.Error("a replica may fill 92% of a disk of 1 GiB")
+	}
+}

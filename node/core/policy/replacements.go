@@ -45,6 +45,10 @@ func ReplacementsIn(v machines.View) (out status.Replacements) {
 		out.Rebuilding = out.Rebuilding || all[name].Rebuilding
 		if all[name].awaited(name, v.Members.State()) {
 			out.Awaited = append(out.Awaited, name)
+			if out.Labels == nil {
+				out.Labels = map[string]api.Labels{}
+			}
+			out.Labels[name] = all[name].Labels
 		}
 	}
 	return out

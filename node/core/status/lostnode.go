@@ -1,12 +1,14 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -35,8 +37,13 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 			"delete it, starting with " + deleteVolumeCommand(p, v), show
 	case len(inSync) > 0 && !c.InSync(other):
 		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
-			lastResortAdvice(p, c, v.Name), show
+			cmp.Or(lastResortAdvice(p, c, v.Name), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
 	case other == "":
+		if len(c.Others) > 0 && anotherHasData(c, node) && AllFenced(p, c) {
+			outdated := c.Others[0].Node
+			return "bring " + outdated + " back online for its outdated replica of " + v.Name + ", or replace that node first " +
+				"if it is permanently lost too", "clusteradm node replace " + outdated
+		}
 		if anotherHasData(c, node) {
 			return "bring another node with a replica of " + v.Name + " back online, " +
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
@@ -50,6 +57,14 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return "wait until another replica has taken over", show
 	}
 	return action, command
+}
+
+// AllFenced reports whether all nodes with a replica are fenced, so that no failover can follow.
+func AllFenced(p *View, c *replica.Config) bool {
+	return !slices.ContainsFunc(c.Members(), func(n string) bool {
+		r := p.Members.Members[n]
+		return r != nil && r.Status != members.Fenced
+	})
 }
 
 // anotherHasData reports whether a node other than the given one has, or once had, a complete

@@ -29,7 +29,13 @@ func (out *problems) addWritesWait(p *View, v *storage.Volume, is string) {
 		return
 	}
 	action := "bring the other replicas back in sync"
-	if len(v.Config.Members()) < v.Config.MinInSync {
+	switch r := p.Replacements; {
+	case len(v.Config.Members()) >= v.Config.MinInSync:
+	case v.Short > 0 && r.Rebuilding && p.hasSpareNode(v):
+		action = "wait for the replica to be rebuilt"
+	case v.Short > 0 && len(r.Awaited) > 0:
+		action = "join the machine that replaces " + r.Awaited[0]
+	default:
 		action = "add a replica with clusteradm volume replica add " + v.Name
 	}
 	out.add(api.ProblemVolumeBelowMinimum, v.Name, api.Problem{Severity: api.HealthFaulted,

@@ -11,6 +11,8 @@ type Replacements struct {
 	Rebuilding bool
 	// Awaited lists the removed nodes whose place no machine has taken yet.
 	Awaited []string
+	// Labels has the labels of the awaited nodes, by name.
+	Labels map[string]api.Labels
 }
 
 // missesReplica reports whether a volume has fewer replicas than before nodes were lost, and a node

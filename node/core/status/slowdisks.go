@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -93,7 +94,13 @@ func (p *View) slownessAdvice(c *replica.Config) (code api.ProblemCode, action s
 		return api.ProblemVolumeSlowDisk, action
 	}
 	for _, o := range c.Others {
-		if p.failingResync(c, o.Node) != nil {
+		switch x := p.failingResync(c, o.Node); {
+		case x == nil:
+		case strings.Contains(x.LastError, core.ErrNoSpace.Error()): // the error arrives as text from the replica's node
+			return api.ProblemVolumeResyncFailing, "free up or add space on " + o.Node + ", or move its replica to another node " +
+				"with clusteradm volume replica replace " + p.Storage.Volumes[c.UUID].Name + " " + o.Node +
+				"; the resync is retried at least every 30 seconds"
+		default:
 			return api.ProblemVolumeResyncFailing, "check the disk of " + o.Node + " and the replication link between " +
 				c.Primary + " and " + o.Node + ", including its MTU; the resync is retried at least every 30 seconds"
 		}

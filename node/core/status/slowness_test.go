@@ -1,6 +1,7 @@
 package status
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -33,6 +34,18 @@ func TestSlowReplicas(t *testing.T) {
 		p := viewWithReplicas(c.config, map[string]replica.State{"a": c.report, "b": {Role: core.Standby}, "c": {Role: core.Standby}})
 		p.Leases["a"].Volumes[0].State = "serving"
 		checkVolumeProblem(t, name, p, degraded(c.want, "v1", "clusteradm volume status v1"))
+	}
+}
+
+func TestResyncWithoutSpace(t *testing.T) {
+	t.Parallel()
+	c := replica.Config{Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", State: "stale"}}}
+	p := viewWithReplicas(c, map[string]replica.State{"b": {Role: core.Standby}, "a": {Role: core.Serving, Peers: []replica.Peer{
+		{Node: "b", Failures: core.FailingResync, LastError: "write: " + core.ErrNoSpace.Error()}}}})
+	for _, v := range p.Storage.Volumes {
+		if _, action := p.slownessAdvice(&v.Config); !strings.HasPrefix(action, "free up or add space on b") {
+			t.Errorf("the advice is %q", action)
+		}
 	}
 }
 
