@@ -42,6 +42,7 @@ type Volume struct {
 	changed chan struct{} // signals that OnState must be called
 
 	wait    latency.Wait // write latency of the local backing store
+	lagged  atomic.Bool  // the last synchronous write took at least laggingWrite
 	landed  completions
 	cutting atomic.Pointer[cutting] // the call of Snapshot in progress
 
@@ -596,6 +597,10 @@ func (v *Volume) act(a core.Action) {
 	}
 }
 
+// laggingWrite is the latency from which a write may have a long queue behind it. Volume.wait rises too slowly
+// to show that. A stream's reader must not join such a queue, because it would respond to no beacon meanwhile.
+const laggingWrite = 2 * time.Millisecond
+
 // runActionChain runs actions on the backing store, and any that their completion triggers. Short
 // writes run in this goroutine if that is fastest, and everything else runs asynchronously.
 func (v *Volume) runActionChain(as []core.Action) {
@@ -605,9 +610,9 @@ func (v *Volume) runActionChain(as []core.Action) {
 			return
 		}
 	}
-	here := as[:0]
+	here, inline := as[:0], (wait <= latency.Quick || wait <= latency.Short && len(as) == 1) && !v.lagged.Load()
 	for _, a := range as {
-		if a.Kind == core.Write && a.Len <= joined && (wait <= latency.Quick || wait <= latency.Short && len(as) == 1) {
+		if a.Kind == core.Write && a.Len <= joined && inline {
 			here = append(here, a)
 		} else {
 			go v.act(a)
@@ -632,6 +637,7 @@ func (v *Volume) perform(as []core.Action) {
 		rs[i].Took = took
 		if as[i].Kind == core.Write {
 			v.wait.Observe(int64(took), as[i].Len)
+			v.lagged.Store(took >= laggingWrite)
 		}
 		if took > latency.Short { // the store is slow, so run the rest in parallel
 			for _, a := range as[i+1:] {
