@@ -61,6 +61,10 @@ var elsewhere = map[string]string{
 	"ReplicaBeginsLineage":   "../../test/recovery/rules_test.go",
 	"HistoriesNeedTrust":     "../../node/feature/quorum/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/core/voters/rollback_test.go",
+	"RacePrefersCurrentData": "../../fence/race/delay_test.go",
+	"VotesSpreadOverZones":   "../../membership/raftlog/zones_test.go",
+	"ReplaceNeedsFence":      "../../node/core/placement/replacenode_test.go",
+	"ReplaceConfirmsLosses":  "../../node/core/placement/replacenode_test.go",
 	// The simulation needs thousands of seeds for this sequence of faults.
 	"ReplicaClearsOwn": "../../block/replica/core/rules_test.go",
 	// These need disks with queues, or replicas with different settings. The tests of core have both.
