@@ -239,6 +239,8 @@ const (
 	// LockWaitsForLease keeps a fenced node's locks in our own lock manager until its lease has
 	// expired (SAFETY §5.12).
 	LockWaitsForLease Rule = "lock-waits-for-lease"
+	// HungLeaderIsSilent stops the heartbeats of a leader whose Raft log hangs (SAFETY §2.17).
+	HungLeaderIsSilent Rule = "hung-leader-is-silent"
 	// VoterKeepsLog denies the vote to a voter whose Raft log is missing entries that it
 	// acknowledged (SAFETY §2).
 	VoterKeepsLog Rule = "voter-keeps-log"

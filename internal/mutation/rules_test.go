@@ -62,7 +62,8 @@ var elsewhere = map[string]string{
 	"HistoriesNeedTrust":     "../../node/feature/quorum/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/core/voters/rollback_test.go",
 	"RacePrefersCurrentData": "../../fence/race/delay_test.go",
-	"VotesSpreadOverZones":   "../../membership/raftlog/zones_test.go",
+	"VotesSpreadOverZones":   "../../membership/raftlog/mutation_test.go",
+	"HungLeaderIsSilent":     "../../membership/raftlog/mutation_test.go",
 	"ReplaceNeedsFence":      "../../node/core/placement/replacenode_test.go",
 	"ReplaceConfirmsLosses":  "../../node/core/placement/replacenode_test.go",
 	// The simulation needs thousands of seeds for this sequence of faults.

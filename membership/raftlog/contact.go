@@ -42,6 +42,7 @@ type contacts struct {
 	// handling is held for reading while raft handles a heartbeat.
 	handling sync.RWMutex
 
+	log       *watchedLog // nil if the log is not watched
 	positions *logPositions
 	// look queries a node again for the position of its last log entry.
 	look   func(raft.ServerID)
@@ -72,6 +73,9 @@ func heartbeat(a *raft.AppendEntriesRequest) bool {
 // AppendEntries implements raft.Transport.
 func (c *contacts) AppendEntries(id raft.ServerID, target raft.ServerAddress, a *raft.AppendEntriesRequest,
 	r *raft.AppendEntriesResponse) error {
+	if err := c.checkLog(); err != nil {
+		return err
+	}
 	if !heartbeat(a) {
 		c.await(id, a.Term)
 		return c.recordResult(id, c.NetworkTransport.AppendEntries(id, target, a, r))

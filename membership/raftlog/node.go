@@ -161,10 +161,11 @@ func Open(cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	undo = append(undo, n.store.Close)
-	if n.cache, err = raft.NewLogCache(512, n.store); err != nil {
+	hb := cfg.Profile.Heartbeat()
+	log := &watchedLog{LogStore: n.store, clock: cfg.Clock, limit: hungHeartbeats * hb}
+	if n.cache, err = raft.NewLogCache(512, log); err != nil {
 		return nil, fmt.Errorf("open Raft: %w", err)
 	}
-	hb := cfg.Profile.Heartbeat()
 	rc := cfg.raft()
 	if n.positions, err = openLogPositions(&cfg); err != nil {
 		return nil, err
@@ -174,7 +175,7 @@ func Open(cfg Config) (_ *Node, err error) {
 		Stream: n.layer, MaxPool: 3, Timeout: max(4*hb, 2*time.Second), Logger: rc.Logger.Named("transport"),
 		MsgpackUseNewTimeFormat: true, ServerAddressProvider: locator{n},
 	}), cfg.Clock, n.replicates)
-	n.trans.positions, n.trans.look, n.trans.voters = n.positions, n.fetchHello, n.voters
+	n.trans.log, n.trans.positions, n.trans.look, n.trans.voters = log, n.positions, n.fetchHello, n.voters
 	undo = append(undo, n.closeTransport)
 	rc.NotifyCh = n.notify
 	if cfg.Shut {

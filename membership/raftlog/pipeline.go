@@ -13,6 +13,7 @@ import (
 // Shutdown would wait for the sender.
 type pipeline struct {
 	raft.AppendPipeline
+	from *contacts
 	out  chan raft.AppendFuture
 	stop chan struct{}
 	once sync.Once
@@ -25,7 +26,7 @@ func (c *contacts) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAdd
 	if err != nil {
 		return nil, err
 	}
-	p := &pipeline{AppendPipeline: in, out: make(chan raft.AppendFuture), stop: make(chan struct{})}
+	p := &pipeline{AppendPipeline: in, from: c, out: make(chan raft.AppendFuture), stop: make(chan struct{})}
 	p.wg.Go(p.run)
 	return p, nil
 }
@@ -49,6 +50,14 @@ func (p *pipeline) run() {
 			return
 		}
 	}
+}
+
+// AppendEntries implements raft.AppendPipeline.
+func (p *pipeline) AppendEntries(a *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if err := p.from.checkLog(); err != nil {
+		return nil, err
+	}
+	return p.AppendPipeline.AppendEntries(a, r)
 }
 
 // Consumer implements raft.AppendPipeline.

@@ -4,9 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // zoneCases lists clusters in the form of voterInput, with the zone of each node, or "-" for none.
@@ -47,18 +44,5 @@ func TestVotesSpreadOverZones(t *testing.T) {
 	t.Parallel()
 	for _, w := range wrongZonePlans() {
 		t.Error(w)
-	}
-}
-
-// TestMutations checks that zoneCases detect the absence of the rule.
-func TestMutations(t *testing.T) {
-	testproc.AllRulesOn(t)
-	testproc.RequireDetected(t, []testproc.Mutation{{Rules: string(mutation.VotesSpreadOverZones)}})
-}
-
-func TestOneMutation(t *testing.T) {
-	testproc.MutationChild(t)
-	if wrong := wrongZonePlans(); len(wrong) > 0 {
-		fmt.Println("MISSED 0 " + wrong[0])
 	}
 }
