@@ -377,7 +377,8 @@ func OwnHost(has, link []net.Addr, known, alt string) string {
 			return known
 		default:
 			first = cmp.Or(first, n.IP.String())
-			if n.Contains(knownIP) || includes(link, n.IP) && (n.IP.To4() == nil) == (knownIP.To4() == nil) {
+			ones, bits := n.Mask.Size() // a floating address has a host prefix
+			if n.Contains(knownIP) || ones < bits && includes(link, n.IP) && (n.IP.To4() == nil) == (knownIP.To4() == nil) {
 				replacement = cmp.Or(replacement, n.IP.String())
 			}
 		}

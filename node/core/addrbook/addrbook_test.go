@@ -51,6 +51,8 @@ func TestTheKnownAddressStays(t *testing.T) {
 		{"the first network is down", "10.0.0.1", "10.0.0.1", has("10.0.3.1", "10.0.2.1", "2001:db8::1")},
 		{"a clone with the same second address", "10.0.0.1", "10.0.0.7", has("10.0.3.1", "10.0.2.1", "10.0.0.7")},
 		{"the interface is in another subnet", "10.0.0.1", "10.1.0.1", has("10.0.3.1", "10.0.2.1", "10.1.0.1")},
+		{"only a floating address remains", "10.0.0.1", "10.0.0.1",
+			append(has("10.0.2.1"), &net.IPNet{IP: net.ParseIP("10.1.0.1"), Mask: net.CIDRMask(32, 32)})},
 		{"a clone", "10.0.0.1", "10.0.0.7", has("10.0.0.7", "10.0.2.7")},
 	} {
 		if got := OwnHost(c.has, has("10.1.0.1", "2001:db8::1"), c.known, "10.0.2.1"); got != c.want {

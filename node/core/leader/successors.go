@@ -28,7 +28,7 @@ func (ld *Leader) Successors() []string {
 }
 
 // yieldToFirstNetwork transfers leadership if the members with one address cannot reach this node, which leads
-// through its second network. It reports whether there was a successor.
+// through its second network. It reports whether there was a successor, or may still be one.
 func (ld *Leader) yieldToFirstNetwork() bool {
 	p := ld.linkView()
 	if p == nil || !status.StrandsMembers(p, p.Raft.Leader) {
@@ -40,7 +40,7 @@ func (ld *Leader) yieldToFirstNetwork() bool {
 			return true
 		}
 	}
-	return false
+	return ld.Table.TimeAsLeader() < 2*ld.Config.Times().TTL // all voters with a failed link are unfit at first
 }
 
 // unfit reports whether a voter, if it became the leader, would transfer leadership away again: because it is

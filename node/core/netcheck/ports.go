@@ -119,6 +119,9 @@ func (re *Checker) probe(ctx context.Context, p lease.Port) error {
 	case "raft":
 		// Without the node's name, the dialer does not try the node's other address.
 		peer, c, err := re.Mux.Dial(ctx, p.Address, raftlog.ALPNProbe, "")
+		if refused, ok := errors.AsType[*raftlog.RefusedError](err); ok && refused.Reason == raftlog.OtherLife {
+			return nil // the port works, and status reports the different incarnations
+		}
 		if err != nil {
 			return err
 		}
