@@ -67,19 +67,22 @@ const KeptConns = 8
 
 // DialTLS returns a client for addr (host:port) that uses the client certificate in cfg.
 func DialTLS(addr string, cfg *tls.Config) *Client {
-	return DialTLSWith(addr, cfg, func(ctx context.Context) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", addr)
-	})
+	return dialTLS(addr, cfg, new(net.Dialer).DialContext)
 }
 
 // DialTLSWith is like DialTLS, but opens its TCP connections with dial.
 func DialTLSWith(addr string, cfg *tls.Config, dial func(context.Context) (net.Conn, error)) *Client {
+	return dialTLS(addr, cfg, func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) })
+}
+
+// dialTLS passes dial the address of each request, which differs from addr in a client of DialAny.
+func dialTLS(addr string, cfg *tls.Config, dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
 	t := &http.Transport{TLSClientConfig: cfg, MaxIdleConnsPerHost: KeptConns, IdleConnTimeout: 10 * time.Second,
 		TLSHandshakeTimeout: 3 * time.Second}
-	t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
-		return dial(ctx)
+		return dial(ctx, network, addr)
 	}
 	return &Client{base: "https://" + addr, http: &http.Client{Transport: t}, name: addr}
 }
