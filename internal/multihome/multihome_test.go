@@ -24,6 +24,9 @@ import (
 
 const patience = 30 * time.Second
 
+// tlsMark is the first byte of a TLS connection. A random byte could be taken for a probe or a move.
+const tlsMark = 0x16
+
 // pair is a client and a server with two loopback addresses. The server echoes every connection.
 type pair struct {
 	t              *testing.T
@@ -156,7 +159,10 @@ type stream struct {
 func (p *pair) stream() *stream {
 	s := &stream{p: p, conn: p.dial()}
 	var seed [32]byte
-	_, _ = rand.Read(seed[:])
+	for first := []byte{0}; first[0] != tlsMark; {
+		_, _ = rand.Read(seed[:])
+		_, _ = mathrand.NewChaCha8(seed).Read(first)
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		source, buf := mathrand.NewChaCha8(seed), make([]byte, 1<<19)
@@ -354,7 +360,7 @@ func TestARefusalDoesNotWaitForADeadLink(t *testing.T) {
 
 func TestADeadlineOutlastsAMove(t *testing.T) {
 	p := newPair(t, true)
-	c, id := p.dial(), []byte(rand.Text()+rand.Text())
+	c, id := p.dial(), append([]byte{tlsMark}, rand.Text()+rand.Text()...)
 	if _, err := c.Write(id); err != nil {
 		t.Fatal(err)
 	}
