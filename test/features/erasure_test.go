@@ -59,6 +59,9 @@ func TestARestorePausesRetention(t *testing.T) {
 		ScheduleJob: api.ScheduleJob{Snapshot: &api.SnapshotJob{Keep: 1}}}, nil)
 	run("schedule run nightly")
 	first := awaitSnapshots(t, c, "the schedule has run", func(l []api.Snapshot) bool { return len(l) == 2 })[1].Name
+	await(t, c, api.PathSchedules+"/nightly", "the run has ended, so that a restore does not resume it", func(s api.Schedule) bool {
+		return len(s.Runs) == 1 && s.Runs[0].State == api.RunOK
+	})
 	run("cluster save " + file)
 	run("snapshot hold v kept")
 	run("snapshot create v later") // the worker labels its snapshots before it takes another one
