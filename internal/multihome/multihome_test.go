@@ -20,6 +20,8 @@ import (
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 const patience = 30 * time.Second
@@ -108,6 +110,7 @@ func lossy() fault {
 // apply sets the fault on the open sockets of a link. Sockets that the server accepts later inherit it.
 func (p *pair) apply(link int, f fault) {
 	p.t.Helper()
+	testproc.NeedRoot(p.t, "to filter TCP sockets")
 	at := netip.AddrPortFrom(netip.MustParseAddr(p.hosts[link]), netip.MustParseAddrPort(p.addr).Port())
 	is := func(sa unix.Sockaddr, _ error) bool {
 		a, ok := sa.(*unix.SockaddrInet4)
@@ -123,7 +126,7 @@ func (p *pair) apply(link int, f fault) {
 			if f.server && is(unix.Getsockname(fd)) || f.client && is(unix.Getpeername(fd)) {
 				program := &unix.SockFprog{Len: uint16(len(f.filter)), Filter: &f.filter[0]}
 				if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program); errors.Is(err, unix.EPERM) {
-					p.t.Skip("this kernel allows only root to filter TCP sockets")
+					p.t.Fatal(err) // other errors come from sockets that have been closed meanwhile
 				}
 			}
 		}
