@@ -61,8 +61,9 @@ events { }
 http { access_log off; server { listen 127.0.0.1:8081; location /nginx_status { stub_status on; } } }
 X`, params: "configfile=@W/conf status8url=http://127.0.0.1:8081/nginx_status"},
 	// The server keeps the output of the start action open, but the action must still complete.
-	{agent: "mysql", before: `printf '[mysqld]\nskip-networking\ninnodb_log_file_size=8M\n' >@W/cnf
-mariadb-install-db --user=mysql --datadir=@W/data --skip-test-db --auth-root-authentication-method=socket --innodb-log-file-size=8M`,
+	{agent: "mysql", before: `printf '[mysqld]\nskip-networking\ninnodb_log_file_size=8M\ntmpdir=@W/tmp\n' >@W/cnf
+install -d -o mysql @W/tmp
+mariadb-install-db --user=mysql --datadir=@W/data --tmpdir=@W/tmp --skip-test-db --auth-root-authentication-method=socket --innodb-log-file-size=8M`,
 		params: "binary=/usr/sbin/mysqld config=@W/cnf datadir=@W/data user=mysql group=mysql log=/var/log/mysql/x.log " +
 			"pid=/run/mysqld/x.pid socket=/run/mysqld/x.sock test_user=root test_table=mysql.user OCF_CHECK_LEVEL=10"},
 	{agent: "pgsql", before: `install -d -o postgres @W/data; cd /

@@ -26,7 +26,8 @@ name=$1; shift
 mount --bind DIR/hosts /etc/hosts
 mkdir -p /run/mysqld
 mount -t tmpfs -o mode=1777 none /run/mysqld
-install -d -o mysql -g mysql DIR/$name DIR/sockets
+install -d -o mysql -g mysql DIR/$name DIR/$name.tmp DIR/sockets
+export TMPDIR=DIR/$name.tmp # Any other server that starts deletes the temporary tables in a shared tmpdir.
 mariadb-install-db --defaults-extra-file=DIR/own.cnf --rpm --cross-bootstrap --user=mysql --disable-log-bin \
 	--skip-test-db --datadir=DIR/$name
 exec mariadbd --defaults-extra-file=DIR/own.cnf --user=mysql --datadir=DIR/$name --socket=DIR/sockets/$name "$@"' sh "$@"

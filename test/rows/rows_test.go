@@ -28,9 +28,10 @@ func TestASecondOwnerLosesRows(t *testing.T) {
 			t.Fatalf("%v: %v: %s", args, err, out)
 		}
 	}
-	small := []string{"--no-defaults", "--innodb-log-file-size=8M", "--innodb-buffer-pool-size=16M"}
+	// A server that starts deletes the temporary tables in its tmpdir, also those of other servers.
+	small := []string{"--no-defaults", "--innodb-log-file-size=8M", "--innodb-buffer-pool-size=16M", "--tmpdir=" + dir + "/tmp"}
 	must("chmod", "755", dir)
-	must("install", "-d", "-o", "mysql", dir+"/disk")
+	must("install", "-d", "-o", "mysql", dir+"/disk", dir+"/tmp")
 	must(append([]string{"mariadb-install-db", small[0], "--user=mysql", "--datadir=" + dir + "/disk",
 		"--skip-test-db"}, small[1:]...)...)
 	serve := func(data string) *testproc.Proc {

@@ -74,7 +74,7 @@ GRANT ALL ON b.* TO app@'%';
 `)
 	if out, err := exec.Command("sh", "-ec", "chmod 755 $0; cd $0; mkdir ours theirs; "+
 		"mariadb-install-db --user=mysql --datadir=$0/ours/mysql --skip-test-db --innodb-log-file-size=16M "+
-		"--debug-no-sync; cp -a ours/mysql theirs", dir).CombinedOutput(); err != nil {
+		"--tmpdir=$0/ours/mysql --debug-no-sync; cp -a ours/mysql theirs", dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return l

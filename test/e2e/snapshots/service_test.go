@@ -56,7 +56,8 @@ until test -s disk; do kill -0 $disk; sleep 0.02; done
 if dumpe2fs -h disk | grep needs_recovery; then exit 1; fi
 e2fsck -fn disk
 mount -o loop,noatime disk db
-mariadbd --no-defaults --user=mysql --datadir=$PWD/db/mysql --socket=@DIR/run/clone.sock --skip-networking \
+install -d -o mysql tmp
+mariadbd --no-defaults --tmpdir=$PWD/tmp --user=mysql --datadir=$PWD/db/mysql --socket=@DIR/run/clone.sock --skip-networking \
 	--innodb-log-file-size=8M --innodb-buffer-pool-size=16M --innodb-buffer-pool-load-at-startup=0 \
 	--innodb-temp-data-file-path=ibtmp1:3M:autoextend &
 cat
