@@ -191,6 +191,11 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk, format uint32)
 		return refuseAttach(v, fsm.ReasonAttached,
 			"a service or another target uses the volume, so a token cannot attach it", next)
 	}
+	if d.Host(c.Host) == nil && format >= FormatWithUses {
+		if err := m.checkInheritedProtection(c, v); err != nil {
+			return err
+		}
+	}
 	shared := c.Shared || c.GFS2 || d.GFS2
 	others := slices.DeleteFunc(slices.Clone(d.Hosts), func(h DiskHost) bool { return h.Name == c.Host || m.isFenced(&h) })
 	if len(others) > 0 {

@@ -346,6 +346,7 @@ func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 		v.Reserve = Reserve{Bytes: n.Config.Size, Index: index}
 	}
 	v.startFrom(n.Source)
+	v.SourceAccess = m.sourceAccess(v)
 	if len(n.Absent) > 0 {
 		// The absent nodes join in the second epoch, exactly as if ReplicaAdd had added them. They
 		// are outside the in-sync set, so they cannot serve before the primary has filled them.

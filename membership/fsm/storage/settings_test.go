@@ -44,6 +44,7 @@ func TestEveryFieldOfTheRecordIsASettingOrHasARule(t *testing.T) {
 	others := map[string][]string{
 		"is in the label, and a restore keeps the record's": {"Name", "Identity", "Store", "Loading", "Source"},
 		"comes from the label if that is newer":             {"Revision", "Reserve", "Disk", "Rollback", "LastRollback", "PartialRollbacks"},
+		"is derived from the source in the label":           {"SourceAccess"},
 		"comes from the replicas' metadata":                 {"Config", "Copies", "Ages"},
 		"is reported again by the replicas":                 {"Snapshots", "LastSnapshot", "Origin", "Filling"},
 		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept"},

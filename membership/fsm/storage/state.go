@@ -130,6 +130,9 @@ type Volume struct {
 	Revision uint64 `json:"revision,omitempty"`
 	// PartialRollbacks maps each member that fell out of sync during a rollback to that rollback.
 	PartialRollbacks map[string]Rollback `json:"partial_rollbacks,omitempty"`
+
+	// SourceAccess is the protection that the volume has inherited. It never changes. Since FormatWithUses.
+	SourceAccess SourceAccess `json:"source_access,omitempty"`
 }
 
 // Clone returns a deep copy.
