@@ -64,9 +64,22 @@ func (g Gate) Check(o Order) *Withheld {
 	if o.basis != Automatic {
 		return nil
 	}
-	switch dispute := g.Dispute(o.volume); {
+	switch doubt := g.Doubt(o); {
 	case g.Pause != nil && !g.Pause.approves(o):
 		return &Withheld{"automatic erasure is paused after " + g.Pause.Cause(), ResumeCommand}
+	case doubt != nil:
+		return doubt
+	case g.ClocksDisagree && !o.redundant:
+		return &Withheld{"the clocks of the nodes disagree", "clusteradm status"}
+	case g.Incomplete:
+		return &Withheld{"too few nodes have reported to the leader", "clusteradm status"}
+	}
+	return nil
+}
+
+// Doubt returns why an order may erase the only correct version of some data, or nil.
+func (g Gate) Doubt(o Order) *Withheld {
+	switch dispute := g.Dispute(o.volume); {
 	case dispute != nil:
 		return dispute
 	case g.KeepsBlocks != nil && g.KeepsBlocks(o.volume):
@@ -76,10 +89,6 @@ func (g Gate) Check(o Order) *Withheld {
 			"bring that node back, or accept the blocks", "clusteradm volume verify " + o.volume.Name + " --accept current"}
 	case o.volume.State == storage.Ready && o.volume.Unproven():
 		return &Withheld{"the newest replica has not been determined yet", "clusteradm volume status " + o.volume.Name}
-	case g.ClocksDisagree && !o.redundant:
-		return &Withheld{"the clocks of the nodes disagree", "clusteradm status"}
-	case g.Incomplete:
-		return &Withheld{"too few nodes have reported to the leader", "clusteradm status"}
 	}
 	return nil
 }
