@@ -52,7 +52,7 @@ func ClaimWithSecret(volume, initiator, secret string) (io.Closer, error) {
 	if err != nil || os.Geteuid() == 0 {
 		return c, err
 	}
-	proof, err := net.Listen("unix", proofName(uint32(os.Geteuid())))
+	proof, err := sockname.ListenAbstract(proofName(uint32(os.Geteuid())))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("claim %s: %w", what, err), c.Close())
 	}

@@ -1,17 +1,11 @@
 package export
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
-	"os"
 	"path/filepath"
-	"syscall"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
@@ -33,7 +27,7 @@ func listener(addr string) string {
 
 // listen opens a Unix socket that only the current user can use. It replaces a stale socket left by
 // a dead process.
-func (e *Export) listen(path string) (net.Listener, error) {
+func (e *Export) listen(path string) (*net.UnixListener, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return nil, err
@@ -46,34 +40,15 @@ func (e *Export) listen(path string) (net.Listener, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	e.claims = append(e.claims, c)
-	st, err := os.Lstat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	switch err := sockname.RemoveStale(path); {
+	case errors.Is(err, sockname.ErrNotSocket):
+		return nil, fmt.Errorf("%w: %s is not a socket", ErrTaken, path)
+	case errors.Is(err, sockname.ErrInUse):
+		return nil, fmt.Errorf("%w: process %s is listening on %s", ErrTaken, listener(path), path)
 	case err != nil:
 		return nil, err
-	case st.Mode()&fs.ModeSocket == 0:
-		return nil, fmt.Errorf("%w: %s is not a socket", ErrTaken, path)
-	default:
-		if c, err := net.Dial("unix", path); !errors.Is(err, syscall.ECONNREFUSED) {
-			if err == nil {
-				_ = c.Close()
-			}
-			return nil, fmt.Errorf("%w: process %s is listening on %s", ErrTaken, listener(path), path)
-		}
-		if err := os.Remove(path); err != nil {
-			return nil, err
-		}
 	}
-	// Linux creates the socket file with the mode that the socket has at bind time. Set the mode
-	// first, so that other users can never connect.
-	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		var err error
-		if e := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) }); e != nil {
-			return e
-		}
-		return err
-	}}
-	return lc.Listen(context.Background(), "unix", path)
+	return sockname.Listen(path, sockname.Private)
 }
 
 // Listen opens a Unix socket that only the current user can use, for a server other than an Export.

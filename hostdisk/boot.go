@@ -152,7 +152,7 @@ func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) erro
 		return err
 	}
 	if changed {
-		if _, err := run(ctx, "systemctl", "enable", bootUnit); err != nil {
+		if _, err := runTool(ctx, "systemctl", "enable", bootUnit); err != nil {
 			return fmt.Errorf("set up attaching disks at boot: %w", err)
 		}
 	}
@@ -239,7 +239,7 @@ func startHostUnits(ctx context.Context) error {
 			return err
 		}
 	}
-	if _, err := run(ctx, "systemctl", "start", "--no-block", logoutUnit, followUnit); err != nil {
+	if _, err := runTool(ctx, "systemctl", "start", "--no-block", logoutUnit, followUnit); err != nil {
 		return fmt.Errorf("start the systemd units for attached disks: %w", err)
 	}
 	return nil
@@ -262,7 +262,7 @@ func (h *Host) UpdateUnits(ctx context.Context) error {
 		if err := startHostUnits(ctx); err != nil {
 			return err
 		}
-		_, err := run(ctx, "systemctl", "try-restart", "--no-block", followUnit)
+		_, err := runTool(ctx, "systemctl", "try-restart", "--no-block", followUnit)
 		return err
 	}))
 }
@@ -287,7 +287,7 @@ func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *runtimeRecord) (
 
 // mountUnit returns the name that systemd requires for the mount unit of dir.
 func mountUnit(ctx context.Context, dir string) (string, error) {
-	out, err := run(ctx, "systemd-escape", "--path", "--suffix=mount", dir)
+	out, err := runTool(ctx, "systemd-escape", "--path", "--suffix=mount", dir)
 	if err != nil {
 		return "", fmt.Errorf("determine the mount unit name for %s: %w", dir, err)
 	}
@@ -310,7 +310,7 @@ func writeUnit(name, text string) (changed bool, err error) {
 }
 
 func reload(ctx context.Context) error {
-	if _, err := run(ctx, "systemctl", "daemon-reload"); err != nil {
+	if _, err := runTool(ctx, "systemctl", "daemon-reload"); err != nil {
 		return fmt.Errorf("reload systemd: %w", err)
 	}
 	return nil
@@ -354,7 +354,7 @@ func removeHostUnits(ctx context.Context) error {
 	if !hasSystemd() || !exists(filepath.Join(unitDir, bootUnit)) && !exists(filepath.Join(unitDir, followUnit)) {
 		return nil
 	}
-	if state, _ := run(ctx, "systemctl", "is-system-running"); strings.TrimSpace(state) == "stopping" {
+	if state, _ := runTool(ctx, "systemctl", "is-system-running"); strings.TrimSpace(state) == "stopping" {
 		return nil
 	}
 	changed := false
@@ -372,7 +372,7 @@ func removeHostUnits(ctx context.Context) error {
 			continue
 		}
 		if u.stop != nil {
-			if _, err := run(ctx, "systemctl", append(u.stop, u.name)...); err != nil {
+			if _, err := runTool(ctx, "systemctl", append(u.stop, u.name)...); err != nil {
 				return fmt.Errorf("stop %s: %w", u.name, err)
 			}
 		}

@@ -36,7 +36,7 @@ func BootLogins(root string) (out []BootLogin) {
 // Run logs in with the record. It succeeds if the session already exists.
 func (l BootLogin) Run(ctx context.Context) error {
 	const sessionExists = 15 // exit status of iscsiadm
-	_, err := run(ctx, "iscsiadm", "-m", "node", "-T", l.Target, "-p", l.Portal, "-I", l.Iface, "--login")
+	_, err := runTool(ctx, "iscsiadm", "-m", "node", "-T", l.Target, "-p", l.Portal, "-I", l.Iface, "--login")
 	if failed := (*commandError)(nil); errors.As(err, &failed) && failed.code == sessionExists {
 		return nil
 	}

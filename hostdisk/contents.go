@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/sgio"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -207,9 +207,9 @@ func mkfsArgs(kind, dev string, sector int) []string {
 // format runs mkfs. mkfs is killed when this process exits, so that it does not keep the disk busy
 // for other processes. The files in more are passed to mkfs as descriptors 3 and up.
 func format(ctx context.Context, kind, dev string, sector int, more ...*os.File) error {
-	c := exec.CommandContext(ctx, "mkfs."+kind, mkfsArgs(kind, dev, sector)...)
-	c.ExtraFiles, c.SysProcAttr = more, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if _, err := runCmd(ctx, c); err != nil {
+	c := run.Program{Args: append([]string{"mkfs." + kind}, mkfsArgs(kind, dev, sector)...), Files: more,
+		DeathSignal: syscall.SIGKILL}
+	if _, err := runProgram(ctx, c); err != nil {
 		return fmt.Errorf("create %s filesystem on %s: %w", kind, dev, err)
 	}
 	return nil

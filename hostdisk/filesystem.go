@@ -28,7 +28,7 @@ const (
 // partition table". It returns "" if it recognizes nothing, which does not mean that the disk is
 // empty.
 func filesystemOf(ctx context.Context, dev string) (string, error) {
-	out, err := run(ctx, "blkid", "-p", "-o", "export", dev)
+	out, err := runTool(ctx, "blkid", "-p", "-o", "export", dev)
 	switch exitCode(err) {
 	case blkidNothing:
 		return "", nil
@@ -185,7 +185,7 @@ func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) 
 	if d.Filesystem == "gfs2" {
 		return h.mountGFS2(ctx, w, d.Device, patient)
 	}
-	if _, err := run(ctx, "mount", "-t", d.Filesystem, "-o", mountOptions(w), d.Device, w.Mount); err != nil {
+	if _, err := runTool(ctx, "mount", "-t", d.Filesystem, "-o", mountOptions(w), d.Device, w.Mount); err != nil {
 		return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
 	}
 	return nil
@@ -215,11 +215,11 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force b
 			"clusteradm disk check; or discard the unwritten data with clusteradm disk detach --force",
 			"unmount %s: no path to the disk is up, and recent writes may not have reached it yet", dir)
 	}
-	if _, err := run(ctx, "umount", dir); err != nil {
+	if _, err := runTool(ctx, "umount", dir); err != nil {
 		if !force {
 			return api.Errorf(api.CodeConflict, "fuser -vm "+dir, "unmount %s: %v", dir, err)
 		}
-		if _, err := run(ctx, "umount", "-l", dir); err != nil {
+		if _, err := runTool(ctx, "umount", "-l", dir); err != nil {
 			return fmt.Errorf("unmount %s: %w", dir, err)
 		}
 	}

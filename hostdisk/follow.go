@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 const (
@@ -61,16 +62,16 @@ func Watch(ctx context.Context, interval time.Duration, list func() ([]string, e
 
 // repeat calls f until ctx ends, with a pause that doubles after each failure.
 func repeat(ctx context.Context, interval time.Duration, f func() error, report func(error)) {
-	for pause, last := interval, ""; ; {
+	for failures, last := 0, ""; ; {
 		if err := f(); err == nil {
-			pause, last = interval, ""
+			failures, last = 0, ""
 		} else if ctx.Err() == nil {
 			if err.Error() != last {
 				report(err)
 			}
-			pause, last = max(interval, min(2*pause, maxBackoff)), err.Error()
+			failures, last = failures+1, err.Error()
 		}
-		if sleep(ctx, pause) != nil {
+		if sleep(ctx, retry.Delay(interval, max(interval, maxBackoff), failures)) != nil {
 			return
 		}
 	}
@@ -245,7 +246,7 @@ func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant,
 	if command == nil {
 		return nil
 	}
-	if _, err := run(ctx, command[0], command[1:]...); err != nil {
+	if _, err := runTool(ctx, command[0], command[1:]...); err != nil {
 		if exitCode(err) > 0 {
 			return fmt.Errorf("grow %s: %w: %w", volume, ErrFilesystemNotGrown, err)
 		}

@@ -45,7 +45,7 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 		return nil
 	}
 	h.log("checking the filesystem of %s", w.Volume)
-	out, err := run(ctx, "e2fsck", "-p", d.Device)
+	out, err := runTool(ctx, "e2fsck", "-p", d.Device)
 	code := exitCode(err)
 	switch {
 	case errors.Is(err, exec.ErrNotFound):

@@ -33,11 +33,11 @@ func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bo
 		return mountExternalGFS2(ctx, w, device)
 	}
 	for end := time.Now().Add(admissionTime); ; {
-		c, err := h.compat(ctx, "mount.gfs2", device, w.Mount, "-o", mountOptions(w))
+		c, err := h.compat("mount.gfs2", device, w.Mount, "-o", mountOptions(w))
 		if err != nil {
 			return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
 		}
-		_, err = runCmd(ctx, c)
+		_, err = runProgram(ctx, c)
 		var refusal *commandError
 		if !errors.As(err, &refusal) {
 			return err
@@ -65,7 +65,7 @@ func mountExternalGFS2(ctx context.Context, w *Wish, device string) error {
 	if proto == "lock_dlm" {
 		options = panicOptions(w)
 	}
-	if _, err := run(ctx, "mount", "-i", "-t", "gfs2", "-o", options, device, w.Mount); err != nil {
+	if _, err := runTool(ctx, "mount", "-i", "-t", "gfs2", "-o", options, device, w.Mount); err != nil {
 		return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
 	}
 	return nil
@@ -102,7 +102,7 @@ func ensurePanic(ctx context.Context, device string, m *mountpoint, options stri
 	if !lacksPanic(device, m, options) {
 		return nil
 	}
-	if _, err := run(ctx, "mount", "-i", "-o", "remount,errors=panic", m.dir); err != nil {
+	if _, err := runTool(ctx, "mount", "-i", "-o", "remount,errors=panic", m.dir); err != nil {
 		return fmt.Errorf("remount %s with errors=panic: %w", m.dir, err)
 	}
 	return nil

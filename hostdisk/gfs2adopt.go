@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // GFS2Wish describes what an existing GFS2 filesystem needs before a set of hosts can mount it.
@@ -117,12 +117,12 @@ func (h *Host) addJournalsOffline(ctx context.Context, device string, journals i
 }
 
 // compat returns a process that runs a compatibility command of clusteradm with this host's clusterd.
-func (h *Host) compat(ctx context.Context, args ...string) (*exec.Cmd, error) {
+func (h *Host) compat(args ...string) (run.Program, error) {
 	program, err := clusteradm()
 	if err != nil {
-		return nil, err
+		return run.Program{}, err
 	}
-	c := exec.CommandContext(ctx, program, append([]string{"compat"}, args...)...)
+	c := run.Program{Args: append([]string{program, "compat"}, args...)}
 	if h.Socket != "" {
 		c.Env = append(os.Environ(), "BLOCKHOUSE_SOCKET="+h.Socket)
 	}
@@ -131,9 +131,9 @@ func (h *Host) compat(ctx context.Context, args ...string) (*exec.Cmd, error) {
 
 func (h *Host) gfs2Tool(ctx context.Context, device, tool string, options ...string) error {
 	h.log("running %s on %s", tool, device)
-	c, err := h.compat(ctx, slices.Concat([]string{tool}, options, []string{device})...)
+	c, err := h.compat(slices.Concat([]string{tool}, options, []string{device})...)
 	if err == nil {
-		_, err = runCmd(ctx, c)
+		_, err = runProgram(ctx, c)
 	}
 	failure, failed := errors.AsType[*commandError](err)
 	switch {

@@ -7,13 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	gfsfs "github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/grow"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // ExtendGFS2 grows the mounted GFS2 filesystem of a disk to size bytes, and then adds journals of
@@ -38,7 +37,7 @@ func ExtendGFS2(volume, wwid string, size int64, journals, journalMB int) (err e
 		return fmt.Errorf("extend %s: %w", point, err)
 	}
 	defer lock.Close()
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.Try(lock, filelock.Exclusive); err != nil {
 		return api.Errorf(api.CodeTimeout, "", "another host is extending %s: %v", point, err)
 	}
 

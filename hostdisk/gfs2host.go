@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 
@@ -79,7 +78,10 @@ func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
 	}
 	var modules []string
 	for _, m := range []string{"gfs2", "dlm", "iscsi_tcp", "dm_multipath"} {
-		if !exists("/sys/module/"+m) && exec.CommandContext(ctx, "modprobe", "--dry-run", m).Run() != nil {
+		if exists("/sys/module/" + m) {
+			continue
+		}
+		if _, err := runTool(ctx, "modprobe", "--dry-run", m); err != nil {
 			modules = append(modules, m)
 		}
 	}

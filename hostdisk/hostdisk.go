@@ -584,7 +584,7 @@ func (h *Host) detachFor(ctx context.Context, c Cluster, volume string, force bo
 		}
 	}
 	if was.WWID == "" && w.WWID != "" { // the disk has not been attached since boot
-		_, _ = run(ctx, "multipath", "-w", w.WWID)
+		_, _ = runTool(ctx, "multipath", "-w", w.WWID)
 	}
 	var pending string // the target at which this host is still logged in
 	if target := cmp.Or(was.Target, w.Target); target != "" {

@@ -179,7 +179,7 @@ func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
 			return api.Errorf(api.CodeRefused, "start "+s.unit, "%s is not running", s.unit)
 		}
 		h.log("starting %s", s.unit)
-		if _, err := run(ctx, "systemctl", "start", s.unit); err != nil {
+		if _, err := runTool(ctx, "systemctl", "start", s.unit); err != nil {
 			return api.Errorf(api.CodeRefused, "systemctl status "+s.unit, "cannot start %s: %v", s.unit, err)
 		}
 		for end := time.Now().Add(10 * time.Second); !listens(s.socket); {
@@ -196,7 +196,7 @@ func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
 func setInitiatorName(ctx context.Context, initiator string) error {
 	path := ifaceFile()
 	if path == "" {
-		if _, err := run(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "new"); err != nil {
+		if _, err := runTool(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "new"); err != nil {
 			return fmt.Errorf("set the initiator name %s in open-iscsi: %w", initiator, err)
 		}
 		if path = ifaceFile(); path == "" {
@@ -274,7 +274,7 @@ func ensureNodeRecord(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (
 		path = ""
 	}
 	if path == "" {
-		if _, err := run(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-o", "new")...); err != nil {
+		if _, err := runTool(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-o", "new")...); err != nil {
 			return false, fmt.Errorf("create the open-iscsi record for %s: %w", p.Address, err)
 		}
 		if path = records(g.Target)[key]; path == "" {
@@ -345,7 +345,7 @@ func (h *Host) loginPortal(ctx context.Context, g *api.DiskGrant, p api.DiskPort
 		if x.Why = probePortal(ctx, p.Address); x.Why != "" && !changed {
 			return x, nil // iscsid keeps retrying
 		}
-		if _, err := run(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
+		if _, err := runTool(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
 			if x.Why = err.Error(); exitCode(err) == notConnected {
 				x.Why = "iscsid cannot close an old session; restart iscsid, so that it reconnects with the current secret"
 			}
@@ -356,7 +356,7 @@ func (h *Host) loginPortal(ctx context.Context, g *api.DiskGrant, p api.DiskPort
 	// killed while it waits may leave the records locked.
 	x.Why = probePortal(ctx, p.Address)
 	login := append(nodeArgs(g.Target, p), "-l")
-	if _, err := run(ctx, "iscsiadm", append(login, "--no_wait")...); err != nil && exitCode(err) != sessionExists ||
+	if _, err := runTool(ctx, "iscsiadm", append(login, "--no_wait")...); err != nil && exitCode(err) != sessionExists ||
 		x.Why != "" {
 		if x.Why == "" {
 			x.Why = describeLoginError(err)
@@ -372,7 +372,7 @@ func (h *Host) loginPortal(ctx context.Context, g *api.DiskGrant, p api.DiskPort
 		// The login was rejected. Retry synchronously to get the reason. The retry may also
 		// succeed, if the target has received the access record by now.
 		if s == nil && time.Since(asked) > time.Second {
-			if _, err := run(ctx, "iscsiadm", login...); err != nil && exitCode(err) != sessionExists {
+			if _, err := runTool(ctx, "iscsiadm", login...); err != nil && exitCode(err) != sessionExists {
 				x.Why = describeLoginError(err)
 			}
 			asked = time.Now()
@@ -411,7 +411,7 @@ func (h *Host) logoutPortals(ctx context.Context, g *api.DiskGrant, portals []st
 		h.log("logging out of portal %s, which no longer serves %s", at, g.Volume)
 		for _, what := range [][]string{{"-u"}, {"-o", "delete"}} {
 			args := append([]string{"-m", "node", "-T", g.Target, "-p", at, "-I", iface}, what...)
-			if _, err := run(ctx, "iscsiadm", args...); err != nil && exitCode(err) != noRecords {
+			if _, err := runTool(ctx, "iscsiadm", args...); err != nil && exitCode(err) != noRecords {
 				return fmt.Errorf("log out of the former portal %s of %s: %w", at, g.Volume, err)
 			}
 		}
@@ -448,7 +448,7 @@ func (h *Host) logout(ctx context.Context, target string) error {
 	ctx, cancel := context.WithTimeout(ctx, logoutTime)
 	defer cancel()
 	if len(sessions(target)) > 0 || len(records(target)) > 0 {
-		if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-u"); exitCode(err) == notConnected {
+		if _, err := runTool(ctx, "iscsiadm", "-m", "node", "-T", target, "-u"); exitCode(err) == notConnected {
 			return fmt.Errorf("log out of %s: iscsid was restarted, and keeps the session until it has reconnected or "+
 				"this host reboots", target)
 		} else if err != nil && exitCode(err) != noRecords {
@@ -458,7 +458,7 @@ func (h *Host) logout(ctx context.Context, target string) error {
 	if len(records(target)) == 0 {
 		return nil
 	}
-	if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-o", "delete"); err != nil &&
+	if _, err := runTool(ctx, "iscsiadm", "-m", "node", "-T", target, "-o", "delete"); err != nil &&
 		exitCode(err) != noRecords {
 		return fmt.Errorf("delete the open-iscsi records of %s: %w", target, err)
 	}

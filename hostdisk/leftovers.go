@@ -29,7 +29,7 @@ func (h *Host) RemoveLeftovers(ctx context.Context) error {
 		prefix, suffix, _ := strings.Cut(multipathFileOf("*"), "*")
 		for _, path := range glob(multipathFileOf("*")) {
 			wwid := strings.TrimSuffix(strings.TrimPrefix(path, prefix), suffix)
-			_, _ = run(ctx, "multipath", "-w", wwid) // fails if the wwids file does not list the disk
+			_, _ = runTool(ctx, "multipath", "-w", wwid) // fails if the wwids file does not list the disk
 		}
 		return h.dropSetup(ctx)
 	})

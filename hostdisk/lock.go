@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
@@ -71,22 +72,12 @@ func withSetupLock(ctx context.Context, f func() error) error {
 }
 
 func lockFile(ctx context.Context, path, what string) (unlock func(), err error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
+	f, err := filelock.Await(ctx, path, filelock.Exclusive, 50*time.Millisecond)
+	switch {
+	case errors.Is(err, filelock.ErrHeld):
+		return nil, api.Errorf(api.CodeTimeout, "fuser -v "+path, "another process is changing %s", what)
+	case err != nil:
 		return nil, fmt.Errorf("lock %s: %w", what, err)
 	}
-	for {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil {
-			return func() { _ = f.Close() }, nil
-		}
-		if !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
-			_ = f.Close()
-			return nil, fmt.Errorf("lock %s: %w", what, err)
-		}
-		if sleep(ctx, 50*time.Millisecond) != nil {
-			_ = f.Close()
-			return nil, api.Errorf(api.CodeTimeout, "fuser -v "+path, "another process is changing %s", what)
-		}
-	}
+	return func() { _ = f.Close() }, nil
 }

@@ -59,7 +59,7 @@ func inUse(ctx context.Context, wwid string) bool {
 	if mapOf(wwid) == "" {
 		return false
 	}
-	out, err := run(ctx, "dmsetup", "info", "-c", "--noheadings", "-o", "open", "-u", "mpath-"+wwid)
+	out, err := runTool(ctx, "dmsetup", "info", "-c", "--noheadings", "-o", "open", "-u", "mpath-"+wwid)
 	return err != nil || strings.TrimSpace(out) != "0"
 }
 
@@ -150,7 +150,7 @@ func (h *Host) grow(ctx context.Context, g *api.DiskGrant) int64 {
 		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/rescan"), []byte("1"), 0)
 	}
 	h.dropShortPaths(ctx, g, pathsOf(dm))
-	_, _ = run(ctx, "multipathd", "resize", "map", mapName(g.WWID))
+	_, _ = runTool(ctx, "multipathd", "resize", "map", mapName(g.WWID))
 	return sizeOf(dm)
 }
 
@@ -169,7 +169,7 @@ func (h *Host) dropShortPaths(ctx context.Context, g *api.DiskGrant, paths []str
 		}
 		h.log("removing the failed path %s, so that %s can grow", sd, g.Volume)
 		// A failure shows in the size of the map.
-		_, _ = run(ctx, "multipathd", "del", "path", sd)
+		_, _ = runTool(ctx, "multipathd", "del", "path", sd)
 		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/delete"), []byte("1"), 0)
 	}
 }
@@ -177,7 +177,7 @@ func (h *Host) dropShortPaths(ctx context.Context, g *api.DiskGrant, paths []str
 // queueing returns multipathd's description of how long I/O is queued while no path is available.
 // "on" means indefinitely. It returns "" if the setting is unknown.
 func queueing(ctx context.Context, wwid string) string {
-	out, err := run(ctx, "multipathd", "show", "maps", "raw", "format", "%w %Q")
+	out, err := runTool(ctx, "multipathd", "show", "maps", "raw", "format", "%w %Q")
 	if err != nil {
 		return ""
 	}
@@ -192,7 +192,7 @@ func queueing(ctx context.Context, wwid string) string {
 // restoreQueueing restores I/O queueing if it is off, as it is after a forced detach.
 func (h *Host) restoreQueueing(ctx context.Context, wwid string) {
 	if queueing(ctx, wwid) == "off" {
-		_, _ = run(ctx, "multipathd", "restorequeueing", "map", mapName(wwid)) // Check reports a failure
+		_, _ = runTool(ctx, "multipathd", "restorequeueing", "map", mapName(wwid)) // Check reports a failure
 	}
 }
 
@@ -205,11 +205,11 @@ const deviceTime = 4 * time.Minute
 // it identifies a device by its udev properties.
 func (h *Host) addMultipathPaths(ctx context.Context, disks []string) (why string) {
 	awaitUdev(ctx, disks)
-	if _, err := run(ctx, "multipath", "-a", "/dev/"+disks[0]); err != nil {
+	if _, err := runTool(ctx, "multipath", "-a", "/dev/"+disks[0]); err != nil {
 		return err.Error()
 	}
 	for _, sd := range disks {
-		if out, err := run(ctx, "multipathd", "add", "path", sd); err != nil || !strings.Contains(out, "ok") {
+		if out, err := runTool(ctx, "multipathd", "add", "path", sd); err != nil || !strings.Contains(out, "ok") {
 			why = fmt.Sprintf("multipathd did not add path %s: %s", sd, strings.TrimSpace(out))
 		}
 	}
@@ -241,8 +241,8 @@ func contains(s []string, v string) bool {
 // shows the outcome.
 func failWithoutPath(ctx context.Context, wwid string) {
 	name := mapName(wwid)
-	_, _ = run(ctx, "multipathd", "disablequeueing", "map", name)
-	_, _ = run(ctx, "dmsetup", "message", name, "0", "fail_if_no_path")
+	_, _ = runTool(ctx, "multipathd", "disablequeueing", "map", name)
+	_, _ = runTool(ctx, "dmsetup", "message", name, "0", "fail_if_no_path")
 }
 
 // dropMap removes the multipath device. With force, it first fails any I/O that is waiting for a
@@ -256,16 +256,16 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 	}
 	// Remove the WWID from the wwids file, or multipathd would recreate the map. It is harmless if
 	// the WWID is not listed.
-	_, _ = run(ctx, "multipath", "-w", wwid)
+	_, _ = runTool(ctx, "multipath", "-w", wwid)
 	var err error
 	for end := time.Now().Add(5 * time.Second); mapOf(wwid) != ""; {
-		if _, err = run(ctx, "multipath", "-f", mapName(wwid)); err == nil {
+		if _, err = runTool(ctx, "multipath", "-f", mapName(wwid)); err == nil {
 			continue
 		}
 		if time.Now().After(end) || sleep(ctx, 100*time.Millisecond) != nil {
 			dev := "/dev/" + mapOf(wwid)
 			if !force {
-				_, _ = run(ctx, "multipath", "-a", dev) // the map stays, so restore its WWID
+				_, _ = runTool(ctx, "multipath", "-a", dev) // the map stays, so restore its WWID
 			}
 			return api.Errorf(api.CodeConflict, "fuser -v "+dev, "%s is in use: %v", dev, err)
 		}
@@ -279,7 +279,7 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 // dropSetup removes the setup that all disks share.
 func (h *Host) dropSetup(ctx context.Context) error {
 	if ifaceFile() != "" {
-		if _, err := run(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "delete"); err != nil {
+		if _, err := runTool(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "delete"); err != nil {
 			return fmt.Errorf("remove the Blockhouse interface from open-iscsi: %w", err)
 		}
 	}

@@ -139,7 +139,7 @@ func reconfigure(ctx context.Context) error {
 	if !listens(multipathdSocket) {
 		return nil
 	}
-	if _, err := run(ctx, "multipathd", "reconfigure"); err != nil {
+	if _, err := runTool(ctx, "multipathd", "reconfigure"); err != nil {
 		return fmt.Errorf("reload the multipathd configuration: %w", err)
 	}
 	return nil

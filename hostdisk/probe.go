@@ -32,7 +32,7 @@ const probeInterval = 10 * time.Second
 
 // reloadUdev makes udev read its rules now, instead of within a few seconds.
 func reloadUdev(ctx context.Context) {
-	_, _ = run(ctx, "udevadm", "control", "--reload") // restoreFlushes covers a failure
+	_, _ = runTool(ctx, "udevadm", "control", "--reload") // restoreFlushes covers a failure
 }
 
 // scsiDiskDir returns the directory with the sd driver's attributes of a disk, or "" if there is none.
@@ -63,7 +63,7 @@ func (h *Host) restoreFlushes(ctx context.Context, g *api.DiskGrant) error {
 	if len(paths) == 0 {
 		return nil
 	}
-	if _, err := run(ctx, "multipathd", "reload", "map", mapName(g.WWID)); err != nil {
+	if _, err := runTool(ctx, "multipathd", "reload", "map", mapName(g.WWID)); err != nil {
 		return fmt.Errorf("turn on flushes for %s: %w", g.Volume, err)
 	}
 	return nil
@@ -99,5 +99,5 @@ func (h *Host) probeAgain(ctx context.Context, g *api.DiskGrant, s *session) {
 	if sd := s.disk(g.LUN); sd != "" && !contains(pathsOf(mapOf(g.WWID)), sd) {
 		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/delete"), []byte("1"), 0)
 	}
-	_, _ = run(ctx, "iscsiadm", "-m", "session", "-r", strings.TrimPrefix(filepath.Base(s.dir), "session"), "--rescan")
+	_, _ = runTool(ctx, "iscsiadm", "-m", "session", "-r", strings.TrimPrefix(filepath.Base(s.dir), "session"), "--rescan")
 }

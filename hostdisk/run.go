@@ -8,9 +8,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // packages maps each required command to the Debian package that provides it.
@@ -68,57 +68,31 @@ func (f *commandError) Error() string {
 	return f.what + ": " + said
 }
 
-// run runs a command and returns its standard output. If the command exits with a nonzero status,
-// the error is a *failed.
-func run(ctx context.Context, name string, args ...string) (string, error) {
-	return runCmd(ctx, exec.CommandContext(ctx, name, args...))
+// runTool runs a command and returns its standard output. If the command exits with a nonzero
+// status, the error is a *commandError.
+func runTool(ctx context.Context, name string, args ...string) (string, error) {
+	return runProgram(ctx, run.Program{Args: append([]string{name}, args...)})
 }
 
-// runCmd is like run, but takes a command that was already created with ctx.
-func runCmd(ctx context.Context, c *exec.Cmd) (string, error) {
-	name := filepath.Base(c.Args[0])
-	c.Env = append(c.Environ(), "LC_ALL=C")
-	var out, errs strings.Builder
-	c.Stdout, c.Stderr = &out, &errs
-	err := c.Start()
-	if err == nil {
-		err = await(ctx, c.Wait)
-	}
-	var ended *exec.ExitError
+// runProgram is like runTool for a command that needs more than arguments.
+func runProgram(ctx context.Context, p run.Program) (string, error) {
+	name := filepath.Base(p.Args[0])
+	p.Truncate = true // a filesystem check must not be interrupted because it prints much
+	r, err := p.Run(ctx)
 	switch {
 	case err == nil:
-		return out.String(), nil
-	case ctx.Err() != nil: // the command may still be writing to out
-		return "", api.Errorf(api.CodeTimeout, "", "%s %s timed out", name, strings.Join(c.Args[1:], " "))
-	case errors.As(err, &ended):
-		said := errs.String()
-		if strings.TrimSpace(said) == "" {
-			said = out.String()
-		}
-		return out.String(), &commandError{name, ended.ExitCode(), said}
+		return r.Stdout, nil
+	case ctx.Err() != nil:
+		return "", api.Errorf(api.CodeTimeout, "", "%s %s timed out", name, strings.Join(p.Args[1:], " "))
+	case !r.Started:
+		return "", fmt.Errorf("run %s: %w", name, err)
+	case strings.TrimSpace(r.Stderr) == "":
+		return r.Stdout, &commandError{name, r.Exit, r.Stdout}
 	}
-	return "", fmt.Errorf("run %s: %w", name, err)
+	return r.Stdout, &commandError{name, r.Exit, r.Stderr}
 }
 
-// await waits for a process to exit. A process that is blocked on a disk without a path cannot be
-// killed, so await abandons it one second after ctx is done.
-func await(ctx context.Context, wait func() error) error {
-	ended := make(chan error, 1)
-	go func() { ended <- wait() }()
-	select {
-	case err := <-ended:
-		return err
-	case <-ctx.Done():
-	}
-	select {
-	case err := <-ended:
-		return err
-	case <-time.After(time.Second):
-		return ctx.Err()
-	}
-}
-
-// exitCode returns the exit status in an error from run, or 0 if the error has none.
+// exitCode returns the exit status in an error from runTool, or 0 if the error has none.
 func exitCode(err error) int {
 	var f *commandError
 	if errors.As(err, &f) {

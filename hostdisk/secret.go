@@ -42,7 +42,7 @@ func (h *Host) renewSessions(ctx context.Context, g *api.DiskGrant) error {
 	var errs []error
 	for _, p := range replacedPortals(g) {
 		h.log("logging in to %s at %s with the secret of the new token", g.Volume, p.Address)
-		if _, err := run(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
+		if _, err := runTool(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
 			errs = append(errs, fmt.Errorf("close the session of %s at %s: %w", g.Volume, p.Address, err))
 			if exitCode(err) != notConnected { // a restarted iscsid recovers such a session from its record
 				continue

@@ -49,7 +49,7 @@ func (h *Host) PrepareShutdown(ctx context.Context, slice string) error {
 	err := errors.Join(durable.WriteFile(shutdownScript, shutdownScriptText, 0o644),
 		durable.WriteFile("/run/systemd/system/"+shutdownUnit, fmt.Appendf(nil, shutdownText, slice, shutdownScript), 0o644))
 	if err == nil {
-		_, err = run(ctx, "systemctl", "start", shutdownUnit)
+		_, err = runTool(ctx, "systemctl", "start", shutdownUnit)
 	}
 	if err != nil {
 		return fmt.Errorf("set up %s: %w", shutdownUnit, err)

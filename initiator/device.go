@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
@@ -136,7 +137,7 @@ func (d *Device) once(ctx context.Context, c *scsi.CDB, out, in []byte) (int, er
 // block, if there is one.
 func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, error) {
 	var attentions, aborted int
-	wait := busyFirst
+	backoff := retry.Backoff{First: busyFirst, Max: busyMax}
 	var until time.Time
 	for {
 		n, err := d.once(ctx, c, out, in)
@@ -192,7 +193,7 @@ func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, erro
 		} else if now.After(until) {
 			return 0, fmt.Errorf("%s: busy for %v: %w", c.Cmd.Name, busyFor, err)
 		}
-		t := time.NewTimer(wait)
+		t := time.NewTimer(backoff.Next())
 		select {
 		case <-t.C:
 		case <-ctx.Done():
@@ -202,7 +203,6 @@ func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, erro
 			t.Stop()
 			return 0, fmt.Errorf("%s: %w", c.Cmd.Name, d.s.Err())
 		}
-		wait = min(2*wait, busyMax)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
@@ -118,7 +119,7 @@ func (d *Device) call(ctx context.Context, r request) error {
 func (d *Device) attempts(ctx context.Context, r *request, doubt **pathSession) error {
 	var since time.Time // time of the first failure
 	var last error
-	pause := pauseFirst
+	backoff := retry.Backoff{First: pauseFirst, Max: pauseMost}
 	for try := 0; ; try++ {
 		l, err := d.acquire(ctx, r, &since, last)
 		if err != nil {
@@ -155,13 +156,12 @@ func (d *Device) attempts(ctx context.Context, r *request, doubt **pathSession) 
 		if l.demote(err) && try == 0 {
 			continue
 		}
-		t := time.NewTimer(pause)
+		t := time.NewTimer(backoff.Next())
 		select {
 		case <-t.C:
 		case <-ctx.Done():
 			t.Stop()
 		}
-		pause = min(2*pause, pauseMost)
 	}
 }
 

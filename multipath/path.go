@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
@@ -97,7 +98,7 @@ func (p *path) marginalLocked(now time.Time) bool {
 // run keeps the path logged in until the device is closed.
 func (p *path) run() {
 	d := p.d
-	wait := hurry
+	backoff := retry.Backoff{First: hurry, Max: d.o.CheckInterval}
 	for d.ctx.Err() == nil {
 		l, err := p.connect()
 		if err != nil {
@@ -110,13 +111,12 @@ func (p *path) run() {
 				d.o.Logger.Warn("path is down", p.fields(zap.Error(err))...)
 			}
 			if d.waiting.Load() > 0 {
-				wait = hurry
+				backoff.Reset()
 			}
-			p.sleep(wait)
-			wait = min(2*wait, d.o.CheckInterval)
+			p.sleep(backoff.Next())
 			continue
 		}
-		wait = hurry
+		backoff.Reset()
 		p.monitor(l)
 	}
 }
@@ -157,7 +157,7 @@ func (p *path) session() initiator.Config {
 	}
 	// A host that is down does not respond at all. Limit the dial time, because the host may return
 	// long before the kernel retransmits the SYN.
-	limit := min(time.Second<<min(p.dials, 8), c.LoginTimeout)
+	limit := retry.Delay(time.Second, c.LoginTimeout, min(p.dials, 8))
 	c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()

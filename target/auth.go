@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -70,7 +71,7 @@ func (g *loginThrottle) failed(a netip.Addr, now time.Time) time.Duration {
 	}
 	f.n++
 	f.last = now
-	return min(authDelay<<min(f.n-1, 10), authMaxDelay)
+	return retry.Delay(authDelay, authMaxDelay, f.n-1)
 }
 
 func (g *loginThrottle) succeeded(a netip.Addr) {

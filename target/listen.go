@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 type listener struct {
@@ -105,7 +106,7 @@ func (s *Server) Addr(p netip.AddrPort) (netip.AddrPort, bool) {
 func (s *Server) accept(l *listener) {
 	defer s.wg.Done()
 	defer close(l.done)
-	var wait time.Duration
+	backoff := retry.Backoff{First: 5 * time.Millisecond, Max: time.Second}
 	for {
 		nc, err := l.l.Accept()
 		if err != nil {
@@ -114,16 +115,15 @@ func (s *Server) accept(l *listener) {
 			}
 			// The error may be temporary, such as running out of file descriptors. Retry with
 			// backoff.
-			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
 			s.log.Warn("cannot accept an iSCSI connection", zap.Stringer("portal", l.addr), zap.Error(err))
 			select {
-			case <-time.After(wait):
+			case <-time.After(backoff.Next()):
 				continue
 			case <-s.stop:
 				return
 			}
 		}
-		wait = 0
+		backoff.Reset()
 		s.mu.Lock()
 		if slices.Contains(s.refuse, addrPort(nc.LocalAddr()).Addr()) {
 			s.mu.Unlock()

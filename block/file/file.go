@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // Cache selects how the store uses the page cache.
@@ -184,12 +185,12 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	fd := int(f.Fd()) // blocking mode; regular files are never in the poller
 	s.fd = fd
 	s.keep.Store(o.KeepAllocated)
-	how := unix.LOCK_EX
+	mode := filelock.Exclusive
 	if o.ReadOnly {
-		how = unix.LOCK_SH
+		mode = filelock.Shared
 	}
-	if err := unix.Flock(fd, how|unix.LOCK_NB); err != nil {
-		if errors.Is(err, unix.EWOULDBLOCK) {
+	if err := filelock.Try(f, mode); err != nil {
+		if errors.Is(err, filelock.ErrHeld) {
 			return nil, fmt.Errorf("%w%s; stop that process first", ErrInUse, describeLockHolder(f))
 		}
 		return nil, fmt.Errorf("lock: %w", err)

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // write writes p at off, and makes it durable if dsync is set.
@@ -102,7 +103,7 @@ func (s *File) shouldRetry(err error, n int64, try *int) bool {
 	if !errors.Is(err, unix.ENOSPC) || s.blockDev || *try == spaceRetries || !s.hasFreeSpace(n) {
 		return false
 	}
-	time.Sleep(spacePause << *try)
+	time.Sleep(retry.Delay(spacePause, time.Second, *try))
 	*try++
 	return true
 }

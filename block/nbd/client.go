@@ -37,6 +37,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // Options configures Open.
@@ -345,7 +346,8 @@ func (c *Client) reconnect() {
 		case <-ctx.Done():
 		}
 	})
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
+	backoff := retry.Backoff{First: 50 * time.Millisecond, Max: 2 * time.Second}
+	for {
 		nc, x, err := c.dial(ctx)
 		switch {
 		case err != nil:
@@ -366,7 +368,7 @@ func (c *Client) reconnect() {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait):
+		case <-time.After(backoff.Next()):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/blockhouse-san/blockhouse/block/bytewise"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // ServerOptions configures NewServer.
@@ -87,11 +88,12 @@ func (s *Server) Serve(l net.Listener) error {
 	if shut {
 		return l.Close()
 	}
-	for wait := 5 * time.Millisecond; ; {
+	backoff := retry.Backoff{First: 5 * time.Millisecond, Max: time.Second}
+	for {
 		c, err := l.Accept()
 		switch {
 		case err == nil:
-			wait = 5 * time.Millisecond
+			backoff.Reset()
 			s.startConn(c)
 		case s.isClosed():
 			return nil
@@ -99,8 +101,7 @@ func (s *Server) Serve(l net.Listener) error {
 			return fmt.Errorf("nbd: accept: %w", err)
 		default: // for instance too many open files
 			s.log.Warn("cannot accept an NBD connection", zap.Error(err))
-			time.Sleep(wait)
-			wait = min(2*wait, time.Second)
+			time.Sleep(backoff.Next())
 		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
@@ -299,16 +298,7 @@ func tuneTCP(c net.Conn, silence time.Duration) (*batchConn, error) {
 	if multihome.Socket(c) == nil {
 		return nil, fmt.Errorf("%T is not a TCP connection", c)
 	}
-	return &batchConn{Conn: multihome.Prepare(c, func(socket net.Conn) net.Conn {
-		t := multihome.Socket(socket)
-		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 2})
-		if raw, err := t.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) {
-				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
-			})
-		}
-		return socket
-	})}, nil
+	return &batchConn{Conn: multihome.Prepare(c, multihome.KeepAlive(2, silence))}, nil
 }
 
 func (m *Mesh) route(node string) *route {
@@ -342,11 +332,7 @@ func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 		return nil, errors.Join(err, tcp.Close())
 	}
 	_ = raw.SetDeadline(time.Now().Add(handshake))
-	c := tls.Client(raw, wholeRecords(m.o.Client(node)))
-	if err := c.HandshakeContext(ctx); err != nil {
-		return nil, errors.Join(err, raw.Close())
-	}
-	return c, nil
+	return multihome.Handshake(ctx, raw, wholeRecords(m.o.Client(node)))
 }
 
 // dial opens a volume's stream to a node, and returns the connection and the peer's hello.

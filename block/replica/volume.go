@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
@@ -189,7 +189,7 @@ func (v *Volume) openMetadata() (known core.Durable, fresh bool, err error) {
 		// Treat the replica as empty, so that it is resynced from the others. A volume with a
 		// single replica does not depend on the metadata.
 		v.log.Error("cannot read the replica's metadata; treating the replica as empty", zap.Error(err))
-		if err := os.Rename(v.o.Path, v.o.Path+".damaged"); err != nil {
+		if err := durable.Move(v.o.Path, v.o.Path+".damaged"); err != nil {
 			return known, false, err
 		}
 		err = fs.ErrNotExist

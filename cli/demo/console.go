@@ -1,14 +1,13 @@
 package demo
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // printConsoleLink prints a link that opens the web console. The rest of the demo works without the
@@ -39,14 +38,13 @@ func (d *Demo) consoleLink(ctx context.Context, socket string) (url string, oneT
 			}
 		}
 	}
-	cmd := exec.CommandContext(ctx, d.Clusteradm, "--socket", socket, "web", "link", "--valid", "1d", "-o", "json")
-	var output bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &output, &output
-	if err := cmd.Run(); err != nil {
-		return "", false, fmt.Errorf("clusteradm web link: %w: %s", err, strings.TrimSpace(output.String()))
+	r, err := run.Program{Args: []string{d.Clusteradm, "--socket", socket, "web", "link", "--valid", "1d", "-o", "json"},
+		Combined: true, KeepLocale: true}.Run(ctx)
+	if err != nil {
+		return "", false, fmt.Errorf("clusteradm web link: %w: %s", err, strings.TrimSpace(r.Stdout))
 	}
 	var link api.WebLink
-	if err := json.Unmarshal(output.Bytes(), &link); err != nil {
+	if err := json.Unmarshal([]byte(r.Stdout), &link); err != nil {
 		return "", false, fmt.Errorf("read the output of clusteradm web link: %w", err)
 	}
 	return link.URL, true, nil

@@ -13,13 +13,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/BurntSushi/toml"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
 
@@ -378,17 +378,15 @@ func (d *Demo) start(n string) error {
 	}
 	defer log.Close()
 	args := []string{"--config", filepath.Join(dir, configFile)}
-	cmd := exec.Command(d.Clusterd, args...)
-	cmd.Dir = dir
-	cmd.Stdout, cmd.Stderr = log, log
+	p := run.Program{Args: append([]string{d.Clusterd}, args...), Dir: dir, Stdout: log, Stderr: log, Group: run.NewSession}
 	// Do not pass this shell's systemd variables to the demo's daemons.
-	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(s string) bool {
+	p.Env = append(slices.DeleteFunc(os.Environ(), func(s string) bool {
 		k, _, _ := strings.Cut(s, "=")
 		return k == envNode || k == "NOTIFY_SOCKET" || strings.HasPrefix(k, "WATCHDOG_") || strings.HasPrefix(k, "LISTEN_")
 	}), envNode+"="+dir)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	d.printCommand(d.Clusterd, args...)
-	if err := cmd.Start(); err != nil {
+	cmd, err := p.Start()
+	if err != nil {
 		return fmt.Errorf("start %s: %w", n, err)
 	}
 	pid := cmd.Process.Pid
@@ -435,21 +433,16 @@ func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Statu
 // last newline.
 func (d *Demo) run(ctx context.Context, prog string, args ...string) (string, error) {
 	d.printCommand(prog, args...)
-	cmd := exec.CommandContext(ctx, prog, args...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = 5 * time.Second
-	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	err := cmd.Run()
-	for _, b := range []*bytes.Buffer{&out, &errs} {
-		for l := range strings.Lines(b.String()) {
+	r, err := run.Program{Args: append([]string{prog}, args...), Terminate: 5 * time.Second, KeepLocale: true}.Run(ctx)
+	for _, text := range []string{r.Stdout, r.Stderr} {
+		for l := range strings.Lines(text) {
 			fmt.Fprint(d.Err, "    "+strings.TrimRight(l, "\n")+"\n")
 		}
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", strings.Join(append([]string{filepath.Base(prog)}, args...), " "), err)
 	}
-	return strings.TrimSpace(out.String()), nil
+	return strings.TrimSpace(r.Stdout), nil
 }
 
 func (d *Demo) printf(format string, a ...any) { fmt.Fprintf(d.Err, format+"\n", a...) }
@@ -607,9 +600,8 @@ func (d *Demo) show(ctx context.Context, st *state) error {
 	}
 	d.printf("")
 	d.printCommand(d.Clusteradm, "--socket", socket, "status")
-	cmd := exec.CommandContext(ctx, d.Clusteradm, "--socket", socket, "status")
-	cmd.Stdout, cmd.Stderr = d.Out, d.Err
-	if err := cmd.Run(); err != nil {
+	p := run.Program{Args: []string{d.Clusteradm, "--socket", socket, "status"}, Stdout: d.Out, Stderr: d.Err, KeepLocale: true}
+	if _, err := p.Run(ctx); err != nil {
 		return fmt.Errorf("show the demo's status: %w", err)
 	}
 	d.printNextSteps(st, said)

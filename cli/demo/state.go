@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // Names that the demo uses.
@@ -66,55 +66,31 @@ func (d *Demo) save(s *state) error {
 		return fmt.Errorf("write the demo's state: %w", err)
 	}
 	path := filepath.Join(d.Dir, stateFile)
-	if err := os.WriteFile(path+".new", append(b, '\n'), 0o600); err != nil {
-		return fmt.Errorf("write the demo's state: %w", err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
+	if err := durable.ReplaceVia(path+".new", path, append(b, '\n'), false); err != nil {
 		return fmt.Errorf("write the demo's state: %w", err)
 	}
 	return nil
 }
 
 // lock prevents two commands from changing one demo concurrently. The lock file is deleted with the
-// directory, so after acquiring the lock it checks that the path still refers to the same file.
+// directory.
 func (d *Demo) lock(ctx context.Context) (release func(), err error) {
 	path := filepath.Join(d.Dir, lockFile)
-	told := false
-	for {
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
-		if err != nil {
-			return nil, fmt.Errorf("lock the demo: %w", err)
-		}
-		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil {
-			a, err1 := f.Stat()
-			b, err2 := os.Stat(path)
-			if err1 == nil && err2 == nil && os.SameFile(a, b) {
-				return func() { _ = f.Close() }, nil
-			}
-			_ = f.Close()
-			if errors.Is(err2, fs.ErrNotExist) {
-				if _, err := os.Stat(d.Dir); err != nil {
-					return nil, errGone
-				}
-			}
-			continue
-		}
-		_ = f.Close()
-		if !errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("lock the demo: %w", err)
-		}
-		if !told {
-			fmt.Fprintln(d.Err, "waiting for another demo command to finish")
-			told = true
-		}
-		select {
-		case <-ctx.Done():
-			return nil, api.Errorf(api.CodeTimeout, "repeat the command",
-				"lock the demo in %s: another demo command holds the lock", d.Dir)
-		case <-time.After(50 * time.Millisecond):
-		}
+	f, err := filelock.Open(path, filelock.Exclusive)
+	if errors.Is(err, filelock.ErrHeld) {
+		fmt.Fprintln(d.Err, "waiting for another demo command to finish")
+		f, err = filelock.Await(ctx, path, filelock.Exclusive, 50*time.Millisecond)
 	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, errGone
+	case errors.Is(err, filelock.ErrHeld):
+		return nil, api.Errorf(api.CodeTimeout, "repeat the command",
+			"lock the demo in %s: another demo command holds the lock", d.Dir)
+	case err != nil:
+		return nil, fmt.Errorf("lock the demo: %w", err)
+	}
+	return func() { _ = f.Close() }, nil
 }
 
 var errGone = errors.New("the demo directory was removed")

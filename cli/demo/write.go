@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 
@@ -82,11 +83,11 @@ func (d *Demo) lockWriter() (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
-	if err = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {
+	if err = filelock.Try(dir, filelock.Exclusive); err == nil {
 		return dir, nil
 	}
 	_ = dir.Close()
-	if errors.Is(err, syscall.EWOULDBLOCK) {
+	if errors.Is(err, filelock.ErrHeld) {
 		return nil, api.Errorf(api.CodeConflict, "press Ctrl-C in the terminal of the other command",
 			"demo write: another demo write is already running")
 	}

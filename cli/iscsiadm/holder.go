@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -26,7 +25,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/export"
 	"github.com/blockhouse-san/blockhouse/export/fusefile"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
+	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -77,7 +79,7 @@ func (t *tool) held(n int) bool {
 		return false
 	}
 	defer f.Close()
-	return errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
+	return errors.Is(filelock.Try(f, filelock.Exclusive), filelock.ErrHeld)
 }
 
 // holderSession returns the login whose settings the holder of s uses.
@@ -99,14 +101,11 @@ func (t *tool) startHolder(ctx context.Context, s *session) error {
 	if err := write(filepath.Join(dir, "session"), string(b)); err != nil {
 		return err
 	}
-	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR|syscall.O_CLOEXEC, 0o600)
+	lock, err := filelock.Open(filepath.Join(dir, "lock"), filelock.Exclusive)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return err
-	}
 	log, err := os.OpenFile(filepath.Join(dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
@@ -122,11 +121,9 @@ func (t *tool) startHolder(ctx context.Context, s *session) error {
 	if err != nil {
 		return errors.Join(err, w.Close())
 	}
-	cmd := exec.Command(self, "compat", "iscsiadm", holdFlag, dir)
-	cmd.Env = append(os.Environ(), EnvDir+"="+t.Dir)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = "/", log, log, []*os.File{lock, w}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	err = cmd.Start()
+	cmd, err := run.Program{Args: []string{self, "compat", "iscsiadm", holdFlag, dir}, Dir: "/",
+		Env: append(os.Environ(), EnvDir+"="+t.Dir), Stdout: log, Stderr: log, Files: []*os.File{lock, w},
+		Group: run.NewSession}.Start()
 	_ = w.Close() // the child has its own copy
 	if err != nil {
 		return err
@@ -251,7 +248,7 @@ func runHolder(ctx context.Context, dir string, o IO) int {
 	signal.Notify(again, syscall.SIGUSR1)
 	defer signal.Stop(again)
 	var wg sync.WaitGroup
-	ln, err := net.Listen("unix", filepath.Join(dir, "control"))
+	ln, err := sockname.Listen(filepath.Join(dir, "control"), sockname.Private)
 	if err == nil {
 		wg.Go(func() { h.serveCounters(ln) })
 		fmt.Fprintln(ready, "ok", strings.Join(h.unavailable, "; "))

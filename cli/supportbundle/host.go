@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"os/exec"
 	"regexp"
 	"strconv"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -56,17 +56,16 @@ func file(name, path string) Source {
 	}}
 }
 
+// maxCommandOutput leaves space for a journal with long lines.
+const maxCommandOutput = 1 << 30
+
 func command(name, program string, args ...string) Source {
 	return Source{Name: "host/" + name, Read: func(ctx context.Context) ([]byte, error) {
-		cmd := exec.CommandContext(ctx, program, args...)
-		var out, complaint bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &out, &complaint
-		cmd.WaitDelay = time.Second // a child of the program may keep the pipes open
-		err := cmd.Run()
+		r, err := run.Program{Args: append([]string{program}, args...), MaxOutput: maxCommandOutput}.Run(ctx)
 		if err != nil {
-			err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(masked(complaint.Bytes())))
+			err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(masked([]byte(r.Stderr))))
 		}
-		return masked(out.Bytes()), err
+		return masked([]byte(r.Stdout)), err
 	}}
 }
 

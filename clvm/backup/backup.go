@@ -81,21 +81,7 @@ func put(dir, group, path string, b []byte, sync bool) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	part := filepath.Join(dir, group+"~")
-	w, err := os.OpenFile(part, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	if _, err = w.Write(b); err == nil && sync {
-		err = w.Sync()
-	}
-	if err = errors.Join(err, w.Close()); err == nil {
-		err = os.Rename(part, path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(part))
-	}
-	return nil
+	return durable.ReplaceVia(filepath.Join(dir, group+"~"), path, b, sync)
 }
 
 // Forget removes the latest backup of a group whose name is no longer in use.

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/rawdev"
 )
 
@@ -214,13 +215,13 @@ const servedByte = 1 << 62
 
 // MarkServed makes Served report true to other processes of this host until the disk is closed.
 func (d *Disk) MarkServed() error {
-	return unix.FcntlFlock(d.f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: servedByte, Len: 1})
+	return filelock.Range{Start: servedByte, Len: 1}.Try(d.f, filelock.Shared)
 }
 
 // Served reports whether a volume on the disk is open without device-mapper on this host.
 func (d *Disk) Served() bool {
-	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: servedByte, Len: 1}
-	return unix.FcntlFlock(d.f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+	served, _ := filelock.Range{Start: servedByte, Len: 1}.Conflicts(d.f, filelock.Exclusive)
+	return served
 }
 
 // Sector returns the sector size of the device in bytes.

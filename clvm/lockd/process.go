@@ -7,7 +7,8 @@ import (
 	"strings"
 
 	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 // process identifies a local process, even after its PID has been reused.
@@ -18,19 +19,7 @@ type process struct {
 
 // peer returns the process at the other end of a unix socket.
 func peer(c net.Conn) (p process) {
-	u, ok := c.(*net.UnixConn)
-	if !ok {
-		return p
-	}
-	raw, err := u.SyscallConn()
-	if err != nil {
-		return p
-	}
-	_ = raw.Control(func(fd uintptr) {
-		if cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			p.pid = int(cred.Pid)
-		}
-	})
+	p.pid = sockname.PeerPID(c)
 	p.start = startTime(p.pid)
 	return p
 }

@@ -15,9 +15,10 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 // These are the paths at which LVM2 commands look for lvmlockd.
@@ -122,8 +123,7 @@ func lockPIDFile(path, socket string) (*pidFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the PID file of lvmlockd: %w", err)
 	}
-	lock := unix.Flock_t{Type: unix.F_WRLCK}
-	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &lock); err != nil {
+	if err := (filelock.Range{}).Try(f, filelock.Exclusive); err != nil {
 		_ = f.Close()
 		return nil, fmt.Errorf("%w: it holds the lock on %s\nnext: systemctl disable --now lvmlockd", ErrTaken, path)
 	}
@@ -149,13 +149,7 @@ func listen(path string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, fmt.Errorf("listen for LVM2 commands: %w", err)
 	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("listen for LVM2 commands: %w", err)
-	}
-	ln, err := net.Listen("unix", path)
-	if err == nil {
-		err = os.Chmod(path, 0o600)
-	}
+	ln, err := sockname.Replace(path)
 	if err != nil {
 		return nil, fmt.Errorf("listen for LVM2 commands: %w", err)
 	}

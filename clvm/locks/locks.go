@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // Mode is a lock mode.
@@ -133,14 +135,14 @@ func (f Files) Changes(group string) (string, error) {
 		return "", err
 	}
 	defer l.Close()
-	err = unix.Flock(int(l.Fd()), unix.LOCK_SH|unix.LOCK_NB)
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	err = filelock.Try(l, filelock.Shared)
+	if errors.Is(err, filelock.ErrHeld) {
 		return cmp.Or(strings.TrimPrefix(holder(path), ", "), "a process"), nil
 	}
 	return "", err
 }
 
-// pause is the polling interval. Polling is needed because a blocking flock(2) cannot be canceled.
+// pause is the polling interval.
 const pause = 5 * time.Millisecond
 
 type fileLock struct {
@@ -150,34 +152,24 @@ type fileLock struct {
 }
 
 func flock(ctx context.Context, path string, m Mode, once bool) (*fileLock, error) {
-	how := unix.LOCK_SH
+	mode := filelock.Shared
 	if m == Exclusive {
-		how = unix.LOCK_EX
+		mode = filelock.Exclusive
 	}
-	for {
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o600)
-		if err != nil {
-			return nil, err
-		}
-		err = unix.Flock(int(f.Fd()), how|unix.LOCK_NB)
-		if err == nil && same(f, path) {
-			return &fileLock{f: f}, nil
-		}
-		if cerr := f.Close(); err == nil && cerr == nil {
-			continue // the last holder has removed the file
-		}
-		if !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
-			return nil, err
-		}
+	f, err := filelock.Open(path, mode)
+	if errors.Is(err, filelock.ErrHeld) {
 		if once {
 			return nil, fmt.Errorf("%s: %w%s", path, ErrHeld, holder(path))
 		}
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("%s: %w: %w", path, ErrHeld, ctx.Err())
-		case <-time.After(pause):
-		}
+		f, err = filelock.Await(ctx, path, mode, pause)
 	}
+	switch {
+	case errors.Is(err, filelock.ErrHeld):
+		return nil, fmt.Errorf("%s: %w: %w", path, ErrHeld, ctx.Err())
+	case err != nil:
+		return nil, err
+	}
+	return &fileLock{f: f}, nil
 }
 
 // holder describes the process that holds a lock file, or returns "" if it cannot be determined.
@@ -200,21 +192,14 @@ func holder(path string) string {
 	return ""
 }
 
-func same(f *os.File, path string) bool {
-	a, err := f.Stat()
-	if err != nil {
-		return false
-	}
-	b, err := os.Stat(path)
-	return err == nil && os.SameFile(a, b)
-}
-
 func (l *fileLock) Version() uint64 { return 0 }
 
 // Unlock releases the lock. Like LVM2, it removes the file if no other process holds it.
 func (l *fileLock) Unlock(uint64) error {
-	if !l.keep && unix.Flock(int(l.f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && same(l.f, l.f.Name()) {
-		_ = os.Remove(l.f.Name()) // a leftover file is harmless
+	if !l.keep && filelock.Try(l.f, filelock.Exclusive) == nil {
+		if current, _ := filelock.IsAt(l.f, l.f.Name()); current {
+			_ = os.Remove(l.f.Name()) // a leftover file is harmless
+		}
 	}
 	return l.f.Close()
 }

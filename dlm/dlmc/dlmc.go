@@ -157,7 +157,7 @@ func Serve(ctx context.Context, s Source) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, a := range []string{QuerySocket, OrderSocket} {
-		ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: a, Net: "unix"})
+		ln, err := sockname.ListenAbstract(a)
 		if err != nil {
 			return fmt.Errorf("listen for dlm_tool: %w", err)
 		}

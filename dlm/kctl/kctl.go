@@ -13,13 +13,13 @@
 package kctl
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -28,6 +28,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/dlm/control"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // Kernel implements control.Kernel.
@@ -58,8 +59,9 @@ func Usable() error {
 		return fmt.Errorf("%w: it works only in the host's initial network namespace", ErrNone)
 	}
 	if _, err := os.Stat(sysfs); err != nil {
-		if out, err := exec.Command("modprobe", "dlm").CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: modprobe dlm: %s", ErrNone, strings.TrimSpace(string(out)))
+		modprobe := run.Program{Args: []string{"modprobe", "dlm"}, Combined: true}
+		if r, err := modprobe.Run(context.Background()); err != nil {
+			return fmt.Errorf("%w: modprobe dlm: %s", ErrNone, strings.TrimSpace(r.Stdout))
 		}
 	}
 	if _, err := os.Stat(filepath.Join(configfs, "dlm")); err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -35,9 +34,7 @@ func listenAsKeeper(name string) (*keeperSockets, error) {
 		return nil, err
 	}
 	s := &keeperSockets{lock: lock}
-	path := sockname.Path(name, ".sock")
-	_ = os.Remove(path) // A keeper that was killed leaves its socket. Listening reports any problem.
-	file, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
+	file, err := sockname.Replace(sockname.Path(name, ".sock"))
 	if err == nil {
 		s.listeners = append(s.listeners, file)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // A job lock is a persistent lock of "clusteradm lock run". It differs from other persistent locks
@@ -86,6 +87,7 @@ func (s *space) watchJob(c *claim) {
 // false if the keeper has resumed the lock or the manager is closing.
 func (s *space) awaitJob(c *claim, id uint64, log *zap.Logger) bool {
 	m, warned := s.m, false
+	backoff := retry.Backoff{First: 2 * jobPoll, Max: local.Grace}
 	for wait := jobPoll; ; {
 		resumed := false
 		// A lockspace that was discarded runs no calls, but its job must still be killed.
@@ -106,7 +108,7 @@ func (s *space) awaitJob(c *claim, id uint64, log *zap.Logger) bool {
 				log.Warn("killing a \"lock run\" job that lost its keeper process or its lease; " +
 					"the lock stays held until the job exits")
 			}
-			wait = min(2*wait, local.Grace) // a process that waits for a disk may take long to die
+			wait = max(wait, backoff.Next()) // a process that waits for a disk may take long to die
 		}
 		if err != nil {
 			log.Warn("cannot check whether a \"lock run\" job is running; its lock stays held", zap.Error(err))

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/dlm/core"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
 // savedLocks is the content of the file that stores this node's persistent locks in one lockspace,
@@ -57,9 +58,7 @@ func (s *space) save(c *claim) error {
 
 	b, err := json.Marshal(x)
 	if err == nil {
-		if err = os.WriteFile(s.path()+".new", b, 0o600); err == nil {
-			err = os.Rename(s.path()+".new", s.path())
-		}
+		err = durable.ReplaceVia(s.path()+".new", s.path(), b, false)
 	}
 	if err != nil && c.job.id != 0 && c.guaranteedMode() == core.None {
 		err = s.eraseJob(c.job.id)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 // maxOut is the number of bytes that a client may leave unread before it is disconnected.
@@ -37,7 +38,8 @@ type session struct {
 
 // newSession registers a session for c. It returns nil if the manager is closed.
 func (m *Manager) newSession(c net.Conn) *session {
-	se := &session{m: m, conn: local.Quick(c), pid: peerPID(c), spaces: map[uint64]*space{}, kick: make(chan struct{}, 1)}
+	se := &session{m: m, conn: local.Quick(c), pid: sockname.PeerPID(c), spaces: map[uint64]*space{},
+		kick: make(chan struct{}, 1)}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.closed {

@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 )
 
@@ -172,16 +173,10 @@ func (s *Service) compact() error {
 	for _, r := range s.core.Records() {
 		b = r.Append(append(b, byte(r.Kind)))
 	}
-	tmp := s.o.Journal + ".new"
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err == nil {
-		if _, err = f.Write(b); err == nil {
-			err = os.Rename(tmp, s.o.Journal)
-		}
-		if err != nil {
-			err = errors.Join(err, f.Close())
-		}
-	}
+	f, err := durable.CreateVia(s.o.Journal+".new", s.o.Journal, func(f *os.File) error {
+		_, err := f.Write(b)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("rewrite the POSIX lock journal: %w", err)
 	}
@@ -400,16 +395,7 @@ func (s *Service) connect(ctx context.Context, name, addr string) (*tls.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	c := tls.Client(multihome.Prepare(raw, func(socket net.Conn) net.Conn {
-		_ = multihome.Socket(socket).SetKeepAliveConfig(
-			net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
-		return socket
-	}), s.o.Client(name))
-	if err := c.HandshakeContext(ctx); err != nil {
-		_ = raw.Close()
-		return nil, err
-	}
-	return c, nil
+	return multihome.Handshake(ctx, multihome.Prepare(raw, multihome.KeepAlive(3, 0)), s.o.Client(name))
 }
 
 func (s *Service) dial(ctx context.Context, id int32) {

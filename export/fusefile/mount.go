@@ -35,6 +35,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/bytewise"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 const (
@@ -196,11 +198,9 @@ func (f *File) mount(o Options) (int, error) {
 		"fsname=" + strings.NewReplacer(`\`, `\\`, `,`, `\,`).Replace(cmp.Or(o.Source, subtype)),
 		fmt.Sprintf("max_read=%d", maxWrite)}
 	var said bytes.Buffer
-	cmd := exec.Command(f.bin, "-o", strings.Join(opts, ","), "--", f.path)
-	cmd.Env = append(os.Environ(), "_FUSE_COMMFD=3", "LC_ALL=C")
-	cmd.ExtraFiles = []*os.File{theirs}
-	cmd.Stderr = &said
-	if err := cmd.Start(); err != nil {
+	cmd, err := run.Program{Args: []string{f.bin, "-o", strings.Join(opts, ","), "--", f.path},
+		Env: append(os.Environ(), "_FUSE_COMMFD=3", "LC_ALL=C"), Files: []*os.File{theirs}, Stderr: &said}.Start()
+	if err != nil {
 		return -1, errors.Join(fmt.Errorf("mount %s: %w", f.path, err), ours.Close())
 	}
 	_ = theirs.Close()
@@ -250,6 +250,12 @@ func (f *File) Path() string { return f.path }
 // Done returns a channel that is closed when the mount ends, even if another process unmounted it.
 func (f *File) Done() <-chan struct{} { return f.done }
 
+// unmountLazily detaches a mount with fusermount3, and returns the messages of that program.
+func unmountLazily(bin, path string) (string, error) {
+	r, err := run.Program{Args: []string{bin, "-u", "-z", "--", path}, Combined: true}.Run(context.Background())
+	return strings.TrimSpace(r.Stdout), err
+}
+
 // Close unmounts the file. Applications that have it open may continue until ctx is done, and then
 // their I/O fails. Close does not flush the device.
 func (f *File) Close(ctx context.Context) (err error) {
@@ -264,8 +270,8 @@ func (f *File) Close(ctx context.Context) (err error) {
 	}
 	// Unmount lazily. The file can no longer be opened, and the mount ends when the last
 	// application closes it.
-	if out, err := exec.Command(f.bin, "-u", "-z", "--", f.path).CombinedOutput(); err != nil && !f.isUnmounted() {
-		return fmt.Errorf("unmount %s: %w: %s", f.path, err, bytes.TrimSpace(out))
+	if out, err := unmountLazily(f.bin, f.path); err != nil && !f.isUnmounted() {
+		return fmt.Errorf("unmount %s: %w: %s", f.path, err, out)
 	}
 	waits := time.AfterFunc(time.Second, func() {
 		f.log.Warn("waiting for applications to close the exported file", zap.String("path", f.path))
@@ -320,9 +326,9 @@ const (
 func openPlaceholder(bin, path string) (*placeholder, error) {
 	st, err := os.Lstat(path)
 	if errors.Is(err, syscall.ENOTCONN) { // left by a process that was killed along with its fusermount3
-		if out, err := exec.Command(bin, "-u", "-z", "--", path).CombinedOutput(); err != nil {
+		if out, err := unmountLazily(bin, path); err != nil {
 			return nil, fmt.Errorf("%w: %s is a stale FUSE mount that cannot be unmounted: %s",
-				ErrTaken, path, bytes.TrimSpace(out))
+				ErrTaken, path, out)
 		}
 		st, err = os.Lstat(path)
 	}
@@ -345,7 +351,7 @@ func openPlaceholder(bin, path string) (*placeholder, error) {
 	if p.f, err = os.OpenFile(path, os.O_RDONLY|os.O_CREATE|syscall.O_NOFOLLOW, waiting); err != nil {
 		return nil, err
 	}
-	if err = unix.Flock(int(p.f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+	if err = filelock.Try(p.f, filelock.Exclusive); err == nil {
 		err = p.f.Chmod(waiting)
 	}
 	if err != nil || !p.isIntact() {

@@ -84,7 +84,7 @@ const (
 		`<parameter name="ip" obsoletes="ipaddr"/><parameter name="delay"/>`
 )
 
-func run(t *testing.T, r *Runner, q Request) Result {
+func runAgent(t *testing.T, r *Runner, q Request) Result {
 	t.Helper()
 	res, err := r.Run(t.Context(), q)
 	if err != nil {
@@ -98,7 +98,7 @@ func run(t *testing.T, r *Runner, q Request) Result {
 func TestInput(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_fake", plainParams, plainActions, `echo "$in"; echo "argc=$#"`)
-	res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
+	res := runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
 		Params: map[string]string{"ipaddr": "192.0.2.1", "login": "admin", "passwd": "s3cret", "weird": "a=b c",
 			"option": "off"}})
 	want := "action=off\nip=192.0.2.1\nnodename=n2\npassword=***\nplug=n2\nusername=admin\nweird=a=b c\nargc=0\n"
@@ -109,22 +109,23 @@ func TestInput(t *testing.T) {
 		t.Errorf("notes: %q", res.Notes)
 	}
 	// A configured plug is kept, unless the request has its own plug.
-	res = run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"port": "7"}})
+	res = runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"port": "7"}})
 	if !strings.Contains(res.Output, "plug=7\n") {
 		t.Errorf("%q", res.Output)
 	}
-	res = run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Plug: "8", Params: map[string]string{"port": "7"}})
+	res = runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Plug: "8",
+		Params: map[string]string{"port": "7"}})
 	if !strings.Contains(res.Output, "plug=8\n") {
 		t.Errorf("%q", res.Output)
 	}
 	// An agent that predates "plug" gets "port". An agent that supports neither gets neither.
 	old := script(t, "fence_old", `<parameter name="port"/><parameter name="login"/>`, plainActions, `echo "$in"`)
-	res = run(t, old, Request{Agent: "fence_old", Action: Off, Target: "n2", Params: map[string]string{"username": "u"}})
+	res = runAgent(t, old, Request{Agent: "fence_old", Action: Off, Target: "n2", Params: map[string]string{"username": "u"}})
 	if res.Output != "action=off\nlogin=u\nnodename=n2\nport=n2\n" {
 		t.Errorf("%q", res.Output)
 	}
 	none := script(t, "fence_none", ``, plainActions, `echo "$in"`)
-	if res = run(t, none, Request{Agent: "fence_none", Action: Off, Target: "n2"}); res.Output != "action=off\nnodename=n2\n" {
+	if res = runAgent(t, none, Request{Agent: "fence_none", Action: Off, Target: "n2"}); res.Output != "action=off\nnodename=n2\n" {
 		t.Errorf("%q", res.Output)
 	}
 }
@@ -136,12 +137,12 @@ func TestAlreadyOff(t *testing.T) {
 	t.Parallel()
 	const says = `echo "Success: Already OFF"`
 	storage := script(t, "fence_scsi", plainParams, `<action name="on" automatic="1" on_target="1"/><action name="off"/>`, says)
-	if res := run(t, storage, Request{Agent: "fence_scsi", Action: Off, Target: "n2"}); res.OK() ||
+	if res := runAgent(t, storage, Request{Agent: "fence_scsi", Action: Off, Target: "n2"}); res.OK() ||
 		!strings.Contains(res.Why, "n2") {
 		t.Errorf("storage: %+v", res)
 	}
 	power := script(t, "fence_power", plainParams, plainActions, says)
-	if res := run(t, power, Request{Agent: "fence_power", Action: Off, Target: "n2"}); !res.OK() {
+	if res := runAgent(t, power, Request{Agent: "fence_power", Action: Off, Target: "n2"}); !res.OK() {
 		t.Errorf("power: %+v", res)
 	}
 }
@@ -254,7 +255,7 @@ func TestOutcomes(t *testing.T) {
 		{Off, "1", fencing.Failed, 1, PowerUnknown}, {Reboot, "2", fencing.Failed, 2, PowerUnknown},
 		{Off, "kill", fencing.Failed, -1, PowerUnknown},
 	} {
-		res := run(t, r, Request{Agent: "fence_fake", Action: c.a, Target: "n2", Params: map[string]string{"rc": c.rc}})
+		res := runAgent(t, r, Request{Agent: "fence_fake", Action: c.a, Target: "n2", Params: map[string]string{"rc": c.rc}})
 		if res.Outcome != c.want || res.ExitCode != c.exit || res.Power != c.power || res.OK() != (res.Why == "") {
 			t.Errorf("%s exit %s: %+v", c.a, c.rc, res)
 		}
@@ -366,7 +367,7 @@ func TestEscapedProcessHoldsOutputOpen(t *testing.T) {
 	r := script(t, "fence_fake", plainParams, plainActions, `setsid sh -c 'echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+
 		`/pid; exec sleep 60' & while [ ! -e `+dir+`/pid ]; do sleep 0.05; done; exit 0`)
 	start := time.Now()
-	res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: patience})
+	res := runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: patience})
 	if pid := readPID(t, dir+"/pid"); pid > 1 {
 		_ = unix.Kill(pid, unix.SIGKILL)
 	}
@@ -380,17 +381,17 @@ func TestEscapedProcessHoldsOutputOpen(t *testing.T) {
 func TestDelay(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_fake", plainParams, plainActions, `echo "$in"`)
-	if res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
+	if res := runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
 		Params: map[string]string{"delay": "0.5"}}); !strings.Contains(res.Output, "delay=1\n") {
 		t.Errorf("agents take whole seconds: %q", res.Output)
 	}
-	if res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
+	if res := runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
 		Delay: 1200 * time.Millisecond}); !strings.Contains(res.Output, "delay=2\n") {
 		t.Errorf("%q", res.Output)
 	}
 	none := script(t, "fence_none", "", plainActions, `echo "$in"`)
 	start := time.Now()
-	res := run(t, none, Request{Agent: "fence_none", Action: Off, Target: "n2", Delay: 300 * time.Millisecond})
+	res := runAgent(t, none, Request{Agent: "fence_none", Action: Off, Target: "n2", Delay: 300 * time.Millisecond})
 	if strings.Contains(res.Output, "delay") || time.Since(start) < 300*time.Millisecond || !res.OK() {
 		t.Errorf("%+v after %v", res, time.Since(start))
 	}
@@ -439,7 +440,7 @@ func TestOutputTail(t *testing.T) {
 	})
 	r := script(t, "fence_fake", plainParams, plainActions,
 		`i=0; while [ $i -lt 3000 ]; do echo "line $i"; i=$((i+1)); done; echo the end >&2; exit 1`)
-	res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2"})
+	res := runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2"})
 	if len(res.Output) > MaxOutput || !strings.HasSuffix(res.Output, "line 2999\nthe end\n") {
 		t.Errorf("%d bytes: %q", len(res.Output), res.Output)
 	}

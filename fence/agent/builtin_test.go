@@ -60,7 +60,7 @@ func TestBuiltin(t *testing.T) {
 		if c.do == "hang" {
 			timeout = 500 * time.Millisecond
 		}
-		res := run(t, r, Request{Agent: "own", Action: c.a, Target: "n2",
+		res := runAgent(t, r, Request{Agent: "own", Action: c.a, Target: "n2",
 			Timeout: timeout, Params: map[string]string{"do": c.do, "passwd": "s3cret", "login": "a=b"}})
 		if res.Outcome != c.outcome || res.ExitCode != c.exit || res.Power != c.power || res.OK() != (res.Why == "") {
 			t.Errorf("%s %s: %+v", c.a, c.do, res)

@@ -25,7 +25,7 @@ func TestFenceDummyFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "status")
 	do := func(a Action) Result {
 		t.Helper()
-		return run(t, r, Request{Agent: "fence_dummy", Action: a, Target: "n2", Params: map[string]string{"status_file": file}})
+		return runAgent(t, r, Request{Agent: "fence_dummy", Action: a, Target: "n2", Params: map[string]string{"status_file": file}})
 	}
 	for _, c := range []struct {
 		a     Action
@@ -57,7 +57,7 @@ func TestFenceDummyDeprecatedSpelling(t *testing.T) {
 	if err := os.WriteFile(file, []byte("off"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	res := run(t, r, Request{Agent: "fence_dummy", Action: Status, Target: "n2",
+	res := runAgent(t, r, Request{Agent: "fence_dummy", Action: Status, Target: "n2",
 		Params: map[string]string{"status_file": file, "option": "status"}})
 	if res.Power != PowerOff || strings.Contains(res.Output, "Rebooted") {
 		t.Errorf("%+v", res)
@@ -74,7 +74,7 @@ func TestFenceDummyDeprecatedSpelling(t *testing.T) {
 func TestFenceDummyFail(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_dummy")
-	res := run(t, r, Request{Agent: "fence_dummy", Action: Off, Target: "n2",
+	res := runAgent(t, r, Request{Agent: "fence_dummy", Action: Off, Target: "n2",
 		Params: map[string]string{"type": "fail", "plug": "n2", "power_timeout": "1"}})
 	if res.Outcome != fencing.Failed || res.ExitCode != 1 || res.Output == "" {
 		t.Errorf("%+v", res)
@@ -91,7 +91,7 @@ func TestFenceDummyDelayAndTimeout(t *testing.T) {
 	q := Request{Agent: "fence_dummy", Action: Off, Target: "n2", Params: map[string]string{"status_file": file},
 		Delay: 1500 * time.Millisecond}
 	start := time.Now()
-	if res := run(t, r, q); !res.OK() || time.Since(start) < 2*time.Second { // rounded up to whole seconds
+	if res := runAgent(t, r, q); !res.OK() || time.Since(start) < 2*time.Second { // rounded up to whole seconds
 		t.Errorf("%+v after %v", res, time.Since(start))
 	}
 	// An action that exceeds the timeout is a failure.
@@ -101,7 +101,7 @@ func TestFenceDummyDelayAndTimeout(t *testing.T) {
 	q.Delay, q.Timeout, r.cfg.Clock = 0, patience, expireAfter(1500*time.Millisecond)
 	q.Action = Reboot
 	q.Params = map[string]string{"status_file": file, "power_wait": "60"}
-	if res := run(t, r, q); res.Outcome != fencing.TimedOut || res.OK() {
+	if res := runAgent(t, r, q); res.Outcome != fencing.TimedOut || res.OK() {
 		t.Errorf("%+v", res)
 	}
 	if b, _ := os.ReadFile(file); string(b) == "" {
@@ -117,7 +117,7 @@ func TestFenceDummyRandomSleep(t *testing.T) {
 	q := Request{Agent: "fence_dummy", Action: Off, Target: "n2",
 		Params: map[string]string{"status_file": file, "random_sleep_range": "1"}}
 	start := time.Now()
-	if res := run(t, r, q); !res.OK() || time.Since(start) < time.Second {
+	if res := runAgent(t, r, q); !res.OK() || time.Since(start) < time.Second {
 		t.Errorf("%+v after %v", res, time.Since(start))
 	}
 	if err := os.WriteFile(file, []byte("on"), 0o644); err != nil {
@@ -125,7 +125,7 @@ func TestFenceDummyRandomSleep(t *testing.T) {
 	}
 	q.Timeout, r.cfg.Clock = patience, expireAfter(500*time.Millisecond)
 	q.Params["random_sleep_range"] = "1000000000" // seconds
-	if res := run(t, r, q); res.Outcome != fencing.TimedOut {
+	if res := runAgent(t, r, q); res.Outcome != fencing.TimedOut {
 		t.Errorf("%+v", res)
 	}
 	if b, _ := os.ReadFile(file); string(b) != "on" {
@@ -187,7 +187,7 @@ func TestRealFailures(t *testing.T) {
 		{Agent: "fence_ipmilan", Action: Off, Target: "n2",
 			Params: map[string]string{"ipaddr": "127.0.0.1", "ipport": "1", "login": "u", "passwd": "verysecret"}},
 	} {
-		if res := run(t, r, q); res.Outcome != fencing.Failed || res.ExitCode != 1 || strings.Contains(res.Output, "verysecret") {
+		if res := runAgent(t, r, q); res.Outcome != fencing.Failed || res.ExitCode != 1 || strings.Contains(res.Output, "verysecret") {
 			t.Errorf("%s: %+v", q.Agent, res)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
@@ -93,7 +94,7 @@ var timeoutPaths = []string{"/usr/bin/timeout", "/bin/timeout"}
 // an agent that kept running could then fence a node that has long since been readmitted. If this
 // process dies, timeout(1) kills the agent and all its children. On a node without timeout(1), the
 // only safeguard is the parent-death signal, which kills just the agent.
-func withTimeout(ctx context.Context, path string, limit time.Duration) *exec.Cmd {
+func withTimeout(ctx context.Context, path string, limit time.Duration) run.Program {
 	if end, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(end))
 	}
@@ -101,14 +102,11 @@ func withTimeout(ctx context.Context, path string, limit time.Duration) *exec.Cm
 		if _, err := os.Stat(k); err == nil {
 			// The margin lets this process kill the agent first, so that it knows the outcome.
 			seconds := max(limit, 0).Seconds() + outputGrace.Seconds()
-			cmd := exec.Command(k, "--signal=KILL", "--kill-after=1", fmt.Sprintf("%.3f", seconds), path)
-			cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
-			return cmd
+			return run.Program{Args: []string{k, "--signal=KILL", "--kill-after=1", fmt.Sprintf("%.3f", seconds), path},
+				DeathSignal: syscall.SIGTERM}
 		}
 	}
-	cmd := exec.Command(path)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	return cmd
+	return run.Program{Args: []string{path}, DeathSignal: syscall.SIGKILL}
 }
 
 // execute runs path with in as its input, closes in, and waits until the whole process group is
@@ -120,17 +118,17 @@ func execute(ctx context.Context, clock env.Clock, path string, more []string, i
 	if err := ctx.Err(); err != nil {
 		return runResult{}, fmt.Errorf("start %s: %w", path, context.Cause(ctx))
 	}
-	cmd := withTimeout(ctx, path, timeout)
-	cmd.Stdin = in
-	cmd.Stdout, cmd.Stderr = io.Writer(t), io.Writer(t)
+	agent := withTimeout(ctx, path, timeout)
+	agent.Stdin, agent.Stdout, agent.Stderr = in, t, t
 	if out != nil {
-		cmd.Stdout = io.MultiWriter(out, t)
+		agent.Stdout = io.MultiWriter(out, t)
 	}
-	cmd.Dir = "/"
-	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C", "LC_ALL=C", "HOME=/"}
-	cmd.Env = append(cmd.Env, more...)
+	agent.Dir, agent.Group = "/", run.NewGroup
+	agent.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C", "LC_ALL=C", "HOME=/"}
+	agent.Env = append(agent.Env, more...)
+	// Program.Run is not used, because no process of an agent may outlive the report of its outcome.
+	cmd := agent.Command()
 	cmd.WaitDelay = outputGrace
-	cmd.SysProcAttr.Setpgid = true
 
 	p := &process{cmd: cmd, started: make(chan error, 1), done: make(chan struct{})}
 	go p.main()

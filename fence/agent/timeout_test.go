@@ -51,7 +51,7 @@ func TestRunsAnAgent(t *testing.T) {
 			`/pid; exec sleep 1000'; sleep 1000`)
 	// On a busy machine the timeout can expire before the agent has started its child.
 	for timeout := 2 * time.Second; timeout < patience; timeout *= 2 {
-		run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: timeout})
+		runAgent(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: timeout})
 		if _, err := os.Stat(dir + "/pid"); err == nil {
 			return
 		}

@@ -19,11 +19,11 @@ import (
 
 	"github.com/google/uuid"
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -81,7 +81,7 @@ func NewService(dir string, now time.Time, log *zap.Logger) (_ *Service, err err
 		}
 	}()
 	// Two services on one directory would break the atomicity of the compare-and-set.
-	if err := unix.Flock(int(s.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.Try(s.lock, filelock.Exclusive); err != nil {
 		return nil, fmt.Errorf("open arbiter %s: another clusterd --arbiter is using this directory: %w", dir, err)
 	}
 	ca, err := pki.LoadCA(dir)

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
@@ -302,11 +303,7 @@ func (p Plan) Failed(pos Position, executors int) (Position, time.Duration) {
 	round := pos.Round + 1
 	pos, _ = p.Start()
 	pos.Round = round
-	pause := LastPause
-	if round <= 5 {
-		pause = min(FirstPause<<(round-1), LastPause)
-	}
-	return pos, pause
+	return pos, retry.Delay(FirstPause, LastPause, round-1)
 }
 
 // Describe returns a line for status, such as "method power (2 of 3), on another node, round 4".

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // OpenMeta mounts the system files of the filesystem that is mounted at point. The mount is
@@ -127,7 +128,7 @@ func AddJournalsOnline(meta string, f *fs.FS, n, mb, quotaMB int, progress func(
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
 	// With lock_dlm, this lock is cluster-wide.
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := filelock.Try(dir, filelock.Exclusive); err != nil {
 		return p, fmt.Errorf("another process is adding journals: %w", err)
 	}
 	names, err := dir.Readdirnames(-1)
@@ -205,6 +206,7 @@ func addOnline(meta string, g ondisk.Geometry, j, mb, quotaMB int) (err error) {
 		}
 	}
 	for _, f := range files {
+		//nolint:forbidigo // these are system files of a mounted GFS2, whose journal orders the renames
 		if err := os.Rename(filepath.Join(meta, f.tmp), filepath.Join(meta, f.to)); err != nil {
 			return err
 		}

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
 // margsFile holds the mount arguments for the next mount on this host.
@@ -22,18 +24,7 @@ func SaveMargs(dir, text string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, margsFile)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text + "\n")
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return nil
+	return durable.Replace(path, []byte(text+"\n"), 0o600)
 }
 
 // TakeMargs atomically claims the saved arguments, so that only one of two concurrent mounts gets
@@ -52,7 +43,7 @@ func TakeMargs(dir string) (text string, done func(mounted bool) error, err erro
 	if err := f.Close(); err != nil {
 		return "", nothing, err
 	}
-	if err := os.Rename(path, mine); err != nil {
+	if err := durable.Move(path, mine); err != nil {
 		rm := os.Remove(mine)
 		if errors.Is(err, os.ErrNotExist) {
 			return "", nothing, rm

@@ -16,7 +16,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 func directory(runDir string) string { return filepath.Join(runDir, "claims") }
@@ -37,18 +38,14 @@ func Hold(runDir string) (*Holder, error) {
 		return nil, err
 	}
 	// The file gets its name only when it is locked, so that it never looks abandoned.
-	f, err := os.CreateTemp(dir, ".new-")
+	id := rand.Text()
+	f, err := durable.CreateVia(filepath.Join(dir, ".new-"+id), filepath.Join(dir, id), func(f *os.File) error {
+		return filelock.Range{}.Try(f, filelock.Exclusive)
+	})
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("register the claim in %s: %w", dir, err)
 	}
-	h := &Holder{ID: rand.Text(), runDir: runDir, file: f}
-	if err = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}); err == nil {
-		err = os.Rename(f.Name(), filepath.Join(dir, h.ID))
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("register the claim in %s: %w", dir, err), os.Remove(f.Name()), f.Close())
-	}
-	return h, nil
+	return &Holder{ID: id, runDir: runDir, file: f}, nil
 }
 
 // Begin records that the holder is about to write. List returns the description.
@@ -93,11 +90,10 @@ func read[T any](path string) (e Entry[T], err error) {
 		return e, err
 	}
 	defer f.Close()
-	probe := unix.Flock_t{Type: unix.F_RDLCK}
-	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &probe); err != nil {
+	e.Running, err = filelock.Range{}.Conflicts(f, filelock.Shared)
+	if err != nil {
 		return e, fmt.Errorf("read the lock of %s: %w", path, err)
 	}
-	e.Running = probe.Type != unix.F_UNLCK
 	b, err := io.ReadAll(f)
 	if begun := new(T); json.Unmarshal(b, begun) == nil { // the holder writes to the disk only after a complete Begin
 		e.Begun = begun

@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // Format is the format of an image.
@@ -122,8 +124,7 @@ const qemuWriteLock = 101
 
 // CheckUnchanged returns ErrInUse if the file was modified after Open, or if QEMU may write to it.
 func (m *Image) CheckUnchanged() error {
-	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: qemuWriteLock, Len: 1}
-	if unix.FcntlFlock(m.file.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK {
+	if locked, _ := (filelock.Range{Start: qemuWriteLock, Len: 1}).Conflicts(m.file, filelock.Exclusive); locked {
 		return refuse(ErrInUse, "another process has locked it for writing")
 	}
 	st, err := m.file.Stat()

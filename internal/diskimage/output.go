@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
@@ -51,14 +49,14 @@ func (o *Output) Commit() error {
 	if err := errors.Join(o.Sync(), o.Close(), o.checkPath()); err != nil {
 		return err
 	}
-	err := unix.Renameat2(unix.AT_FDCWD, o.Name(), unix.AT_FDCWD, o.path, unix.RENAME_NOREPLACE)
-	if err != nil && (o.replace || !errors.Is(err, fs.ErrExist)) { // NFS does not support the flag
-		err = unix.Rename(o.Name(), o.path)
+	move := durable.MoveNew
+	if o.replace {
+		move = durable.Move
 	}
-	if err != nil {
+	if err := move(o.Name(), o.path); err != nil {
 		return fmt.Errorf("create %s: %w", o.path, err)
 	}
-	return durable.SyncDir(filepath.Dir(o.path))
+	return nil
 }
 
 // Discard removes the file unless Commit has given it its name.

@@ -1,5 +1,6 @@
 // Package durable writes small files atomically. After a power failure, a file has either its
-// complete old content or its complete new content.
+// complete old content or its complete new content. The functions that do not sync give that
+// guarantee only if a process is killed, which is enough for files that a reboot makes meaningless.
 package durable
 
 import (
@@ -26,27 +27,70 @@ func WriteFile(path string, b []byte, perm os.FileMode) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	if _, err = f.Write(b); err == nil {
+	if err := writeAndRename(f, path, b, perm, true); err != nil {
+		return err
+	}
+	return SyncDir(dir)
+}
+
+// Replace is like WriteFile, but syncs nothing. Its temporary file is hidden, so that programs that
+// read the whole directory skip it.
+func Replace(path string, b []byte, perm os.FileMode) error {
+	f, err := os.CreateTemp(filepath.Dir(path), temporarySuffix+"-*")
+	if err != nil {
+		return err
+	}
+	return writeAndRename(f, path, b, perm, false)
+}
+
+// ReplaceVia is like Replace for a file that only its owner can read. It uses the temporary file
+// tmp, so the next call reuses a file that a killed process has left, and calls must not overlap.
+// If sync is set, it syncs the content before the rename, but not the directory.
+func ReplaceVia(tmp, path string, b []byte, sync bool) error {
+	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	return writeAndRename(f, path, b, 0o600, sync)
+}
+
+// writeAndRename fills and closes the temporary file f, and renames it to path. After a failure, it
+// removes the temporary file.
+func writeAndRename(f *os.File, path string, b []byte, perm os.FileMode, sync bool) error {
+	_, err := f.Write(b)
+	if err == nil {
 		err = f.Chmod(perm)
 	}
-	if err == nil {
+	if err == nil && sync {
 		err = f.Sync()
 	}
 	if cerr := f.Close(); err == nil {
 		err = cerr
 	}
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
 	if err != nil {
-		return err
+		return errors.Join(err, os.Remove(f.Name()))
 	}
-	if err = os.Rename(f.Name(), path); err != nil {
-		return err
+	return nil
+}
+
+// CreateVia is like ReplaceVia for a file that stays open. The file gets its name only after prepare
+// has succeeded, for example in filling and locking it. CreateVia itself syncs nothing.
+func CreateVia(tmp, path string, prepare func(*os.File) error) (*os.File, error) {
+	f, err := os.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, err
 	}
-	return SyncDir(dir)
+	err = prepare(f)
+	if err == nil {
+		err = os.Rename(tmp, path)
+	}
+	if err != nil {
+		return nil, errors.Join(err, os.Remove(tmp), f.Close())
+	}
+	return f, nil
 }
 
 // RemoveTemporary deletes the temporary files that a crash during WriteFile has left for path. It

@@ -18,6 +18,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // Name is the name of the file in the directory of the lock manager.
@@ -135,8 +137,7 @@ func Revoke(path string) (release func(), err error) {
 }
 
 func lock(f *os.File, offset uint64) error {
-	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK,
-		&unix.Flock_t{Type: unix.F_RDLCK, Start: int64(offset), Len: 1}); err != nil {
+	if err := (filelock.Range{Start: int64(offset), Len: 1}).Try(f, filelock.Shared); err != nil {
 		return fmt.Errorf("lock %s: %w", f.Name(), err)
 	}
 	return nil
@@ -144,11 +145,11 @@ func lock(f *os.File, offset uint64) error {
 
 // locked reports whether another open file description has a lock in the range.
 func locked(f *os.File, offset, length uint64) (bool, error) {
-	probe := unix.Flock_t{Type: unix.F_WRLCK, Start: int64(offset), Len: int64(length)}
-	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &probe); err != nil {
+	held, err := filelock.Range{Start: int64(offset), Len: int64(length)}.Conflicts(f, filelock.Exclusive)
+	if err != nil {
 		return false, fmt.Errorf("read the locks of %s: %w", f.Name(), err)
 	}
-	return probe.Type != unix.F_UNLCK, nil
+	return held, nil
 }
 
 func lockedAt(path string, offset, length uint64) (bool, error) {

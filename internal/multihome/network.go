@@ -11,6 +11,7 @@
 //
 //	network.go   the addresses of the nodes, and the loop that probes and moves
 //	dial.go      opening a connection
+//	secure.go    keepalives and the TLS handshake
 //	route.go     the health of the links to one port
 //	probe.go     full-size probes
 //	conn.go      a connection whose socket can be replaced

@@ -1,16 +1,16 @@
 package nashost
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // overlaySize limits the memory for the blocks that the log replay of one snapshot changes.
@@ -30,7 +30,7 @@ func (in Instance) MountSnapshot(ctx context.Context, volume, device string, siz
 		return err
 	}
 	cleanUp := func(args ...string) {
-		_, failed := command(context.WithoutCancel(ctx), args...)
+		_, failed := run.Output(context.WithoutCancel(ctx), args...)
 		err = errors.Join(err, failed)
 	}
 	loop, err := memoryDisk(context.WithoutCancel(ctx))
@@ -39,11 +39,11 @@ func (in Instance) MountSnapshot(ctx context.Context, volume, device string, siz
 	}
 	defer cleanUp("losetup", "--detach", loop) // the kernel defers this until the last close
 	table := fmt.Sprintf("0 %d snapshot %s %s N 8", size/512, device, loop)
-	if _, err := command(ctx, "dmsetup", "create", filepath.Base(overlay), "--table", table); err != nil {
+	if _, err := run.Output(ctx, "dmsetup", "create", filepath.Base(overlay), "--table", table); err != nil {
 		return err
 	}
 	defer cleanUp("dmsetup", "remove", "--deferred", overlay)
-	_, err = command(ctx, "mount", "-t", "xfs", "-o", "ro,nouuid,nosuid,nodev,_netdev", overlay, dir)
+	_, err = run.Output(ctx, "mount", "-t", "xfs", "-o", "ro,nouuid,nosuid,nodev,_netdev", overlay, dir)
 	return err
 }
 
@@ -58,7 +58,8 @@ func memoryDisk(ctx context.Context) (string, error) {
 	if err := f.Truncate(overlaySize); err != nil {
 		return "", err
 	}
-	return command(ctx, "losetup", "--find", "--show", f.Name())
+	loop, err := run.Output(ctx, "losetup", "--find", "--show", f.Name())
+	return strings.TrimSpace(loop), err
 }
 
 // RemoveOverlay removes the overlay that an interrupted MountSnapshot has left. It returns an error
@@ -67,7 +68,7 @@ func RemoveOverlay(ctx context.Context, volume string) error {
 	if _, err := os.Stat(overlayOf(volume)); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	_, err := command(ctx, "dmsetup", "remove", "--retry", overlayOf(volume))
+	_, err := run.Output(ctx, "dmsetup", "remove", "--retry", overlayOf(volume))
 	if _, gone := os.Stat(overlayOf(volume)); errors.Is(gone, os.ErrNotExist) {
 		return nil // the deferred removal came first
 	}
@@ -86,27 +87,8 @@ func (in Instance) MountedSnapshots() (volumes []string, err error) {
 // UnmountSnapshot unmounts a snapshot, even if clients still have files open in it.
 func (in Instance) UnmountSnapshot(ctx context.Context, volume string) error {
 	dir := in.Path(SnapshotsDir, volume)
-	if _, err := command(ctx, "umount", "--lazy", "--no-canonicalize", dir); err != nil {
+	if _, err := run.Output(ctx, "umount", "--lazy", "--no-canonicalize", dir); err != nil {
 		return err
 	}
 	return os.Remove(dir)
-}
-
-// command runs a program and returns its output. It returns when ctx is done, even if the program
-// waits for a disk and cannot be killed.
-func command(ctx context.Context, args ...string) (string, error) {
-	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	done := make(chan error, 1)
-	go func() { done <- cmd.Run() }()
-	select {
-	case <-ctx.Done():
-		return "", fmt.Errorf("%s: %w", args[0], ctx.Err())
-	case err := <-done:
-		if err != nil {
-			return "", fmt.Errorf("%s: %w: %s", args[0], err, strings.Join(strings.Fields(stderr.String()), " "))
-		}
-		return strings.TrimSpace(stdout.String()), nil
-	}
 }

@@ -10,13 +10,14 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // Port is the UDP source port of the messages. Only root can send from a port below 1024.
@@ -183,8 +184,9 @@ func exists(path string) bool {
 }
 
 func modprobe(ctx context.Context, args ...string) error {
-	if out, err := exec.CommandContext(ctx, "modprobe", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
+	r, err := run.Program{Args: append([]string{"modprobe"}, args...), Combined: true}.Run(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %s", err, strings.TrimSpace(r.Stdout))
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // ErrKind means that a path is neither a block device nor a regular file.
@@ -48,7 +50,7 @@ func Lock(f *os.File) error {
 	if err != nil || !st.Mode().IsRegular() {
 		return err
 	}
-	if err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+	if err = filelock.Try(f, filelock.Shared); errors.Is(err, filelock.ErrHeld) {
 		return &os.PathError{Op: "open", Path: f.Name(), Err: unix.EBUSY}
 	}
 	return nil // clusterd serves no files from a filesystem without locks

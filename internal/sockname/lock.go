@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // dir holds the files of root. It is separate from a node's run directory because the names apply
@@ -56,7 +58,7 @@ func Acquire(name string, trusted func(uid uint32) bool) (*Lock, error) {
 		return nil, err
 	}
 	l := &Lock{file: file}
-	l.Listener, err = net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
+	l.Listener, err = ListenAbstract(name)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		owner, unknown := Owner(name)
 		if errors.Is(unknown, syscall.EAGAIN) { // Release 0.2.0 accepts no connections, so its queue fills up.
@@ -98,34 +100,22 @@ func lockFile(path string) (*os.File, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
 	}
-	for {
-		var f *os.File
-		err := os.MkdirAll(dir, 0o700)
-		if err == nil {
-			f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
-		}
-		if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC) {
-			return nil, nil
-		} else if err != nil {
-			return nil, fmt.Errorf("create a lock file: %w", err)
-		}
-		var st unix.Stat_t
-		if err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
-			err = unix.Fstat(int(f.Fd()), &st)
-		}
-		if err == nil && st.Nlink > 0 {
-			// The process ID only improves error messages, so a failure to write it is harmless.
-			_, _ = fmt.Fprintf(f, "%10d\n", os.Getpid())
-			return f, nil
-		}
-		_ = f.Close()
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			text, _ := os.ReadFile(path)
-			pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))
-			return nil, &HeldError{PID: pid}
-		} else if err != nil {
-			return nil, fmt.Errorf("lock %s: %w", path, err)
-		}
-		// The previous holder removed the file after it was opened here.
+	var f *os.File
+	err := os.MkdirAll(dir, 0o700)
+	if err == nil {
+		f, err = filelock.Open(path, filelock.Exclusive)
 	}
+	switch {
+	case errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOSPC):
+		return nil, nil
+	case errors.Is(err, filelock.ErrHeld):
+		text, _ := os.ReadFile(path)
+		pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+		return nil, &HeldError{PID: pid}
+	case err != nil:
+		return nil, fmt.Errorf("lock %s: %w", path, err)
+	}
+	// The process ID only improves error messages, so a failure to write it is harmless.
+	_, _ = fmt.Fprintf(f, "%10d\n", os.Getpid())
+	return f, nil
 }

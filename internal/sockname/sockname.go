@@ -1,6 +1,7 @@
-// Package sockname uses the names of abstract Unix sockets although any local user can bind them.
-// It checks who listens on a name, and it backs the names that serve as root's locks with files
-// that other users cannot create.
+// Package sockname listens on Unix sockets and identifies their peers.
+//
+// Any local user can bind an abstract name. So the package checks who listens on a name, and it
+// backs the names that serve as root's locks with files that other users cannot create.
 package sockname
 
 import (
@@ -12,9 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Peer returns the credentials of the process at the other end of a connection.
-func Peer(c *net.UnixConn) (cred *unix.Ucred, err error) {
-	raw, err := c.SyscallConn()
+// Peer returns the credentials of the process at the other end of a Unix socket.
+func Peer(c net.Conn) (cred *unix.Ucred, err error) {
+	socket, ok := c.(*net.UnixConn)
+	if !ok {
+		return nil, fmt.Errorf("identify the peer: %T is not a Unix socket", c)
+	}
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
@@ -22,6 +27,15 @@ func Peer(c *net.UnixConn) (cred *unix.Ucred, err error) {
 		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	})
 	return cred, errors.Join(controlErr, err)
+}
+
+// PeerPID returns the ID of the process at the other end of a Unix socket, or 0 if it is unknown.
+func PeerPID(c net.Conn) int {
+	cred, err := Peer(c)
+	if err != nil {
+		return 0
+	}
+	return int(cred.Pid)
 }
 
 // IsRoot reports whether the process at the other end of a connection runs as root.

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
 // LVSuffix ends the name of the file that records the UUID of a volume's logical volume in a local
@@ -37,5 +39,5 @@ func CreateLink(runDir, dir string) error {
 	if err := os.Symlink(dir, next); err != nil {
 		return err
 	}
-	return os.Rename(next, Link(runDir))
+	return durable.Move(next, Link(runDir))
 }

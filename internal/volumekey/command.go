@@ -5,13 +5,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"os/exec"
+	"io"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 
@@ -73,32 +73,15 @@ func (c *Command) fetch(ctx context.Context) ([]seal.Key, error) {
 func (c *Command) run(ctx context.Context) ([]seal.Key, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, fmt.Errorf("it did not finish within %v", commandTimeout))
 	defer cancel()
-	var out limitedOutput
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", c.Line)
-	cmd.Stdout, cmd.WaitDelay = &out, time.Second
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	switch err := cmd.Run(); {
-	case len(out) > maxOutput:
-		return nil, errTooLong
-	case err != nil && ctx.Err() != nil:
-		return nil, context.Cause(ctx)
+	r, err := run.Program{Args: []string{"/bin/sh", "-c", c.Line}, Stderr: io.Discard, Group: run.NewGroup,
+		KeepLocale: true, MaxOutput: maxOutput}.Run(ctx)
+	switch {
+	case errors.Is(err, run.ErrTooLong):
+		return nil, fmt.Errorf("it printed more than %d bytes", maxOutput)
 	case err != nil:
 		return nil, err
 	}
-	return parseSecrets(string(out))
-}
-
-var errTooLong = fmt.Errorf("it printed more than %d bytes", maxOutput)
-
-// limitedOutput collects output until there is too much.
-type limitedOutput []byte
-
-func (o *limitedOutput) Write(p []byte) (int, error) {
-	if *o = append(*o, p...); len(*o) > maxOutput {
-		return 0, errTooLong
-	}
-	return len(p), nil
+	return parseSecrets(r.Stdout)
 }
 
 // parseSecrets returns at least one secret. The strict form keeps an error message of a key server

@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 
 	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // Proc identifies a process. A PID can be reused, but the combination of PID and start time cannot.
@@ -77,23 +79,19 @@ func LockProcess(runDir, name, incarnation string) (*os.File, error) {
 		return nil, fmt.Errorf("lock process %s: %w", name, err)
 	}
 	path := filepath.Join(runDir, name+".lock")
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := filelock.Open(path, filelock.Exclusive)
+	if errors.Is(err, filelock.ErrHeld) {
+		p, _ := ReadPID(PIDFile(runDir, name))
+		return nil, fmt.Errorf("lock process %s: %w: %s is locked by pid %d", name, os.ErrExist, path, p.PID)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("lock process %s: %w", name, err)
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		_ = f.Close()
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			p, _ := ReadPID(PIDFile(runDir, name))
-			return nil, fmt.Errorf("lock process %s: %w: %s is locked by pid %d", name, os.ErrExist, path, p.PID)
-		}
-		return nil, fmt.Errorf("lock process %s: flock %s: %w", name, path, err)
 	}
 	p, err := Self(incarnation)
 	if err == nil {
 		var b []byte
 		if b, err = json.Marshal(p); err == nil {
-			err = replaceFile(PIDFile(runDir, name), b)
+			err = durable.Replace(PIDFile(runDir, name), b, 0o600)
 		}
 	}
 	if err != nil {
@@ -101,14 +99,4 @@ func LockProcess(runDir, name, incarnation string) (*os.File, error) {
 		return nil, fmt.Errorf("lock process %s: %w", name, err)
 	}
 	return f, nil
-}
-
-// replaceFile atomically replaces a runtime file. It does not fsync, because such files are
-// meaningless after a power loss.
-func replaceFile(path string, b []byte) error {
-	tmp := path + ".new"
-	if err := os.WriteFile(tmp, b, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(tmp, path)
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 // Handler is implemented by a worker to handle the frames from the control process. OnState and
@@ -92,18 +94,11 @@ func Listen(path string, hello WorkerHello, h Handler, log *zap.Logger) (*Server
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("listen on %s: remove the old socket: %w", path, err)
-	}
-	hello.Protocol = Protocol
-	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
+	ln, err := sockname.Replace(path)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	if err := os.Chmod(path, 0o600); err != nil {
-		_ = ln.Close()
-		return nil, fmt.Errorf("listen on %s: %w", path, err)
-	}
+	hello.Protocol = Protocol
 	s := &Server{hello: hello, h: h, log: log, ln: ln, kick: make(chan struct{}, 1)}
 	s.mu.conns = map[*Conn]controlPeer{}
 	s.mu.pending = map[uint64]*pending{}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -101,10 +102,11 @@ func (p *picker) fallbackNode(s *service.Service) string {
 // ban returns the failure that excludes a node for now, or nil.
 func (p *picker) ban(s *service.Service, node string) *service.Failure {
 	var last *service.Failure
-	delay := firstRetry / 2
+	var delay time.Duration
+	backoff := retry.Backoff{First: firstRetry, Max: Retry}
 	for i := range s.Failures {
 		if f := &s.Failures[i]; f.Node == node && (f.Hard || f.During != service.Started) && p.recent(f, time.Hour) {
-			last, delay = f, min(2*delay, Retry)
+			last, delay = f, backoff.Next()
 		}
 	}
 	if !p.lastResort {

@@ -9,8 +9,9 @@ import (
 	"io"
 	"os/exec"
 	"strconv"
-	"syscall"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // Filesystem is a mounted filesystem.
@@ -41,11 +42,10 @@ fsfreeze --unfreeze /proc/self/fd/3 2>/dev/null || { echo 'another process has t
 // command returns a process that runs a script on the filesystem. This process must not open the
 // filesystem itself, because the stop of a service kills the users of its filesystems.
 func (fs Filesystem) command(script string, args ...string) *exec.Cmd {
-	cmd := exec.Command("/bin/sh", append([]string{"-c", openScript + script, "freeze-guard", fs.Dir,
-		strconv.Itoa(fs.MountID)}, args...)...)
-	cmd.Dir, cmd.Env = "/", []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	return cmd
+	return run.Program{
+		Args: append([]string{"/bin/sh", "-c", openScript + script, "freeze-guard", fs.Dir, strconv.Itoa(fs.MountID)}, args...),
+		Dir:  "/", Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}, Group: run.NewSession,
+	}.Command()
 }
 
 // run runs a script. If ctx ends first, the script continues, because a process that waits for a

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -22,38 +22,20 @@ type Direct struct{}
 // KiB.
 const maxAnswer = 1 << 20
 
-// firstBytes keeps the first maxAnswer bytes that are written to it.
-type firstBytes struct{ text []byte }
-
-// Write implements io.Writer.
-func (b *firstBytes) Write(p []byte) (int, error) {
-	b.text = append(b.text, p[:min(len(p), maxAnswer-len(b.text))]...)
-	return len(p), nil
-}
-
-// Run implements Holder. It returns at the timeout even if the program cannot be killed.
+// Run implements Holder. It returns soon after the timeout even if the program cannot be killed.
 func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (supervisor.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	env, masker := supervisor.SplitSecrets(env)
-	cmd, out := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", `exec "$@"`, "sh"}, args...)...), &firstBytes{}
-	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = env, "/", out, out, 5*time.Second
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	if err := cmd.Start(); err != nil {
+	r, err := run.Program{Args: append([]string{"/bin/sh", "-c", `exec "$@"`, "sh"}, args...), Dir: "/", Env: env,
+		Group: run.NewSession, KeepLocale: true, Combined: true, MaxOutput: maxAnswer}.Run(ctx)
+	switch {
+	case !r.Started:
 		return supervisor.Result{}, fmt.Errorf("run %s: %w", args[0], err)
-	}
-	exited := make(chan struct{})
-	go func() {
-		defer close(exited)
-		_ = cmd.Wait() // the error adds nothing to the exit status
-	}()
-	select {
-	case <-exited:
-		return supervisor.Result{Exit: cmd.ProcessState.ExitCode(), Output: masker.Mask(string(out.text))}, nil
-	case <-ctx.Done():
+	case r.Stopped:
 		return supervisor.Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
 	}
+	return supervisor.Result{Exit: r.Exit, Output: masker.Mask(r.Stdout)}, nil
 }
 
 // Serve implements Holder.

@@ -29,6 +29,7 @@ func StartFamily(path string, argv []string, attr *syscall.ProcAttr) (*Family, e
 	}
 	t.mu.Lock() // collect must not reap the child before it is registered in t.waits
 	defer t.mu.Unlock()
+	//nolint:forbidigo // the tree reaps all descendants itself, and os/exec would compete with it
 	pid, err := syscall.ForkExec(path, argv, attr)
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", path, err)

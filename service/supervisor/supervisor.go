@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 // These are the files of a supervisor, in the directory of its service.
@@ -110,7 +111,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	if in != nil {
 		defer in.f.Close()
 	}
-	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(dir, socketName), Net: "unix"})
+	ln, err := sockname.Listen(filepath.Join(dir, socketName), sockname.Private)
 	if err != nil {
 		return fmt.Errorf("start the service supervisor in %s: %w", dir, err)
 	}

@@ -33,6 +33,7 @@ func newTree() (*tree, error) {
 func (t *tree) start(argv []string, attr *syscall.ProcAttr) (int, <-chan syscall.WaitStatus, error) {
 	t.mu.Lock() // reap must not collect the child before it is registered in t.waits
 	defer t.mu.Unlock()
+	//nolint:forbidigo // the tree reaps all descendants itself, and os/exec would compete with it
 	pid, err := syscall.ForkExec(argv[0], argv, attr)
 	if err != nil {
 		return 0, nil, fmt.Errorf("run %s: %w", argv[0], err)

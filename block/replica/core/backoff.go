@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // This file spaces out the attempts of a resync that keeps failing, because each attempt loads the
@@ -37,7 +38,7 @@ func (m *Member) recordFailedResync(p *peer, why string) time.Duration {
 	if f.count < FailingResync || mutation.Off(mutation.ResyncBacksOff) {
 		return 0
 	}
-	return min(time.Second<<min(f.count-FailingResync, 5), maxResyncPause)
+	return retry.Delay(time.Second, maxResyncPause, f.count-FailingResync)
 }
 
 // reportedFailures returns PeerState.Failures and LastError. They no longer apply once the current

@@ -27,6 +27,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // File layout of format 1, which must not change. Numbers are big endian and checksums are crc32c.
@@ -166,23 +167,19 @@ func Create(path, uuid string) (*File, error) {
 		return nil, fmt.Errorf("create replica metadata %s: %w", path, errors.Join(fs.ErrExist, err))
 	}
 	// Build the file under a temporary name, because an incomplete file would look damaged.
-	tmp := path + ".new"
-	w, err := os.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("create replica metadata: %w", err)
-	}
 	var f *File
-	if err = lock(w); err == nil {
+	w, err := durable.CreateVia(path+".new", path, func(w *os.File) (err error) {
+		if err := lock(w); err != nil {
+			return err
+		}
 		reserve(w)
 		f, err = create(dataSyncFile{w}, path, uuid)
-	}
-	if err == nil {
-		err = os.Rename(tmp, path)
-	}
-	if err == nil {
-		err = durable.SyncDir(filepath.Dir(path))
-	}
+		return err
+	})
 	if err != nil {
+		return nil, fmt.Errorf("create replica metadata %s: %w", path, err)
+	}
+	if err := durable.SyncDir(filepath.Dir(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("create replica metadata %s: %w", path, err), w.Close())
 	}
 	return f, nil
@@ -203,8 +200,8 @@ func create(w disk, path, uuid string) (*File, error) {
 func reserve(f *os.File) { _ = unix.Fallocate(int(f.Fd()), 0, 0, mapsAt) }
 
 func lock(f *os.File) error {
-	err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-	if errors.Is(err, unix.EWOULDBLOCK) {
+	err := filelock.Try(f, filelock.Exclusive)
+	if errors.Is(err, filelock.ErrHeld) {
 		return ErrInUse
 	}
 	return err

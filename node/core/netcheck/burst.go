@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // A burst measures a link with TCP, so it takes the same path and has the same segment size as real
@@ -88,7 +90,8 @@ func deliver(ctx context.Context, c *net.TCPConn, data []byte, timeout time.Dura
 	if _, err = c.Write(data); err != nil {
 		return nil
 	}
-	for pause := time.Millisecond; ctx.Err() == nil; pause = min(2*pause, 100*time.Millisecond) {
+	backoff := retry.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
+	for ctx.Err() == nil {
 		late := time.Now().After(end) // before the state is read, in case this process is paused in between
 		failed := raw.Control(func(fd uintptr) { info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
 		if failed != nil || err != nil || info.State != unix.BPF_TCP_ESTABLISHED {
@@ -97,7 +100,7 @@ func deliver(ctx context.Context, c *net.TCPConn, data []byte, timeout time.Dura
 		if late || info.Unacked == 0 && info.Notsent_bytes == 0 {
 			return info
 		}
-		time.Sleep(pause)
+		time.Sleep(backoff.Next())
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
@@ -30,7 +31,7 @@ type hostOfVolume struct{ uuid, primary, host string }
 // backoff spaces out the moves of one volume or group.
 type backoff struct {
 	next   env.Boot // the earliest time of the next move
-	pause  time.Duration
+	pauses retry.Backoff
 	needed env.Boot // when a move was last needed
 }
 
@@ -38,7 +39,7 @@ type backoff struct {
 func (t *Planner) backoffOf(v *storage.Volume, now env.Boot) *backoff {
 	b := t.backoffs[v.Config.UUID]
 	if b == nil {
-		b = &backoff{pause: firstFollowPause}
+		b = &backoff{pauses: retry.Backoff{First: firstFollowPause, Max: MaxFollowPause}}
 		t.backoffs[v.Config.UUID] = b
 	}
 	b.needed = now
@@ -50,7 +51,7 @@ func (b *backoff) waits(now env.Boot) bool {
 }
 
 func (b *backoff) moved(now env.Boot) {
-	b.next, b.pause = now.Add(b.pause), min(2*b.pause, MaxFollowPause)
+	b.next = now.Add(b.pauses.Next())
 }
 
 // Observe sets the paths for the next call of Next, and measures for how long each host has missed its

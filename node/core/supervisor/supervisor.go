@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -117,7 +118,8 @@ func (w *Workers) supervise(ctx context.Context, kind Kind) {
 	if kind.Replaced && !kind.Busy(w.RunDir) {
 		w.replace(ctx, k, log)
 	}
-	for backoff := 50 * time.Millisecond; ctx.Err() == nil; {
+	backoff := retry.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
+	for ctx.Err() == nil {
 		c, err := w.connect(ctx, k, log)
 		if errors.Is(err, ipc.ErrRefused) {
 			// A newer control process exists. Its lock file should have prevented this process from
@@ -128,10 +130,9 @@ func (w *Workers) supervise(ctx context.Context, kind Kind) {
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				log.Error("cannot start worker", zap.Error(err), zap.Duration("retry_in", backoff))
+				log.Error("cannot start worker", zap.Error(err), zap.Duration("retry_in", backoff.Peek()))
 			}
-			_ = w.Clock.Sleep(ctx, backoff)
-			backoff = min(2*backoff, 5*time.Second)
+			_ = w.Clock.Sleep(ctx, backoff.Next())
 			continue
 		}
 		began := w.Clock.Now()
@@ -151,10 +152,9 @@ func (w *Workers) supervise(ctx context.Context, kind Kind) {
 			log.Warn("connection to worker closed", zap.Error(err))
 		}
 		if w.Clock.Now().Sub(began) > 10*time.Second {
-			backoff = 50 * time.Millisecond
+			backoff.Reset()
 		} else {
-			_ = w.Clock.Sleep(ctx, backoff)
-			backoff = min(2*backoff, 5*time.Second)
+			_ = w.Clock.Sleep(ctx, backoff.Next())
 		}
 	}
 }

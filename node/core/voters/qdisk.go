@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os/exec"
+	"io"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/google/uuid"
@@ -16,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/fence/qdisk"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
@@ -132,13 +132,8 @@ func (q *Disk) heuristic(ctx context.Context, i int, h config.Heuristic) {
 	every := cmp.Or(h.Interval.D(), 2*time.Second)
 	for {
 		began := q.clock.Now()
-		rctx, cancel := context.WithTimeout(ctx, every)
-		cmd := exec.CommandContext(rctx, "/bin/sh", "-c", h.Program)
-		// Kill the shell's children together with the shell.
-		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-		err := cmd.Run()
-		cancel()
+		_, err := run.Program{Args: []string{"/bin/sh", "-c", h.Program}, Stdout: io.Discard, Stderr: io.Discard,
+			Group: run.NewGroup, Timeout: every, AwaitExit: true, KeepLocale: true}.Run(ctx)
 		if ctx.Err() != nil {
 			return
 		}

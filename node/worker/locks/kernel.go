@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"syscall"
 
 	"go.uber.org/zap"
 
@@ -18,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -128,10 +127,9 @@ func (k *kernel) startKeeper() error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command(exe, "worker", "dlm-keeper", k.cfg.RunDir)
-	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	cmd, err := run.Program{Args: []string{exe, "worker", "dlm-keeper", k.cfg.RunDir}, Stderr: os.Stderr,
+		Group: run.NewSession}.Start()
+	if err != nil {
 		return err
 	}
 	go func() { _ = cmd.Wait() }() // the keeper outlives this process; its exit status is unused

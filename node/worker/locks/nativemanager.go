@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,13 +12,13 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/control"
 	"github.com/blockhouse-san/blockhouse/dlm/manager"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
 )
@@ -125,13 +124,7 @@ func (o *nativeManager) stop(programs net.Listener) {
 // listen opens the client socket. It replaces the previous worker's socket, which is safe because
 // only one worker runs at a time.
 func listen(path string) (net.Listener, error) {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("listen for lock clients: %w", err)
-	}
-	ln, err := net.Listen("unix", path)
-	if err == nil {
-		err = os.Chmod(path, 0o600)
-	}
+	ln, err := sockname.Replace(path)
 	if err != nil {
 		return nil, fmt.Errorf("listen for lock clients: %w", err)
 	}
@@ -185,9 +178,8 @@ func (o *nativeManager) dial(ctx context.Context, conf peernet.TLS, id int) (net
 	if err != nil {
 		return nil, err
 	}
-	c := tls.Client(multihome.Prepare(raw, tunePeerSocket), conf.Client(name))
-	if err := c.HandshakeContext(ctx); err != nil {
-		_ = raw.Close()
+	c, err := multihome.Handshake(ctx, multihome.Prepare(raw, tunePeerSocket), conf.Client(name))
+	if err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -196,14 +188,7 @@ func (o *nativeManager) dial(ctx context.Context, conf peernet.TLS, id int) (net
 // tunePeerSocket makes a connection fail when the peer's kernel stops responding, and optimizes it
 // for short messages.
 func tunePeerSocket(socket net.Conn) net.Conn {
-	tcp := multihome.Socket(socket)
-	_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 5})
-	if raw, err := tcp.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) {
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unheard.Milliseconds()))
-		})
-	}
-	return quick(socket)
+	return quick(multihome.KeepAlive(5, unheard)(socket))
 }
 
 // accept accepts connections from the lock managers of other nodes.

@@ -1,11 +1,9 @@
 package nas
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,6 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // commandTime limits a command, and the start of a daemon.
@@ -34,10 +33,9 @@ func (d *daemons) start(ctx context.Context, ready func(pid int) bool, name stri
 	if d.pids[name] != 0 {
 		return nil
 	}
-	cmd := exec.Command(name, args...)
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // smbd signals its whole group when it exits
-	if err := cmd.Start(); err != nil {
+	cmd, err := run.Program{Args: append([]string{name}, args...), Stdout: os.Stderr, Stderr: os.Stderr,
+		Group: run.NewGroup}.Start() // smbd signals its whole group when it exits
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTime)
@@ -100,17 +98,11 @@ func hasOpen(suffix string) func(int) bool {
 func output(ctx context.Context, name string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTime)
 	defer cancel()
-	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %.500s", name, err, strings.Join(strings.Fields(stderr.String()), " "))
-	}
-	return out, nil
+	out, err := run.Output(ctx, append([]string{name}, args...)...)
+	return []byte(out), err
 }
 
-func run(ctx context.Context, name string, args ...string) error {
+func runTool(ctx context.Context, name string, args ...string) error {
 	_, err := output(ctx, name, args...)
 	return err
 }

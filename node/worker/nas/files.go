@@ -55,7 +55,7 @@ func setACL(ctx context.Context, dir, acl string) error {
 	if n, err := unix.Getxattr(dir, aclAttribute, last); err == nil && string(last[:n]) == acl {
 		return nil
 	}
-	if err := run(ctx, "setfacl", "--set", acl, dir); err != nil {
+	if err := runTool(ctx, "setfacl", "--set", acl, dir); err != nil {
 		return err
 	}
 	return os.NewSyscallError("setxattr", unix.Setxattr(dir, aclAttribute, []byte(acl), 0))

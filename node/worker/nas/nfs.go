@@ -74,7 +74,7 @@ func (s *server) applyNFS(ctx context.Context) error {
 	if err := nashost.Replace("/etc/exports", []byte(exports), 0o644); err != nil {
 		return err
 	}
-	if err := run(ctx, "exportfs", "-r"); err != nil {
+	if err := runTool(ctx, "exportfs", "-r"); err != nil {
 		return err
 	}
 	if !s.serves(nashost.PortNFS) {
@@ -135,7 +135,7 @@ func (s *server) startNFS(ctx context.Context) error {
 	if err := writeKernel(nfsdDir+"/nfsv4gracetime", graceSeconds); err != nil {
 		return err
 	}
-	if err := run(ctx, "rpc.nfsd", strconv.Itoa(nfsThreads)); err != nil {
+	if err := runTool(ctx, "rpc.nfsd", strconv.Itoa(nfsThreads)); err != nil {
 		return err
 	}
 	if s.NFS3 {
@@ -152,7 +152,7 @@ func (s *server) startStatd(ctx context.Context) error {
 	grace := lockdGrace()
 	// sm-notify moves the list of lock holders aside and raises the state number, both of which must
 	// precede statd. It then detaches, and repeats its notifications until the clients have replied.
-	if err := run(ctx, "sm-notify", "-f", "-m", "1", "-P", statdDir); err != nil {
+	if err := runTool(ctx, "sm-notify", "-f", "-m", "1", "-P", statdDir); err != nil {
 		return err
 	}
 	s.background.Go(func() { endLockdGrace(ctx, grace) })

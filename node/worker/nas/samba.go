@@ -43,7 +43,7 @@ func (s *server) applySMB(ctx context.Context) error {
 	case !s.serves(nashost.PortSMB):
 		err = s.startSMB(ctx)
 	case text != s.smb.text || s.smb.config.Version != s.config.Version:
-		err = errors.Join(run(ctx, "smbcontrol", "all", "reload-config"), s.closeRevoked(ctx))
+		err = errors.Join(runTool(ctx, "smbcontrol", "all", "reload-config"), s.closeRevoked(ctx))
 	}
 	if err == nil {
 		s.smb.config, s.smb.text = s.config, text
@@ -83,9 +83,9 @@ func (s *server) closeRevoked(ctx context.Context) error {
 		case ended[x.pid]: // smbcontrol fails for a process that has exited
 		case loginRevoked(before, now, user):
 			ended[x.pid] = true
-			err = errors.Join(err, run(ctx, "smbcontrol", x.pid, "shutdown"))
+			err = errors.Join(err, runTool(ctx, "smbcontrol", x.pid, "shutdown"))
 		case smbAccess(now, x.Share, user) < smbAccess(before, x.Share, user):
-			err = errors.Join(err, run(ctx, "smbcontrol", x.pid, "close-share", x.Share))
+			err = errors.Join(err, runTool(ctx, "smbcontrol", x.pid, "close-share", x.Share))
 		}
 	}
 	return err

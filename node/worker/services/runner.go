@@ -25,6 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -62,16 +63,17 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		host := &hostdisk.Host{Socket: cfg.Socket(), External: dlmc.ControldRuns()}
 		return host.MountGFS2(ctx, device, dir, options)
 	}
-	return run(ctx, cfg.RunDir, m, func(dir string, incarnation uint64) *exec.Cmd {
-		cmd := exec.Command(exe, "worker", "hold", dir, strconv.FormatUint(incarnation, 10))
-		cmd.Stderr = os.Stderr // the journal, for the output of the service's daemons
-		return cmd
+	return runWith(ctx, cfg.RunDir, m, func(dir string, incarnation uint64) *exec.Cmd {
+		// Standard error is the journal, which receives the output of the service's daemons.
+		return run.Program{Args: []string{exe, "worker", "hold", dir, strconv.FormatUint(incarnation, 10)},
+			Stderr: os.Stderr}.Command()
 	}, log)
 }
 
 // run implements Run for a given resource.Machine. holder returns the command that starts a new
 // supervisor.
-func run(ctx context.Context, runDir string, m *resource.Machine, holder func(string, uint64) *exec.Cmd, log *zap.Logger) error {
+func runWith(ctx context.Context, runDir string, m *resource.Machine, holder func(string, uint64) *exec.Cmd,
+	log *zap.Logger) error {
 	dir := statefile.Dir(runDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("services worker: %w", err)

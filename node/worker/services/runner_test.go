@@ -148,7 +148,7 @@ func (r *rig) work() {
 		defer r.ended.Store(true)
 		begin := func() error {
 			m := &resource.Machine{OCF: r.dir, Addresses: &r.card, Disks: r.disks}
-			return run(ctx, r.dir, m, func(dir string, inc uint64) *exec.Cmd {
+			return runWith(ctx, r.dir, m, func(dir string, inc uint64) *exec.Cmd {
 				cmd := exec.Command(os.Args[0])
 				cmd.Env = append(os.Environ(), holdEnv+"="+dir+" "+strconv.FormatUint(inc, 10))
 				if r.broken.Load() {

@@ -117,6 +117,7 @@ func moveFiles(from, to []string) error {
 		if !isMissing(to[i]) {
 			continue
 		}
+		//nolint:forbidigo // one sync below covers all files, including those that an interrupted call has moved
 		if err := os.Rename(from[i], to[i]); err != nil && !isMissing(from[i]) {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -36,14 +37,15 @@ func (j *snapshotJob) ensure(ctx context.Context, key uint64, ended func(), run 
 	j.key = key
 	ctx, j.cancel = context.WithCancel(ctx)
 	j.wg.Go(func() {
-		for pause := firstJobPause; ctx.Err() == nil; pause = min(2*pause, lastJobPause) {
+		backoff := retry.Backoff{First: firstJobPause, Max: lastJobPause}
+		for ctx.Err() == nil {
 			if err := run(ctx); err != nil {
 				j.update(func(p *ipc.SnapshotProgress) { p.Error = err.Error() })
 			}
 			ended()
 			select {
 			case <-ctx.Done():
-			case <-time.After(pause):
+			case <-time.After(backoff.Next()):
 			}
 		}
 	})

@@ -5,10 +5,8 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
-	"io/fs"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -16,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
@@ -70,7 +69,7 @@ func (w *worker) serveSnapshots(ctx context.Context) {
 	}
 	local, peers := w.snapshotRoutes()
 	serve(w.snapshots.net.incoming, peers)
-	if ln, err := listenPrivately(snapdata.Socket(w.cfg.RunDir)); err != nil {
+	if ln, err := sockname.Replace(snapdata.Socket(w.cfg.RunDir)); err != nil {
 		w.log.Error("cannot open the socket for backups and exports", zap.Error(err))
 	} else {
 		serve(ln, local)
@@ -79,21 +78,6 @@ func (w *worker) serveSnapshots(ctx context.Context) {
 	for _, c := range w.snapshots.net.clients.Range {
 		c.(*snapdata.Client).Close()
 	}
-}
-
-// listenPrivately opens a socket that only this user can use, in place of that of an earlier worker.
-func listenPrivately(path string) (net.Listener, error) {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	ln, err := net.Listen("unix", path)
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(err, ln.Close())
-	}
-	return ln, nil
 }
 
 // acceptSnapshotPeer serves a connection from the mesh, if it comes from an active storage node.
@@ -127,13 +111,8 @@ func (w *worker) dialSnapshotPeer(ctx context.Context, node string) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	c := tls.Client(multihome.Prepare(raw, func(socket net.Conn) net.Conn {
-		_ = multihome.Socket(socket).SetKeepAliveConfig(
-			net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
-		return socket
-	}), conf.Client(node))
-	if err := c.HandshakeContext(ctx); err != nil {
-		_ = raw.Close()
+	c, err := multihome.Handshake(ctx, multihome.Prepare(raw, multihome.KeepAlive(3, 0)), conf.Client(node))
+	if err != nil {
 		return nil, err
 	}
 	return c, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
@@ -72,7 +73,7 @@ func takeoverDelay(moves []env.Boot, now env.Boot) time.Duration {
 	if n < 0 {
 		return 0
 	}
-	return max(0, moves[len(moves)-1].Add(min(movesWait<<min(n, 10), movesCount)).Sub(now))
+	return max(0, moves[len(moves)-1].Add(retry.Delay(movesWait, movesCount, n)).Sub(now))
 }
 
 // nextActiveNode returns the next active node, which refuses connections on behalf of a node that is out.
