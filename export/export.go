@@ -220,9 +220,7 @@ func (e *Export) Close(ctx context.Context) error {
 				unflushed = fmt.Errorf("the most recent writes may not be durable: %w", err)
 			}
 		}
-		if err := e.disk.Close(); unflushed == nil {
-			unflushed = err
-		}
+		unflushed = cmp.Or(unflushed, e.disk.Close())
 	}
 	for _, c := range e.claims {
 		_ = c.Close()

@@ -55,7 +55,8 @@ func FormatGFS2(ctx context.Context, device string, l *mkfs.Layout) error {
 			err = fmt.Errorf("format %s: %w", device, err)
 		}
 	}
-	if closing := d.Close(); err == nil {
+	closing := d.Close()
+	if err == nil {
 		err = closing
 	}
 	return err

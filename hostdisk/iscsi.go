@@ -346,7 +346,8 @@ func (h *Host) loginPortal(ctx context.Context, g *api.DiskGrant, p api.DiskPort
 			return x, nil // iscsid keeps retrying
 		}
 		if _, err := runTool(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
-			if x.Why = err.Error(); exitCode(err) == notConnected {
+			x.Why = err.Error()
+			if exitCode(err) == notConnected {
 				x.Why = "iscsid cannot close an old session; restart iscsid, so that it reconnects with the current secret"
 			}
 			return x, ctx.Err()

@@ -55,7 +55,8 @@ var ErrFilesystemNotGrown = errors.New("the filesystem cannot grow")
 func (h *Host) Grow(ctx context.Context, c Cluster, volume string) (size int64, err error) {
 	err = withDisk(ctx, volume, func(ctx context.Context, _ *Wish, was *runtimeRecord) error {
 		g, err := c.Attach(ctx, api.DiskAttach{Volume: volume, Held: true, InUse: true, Grant: was.Grant})
-		if size = g.Size; err != nil || was.Grown >= g.Size {
+		size = g.Size
+		if err != nil || was.Grown >= g.Size {
 			return err
 		}
 		if !loggedIn(g.Target) { // a resize would hang

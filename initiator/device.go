@@ -821,7 +821,8 @@ func (d *Device) Close() error {
 	defer cancel()
 	err := d.flush(ctx, d.Info())
 	if d.closeSession {
-		if cerr := d.s.Close(); err == nil {
+		cerr := d.s.Close()
+		if err == nil {
 			err = cerr
 		}
 	}

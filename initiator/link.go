@@ -149,7 +149,8 @@ func (l *link) removeFromSession() {
 	l.mu.cmds = fifo[*task]{}
 	for itt, c := range s.mu.ctl {
 		if c.link == l {
-			if c.err = errLinkLost; !alive {
+			c.err = errLinkLost
+			if !alive {
 				c.err = s.mu.err
 			}
 			close(c.done)

@@ -61,7 +61,8 @@ func startTgtd(t *testing.T) *tgtd {
 		}
 		for range 100 {
 			out, err := g.run("--mode", "portal", "--op", "show")
-			if last = out; err == nil {
+			last = out
+			if err == nil {
 				break
 			}
 			time.Sleep(20 * time.Millisecond)

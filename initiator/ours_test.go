@@ -196,7 +196,8 @@ func TestCacheSwitchedOn(t *testing.T) {
 		}
 		p := m.Pages[0]
 		p.Saveable = false
-		if p.Body[0] &^= 4; on { // WCE
+		p.Body[0] &^= 4
+		if on { // WCE
 			p.Body[0] |= 4
 		}
 		list := (&scsi.ModeData{Pages: []scsi.ModePage{p}}).Bytes10()

@@ -127,7 +127,8 @@ func (l *link) pdu(h *iscsi.BHS) error {
 			return err
 		}
 		l.answered(op, p.ITT, func(c *control) {
-			if c.logout = p.Response; p.Response != iscsi.LogoutClosed {
+			c.logout = p.Response
+			if p.Response != iscsi.LogoutClosed {
 				c.err = fmt.Errorf("%w: logout: %s", ErrRejected, p.Response)
 			}
 		})

@@ -633,7 +633,8 @@ func TestTextInFullFeaturePhase(t *testing.T) {
 		}
 		got := len(p.data)
 		for !c.Final && p.next() {
-			if got += len(p.data); len(p.data) > smaller {
+			got += len(p.data)
+			if len(p.data) > smaller {
 				t.Errorf("Data-Out of %d bytes, we take %d now", len(p.data), smaller)
 			}
 			if p.h.Final() {

@@ -356,7 +356,8 @@ func (t *TargetLogin) negotiate(req *LoginRequest, pairs []Pair) (ready bool, re
 		if now[p.Key] || before && (k.Security || said != p.Value) {
 			return false, nil, fail(StatusInitiatorError, "duplicate key %s", p.Key)
 		}
-		if now[p.Key], t.seen[p.Key] = true, p.Value; before {
+		now[p.Key], t.seen[p.Key] = true, p.Value
+		if before {
 			continue // libiscsi repeats its names after AuthMethod=None
 		}
 		switch {

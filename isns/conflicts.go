@@ -79,7 +79,8 @@ func (db *DB) Conflicts() (out []Conflict) {
 			}
 		}
 		for _, p := range e.Portals {
-			if k := portalKeyOf(p.Object); db.conflicts(e, p) {
+			k := portalKeyOf(p.Object)
+			if db.conflicts(e, p) {
 				c.Portals = append(c.Portals, netip.AddrPortFrom(k.ip, uint16(k.port)))
 			}
 		}

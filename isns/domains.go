@@ -101,7 +101,8 @@ func (db *DB) seesPortal(c *caller, e *Entity, node, portal Object) bool {
 			if !m.IP.IsValid() || e.portal(wire.Addr(wire.PortalIP, m.IP), wire.Num(wire.PortalPort, m.Port)) < 0 {
 				continue
 			}
-			if named = true; m.IP == portal.Get(wire.PortalIP).Addr() && m.Port == portal.Get(wire.PortalPort).Num() {
+			named = true
+			if m.IP == portal.Get(wire.PortalIP).Addr() && m.Port == portal.Get(wire.PortalPort).Num() {
 				return true
 			}
 		}

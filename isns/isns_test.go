@@ -317,7 +317,8 @@ func TestGetNext(t *testing.T) {
 			t.Fatalf("%v %v", a.Status, a.Attrs)
 		}
 		at = key[0]
-		if seen += strings.TrimPrefix(at.Str(), "iqn.x:") + " "; at.Str() == "iqn.x:n2" {
+		seen += strings.TrimPrefix(at.Str(), "iqn.x:") + " "
+		if at.Str() == "iqn.x:n2" {
 			w.db = w.db.Drop("isns:0003", netip.Addr{}, 0)
 		}
 	}

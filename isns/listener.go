@@ -41,7 +41,8 @@ func (e *Entity) scnAddress() (l Listener, ok bool) {
 	for i := range e.Portals {
 		p := &e.Portals[i]
 		if x, named := e.listener(p.Object.Get(wire.SCNPort).Num()); named && !p.Gone && (!ok || e.isSourceAddress(p)) {
-			if l, ok = x, true; e.isSourceAddress(p) {
+			l, ok = x, true
+			if e.isSourceAddress(p) {
 				break
 			}
 		}

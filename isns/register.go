@@ -179,7 +179,8 @@ func (r *registration) take(a wire.Attr) error {
 		r.named, r.kind = true, wire.Entity
 		return nil
 	case wire.PortalIP:
-		if r.ip = a; len(a.Value) > 0 {
+		r.ip = a
+		if len(a.Value) > 0 {
 			r.ip = wire.Addr(wire.PortalIP, a.Addr())
 		}
 		return nil
@@ -249,7 +250,8 @@ func (r *registration) node(a wire.Attr) error {
 // portal is like node for a portal. The portal's address was the preceding attribute.
 func (r *registration) portal(port wire.Attr) error {
 	ip := r.ip
-	if r.ip = (wire.Attr{}); len(ip.Value) == 0 || len(port.Value) == 0 {
+	r.ip = wire.Attr{}
+	if len(ip.Value) == 0 || len(port.Value) == 0 {
 		return refuse(wire.Malformed, "a portal needs an address followed by a port")
 	}
 	if o, _, i := r.db.find([]wire.Attr{ip, port}); o != nil && o.ID() != r.e.ID() {

@@ -104,7 +104,8 @@ func (h *deadlineReader) Read(b []byte) (int, error) {
 	n, err := h.Conn.Read(b)
 	if n > 0 && !h.began {
 		h.began = true
-		if e := h.SetReadDeadline(time.Now().Add(patience)); err == nil {
+		e := h.SetReadDeadline(time.Now().Add(patience))
+		if err == nil {
 			err = e
 		}
 	}

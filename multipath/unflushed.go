@@ -38,7 +38,8 @@ func (u *unflushed) served(l *pathSession, sent, done time.Time, volatile bool) 
 		u.writes = map[*pathSession]acknowledged{}
 	}
 	a, known := u.writes[l]
-	if a.last = done; !known {
+	a.last = done
+	if !known {
 		a.first = done
 	}
 	u.writes[l] = a

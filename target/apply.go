@@ -200,7 +200,8 @@ func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 			next := s.newUnit(*l)
 			if u != nil && u.placeholder {
 				next.size.Store(u.size.Load()) // so that a different capacity is announced
-				if told[next] = scsi.ASCAsymmetricAccessChanged; l.Serving.PowerLost {
+				told[next] = scsi.ASCAsymmetricAccessChanged
+				if l.Serving.PowerLost {
 					told[next] = scsi.ASCPowerOn
 				}
 			}

@@ -41,7 +41,8 @@ func TestTargetLimits(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if n++; len(d) > 4096/x.pdus {
+			n++
+			if len(d) > 4096/x.pdus {
 				t.Errorf("%s: a segment of %d bytes", x.iqn, len(d))
 			}
 			if bh.Opcode() == iscsi.OpDataIn && bh[1]&1 != 0 {

@@ -218,7 +218,8 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 		}
 		// The access list or the accounts may have changed since the login began (SAFETY §4.9).
 		t := n.conf.Load()
-		if x.readOnly = t.ACL.readOnly(x.name); !t.ACL.Allows(x.name, c.remote.Addr()) {
+		x.readOnly = t.ACL.readOnly(x.name)
+		if !t.ACL.Allows(x.name, c.remote.Addr()) {
 			s.mu.Unlock()
 			return 0, iscsi.StatusForbidden
 		}

@@ -72,7 +72,8 @@ func (m *modeState) init(writeCache, noCache, thin bool, res Reservations) {
 func (m *modeState) forbidCache() (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if changed, m.noCache = !m.noCache, true; changed {
+	changed, m.noCache = !m.noCache, true
+	if changed {
 		m.rebuildView()
 	}
 	return changed

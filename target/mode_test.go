@@ -79,7 +79,8 @@ func (c *client) selecting(page uint8, at int, bit byte, on, save bool) (scsi.CD
 	c.t.Helper()
 	p, _ := c.page(page, scsi.ModeCurrent)
 	p.Saveable = false
-	if p.Body[at] &^= bit; on {
+	p.Body[at] &^= bit
+	if on {
 		p.Body[at] |= bit
 	}
 	list := (&scsi.ModeData{Pages: []scsi.ModePage{p}}).Bytes10()

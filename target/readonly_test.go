@@ -105,7 +105,8 @@ func TestLoginThatOutlastsItsAccess(t *testing.T) {
 			c.send(&req, data)
 			var r iscsi.LoginResponse
 			text := c.must(&r)
-			if req, data, done, err = m.Step(&r, text); first {
+			req, data, done, err = m.Step(&r, text)
+			if first {
 				revoke(&b.conf.Targets[0])
 				b.apply()
 			}

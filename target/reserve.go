@@ -71,7 +71,8 @@ func (x *exec) refreshReservations() error {
 	ctx, cancel := context.WithCancel(x.ctx)
 	defer cancel()
 	x.s.mu.Lock()
-	if x.onAbort = cancel; x.aborted { // a fence must not wait for the primary
+	x.onAbort = cancel
+	if x.aborted { // a fence must not wait for the primary
 		cancel()
 	}
 	x.s.mu.Unlock()

@@ -59,7 +59,8 @@ func TestSlowLink(t *testing.T) {
 			}
 			got += n
 			if moved(conn) {
-				if timeouts++; !survives(conn) {
+				timeouts++
+				if !survives(conn) {
 					t.Fatalf("reset after %d bytes", got)
 				}
 			}

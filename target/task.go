@@ -724,7 +724,8 @@ func (t *task) response(o *outcome) response {
 				moved = 0
 			}
 		}
-		if r.in = o.data[:n]; n > 0 {
+		r.in = o.data[:n]
+		if n > 0 {
 			r.buf = o.buf
 		}
 	case scsi.DirOut:

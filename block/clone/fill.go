@@ -32,7 +32,8 @@ func (d *Device) Fill(ctx context.Context, pace Pacer) error {
 	m := d.chunks
 	var damage error
 	for rest := (span{0, m.Size}); ; {
-		if rest.off = m.next(rest, false); rest.size() == 0 {
+		rest.off = m.next(rest, false)
+		if rest.size() == 0 {
 			return damage
 		}
 		window := span{rest.off, rest.off + fillWindow}.within(rest)
@@ -93,7 +94,8 @@ func (d *Device) runStep(ctx context.Context, step fillStep) error {
 	var damage error
 	hole := span{step.off, step.end}
 	for _, data := range append(step.data, span{step.end, step.end}) {
-		if hole.end = data.off; hole.size() > 0 {
+		hole.end = data.off
+		if hole.size() > 0 {
 			if err := d.runStep(ctx, fillStep{span: hole}); err != nil {
 				return err
 			}

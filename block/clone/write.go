@@ -129,7 +129,8 @@ func (d *Device) copyRange(ctx context.Context, s span) error {
 	}
 	for run := range sparse.Runs(buf.B, minChunk) {
 		var err error
-		if off := s.off + run.Off; run.Zero {
+		off := s.off + run.Off
+		if run.Zero {
 			err = d.clear(ctx, span{off, off + int64(len(run.Data))})
 		} else {
 			err = d.Device.WriteAt(ctx, run.Data, off, 0)

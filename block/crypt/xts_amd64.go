@@ -70,7 +70,8 @@ func expandKey(key *[32]byte) *roundKeys {
 func (k *roundKeys) inverse() *roundKeys {
 	out := new(roundKeys)
 	for i := range out {
-		if out[i] = k[rounds-i]; i > 0 && i < rounds {
+		out[i] = k[rounds-i]
+		if i > 0 && i < rounds {
 			invMixColumns(&out[i])
 		}
 	}

@@ -18,7 +18,8 @@ func lastWrite(t *testing.T, bad int, err error) *int {
 	t.Helper()
 	last := new(int)
 	pwritev2 = func(fd int, b [][]byte, off int64, flags int) (int, error) {
-		if *last = flags; flags&bad != 0 {
+		*last = flags
+		if flags&bad != 0 {
 			return 0, err
 		}
 		return unix.Pwritev2(fd, b, off, flags)

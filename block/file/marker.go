@@ -82,7 +82,8 @@ func (m *SyncMarker) Close() error {
 		return nil
 	}
 	err := m.f.Close()
-	if m.f = nil; m.syncs == 0 {
+	m.f = nil
+	if m.syncs == 0 {
 		err = errors.Join(err, os.Remove(m.path))
 	}
 	return err

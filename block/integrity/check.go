@@ -48,7 +48,8 @@ func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err err
 		case errors.Is(e, errDoubt):
 			err = e
 		case errors.Is(e, block.ErrChecksum):
-			if bad++; err == nil {
+			bad++
+			if err == nil {
 				err = e
 			}
 		default:

@@ -118,8 +118,11 @@ func TestTheListForgetsNoDamage(t *testing.T) {
 				l = l.without(u, u+2)
 				delete(damaged, u)
 				delete(damaged, u+1)
-			} else if damaged[u] = true; !l.contains(u) {
-				l = l.with(u)
+			} else {
+				damaged[u] = true
+				if !l.contains(u) {
+					l = l.with(u)
+				}
 			}
 		}
 		stored, _ := decodeDamaged(l.encode())

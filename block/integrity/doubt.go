@@ -56,7 +56,8 @@ func (d *Device) watchDoubts(ctx context.Context) {
 		d.st.Unlock()
 		awaits := left > 0 && ticks < awaitOutdated && d.exact.Load() && d.o.Awaited != nil && d.o.Awaited()
 		if doubts != tried || waited >= retryDoubts || awaits != awaited {
-			if tried, waited, awaited = doubts, 0, awaits; awaits {
+			tried, waited, awaited = doubts, 0, awaits
+			if awaits {
 				d.resolveDoubts(block.Vouched(ctx))
 			} else {
 				d.resolveDoubts(ctx)

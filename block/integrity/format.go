@@ -178,7 +178,8 @@ func (s *intents) seal() {
 func (s *intents) exact() bool { return s[bitsAt+bitsLen] == 1 }
 
 func (s *intents) setExact(on bool) {
-	if s[bitsAt+bitsLen] = 0; on {
+	s[bitsAt+bitsLen] = 0
+	if on {
 		s[bitsAt+bitsLen] = 1
 	}
 }

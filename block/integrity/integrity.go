@@ -746,7 +746,8 @@ func (d *Device) Close() error {
 			err = d.clearIdleIntents(func(*activeRegion) bool { return true }, block.FUA)
 		}
 	}
-	if e := errors.Join(d.data.Close(), d.side.Close()); err == nil {
+	e := errors.Join(d.data.Close(), d.side.Close())
+	if err == nil {
 		err = e
 	}
 	return err

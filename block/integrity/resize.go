@@ -54,7 +54,8 @@ func (d *Device) grow(ctx context.Context, size int64, growData func() error) er
 	if err = d.lastUnit(ctx, *old, size); err == nil {
 		err = d.side.Flush(ctx)
 	}
-	if h := header(&g, d.o.UUID); err == nil {
+	h := header(&g, d.o.UUID)
+	if err == nil {
 		err = errors.Join(d.side.WriteAt(ctx, h, 0, block.FUA), d.side.WriteAt(ctx, h, sector, block.FUA))
 	}
 	if err != nil {

@@ -68,7 +68,8 @@ func (d *Device) scanUnits(ctx context.Context, u int64, p []byte, cause error) 
 			continue
 		}
 		damaged, err := d.verify(ctx, u+k, unitOf(p, k))
-		if bad += damaged; err != nil {
+		bad += damaged
+		if err != nil {
 			return bad, err
 		}
 	}

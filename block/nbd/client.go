@@ -475,7 +475,8 @@ func (c *Client) do(ctx context.Context, x *call) error {
 		}
 		// The server may have reconnected without FUA support since the request was built.
 		late := fua != 0 && !k.x.has(xFUA)
-		if x.fl |= fua; late {
+		x.fl |= fua
+		if late {
 			x.fl &^= fua
 		}
 		if !k.send(x) {

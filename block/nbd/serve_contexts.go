@@ -88,7 +88,8 @@ func (p *peer) contexts(r *replies, data []byte) *replies {
 
 // activateContexts puts the selected contexts into effect if they were selected for this export name.
 func (p *peer) activateContexts(name string) {
-	if p.active = nil; p.context == name {
+	p.active = nil
+	if p.context == name {
 		p.active = p.selected
 	}
 }

@@ -350,7 +350,8 @@ func (d *decoder) failure(c *call, typ uint16, n uint32) error {
 		return protocolError("error chunk has no error code")
 	}
 	if err := errnoOf(errno); c.err == nil {
-		if c.err = err; k > 0 {
+		c.err = err
+		if k > 0 {
 			c.err = fmt.Errorf("%w: %.200q", err, text[:k])
 		}
 	}

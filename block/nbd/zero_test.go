@@ -65,7 +65,8 @@ func TestUnmapFrees(t *testing.T) {
 			var c *Client
 			for k := 0; c == nil; k++ { // nbd-server -d serves only the first connection
 				if c, err = Open(t.Context(), Options{Network: "unix", Addr: sock, Export: x.export}); err != nil {
-					if c = nil; k == 6000 || !errors.Is(err, block.ErrUnreachable) {
+					c = nil
+					if k == 6000 || !errors.Is(err, block.ErrUnreachable) {
 						t.Fatal(err)
 					}
 					time.Sleep(10 * time.Millisecond)

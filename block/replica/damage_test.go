@@ -177,7 +177,8 @@ func TestRotUnderACrash(t *testing.T) {
 		t.Fatalf("%s serves alone: %+v", s.name, st)
 	}
 	err := s.v.Device().ReadAt(ctx, got, at)
-	if got[36<<10] = 7; err != nil || !bytes.Equal(got, want) {
+	got[36<<10] = 7
+	if err != nil || !bytes.Equal(got, want) {
 		t.Errorf("after the crash: %v, as it was written: %v", err, bytes.Equal(got, want))
 	}
 	if err := s.v.Device().Flush(ctx); err != nil {

@@ -91,7 +91,8 @@ func (v *Volume) cut(id uint64) error {
 	})
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if c.released = time.Now(); !held {
+	c.released = time.Now()
+	if !held {
 		c.err = err // after any other error, the secondaries can still have the snapshot
 	}
 	return err

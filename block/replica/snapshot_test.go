@@ -112,7 +112,8 @@ func TestSnapshotUnderLoad(t *testing.T) {
 			for i := range byte(10) {
 				l.must(l.write(0, i))
 				content := l.take()
-				if contents[l.id] = content; content[0] != i {
+				contents[l.id] = content
+				if content[0] != i {
 					t.Errorf("snapshot %d is missing an acknowledged write", l.id)
 				}
 			}

@@ -199,7 +199,8 @@ func (v *Volume) openMetadata() (known core.Durable, fresh bool, err error) {
 			v.log.Warn("cannot read parts of the dirty bitmaps of absent replicas; treating those ranges as dirty",
 				zap.Int("sectors", n))
 		}
-		if known = v.meta.Durable(); v.o.Marker.Found() {
+		known = v.meta.Durable()
+		if v.o.Marker.Found() {
 			v.log.Warn("the previous process ended during a flush, so the replica may have lost unflushed writes")
 			if err := v.meta.Apply(core.SyncInterrupted(&known)); err != nil {
 				return known, false, errors.Join(err, v.meta.Close(false))
@@ -365,7 +366,8 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		}
 	}
 	for i := range r.CAS {
-		if c := r.CAS[i]; !v.mu.closing {
+		c := r.CAS[i]
+		if !v.mu.closing {
 			v.wg.Go(func() { v.cas(c) })
 		}
 	}

@@ -32,7 +32,8 @@ func (d *Device) collectInBackground() {
 		if err != nil && retry == nil && d.life.Err() == nil {
 			d.o.Logger.Warn("cannot clean up the snapshot files; retrying", zap.Error(err))
 		}
-		if retry = nil; err != nil {
+		retry = nil
+		if err != nil {
 			retry = time.After(retryCollect)
 		}
 	}
@@ -97,7 +98,8 @@ func (d *Device) checkpoint() error {
 			continue
 		}
 		err := d.syncMap(h, logInfo{Number: out.log.Number})
-		if failure = errors.Join(failure, err); err == nil || d.life.Err() != nil {
+		failure = errors.Join(failure, err)
+		if err == nil || d.life.Err() != nil {
 			out.close()
 			continue
 		}

@@ -94,7 +94,8 @@ func TestConcurrentUse(t *testing.T) {
 		dev, p := blocktest.Started(d), block.Alloc(BlockSize)
 		repeat(func() {
 			be.PutUint64(p, rand.Uint64())
-			if off := (rand.Int64N(size/BlockSize/writers)*writers + w) * BlockSize; p[0] < 32 {
+			off := (rand.Int64N(size/BlockSize/writers)*writers + w) * BlockSize
+			if p[0] < 32 {
 				must(dev.Unmap(bg, off, BlockSize))
 			} else {
 				must(dev.WriteAt(bg, p, off, 0))

@@ -97,7 +97,8 @@ func failAt(operation func(*rig) error, at int, failure error) bool {
 	err := errors.Join(operation(r), r.collect())
 	require(err == nil || n > at, "error without a fault: %v", err)
 	r.write(7*BlockSize, 2*BlockSize)
-	if r.m.before = nil; first.lost[0] != "" || r.lost[0] != "" {
+	r.m.before = nil
+	if first.lost[0] != "" || r.lost[0] != "" {
 		r.allowLoss()
 	}
 	r.verify().cutPower().start().verify()

@@ -63,7 +63,8 @@ func (d *Device) shieldOlder(ctx context.Context, dst block.Device, base *Reader
 	var needed []record
 	err := d.onChain(func(c *chain) error {
 		i, err := c.find(base.id, complete)
-		if needed = nil; err != nil || i == 0 {
+		needed = nil
+		if err != nil || i == 0 {
 			return err
 		}
 		has := map[int64]bool{}

@@ -44,7 +44,8 @@ func (l Layout) Victims(candidates []uint64, need int64) (ids []uint64) {
 func (l Layout) sharesOf(ids []uint64) []Share {
 	others := make([]int, len(l.IDs)+1) // the number of other snapshots before each index
 	for i, id := range l.IDs {
-		if others[i+1] = others[i]; !slices.Contains(ids, id) {
+		others[i+1] = others[i]
+		if !slices.Contains(ids, id) {
 			others[i+1]++
 		}
 	}
@@ -169,7 +170,8 @@ func (d *Device) measure(ctx context.Context, c *chain, snapshots []Snapshot) ([
 	var blocks int64
 	var ids []uint64
 	for _, l := range c.Layers {
-		if blocks = max(blocks, blocksIn(l.Size)); l.State != removed {
+		blocks = max(blocks, blocksIn(l.Size))
+		if l.State != removed {
 			ids = append(ids, l.ID)
 		}
 	}

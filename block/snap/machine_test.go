@@ -31,7 +31,8 @@ type change[K comparable, V any] struct {
 }
 
 func (c change[K, V]) apply(m map[K]*V) {
-	if m[c.key] = c.value; c.value == nil {
+	m[c.key] = c.value
+	if c.value == nil {
 		delete(m, c.key)
 	}
 }

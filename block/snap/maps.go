@@ -106,13 +106,15 @@ func (d *Device) scanMap(number uint32, from, to int64, visit func([]record) err
 		var records []record
 		for span := int64(entriesPerPage); from < to; from += span {
 			next, err := f.NextData(from * entrySize)
-			if next = min(next/entrySize, to); err == nil { // a hole may have replaced entries
+			next = min(next/entrySize, to)
+			if err == nil { // a hole may have replaced entries
 				err = index.each(from, next, func(blk int64) bool { next = min(next, blk); return false })
 			}
 			if err != nil || next >= to {
 				return err
 			}
-			if span = min(2*span, maxScan); next > from {
+			span = min(2*span, maxScan)
+			if next > from {
 				from, span = next, entriesPerPage
 			}
 			records, err = d.readMap(f, index, from, min(from+span, to), records[:0])
@@ -150,7 +152,8 @@ func (d *Device) eachRecord(layers []layer, from, to int64, visit func(record)) 
 func (d *Device) onChain(read func(*chain) error) error {
 	for {
 		c, h := d.chain.Load(), d.head.Load()
-		if err := read(c); c.sameLayers(d.chain.Load()) && h == d.head.Load() {
+		err := read(c)
+		if c.sameLayers(d.chain.Load()) && h == d.head.Load() {
 			return err
 		}
 	}

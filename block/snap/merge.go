@@ -76,7 +76,8 @@ func (m *merger) move(records []record) error {
 		} else if have[0] != r { // an equal entry is from an interrupted merge
 			continue
 		}
-		if m.damaged = m.damaged || r.entry == lostEntry; r.hasData() {
+		m.damaged = m.damaged || r.entry == lostEntry
+		if r.hasData() {
 			m.pages(r.log).add(int64(r.page))
 		}
 	}

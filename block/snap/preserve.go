@@ -197,7 +197,8 @@ func (d *Device) readOld(h *head, b *batch) error {
 	done.Add(len(reads))
 	for i := range reads {
 		r, blk := &reads[i], b.records[reads[i].from].block
-		if p := d.within(b.data(r.from, r.to), blk); async {
+		p := d.within(b.data(r.from, r.to), blk)
+		if async {
 			d.starter.StartRead(p, blk*BlockSize, r)
 		} else {
 			r.Ended(d.Device.ReadAt(verified, p, blk*BlockSize), 0)

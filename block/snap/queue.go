@@ -59,7 +59,8 @@ func (q *preserveQueue) take() (taken []request, rest *request) {
 		room -= r.to - r.from
 	}
 	taken, q.requests = q.requests[:n:n], q.requests[n:]
-	if q.running = n > 0; len(q.requests) == 0 {
+	q.running = n > 0
+	if len(q.requests) == 0 {
 		q.requests = nil
 		q.waiting.Store(false)
 	}

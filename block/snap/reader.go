@@ -124,7 +124,8 @@ func (d *Device) readBlocks(ctx context.Context, layers []layer, p []byte, first
 // readCurrent reads the blocks that have no entry from the inner device.
 func (d *Device) readCurrent(ctx context.Context, entries []entry, p []byte, first int64) error {
 	for from, to := range adjacent(len(entries), func(i int) bool { return entries[i].absent() == entries[i-1].absent() }) {
-		if blk := first + int64(from); entries[from].absent() {
+		blk := first + int64(from)
+		if entries[from].absent() {
 			if err := d.Device.ReadAt(block.Vouched(ctx), d.within(p[from*BlockSize:to*BlockSize], blk), blk*BlockSize); err != nil {
 				return err
 			}

@@ -52,7 +52,8 @@ func (d *Device) Status() (Status, bool) {
 		if _, known := cache.used[l.Map]; !known || h != nil && h.layer == l.Map {
 			cache.used[l.Map] = d.spaceOf(l)
 		}
-		if s.Used += cache.used[l.Map]; l.State != removed {
+		s.Used += cache.used[l.Map]
+		if l.State != removed {
 			s.Snapshots = append(s.Snapshots, Snapshot{l.ID, l.Label, l.State == pending, cache.used[l.Map], l.Damaged, l.Differs})
 		}
 	}

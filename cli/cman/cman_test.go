@@ -97,7 +97,8 @@ func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "POST " + api.PathFenceUnfence:
 		var q api.Unfence
 		_ = json.NewDecoder(r.Body).Decode(&q)
-		if v = (api.FenceTested{APIVersion: api.Version, Node: q.Node, OK: true}); q.Node == "n1" {
+		v = api.FenceTested{APIVersion: api.Version, Node: q.Node, OK: true}
+		if q.Node == "n1" {
 			v = api.Errorf(api.CodeConflict, "systemctl start clusterd, on n1", "n1 is evicted")
 		}
 	case "POST " + api.PathLeave:

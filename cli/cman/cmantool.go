@@ -109,7 +109,8 @@ func (a *App) cmanTool(args []string) int {
 		case 'p', 'N':
 			_, ok = number(o)
 		case 'r':
-			if c.reload = true; o.Arg != "" {
+			c.reload = true
+			if o.Arg != "" {
 				c.newest, ok = number(o)
 			}
 		case 0:

@@ -201,7 +201,8 @@ func (w *writer) check(ctx context.Context) (*WriteResult, error) {
 			return out, fmt.Errorf("demo write: read back block %d: %w", b, errors.Join(err, ctx.Err()))
 		}
 		w.fill(want, seq)
-		if out.Checked++; !bytes.Equal(got, want) {
+		out.Checked++
+		if !bytes.Equal(got, want) {
 			out.Lost++
 		}
 	}

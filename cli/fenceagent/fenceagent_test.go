@@ -159,7 +159,8 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer d.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
 	if r.Method == http.MethodGet {
-		if d.polls++; d.onPoll != nil {
+		d.polls++
+		if d.onPoll != nil {
 			d.onPoll(d.polls)
 		}
 		_ = json.NewEncoder(w).Encode(api.Status{APIVersion: api.Version, Stale: d.stale,

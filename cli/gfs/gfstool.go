@@ -609,7 +609,8 @@ func changeFlag(path, name string, bit int, set bool) (err error) {
 	if err != nil {
 		return fmt.Errorf("read the flags of %s: %w", path, err)
 	}
-	if flags &^= bit; set {
+	flags &^= bit
+	if set {
 		flags |= bit
 	}
 	if err := unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, flags); err != nil {

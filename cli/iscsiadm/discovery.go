@@ -135,7 +135,8 @@ func (t *tool) recordDiscovery(a *discoveryAddress, refresh bool, found []endpoi
 		if err != nil {
 			return nil, err
 		}
-		if nodes = append(nodes, n); op&(opNew|opUpdate) != 0 {
+		nodes = append(nodes, n)
+		if op&(opNew|opUpdate) != 0 {
 			changes = append(changes, func() error { return n.replace(older) })
 		}
 	}
@@ -182,7 +183,8 @@ func (t *tool) query(a *discoveryAddress, r *record) ([]endpoint, error) {
 	}
 	var out []endpoint
 	for _, e := range all {
-		if e.target = iscsi.NormalizeName(e.target); !slices.ContainsFunc(out, e.same) {
+		e.target = iscsi.NormalizeName(e.target)
+		if !slices.ContainsFunc(out, e.same) {
 			out = append(out, e)
 		}
 	}

@@ -403,7 +403,8 @@ func (h *holderProcess) scan() error {
 			continue
 		}
 		luns, err = s.ReportLUNs(h.ctx)
-		if e := s.Logout(h.ctx); err == nil {
+		e := s.Logout(h.ctx)
+		if err == nil {
 			err = e
 		}
 		if err == nil {

@@ -90,7 +90,8 @@ func TestSettingsReachTheSession(t *testing.T) {
 	}
 	h.expect("-m session -R", 0)
 	for end := time.Now().Add(time.Minute); !strings.Contains(out, "Attached scsi disk"); time.Sleep(20 * time.Millisecond) {
-		if out = h.run("-m session -P 3"); time.Now().After(end) {
+		out = h.run("-m session -P 3")
+		if time.Now().After(end) {
 			t.Fatalf("no disk after the scan:\n%s", out)
 		}
 	}

@@ -159,7 +159,8 @@ func (k *keeper) hold(g *grant) *End {
 		case <-check.C:
 			lost = g.expired()
 		case <-disconnected:
-			if disconnected, lost = nil, g.disconnected(); lost == nil {
+			disconnected, lost = nil, g.disconnected()
+			if lost == nil {
 				go func() { resumed <- resume(ctx, k.lock, g.job.ID) }()
 			}
 		case r := <-resumed:

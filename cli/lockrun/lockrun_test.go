@@ -335,8 +335,9 @@ func TestWaitReportsHolder(t *testing.T) {
 	if err := errors.Join(syscall.Kill(keeper, syscall.SIGTERM), second.Wait()); err != nil {
 		t.Fatal(err)
 	}
-	if err := first.Wait(); first.ProcessState.ExitCode() != 128+15 {
-		t.Errorf("the first one ended with %v", err)
+	exit := first.Wait()
+	if first.ProcessState.ExitCode() != 128+15 {
+		t.Errorf("the first one ended with %v", exit)
 	}
 }
 
@@ -395,8 +396,9 @@ func TestJobNeverRunsWithoutLock(t *testing.T) {
 			if lives(command) || lives(deep) {
 				t.Error("the command still runs")
 			}
-			if err := first.Wait(); first.ProcessState.ExitCode() != kill.status {
-				t.Errorf("the runner ended with %v", err)
+			exit := first.Wait()
+			if first.ProcessState.ExitCode() != kill.status {
+				t.Errorf("the runner ended with %v", exit)
 			}
 		})
 	}
@@ -427,8 +429,9 @@ func TestBackgroundProcessesKeepLock(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(h.dir, "enough"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := first.Wait(); first.ProcessState.ExitCode() != 3 || out.String() != "late\n" {
-		t.Errorf("lock run ended with %v and printed %q", err, &out)
+	exit := first.Wait()
+	if first.ProcessState.ExitCode() != 3 || out.String() != "late\n" {
+		t.Errorf("lock run ended with %v and printed %q", exit, &out)
 	}
 }
 
@@ -454,8 +457,9 @@ func TestACommandEndsWhileAFenceIsOpen(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(h.dir, "enough"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := first.Wait(); first.ProcessState.ExitCode() != 7 {
-		t.Errorf("it ended with %v", err)
+	exit := first.Wait()
+	if first.ProcessState.ExitCode() != 7 {
+		t.Errorf("it ended with %v", exit)
 	}
 	h.Fence(2)
 	if _, errs, status := h.ends(h.run(1, "a", "--", "true")); status != 0 {

@@ -49,7 +49,8 @@ func (h *hosts) finish() {
 
 func (j *job) wantEnd(t *testing.T, status int, message string) {
 	t.Helper()
-	if err := j.Wait(); j.ProcessState.ExitCode() != status || !strings.Contains(j.stderr.String(), message) {
+	err := j.Wait()
+	if j.ProcessState.ExitCode() != status || !strings.Contains(j.stderr.String(), message) {
 		t.Errorf("lock run ended with %v and printed %q; want status %d and %q", err, &j.stderr, status, message)
 	}
 	if lives(j.script) {

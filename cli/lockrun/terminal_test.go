@@ -105,8 +105,9 @@ func TestOnATerminal(t *testing.T) {
 			t.Error("the command received SIGINT twice")
 		}
 	}
-	if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 5 {
-		t.Errorf("it ended with %v", err)
+	exit := cmd.Wait()
+	if cmd.ProcessState.ExitCode() != 5 {
+		t.Errorf("it ended with %v", exit)
 	}
 }
 

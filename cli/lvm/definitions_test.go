@@ -137,7 +137,8 @@ func (d *drawer) line(command string) []string {
 	for range d.IntN(4) {
 		pick(f.optional)
 	}
-	if other := forms[d.IntN(len(forms))]; d.rarely() {
+	other := forms[d.IntN(len(forms))]
+	if d.rarely() {
 		pick(slices.Concat(other.required, other.oneOf, other.optional))
 	}
 	for _, name := range []string{"yes", "force", "name"} {
@@ -156,7 +157,8 @@ func (d *drawer) line(command string) []string {
 		if among(notDrawn, o.name) || repeated && o.name != "force" && (old == value || !d.rarely()) {
 			continue
 		}
-		if given[o.name], args = value, append(args, "--"+o.name); o.value != "" {
+		given[o.name], args = value, append(args, "--"+o.name)
+		if o.value != "" {
 			args = append(args, value)
 		}
 	}

@@ -145,8 +145,10 @@ func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint6
 		return 0, fmt.Errorf("%w on the specified physical volumes", meta.ErrNoSpace)
 	}
 	n := a.number
-	if unit := g.ExtentSize * meta.SectorSize; a.bytes > 0 {
-		if n = a.bytes / unit; a.bytes%unit != 0 {
+	unit := g.ExtentSize * meta.SectorSize
+	if a.bytes > 0 {
+		n = a.bytes / unit
+		if a.bytes%unit != 0 {
 			if a.sign != '-' {
 				n++
 			}
@@ -158,10 +160,12 @@ func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint6
 		if a.percent == "PVS" && len(on) == 0 {
 			base = g.Extents()
 		}
-		if n = base * a.number; now > 0 && a.sign != '-' {
+		n = base * a.number
+		if now > 0 && a.sign != '-' {
 			n += 99
 		}
-		if n /= 100; a.percent == "VG" && (a.sign == 0 || now == 0) {
+		n /= 100
+		if a.percent == "VG" && (a.sign == 0 || now == 0) {
 			n = min(n, now+free)
 		}
 	}

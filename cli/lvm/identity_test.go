@@ -100,7 +100,8 @@ func TestImportCloneAsLVM2(t *testing.T) {
 		before := make([]string, 2)
 		for i, d := range p.devices[:2] {
 			b, err := os.ReadFile(p.files[d])
-			if before[i] = string(b); err != nil {
+			before[i] = string(b)
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

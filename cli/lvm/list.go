@@ -37,7 +37,8 @@ func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bo
 		return err
 	}
 	defer func() {
-		if cerr := inv.Close(); err == nil {
+		cerr := inv.Close()
+		if err == nil {
 			err = cerr
 		}
 	}()

@@ -88,7 +88,8 @@ func lvcreate(r *run) error {
 		if q.Extents, err = r.roundToStripes(g, a, q.Extents, uint64(q.Stripes)); err != nil {
 			return err
 		}
-		if q.Most = a.percent != ""; q.Extents == 0 {
+		q.Most = a.percent != ""
+		if q.Extents == 0 {
 			return fmt.Errorf("volume group %q has no free extents for the logical volume, or the requested size is 0", vg)
 		}
 		if err := g.Create(v, q); err != nil {

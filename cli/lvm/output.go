@@ -191,7 +191,8 @@ func (p *report) plain(table [][]string) {
 		for _, cells := range table {
 			c.cells = append(c.cells, cells[k])
 		}
-		if end = s.separator; !slices.Contains(p.compact, f) || strings.Join(c.cells, "") != "" {
+		end = s.separator
+		if !slices.Contains(p.compact, f) || strings.Join(c.cells, "") != "" {
 			columns, end = append(columns, s.decorate(f, c)), ""
 		}
 	}

@@ -21,7 +21,8 @@ func (r *run) layout() (n groups.NewPV, err error) {
 	// checkValues has already validated this option and the next.
 	areas, _ := r.number("pvmetadatacopies", uint64(r.conf.Int("metadata/pvmetadatacopies", 1)))
 	sector, _ := r.number("labelsector", 1)
-	if n.Areas, n.LabelSector = int(areas), &sector; n.Ignored && r.opt("pvmetadatacopies") == "0" {
+	n.Areas, n.LabelSector = int(areas), &sector
+	if n.Ignored && r.opt("pvmetadatacopies") == "0" {
 		return n, usagef("--metadataignore requires at least one metadata area")
 	}
 	for _, o := range []struct {

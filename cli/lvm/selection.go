@@ -128,7 +128,8 @@ func (x *selection) word(pairs, stops string) (string, error) {
 			continue
 		}
 		value, rest, closed := strings.Cut(s[1:], pairs[i+1:i+2])
-		if x.rest = rest; !closed {
+		x.rest = rest
+		if !closed {
 			return "", fmt.Errorf("missing closing delimiter in %s", s)
 		}
 		return value, nil

@@ -101,7 +101,8 @@ func (t *targets) volumes(g *groups.Group) (selected []*meta.LV) {
 func (t *targets) groupNames(wanted func(*groups.Group) bool) (names []string, err error) {
 	search := len(t.selectors) == 0
 	for _, s := range t.selectors {
-		if search = search || s.tag != ""; s.tag == "" && !slices.Contains(names, s.vg) {
+		search = search || s.tag != ""
+		if s.tag == "" && !slices.Contains(names, s.vg) {
 			names = append(names, s.vg)
 		}
 	}

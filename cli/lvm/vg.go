@@ -322,7 +322,8 @@ func (r *run) export(g *groups.Group, export bool) error {
 		return err
 	}
 	g.Export(export)
-	if g.SystemID = ""; export || g.Shared() {
+	g.SystemID = ""
+	if export || g.Shared() {
 		return nil
 	}
 	g.SystemID = r.host.SystemID

@@ -374,7 +374,8 @@ func (l *lines) next() (string, *entry, error) {
 			return "", nil, here.errorf("the backslash does not continue the line, " +
 				"because whitespace or a comment follows it: remove everything after the backslash")
 		}
-		if joined = join(joined, line); more && l.at < len(l.text) {
+		joined = join(joined, line)
+		if more && l.at < len(l.text) {
 			continue
 		}
 		if joined = strings.TrimSpace(joined); joined != "" {

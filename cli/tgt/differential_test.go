@@ -335,7 +335,8 @@ func (g *confWriter) checkSecrets(t *testing.T, seed uint64, conf, real string) 
 	}
 	n := 0
 	for _, m := range passwordRE.FindAllStringSubmatch(real, -1) {
-		if n++; c.known[m[1]] != m[2] {
+		n++
+		if c.known[m[1]] != m[2] {
 			t.Errorf("seed %d: the secret of %s is %q, and for the real tool %q\n%s", seed, m[1], c.known[m[1]], m[2], g)
 		}
 	}

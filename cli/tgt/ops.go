@@ -226,7 +226,8 @@ func (s *session) mapLUN(r *request) error {
 	b := r.s('b')
 	q := api.LUNCreate{Target: t.IQN, LUN: r.lun, BlockSize: r.block, Replicas: 1, RequestID: uuid.NewString()}
 	if name, ok := strings.CutPrefix(b, "volume:"); ok {
-		if q.Volume = name; s.volume(name) == nil {
+		q.Volume = name
+		if s.volume(name) == nil {
 			return invalid("volume %q not found", name)
 		}
 	} else {

@@ -64,7 +64,8 @@ be restored on another cluster without it.`
 	c.Example = `  clusteradm backup repository add nas /mnt/backup
   clusteradm backup repository add offsite https://s3.example.com/backups --access-key KEY --secret-key-file /root/s3-secret`
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if q.Name, q.Location = args[0], args[1]; emptyName(c, "node", q.Nodes) {
+		q.Name, q.Location = args[0], args[1]
+		if emptyName(c, "node", q.Nodes) {
 			return flagUsage(c, "--node must not be empty")
 		}
 		if err := a.readRepositoryFiles(c, &q); err != nil {

@@ -116,7 +116,8 @@ func createToken(command, name, file string, request func(csr string) (api.HostT
 	if err = f.Close(); err == nil {
 		t, err = request(string(csr))
 	}
-	if t.Key = string(key); err == nil {
+	t.Key = string(key)
+	if err == nil {
 		err = token.Write(file, t)
 	}
 	if err != nil {
@@ -142,7 +143,8 @@ func createCertificate(command, name, dir string, request func(csr string) (api.
 		return c, fileError(command, err)
 	}
 	if c, err = request(string(csr)); err != nil {
-		if _ = os.Remove(keyFile); missing != nil {
+		_ = os.Remove(keyFile)
+		if missing != nil {
 			_ = os.Remove(dir)
 		}
 		return c, err

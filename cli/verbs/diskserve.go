@@ -159,7 +159,8 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 		x, err = export.Open(ctx, *o)
 	}
 	if err != nil {
-		if err = serveError(o, err); h != nil {
+		err = serveError(o, err)
+		if h != nil {
 			err = h.detach(life, err)
 		}
 		return err

@@ -91,7 +91,8 @@ const apiPort = "7420"
 func splitJoin(s string) (token, addr string, err error) {
 	s = strings.TrimSpace(s)
 	token, addr, ok := strings.Cut(s, "@")
-	if addr = strings.TrimSpace(addr); !ok {
+	addr = strings.TrimSpace(addr)
+	if !ok {
 		token, addr = "", s
 	}
 	if strings.HasPrefix(addr, "bh1-") {

@@ -16,7 +16,8 @@ func (a *app) volumeLimitCmd() *cobra.Command {
 	var rate sizeFlag
 	var none bool
 	c := a.verb("limit NAME", "Limit the IOPS and throughput of a volume", func(ctx context.Context, args []string) error {
-		if req.Bytes = int64(rate); none == (req != api.VolumeLimits{}) {
+		req.Bytes = int64(rate)
+		if none == (req != api.VolumeLimits{}) {
 			return usagef("clusteradm volume limit --help",
 				"volume limit: specify either --none, or a value above 0 for --iops, --rate or both")
 		}

@@ -173,7 +173,8 @@ func awaitObstacles[T any](ctx context.Context, a *app, path string, limit time.
 			found := obstacles(doc)
 			lastAnswer = now
 			if i := slices.IndexFunc(found, isTemporary); i >= 0 {
-				if lastProgress = now; found[i].Why != noted && now.Sub(lastNote) >= 3*time.Second {
+				lastProgress = now
+				if found[i].Why != noted && now.Sub(lastNote) >= 3*time.Second {
 					lastNote, noted = now, found[i].Why
 					a.progressNote("waiting: " + noted)
 				}

@@ -139,7 +139,8 @@ func writeRecords(ctx context.Context, lock string, dirs []string, s api.NodeSec
 	defer unlock()
 	for _, dir := range dirs {
 		k, err := writeRecordsIn(dir, s)
-		if n += k; err != nil {
+		n += k
+		if err != nil {
 			return n, err
 		}
 	}

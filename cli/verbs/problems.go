@@ -48,7 +48,8 @@ func mergeProblems(problems []api.Problem) []api.Problem {
 			p.What = fmt.Sprintf("%s; %d other %s the same problem: %s", p.What, n-1,
 				either(n == 2, p.Kind+" has", p.Kind+"s have"), listNames(g.names[1:]))
 		}
-		if p.Name = ""; g.perObject {
+		p.Name = ""
+		if g.perObject {
 			p.Action += " (the command is for " + g.names[0] + "; repeat it for each of the others)"
 		}
 	}

@@ -18,7 +18,8 @@ func (a *app) serviceSnapshotCmd() (c *cobra.Command) {
 			if req.MaxFreeze == 0 {
 				return usagef("", "service snapshot: --max-freeze must be between %v and %v", api.ShortestFreeze, api.LongestFreeze)
 			}
-			if req.RequestID = uuid.NewString(); len(args) > 1 {
+			req.RequestID = uuid.NewString()
+			if len(args) > 1 {
 				req.Name = args[1]
 			}
 			if req.Labels, err = parseLabels(c, labels); err != nil {

@@ -109,7 +109,8 @@ func (a *app) awaitShares(ctx context.Context, service string) error {
 				return nil
 			}
 			s := l.Items[i]
-			if why = s.Why; s.State == api.ShareDegraded {
+			why = s.Why
+			if s.State == api.ShareDegraded {
 				return api.Errorf(api.CodeInternal, "fix the cause; the node keeps retrying",
 					"the change is recorded, but service %s on %s reports: %s", s.Service, s.Node, why)
 			}

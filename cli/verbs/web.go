@@ -150,7 +150,8 @@ func (a *app) consoleHint(ctx context.Context, st api.Status) string {
 	hint := "no node is known to serve it; for the reason, run: clusteradm web status"
 	for _, c := range slices.Backward(s.Consoles) {
 		if consoleState(s, c) == "serving" {
-			if hint = clean(c.URL); c.Node == s.Node {
+			hint = clean(c.URL)
+			if c.Node == s.Node {
 				break
 			}
 		}

@@ -49,7 +49,8 @@ func (s *Search) Open(path string, how How) (*Disk, error) {
 	if err != nil || s == nil {
 		return d, err
 	}
-	if d.by = s; s.Medium != nil {
+	d.by = s
+	if s.Medium != nil {
 		d.medium = s.Medium(path)
 	}
 	return d, nil

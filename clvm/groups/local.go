@@ -113,7 +113,8 @@ func HostName() string {
 // identify sets the host's system IDs.
 func (h *Host) identify(conf text.Section) {
 	source, err := lvmconf.SystemIDSource(conf, HostName())
-	if h.NoSystemID = err; source == "" {
+	h.NoSystemID = err
+	if source == "" {
 		return
 	}
 	h.SystemID, h.NoSystemID = lvmconf.CleanSystemID(source)

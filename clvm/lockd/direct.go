@@ -45,7 +45,8 @@ func (d *Direct) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (lock
 			return nil, err
 		}
 		g, ok := all[r.Group]
-		if shared = ok; ok && (g.Type != dlmType || !ours(g.Args, d.Name)) {
+		shared = ok
+		if ok && (g.Type != dlmType || !ours(g.Args, d.Name)) {
 			return nil, fmt.Errorf("lock %s: %w: it has lock type %q and lock arguments %q", r, ErrForeign, g.Type, g.Args)
 		}
 		d.cluster.Store(shared)

@@ -129,7 +129,8 @@ func (g *Group) Export(yes bool) {
 		g.Status = slices.Insert(g.Status, 0, Exported)
 	}
 	for _, p := range g.PVs {
-		if p.Status = slices.DeleteFunc(p.Status, exported); yes {
+		p.Status = slices.DeleteFunc(p.Status, exported)
+		if yes {
 			p.Status = append(p.Status, Exported)
 		}
 	}
@@ -258,7 +259,8 @@ func (g *Group) Extend(v *LV, r Request) error {
 	if err := g.mutable(v); err != nil {
 		return err
 	}
-	if last := v.Segments[len(v.Segments)-1]; r.Stripes == 0 {
+	last := v.Segments[len(v.Segments)-1]
+	if r.Stripes == 0 {
 		r.Stripes, r.StripeSize = len(last.Stripes), last.StripeSize
 	}
 	segments, err := g.Allocate(v, r)

@@ -62,7 +62,8 @@ func TestHeaderOfLVM2(t *testing.T) {
 	}
 	for i := range s {
 		b := bytes.Clone(s)
-		if b[i] ^= 4; func() bool { _, err := DecodeHeader(b, h.Area); return err == nil }() {
+		b[i] ^= 4
+		if func() bool { _, err := DecodeHeader(b, h.Area); return err == nil }() {
 			t.Fatalf("a flipped bit in byte %d was not noticed", i)
 		}
 	}

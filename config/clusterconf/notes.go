@@ -171,7 +171,8 @@ func (c *Config) quorumNotes(add adder, voters int) {
 				"each lock is mastered on a node that uses it")
 		}
 		for i, a := range n.AltNames {
-			if what := fmt.Sprintf("altname %s of %s", a, n.Name); i == 0 {
+			what := fmt.Sprintf("altname %s of %s", a, n.Name)
+			if i == 0 {
 				add(n.Line, Changed, what, "becomes the node's second address. The kernel's DLM uses only the first address")
 			} else {
 				add(n.Line, Ignored, what, "a node has at most two addresses")

@@ -143,7 +143,8 @@ func (k *kind) check(e *Element, unknown, bad func(line int, why string)) {
 	e.Children = slices.DeleteFunc(e.Children, func(c *Element) bool {
 		next := k.children[c.Name]
 		if next == nil && k.res && slices.Contains(resources, c.Name) {
-			if next = resourceKind; c.Name == "service" {
+			next = resourceKind
+			if c.Name == "service" {
 				next = innerService
 			}
 		}

@@ -68,10 +68,12 @@ func checkReport(t *testing.T, kind, file string) {
 		if spec.LeafNodeType != "It" {
 			continue
 		}
-		if states[spec.State]++; spec.State != "skipped" {
+		states[spec.State]++
+		if spec.State != "skipped" {
 			continue
 		}
-		if reasons[spec.Failure.Message]++; !notAdvertised.MatchString(spec.Failure.Message) {
+		reasons[spec.Failure.Message]++
+		if !notAdvertised.MatchString(spec.Failure.Message) {
 			t.Errorf("%s: %q was skipped: %s", kind, spec.LeafNodeText, spec.Failure.Message)
 		}
 	}

@@ -201,7 +201,8 @@ func Decode(b []byte, names *Names) (f Frame, err error) {
 		if used <= 0 {
 			return f, errShort
 		}
-		if b = b[used:]; i < numbers {
+		b = b[used:]
+		if i < numbers {
 			n[i] = v
 		}
 	}

@@ -45,7 +45,8 @@ func (l *delayTimer) due() {
 func (l *delayTimer) stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.over = true; l.t != nil {
+	l.over = true
+	if l.t != nil {
 		l.t.Stop()
 	}
 }

@@ -268,7 +268,8 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 			if said != nil && said != s {
 				said.runInline()
 			}
-			if said = s; s != nil {
+			said = s
+			if s != nil {
 				s.queueMessages(from, rest)
 			}
 		case frameAsk:

@@ -135,7 +135,8 @@ func (l *lun) Read(ctx context.Context) (r race.Record, err error) {
 func (l *lun) Swap(ctx context.Context, old, next race.Record) (r race.Record, err error) {
 	err = l.with(ctx, func(d *initiator.Device) error {
 		was, have, err := l.read(ctx, d)
-		if r = have; err != nil || have != old {
+		r = have
+		if err != nil || have != old {
 			return err
 		}
 		b, err := encodeBlock(next, len(was))

@@ -310,7 +310,8 @@ func (d *Dump) tree(f *fs.FS, ip *fs.Inode) error {
 		}
 		off := ondisk.DinodeSize
 		if lvl > 0 {
-			if off = ondisk.MetaHeaderSize; ondisk.CheckMeta(b, ondisk.TypeIN) != nil {
+			off = ondisk.MetaHeaderSize
+			if ondisk.CheckMeta(b, ondisk.TypeIN) != nil {
 				return nil // show only the pointer; fsck reports the damage
 			}
 		}

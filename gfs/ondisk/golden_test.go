@@ -109,7 +109,8 @@ func checkImage(t *testing.T, img []byte) {
 			if n != 0 && n != jblk+1 {
 				t.Fatalf("journal block %d follows %d", n, jblk)
 			}
-			if jblk = n; be.Uint32(b[48:]) == 0 || !LogHeaderOK(b, n) {
+			jblk = n
+			if be.Uint32(b[48:]) == 0 || !LogHeaderOK(b, n) {
 				t.Fatalf("block %d: log header checksums", off/g.BlockSize)
 			}
 		default:

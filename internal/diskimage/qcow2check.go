@@ -154,7 +154,8 @@ func (c *checker) checkRefcounts() (leaked int, err error) {
 	counts := make([]byte, c.clusterSize())
 	perBlock := 8 * len(counts) >> c.RefcountOrder
 	for i, how := range c.uses {
-		if block := i / perBlock; i%perBlock == 0 {
+		block := i / perBlock
+		if i%perBlock == 0 {
 			if block >= len(table) || table[block] == 0 {
 				clear(counts)
 			} else if _, err := c.file.ReadAt(counts, int64(table[block])); err != nil {
@@ -174,7 +175,8 @@ func (c *checker) checkRefcounts() (leaked int, err error) {
 // isFree reports whether entry i of a refcount block is 0.
 func (c *checker) isFree(counts []byte, i int) bool {
 	width := 1 << c.RefcountOrder
-	if bit := i * width; width < 8 {
+	bit := i * width
+	if width < 8 {
 		return counts[bit/8]>>(bit%8)&(1<<width-1) == 0
 	}
 	return sparse.IsZero(counts[i*width/8:][:width/8])

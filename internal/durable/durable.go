@@ -64,7 +64,8 @@ func writeAndRename(f *os.File, path string, b []byte, perm os.FileMode, sync bo
 	if err == nil && sync {
 		err = f.Sync()
 	}
-	if cerr := f.Close(); err == nil {
+	cerr := f.Close()
+	if err == nil {
 		err = cerr
 	}
 	if err == nil {

@@ -128,7 +128,8 @@ func TestPagesSurviveDeletions(t *testing.T) {
 		var got []string
 		for range list {
 			more, page := names(t, list, values)
-			if got = append(got, more...); page.Total != len(list) {
+			got = append(got, more...)
+			if page.Total != len(list) {
 				t.Errorf("sort=%v: the total is %d, want %d", order, page.Total, len(list))
 			}
 			if page.Next == "" {

@@ -121,7 +121,8 @@ func (c *Conn) read(p []byte) (int, error) {
 func (c *Conn) receive(p []byte) (int, error) {
 	for c.skip > 0 && len(p) > 0 {
 		n, err := c.io.Read(p[:min(uint64(len(p)), c.skip)])
-		if c.skip -= uint64(n); err != nil {
+		c.skip -= uint64(n)
+		if err != nil {
 			return 0, err
 		}
 	}
@@ -168,7 +169,8 @@ func (c *Conn) Write(p []byte) (done int, err error) {
 		c.retain(p[done : done+n])
 		moved := c.interruption(err)
 		c.writing.Unlock()
-		if done += n; moved == nil {
+		done += n
+		if moved == nil {
 			return done, err
 		}
 		<-moved
@@ -264,7 +266,8 @@ func (c *Conn) SetDeadline(t time.Time) error {
 func (c *Conn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.deadlines.read = t; c.paused != nil {
+	c.deadlines.read = t
+	if c.paused != nil {
 		return nil
 	}
 	return c.tcp.SetReadDeadline(t)
@@ -274,7 +277,8 @@ func (c *Conn) SetReadDeadline(t time.Time) error {
 func (c *Conn) SetWriteDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.deadlines.write = t; c.paused != nil || c.resending {
+	c.deadlines.write = t
+	if c.paused != nil || c.resending {
 		return nil
 	}
 	return c.tcp.SetWriteDeadline(t)

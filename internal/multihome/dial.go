@@ -124,7 +124,8 @@ func race[C net.Conn](ctx context.Context, addrs []string, stagger time.Duration
 			if giveUp == nil && errors.Is(r.err, syscall.ECONNREFUSED) {
 				giveUp = time.After(2 * stagger)
 			}
-			if failed[r.addr] = true; len(failed) == len(addrs) {
+			failed[r.addr] = true
+			if len(failed) == len(addrs) {
 				return none, "", err
 			}
 		case <-tick.C:

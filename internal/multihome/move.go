@@ -148,7 +148,8 @@ func (c *Conn) drain(offset uint64) error {
 	buf := make([]byte, minTail)
 	for c.received < offset {
 		n, err := c.receive(buf)
-		if c.pending = append(c.pending, buf[:n]...); err != nil {
+		c.pending = append(c.pending, buf[:n]...)
+		if err != nil {
 			return fmt.Errorf("move a connection: read the old socket: %w", err)
 		}
 	}

@@ -189,7 +189,8 @@ func (p *pair) stream() *stream {
 			if p.t.Context().Err() != nil {
 				return
 			}
-			if _, _ = source.Read(want[:n]); err != nil || !bytes.Equal(got[:n], want[:n]) {
+			_, _ = source.Read(want[:n])
+			if err != nil || !bytes.Equal(got[:n], want[:n]) {
 				p.t.Errorf("the stream failed or differs after %d bytes: %v", s.echoed.Load(), err)
 				return
 			}

@@ -135,7 +135,8 @@ func (c *Catalog) smbUsers(s Share) (valid, writers []string) {
 	}
 	for _, g := range grants {
 		name := strings.Replace(g.Name, "@", "+", 1) // "@" would search the netgroups first
-		if valid = append(valid, name); g.Access == ReadWrite {
+		valid = append(valid, name)
+		if g.Access == ReadWrite {
 			writers = append(writers, c.withoutReaders(s, name)...)
 		}
 	}

@@ -162,7 +162,8 @@ func route(from netip.Addr, to netip.AddrPort) (target, error) {
 	if err != nil {
 		return t, err
 	}
-	if t.device = link.Name; len(link.HardwareAddr) != 6 {
+	t.device = link.Name
+	if len(link.HardwareAddr) != 6 {
 		return t, fmt.Errorf("the route to %s uses %s, which is not an Ethernet interface", to.Addr(), link.Name)
 	}
 	hop := net.IP(to.Addr().AsSlice())

@@ -186,7 +186,8 @@ func (m *Message) Append(b []byte) []byte {
 		for _, v := range []uint16{version, function, uint16(len(part)), f, m.Transaction, seq} {
 			b = binary.BigEndian.AppendUint16(b, v)
 		}
-		if b = append(b, part...); len(p) == 0 {
+		b = append(b, part...)
+		if len(p) == 0 {
 			return b
 		}
 	}

@@ -315,7 +315,8 @@ func TestNeverLostEarly(t *testing.T) {
 			now = now.Add(step)
 			if late := tb.Tick(now); late != 0 {
 				for n, at := range floor {
-					if floor[n] = now; excused[n] {
+					floor[n] = now
+					if excused[n] {
 						floor[n] = at.Add(late)
 					}
 					excused[n] = true

@@ -33,7 +33,8 @@ func init() {
 func (k *counterChecker) Size() int { return k.c.records }
 
 func (k *counterChecker) Check() error {
-	if k.c.checks++; k.c.n < 0 {
+	k.c.checks++
+	if k.c.n < 0 {
 		return errors.New("the counter is negative")
 	}
 	return k.history.Advance("the counter", uint64(k.c.n))

@@ -31,7 +31,8 @@ func (ca *CA) Succeed(succession []byte, next *x509.Certificate) ([]byte, error)
 	}
 	// A restarted rotation leaves a link to an authority that was never used.
 	own := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return ca.key.PublicKey.Equal(c.PublicKey) })
-	if chain = chain[:own+1]; own < 0 {
+	chain = chain[:own+1]
+	if own < 0 {
 		chain = []*x509.Certificate{ca.Cert}
 	}
 

@@ -98,7 +98,8 @@ func (o Order) IfUnchanged(format uint32) Order {
 // Snapshot returns the order to remove a snapshot of v.
 func Snapshot(basis Basis, v *storage.Volume, s *storage.Snapshot, reason string) Order {
 	o := newOrder(basis, api.EraseSnapshot, v, reason, storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID})
-	if o.snapshot = s.Name; !s.Listed() || s.Purpose == storage.ForSync {
+	o.snapshot = s.Name
+	if !s.Listed() || s.Purpose == storage.ForSync {
 		return o
 	}
 	return o.announced("snapshot.removed", "snapshot "+v.Name+"@"+s.Name+" was removed")
@@ -108,7 +109,8 @@ func Snapshot(basis Basis, v *storage.Volume, s *storage.Snapshot, reason string
 func Eviction(v *storage.Volume, s *storage.Snapshot, reason string) Order {
 	why := "it was evicted, because " + reason
 	o := newOrder(Automatic, api.EraseSnapshot, v, reason, storage.SnapshotRemove{UUID: v.Config.UUID, ID: s.ID, Why: why})
-	if o.snapshot = s.Name; s.Purpose != storage.ForSync {
+	o.snapshot = s.Name
+	if s.Purpose != storage.ForSync {
 		o.event, o.text = "snapshot.lost", "snapshot "+v.Name+"@"+s.Name+" is lost: "+why
 	}
 	return o

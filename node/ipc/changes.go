@@ -70,7 +70,8 @@ func (l *DeltaList[K, T]) differ(now []T, c *Changes[K, T]) {
 		}
 		if len(old) > 0 && l.key(&old[0]) == k {
 			was := &old[0]
-			if old = old[1:]; l.same(was, &now[i]) {
+			old = old[1:]
+			if l.same(was, &now[i]) {
 				continue
 			}
 		}
@@ -87,7 +88,8 @@ func (l *DeltaList[K, T]) Decode(c *Changes[K, T]) ([]T, error) {
 	if c.Number != l.number+1 {
 		return nil, fmt.Errorf("received list update %d after update %d: the updates in between are missing", c.Number, l.number)
 	}
-	if l.number++; len(c.Other)+len(c.Gone) == 0 {
+	l.number++
+	if len(c.Other)+len(c.Gone) == 0 {
 		return l.list, nil
 	}
 	byKey := func(a, b T) int { return cmp.Compare(l.key(&a), l.key(&b)) }

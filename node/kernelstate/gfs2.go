@@ -28,7 +28,8 @@ func ListGFS2(root string) (out []GFS2, err error) {
 	}
 	for _, d := range dirs {
 		g := GFS2{Name: d.Name(), root: root}
-		if g.Device, g.UUID = g.attribute("id"), strings.ToLower(g.attribute("uuid")); g.Device != "" {
+		g.Device, g.UUID = g.attribute("id"), strings.ToLower(g.attribute("uuid"))
+		if g.Device != "" {
 			out = append(out, g)
 		}
 	}

@@ -111,7 +111,8 @@ func startGuard(ctx context.Context, fs Filesystem) (*guard, error) {
 			close(g.frozen)
 		}
 		err := cmd.Wait()
-		if g.err = scriptError(messages.Bytes(), err); cmd.ProcessState.ExitCode() < 0 {
+		g.err = scriptError(messages.Bytes(), err)
+		if cmd.ProcessState.ExitCode() < 0 {
 			g.err = errors.New("the process that guards the freeze was killed")
 			fs.thaw(context.Background())
 		}

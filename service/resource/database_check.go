@@ -90,7 +90,8 @@ func (x database) session(ctx context.Context, j job, use func(*sql.Conn) error)
 		if refused == tooManyConnections || refused == 0 && !unsupportedLogin(err) {
 			return err
 		}
-		if first = cmp.Or(first, err); refused != 0 && !slices.Contains(deniedErrors, refused) {
+		first = cmp.Or(first, err)
+		if refused != 0 && !slices.Contains(deniedErrors, refused) {
 			break
 		}
 	}

@@ -82,7 +82,8 @@ func TestCorrectionsOfPaths(t *testing.T) {
 		params, values := map[string]string{"datadir": filepath.Join(dir, "data")}, map[string]string{}
 		for _, setting := range strings.Fields(expand(c.setting)) {
 			name, value, _ := strings.Cut(setting, "=")
-			if values[name] = value; c.explicit {
+			values[name] = value
+			if c.explicit {
 				params[name] = value
 			}
 		}

@@ -100,7 +100,8 @@ func (t volumeMounts) plan(s *service.Spec, own []string) (p SnapshotPlan, err e
 			p.Volumes, p.Locks = append(p.Volumes, volumes...), append(p.Locks, db.lock(job{placed: r, service: s.Name}))
 		} else if dir := mountPointOf(r); dir != "" {
 			volumes := t.volumesOf(t.holding(dir))
-			if p.Volumes = append(p.Volumes, volumes...); volumes == nil && r.onVolume() {
+			p.Volumes = append(p.Volumes, volumes...)
+			if volumes == nil && r.onVolume() {
 				return p, fmt.Errorf("volume %s is not mounted on %s", diskOf(r).Volume, dir)
 			} else if volumes == nil {
 				p.Warnings = append(p.Warnings, dir+" is not on a volume of the cluster, so the snapshot leaves it out")
@@ -126,7 +127,8 @@ func (t volumeMounts) addFilesystems(p *SnapshotPlan, s *service.Spec, own []str
 			return err
 		}
 		for _, id := range volumes {
-			if mounted[id] = true; !slices.Contains(p.Volumes, id) {
+			mounted[id] = true
+			if !slices.Contains(p.Volumes, id) {
 				p.Volumes = append(p.Volumes, id)
 			}
 		}
@@ -198,7 +200,8 @@ func (t volumeMounts) volumesBelowAll(dir string) (all []string) {
 	multipath := strings.HasPrefix(sysfs(filepath.Dir(dir), "dm/uuid"), "mpath-")
 	for _, device := range devices {
 		volumes := t.volumesBelow(filepath.Join(dir, device.Name()))
-		if all = append(all, volumes...); volumes == nil && !multipath {
+		all = append(all, volumes...)
+		if volumes == nil && !multipath {
 			return nil
 		}
 	}

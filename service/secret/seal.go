@@ -15,7 +15,8 @@ import (
 // service.Sealed.ID, so that the change restarts nothing because of them.
 func Seal(spec, old *service.Spec, key seal.Key) (service.Spec, error) {
 	out, values := Masked(spec), clearValues(spec)
-	if out.Sealed = nil; len(values) == 0 {
+	out.Sealed = nil
+	if len(values) == 0 {
 		return out, nil
 	}
 	text, err := json.Marshal(values)

@@ -110,7 +110,8 @@ func (s *shape) typeScript() (typ string) {
 	case kindString, kindTime, kindBytes:
 		typ = "string"
 	case kindArray:
-		if typ = s.elem.typeScript(); s.elem.nullable {
+		typ = s.elem.typeScript()
+		if s.elem.nullable {
 			typ = "(" + typ + ")"
 		}
 		typ += "[]"

@@ -63,7 +63,8 @@ func TestOpenAPIDescribesTheRoutes(t *testing.T) {
 	}
 	check := func(route api.Route, body any, content openapi3.Content) {
 		v := reflect.New(reflect.TypeOf(body)).Elem()
-		if items := v.FieldByName("Items"); typeName(v.Type()) == "List" { // httpapi.List never returns null
+		items := v.FieldByName("Items")
+		if typeName(v.Type()) == "List" { // httpapi.List never returns null
 			items.Set(reflect.MakeSlice(items.Type(), 1, 1))
 		}
 		for range 2 {

@@ -168,7 +168,8 @@ func TestEveryProblemHasACode(t *testing.T) {
 				}
 			}
 			if keys["Severity"] {
-				if seen++; !keys["Code"] || !keys["Kind"] {
+				seen++
+				if !keys["Code"] || !keys["Kind"] {
 					t.Errorf("%s: the problem has no Code or no Kind", positions.Position(literal.Pos()))
 				}
 			}

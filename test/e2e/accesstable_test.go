@@ -413,7 +413,8 @@ func compareAccessTable(t *testing.T, observed string) {
 		t.Fatal(err)
 	}
 	intro, published, _ := strings.Cut(string(page), "| request |")
-	if published = "| request |" + published; *rewriteAccessTable {
+	published = "| request |" + published
+	if *rewriteAccessTable {
 		if err := os.WriteFile(accessTable, []byte(intro+observed), 0o644); err != nil {
 			t.Fatal(err)
 		}

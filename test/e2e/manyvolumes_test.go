@@ -49,7 +49,8 @@ func TestManyVolumes(t *testing.T) {
 	more := func(count int) {
 		t.Helper()
 		for range count {
-			if made++; ctx.Err() != nil {
+			made++
+			if ctx.Err() != nil {
 				t.Fatal(ctx.Err())
 			}
 			if err := create(made); err != nil {

@@ -209,7 +209,8 @@ func permanentLoss(t *testing.T, away int) {
 			return
 		}
 		// A plain replica remove must not give up the replica that the others are waiting for.
-		if gone := c.Nodes[away].Name; last == "the power cut" {
+		gone := c.Nodes[away].Name
+		if last == "the power cut" {
 			if out, err := asks.Command(ctx, "clusteradm volume replica remove v1 "+gone+" --yes"); err == nil {
 				t.Fatalf("a plain replica remove dropped the replica on %s: %s", gone, out)
 			}

@@ -73,7 +73,8 @@ func TestScheduledScrubSurvivesTheLeader(t *testing.T) {
 		l, _ := api.Get[api.List[api.Volume]](ctx, at.API(), api.PathVolumes) // the callers poll
 		for _, v := range l.Items {
 			if v.Checksums != nil && v.Checksums.Scrub != nil {
-				if all = append(all, v.Checksums.Scrub); v.Checksums.Scrub.State == "running" {
+				all = append(all, v.Checksums.Scrub)
+				if v.Checksums.Scrub.State == "running" {
 					running++
 				}
 			}

@@ -192,7 +192,8 @@ func TestTargetAddress(t *testing.T) {
 		r.healthy(2 * time.Minute)
 		r.adm("status --check", "")
 		measure("return of a node")
-		if lost = r.primary(); event == "power loss" {
+		lost = r.primary()
+		if event == "power loss" {
 			r.port[lost.Name].Down()
 		}
 		lost.PowerCut()

@@ -37,7 +37,8 @@ func (c *delayingConn) Write(p []byte) (int, error) {
 		if len(b) < n {
 			break
 		}
-		if c.partial = b[n:]; iscsi.Opcode(b[0]&0x3f) == iscsi.OpScsiCommand {
+		c.partial = b[n:]
+		if iscsi.Opcode(b[0]&0x3f) == iscsi.OpScsiCommand {
 			c.later = append(c.later, b[:n]...)
 		} else if _, err := c.Conn.Write(b[:n]); err != nil {
 			return 0, err

@@ -26,7 +26,8 @@ func TestPathsOfAHost(t *testing.T) {
 		c.Wait("a login at "+n.Name, time.Minute, func() (bool, string) {
 			var err error
 			s, err = initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: host, Path: uint16(n.Index)})
-			if tur := scsi.TestUnitReady(); err == nil {
+			tur := scsi.TestUnitReady()
+			if err == nil {
 				_, err = s.Exec(ctx, 1, tur.Bytes(), scsi.DirNone, nil, nil)
 			}
 			return err == nil, fmt.Sprint(err)

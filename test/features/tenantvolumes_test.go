@@ -81,7 +81,8 @@ func TestTenantVolumes(t *testing.T) {
 		missing := red.Fails("not_found", route.method, api.PathVolumes+"/nonesuch"+route.suffix, route.in)
 		for _, name := range []string{old.Name, old.UUID, theirs.Name, theirs.UUID} {
 			got := red.Fails("not_found", route.method, api.PathVolumes+"/"+name+route.suffix, route.in)
-			if got.Message = strings.ReplaceAll(got.Message, name, "nonesuch"); got != missing {
+			got.Message = strings.ReplaceAll(got.Message, name, "nonesuch")
+			if got != missing {
 				t.Errorf("%s %s: %+v, but a missing volume is %+v", route.method, name, got, missing)
 			}
 		}

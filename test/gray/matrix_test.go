@@ -165,7 +165,8 @@ func (r *rig) holdFault(t *testing.T, c cell, n *cluster.Node) {
 	began, early, late := time.Now(), 0, 0
 	r.faultOf(t, c, n).hold(func() bool {
 		elapsed := time.Since(began)
-		if _, done := r.host.Since(); elapsed < shortestFault/2 {
+		_, done := r.host.Since()
+		if elapsed < shortestFault/2 {
 			early = done
 		} else {
 			late = done - early

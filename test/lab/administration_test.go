@@ -68,7 +68,8 @@ mariadb -S /run/mysqld/db.sock -e "CREATE USER app@'%' IDENTIFIED BY 'secret'; G
 		w.round(deck[0])
 		deck = deck[1:]
 	}
-	if count, _, _ := w.rows.Since(); !t.Failed() {
+	count, _, _ := w.rows.Since()
+	if !t.Failed() {
 		t.Logf("PROOF %d rounds of administration kept all of %d acknowledged rows (ADMINISTRATION_SEED=%d)", rounds, count, seed)
 	}
 }

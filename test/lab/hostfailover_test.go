@@ -120,7 +120,8 @@ func TestHostsKeepTheirDisks(t *testing.T) {
 		var seen []string
 		for _, h := range r.hosts {
 			pause, _ := h.progress()
-			if seen = append(seen, fmt.Sprintf("%s %.1f s", h.name, pause.Seconds())); hitPrimary {
+			seen = append(seen, fmt.Sprintf("%s %.1f s", h.name, pause.Seconds()))
+			if hitPrimary {
 				pauses[[2]string{e.name, h.name}] = append(pauses[[2]string{e.name, h.name}], pause)
 			}
 		}

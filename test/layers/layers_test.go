@@ -110,7 +110,8 @@ func TestImportsFollowTheLayers(t *testing.T) {
 		if within(pkg, "test") {
 			continue
 		}
-		if used[layerOf(pkg)] = true; layerOf(pkg) == "" {
+		used[layerOf(pkg)] = true
+		if layerOf(pkg) == "" {
 			t.Errorf("%s is in no layer; add its directory to mayImport", pkg)
 			continue
 		}

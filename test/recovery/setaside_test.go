@@ -22,7 +22,8 @@ func (w *world) awaitSetAside(nodes ...string) (found []api.LostVolume) {
 		for _, x := range l.Items {
 			on = append(on, x.Replicas...)
 		}
-		if found = l.Items; err == nil && !slices.Equal(on, nodes) {
+		found = l.Items
+		if err == nil && !slices.Equal(on, nodes) {
 			err = fmt.Errorf("they are on %v", on)
 		}
 		return err

@@ -552,7 +552,8 @@ func (n *node) renewLease() {
 	n.seq++
 	now := n.clk.Now()
 	r := renewal{seq: n.seq, inc: n.inc, boot: n.boot, gen: n.gen}
-	if term, last := n.contact(); n.i < c.opt.Voters {
+	term, last := n.contact()
+	if n.i < c.opt.Voters {
 		r.term, r.free = term, now.Sub(last)
 	}
 	n.sent[r.seq] = now

@@ -85,7 +85,8 @@ func (n *memnet) link(a, b string, up bool) { n.oneWay(a, b, up); n.oneWay(b, a,
 func (n *memnet) oneWay(from, to string, up bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.cut[[2]string{from, to}] = !up; up {
+	n.cut[[2]string{from, to}] = !up
+	if up {
 		for e := range n.ends {
 			e.wake.Broadcast()
 		}

@@ -356,7 +356,8 @@ func (c *rcluster) raftFault(r *rand.Rand) {
 		in := r.IntN(2) == 0
 		for _, up := range []bool{false, true} {
 			for _, o := range c.nodes {
-				if from, to := n.addr(), o.addr(); o != n {
+				from, to := n.addr(), o.addr()
+				if o != n {
 					if in {
 						from, to = to, from
 					}

@@ -74,7 +74,8 @@ func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluste
 		must(t, cmd.Start())
 		all = append(all, cmd)
 		go func() {
-			if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 124 && cmd.ProcessState.ExitCode() != 128+15 || out.Len() > 0 {
+			err := cmd.Wait()
+			if cmd.ProcessState.ExitCode() != 124 && cmd.ProcessState.ExitCode() != 128+15 || out.Len() > 0 {
 				t.Errorf("the job ended with %v, %s", err, out)
 			}
 			ended <- cmd

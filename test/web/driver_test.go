@@ -140,7 +140,8 @@ func (d *driver) exchange(t testing.TB, command any) message {
 			return m
 		}
 		result, err := d.handle(t, *m.Request)
-		if command = map[string]any{"result": result}; err != nil {
+		command = map[string]any{"result": result}
+		if err != nil {
 			command = map[string]any{"error": err.Error()}
 		}
 	}

@@ -212,7 +212,8 @@ func (f *fakeControl) watch(w http.ResponseWriter, r *http.Request) {
 				continue
 			}
 			e := f.reload(r.Context(), topic)
-			if sent[topic] = e.Rows; known {
+			sent[topic] = e.Rows
+			if known {
 				rows := e.Rows
 				e.Type, e.Keys, e.Rows = api.WatchRows, nil, nil
 				for i, row := range rows {

@@ -147,7 +147,8 @@ func (m *Member) addAges(p *Persist, then func(Result)) func(Result) {
 func (m *Member) persistAges() {
 	const lull = time.Second
 	if a := &m.ages; m.now.Sub(a.checkedAt) >= lull {
-		if a.checkedAt = m.now; a.durableRev != a.rev && m.installedConfig.UUID != "" {
+		a.checkedAt = m.now
+		if a.durableRev != a.rev && m.installedConfig.UUID != "" {
 			m.persist(&Persist{Sync: true}, nil)
 		}
 	}

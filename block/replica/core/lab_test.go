@@ -200,7 +200,8 @@ func (l *lab) commit(c core.Config) {
 func (l *lab) deliverRecord() {
 	alive := map[string]string{}
 	for _, n := range l.nodes {
-		if alive[n.name] = ""; n.m != nil {
+		alive[n.name] = ""
+		if n.m != nil {
 			alive[n.name] = n.inc
 		}
 	}

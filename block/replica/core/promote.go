@@ -378,7 +378,8 @@ func (m *Member) maybeStartServing() {
 	m.retire(LSN{m.record.Epoch, tm.lastN})
 	p := &Persist{Granted: []Holder{}, Commit: m.writes.commit}
 	if m.health.suspect {
-		if m.health.suspect = false; m.health.flushErr == nil {
+		m.health.suspect = false
+		if m.health.flushErr == nil {
 			p.Boot, p.Sync = m.opts.Boot, true
 		}
 	}

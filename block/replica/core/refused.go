@@ -20,7 +20,8 @@ func refused(err error) bool { return noSpace(err) || partial(err) }
 
 // refusedBy records that a replica has refused a write.
 func (m *Member) refusedBy(member uint64, t *task, partial bool) {
-	if t.refusedBy |= member; partial {
+	t.refusedBy |= member
+	if partial {
 		t.partial |= member
 	}
 	m.maybeAcknowledge(t)

@@ -120,7 +120,8 @@ func TestReturningReplicaIsFlushed(t *testing.T) {
 	returned := false
 	l.lost = func(_ *node, c *core.CAS) bool {
 		if c.Config.InSync("b") {
-			if returned = true; len(b.undo) > 0 || b.data[0] != 1 {
+			returned = true
+			if len(b.undo) > 0 || b.data[0] != 1 {
 				t.Errorf("the record is to name b, which has block 0: %v, and %d writes that are not flushed",
 					b.data[0] == 1, len(b.undo))
 			}

@@ -129,7 +129,8 @@ func (d *diskRecord) judge(i int, others, reading time.Duration, now env.Boot) {
 		return
 	}
 	r.strikes = max(0, r.strikes-2)
-	if r.fast++; 2*mean >= slowFloor && 2*service >= slowFactor*others {
+	r.fast++
+	if 2*mean >= slowFloor && 2*service >= slowFactor*others {
 		r.fast = 0 // a disk near the limit keeps its verdict
 	}
 	if r.verdict.Latency > 0 && r.fast >= fastRounds<<d.relapses {

@@ -34,7 +34,8 @@ var ErrSnapAbandoned = errors.New("the writes in progress did not complete in ti
 
 // lockForSnap queues t for a lock that excludes all writes.
 func (m *Member) lockForSnap(t *task) {
-	if t.off, t.end = 0, math.MaxInt64; mutation.Off(mutation.SnapshotIsOrdered) {
+	t.off, t.end = 0, math.MaxInt64
+	if mutation.Off(mutation.SnapshotIsOrdered) {
 		t.end = 0
 	}
 	m.lock(t)

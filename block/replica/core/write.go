@@ -315,7 +315,8 @@ func (m *Member) advanceFlushes() {
 		}
 	}
 	clear(tm.flushes[n:])
-	if tm.flushes = tm.flushes[:n]; n == 0 && tm.phase == handingOver {
+	tm.flushes = tm.flushes[:n]
+	if n == 0 && tm.phase == handingOver {
 		m.needControl = true
 	}
 }

@@ -664,7 +664,8 @@ func (f *File) Close(clean bool) error {
 		f.st.Clean, f.st.Cached = true, false
 		err = f.write(true)
 	}
-	if e := f.f.Close(); err == nil {
+	e := f.f.Close()
+	if err == nil {
 		err = e
 	}
 	if err != nil {

@@ -26,7 +26,8 @@ func (f *File) encodeActivityLog(room int) []byte {
 			for i++; i < len(ids) && (ids[i]&upTo != 0 || ids[i]-last <= gap); i++ {
 				last = ids[i] &^ upTo
 			}
-			if runs = append(runs, first); last > first {
+			runs = append(runs, first)
+			if last > first {
 				runs = append(runs, last|upTo)
 			}
 		}

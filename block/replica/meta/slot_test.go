@@ -29,7 +29,8 @@ func TestAdditionToALongLogWritesLittle(t *testing.T) {
 		return g.Durable().Active
 	}
 	apply := func(p *core.Persist) {
-		if p.Sync = true; f.Apply(p) != nil {
+		p.Sync = true
+		if f.Apply(p) != nil {
 			t.Fatal(f.err)
 		}
 	}

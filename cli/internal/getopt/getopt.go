@@ -81,7 +81,8 @@ func (p Parser) Parse(args []string) ([]Item, error) {
 			break
 		}
 		items, rest, err := p.Next(args)
-		if out = append(out, items...); err != nil {
+		out = append(out, items...)
+		if err != nil {
 			return out, err
 		}
 		args = rest

@@ -143,7 +143,8 @@ func (c *Console) open(id string, s Session) {
 			continue
 		}
 		order := other.Active.Compare(c.Sessions[oldest].Active)
-		if count++; oldest == "" || order < 0 || order == 0 && otherID < oldest {
+		count++
+		if oldest == "" || order < 0 || order == 0 && otherID < oldest {
 			oldest = otherID
 		}
 	}

@@ -64,7 +64,8 @@ func fieldsOf(t reflect.Type, path string, omit bool, steps []int, in []reflect.
 			}
 			sub := path + "." + name
 			if name == "" {
-				if sub = path + "." + f.Name; f.Anonymous {
+				sub = path + "." + f.Name
+				if f.Anonymous {
 					sub = path
 				}
 			}

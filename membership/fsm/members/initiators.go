@@ -61,7 +61,8 @@ func (s *State) merge(r *Record, c *ReportInitiators) (names, elsewhere []string
 		if handedOver || sameInitiator(r.InitiatorName, name) {
 			continue
 		}
-		if names = append(names, name); seenElsewhere {
+		names = append(names, name)
+		if seenElsewhere {
 			elsewhere = append(elsewhere, name)
 		}
 	}

@@ -401,7 +401,8 @@ func TestModePagesNeedTheirFormat(t *testing.T) {
 	for name, pages := range map[string][]pr.ModePage{"none": nil, "an empty one": {{Page: 8}},
 		"too long": {{Page: 8, Body: make([]byte, 257)}}} {
 		bad := c
-		if bad.Request.Modes = pages; bad.Validate() == nil {
+		bad.Request.Modes = pages
+		if bad.Validate() == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}

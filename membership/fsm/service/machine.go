@@ -134,7 +134,8 @@ func ownedError(op string, s *Service) error {
 	if s.Owner == nil {
 		return nil
 	}
-	if n := s.Owner.Node; s.Owner.Phase == Stuck {
+	n := s.Owner.Node
+	if s.Owner.Phase == Stuck {
 		return &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: s.Name,
 			Why:  n + " failed to stop the service and may still be running part of it",

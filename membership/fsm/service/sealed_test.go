@@ -56,7 +56,8 @@ func TestSecretsNeedTheirSealedValues(t *testing.T) {
 	if _, _, version := c.FSMKind(); c.Validate() != nil || version != 2 {
 		t.Errorf("the command has version %d: %v", version, c.Validate())
 	}
-	if c.Spec.Sealed = nil; c.Validate() == nil {
+	c.Spec.Sealed = nil
+	if c.Validate() == nil {
 		t.Error("a secret parameter without a sealed value is accepted")
 	}
 }

@@ -265,7 +265,8 @@ func TestStores(t *testing.T) {
 	r.ok(&VolumeCreate{Request: "7", Volume: volumeAt(t, "v7", 7, "mem:")})
 	with := volumeAt(t, "v8", 8, "mem:")
 	r.ok(&VolumeCreate{Request: "8", Volume: with})
-	if with.Integrity = true; with.Validate() == nil {
+	with.Integrity = true
+	if with.Validate() == nil {
 		t.Error("checksums in memory")
 	}
 	with = volumeAt(t, "v10", 10, "")

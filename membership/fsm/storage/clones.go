@@ -63,7 +63,8 @@ func (v *Volume) startFrom(source *Source) {
 		return
 	}
 	origin := source.Origin
-	if v.Source, v.Origin = source, &origin; !source.ReadOnly {
+	v.Source, v.Origin = source, &origin
+	if !source.ReadOnly {
 		v.Filling = slices.Clone(v.Config.ISR)
 	}
 }

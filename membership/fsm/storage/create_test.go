@@ -101,7 +101,8 @@ func TestAbsentReplicaIsNeitherAwaitedNorTrusted(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	c := l.creation("v2", "", 512)
-	if c.Volume.Absent = []string{"n1"}; l.do(c) == nil {
+	c.Volume.Absent = []string{"n1"}
+	if l.do(c) == nil {
 		t.Fatal("n1 is both in sync and absent")
 	}
 	c.Volume.Absent = []string{"n9"}
@@ -191,7 +192,8 @@ func TestLabelLimits(t *testing.T) {
 		"newline":         {Set: map[string]string{"k0": "a\n"}},
 		"set and removed": {Set: map[string]string{"k0": ""}, Remove: []string{"k0"}},
 	} {
-		if c.UUID = volID; l.do(c) == nil || !maps.Equal(l.vol().Labels, full) {
+		c.UUID = volID
+		if l.do(c) == nil || !maps.Equal(l.vol().Labels, full) {
 			t.Fatalf("%s: accepted, or the labels changed", name)
 		}
 	}

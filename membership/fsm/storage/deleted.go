@@ -178,7 +178,8 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 	// The volume must not count against the quota twice, as a deleted volume and as a new one.
 	delete(m.s.Deleted, c.UUID)
 	err = m.checkQuota(op, c.Name, old.Owner, old.requestedSize(), false)
-	if m.s.Deleted[c.UUID] = old; err != nil {
+	m.s.Deleted[c.UUID] = old
+	if err != nil {
 		return nil, err
 	}
 
@@ -238,7 +239,8 @@ func (m *Machine) dropNodeFromDeleted(index uint64, node string) {
 			continue
 		}
 		v := old.Clone()
-		if m.s.Deleted[id] = &v; slices.Equal(v.Config.ISR, []string{node}) {
+		m.s.Deleted[id] = &v
+		if slices.Equal(v.Config.ISR, []string{node}) {
 			v.Kept.Left = node
 			continue
 		}

@@ -403,7 +403,8 @@ func (m *Machine) grantDisk(index uint64, c *DiskAttach, d *Disk) {
 		d.Last, d.Grant = c.Host, index
 	}
 	if c.By.version() > 1 {
-		if h.Grant = index; c.InUse {
+		h.Grant = index
+		if c.InUse {
 			h.Grant = c.Grant
 		}
 		d.Last = c.Host // a fenced node that was dropped above must not continue

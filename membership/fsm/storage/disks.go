@@ -187,7 +187,8 @@ func (m *Machine) isDiskAccount(d *Disk, account string) bool {
 // last host.
 func (m *Machine) revokeDisk(d *Disk, host string) {
 	if h := d.Host(host); h != nil && d.Shared {
-		if d.Last = ""; len(d.Hosts) == 1 && (h.Process != "" || !m.isFenced(h)) && !m.exportedElsewhere(d) {
+		d.Last = ""
+		if len(d.Hosts) == 1 && (h.Process != "" || !m.isFenced(h)) && !m.exportedElsewhere(d) {
 			d.Last, d.Grant = host, d.GrantOf(h)
 		}
 	}

@@ -50,7 +50,8 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 
 	// The pending size can be replaced, because no host sees a size before it is committed.
 	n := v.Config.Clone()
-	if n.Want = c.Size; c.Size == n.Size {
+	n.Want = c.Size
+	if c.Size == n.Size {
 		n.Want = 0
 	}
 	v.changeTo(index, fmt.Sprintf("wanted@%d", index), n)

@@ -58,7 +58,8 @@ func (v *Volume) markUnproven() {
 
 	// A replica that was still being created at the time of the backup may contain data by now.
 	v.State, v.Copies, v.Dropped = Ready, c.Members(), nil
-	if v.Ages = nil; v.Reaches() {
+	v.Ages = nil
+	if v.Reaches() {
 		return // every node that serves the volume accesses the same data
 	}
 	v.Ages = map[string]uint64{}

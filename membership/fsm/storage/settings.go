@@ -130,7 +130,8 @@ func (v *Volume) setSettings(index uint64, s Settings) {
 // revise records that the command at index has changed the settings of v or a hold on one of its
 // snapshots. An adopted volume can have a revision above the index.
 func (m *Machine) revise(index uint64, v *Volume) {
-	if v.Changed = index; m.format() >= FormatWithRevisions {
+	v.Changed = index
+	if m.format() >= FormatWithRevisions {
 		v.Revision = max(index, v.Revision+1)
 	}
 }

@@ -201,7 +201,8 @@ func (c *SnapshotTaken) apply(m *Machine, index uint64) (any, error) {
 	}
 	for _, v := range volumes {
 		s, cut := v.Snapshot(c.ID), c.Cuts[v.Config.UUID]
-		if v.Changed = index; why != "" {
+		v.Changed = index
+		if why != "" {
 			v.failSnapshot(s, why)
 			continue
 		}
@@ -331,7 +332,8 @@ func (s *Snapshot) dropCopy(node, why string) {
 	if s.Lost == nil {
 		s.Lost = map[string]string{}
 	}
-	if s.Lost[node] = why; s.Nodes == nil {
+	s.Lost[node] = why
+	if s.Nodes == nil {
 		s.State, s.Why = SnapshotLost, lastCopyLost+node+", "+why
 	}
 }

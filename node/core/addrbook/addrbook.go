@@ -160,7 +160,8 @@ func (wh *Book) UpdateRecords(ctx context.Context) {
 	wh.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			a, ok := said[lease.NodeIncarnation{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID}]
-			if imported, _ := v.Settings.Get(ImportedAltKey(&r)); a.Alt == "" {
+			imported, _ := v.Settings.Get(ImportedAltKey(&r))
+			if a.Alt == "" {
 				a.Alt = imported.Value
 			}
 			if v.Settings.Format() < members.FormatWithAlt || a.Alt == a.Host(false) {

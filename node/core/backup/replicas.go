@@ -70,7 +70,8 @@ func ReadReplicas(dir, boot string, volumes map[string]bool) map[string]Replica 
 }
 
 func readReplica(dir, boot, id string, own bool) (Replica, error) {
-	if img := filepath.Join(dir, id+".img"); own {
+	img := filepath.Join(dir, id+".img")
+	if own {
 		if _, err := os.Stat(img); err != nil {
 			return Replica{}, missing(img, err)
 		}

@@ -56,7 +56,8 @@ func (kr *Ring) recordRenewalError(err error) bool {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
 	was := kr.renewalError
-	if kr.renewalError = ""; err != nil {
+	kr.renewalError = ""
+	if err != nil {
 		kr.renewalError = err.Error()
 	}
 	return kr.renewalError != was

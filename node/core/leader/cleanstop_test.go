@@ -45,10 +45,12 @@ func TestCleanStopIsNotPowerFenced(t *testing.T) {
 			t.Fatalf("a fence agent was sent to it after %v", clock.Now().Sub(began))
 		}
 	}
-	if ready = false; attempts() > 0 {
+	ready = false
+	if attempts() > 0 {
 		t.Fatal("the leader gave itself an attempt that it is not ready to execute")
 	}
-	if ready = true; attempts() == 0 {
+	ready = true
+	if attempts() == 0 {
 		t.Error("it proved nothing, and is not fenced")
 	}
 }

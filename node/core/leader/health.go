@@ -52,7 +52,8 @@ func (p *logProgress) behind(node string, applied, committed uint64) bool {
 func (ld *Leader) Watch(r lease.Renewal) {
 	now := ld.Clock.Now()
 	note := func(what string, wrong bool, why string) {
-		if name := r.Node + " " + what; wrong {
+		name := r.Node + " " + what
+		if wrong {
 			ld.health.failures.Fail(name, why, now)
 		} else {
 			ld.health.failures.Clear(name)

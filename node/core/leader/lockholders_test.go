@@ -103,7 +103,8 @@ func TestPrimaryOfASharedVolumeKeepsItsLock(t *testing.T) {
 		{"another group", "vg1", "n2", &storage.Worker{Incarnation: "w", Node: 3}, false},
 		{"another node", "vg0", "n3", &storage.Worker{Incarnation: "w", Node: 3}, false},
 	} {
-		if st.Workers[tc.node] = tc.worker; tc.worker == nil {
+		st.Workers[tc.node] = tc.worker
+		if tc.worker == nil {
 			delete(st.Workers, tc.node)
 		}
 		if got := MayWrite(st, lockd.Space(tc.space), &lockspace.Gone{Node: tc.node, Incarnation: 3}); got != tc.want {

@@ -63,7 +63,8 @@ type linkHistory struct {
 // add records a burst and updates the report.
 func (h *linkHistory) add(b burst, l linkLimits) {
 	push := func(set *uint32, seen bool) {
-		if *set <<= 1; seen {
+		*set <<= 1
+		if seen {
 			*set |= 1
 		}
 	}

@@ -121,7 +121,8 @@ func TestHandoverIsRefusedIfItCutsOffAHost(t *testing.T) {
 	}
 	w.members.Members["n1"].Takeover = map[string]string{floating: members.TakeoverServe}
 	for _, local := range []string{floating + ":3260", ""} { // an old worker does not report the portal
-		if w.sessions["n1"][0].Local = local; refused() {
+		w.sessions["n1"][0].Local = local
+		if refused() {
 			t.Errorf("refused for a host at the portal %q", local)
 		}
 	}

@@ -224,7 +224,8 @@ type handovers map[[2]string][]*layout
 
 func (h handovers) add(l *layout) {
 	for _, n := range l.nodes {
-		if pair := [2]string{l.primary, n}; n != l.primary && l.pin == "" {
+		pair := [2]string{l.primary, n}
+		if n != l.primary && l.pin == "" {
 			h[pair] = append(h[pair], l)
 		}
 	}

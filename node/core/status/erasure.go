@@ -18,7 +18,8 @@ func ErasureGate(p *View) erasure.Gate {
 		if !r.Active() {
 			continue
 		}
-		if active++; p.Leases[name].Left > 0 {
+		active++
+		if p.Leases[name].Left > 0 {
 			reporting++
 		}
 	}

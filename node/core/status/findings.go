@@ -47,7 +47,8 @@ func (p *View) findings() (out []Finding) {
 	add := func(from string, reported []Finding) {
 		for _, f := range reported {
 			same := func(x Finding) bool { return x.Kind == f.Kind && x.Node == f.Node && x.Part == f.Part }
-			if f.from = from; !slices.ContainsFunc(out, same) {
+			f.from = from
+			if !slices.ContainsFunc(out, same) {
 				out = append(out, f)
 			}
 		}

@@ -120,7 +120,8 @@ func TestUnreportedReplicaIsNotDiscarded(t *testing.T) {
 	if p.failToOpen("c"); refused() {
 		t.Error("refused although c has reported that it cannot open its replica")
 	}
-	if p.Storage.Workers["c"] = (&storage.Worker{}); !refused() {
+	p.Storage.Workers["c"] = &storage.Worker{}
+	if !refused() {
 		t.Error("accepted although the report is from a worker that has exited; the next worker may open the replica")
 	}
 }

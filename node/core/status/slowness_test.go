@@ -66,7 +66,8 @@ func TestBadLinks(t *testing.T) {
 		for _, from := range []string{"1", "2", "3"} {
 			var bad []BadLink
 			for _, probe := range c.probes {
-				if to := probe[1:]; probe[:1] == from {
+				to := probe[1:]
+				if probe[:1] == from {
 					bad = append(bad, BadLink{Port: lease.Port{Node: "n" + to, What: "replica", Address: "192.0.2." + to + ":7424"},
 						Local: "192.0.2." + from, Fault: c.fault, Detail: "DETAIL"})
 				}

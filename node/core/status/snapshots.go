@@ -163,7 +163,8 @@ func snapshotRollbackProblem(v *storage.Volume, r *api.VolumeRollback) api.Probl
 // with the health of its replicas, so that the rollback does not hide their problems.
 func (out *problems) addSnapshotRollback(p View, a *api.Volume) api.Volume {
 	v := *p.Storage.Volumes[a.UUID]
-	if x := snapshotRollbackProblem(&v, a.Rollback); !p.Stale {
+	x := snapshotRollbackProblem(&v, a.Rollback)
+	if !p.Stale {
 		out.add(x.Code, v.Name, x)
 	}
 	v.Rollback = nil

@@ -55,7 +55,8 @@ func (f *File) encode(s QuorumState) (out storedQuorumState, err error) {
 // Votes.Follow has read it from the cluster state again.
 func (f *File) decode(stored *storedQuorumState) {
 	f.s, f.sealing = stored.QuorumState, stored.Arbiter.Sealed != nil
-	if f.s.Arbiter = stored.Arbiter.Spec; f.sealing {
+	f.s.Arbiter = stored.Arbiter.Spec
+	if f.sealing {
 		key, _ := os.ReadFile(f.keyPath())
 		secret, _ := seal.Key(key).Open(ArbiterSetting, stored.Arbiter.Sealed)
 		f.s.Arbiter.Secret = string(secret)

@@ -87,8 +87,9 @@ func (d *driver) run(ctx context.Context) error {
 		}
 	})
 	// The end of ctx closes the source of the events, so drive may report it as an error.
-	if err := d.drive(ctx); ctx.Err() == nil {
-		return err
+	ended := d.drive(ctx)
+	if ctx.Err() == nil {
+		return ended
 	}
 	return d.stopAll()
 }

@@ -183,7 +183,8 @@ func (w *worker) OnLease(l ipc.Lease, ready bool) {
 func (w *worker) subscribe(leases func(env.Boot), leave func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.leases, w.leave = leases, leave; leases != nil {
+	w.leases, w.leave = leases, leave
+	if leases != nil {
 		leases(w.end)
 	}
 }

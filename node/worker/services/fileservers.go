@@ -68,7 +68,8 @@ func (f *fileServers) Degraded(dir string) error {
 func (f *fileServers) Release(ctx context.Context, dir string) error {
 	in := nashost.Instance(dir)
 	f.update(in, func(s *fileServer) {
-		if s.released = true; s.interrupt != nil {
+		s.released = true
+		if s.interrupt != nil {
 			s.interrupt()
 		}
 	})

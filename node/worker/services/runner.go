@@ -316,7 +316,8 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 		case s.Do == reconcile.Nothing, r.needsLockedSecrets(s):
 		case x == nil && s.Do == reconcile.Stop && r.waitsForDependents(v, s.Name):
 		case x == nil:
-			if x := r.begin(v, s); s.As != nil {
+			x = r.begin(v, s)
+			if s.As != nil {
 				begun = append(begun, x)
 			} else {
 				r.do(ctx, x)

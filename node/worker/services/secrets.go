@@ -50,7 +50,8 @@ func localSpec(started *service.Spec, s *service.Service, key seal.Key) (_ servi
 	// After a key rotation, only the cluster state has the values under the present key.
 	sources := []*service.Spec{started}
 	if s != nil {
-		if sources = append(sources, &s.Spec); s.Owner != nil && s.Owner.Previous != nil {
+		sources = append(sources, &s.Spec)
+		if s.Owner != nil && s.Owner.Previous != nil {
 			sources = append(sources, s.Owner.Previous)
 		}
 	}

@@ -66,7 +66,8 @@ func (w *worker) nodeSecrets(want *desired) map[string]target.Account {
 		}
 		acc := target.Account{Name: r.InitiatorName}
 		s, err := want.key.Open(members.SecretOwner(name, r.Secret.Incarnation), r.Secret.Sealed)
-		if acc.Secret = s; err != nil {
+		acc.Secret = s
+		if err != nil {
 			acc.Secret = nobody.Accounts[0].Secret
 			w.logAuthProblem(want, "node "+name, fmt.Errorf("decrypt the CHAP secret of node %s: %w", name, err))
 		}

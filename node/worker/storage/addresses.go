@@ -211,7 +211,8 @@ func (p *addressPlanner) planGroup(want *desired, node string, volumes []string,
 			w.since = cmp.Or(w.since, r.now)
 			w.failed = r.now.Sub(w.since) >= patienceFor(want, rec, node)
 		}
-		if p.waits[id] = w; w.failed {
+		p.waits[id] = w
+		if w.failed {
 			x.conf.Failed = append(x.conf.Failed, id)
 			continue
 		}

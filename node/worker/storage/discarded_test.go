@@ -113,7 +113,8 @@ func TestDivergedReplicasLoseTheirLineage(t *testing.T) {
 			t.Fatal(err)
 		}
 		old := rec.Config.Clone()
-		if old.Epoch = c.epoch; c.alone {
+		old.Epoch = c.epoch
+		if c.alone {
 			old.Primary, old.ISR = "n1", []string{"n1"}
 		}
 		if err := errors.Join(f.Apply(&core.Persist{Promised: c.epoch, Lineage: "l1", Config: &old, Sync: true}),

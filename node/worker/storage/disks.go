@@ -67,7 +67,8 @@ func (w *worker) withholdNewHosts(want *desired,
 			part[x.rec.IQN], passing = p, append(passing, x.rec.IQN)
 		}
 	}
-	if w.movingDisks = passing; len(part) == 0 {
+	w.movingDisks = passing
+	if len(part) == 0 {
 		return w.targets, w.order, true
 	}
 
@@ -100,7 +101,8 @@ func (w *worker) withoutWaitingHosts(want *desired, x *builtTarget) *builtTarget
 // recordApplied records a configuration that was passed to the target. Earlier access to a volume still
 // counts if the target rejected the configuration or if the volume is draining.
 func (w *worker) recordApplied(c *target.Config, err error, draining []string) {
-	if w.draining = draining; err == nil && len(draining) == 0 {
+	w.draining = draining
+	if err == nil && len(draining) == 0 {
 		w.accepted, w.reach = c.Targets, nil
 		return
 	}
@@ -110,7 +112,8 @@ func (w *worker) recordApplied(c *target.Config, err error, draining []string) {
 			now[volume] = slices.Compact(slices.Sorted(slices.Values(append(now[volume], who...))))
 		}
 	}
-	if w.reach = now; err == nil {
+	w.reach = now
+	if err == nil {
 		w.accepted = c.Targets
 	}
 }

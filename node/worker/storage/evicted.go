@@ -37,7 +37,8 @@ func (e *evictedNodes) longerThan(limit time.Duration, s *members.State, now env
 		if !known {
 			began = now
 		}
-		if since[key] = began; now.Sub(began) >= limit {
+		since[key] = began
+		if now.Sub(began) >= limit {
 			nodes[name] = true
 		}
 	}

@@ -48,7 +48,8 @@ func TestFailoverCauseAndPause(t *testing.T) {
 		m.follow("n1", rec, at(100))
 		m.evicted = c.evicted
 		m.finish(c.seen, 10*time.Second, at(100), time.UnixMilli(7))
-		if c.want.UnixMilli = 7; m.last != c.want || m.former != "" {
+		c.want.UnixMilli = 7
+		if m.last != c.want || m.former != "" {
 			t.Errorf("%s: got %+v, want %+v", name, m, c.want)
 		}
 	}

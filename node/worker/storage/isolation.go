@@ -50,7 +50,8 @@ func (s *replicas) allAddrs() (own []string, others [][]string) {
 	defer s.mu.Unlock()
 	for node, addr := range s.addrs {
 		a := s.want.members.Members[node].Addresses
-		if all := multihome.OnHosts(addr, multihome.Pair(a.Raft, a.Alt)); node == s.want.node {
+		all := multihome.OnHosts(addr, multihome.Pair(a.Raft, a.Alt))
+		if node == s.want.node {
 			own = all
 		} else {
 			others = append(others, all)

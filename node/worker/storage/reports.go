@@ -20,7 +20,8 @@ func (w *worker) reports(want *desired, r *round) []ipc.VolumeReport {
 		if v.lastCheck.rec == nil { // it is being closed
 			continue
 		}
-		if n++; !r.in(v) && v.lastCheck.report.Draining == w.reportsDraining(want, v) {
+		n++
+		if !r.in(v) && v.lastCheck.report.Draining == w.reportsDraining(want, v) {
 			continue
 		}
 		was, now := v.lastCheck.report, w.reportOf(want, v, v.lastCheck.rec)
@@ -68,7 +69,8 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 		if st := r.Replica; st != nil && st.Failed && !rec.Config.InSync(want.node) {
 			r.State, r.Error = "failed", st.Why // it stays out of sync until an operator acts
 		}
-		if r.Engine = engineOf(v.dev()); want.format >= fsmstorage.FormatWithCacheMode {
+		r.Engine = engineOf(v.dev())
+		if want.format >= fsmstorage.FormatWithCacheMode {
 			r.PageCache = whyCached(v.dev())
 		}
 	}

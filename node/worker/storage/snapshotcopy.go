@@ -74,7 +74,8 @@ func (k *snapshotKeeper) copyOne(ctx context.Context) (err error) {
 			k.w.log.Info("copied a snapshot from another replica", zap.String("volume", s.rec.Name),
 				zap.String("snapshot", c.snapshot.Name), zap.Bool("repair", c.base == 0))
 		}
-		if failed[c.snapshot.ID] = true; !errors.Is(err, block.ErrMedium) {
+		failed[c.snapshot.ID] = true
+		if !errors.Is(err, block.ErrMedium) {
 			return err
 		}
 	}

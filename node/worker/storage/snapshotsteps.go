@@ -84,7 +84,8 @@ func (w *worker) handleCutRequest(ctx context.Context, q cutRequest) (none fsmst
 }
 
 func (m *localReplica) prepareSnapshot(q cutRequest) error {
-	if m.cut.prepared = ""; m.cut.hold != nil {
+	m.cut.prepared = ""
+	if m.cut.hold != nil {
 		m.cut.hold.release(errOtherAttempt)
 	}
 	err := m.snapshots.Prepare(q.ID)

@@ -75,7 +75,8 @@ func (t snapshotTransfer) each(ctx context.Context, visit func(block.Extent)) er
 // measure returns the number of bytes to copy, and how many of them are not zeroes.
 func (t snapshotTransfer) measure(ctx context.Context) (total, data int64, err error) {
 	err = t.each(ctx, func(e block.Extent) {
-		if total += e.Len; e.Mapped {
+		total += e.Len
+		if e.Mapped {
 			data += e.Len
 		}
 	})

@@ -107,7 +107,8 @@ func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume
 func (s deviceStack) openManagedFile(node string, v *fsmstorage.Volume, making bool,
 	marker *file.SyncMarker) (block.Device, error) {
 	path, o := s.storePath(v.Config.UUID), s.fileOptions(v.Config.BlockSize)
-	if o.Marker, o.KeepAllocated = marker, v.IsReserved(); making {
+	o.Marker, o.KeepAllocated = marker, v.IsReserved()
+	if making {
 		return s.createManagedFile(path, v.Config.Size, o)
 	}
 	f, err := s.openPath(path, false, v.Config.Size, o)

@@ -35,7 +35,8 @@ func (s deviceStack) withSnapshots(v *fsmstorage.Volume, d block.Device) (block.
 	o := snap.Options{Files: snap.Dir(s.snapshotPath(id)), Space: s.snapshots.space, Indexes: s.indexes,
 		OnChange: func() { s.snapshots.wake(id) }, Logger: s.log.With(zap.String("volume", v.Name))}
 	if f := fileOf(d); f != nil && v.Store == "" {
-		if o.Allocates = f.Allocates; !f.LeavesRoom() { // the Raft log is on another filesystem
+		o.Allocates = f.Allocates
+		if !f.LeavesRoom() { // the Raft log is on another filesystem
 			_, size, _ := file.Space(s.dir) // the size is 0 after an error
 			o.Extra = file.Kept(size)
 		}

@@ -42,7 +42,8 @@ func (w *worker) closing(v *volume) bool {
 	}
 	select {
 	case err := <-v.closed:
-		if v.closed = nil; err != nil {
+		v.closed = nil
+		if err != nil {
 			w.log.Error("cannot close a backing store", zap.String("volume", v.uuid), zap.Error(err))
 		}
 		return false
@@ -141,7 +142,8 @@ func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
 	case rec.State == fsmstorage.Creating:
 		return r
 	case v.member == nil && rec.Reaches():
-		if r.Access = Standby; r.Primary {
+		r.Access = Standby
+		if r.Primary {
 			r.Access = Transition
 		}
 		return r
@@ -149,7 +151,8 @@ func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
 		return r
 	}
 	st := v.member.rep.State()
-	if r.Valid = v.member.rep.Valid; rec.Reaches() {
+	r.Valid = v.member.rep.Valid
+	if rec.Reaches() {
 		r.Valid = v.gate.leased(v.under, r.Valid)
 	}
 	switch st.Role {

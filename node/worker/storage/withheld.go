@@ -35,7 +35,8 @@ func (v *volume) setRole(rec *fsmstorage.Volume, role Role) (reset bool) {
 	}
 	var permit writePermit
 	if role.Access == Serving && rec.Withheld() && (rec.Loading == nil || rec.CheckFilling() == nil) {
-		if permit.lease = role.Lease; rec.Rollback != nil {
+		permit.lease = role.Lease
+		if rec.Rollback != nil {
 			permit.rollback = rec.Rollback.Undo
 		}
 	}
@@ -45,7 +46,8 @@ func (v *volume) setRole(rec *fsmstorage.Volume, role Role) (reset bool) {
 	if x.calls > 0 && permit != x.permit {
 		permit = writePermit{} // the last call has the volume checked again
 	}
-	if x.permit = permit; role.Access == Serving && (rec.Withheld() || x.calls > 0) {
+	x.permit = permit
+	if role.Access == Serving && (rec.Withheld() || x.calls > 0) {
 		role.Access = Transition
 	}
 	return v.gate.SetRole(role)
@@ -94,7 +96,8 @@ func (d *withheldDevice) use(call func() error) error {
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.calls--; x.permit != d.permit {
+	x.calls--
+	if x.permit != d.permit {
 		d.w.checkVolume(d.m.uuid)
 	}
 	if err == nil && !leased() {

@@ -313,12 +313,14 @@ func decode(s *ipc.State, prev *desired) (*desired, error) {
 		key: s.SealingKey, features: s.Nouns, rawMembers: s.Members, rawStorage: s.Storage, rawVolumes: s.Volumes,
 		rawTargets: s.Targets}
 	var e1, e2, e3, e4 error
-	if d.members = prev.members; !bytes.Equal(prev.rawMembers, s.Members) || prev.rawMembers == nil {
+	d.members = prev.members
+	if !bytes.Equal(prev.rawMembers, s.Members) || prev.rawMembers == nil {
 		d.members = members.State{}
 		e1 = json.Unmarshal(s.Members, &d.members)
 	}
 	// Volumes and targets are prev's here, until they are set below.
-	if d.storage = prev.storage; !bytes.Equal(prev.rawStorage, s.Storage) || prev.rawStorage == nil {
+	d.storage = prev.storage
+	if !bytes.Equal(prev.rawStorage, s.Storage) || prev.rawStorage == nil {
 		d.storage = fsmstorage.State{}
 		e2 = json.Unmarshal(s.Storage, &d.storage)
 		d.inRest = d.storage.Targets != nil // the control process is from the first release

@@ -154,7 +154,8 @@ func (d *demo) serve(node, volume string, args ...string) (*exec.Cmd, served) {
 			_ = c.Process.Kill()
 			_ = c.Wait()
 		}
-		if b, _ := os.ReadFile(log.Name()); t.Failed() {
+		b, _ := os.ReadFile(log.Name())
+		if t.Failed() {
 			t.Logf("disk serve %s on %s:\n%s", volume, node, b)
 		}
 		log.Close()

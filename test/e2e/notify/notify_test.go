@@ -99,7 +99,8 @@ func (s *site) history(h *testreceiver.Webhook, code api.ProblemCode) (out strin
 func (s *site) mailHistory(code api.ProblemCode) (out string) {
 	for _, m := range s.mail.Received() {
 		for line := range strings.Lines(strings.ReplaceAll(string(m.Data), "=\r\n", "")) {
-			if heading, _, _ := strings.Cut(line, ":"); strings.Contains(line, "["+string(code)+"]") {
+			heading, _, _ := strings.Cut(line, ":")
+			if strings.Contains(line, "["+string(code)+"]") {
 				out += map[string]string{"Problem": "+", "Resolved": "-"}[heading]
 			}
 		}

@@ -116,7 +116,8 @@ func (s *backupSite) writeChain(server backupServer) (contents [][]byte) {
 		}
 		s.must(disk.WriteZeroes(s.t.Context(), round<<20, 64<<10, block.MayUnmap))
 		clear(data[round<<20:][:64<<10])
-		if contents = append(contents, bytes.Clone(data)); round != 4 {
+		contents = append(contents, bytes.Clone(data))
+		if round != 4 {
 			s.run("backup create r db")
 			continue
 		}

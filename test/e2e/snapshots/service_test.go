@@ -126,7 +126,8 @@ func (d *databaseSite) verifyClone(name string, want *rows.Rows) {
 	stop, err := cmd.StdinPipe()
 	d.must(errors.Join(err, cmd.Start()))
 	defer func() {
-		if _ = stop.Close(); cmd.Wait() != nil || d.t.Failed() {
+		_ = stop.Close()
+		if cmd.Wait() != nil || d.t.Failed() {
 			d.t.Fatalf("recovery of %s:\n%s", name, &log)
 		}
 	}()

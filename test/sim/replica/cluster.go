@@ -118,7 +118,8 @@ func (n *node) start() {
 	} else {
 		o.IdleTime = 10 * time.Second
 	}
-	if d := n.part.read(); n.marked {
+	d := n.part.read()
+	if n.marked {
 		n.part.write(core.SyncInterrupted(&d))
 		n.marked = false
 	}

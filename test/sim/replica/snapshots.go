@@ -191,7 +191,8 @@ func (n *node) preserve(b int64, repaired bool) {
 		if _, has := u.old[b]; has || u.old == nil {
 			continue
 		}
-		if u.old[b] = n.disk.now[b]; n.disk.damaged(b) {
+		u.old[b] = n.disk.now[b]
+		if n.disk.damaged(b) {
 			n.c.check("a repair also repairs the snapshots", !repaired,
 				"%s preserves the damage in block %d for snapshot %d", n.name, b, u.op.id)
 		}
@@ -224,7 +225,8 @@ func (n *node) checkSnapshot(u *undoLog) {
 		switch want, known := u.content[b]; {
 		case read(b)>>63 == 1: // the disk has corrupted it
 		case !known:
-			if u.content[b] = read(b); u.op.era == c.hist.era {
+			u.content[b] = read(b)
+			if u.op.era == c.hist.era {
 				c.hist.add(&op{off: b, n: 1, call: u.op.call, era: u.op.era}, u.answered, func(int64) uint64 { return read(b) })
 			}
 		case read(b) != want:
