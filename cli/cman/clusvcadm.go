@@ -1,6 +1,7 @@
 package cman
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -308,39 +310,45 @@ func (a *App) relocate(g *group, target string) (result, string) {
 	return r, on
 }
 
+// outageLimit is how long applyAndWait tolerates a cluster that is unavailable.
+const outageLimit = 30 * time.Second
+
 // applyAndWait applies a change to a service and waits, without a timeout, until ok returns true or
 // the service can no longer reach the requested state.
 func (a *App) applyAndWait(g *group, change api.ServiceChange, ok func(api.Service) bool) (result, string) {
 	path := api.PathServices + "/" + url.PathEscape(g.Name)
 	s, err := post[api.Service](a, path, change)
-	before := len(s.Failures)
-	for {
-		if err != nil {
-			if api.AsError(err).Code == api.CodeRefused && a.groupsLocked() {
-				return tryAgain, ""
-			}
-			r := a.resultOf(err)
-			if api.AsError(err).Code == api.CodeRefused && g.Node == "" && change.To != "" && change.Disabled == nil {
-				r = notRunnable // the target node cannot run the service
-			}
-			return r, ""
-		}
+	before, r := len(s.Failures), done
+	ended := func(now api.Service) (bool, error) {
+		s = now
 		if ok(s) {
-			return done, s.Node
+			return true, nil
 		}
-		if r := blockedResult(s, before); r != done {
-			a.explain(s)
-			return r, s.Node
-		}
-		t := time.NewTimer(a.Poll)
-		select {
-		case <-t.C:
-		case <-a.ctx.Done():
-			t.Stop()
-			return tryAgain, s.Node
-		}
-		s, err = get[api.Service](a, path)
+		r = blockedResult(s, before)
+		return r != done, nil
 	}
+	if err == nil {
+		if already, _ := ended(s); !already {
+			_, err = poll.Until(a.ctx, poll.Loop{Interval: a.Poll, Patience: outageLimit},
+				func(context.Context) (api.Service, error) { return get[api.Service](a, path) }, ended)
+		}
+	}
+	switch {
+	case err == nil:
+		if r != done {
+			a.explain(s)
+		}
+		return r, s.Node
+	case poll.AsExpired(err) != nil:
+		return tryAgain, s.Node
+	case api.AsError(err).Code == api.CodeRefused && a.groupsLocked():
+		return tryAgain, ""
+	}
+	r = a.resultOf(err)
+	if api.AsError(err).Code == api.CodeRefused && g.Node == "" && change.To != "" && change.Disabled == nil {
+		r = notRunnable // the target node cannot run the service
+	}
+	return r, ""
 }
 
 // explain prints what a service is waiting for.

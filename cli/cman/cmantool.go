@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
@@ -346,22 +347,18 @@ func (a *App) waitUntil(timeout time.Duration, done func(c cluster, err error) b
 	outer := a.ctx
 	a.ctx = ctx
 	defer func() { a.ctx = outer }()
-	t := time.NewTicker(a.Poll)
-	defer t.Stop()
-	for {
+	// An error is a result here, because a node that has left the cluster does not respond.
+	_, err := poll.Until(ctx, poll.Loop{Interval: a.Poll}, func(context.Context) (bool, error) {
 		c, err := a.cluster()
-		if ctx.Err() == nil && done(c, err) {
-			return 0
-		}
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			if outer.Err() != nil {
-				return 130
-			}
-			return a.cmanTimedOut()
-		}
+		return ctx.Err() == nil && done(c, err), nil
+	}, func(reached bool) (bool, error) { return reached, nil })
+	switch {
+	case err == nil:
+		return 0
+	case outer.Err() != nil:
+		return 130
 	}
+	return a.cmanTimedOut()
 }
 
 func isMember(c cluster, err error) bool {

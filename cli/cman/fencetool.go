@@ -1,12 +1,14 @@
 package cman
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -272,36 +274,43 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 	// stuck counts the consecutive polls in which only manual confirmation was left. One poll is
 	// not enough, because the leader may not have chosen a method yet.
 	stuck := 0
-	for end := time.Now().Add(fenceNodeLimit); time.Now().Before(end) && a.ctx.Err() == nil; time.Sleep(a.Poll) {
+	var fenced *api.FenceEvent
+	ctx, cancel := context.WithTimeout(a.ctx, fenceNodeLimit)
+	defer cancel()
+	_, err := poll.Until(ctx, poll.Loop{Interval: a.Poll}, func(context.Context) (cluster, error) {
 		l, err := get[api.List[api.FenceEvent]](a, api.PathFenceHistory)
-		if err != nil {
-			continue // a leader election may be in progress
-		}
 		for _, e := range l.Items {
 			if e.Node == n.Name && e.Incarnation == n.Incarnation && e.Event == "fenced" {
-				if verbose {
-					fmt.Fprintf(a.Err, "fence %s: %s: %s\n", clean(n.Name), clean(e.Method), clean(e.Evidence))
-				}
-				fmt.Fprintf(a.Err, "fence %s success\n", clean(n.Name))
-				return 0
+				fenced = &e
+				break
 			}
 		}
-		c, err := a.cluster()
-		if err != nil {
-			continue
+		if err != nil || fenced != nil {
+			return cluster{}, err
 		}
+		return a.cluster()
+	}, func(c cluster) (bool, error) {
 		why = "fencing is not complete and is waiting for " + waiting(c, n.Name)
 		// api.Fence has no field for this state. Every release names the command only when manual
 		// confirmation is the last method left.
 		if strings.Contains(why, "clusteradm fence_manual "+n.Name) {
-			if stuck++; stuck == 15 {
-				break
-			}
+			stuck++
 		} else {
 			stuck = 0
 		}
+		return fenced != nil || stuck == 15, nil
+	})
+	if err != nil && poll.AsExpired(err) == nil {
+		return fail(api.AsError(err).Next, clean(api.AsError(err).Message))
 	}
-	return fail("clusteradm fence_manual "+n.Name, clean(why))
+	if fenced == nil {
+		return fail("clusteradm fence_manual "+n.Name, clean(why))
+	}
+	if verbose {
+		fmt.Fprintf(a.Err, "fence %s: %s: %s\n", clean(n.Name), clean(fenced.Method), clean(fenced.Evidence))
+	}
+	fmt.Fprintf(a.Err, "fence %s success\n", clean(n.Name))
+	return 0
 }
 
 func waiting(c cluster, node string) string {

@@ -18,6 +18,7 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
@@ -401,32 +402,31 @@ func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Statu
 	c := api.Dial(d.socket(n))
 	defer c.Close()
 	began := time.Now()
-	for {
-		rctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		st, err := api.Get[api.Status](rctx, c, api.PathStatus)
-		cancel()
-		if err == nil && ok(st) {
-			return nil
-		}
-		ps, perr := procs(d.node(n))
-		if perr != nil {
-			return perr
-		}
-		// Allow a grace period, because between fork and exec the process does not look like
-		// clusterd yet.
-		if time.Since(began) > time.Second && (len(ps) == 0 || !ps[0].control) {
-			return api.Errorf(api.CodeInternal, "", "%s: clusterd exited while the demo was waiting for %s", n, what)
-		}
-		select {
-		case <-ctx.Done():
-			why := "the node responds, but has not reached that state"
-			if err != nil {
-				why = err.Error()
+	var failure error // an error is a result here, because the node's process may have exited
+	_, err := poll.Until(ctx, poll.Loop{Interval: 50 * time.Millisecond, Request: 2 * time.Second},
+		func(ctx context.Context) (st api.Status, _ error) {
+			st, failure = api.Get[api.Status](ctx, c, api.PathStatus)
+			return st, nil
+		}, func(st api.Status) (bool, error) {
+			if failure == nil && ok(st) {
+				return true, nil
 			}
-			return api.Errorf(api.CodeTimeout, "", "wait for %s on %s: %s (%v)", what, n, why, ctx.Err())
-		case <-time.After(50 * time.Millisecond):
-		}
+			ps, err := procs(d.node(n))
+			// Allow a grace period, because between fork and exec the process does not look like
+			// clusterd yet.
+			if err == nil && time.Since(began) > time.Second && (len(ps) == 0 || !ps[0].control) {
+				err = api.Errorf(api.CodeInternal, "", "%s: clusterd exited while the demo was waiting for %s", n, what)
+			}
+			return false, err
+		})
+	if poll.AsExpired(err) == nil {
+		return err
 	}
+	why := "the node responds, but has not reached that state"
+	if failure != nil {
+		why = failure.Error()
+	}
+	return api.Errorf(api.CodeTimeout, "", "wait for %s on %s: %s (%v)", what, n, why, ctx.Err())
 }
 
 // run prints a command and runs it. Its standard output is returned without the

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -71,6 +72,8 @@ type app struct {
 	list                api.ListQuery // the flags of listVerb
 
 	cl *api.Client
+	// answered is set once a request has succeeded, so that clusterd is known to be at the address.
+	answered atomic.Bool
 }
 
 // Run runs clusteradm with args (without argv[0]) and returns its exit status. It returns early,
@@ -468,7 +471,9 @@ func get[T any](ctx context.Context, a *app, path string) (T, error) {
 		var zero T
 		return zero, err
 	}
-	return api.Get[T](ctx, c, path)
+	v, err := api.Get[T](ctx, c, path)
+	a.answered.CompareAndSwap(false, err == nil)
+	return v, err
 }
 
 // hostStatus returns the cluster status, with the node name and version of the queried clusterd.
@@ -486,7 +491,9 @@ func post[T any](ctx context.Context, a *app, path string, in any) (T, error) {
 		var zero T
 		return zero, err
 	}
-	return api.Post[T](ctx, c, path, in)
+	v, err := api.Post[T](ctx, c, path, in)
+	a.answered.CompareAndSwap(false, err == nil)
+	return v, err
 }
 
 func (a *app) delete(ctx context.Context, path string) (api.Done, error) {

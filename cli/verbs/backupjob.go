@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
@@ -123,22 +123,10 @@ func (a *app) followBackupJob(ctx context.Context, id string) error {
 // awaitBackupJob polls a job until it has ended. It tolerates errors for as long as --timeout, because
 // the job survives a change of the leader.
 func (a *app) awaitBackupJob(ctx context.Context, id string, observe func(api.BackupJob)) (api.BackupJob, error) {
-	for lastAnswer := time.Now(); ; {
-		poll, cancel := context.WithTimeout(ctx, a.timeout)
-		j, err := get[api.BackupJob](poll, a, backupJobPath(id))
-		cancel()
-		switch {
-		case err == nil && !j.State.Finished():
-			lastAnswer = time.Now()
+	return poll.Until(ctx, a.longWait(), reader[api.BackupJob](a, backupJobPath(id)), func(j api.BackupJob) (bool, error) {
+		if !j.State.Finished() {
 			observe(j)
-		case err == nil || api.AsError(err).Code == api.CodeNotFound || api.AsError(err).Code == api.CodeDenied ||
-			time.Since(lastAnswer) > a.timeout:
-			return j, err
 		}
-		select {
-		case <-ctx.Done():
-			return j, ctx.Err()
-		case <-time.After(200 * time.Millisecond):
-		}
-	}
+		return j.State.Finished(), nil
+	})
 }

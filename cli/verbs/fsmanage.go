@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
@@ -127,29 +128,28 @@ func (a *app) changeFS(ctx context.Context, path string, request any, goal fsGoa
 
 // awaitFS waits until the goal is reached. f is the latest state of the filesystem.
 func (a *app) awaitFS(ctx context.Context, f api.ManagedFilesystem, goal fsGoal) (api.ManagedFilesystem, error) {
-	warning := f.Warning
-	for shown := ""; ; {
+	warning, shown := f.Warning, ""
+	reached := func(now api.ManagedFilesystem) (bool, error) {
+		f = now
+		f.Warning = warning
 		waiting, err := goal.check(f)
-		if len(waiting) == 0 {
-			f.Warning = warning
-			return f, err
-		}
-		text := strings.Join(waiting, "; ")
-		if text != shown && isTerminal(a.Err) {
+		if text := strings.Join(waiting, "; "); text != "" && text != shown {
 			shown = text
-			fmt.Fprintln(a.Err, "waiting: "+clean(text))
+			if isTerminal(a.Err) {
+				fmt.Fprintln(a.Err, "waiting: "+clean(text))
+			}
 		}
-		if !wait(ctx, fsPollInterval) {
-			return f, api.Errorf(api.CodeTimeout, "repeat the command, or run clusteradm fs show "+f.Name,
-				"the change of filesystem %s is recorded, but has not finished: %s", f.Name, text)
-		}
-		// Other errors pass when the cluster has a leader again.
-		if now, err := get[api.ManagedFilesystem](ctx, a, fsPath(f.Name)); err == nil {
-			f = now
-		} else if api.AsError(err).Code == api.CodeNotFound {
-			return f, err
-		}
+		return len(waiting) == 0, err
 	}
+	ok, err := reached(f)
+	if !ok && err == nil {
+		_, err = poll.Until(ctx, poll.Loop{Interval: fsPollInterval}, reader[api.ManagedFilesystem](a, fsPath(f.Name)), reached)
+	}
+	if poll.AsExpired(err) != nil {
+		err = api.Errorf(api.CodeTimeout, "repeat the command, or run clusteradm fs show "+f.Name,
+			"the change of filesystem %s is recorded, but has not finished: %s", f.Name, shown)
+	}
+	return f, err
 }
 
 // changeAndShowFS is like changeFS, and prints the resulting filesystem.

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 func (a *app) rotateKeysCmd() *cobra.Command {
@@ -80,9 +80,13 @@ invalidates the tokens of hosts.`
 // watchKeys waits until a key rotation is complete, and prints the unavailable nodes that it is
 // waiting for.
 func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.KeyChange, error) {
+	var away []string
 	said := ""
-	for k.Phase != "done" {
-		var away []string
+	done := func(now api.KeyChange) (bool, error) {
+		k, away = now, nil
+		if k.Phase == "done" {
+			return true, nil
+		}
 		for _, w := range k.Waiting {
 			if w.Away {
 				away = append(away, clean(w.Node))
@@ -92,24 +96,29 @@ func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.
 			said = s
 			fmt.Fprintf(a.Err, "waiting for offline nodes: %s\n", s)
 		}
-		select {
-		case <-time.After(300 * time.Millisecond):
-		case <-ctx.Done():
-			next := "clusteradm " + name + ", to watch the progress"
-			if len(away) > 0 {
-				next = "start clusterd on the offline nodes, or run clusteradm " + name + " --without " +
-					strings.Join(away, " --without ")
-			}
-			return k, api.Errorf(api.CodeTimeout, next,
-				"the key rotation is not complete yet%s; it continues in the background, "+
-					"and the old keys stay valid until it completes",
-				waitsFor(k))
-		}
-		if now, err := get[api.KeyChange](ctx, a, api.PathKeys); err == nil { // a leader election may be in progress
-			k = now
-		}
+		return false, nil
 	}
-	return k, nil
+	if ok, _ := done(k); ok {
+		return k, nil
+	}
+	_, err := poll.Until(ctx, shortWait(), func(ctx context.Context) (api.KeyChange, error) {
+		if now, err := get[api.KeyChange](ctx, a, api.PathKeys); err == nil {
+			return now, nil
+		}
+		return k, nil // even a denial passes, because the nodes replace their certificates one by one
+	}, done)
+	if err == nil {
+		return k, nil
+	}
+	next := "clusteradm " + name + ", to watch the progress"
+	if len(away) > 0 {
+		next = "start clusterd on the offline nodes, or run clusteradm " + name + " --without " +
+			strings.Join(away, " --without ")
+	}
+	return k, api.Errorf(api.CodeTimeout, next,
+		"the key rotation is not complete yet%s; it continues in the background, "+
+			"and the old keys stay valid until it completes",
+		waitsFor(k))
 }
 
 func waitsFor(k api.KeyChange) string {

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -109,9 +110,13 @@ func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 
 	// clusterd reads the file every second. The loop counts requests, so a slow host gets more
 	// time.
-	for tries := 0; l.Cluster == "" && tries < 50 && ctx.Err() == nil; tries++ {
-		time.Sleep(100 * time.Millisecond)
-		l, _ = a.lvmListing(ctx)
+	if l.Cluster == "" {
+		tries := 0
+		l, _ = poll.Until(ctx, poll.Loop{Interval: 100 * time.Millisecond, Patience: 5 * time.Second}, a.lvmListing,
+			func(l lockd.Listing) (bool, error) {
+				tries++
+				return l.Cluster != "" || tries > 50, nil
+			})
 	}
 	if l.Cluster == "" {
 		a.warn("clusterd is not providing locks yet: this host must be a member of a cluster (see clusteradm status)")

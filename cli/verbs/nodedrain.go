@@ -1,6 +1,7 @@
 package verbs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 func init() {
@@ -24,7 +26,6 @@ const (
 	// obstacleGrace is how long the obstacles must have needed an operator before a command gives
 	// up. Sessions, mounts and locks are reported with a short delay.
 	obstacleGrace = 2 * time.Second
-	obstaclePoll  = 200 * time.Millisecond
 )
 
 func drainPath(node string) string { return api.PathNodes + "/" + url.PathEscape(node) + "/drain" }
@@ -156,37 +157,32 @@ func (a *app) progressNote(text string) {
 func awaitObstacles[T any](ctx context.Context, a *app, path string, limit time.Duration,
 	obstacles func(T) []api.Obstacle) (T, error) {
 	start := time.Now()
-	lastAnswer, lastProgress, lastNote, noted := start, start, start, ""
-	for {
-		rctx, cancel := context.WithTimeout(ctx, a.timeout)
-		doc, err := get[T](rctx, a, path)
-		cancel()
-		now := time.Now()
-		late := now.Sub(start) >= limit
-		if err != nil {
-			code := api.AsError(err).Code
-			if late || now.Sub(lastAnswer) >= a.timeout || code != api.CodeNoQuorum && code != api.CodeTimeout {
-				return doc, err
-			}
+	lastProgress, lastNote, noted := start, start, ""
+	// The limit ends the loop, but does not interrupt a request, whose response names the obstacles.
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	loop := a.longWait()
+	loop.Tolerated = func(error) { lastProgress = time.Now() }
+	var failure error
+	doc, err := poll.Until(limited, loop, func(context.Context) (doc T, _ error) {
+		doc, failure = getInTime[T](ctx, a, path)
+		if failure != nil && api.AsError(failure).Code == api.CodeUnreachable && !a.answered.Load() {
+			cancel() // the address may be wrong
+		}
+		return doc, failure
+	}, func(doc T) (bool, error) {
+		now, found := time.Now(), obstacles(doc)
+		if i := slices.IndexFunc(found, isTemporary); i >= 0 {
 			lastProgress = now
-		} else {
-			found := obstacles(doc)
-			lastAnswer = now
-			if i := slices.IndexFunc(found, isTemporary); i >= 0 {
-				lastProgress = now
-				if found[i].Why != noted && now.Sub(lastNote) >= 3*time.Second {
-					lastNote, noted = now, found[i].Why
-					a.progressNote("waiting: " + noted)
-				}
-			}
-			if len(found) == 0 || late || now.Sub(lastProgress) >= obstacleGrace {
-				return doc, nil
+			if found[i].Why != noted && now.Sub(lastNote) >= 3*time.Second {
+				lastNote, noted = now, found[i].Why
+				a.progressNote("waiting: " + noted)
 			}
 		}
-		select {
-		case <-time.After(obstaclePoll):
-		case <-ctx.Done():
-			return doc, ctx.Err()
-		}
+		return len(found) == 0 || now.Sub(lastProgress) >= obstacleGrace, nil
+	})
+	if poll.AsExpired(err) != nil {
+		err = cmp.Or(ctx.Err(), failure)
 	}
+	return doc, err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
@@ -26,24 +27,25 @@ func (a *app) relocation(ctx context.Context, path string, start any) (api.Reloc
 func (a *app) followRelocation(ctx context.Context, r api.Relocation, path, name, show string) error {
 	bar := a.progress()
 	defer bar.clear()
-	for lastActive := time.Now(); r.State == api.RelocationRunning; {
+	if r.State == api.RelocationRunning {
 		bar.update("moving replicas", r.Copied, r.Size)
-		select {
-		case <-time.After(500 * time.Millisecond):
-		case <-ctx.Done():
+		loop, lastActive := a.longWait(), time.Now()
+		loop.Interval = 500 * time.Millisecond // each request makes the leader plan the moves
+		var err error
+		r, err = poll.Until(ctx, loop, reader[api.Relocation](a, path), func(r api.Relocation) (bool, error) {
+			bar.update("moving replicas", r.Copied, r.Size)
+			if err := blockedRelocation(r, name, show); err == nil {
+				lastActive = time.Now()
+			} else if time.Since(lastActive) > a.timeout {
+				return false, err
+			}
+			return r.State != api.RelocationRunning, nil
+		})
+		if poll.AsExpired(err) != nil {
 			bar.clear()
 			fmt.Fprintf(a.Err, "%s continues in the background; to see the progress, run %s\n", name, show)
-			return ctx.Err()
 		}
-		next, err := a.relocation(ctx, path, nil)
-		if err == nil {
-			r, err = next, blockedRelocation(next, name, show)
-		} else if code := api.AsError(err).Code; code == api.CodeDenied || code == api.CodeNotFound {
-			return err
-		}
-		if err == nil {
-			lastActive = time.Now()
-		} else if time.Since(lastActive) > a.timeout {
+		if err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
@@ -181,30 +182,16 @@ and fails unless the run succeeds. The run continues if you interrupt it.`
 // awaitRun polls a schedule until one of its runs has ended. It tolerates errors for as long as
 // --timeout, because the run survives a change of the leader.
 func (a *app) awaitRun(ctx context.Context, name string, number uint64) (s api.Schedule, run api.ScheduleRun, err error) {
-	for lastAnswer := time.Now(); ; {
-		select {
-		case <-ctx.Done():
-			return s, run, ctx.Err()
-		case <-time.After(500 * time.Millisecond):
+	lastSeen := time.Now()
+	s, err = poll.Until(ctx, a.longWait(), reader[api.Schedule](a, schedulePath(name)), func(s api.Schedule) (bool, error) {
+		if i := slices.IndexFunc(s.Runs, func(r api.ScheduleRun) bool { return r.Number == number }); i >= 0 {
+			run, lastSeen = s.Runs[i], time.Now()
+			return run.State != api.RunRunning, nil
 		}
-		poll, cancel := context.WithTimeout(ctx, a.timeout)
-		s, err = get[api.Schedule](poll, a, schedulePath(name))
-		cancel()
-		if err != nil {
-			if api.AsError(err).Code == api.CodeNotFound || time.Since(lastAnswer) > a.timeout {
-				return s, run, err
-			}
-			continue
+		if time.Since(lastSeen) <= a.timeout { // a node without quorum may not know the run yet
+			return false, nil
 		}
-		i := slices.IndexFunc(s.Runs, func(r api.ScheduleRun) bool { return r.Number == number })
-		if i >= 0 && s.Runs[i].State != api.RunRunning {
-			return s, s.Runs[i], nil
-		}
-		if i >= 0 {
-			lastAnswer = time.Now()
-		} else if time.Since(lastAnswer) > a.timeout { // a node without quorum may not know the run yet
-			return s, run, api.Errorf(api.CodeNotFound, "clusteradm schedule show "+name,
-				"run %d of schedule %s not found", number, name)
-		}
-	}
+		return false, api.Errorf(api.CodeNotFound, "clusteradm schedule show "+name, "run %d of schedule %s not found", number, name)
+	})
+	return s, run, err
 }

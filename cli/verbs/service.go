@@ -5,11 +5,11 @@ import (
 	"context"
 	"net/url"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 func init() { noun((*app).serviceCmd) }
@@ -61,29 +61,22 @@ func (a *app) serviceWait(ctx context.Context, name string, done func(api.Servic
 }
 
 func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Service) bool) (api.Service, error) {
-	for {
-		s, err := get[api.Service](ctx, a, servicePath(name))
-		if err != nil || done(s) {
-			return s, err
+	s, err := poll.Until(ctx, shortWait(), reader[api.Service](a, servicePath(name)), func(s api.Service) (bool, error) {
+		if ok := done(s); ok || !isBlocked(s) {
+			return ok, nil
 		}
-		if isBlocked(s) {
-			next := cmp.Or(s.Next, "clusteradm service show "+name)
-			if s.For == api.ForNode && s.Node == "" && len(s.Failures) > 0 {
-				// The hint is "service start", which the user may have just run.
-				next += ", after you have fixed the cause"
-			}
-			if s.State == api.ServiceDisabled { // the reason already mentions the state
-				return s, api.Errorf(api.CodeInternal, next, "service %s is not running: %s", name, s.Why)
-			}
-			return s, api.Errorf(api.CodeInternal, next, "service %s is %s: %s", name, s.State, s.Why)
+		next := cmp.Or(s.Next, "clusteradm service show "+name)
+		if s.For == api.ForNode && s.Node == "" && len(s.Failures) > 0 {
+			// The hint is "service start", which the user may have just run.
+			next += ", after you have fixed the cause"
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
-			return s, api.Errorf(api.CodeTimeout, "clusteradm service show "+name,
-				"service %s is still %s: %s; the cluster keeps trying", name, s.State, dash(s.Why))
+		if s.State == api.ServiceDisabled { // the reason already mentions the state
+			return false, api.Errorf(api.CodeInternal, next, "service %s is not running: %s", name, s.Why)
 		}
-	}
+		return false, api.Errorf(api.CodeInternal, next, "service %s is %s: %s", name, s.State, s.Why)
+	})
+	return s, orTimeout(err, api.Errorf(api.CodeTimeout, "clusteradm service show "+name,
+		"service %s is still %s: %s; the cluster keeps trying", name, s.State, dash(s.Why)))
 }
 
 // isBlocked reports whether a service makes no progress without outside intervention.

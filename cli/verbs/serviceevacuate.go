@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 // serviceEvacuateCmd is clusteradm service evacuate, which systemd runs when the node shuts down.
@@ -29,27 +30,23 @@ To prepare a node for maintenance, use "clusteradm node drain" instead.`
 func (a *app) evacuate(ctx context.Context, on bool) error {
 	const requestTime = 30 * time.Second
 	var deadline time.Time
-	for {
-		rctx, cancel := context.WithTimeout(ctx, requestTime)
-		e, err := post[api.ServiceEvacuation](rctx, a, api.PathServiceEvacuation, api.ServiceEvacuation{On: on})
-		cancel()
-		if err != nil {
-			// This request needs no quorum, so that code means that the node belongs to no cluster.
-			if code := api.AsError(err).Code; code == api.CodeUnreachable || code == api.CodeNoQuorum {
-				_, err = fmt.Fprintln(a.Err, "nothing to do:", api.AsError(err).Message)
-			}
-			return err
+	loop := poll.Loop{Interval: pollInterval, Request: requestTime, Patience: requestTime, FirstMustSucceed: true}
+	_, err := poll.Until(ctx, loop, func(ctx context.Context) (api.ServiceEvacuation, error) {
+		e, err := post[api.ServiceEvacuation](ctx, a, api.PathServiceEvacuation, api.ServiceEvacuation{On: on})
+		// This request needs no quorum, so that code means that the node belongs to no cluster.
+		if err != nil && (api.AsError(err).Code == api.CodeUnreachable || api.AsError(err).Code == api.CodeNoQuorum) {
+			_, err = fmt.Fprintln(a.Err, "nothing to do:", api.AsError(err).Message)
 		}
-		if len(e.Waiting) == 0 {
-			return nil
-		}
+		return e, err
+	}, func(e api.ServiceEvacuation) (bool, error) {
 		if deadline.IsZero() {
 			deadline = time.Now().Add(e.LimitNS)
 		}
-		if time.Now().After(deadline) {
-			return api.Errorf(api.CodeTimeout, "clusteradm service list",
+		if len(e.Waiting) > 0 && time.Now().After(deadline) {
+			return false, api.Errorf(api.CodeTimeout, "clusteradm service list",
 				"these services did not stop within their timeouts: %s", join(e.Waiting))
 		}
-		time.Sleep(200 * time.Millisecond)
-	}
+		return len(e.Waiting) == 0, nil
+	})
+	return err
 }

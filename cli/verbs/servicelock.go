@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 // serviceControlCmds returns the verbs that affect all services, and the verb for a service whose
@@ -108,30 +108,21 @@ Use --off to end standby. Services move back automatically only if they have
 // waitForStandby waits until a node in standby has handed over every service that another node can
 // run, and returns the remaining services.
 func (a *app) waitForStandby(ctx context.Context, node string) (stay []api.Service, err error) {
-	for {
-		l, err := get[api.List[api.Service]](ctx, a, api.PathServices)
-		if err != nil {
-			return nil, err
-		}
-		stay = nil
-		goes := ""
-		for _, s := range l.Items {
-			switch {
-			case s.Node != node:
-			case s.Frozen, s.For != "" && s.For != api.ForNothing:
-				stay = append(stay, s)
-			default:
-				goes = s.Name
+	var goes string
+	_, err = poll.Until(ctx, shortWait(), reader[api.List[api.Service]](a, api.PathServices),
+		func(l api.List[api.Service]) (bool, error) {
+			stay, goes = nil, ""
+			for _, s := range l.Items {
+				switch {
+				case s.Node != node:
+				case s.Frozen, s.For != "" && s.For != api.ForNothing:
+					stay = append(stay, s)
+				default:
+					goes = s.Name
+				}
 			}
-		}
-		if goes == "" {
-			return stay, nil
-		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm service show "+goes,
-				"node %s is in standby, but service %s has not moved off it yet", node, goes)
-		}
-	}
+			return goes == "", nil
+		})
+	return stay, orTimeout(err, api.Errorf(api.CodeTimeout, "clusteradm service show "+goes,
+		"node %s is in standby, but service %s has not moved off it yet", node, goes))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
@@ -95,30 +96,28 @@ func (a *app) showShare(ctx context.Context, name string) error {
 // awaitShares waits until the running file servers have applied all changes. If service is not
 // empty, only its server counts.
 func (a *app) awaitShares(ctx context.Context, service string) error {
-	for why := "the cluster does not respond"; ; {
-		l, err := get[api.List[api.Share]](ctx, a, api.PathShares)
-		if err != nil && !slices.Contains([]api.Code{api.CodeTimeout, api.CodeNoQuorum, api.CodeUnreachable}, api.AsError(err).Code) {
-			return err
-		}
-		if err == nil {
+	why := "the cluster does not respond"
+	_, err := poll.Until(ctx, poll.Loop{Interval: sharePollInterval}, reader[api.List[api.Share]](a, api.PathShares),
+		func(l api.List[api.Share]) (bool, error) {
 			i := slices.IndexFunc(l.Items, func(s api.Share) bool {
 				return cmp.Or(service, s.Service) == s.Service &&
 					slices.Contains([]api.ShareState{api.ShareUpdating, api.ShareDegraded, api.ShareUnknown}, s.State)
 			})
 			if i < 0 {
-				return nil
+				return true, nil
 			}
 			s := l.Items[i]
 			why = s.Why
 			if s.State == api.ShareDegraded {
-				return api.Errorf(api.CodeInternal, "fix the cause; the node keeps retrying",
+				return false, api.Errorf(api.CodeInternal, "fix the cause; the node keeps retrying",
 					"the change is recorded, but service %s on %s reports: %s", s.Service, s.Node, why)
 			}
-		}
-		if !wait(ctx, sharePollInterval) {
-			return api.Errorf(api.CodeTimeout, "clusteradm share list", "the change is recorded, but is not in effect yet: %s", why)
-		}
+			return false, nil
+		})
+	if poll.AsExpired(err) != nil {
+		return api.Errorf(api.CodeTimeout, "clusteradm share list", "the change is recorded, but is not in effect yet: %s", why)
 	}
+	return err
 }
 
 func (a *app) shareCreateCmd() *cobra.Command {

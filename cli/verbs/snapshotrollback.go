@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 const snapshotRollbackHelp = "clusteradm snapshot rollback --help"
@@ -213,7 +214,9 @@ func (a *app) followRollback(ctx context.Context, r api.VolumeRollback) (kept bo
 	} else if now != nil {
 		return false, unfinished("was replaced by a rollback to snapshot " + now.Snapshot)
 	}
-	switch undo, err := getInTime[api.Snapshot](ctx, a, api.SnapshotPath(v.UUID, r.UndoID)); {
+	undo, err := poll.Until(ctx, a.longWait(), reader[api.Snapshot](a, api.SnapshotPath(v.UUID, r.UndoID)),
+		func(api.Snapshot) (bool, error) { return true, nil })
+	switch {
 	case err != nil && api.AsError(err).Code != api.CodeNotFound:
 		return false, err
 	case undo.RollbackAborted:

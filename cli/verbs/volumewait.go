@@ -10,13 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
 // volumeWaiter blocks until an operation on a volume has ended, and returns a text for its result.
 type volumeWaiter func(a *app, ctx context.Context, volume string) (result string, err error)
-
-const volumePollInterval = 250 * time.Millisecond
 
 func (a *app) volumeWaitCmd() *cobra.Command {
 	c := a.verb("wait NAME", "Wait until the resync, scrub or verification of a volume is complete", nil)
@@ -79,12 +78,8 @@ func (a *app) addWaitFlag(c *cobra.Command, until string, wait volumeWaiter) {
 // runWaiter runs wait and prints its result. The default of --timeout does not apply, because these
 // operations can take hours.
 func (a *app) runWaiter(c *cobra.Command, volume string, wait volumeWaiter) error {
-	ctx := c.Context()
-	if c.Flags().Changed("timeout") {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, a.timeout)
-		defer cancel()
-	}
+	ctx, cancel := a.explicitTimeout(c)
+	defer cancel()
 	result, err := wait(a, ctx, volume)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return api.Errorf(api.CodeTimeout, "clusteradm volume wait "+volume,
@@ -97,31 +92,18 @@ func (a *app) runWaiter(c *cobra.Command, volume string, wait volumeWaiter) erro
 }
 
 // pollVolume reads a volume until done returns true. It continues through an election or a restart
-// of clusterd, unless the very first request fails.
+// of clusterd, unless the command's first request fails.
 func (a *app) pollVolume(ctx context.Context, name string, done func(*api.Volume, *progressBar) bool) (api.Volume, error) {
 	bar := a.progress()
 	defer bar.clear()
-	transient := []api.Code{api.CodeNoQuorum, api.CodeTimeout, api.CodeUnreachable}
-	for first := true; ; first = false {
-		request, cancel := context.WithTimeout(ctx, a.timeout)
-		v, err := get[api.Volume](request, a, volumePath(name))
-		cancel()
-		switch {
-		case err == nil && done(&v, bar):
-			return v, nil
-		case err == nil:
-			name = v.UUID // the volume may be renamed meanwhile
-		case first || !slices.Contains(transient, api.AsError(err).Code):
-			return v, err
-		default:
-			bar.note("waiting for the cluster: " + api.AsError(err).Message)
-		}
-		select {
-		case <-ctx.Done():
-			return v, ctx.Err()
-		case <-time.After(volumePollInterval):
-		}
-	}
+	loop := a.patientWait(bar)
+	loop.FirstMustSucceed = !a.answered.Load()
+	return poll.Until(ctx, loop, func(ctx context.Context) (api.Volume, error) {
+		return get[api.Volume](ctx, a, volumePath(name))
+	}, func(v api.Volume) (bool, error) {
+		name = v.UUID // the volume may be renamed meanwhile
+		return done(&v, bar), nil
+	})
 }
 
 // isServed reports whether v includes the report of a serving primary. Without that report, the

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 func init() { noun((*app).webCmd) }
@@ -102,34 +103,29 @@ func (a *app) createWebLink(ctx context.Context, q api.WebLinkCreate) error {
 
 // awaitConsole returns the console of the node that clusteradm is connected to, once it is serving.
 // If that node does not start one in time, awaitConsole returns the console of another node.
-func (a *app) awaitConsole(ctx context.Context) (api.WebConsole, error) {
+func (a *app) awaitConsole(ctx context.Context) (console api.WebConsole, err error) {
 	const patience = 5 * time.Second
-	for began := time.Now(); ; {
-		s, err := get[api.WebStatus](ctx, a, api.PathWebStatus)
-		if err != nil {
-			return api.WebConsole{}, err
-		}
+	began := time.Now()
+	_, err = poll.Until(ctx, shortWait(), reader[api.WebStatus](a, api.PathWebStatus), func(s api.WebStatus) (bool, error) {
 		own := slices.IndexFunc(s.Consoles, func(c api.WebConsole) bool { return c.Node == s.Node })
-		if own >= 0 && s.Consoles[own].Error == "" {
-			return s.Consoles[own], nil
+		other := slices.IndexFunc(s.Consoles, func(c api.WebConsole) bool { return c.Online && c.Error == "" })
+		switch {
+		case own >= 0 && s.Consoles[own].Error == "":
+			console = s.Consoles[own]
+			return true, nil
+		case time.Since(began) <= patience:
+		case other >= 0:
+			console = s.Consoles[other]
+			a.warn(s.Node + " does not serve the web console, so the link opens it on " + console.Node)
+			return true, nil
+		case own >= 0:
+			return false, api.Errorf(api.CodeUnreachable, "remove the cause, then run clusteradm web link again",
+				"%s cannot serve the web console: %s", s.Node, s.Consoles[own].Error)
 		}
-		if time.Since(began) > patience {
-			if i := slices.IndexFunc(s.Consoles, func(c api.WebConsole) bool { return c.Online && c.Error == "" }); i >= 0 {
-				a.warn(s.Node + " does not serve the web console, so the link opens it on " + s.Consoles[i].Node)
-				return s.Consoles[i], nil
-			}
-			if own >= 0 {
-				return api.WebConsole{}, api.Errorf(api.CodeUnreachable, "remove the cause, then run clusteradm web link again",
-					"%s cannot serve the web console: %s", s.Node, s.Consoles[own].Error)
-			}
-		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-			return api.WebConsole{}, api.Errorf(api.CodeTimeout, "clusteradm web status",
-				"no node has started the web console; check that listen.web is not off on every node")
-		}
-	}
+		return false, nil
+	})
+	return console, orTimeout(err, api.Errorf(api.CodeTimeout, "clusteradm web status",
+		"no node has started the web console; check that listen.web is not off on every node"))
 }
 
 // consoleHint returns the address of the web console, or the command that starts it. It returns ""

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 )
 
 const (
@@ -31,18 +32,13 @@ type Client struct {
 func (c Client) do(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	var last error
-	for ctx.Err() == nil || last == nil {
-		err := c.API.Do(ctx, method, path, in, out)
-		if err == nil || !temporary(api.AsError(err)) {
-			return err
-		}
-		if last == nil || ctx.Err() == nil { // an earlier error explains more than the timeout
-			last = err
-		}
-		sleep(ctx, retryPause)
+	_, err := poll.Until(ctx, poll.Loop{Interval: retryPause},
+		func(ctx context.Context) (any, error) { return nil, c.API.Do(ctx, method, path, in, out) },
+		func(any) (bool, error) { return true, nil })
+	if expired := poll.AsExpired(err); expired != nil {
+		return expired.Last
 	}
-	return last
+	return err
 }
 
 // once sends a request without repeating it, so that a wrong address is reported immediately.
@@ -50,11 +46,6 @@ func (c Client) once(ctx context.Context, method, path string, in, out any) erro
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	return c.API.Do(ctx, method, path, in, out)
-}
-
-func temporary(e *api.Error) bool {
-	return e.Code == api.CodeUnreachable || e.Code == api.CodeNoQuorum || e.Code == api.CodeTimeout ||
-		e.Reason == api.ReasonRateLimit
 }
 
 // sleep reports whether the time d has passed before ctx ended.
