@@ -9,12 +9,16 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
@@ -27,10 +31,13 @@ const (
 	defaultKeptBackups = 14
 	maxKeptBackups     = 1000
 	defaultFullEvery   = 14
-	backupPoll         = 200 * time.Millisecond
+	// maxOpenBackups is the number of volumes of a run that may be unfinished at a time.
+	maxOpenBackups = 8
+	// parallelBackups is the number of them that transfer data, unless the schedule limits the rate.
+	parallelBackups = 2
 )
 
-// backupJob backs up volumes, one after another.
+// backupJob backs up volumes, a few at a time.
 type backupJob struct {
 	localnode.Base
 	backups  *volumebackup.Backups
@@ -39,7 +46,7 @@ type backupJob struct {
 
 // backupProgress is the checkpoint of a run.
 type backupProgress struct {
-	// After is the UUID of the last finished volume. Volumes are backed up in the order of their UUIDs.
+	// After is the UUID up to which all volumes are finished. Volumes start in the order of their UUIDs.
 	After string `json:"after,omitempty"`
 }
 
@@ -131,41 +138,92 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
 	}
 	ids := backedUp(j.Storage(), p)
-	backUp := func(id string) (api.RunItem, error) { return j.backUp(ctx, r, p, id, "") }
+	var backUp backUpFunc = func(ctx context.Context, id string, yield func()) (api.RunItem, error) {
+		return j.backUp(ctx, r, p, id, "", yield)
+	}
 	if p.Service != "" {
 		taken, err := j.services.forRun(ctx, r, p.ScheduledService, baseOwner(r.schedule))
 		if ids = slices.Sorted(slices.Values(taken.Volumes)); len(ids) == 0 {
 			return err
 		}
-		backUp = func(id string) (api.RunItem, error) { return j.backUpTaken(ctx, r, p, id, &taken) }
+		backUp = func(ctx context.Context, id string, yield func()) (api.RunItem, error) {
+			return j.backUpTaken(ctx, r, p, id, &taken, yield)
+		}
 	}
 	var rest []string
 	err := checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
 		rest = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id <= progress.After })
 		result.Total = result.Done + result.Skipped + result.Failed + len(rest)
 	})
-	for ; err == nil && len(rest) > 0; rest = rest[1:] {
-		var item api.RunItem
-		if item, err = backUp(rest[0]); err == nil {
-			err = checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
-				progress.After = rest[0]
-				addItem(result, item)
-			})
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	parallel := parallelBackups
+	if p.Rate > 0 {
+		parallel = 1
+	}
+	return backUpAll(ctx, rest, parallel, backUp, func(ctx context.Context, id string, item api.RunItem) error {
+		return checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
+			progress.After = id
+			addItem(result, item)
+		})
+	})
+}
+
+// backUpFunc takes one volume to a result. It calls yield when the volume no longer transfers data, so
+// that the next volume starts. It returns an error only if the run is interrupted.
+type backUpFunc func(ctx context.Context, id string, yield func()) (api.RunItem, error)
+
+// backUpAll calls backUp for the given volumes, of which up to parallel have not yielded. It calls record
+// in the order of the volumes, because a checkpoint names only one volume. A new leader finds the
+// results of the later volumes in their jobs.
+func backUpAll(ctx context.Context, ids []string, parallel int, backUp backUpFunc,
+	record func(context.Context, string, api.RunItem) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxOpenBackups + 1) // one goroutine records
+	items := make([]chan api.RunItem, len(ids))
+	for i := range items {
+		items[i] = make(chan api.RunItem, 1)
+	}
+	group.Go(func() (err error) {
+		for i := 0; i < len(ids) && err == nil; i++ {
+			select {
+			case item := <-items[i]:
+				err = record(ctx, ids[i], item)
+			case <-ctx.Done():
+				err = context.Cause(ctx)
+			}
+		}
+		return err
+	})
+	transferring := semaphore.NewWeighted(int64(parallel))
+	for i := 0; i < len(ids) && transferring.Acquire(ctx, 1) == nil; i++ {
+		yield := sync.OnceFunc(func() { transferring.Release(1) })
+		group.Go(func() error {
+			defer yield()
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			item, err := backUp(ctx, ids[i], yield)
+			if err == nil {
+				items[i] <- item
+			}
+			return err
+		})
+	}
+	return group.Wait()
 }
 
 // backUpTaken is like backUp for a volume of a service's snapshot. The volume then keeps only the
 // snapshot of its last successful backup.
 func (j *backupJob) backUpTaken(ctx context.Context, r *run, p api.BackupSchedule, id string,
-	taken *services.Snapshot) (api.RunItem, error) {
+	taken *services.Snapshot, yield func()) (api.RunItem, error) {
 	v := j.Storage().Volumes[id]
 	if v == nil || v.Snapshot(taken.ID) == nil {
 		return api.RunItem{Name: nameOf(j.Storage(), id), State: api.RunFailed, Next: "clusteradm snapshot list",
 			Detail: "the snapshot or its volume was removed before the backup"}, nil
 	}
-	item, err := j.backUp(ctx, r, p, id, v.Snapshot(taken.ID).Name)
+	item, err := j.backUp(ctx, r, p, id, v.Snapshot(taken.ID).Name, yield)
 	if err != nil {
 		return item, err
 	}
@@ -181,9 +239,9 @@ func (j *backupJob) backUpTaken(ctx context.Context, r *run, p api.BackupSchedul
 	return item, ctx.Err()
 }
 
-// backUp takes one volume to a result. snapshot names the snapshot to back up, or is empty for a new
-// one. backUp returns an error only if the run is interrupted.
-func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id, snapshot string) (api.RunItem, error) {
+// backUp implements a backUpFunc. snapshot names the snapshot to back up, or is empty for a new one.
+func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id, snapshot string,
+	yield func()) (api.RunItem, error) {
 	v := j.Storage().Volumes[id]
 	if v == nil {
 		return deletedItem(r.schedule, id, len(p.Volumes) > 0), nil
@@ -191,17 +249,21 @@ func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id
 	if why := snapshots.Unsuitable(v); why != "" && len(p.Volumes) == 0 {
 		return api.RunItem{Name: v.Name, State: api.RunSkipped, Detail: why}, nil
 	}
-	// The request ID lets a new leader find the job that its predecessor has started.
-	started, err := j.backups.Start(context.WithoutCancel(ctx), p.Repository,
-		api.BackupCreate{Volume: id, Snapshot: snapshot, Verify: p.Verify,
-			BackupOptions: api.BackupOptions{Rate: p.Rate, RequestID: r.id}},
-		volumebackup.Policy{Schedule: r.schedule, Keep: p.Keep, FullEvery: p.FullEvery})
+	var started api.BackupJob
+	err := r.active.Retry(ctx, func() (err error) {
+		// The request ID lets a new leader find the job that its predecessor has started.
+		started, err = j.backups.Start(context.WithoutCancel(ctx), p.Repository,
+			api.BackupCreate{Volume: id, Snapshot: snapshot, Verify: p.Verify,
+				BackupOptions: api.BackupOptions{Rate: p.Rate, RequestID: r.id}},
+			volumebackup.Policy{Schedule: r.schedule, Keep: p.Keep, FullEvery: p.FullEvery})
+		return err
+	})
 	if err != nil {
 		return failedItem(v.Name, err), ctx.Err()
 	}
 	var results []string
 	for _, jobID := range []string{started.ID, volumebackup.CleanupID(started.ID)} {
-		switch ended, err := j.await(ctx, jobID); {
+		switch ended, err := j.await(ctx, jobID, yield); {
 		case err != nil:
 			return failedItem(v.Name, err), ctx.Err()
 		case ended.State == api.TaskStopped:
@@ -215,21 +277,15 @@ func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id
 	return api.RunItem{Name: v.Name, State: api.RunOK, Detail: strings.Join(results, "; ")}, nil
 }
 
-// await waits for the end of a job. If the run is stopped, it stops a backup too.
-func (j *backupJob) await(ctx context.Context, id string) (api.BackupJob, error) {
-	for {
-		latest, err := j.backups.Job(id)
-		if err != nil || latest.State.Finished() {
-			return latest, err
+// await waits for the end of a job, and yields at the latest then. If the run is stopped, it stops a
+// backup too.
+func (j *backupJob) await(ctx context.Context, id string, yield func()) (api.BackupJob, error) {
+	defer yield()
+	latest, err := j.backups.Await(ctx, id, yield)
+	if err != nil && errors.Is(context.Cause(ctx), corejob.ErrEnded) && latest.Kind == api.TaskBackup {
+		if _, err := j.backups.Stop(context.WithoutCancel(ctx), id); err != nil {
+			j.Log.Warn("cannot stop the backup of a stopped run", zap.String("job", id), zap.Error(err))
 		}
-		if j.Clock.Sleep(ctx, backupPoll) == nil {
-			continue
-		}
-		if errors.Is(context.Cause(ctx), errStopped) && latest.Kind == api.TaskBackup {
-			if _, err := j.backups.Stop(context.WithoutCancel(ctx), id); err != nil {
-				j.Log.Warn("cannot stop the backup of a stopped run", zap.String("job", id), zap.Error(err))
-			}
-		}
-		return latest, ctx.Err()
 	}
+	return latest, err
 }

@@ -3,13 +3,12 @@ package schedules
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 )
 
 const (
@@ -20,34 +19,27 @@ const (
 	patience = time.Minute
 )
 
-// errStopped is the cause with which a run's context is canceled after a user has stopped the run or
-// removed its schedule.
-var errStopped = errors.New("the run was stopped")
-
-// activeRun is a run that this node is performing.
-type activeRun struct {
-	id     string
-	cancel context.CancelCauseFunc
-}
-
-// run is a job's access to one run.
+// run is a job's access to one run. It implements corejob.Work. A stop ends the run's record at once,
+// so the run's context is then canceled with corejob.ErrEnded.
 type run struct {
 	s        *scheduler
 	schedule string
 	id       string
+	kind     string
 	params   json.RawMessage
+	active   *corejob.Run
 }
 
 // commit applies change to the schedule's record, unless the run has ended.
 func (r *run) commit(ctx context.Context, change func(*record) error) (*record, error) {
 	rec, err := r.s.update(ctx, r.schedule, func(rec *record) error {
 		if rec.Current != r.id {
-			return errStopped
+			return corejob.ErrEnded
 		}
 		return change(rec)
 	})
 	if err != nil && api.AsError(err).Code == api.CodeNotFound {
-		err = errStopped
+		err = corejob.ErrEnded
 	}
 	return rec, err
 }
@@ -98,54 +90,40 @@ func (s *scheduler) tick(termCtx context.Context) {
 	}
 
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.blocked = blocked
-	for name, a := range s.active {
-		if rec := all[name]; rec == nil || rec.Current != a.id {
-			a.cancel(errStopped)
-		}
-	}
+	s.mu.Unlock()
+
+	var runs []corejob.Job
 	for name, rec := range all {
-		// A new run also waits until the goroutine of a stopped run has returned.
-		if rec.Current != "" && s.active[name] == nil && termCtx.Err() == nil {
-			s.launchLocked(termCtx, &run{s: s, schedule: name, id: rec.Current, params: rec.Params}, rec.Job)
+		if rec.Current != "" {
+			runs = append(runs, corejob.Job{ID: rec.Current, Key: name, Work: func(active *corejob.Run) corejob.Work {
+				return &run{s: s, schedule: name, id: rec.Current, kind: rec.Job, params: rec.Params, active: active}
+			}})
 		}
 	}
+	s.runner.Sync(termCtx, runs)
 }
 
-func (s *scheduler) launchLocked(termCtx context.Context, r *run, kind string) {
-	ctx, cancel := context.WithCancelCause(termCtx)
-	s.active[r.schedule] = &activeRun{id: r.id, cancel: cancel}
-	s.Go(func() {
-		if err := s.perform(ctx, r, kind); err != nil && ctx.Err() == nil && !errors.Is(err, errStopped) {
-			s.Log.Warn("scheduled run interrupted; retrying", zap.String("schedule", r.schedule), zap.Error(err))
-			_ = s.Clock.Sleep(ctx, 5*time.Second) // the pause may be cut short
-		}
-		cancel(nil)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.active, r.schedule)
-	})
+// Load implements corejob.Work.
+func (r *run) Load(ctx context.Context) (stopping bool, err error) {
+	_, err = r.commit(ctx, func(*record) error { return nil })
+	return false, err
 }
 
-// perform runs a job to its end, and commits the result.
-func (s *scheduler) perform(ctx context.Context, r *run, kind string) error {
-	// The state of a new leader may not yet show that its predecessor has finished the run.
-	if err := s.Current(ctx); err != nil {
-		return err
+// Attempt implements corejob.Work.
+func (r *run) Attempt(ctx context.Context) error {
+	if j := r.s.jobs[r.kind]; j != nil {
+		return j.run(ctx, r)
 	}
-	if _, err := r.commit(ctx, func(*record) error { return nil }); err != nil {
-		return err
-	}
-	j := s.jobs[kind]
-	if j != nil {
-		if err := j.run(ctx, r); err != nil {
-			return err
-		}
-	}
+	return unknownJob(r.kind)
+}
+
+// Finish implements corejob.Work.
+func (r *run) Finish(ctx context.Context, cause error) error {
+	s := r.s
 	rec, err := r.commit(ctx, func(rec *record) error {
-		if j == nil {
-			addItem(&rec.Runs[0], failedItem(s.Self().Node, unknownJob(kind)))
+		if cause != nil {
+			addItem(&rec.Runs[0], failedItem(s.Self().Node, httpapi.Error(cause)))
 		}
 		rec.finish(s.Clock.Wall(), false)
 		return nil

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -35,23 +36,25 @@ type job interface {
 	// describe converts stored parameters to their form in the API.
 	describe(params json.RawMessage) (api.ScheduleJob, error)
 	// run performs a run, or continues it from its last checkpoint. It records failures as items of
-	// the run. If it returns an error, it is called again, possibly on another leader.
+	// the run. After a temporary error, it is called again, possibly on another leader. A refusal
+	// fails the run (corejob.IsRefusal).
 	run(ctx context.Context, r *run) error
 }
 
 // scheduler holds the state that the handlers and the leader task share.
 type scheduler struct {
 	localnode.Base
-	view func(context.Context) status.View
-	jobs map[string]job // by kind
+	view   func(context.Context) status.View
+	jobs   map[string]job // by kind
+	runner *corejob.Runner
 
 	mu      sync.Mutex
-	active  map[string]*activeRun // the runs that this node is performing, by schedule name
-	blocked map[string]string     // why the last attempt to start a due run failed, by schedule name
+	blocked map[string]string // why the last attempt to start a due run failed, by schedule name
 }
 
 func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
-	return &scheduler{Base: base, jobs: jobs, active: map[string]*activeRun{}, blocked: map[string]string{}}
+	return &scheduler{Base: base, jobs: jobs, blocked: map[string]string{},
+		runner: corejob.NewRunner("scheduled run", base.Host, base.Clock, base.Log)}
 }
 
 // New returns the feature of the control process that manages and runs schedules.

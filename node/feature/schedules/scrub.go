@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -176,7 +177,7 @@ func (w *scrubWorker) work(ctx context.Context) error {
 			err = w.advance(ctx, &item)
 		}
 	}
-	if errors.Is(err, errStopped) || errors.Is(context.Cause(ctx), errStopped) {
+	if errors.Is(err, corejob.ErrEnded) || errors.Is(context.Cause(ctx), corejob.ErrEnded) {
 		w.stopScrub(context.WithoutCancel(ctx))
 	}
 	return err

@@ -119,7 +119,7 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 	})
 }
 
-// source returns the job's volume and a snapshot of it, or a permanent error.
+// source returns the job's volume and a snapshot of it, or a refusal.
 func (r *runner) source(id uint64) (*storage.Volume, *storage.Snapshot, error) {
 	v := r.Storage().Volumes[r.current.Subject]
 	if v == nil {
@@ -143,7 +143,7 @@ func (r *runner) checkBase(ctx context.Context, v *storage.Volume, snapshot *sto
 	case !previous.Usable():
 		return "the snapshot of the previous backup no longer exists", nil
 	case !slices.ContainsFunc(snapshot.Nodes, p.RunsStorage):
-		return "", api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name, "no node with the snapshot is online")
+		return "", api.Errorf(api.CodeUnreachable, "clusteradm volume status "+v.Name, "no node with the snapshot is online")
 	case !slices.ContainsFunc(snapshot.Nodes, func(node string) bool { return previous.On(node) && p.RunsStorage(node) }):
 		return "no online replica has the snapshot of the previous backup", nil
 	}

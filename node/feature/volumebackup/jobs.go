@@ -36,7 +36,11 @@ func CleanupID(jobID string) string { return jobID + "-cleanup" }
 
 // admit returns an error if a job cannot be added.
 func (s *state) admit(j *job) error {
-	if s.job(j.ID) == nil && len(s.unfinished()) >= maxUnfinished {
+	switch unfinished := len(s.unfinished()); {
+	case s.job(j.ID) != nil:
+	case j.Policy.Schedule != "" && unfinished >= maxScheduled:
+		return api.Errorf(api.CodeConflict, "clusteradm backup job list", "the cluster has %d unfinished backup jobs", unfinished)
+	case unfinished >= maxUnfinished:
 		return api.Errorf(api.CodeRefused, "clusteradm backup job list",
 			"the cluster has reached its limit of %d unfinished backup jobs", maxUnfinished)
 	}
@@ -75,6 +79,28 @@ func (b *Backups) Job(id string) (api.BackupJob, error) {
 	return api.BackupJob{}, api.Errorf(api.CodeNotFound, "clusteradm backup job list", "backup job %.80q not found", id)
 }
 
+// Await waits until a job has finished, and returns the job. It calls waiting, which may be nil,
+// whenever it finds that the job makes no progress. It works only on the leader.
+func (b *Backups) Await(ctx context.Context, id string, waiting func()) (api.BackupJob, error) {
+	for {
+		_, _, applied := b.Cluster().Changed()
+		stalled := b.jobs.Stalled()
+		j, err := b.Job(id)
+		if err != nil || j.State.Finished() {
+			return j, err
+		}
+		if j.State == api.TaskWaiting && waiting != nil {
+			waiting()
+		}
+		select {
+		case <-applied:
+		case <-stalled:
+		case <-ctx.Done():
+			return j, ctx.Err()
+		}
+	}
+}
+
 // Stop requests that a job stops. It has no effect on a job that has finished.
 func (b *Backups) Stop(ctx context.Context, id string) (api.BackupJob, error) {
 	err := b.update(ctx, func(s *state) error {
@@ -102,14 +128,18 @@ func (b *Backups) describe(s *state, j *job) api.BackupJob {
 	if doc.State.Finished() {
 		return doc
 	}
-	a := b.activityOf(j.ID)
-	a.fill(&doc)
-	if _, leading := b.Leader(); !leading {
+	a, running := b.jobs.Status(j.ID)
+	fillProgress(&doc, a.Progress)
+	_, leading := b.Leader()
+	switch other := s.blocker(j); {
+	case !leading:
 		doc.State = api.TaskUnknown
-	} else if earlier := s.blocker(j); earlier != nil {
-		doc.State, doc.Why = api.TaskWaiting, "job "+earlier.ID+" must finish first"
-	} else if a.failure != nil {
-		doc.State, doc.Why, doc.Next, doc.Rate = api.TaskWaiting, a.failure.Message, a.failure.Next, 0
+	case other != nil && !running:
+		doc.State, doc.Why = api.TaskWaiting, mustFinishFirst(other.ID)
+	case a.Waiting != "":
+		doc.State, doc.Why, doc.Rate = api.TaskWaiting, a.Waiting, 0
+	case a.Failure != nil:
+		doc.State, doc.Why, doc.Next, doc.Rate = api.TaskWaiting, a.Failure.Message, a.Failure.Next, 0
 	}
 	return doc
 }

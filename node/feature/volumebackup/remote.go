@@ -11,34 +11,28 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
 // hangTime is how long a step may make no progress before it is killed.
 const hangTime = 15 * time.Minute
 
-// permanent marks an error after which a job fails. After any other error, a job tries again.
-type permanent struct {
-	cause  *api.Error
+// failure returns a refusal, after which a job fails (corejob.IsRefusal).
+func failure(next, format string, a ...any) error {
+	return api.Errorf(api.CodeRefused, next, format, a...)
+}
+
+// damageError is the refusal of a job that has found damage.
+type damageError struct {
+	error
 	damage *repo.Damage
 }
 
-func (e permanent) Error() string { return e.cause.Message }
-func (e permanent) Unwrap() error { return e.cause }
-
-func failure(next, format string, a ...any) permanent {
-	return permanent{cause: api.Errorf(api.CodeRefused, next, format, a...)}
-}
-
-func isPermanent(err error) bool {
-	_, ok := errors.AsType[permanent](err)
-	return ok
-}
+func (e damageError) Unwrap() error { return e.error }
 
 func damaged(repository string, d *repo.Damage) error {
-	e := failure("choose an undamaged backup from clusteradm backup list "+repository, "%v", d)
-	e.damage = d
-	return e
+	return damageError{failure("choose an undamaged backup from clusteradm backup list "+repository, "%v", d), d}
 }
 
 // onlineNodes returns the nodes that can access a repository now, sorted by name.
@@ -51,8 +45,8 @@ func (b *Backups) onlineNodes(ctx context.Context, r *repository) ([]string, err
 		return !p.RunsStorage(node) || len(r.Nodes) > 0 && !slices.Contains(r.Nodes, node)
 	})
 	if len(nodes) == 0 {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
-			"no storage node with access to repository %s is online", r.Name)
+		return nil, corejob.Temporary(api.Errorf(api.CodeRefused, "clusteradm node list",
+			"no storage node with access to repository %s is online", r.Name))
 	}
 	return nodes, nil
 }
@@ -82,8 +76,8 @@ func (b *Backups) runStep(ctx context.Context, node, jobID string, r *repository
 		return result, failure("clusteradm backup list "+r.Name, "repository %s: %s", r.Name, result.Error)
 	}
 	// The code is not api.CodeUnreachable, for which a client would repeat the request on another node.
-	return result, api.Errorf(api.CodeRefused, fmt.Sprintf("make sure that %s can access %s", node, r.Location),
-		"repository %s on %s: %s", r.Name, node, result.Error)
+	return result, corejob.Temporary(api.Errorf(api.CodeRefused, fmt.Sprintf("make sure that %s can access %s", node, r.Location),
+		"repository %s on %s: %s", r.Name, node, result.Error))
 }
 
 func (b *Backups) followStep(ctx context.Context, node string, q stepPoll, observe func(repo.Progress)) (stepStatus, error) {

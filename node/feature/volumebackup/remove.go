@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -53,19 +54,8 @@ func (r *runner) runRemove(ctx context.Context) (outcome, error) {
 	if paused && r.current.Scope == scopeExpired { // the schedule's next run removes these backups too
 		return outcome{text: "no backup was removed, because automatic erasure is paused"}, nil
 	}
-	if len(r.current.Remove) == 0 {
-		c, err := r.catalog(ctx, step{Kind: stepList, Backup: r.current.Backup})
-		if err != nil {
-			return outcome{}, err
-		}
-		ids, err := r.current.selectRemovals(c, r.Self().Cluster)
-		if err != nil || len(ids) == 0 {
-			return outcome{text: "no backup had to be removed"}, err
-		}
-		// A backup cannot be selected again once its manifest has been deleted.
-		if err := r.commit(ctx, func(_ *state, j *job) { j.Remove = ids }); err != nil {
-			return outcome{}, err
-		}
+	if err := r.selectBackups(ctx); err != nil || len(r.current.Remove) == 0 {
+		return outcome{text: "no backup had to be removed"}, err
 	}
 	j := r.current
 	for _, s := range j.removalSteps() {
@@ -87,12 +77,47 @@ func (r *runner) runRemove(ctx context.Context) (outcome, error) {
 	}}, nil
 }
 
-// selectRemovals returns the backups that the job removes, each before its parent.
-func (j *job) selectRemovals(c repo.Catalog, clusterID string) ([]string, error) {
+// selectBackups commits the backups that the job removes, unless an earlier attempt has done so. A backup
+// cannot be selected again once its manifest has been deleted.
+func (r *runner) selectBackups(ctx context.Context) error {
+	for len(r.current.Remove) == 0 {
+		c, err := r.catalog(ctx, step{Kind: stepList, Backup: r.current.Backup})
+		if err != nil {
+			return err
+		}
+		s, err := r.state()
+		if err != nil {
+			return err
+		}
+		ids, err := r.current.selectRemovals(c, r.Self().Cluster, s.readers(r.current.Repository))
+		if err != nil || len(ids) == 0 {
+			return err
+		}
+		var reader string
+		if err := r.commit(ctx, func(s *state, j *job) { reader = s.beginRemoval(j, ids) }); err != nil {
+			return err
+		}
+		if reader == "" || r.current.Scope == scopeExpired {
+			continue
+		}
+		err = r.run.Wait(mustFinishFirst(reader), func() error {
+			_, err := r.Await(ctx, reader, nil)
+			return err
+		})
+		if err != nil {
+			return corejob.Temporary(err)
+		}
+	}
+	return nil
+}
+
+// selectRemovals returns the backups that the job removes, each before its parent. A backup that is being
+// read does not expire, so a long restore delays neither the schedule nor the volume's next backup.
+func (j *job) selectRemovals(c repo.Catalog, clusterID string, readers map[string]*job) ([]string, error) {
 	switch e := c.Find(j.Backup); {
 	case j.Scope == scopeExpired:
 		return c.Expired(func(e repo.Entry) bool {
-			return e.Cluster == clusterID && e.Schedule == j.Policy.Schedule && e.Volume.UUID == j.Subject
+			return e.Cluster == clusterID && e.Schedule == j.Policy.Schedule && e.Volume.UUID == j.Subject && readers[e.ID] == nil
 		}, j.Policy.Keep, j.Backup), nil
 	case j.Scope == scopeAbandoned && (e == nil || !e.Incomplete):
 		return nil, nil

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -63,8 +64,7 @@ func (b *Backups) repository(name string) (*repository, error) {
 			return r, nil
 		}
 	}
-	return nil, permanent{cause: api.Errorf(api.CodeNotFound, "clusteradm backup repository list",
-		"backup repository %.80q not found", name)}
+	return nil, api.Errorf(api.CodeNotFound, "clusteradm backup repository list", "backup repository %.80q not found", name)
 }
 
 // unseal returns a repository with its secrets.
@@ -73,7 +73,8 @@ func (b *Backups) unseal(ctx context.Context, name string) (*repository, error) 
 	if err != nil {
 		return nil, err
 	}
-	return r, b.Keys.OpenSetting(ctx, repositoryPrefix+name, r.sealed, &r.secrets)
+	// This node may not have received the current sealing key yet.
+	return r, corejob.Temporary(b.Keys.OpenSetting(ctx, repositoryPrefix+name, r.sealed, &r.secrets))
 }
 
 func (b *Backups) listRepositories(status.View) (out []api.Repository) {
@@ -184,7 +185,7 @@ func (b *Backups) connect(ctx context.Context, r *repository, passphrase string)
 	}
 	if r.version == 0 {
 		result, err := b.runStep(ctx, nodes[0], "", r, step{Kind: stepInit, Passphrase: passphrase}, nil)
-		if isPermanent(err) {
+		if corejob.IsRefusal(err) {
 			return false, api.Errorf(api.CodeRefused, "use --passphrase-file as when the repository was created, "+
 				"or choose an empty location", "%v", err)
 		} else if err != nil {

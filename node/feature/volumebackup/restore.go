@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
@@ -154,5 +155,7 @@ func (r *runner) runRestore(ctx context.Context) (outcome, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, commitTime)
 	defer cancel()
-	return outcome{text: fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name)}, r.admin.FinishLoad(ctx, j.Target)
+	// After an error, the next attempt finds out whether the filled volume is lost.
+	return outcome{text: fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name)},
+		corejob.Temporary(r.admin.FinishLoad(ctx, j.Target))
 }

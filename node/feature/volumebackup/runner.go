@@ -8,65 +8,35 @@ import (
 	"slices"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
 const (
-	// The pause after a failed attempt doubles within these limits.
-	minPause = 500 * time.Millisecond
-	maxPause = 30 * time.Second
 	// checkpointInterval is how often a checkpoint is written to the Raft log.
 	checkpointInterval = 30 * time.Second
+	// minRefusals is how often a repository must refuse a job before the job fails, so that a stray
+	// response does not end it. The job also gets one attempt for each node, because only one node
+	// may be missing the permission.
+	minRefusals = 3
 )
 
-var (
-	errStopped  = errors.New("the job was stopped")
-	errFinished = errors.New("the job has already finished")
-)
-
-// runner drives one job on the leader.
+// runner is the work of one job on the leader. It implements corejob.Work.
 type runner struct {
 	*Backups
-	id   string
-	stop context.CancelCauseFunc
+	id  string
+	run *corejob.Run
 
-	current    job   // as it was last committed
-	failures   int   // counts the failed attempts, and so selects another node
-	checkpoint int64 // may be ahead of current.Checkpoint
-
-	activity activity // guarded by Backups.mu
+	current    job     // as it was last committed
+	checkpoint int64   // may be ahead of current.Checkpoint
+	refusals   int     // counts the steps that the repository has refused since the last progress
+	result     outcome // of the last attempt
 }
 
-// activity is what only the leader knows about a job.
-type activity struct {
-	node     string
-	progress repo.Progress
-	rate     int64
-	// failure is the error of the last attempt, unless the job has made progress since.
-	failure      *api.Error
-	failingSince time.Time
-}
-
-func (a activity) fill(doc *api.BackupJob) {
-	doc.Node, doc.Done, doc.Size, doc.Resumed, doc.Rate = a.node, a.progress.Done, a.progress.Size, a.progress.Resumed, a.rate
-}
-
-func (b *Backups) activityOf(id string) activity {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if r := b.runners[id]; r != nil {
-		return r.activity
-	}
-	return activity{}
-}
-
-func (r *runner) note(change func(*activity)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	change(&r.activity)
+func fillProgress(doc *api.BackupJob, p corejob.Progress) {
+	doc.Node, doc.Done, doc.Size, doc.Resumed, doc.Rate = p.Node, p.Done, p.Size, p.Resumed, p.Rate
 }
 
 // outcome is the result of a successful job.
@@ -75,110 +45,50 @@ type outcome struct {
 	record func(*state) // commits the job's effects together with its end; may be nil
 }
 
-// tick starts and stops runners. They continue until termCtx is canceled.
+// tick runs the jobs that no other job blocks. They continue until termCtx is canceled.
 func (b *Backups) tick(termCtx context.Context) {
 	s, _ := b.state() // problems reports the error
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	var jobs []corejob.Job
 	for _, j := range s.unfinished() {
-		if b.runners[j.ID] == nil && (j.Stopping || s.blocker(j) == nil) && termCtx.Err() == nil {
-			b.launchLocked(termCtx, j.ID)
-		}
-		if r := b.runners[j.ID]; r != nil && j.Stopping {
-			r.stop(errStopped)
+		if _, running := b.jobs.Status(j.ID); running || j.Stopping || s.blocker(j) == nil {
+			jobs = append(jobs, corejob.Job{ID: j.ID, Stopping: j.Stopping,
+				Work: func(run *corejob.Run) corejob.Work { return &runner{Backups: b, id: j.ID, run: run} }})
 		}
 	}
+	b.jobs.Sync(termCtx, jobs)
 }
 
-func (b *Backups) launchLocked(termCtx context.Context, id string) {
-	ctx, stop := context.WithCancelCause(termCtx)
-	r := &runner{Backups: b, id: id, stop: stop}
-	b.runners[id] = r
-	b.Go(func() {
-		defer stop(nil)
-		if err := r.run(termCtx, ctx); err != nil && termCtx.Err() == nil && !errors.Is(err, errFinished) {
-			r.noteFailure(err)
-			_ = b.Clock.Sleep(termCtx, 5*time.Second) // the pause may be cut short
-		}
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		delete(b.runners, id)
-	})
+// Load implements corejob.Work.
+func (r *runner) Load(ctx context.Context) (stopping bool, err error) {
+	err = r.commit(ctx, func(*state, *job) {})
+	r.checkpoint = r.current.Checkpoint
+	return r.current.Stopping, err
 }
 
-// run takes the job to its end. If it returns an error, tick starts another runner.
-func (r *runner) run(termCtx, ctx context.Context) error {
-	// The state of a new leader may not yet show what its predecessor has done.
-	if err := r.Current(termCtx); err != nil {
-		return err
-	}
-	if err := r.commit(termCtx, func(*state, *job) {}); err != nil {
-		return err
-	}
-	if r.checkpoint = r.current.Checkpoint; r.current.Stopping {
-		r.stop(errStopped)
-	}
-	result, cause := r.persist(ctx)
-	if termCtx.Err() != nil {
-		return termCtx.Err()
-	}
-	if cause != nil && r.current.Kind == api.TaskBackupRestore {
-		if err := r.discardTarget(termCtx, &r.current); err != nil {
-			return err
-		}
-	}
-	return r.finish(termCtx, result, cause)
-}
-
-// persist repeats attempts until the job succeeds, fails permanently or is stopped.
-func (r *runner) persist(ctx context.Context) (outcome, error) {
-	for pause := minPause; ctx.Err() == nil; pause = min(2*pause, maxPause) {
-		result, err := r.attempt(ctx)
-		if err == nil || isPermanent(err) {
-			return result, err
-		}
-		if r.activityOf(r.id).failure == nil {
-			pause = minPause
-		}
-		if ctx.Err() == nil {
-			r.noteFailure(err)
-		}
-		_ = r.Clock.Sleep(ctx, pause) // the loop checks the context
-	}
-	return outcome{}, context.Cause(ctx)
-}
-
-func (r *runner) attempt(ctx context.Context) (outcome, error) {
+// Attempt implements corejob.Work.
+func (r *runner) Attempt(ctx context.Context) (err error) {
 	switch r.current.Kind {
 	case api.TaskBackup:
-		return r.runBackup(ctx)
+		r.result, err = r.runBackup(ctx)
 	case api.TaskBackupVerify:
-		return r.runVerify(ctx)
+		r.result, err = r.runVerify(ctx)
 	case api.TaskBackupRestore:
-		return r.runRestore(ctx)
+		r.result, err = r.runRestore(ctx)
 	case api.TaskBackupRemove:
-		return r.runRemove(ctx)
+		r.result, err = r.runRemove(ctx)
+	default:
+		err = failure("upgrade clusterd on every node", "this version of clusterd has no job %q", r.current.Kind)
 	}
-	return outcome{}, failure("upgrade clusterd on every node", "this version of clusterd has no job %q", r.current.Kind)
-}
-
-func (r *runner) noteFailure(err error) {
-	r.Log.Warn("backup job interrupted; retrying", zap.String("job", r.id), zap.Error(err))
-	r.failures++
-	r.note(func(a *activity) {
-		if a.failure == nil {
-			a.failingSince = r.Clock.Wall()
-		}
-		a.failure = api.AsError(err)
-	})
+	return err
 }
 
 // commit applies change to the job's record, unless the job has finished.
 func (r *runner) commit(ctx context.Context, change func(*state, *job)) error {
 	var j *job
 	err := r.update(ctx, func(s *state) error {
-		if j = s.job(r.id); j == nil || j.State.Finished() {
-			return errFinished
+		j = s.job(r.id)
+		if j == nil || j.State.Finished() {
+			return corejob.ErrEnded
 		}
 		change(s, j)
 		return nil
@@ -191,6 +101,11 @@ func (r *runner) commit(ctx context.Context, change func(*state, *job)) error {
 
 // step runs a step on one of the repository's nodes. It tries the preferred nodes first.
 func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepStatus, error) {
+	release, err := r.takeSlot(ctx)
+	if err != nil {
+		return stepStatus{}, err
+	}
+	defer release()
 	where, err := r.unseal(ctx, r.current.Repository)
 	if err != nil {
 		return stepStatus{}, err
@@ -199,11 +114,20 @@ func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepSta
 	if err != nil {
 		return stepStatus{}, err
 	}
+	// Each failed attempt selects another node.
 	first := max(0, slices.IndexFunc(nodes, func(node string) bool { return slices.Contains(preferred, node) }))
-	node := nodes[(first+r.failures)%len(nodes)]
-	r.note(func(a *activity) { a.node = node })
+	node := nodes[(first+r.run.Status().Failures)%len(nodes)]
+	r.run.Report(func(p *corejob.Progress) { p.Node = node })
 	s.Rate, s.Checkpoint = r.current.Limit, r.checkpoint
-	return r.runStep(ctx, node, r.id, where, s, r.observer(ctx))
+	result, err := r.runStep(ctx, node, r.id, where, s, r.observer(ctx))
+	if result.Refused {
+		r.refusals++
+		if r.refusals >= max(minRefusals, len(nodes)) {
+			return result, failure("make sure that "+where.Location+" has free space and permits this access, "+
+				"then repeat the command", "%v", err)
+		}
+	}
+	return result, err
 }
 
 // observer returns the function that records the progress of a step that starts now.
@@ -212,14 +136,17 @@ func (r *runner) observer(ctx context.Context) func(repo.Progress) {
 	nextCommit := began.Add(checkpointInterval)
 	return func(p repo.Progress) {
 		now := r.Clock.Now()
-		r.note(func(a *activity) {
-			// A restore reads ahead even if it cannot write, so only its checkpoint proves progress.
-			if p.Checkpoint > r.checkpoint || r.current.Kind == api.TaskBackup && p.Done > p.Resumed {
-				a.failure = nil
-			}
-			a.progress, a.rate = p, int64(float64(p.Done-p.Resumed)/max(now.Sub(began).Seconds(), 0.001))
+		// A restore reads ahead even if it cannot write, so only its checkpoint proves progress.
+		if p.Checkpoint > r.checkpoint || r.current.Kind == api.TaskBackup && p.Done > p.Resumed {
+			r.run.Progressed()
+			r.refusals = 0
+		}
+		r.run.Report(func(shown *corejob.Progress) {
+			shown.Done, shown.Size, shown.Resumed = p.Done, p.Size, p.Resumed
+			shown.Rate = int64(float64(p.Done-p.Resumed) / max(now.Sub(began).Seconds(), 0.001))
 		})
-		if r.checkpoint = max(r.checkpoint, p.Checkpoint); now >= nextCommit {
+		r.checkpoint = max(r.checkpoint, p.Checkpoint)
+		if now >= nextCommit {
 			nextCommit = now.Add(checkpointInterval)
 			// Without this checkpoint, the next leader only repeats more work.
 			_ = r.commit(ctx, func(_ *state, j *job) { j.Checkpoint = r.checkpoint })
@@ -227,12 +154,17 @@ func (r *runner) observer(ctx context.Context) func(repo.Progress) {
 	}
 }
 
-// finish commits the end of the job. The argument cause is nil if the job has succeeded.
-func (r *runner) finish(ctx context.Context, result outcome, cause error) error {
-	last := r.activityOf(r.id)
+// Finish implements corejob.Work.
+func (r *runner) Finish(ctx context.Context, cause error) error {
+	if cause != nil && r.current.Kind == api.TaskBackupRestore {
+		if err := r.discardTarget(ctx, &r.current); err != nil {
+			return err
+		}
+	}
+	last := r.run.Status().Progress
 	err := r.commit(ctx, func(s *state, j *job) {
-		last.fill(&j.BackupJob)
-		s.finish(j, r.Clock.Wall().UTC(), result, cause)
+		fillProgress(&j.BackupJob, last)
+		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
 	})
 	if j := r.current.BackupJob; err == nil {
 		r.Event("backup.job-finished", fmt.Sprintf("%s: %s", title(j), cmp.Or(j.Result, j.Why, string(j.State))),
@@ -244,16 +176,20 @@ func (r *runner) finish(ctx context.Context, result outcome, cause error) error 
 func (s *state) finish(j *job, now time.Time, result outcome, cause error) {
 	s.trim()
 	j.Ended, j.Remove = now, nil
-	switch failed, ok := errors.AsType[permanent](cause); {
+	switch {
 	case cause == nil:
-		if j.State, j.Result = api.TaskDone, result.text; result.record != nil {
+		j.State, j.Result = api.TaskDone, result.text
+		if result.record != nil {
 			result.record(s)
 		}
-	case ok:
-		j.State, j.Why, j.Next = api.TaskFailed, failed.cause.Message, failed.cause.Next
-		s.recordDamage(j.Repository, failed.damage)
-	default:
+	case errors.Is(cause, corejob.ErrStopped):
 		j.State = api.TaskStopped
+	default:
+		e := httpapi.Error(cause)
+		j.State, j.Why, j.Next = api.TaskFailed, e.Message, e.Next
+		if found, ok := errors.AsType[damageError](cause); ok {
+			s.recordDamage(j.Repository, found.damage)
+		}
 	}
 	if j.Kind == api.TaskBackup {
 		s.afterBackup(j)

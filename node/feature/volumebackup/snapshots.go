@@ -31,13 +31,11 @@ func (r *runner) takeSnapshot(ctx context.Context) (uint64, error) {
 	if err == nil {
 		return id, nil
 	}
-	// A volume that stays offline must not hold up the other volumes of a schedule.
-	e := httpapi.Error(err)
-	if r.failures+1 >= snapshotAttempts && ctx.Err() == nil ||
-		slices.Contains([]api.Code{api.CodeRefused, api.CodeNotFound, api.CodeExists}, e.Code) {
-		return 0, permanent{cause: e}
+	// A volume that stays offline must not keep a schedule's run from ending.
+	if e := httpapi.Error(err); r.run.Status().Failures+1 >= snapshotAttempts && ctx.Err() == nil {
+		return 0, failure(e.Next, "%s", e.Message)
 	}
-	return 0, e
+	return 0, err
 }
 
 // snapshotAttempts is how often a job tries to take its snapshot. The attempts outlast a failover.

@@ -16,8 +16,9 @@ const (
 	// maxUnfinished and maxFinished bound the setting, which every change writes to the Raft log.
 	maxUnfinished = 64
 	maxFinished   = 40
-	// maxParallel is the number of jobs of one kind that use a repository at a time.
-	maxParallel = 2
+	// maxScheduled is the number of unfinished jobs at which schedules wait, so that a restore can
+	// still be added.
+	maxScheduled = maxUnfinished - 16
 	// commitTime limits one change of the cluster state.
 	commitTime = 30 * time.Second
 )
@@ -136,30 +137,6 @@ func (s *state) clearDamage(repository string, ids ...string) {
 	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool {
 		return d.Repository == repository && slices.Contains(ids, d.Backup)
 	})
-}
-
-// blocker returns an earlier job that must finish before j may start, or nil. A removal excludes all
-// other jobs on the same volume's backups, so that no backup loses its parent.
-func (s *state) blocker(j *job) *job {
-	sameKind := 0
-	for _, earlier := range s.Jobs {
-		if earlier.ID == j.ID {
-			break
-		}
-		if earlier.State.Finished() || earlier.Repository != j.Repository {
-			continue
-		}
-		if earlier.Kind == j.Kind {
-			sameKind++
-		}
-		related := earlier.Subject == j.Subject || earlier.Subject == "" || j.Subject == ""
-		exclusive := earlier.Kind == api.TaskBackupRemove || j.Kind == api.TaskBackupRemove ||
-			earlier.Kind == api.TaskBackup && j.Kind == api.TaskBackup
-		if related && exclusive || sameKind == maxParallel {
-			return earlier
-		}
-	}
-	return nil
 }
 
 // trim drops the jobs that ended first.

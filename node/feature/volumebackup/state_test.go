@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
@@ -17,17 +18,29 @@ func jobOf(kind api.TaskKind, repository, subject string) *job {
 
 func TestJobsExcludeEachOther(t *testing.T) {
 	const write, read, remove = api.TaskBackup, api.TaskBackupRestore, api.TaskBackupRemove
+	removing := func(ids ...string) *job {
+		j := jobOf(remove, "r", "v")
+		j.Remove = ids
+		return j
+	}
+	// The volume of a backup without a manifest is unknown, but its ID has a hash of the volume.
+	incomplete := jobOf(remove, "r", "")
+	incomplete.Backup = repo.NewID(time.Now(), "v")
 	for name, tc := range map[string]struct {
 		jobs    []*job
 		blocked bool
 	}{
-		"two backups of a volume":       {[]*job{jobOf(write, "r", "v"), jobOf(write, "r", "v")}, true},
-		"removal during a backup":       {[]*job{jobOf(write, "r", "v"), jobOf(remove, "r", "v")}, true},
-		"restore during a removal":      {[]*job{jobOf(remove, "r", "v"), jobOf(read, "r", "v")}, true},
-		"removal for an unknown volume": {[]*job{jobOf(read, "r", "v"), jobOf(remove, "r", "")}, true},
-		"third backup":                  {[]*job{jobOf(write, "r", "u"), jobOf(write, "r", "v"), jobOf(write, "r", "w")}, true},
-		"restore during backups":        {[]*job{jobOf(write, "r", "u"), jobOf(write, "r", "v"), jobOf(read, "r", "v")}, false},
-		"another repository":            {[]*job{jobOf(write, "r", "v"), jobOf(write, "s", "v")}, false},
+		"two backups of a volume":                   {[]*job{jobOf(write, "r", "v"), jobOf(write, "r", "v")}, true},
+		"removal during a backup":                   {[]*job{jobOf(write, "r", "v"), jobOf(remove, "r", "v")}, true},
+		"restore of a backup that is being removed": {[]*job{removing("b"), jobOf(read, "r", "v")}, true},
+		"restore during another removal":            {[]*job{removing("a"), jobOf(read, "r", "v")}, false},
+		"restore behind a blocked removal":          {[]*job{jobOf(write, "r", "v"), removing(), jobOf(read, "r", "v")}, false},
+		"removal during a restore":                  {[]*job{jobOf(read, "r", "v"), removing()}, false},
+		"incomplete backup of the volume":           {[]*job{jobOf(write, "r", "v"), incomplete}, true},
+		"incomplete backup of another volume":       {[]*job{jobOf(write, "r", "w"), incomplete}, false},
+		"backup behind a blocked one":               {[]*job{jobOf(write, "r", "v"), jobOf(write, "r", "v"), jobOf(write, "r", "w")}, false},
+		"restore during backups":                    {[]*job{jobOf(write, "r", "u"), jobOf(write, "r", "v"), jobOf(read, "r", "v")}, false},
+		"another repository":                        {[]*job{jobOf(write, "r", "v"), jobOf(write, "s", "v")}, false},
 	} {
 		s, last := state{Jobs: tc.jobs}, tc.jobs[len(tc.jobs)-1]
 		if blocked := s.blocker(last) != nil; blocked != tc.blocked {
@@ -37,6 +50,37 @@ func TestJobsExcludeEachOther(t *testing.T) {
 			t.Errorf("%s: still blocked after the first job", name)
 		}
 	}
+}
+
+func TestBackupThatIsBeingReadIsNotRemoved(t *testing.T) {
+	reader, removal := jobOf(api.TaskBackupRestore, "r", "v"), jobOf(api.TaskBackupRemove, "r", "v")
+	s := state{Jobs: []*job{removal, reader}}
+	if got := s.beginRemoval(removal, []string{"b", "a"}); got != reader.ID || removal.Remove != nil {
+		t.Errorf("the removal of %v has begun, and waits for %q", removal.Remove, got)
+	}
+
+	entry := func(id, parent string) repo.Entry {
+		return repo.Entry{Manifest: repo.Manifest{ID: id, Parent: parent, Volume: repo.Volume{UUID: "v"}}}
+	}
+	removal.Scope, removal.Backup, removal.Policy.Keep = scopeExpired, "new", 1
+	ids, err := removal.selectRemovals(repo.Catalog{entry("old", ""), entry("a", ""), entry("b", "a"), entry("new", "")}, "",
+		s.readers("r"))
+	if err != nil || s.beginRemoval(removal, ids) != "" || !slices.Equal(removal.Remove, []string{"old"}) {
+		t.Errorf("the retention selects %v and removes %v: %v", ids, removal.Remove, err)
+	}
+}
+
+func TestSchedulesLeaveRoomForARestore(t *testing.T) {
+	var s state
+	for range maxScheduled {
+		s.Jobs = append(s.Jobs, jobOf(api.TaskBackup, "r", "v"))
+	}
+	scheduled := jobOf(api.TaskBackup, "r", "v")
+	scheduled.Policy.Schedule = "nightly"
+	if err := s.admit(scheduled); err == nil || corejob.IsRefusal(err) {
+		t.Errorf("a scheduled backup gets %v, want a temporary error", err)
+	}
+	must(t, s.admit(jobOf(api.TaskBackupRestore, "r", "v")))
 }
 
 func TestCleanupRemovesOnlyItsOwnBackups(t *testing.T) {
@@ -50,7 +94,7 @@ func TestCleanupRemovesOnlyItsOwnBackups(t *testing.T) {
 	}{
 		"success":                    {nil, false, []string{"old"}},
 		"failure":                    {failure("", "lost"), true, []string{"b"}},
-		"stop":                       {errStopped, true, []string{"b"}},
+		"stop":                       {corejob.ErrStopped, true, []string{"b"}},
 		"failure after the manifest": {failure("", "lost"), false, nil},
 	} {
 		c := repo.Catalog{entry("foreign", "other", "s", "v"), entry("manual", "c", "", "v"), entry("neighbor", "c", "s", "w"),
@@ -60,7 +104,7 @@ func TestCleanupRemovesOnlyItsOwnBackups(t *testing.T) {
 		j.Policy = Policy{Schedule: "s", Keep: 1}
 		s := state{Jobs: []*job{j}}
 		s.finish(j, time.Now(), outcome{}, tc.cause)
-		if got, err := s.job(CleanupID(j.ID)).selectRemovals(c, "c"); err != nil || !slices.Equal(got, tc.want) {
+		if got, err := s.job(CleanupID(j.ID)).selectRemovals(c, "c", nil); err != nil || !slices.Equal(got, tc.want) {
 			t.Errorf("%s: removes %v, %v", name, got, err)
 		}
 	}

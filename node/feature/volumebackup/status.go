@@ -71,8 +71,9 @@ func (b *Backups) problems(p status.View) (out []api.Problem) {
 			"backup remove "+d.Repository+" "+d.Backup+" --dependents")
 	}
 	for _, j := range s.unfinished() {
-		if a := b.activityOf(j.ID); a.failure != nil && b.Clock.Wall().Sub(a.failingSince) > stalledAfter {
-			add(api.ProblemBackupStalled, j.ID, "the job to "+title(j.BackupJob)+" makes no progress", a.failure.Message,
+		a, _ := b.jobs.Status(j.ID)
+		if a.Failure != nil && a.Waiting == "" && b.Clock.Wall().Sub(a.FailingSince) > stalledAfter {
+			add(api.ProblemBackupStalled, j.ID, "the job to "+title(j.BackupJob)+" makes no progress", a.Failure.Message,
 				"fix the cause, and the job continues automatically; or stop the job", "backup job stop "+j.ID)
 		}
 	}

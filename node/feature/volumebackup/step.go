@@ -63,8 +63,10 @@ type stepStatus struct {
 	Finished bool   `json:"finished,omitempty"`
 	Error    string `json:"error,omitempty"`
 	// Permanent reports that the step would fail again.
-	Permanent bool         `json:"permanent,omitempty"`
-	Damage    *repo.Damage `json:"damage,omitempty"`
+	Permanent bool `json:"permanent,omitempty"`
+	// Refused reports that the repository has denied the access, or is full.
+	Refused bool         `json:"refused,omitempty"`
+	Damage  *repo.Damage `json:"damage,omitempty"`
 
 	Access  repo.Access  `json:"access,omitzero"`
 	Created bool         `json:"created,omitempty"`
@@ -117,6 +119,7 @@ func (x *execution) report(p repo.Progress) {
 func (x *execution) finish(err error) error {
 	if x.result.Finished = true; err != nil {
 		x.result.Error = fmt.Sprintf("%.500s", err.Error())
+		x.result.Refused = objectstore.IsRefusal(err)
 		x.result.Permanent = errors.As(err, &x.result.Damage) || errors.Is(err, repo.ErrNotFound) ||
 			errors.Is(err, repo.ErrPassphrase) || errors.Is(err, repo.ErrNotEncrypted) ||
 			x.Kind == stepWrite && errors.Is(err, block.ErrMedium)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
@@ -23,19 +24,21 @@ type Backups struct {
 	RefuseRemoval func(repository string) error
 
 	admin     *volumes.Admin
+	jobs      *corejob.Runner
 	processes processes
 	cache     stateCache
 
 	// configuring keeps jobs from being added while their repository is removed.
 	configuring sync.RWMutex
 
-	mu      sync.Mutex
-	runners map[string]*runner // the jobs that this node is driving, by ID
+	mu    sync.Mutex
+	slots map[slotKey]chan struct{} // holds a token for each running step
 }
 
 // New returns the backups of a control process.
 func New(deps feature.Deps, admin *volumes.Admin) *Backups {
-	return &Backups{Deps: deps, admin: admin, runners: map[string]*runner{},
+	return &Backups{Deps: deps, admin: admin, slots: map[slotKey]chan struct{}{},
+		jobs: corejob.NewRunner("backup job", deps.Host, deps.Clock, deps.Log),
 		processes: processes{ctx: deps.Context, runDir: deps.Config.RunDir, binary: deps.Binary,
 			byKey: map[string]*process{}, live: map[string]int{}}}
 }

@@ -71,6 +71,11 @@ func NewID(t time.Time, volume string) string {
 // volumeTag returns the digits that the IDs of all backups of a volume share.
 func volumeTag(id string) string { return idPattern.ReplaceAllString(id, "$1") }
 
+// MayBelongTo reports whether the backup with the given ID may be of the volume with the given UUID.
+func MayBelongTo(id, volume string) bool {
+	return CheckID(id) != nil || volumeTag(id) == fmt.Sprintf("%.2x", sha256.Sum256([]byte(volume)))
+}
+
 // CheckID returns an error unless id has the form of a backup's ID.
 func CheckID(id string) error {
 	if !idPattern.MatchString(id) {

@@ -1,0 +1,106 @@
+package volumebackup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// maxParallel is the number of steps of one kind of job that use a repository at a time. It bounds the
+// memory of their processes.
+const maxParallel = 4
+
+// reads reports whether a job only reads its backup and that backup's parents.
+func (j *job) reads() bool { return j.Kind == api.TaskBackupRestore || j.Kind == api.TaskBackupVerify }
+
+// mayShareVolume reports whether two jobs may use the backups of the same volume.
+func mayShareVolume(a, b *job) bool {
+	switch {
+	case a.Subject != "" && b.Subject != "":
+		return a.Subject == b.Subject
+	case a.Subject != "":
+		return repo.MayBelongTo(b.Backup, a.Subject)
+	case b.Subject != "":
+		return repo.MayBelongTo(a.Backup, b.Subject)
+	}
+	return true
+}
+
+// blocker returns a job that must finish before j may start, or nil. The backups and removals of one
+// volume run in the order of their requests, so that no backup loses its parent. A job that reads waits
+// only for a removal that has selected its backup (SAFETY §10.3).
+func (s *state) blocker(j *job) *job {
+	for _, other := range s.Jobs {
+		switch {
+		case other.ID == j.ID && !j.reads():
+			return nil
+		case other.State.Finished() || other.Repository != j.Repository || other.reads():
+		case j.reads() && slices.Contains(other.Remove, j.Backup), !j.reads() && mayShareVolume(j, other):
+			return other
+		}
+	}
+	return nil
+}
+
+// readers returns the unfinished jobs that read from a repository, by the ID of their backup.
+func (s *state) readers(repository string) map[string]*job {
+	out := map[string]*job{}
+	for _, j := range s.unfinished() {
+		if j.Repository == repository && j.reads() {
+			out[j.Backup] = j
+		}
+	}
+	return out
+}
+
+// beginRemoval records that the job j removes the given backups, which include all their dependents.
+// If another job reads one of them, beginRemoval records nothing and returns the ID of that job.
+func (s *state) beginRemoval(j *job, ids []string) (reader string) {
+	readers := s.readers(j.Repository)
+	for _, id := range ids {
+		if other := readers[id]; other != nil {
+			return other.ID
+		}
+	}
+	j.Remove = ids
+	return ""
+}
+
+func mustFinishFirst(id string) string { return "job " + id + " must finish first" }
+
+// slotKey identifies the jobs that share maxParallel slots.
+type slotKey struct {
+	repository string
+	kind       api.TaskKind
+}
+
+// takeSlot waits until the job may run a step. A job has a slot only during a step, so a job that is
+// blocked, or that pauses after an error, delays no other job.
+func (r *runner) takeSlot(ctx context.Context) (release func(), err error) {
+	key := slotKey{r.current.Repository, r.current.Kind}
+	r.mu.Lock()
+	if r.slots[key] == nil {
+		r.slots[key] = make(chan struct{}, maxParallel)
+	}
+	slots := r.slots[key]
+	r.mu.Unlock()
+
+	release = func() { <-slots }
+	select {
+	case slots <- struct{}{}:
+		return release, nil
+	default:
+	}
+	why := fmt.Sprintf("%d other jobs of this kind are using repository %s", maxParallel, key.repository)
+	return release, r.run.Wait(why, func() error {
+		select {
+		case slots <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	})
+}
