@@ -10,33 +10,47 @@ const (
 	PathSelf        = "/v1/self"
 )
 
-func init() {
-	serve(
-		Route{"GET", PathSelf, ForReadersAndTokens, nil, Self{},
-			"returns the caller's identity and how to reach the cluster"},
+// These are the routes for users, tenants and credentials.
+var (
+	RouteGetSelf = declare[None, Self]("GET", PathSelf, ForReadersAndTokens, view,
+		"returns the caller's identity and how to reach the cluster")
 
-		Route{"GET", PathUsers, ForReaders, nil, List[User]{}, ""},
-		Route{"POST", PathUsers, ForAdmins, UserCreate{}, Certificate{}, "creates the user and its first certificate"},
-		Route{"POST", PathUsers + "/{name}", ForAdmins, UserSet{}, User{}, ""},
-		Route{"DELETE", PathUsers + "/{name}", ForAdmins, nil, Done{},
-			"revokes all of the user's certificates; ?unrecorded=1 accepts a name that the cluster has no record of"},
-		Route{"POST", PathUsers + "/{name}/certificates", ForAdmins, CredentialCreate{}, Certificate{}, ""},
+	RouteListUsers  = declare[None, List[User]]("GET", PathUsers, ForReaders, watched, "")
+	RouteCreateUser = declare[UserCreate, Certificate]("POST", PathUsers, ForAdmins, shellOnly.since(3, "users"),
+		"creates the user and its first certificate")
+	RouteSetUser = declare[Named[UserSet], User]("POST", PathUsers+"/{name}", ForAdmins,
+		privileged.since(3, "users"), "")
+	RouteRemoveUser = declare[UserRemove, Done]("DELETE", PathUsers+"/{name}", ForAdmins,
+		critical.since(3, "users"),
+		"revokes all of the user's certificates; ?unrecorded=1 accepts a name that the cluster has no record of")
+	RouteCreateUserCertificate = declare[Named[CredentialCreate], Certificate]("POST", PathUsers+"/{name}/certificates", ForAdmins,
+		shellOnly.since(3, "users"), "")
 
-		Route{"GET", PathTenants, ForReadersAndTenants, nil, List[Tenant]{}, ""},
-		Route{"POST", PathTenants, ForAdmins, TenantCreate{}, TenantToken{}, "creates the tenant and its first token"},
-		Route{"POST", PathTenants + "/{name}", ForAdmins, TenantSet{}, Tenant{}, ""},
-		Route{"DELETE", PathTenants + "/{name}", ForAdmins, nil, Done{}, "the tenant must own nothing"},
-		Route{"POST", PathTenants + "/{name}/tokens", ForAdmins, CredentialCreate{}, TenantToken{},
-			"the tenant's other tokens stay valid"},
-		Route{"POST", PathTenants + "/{name}/hosts", ForAdminsAndTenants, ManagedHost{}, Host{},
-			"registers a managed host, or replaces its key"},
+	RouteListTenants  = declare[None, List[Tenant]]("GET", PathTenants, ForReadersAndTenants, watched, "")
+	RouteCreateTenant = declare[TenantCreate, TenantToken]("POST", PathTenants, ForAdmins, privileged.since(3, "tenants"),
+		"creates the tenant and its first token")
+	RouteSetTenant = declare[Named[TenantSet], Tenant]("POST", PathTenants+"/{name}", ForAdmins,
+		routine.since(3, "tenants"), "")
+	RouteRemoveTenant = declare[ByName, Done]("DELETE", PathTenants+"/{name}", ForAdmins, destructive.since(3, "tenants"),
+		"the tenant must own nothing")
+	RouteCreateTenantToken = declare[Named[CredentialCreate], TenantToken]("POST", PathTenants+"/{name}/tokens", ForAdmins,
+		privileged.since(3, "tenants"), "the tenant's other tokens stay valid")
+	RouteSetManagedHost = declare[Named[ManagedHost], Host]("POST", PathTenants+"/{name}/hosts", ForAdminsAndTenants,
+		privileged.since(3, "tenants"), "registers a managed host, or replaces its key")
 
-		Route{"GET", PathCredentials, ForReaders, nil, List[Credential]{}, "omits the secrets"},
-		Route{"POST", PathCredentials + "/{id}/renew", ForAdmins, CredentialRenew{}, Credential{},
-			"extends the validity; the existing credential file keeps working"},
-		Route{"DELETE", PathCredentials + "/{id}", ForAdmins, nil, Done{},
-			"revokes the credential; for a host, it also detaches the host's disks"},
-	)
+	RouteListCredentials = declare[None, List[Credential]]("GET", PathCredentials, ForReaders, watched, "omits the secrets")
+	RouteRenewCredential = declare[Identified[CredentialRenew], Credential]("POST", PathCredentials+"/{id}/renew", ForAdmins,
+		privileged.since(3, "renewing a credential"),
+		"extends the validity; the existing credential file keeps working")
+	RouteRevokeCredential = declare[ByID, Done]("DELETE", PathCredentials+"/{id}", ForAdmins, destructive,
+		"revokes the credential; for a host, it also detaches the host's disks")
+)
+
+// UserRemove is the request to remove a user.
+type UserRemove struct {
+	Name string `path:"name"`
+	// Unrecorded accepts a name that the cluster has no record of.
+	Unrecorded bool `query:"unrecorded"`
 }
 
 // Self describes the caller of a request.
@@ -67,14 +81,14 @@ type CredentialCreate struct {
 
 // UserCreate creates a user.
 type UserCreate struct {
-	Name string `json:"name"`
-	Role Role   `json:"role"`
+	Name string `json:"name" audit:"show"`
+	Role Role   `json:"role" audit:"show"`
 	CredentialCreate
 }
 
 // UserSet changes the role of a user, for all its certificates.
 type UserSet struct {
-	Role Role `json:"role"`
+	Role Role `json:"role" audit:"show"`
 }
 
 // Tenant is a program that manages its own volumes and hosts. Their names begin with the tenant's
@@ -91,7 +105,7 @@ type Tenant struct {
 
 // TenantCreate creates a tenant.
 type TenantCreate struct {
-	Name  string `json:"name"`
+	Name  string `json:"name" audit:"show"`
 	Quota int64  `json:"quota,omitempty"` // bytes; 0 means no limit
 	CredentialCreate
 }
@@ -108,9 +122,9 @@ type TenantToken HostToken
 // key. It may only list its disks and fetch the grants of those that the tenant has attached for
 // it.
 type ManagedHost struct {
-	Name string `json:"name"` // TENANT.HOST
+	Name string `json:"name" audit:"show"` // TENANT.HOST
 	// Key is the SHA-256 of the host's public key (SubjectPublicKeyInfo), in hex.
-	Key string `json:"key"`
+	Key string `json:"key" audit:"show"`
 }
 
 // KindJoin is the kind of a Credential that is a join token. No principal has this kind.

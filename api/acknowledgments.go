@@ -12,14 +12,14 @@ const (
 	PathProblemsUnack = PathProblems + "/unack"
 )
 
-func init() {
-	serve(
-		Route{"GET", PathProblems, ForReaders, nil, List[Problem]{},
-			"lists the problems and the advice of status, including the acknowledged entries"},
-		Route{"POST", PathProblemsAck, ForOperators, ProblemAck{}, Done{}, "the problem must exist now"},
-		Route{"POST", PathProblemsUnack, ForOperators, ProblemSelector{}, Done{}, ""},
-	)
-}
+// These are the routes for problems and their acknowledgments.
+var (
+	RouteListProblems = declare[None, List[Problem]]("GET", PathProblems, ForReaders, watched,
+		"lists the problems and the advice of status, including the acknowledged entries")
+	RouteAcknowledgeProblem = declare[ProblemAck, Done]("POST", PathProblemsAck, ForOperators, routine,
+		"the problem must exist now")
+	RouteUnacknowledgeProblem = declare[ProblemSelector, Done]("POST", PathProblemsUnack, ForOperators, routine, "")
+)
 
 // Acknowledgment records that an operator knows of a problem and accepts it.
 type Acknowledgment struct {
@@ -34,19 +34,19 @@ type Acknowledgment struct {
 
 // ProblemSelector selects problems by their code and object.
 type ProblemSelector struct {
-	Code ProblemCode `json:"code"`
+	Code ProblemCode `json:"code" audit:"show"`
 	// Name is the name of the object. It is empty for a problem of the whole cluster.
-	Name string `json:"name,omitempty"`
+	Name string `json:"name,omitempty" audit:"show"`
 	// All selects every object that has the problem now, instead of one name.
 	All bool `json:"all,omitempty"`
 }
 
 // ProblemAck acknowledges a problem, or replaces its acknowledgment.
 type ProblemAck struct {
-	Code    ProblemCode `json:"code"`
-	Name    string      `json:"name,omitempty"` // as in ProblemSelector
-	All     bool        `json:"all,omitempty"`  // as in ProblemSelector
-	Comment string      `json:"comment,omitempty"`
+	Code    ProblemCode `json:"code" audit:"show"`
+	Name    string      `json:"name,omitempty" audit:"show"` // as in ProblemSelector
+	All     bool        `json:"all,omitempty"`               // as in ProblemSelector
+	Comment string      `json:"comment,omitempty" audit:"show"`
 	// For is the time after which the acknowledgment expires. With 0, it lasts until the problem
 	// clears.
 	For time.Duration `json:"for_ns,omitempty"`

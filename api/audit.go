@@ -5,9 +5,20 @@ import "time"
 // PathAudit is the path of the audit log.
 const PathAudit = "/v1/audit"
 
-func init() {
-	serve(Route{"GET", PathAudit, ForReaders, nil, List[AuditEntry]{},
-		"the newest entries, oldest first; ?limit=N (default 100), ?before=SEQ, ?since=TIME (RFC 3339), ?principal=NAME"})
+// RouteListAudit lists the entries of the audit log.
+var RouteListAudit = declare[AuditQuery, List[AuditEntry]]("GET", PathAudit, ForReaders, watched.strictQuery(),
+	"the newest entries, oldest first; ?limit=N (default 100), ?before=SEQ, ?since=TIME (RFC 3339), ?principal=NAME")
+
+// AuditQuery selects entries of the audit log.
+type AuditQuery struct {
+	// Before selects the entries with a lower sequence number.
+	Before uint64 `query:"before,positive"`
+	// Since selects the entries from that time on.
+	Since time.Time `query:"since"`
+	// Principal selects the entries of one user, host, tenant, node or login name.
+	Principal string `query:"principal,allowempty"`
+	// List is nil unless the request has a parameter of a ListQuery.
+	List *ListQuery
 }
 
 // AuditOK is the Result of a request that succeeded.

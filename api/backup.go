@@ -29,12 +29,12 @@ type Saved struct {
 // Restore recreates the cluster saved in File on the receiving node, which must have no Raft log.
 // Lost and Confirm have the same meaning as in Force. A request for the plan needs neither.
 type Restore struct {
-	File       []byte   `json:"file"`
+	File       []byte   `json:"file" audit:"show"`
 	Passphrase string   `json:"passphrase"`
-	Lost       []string `json:"lost,omitempty"`
-	Confirm    string   `json:"confirm,omitempty"`
-	Operator   string   `json:"operator,omitempty"`
-	Reason     string   `json:"reason,omitempty"`
+	Lost       []string `json:"lost,omitempty" audit:"show"`
+	Confirm    string   `json:"confirm,omitempty" audit:"show"`
+	Operator   string   `json:"operator,omitempty" audit:"show"`
+	Reason     string   `json:"reason,omitempty" audit:"show"`
 	RollbackOptions
 }
 

@@ -3,9 +3,16 @@ package api
 // PathCapacity is the path of the space that is available for volumes.
 const PathCapacity = "/v1/capacity"
 
-func init() {
-	serve(Route{"GET", PathCapacity, ForReadersAndTenants, nil, Capacity{},
-		"?replicas=N: for volumes with N replicas (default 1); ?tenant=NAME: for that tenant"})
+// RouteGetCapacity returns the space for new volumes.
+var RouteGetCapacity = declare[CapacityQuery, Capacity]("GET", PathCapacity, ForReadersAndTenants, watched,
+	"?replicas=N: for volumes with N replicas (default 1); ?tenant=NAME: for that tenant")
+
+// CapacityQuery describes the volumes for which the capacity is computed.
+type CapacityQuery struct {
+	// Replicas is the number of replicas of each volume. The default is 1.
+	Replicas int `query:"replicas,positive"`
+	// Tenant applies the quota of that tenant.
+	Tenant string `query:"tenant"`
 }
 
 // Capacity is the space for volumes with a given number of replicas. All sizes are in bytes of

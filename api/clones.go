@@ -8,10 +8,10 @@ const TaskClone TaskKind = "clone"
 // those of the source.
 type VolumeSource struct {
 	// Volume is the name or the UUID of the source volume.
-	Volume string `json:"volume"`
+	Volume string `json:"volume" audit:"show"`
 	// Snapshot is the name or the ID of one of its snapshots. If it is empty, the new volume gets the
 	// current contents of the source, through a temporary snapshot.
-	Snapshot string `json:"snapshot,omitempty"`
+	Snapshot string `json:"snapshot,omitempty" audit:"show"`
 	// ReadOnly creates a view, which is a write-protected volume that presents the snapshot without
 	// copying it. The snapshot is kept for as long as the view exists.
 	ReadOnly bool `json:"read_only,omitempty"`

@@ -3,8 +3,8 @@ package api
 // ClusterConfImport is a request to import a cluster.conf. Nothing changes unless the whole file
 // can be imported.
 type ClusterConfImport struct {
-	File string `json:"file"` // file name, for messages
-	Text string `json:"text"`
+	File string `json:"file" audit:"show"` // file name, for messages
+	Text string `json:"text" maxlen:"4194304"`
 	// Lenient ignores options that are unknown to cluster.conf or to a fence agent.
 	Lenient bool `json:"lenient,omitempty"`
 	DryRun  bool `json:"dry_run,omitempty"` // change nothing

@@ -3,15 +3,28 @@ package api
 // PathDisks is the path of the volumes that hosts have attached.
 const PathDisks = "/v1/disks"
 
-func init() {
-	serve(
-		Route{"GET", PathDisks, ForReadersAndTokens, nil, List[Disk]{},
-			"a host sees only its own disks, and a tenant only the disks of its volumes"},
-		Route{"POST", PathDisks, ForHosts, DiskAttach{}, DiskGrant{},
-			"attaches a volume to the calling node or host, or to the host that an operator or a tenant names"},
-		Route{"DELETE", PathDisks + "/{volume}/{host}", ForHosts, nil, Done{},
-			`host "-" is the caller; ?process=NAME detaches the disk only if that process holds it`},
-	)
+// These are the routes for disks.
+var (
+	RouteListDisks = declare[None, List[Disk]]("GET", PathDisks, ForReadersAndTokens, watched,
+		"a host sees only its own disks, and a tenant only the disks of its volumes")
+	RouteAttachDisk = declare[DiskAttach, DiskGrant]("POST", PathDisks, ForHosts, privileged,
+		"attaches a volume to the calling node or host, or to the host that an operator or a tenant names")
+	RouteDetachDisk = declare[DiskDetach, Done]("DELETE", PathDisks+"/{volume}/{host}", ForHosts, destructive,
+		`host "-" is the caller; ?process=NAME detaches the disk only if that process holds it`)
+)
+
+// DiskDetach is the request to detach a disk.
+type DiskDetach struct {
+	Volume string `path:"volume"`
+	Host   string `path:"host"`
+	// Process detaches the disk only if that process holds it.
+	Process string `query:"process,allowempty"`
+}
+
+// IsPoll implements Poller. A request for the grant of another host is not a poll, because it hands
+// that host's CHAP secret to a user or a tenant.
+func (q DiskAttach) IsPoll(caller Principal) bool {
+	return q.Held && (caller.Kind == KindHost || q.Host == "" || q.Host == "-")
 }
 
 // Disk is a volume that is attached to a host.
@@ -52,7 +65,7 @@ type DiskAccess struct {
 // the volume is attached to another host. Repeating the request changes nothing and returns the
 // same grant.
 type DiskAttach struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume" audit:"show"`
 	Shared bool   `json:"shared,omitempty"`
 	GFS2   bool   `json:"gfs2,omitempty"` // the host has detected GFS2 on the volume
 	// InUse is set if applications on the host are still using the disk under Grant. They may
@@ -66,11 +79,11 @@ type DiskAttach struct {
 	// unique to the process and has up to 64 characters from 0-9 and a-z. A second process on the
 	// same host is refused unless it names the first in After, which it may do only if it knows
 	// that the first is dead.
-	Process string `json:"process,omitempty"`
-	After   string `json:"after,omitempty"`
+	Process string `json:"process,omitempty" audit:"show"`
+	After   string `json:"after,omitempty" audit:"show"`
 	// Host gets the disk instead of the caller. An operator may name any host that is not a node. A
 	// tenant must name one of its managed hosts.
-	Host string `json:"host,omitempty"`
+	Host string `json:"host,omitempty" audit:"show"`
 	// ReadOnly makes the disk write-protected for this host.
 	ReadOnly bool `json:"read_only,omitempty"`
 	// MaxHosts limits how many hosts may have a shared disk, and needs Shared. The first host sets
@@ -79,7 +92,7 @@ type DiskAttach struct {
 	// Join names the host that has the disk exclusively, for a live migration. Both hosts then have
 	// the disk, and it is exclusive again when either one detaches. If no host has the disk, Join
 	// has no effect. A host with a token may not use it.
-	Join string `json:"join,omitempty"`
+	Join string `json:"join,omitempty" audit:"show"`
 }
 
 // DiskGrant is everything that a host needs to log in to its disk. A tenant gets it without User

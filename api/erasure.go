@@ -5,13 +5,13 @@ import "time"
 // PathErasures is the path of the automatic erasures that the cluster withholds.
 const PathErasures = "/v1/erasures"
 
-func init() {
-	serve(
-		Route{"GET", PathErasures, ForReaders, nil, Erasures{}, "returns the automatic erasures that are due but must wait"},
-		Route{"POST", PathErasures + "/resume", ForAdmins, ErasureResume{}, Done{},
-			"ends the pause that follows a restore or a forced quorum"},
-	)
-}
+// These are the routes for automatic erasures.
+var (
+	RouteGetErasures = declare[None, Erasures]("GET", PathErasures, ForReaders, view,
+		"returns the automatic erasures that are due but must wait")
+	RouteResumeErasure = declare[ErasureResume, Done]("POST", PathErasures+"/resume", ForAdmins, privileged,
+		"ends the pause that follows a restore or a forced quorum")
+)
 
 // ErasureKind is the kind of data that an erasure destroys.
 type ErasureKind string
@@ -59,5 +59,5 @@ type Erasures struct {
 type ErasureResume struct {
 	// Plan is Erasures.Plan of the list that the caller has seen. The request fails if that list has
 	// changed.
-	Plan string `json:"plan"`
+	Plan string `json:"plan" audit:"show"`
 }

@@ -3,24 +3,26 @@ package api
 // PathManagedFilesystems is the path of the GFS2 filesystems that the cluster creates and mounts.
 const PathManagedFilesystems = "/v1/managed-filesystems"
 
-func init() {
-	const one = PathManagedFilesystems + "/{name}"
-	serve(
-		Route{"GET", PathManagedFilesystems, ForReaders, nil, List[ManagedFilesystem]{}, ""},
-		Route{"GET", one, ForReaders, nil, ManagedFilesystem{}, ""},
-		Route{"POST", PathManagedFilesystems, ForAdmins, FilesystemCreate{}, ManagedFilesystem{},
-			"returns when the volume exists; GET reports the progress of formatting and mounting"},
-		Route{"POST", one + "/adopt", ForAdmins, FilesystemAdopt{}, ManagedFilesystem{},
-			"name is that of an existing volume; returns when the change is recorded, and GET reports the progress"},
-		Route{"POST", one + "/grow", ForOperators, FilesystemGrow{}, ManagedFilesystem{},
-			"returns when the volume has grown; GET reports when the filesystem has grown"},
-		Route{"POST", one + "/hosts", ForAdmins, FilesystemHostChange{}, ManagedFilesystem{},
-			"returns when the change is recorded; GET reports the progress"},
-		Route{"POST", one + "/retire", ForAdmins, FilesystemRetire{}, ManagedFilesystem{},
-			"starts the removal by unmounting the filesystem on all hosts"},
-		Route{"DELETE", one, ForAdmins, nil, Done{}, "the filesystem must be retired and have no hosts left"},
-	)
-}
+const pathFilesystem = PathManagedFilesystems + "/{name}"
+
+// These are the routes for managed filesystems.
+var (
+	RouteListManagedFilesystems = declare[None, List[ManagedFilesystem]]("GET", PathManagedFilesystems, ForReaders, watched, "")
+	RouteGetFilesystem          = declare[ByName, ManagedFilesystem]("GET", pathFilesystem, ForReaders, watched, "")
+	RouteCreateFilesystem       = declare[FilesystemCreate, ManagedFilesystem]("POST", PathManagedFilesystems, ForAdmins,
+		privileged, "returns when the volume exists; GET reports the progress of formatting and mounting")
+	RouteAdoptFilesystem = declare[Named[FilesystemAdopt], ManagedFilesystem]("POST", pathFilesystem+"/adopt", ForAdmins,
+		privileged.since(4, "fs adopt"),
+		"name is that of an existing volume; returns when the change is recorded, and GET reports the progress")
+	RouteGrowFilesystem = declare[Named[FilesystemGrow], ManagedFilesystem]("POST", pathFilesystem+"/grow", ForOperators,
+		routine, "returns when the volume has grown; GET reports when the filesystem has grown")
+	RouteChangeFilesystemHost = declare[Named[FilesystemHostChange], ManagedFilesystem]("POST", pathFilesystem+"/hosts", ForAdmins,
+		privileged, "returns when the change is recorded; GET reports the progress")
+	RouteRetireFilesystem = declare[Named[FilesystemRetire], ManagedFilesystem]("POST", pathFilesystem+"/retire", ForAdmins,
+		destructive, "starts the removal by unmounting the filesystem on all hosts")
+	RouteRemoveFilesystem = declare[ByName, Done]("DELETE", pathFilesystem, ForAdmins, destructive,
+		"the filesystem must be retired and have no hosts left")
+)
 
 // FilesystemState is the state of a managed filesystem.
 type FilesystemState string
@@ -83,12 +85,12 @@ type FilesystemHost struct {
 // FilesystemCreate is the request to create a managed filesystem. Repeating it continues an
 // interrupted creation.
 type FilesystemCreate struct {
-	Name    string `json:"name"`
-	Size    int64  `json:"size"`          // bytes
-	Mount   string `json:"mount"`         // absolute path, the same on every host
-	Options string `json:"mount_options"` // separated by commas
+	Name    string `json:"name" audit:"show"`
+	Size    int64  `json:"size"`                       // bytes
+	Mount   string `json:"mount" audit:"show"`         // absolute path, the same on every host
+	Options string `json:"mount_options" audit:"show"` // separated by commas
 	// Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role.
-	Hosts []string `json:"hosts,omitempty"`
+	Hosts []string `json:"hosts,omitempty" audit:"show"`
 	// Replicas defaults to 2, or to 1 in a cluster with one storage node.
 	Replicas int `json:"replicas,omitempty"`
 	// Reserved selects whether the volume reserves its disk space. If it is nil, the volume does so
@@ -99,10 +101,10 @@ type FilesystemCreate struct {
 // FilesystemAdopt is the request to manage the GFS2 filesystem on an existing volume, which is never
 // formatted. Repeating it continues an interrupted adoption.
 type FilesystemAdopt struct {
-	Mount   string `json:"mount"`         // absolute path, the same on every host
-	Options string `json:"mount_options"` // separated by commas
+	Mount   string `json:"mount" audit:"show"`         // absolute path, the same on every host
+	Options string `json:"mount_options" audit:"show"` // separated by commas
 	// Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role.
-	Hosts []string `json:"hosts,omitempty"`
+	Hosts []string `json:"hosts,omitempty" audit:"show"`
 }
 
 // FilesystemGrow is the request to grow a managed filesystem and its volume.
@@ -112,8 +114,8 @@ type FilesystemGrow struct {
 
 // FilesystemHostChange is the request to add or remove one host. Exactly one field must be set.
 type FilesystemHostChange struct {
-	Add    string `json:"add,omitempty"`
-	Remove string `json:"remove,omitempty"`
+	Add    string `json:"add,omitempty" audit:"show"`
+	Remove string `json:"remove,omitempty" audit:"show"`
 }
 
 // FilesystemRetire is the request that starts the removal of a managed filesystem.

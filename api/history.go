@@ -10,14 +10,29 @@ const (
 	PathRates = "/v1/rates"
 )
 
-func init() {
-	serve(
-		Route{"GET", PathHistory, ForReaders, nil, History{},
-			"describes the cluster, or one object with ?volume=NAME or ?node=NAME; ?range=1h (default), 24h or 30d; " +
-				"works without quorum"},
-		Route{"GET", PathRates, ForReaders, nil, List[VolumeRates]{},
-			"covers the last 10 seconds; ?volume=NAME, which may be repeated, selects volumes; works without quorum"},
-	)
+// These are the routes for the performance history.
+var (
+	RouteGetHistory = declare[HistoryQuery, History]("GET", PathHistory, ForReaders, view.strictQuery(),
+		"describes the cluster, or one object with ?volume=NAME or ?node=NAME; ?range=1h (default), 24h or 30d; "+
+			"works without quorum")
+	RouteListRates = declare[RatesQuery, List[VolumeRates]]("GET", PathRates, ForReaders, view,
+		"covers the last 10 seconds; ?volume=NAME, which may be repeated, selects volumes; works without quorum")
+)
+
+// HistoryQuery selects a performance history. Without Volume and Node, it selects that of the cluster.
+type HistoryQuery struct {
+	// Volume selects the history of one volume.
+	Volume string `query:"volume"`
+	// Node selects the history of one node.
+	Node string `query:"node"`
+	// Range is the period. The default is 1h.
+	Range HistoryRange `query:"range"`
+}
+
+// RatesQuery selects the volumes whose rates are returned.
+type RatesQuery struct {
+	// Volumes names the volumes. The default is all volumes.
+	Volumes []string `query:"volume"`
 }
 
 // HistoryRange is the period that a History covers. Each range has its own resolution.

@@ -3,12 +3,13 @@ package api
 // PathHostPaths is the path of the recorded paths of initiators.
 const PathHostPaths = PathSessions + "/paths"
 
-func init() {
-	serve(Route{"GET", PathHostPaths, ForReaders, nil, List[HostPaths]{},
-		"lists the nodes and LUNs that each initiator has used, even if it is not logged in now"},
-		Route{"POST", PathHostPaths + "/forget", ForOperators, HostPathsForget{}, Done{},
-			"an initiator that is still logged in is recorded again"})
-}
+// These are the routes for the recorded paths of hosts.
+var (
+	RouteListHostPaths = declare[None, List[HostPaths]]("GET", PathHostPaths, ForReaders, view,
+		"lists the nodes and LUNs that each initiator has used, even if it is not logged in now")
+	RouteForgetHostPaths = declare[HostPathsForget, Done]("POST", PathHostPaths+"/forget", ForOperators,
+		routine.since(4, "the record of paths"), "an initiator that is still logged in is recorded again")
+)
 
 // HostPaths describes how an initiator has used a target. The initiator chooses its name, so
 // Initiator is untrusted text.
@@ -25,7 +26,7 @@ type HostPaths struct {
 
 // HostPathsForget deletes the recorded paths of an initiator.
 type HostPathsForget struct {
-	Initiator string `json:"initiator"`
+	Initiator string `json:"initiator" audit:"show"`
 	// Target limits the request to one target.
-	Target string `json:"target,omitempty"`
+	Target string `json:"target,omitempty" audit:"show"`
 }

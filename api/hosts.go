@@ -5,14 +5,16 @@ import "time"
 // PathHosts is the path of the hosts outside the cluster that may attach disks.
 const PathHosts = "/v1/hosts"
 
-func init() {
-	serve(
-		Route{"GET", PathHosts, ForReadersAndTenants, nil, List[Host]{}, ""},
-		Route{"POST", PathHosts, ForAdmins, HostCreate{}, HostToken{}, "replaces the host's previous token"},
-		Route{"POST", PathHosts + "/{name}", ForAdmins, HostSet{}, Host{}, "the host keeps its token"},
-		Route{"DELETE", PathHosts + "/{name}", ForAdminsAndTenants, nil, Done{}, "the host must have no disks"},
-	)
-}
+// These are the routes for hosts.
+var (
+	RouteListHosts  = declare[None, List[Host]]("GET", PathHosts, ForReadersAndTenants, watched, "")
+	RouteCreateHost = declare[HostCreate, HostToken]("POST", PathHosts, ForAdmins, privileged,
+		"replaces the host's previous token")
+	RouteSetHost = declare[Named[HostSet], Host]("POST", PathHosts+"/{name}", ForAdmins,
+		privileged.since(3, "restricted tokens"), "the host keeps its token")
+	RouteRemoveHost = declare[ByName, Done]("DELETE", PathHosts+"/{name}", ForAdminsAndTenants, destructive,
+		"the host must have no disks")
+)
 
 // Host is a host outside the cluster that may attach disks, and do nothing else.
 type Host struct {
@@ -30,12 +32,12 @@ type Host struct {
 
 // HostCreate creates the token of a host.
 type HostCreate struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"show"`
 	CSR  string `json:"csr"` // PEM; the private key stays with the caller
 	// Volumes restricts the token to these volumes, given by name or UUID. If it is nil, a new host
 	// may attach any free volume and an existing host keeps its restriction. An empty list is
 	// refused.
-	Volumes *Words `json:"volumes,omitempty"`
+	Volumes *Words `json:"volumes,omitempty" audit:"show"`
 	// ValidFor is the lifetime of the token. 0 means five years, which is also the maximum.
 	ValidFor time.Duration `json:"valid_for_ns,omitempty"`
 }
@@ -43,9 +45,9 @@ type HostCreate struct {
 // HostSet changes which volumes a host may attach. Exactly one of its fields must be set.
 type HostSet struct {
 	// Volumes replaces the list of volumes.
-	Volumes Words `json:"volumes,omitempty"`
+	Volumes Words `json:"volumes,omitempty" audit:"show"`
 	// AddVolumes extends the list of a restricted host.
-	AddVolumes Words `json:"add_volumes,omitempty"`
+	AddVolumes Words `json:"add_volumes,omitempty" audit:"show"`
 	// AnyVolume removes the restriction.
 	AnyVolume bool `json:"any_volume,omitempty"`
 }

@@ -23,46 +23,63 @@ const (
 	pathImport = PathImports + "/{id}"
 )
 
-func init() {
-	serve(
-		Route{"POST", PathExports, ForOperators, ExportCreate{}, Export{}, "opens a snapshot for reading"},
-		Route{"GET", pathExport + "/data", ForOperators, nil, nil,
-			"returns ?length=N bytes, at most 4 MiB, from ?offset=N; both are multiples of the block size"},
-		Route{"GET", pathExport + "/allocated", ForOperators, nil, ByteRanges{},
-			"lists the ranges with data within ?length=N bytes, at most 1 GiB, from ?offset=N; the rest is zeroes"},
-		Route{"GET", pathExport + "/changed", ForOperators, nil, ByteRanges{},
-			"lists the ranges that may differ from the other snapshot within ?length=N bytes, at most 1 GiB, from ?offset=N"},
-		Route{"POST", pathExport + "/progress", ForOperators, ExportProgress{}, Done{},
-			"keeps the export's task and its temporary snapshot for three more minutes"},
-		Route{"DELETE", pathExport, ForOperators, nil, Done{}, "removes the export's task and its temporary snapshot"},
+// These are the routes for exports and imports.
+var (
+	RouteBeginExport = declare[ExportCreate, Export]("POST", PathExports, ForOperators, privileged,
+		"opens a snapshot for reading")
+	RouteReadExport = declare[ExportRange, RawBody]("GET", pathExport+"/data", ForOperators, exportRead.kind(KindBytes),
+		"returns ?length=N bytes, at most 4 MiB, from ?offset=N; both are multiples of the block size")
+	RouteListExportAllocated = declare[ExportRange, ByteRanges]("GET", pathExport+"/allocated", ForOperators, exportRead,
+		"lists the ranges with data within ?length=N bytes, at most 1 GiB, from ?offset=N; the rest is zeroes")
+	RouteListExportChanged = declare[ExportRange, ByteRanges]("GET", pathExport+"/changed", ForOperators, exportRead,
+		"lists the ranges that may differ from the other snapshot within ?length=N bytes, at most 1 GiB, from ?offset=N")
+	RouteReportExportProgress = declare[Identified[ExportProgress], Done]("POST", pathExport+"/progress", ForOperators,
+		routine.audit(AuditNever).kind(KindProgress),
+		"keeps the export's task and its temporary snapshot for three more minutes")
+	RouteEndExport = declare[ByID, Done]("DELETE", pathExport, ForOperators, destructive,
+		"removes the export's task and its temporary snapshot")
 
-		Route{"POST", PathImports, ForOperators, ImportCreate{}, Volume{},
-			"creates a volume of zeroes that hosts cannot use yet; the volume's UUID is the ID of the import"},
-		Route{"POST", pathImport + "/data", ForOperators, nil, Done{},
-			"writes the body, at most 4 MiB, durably at ?offset=N; a block may be written again only with the same bytes"},
-		Route{"POST", pathImport + "/finish", ForOperators, nil, Volume{}, "returns when hosts can use the volume"},
-		Route{"DELETE", pathImport, ForOperators, nil, Done{}, "erases the volume of an unfinished import"},
-		Route{"POST", PathVolumes + "/{name}/accept", ForAdmins, nil, Done{},
-			"lets hosts use a volume whose import or restore was interrupted or abandoned"},
-	)
+	RouteBeginImport = declare[ImportCreate, Volume]("POST", PathImports, ForOperators, routine,
+		"creates a volume of zeroes that hosts cannot use yet; the volume's UUID is the ID of the import")
+	RouteWriteImport = declare[ImportWrite, Done]("POST", pathImport+"/data", ForOperators,
+		routine.audit(AuditNever).kind(KindBytes),
+		"writes the body, at most 4 MiB, durably at ?offset=N; a block may be written again only with the same bytes")
+	RouteFinishImport = declare[ByID, Volume]("POST", pathImport+"/finish", ForOperators, routine,
+		"returns when hosts can use the volume")
+	RouteAbortImport = declare[ByID, Done]("DELETE", pathImport, ForOperators, destructive,
+		"erases the volume of an unfinished import")
+	RouteAcceptVolume = declare[ByName, Done]("POST", PathVolumes+"/{name}/accept", ForAdmins, privileged,
+		"lets hosts use a volume whose import or restore was interrupted or abandoned")
+)
+
+// ExportRange names a range of an export. Its bounds are multiples of the block size.
+type ExportRange struct {
+	ID string `path:"id"`
+	// Offset is the start of the range in bytes.
+	Offset int64 `query:"offset,required"`
+	// Length is the size of the range in bytes.
+	Length int64 `query:"length,required"`
 }
 
-// Binary reports whether the route carries the bytes of a volume instead of JSON, in the response of
-// a GET or in the request of a POST.
-func (r Route) Binary() bool { return r.Path == pathExport+"/data" || r.Path == pathImport+"/data" }
+// ImportWrite names the place to which an import writes the body of the request.
+type ImportWrite struct {
+	ID string `path:"id"`
+	// Offset is the position in bytes, which is a multiple of the block size.
+	Offset int64 `query:"offset,required"`
+}
 
-// ContinuesTransfer reports whether a client repeats the request throughout an export or an import.
-// The audit log records only the beginning and the end of these operations.
-func (r Route) ContinuesTransfer() bool { return r.Binary() || r.Path == pathExport+"/progress" }
+// exportRead has the rules of the routes that read an export. They are closed to browsers, because
+// the console never needs the data of a volume.
+var exportRead = view.browser(BrowserNever)
 
 // ExportCreate is the request to open a snapshot for reading.
 type ExportCreate struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume" audit:"show"`
 	// Snapshot is the name of the snapshot. If it is empty, the cluster takes a temporary snapshot.
-	Snapshot string `json:"snapshot,omitempty"`
+	Snapshot string `json:"snapshot,omitempty" audit:"show"`
 	// Since is the name of the snapshot to which the changed ranges refer, if they are needed.
-	Since     string `json:"since,omitempty"`
-	RequestID string `json:"request_id,omitempty"`
+	Since     string `json:"since,omitempty" audit:"show"`
+	RequestID string `json:"request_id,omitempty" audit:"show"`
 }
 
 // Export is a snapshot that is open for reading.
@@ -102,5 +119,5 @@ type ImportCreate struct {
 	// Volume describes the new volume. Store and IfNotExists are not allowed.
 	Volume VolumeCreate `json:"volume"`
 	// File names the image in the list of tasks.
-	File string `json:"file,omitempty"`
+	File string `json:"file,omitempty" audit:"show"`
 }

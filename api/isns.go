@@ -13,25 +13,26 @@ const (
 	PathISNSRegistration = PathISNS + "/registration"
 )
 
-func init() {
-	serve(
-		Route{"GET", PathISNS, ForReaders, nil, List[ISNSServer]{},
-			"lists the storage nodes, which run the iSNS server when it is enabled"},
-		Route{"POST", PathISNS, ForAdmins, ISNSSet{}, Done{}, ""},
-		Route{"GET", PathISNSControl, ForReaders, nil, List[ISNSControl]{},
-			"lists the iSNS control nodes, which may read and change all iSNS objects"},
-		Route{"GET", PathISNSClients, ForReaders, nil, List[ISNSClient]{}, "lists the registered iSNS clients"},
-		Route{"DELETE", PathISNSClients + "/{id}", ForOperators, nil, Done{}, "the client may register again"},
-		Route{"GET", PathISNSDomains, ForReaders, nil, List[ISNSDomain]{}, ""},
-		Route{"POST", PathISNSDomains, ForOperators, ISNSDomainSet{}, ISNSDomain{},
-			"creates the discovery domain if it does not exist"},
-		Route{"DELETE", PathISNSDomains + "/{name}", ForOperators, nil, Done{}, ""},
-		Route{"GET", PathISNSRegistration, ForReaders, nil, ISNSRegistration{},
-			"returns the cluster's registration with an external iSNS server"},
-		Route{"POST", PathISNSRegistration, ForAdmins, ISNSRegister{}, Done{},
-			"returns without waiting for the external iSNS server"},
-	)
-}
+// These are the routes for iSNS.
+var (
+	RouteListISNSServers = declare[None, List[ISNSServer]]("GET", PathISNS, ForReaders, watched,
+		"lists the storage nodes, which run the iSNS server when it is enabled")
+	RouteSetISNS         = declare[ISNSSet, Done]("POST", PathISNS, ForAdmins, privileged, "")
+	RouteListISNSControl = declare[None, List[ISNSControl]]("GET", PathISNSControl, ForReaders, view,
+		"lists the iSNS control nodes, which may read and change all iSNS objects")
+	RouteListISNSClients = declare[None, List[ISNSClient]]("GET", PathISNSClients, ForReaders, view,
+		"lists the registered iSNS clients")
+	RouteRemoveISNSClient = declare[ByID, Done]("DELETE", PathISNSClients+"/{id}", ForOperators, routine,
+		"the client may register again")
+	RouteListISNSDomains = declare[None, List[ISNSDomain]]("GET", PathISNSDomains, ForReaders, view, "")
+	RouteSetISNSDomain   = declare[ISNSDomainSet, ISNSDomain]("POST", PathISNSDomains, ForOperators, routine,
+		"creates the discovery domain if it does not exist")
+	RouteRemoveISNSDomain    = declare[ByName, Done]("DELETE", PathISNSDomains+"/{name}", ForOperators, destructive, "")
+	RouteGetISNSRegistration = declare[None, ISNSRegistration]("GET", PathISNSRegistration, ForReaders, watched,
+		"returns the cluster's registration with an external iSNS server")
+	RouteSetISNSRegistration = declare[ISNSRegister, Done]("POST", PathISNSRegistration, ForAdmins, privileged,
+		"returns without waiting for the external iSNS server")
+)
 
 // ISNSServer is a node that serves iSNS.
 type ISNSServer struct {
@@ -44,8 +45,8 @@ type ISNSServer struct {
 // ISNSControl is an iSNS control node. It consists of an iSCSI name, which any client can claim,
 // and the address or network that the client must connect from.
 type ISNSControl struct {
-	Name string `json:"name" yaml:"name"`
-	From string `json:"from" yaml:"from"`
+	Name string `json:"name" yaml:"name" audit:"show"`
+	From string `json:"from" yaml:"from" audit:"show"`
 }
 
 // ISNSSet changes the iSNS settings. Omitted fields keep their values.
@@ -72,9 +73,9 @@ type ISNSDomain struct {
 
 // ISNSDomainSet changes the members of a domain.
 type ISNSDomainSet struct {
-	Name   string   `json:"name"`
-	Add    []string `json:"add,omitempty"`
-	Remove []string `json:"remove,omitempty"`
+	Name   string   `json:"name" audit:"show"`
+	Add    []string `json:"add,omitempty" audit:"show"`
+	Remove []string `json:"remove,omitempty" audit:"show"`
 }
 
 // ISNSRegistration describes the external iSNS server with which the cluster registers its targets.
@@ -88,6 +89,6 @@ type ISNSRegistration struct {
 // ISNSRegister changes the ISNSRegistration. Omitted fields keep their values.
 type ISNSRegister struct {
 	Enabled *bool   `json:"enabled,omitempty"`
-	Address *string `json:"address,omitempty"`
+	Address *string `json:"address,omitempty" audit:"address"`
 	Port    *int    `json:"port,omitempty"`
 }

@@ -12,10 +12,10 @@ const (
 // the key that encrypts secrets in the Raft log. If a rotation is in progress, the request
 // continues that rotation.
 type RotateKeys struct {
-	Without []string `json:"without,omitempty"` // offline nodes to skip; they must join again
+	Without []string `json:"without,omitempty" audit:"show"` // offline nodes to skip; they must join again
 	// GiveUp is a comma-separated list of the volumes whose in-sync replicas may all be on the
 	// nodes in Without.
-	GiveUp string `json:"give_up,omitempty"`
+	GiveUp string `json:"give_up,omitempty" audit:"show"`
 }
 
 // KeyChange is the progress of the latest key rotation. Number is 0 if the keys were never rotated.
@@ -40,7 +40,7 @@ type KeyWait struct {
 
 // CertificateRequest requests an administrator's certificate.
 type CertificateRequest struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"show"`
 	CSR  string `json:"csr"` // PEM; the private key stays with the caller
 }
 

@@ -5,18 +5,17 @@ import (
 	"strings"
 )
 
-func init() {
-	serve(Route{"POST", PathVolumes + "/{name}/labels", ForOperatorsAndTenants, VolumeLabels{}, Volume{},
-		"labels that the request does not name are kept"})
-}
+// RouteLabelVolume changes the labels of a volume.
+var RouteLabelVolume = declare[Named[VolumeLabels], Volume]("POST", PathVolumes+"/{name}/labels", ForOperatorsAndTenants,
+	routine, "labels that the request does not name are kept")
 
 // Labels are the labels of a volume, by key.
 type Labels map[string]string
 
 // VolumeLabels changes the labels of a volume. Removing a label that is not set is not an error.
 type VolumeLabels struct {
-	Set    Labels   `json:"set,omitempty"`
-	Remove []string `json:"remove,omitempty"`
+	Set    Labels   `json:"set,omitempty" audit:"show"`
+	Remove []string `json:"remove,omitempty" audit:"show"`
 }
 
 // Selector selects objects by their labels. The zero Selector selects every object.

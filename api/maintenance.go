@@ -5,18 +5,17 @@ import "time"
 // PathOldWorkers is the path for the progress of a rolling restart of old workers.
 const PathOldWorkers = PathUpgrade + "/workers"
 
-func init() {
-	serve(
-		Route{"GET", PathNodes + "/{name}/drain", ForReaders, nil, NodeDrain{},
-			"reports whether the node can be stopped safely now"},
-		Route{"POST", PathNodes + "/{name}/drain", ForOperators, NodeDrainSet{}, Done{},
-			"returns when the change is recorded; GET reports the progress"},
-		Route{"GET", PathOldWorkers, ForReaders, nil, OldWorkers{},
-			"lists the nodes with old workers, and what prevents the next restart"},
-		Route{"POST", PathOldWorkers + "/{name}", ForAdmins, WorkerRestart{}, Done{},
-			"restarts the old workers of one node; fails with `conflict` while the cluster is not in sync"},
-	)
-}
+// These are the routes for the maintenance of nodes.
+var (
+	RouteGetDrain = declare[ByName, NodeDrain]("GET", PathNodes+"/{name}/drain", ForReaders, watched,
+		"reports whether the node can be stopped safely now")
+	RouteSetDrain = declare[Named[NodeDrainSet], Done]("POST", PathNodes+"/{name}/drain", ForOperators, routine,
+		"returns when the change is recorded; GET reports the progress")
+	RouteGetOldWorkers = declare[None, OldWorkers]("GET", PathOldWorkers, ForReaders, watched,
+		"lists the nodes with old workers, and what prevents the next restart")
+	RouteRestartWorkers = declare[Named[WorkerRestart], Done]("POST", PathOldWorkers+"/{name}", ForAdmins, routine,
+		"restarts the old workers of one node; fails with `conflict` while the cluster is not in sync")
+)
 
 // NodeDrainSet starts or ends the drain of a node.
 type NodeDrainSet struct {

@@ -3,9 +3,8 @@ package api
 // PathNodeCapacity is the path of the disk space of each node.
 const PathNodeCapacity = PathCapacity + "/nodes"
 
-func init() {
-	serve(Route{"GET", PathNodeCapacity, ForReaders, nil, List[NodeCapacity]{}, ""})
-}
+// RouteListNodeCapacity lists the disk space of the storage nodes.
+var RouteListNodeCapacity = declare[None, List[NodeCapacity]]("GET", PathNodeCapacity, ForReaders, watched, "")
 
 // NodeCapacity is the disk space of one node. All sizes are in bytes.
 type NodeCapacity struct {

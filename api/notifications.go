@@ -5,16 +5,18 @@ import "time"
 // PathReceivers is the path of the receivers of notifications.
 const PathReceivers = "/v1/receivers"
 
-func init() {
-	serve(
-		Route{"GET", PathReceivers, ForReaders, nil, List[Receiver]{}, "lists the receivers of notifications; omits the secrets"},
-		Route{"GET", PathReceivers + "/{name}", ForReaders, nil, Receiver{}, "omits the secrets"},
-		Route{"POST", PathReceivers, ForAdmins, ReceiverAdd{}, Receiver{}, "does not contact the receiver"},
-		Route{"DELETE", PathReceivers + "/{name}", ForAdmins, nil, Done{}, "discards the queued notifications"},
-		Route{"POST", PathReceivers + "/{name}/test", ForAdmins, nil, Done{},
-			"returns when the receiver has accepted a test notification from the leader"},
-	)
-}
+// These are the routes for the receivers of notifications.
+var (
+	RouteListReceivers = declare[None, List[Receiver]]("GET", PathReceivers, ForReaders, watched,
+		"lists the receivers of notifications; omits the secrets")
+	RouteGetReceiver = declare[ByName, Receiver]("GET", PathReceivers+"/{name}", ForReaders, view, "omits the secrets")
+	RouteAddReceiver = declare[ReceiverAdd, Receiver]("POST", PathReceivers, ForAdmins, privileged.since(3, "notifications"),
+		"does not contact the receiver")
+	RouteRemoveReceiver = declare[ByName, Done]("DELETE", PathReceivers+"/{name}", ForAdmins, destructive,
+		"discards the queued notifications")
+	RouteTestReceiver = declare[ByName, Done]("POST", PathReceivers+"/{name}/test", ForAdmins, routine,
+		"returns when the receiver has accepted a test notification from the leader")
+)
 
 // The types of receivers.
 const (
@@ -31,27 +33,27 @@ const (
 
 // MailSettings describes how a receiver of the type ReceiverEmail is reached.
 type MailSettings struct {
-	Address string   `json:"address" yaml:"address"`             // HOST or HOST:PORT of the SMTP server
-	TLS     string   `json:"tls,omitempty" yaml:"tls,omitempty"` // the default is tls for port 465, and otherwise starttls
-	From    string   `json:"from" yaml:"from"`
-	To      []string `json:"to" yaml:"to"`
-	User    string   `json:"user,omitempty" yaml:"user,omitempty"`
+	Address string   `json:"address" yaml:"address" audit:"address"`          // HOST or HOST:PORT of the SMTP server
+	TLS     string   `json:"tls,omitempty" yaml:"tls,omitempty" audit:"show"` // the default is tls for port 465, and otherwise starttls
+	From    string   `json:"from" yaml:"from" audit:"show"`
+	To      []string `json:"to" yaml:"to" audit:"show"`
+	User    string   `json:"user,omitempty" yaml:"user,omitempty" audit:"show"`
 }
 
 // ReceiverAdd adds a receiver of notifications.
 type ReceiverAdd struct {
-	Name string `json:"name"`
-	Type string `json:"type"` // webhook or email
+	Name string `json:"name" audit:"show"`
+	Type string `json:"type" audit:"show"` // webhook or email
 	// Replace allows the request to replace the settings of an existing receiver. The receiver keeps
 	// its queue, and is not notified again of the problems that it knows.
 	Replace bool `json:"replace,omitempty"`
 	// MinSeverity is degraded (the default) or faulted.
-	MinSeverity Health `json:"min_severity,omitempty"`
+	MinSeverity Health `json:"min_severity,omitempty" audit:"show"`
 	// Delay is how long a problem must last, or be over, before it is reported. The default is 30 s.
 	Delay time.Duration `json:"delay_ns,omitempty"`
 	// CA holds the PEM certificates that the server's certificate is verified with, instead of the
 	// system's.
-	CA string `json:"ca,omitempty"`
+	CA string `json:"ca,omitempty" maxlen:"65536"`
 
 	URL   string `json:"url,omitempty"`   // of a webhook; it is a secret
 	Token string `json:"token,omitempty"` // bearer token of a webhook

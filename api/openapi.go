@@ -5,9 +5,9 @@ import _ "embed" // for the OpenAPI document
 // PathOpenAPI is the path of the OpenAPI document.
 const PathOpenAPI = "/v1/openapi.json"
 
-func init() {
-	serve(Route{"GET", PathOpenAPI, ForReaders, nil, nil, "returns the OpenAPI document of the receiving node's version"})
-}
+// RouteOpenAPI returns the OpenAPI document.
+var RouteOpenAPI = declare[None, RawBody]("GET", PathOpenAPI, ForReaders, view,
+	"returns the OpenAPI document of the receiving node's version")
 
 //go:embed openapi.json
 var openAPI string

@@ -9,22 +9,26 @@ const (
 	PathRebalancePlan = "/v1/rebalance/plan"
 )
 
-func init() {
-	serve(
-		Route{"POST", PathNodes + "/{name}/labels", ForOperators, NodeLabels{}, Node{},
-			"labels that the request does not name are kept"},
-		Route{"GET", PathNodes + "/{name}/evacuation", ForReaders, nil, Relocation{},
-			"returns the moves that remain until the node has no replicas, even if it is not being evacuated"},
-		Route{"POST", PathNodes + "/{name}/evacuation", ForOperators, nil, Relocation{},
-			"drains the node and starts to move its replicas; the end of the drain ends the evacuation"},
-		Route{"GET", PathSelfHealing, ForReaders, nil, SelfHealing{}, ""},
-		Route{"POST", PathSelfHealing, ForAdmins, SelfHealingSet{}, SelfHealing{}, "fields that are left out are kept"},
-		Route{"GET", PathRebalancePlan, ForReaders, nil, Relocation{}, "returns the moves that a rebalance would make now"},
-		Route{"GET", PathRebalance, ForReaders, nil, Relocation{}, "returns the progress of the latest rebalance"},
-		Route{"POST", PathRebalance, ForOperators, RebalanceStart{}, Relocation{}, "returns when the rebalance has started"},
-		Route{"DELETE", PathRebalance, ForOperators, nil, Done{}, "moves that have already started still finish"},
-	)
-}
+// These are the routes for the placement of replicas.
+var (
+	RouteLabelNode = declare[Named[NodeLabels], Node]("POST", PathNodes+"/{name}/labels", ForOperators, routine,
+		"labels that the request does not name are kept")
+	RouteGetEvacuation = declare[ByName, Relocation]("GET", PathNodes+"/{name}/evacuation", ForReaders, watched,
+		"returns the moves that remain until the node has no replicas, even if it is not being evacuated")
+	RouteStartEvacuation = declare[ByName, Relocation]("POST", PathNodes+"/{name}/evacuation", ForOperators, routine,
+		"drains the node and starts to move its replicas; the end of the drain ends the evacuation")
+	RouteGetSelfHealing = declare[None, SelfHealing]("GET", PathSelfHealing, ForReaders, watched, "")
+	RouteSetSelfHealing = declare[SelfHealingSet, SelfHealing]("POST", PathSelfHealing, ForAdmins, routine,
+		"fields that are left out are kept")
+	RoutePlanRebalance = declare[None, Relocation]("GET", PathRebalancePlan, ForReaders, view,
+		"returns the moves that a rebalance would make now")
+	RouteGetRebalance = declare[None, Relocation]("GET", PathRebalance, ForReaders, watched,
+		"returns the progress of the latest rebalance")
+	RouteStartRebalance = declare[RebalanceStart, Relocation]("POST", PathRebalance, ForOperators, routine,
+		"returns when the rebalance has started")
+	RouteStopRebalance = declare[None, Done]("DELETE", PathRebalance, ForOperators, routine,
+		"moves that have already started still finish")
+)
 
 // The node labels that define failure domains. A rack belongs to a zone, so racks with the same
 // name in different zones are different racks.
@@ -35,8 +39,8 @@ const (
 
 // NodeLabels changes the labels of a node. Removing a label that is not set is not an error.
 type NodeLabels struct {
-	Set    Labels   `json:"set,omitempty"`
-	Remove []string `json:"remove,omitempty"`
+	Set    Labels   `json:"set,omitempty" audit:"show"`
+	Remove []string `json:"remove,omitempty" audit:"show"`
 }
 
 // MoveKind identifies what a Move moves.
@@ -120,7 +124,7 @@ type NodeShare struct {
 // RebalanceStart starts a rebalance.
 type RebalanceStart struct {
 	// Plan, if it is set, makes the request fail unless the current plan is still this one.
-	Plan string `json:"plan,omitempty"`
+	Plan string `json:"plan,omitempty" audit:"show"`
 }
 
 // SelfHealing is the configuration and the state of the automatic replacement of lost replicas.

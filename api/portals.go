@@ -8,15 +8,15 @@ import (
 // PathPortals is the path of the portals of all nodes.
 const PathPortals = "/v1/portals"
 
-func init() {
-	serve(
-		Route{"GET", PathPortals, ForReaders, nil, List[Portal]{}, ""},
-		Route{"POST", PathPortals, ForOperators, PortalAdd{}, Portal{}, ""},
-		Route{"POST", PathPortals + "/{node}/{address}/takeover", ForOperators, PortalTakeover{}, Done{}, ""},
-		Route{"DELETE", PathPortals + "/{node}/{address}", ForOperators, nil, Done{},
-			`node "-" is the node that receives the request`},
-	)
-}
+// These are the routes for portals.
+var (
+	RouteListPortals       = declare[None, List[Portal]]("GET", PathPortals, ForReaders, watched, "")
+	RouteAddPortal         = declare[PortalAdd, Portal]("POST", PathPortals, ForOperators, routine, "")
+	RouteSetPortalTakeover = declare[OfPortal[PortalTakeover], Done]("POST", PathPortals+"/{node}/{address}/takeover", ForOperators,
+		routine, "")
+	RouteRemovePortal = declare[OfPortal[None], Done]("DELETE", PathPortals+"/{node}/{address}", ForOperators, destructive,
+		`node "-" is the node that receives the request`)
+)
 
 // Portal is an address at which a node accepts iSCSI logins.
 type Portal struct {
@@ -42,13 +42,13 @@ type Portal struct {
 // the failure immediately. In mode serve, the address is a floating IP that follows the node that
 // serves the volumes. In mode none, the address is not taken over.
 type PortalTakeover struct {
-	Mode string `json:"mode"`
+	Mode string `json:"mode" audit:"show"`
 }
 
 // PortalAdd adds a portal to a node.
 type PortalAdd struct {
-	Node    string `json:"node,omitempty"` // empty: the receiving node
-	Address string `json:"address"`        // ADDRESS[:PORT]; 3260 without PORT
+	Node    string `json:"node,omitempty" audit:"show"` // empty: the receiving node
+	Address string `json:"address" audit:"address"`     // ADDRESS[:PORT]; 3260 without PORT
 }
 
 // PortalAddress adds the default iSCSI port (RFC 7143 14.2) to an IP address that has no port. It

@@ -30,7 +30,7 @@ const (
 
 // ArbiterSet configures the arbiter of two voters, or removes it if Off is set.
 type ArbiterSet struct {
-	Address string `json:"address,omitempty"`
+	Address string `json:"address,omitempty" audit:"address"`
 	// Secret is the token of the arbiter service. For a LUN it is USER%PASSWORD, or empty.
 	Secret string `json:"secret,omitempty"`
 	Off    bool   `json:"off,omitempty"`
@@ -75,7 +75,7 @@ const (
 type RollbackOptions struct {
 	// Reservations is ReservationsKeep or ReservationsRevoke. By default a restore revokes
 	// persistent registrations and a forced quorum keeps them.
-	Reservations string `json:"reservations,omitempty"`
+	Reservations string `json:"reservations,omitempty" audit:"show"`
 	// DetachDisks detaches the disks of all hosts that are not nodes.
 	DetachDisks bool `json:"detach_disks,omitempty"`
 }
@@ -107,9 +107,9 @@ func (p ForcePlan) Names() string {
 // Force forces quorum, which makes the receiving node's state the cluster state. Lost must repeat
 // ForcePlan.Lost. Confirm is the word "absolutely" or the result of ForcePlan.Names.
 type Force struct {
-	Lost     []string `json:"lost"`
-	Confirm  string   `json:"confirm"`
-	Operator string   `json:"operator"`
-	Reason   string   `json:"reason"`
+	Lost     []string `json:"lost" audit:"show"`
+	Confirm  string   `json:"confirm" audit:"show"`
+	Operator string   `json:"operator" audit:"show"`
+	Reason   string   `json:"reason" audit:"show"`
 	RollbackOptions
 }

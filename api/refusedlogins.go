@@ -5,10 +5,9 @@ import "time"
 // PathRefusedLogins is the path of the iSCSI logins that failed recently.
 const PathRefusedLogins = "/v1/refused-logins"
 
-func init() {
-	serve(Route{"GET", PathRefusedLogins, ForReaders, nil, List[RefusedLogin]{},
-		"lists the iSCSI logins that the responding storage nodes have refused within 24 hours, newest first"})
-}
+// RouteListRefusedLogins lists the refused iSCSI logins.
+var RouteListRefusedLogins = declare[None, List[RefusedLogin]]("GET", PathRefusedLogins, ForReaders, watched,
+	"lists the iSCSI logins that the responding storage nodes have refused within 24 hours, newest first")
 
 // RefusedLogin summarizes the failed logins of one initiator from one address to one target. Each
 // node keeps its 256 newest entries in memory, and drops an entry when the same login succeeds.

@@ -5,18 +5,20 @@ import "time"
 // PathSchedules is the path of the schedules.
 const PathSchedules = "/v1/schedules"
 
-func init() {
-	const saves = "a schedule of saves or backups requires an administrator"
-	serve(
-		Route{"GET", PathSchedules, ForReaders, nil, List[Schedule]{}, ""},
-		Route{"POST", PathSchedules, ForOperators, ScheduleCreate{}, Schedule{}, saves},
-		Route{"GET", PathSchedules + "/{name}", ForReaders, nil, Schedule{}, ""},
-		Route{"DELETE", PathSchedules + "/{name}", ForOperators, nil, Done{}, saves},
-		Route{"POST", PathSchedules + "/{name}/run", ForOperators, nil, Schedule{},
-			"starts a run unless one is in progress, and does not wait for it; " + saves},
-		Route{"POST", PathSchedules + "/{name}/stop", ForOperators, nil, Done{}, "stops the current run; " + saves},
-	)
-}
+const textSaves = "a schedule of saves or backups requires an administrator"
+
+// These are the routes for schedules.
+var (
+	RouteListSchedules  = declare[None, List[Schedule]]("GET", PathSchedules, ForReaders, watched, "")
+	RouteCreateSchedule = declare[ScheduleCreate, Schedule]("POST", PathSchedules, ForOperators,
+		privileged.since(3, "schedules"), textSaves)
+	RouteGetSchedule    = declare[ByName, Schedule]("GET", PathSchedules+"/{name}", ForReaders, watched, "")
+	RouteRemoveSchedule = declare[ByName, Done]("DELETE", PathSchedules+"/{name}", ForOperators, destructive, textSaves)
+	RouteRunSchedule    = declare[ByName, Schedule]("POST", PathSchedules+"/{name}/run", ForOperators, routine,
+		"starts a run unless one is in progress, and does not wait for it; "+textSaves)
+	RouteStopSchedule = declare[ByName, Done]("POST", PathSchedules+"/{name}/stop", ForOperators, routine,
+		"stops the current run; "+textSaves)
+)
 
 // The kinds of job that a schedule can run.
 const (
@@ -36,7 +38,7 @@ type ScheduleJob struct {
 // ScrubJob scrubs volumes. It compares the replicas of a volume that has no checksums.
 type ScrubJob struct {
 	// Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes.
-	Volumes []string `json:"volumes,omitempty"`
+	Volumes []string `json:"volumes,omitempty" audit:"show"`
 	// Parallel is the number of volumes that are scrubbed at a time. 0 selects the default.
 	Parallel int `json:"parallel,omitempty"`
 	// Rate limits each volume's scrub, in bytes per second. 0 means no limit.
@@ -45,22 +47,22 @@ type ScrubJob struct {
 
 // SaveJob makes nodes save the cluster's configuration, each to a directory of its own machine.
 type SaveJob struct {
-	Directory string `json:"directory"`
+	Directory string `json:"directory" audit:"show"`
 	// PassphraseFile is the path of the file that has the passphrase on each of the nodes.
-	PassphraseFile string `json:"passphrase_file"`
+	PassphraseFile string `json:"passphrase_file" audit:"show"`
 	// Keep is the number of files that each node keeps. 0 selects the default.
 	Keep int `json:"keep,omitempty"`
 	// Nodes lists the nodes that save. If it is empty, all voters save, except witnesses.
-	Nodes []string `json:"nodes,omitempty"`
+	Nodes []string `json:"nodes,omitempty" audit:"show"`
 }
 
 // ScheduleCreate adds a schedule. Repeating the request with the same values has no effect.
 type ScheduleCreate struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"show"`
 	// When is a cron expression or a plain form such as "daily 02:30".
-	When string `json:"when"`
+	When string `json:"when" audit:"show"`
 	// TimeZone is the IANA name of the time zone of When. Empty means UTC.
-	TimeZone string `json:"time_zone,omitempty"`
+	TimeZone string `json:"time_zone,omitempty" audit:"show"`
 	ScheduleJob
 }
 

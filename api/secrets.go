@@ -3,7 +3,7 @@ package api
 // NodeSecretSet sets whether the initiators of nodes log in with their own CHAP secret (On) or by
 // name alone. All selects every member, including nodes that join later.
 type NodeSecretSet struct {
-	Nodes []string `json:"nodes,omitempty"`
+	Nodes []string `json:"nodes,omitempty" audit:"show"`
 	All   bool     `json:"all,omitempty"`
 	On    bool     `json:"on"`
 }

@@ -13,9 +13,9 @@ type ServiceTimeouts struct {
 // nil field keeps its value, and a zero value selects the default.
 type ServicePolicy struct {
 	// Prefer lists the preferred nodes, the best one first. Other nodes may run the service too.
-	Prefer *[]string `json:"prefer,omitempty" yaml:"prefer,omitempty"`
+	Prefer *[]string `json:"prefer,omitempty" yaml:"prefer,omitempty" audit:"show"`
 	// Recovery is restart, relocate, disable or restart-disable.
-	Recovery *string `json:"recovery,omitempty" yaml:"recovery,omitempty"`
+	Recovery *string `json:"recovery,omitempty" yaml:"recovery,omitempty" audit:"show"`
 	// MaxRestarts is how often the service is restarted on one node within RestartWindow.
 	MaxRestarts   *int           `json:"max_restarts,omitempty" yaml:"max_restarts,omitempty"`
 	RestartWindow *time.Duration `json:"restart_window_ns,omitempty" yaml:"restart_window_ns,omitempty"`
@@ -26,11 +26,11 @@ type ServicePolicy struct {
 	// Priority orders the placement of services. Lower values are placed first.
 	Priority *int `json:"priority,omitempty" yaml:"priority,omitempty"`
 	// After lists the services that start before this service and stop after it.
-	After *[]string `json:"after,omitempty" yaml:"after,omitempty"`
+	After *[]string `json:"after,omitempty" yaml:"after,omitempty" audit:"show"`
 	// With names a service that is treated like After, and whose node this service shares.
-	With *string `json:"with,omitempty" yaml:"with,omitempty"`
+	With *string `json:"with,omitempty" yaml:"with,omitempty" audit:"show"`
 	// ApartFrom lists the services with which this service never shares a node.
-	ApartFrom *[]string `json:"apart_from,omitempty" yaml:"apart_from,omitempty"`
+	ApartFrom *[]string `json:"apart_from,omitempty" yaml:"apart_from,omitempty" audit:"show"`
 	// NoProbe keeps the nodes from looking for instances that run outside the cluster, and from
 	// validating the resources before they are stored.
 	NoProbe *bool `json:"no_probe,omitempty" yaml:"no_probe,omitempty"`
@@ -40,32 +40,32 @@ type ServicePolicy struct {
 // order of the fields. A running service restarts from the first resource that has changed.
 type ServiceEdit struct {
 	// Remove names the resources to remove.
-	Remove []string `json:"remove,omitempty"`
+	Remove []string `json:"remove,omitempty" audit:"show"`
 	// Add lists new resources. Each is inserted where its type usually starts.
 	Add      []ServiceResource `json:"add,omitempty"`
 	Params   []ServiceParam    `json:"params,omitempty"`
 	Timeouts []ServiceTimeout  `json:"timeouts,omitempty"`
 	// Order names all resources in the order in which they must start.
-	Order []string `json:"order,omitempty"`
+	Order []string `json:"order,omitempty" audit:"show"`
 	// Series sets the release series of databases. It restarts nothing.
 	Series []ServiceSeries `json:"series,omitempty"`
 
 	// Nodes lists the only nodes that may run the service, the best one first. An empty list allows
 	// all.
-	Nodes    *[]string     `json:"nodes,omitempty"`
+	Nodes    *[]string     `json:"nodes,omitempty" audit:"show"`
 	Failback *bool         `json:"failback,omitempty"`
 	Policy   ServicePolicy `json:"policy,omitzero"`
 
 	// RequestID makes a repetition of the request change nothing.
-	RequestID string `json:"request_id,omitempty"`
+	RequestID string `json:"request_id,omitempty" audit:"show"`
 }
 
 // ServiceParam sets a parameter of a resource, or removes it if Value is nil.
 type ServiceParam struct {
-	Resource string `json:"resource"`
-	Key      string `json:"key"`
+	Resource string `json:"resource" audit:"show"`
+	Key      string `json:"key" audit:"show"`
 	// Value is the new value. "***" keeps the value of a secret parameter.
-	Value *string `json:"value"`
+	Value *string `json:"value" maxlen:"65536"`
 	// Secret seals and masks the parameter whatever its name is.
 	Secret bool `json:"secret,omitempty"`
 }
@@ -73,9 +73,9 @@ type ServiceParam struct {
 // ServiceTimeout sets the timeout of an action.
 type ServiceTimeout struct {
 	// Resource names the resource. If it is empty, the timeout applies to all resources.
-	Resource string `json:"resource,omitempty"`
+	Resource string `json:"resource,omitempty" audit:"show"`
 	// Action is start, stop or check.
-	Action string `json:"action"`
+	Action string `json:"action" audit:"show"`
 	// Limit is the timeout. Zero selects the default.
 	Limit time.Duration `json:"limit_ns"`
 }
@@ -85,9 +85,9 @@ type ServiceTimeout struct {
 // whose data was restored.
 type ServiceSeries struct {
 	// Resource names the database. It may be empty if the service has only one.
-	Resource string `json:"resource,omitempty"`
+	Resource string `json:"resource,omitempty" audit:"show"`
 	// Series has the first two numbers of the server's version, such as "11.8".
-	Series string `json:"series"`
+	Series string `json:"series" audit:"show"`
 }
 
 // ServiceDatabase is what the cluster has recorded about a database resource.

@@ -18,30 +18,36 @@ const PathServiceCheck = "/v1/service-check"
 // down.
 const PathServiceEvacuation = "/v1/service-evacuation"
 
-func init() {
-	serve(
-		Route{"GET", PathServices, ForReaders, nil, List[Service]{}, ""},
-		Route{"GET", PathServices + "/{name}", ForReaders, nil, Service{}, ""},
-		Route{"POST", PathServices, ForAdmins, ServiceAdd{}, Service{}, ""},
-		Route{"POST", PathServiceCheck, ForAdmins, ServiceAdd{}, Done{},
-			"changes nothing; checks the name, parameters and packages of a service whose volumes may not exist yet"},
-		Route{"POST", PathServices + "/{name}", ForOperators, ServiceChange{}, Service{},
-			"returns when the change is recorded; GET reports the progress"},
-		Route{"POST", PathServices + "/{name}/edit", ForAdmins, ServiceEdit{}, Service{},
-			"returns when the edit is recorded; the service has `editing` until its node has applied it"},
-		Route{"DELETE", PathServices + "/{name}", ForAdmins, nil, Done{}, "the service must be disabled and stopped"},
-		Route{"POST", PathServices + "/{name}/release", ForAdmins, ServiceRelease{}, Service{},
-			"confirms manually that no part of the service is running on the lost node"},
-		Route{"GET", PathServiceLock, ForReaders, nil, ServiceLock{}, ""},
-		Route{"POST", PathServiceLock, ForOperators, ServiceLock{}, ServiceLock{}, ""},
-		Route{"POST", PathNodes + "/{name}/standby", ForOperators, NodeStandby{}, Done{},
-			"a node in standby moves its services to other nodes and accepts no new ones"},
-		Route{"POST", PathServiceEvacuation, ForRoot, ServiceEvacuation{}, ServiceEvacuation{},
-			"repeat the request until no service is waiting"},
-		Route{"GET", PathServicePlan, ForReaders, nil, List[ServicePlan]{},
-			`?if= simulates conditions, separated by commas: "n1 down", "n1 standby", "n1 up" or "locked"; ` +
-				"the default is the current state"},
-	)
+// These are the routes for services.
+var (
+	RouteListServices = declare[None, List[Service]]("GET", PathServices, ForReaders, watched, "")
+	RouteGetService   = declare[ByName, Service]("GET", PathServices+"/{name}", ForReaders, watched, "")
+	RouteAddService   = declare[ServiceAdd, Service]("POST", PathServices, ForAdmins, privileged, "")
+	RouteCheckService = declare[ServiceAdd, Done]("POST", PathServiceCheck, ForAdmins, routine,
+		"changes nothing; checks the name, parameters and packages of a service whose volumes may not exist yet")
+	RouteChangeService = declare[Named[ServiceChange], Service]("POST", PathServices+"/{name}", ForOperators, routine,
+		"returns when the change is recorded; GET reports the progress")
+	RouteEditService = declare[Named[ServiceEdit], Service]("POST", PathServices+"/{name}/edit", ForAdmins, privileged,
+		"returns when the edit is recorded; the service has `editing` until its node has applied it")
+	RouteRemoveService = declare[ByName, Done]("DELETE", PathServices+"/{name}", ForAdmins, destructive,
+		"the service must be disabled and stopped")
+	RouteReleaseService = declare[Named[ServiceRelease], Service]("POST", PathServices+"/{name}/release", ForAdmins,
+		privileged, "confirms manually that no part of the service is running on the lost node")
+	RouteGetServiceLock = declare[None, ServiceLock]("GET", PathServiceLock, ForReaders, watched, "")
+	RouteSetServiceLock = declare[ServiceLock, ServiceLock]("POST", PathServiceLock, ForOperators, routine, "")
+	RouteSetStandby     = declare[Named[NodeStandby], Done]("POST", PathNodes+"/{name}/standby", ForOperators, routine,
+		"a node in standby moves its services to other nodes and accepts no new ones")
+	RouteEvacuateServices = declare[ServiceEvacuation, ServiceEvacuation]("POST", PathServiceEvacuation, ForRoot,
+		shellOnly.audit(AuditDenials), "repeat the request until no service is waiting")
+	RoutePlanServices = declare[ServicePlanQuery, List[ServicePlan]]("GET", PathServicePlan, ForReaders, watched,
+		`?if= simulates conditions, separated by commas: "n1 down", "n1 standby", "n1 up" or "locked"; `+
+			"the default is the current state")
+)
+
+// ServicePlanQuery describes the situation for which the placement of services is planned.
+type ServicePlanQuery struct {
+	// If lists the conditions to simulate, separated by commas.
+	If string `query:"if,allowempty"`
 }
 
 // States of a service.
@@ -105,9 +111,9 @@ const (
 
 // ServiceResource is one resource of a service.
 type ServiceResource struct {
-	Type   string            `json:"type" yaml:"type"` // ip, fs, script or ocf:PROVIDER:AGENT
-	Name   string            `json:"name" yaml:"name"`
-	Params map[string]string `json:"params,omitempty" yaml:"params,omitempty"`
+	Type   string            `json:"type" yaml:"type" audit:"show"` // ip, fs, script or ocf:PROVIDER:AGENT
+	Name   string            `json:"name" yaml:"name" audit:"show"`
+	Params map[string]string `json:"params,omitempty" yaml:"params,omitempty" maxlen:"65536"`
 	// Secret names the parameters that are sealed and masked. A response has "***" as their value.
 	// A request needs to list only those whose name does not show that they are secret.
 	Secret []string `json:"secret,omitempty" yaml:"secret,omitempty"`
@@ -117,11 +123,11 @@ type ServiceResource struct {
 
 // ServiceAdd creates a service, which starts immediately unless Disabled is set.
 type ServiceAdd struct {
-	Name      string            `json:"name"`
+	Name      string            `json:"name" audit:"show"`
 	Resources []ServiceResource `json:"resources"`
-	Nodes     []string          `json:"nodes,omitempty"`
+	Nodes     []string          `json:"nodes,omitempty" audit:"show"`
 	Failback  bool              `json:"failback,omitempty"`
-	RequestID string            `json:"request_id,omitempty"` // makes the request idempotent
+	RequestID string            `json:"request_id,omitempty" audit:"show"` // makes the request idempotent
 	// Settings are applied to the new service before it is stored.
 	Settings ServiceEdit `json:"settings,omitzero"`
 	// Disabled adds the service without starting it.
@@ -130,34 +136,34 @@ type ServiceAdd struct {
 
 // ServiceChange changes the desired state of a service. Omitted fields keep their values.
 type ServiceChange struct {
-	Disabled *bool  `json:"disabled,omitempty"` // false also clears its failures
-	Frozen   *bool  `json:"frozen,omitempty"`   // the cluster takes no action on a frozen service
-	To       string `json:"to,omitempty"`       // node to move to, without a placement constraint
+	Disabled *bool  `json:"disabled,omitempty"`        // false also clears its failures
+	Frozen   *bool  `json:"frozen,omitempty"`          // the cluster takes no action on a frozen service
+	To       string `json:"to,omitempty" audit:"show"` // node to move to, without a placement constraint
 	Restart  bool   `json:"restart,omitempty"`
 }
 
 // ServiceRelease is an operator's manual confirmation that a service is not running on its lost
 // node.
 type ServiceRelease struct {
-	Confirm  string `json:"confirm"` // name of the node that runs no part of the service
-	Operator string `json:"operator"`
-	Reason   string `json:"reason,omitempty"`
+	Confirm  string `json:"confirm" audit:"show"` // name of the node that runs no part of the service
+	Operator string `json:"operator" audit:"show"`
+	Reason   string `json:"reason,omitempty" audit:"show"`
 }
 
 // ServiceLock controls whether services may start. Running services stay where they are.
 type ServiceLock struct {
-	APIVersion string    `json:"apiVersion,omitempty" yaml:"apiVersion"` // set in responses
+	APIVersion string    `json:"apiVersion,omitempty" yaml:"apiVersion" audit:"show"` // set in responses
 	Locked     bool      `json:"locked" yaml:"locked"`
-	By         string    `json:"by,omitempty" yaml:"by,omitempty"`
-	Since      time.Time `json:"since,omitzero" yaml:"since,omitempty"`
+	By         string    `json:"by,omitempty" yaml:"by,omitempty" audit:"show"`
+	Since      time.Time `json:"since,omitzero" yaml:"since,omitempty" audit:"show"`
 }
 
 // ServiceEvacuation starts or ends the evacuation of a node, and reports its progress.
 type ServiceEvacuation struct {
-	APIVersion string `json:"apiVersion,omitempty"`
+	APIVersion string `json:"apiVersion,omitempty" audit:"show"`
 	On         bool   `json:"on"`
 	// Waiting names the services that have not stopped yet.
-	Waiting []string `json:"waiting,omitempty"`
+	Waiting []string `json:"waiting,omitempty" audit:"show"`
 	// LimitNS is how long their stop timeouts allow them to take.
 	LimitNS time.Duration `json:"limit_ns,omitempty"`
 }

@@ -7,26 +7,26 @@ const (
 	PathShareGroups = "/v1/share-groups"
 )
 
-func init() {
-	const share, user = PathShares + "/{name}", PathShareUsers + "/{name}"
-	serve(
-		Route{"GET", PathShares, ForReaders, nil, List[Share]{}, ""},
-		Route{"GET", share, ForReaders, nil, Share{}, ""},
-		Route{"POST", PathShares, ForAdmins, ShareCreate{}, Share{},
-			"returns when the share is recorded; GET reports when it is online"},
-		Route{"POST", share, ForAdmins, ShareSettings{}, Share{},
-			"returns when the change is recorded; GET reports when it is in effect"},
-		Route{"DELETE", share, ForAdmins, nil, Done{}, "the files of the share remain on its volume"},
-		Route{"GET", PathShareUsers, ForReaders, nil, List[ShareUser]{}, ""},
-		Route{"POST", PathShareUsers, ForAdmins, ShareUserCreate{}, ShareUser{}, ""},
-		Route{"POST", user, ForAdmins, ShareUserSettings{}, ShareUser{}, ""},
-		Route{"DELETE", user, ForAdmins, nil, Done{}, ""},
-		Route{"GET", PathShareGroups, ForReaders, nil, List[ShareGroup]{}, ""},
-		Route{"POST", PathShareGroups, ForAdmins, ShareGroupCreate{}, ShareGroup{}, ""},
-		Route{"DELETE", PathShareGroups + "/{name}", ForAdmins, nil, Done{}, ""},
-	)
-	watchable = append(watchable, PathShares, share, PathShareUsers, PathShareGroups)
-}
+const pathShare, pathShareUser = PathShares + "/{name}", PathShareUsers + "/{name}"
+
+// These are the routes for shares.
+var (
+	RouteListShares  = declare[None, List[Share]]("GET", PathShares, ForReaders, watched, "")
+	RouteGetShare    = declare[ByName, Share]("GET", pathShare, ForReaders, watched, "")
+	RouteCreateShare = declare[ShareCreate, Share]("POST", PathShares, ForAdmins, privileged,
+		"returns when the share is recorded; GET reports when it is online")
+	RouteEditShare = declare[Named[ShareSettings], Share]("POST", pathShare, ForAdmins, privileged,
+		"returns when the change is recorded; GET reports when it is in effect")
+	RouteRemoveShare = declare[ByName, Done]("DELETE", pathShare, ForAdmins, destructive,
+		"the files of the share remain on its volume")
+	RouteListShareUsers   = declare[None, List[ShareUser]]("GET", PathShareUsers, ForReaders, watched, "")
+	RouteCreateShareUser  = declare[ShareUserCreate, ShareUser]("POST", PathShareUsers, ForAdmins, privileged, "")
+	RouteEditShareUser    = declare[Named[ShareUserSettings], ShareUser]("POST", pathShareUser, ForAdmins, privileged, "")
+	RouteRemoveShareUser  = declare[ByName, Done]("DELETE", pathShareUser, ForAdmins, destructive, "")
+	RouteListShareGroups  = declare[None, List[ShareGroup]]("GET", PathShareGroups, ForReaders, watched, "")
+	RouteCreateShareGroup = declare[ShareGroupCreate, ShareGroup]("POST", PathShareGroups, ForAdmins, routine, "")
+	RouteRemoveShareGroup = declare[ByName, Done]("DELETE", PathShareGroups+"/{name}", ForAdmins, destructive, "")
+)
 
 // ShareState is the state of a share.
 type ShareState string
@@ -81,9 +81,9 @@ type ShareUsage struct {
 
 // ShareExport gives an IPv4 network access to a share over NFS.
 type ShareExport struct {
-	Network string `json:"network" yaml:"network"`
+	Network string `json:"network" yaml:"network" audit:"show"`
 	// Access is "ro" or "rw".
-	Access string `json:"access" yaml:"access"`
+	Access string `json:"access" yaml:"access" audit:"show"`
 	// NoRootSquash gives root on the clients the rights of root on the share.
 	NoRootSquash bool `json:"no_root_squash,omitempty" yaml:"no_root_squash,omitempty"`
 }
@@ -91,9 +91,9 @@ type ShareExport struct {
 // ShareGrant gives a user or a group access to a share.
 type ShareGrant struct {
 	// Name is the name of a user, or "@" and the name of a group.
-	Name string `json:"name" yaml:"name"`
+	Name string `json:"name" yaml:"name" audit:"show"`
 	// Access is "ro" or "rw".
-	Access string `json:"access" yaml:"access"`
+	Access string `json:"access" yaml:"access" audit:"show"`
 }
 
 // ShareClient is a connected client.
@@ -106,19 +106,19 @@ type ShareClient struct {
 
 // ShareSettings changes the fields of Share that have the same names. Omitted fields are unchanged.
 type ShareSettings struct {
-	Comment *string        `json:"comment,omitempty"`
+	Comment *string        `json:"comment,omitempty" audit:"show"`
 	NFS     *[]ShareExport `json:"nfs,omitempty"`
 	SMB     *bool          `json:"smb,omitempty"`
-	Guest   *string        `json:"guest,omitempty"`
+	Guest   *string        `json:"guest,omitempty" audit:"show"`
 	Allow   *[]ShareGrant  `json:"allow,omitempty"`
 	Quota   *int64         `json:"quota,omitempty"`
 }
 
 // ShareCreate creates a share. Repeating the request continues an interrupted creation.
 type ShareCreate struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"show"`
 	// Service names the NAS service. The default is the name of the share.
-	Service string `json:"service,omitempty"`
+	Service string `json:"service,omitempty" audit:"show"`
 	// Server creates the service. Without it, the service must exist.
 	Server   *ShareServer  `json:"server,omitempty"`
 	Settings ShareSettings `json:"settings"`
@@ -127,17 +127,17 @@ type ShareCreate struct {
 // ShareServer describes a new NAS service.
 type ShareServer struct {
 	// Volume names an existing volume, which must be empty or contain XFS. It excludes Size and Replicas.
-	Volume string `json:"volume,omitempty"`
+	Volume string `json:"volume,omitempty" audit:"show"`
 	// Size is the size in bytes of a new volume, which gets the name of the service.
 	Size int64 `json:"size,omitempty"`
 	// Replicas is 2 by default, or 1 in a cluster with one storage node.
 	Replicas int `json:"replicas,omitempty"`
 	// Address is an IPv4 address with its prefix length.
-	Address   string `json:"address"`
-	Interface string `json:"interface,omitempty"`
-	Gateway   string `json:"gateway,omitempty"`
+	Address   string `json:"address" audit:"address"`
+	Interface string `json:"interface,omitempty" audit:"show"`
+	Gateway   string `json:"gateway,omitempty" audit:"show"`
 	// Nodes restricts the service to these nodes, in the order of preference.
-	Nodes []string `json:"nodes,omitempty"`
+	Nodes []string `json:"nodes,omitempty" audit:"show"`
 	NFS3  bool     `json:"nfs3,omitempty"`
 }
 
@@ -158,13 +158,13 @@ type ShareUser struct {
 type ShareUserSettings struct {
 	// Password is the SMB password. The empty string removes it.
 	Password *string   `json:"password,omitempty"`
-	Groups   *[]string `json:"groups,omitempty"`
+	Groups   *[]string `json:"groups,omitempty" audit:"show"`
 	Quota    *int64    `json:"quota,omitempty"`
 }
 
 // ShareUserCreate creates a user of shares.
 type ShareUserCreate struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"show"`
 	// UID is chosen by the cluster if it is omitted.
 	UID      *uint32           `json:"uid,omitempty"`
 	Settings ShareUserSettings `json:"settings"`
@@ -179,7 +179,7 @@ type ShareGroup struct {
 
 // ShareGroupCreate creates a group of users of shares.
 type ShareGroupCreate struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"show"`
 	// GID is chosen by the cluster if it is omitted.
 	GID *uint32 `json:"gid,omitempty"`
 }

@@ -14,29 +14,50 @@ func SnapshotPath(volume, snapshot string) string {
 	return PathSnapshots + "/" + url.PathEscape(volume) + "/" + url.PathEscape(snapshot)
 }
 
-func init() {
-	const one = PathSnapshots + "/{volume}/{name}"
-	serve(
-		Route{"GET", PathSnapshots, ForReadersAndTenants, nil, List[Snapshot]{},
-			"sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels"},
-		Route{"POST", PathSnapshots, ForOperatorsAndTenants, SnapshotCreate{}, SnapshotGroup{},
-			"returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name"},
-		Route{"GET", one, ForReadersAndTenants, nil, Snapshot{}, "accepts a name or an ID"},
-		Route{"DELETE", one, ForAdminsAndTenants, nil, Done{},
-			"a clone that still reads the snapshot keeps its data; a tenant may remove only manual and rollback snapshots"},
-		Route{"POST", one + "/hold", ForAdmins, nil, Done{},
-			"forbids the eviction and the removal of the snapshot; on a full disk, writes to its volume fail instead"},
-		Route{"DELETE", one + "/hold", ForAdmins, nil, Done{}, "releases the hold"},
-		Route{"GET", one + "/rollback", ForReadersAndTenants, nil, SnapshotRollbackPlan{},
-			"previews a rollback; with ?together=1, that of all volumes that the snapshot covers"},
-		Route{"POST", one + "/rollback", ForAdminsAndTenants, SnapshotRollback{}, VolumeRollback{},
-			"returns when the undo snapshot is ready; the volume's field rollback shows the progress"},
-		Route{"DELETE", PathVolumes + "/{name}/rollback", ForAdminsAndTenants, nil, Done{},
-			"aborts a rollback, which may leave a mixture of old and new blocks"},
-		Route{"GET", PathVolumes + "/{name}/snapshot-quota", ForReadersAndTenants, nil, SnapshotUsage{}, ""},
-		Route{"POST", PathVolumes + "/{name}/snapshot-quota", ForOperators, SnapshotQuota{}, SnapshotUsage{}, ""},
-	)
-	watchable = append(watchable, PathSnapshots, PathVolumes+"/{name}/snapshot-quota")
+const pathSnapshot = PathSnapshots + "/{volume}/{name}"
+
+// These are the routes for snapshots.
+var (
+	RouteListSnapshots = declare[SnapshotQuery, List[Snapshot]]("GET", PathSnapshots, ForReadersAndTenants, watched,
+		"sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels")
+	RouteCreateSnapshot = declare[SnapshotCreate, SnapshotGroup]("POST", PathSnapshots, ForOperatorsAndTenants, routine,
+		"returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name")
+	RouteGetSnapshot = declare[OfSnapshot[None], Snapshot]("GET", pathSnapshot, ForReadersAndTenants, view,
+		"accepts a name or an ID")
+	RouteRemoveSnapshot = declare[OfSnapshot[None], Done]("DELETE", pathSnapshot, ForAdminsAndTenants,
+		destructive.confirm(ConfirmSnapshot),
+		"a clone that still reads the snapshot keeps its data; a tenant may remove only manual and rollback snapshots")
+	RouteHoldSnapshot = declare[OfSnapshot[None], Done]("POST", pathSnapshot+"/hold", ForAdmins,
+		routine.since(4, "holds on snapshots"),
+		"forbids the eviction and the removal of the snapshot; on a full disk, writes to its volume fail instead")
+	RouteReleaseSnapshot = declare[OfSnapshot[None], Done]("DELETE", pathSnapshot+"/hold", ForAdmins,
+		destructive.since(4, "holds on snapshots"), "releases the hold")
+	RoutePlanRollback = declare[RollbackQuery, SnapshotRollbackPlan]("GET", pathSnapshot+"/rollback", ForReadersAndTenants,
+		view, "previews a rollback; with ?together=1, that of all volumes that the snapshot covers")
+	RouteStartRollback = declare[OfSnapshot[SnapshotRollback], VolumeRollback]("POST", pathSnapshot+"/rollback", ForAdminsAndTenants,
+		destructive, "returns when the undo snapshot is ready; the volume's field rollback shows the progress")
+	RouteAbortRollback = declare[ByName, Done]("DELETE", PathVolumes+"/{name}/rollback", ForAdminsAndTenants, destructive,
+		"aborts a rollback, which may leave a mixture of old and new blocks")
+	RouteGetSnapshotQuota = declare[ByName, SnapshotUsage]("GET", PathVolumes+"/{name}/snapshot-quota", ForReadersAndTenants,
+		watched, "")
+	RouteSetSnapshotQuota = declare[Named[SnapshotQuota], SnapshotUsage]("POST", PathVolumes+"/{name}/snapshot-quota", ForOperators,
+		routine.since(3, "snapshots"), "")
+)
+
+// SnapshotQuery selects snapshots.
+type SnapshotQuery struct {
+	// Volume selects the snapshots of one volume.
+	Volume string `query:"volume"`
+	// Selector selects snapshots by their labels.
+	Selector Selector `query:"selector"`
+}
+
+// RollbackQuery names the rollback to preview.
+type RollbackQuery struct {
+	Volume string `path:"volume"`
+	Name   string `path:"name"`
+	// Together previews the rollback of all volumes that the snapshot covers.
+	Together bool `query:"together"`
 }
 
 // The reasons of errors that concern snapshots.
@@ -106,11 +127,11 @@ type Snapshot struct {
 
 // SnapshotCreate takes a snapshot of one or several volumes at the same point in their writes.
 type SnapshotCreate struct {
-	Volumes []string `json:"volumes"` // names or UUIDs
-	Name    string   `json:"name"`
-	Labels  Labels   `json:"labels,omitempty"`
+	Volumes []string `json:"volumes" audit:"show"` // names or UUIDs
+	Name    string   `json:"name" audit:"show"`
+	Labels  Labels   `json:"labels,omitempty" audit:"show"`
 	// RequestID makes a repeated request return the first result.
-	RequestID string `json:"request_id,omitempty"`
+	RequestID string `json:"request_id,omitempty" audit:"show"`
 	// IfNotExists accepts an existing snapshot that has this name and covers the same volumes.
 	IfNotExists bool `json:"if_not_exists,omitempty"`
 }
@@ -147,9 +168,9 @@ type SnapshotUsage struct {
 
 // SnapshotRollback restores a volume to a snapshot. It replaces an unfinished rollback.
 type SnapshotRollback struct {
-	RequestID string `json:"request_id,omitempty"`
+	RequestID string `json:"request_id,omitempty" audit:"show"`
 	// UndoName is the name of the snapshot that is taken first. The default contains the time.
-	UndoName string `json:"undo_name,omitempty"`
+	UndoName string `json:"undo_name,omitempty" audit:"show"`
 	// Force overrides the obstacles of the plan. It requires an administrator.
 	Force bool `json:"force,omitempty"`
 	// Together rolls back all volumes that the snapshot covers, or none of them.
@@ -191,8 +212,8 @@ const JobSnapshot = "snapshot"
 type SnapshotJob struct {
 	// Volumes has the names or UUIDs of the volumes, and Selector selects volumes by their labels at
 	// each run. If both are empty, each run covers all volumes that can have snapshots.
-	Volumes  []string `json:"volumes,omitempty"`
-	Selector string   `json:"selector,omitempty"`
+	Volumes  []string `json:"volumes,omitempty" audit:"show"`
+	Selector string   `json:"selector,omitempty" audit:"show"`
 	// Together takes the snapshots of all volumes at the same point.
 	Together bool `json:"together,omitempty"`
 	ScheduledService

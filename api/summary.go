@@ -3,10 +3,9 @@ package api
 // PathSummary is the path of the cluster's summary.
 const PathSummary = "/v1/summary"
 
-func init() {
-	serve(Route{"GET", PathSummary, ForReaders, nil, Summary{},
-		"returns the health, the first problems and the numbers of objects, in less than 10 KB"})
-}
+// RouteGetSummary returns the summary of the cluster.
+var RouteGetSummary = declare[None, Summary]("GET", PathSummary, ForReaders, watched,
+	"returns the health, the first problems and the numbers of objects, in less than 10 KB")
 
 // Summary is the part of Status whose size does not grow with the cluster. A node without quorum
 // responds from its local cluster state and sets Stale.

@@ -5,10 +5,9 @@ import "time"
 // PathTasks is the path of the cluster's long-running operations.
 const PathTasks = "/v1/tasks"
 
-func init() {
-	serve(Route{"GET", PathTasks, ForReaders, nil, List[Task]{},
-		"lists the long-running operations, unfinished ones first; without quorum, scrubs and verifications are missing"})
-}
+// RouteListTasks lists the long-running operations.
+var RouteListTasks = declare[None, List[Task]]("GET", PathTasks, ForReaders, watched,
+	"lists the long-running operations, unfinished ones first; without quorum, scrubs and verifications are missing")
 
 // TaskKind identifies what a Task does. Kinds are only ever appended.
 type TaskKind string

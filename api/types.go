@@ -163,7 +163,7 @@ type Worker struct {
 
 // NodeAddress gives the current address of a node to another node that cannot reach it.
 type NodeAddress struct {
-	Address string `json:"address"` // HOST[:PORT]; PORT is the API port and defaults to the known one
+	Address string `json:"address" audit:"address"` // HOST[:PORT]; PORT is the API port and defaults to the known one
 }
 
 // Volume is a virtual disk with a size and one or more replicas.
@@ -280,26 +280,26 @@ type VolumeScrub struct {
 	Stop bool  `json:"stop,omitempty"`
 	// From applies to a replica comparison. It names the in-sync node whose data wins wherever the
 	// replicas differ.
-	From string `json:"from,omitempty"`
+	From string `json:"from,omitempty" audit:"show"`
 	// Accept starts no pass, but resolves the blocks that could not be verified after a crash. With
 	// "current", they stay as they are. With "kept", the versions kept from another replica replace them.
-	Accept string `json:"accept,omitempty"`
+	Accept string `json:"accept,omitempty" audit:"show"`
 }
 
 // VolumeCreate is a request to create a volume. RequestID makes the request idempotent.
 type VolumeCreate struct {
-	Name      string `json:"name"`
+	Name      string `json:"name" audit:"show"`
 	Size      int64  `json:"size"`       // bytes, rounded up to the block size
 	BlockSize int    `json:"block_size"` // 512 (default) or 4096
 	Replicas  int    `json:"replicas"`   // 1 (default) to 3
 	// Node is the node of the first replica, or a comma-separated list of the nodes of all
 	// replicas. If it is empty, the cluster chooses.
-	Node        string `json:"node"`
-	RequestID   string `json:"request_id"`
+	Node        string `json:"node" audit:"show"`
+	RequestID   string `json:"request_id" audit:"show"`
 	IfNotExists bool   `json:"if_not_exists"`
 	// Store is the URL of an existing file, device or export (docs/manual/stores.md), whose size
 	// becomes the volume's size. If Store is set, an empty Node means the receiving node.
-	Store     string `json:"store,omitempty"`
+	Store     string `json:"store,omitempty" audit:"address"`
 	Integrity bool   `json:"integrity,omitempty"` // keep checksums
 	// Encrypted encrypts the volume at rest. It cannot be combined with Store.
 	Encrypted bool `json:"encrypted,omitempty"`
@@ -313,16 +313,16 @@ type VolumeCreate struct {
 	MinInSync int `json:"min_in_sync,omitempty"`
 	// Tenant owns the new volume, whose name must be TENANT.NAME. Only administrators need it: a
 	// tenant always owns the volumes that it creates.
-	Tenant string `json:"tenant,omitempty"`
+	Tenant string `json:"tenant,omitempty" audit:"show"`
 	// Labels is a pointer so that VolumeCreate stays comparable.
-	Labels *Labels `json:"labels,omitempty"`
+	Labels *Labels `json:"labels,omitempty" audit:"show"`
 	// Source makes the volume a clone. Size may then be 0, or larger than the source.
 	Source *VolumeSource `json:"source,omitempty"`
 	// WWID replaces the generated WWID with that of a LUN from another target. It is an NAA identifier in
 	// hex, which may follow 3, naa. or 0x. No other volume may have it, and tenants cannot set it.
-	WWID string `json:"wwid,omitempty"`
+	WWID string `json:"wwid,omitempty" audit:"show"`
 	// Serial replaces the generated serial number, under the same conditions as WWID.
-	Serial string `json:"serial,omitempty"`
+	Serial string `json:"serial,omitempty" audit:"show"`
 }
 
 // Target is an iSCSI target.
@@ -349,22 +349,22 @@ type Target struct {
 // are those of RFC 7143 section 13, and tgtadm's nop_interval, nop_count and MaxQueueCmd (see
 // TargetParams and TargetParamNote).
 type TargetSet struct {
-	Params  map[string]string `json:"params,omitempty"`
+	Params  map[string]string `json:"params,omitempty" maxlen:"65536"`
 	Offline *bool             `json:"offline,omitempty"`
 	// Addresses replaces the floating addresses of the target. An empty list removes them.
-	Addresses *[]string `json:"addresses,omitempty"`
+	Addresses *[]string `json:"addresses,omitempty" audit:"show"`
 }
 
 // TargetCreate is a request to create a target. If no IQN is given, one is generated from the names
 // of the cluster and the target.
 type TargetCreate struct {
-	Name        string `json:"name"` // an IQN, or a short name
-	Alias       string `json:"alias"`
+	Name        string `json:"name" audit:"show"` // an IQN, or a short name
+	Alias       string `json:"alias" audit:"show"`
 	TID         int    `json:"tid"` // 0 = next free
 	IfNotExists bool   `json:"if_not_exists"`
 	// Address is a floating address for hosts with a single path, as ADDRESS or ADDRESS/PREFIX. With
 	// IfNotExists, it is added to the addresses of an existing target.
-	Address string `json:"address,omitempty"`
+	Address string `json:"address,omitempty" audit:"address"`
 }
 
 // LUN maps a logical unit number of a target to a volume.
@@ -460,19 +460,19 @@ type Registration struct {
 
 // LUNCreate maps a volume as a LUN. If Size is set, the same request first creates the volume.
 type LUNCreate struct {
-	Target      string `json:"target"`
-	Volume      string `json:"volume"` // an existing volume, or the new one's name
-	Size        int64  `json:"size"`   // > 0: create the volume too
+	Target      string `json:"target" audit:"show"`
+	Volume      string `json:"volume" audit:"show"` // an existing volume, or the new one's name
+	Size        int64  `json:"size"`                // > 0: create the volume too
 	BlockSize   int    `json:"block_size"`
 	Replicas    int    `json:"replicas"`
-	Node        string `json:"node"`
+	Node        string `json:"node" audit:"show"`
 	LUN         int    `json:"lun"` // -1 = next free
 	ReadOnly    bool   `json:"read_only"`
-	RequestID   string `json:"request_id"`
+	RequestID   string `json:"request_id" audit:"show"`
 	IfNotExists bool   `json:"if_not_exists"`
 	// Store is the backing store of a new volume (see VolumeCreate.Store). The volume gets the size
 	// of the backing store.
-	Store     string `json:"store,omitempty"`
+	Store     string `json:"store,omitempty" audit:"address"`
 	Integrity bool   `json:"integrity,omitempty"` // of a new volume
 	Encrypted bool   `json:"encrypted,omitempty"` // of a new volume
 	Reserved  bool   `json:"reserved,omitempty"`  // of a new volume
@@ -483,8 +483,8 @@ type LUNCreate struct {
 	// Shared marks the LUN as meant for several writing hosts. With IfNotExists, it also marks an
 	// existing LUN.
 	Shared bool   `json:"shared,omitempty"`
-	WWID   string `json:"wwid,omitempty"`   // VolumeCreate.WWID for a new volume
-	Serial string `json:"serial,omitempty"` // VolumeCreate.Serial for a new volume
+	WWID   string `json:"wwid,omitempty" audit:"show"`   // VolumeCreate.WWID for a new volume
+	Serial string `json:"serial,omitempty" audit:"show"` // VolumeCreate.Serial for a new volume
 }
 
 // LUNSet changes a LUN. Nil fields keep their values.
@@ -511,12 +511,12 @@ type Binding struct {
 // AccountCreate creates an account. A secret has 1 to 255 bytes, and 12 to 16 are recommended (RFC
 // 7143 9.2.1).
 type AccountCreate struct {
-	Name      string `json:"name"`
+	Name      string `json:"name" audit:"show"`
 	Secret    string `json:"secret"`
-	RequestID string `json:"request_id"`
+	RequestID string `json:"request_id" audit:"show"`
 	// Replace allows the request to replace the secret of an existing account, provided that the
 	// account is bound only to these places. Open sessions continue.
-	Replace *Places `json:"replace,omitempty"`
+	Replace *Places `json:"replace,omitempty" audit:"show"`
 }
 
 // Places lists where an account is bound. Each element is a target's IQN or "discovery".
@@ -525,8 +525,8 @@ type Places []string
 // AccountBind binds an account to a target, or unbinds it if Remove is set. The Target "discovery"
 // stands for the discovery sessions of all targets.
 type AccountBind struct {
-	Account  string `json:"account"`
-	Target   string `json:"target"`
+	Account  string `json:"account" audit:"show"`
+	Target   string `json:"target" audit:"show"`
 	Outgoing bool   `json:"outgoing,omitempty"`
 	Remove   bool   `json:"remove,omitempty"`
 }
@@ -535,15 +535,15 @@ type AccountBind struct {
 // is set. If there are no entries, all initiators are denied unless Open is set.
 type ACL struct {
 	Open       bool     `json:"open" yaml:"open"`
-	Initiators []string `json:"initiators" yaml:"initiators"` // names
-	Addresses  []string `json:"addresses" yaml:"addresses"`   // CIDR
+	Initiators []string `json:"initiators" yaml:"initiators" audit:"show"` // names
+	Addresses  []string `json:"addresses" yaml:"addresses" audit:"show"`   // CIDR
 	// Accounts maps a name in Initiators to the only CHAP account that may log in under that name.
-	Accounts map[string]string `json:"accounts,omitempty" yaml:"accounts,omitempty"`
+	Accounts map[string]string `json:"accounts,omitempty" yaml:"accounts,omitempty" audit:"show"`
 }
 
 // ACLChange adds and removes entries of a target's ACL.
 type ACLChange struct {
-	Target string `json:"target"`
+	Target string `json:"target" audit:"show"`
 	Open   *bool  `json:"open,omitempty"`
 	Add    ACL    `json:"add"`
 	Remove ACL    `json:"remove"`
@@ -585,14 +585,14 @@ type Session struct {
 
 // Init creates a new cluster on this node.
 type Init struct {
-	Cluster string `json:"cluster"` // 1..32 of [A-Za-z0-9_-], the cluster part of a lock table
+	Cluster string `json:"cluster" audit:"show"` // 1..32 of [A-Za-z0-9_-], the cluster part of a lock table
 }
 
 // Join adds this node to a cluster. Token is the output of token create. Address is the HOST:PORT
 // of any member's API.
 type Join struct {
 	Token   string `json:"token"`
-	Address string `json:"address"`
+	Address string `json:"address" audit:"address"`
 }
 
 // TokenCreate is a request to create a join token.
@@ -601,7 +601,7 @@ type TokenCreate struct {
 	Uses int           `json:"uses"`   // default 1
 	// Roles limits the roles of the nodes that join with the token: voter, storage, host, witness.
 	// An empty list allows all roles.
-	Roles Words `json:"roles,omitempty"`
+	Roles Words `json:"roles,omitempty" audit:"show"`
 }
 
 // Token is a join token. Secret is set only in the response to its creation.
@@ -642,12 +642,12 @@ type FenceEvent struct {
 // FenceAck is an operator's manual confirmation that a node has been reset. Confirm is the typed
 // word "absolutely", or the node name passed to --yes-i-reset-it.
 type FenceAck struct {
-	Node string `json:"node"`
+	Node string `json:"node" audit:"show"`
 	// Epoch identifies the fence that the operator saw. 0 matches whichever fence is pending.
 	Epoch    uint64 `json:"epoch,omitempty"`
-	Operator string `json:"operator"`
-	Reason   string `json:"reason"`
-	Confirm  string `json:"confirm"`
+	Operator string `json:"operator" audit:"show"`
+	Reason   string `json:"reason" audit:"show"`
+	Confirm  string `json:"confirm" audit:"show"`
 }
 
 // Leave removes the receiving node from the cluster.
@@ -707,10 +707,10 @@ type FenceDevice struct {
 // FenceDeviceSet creates a fence device, or changes one if Replace is set. Params holds the agent's
 // options in any of their spellings. Secret options are stored encrypted.
 type FenceDeviceSet struct {
-	Name      string            `json:"name"`
-	Agent     string            `json:"agent"`
-	Params    map[string]string `json:"params"`
-	Executors []string          `json:"executors,omitempty"`
+	Name      string            `json:"name" audit:"show"`
+	Agent     string            `json:"agent" audit:"show"`
+	Params    map[string]string `json:"params" maxlen:"65536"`
+	Executors []string          `json:"executors,omitempty" audit:"show"`
 	TimeoutNS time.Duration     `json:"timeout_ns,omitempty"`
 	Replace   bool              `json:"replace,omitempty"`
 	// Secret names the options in Params that are secret although neither their name nor their
@@ -720,25 +720,25 @@ type FenceDeviceSet struct {
 
 // FenceUse is the use of a device in one of a node's fence methods.
 type FenceUse struct {
-	Device string `json:"device" yaml:"device"`
+	Device string `json:"device" yaml:"device" audit:"show"`
 	// the device's name for the node; default: the node name
-	Plug    string            `json:"plug,omitempty" yaml:"plug,omitempty"`
-	Params  map[string]string `json:"params,omitempty" yaml:"params,omitempty"`
-	Action  string            `json:"action,omitempty" yaml:"action,omitempty"`
+	Plug    string            `json:"plug,omitempty" yaml:"plug,omitempty" audit:"show"`
+	Params  map[string]string `json:"params,omitempty" yaml:"params,omitempty" maxlen:"65536"`
+	Action  string            `json:"action,omitempty" yaml:"action,omitempty" audit:"show"`
 	DelayNS time.Duration     `json:"delay_ns,omitempty" yaml:"delay_ns,omitempty"`
 }
 
 // FenceMethod is one way to fence a node: all its devices must succeed.
 type FenceMethod struct {
-	Name string     `json:"name" yaml:"name"`
+	Name string     `json:"name" yaml:"name" audit:"show"`
 	Uses []FenceUse `json:"uses" yaml:"uses"`
 }
 
 // FenceMethods lists the fence methods of a node. They are tried in order after target-level
 // fencing has been requested. Setting them replaces the whole list.
 type FenceMethods struct {
-	APIVersion string        `json:"apiVersion,omitempty" yaml:"apiVersion"`
-	Node       string        `json:"node" yaml:"node"`
+	APIVersion string        `json:"apiVersion,omitempty" yaml:"apiVersion" audit:"show"`
+	Node       string        `json:"node" yaml:"node" audit:"show"`
 	Methods    []FenceMethod `json:"methods" yaml:"methods"`
 	Off        bool          `json:"off,omitempty" yaml:"off,omitempty"` // leave the node powered off
 	Version    uint64        `json:"version,omitempty" yaml:"version,omitempty"`
@@ -746,18 +746,18 @@ type FenceMethods struct {
 
 // FenceRun fences a member node. Confirm must repeat the node's name.
 type FenceRun struct {
-	Node    string `json:"node"`
-	Reason  string `json:"reason"`
-	Confirm string `json:"confirm"`
+	Node    string `json:"node" audit:"show"`
+	Reason  string `json:"reason" audit:"show"`
+	Confirm string `json:"confirm" audit:"show"`
 	// KeepOut prevents the node from rejoining until an Unfence. With KeepOut, the node does not
 	// have to be a member.
 	KeepOut  bool   `json:"keep_out,omitempty"`
-	Operator string `json:"operator,omitempty"`
+	Operator string `json:"operator,omitempty" audit:"show"`
 }
 
 // FenceTest queries the status of a node's fence devices.
 type FenceTest struct {
-	Node string `json:"node"`
+	Node string `json:"node" audit:"show"`
 }
 
 // FenceTested holds the results from a node's fence devices.

@@ -8,44 +8,53 @@ const (
 	PathBackupJobs   = "/v1/backup-jobs"
 )
 
-func init() {
-	const (
-		one    = PathRepositories + "/{name}"
-		backup = one + "/backups/{id}"
-		starts = "starts a job, and does not wait for it"
-	)
-	serve(
-		Route{"GET", PathRepositories, ForReaders, nil, List[Repository]{}, ""},
-		Route{"POST", PathRepositories, ForAdmins, RepositoryAdd{}, Repository{},
-			"opens the repository at the location, or creates one if there is none"},
-		Route{"GET", one, ForReaders, nil, Repository{}, ""},
-		Route{"DELETE", one, ForAdmins, nil, Done{}, "the backups stay at the location"},
-		Route{"GET", one + "/backups", ForReaders, nil, List[Backup]{}, "reads the repository, and lists the oldest backup first"},
-		Route{"POST", one + "/backups", ForOperators, BackupCreate{}, BackupJob{}, starts},
-		Route{"GET", backup, ForReaders, nil, Backup{}, ""},
-		Route{"POST", backup + "/verify", ForOperators, BackupVerify{}, BackupJob{}, starts},
-		Route{"POST", backup + "/restore", ForOperators, BackupRestore{}, BackupJob{}, starts},
-		Route{"POST", backup + "/remove", ForAdmins, BackupRemove{}, BackupJob{}, starts},
-		Route{"GET", PathBackupJobs, ForReaders, nil, List[BackupJob]{}, "lists the unfinished and the recent jobs"},
-		Route{"GET", PathBackupJobs + "/{id}", ForReaders, nil, BackupJob{}, ""},
-		Route{"POST", PathBackupJobs + "/{id}/stop", ForOperators, nil, BackupJob{}, "does not wait until the job has stopped"},
-	)
-}
+const (
+	pathRepository = PathRepositories + "/{name}"
+	pathBackup     = pathRepository + "/backups/{id}"
+	textStartsJob  = "starts a job, and does not wait for it"
+)
+
+// These are the routes for the backups of volumes.
+var (
+	RouteListRepositories = declare[None, List[Repository]]("GET", PathRepositories, ForReaders, watched, "")
+	RouteAddRepository    = declare[RepositoryAdd, Repository]("POST", PathRepositories, ForAdmins,
+		privileged.since(3, "backups of volumes"),
+		"opens the repository at the location, or creates one if there is none")
+	RouteGetRepository    = declare[ByName, Repository]("GET", pathRepository, ForReaders, view, "")
+	RouteRemoveRepository = declare[ByName, Done]("DELETE", pathRepository, ForAdmins, destructive,
+		"the backups stay at the location")
+	RouteListBackups = declare[ByName, List[Backup]]("GET", pathRepository+"/backups", ForReaders, view,
+		"reads the repository, and lists the oldest backup first")
+	RouteCreateBackup = declare[Named[BackupCreate], BackupJob]("POST", pathRepository+"/backups", ForOperators, routine,
+		textStartsJob)
+	RouteGetBackup    = declare[OfBackup[None], Backup]("GET", pathBackup, ForReaders, view, "")
+	RouteVerifyBackup = declare[OfBackup[BackupVerify], BackupJob]("POST", pathBackup+"/verify", ForOperators, routine,
+		textStartsJob)
+	RouteRestoreBackup = declare[OfBackup[BackupRestore], BackupJob]("POST", pathBackup+"/restore", ForOperators, routine,
+		textStartsJob)
+	RouteRemoveBackup = declare[OfBackup[BackupRemove], BackupJob]("POST", pathBackup+"/remove", ForAdmins,
+		destructive.confirm(ConfirmID), textStartsJob)
+	RouteListBackupJobs = declare[None, List[BackupJob]]("GET", PathBackupJobs, ForReaders, watched,
+		"lists the unfinished and the recent jobs")
+	RouteGetBackupJob  = declare[ByID, BackupJob]("GET", PathBackupJobs+"/{id}", ForReaders, watched, "")
+	RouteStopBackupJob = declare[ByID, BackupJob]("POST", PathBackupJobs+"/{id}/stop", ForOperators, routine,
+		"does not wait until the job has stopped")
+)
 
 // RepositoryAdd makes a backup repository known to the cluster.
 type RepositoryAdd struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"show"`
 	// Location is the absolute path of a directory, or https://HOST[:PORT]/BUCKET[/PREFIX] for S3.
-	Location string `json:"location"`
+	Location string `json:"location" audit:"address"`
 	// Nodes lists the storage nodes that access the repository. If it is empty, all of them do.
-	Nodes []string `json:"nodes,omitempty"`
+	Nodes []string `json:"nodes,omitempty" audit:"show"`
 	// AccessKey and SecretKey are required for S3.
 	AccessKey string `json:"access_key,omitempty"`
 	SecretKey string `json:"secret_key,omitempty"`
 	// Region is the bucket's region. If it is empty, the server is queried for it.
-	Region string `json:"region,omitempty"`
+	Region string `json:"region,omitempty" audit:"show"`
 	// CA has the PEM certificates that are trusted instead of the system's certificates.
-	CA string `json:"ca,omitempty"`
+	CA string `json:"ca,omitempty" maxlen:"65536"`
 	// Passphrase encrypts a new repository, or opens an existing encrypted repository.
 	Passphrase string `json:"passphrase,omitempty"`
 	// Replace changes the settings of a known repository. It needs no passphrase.
@@ -104,14 +113,14 @@ type BackupOptions struct {
 	// Rate limits the traffic with the repository, in bytes per second. 0 means no limit.
 	Rate int64 `json:"rate,omitempty"`
 	// RequestID makes the request idempotent.
-	RequestID string `json:"request_id,omitempty"`
+	RequestID string `json:"request_id,omitempty" audit:"show"`
 }
 
 // BackupCreate backs up a volume. The backup is incremental if that is possible.
 type BackupCreate struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume" audit:"show"`
 	// Snapshot names an existing snapshot to back up. If it is empty, the job takes a snapshot.
-	Snapshot string `json:"snapshot,omitempty"`
+	Snapshot string `json:"snapshot,omitempty" audit:"show"`
 	Full     bool   `json:"full,omitempty"`
 	// Verify reads the new backup back, without its parents.
 	Verify bool `json:"verify,omitempty"`
@@ -126,11 +135,11 @@ type BackupVerify struct {
 // BackupRestore restores a backup into a new volume, which hosts cannot use until it is complete.
 type BackupRestore struct {
 	// Volume is the name of the new volume.
-	Volume string `json:"volume"`
+	Volume string `json:"volume" audit:"show"`
 	// Replicas is the number of replicas. 0 selects the number of Nodes, or else the original number.
 	Replicas int `json:"replicas,omitempty"`
 	// Nodes lists the nodes of the replicas. If it is empty, the cluster chooses.
-	Nodes []string `json:"nodes,omitempty"`
+	Nodes []string `json:"nodes,omitempty" audit:"show"`
 	// Encrypted encrypts the new volume even if the original volume was not encrypted.
 	Encrypted bool `json:"encrypted,omitempty"`
 	BackupOptions
@@ -183,9 +192,9 @@ const JobBackup = "backup"
 
 // BackupSchedule backs up volumes one after another, and then deletes their expired backups.
 type BackupSchedule struct {
-	Repository string `json:"repository"`
+	Repository string `json:"repository" audit:"show"`
 	// Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes.
-	Volumes []string `json:"volumes,omitempty"`
+	Volumes []string `json:"volumes,omitempty" audit:"show"`
 	ScheduledService
 	// Keep is the number of this schedule's newest backups that are kept for each volume, together
 	// with the backups that they depend on. 0 selects the default.

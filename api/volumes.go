@@ -51,8 +51,8 @@ type DeletedVolume struct {
 
 // VolumeUndelete restores a deleted volume.
 type VolumeUndelete struct {
-	As        string `json:"as,omitempty"`         // new name; empty keeps the old name
-	RequestID string `json:"request_id,omitempty"` // makes the request idempotent
+	As        string `json:"as,omitempty" audit:"show"`         // new name; empty keeps the old name
+	RequestID string `json:"request_id,omitempty" audit:"show"` // makes the request idempotent
 }
 
 // LostVolume is a volume whose files exist on nodes but which is missing from the cluster state.
@@ -78,13 +78,13 @@ type SetAside struct {
 
 // VolumeAdopt recreates a volume from the files of a LostVolume.
 type VolumeAdopt struct {
-	As        string `json:"as,omitempty"`         // new name; empty keeps the old name
-	RequestID string `json:"request_id,omitempty"` // makes the request idempotent
+	As        string `json:"as,omitempty" audit:"show"`         // new name; empty keeps the old name
+	RequestID string `json:"request_id,omitempty" audit:"show"` // makes the request idempotent
 }
 
 // VolumeHandover moves the primary of a volume; the initiators see a pause.
 type VolumeHandover struct {
-	To string `json:"to,omitempty"` // empty: the least busy in-sync member that the hosts reach
+	To string `json:"to,omitempty" audit:"show"` // empty: the least busy in-sync member that the hosts reach
 	// Stay makes the primary return to this node after a failover, and exempts it from rebalancing.
 	Stay bool `json:"stay,omitempty"`
 	// Force hands the volume over even if a host that is logged in has no path to the new primary.
@@ -93,8 +93,8 @@ type VolumeHandover struct {
 
 // ReplicaAdd adds a replica to a volume.
 type ReplicaAdd struct {
-	Node     string `json:"node,omitempty"`     // empty: the cluster chooses
-	Replaces string `json:"replaces,omitempty"` // node whose replica is removed once the new one is in sync
+	Node     string `json:"node,omitempty" audit:"show"`     // empty: the cluster chooses
+	Replaces string `json:"replaces,omitempty" audit:"show"` // node whose replica is removed once the new one is in sync
 }
 
 // VolumeResize makes a volume larger.
@@ -113,14 +113,14 @@ type VolumeLimits struct {
 // VolumeForce force-promotes the replica on Node, even if it is missing data. Confirm must repeat
 // the volume's name.
 type VolumeForce struct {
-	Node     string `json:"node"`
-	Operator string `json:"operator"`
-	Reason   string `json:"reason"`
-	Confirm  string `json:"confirm"`
+	Node     string `json:"node" audit:"show"`
+	Operator string `json:"operator" audit:"show"`
+	Reason   string `json:"reason" audit:"show"`
+	Confirm  string `json:"confirm" audit:"show"`
 	Epoch    uint64 `json:"epoch,omitempty"` // the epoch that the operator saw; 0 matches any
 	// GiveUp is a comma-separated list of running nodes that have a newer replica. Data that exists
 	// only on these nodes is lost.
-	GiveUp string `json:"give_up,omitempty"`
+	GiveUp string `json:"give_up,omitempty" audit:"show"`
 	// Force promotes an outdated replica even if a service or a host is using the volume.
 	Force bool `json:"force,omitempty"`
 }

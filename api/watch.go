@@ -5,9 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 )
@@ -15,34 +13,17 @@ import (
 // PathWatch is the path of the stream of changes. WatchEvent describes the protocol.
 const PathWatch = "/v1/watch"
 
-func init() {
-	serve(Route{"GET", PathWatch, ForReaders, nil, WatchEvent{},
-		"streams the content and then the changes of each ?topic=URL as server-sent events; " +
-			"the header Last-Event-ID or ?resume=ID continues an earlier stream"})
-}
+// RouteWatch streams the changes of lists and documents.
+var RouteWatch = declare[WatchQuery, WatchEvent]("GET", PathWatch, ForReaders, view.kind(KindEvents).strictQuery(),
+	"streams the content and then the changes of each ?topic=URL as server-sent events; "+
+		"the header Last-Event-ID or ?resume=ID continues an earlier stream")
 
-// Streams reports whether the route responds with server-sent events until the client disconnects.
-func (r Route) Streams() bool { return r.Path == PathEvents || r.Path == PathWatch }
-
-// watchable lists the paths that can be topics. All subscribers share one response, so a route
-// belongs here only if every reader may call it and gets the same response.
-var watchable = []string{
-	PathSummary, PathProblems, PathTasks, PathAudit, PathQuorum, PathUpgrade, PathOldWorkers, PathKeys,
-	PathNodes, PathNodes + "/{name}", PathNodes + "/{name}/drain", PathNodes + "/{name}/evacuation",
-	PathNodeCapacity, PathCapacity, PathPortals, PathSelfHealing, PathRebalance,
-	PathVolumes, PathVolumes + "/{name}", PathDeleted, PathReservations,
-	PathTargets, PathTargets + "/{iqn}", PathLUNs, PathSessions, PathRefusedLogins, PathHosts, PathDisks,
-	PathServices, PathServices + "/{name}", PathServiceLock, PathServicePlan,
-	PathFilesystems, PathLockspaces, PathManagedFilesystems, PathManagedFilesystems + "/{name}",
-	PathFence, PathFenceHistory, PathFenceDevices, PathFenceMethods,
-	PathSchedules, PathSchedules + "/{name}", PathReceivers, PathTokens, PathUsers, PathTenants, PathCredentials,
-	PathRepositories, PathBackupJobs, PathBackupJobs + "/{id}",
-	PathISNS, PathISNSRegistration,
-}
-
-// Watchable reports whether the route can be a topic of PathWatch.
-func (r Route) Watchable() bool {
-	return r.Method == http.MethodGet && slices.Contains(watchable, r.Path)
+// WatchQuery is the request to open a stream of changes.
+type WatchQuery struct {
+	// Topics has the URLs of the lists and documents to watch.
+	Topics []string `query:"topic,required"`
+	// Resume is the ID of the event after which an earlier stream continues.
+	Resume string `query:"resume,allowempty"`
 }
 
 // WatchEventType is the type of a WatchEvent, and the name of its server-sent event.

@@ -15,27 +15,35 @@ const (
 	PathWebDisable     = PathWeb + "/disable"
 )
 
-func init() {
-	serve(
-		Route{"GET", PathWebStatus, ForReaders, nil, WebStatus{}, "returns the address and state of each node's web console"},
-		Route{"POST", PathWebLinks, ForAdmins, WebLinkCreate{}, WebLink{},
-			"creates a one-time link that sets a password; the first link enables the web console"},
-		Route{"POST", PathWebDisable, ForAdmins, nil, Done{},
-			"stops the web console on all nodes and closes all sessions; the next link enables it again"},
-		Route{"GET", PathWebSession, ForReaders, nil, WebSession{}, "returns the caller's session; only for browsers"},
-		Route{"GET", PathWebSessions, ForAdmins, nil, List[WebLogin]{}, "lists the open sessions of the web console"},
-		Route{"DELETE", PathWebSessions + "/{id}", ForAdmins, nil, Done{}, "closes a session of the web console"},
-		Route{"GET", PathWebUsers, ForReaders, nil, List[WebUser]{}, "lists the users that have a password"},
-		Route{"DELETE", PathWebUsers + "/{name}", ForAdmins, nil, Done{},
-			"deletes the user's password, second factor and sessions; the user keeps its certificates"},
-		Route{"DELETE", PathWebUsers + "/{name}/sessions", ForAdmins, nil, Done{}, "closes all sessions of the user"},
-		Route{"DELETE", PathWebUsers + "/{name}/totp", ForAdmins, nil, Done{}, "deletes the user's second factor"},
-		Route{"POST", PathWebNames, ForAdmins, WebName{}, Done{}, "adds a host name under which browsers may open the web console"},
-		Route{"DELETE", PathWebNames + "/{name}", ForAdmins, nil, Done{}, ""},
-		Route{"POST", PathWebCertificate, ForRoot, WebCertificateSet{}, WebCertificate{},
-			"selects the TLS certificate of the receiving node's web console"},
-	)
-}
+// These are the routes for the web console.
+var (
+	RouteGetWebStatus = declare[None, WebStatus]("GET", PathWebStatus, ForReaders, view,
+		"returns the address and state of each node's web console")
+	RouteCreateWebLink = declare[WebLinkCreate, WebLink]("POST", PathWebLinks, ForAdmins,
+		privileged.since(3, "the web console"),
+		"creates a one-time link that sets a password; the first link enables the web console")
+	RouteDisableWeb = declare[Empty, Done]("POST", PathWebDisable, ForAdmins, routine.since(3, "the web console"),
+		"stops the web console on all nodes and closes all sessions; the next link enables it again")
+	RouteGetWebSession = declare[None, WebSession]("GET", PathWebSession, ForReaders, view,
+		"returns the caller's session; only for browsers")
+	RouteListWebSessions = declare[None, List[WebLogin]]("GET", PathWebSessions, ForAdmins, view,
+		"lists the open sessions of the web console")
+	RouteCloseWebSession = declare[ByID, Done]("DELETE", PathWebSessions+"/{id}", ForAdmins, routine,
+		"closes a session of the web console")
+	RouteListWebUsers = declare[None, List[WebUser]]("GET", PathWebUsers, ForReaders, view,
+		"lists the users that have a password")
+	RouteRemoveWebUser = declare[ByName, Done]("DELETE", PathWebUsers+"/{name}", ForAdmins, critical,
+		"deletes the user's password, second factor and sessions; the user keeps its certificates")
+	RouteLogOutWebUser = declare[ByName, Done]("DELETE", PathWebUsers+"/{name}/sessions", ForAdmins, privileged,
+		"closes all sessions of the user")
+	RouteResetSecondFactor = declare[ByName, Done]("DELETE", PathWebUsers+"/{name}/totp", ForAdmins, critical,
+		"deletes the user's second factor")
+	RouteAddWebName = declare[WebName, Done]("POST", PathWebNames, ForAdmins, privileged,
+		"adds a host name under which browsers may open the web console")
+	RouteRemoveWebName     = declare[ByName, Done]("DELETE", PathWebNames+"/{name}", ForAdmins, routine, "")
+	RouteSetWebCertificate = declare[WebCertificateSet, WebCertificate]("POST", PathWebCertificate, ForRoot, shellOnly,
+		"selects the TLS certificate of the receiving node's web console")
+)
 
 // The reasons of errors that only the web console returns.
 const (
@@ -102,26 +110,26 @@ type WebCertificate struct {
 // WebCertificateSet names the PEM files that contain a node's certificate chain and key. The node
 // reloads the files when they change. If both paths are empty, it uses a self-signed certificate.
 type WebCertificateSet struct {
-	CertFile string `json:"cert_file,omitempty"`
-	KeyFile  string `json:"key_file,omitempty"`
+	CertFile string `json:"cert_file,omitempty" audit:"show"`
+	KeyFile  string `json:"key_file,omitempty" audit:"show"`
 }
 
 // WebName is a host name under which browsers may open the web console. IP addresses and the names
 // of the nodes are always accepted.
 type WebName struct {
-	Name string `json:"name" yaml:"name"`
+	Name string `json:"name" yaml:"name" audit:"show"`
 	// Node, if it is set, makes Name the host in the URL of that node's console.
-	Node string `json:"node,omitempty" yaml:"node,omitempty"`
+	Node string `json:"node,omitempty" yaml:"node,omitempty" audit:"show"`
 }
 
 // WebLinkCreate requests a one-time link.
 type WebLinkCreate struct {
 	// User is the user whose password the link sets. If the user does not exist, the link creates
 	// it. If User is empty, the person who opens the link chooses the name of a new user.
-	User string `json:"user,omitempty"`
+	User string `json:"user,omitempty" audit:"show"`
 	// Role is the role of a new user. It defaults to admin if User is empty, is required for a User
 	// that does not exist, and is refused for one that does.
-	Role Role `json:"role,omitempty"`
+	Role Role `json:"role,omitempty" audit:"show"`
 	// ValidFor is the lifetime of the link. 0 means ten minutes, and the maximum is seven days.
 	ValidFor time.Duration `json:"valid_for_ns,omitempty"`
 }

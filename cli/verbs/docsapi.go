@@ -34,20 +34,32 @@ func writeAPI(w io.Writer) error {
 		"and with mutual TLS on port 7420:\n\n")
 	fmt.Fprintf(&b, "```\ncurl --unix-socket %s http://clusterd%s\n```\n\n", DefaultSocket, api.PathStatus)
 	b.WriteString("Package `api` defines the request and response types. `clusteradm -o json` prints the same documents.\n" +
-		"Every route that returns a List can [filter, sort and page](queries.md#filtering-sorting-and-paging) it.\n\n")
+		"Every route that returns a List can [filter, sort and page](queries.md#filtering-sorting-and-paging) it.\n" +
+		"A node [validates the query](queries.md#query-parameters) before it changes anything.\n\n")
 	for _, c := range callers {
 		fmt.Fprintf(&b, "- **%s**: %s\n", c.who, c.text)
 	}
 
-	b.WriteString("\n| request | allowed callers | request body | response | description |\n|---|---|---|---|---|\n")
+	b.WriteString("\n| request | allowed callers | query | request body | response | description |\n|---|---|---|---|---|---|\n")
 	for _, r := range api.Routes {
-		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s |\n", r.Method, r.Path, r.Who,
-			document(r.In), document(r.Out), r.Text)
+		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s | %s |\n", r.Method, r.Path, r.Who,
+			queryParameters(r.Declaration()), document(r.In), document(r.Out), r.Text)
 	}
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the API reference: %w", err)
 	}
 	return nil
+}
+
+// queryParameters returns the names of a route's own query parameters.
+func queryParameters(d *api.Declaration) string {
+	var names []string
+	for _, p := range d.Parameters {
+		if !p.InPath {
+			names = append(names, "`"+p.Name+"`")
+		}
+	}
+	return strings.Join(names, ", ")
 }
 
 // document returns the type name of v without package paths, for example List[Node].

@@ -65,6 +65,6 @@ func (h memberAdapter) MayBeClone() bool           { return h.m.joins.MayBeClone
 func (h memberAdapter) Suspended() bool            { return h.m.isSuspended() }
 func (h memberAdapter) Suspend() bool              { return h.m.suspendIO() }
 
-func (h memberAdapter) ReopenForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
+func (h memberAdapter) ReopenForced(ctx context.Context, life uint64, p api.ForcePlan) (api.Done, error) {
 	return h.m.d.reopenForced(ctx, life, p)
 }

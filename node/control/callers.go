@@ -110,7 +110,7 @@ func asksForHistory(r *http.Request, id pki.Identity) bool {
 // identify determines the caller from the connection and from the headers that only the calling
 // node can supply.
 func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusal) {
-	if c := httpapi.CallerOf(r); c.Local || c.Browser && c.Certificate.Key != "" {
+	if c := httpapi.CallerOf(r.Context()); c.Local || c.Browser && c.Certificate.Key != "" {
 		return c, nil
 	}
 	var chain []*x509.Certificate

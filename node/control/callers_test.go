@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -32,7 +33,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
-	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
@@ -162,6 +162,14 @@ func (c *callersCall) request(r api.Route, body io.Reader) *http.Request {
 	return q
 }
 
+// onAuthorized is a guard that takes the place of all handlers.
+type onAuthorized func(*http.Request)
+
+func (f onAuthorized) Serve(_ http.ResponseWriter, r *http.Request, _ *api.Declaration, _ http.Handler) {
+	f(r)
+}
+func (onAuthorized) Denied(*http.Request, *api.Declaration, error) {}
+
 // TestCallers tries every route and every worker request with every kind of caller.
 // testdata/callers.txt has the expected results.
 func TestCallers(t *testing.T) {
@@ -208,25 +216,25 @@ func TestCallers(t *testing.T) {
 		return fmt.Sprintf("%-*s", len(name), "-")
 	}
 
-	routes := slices.Concat(api.Routes, n1.nodeRoutes())
-	slices.SortStableFunc(routes, func(a, b api.Route) int { return strings.Compare(a.Path, b.Path) })
+	routers := map[*member]*httpapi.Router{n1: n1.routes(), w1: w1.routes()}
+	routes := slices.SortedFunc(maps.Values(routers[n1].Routes), func(a, b *api.Declaration) int {
+		return cmp.Or(strings.Compare(a.Path, b.Path), strings.Compare(a.Method, b.Method))
+	})
 	for _, r := range routes {
 		var cells []string
 		for _, c := range callers {
-			heard := false
-			rt := httpapi.NewRouter(c.at.authorizeRequest)
-			rt.Handle(r.Pattern(), http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
+			heard, rt := false, routers[c.at]
+			rt.Guard = onAuthorized(func(q *http.Request) {
 				heard = true
 				by := q.Header.Get(httpapi.Forwarded)
-				if r.Method != "GET" && r.Who != api.ForAnyone && by != httpapi.CallerOf(q).ID.Name && by != "" {
+				if r.Method != "GET" && r.Who != api.ForAnyone && by != httpapi.CallerOf(q.Context()).ID.Name && by != "" {
 					t.Errorf("%s of %s: passed on by %q", r.Pattern(), c.name, by)
 				}
-			}))
-			rt.Serve([]api.Route{r})
+			})
 
 			var body unread
 			w := httptest.NewRecorder()
-			rt.ServeHTTP(w, c.request(r, &body))
+			rt.ServeHTTP(w, c.request(r.Route, &body))
 			if !heard && (w.Code != api.CodeDenied.HTTP() || body.read) {
 				t.Errorf("%s of %s: %d, and the body was read: %v", r.Pattern(), c.name, w.Code, body.read)
 			}
@@ -280,24 +288,20 @@ func TestCallers(t *testing.T) {
 	}
 }
 
-// TestRoutesHaveCallers checks that every handler has a route that names its allowed callers, and
-// that every route has a handler.
+// TestRoutesHaveCallers checks that every route names its allowed callers and has a handler.
 func TestRoutesHaveCallers(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "n1")
 	rt := m.routes()
-	for _, p := range slices.Sorted(maps.Keys(rt.Handlers)) {
-		if _, ok := rt.Routes[p]; !ok {
-			t.Errorf("%s is in neither api.Routes nor nodeRoutes, so nobody may call it", p)
+	for _, r := range api.Routes {
+		if rt.Routes[r.Pattern()] != r.Declaration() {
+			t.Errorf("%s has no handler", r.Pattern())
 		}
 	}
-	for _, r := range slices.Concat(api.Routes, m.nodeRoutes()) {
+	for _, r := range rt.Routes {
 		_, known := accessRules[r.Who]
 		if !known && r.Who != api.ForAnyone {
 			t.Errorf("%s is for %q, which no caller is", r.Pattern(), r.Who)
-		}
-		if rt.Handlers[r.Pattern()] == nil {
-			t.Errorf("%s has no handler", r.Pattern())
 		}
 		if r.Method != "GET" && accessRules[r.Who].role == api.RoleViewer {
 			t.Errorf("%s changes something and is for readers", r.Pattern())
@@ -311,16 +315,8 @@ func TestNodesActOnlyForThemselves(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)
 	m := callersMember(t, ca, "n1")
-	rt := httpapi.NewRouter(m.authorizeRequest)
-	for path, h := range map[string]httpapi.Handler{join.PathAdmit: m.joins.Admit,
-		upgrade.PathExtend: m.restarts.Extend, volumes.PathDrain: m.admin.DrainHandler,
-		join.PathLeaving: m.joins.Leaving, pathWorker: m.workerSet} {
-		rt.Handle("POST "+path, h)
-	}
-	rt.Serve(m.nodeRoutes())
-	if len(rt.Routes) != 5 {
-		t.Fatalf("served: %v", rt.Routes)
-	}
+	rt := m.routes()
+	rt.Guard, rt.OnLeader = nil, func(_ bool, h http.Handler) http.Handler { return h }
 	for _, c := range []callersCall{
 		{name: "a member", files: callersKeys(t, ca, pki.Node, "n2"), inc: 2},
 		{name: "an evicted node", files: callersKeys(t, ca, pki.Node, "n3"), inc: 3},
@@ -328,12 +324,11 @@ func TestNodesActOnlyForThemselves(t *testing.T) {
 		{name: "an administrator", files: callersKeys(t, ca, pki.Admin, "s1")}, // with the same name
 		{name: "root", local: true},
 	} {
-		for pattern := range rt.Routes {
-			method, path, _ := strings.Cut(pattern, " ")
+		for _, path := range []string{join.PathAdmit, upgrade.PathExtend, volumes.PathDrain, join.PathLeaving, pathWorker} {
 			w := httptest.NewRecorder()
-			rt.ServeHTTP(w, c.request(api.Route{Method: method, Path: path}, strings.NewReader(`{"node":"s1"}`)))
+			rt.ServeHTTP(w, c.request(api.Route{Method: "POST", Path: path}, strings.NewReader(`{"node":"s1"}`)))
 			if w.Code != api.CodeDenied.HTTP() {
-				t.Errorf("%s speaks for s1: %s: %d %s", c.name, pattern, w.Code, w.Body)
+				t.Errorf("%s speaks for s1: %s: %d %s", c.name, path, w.Code, w.Body)
 			}
 		}
 	}
@@ -363,11 +358,13 @@ func TestCallersBeforeMembersAreKnown(t *testing.T) {
 // A witness may read the configuration, but not the passwords in it.
 func TestPasswordsAreForAdministrators(t *testing.T) {
 	t.Parallel()
-	m := callersMember(t, callersCA(t), "w1")
-	r := httptest.NewRequest("GET", api.PathClusterConf+"?secrets=1", nil)
-	r = r.WithContext(context.WithValue(r.Context(), httpapi.KeyCaller, httpapi.Caller{Local: true}))
-	v, err := cmanconf.New(m.deps(), nil, m.mayCall).Export(r)
-	if api.AsError(err).Code != api.CodeDenied || !strings.Contains(err.Error(), "witness") {
-		t.Errorf("%v, %v", v, err)
+	rt, root := callersMember(t, callersCA(t), "w1").routes(), callersCall{local: true}
+	rt.Guard = nil
+	for _, value := range []string{"1", "True", "0&secrets=1"} {
+		w := httptest.NewRecorder()
+		rt.ServeHTTP(w, root.request(api.Route{Method: "GET", Path: api.PathClusterConf + "?secrets=" + value}, nil))
+		if w.Code != api.CodeDenied.HTTP() || !strings.Contains(w.Body.String(), "witness") {
+			t.Errorf("secrets=%s: %d %s", value, w.Code, w.Body)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
@@ -32,8 +33,9 @@ func TestCertificateRenewalAfterDowntime(t *testing.T) {
 	rt.OnLeader = m.onLeader
 	m.keys = newKeys(m)
 	m.keys.Routes(rt)
-	rt.Handle("GET "+pathReadIndex, httpapi.Handler(func(*http.Request) (any, error) { return readIndexReply{}, nil }))
-	rt.Serve(m.nodeRoutes())
+	httpapi.Direct(rt, routeReadIndex, func(context.Context, api.Principal, api.None) (readIndexReply, error) {
+		return readIndexReply{}, nil
+	})
 
 	old := func(by *pki.CA, name string) *pki.Files {
 		t.Helper()

@@ -511,7 +511,7 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		promhttp.HandlerFor(d.reg, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 		return
 	case "/healthz":
-		httpapi.WriteJSON(w, http.StatusOK, map[string]string{"status": "ok"})
+		healthz(w)
 		return
 	case "/readyz":
 		d.readyz(w)
@@ -527,16 +527,15 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	mux := http.NewServeMux()
-	audited := func(path string, in any, h http.Handler) {
-		route := api.Route{Method: http.MethodPost, Path: path, In: in}
+	audited := func(route *api.Declaration, h http.Handler) {
 		mux.Handle(route.Pattern(), d.audit.Around(route, h, access.Origin{Node: d.cfg.Name, Clock: d.clock, Log: d.log}))
 	}
-	audited(api.PathInit, api.Init{}, httpapi.Handler(d.init))
-	audited(api.PathJoin, api.Join{}, httpapi.Handler(d.join))
-	mux.Handle("POST "+api.PathRestorePlan, d.restorer().PlanHandler())
-	audited(api.PathRestore, api.Restore{}, d.restorer().Handler())
-	mux.HandleFunc("GET "+api.PathEvents, d.events.serve)
-	mux.Handle("GET "+api.PathStatus, httpapi.Handler(func(*http.Request) (any, error) {
+	audited(api.RouteInit.Declaration, httpapi.DirectHandler(api.RouteInit, d.init))
+	audited(api.RouteJoin.Declaration, httpapi.DirectHandler(api.RouteJoin, d.join))
+	audited(api.RoutePlanRestore.Declaration, httpapi.DirectHandler(api.RoutePlanRestore, d.restorer().Plan))
+	audited(api.RouteRestoreCluster.Declaration, httpapi.DirectHandler(api.RouteRestoreCluster, d.restorer().Restore))
+	mux.Handle(api.RouteEvents.Pattern(), httpapi.RawHandler(api.RouteEvents, d.events.serve))
+	mux.Handle(api.RouteGetStatus.Pattern(), httpapi.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
 			Problems: []api.Problem{{Severity: api.HealthUninit, Code: api.ProblemNodeNoCluster, Kind: "node", Name: d.cfg.Name,
 				What: "this node does not belong to a cluster", Cause: "it has not created or joined a cluster yet",

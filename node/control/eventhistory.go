@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -18,12 +17,8 @@ import (
 const eventQueryTimeout = 5 * time.Second
 
 // eventHistory merges the recent events of all active members.
-func (m *member) eventHistory(r *http.Request) (any, error) {
-	last, err := lastEvents(r)
-	if err != nil {
-		return nil, err
-	}
-	self := m.identity().Node
+func (m *member) eventHistory(ctx context.Context, _ api.Principal, req api.EventHistoryQuery) (api.EventHistory, error) {
+	last, self := lastEvents(req.Last), m.identity().Node
 	history := api.EventHistory{APIVersion: api.Version, Events: []api.Event{}, Missing: map[string]string{}}
 	var peers []localnode.Peer
 	m.cluster.Read(func(v machines.View) {
@@ -55,7 +50,7 @@ func (m *member) eventHistory(r *http.Request) (any, error) {
 	var wg sync.WaitGroup
 	for _, peer := range peers {
 		wg.Go(func() {
-			events, err := recentEventsOf(r.Context(), m.client(peer), last)
+			events, err := recentEventsOf(ctx, m.client(peer), last)
 			add(peer.Name, events, err)
 		})
 	}

@@ -1,11 +1,11 @@
 package control
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"sync"
 
 	"go.uber.org/zap"
@@ -60,35 +60,20 @@ func (e *events) subscribe() (past []api.Event, c chan api.Event, cancel func())
 	}
 }
 
-// lastEvents returns how many of a node's stored events a request asks for.
-func lastEvents(r *http.Request) (int, error) {
-	query := r.URL.Query()
-	if !query.Has("last") {
-		return keepEvents, nil
-	}
-	n, err := strconv.Atoi(query.Get("last"))
-	if err != nil || n < 0 || len(query["last"]) > 1 {
-		return 0, api.Errorf(api.CodeUsage, "", "invalid value %.40q for last: must be one non-negative integer", query.Get("last"))
-	}
-	return n, nil
-}
+// lastEvents returns how many of a node's stored events a request with the parameter last asks for.
+func lastEvents(last *int) int { return *cmp.Or(last, new(keepEvents)) }
 
 // serve streams server-sent events. It sends the stored events first and then, unless follow=0, new
 // events until the client disconnects. With last=N, it sends only the newest N stored events.
-func (e *events) serve(w http.ResponseWriter, r *http.Request) {
+func (e *events) serve(w http.ResponseWriter, r *http.Request, q api.EventQuery) {
 	f, ok := w.(http.Flusher)
 	if !ok {
 		httpapi.WriteError(w, api.Errorf(api.CodeInternal, "", "this connection does not support streaming responses"))
 		return
 	}
-	last, err := lastEvents(r)
-	if err != nil {
-		httpapi.WriteError(w, err)
-		return
-	}
 	past, c, cancel := e.subscribe()
 	defer cancel()
-	past = past[max(0, len(past)-last):]
+	past = past[max(0, len(past)-lastEvents(q.Last)):]
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.WriteHeader(http.StatusOK)
 	send := func(ev api.Event) bool {
@@ -105,7 +90,7 @@ func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	f.Flush()
-	if r.URL.Query().Get("follow") == "0" {
+	if q.Follow != nil && !*q.Follow {
 		return
 	}
 	for {

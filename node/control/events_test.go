@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
 func TestLastEvents(t *testing.T) {
@@ -29,7 +30,8 @@ func TestLastEvents(t *testing.T) {
 		{"&last=", http.StatusBadRequest, ""},
 	} {
 		w := httptest.NewRecorder()
-		e.serve(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, api.PathEvents+"?follow=0"+c.query, nil))
+		httpapi.RawHandler(api.RouteEvents, e.serve).ServeHTTP(w,
+			httptest.NewRequestWithContext(t.Context(), http.MethodGet, api.PathEvents+"?follow=0"+c.query, nil))
 		var kinds strings.Builder
 		for line := range strings.Lines(w.Body.String()) {
 			if data, ok := strings.CutPrefix(line, "data: "); ok {

@@ -124,9 +124,9 @@ func (m *member) makeFeatures() {
 		m.users.Feature(),
 		m.acks.Feature(),
 		notify.New(deps, m.acks.Snapshot),
-		cmanconf.New(deps, fences, m.mayCall).Feature(),
+		cmanconf.New(deps, fences).Feature(),
 		{Routes: accounts.Routes},
-		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},
+		{Routes: m.sessions.Routes},
 		m.refusals.Feature(),
 		overview.New(deps, m.status, func() []feature.Feature { return m.features.all }),
 		erasures.New(deps, func() []feature.Feature { return m.features.all }),
@@ -164,7 +164,6 @@ func (m *member) makeFeatures() {
 func addressFeature(deps feature.Deps, book *addrbook.Book, checks *netcheck.Checker) feature.Feature {
 	return feature.Feature{
 		Routes:      book.Routes,
-		NodeRoutes:  addrbook.NodeRoutes,
 		Name:        status.LinkQualityFeature,
 		NodeReport:  checks.BadLinks,
 		Loops:       feature.Loops(checks.ProbePorts, checks.ProbeQuality, checks.WatchLinks, checks.Gossip),
@@ -179,7 +178,6 @@ func keyFeature(keys *keyring.Ring) feature.Feature {
 		Machine:     fsm.Config,
 		WorkerState: func(v machines.View) any { return keys.MasterKeys(v) },
 		Routes:      keys.Routes,
-		NodeRoutes:  keyring.NodeRoutes,
 		Tasks:       func(status.View) []api.Task { return keys.Tasks() },
 		Loops:       feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.KeepServerCertificate, keys.Follow),
 		LeaderTasks: []leader.Task{
@@ -218,15 +216,6 @@ func (m *member) prepareStop(progress func()) {
 func (m *member) leaderTasks() (out []leader.Task) {
 	for _, p := range m.features.all {
 		out = append(out, p.LeaderTasks...)
-	}
-	return out
-}
-
-// nodeRoutes returns the routes between nodes, which are served in addition to api.Routes.
-func (m *member) nodeRoutes() []api.Route {
-	out := slices.Clone(ownRoutes)
-	for _, p := range m.features.all {
-		out = append(out, p.NodeRoutes...)
 	}
 	return out
 }

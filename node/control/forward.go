@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"net/http"
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -111,18 +110,16 @@ func (f *forwarder) post(ctx context.Context, body []ipc.Request) ([]ipc.Reply, 
 	return api.Post[[]ipc.Reply](ctx, f.m.client(p), pathWorkerRequest, body)
 }
 
+var routeWorkerRequest = httpapi.NodeRoute[[]ipc.Request, []ipc.Reply]("POST", pathWorkerRequest, api.ForItself)
+
 // workerRequested applies the requests of another node's workers concurrently.
-func (m *member) workerRequested(r *http.Request) (any, error) {
-	list, err := httpapi.Decode[[]ipc.Request](r)
-	if err != nil {
-		return nil, err
-	}
-	c := httpapi.CallerOf(r)
+func (m *member) workerRequested(ctx context.Context, _ api.Principal, list []ipc.Request) ([]ipc.Reply, error) {
+	c := httpapi.CallerOf(ctx)
 	replies := make([]ipc.Reply, len(list))
 	var wg sync.WaitGroup
 	for i, q := range list {
 		wg.Go(func() {
-			idx, err := m.applyWorkerRequest(r.Context(), c.ID.Name, q)
+			idx, err := m.applyWorkerRequest(ctx, c.ID.Name, q)
 			replies[i] = ipc.Reply{Seq: q.Seq, Index: idx}
 			if err != nil {
 				e := httpapi.Error(err)

@@ -1,12 +1,14 @@
 package control
 
 import (
+	"context"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -15,34 +17,39 @@ import (
 func (m *member) routes() *httpapi.Router {
 	mux := httpapi.NewRouter(m.authorizeRequest)
 	mux.OnLeader, mux.Guard = m.onLeader, m.users
-	mux.Missing = func(r *http.Request, err error) error { return notFoundIn(m.view(r.Context()), err) }
+	mux.Missing = func(ctx context.Context, err error) error { return notFoundIn(m.view(ctx), err) }
+	mux.RequireFormat = func(needed uint32, feature string) error {
+		return localnode.RequireFormat(m.base.Format(), needed, feature)
+	}
 	for _, p := range m.features.all {
 		if p.Routes != nil {
 			p.Routes(mux)
 		}
 	}
-	mux.Read(api.PathStatus, func(r *http.Request) (any, error) { return m.lastKnownStatus(r), nil })
-	mux.HandleFunc("GET "+api.PathEvents, m.d.events.serve)
-	mux.Handle("GET "+api.PathEventHistory, httpapi.Handler(m.eventHistory))
-	mux.Handle("POST "+api.PathInit, httpapi.Handler(m.alreadyMember))
-	mux.Handle("POST "+api.PathJoin, httpapi.Handler(m.alreadyMember))
+	httpapi.Read(mux, api.RouteGetStatus, func(ctx context.Context, _ api.Principal, _ api.None) (api.Status, error) {
+		return m.lastKnownStatus(ctx), nil
+	})
+	httpapi.Raw(mux, api.RouteEvents, m.d.events.serve)
+	httpapi.Direct(mux, api.RouteGetEventHistory, m.eventHistory)
+	httpapi.Direct(mux, api.RouteInit, func(context.Context, api.Principal, api.Init) (api.Done, error) { return m.alreadyMember() })
+	httpapi.Direct(mux, api.RouteJoin, func(context.Context, api.Principal, api.Join) (api.Done, error) { return m.alreadyMember() })
 
 	// Routes between nodes.
-	mux.Change("GET "+pathReadIndex, m.readIndexHandler)
-	mux.Change("POST "+pathWorkerRequest, m.workerRequested)
-	mux.Change("POST "+pathWorker, m.workerSet)
+	httpapi.Change(mux, routeReadIndex, m.readIndexHandler)
+	httpapi.Change(mux, routeWorkerRequest, m.workerRequested)
+	httpapi.Change(mux, routeWorker, m.workerSet)
 
 	// The local socket also serves these routes before the node is a member.
-	mux.Handle("GET /healthz", httpapi.Handler(healthz))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(m.d.reg, promhttp.HandlerOpts{}))
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { m.d.readyz(w) })
-
-	mux.Serve(api.Routes)
-	mux.Serve(m.nodeRoutes())
+	httpapi.Raw(mux, api.RouteHealthz, func(w http.ResponseWriter, _ *http.Request, _ api.None) { healthz(w) })
+	httpapi.Raw(mux, api.RouteReadyz, func(w http.ResponseWriter, _ *http.Request, _ api.None) { m.d.readyz(w) })
+	metrics := promhttp.HandlerFor(m.d.reg, promhttp.HandlerOpts{})
+	httpapi.Raw(mux, api.RouteMetrics, func(w http.ResponseWriter, r *http.Request, _ api.None) { metrics.ServeHTTP(w, r) })
 	return mux
 }
 
-func healthz(*http.Request) (any, error) { return map[string]string{"status": "ok"}, nil }
+func healthz(w http.ResponseWriter) {
+	httpapi.WriteJSON(w, http.StatusOK, map[string]string{"status": "ok"})
+}
 
 // These paths are used between nodes, not by users.
 const (
@@ -61,7 +68,7 @@ func notFoundIn(p status.View, err error) error {
 		"the cluster has no quorum, and the last state known to %s (index %d) may be out of date: %v", p.Node, p.Index, err)
 }
 
-func (m *member) alreadyMember(*http.Request) (any, error) {
-	return nil, api.Errorf(api.CodeExists, "clusteradm status",
+func (m *member) alreadyMember() (api.Done, error) {
+	return api.Done{}, api.Errorf(api.CodeExists, "clusteradm status",
 		"this node is already a member of cluster %s", m.identity().Cluster)
 }

@@ -21,11 +21,11 @@ type restoreNode struct{ d *Daemon }
 func (n restoreNode) Advertised() members.Addresses        { return n.d.advertised(identity.Identity{}) }
 func (n restoreNode) Install(in backup.Installation) error { return n.d.install(in) }
 
-func (n restoreNode) AwaitLease(ctx context.Context, msg string) (any, error) {
+func (n restoreNode) AwaitLease(ctx context.Context, msg string) (api.Done, error) {
 	return n.d.firstLease(ctx, n.d.member(), msg)
 }
 
-func (n restoreNode) AwaitForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
+func (n restoreNode) AwaitForced(ctx context.Context, life uint64, p api.ForcePlan) (api.Done, error) {
 	return n.d.awaitForced(ctx, life, p)
 }
 

@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -33,65 +32,61 @@ import (
 var clusterRE = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,31}$`)
 
 // init creates a new cluster with this node as its first member.
-func (d *Daemon) init(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.Init](r)
-	if err != nil {
-		return nil, err
-	}
+func (d *Daemon) init(ctx context.Context, _ api.Principal, q api.Init) (api.Done, error) {
 	if !clusterRE.MatchString(q.Cluster) {
-		return nil, api.Errorf(api.CodeUsage, "",
+		return api.Done{}, api.Errorf(api.CodeUsage, "",
 			"invalid cluster name %q: must be 1 to 32 characters from a-z, 0-9, '-' and '_', "+
 				"because it is used in GFS2 lock table names", q.Cluster)
 	}
 	if d.cfg.Roles.Witness {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm join HOST:PORT",
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm join HOST:PORT",
 			"a witness cannot create a cluster; it can only join an existing one")
 	}
 	if err := d.clearLeftovers(); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	id := identity.Identity{Cluster: q.Cluster, UUID: uuid.NewString(), Node: d.cfg.Name, Incarnation: 1,
 		Founding: true, GossipKey: make([]byte, 32)}
 	if _, err := rand.Read(id.GossipKey); err != nil {
-		return nil, fmt.Errorf("generate the gossip key: %w", err)
+		return api.Done{}, fmt.Errorf("generate the gossip key: %w", err)
 	}
 	key, err := seal.New(rand.Reader)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	id.ClusterKey = key
 	ca, err := pki.NewCA(id.UUID, d.clock.Wall())
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	cert, certKey, err := ca.Issue(pki.Node, d.cfg.Name, d.clock.Wall())
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	caPEM, _, err := ca.Encode()
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := errors.Join(ca.Save(pkiDir(d.cfg)), pki.SaveFiles(pkiDir(d.cfg), cert, certKey, caPEM)); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	// The identity is saved last. Without it, the next start treats the setup as unfinished and
 	// starts over.
 	if err := id.Save(d.cfg.DataDir); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := d.open(id); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	m := d.member()
 	if err := m.raft.Bootstrap(); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	return d.firstLease(r.Context(), m, "cluster "+q.Cluster+" created; this node is its first member")
+	return d.firstLease(ctx, m, "cluster "+q.Cluster+" created; this node is its first member")
 }
 
 // firstLease waits until this node holds a lease, which shows that its membership is established.
-func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, error) {
+func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (api.Done, error) {
 	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
 	for {
@@ -102,7 +97,7 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status",
+			return api.Done{}, api.Errorf(api.CodeTimeout, "clusteradm status",
 				"this node is set up, but has not received a lease from the leader yet")
 		}
 	}
@@ -128,23 +123,19 @@ func (d *Daemon) clearLeftovers() error {
 }
 
 // join makes this node a member of an existing cluster.
-func (d *Daemon) join(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.Join](r)
-	if err != nil {
-		return nil, err
-	}
+func (d *Daemon) join(ctx context.Context, _ api.Principal, q api.Join) (api.Done, error) {
 	tok, err := pki.ParseToken(q.Token)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm token create, on a member", "%v", err)
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm token create, on a member", "%v", err)
 	}
 	if err := d.clearLeftovers(); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	csr, key, err := pki.NewCSR(d.cfg.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
 	var ca *x509.Certificate
 	req := join.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr),
@@ -169,31 +160,31 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 		rep, err = api.Post[join.Reply](ctx, c, join.PathJoin, req) // the same request ID makes it the same join
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw})
 	if rep.CAKey != "" {
 		full, err := pki.ParseCA(caPEM, []byte(rep.CAKey))
 		if err != nil {
-			return nil, fmt.Errorf("join: parse the certificate authority received from the cluster: %w", err)
+			return api.Done{}, fmt.Errorf("join: parse the certificate authority received from the cluster: %w", err)
 		}
 		if err := full.Save(pkiDir(d.cfg)); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	if err := pki.SaveFiles(pkiDir(d.cfg), []byte(rep.Cert), key, caPEM); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := d.standing.Update(func(s *voters.QuorumState) { s.Incarnation = rep.Life }); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	id := identity.Identity{Cluster: rep.Cluster, UUID: rep.UUID, Node: d.cfg.Name, Incarnation: rep.Incarnation,
 		GossipKey: rep.GossipKey, ClusterKey: rep.ClusterKey, Peers: rep.Peers}
 	if err := id.Save(d.cfg.DataDir); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := d.open(id); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return d.firstLease(ctx, d.member(), "this node is a member of cluster "+rep.Cluster)
 }

@@ -1,7 +1,7 @@
 package control
 
 import (
-	"net/http"
+	"context"
 	"sync"
 
 	"go.uber.org/zap"
@@ -26,7 +26,7 @@ type logPreview struct {
 
 // previewFor returns the state that a request should see instead of the node's own state, or nil. stale
 // is set if no leader confirms the node's state.
-func (m *member) previewFor(r *http.Request, stale bool) *machines.Cluster {
+func (m *member) previewFor(ctx context.Context, stale bool) *machines.Cluster {
 	caughtUp, last := m.isCaughtUp(), m.raft.Stats().Last
 	m.preview.mu.Lock()
 	defer m.preview.mu.Unlock()
@@ -42,7 +42,7 @@ func (m *member) previewFor(r *http.Request, stale bool) *machines.Cluster {
 		m.preview.last = last
 	}
 	// The node's own state may be too old to show that the caller's credential was revoked.
-	caller := httpapi.CallerOf(r)
+	caller := httpapi.CallerOf(ctx)
 	if state := m.preview.state; state != nil && (caller.Local || access.AcceptedIn(state, caller.Certificate, m.d.clock.Wall())) {
 		return state
 	}
@@ -50,9 +50,9 @@ func (m *member) previewFor(r *http.Request, stale bool) *machines.Cluster {
 }
 
 // lastKnown returns the view for a response that only displays nodes or volumes.
-func (m *member) lastKnown(r *http.Request) status.View {
-	p := m.view(r.Context())
-	if state := m.previewFor(r, p.Stale); state != nil {
+func (m *member) lastKnown(ctx context.Context) status.View {
+	p := m.view(ctx)
+	if state := m.previewFor(ctx, p.Stale); state != nil {
 		readState(&p, state)
 	}
 	return p
@@ -60,10 +60,10 @@ func (m *member) lastKnown(r *http.Request) status.View {
 
 // lastKnownStatus returns the status with the objects of lastKnown. It adds no problems for those
 // objects, because the advice could be outdated.
-func (m *member) lastKnownStatus(r *http.Request) api.Status {
-	s := m.status(r.Context())
-	if m.previewFor(r, s.Stale) != nil {
-		if known := status.Of(m.lastKnown(r)); known.Stale {
+func (m *member) lastKnownStatus(ctx context.Context) api.Status {
+	s := m.status(ctx)
+	if m.previewFor(ctx, s.Stale) != nil {
+		if known := status.Of(m.lastKnown(ctx)); known.Stale {
 			s.Index, s.Epoch, s.View, s.Format = known.Index, known.Epoch, known.View, known.Format
 			s.Nodes, s.Volumes, s.Targets, s.LUNs = known.Nodes, known.Volumes, known.Targets, known.LUNs
 		}

@@ -350,8 +350,10 @@ func (m *member) readIndex(ctx context.Context) (uint64, error) {
 	return r.Index, err
 }
 
-func (m *member) readIndexHandler(r *http.Request) (any, error) {
-	i, err := m.raft.ReadIndex(r.Context())
+var routeReadIndex = httpapi.NodeRoute[api.None, readIndexReply]("GET", pathReadIndex, api.ForItself)
+
+func (m *member) readIndexHandler(ctx context.Context, _ api.Principal, _ api.None) (readIndexReply, error) {
+	i, err := m.raft.ReadIndex(ctx)
 	return readIndexReply{i}, err
 }
 
@@ -700,7 +702,7 @@ func (m *member) workerStatus(k ipc.Kind) api.Worker {
 // leader can serve a read, this node serves it and marks the result as stale.
 func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r))
+		ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r.Context()))
 		defer cancel()
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxBody))
 		if err != nil {

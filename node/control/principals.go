@@ -55,7 +55,7 @@ func forwardedCertificate(r *http.Request) (c httpapi.Certificate, no *refusal) 
 
 // onBehalfOf returns the client with which this node forwards the request r to another node.
 func (m *member) onBehalfOf(r *http.Request, p peer) (*api.Client, error) {
-	c := httpapi.CallerOf(r).Certificate
+	c := httpapi.CallerOf(r.Context()).Certificate
 	// Before this format only administrators and hosts exist, and an old leader would not check
 	// the header. A node that has just started may not know the format, so other roles always get
 	// it.
@@ -95,7 +95,7 @@ func (m *member) authenticate(ctx context.Context, c *httpapi.Caller) *refusal {
 // authorizeChange checks a change again on the leader, right before its handler runs. A new leader
 // may not have applied a revocation yet, so it first waits until its state is current.
 func (m *member) authorizeChange(r *http.Request) (*http.Request, error) {
-	c := httpapi.CallerOf(r)
+	c := httpapi.CallerOf(r.Context())
 	if c.Certificate.Key == "" {
 		return r, nil
 	}

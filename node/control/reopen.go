@@ -125,7 +125,7 @@ func (m *member) requestReopen() {
 
 // reopenForced reopens the current member after a forced quorum and waits for the result. The
 // member may already have been reopened since the request began.
-func (d *Daemon) reopenForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
+func (d *Daemon) reopenForced(ctx context.Context, life uint64, p api.ForcePlan) (api.Done, error) {
 	if now := d.member(); now != nil {
 		now.requestReopen()
 	}
@@ -134,7 +134,7 @@ func (d *Daemon) reopenForced(ctx context.Context, life uint64, p api.ForcePlan)
 
 // awaitForced waits until this node leads the new incarnation of the cluster and the lost nodes
 // have been evicted.
-func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
+func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) (api.Done, error) {
 	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
 	for {
@@ -149,11 +149,11 @@ func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) 
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if other := d.standing.Get().Other; other != nil {
-			return nil, api.Errorf(api.CodeConflict, "clusteradm status",
+			return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm status",
 				"split brain: this node detected another partition that is still running (%s) and has suspended I/O", other)
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status",
+			return api.Done{}, api.Errorf(api.CodeTimeout, "clusteradm status",
 				"quorum was forced, but this node has not become the leader yet")
 		}
 	}

@@ -2,11 +2,11 @@ package control
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -79,16 +79,14 @@ func (m *member) isReportDue(q storage.WorkerSet) (due, soon bool) {
 	return due, soon
 }
 
+var routeWorker = httpapi.NodeRoute[storage.WorkerSet, api.Done]("POST", pathWorker, api.ForItself)
+
 // workerSet handles a report about a storage worker on the leader.
-func (m *member) workerSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[storage.WorkerSet](r)
-	if err != nil {
-		return nil, err
+func (m *member) workerSet(ctx context.Context, _ api.Principal, q storage.WorkerSet) (api.Done, error) {
+	if err := httpapi.AsItself(ctx, q.Node); err != nil {
+		return api.Done{}, err
 	}
-	if err := httpapi.AsItself(r, q.Node); err != nil {
-		return nil, err
-	}
-	res, err := m.setWorker(r.Context(), q)
+	res, err := m.setWorker(ctx, q)
 	return httpapi.Done(res, err, "")
 }
 

@@ -5,7 +5,6 @@ package feature
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -27,10 +26,8 @@ import (
 
 // Feature describes one feature. Fields that the feature does not need are left unset.
 type Feature struct {
-	// Routes registers the handlers for the feature's entries in api.Routes and in NodeRoutes.
+	// Routes registers the handlers of the feature's routes, including those between nodes.
 	Routes func(mux *httpapi.Router)
-	// NodeRoutes lists the feature's routes between nodes.
-	NodeRoutes []api.Route
 	// Loops run from when the member is opened until it is closed.
 	Loops []func(ctx context.Context)
 	// Stopping runs before a planned stop of the node, while the API, the lease and the workers
@@ -82,7 +79,7 @@ type Deps struct {
 	View    func(ctx context.Context) status.View
 	// LastKnown is View for a response that only displays nodes or volumes. On a node that has started
 	// without quorum, it includes log entries that may not be committed, so nothing may act on it.
-	LastKnown func(r *http.Request) status.View
+	LastKnown func(ctx context.Context) status.View
 	// Arbiter returns the arbiter of a two-node cluster as the leader sees it, or nil.
 	Arbiter func() *api.Arbiter
 	// Findings returns what this node's own probes have found (node/feature/diagnosis).
@@ -156,10 +153,10 @@ func (n *Deps) Settle(ctx context.Context, index uint64) {
 
 // ReadList registers the GET handler that lists the objects of a feature. The cost does not depend
 // on other objects: listing three nodes is equally cheap in a cluster with a thousand volumes.
-func ReadList[T any](view func(context.Context) status.View, mux *httpapi.Router, path, kind string,
-	items func(p status.View) []T) {
-	mux.Read(path, func(r *http.Request) (any, error) {
-		p := view(r.Context())
+func ReadList[T any](view func(context.Context) status.View, mux *httpapi.Router, route api.Endpoint[api.None, api.List[T]],
+	kind string, items func(p status.View) []T) {
+	httpapi.Read(mux, route, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[T], error) {
+		p := view(ctx)
 		return httpapi.List(kind, api.Status{Stale: p.Stale, Index: p.Index}, items(p)), nil
 	})
 }

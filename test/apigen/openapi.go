@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -18,9 +18,8 @@ const description = "The management API of a Blockhouse cluster. Each node serve
 	"operations that can be topics of `/v1/watch`. Later releases may add fields, and values of `x-extensible-enum`."
 
 var (
-	pathParameter  = regexp.MustCompile(`\{(\w+)\}`)
-	queryParameter = regexp.MustCompile(`[?&](\w+)=`) // in the text of a route
-	word           = regexp.MustCompile(`[A-Za-z0-9]+`)
+	pathParameter = regexp.MustCompile(`\{(\w+)\}`)
+	word          = regexp.MustCompile(`[A-Za-z0-9]+`)
 )
 
 // openAPI returns the content of api/openapi.json.
@@ -103,30 +102,46 @@ func (m *model) operation(o operation) object {
 	return out
 }
 
-// parameters returns the parameters in the path, those of a list, and those that the route's text
-// mentions as "?name=".
+// parameters returns the parameters of the route's request type, and those of a list.
 func (m *model) parameters(o operation) (out []object) {
-	text := object{"type": "string"}
-	for _, match := range pathParameter.FindAllStringSubmatch(o.Path, -1) {
-		out = append(out, object{"name": match[1], "in": "path", "required": true, "schema": text})
+	d := o.Declaration()
+	for _, p := range d.Parameters {
+		parameter := object{"name": p.Name, "in": "query", "schema": m.parameterSchema(p)}
+		if p.InPath {
+			parameter["in"] = "path"
+		}
+		if p.InPath || p.Required {
+			parameter["required"] = true
+		}
+		if doc := m.docs[typeName(d.Request)+"."+p.Field.Name]; doc != "" {
+			parameter["description"] = doc
+		}
+		out = append(out, parameter)
 	}
-	var seen []string
 	if o.response != nil && o.response.kind == kindList {
 		for _, f := range m.definitions["ListQuery"].fields {
-			out, seen = append(out, reference("parameters", f.name)), append(seen, f.name)
+			out = append(out, reference("parameters", f.name))
 		}
-	}
-	for _, match := range queryParameter.FindAllStringSubmatch(o.Text, -1) {
-		if slices.Contains(seen, match[1]) {
-			continue
-		}
-		p := object{"name": match[1], "in": "query", "schema": text}
-		if o.Path == api.PathWatch && match[1] == "topic" {
-			p["required"], p["schema"] = true, object{"type": "array", "items": text, "maxItems": api.MaxWatchTopics}
-		}
-		out, seen = append(out, p), append(seen, match[1])
 	}
 	return out
+}
+
+func (m *model) parameterSchema(p api.Parameter) object {
+	if p.Field.Type == reflect.TypeFor[api.Selector]() {
+		return object{"type": "string"}
+	}
+	s := m.shapeOf(p.Field.Type, true)
+	s.nullable = false
+	schema := s.schema()
+	switch {
+	case p.Positive:
+		schema["minimum"] = 1
+	case s.kind == kindInteger:
+		schema["minimum"] = 0
+	case p.Name == "topic":
+		schema["maxItems"] = api.MaxWatchTopics
+	}
+	return schema
 }
 
 func reference(section, name string) object {

@@ -155,6 +155,7 @@ func (s surface) addFiles(path string, fset *token.FileSet, files []*ast.File, i
 					s.addKind(stringValue(info, n.Value))
 				}
 			case *ast.CallExpr:
+				s.addDeclaration(n, info)
 				if f, ok := info.TypeOf(n.Fun).(*types.Signature); ok {
 					for i := range min(f.Params().Len(), len(n.Args)) {
 						if f.Params().At(i).Name() == "kind" {
@@ -195,14 +196,49 @@ func (s surface) addLiteral(owner string, lit *ast.CompositeLit, info *types.Inf
 				fields[st.Field(i).Name()] = e
 			}
 		}
-		// The name of a path parameter is invisible to clients.
-		path := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(stringValue(info, fields["Path"]), "{}")
-		route := "route " + stringValue(info, fields["Method"]) + " " + path
-		s.add(route)
-		for field, role := range map[string]string{"In": "request", "Out": "response"} {
-			if e := fields[field]; e != nil && !info.Types[e].IsNil() {
-				s.add(route, role, strings.ReplaceAll(info.TypeOf(e).String(), module, ""))
+		if path := stringValue(info, fields["Path"]); path != "" {
+			s.addRoute(stringValue(info, fields["Method"]), path, info.TypeOf(fields["In"]), info.TypeOf(fields["Out"]))
+		}
+	}
+}
+
+// addDeclaration adds the route that a call of api.declare declares. Releases up to 0.3.0 have a
+// table of literals instead.
+func (s surface) addDeclaration(call *ast.CallExpr, info *types.Info) {
+	generic, ok := call.Fun.(*ast.IndexListExpr)
+	if !ok || types.ExprString(generic.X) != "declare" {
+		return
+	}
+	request := info.TypeOf(generic.Indices[0])
+	if st, ok := request.Underlying().(*types.Struct); ok {
+		var body types.Type
+		hasParameters := false
+		for i := range st.NumFields() {
+			tag := reflect.StructTag(st.Tag(i))
+			hasParameters = hasParameters || tag.Get("path")+tag.Get("query") != ""
+			if st.Field(i).Name() == "Body" {
+				body = st.Field(i).Type()
 			}
+		}
+		if hasParameters {
+			request = body
+		}
+	}
+	s.addRoute(stringValue(info, call.Args[0]), stringValue(info, call.Args[1]), request, info.TypeOf(generic.Indices[1]))
+}
+
+// addRoute adds a route with the types of its bodies, which are nil or placeholders if there is none.
+func (s surface) addRoute(method, path string, request, response types.Type) {
+	// The name of a path parameter is invisible to clients.
+	route := "route " + method + " " + regexp.MustCompile(`\{\w+\}`).ReplaceAllString(path, "{}")
+	s.add(route)
+	for role, typ := range map[string]types.Type{"request": request, "response": response} {
+		if typ == nil {
+			continue
+		}
+		name := strings.ReplaceAll(typ.String(), module, "")
+		if !slices.Contains([]string{"untyped nil", "api.None", "api.Empty", "api.RawBody"}, name) {
+			s.add(route, role, name)
 		}
 	}
 }

@@ -4750,179 +4750,79 @@ export interface WorkerRestart {
 export interface Routes {
   /** succeeds if the process is running */
   "GET /healthz": { request: undefined; response: undefined };
-  /** succeeds if the node has a lease and may use the storage */
-  "GET /readyz": { request: undefined; response: undefined };
   /** returns metrics in the Prometheus format */
   "GET /metrics": { request: undefined; response: undefined };
-  "GET /v1/status": { request: undefined; response: Status };
-  /** streams the node's recent events and then new ones as server-sent events; ?follow=0 returns only the recent events; ?last=N limits the recent events to the newest N */
-  "GET /v1/events": { request: undefined; response: Event };
-  /** queries all storage nodes; ?node=NAME queries only that node */
-  "GET /v1/stats": { request: undefined; response: Stats };
-  /** the node must not be a member of a cluster */
-  "POST /v1/init": { request: Init; response: Done };
-  /** the node must not be a member of a cluster */
-  "POST /v1/join": { request: Join; response: Done };
-  "POST /v1/leave": { request: Leave; response: Done };
+  /** succeeds if the node has a lease and may use the storage */
+  "GET /readyz": { request: undefined; response: undefined };
+  "POST /v1/accounts": { request: AccountCreate; response: Account };
   /** omits the secrets */
-  "GET /v1/tokens": { request: undefined; response: List<Token> };
-  "POST /v1/tokens": { request: TokenCreate; response: Token };
-  "DELETE /v1/tokens/{id}": { request: undefined; response: Done };
-  "GET /v1/nodes": { request: undefined; response: List<Node> };
-  "GET /v1/nodes/{name}": { request: undefined; response: Node };
-  /** the node must have left or be fenced */
-  "DELETE /v1/nodes/{name}": { request: undefined; response: Done };
-  /** sets the address at which the receiving node contacts the named node; works without quorum */
-  "POST /v1/nodes/{name}/address": { request: NodeAddress; response: Done };
-  "POST /v1/node-secrets": { request: NodeSecretSet; response: Done };
-  /** returns the CHAP secret of the receiving node */
-  "GET /v1/node-secret": { request: undefined; response: NodeSecret };
-  "GET /v1/quorum": { request: undefined; response: Quorum };
-  "POST /v1/quorum/arbiter": { request: ArbiterSet; response: Done };
-  "POST /v1/quorum/expected": { request: ExpectedVotes; response: Done };
-  /** previews the effects of a forced quorum */
-  "GET /v1/quorum/force": { request: undefined; response: ForcePlan };
-  /** forces quorum; the Raft log of the receiving node becomes the cluster's log */
-  "POST /v1/quorum/force": { request: Force; response: Done };
-  "GET /v1/upgrade": { request: undefined; response: Upgrade };
-  /** activates the newest cluster format that all members support */
-  "POST /v1/upgrade": { request: undefined; response: Done };
-  /** returns the progress of the latest key rotation */
-  "GET /v1/cluster/keys": { request: undefined; response: KeyChange };
-  /** returns when the rotation has started; a rotation that is already in progress continues */
-  "POST /v1/cluster/keys": { request: RotateKeys; response: KeyChange };
+  "GET /v1/accounts": { request: undefined; response: List<Account> };
+  /** ?force=1 deletes the account even if this leaves a target without CHAP authentication */
+  "DELETE /v1/accounts/{name}": { request: undefined; response: Done };
+  "POST /v1/acls": { request: ACLChange; response: Target };
+  /** the newest entries, oldest first; ?limit=N (default 100), ?before=SEQ, ?since=TIME (RFC 3339), ?principal=NAME */
+  "GET /v1/audit": { request: undefined; response: List<AuditEntry> };
+  /** lists the unfinished and the recent jobs */
+  "GET /v1/backup-jobs": { request: undefined; response: List<BackupJob> };
+  "GET /v1/backup-jobs/{id}": { request: undefined; response: BackupJob };
+  /** does not wait until the job has stopped */
+  "POST /v1/backup-jobs/{id}/stop": { request: undefined; response: BackupJob };
+  "GET /v1/backup-repositories": { request: undefined; response: List<Repository> };
+  /** opens the repository at the location, or creates one if there is none */
+  "POST /v1/backup-repositories": { request: RepositoryAdd; response: Repository };
+  "GET /v1/backup-repositories/{name}": { request: undefined; response: Repository };
+  /** the backups stay at the location */
+  "DELETE /v1/backup-repositories/{name}": { request: undefined; response: Done };
+  /** reads the repository, and lists the oldest backup first */
+  "GET /v1/backup-repositories/{name}/backups": { request: undefined; response: List<Backup> };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups": { request: BackupCreate; response: BackupJob };
+  "GET /v1/backup-repositories/{name}/backups/{id}": { request: undefined; response: Backup };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups/{id}/remove": { request: BackupRemove; response: BackupJob };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups/{id}/restore": { request: BackupRestore; response: BackupJob };
+  /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups/{id}/verify": { request: BackupVerify; response: BackupJob };
+  "POST /v1/bindings": { request: AccountBind; response: Account };
+  /** ?replicas=N: for volumes with N replicas (default 1); ?tenant=NAME: for that tenant */
+  "GET /v1/capacity": { request: undefined; response: Capacity };
+  "GET /v1/capacity/nodes": { request: undefined; response: List<NodeCapacity> };
+  "POST /v1/cluster-conf": { request: ClusterConfImport; response: ClusterConfImported };
+  /** ?secrets=1 includes the passwords of fence devices and requires an administrator */
+  "GET /v1/cluster-conf": { request: undefined; response: ClusterConfExport };
   /** issues a certificate for a remote administrator */
   "POST /v1/cluster/admin-certs": { request: CertificateRequest; response: Certificate };
-  /** returns a backup of the cluster's configuration and keys */
-  "POST /v1/cluster/save": { request: Save; response: Saved };
-  /** only for a cluster that has lost its Raft log */
-  "POST /v1/cluster/restore-plan": { request: Restore; response: RestorePlan };
-  /** imports the master keys of a saved cluster */
-  "POST /v1/volume-keys": { request: VolumeKeyImport; response: Done };
+  /** returns when the rotation has started; a rotation that is already in progress continues */
+  "POST /v1/cluster/keys": { request: RotateKeys; response: KeyChange };
+  /** returns the progress of the latest key rotation */
+  "GET /v1/cluster/keys": { request: undefined; response: KeyChange };
   /** only for a cluster that has lost its Raft log */
   "POST /v1/cluster/restore": { request: Restore; response: Done };
-  /** ?selector=TERMS selects volumes by their labels, and ?tenant=NAME by their tenant */
-  "GET /v1/volumes": { request: undefined; response: List<Volume> };
-  /** returns when the replicas have been created */
-  "POST /v1/volumes": { request: VolumeCreate; response: Volume };
-  "GET /v1/volumes/{name}": { request: undefined; response: Volume };
-  /** ?now=1 erases the volume immediately, so it cannot be undeleted */
-  "DELETE /v1/volumes/{name}": { request: undefined; response: Done };
+  /** only for a cluster that has lost its Raft log */
+  "POST /v1/cluster/restore-plan": { request: Restore; response: RestorePlan };
+  /** returns a backup of the cluster's configuration and keys */
+  "POST /v1/cluster/save": { request: Save; response: Saved };
+  /** omits the secrets */
+  "GET /v1/credentials": { request: undefined; response: List<Credential> };
+  /** revokes the credential; for a host, it also detaches the host's disks */
+  "DELETE /v1/credentials/{id}": { request: undefined; response: Done };
+  /** extends the validity; the existing credential file keeps working */
+  "POST /v1/credentials/{id}/renew": { request: CredentialRenew; response: Credential };
   /** lists the volumes that can be undeleted */
   "GET /v1/deleted-volumes": { request: undefined; response: List<DeletedVolume> };
   /** erases the replicas; accepts a name or a UUID */
   "DELETE /v1/deleted-volumes/{name}": { request: undefined; response: Done };
   /** accepts a name or a UUID */
   "POST /v1/deleted-volumes/{name}/undelete": { request: VolumeUndelete; response: Volume };
-  /** lists the volumes that have files on nodes but are not in the cluster state, and the set-aside replicas */
-  "GET /v1/lost-volumes": { request: undefined; response: List<LostVolume> };
-  /** erases a set-aside replica; accepts a name or a UUID */
-  "DELETE /v1/lost-volumes/{name}": { request: undefined; response: Done };
-  /** accepts a name or a UUID */
-  "POST /v1/lost-volumes/{name}/adopt": { request: VolumeAdopt; response: Volume };
-  "POST /v1/volumes/{name}/scrub": { request: VolumeScrub; response: Done };
-  /** compares the in-sync replicas */
-  "POST /v1/volumes/{name}/verify": { request: VolumeScrub; response: Done };
-  /** returns when the new primary is serving the volume */
-  "POST /v1/volumes/{name}/handover": { request: VolumeHandover; response: Done };
-  "POST /v1/volumes/{name}/replicas": { request: ReplicaAdd; response: Done };
-  /** ?discard_snapshots=1 accepts the loss of snapshots that no other replica has, and requires an administrator */
-  "DELETE /v1/volumes/{name}/replicas/{node}": { request: undefined; response: Done };
-  /** returns when all in-sync replicas have the new size */
-  "POST /v1/volumes/{name}/resize": { request: VolumeResize; response: Volume };
-  /** a value of 0 means no limit */
-  "POST /v1/volumes/{name}/limit": { request: VolumeLimitsInput; response: Volume };
-  /** write-back is refused while a host is logged in */
-  "POST /v1/volumes/{name}/cache": { request: VolumeCache; response: Volume };
-  /** changes nothing if a running replica does not have the space */
-  "POST /v1/volumes/{name}/reserve": { request: VolumeReserve; response: Volume };
-  /** refuses to raise the minimum above the number of in-sync replicas */
-  "POST /v1/volumes/{name}/min-in-sync": { request: VolumeMinInSync; response: Volume };
-  /** force-promotes one replica, which starts a new history of the volume's data */
-  "POST /v1/volumes/{name}/force": { request: VolumeForce; response: Done };
-  "GET /v1/targets": { request: undefined; response: List<Target> };
-  "POST /v1/targets": { request: TargetCreate; response: Target };
-  "GET /v1/targets/{iqn}": { request: undefined; response: Target };
-  "POST /v1/targets/{iqn}": { request: TargetSet; response: Target };
-  /** ?force=1 also deletes the target's LUNs */
-  "DELETE /v1/targets/{iqn}": { request: undefined; response: Done };
-  "GET /v1/luns": { request: undefined; response: List<LUN> };
-  "POST /v1/luns": { request: LUNCreate; response: LUN };
-  "POST /v1/luns/{iqn}/{n}": { request: LUNSet; response: LUN };
-  "DELETE /v1/luns/{iqn}/{n}": { request: undefined; response: Done };
-  "POST /v1/acls": { request: ACLChange; response: Target };
-  /** omits the secrets */
-  "GET /v1/accounts": { request: undefined; response: List<Account> };
-  "POST /v1/accounts": { request: AccountCreate; response: Account };
-  /** ?force=1 deletes the account even if this leaves a target without CHAP authentication */
-  "DELETE /v1/accounts/{name}": { request: undefined; response: Done };
-  "POST /v1/bindings": { request: AccountBind; response: Account };
-  /** ?brief=1 returns the sessions that the nodes have last reported, without their details, and queries no node */
-  "GET /v1/sessions": { request: undefined; response: List<Session> };
-  /** the initiator may log in again */
-  "DELETE /v1/sessions/{node}/{tsih}": { request: undefined; response: Done };
-  "GET /v1/reservations": { request: undefined; response: List<Reservation> };
-  "GET /v1/lockspaces": { request: undefined; response: List<Lockspace> };
-  "GET /v1/filesystems": { request: undefined; response: List<Filesystem> };
-  "GET /v1/fence": { request: undefined; response: List<Fence> };
-  "GET /v1/fence/history": { request: undefined; response: List<FenceEvent> };
-  "POST /v1/fence/ack": { request: FenceAck; response: Done };
-  /** omits the secrets */
-  "GET /v1/fence/devices": { request: undefined; response: List<FenceDevice> };
-  "POST /v1/fence/devices": { request: FenceDeviceSet; response: FenceDevice };
-  "DELETE /v1/fence/devices/{name}": { request: undefined; response: Done };
-  "GET /v1/fence/methods": { request: undefined; response: List<FenceMethods> };
-  "POST /v1/fence/methods": { request: FenceMethodsInput; response: FenceMethods };
-  "POST /v1/fence/run": { request: FenceRun; response: Done };
-  "POST /v1/fence/test": { request: FenceTest; response: FenceTested };
-  "POST /v1/fence/unfence": { request: Unfence; response: FenceTested };
-  /** ?secrets=1 includes the passwords of fence devices and requires an administrator */
-  "GET /v1/cluster-conf": { request: undefined; response: ClusterConfExport };
-  "POST /v1/cluster-conf": { request: ClusterConfImport; response: ClusterConfImported };
-  /** returns the caller's identity and how to reach the cluster */
-  "GET /v1/self": { request: undefined; response: Self };
-  "GET /v1/users": { request: undefined; response: List<User> };
-  /** creates the user and its first certificate */
-  "POST /v1/users": { request: UserCreate; response: Certificate };
-  "POST /v1/users/{name}": { request: UserSet; response: User };
-  /** revokes all of the user's certificates; ?unrecorded=1 accepts a name that the cluster has no record of */
-  "DELETE /v1/users/{name}": { request: undefined; response: Done };
-  "POST /v1/users/{name}/certificates": { request: CredentialCreate; response: Certificate };
-  "GET /v1/tenants": { request: undefined; response: List<Tenant> };
-  /** creates the tenant and its first token */
-  "POST /v1/tenants": { request: TenantCreate; response: TenantToken };
-  "POST /v1/tenants/{name}": { request: TenantSet; response: Tenant };
-  /** the tenant must own nothing */
-  "DELETE /v1/tenants/{name}": { request: undefined; response: Done };
-  /** the tenant's other tokens stay valid */
-  "POST /v1/tenants/{name}/tokens": { request: CredentialCreate; response: TenantToken };
-  /** registers a managed host, or replaces its key */
-  "POST /v1/tenants/{name}/hosts": { request: ManagedHost; response: Host };
-  /** omits the secrets */
-  "GET /v1/credentials": { request: undefined; response: List<Credential> };
-  /** extends the validity; the existing credential file keeps working */
-  "POST /v1/credentials/{id}/renew": { request: CredentialRenew; response: Credential };
-  /** revokes the credential; for a host, it also detaches the host's disks */
-  "DELETE /v1/credentials/{id}": { request: undefined; response: Done };
-  /** lists the problems and the advice of status, including the acknowledged entries */
-  "GET /v1/problems": { request: undefined; response: List<Problem> };
-  /** the problem must exist now */
-  "POST /v1/problems/ack": { request: ProblemAck; response: Done };
-  "POST /v1/problems/unack": { request: ProblemSelector; response: Done };
-  /** the newest entries, oldest first; ?limit=N (default 100), ?before=SEQ, ?since=TIME (RFC 3339), ?principal=NAME */
-  "GET /v1/audit": { request: undefined; response: List<AuditEntry> };
-  /** ?replicas=N: for volumes with N replicas (default 1); ?tenant=NAME: for that tenant */
-  "GET /v1/capacity": { request: undefined; response: Capacity };
   /** claims a GFS2 disk for a process on the receiving node; only Blockhouse's own tools can keep a claim */
   "POST /v1/disk-claims": { request: DiskClaim; response: Done };
   /** ?sound=1 reports that the filesystem has been checked or replaced */
   "DELETE /v1/disk-claims/{id}": { request: undefined; response: Done };
-  /** puts a filesystem back into service without a check */
-  "POST /v1/filesystem-resume": { request: FilesystemResume; response: Done };
-  /** a host sees only its own disks, and a tenant only the disks of its volumes */
-  "GET /v1/disks": { request: undefined; response: List<Disk> };
   /** attaches a volume to the calling node or host, or to the host that an operator or a tenant names */
   "POST /v1/disks": { request: DiskAttach; response: DiskGrant };
+  /** a host sees only its own disks, and a tenant only the disks of its volumes */
+  "GET /v1/disks": { request: undefined; response: List<Disk> };
   /** host "-" is the caller; ?process=NAME detaches the disk only if that process holds it */
   "DELETE /v1/disks/{volume}/{host}": { request: undefined; response: Done };
   /** returns the automatic erasures that are due but must wait */
@@ -4931,10 +4831,91 @@ export interface Routes {
   "POST /v1/erasures/resume": { request: ErasureResume; response: Done };
   /** queries all active members for their recent events, including those of former leaders; ?last=N returns only the newest N events of each member */
   "GET /v1/event-history": { request: undefined; response: EventHistory };
-  "GET /v1/managed-filesystems": { request: undefined; response: List<ManagedFilesystem> };
-  "GET /v1/managed-filesystems/{name}": { request: undefined; response: ManagedFilesystem };
+  /** streams the node's recent events and then new ones as server-sent events; ?follow=0 returns only the recent events; ?last=N limits the recent events to the newest N */
+  "GET /v1/events": { request: undefined; response: Event };
+  /** opens a snapshot for reading */
+  "POST /v1/exports": { request: ExportCreate; response: Export };
+  /** removes the export's task and its temporary snapshot */
+  "DELETE /v1/exports/{id}": { request: undefined; response: Done };
+  /** lists the ranges with data within ?length=N bytes, at most 1 GiB, from ?offset=N; the rest is zeroes */
+  "GET /v1/exports/{id}/allocated": { request: undefined; response: ByteRanges };
+  /** lists the ranges that may differ from the other snapshot within ?length=N bytes, at most 1 GiB, from ?offset=N */
+  "GET /v1/exports/{id}/changed": { request: undefined; response: ByteRanges };
+  /** returns ?length=N bytes, at most 4 MiB, from ?offset=N; both are multiples of the block size */
+  "GET /v1/exports/{id}/data": { request: undefined; response: undefined };
+  /** keeps the export's task and its temporary snapshot for three more minutes */
+  "POST /v1/exports/{id}/progress": { request: ExportProgress; response: Done };
+  "GET /v1/fence": { request: undefined; response: List<Fence> };
+  "POST /v1/fence/ack": { request: FenceAck; response: Done };
+  "POST /v1/fence/devices": { request: FenceDeviceSet; response: FenceDevice };
+  /** omits the secrets */
+  "GET /v1/fence/devices": { request: undefined; response: List<FenceDevice> };
+  "DELETE /v1/fence/devices/{name}": { request: undefined; response: Done };
+  "GET /v1/fence/history": { request: undefined; response: List<FenceEvent> };
+  "POST /v1/fence/methods": { request: FenceMethodsInput; response: FenceMethods };
+  "GET /v1/fence/methods": { request: undefined; response: List<FenceMethods> };
+  "POST /v1/fence/run": { request: FenceRun; response: Done };
+  "POST /v1/fence/test": { request: FenceTest; response: FenceTested };
+  "POST /v1/fence/unfence": { request: Unfence; response: FenceTested };
+  /** puts a filesystem back into service without a check */
+  "POST /v1/filesystem-resume": { request: FilesystemResume; response: Done };
+  "GET /v1/filesystems": { request: undefined; response: List<Filesystem> };
+  /** describes the cluster, or one object with ?volume=NAME or ?node=NAME; ?range=1h (default), 24h or 30d; works without quorum */
+  "GET /v1/history": { request: undefined; response: History };
+  /** replaces the host's previous token */
+  "POST /v1/hosts": { request: HostCreate; response: HostToken };
+  "GET /v1/hosts": { request: undefined; response: List<Host> };
+  /** the host keeps its token */
+  "POST /v1/hosts/{name}": { request: HostSet; response: Host };
+  /** the host must have no disks */
+  "DELETE /v1/hosts/{name}": { request: undefined; response: Done };
+  /** creates a volume of zeroes that hosts cannot use yet; the volume's UUID is the ID of the import */
+  "POST /v1/imports": { request: ImportCreate; response: Volume };
+  /** erases the volume of an unfinished import */
+  "DELETE /v1/imports/{id}": { request: undefined; response: Done };
+  /** writes the body, at most 4 MiB, durably at ?offset=N; a block may be written again only with the same bytes */
+  "POST /v1/imports/{id}/data": { request: undefined; response: Done };
+  /** returns when hosts can use the volume */
+  "POST /v1/imports/{id}/finish": { request: undefined; response: Volume };
+  /** the node must not be a member of a cluster */
+  "POST /v1/init": { request: Init; response: Done };
+  "POST /v1/isns": { request: ISNSSet; response: Done };
+  /** lists the storage nodes, which run the iSNS server when it is enabled */
+  "GET /v1/isns": { request: undefined; response: List<ISNSServer> };
+  /** lists the registered iSNS clients */
+  "GET /v1/isns/clients": { request: undefined; response: List<ISNSClient> };
+  /** the client may register again */
+  "DELETE /v1/isns/clients/{id}": { request: undefined; response: Done };
+  /** lists the iSNS control nodes, which may read and change all iSNS objects */
+  "GET /v1/isns/control": { request: undefined; response: List<ISNSControl> };
+  /** creates the discovery domain if it does not exist */
+  "POST /v1/isns/domains": { request: ISNSDomainSet; response: ISNSDomain };
+  "GET /v1/isns/domains": { request: undefined; response: List<ISNSDomain> };
+  "DELETE /v1/isns/domains/{name}": { request: undefined; response: Done };
+  /** returns without waiting for the external iSNS server */
+  "POST /v1/isns/registration": { request: ISNSRegister; response: Done };
+  /** returns the cluster's registration with an external iSNS server */
+  "GET /v1/isns/registration": { request: undefined; response: ISNSRegistration };
+  /** the node must not be a member of a cluster */
+  "POST /v1/join": { request: Join; response: Done };
+  "POST /v1/leave": { request: Leave; response: Done };
+  "GET /v1/lockspaces": { request: undefined; response: List<Lockspace> };
+  /** lists the volumes that have files on nodes but are not in the cluster state, and the set-aside replicas */
+  "GET /v1/lost-volumes": { request: undefined; response: List<LostVolume> };
+  /** erases a set-aside replica; accepts a name or a UUID */
+  "DELETE /v1/lost-volumes/{name}": { request: undefined; response: Done };
+  /** accepts a name or a UUID */
+  "POST /v1/lost-volumes/{name}/adopt": { request: VolumeAdopt; response: Volume };
+  "POST /v1/luns": { request: LUNCreate; response: LUN };
+  "GET /v1/luns": { request: undefined; response: List<LUN> };
+  "POST /v1/luns/{iqn}/{n}": { request: LUNSet; response: LUN };
+  "DELETE /v1/luns/{iqn}/{n}": { request: undefined; response: Done };
   /** returns when the volume exists; GET reports the progress of formatting and mounting */
   "POST /v1/managed-filesystems": { request: FilesystemCreate; response: ManagedFilesystem };
+  "GET /v1/managed-filesystems": { request: undefined; response: List<ManagedFilesystem> };
+  /** the filesystem must be retired and have no hosts left */
+  "DELETE /v1/managed-filesystems/{name}": { request: undefined; response: Done };
+  "GET /v1/managed-filesystems/{name}": { request: undefined; response: ManagedFilesystem };
   /** name is that of an existing volume; returns when the change is recorded, and GET reports the progress */
   "POST /v1/managed-filesystems/{name}/adopt": { request: FilesystemAdopt; response: ManagedFilesystem };
   /** returns when the volume has grown; GET reports when the filesystem has grown */
@@ -4943,113 +4924,71 @@ export interface Routes {
   "POST /v1/managed-filesystems/{name}/hosts": { request: FilesystemHostChange; response: ManagedFilesystem };
   /** starts the removal by unmounting the filesystem on all hosts */
   "POST /v1/managed-filesystems/{name}/retire": { request: FilesystemRetire; response: ManagedFilesystem };
-  /** the filesystem must be retired and have no hosts left */
-  "DELETE /v1/managed-filesystems/{name}": { request: undefined; response: Done };
-  /** describes the cluster, or one object with ?volume=NAME or ?node=NAME; ?range=1h (default), 24h or 30d; works without quorum */
-  "GET /v1/history": { request: undefined; response: History };
-  /** covers the last 10 seconds; ?volume=NAME, which may be repeated, selects volumes; works without quorum */
-  "GET /v1/rates": { request: undefined; response: List<VolumeRates> };
-  /** lists the nodes and LUNs that each initiator has used, even if it is not logged in now */
-  "GET /v1/sessions/paths": { request: undefined; response: List<HostPaths> };
-  /** an initiator that is still logged in is recorded again */
-  "POST /v1/sessions/paths/forget": { request: HostPathsForget; response: Done };
-  "GET /v1/hosts": { request: undefined; response: List<Host> };
-  /** replaces the host's previous token */
-  "POST /v1/hosts": { request: HostCreate; response: HostToken };
-  /** the host keeps its token */
-  "POST /v1/hosts/{name}": { request: HostSet; response: Host };
-  /** the host must have no disks */
-  "DELETE /v1/hosts/{name}": { request: undefined; response: Done };
-  /** opens a snapshot for reading */
-  "POST /v1/exports": { request: ExportCreate; response: Export };
-  /** returns ?length=N bytes, at most 4 MiB, from ?offset=N; both are multiples of the block size */
-  "GET /v1/exports/{id}/data": { request: undefined; response: undefined };
-  /** lists the ranges with data within ?length=N bytes, at most 1 GiB, from ?offset=N; the rest is zeroes */
-  "GET /v1/exports/{id}/allocated": { request: undefined; response: ByteRanges };
-  /** lists the ranges that may differ from the other snapshot within ?length=N bytes, at most 1 GiB, from ?offset=N */
-  "GET /v1/exports/{id}/changed": { request: undefined; response: ByteRanges };
-  /** keeps the export's task and its temporary snapshot for three more minutes */
-  "POST /v1/exports/{id}/progress": { request: ExportProgress; response: Done };
-  /** removes the export's task and its temporary snapshot */
-  "DELETE /v1/exports/{id}": { request: undefined; response: Done };
-  /** creates a volume of zeroes that hosts cannot use yet; the volume's UUID is the ID of the import */
-  "POST /v1/imports": { request: ImportCreate; response: Volume };
-  /** writes the body, at most 4 MiB, durably at ?offset=N; a block may be written again only with the same bytes */
-  "POST /v1/imports/{id}/data": { request: undefined; response: Done };
-  /** returns when hosts can use the volume */
-  "POST /v1/imports/{id}/finish": { request: undefined; response: Volume };
-  /** erases the volume of an unfinished import */
-  "DELETE /v1/imports/{id}": { request: undefined; response: Done };
-  /** lets hosts use a volume whose import or restore was interrupted or abandoned */
-  "POST /v1/volumes/{name}/accept": { request: undefined; response: Done };
-  /** lists the storage nodes, which run the iSNS server when it is enabled */
-  "GET /v1/isns": { request: undefined; response: List<ISNSServer> };
-  "POST /v1/isns": { request: ISNSSet; response: Done };
-  /** lists the iSNS control nodes, which may read and change all iSNS objects */
-  "GET /v1/isns/control": { request: undefined; response: List<ISNSControl> };
-  /** lists the registered iSNS clients */
-  "GET /v1/isns/clients": { request: undefined; response: List<ISNSClient> };
-  /** the client may register again */
-  "DELETE /v1/isns/clients/{id}": { request: undefined; response: Done };
-  "GET /v1/isns/domains": { request: undefined; response: List<ISNSDomain> };
-  /** creates the discovery domain if it does not exist */
-  "POST /v1/isns/domains": { request: ISNSDomainSet; response: ISNSDomain };
-  "DELETE /v1/isns/domains/{name}": { request: undefined; response: Done };
-  /** returns the cluster's registration with an external iSNS server */
-  "GET /v1/isns/registration": { request: undefined; response: ISNSRegistration };
-  /** returns without waiting for the external iSNS server */
-  "POST /v1/isns/registration": { request: ISNSRegister; response: Done };
-  /** labels that the request does not name are kept */
-  "POST /v1/volumes/{name}/labels": { request: VolumeLabels; response: Volume };
-  /** reports whether the node can be stopped safely now */
-  "GET /v1/nodes/{name}/drain": { request: undefined; response: NodeDrain };
+  /** returns the CHAP secret of the receiving node */
+  "GET /v1/node-secret": { request: undefined; response: NodeSecret };
+  "POST /v1/node-secrets": { request: NodeSecretSet; response: Done };
+  "GET /v1/nodes": { request: undefined; response: List<Node> };
+  /** the node must have left or be fenced */
+  "DELETE /v1/nodes/{name}": { request: undefined; response: Done };
+  "GET /v1/nodes/{name}": { request: undefined; response: Node };
+  /** sets the address at which the receiving node contacts the named node; works without quorum */
+  "POST /v1/nodes/{name}/address": { request: NodeAddress; response: Done };
   /** returns when the change is recorded; GET reports the progress */
   "POST /v1/nodes/{name}/drain": { request: NodeDrainSet; response: Done };
-  /** lists the nodes with old workers, and what prevents the next restart */
-  "GET /v1/upgrade/workers": { request: undefined; response: OldWorkers };
-  /** restarts the old workers of one node; fails with `conflict` while the cluster is not in sync */
-  "POST /v1/upgrade/workers/{name}": { request: WorkerRestart; response: Done };
-  "GET /v1/capacity/nodes": { request: undefined; response: List<NodeCapacity> };
-  /** removes a fenced node with all its replicas, and returns a join token for its replacement; may be repeated */
-  "POST /v1/nodes/{name}/replace": { request: NodeReplace; response: NodeReplaced };
-  /** lists the receivers of notifications; omits the secrets */
-  "GET /v1/receivers": { request: undefined; response: List<Receiver> };
-  /** omits the secrets */
-  "GET /v1/receivers/{name}": { request: undefined; response: Receiver };
-  /** does not contact the receiver */
-  "POST /v1/receivers": { request: ReceiverAdd; response: Receiver };
-  /** discards the queued notifications */
-  "DELETE /v1/receivers/{name}": { request: undefined; response: Done };
-  /** returns when the receiver has accepted a test notification from the leader */
-  "POST /v1/receivers/{name}/test": { request: undefined; response: Done };
-  /** returns the OpenAPI document of the receiving node's version */
-  "GET /v1/openapi.json": { request: undefined; response: undefined };
-  /** labels that the request does not name are kept */
-  "POST /v1/nodes/{name}/labels": { request: NodeLabels; response: Node };
-  /** returns the moves that remain until the node has no replicas, even if it is not being evacuated */
-  "GET /v1/nodes/{name}/evacuation": { request: undefined; response: Relocation };
+  /** reports whether the node can be stopped safely now */
+  "GET /v1/nodes/{name}/drain": { request: undefined; response: NodeDrain };
   /** drains the node and starts to move its replicas; the end of the drain ends the evacuation */
   "POST /v1/nodes/{name}/evacuation": { request: undefined; response: Relocation };
-  "GET /v1/self-healing": { request: undefined; response: SelfHealing };
-  /** fields that are left out are kept */
-  "POST /v1/self-healing": { request: SelfHealingSet; response: SelfHealing };
-  /** returns the moves that a rebalance would make now */
-  "GET /v1/rebalance/plan": { request: undefined; response: Relocation };
-  /** returns the progress of the latest rebalance */
-  "GET /v1/rebalance": { request: undefined; response: Relocation };
+  /** returns the moves that remain until the node has no replicas, even if it is not being evacuated */
+  "GET /v1/nodes/{name}/evacuation": { request: undefined; response: Relocation };
+  /** labels that the request does not name are kept */
+  "POST /v1/nodes/{name}/labels": { request: NodeLabels; response: Node };
+  /** removes a fenced node with all its replicas, and returns a join token for its replacement; may be repeated */
+  "POST /v1/nodes/{name}/replace": { request: NodeReplace; response: NodeReplaced };
+  /** a node in standby moves its services to other nodes and accepts no new ones */
+  "POST /v1/nodes/{name}/standby": { request: NodeStandby; response: Done };
+  /** returns the OpenAPI document of the receiving node's version */
+  "GET /v1/openapi.json": { request: undefined; response: undefined };
+  "POST /v1/portals": { request: PortalAdd; response: Portal };
+  "GET /v1/portals": { request: undefined; response: List<Portal> };
+  /** node "-" is the node that receives the request */
+  "DELETE /v1/portals/{node}/{address}": { request: undefined; response: Done };
+  "POST /v1/portals/{node}/{address}/takeover": { request: PortalTakeover; response: Done };
+  /** lists the problems and the advice of status, including the acknowledged entries */
+  "GET /v1/problems": { request: undefined; response: List<Problem> };
+  /** the problem must exist now */
+  "POST /v1/problems/ack": { request: ProblemAck; response: Done };
+  "POST /v1/problems/unack": { request: ProblemSelector; response: Done };
+  "GET /v1/quorum": { request: undefined; response: Quorum };
+  "POST /v1/quorum/arbiter": { request: ArbiterSet; response: Done };
+  "POST /v1/quorum/expected": { request: ExpectedVotes; response: Done };
+  /** forces quorum; the Raft log of the receiving node becomes the cluster's log */
+  "POST /v1/quorum/force": { request: Force; response: Done };
+  /** previews the effects of a forced quorum */
+  "GET /v1/quorum/force": { request: undefined; response: ForcePlan };
+  /** covers the last 10 seconds; ?volume=NAME, which may be repeated, selects volumes; works without quorum */
+  "GET /v1/rates": { request: undefined; response: List<VolumeRates> };
   /** returns when the rebalance has started */
   "POST /v1/rebalance": { request: RebalanceStart; response: Relocation };
   /** moves that have already started still finish */
   "DELETE /v1/rebalance": { request: undefined; response: Done };
-  "GET /v1/portals": { request: undefined; response: List<Portal> };
-  "POST /v1/portals": { request: PortalAdd; response: Portal };
-  "POST /v1/portals/{node}/{address}/takeover": { request: PortalTakeover; response: Done };
-  /** node "-" is the node that receives the request */
-  "DELETE /v1/portals/{node}/{address}": { request: undefined; response: Done };
+  /** returns the progress of the latest rebalance */
+  "GET /v1/rebalance": { request: undefined; response: Relocation };
+  /** returns the moves that a rebalance would make now */
+  "GET /v1/rebalance/plan": { request: undefined; response: Relocation };
+  /** does not contact the receiver */
+  "POST /v1/receivers": { request: ReceiverAdd; response: Receiver };
+  /** lists the receivers of notifications; omits the secrets */
+  "GET /v1/receivers": { request: undefined; response: List<Receiver> };
+  /** discards the queued notifications */
+  "DELETE /v1/receivers/{name}": { request: undefined; response: Done };
+  /** omits the secrets */
+  "GET /v1/receivers/{name}": { request: undefined; response: Receiver };
+  /** returns when the receiver has accepted a test notification from the leader */
+  "POST /v1/receivers/{name}/test": { request: undefined; response: Done };
   /** lists the iSCSI logins that the responding storage nodes have refused within 24 hours, newest first */
   "GET /v1/refused-logins": { request: undefined; response: List<RefusedLogin> };
-  /** refused while a host has attached the volume as a disk, or a service refers to it by name */
-  "POST /v1/volumes/{name}/rename": { request: VolumeRename; response: Volume };
+  "GET /v1/reservations": { request: undefined; response: List<Reservation> };
   "GET /v1/schedules": { request: undefined; response: List<Schedule> };
   /** a schedule of saves or backups requires an administrator */
   "POST /v1/schedules": { request: ScheduleCreate; response: Schedule };
@@ -5060,44 +4999,55 @@ export interface Routes {
   "POST /v1/schedules/{name}/run": { request: undefined; response: Schedule };
   /** stops the current run; a schedule of saves or backups requires an administrator */
   "POST /v1/schedules/{name}/stop": { request: undefined; response: Done };
-  "GET /v1/services": { request: undefined; response: List<Service> };
-  "GET /v1/services/{name}": { request: undefined; response: Service };
-  "POST /v1/services": { request: ServiceAdd; response: Service };
+  /** returns the caller's identity and how to reach the cluster */
+  "GET /v1/self": { request: undefined; response: Self };
+  /** fields that are left out are kept */
+  "POST /v1/self-healing": { request: SelfHealingSet; response: SelfHealing };
+  "GET /v1/self-healing": { request: undefined; response: SelfHealing };
   /** changes nothing; checks the name, parameters and packages of a service whose volumes may not exist yet */
   "POST /v1/service-check": { request: ServiceAdd; response: Done };
-  /** returns when the change is recorded; GET reports the progress */
-  "POST /v1/services/{name}": { request: ServiceChange; response: Service };
-  /** returns when the edit is recorded; the service has `editing` until its node has applied it */
-  "POST /v1/services/{name}/edit": { request: ServiceEdit; response: Service };
-  /** the service must be disabled and stopped */
-  "DELETE /v1/services/{name}": { request: undefined; response: Done };
-  /** confirms manually that no part of the service is running on the lost node */
-  "POST /v1/services/{name}/release": { request: ServiceRelease; response: Service };
-  "GET /v1/service-lock": { request: undefined; response: ServiceLock };
-  "POST /v1/service-lock": { request: ServiceLockInput; response: ServiceLock };
-  /** a node in standby moves its services to other nodes and accepts no new ones */
-  "POST /v1/nodes/{name}/standby": { request: NodeStandby; response: Done };
   /** repeat the request until no service is waiting */
   "POST /v1/service-evacuation": { request: ServiceEvacuationInput; response: ServiceEvacuation };
+  "GET /v1/service-lock": { request: undefined; response: ServiceLock };
+  "POST /v1/service-lock": { request: ServiceLockInput; response: ServiceLock };
   /** ?if= simulates conditions, separated by commas: "n1 down", "n1 standby", "n1 up" or "locked"; the default is the current state */
   "GET /v1/service-plan": { request: undefined; response: List<ServicePlan> };
+  "GET /v1/services": { request: undefined; response: List<Service> };
+  "POST /v1/services": { request: ServiceAdd; response: Service };
+  "GET /v1/services/{name}": { request: undefined; response: Service };
+  /** returns when the change is recorded; GET reports the progress */
+  "POST /v1/services/{name}": { request: ServiceChange; response: Service };
+  /** the service must be disabled and stopped */
+  "DELETE /v1/services/{name}": { request: undefined; response: Done };
+  /** returns when the edit is recorded; the service has `editing` until its node has applied it */
+  "POST /v1/services/{name}/edit": { request: ServiceEdit; response: Service };
+  /** confirms manually that no part of the service is running on the lost node */
+  "POST /v1/services/{name}/release": { request: ServiceRelease; response: Service };
   /** locks the databases and freezes the filesystems of a running service, and takes a snapshot of its volumes */
   "POST /v1/services/{name}/snapshot": { request: ServiceSnapshot; response: SnapshotGroup };
-  "GET /v1/shares": { request: undefined; response: List<Share> };
-  "GET /v1/shares/{name}": { request: undefined; response: Share };
-  /** returns when the share is recorded; GET reports when it is online */
-  "POST /v1/shares": { request: ShareCreate; response: Share };
-  /** returns when the change is recorded; GET reports when it is in effect */
-  "POST /v1/shares/{name}": { request: ShareSettings; response: Share };
-  /** the files of the share remain on its volume */
-  "DELETE /v1/shares/{name}": { request: undefined; response: Done };
+  /** ?brief=1 returns the sessions that the nodes have last reported, without their details, and queries no node */
+  "GET /v1/sessions": { request: undefined; response: List<Session> };
+  /** lists the nodes and LUNs that each initiator has used, even if it is not logged in now */
+  "GET /v1/sessions/paths": { request: undefined; response: List<HostPaths> };
+  /** an initiator that is still logged in is recorded again */
+  "POST /v1/sessions/paths/forget": { request: HostPathsForget; response: Done };
+  /** the initiator may log in again */
+  "DELETE /v1/sessions/{node}/{tsih}": { request: undefined; response: Done };
+  "GET /v1/share-groups": { request: undefined; response: List<ShareGroup> };
+  "POST /v1/share-groups": { request: ShareGroupCreate; response: ShareGroup };
+  "DELETE /v1/share-groups/{name}": { request: undefined; response: Done };
   "GET /v1/share-users": { request: undefined; response: List<ShareUser> };
   "POST /v1/share-users": { request: ShareUserCreate; response: ShareUser };
   "POST /v1/share-users/{name}": { request: ShareUserSettings; response: ShareUser };
   "DELETE /v1/share-users/{name}": { request: undefined; response: Done };
-  "GET /v1/share-groups": { request: undefined; response: List<ShareGroup> };
-  "POST /v1/share-groups": { request: ShareGroupCreate; response: ShareGroup };
-  "DELETE /v1/share-groups/{name}": { request: undefined; response: Done };
+  "GET /v1/shares": { request: undefined; response: List<Share> };
+  /** returns when the share is recorded; GET reports when it is online */
+  "POST /v1/shares": { request: ShareCreate; response: Share };
+  "GET /v1/shares/{name}": { request: undefined; response: Share };
+  /** returns when the change is recorded; GET reports when it is in effect */
+  "POST /v1/shares/{name}": { request: ShareSettings; response: Share };
+  /** the files of the share remain on its volume */
+  "DELETE /v1/shares/{name}": { request: undefined; response: Done };
   /** sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels */
   "GET /v1/snapshots": { request: undefined; response: List<Snapshot> };
   /** returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name */
@@ -5114,50 +5064,106 @@ export interface Routes {
   "GET /v1/snapshots/{volume}/{name}/rollback": { request: undefined; response: SnapshotRollbackPlan };
   /** returns when the undo snapshot is ready; the volume's field rollback shows the progress */
   "POST /v1/snapshots/{volume}/{name}/rollback": { request: SnapshotRollback; response: VolumeRollback };
-  /** aborts a rollback, which may leave a mixture of old and new blocks */
-  "DELETE /v1/volumes/{name}/rollback": { request: undefined; response: Done };
-  "GET /v1/volumes/{name}/snapshot-quota": { request: undefined; response: SnapshotUsage };
-  "POST /v1/volumes/{name}/snapshot-quota": { request: SnapshotQuota; response: SnapshotUsage };
+  /** queries all storage nodes; ?node=NAME queries only that node */
+  "GET /v1/stats": { request: undefined; response: Stats };
+  "GET /v1/status": { request: undefined; response: Status };
   /** returns the health, the first problems and the numbers of objects, in less than 10 KB */
   "GET /v1/summary": { request: undefined; response: Summary };
+  "POST /v1/targets": { request: TargetCreate; response: Target };
+  "GET /v1/targets": { request: undefined; response: List<Target> };
+  /** ?force=1 also deletes the target's LUNs */
+  "DELETE /v1/targets/{iqn}": { request: undefined; response: Done };
+  "POST /v1/targets/{iqn}": { request: TargetSet; response: Target };
+  "GET /v1/targets/{iqn}": { request: undefined; response: Target };
   /** lists the long-running operations, unfinished ones first; without quorum, scrubs and verifications are missing */
   "GET /v1/tasks": { request: undefined; response: List<Task> };
-  "GET /v1/backup-repositories": { request: undefined; response: List<Repository> };
-  /** opens the repository at the location, or creates one if there is none */
-  "POST /v1/backup-repositories": { request: RepositoryAdd; response: Repository };
-  "GET /v1/backup-repositories/{name}": { request: undefined; response: Repository };
-  /** the backups stay at the location */
-  "DELETE /v1/backup-repositories/{name}": { request: undefined; response: Done };
-  /** reads the repository, and lists the oldest backup first */
-  "GET /v1/backup-repositories/{name}/backups": { request: undefined; response: List<Backup> };
-  /** starts a job, and does not wait for it */
-  "POST /v1/backup-repositories/{name}/backups": { request: BackupCreate; response: BackupJob };
-  "GET /v1/backup-repositories/{name}/backups/{id}": { request: undefined; response: Backup };
-  /** starts a job, and does not wait for it */
-  "POST /v1/backup-repositories/{name}/backups/{id}/verify": { request: BackupVerify; response: BackupJob };
-  /** starts a job, and does not wait for it */
-  "POST /v1/backup-repositories/{name}/backups/{id}/restore": { request: BackupRestore; response: BackupJob };
-  /** starts a job, and does not wait for it */
-  "POST /v1/backup-repositories/{name}/backups/{id}/remove": { request: BackupRemove; response: BackupJob };
-  /** lists the unfinished and the recent jobs */
-  "GET /v1/backup-jobs": { request: undefined; response: List<BackupJob> };
-  "GET /v1/backup-jobs/{id}": { request: undefined; response: BackupJob };
-  /** does not wait until the job has stopped */
-  "POST /v1/backup-jobs/{id}/stop": { request: undefined; response: BackupJob };
+  /** creates the tenant and its first token */
+  "POST /v1/tenants": { request: TenantCreate; response: TenantToken };
+  "GET /v1/tenants": { request: undefined; response: List<Tenant> };
+  /** the tenant must own nothing */
+  "DELETE /v1/tenants/{name}": { request: undefined; response: Done };
+  "POST /v1/tenants/{name}": { request: TenantSet; response: Tenant };
+  /** registers a managed host, or replaces its key */
+  "POST /v1/tenants/{name}/hosts": { request: ManagedHost; response: Host };
+  /** the tenant's other tokens stay valid */
+  "POST /v1/tenants/{name}/tokens": { request: CredentialCreate; response: TenantToken };
+  "POST /v1/tokens": { request: TokenCreate; response: Token };
+  /** omits the secrets */
+  "GET /v1/tokens": { request: undefined; response: List<Token> };
+  "DELETE /v1/tokens/{id}": { request: undefined; response: Done };
+  /** activates the newest cluster format that all members support */
+  "POST /v1/upgrade": { request: undefined; response: Done };
+  "GET /v1/upgrade": { request: undefined; response: Upgrade };
+  /** lists the nodes with old workers, and what prevents the next restart */
+  "GET /v1/upgrade/workers": { request: undefined; response: OldWorkers };
+  /** restarts the old workers of one node; fails with `conflict` while the cluster is not in sync */
+  "POST /v1/upgrade/workers/{name}": { request: WorkerRestart; response: Done };
+  /** creates the user and its first certificate */
+  "POST /v1/users": { request: UserCreate; response: Certificate };
+  "GET /v1/users": { request: undefined; response: List<User> };
+  /** revokes all of the user's certificates; ?unrecorded=1 accepts a name that the cluster has no record of */
+  "DELETE /v1/users/{name}": { request: undefined; response: Done };
+  "POST /v1/users/{name}": { request: UserSet; response: User };
+  "POST /v1/users/{name}/certificates": { request: CredentialCreate; response: Certificate };
+  /** imports the master keys of a saved cluster */
+  "POST /v1/volume-keys": { request: VolumeKeyImport; response: Done };
+  /** returns when the replicas have been created */
+  "POST /v1/volumes": { request: VolumeCreate; response: Volume };
+  /** ?selector=TERMS selects volumes by their labels, and ?tenant=NAME by their tenant */
+  "GET /v1/volumes": { request: undefined; response: List<Volume> };
+  /** ?now=1 erases the volume immediately, so it cannot be undeleted */
+  "DELETE /v1/volumes/{name}": { request: undefined; response: Done };
+  "GET /v1/volumes/{name}": { request: undefined; response: Volume };
+  /** lets hosts use a volume whose import or restore was interrupted or abandoned */
+  "POST /v1/volumes/{name}/accept": { request: undefined; response: Done };
+  /** write-back is refused while a host is logged in */
+  "POST /v1/volumes/{name}/cache": { request: VolumeCache; response: Volume };
+  /** force-promotes one replica, which starts a new history of the volume's data */
+  "POST /v1/volumes/{name}/force": { request: VolumeForce; response: Done };
+  /** returns when the new primary is serving the volume */
+  "POST /v1/volumes/{name}/handover": { request: VolumeHandover; response: Done };
+  /** labels that the request does not name are kept */
+  "POST /v1/volumes/{name}/labels": { request: VolumeLabels; response: Volume };
+  /** a value of 0 means no limit */
+  "POST /v1/volumes/{name}/limit": { request: VolumeLimitsInput; response: Volume };
+  /** refuses to raise the minimum above the number of in-sync replicas */
+  "POST /v1/volumes/{name}/min-in-sync": { request: VolumeMinInSync; response: Volume };
+  /** refused while a host has attached the volume as a disk, or a service refers to it by name */
+  "POST /v1/volumes/{name}/rename": { request: VolumeRename; response: Volume };
+  /** ?discard_snapshots=1 is as for the removal of a replica, if a broken replica is recreated on its node */
+  "POST /v1/volumes/{name}/replicas": { request: ReplicaAdd; response: Done };
+  /** ?discard_snapshots=1 accepts the loss of snapshots that no other replica has, and requires an administrator */
+  "DELETE /v1/volumes/{name}/replicas/{node}": { request: undefined; response: Done };
+  /** changes nothing if a running replica does not have the space */
+  "POST /v1/volumes/{name}/reserve": { request: VolumeReserve; response: Volume };
+  /** returns when all in-sync replicas have the new size */
+  "POST /v1/volumes/{name}/resize": { request: VolumeResize; response: Volume };
+  /** aborts a rollback, which may leave a mixture of old and new blocks */
+  "DELETE /v1/volumes/{name}/rollback": { request: undefined; response: Done };
+  "POST /v1/volumes/{name}/scrub": { request: VolumeScrub; response: Done };
+  "GET /v1/volumes/{name}/snapshot-quota": { request: undefined; response: SnapshotUsage };
+  "POST /v1/volumes/{name}/snapshot-quota": { request: SnapshotQuota; response: SnapshotUsage };
+  /** compares the in-sync replicas */
+  "POST /v1/volumes/{name}/verify": { request: VolumeScrub; response: Done };
   /** streams the content and then the changes of each ?topic=URL as server-sent events; the header Last-Event-ID or ?resume=ID continues an earlier stream */
   "GET /v1/watch": { request: undefined; response: WatchEvent };
-  /** returns the address and state of each node's web console */
-  "GET /v1/web/status": { request: undefined; response: WebStatus };
-  /** creates a one-time link that sets a password; the first link enables the web console */
-  "POST /v1/web/links": { request: WebLinkCreate; response: WebLink };
+  /** selects the TLS certificate of the receiving node's web console */
+  "POST /v1/web/certificate": { request: WebCertificateSet; response: WebCertificate };
   /** stops the web console on all nodes and closes all sessions; the next link enables it again */
   "POST /v1/web/disable": { request: undefined; response: Done };
+  /** creates a one-time link that sets a password; the first link enables the web console */
+  "POST /v1/web/links": { request: WebLinkCreate; response: WebLink };
+  /** adds a host name under which browsers may open the web console */
+  "POST /v1/web/names": { request: WebNameInput; response: Done };
+  "DELETE /v1/web/names/{name}": { request: undefined; response: Done };
   /** returns the caller's session; only for browsers */
   "GET /v1/web/session": { request: undefined; response: WebSession };
   /** lists the open sessions of the web console */
   "GET /v1/web/sessions": { request: undefined; response: List<WebLogin> };
   /** closes a session of the web console */
   "DELETE /v1/web/sessions/{id}": { request: undefined; response: Done };
+  /** returns the address and state of each node's web console */
+  "GET /v1/web/status": { request: undefined; response: WebStatus };
   /** lists the users that have a password */
   "GET /v1/web/users": { request: undefined; response: List<WebUser> };
   /** deletes the user's password, second factor and sessions; the user keeps its certificates */
@@ -5166,287 +5172,251 @@ export interface Routes {
   "DELETE /v1/web/users/{name}/sessions": { request: undefined; response: Done };
   /** deletes the user's second factor */
   "DELETE /v1/web/users/{name}/totp": { request: undefined; response: Done };
-  /** adds a host name under which browsers may open the web console */
-  "POST /v1/web/names": { request: WebNameInput; response: Done };
-  "DELETE /v1/web/names/{name}": { request: undefined; response: Done };
-  /** selects the TLS certificate of the receiving node's web console */
-  "POST /v1/web/certificate": { request: WebCertificateSet; response: WebCertificate };
 }
 
 /** WatchableRoute is a route that can be a topic of /v1/watch. */
 export type WatchableRoute =
-  | "GET /v1/tokens"
-  | "GET /v1/nodes"
-  | "GET /v1/nodes/{name}"
-  | "GET /v1/quorum"
-  | "GET /v1/upgrade"
-  | "GET /v1/cluster/keys"
-  | "GET /v1/volumes"
-  | "GET /v1/volumes/{name}"
-  | "GET /v1/deleted-volumes"
-  | "GET /v1/targets"
-  | "GET /v1/targets/{iqn}"
-  | "GET /v1/luns"
-  | "GET /v1/sessions"
-  | "GET /v1/reservations"
-  | "GET /v1/lockspaces"
-  | "GET /v1/filesystems"
-  | "GET /v1/fence"
-  | "GET /v1/fence/history"
-  | "GET /v1/fence/devices"
-  | "GET /v1/fence/methods"
-  | "GET /v1/users"
-  | "GET /v1/tenants"
-  | "GET /v1/credentials"
-  | "GET /v1/problems"
   | "GET /v1/audit"
+  | "GET /v1/backup-jobs"
+  | "GET /v1/backup-jobs/{id}"
+  | "GET /v1/backup-repositories"
   | "GET /v1/capacity"
+  | "GET /v1/capacity/nodes"
+  | "GET /v1/cluster/keys"
+  | "GET /v1/credentials"
+  | "GET /v1/deleted-volumes"
   | "GET /v1/disks"
-  | "GET /v1/managed-filesystems"
-  | "GET /v1/managed-filesystems/{name}"
+  | "GET /v1/fence"
+  | "GET /v1/fence/devices"
+  | "GET /v1/fence/history"
+  | "GET /v1/fence/methods"
+  | "GET /v1/filesystems"
   | "GET /v1/hosts"
   | "GET /v1/isns"
   | "GET /v1/isns/registration"
+  | "GET /v1/lockspaces"
+  | "GET /v1/luns"
+  | "GET /v1/managed-filesystems"
+  | "GET /v1/managed-filesystems/{name}"
+  | "GET /v1/nodes"
+  | "GET /v1/nodes/{name}"
   | "GET /v1/nodes/{name}/drain"
-  | "GET /v1/upgrade/workers"
-  | "GET /v1/capacity/nodes"
-  | "GET /v1/receivers"
   | "GET /v1/nodes/{name}/evacuation"
-  | "GET /v1/self-healing"
-  | "GET /v1/rebalance"
   | "GET /v1/portals"
+  | "GET /v1/problems"
+  | "GET /v1/quorum"
+  | "GET /v1/rebalance"
+  | "GET /v1/receivers"
   | "GET /v1/refused-logins"
+  | "GET /v1/reservations"
   | "GET /v1/schedules"
   | "GET /v1/schedules/{name}"
-  | "GET /v1/services"
-  | "GET /v1/services/{name}"
+  | "GET /v1/self-healing"
   | "GET /v1/service-lock"
   | "GET /v1/service-plan"
+  | "GET /v1/services"
+  | "GET /v1/services/{name}"
+  | "GET /v1/sessions"
+  | "GET /v1/share-groups"
+  | "GET /v1/share-users"
   | "GET /v1/shares"
   | "GET /v1/shares/{name}"
-  | "GET /v1/share-users"
-  | "GET /v1/share-groups"
   | "GET /v1/snapshots"
-  | "GET /v1/volumes/{name}/snapshot-quota"
   | "GET /v1/summary"
+  | "GET /v1/targets"
+  | "GET /v1/targets/{iqn}"
   | "GET /v1/tasks"
-  | "GET /v1/backup-repositories"
-  | "GET /v1/backup-jobs"
-  | "GET /v1/backup-jobs/{id}";
+  | "GET /v1/tenants"
+  | "GET /v1/tokens"
+  | "GET /v1/upgrade"
+  | "GET /v1/upgrade/workers"
+  | "GET /v1/users"
+  | "GET /v1/volumes"
+  | "GET /v1/volumes/{name}"
+  | "GET /v1/volumes/{name}/snapshot-quota";
 
 /** callers has the allowed callers of each route. */
 export const callers: Record<keyof Routes, Who> = {
   "GET /healthz": "anyone",
-  "GET /readyz": "readers",
   "GET /metrics": "readers",
-  "GET /v1/status": "readers",
-  "GET /v1/events": "readers",
-  "GET /v1/stats": "readers",
-  "POST /v1/init": "owner",
-  "POST /v1/join": "owner",
-  "POST /v1/leave": "owner",
-  "GET /v1/tokens": "readers",
-  "POST /v1/tokens": "admins",
-  "DELETE /v1/tokens/{id}": "admins",
-  "GET /v1/nodes": "readers",
-  "GET /v1/nodes/{name}": "readers",
-  "DELETE /v1/nodes/{name}": "admins",
-  "POST /v1/nodes/{name}/address": "owner",
-  "POST /v1/node-secrets": "admins",
-  "GET /v1/node-secret": "root",
-  "GET /v1/quorum": "readers",
-  "POST /v1/quorum/arbiter": "admins",
-  "POST /v1/quorum/expected": "admins",
-  "GET /v1/quorum/force": "readers",
-  "POST /v1/quorum/force": "root",
-  "GET /v1/upgrade": "readers",
-  "POST /v1/upgrade": "admins",
-  "GET /v1/cluster/keys": "readers",
-  "POST /v1/cluster/keys": "admins",
+  "GET /readyz": "readers",
+  "POST /v1/accounts": "operators",
+  "GET /v1/accounts": "operators",
+  "DELETE /v1/accounts/{name}": "operators",
+  "POST /v1/acls": "operators",
+  "GET /v1/audit": "readers",
+  "GET /v1/backup-jobs": "readers",
+  "GET /v1/backup-jobs/{id}": "readers",
+  "POST /v1/backup-jobs/{id}/stop": "operators",
+  "GET /v1/backup-repositories": "readers",
+  "POST /v1/backup-repositories": "admins",
+  "GET /v1/backup-repositories/{name}": "readers",
+  "DELETE /v1/backup-repositories/{name}": "admins",
+  "GET /v1/backup-repositories/{name}/backups": "readers",
+  "POST /v1/backup-repositories/{name}/backups": "operators",
+  "GET /v1/backup-repositories/{name}/backups/{id}": "readers",
+  "POST /v1/backup-repositories/{name}/backups/{id}/remove": "admins",
+  "POST /v1/backup-repositories/{name}/backups/{id}/restore": "operators",
+  "POST /v1/backup-repositories/{name}/backups/{id}/verify": "operators",
+  "POST /v1/bindings": "operators",
+  "GET /v1/capacity": "readers+tenants",
+  "GET /v1/capacity/nodes": "readers",
+  "POST /v1/cluster-conf": "admins",
+  "GET /v1/cluster-conf": "readers",
   "POST /v1/cluster/admin-certs": "admins",
-  "POST /v1/cluster/save": "admins",
-  "POST /v1/cluster/restore-plan": "root",
-  "POST /v1/volume-keys": "root",
+  "POST /v1/cluster/keys": "admins",
+  "GET /v1/cluster/keys": "readers",
   "POST /v1/cluster/restore": "root",
-  "GET /v1/volumes": "readers+tenants",
-  "POST /v1/volumes": "operators+tenants",
-  "GET /v1/volumes/{name}": "readers+tenants",
-  "DELETE /v1/volumes/{name}": "admins+tenants",
+  "POST /v1/cluster/restore-plan": "root",
+  "POST /v1/cluster/save": "admins",
+  "GET /v1/credentials": "readers",
+  "DELETE /v1/credentials/{id}": "admins",
+  "POST /v1/credentials/{id}/renew": "admins",
   "GET /v1/deleted-volumes": "readers",
   "DELETE /v1/deleted-volumes/{name}": "admins",
   "POST /v1/deleted-volumes/{name}/undelete": "operators",
-  "GET /v1/lost-volumes": "readers",
-  "DELETE /v1/lost-volumes/{name}": "admins",
-  "POST /v1/lost-volumes/{name}/adopt": "admins",
-  "POST /v1/volumes/{name}/scrub": "operators",
-  "POST /v1/volumes/{name}/verify": "operators",
-  "POST /v1/volumes/{name}/handover": "operators",
-  "POST /v1/volumes/{name}/replicas": "operators",
-  "DELETE /v1/volumes/{name}/replicas/{node}": "operators",
-  "POST /v1/volumes/{name}/resize": "operators+tenants",
-  "POST /v1/volumes/{name}/limit": "operators+tenants",
-  "POST /v1/volumes/{name}/cache": "operators",
-  "POST /v1/volumes/{name}/reserve": "operators",
-  "POST /v1/volumes/{name}/min-in-sync": "operators",
-  "POST /v1/volumes/{name}/force": "admins",
-  "GET /v1/targets": "readers",
-  "POST /v1/targets": "operators",
-  "GET /v1/targets/{iqn}": "readers",
-  "POST /v1/targets/{iqn}": "operators",
-  "DELETE /v1/targets/{iqn}": "admins",
-  "GET /v1/luns": "readers",
-  "POST /v1/luns": "operators",
-  "POST /v1/luns/{iqn}/{n}": "operators",
-  "DELETE /v1/luns/{iqn}/{n}": "admins",
-  "POST /v1/acls": "operators",
-  "GET /v1/accounts": "operators",
-  "POST /v1/accounts": "operators",
-  "DELETE /v1/accounts/{name}": "operators",
-  "POST /v1/bindings": "operators",
-  "GET /v1/sessions": "readers",
-  "DELETE /v1/sessions/{node}/{tsih}": "operators",
-  "GET /v1/reservations": "readers",
-  "GET /v1/lockspaces": "readers",
-  "GET /v1/filesystems": "readers",
-  "GET /v1/fence": "readers",
-  "GET /v1/fence/history": "readers",
-  "POST /v1/fence/ack": "admins",
-  "GET /v1/fence/devices": "readers",
-  "POST /v1/fence/devices": "admins",
-  "DELETE /v1/fence/devices/{name}": "admins",
-  "GET /v1/fence/methods": "readers",
-  "POST /v1/fence/methods": "admins",
-  "POST /v1/fence/run": "admins",
-  "POST /v1/fence/test": "admins",
-  "POST /v1/fence/unfence": "admins",
-  "GET /v1/cluster-conf": "readers",
-  "POST /v1/cluster-conf": "admins",
-  "GET /v1/self": "readers+tokens",
-  "GET /v1/users": "readers",
-  "POST /v1/users": "admins",
-  "POST /v1/users/{name}": "admins",
-  "DELETE /v1/users/{name}": "admins",
-  "POST /v1/users/{name}/certificates": "admins",
-  "GET /v1/tenants": "readers+tenants",
-  "POST /v1/tenants": "admins",
-  "POST /v1/tenants/{name}": "admins",
-  "DELETE /v1/tenants/{name}": "admins",
-  "POST /v1/tenants/{name}/tokens": "admins",
-  "POST /v1/tenants/{name}/hosts": "admins+tenants",
-  "GET /v1/credentials": "readers",
-  "POST /v1/credentials/{id}/renew": "admins",
-  "DELETE /v1/credentials/{id}": "admins",
-  "GET /v1/problems": "readers",
-  "POST /v1/problems/ack": "operators",
-  "POST /v1/problems/unack": "operators",
-  "GET /v1/audit": "readers",
-  "GET /v1/capacity": "readers+tenants",
   "POST /v1/disk-claims": "root",
   "DELETE /v1/disk-claims/{id}": "root",
-  "POST /v1/filesystem-resume": "admins",
-  "GET /v1/disks": "readers+tokens",
   "POST /v1/disks": "hosts",
+  "GET /v1/disks": "readers+tokens",
   "DELETE /v1/disks/{volume}/{host}": "hosts",
   "GET /v1/erasures": "readers",
   "POST /v1/erasures/resume": "admins",
   "GET /v1/event-history": "readers",
-  "GET /v1/managed-filesystems": "readers",
-  "GET /v1/managed-filesystems/{name}": "readers",
+  "GET /v1/events": "readers",
+  "POST /v1/exports": "operators",
+  "DELETE /v1/exports/{id}": "operators",
+  "GET /v1/exports/{id}/allocated": "operators",
+  "GET /v1/exports/{id}/changed": "operators",
+  "GET /v1/exports/{id}/data": "operators",
+  "POST /v1/exports/{id}/progress": "operators",
+  "GET /v1/fence": "readers",
+  "POST /v1/fence/ack": "admins",
+  "POST /v1/fence/devices": "admins",
+  "GET /v1/fence/devices": "readers",
+  "DELETE /v1/fence/devices/{name}": "admins",
+  "GET /v1/fence/history": "readers",
+  "POST /v1/fence/methods": "admins",
+  "GET /v1/fence/methods": "readers",
+  "POST /v1/fence/run": "admins",
+  "POST /v1/fence/test": "admins",
+  "POST /v1/fence/unfence": "admins",
+  "POST /v1/filesystem-resume": "admins",
+  "GET /v1/filesystems": "readers",
+  "GET /v1/history": "readers",
+  "POST /v1/hosts": "admins",
+  "GET /v1/hosts": "readers+tenants",
+  "POST /v1/hosts/{name}": "admins",
+  "DELETE /v1/hosts/{name}": "admins+tenants",
+  "POST /v1/imports": "operators",
+  "DELETE /v1/imports/{id}": "operators",
+  "POST /v1/imports/{id}/data": "operators",
+  "POST /v1/imports/{id}/finish": "operators",
+  "POST /v1/init": "owner",
+  "POST /v1/isns": "admins",
+  "GET /v1/isns": "readers",
+  "GET /v1/isns/clients": "readers",
+  "DELETE /v1/isns/clients/{id}": "operators",
+  "GET /v1/isns/control": "readers",
+  "POST /v1/isns/domains": "operators",
+  "GET /v1/isns/domains": "readers",
+  "DELETE /v1/isns/domains/{name}": "operators",
+  "POST /v1/isns/registration": "admins",
+  "GET /v1/isns/registration": "readers",
+  "POST /v1/join": "owner",
+  "POST /v1/leave": "owner",
+  "GET /v1/lockspaces": "readers",
+  "GET /v1/lost-volumes": "readers",
+  "DELETE /v1/lost-volumes/{name}": "admins",
+  "POST /v1/lost-volumes/{name}/adopt": "admins",
+  "POST /v1/luns": "operators",
+  "GET /v1/luns": "readers",
+  "POST /v1/luns/{iqn}/{n}": "operators",
+  "DELETE /v1/luns/{iqn}/{n}": "admins",
   "POST /v1/managed-filesystems": "admins",
+  "GET /v1/managed-filesystems": "readers",
+  "DELETE /v1/managed-filesystems/{name}": "admins",
+  "GET /v1/managed-filesystems/{name}": "readers",
   "POST /v1/managed-filesystems/{name}/adopt": "admins",
   "POST /v1/managed-filesystems/{name}/grow": "operators",
   "POST /v1/managed-filesystems/{name}/hosts": "admins",
   "POST /v1/managed-filesystems/{name}/retire": "admins",
-  "DELETE /v1/managed-filesystems/{name}": "admins",
-  "GET /v1/history": "readers",
-  "GET /v1/rates": "readers",
-  "GET /v1/sessions/paths": "readers",
-  "POST /v1/sessions/paths/forget": "operators",
-  "GET /v1/hosts": "readers+tenants",
-  "POST /v1/hosts": "admins",
-  "POST /v1/hosts/{name}": "admins",
-  "DELETE /v1/hosts/{name}": "admins+tenants",
-  "POST /v1/exports": "operators",
-  "GET /v1/exports/{id}/data": "operators",
-  "GET /v1/exports/{id}/allocated": "operators",
-  "GET /v1/exports/{id}/changed": "operators",
-  "POST /v1/exports/{id}/progress": "operators",
-  "DELETE /v1/exports/{id}": "operators",
-  "POST /v1/imports": "operators",
-  "POST /v1/imports/{id}/data": "operators",
-  "POST /v1/imports/{id}/finish": "operators",
-  "DELETE /v1/imports/{id}": "operators",
-  "POST /v1/volumes/{name}/accept": "admins",
-  "GET /v1/isns": "readers",
-  "POST /v1/isns": "admins",
-  "GET /v1/isns/control": "readers",
-  "GET /v1/isns/clients": "readers",
-  "DELETE /v1/isns/clients/{id}": "operators",
-  "GET /v1/isns/domains": "readers",
-  "POST /v1/isns/domains": "operators",
-  "DELETE /v1/isns/domains/{name}": "operators",
-  "GET /v1/isns/registration": "readers",
-  "POST /v1/isns/registration": "admins",
-  "POST /v1/volumes/{name}/labels": "operators+tenants",
-  "GET /v1/nodes/{name}/drain": "readers",
+  "GET /v1/node-secret": "root",
+  "POST /v1/node-secrets": "admins",
+  "GET /v1/nodes": "readers",
+  "DELETE /v1/nodes/{name}": "admins",
+  "GET /v1/nodes/{name}": "readers",
+  "POST /v1/nodes/{name}/address": "owner",
   "POST /v1/nodes/{name}/drain": "operators",
-  "GET /v1/upgrade/workers": "readers",
-  "POST /v1/upgrade/workers/{name}": "admins",
-  "GET /v1/capacity/nodes": "readers",
-  "POST /v1/nodes/{name}/replace": "admins",
-  "GET /v1/receivers": "readers",
-  "GET /v1/receivers/{name}": "readers",
-  "POST /v1/receivers": "admins",
-  "DELETE /v1/receivers/{name}": "admins",
-  "POST /v1/receivers/{name}/test": "admins",
-  "GET /v1/openapi.json": "readers",
-  "POST /v1/nodes/{name}/labels": "operators",
-  "GET /v1/nodes/{name}/evacuation": "readers",
+  "GET /v1/nodes/{name}/drain": "readers",
   "POST /v1/nodes/{name}/evacuation": "operators",
-  "GET /v1/self-healing": "readers",
-  "POST /v1/self-healing": "admins",
-  "GET /v1/rebalance/plan": "readers",
-  "GET /v1/rebalance": "readers",
+  "GET /v1/nodes/{name}/evacuation": "readers",
+  "POST /v1/nodes/{name}/labels": "operators",
+  "POST /v1/nodes/{name}/replace": "admins",
+  "POST /v1/nodes/{name}/standby": "operators",
+  "GET /v1/openapi.json": "readers",
+  "POST /v1/portals": "operators",
+  "GET /v1/portals": "readers",
+  "DELETE /v1/portals/{node}/{address}": "operators",
+  "POST /v1/portals/{node}/{address}/takeover": "operators",
+  "GET /v1/problems": "readers",
+  "POST /v1/problems/ack": "operators",
+  "POST /v1/problems/unack": "operators",
+  "GET /v1/quorum": "readers",
+  "POST /v1/quorum/arbiter": "admins",
+  "POST /v1/quorum/expected": "admins",
+  "POST /v1/quorum/force": "root",
+  "GET /v1/quorum/force": "readers",
+  "GET /v1/rates": "readers",
   "POST /v1/rebalance": "operators",
   "DELETE /v1/rebalance": "operators",
-  "GET /v1/portals": "readers",
-  "POST /v1/portals": "operators",
-  "POST /v1/portals/{node}/{address}/takeover": "operators",
-  "DELETE /v1/portals/{node}/{address}": "operators",
+  "GET /v1/rebalance": "readers",
+  "GET /v1/rebalance/plan": "readers",
+  "POST /v1/receivers": "admins",
+  "GET /v1/receivers": "readers",
+  "DELETE /v1/receivers/{name}": "admins",
+  "GET /v1/receivers/{name}": "readers",
+  "POST /v1/receivers/{name}/test": "admins",
   "GET /v1/refused-logins": "readers",
-  "POST /v1/volumes/{name}/rename": "operators",
+  "GET /v1/reservations": "readers",
   "GET /v1/schedules": "readers",
   "POST /v1/schedules": "operators",
   "GET /v1/schedules/{name}": "readers",
   "DELETE /v1/schedules/{name}": "operators",
   "POST /v1/schedules/{name}/run": "operators",
   "POST /v1/schedules/{name}/stop": "operators",
-  "GET /v1/services": "readers",
-  "GET /v1/services/{name}": "readers",
-  "POST /v1/services": "admins",
+  "GET /v1/self": "readers+tokens",
+  "POST /v1/self-healing": "admins",
+  "GET /v1/self-healing": "readers",
   "POST /v1/service-check": "admins",
-  "POST /v1/services/{name}": "operators",
-  "POST /v1/services/{name}/edit": "admins",
-  "DELETE /v1/services/{name}": "admins",
-  "POST /v1/services/{name}/release": "admins",
+  "POST /v1/service-evacuation": "root",
   "GET /v1/service-lock": "readers",
   "POST /v1/service-lock": "operators",
-  "POST /v1/nodes/{name}/standby": "operators",
-  "POST /v1/service-evacuation": "root",
   "GET /v1/service-plan": "readers",
+  "GET /v1/services": "readers",
+  "POST /v1/services": "admins",
+  "GET /v1/services/{name}": "readers",
+  "POST /v1/services/{name}": "operators",
+  "DELETE /v1/services/{name}": "admins",
+  "POST /v1/services/{name}/edit": "admins",
+  "POST /v1/services/{name}/release": "admins",
   "POST /v1/services/{name}/snapshot": "operators",
-  "GET /v1/shares": "readers",
-  "GET /v1/shares/{name}": "readers",
-  "POST /v1/shares": "admins",
-  "POST /v1/shares/{name}": "admins",
-  "DELETE /v1/shares/{name}": "admins",
+  "GET /v1/sessions": "readers",
+  "GET /v1/sessions/paths": "readers",
+  "POST /v1/sessions/paths/forget": "operators",
+  "DELETE /v1/sessions/{node}/{tsih}": "operators",
+  "GET /v1/share-groups": "readers",
+  "POST /v1/share-groups": "admins",
+  "DELETE /v1/share-groups/{name}": "admins",
   "GET /v1/share-users": "readers",
   "POST /v1/share-users": "admins",
   "POST /v1/share-users/{name}": "admins",
   "DELETE /v1/share-users/{name}": "admins",
-  "GET /v1/share-groups": "readers",
-  "POST /v1/share-groups": "admins",
-  "DELETE /v1/share-groups/{name}": "admins",
+  "GET /v1/shares": "readers",
+  "POST /v1/shares": "admins",
+  "GET /v1/shares/{name}": "readers",
+  "POST /v1/shares/{name}": "admins",
+  "DELETE /v1/shares/{name}": "admins",
   "GET /v1/snapshots": "readers+tenants",
   "POST /v1/snapshots": "operators+tenants",
   "GET /v1/snapshots/{volume}/{name}": "readers+tenants",
@@ -5455,38 +5425,69 @@ export const callers: Record<keyof Routes, Who> = {
   "DELETE /v1/snapshots/{volume}/{name}/hold": "admins",
   "GET /v1/snapshots/{volume}/{name}/rollback": "readers+tenants",
   "POST /v1/snapshots/{volume}/{name}/rollback": "admins+tenants",
+  "GET /v1/stats": "readers",
+  "GET /v1/status": "readers",
+  "GET /v1/summary": "readers",
+  "POST /v1/targets": "operators",
+  "GET /v1/targets": "readers",
+  "DELETE /v1/targets/{iqn}": "admins",
+  "POST /v1/targets/{iqn}": "operators",
+  "GET /v1/targets/{iqn}": "readers",
+  "GET /v1/tasks": "readers",
+  "POST /v1/tenants": "admins",
+  "GET /v1/tenants": "readers+tenants",
+  "DELETE /v1/tenants/{name}": "admins",
+  "POST /v1/tenants/{name}": "admins",
+  "POST /v1/tenants/{name}/hosts": "admins+tenants",
+  "POST /v1/tenants/{name}/tokens": "admins",
+  "POST /v1/tokens": "admins",
+  "GET /v1/tokens": "readers",
+  "DELETE /v1/tokens/{id}": "admins",
+  "POST /v1/upgrade": "admins",
+  "GET /v1/upgrade": "readers",
+  "GET /v1/upgrade/workers": "readers",
+  "POST /v1/upgrade/workers/{name}": "admins",
+  "POST /v1/users": "admins",
+  "GET /v1/users": "readers",
+  "DELETE /v1/users/{name}": "admins",
+  "POST /v1/users/{name}": "admins",
+  "POST /v1/users/{name}/certificates": "admins",
+  "POST /v1/volume-keys": "root",
+  "POST /v1/volumes": "operators+tenants",
+  "GET /v1/volumes": "readers+tenants",
+  "DELETE /v1/volumes/{name}": "admins+tenants",
+  "GET /v1/volumes/{name}": "readers+tenants",
+  "POST /v1/volumes/{name}/accept": "admins",
+  "POST /v1/volumes/{name}/cache": "operators",
+  "POST /v1/volumes/{name}/force": "admins",
+  "POST /v1/volumes/{name}/handover": "operators",
+  "POST /v1/volumes/{name}/labels": "operators+tenants",
+  "POST /v1/volumes/{name}/limit": "operators+tenants",
+  "POST /v1/volumes/{name}/min-in-sync": "operators",
+  "POST /v1/volumes/{name}/rename": "operators",
+  "POST /v1/volumes/{name}/replicas": "operators",
+  "DELETE /v1/volumes/{name}/replicas/{node}": "operators",
+  "POST /v1/volumes/{name}/reserve": "operators",
+  "POST /v1/volumes/{name}/resize": "operators+tenants",
   "DELETE /v1/volumes/{name}/rollback": "admins+tenants",
+  "POST /v1/volumes/{name}/scrub": "operators",
   "GET /v1/volumes/{name}/snapshot-quota": "readers+tenants",
   "POST /v1/volumes/{name}/snapshot-quota": "operators",
-  "GET /v1/summary": "readers",
-  "GET /v1/tasks": "readers",
-  "GET /v1/backup-repositories": "readers",
-  "POST /v1/backup-repositories": "admins",
-  "GET /v1/backup-repositories/{name}": "readers",
-  "DELETE /v1/backup-repositories/{name}": "admins",
-  "GET /v1/backup-repositories/{name}/backups": "readers",
-  "POST /v1/backup-repositories/{name}/backups": "operators",
-  "GET /v1/backup-repositories/{name}/backups/{id}": "readers",
-  "POST /v1/backup-repositories/{name}/backups/{id}/verify": "operators",
-  "POST /v1/backup-repositories/{name}/backups/{id}/restore": "operators",
-  "POST /v1/backup-repositories/{name}/backups/{id}/remove": "admins",
-  "GET /v1/backup-jobs": "readers",
-  "GET /v1/backup-jobs/{id}": "readers",
-  "POST /v1/backup-jobs/{id}/stop": "operators",
+  "POST /v1/volumes/{name}/verify": "operators",
   "GET /v1/watch": "readers",
-  "GET /v1/web/status": "readers",
-  "POST /v1/web/links": "admins",
+  "POST /v1/web/certificate": "root",
   "POST /v1/web/disable": "admins",
+  "POST /v1/web/links": "admins",
+  "POST /v1/web/names": "admins",
+  "DELETE /v1/web/names/{name}": "admins",
   "GET /v1/web/session": "readers",
   "GET /v1/web/sessions": "admins",
   "DELETE /v1/web/sessions/{id}": "admins",
+  "GET /v1/web/status": "readers",
   "GET /v1/web/users": "readers",
   "DELETE /v1/web/users/{name}": "admins",
   "DELETE /v1/web/users/{name}/sessions": "admins",
   "DELETE /v1/web/users/{name}/totp": "admins",
-  "POST /v1/web/names": "admins",
-  "DELETE /v1/web/names/{name}": "admins",
-  "POST /v1/web/certificate": "root",
 };
 
 /** Paths of users, tenants and credentials. */

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
@@ -35,11 +34,6 @@ import (
 // PathWhere is the route on which nodes exchange the addresses that they know.
 const PathWhere = "/v1/cluster/where"
 
-// NodeRoutes lists this package's routes between nodes.
-var NodeRoutes = []api.Route{
-	{Method: "POST", Path: PathWhere, Who: api.ForItself, In: []localnode.Peer{}, Out: []localnode.Peer{}},
-}
-
 // Book finds the other members.
 type Book struct {
 	localnode.Base
@@ -56,8 +50,8 @@ type Book struct {
 
 // Routes registers the handlers for node addresses.
 func (wh *Book) Routes(mux *httpapi.Router) {
-	mux.Handle("POST "+api.PathNodes+"/{name}/address", httpapi.Handler(wh.nodeAddress))
-	mux.Handle("POST "+PathWhere, httpapi.Handler(wh.exchangeAddresses))
+	httpapi.Direct(mux, api.RouteSetNodeAddress, wh.nodeAddress)
+	httpapi.Direct(mux, routeWhere, wh.exchangeAddresses)
 }
 
 // withHint returns p with the addresses from its hint, if it has a valid one.
@@ -258,13 +252,11 @@ func nextAddressToFree(servers []raftlog.Server, want map[string]string, leader 
 	return raftlog.Server{}, "", false
 }
 
+var routeWhere = httpapi.NodeRoute[[]localnode.Peer, []localnode.Peer]("POST", PathWhere, api.ForItself)
+
 // exchangeAddresses handles the request of a node that is searching for the members. Both sides
 // exchange the addresses that they know.
-func (wh *Book) exchangeAddresses(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[[]localnode.Peer](r)
-	if err != nil {
-		return nil, err
-	}
+func (wh *Book) exchangeAddresses(_ context.Context, _ api.Principal, q []localnode.Peer) ([]localnode.Peer, error) {
 	if wh.LeaseLeft() <= 0 {
 		for _, p := range q {
 			wh.saveHint(p)
@@ -281,34 +273,31 @@ func (wh *Book) allAddresses() []localnode.Peer {
 
 // nodeAddress handles an operator's request that supplies the address of a node. It runs on the
 // node that is searching for the other one, and needs no leader.
-func (wh *Book) nodeAddress(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.NodeAddress](r)
-	if err != nil {
-		return nil, err
-	}
-	name := r.PathValue("name")
+func (wh *Book) nodeAddress(ctx context.Context, _ api.Principal, req api.Named[api.NodeAddress]) (api.Done, error) {
+	q := req.Body
+	name := req.Name
 	if name == wh.Self().Node {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node address "+name+" HOST, on another node",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node address "+name+" HOST, on another node",
 			"set the address of %s: this is the local node; change its address in %s, "+
 				"and run this command on the other nodes", name, wh.ConfigPath)
 	}
 	known := wh.recorded()
 	i := slices.IndexFunc(known, func(p localnode.Peer) bool { return p.Name == name })
 	if i < 0 {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
 	}
 	at, err := movedTo(known[i], q.Address)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	others, err := api.Post[[]localnode.Peer](ctx, wh.Client(at), PathWhere, wh.allAddresses())
 	if err != nil {
 		e := api.AsError(err)
 		if e.Code == api.CodeUnreachable || e.Code == api.CodeTimeout || e.Code == api.CodeDenied {
-			return nil, api.Errorf(e.Code, "start clusterd on "+name+", and check that its port "+portOf(at.API)+" is open",
+			return api.Done{}, api.Errorf(e.Code, "start clusterd on "+name+", and check that its port "+portOf(at.API)+" is open",
 				"%s is not responding at %s: %s", name, at.API, e.Message)
 		}
 		// The peer runs an earlier release. Assume that its ports are unchanged.

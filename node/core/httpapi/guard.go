@@ -163,10 +163,10 @@ func (d *Guard) requestArrived(g *trackedConn) {
 	}
 }
 
-// MarkAuthenticated lifts the limits of the connection on which r arrived, because its client has
-// authenticated.
-func (d *Guard) MarkAuthenticated(r *http.Request) {
-	if g, ok := r.Context().Value(key{}).(*trackedConn); ok {
+// MarkAuthenticated lifts the limits of the connection of the request to which ctx belongs,
+// because its client has authenticated.
+func (d *Guard) MarkAuthenticated(ctx context.Context) {
+	if g, ok := ctx.Value(key{}).(*trackedConn); ok {
 		d.authenticated(g)
 	}
 }

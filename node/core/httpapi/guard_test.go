@@ -97,7 +97,7 @@ func serveOn(t *testing.T, patience time.Duration, ln net.Listener, connect func
 		}
 	})
 	mux.HandleFunc("/welcome", func(_ http.ResponseWriter, r *http.Request) {
-		p.MarkAuthenticated(r)
+		p.MarkAuthenticated(r.Context())
 		select {
 		case <-p.slow:
 		case <-r.Context().Done():

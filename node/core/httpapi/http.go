@@ -1,6 +1,6 @@
 // Package httpapi contains what the API handlers share: the caller's identity, JSON requests and
-// responses, and a router for the route tables in package api. It makes no decisions about the
-// cluster.
+// responses, and a router that decodes and validates requests as their routes declare. It makes no
+// decisions about the cluster.
 //
 // Its Guard protects the API port, on which new nodes join, because the control process must keep
 // renewing its node's lease under load. Clients without a certificate get few connections, short
@@ -9,10 +9,10 @@ package httpapi
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 
-	"io"
 	"net"
 	"net/http"
 	"strconv"
@@ -46,6 +46,10 @@ type Caller struct {
 	Browser bool
 	// Who is the class of callers that the requested route allows.
 	Who api.Who
+	// Address is the remote address of the connection.
+	Address string
+	// Leaf is the certificate that the peer of the connection has presented, or nil.
+	Leaf *x509.Certificate
 }
 
 // Certificate is what a node has read from the certificate of a user, host or tenant. The TLS
@@ -92,6 +96,7 @@ const (
 	KeyCaller ctxKey = iota // Caller
 	KeyCred                 // *unix.Ucred, of a unix connection
 	KeyBody                 // []byte, the body as read before forwarding
+	keyHeader               // http.Header
 )
 
 // These headers are used between nodes.
@@ -128,23 +133,36 @@ func Local(ctx context.Context, c net.Conn) context.Context {
 }
 
 // CallerOf returns the caller of an accepted request.
-func CallerOf(r *http.Request) Caller {
-	c, _ := r.Context().Value(KeyCaller).(Caller)
+func CallerOf(ctx context.Context) Caller {
+	c, _ := ctx.Value(KeyCaller).(Caller)
 	return c
 }
 
+// Header returns a header of the request to which ctx belongs, or "".
+func Header(ctx context.Context, name string) string {
+	header, _ := ctx.Value(keyHeader).(http.Header)
+	return header.Get(name)
+}
+
+// Forwarder returns the name of the node that has forwarded the request, or "".
+func Forwarder(ctx context.Context) string { return Header(ctx, Forwarded) }
+
 // Handler is an HTTP handler whose result or error is written as JSON. If the result is an
-// api.List, the request's api.ListQuery is applied to it.
+// api.List, the request's api.ListQuery is applied to it. An api.RawBody is JSON already.
 type Handler func(r *http.Request) (any, error)
 
 func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, MaxBody)
 	v, err := h(r)
 	if err == nil {
 		v, err = applyListQuery(r, v)
 	}
 	if err != nil {
 		WriteError(w, err)
+		return
+	}
+	if raw, ok := v.(api.RawBody); ok {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write(raw) // fails only if the client is gone
 		return
 	}
 	WriteJSON(w, http.StatusOK, v)
@@ -222,25 +240,14 @@ func codeOf(k fsm.ErrKind) api.Code {
 	return api.CodeInternal
 }
 
-// Decode decodes the JSON body of a request. Unknown fields are errors.
-func Decode[T any](r *http.Request) (T, error) {
-	var v T
-	d := json.NewDecoder(r.Body)
-	d.DisallowUnknownFields()
-	if err := d.Decode(&v); err != nil && !errors.Is(err, io.EOF) {
-		return v, api.Errorf(api.CodeUsage, "", "read the request: %v", err)
-	}
-	return v, nil
-}
-
 // Timeout limits a request that has no deadline of its own, so that no command hangs indefinitely
 // (see pacemaker#839 for a status command that did).
 const Timeout = 60 * time.Second
 
 // TimeoutOf returns how long a request may take. That is slightly less than the client's timeout,
 // so that the server can still report what it was waiting for.
-func TimeoutOf(r *http.Request) time.Duration {
-	ms, err := strconv.Atoi(r.Header.Get(api.HeaderTimeout))
+func TimeoutOf(ctx context.Context) time.Duration {
+	ms, err := strconv.Atoi(Header(ctx, api.HeaderTimeout))
 	if err != nil || ms <= 0 {
 		return Timeout
 	}
@@ -257,9 +264,9 @@ func List[T any](kind string, s api.Status, items []T) api.List[T] {
 }
 
 // Done returns the response of a route that makes a change, from the result of Apply and a message.
-func Done(res fsm.Result, err error, msg string) (any, error) {
+func Done(res fsm.Result, err error, msg string) (api.Done, error) {
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: res.Index, Message: msg}, nil
 }
@@ -275,8 +282,8 @@ func Value[T any](res fsm.Result, err error) (T, error) {
 
 // AsItself returns an error unless the caller is the named node, because no node may act for
 // another.
-func AsItself(r *http.Request, node string) error {
-	if c := CallerOf(r); c.ID.Role != pki.Node || c.ID.Name != node {
+func AsItself(ctx context.Context, node string) error {
+	if c := CallerOf(ctx); c.ID.Role != pki.Node || c.ID.Name != node {
 		return api.Errorf(api.CodeDenied, "", "request from %v on behalf of node %s: a node may act only for itself", c, node)
 	}
 	return nil

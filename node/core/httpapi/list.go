@@ -124,18 +124,3 @@ func applyListQuery(r *http.Request, v any) (any, error) {
 	}
 	return out, nil
 }
-
-// ParseQuery returns the query of a request. It refuses a malformed query, and an empty or repeated
-// value of the given parameters, because ignoring a filter would select too much.
-func ParseQuery(r *http.Request, single ...string) (url.Values, error) {
-	q, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid query: %v", err)
-	}
-	for _, name := range single {
-		if q.Has(name) && (len(q[name]) > 1 || q.Get(name) == "") {
-			return nil, api.Errorf(api.CodeUsage, "", "invalid query: %s must have exactly one value", name)
-		}
-	}
-	return q, nil
-}

@@ -24,12 +24,8 @@ func (h localRead) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// HandleLocal registers the handler that ReadLocal calls for a GET. Read does that already, so only
-// a watchable route that is served in another way needs it.
-func (t *Router) HandleLocal(path string, h Handler) { t.reads.Handle("GET "+path, localRead(h)) }
-
 // localRequest returns the GET request for target, which is a path with a query, and its route.
-func (t *Router) localRequest(ctx context.Context, target string) (*http.Request, api.Route, error) {
+func (t *Router) localRequest(ctx context.Context, target string) (*http.Request, *api.Declaration, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, target, http.NoBody)
 	if err == nil {
 		h, pattern := t.reads.Handler(r)
@@ -37,11 +33,11 @@ func (t *Router) localRequest(ctx context.Context, target string) (*http.Request
 			return r, t.Routes[pattern], nil
 		}
 	}
-	return nil, api.Route{}, api.Errorf(api.CodeUsage, "", "no route reads %.200q", target)
+	return nil, nil, api.Errorf(api.CodeUsage, "", "no route reads %.200q", target)
 }
 
-// ReadRoute returns the route that ReadLocal would use for target.
-func (t *Router) ReadRoute(target string) (api.Route, error) {
+// ReadRoute returns the watchable route that ReadLocal would use for target.
+func (t *Router) ReadRoute(target string) (*api.Declaration, error) {
 	_, route, err := t.localRequest(context.Background(), target)
 	return route, err
 }

@@ -1,17 +1,18 @@
 package httpapi
 
 import (
+	"context"
 	"net/http"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Router serves the routes in its tables, each only to the callers that the route allows. A handler
-// without a route is never called.
+// Router serves the routes that have a handler, each only to the callers that the route allows.
+// Read, Change, Direct, Dispatch and Raw register the handlers.
 type Router struct {
 	authorize func(r *http.Request, who api.Who) (*http.Request, error) // called before the body is read
-	Handlers  map[string]http.Handler                                   // by pattern
-	Routes    map[string]api.Route                                      // the routes that are served, by pattern
+	Routes    map[string]*api.Declaration                               // the routes that are served, by pattern
 	mux       *http.ServeMux
 	reads     *http.ServeMux // the handlers for ReadLocal
 
@@ -19,7 +20,9 @@ type Router struct {
 	// served locally.
 	OnLeader func(read bool, h http.Handler) http.Handler
 	// Missing returns the error that a reader gets for an object that is not found.
-	Missing func(r *http.Request, err error) error
+	Missing func(ctx context.Context, err error) error
+	// RequireFormat returns an error if the cluster format is older than the one that a feature needs.
+	RequireFormat func(needed uint32, feature string) error
 	// Guard, if it is set, sees every request after the authorization.
 	Guard RequestGuard
 }
@@ -27,42 +30,37 @@ type Router struct {
 // RequestGuard applies limits to requests and audits them.
 type RequestGuard interface {
 	// Serve runs h for an authorized request.
-	Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler)
+	Serve(w http.ResponseWriter, r *http.Request, route *api.Declaration, h http.Handler)
 	// Denied records a request that its authenticated caller may not make.
-	Denied(r *http.Request, route api.Route, err error)
+	Denied(r *http.Request, route *api.Declaration, err error)
 }
+
+// noRoute applies to a request that matches no route. Readers may learn that there is none.
+var noRoute = &api.Declaration{Route: api.Route{Method: http.MethodGet, Who: api.ForReaders},
+	Rules: api.Rules{Audit: api.AuditNever, Browser: api.BrowserAny}}
 
 // NewRouter returns a router that calls authorize for each request. If authorize authenticates the
 // caller but refuses the request, it returns the request together with the error.
-func NewRouter(letIn func(*http.Request, api.Who) (*http.Request, error)) *Router {
-	return &Router{authorize: letIn, Handlers: map[string]http.Handler{}, Routes: map[string]api.Route{},
+func NewRouter(authorize func(*http.Request, api.Who) (*http.Request, error)) *Router {
+	return &Router{authorize: authorize, Routes: map[string]*api.Declaration{},
 		mux: http.NewServeMux(), reads: http.NewServeMux()}
 }
 
-// Handle registers the handler for a route in the tables.
-func (t *Router) Handle(pattern string, h http.Handler) { t.Handlers[pattern] = h }
-
-// HandleFunc is Handle for a function.
-func (t *Router) HandleFunc(pattern string, h http.HandlerFunc) { t.Handle(pattern, h) }
-
-// Serve activates the routes in table that have a handler.
-func (t *Router) Serve(table []api.Route) {
-	for _, r := range table {
-		if h := t.Handlers[r.Pattern()]; h != nil {
-			t.Routes[r.Pattern()] = r
-			t.mux.Handle(r.Pattern(), h)
-		}
+// NodeRoute declares a route between nodes. It accepts unknown query parameters, which a node of a
+// later release may send.
+func NodeRoute[Q, R any](method, path string, who api.Who) api.Endpoint[Q, R] {
+	rules := api.Rules{AcceptUnknown: true}
+	if method == http.MethodGet {
+		rules.Audit = api.AuditNever
 	}
+	return api.NewEndpoint[Q, R](method, path, who, rules)
 }
 
 // ServeHTTP implements http.Handler.
 func (t *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	route := api.Route{Method: http.MethodGet, Who: api.ForReaders} // readers may learn that there is no such route
-	if _, pattern := t.mux.Handler(r); pattern != "" {
-		route = t.Routes[pattern]
-	}
-	if route.Path == api.PathClusterConf && AsksForSecrets(r) {
-		route.Who = api.ForAdmins
+	route := noRoute
+	if _, pattern := t.mux.Handler(r); t.Routes[pattern] != nil {
+		route = rulesFor(t.Routes[pattern], r)
 	}
 	r, err := t.authorize(r, route.Who)
 	switch {
@@ -79,22 +77,12 @@ func (t *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// AsksForSecrets reports whether a request for the cluster's configuration includes the secrets.
-func AsksForSecrets(r *http.Request) bool { return r.URL.Query().Get("secrets") == "1" }
-
-// Read registers the handler for a GET. It runs on the leader if there is one, so that all nodes
-// give the same response.
-func (t *Router) Read(path string, h Handler) {
-	read := func(r *http.Request) (any, error) {
-		v, err := h(r)
-		if err != nil && api.AsError(err).Code == api.CodeNotFound {
-			err = t.Missing(r, err)
-		}
-		return v, err
+// rulesFor returns d with the stricter rules that the query of r selects, if there are any.
+func rulesFor(d *api.Declaration, r *http.Request) *api.Declaration {
+	if d.Raised == nil || !slices.ContainsFunc(r.URL.Query()[d.Raised.Parameter], isTrue) {
+		return d
 	}
-	t.Handle("GET "+path, t.OnLeader(true, Handler(read)))
-	t.HandleLocal(path, read)
+	raised := *d
+	raised.Who, raised.Rules = d.Raised.Who, d.Raised.Rules
+	return &raised
 }
-
-// Change registers a handler that makes a change. It runs only on the leader.
-func (t *Router) Change(pattern string, h Handler) { t.Handle(pattern, t.OnLeader(false, h)) }

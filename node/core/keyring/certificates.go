@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"time"
 
@@ -186,29 +185,32 @@ func (kr *Ring) useFiles(f *pki.Files) {
 	kr.Renewed()
 }
 
+// routeCertificate accepts an expired certificate.
+var routeCertificate = httpapi.NodeRoute[api.None, certified]("POST", PathCertificate, api.ForItself)
+
 // certify renews the certificate of the calling node, even if it expired while the node was down.
 // It signs the key that the caller has just proved to hold, under the same name, so the caller
 // gains only a longer validity. Membership is decided separately, by the caller's incarnation, on
 // every node that it contacts.
-func (kr *Ring) certify(r *http.Request) (any, error) {
-	leaf := r.TLS.PeerCertificates[0]
-	if rec, known := kr.Record(httpapi.CallerOf(r).ID.Name); known && rec.Status == members.Left {
-		return nil, api.Errorf(api.CodeDenied, "", "%s has left the cluster", rec.Name)
+func (kr *Ring) certify(ctx context.Context, _ api.Principal, _ api.None) (certified, error) {
+	leaf := httpapi.CallerOf(ctx).Leaf
+	if rec, known := kr.Record(httpapi.CallerOf(ctx).ID.Name); known && rec.Status == members.Left {
+		return certified{}, api.Errorf(api.CodeDenied, "", "%s has left the cluster", rec.Name)
 	}
 	if !identity.HasAuthority(kr.Config.DataDir) {
-		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the CA key", kr.Self().Node)
+		return certified{}, api.Errorf(api.CodeNotFound, "", "%s does not have the CA key", kr.Self().Node)
 	}
-	if err := kr.RenewCertificate(r.Context()); err != nil { // renews the CA certificate if it is due
-		return nil, err
+	if err := kr.RenewCertificate(ctx); err != nil { // renews the CA certificate if it is due
+		return certified{}, err
 	}
 	ca, err := pki.LoadCA(kr.dir())
 	if err != nil {
-		return nil, err
+		return certified{}, err
 	}
 	cert, err := ca.SignAgain(leaf, kr.Clock.Wall())
 	if err != nil {
-		return nil, err
+		return certified{}, err
 	}
-	kr.Log.Info("renewed the certificate of another node", zap.String("peer", httpapi.CallerOf(r).ID.Name))
+	kr.Log.Info("renewed the certificate of another node", zap.String("peer", httpapi.CallerOf(ctx).ID.Name))
 	return certified{Cert: string(cert), CAs: string(pki.EncodeCAs(kr.Files.CAs()...))}, nil
 }

@@ -52,26 +52,14 @@ type Ring struct {
 	untrustedPeer string
 }
 
-// NodeRoutes lists this package's routes between nodes.
-var NodeRoutes = []api.Route{
-	{Method: "POST", Path: PathCertificate, Who: api.ForItself, Out: certified{},
-		Text: "accepts an expired certificate"},
-	{Method: "POST", Path: pathServerCertificate, Who: api.ForMembers, In: serverCertificateRequest{},
-		Out: serverCertificateReply{}},
-	{Method: "POST", Path: pathSealingKey, Who: api.ForMembers, In: sealingKeyRequest{}, Out: sealingKeyReply{}},
-	{Method: "POST", Path: pathNewKeys, Who: api.ForMembers, In: identity.Set{}, Out: api.Done{},
-		Text: "accepts only the keys of the rotation in the cluster state"},
-}
-
 // Routes registers the handlers for the cluster's keys.
 func (kr *Ring) Routes(mux *httpapi.Router) {
-	mux.Handle("POST "+PathCertificate, httpapi.Handler(kr.certify))
-	mux.Handle("POST "+pathServerCertificate, httpapi.Handler(kr.certifyServer))
-	mux.Handle("POST "+pathNewKeys, httpapi.Handler(kr.accept))
-	mux.Handle("POST "+pathSealingKey, httpapi.Handler(kr.sealingKeyHandler))
-	mux.Change("GET "+api.PathKeys, kr.getChange)
-	mux.HandleLocal(api.PathKeys, kr.getChange)
-	mux.Change("POST "+api.PathKeys, kr.rotate)
+	httpapi.Direct(mux, routeCertificate, kr.certify)
+	httpapi.Direct(mux, routeServerCertificate, kr.certifyServer)
+	httpapi.Direct(mux, routeNewKeys, kr.accept)
+	httpapi.Direct(mux, routeSealingKey, kr.sealingKeyHandler)
+	httpapi.Change(mux, api.RouteGetKeyRotation, kr.getChange)
+	httpapi.Change(mux, api.RouteRotateKeys, kr.rotate)
 }
 
 // dir returns the directory that holds the certificate and its key.

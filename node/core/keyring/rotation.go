@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -174,20 +173,20 @@ func (kr *Ring) markReached(x identity.Change) {
 	kr.change, kr.phase = x.Number, x.Phase
 }
 
+// routeNewKeys accepts only the keys of the rotation in the cluster state.
+var routeNewKeys = httpapi.NodeRoute[identity.Set, api.Done]("POST", pathNewKeys, api.ForMembers)
+
 // accept receives the new keys from the leader. They are not used until the cluster state reaches
 // that phase.
-func (kr *Ring) accept(r *http.Request) (any, error) {
-	s, err := httpapi.Decode[identity.Set](r)
-	if err != nil {
-		return nil, err
-	}
+func (kr *Ring) accept(_ context.Context, _ api.Principal, s identity.Set) (api.Done, error) {
 	c, _ := kr.Change()
 	rec, _ := kr.Record(kr.Self().Node)
+	var err error
 	if err = c.Check(&s, Signs(rec.Roles)); err == nil && !c.Open() {
 		err = errors.New("no key rotation is in progress")
 	}
 	if err != nil {
-		return nil, api.Errorf(api.CodeConflict, "", "%s is not ready for these keys: %v", kr.Self().Node, err)
+		return api.Done{}, api.Errorf(api.CodeConflict, "", "%s is not ready for these keys: %v", kr.Self().Node, err)
 	}
 	err = kr.ID.Amend(func(id *identity.Identity) bool {
 		if id.Next != nil && id.Next.Number == s.Number {
@@ -200,14 +199,10 @@ func (kr *Ring) accept(r *http.Request) (any, error) {
 }
 
 // rotate starts a key rotation, or excludes nodes from the one in progress.
-func (kr *Ring) rotate(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.RotateKeys](r)
-	if err != nil {
-		return nil, err
-	}
+func (kr *Ring) rotate(ctx context.Context, _ api.Principal, q api.RotateKeys) (api.KeyChange, error) {
 	format := kr.Format()
 	if format < keysFormat {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+		return api.KeyChange{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"rotate keys: requires cluster format %d, but the active format is %d", keysFormat, format)
 	}
 	kr.Admitting.Lock() // no node may join with the old keys meanwhile
@@ -223,32 +218,33 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 	for _, n := range q.Without {
 		rec, known := kr.Record(n)
 		if !known {
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", n)
+			return api.KeyChange{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", n)
 		}
 		if left, _ := kr.Table.Left(localnode.MemberOf(&rec)); left > 0 {
-			return nil, api.Errorf(api.CodeRefused, "clusteradm cluster rotate-keys",
+			return api.KeyChange{}, api.Errorf(api.CodeRefused, "clusteradm cluster rotate-keys",
 				"cannot exclude %s from the key rotation: the node is online, and only a node that is down can be excluded", n)
 		}
 		without[n] = rec.Index
 	}
 	if err := kr.refuseStranding(without, &q); err != nil {
-		return nil, err
+		return api.KeyChange{}, err
 	}
 	if format < fsm.FormatWithRollbacks && !c.Open() && kr.Life() != 0 && (len(without) > 0 || kr.hasRemovedSigner()) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+		return api.KeyChange{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"rotate keys: this cluster has continued without some of its nodes; in cluster format %d, "+
 				"those nodes would not recognize the cluster after a key rotation and would form a second cluster", format)
 	}
 	ended := kr.Ended()
+	var err error
 	switch {
 	case !c.Open():
-		err = kr.begin(r.Context(), c, x, without)
+		err = kr.begin(ctx, c, x, without)
 	case !maps.Equal(without, c.Without):
 		c.Without = without
-		err = kr.setChange(r.Context(), c, x)
+		err = kr.setChange(ctx, c, x)
 	}
 	if err != nil {
-		return nil, err
+		return api.KeyChange{}, err
 	}
 	out := kr.rotationStatus()
 	out.Ends = ended
@@ -302,7 +298,9 @@ func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error
 		names, strings.Join(volumes, ", "))
 }
 
-func (kr *Ring) getChange(*http.Request) (any, error) { return kr.rotationStatus(), nil }
+func (kr *Ring) getChange(context.Context, api.Principal, api.None) (api.KeyChange, error) {
+	return kr.rotationStatus(), nil
+}
 
 func (kr *Ring) rotationStatus() api.KeyChange {
 	c, _ := kr.Change()

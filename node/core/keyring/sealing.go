@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"go.uber.org/zap"
@@ -60,19 +59,17 @@ type sealingKeyReply struct {
 	Key seal.Key `json:"key"`
 }
 
-func (kr *Ring) sealingKeyHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[sealingKeyRequest](r)
-	if err != nil {
-		return nil, err
-	}
+var routeSealingKey = httpapi.NodeRoute[sealingKeyRequest, sealingKeyReply]("POST", pathSealingKey, api.ForMembers)
+
+func (kr *Ring) sealingKeyHandler(_ context.Context, _ api.Principal, q sealingKeyRequest) (sealingKeyReply, error) {
 	if c, _ := kr.Change(); c.Open() && q.ID == c.Sealing {
 		// A holder of the old CA key could send this request under the name of any node.
-		return nil, api.Errorf(api.CodeNotFound, "", "only the leader distributes the new encryption key during a key rotation")
+		return sealingKeyReply{}, api.Errorf(api.CodeNotFound, "", "only the leader distributes the new encryption key during a key rotation")
 	}
 	id := kr.ID.Get()
 	k := id.Sealing(q.ID)
 	if q.ID == "" || len(k) == 0 {
-		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the encryption key %s", kr.Self().Node, q.ID)
+		return sealingKeyReply{}, api.Errorf(api.CodeNotFound, "", "%s does not have the encryption key %s", kr.Self().Node, q.ID)
 	}
 	return sealingKeyReply{k}, nil
 }

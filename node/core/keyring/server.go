@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -195,38 +194,39 @@ func (kr *Ring) requestServerCertificate(ctx context.Context, hosts []string) er
 	return errors.Join(errs...)
 }
 
+var routeServerCertificate = httpapi.NodeRoute[serverCertificateRequest, serverCertificateReply](
+	"POST", pathServerCertificate, api.ForMembers)
+
 // certifyServer signs a server certificate for the key and the identity that the calling node has
 // just proved to hold.
-func (kr *Ring) certifyServer(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[serverCertificateRequest](r)
-	if err != nil {
-		return nil, err
-	}
+func (kr *Ring) certifyServer(ctx context.Context, _ api.Principal,
+	q serverCertificateRequest) (serverCertificateReply, error) {
 	if len(q.Addresses) > maxServerHosts {
-		return nil, api.Errorf(api.CodeUsage, "", "a server certificate may have at most %d hosts, not %d",
+		return serverCertificateReply{}, api.Errorf(api.CodeUsage, "", "a server certificate may have at most %d hosts, not %d",
 			maxServerHosts, len(q.Addresses))
 	}
-	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-		return nil, api.Errorf(api.CodeDenied, "", "only another node may request a server certificate")
+	caller := httpapi.CallerOf(ctx)
+	if caller.Leaf == nil {
+		return serverCertificateReply{}, api.Errorf(api.CodeDenied, "", "only another node may request a server certificate")
 	}
 	if !identity.HasAuthority(kr.Config.DataDir) {
-		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the CA key", kr.Self().Node)
+		return serverCertificateReply{}, api.Errorf(api.CodeNotFound, "", "%s does not have the CA key", kr.Self().Node)
 	}
 	ca, err := pki.LoadCA(kr.dir())
 	if err != nil {
-		return nil, err
+		return serverCertificateReply{}, err
 	}
 	var list []members.Record
 	kr.Cluster().Read(func(v machines.View) { list = v.Members.State().List() })
-	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	hosts := confirmedHosts(list, httpapi.CallerOf(r).ID.Name, q.Addresses, func(name string) []string {
+	hosts := confirmedHosts(list, caller.ID.Name, q.Addresses, func(name string) []string {
 		addresses, _ := net.DefaultResolver.LookupHost(ctx, name) // a name that does not resolve is not confirmed
 		return addresses
 	})
-	pem, err := ca.SignServer(r.TLS.PeerCertificates[0], hosts)
+	pem, err := ca.SignServer(caller.Leaf, hosts)
 	if err != nil {
-		return nil, api.Errorf(api.CodeConflict, "", "%v", err)
+		return serverCertificateReply{}, api.Errorf(api.CodeConflict, "", "%v", err)
 	}
 	return serverCertificateReply{Cert: string(pem)}, nil
 }

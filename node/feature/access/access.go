@@ -45,22 +45,18 @@ func New(n feature.Deps, audit *AuditQueue) *Access {
 
 // Feature returns what the feature adds to the control process.
 func (a *Access) Feature() feature.Feature {
-	return feature.Feature{Routes: a.routes, Problems: a.problems, Loops: []func(context.Context){a.replicateAudit},
-		NodeRoutes: []api.Route{
-			{Method: "POST", Path: pathFirstUse, Who: api.ForMembers, In: httpapi.Certificate{}, Out: api.Done{}},
-			{Method: "POST", Path: pathAuditAppend, Who: api.ForItself, In: records.AuditAppend{}, Out: api.Done{}},
-		}}
+	return feature.Feature{Routes: a.routes, Problems: a.problems, Loops: []func(context.Context){a.replicateAudit}}
 }
 
 func (a *Access) routes(mux *httpapi.Router) {
-	mux.Read(api.PathSelf, a.self)
+	httpapi.Read(mux, api.RouteGetSelf, a.self)
 	a.userRoutes(mux)
 	a.tenantRoutes(mux)
 	a.hostRoutes(mux)
 	a.credentialRoutes(mux)
-	mux.Read(api.PathAudit, a.auditList)
-	mux.Change("POST "+pathAuditAppend, a.auditAppend)
-	mux.Change("POST "+pathFirstUse, a.firstUse)
+	httpapi.Read(mux, api.RouteListAudit, a.auditList)
+	httpapi.Change(mux, routeAuditAppend, a.auditAppend)
+	httpapi.Change(mux, routeFirstUse, a.firstUse)
 }
 
 // enabled reports whether the cluster format has the records of this feature.

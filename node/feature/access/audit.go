@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/user"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -19,7 +18,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/listquery"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -54,14 +52,14 @@ type Origin struct {
 // add writes the entry of a request to the journal, and queues it for the cluster. The result is
 // closed when the entry is replicated. The entry has no error message, which could quote a secret.
 func (q *AuditQueue) add(r *http.Request, at Origin, doc document, failure *api.Error) <-chan struct{} {
-	c := httpapi.CallerOf(r)
+	c := httpapi.CallerOf(r.Context())
 	e := records.AuditEntry{Nonce: rand.Text()[:12], Time: at.Clock.Wall().UTC(),
 		Kind: string(c.Principal.Kind), Name: c.Principal.Name, Credential: credentialID(c.Principal),
 		Address: localnode.WithoutPort(r.RemoteAddr), Node: at.Node,
 		Method: r.Method, Path: auditText(r.URL.RequestURI()), Request: doc.redacted(), Result: api.AuditOK,
 		Viewer: c.Principal.Role == api.RoleViewer}
 	if c.Local {
-		e.Address, e.Login = "local", loginOf(r)
+		e.Address, e.Login = "local", loginOf(r.Context())
 	}
 	if failure != nil {
 		e.Result, e.Reason = string(failure.Code), string(failure.Reason)
@@ -86,8 +84,8 @@ func (q *AuditQueue) add(r *http.Request, at Origin, doc document, failure *api.
 
 // loginOf returns the account with which the local caller logged in. The kernel keeps it across
 // sudo.
-func loginOf(r *http.Request) string {
-	cred, ok := r.Context().Value(httpapi.KeyCred).(*unix.Ucred)
+func loginOf(ctx context.Context) string {
+	cred, ok := ctx.Value(httpapi.KeyCred).(*unix.Ucred)
 	if !ok {
 		return ""
 	}
@@ -167,79 +165,35 @@ func (a *Access) sendAudit(ctx context.Context, batch []queued) error {
 	})
 }
 
-func (a *Access) auditAppend(r *http.Request) (any, error) {
-	cmd, err := httpapi.Decode[records.AuditAppend](r)
-	if err != nil {
-		return nil, err
-	}
+var routeAuditAppend = httpapi.NodeRoute[records.AuditAppend, api.Done]("POST", pathAuditAppend, api.ForItself)
+
+func (a *Access) auditAppend(ctx context.Context, _ api.Principal, cmd records.AuditAppend) (api.Done, error) {
 	for i := range cmd.Entries {
-		cmd.Entries[i].Node = httpapi.CallerOf(r).ID.Name
+		cmd.Entries[i].Node = httpapi.CallerOf(ctx).ID.Name
 	}
-	res, err := a.Apply(r.Context(), cmd)
+	res, err := a.Apply(ctx, cmd)
 	return httpapi.Done(res, err, "")
 }
 
-// auditFilter is the query of a request for the audit log.
-type auditFilter struct {
-	limit     int
-	before    uint64
-	since     time.Time
-	principal string
+// auditMatches reports whether the query q selects an entry.
+func auditMatches(q *api.AuditQuery, e *records.AuditEntry) bool {
+	return (q.Before == 0 || e.Seq < q.Before) && !e.Time.Before(q.Since) &&
+		(q.Principal == "" || e.Name == q.Principal || e.Login == q.Principal)
 }
 
-func parseAuditFilter(r *http.Request) (auditFilter, error) {
-	f := auditFilter{limit: 100}
-	for key, values := range r.URL.Query() {
-		var err error
-		value, want := values[0], "a positive integer"
-		switch key {
-		case "limit":
-			if f.limit, err = strconv.Atoi(value); f.limit < 1 {
-				err = strconv.ErrRange
-			}
-		case "before":
-			if f.before, err = strconv.ParseUint(value, 10, 64); f.before < 1 {
-				err = strconv.ErrRange
-			}
-		case "since":
-			want = "a time in RFC 3339 format"
-			f.since, err = time.Parse(time.RFC3339Nano, value)
-		case "principal":
-			f.principal = value
-		case "q", "sort", "after", "fields":
-		default:
-			return f, api.Errorf(api.CodeUsage, "",
-				"unknown parameter %q: use limit, before, since, principal, q, sort, after or fields", key)
-		}
-		if len(values) > 1 {
-			return f, api.Errorf(api.CodeUsage, "", "the parameter %s is given more than once", key)
-		}
-		if err != nil {
-			return f, api.Errorf(api.CodeUsage, "", "invalid %s %q: must be %s", key, value, want)
-		}
+func (a *Access) auditList(ctx context.Context, _ api.Principal, req api.AuditQuery) (api.List[api.AuditEntry], error) {
+	limit := 100
+	if req.List != nil { // package httpapi counts the entries and selects the page
+		limit = math.MaxInt
 	}
-	if listquery.Given(r.URL.Query()) { // package httpapi counts the entries and selects the page
-		f.limit = math.MaxInt
-	}
-	return f, nil
-}
-
-func (f auditFilter) matches(e *records.AuditEntry) bool {
-	return (f.before == 0 || e.Seq < f.before) && !e.Time.Before(f.since) &&
-		(f.principal == "" || e.Name == f.principal || e.Login == f.principal)
-}
-
-func (a *Access) auditList(r *http.Request) (any, error) {
-	f, err := parseAuditFilter(r)
-	if err != nil {
-		return nil, err
-	}
-	p := a.View(r.Context())
+	p := a.View(ctx)
 	if err := a.require("the cluster's audit log; until then, the entries are in the journal of each node"); err != nil && !p.Stale {
-		return nil, err
+		return api.List[api.AuditEntry]{}, err
 	}
 	var entries []records.AuditEntry
-	a.Cluster().Read(func(v machines.View) { entries = v.Access.Audit(f.limit, f.matches) })
+	a.Cluster().Read(func(v machines.View) {
+		entries = v.Access.Audit(limit, func(e *records.AuditEntry) bool { return auditMatches(&req, e) })
+	})
 	var out []api.AuditEntry
 	for _, e := range entries {
 		out = append(out, api.AuditEntry{Seq: e.Seq, Time: e.Time, Kind: api.PrincipalKind(e.Kind), Name: e.Name,

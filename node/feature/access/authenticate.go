@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"go.uber.org/zap"
@@ -177,12 +176,10 @@ func (a *Access) reportFirstUse(ctx context.Context, c httpapi.Certificate) {
 	}
 }
 
-func (a *Access) firstUse(r *http.Request) (any, error) {
-	c, err := httpapi.Decode[httpapi.Certificate](r)
-	if err == nil {
-		err = a.recordFirstUse(r.Context(), c)
-	}
-	return httpapi.Done(fsm.Result{}, err, "")
+var routeFirstUse = httpapi.NodeRoute[httpapi.Certificate, api.Done]("POST", pathFirstUse, api.ForMembers)
+
+func (a *Access) firstUse(ctx context.Context, _ api.Principal, q httpapi.Certificate) (api.Done, error) {
+	return httpapi.Done(fsm.Result{}, a.recordFirstUse(ctx, q), "")
 }
 
 func (a *Access) recordFirstUse(ctx context.Context, c httpapi.Certificate) error {

@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"net/http"
 	"strings"
 	"time"
 
@@ -17,10 +16,10 @@ import (
 )
 
 func (a *Access) credentialRoutes(mux *httpapi.Router) {
-	feature.ReadList(a.View, mux, api.PathCredentials, "CredentialList",
+	feature.ReadList(a.View, mux, api.RouteListCredentials, "CredentialList",
 		func(status.View) []api.Credential { return a.inventory().credentials() })
-	mux.Change("POST "+api.PathCredentials+"/{id}/renew", a.renew)
-	mux.Change("DELETE "+api.PathCredentials+"/{id}", a.revoke)
+	httpapi.Change(mux, api.RouteRenewCredential, a.renew)
+	httpapi.Change(mux, api.RouteRevokeCredential, a.revoke)
 }
 
 func (in *inventory) find(id string) (api.Credential, error) {
@@ -44,27 +43,24 @@ func replacement(c api.Credential) string {
 	return "clusteradm " + string(c.Kind) + " token create " + c.Name + " " + file
 }
 
-func (a *Access) renew(r *http.Request) (any, error) {
-	q, err := decode[api.CredentialRenew](a, r, "renewing a credential")
-	if err != nil {
-		return nil, err
-	}
+func (a *Access) renew(ctx context.Context, _ api.Principal, req api.Identified[api.CredentialRenew]) (api.Credential, error) {
+	q := req.Body
 	life, err := lifetime(q.ValidFor)
 	if err != nil {
-		return nil, err
+		return api.Credential{}, err
 	}
 	in := a.inventory()
-	c, err := in.find(r.PathValue("id"))
+	c, err := in.find(req.ID)
 	switch {
 	case err != nil:
-		return nil, err
+		return api.Credential{}, err
 	case c.Kind == api.KindJoin:
-		return nil, api.Errorf(api.CodeRefused, replacement(c), "a join token cannot be renewed")
+		return api.Credential{}, api.Errorf(api.CodeRefused, replacement(c), "a join token cannot be renewed")
 	case c.Tenant != "":
-		return nil, api.Errorf(api.CodeRefused, "clusteradm host list",
+		return api.Credential{}, api.Errorf(api.CodeRefused, "clusteradm host list",
 			"the key of the managed host %s does not expire", c.Name)
 	case !renewable(c):
-		return nil, api.Errorf(api.CodeRefused, replacement(c), "cannot renew credential %s: its state is %s", c.ID, c.State).
+		return api.Credential{}, api.Errorf(api.CodeRefused, replacement(c), "cannot renew credential %s: its state is %s", c.ID, c.State).
 			WithReason(api.ReasonRevoked)
 	}
 
@@ -73,36 +69,36 @@ func (a *Access) renew(r *http.Request) (any, error) {
 	if c.Kind == api.KindHost {
 		cmd = storage.HostChange{Name: c.Name, Key: in.storage.Hosts[c.Name].Key, Issued: now, Expires: now.Add(life)}
 	}
-	if _, err := a.Apply(r.Context(), cmd); err != nil {
-		return nil, err
+	if _, err := a.Apply(ctx, cmd); err != nil {
+		return api.Credential{}, err
 	}
 	return a.inventory().find(c.ID)
 }
 
-func (a *Access) revoke(r *http.Request) (any, error) {
+func (a *Access) revoke(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
 	in := a.inventory()
-	c, err := in.find(r.PathValue("id"))
+	c, err := in.find(req.ID)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	switch c.Kind {
 	case api.KindJoin:
-		res, err := a.Apply(r.Context(), members.TokenRevoke{ID: c.ID})
+		res, err := a.Apply(ctx, members.TokenRevoke{ID: c.ID})
 		return httpapi.Done(res, err, "join token "+c.ID+" is revoked")
 	case api.KindHost:
-		return a.revokeHost(r.Context(), in.storage, c.Name)
+		return a.revokeHost(ctx, in.storage, c.Name)
 	}
 	text := "credential " + c.ID + " of " + string(c.Kind) + " " + c.Name + " is revoked"
 	if c.Kind == api.KindTenant && in.storage.UsageOf(c.Name).Hosts > 0 {
 		text += "; the tenant's hosts keep their keys and disks, so check them with clusteradm host list"
 	}
-	res, err := a.Apply(r.Context(), records.CredentialRevoke{ID: c.ID})
+	res, err := a.Apply(ctx, records.CredentialRevoke{ID: c.ID})
 	return httpapi.Done(res, err, text)
 }
 
-func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) (any, error) {
+func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) (api.Done, error) {
 	if !a.enabled() {
-		return nil, api.Errorf(api.CodeRefused,
+		return api.Done{}, api.Errorf(api.CodeRefused,
 			"clusteradm disk detach VOLUME --host "+name+" for each of its disks, then clusteradm host remove "+name,
 			"the cluster uses format %d, but format %d is required for revoking a token", a.Format(), records.Format)
 	}
@@ -112,7 +108,7 @@ func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) 
 	}
 	res, err := a.Apply(ctx, storage.HostChange{Name: name, Key: s.Hosts[name].Key, Revoke: true})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	a.Settle(ctx, res.Index)
 	text := "the token of host " + name + " is revoked"

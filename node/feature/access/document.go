@@ -5,61 +5,30 @@ import (
 	"encoding/json"
 	"reflect"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/redact"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
-// Limits of the strings in a request, in bytes.
-const (
-	maxField     = 4 << 10
-	maxParameter = 64 << 10 // of a fence device or a service
-)
-
-// fieldLimits has the JSON names of the fields whose limit is not maxField.
-var fieldLimits = map[string]int{"ca": maxParameter, "params": maxParameter, "value": maxParameter, "text": httpapi.MaxBody}
-
-// publicFields has the JSON names of the string fields that the audit log shows. It masks all
-// others, so that a new field cannot leak a secret.
-var publicFields = setOf(`account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
-	code comment snapshot
-	directory passphrase_file time_zone when
-	selector undo_name
-	min_severity tls user
-	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
-	order plan plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
-	target tenant to type volume volumes waiting with without
-	location region repository
-	access gateway groups guest interface network series service
-	cert_file key_file
-	hosts mount mount_options
-	accept initiator
-	holder id kind part path table uuid wwids
-	serial wwid`)
-
-func setOf(words string) map[string]bool {
-	set := map[string]bool{}
-	for w := range strings.FieldsSeq(words) {
-		set[w] = true
-	}
-	return set
-}
+// maxField limits a string in a request, in bytes, unless its field has the tag maxlen.
+const maxField = 4 << 10
 
 // maxAudited limits the request and the path in an audit entry, in bytes.
 const maxAudited = 1024
 
-// document is a request's JSON in canonical form: it has only known fields, under their own names.
-type document struct{ tree any }
+// document is a request's body, decoded and as canonical JSON. The tree has only known fields, under
+// their own names.
+type document struct{ body, tree any }
 
-// parseDocument reads the body of a request for a route. It returns the empty document for a body
-// that is not the route's document, which the handler then refuses with a better message.
-func parseDocument(route api.Route, body []byte) (d document) {
-	if route.In == nil {
+// parseDocument reads a body of the same type as in, which is nil for a route without a body. It
+// returns the empty document for any other body, which the router then refuses with a better message.
+func parseDocument(in any, body []byte) (d document) {
+	if in == nil {
 		return d
 	}
-	typed := reflect.New(reflect.TypeOf(route.In)).Interface()
+	typed := reflect.New(reflect.TypeOf(in)).Interface()
 	if json.NewDecoder(bytes.NewReader(body)).Decode(typed) != nil {
 		return d
 	}
@@ -72,36 +41,55 @@ func parseDocument(route api.Route, body []byte) (d document) {
 	if dec.Decode(&d.tree) != nil {
 		return document{}
 	}
+	d.body = typed
 	return d
 }
 
-// userKeyed has the JSON names of the maps whose keys the user chooses.
-var userKeyed = setOf("params labels set accounts")
+// field is the field of a request that holds a string. api.Endpoint describes its tags.
+type field struct {
+	name string // as in JSON
+	tag  reflect.StructTag
+}
 
-// rewrite replaces every string in v with the result of f. The argument field is the JSON name of
-// the field that holds the string. For a map with keys of the user, it is the name of the map, and
-// f also sees the keys, under the field name "key".
-func rewrite(v any, field string, f func(field, text string) string) any {
+// mapKey stands for the keys of a map, which the user chooses.
+var mapKey = field{"key", `audit:"show"`}
+
+// fieldOf returns the field with a JSON name in t, and its type. A field that t does not declare
+// has no tags, so it is masked.
+func fieldOf(t reflect.Type, name string) (field, reflect.Type) {
+	if t.Kind() == reflect.Struct {
+		for _, f := range reflect.VisibleFields(t) {
+			if tagged, _, _ := strings.Cut(f.Tag.Get("json"), ","); tagged == name {
+				return field{name, f.Tag}, f.Type
+			}
+		}
+	}
+	return field{name: name}, reflect.TypeFor[any]()
+}
+
+// rewrite replaces every string in v with the result of f. The value v is the JSON form of the type
+// t, and belongs to the field in.
+func rewrite(v any, t reflect.Type, in field, f func(in field, text string) string) any {
+	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
 	switch x := v.(type) {
 	case string:
-		return f(field, x)
+		return f(in, x)
 	case []any:
 		out := make([]any, len(x))
 		for i, item := range x {
-			if _, object := item.(map[string]any); object {
-				out[i] = rewrite(item, "", f)
-			} else {
-				out[i] = rewrite(item, field, f)
-			}
+			out[i] = rewrite(item, t, in, f)
 		}
 		return out
 	case map[string]any:
 		out := make(map[string]any, len(x))
 		for key, item := range x {
-			if userKeyed[field] {
-				out[f("key", key)] = rewrite(item, field, f)
+			if t.Kind() == reflect.Map {
+				out[f(mapKey, key)] = rewrite(item, t.Elem(), in, f)
 			} else if item != nil && item != "" {
-				out[key] = rewrite(item, key, f)
+				inner, typ := fieldOf(t, key)
+				out[key] = rewrite(item, typ, inner, f)
 			}
 		}
 		return out
@@ -111,33 +99,37 @@ func rewrite(v any, field string, f func(field, text string) string) any {
 
 // checkLengths returns an error if a string in the document is longer than its limit.
 func (d document) checkLengths() (err error) {
-	rewrite(d.tree, "", func(field, text string) string {
-		limit, special := fieldLimits[field]
-		if !special {
+	if d.tree == nil {
+		return nil
+	}
+	rewrite(d.tree, reflect.TypeOf(d.body), field{}, func(in field, text string) string {
+		limit, invalid := strconv.Atoi(in.tag.Get("maxlen"))
+		if invalid != nil {
 			limit = maxField
 		}
 		if len(text) > limit && err == nil {
 			err = api.Errorf(api.CodeUsage, "", "the field %s is too long: it has %d bytes, and the limit is %d",
-				field, len(text), limit).WithReason(api.ReasonTooLarge)
+				in.name, len(text), limit).WithReason(api.ReasonTooLarge)
 		}
 		return text
 	})
 	return err
 }
 
-// redacted returns the document as JSON without its secrets.
+// redacted returns the document as JSON without its secrets. It masks every string that its field
+// does not declare as public, so that a new field cannot leak a secret.
 func (d document) redacted() string {
 	if d.tree == nil {
 		return ""
 	}
-	b, err := json.Marshal(rewrite(d.tree, "", func(field, text string) string {
-		switch {
-		case !publicFields[field]:
-			return redact.Mask
-		case field == "address" || field == "store" || field == "location":
+	b, err := json.Marshal(rewrite(d.tree, reflect.TypeOf(d.body), field{}, func(in field, text string) string {
+		switch in.tag.Get("audit") {
+		case "show":
+			return redact.Text(text)
+		case "address":
 			return withoutCredentials(text)
 		}
-		return redact.Text(text)
+		return redact.Mask
 	}))
 	if err != nil || string(b) == "{}" {
 		return ""
@@ -174,10 +166,4 @@ func auditText(text string) string {
 		return strings.ToValidUTF8(text, "")
 	}
 	return strings.ToValidUTF8(text[:maxAudited], "") + "…"
-}
-
-// field returns the value of a field at the top of the document, or nil.
-func (d document) field(name string) any {
-	object, _ := d.tree.(map[string]any)
-	return object[name]
 }

@@ -3,43 +3,43 @@ package access
 import (
 	"encoding/json"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// secretFields has the JSON names of the request fields that the audit log must mask.
-var secretFields = setOf("access_key secret_key ca csr params passphrase password secret secrets text token url value")
+// secretName matches the JSON names of request fields that may hold a secret.
+var secretName = regexp.MustCompile(`^(access_key|secret_key|ca|csr|params|passphrase|password|secrets?|text|token|url|value)$`)
 
-// Every string in every request is classified, so that its author decides whether it is a secret.
-func TestEveryRequestFieldIsClassified(t *testing.T) {
+// The tags of every request field are valid, and no field that is named like a secret is shown.
+func TestTagsOfRequestFields(t *testing.T) {
 	t.Parallel()
-	var visit func(route, field string, typ reflect.Type)
-	visit = func(route, field string, typ reflect.Type) {
+	var visit func(typ reflect.Type)
+	visit = func(typ reflect.Type) {
 		switch typ.Kind() {
-		case reflect.Pointer, reflect.Slice:
-			visit(route, field, typ.Elem())
-		case reflect.Map:
-			if !userKeyed[field] {
-				t.Errorf("%s: the map %s is missing in userKeyed", route, field)
-			}
-			visit(route, field, typ.Elem())
+		case reflect.Pointer, reflect.Slice, reflect.Map:
+			visit(typ.Elem())
 		case reflect.Struct:
 			for f := range typ.Fields() {
-				if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); f.IsExported() {
-					visit(route, name, f.Type)
+				name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+				audit, shown := f.Tag.Lookup("audit")
+				if shown && (secretName.MatchString(name) || audit != "show" && audit != "address") {
+					t.Errorf("%v.%s must not have the tag audit:%q", typ, f.Name, audit)
 				}
-			}
-		case reflect.String:
-			if publicFields[field] == secretFields[field] {
-				t.Errorf("%s: the field %q must be in exactly one of publicFields and secretFields", route, field)
+				if limit, ok := f.Tag.Lookup("maxlen"); ok && strings.Trim(limit, "0123456789") != "" {
+					t.Errorf("%v.%s has the invalid tag maxlen:%q", typ, f.Name, limit)
+				}
+				if f.IsExported() {
+					visit(f.Type)
+				}
 			}
 		}
 	}
 	for _, r := range api.Routes {
 		if r.In != nil {
-			visit(r.Pattern(), "", reflect.TypeOf(r.In))
+			visit(reflect.TypeOf(r.In))
 		}
 	}
 }
@@ -60,8 +60,11 @@ func TestRedaction(t *testing.T) {
 		{api.ServiceEdit{}, `{"params":[{"resource":"db","key":"passwd","value":"hush"}]}`,
 			`"key":"passwd","resource":"db","value":"***"`},
 		{api.AccountCreate{}, `{"secret":"hush"`, ``},
+		{struct {
+			Name string `json:"name"`
+		}{}, `{"name":"hush"}`, `{"name":"***"}`}, // a field without a tag
 	} {
-		got := parseDocument(api.Route{In: tc.in}, []byte(tc.body)).redacted()
+		got := parseDocument(tc.in, []byte(tc.body)).redacted()
 		if !strings.Contains(got, tc.want) || strings.Contains(got, "hush") {
 			t.Errorf("%s is recorded as %s, want %s in it", tc.body, got, tc.want)
 		}
@@ -77,7 +80,7 @@ func TestFieldLengths(t *testing.T) {
 		"field":     {maxField, func(s string) any { return api.FenceAck{Reason: s} }},
 		"item":      {maxField, func(s string) any { return api.RotateKeys{Without: []string{"a", s}} }},
 		"key":       {maxField, func(s string) any { return api.TargetSet{Params: map[string]string{s: "a"}} }},
-		"parameter": {maxParameter, func(s string) any { return api.TargetSet{Params: map[string]string{"a": s}} }},
+		"parameter": {64 << 10, func(s string) any { return api.TargetSet{Params: map[string]string{"a": s}} }},
 	} {
 		for _, n := range []int{tc.limit, tc.limit + 1} {
 			q := tc.with(strings.Repeat("x", n))
@@ -85,7 +88,7 @@ func TestFieldLengths(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			doc := parseDocument(api.Route{In: q}, body)
+			doc := parseDocument(q, body)
 			if err := doc.checkLengths(); (err != nil) != (n > tc.limit) {
 				t.Errorf("%s of %d bytes: %v", name, n, err)
 			}

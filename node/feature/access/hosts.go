@@ -1,8 +1,8 @@
 package access
 
 import (
+	"context"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -13,11 +13,11 @@ import (
 )
 
 func (a *Access) hostRoutes(mux *httpapi.Router) {
-	mux.Read(api.PathHosts, a.hostList)
-	mux.Change("POST "+api.PathHosts, a.hostCreate)
-	mux.Change("POST "+api.PathHosts+"/{name}", a.hostSet)
-	mux.Change("DELETE "+api.PathHosts+"/{name}", a.hostRemove)
-	mux.Change("POST "+api.PathTenants+"/{name}/hosts", a.managedHost)
+	httpapi.Read(mux, api.RouteListHosts, a.hostList)
+	httpapi.Change(mux, api.RouteCreateHost, a.hostCreate)
+	httpapi.Change(mux, api.RouteSetHost, a.hostSet)
+	httpapi.Change(mux, api.RouteRemoveHost, a.hostRemove)
+	httpapi.Change(mux, api.RouteSetManagedHost, a.managedHost)
 }
 
 func (in *inventory) host(h *storage.Host) api.Host {
@@ -32,12 +32,12 @@ func (in *inventory) host(h *storage.Host) api.Host {
 		Tenant: h.Tenant, Credential: in.hostCredential(h)}
 }
 
-func (a *Access) hostList(r *http.Request) (any, error) {
-	p, caller := a.View(r.Context()), httpapi.CallerOf(r).Principal
+func (a *Access) hostList(ctx context.Context, who api.Principal, _ api.None) (api.List[api.Host], error) {
+	p := a.View(ctx)
 	in := a.inventory()
 	var out []api.Host
 	for _, name := range slices.Sorted(maps.Keys(in.storage.Hosts)) {
-		if h := in.storage.Hosts[name]; caller.Sees(h.Tenant) {
+		if h := in.storage.Hosts[name]; who.Sees(h.Tenant) {
 			out = append(out, in.host(h))
 		}
 	}
@@ -45,10 +45,9 @@ func (a *Access) hostList(r *http.Request) (any, error) {
 }
 
 // findHost returns the host in the request's path, if the caller may see it.
-func findHost(in *inventory, r *http.Request) (*storage.Host, error) {
-	name := r.PathValue("name")
+func findHost(in *inventory, who api.Principal, name string) (*storage.Host, error) {
 	h := in.storage.Hosts[name]
-	if h == nil || !httpapi.CallerOf(r).Principal.Sees(h.Tenant) {
+	if h == nil || !who.Sees(h.Tenant) {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm host list", "host %q not found", name)
 	}
 	return h, nil
@@ -82,116 +81,106 @@ func (a *Access) refuseNode(name string) error {
 	return nil
 }
 
-func (a *Access) hostCreate(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.HostCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (a *Access) hostCreate(ctx context.Context, _ api.Principal, q api.HostCreate) (api.HostToken, error) {
 	if a.Format() < storage.FormatWithDisks {
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+		return api.HostToken{}, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
 			"attaching disks requires cluster format %d, which is not active yet", storage.FormatWithDisks)
 	}
 	var volumes api.Words
 	if q.Volumes != nil {
 		if volumes = *q.Volumes; volumes == "" {
-			return nil, api.Errorf(api.CodeUsage, "", "the list of volumes is empty; omit it to allow any free volume")
+			return api.HostToken{}, api.Errorf(api.CodeUsage, "", "the list of volumes is empty; omit it to allow any free volume")
 		}
 	}
 	if volumes != "" || q.ValidFor != 0 {
 		if err := a.require("tokens with a restriction or a lifetime"); err != nil {
-			return nil, err
+			return api.HostToken{}, err
 		}
 	}
 	set := storage.HostSet{Name: q.Name, Key: strings.Repeat("0", 64)}
 	if err := set.Validate(); err != nil {
-		return nil, err
+		return api.HostToken{}, err
 	}
 	if err := a.refuseNode(q.Name); err != nil {
-		return nil, err
+		return api.HostToken{}, err
 	}
 	ids, err := volumeIDs(a.inventory().storage, volumes)
 	if err != nil {
-		return nil, err
+		return api.HostToken{}, err
 	}
 	x, err := a.sign(pki.Host, q.Name, api.CredentialCreate{CSR: q.CSR, ValidFor: q.ValidFor})
 	if err != nil {
-		return nil, err
+		return api.HostToken{}, err
 	}
 	if set.Key = x.Key; a.enabled() {
 		set.Issued, set.Expires, set.Volumes = x.Issued, x.Expires, strings.Join(ids, ",")
 	}
-	if _, err := apply[storage.Host](r.Context(), a, set); err != nil {
-		return nil, err
+	if _, err := apply[storage.Host](ctx, a, set); err != nil {
+		return api.HostToken{}, err
 	}
 	return a.token(x), nil
 }
 
-func (a *Access) hostSet(r *http.Request) (any, error) {
-	q, err := decode[api.HostSet](a, r, "restricted tokens")
-	if err != nil {
-		return nil, err
-	}
+func (a *Access) hostSet(ctx context.Context, who api.Principal, req api.Named[api.HostSet]) (api.Host, error) {
+	q := req.Body
 	given := slices.DeleteFunc([]bool{q.Volumes != "", q.AddVolumes != "", q.AnyVolume}, func(set bool) bool { return !set })
 	if len(given) != 1 {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm host set --help",
+		return api.Host{}, api.Errorf(api.CodeUsage, "clusteradm host set --help",
 			"change host: give exactly one of volumes, add_volumes and any_volume")
 	}
 	in := a.inventory()
-	h, err := findHost(in, r)
+	h, err := findHost(in, who, req.Name)
 	switch {
 	case err != nil:
-		return nil, err
+		return api.Host{}, err
 	case h.Tenant != "":
-		return nil, api.Errorf(api.CodeRefused, "clusteradm host list",
+		return api.Host{}, api.Errorf(api.CodeRefused, "clusteradm host list",
 			"only tenant %s can change which volumes its host %s may attach", h.Tenant, h.Name)
 	case q.AddVolumes != "" && h.Volumes == "":
-		return nil, api.Errorf(api.CodeRefused, "clusteradm host set "+h.Name+" --volume VOLUME, to restrict it",
+		return api.Host{}, api.Errorf(api.CodeRefused, "clusteradm host set "+h.Name+" --volume VOLUME, to restrict it",
 			"host %s is not restricted, so it may already attach any free volume", h.Name)
 	}
 	ids, err := volumeIDs(in.storage, q.Volumes+q.AddVolumes)
 	if err != nil {
-		return nil, err
+		return api.Host{}, err
 	}
-	changed, err := apply[storage.Host](r.Context(), a,
+	changed, err := apply[storage.Host](ctx, a,
 		storage.HostChange{Name: h.Name, Key: h.Key, Restrict: q.AddVolumes == "", Extend: q.AddVolumes != "", Volumes: ids})
 	if err != nil {
-		return nil, err
+		return api.Host{}, err
 	}
 	return in.host(&changed), nil
 }
 
-func (a *Access) hostRemove(r *http.Request) (any, error) {
-	h, err := findHost(a.inventory(), r)
+func (a *Access) hostRemove(ctx context.Context, who api.Principal, req api.ByName) (api.Done, error) {
+	h, err := findHost(a.inventory(), who, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := a.Apply(r.Context(), storage.HostRemove{Name: h.Name})
+	res, err := a.Apply(ctx, storage.HostRemove{Name: h.Name})
 	return httpapi.Done(res, err, "host "+h.Name+" was removed and can no longer attach disks")
 }
 
-func (a *Access) managedHost(r *http.Request) (any, error) {
-	q, err := decode[api.ManagedHost](a, r, "tenants")
-	if err != nil {
-		return nil, err
-	}
-	tenant := r.PathValue("name")
+func (a *Access) managedHost(ctx context.Context, who api.Principal, req api.Named[api.ManagedHost]) (api.Host, error) {
+	q := req.Body
+	tenant := req.Name
 	in := a.inventory()
-	if _, exists := in.Tenants[tenant]; !exists || !httpapi.CallerOf(r).Principal.Sees(tenant) {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm tenant list", "tenant %q not found", tenant)
+	if _, exists := in.Tenants[tenant]; !exists || !who.Sees(tenant) {
+		return api.Host{}, api.Errorf(api.CodeNotFound, "clusteradm tenant list", "tenant %q not found", tenant)
 	}
 	if rest, ok := strings.CutPrefix(q.Name, tenant+"."); !ok || rest == "" {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid host name %q: must be %s.NAME", q.Name, tenant)
+		return api.Host{}, api.Errorf(api.CodeUsage, "", "invalid host name %q: must be %s.NAME", q.Name, tenant)
 	}
 	if err := a.refuseNode(q.Name); err != nil {
-		return nil, err
+		return api.Host{}, err
 	}
 	set := storage.HostSet{Name: q.Name, Key: strings.ToLower(q.Key), Tenant: tenant}
 	if h := in.storage.Hosts[q.Name]; h != nil && h.Tenant == tenant && h.Key != "" && h.Key == set.Key {
 		return in.host(h), nil // a driver repeats this before every attachment
 	}
-	h, err := apply[storage.Host](r.Context(), a, set)
+	h, err := apply[storage.Host](ctx, a, set)
 	if err != nil {
-		return nil, err
+		return api.Host{}, err
 	}
 	return in.host(&h), nil
 }

@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -11,7 +10,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
 // issued is a signed certificate. The caller must record it before it hands it out.
@@ -107,7 +105,7 @@ func apiAddresses(list []members.Record) []string {
 	return append(full, witnesses...)
 }
 
-func (a *Access) self(r *http.Request) (any, error) {
-	return api.Self{APIVersion: api.Version, Principal: httpapi.CallerOf(r).Principal,
+func (a *Access) self(_ context.Context, who api.Principal, _ api.None) (api.Self, error) {
+	return api.Self{APIVersion: api.Version, Principal: who,
 		Addresses: a.addresses(), CAs: a.authorities()}, nil
 }

@@ -24,31 +24,20 @@ const auditWait = time.Second
 // applies the limits and writes the audit entry, so a forwarded request counts only once.
 func fromClient(c httpapi.Caller) bool { return c.Principal.Kind != "" && c.ID.Role != pki.Node }
 
-// audited reports whether a request changes something or returns a secret.
-func audited(r *http.Request, route api.Route) bool {
-	switch route.Path {
-	case "", api.PathRestorePlan:
-		return false
-	case api.PathNodeSecret:
-		return true
-	case api.PathClusterConf:
-		return route.Method != http.MethodGet || httpapi.AsksForSecrets(r)
+// audited reports whether the audit log records a request that has ended with failure, which is nil
+// after a success.
+func audited(r *http.Request, route *api.Declaration, doc document, failure *api.Error) bool {
+	poller, ok := doc.body.(api.Poller)
+	if route.Audit == api.AuditDenials || ok && poller.IsPoll(httpapi.CallerOf(r.Context()).Principal) {
+		return failure != nil && failure.Code == api.CodeDenied
 	}
-	return route.Method != http.MethodGet && !route.ContinuesTransfer()
-}
-
-// polls reports whether a request is one that a host or a node repeats all the time. A request for
-// the grant of another host is not, because it hands that host's CHAP secret to a user or a tenant.
-func polls(r *http.Request, route api.Route, doc document) bool {
-	own := httpapi.CallerOf(r).Principal.Kind == api.KindHost || doc.field("host") == nil || doc.field("host") == "" ||
-		doc.field("host") == "-"
-	return route.Path == api.PathServiceEvacuation || route.Path == api.PathDisks && doc.field("held") == true && own
+	return route.Audit != api.AuditNever
 }
 
 // Serve runs the handler of a request that the caller is authorized to make. It enforces the limits
 // on requests, and writes the audit entry.
-func (a *Access) Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler) {
-	caller := httpapi.CallerOf(r)
+func (a *Access) Serve(w http.ResponseWriter, r *http.Request, route *api.Declaration, h http.Handler) {
+	caller := httpapi.CallerOf(r.Context())
 	if !fromClient(caller) {
 		h.ServeHTTP(w, r)
 		return
@@ -67,21 +56,21 @@ func (a *Access) Serve(w http.ResponseWriter, r *http.Request, route api.Route, 
 			WithReason(api.ReasonTooLarge))
 		return
 	}
-	if route.Streams() && !caller.Local {
+	if route.Kind == api.KindEvents && !caller.Local {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
 		a.Go(func() { a.cancelWhenInvalid(ctx, caller.Certificate, cancel) })
 		r = r.WithContext(ctx)
 	}
 
-	if route.Path == api.PathLeave {
+	if route.Audit == api.AuditTwice {
 		h = a.announced(route, h)
 	}
 	a.awaitAudit(a.audit.serve(w, r, route, h, a.origin()))
 }
 
 // announced returns h with an audit entry that is replicated before h runs.
-func (a *Access) announced(route api.Route, h http.Handler) http.Handler {
+func (a *Access) announced(route *api.Declaration, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		doc, _ := readDocument(w, r, route) // the same body has already been read without an error
 		a.awaitAudit(a.audit.add(r, a.origin(), doc, &api.Error{Code: api.AuditStarted}))
@@ -101,8 +90,8 @@ func (a *Access) awaitAudit(stored <-chan struct{}) {
 }
 
 // Denied writes the audit entry of a request that its authenticated caller may not make.
-func (a *Access) Denied(r *http.Request, route api.Route, err error) {
-	if c := httpapi.CallerOf(r); fromClient(c) && audited(r, route) && a.mayAuditDenial(c.Principal) {
+func (a *Access) Denied(r *http.Request, route *api.Declaration, err error) {
+	if c := httpapi.CallerOf(r.Context()); fromClient(c) && route.Audit != api.AuditNever && a.mayAuditDenial(c.Principal) {
 		a.audit.add(r, a.origin(), document{}, httpapi.Error(err))
 	}
 }
@@ -124,9 +113,9 @@ func (a *Access) cancelWhenInvalid(ctx context.Context, c httpapi.Certificate, c
 
 // Around returns h with the length limits and the audit entry, for the requests that create a
 // member.
-func (q *AuditQueue) Around(route api.Route, h http.Handler, at Origin) http.Handler {
+func (q *AuditQueue) Around(route *api.Declaration, h http.Handler, at Origin) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c := httpapi.CallerOf(r)
+		c := httpapi.CallerOf(r.Context())
 		c.Principal = api.Principal{Kind: api.KindRoot, Name: at.Node, Role: api.RoleAdmin}
 		q.serve(w, httpapi.WithCaller(r, c), route, h, at)
 	})
@@ -134,19 +123,19 @@ func (q *AuditQueue) Around(route api.Route, h http.Handler, at Origin) http.Han
 
 // serve checks the lengths in a request, runs its handler, and queues its audit entry. The result
 // is closed when the entry is replicated. It is nil if there is nothing to wait for.
-func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler, at Origin) <-chan struct{} {
+func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route *api.Declaration, h http.Handler, at Origin) <-chan struct{} {
 	doc, err := readDocument(w, r, route)
 	out := &outcome{ResponseWriter: w}
 	switch {
 	case err != nil:
 		httpapi.WriteError(out, err)
-	case !audited(r, route):
+	case route.Audit == api.AuditNever:
 		h.ServeHTTP(w, r)
 	default:
 		h.ServeHTTP(out, r)
 	}
 	failure := out.failure()
-	if !audited(r, route) || polls(r, route, doc) && (failure == nil || failure.Code != api.CodeDenied) {
+	if !audited(r, route, doc, failure) {
 		return nil
 	}
 	stored := q.add(r, at, doc, failure)
@@ -157,15 +146,11 @@ func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route api.Rou
 }
 
 // readDocument reads the body of r within its limits, and leaves it in r for the handler.
-func readDocument(w http.ResponseWriter, r *http.Request, route api.Route) (document, error) {
-	switch route.In.(type) {
-	case api.Restore, api.VolumeKeyImport: // only root sends one, and its handler has its own limit
+func readDocument(w http.ResponseWriter, r *http.Request, route *api.Declaration) (document, error) {
+	if route.MaxBody > 0 || route.Kind == api.KindBytes { // the router or the handler applies the limit
 		return document{}, nil
 	}
-	if route.Binary() { // its handler has its own limit
-		return document{}, nil
-	}
-	limit := bodyLimit(httpapi.CallerOf(r).Principal)
+	limit := bodyLimit(httpapi.CallerOf(r.Context()).Principal)
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return document{}, api.Errorf(api.CodeUsage, "", "the request is too large: the limit is %d KiB", limit>>10).
@@ -175,7 +160,7 @@ func readDocument(w http.ResponseWriter, r *http.Request, route api.Route) (docu
 		return document{}, api.Errorf(api.CodeUsage, "", "read the request: %v", err)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	doc := parseDocument(route, body)
+	doc := parseDocument(route.In, body)
 	return doc, doc.checkLengths()
 }
 

@@ -1,8 +1,8 @@
 package access
 
 import (
+	"context"
 	"maps"
-	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -13,11 +13,11 @@ import (
 )
 
 func (a *Access) tenantRoutes(mux *httpapi.Router) {
-	mux.Read(api.PathTenants, a.tenantList)
-	mux.Change("POST "+api.PathTenants, a.tenantCreate)
-	mux.Change("POST "+api.PathTenants+"/{name}", a.tenantSet)
-	mux.Change("DELETE "+api.PathTenants+"/{name}", a.tenantRemove)
-	mux.Change("POST "+api.PathTenants+"/{name}/tokens", a.tenantToken)
+	httpapi.Read(mux, api.RouteListTenants, a.tenantList)
+	httpapi.Change(mux, api.RouteCreateTenant, a.tenantCreate)
+	httpapi.Change(mux, api.RouteSetTenant, a.tenantSet)
+	httpapi.Change(mux, api.RouteRemoveTenant, a.tenantRemove)
+	httpapi.Change(mux, api.RouteCreateTenantToken, a.tenantToken)
 }
 
 func tenantOf(t records.Tenant, s *storage.State) api.Tenant {
@@ -25,63 +25,51 @@ func tenantOf(t records.Tenant, s *storage.State) api.Tenant {
 	return api.Tenant{Name: t.Name, Quota: t.Quota, Provisioned: used.Bytes, Volumes: used.Volumes, Hosts: used.Hosts}
 }
 
-func (a *Access) tenantList(r *http.Request) (any, error) {
-	p, caller := a.View(r.Context()), httpapi.CallerOf(r).Principal
+func (a *Access) tenantList(ctx context.Context, who api.Principal, _ api.None) (api.List[api.Tenant], error) {
+	p := a.View(ctx)
 	in := a.inventory()
 	var out []api.Tenant
 	for _, name := range slices.Sorted(maps.Keys(in.Tenants)) {
-		if caller.Sees(name) {
+		if who.Sees(name) {
 			out = append(out, tenantOf(in.Tenants[name], in.storage))
 		}
 	}
 	return httpapi.List("TenantList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
 }
 
-func (a *Access) tenantCreate(r *http.Request) (any, error) {
-	q, err := decode[api.TenantCreate](a, r, "tenants")
-	if err != nil {
-		return nil, err
-	}
-	x, err := a.issue(r.Context(), pki.Tenant, q.Name, q.CredentialCreate,
+func (a *Access) tenantCreate(ctx context.Context, _ api.Principal, q api.TenantCreate) (api.TenantToken, error) {
+	x, err := a.issue(ctx, pki.Tenant, q.Name, q.CredentialCreate,
 		records.CredentialAdd{Mode: records.ToNew, Quota: q.Quota})
 	if err != nil {
-		return nil, err
+		return api.TenantToken{}, err
 	}
 	return api.TenantToken(a.token(x)), nil
 }
 
-func (a *Access) tenantToken(r *http.Request) (any, error) {
-	q, err := decode[api.CredentialCreate](a, r, "tenants")
+func (a *Access) tenantToken(ctx context.Context, _ api.Principal,
+	req api.Named[api.CredentialCreate]) (api.TenantToken, error) {
+	q := req.Body
+	x, err := a.issue(ctx, pki.Tenant, req.Name, q, records.CredentialAdd{Mode: records.ToExisting})
 	if err != nil {
-		return nil, err
-	}
-	x, err := a.issue(r.Context(), pki.Tenant, r.PathValue("name"), q, records.CredentialAdd{Mode: records.ToExisting})
-	if err != nil {
-		return nil, err
+		return api.TenantToken{}, err
 	}
 	return api.TenantToken(a.token(x)), nil
 }
 
-func (a *Access) tenantSet(r *http.Request) (any, error) {
-	q, err := decode[api.TenantSet](a, r, "tenants")
-	if err != nil {
-		return nil, err
-	}
+func (a *Access) tenantSet(ctx context.Context, _ api.Principal, req api.Named[api.TenantSet]) (api.Tenant, error) {
+	q := req.Body
 	if q.Quota == nil {
-		return nil, api.Errorf(api.CodeUsage, "", "change tenant: the field quota is missing; 0 means no limit")
+		return api.Tenant{}, api.Errorf(api.CodeUsage, "", "change tenant: the field quota is missing; 0 means no limit")
 	}
-	t, err := apply[records.Tenant](r.Context(), a, records.TenantSet{Name: r.PathValue("name"), Quota: *q.Quota})
+	t, err := apply[records.Tenant](ctx, a, records.TenantSet{Name: req.Name, Quota: *q.Quota})
 	if err != nil {
-		return nil, err
+		return api.Tenant{}, err
 	}
 	return tenantOf(t, a.inventory().storage), nil
 }
 
-func (a *Access) tenantRemove(r *http.Request) (any, error) {
-	name := r.PathValue("name")
-	if err := a.require("tenants"); err != nil {
-		return nil, err
-	}
-	res, err := a.Apply(r.Context(), records.TenantRemove{Name: name})
+func (a *Access) tenantRemove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
+	res, err := a.Apply(ctx, records.TenantRemove{Name: name})
 	return httpapi.Done(res, err, "tenant "+name+" is removed, and all its tokens are revoked")
 }

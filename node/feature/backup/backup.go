@@ -4,7 +4,7 @@
 package backup
 
 import (
-	"net/http"
+	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -30,12 +30,7 @@ func New(deps feature.Deps, restorer *Restorer, admin *volumes.Admin) *Backups {
 // Feature returns the routes and the leader task of backup and restore.
 func (b *Backups) Feature() feature.Feature {
 	return feature.Feature{
-		Routes: b.routes,
-		NodeRoutes: []api.Route{
-			{Method: "POST", Path: volumes.PathReplicaMetadata, Who: api.ForMembers, In: map[string]bool{},
-				Out: map[string]backup.Replica{}},
-			{Method: "POST", Path: pathMasterKeys, Who: api.ForMembers, In: masterKeys{}, Out: api.Done{}},
-		},
+		Routes:      b.routes,
 		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.promoteNewestReplicas)},
 	}
 }
@@ -44,27 +39,27 @@ func (b *Backups) Feature() feature.Feature {
 func (b *Backups) Verdicts() map[string]backup.Verdict { return b.restored.get() }
 
 func (b *Backups) routes(mux *httpapi.Router) {
-	mux.Change("POST "+api.PathSave, b.save)
-	mux.Handle("POST "+api.PathRestorePlan, b.ifLogIsLost(b.restorer.restorePlan))
-	mux.Handle("POST "+api.PathRestore, b.ifLogIsLost(b.restorer.restore))
-	mux.Handle("POST "+api.PathVolumeKeys, restoreHandler(b.importVolumeKeys))
-	mux.Change("POST "+pathMasterKeys, b.receiveMasterKeys)
-	mux.Handle("POST "+volumes.PathReplicaMetadata, httpapi.Handler(b.replicaMetadata))
+	httpapi.Change(mux, api.RouteSaveCluster, b.save)
+	httpapi.Direct(mux, api.RoutePlanRestore, ifLogIsLost(b, b.restorer.Plan))
+	httpapi.Direct(mux, api.RouteRestoreCluster, ifLogIsLost(b, b.restorer.Restore))
+	httpapi.Direct(mux, api.RouteImportVolumeKeys, b.importVolumeKeys)
+	httpapi.Change(mux, routeMasterKeys, b.receiveMasterKeys)
+	httpapi.Direct(mux, routeReplicaMetadata, b.replicaMetadata)
 }
 
 // ifLogIsLost returns a handler that runs h only on a node that still has its identity but an empty
 // Raft log. A node that has its log must not be restored.
-func (b *Backups) ifLogIsLost(h restoreHandler) restoreHandler {
-	return func(r *http.Request) (any, error) {
+func ifLogIsLost[R any](b *Backups, h httpapi.Func[api.Restore, R]) httpapi.Func[api.Restore, R] {
+	return func(ctx context.Context, who api.Principal, q api.Restore) (none R, _ error) {
 		_, index, err := b.Raft.LastLog()
 		if err != nil {
-			return nil, err
+			return none, err
 		}
 		if index > 0 || !b.StateIsEmpty() {
-			return nil, api.Errorf(api.CodeExists, "clusteradm status",
+			return none, api.Errorf(api.CodeExists, "clusteradm status",
 				"restore is not needed: this node is a member of cluster %s and still has its Raft log",
 				b.Identity.Get().Cluster)
 		}
-		return h(r)
+		return h(ctx, who, q)
 	}
 }

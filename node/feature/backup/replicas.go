@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 
@@ -20,17 +19,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // This file finds the newest replica of each volume after a rollback (docs/design/rollback.md).
 
+var routeReplicaMetadata = httpapi.NodeRoute[map[string]bool, map[string]backup.Replica](
+	"POST", volumes.PathReplicaMetadata, api.ForMembers)
+
 // replicaMetadata returns the metadata of this node's replicas of the requested volumes. The
 // request states for each volume UUID whether the replica's data is stored next to its metadata.
-func (b *Backups) replicaMetadata(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[map[string]bool](r)
-	if err != nil {
-		return nil, err
-	}
+func (b *Backups) replicaMetadata(_ context.Context, _ api.Principal, q map[string]bool) (map[string]backup.Replica, error) {
 	for id := range q {
 		if uuid.Validate(id) != nil {
 			return nil, api.Errorf(api.CodeUsage, "", "invalid volume ID %q: must be a UUID", id)

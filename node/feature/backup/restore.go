@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -41,9 +40,9 @@ type Node interface {
 	// Install replaces this node's cluster state on disk and opens the member.
 	Install(in Installation) error
 	// AwaitLease waits until this node holds a lease, and returns a response with the message msg.
-	AwaitLease(ctx context.Context, msg string) (any, error)
+	AwaitLease(ctx context.Context, msg string) (api.Done, error)
 	// AwaitForced waits until this node is the leader in the cluster incarnation life.
-	AwaitForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error)
+	AwaitForced(ctx context.Context, life uint64, p api.ForcePlan) (api.Done, error)
 }
 
 // Installation is the state with which a node becomes a member of a saved cluster.
@@ -67,12 +66,6 @@ type Restorer struct {
 	Standing *voters.File
 	Node     Node
 }
-
-// PlanHandler returns the handler of api.PathRestorePlan for a node that is not a member.
-func (re *Restorer) PlanHandler() http.Handler { return restoreHandler(re.restorePlan) }
-
-// Handler returns the handler of api.PathRestore for a node that is not a member.
-func (re *Restorer) Handler() http.Handler { return restoreHandler(re.restore) }
 
 // restorePlan is what a restore would do now.
 type restorePlan struct {
@@ -209,55 +202,38 @@ func joinAgain(member, me string) string {
 		" there, and clusteradm join " + member + " here"
 }
 
-// maxRestoreBody limits the size of a restore request. It fits the largest backup file in base64.
-const maxRestoreBody = api.MaxSaved/3*4 + httpapi.MaxBody
-
-// restoreHandler is a httpapi.Handler that accepts a request of up to maxRestoreBody bytes.
-type restoreHandler httpapi.Handler
-
-// ServeHTTP implements http.Handler.
-func (h restoreHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	body := http.MaxBytesReader(w, r.Body, maxRestoreBody)
-	httpapi.Handler(func(r *http.Request) (any, error) {
-		r.Body = body // httpapi.Handler has set its lower limit
-		return h(r)
-	}).ServeHTTP(w, r)
-}
-
-// decodeRestore opens the file of a request and plans its restore.
-func (re *Restorer) decodeRestore(r *http.Request) (q api.Restore, s *backupFile, p restorePlan, err error) {
-	if q, err = httpapi.Decode[api.Restore](r); err != nil {
-		return q, nil, p, err
-	}
+// prepare opens the file of a request, and plans its restore.
+func (re *Restorer) prepare(ctx context.Context, q api.Restore) (s *backupFile, p restorePlan, err error) {
 	if s, err = re.openFile(q); err != nil {
-		return q, nil, p, err
+		return nil, p, err
 	}
-	p, err = re.planRestore(r.Context(), s)
-	return q, s, p, err
+	p, err = re.planRestore(ctx, s)
+	return s, p, err
 }
 
-func (re *Restorer) restorePlan(r *http.Request) (any, error) {
-	_, _, p, err := re.decodeRestore(r)
+// Plan returns what Restore would do now.
+func (re *Restorer) Plan(ctx context.Context, _ api.Principal, q api.Restore) (api.RestorePlan, error) {
+	_, p, err := re.prepare(ctx, q)
 	return p.RestorePlan, err
 }
 
-// restore restores the cluster from a backup file, or rejoins this node to the cluster if that is
+// Restore restores the cluster from a backup file, or rejoins this node to the cluster if that is
 // still running. Nothing on this node changes until every check has passed.
-func (re *Restorer) restore(r *http.Request) (any, error) {
-	q, s, p, err := re.decodeRestore(r)
+func (re *Restorer) Restore(ctx context.Context, _ api.Principal, q api.Restore) (api.Done, error) {
+	s, p, err := re.prepare(ctx, q)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if p.Lives != "" {
 		if err := re.install(s, p.keys, voters.QuorumState{State: race.State{Incarnation: p.life}}, nil); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
-		return re.Node.AwaitLease(r.Context(),
+		return re.Node.AwaitLease(ctx,
 			"cluster "+s.Cluster+" is already running on "+p.Lives+
 				"; this node has rejoined it, so the backup was not needed"+checkMethods(s))
 	}
 	if err := confirmRestore(&q, &p.RestorePlan); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 
 	now := re.Clock.Wall().UTC()
@@ -268,24 +244,24 @@ func (re *Restorer) restore(r *http.Request) (any, error) {
 	}
 	state, err := s.rollBack(q.RollbackOptions, now)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := re.install(s, p.keys, st, state); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	re.Log.Warn("cluster restored from a backup file", zap.String("cluster", s.Cluster), zap.Time("saved", s.Saved),
 		zap.Uint64("life", st.Incarnation), zap.Strings("lost", p.Lost), zap.String("operator", q.Operator))
-	res, err := re.Node.AwaitForced(r.Context(), st.Incarnation, p.ForcePlan)
-	if done, ok := res.(api.Done); ok {
-		done.Message = fmt.Sprintf("cluster %s restored from the backup of %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
-		if len(s.others) > 0 {
-			done.Message += "; the other nodes rejoin when clusterd starts on them; " +
-				"on a node that has also lost its data_dir, run the same command"
-		}
-		done.Message += checkMethods(s)
-		return done, nil
+	done, err := re.Node.AwaitForced(ctx, st.Incarnation, p.ForcePlan)
+	if err != nil {
+		return api.Done{}, err
 	}
-	return res, err
+	done.Message = fmt.Sprintf("cluster %s restored from the backup of %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
+	if len(s.others) > 0 {
+		done.Message += "; the other nodes rejoin when clusterd starts on them; " +
+			"on a node that has also lost its data_dir, run the same command"
+	}
+	done.Message += checkMethods(s)
+	return done, nil
 }
 
 // confirmRestore returns an error unless the request confirms every risk of the plan.

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
@@ -41,7 +42,7 @@ func (n *fakeNode) Install(in Installation) error {
 	return nil
 }
 
-func (*fakeNode) AwaitForced(context.Context, uint64, api.ForcePlan) (any, error) {
+func (*fakeNode) AwaitForced(context.Context, uint64, api.ForcePlan) (api.Done, error) {
 	return api.Done{}, nil
 }
 
@@ -90,7 +91,8 @@ func TestRestoreInstallsOnlyAfterConfirmation(t *testing.T) {
 		body, err := json.Marshal(q)
 		check(t, err)
 		w := httptest.NewRecorder()
-		re.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "POST", api.PathRestore, bytes.NewReader(body)))
+		httpapi.DirectHandler(api.RouteRestoreCluster, re.Restore).ServeHTTP(w,
+			httptest.NewRequestWithContext(t.Context(), "POST", api.PathRestore, bytes.NewReader(body)))
 		return w
 	}
 

@@ -1,8 +1,8 @@
 package backup
 
 import (
+	"context"
 	"errors"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/version"
@@ -10,24 +10,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 // save returns the cluster's state and keys as one backup file (see package backup).
-func (b *Backups) save(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.Save](r)
-	if err != nil {
-		return nil, err
-	}
+func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (api.Saved, error) {
 	if len(q.Passphrase) < backup.MinPassphrase {
-		return nil, api.Errorf(api.CodeUsage, "",
+		return api.Saved{}, api.Errorf(api.CodeUsage, "",
 			"the passphrase is too short (%d bytes): it must have at least %d bytes, because it protects the cluster's keys",
 			len(q.Passphrase), backup.MinPassphrase)
 	}
-	if err := b.Raft.Settle(r.Context()); err != nil {
-		return nil, localnode.NoLeader(err)
+	if err := b.Raft.Settle(ctx); err != nil {
+		return api.Saved{}, localnode.NoLeader(err)
 	}
 	return b.Encode(q.Passphrase)
 }

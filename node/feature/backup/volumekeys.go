@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"fmt"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
@@ -22,16 +21,12 @@ type masterKeys struct {
 }
 
 // importVolumeKeys adds the master keys in a backup file to the cluster.
-func (b *Backups) importVolumeKeys(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.VolumeKeyImport](r)
-	if err != nil {
-		return nil, err
-	}
+func (b *Backups) importVolumeKeys(ctx context.Context, _ api.Principal, q api.VolumeKeyImport) (api.Done, error) {
 	found, err := masterKeysIn(q)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
 	switch leader, us := b.Leader(); {
 	case us:
@@ -39,7 +34,7 @@ func (b *Backups) importVolumeKeys(r *http.Request) (any, error) {
 	case leader.API != "":
 		return api.Post[api.Done](ctx, b.Client(leader), pathMasterKeys, found)
 	}
-	return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "import the master keys: the cluster has no leader")
+	return api.Done{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "import the master keys: the cluster has no leader")
 }
 
 // masterKeysIn returns the master keys in a backup file, or in the node.json of a former cluster.
@@ -59,18 +54,16 @@ func masterKeysIn(q api.VolumeKeyImport) (found masterKeys, err error) {
 	return found, nil
 }
 
-func (b *Backups) receiveMasterKeys(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[masterKeys](r)
-	if err != nil {
-		return nil, err
-	}
-	return b.addMasterKeys(r.Context(), q)
+var routeMasterKeys = httpapi.NodeRoute[masterKeys, api.Done]("POST", pathMasterKeys, api.ForMembers)
+
+func (b *Backups) receiveMasterKeys(ctx context.Context, _ api.Principal, q masterKeys) (api.Done, error) {
+	return b.addMasterKeys(ctx, q)
 }
 
-func (b *Backups) addMasterKeys(ctx context.Context, q masterKeys) (any, error) {
+func (b *Backups) addMasterKeys(ctx context.Context, q masterKeys) (api.Done, error) {
 	added, err := b.Keys.CommitMasterKeys(ctx, q.Keys...)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if added == 0 {
 		return api.Done{APIVersion: api.Version, Message: "the cluster already has every master key in the file"}, nil

@@ -32,7 +32,7 @@ func New(deps feature.Deps, meter *Meter) feature.Feature {
 			return meter.Report()
 		},
 		Routes: func(mux *httpapi.Router) {
-			feature.ReadList(deps.View, mux, api.PathNodeCapacity, "NodeCapacityList", nodes)
+			feature.ReadList(deps.View, mux, api.RouteListNodeCapacity, "NodeCapacityList", nodes)
 		},
 		Problems:  problems,
 		Summarize: summarize,

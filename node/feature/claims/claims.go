@@ -10,7 +10,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -69,9 +68,7 @@ func New(deps feature.Deps) *Claims {
 // Feature returns the feature of the control process.
 func (cl *Claims) Feature() feature.Feature {
 	return feature.Feature{
-		Routes: cl.routes,
-		NodeRoutes: []api.Route{{Method: "POST", Path: pathChange, Who: api.ForMembers, In: change{}, Out: api.Done{},
-			Text: "takes or releases a claim of the calling node, or takes a filesystem out of service"}},
+		Routes:         cl.routes,
 		WorkerRequests: feature.All(cl.claimForWorker, ipc.LocksClaim),
 		Loops:          feature.Loops(newKeeper(cl).run, cl.recordCrashes, cl.prepareForCrashes),
 		Name:           reportKey,
@@ -81,30 +78,25 @@ func (cl *Claims) Feature() feature.Feature {
 	}
 }
 
+// routeChange takes or releases a claim of the calling node, or takes a filesystem out of service.
+var routeChange = httpapi.NodeRoute[change, api.Done]("POST", pathChange, api.ForMembers)
+
 func (cl *Claims) routes(mux *httpapi.Router) {
-	mux.Handle("POST "+api.PathDiskClaims, httpapi.Handler(func(r *http.Request) (any, error) {
-		q, err := httpapi.Decode[api.DiskClaim](r)
-		if err != nil {
-			return nil, err
-		}
+	httpapi.Direct(mux, api.RouteClaimDisk, func(ctx context.Context, _ api.Principal, q api.DiskClaim) (api.Done, error) {
 		// The keeper would release the claim at once, and the caller would write without it.
 		if holders, err := diskclaim.List[api.DiskClaim](cl.Config.RunDir); err != nil || !holders[q.ID].Running {
-			return nil, cmp.Or[error](err, api.Errorf(api.CodeUsage, "", "no process has registered claim %.40q in %s", q.ID, cl.Config.RunDir))
+			return api.Done{}, cmp.Or[error](err, api.Errorf(api.CodeUsage, "", "no process has registered claim %.40q in %s", q.ID, cl.Config.RunDir))
 		}
-		return api.Done{}, cl.send(r.Context(), change{Take: cl.ownTake(&q)})
-	}))
-	mux.Handle("DELETE "+api.PathDiskClaims+"/{id}", httpapi.Handler(func(r *http.Request) (any, error) {
-		return api.Done{}, cl.send(r.Context(), change{Release: &lockspace.Release{Node: cl.Self().Node, ID: r.PathValue("id"),
-			Sound: r.URL.Query().Get("sound") == "1"}})
-	}))
-	mux.Change("POST "+api.PathFilesystemResume, cl.resume)
-	mux.Handle("POST "+pathChange, httpapi.Handler(func(r *http.Request) (any, error) {
-		c, err := httpapi.Decode[change](r)
-		if err != nil {
-			return nil, err
-		}
-		return api.Done{}, cl.commit(r.Context(), httpapi.CallerOf(r).ID.Name, c)
-	}))
+		return api.Done{}, cl.send(ctx, change{Take: cl.ownTake(&q)})
+	})
+	httpapi.Direct(mux, api.RouteReleaseDiskClaim, func(ctx context.Context, _ api.Principal, req api.DiskClaimRelease) (api.Done, error) {
+		return api.Done{}, cl.send(ctx, change{Release: &lockspace.Release{Node: cl.Self().Node, ID: req.ID,
+			Sound: req.Sound}})
+	})
+	httpapi.Change(mux, api.RouteResumeFilesystem, cl.resume)
+	httpapi.Direct(mux, routeChange, func(ctx context.Context, _ api.Principal, c change) (api.Done, error) {
+		return api.Done{}, cl.commit(ctx, httpapi.CallerOf(ctx).ID.Name, c)
+	})
 }
 
 func takeOf(q *api.DiskClaim, incarnation uint64) *lockspace.Take {

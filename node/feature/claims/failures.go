@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -41,11 +39,7 @@ func (cl *Claims) fail(ctx context.Context, c *lockspace.Fail) error {
 	return nil
 }
 
-func (cl *Claims) resume(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.FilesystemResume](r)
-	if err != nil {
-		return nil, err
-	}
+func (cl *Claims) resume(ctx context.Context, _ api.Principal, q api.FilesystemResume) (api.Done, error) {
 	table := q.Name
 	var failures []lockspace.Failure
 	cl.Cluster().Read(func(v machines.View) { failures = v.Locks.Failures() })
@@ -55,9 +49,9 @@ func (cl *Claims) resume(r *http.Request) (any, error) {
 		}
 	}
 	if !slices.ContainsFunc(failures, func(f lockspace.Failure) bool { return f.Table == table }) {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm status", "no filesystem %.80q is out of service", q.Name)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm status", "no filesystem %.80q is out of service", q.Name)
 	}
-	return api.Done{}, cl.apply(r.Context(), lockspace.Resume{Table: table})
+	return api.Done{}, cl.apply(ctx, lockspace.Resume{Table: table})
 }
 
 // forgetErased ends the failures whose volumes no longer exist.

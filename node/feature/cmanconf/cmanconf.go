@@ -3,9 +3,9 @@
 package cmanconf
 
 import (
+	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -30,28 +30,22 @@ import (
 type Conf struct {
 	feature.Deps
 	fences *fences.Fences
-	// allows returns nil if the caller has the access level who.
-	allows func(c httpapi.Caller, who api.Who) error
 }
 
-// New returns the Conf of a member. allows must return nil if the caller has the access level who.
-func New(deps feature.Deps, f *fences.Fences, allows func(c httpapi.Caller, who api.Who) error) *Conf {
-	return &Conf{Deps: deps, fences: f, allows: allows}
+// New returns the Conf of a member.
+func New(deps feature.Deps, f *fences.Fences) *Conf {
+	return &Conf{Deps: deps, fences: f}
 }
 
 // Feature returns the routes that import and export a cluster.conf.
 func (cc *Conf) Feature() feature.Feature { return feature.Feature{Routes: cc.routes} }
 
 func (cc *Conf) routes(mux *httpapi.Router) {
-	mux.Read(api.PathClusterConf, cc.Export)
-	mux.Change("POST "+api.PathClusterConf, cc.load)
+	httpapi.Read(mux, api.RouteExportClusterConf, cc.Export)
+	httpapi.Change(mux, api.RouteImportClusterConf, cc.load)
 }
 
-func (cc *Conf) load(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ClusterConfImport](r)
-	if err != nil {
-		return nil, err
-	}
+func (cc *Conf) load(ctx context.Context, _ api.Principal, q api.ClusterConfImport) (api.ClusterConfImported, error) {
 	if q.File == "" {
 		q.File = "cluster.conf"
 	}
@@ -60,9 +54,8 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		err = conf.Validate()
 	}
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm config check "+q.File, "%v", err)
+		return api.ClusterConfImported{}, api.Errorf(api.CodeUsage, "clusteradm config check "+q.File, "%v", err)
 	}
-	ctx := r.Context()
 	c := confImport{conf: conf, lenient: q.Lenient, ways: map[string]fencing.Ways{},
 		imported: map[string]settings.Value{}, resolve: resolver(ctx),
 		voters:   len(cc.Raft.Configuration().Voters()),
@@ -82,11 +75,11 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		c.format, c.have = v.Settings.Format(), v.Services.State().Services
 	})
 	if c.secrets, err = cc.fences.Fencer.Secrets(ctx, c.devices); err != nil {
-		return nil, err
+		return api.ClusterConfImported{}, err
 	}
 	for _, s := range c.have {
 		if s.Spec, err = cc.Keys.OpenService(ctx, &s.Spec); err != nil {
-			return nil, err
+			return api.ClusterConfImported{}, err
 		}
 	}
 	c.out.APIVersion, c.out.File = api.Version, q.File
@@ -108,7 +101,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	}
 	for _, d := range c.setDevices {
 		if err := cc.fences.Seal(ctx, &d.Device, d.secret); err != nil {
-			return nil, again(err)
+			return api.ClusterConfImported{}, again(err)
 		}
 		var have uint64
 		if i := slices.IndexFunc(c.devices, func(x fencing.Device) bool { return x.Name == d.Name }); i >= 0 {
@@ -116,21 +109,21 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		}
 		res, err := cc.Apply(ctx, fencing.DeviceSet{Device: d.Device, Version: have})
 		if err != nil {
-			return nil, again(err)
+			return api.ClusterConfImported{}, again(err)
 		}
 		c.out.Index = res.Index
 	}
 	for _, w := range c.setWays {
 		res, err := cc.Apply(ctx, fencing.WaysSet{Ways: w, Version: w.Changed})
 		if err != nil {
-			return nil, again(err)
+			return api.ClusterConfImported{}, again(err)
 		}
 		c.out.Index = res.Index
 	}
 	for _, set := range c.setAlts {
 		res, err := cc.Apply(ctx, set)
 		if err != nil {
-			return nil, again(err)
+			return api.ClusterConfImported{}, again(err)
 		}
 		c.out.Index = res.Index
 	}
@@ -140,11 +133,11 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 			old = &have.Spec
 		}
 		if s.Spec, err = cc.Keys.SealService(ctx, &s.Spec, old); err != nil {
-			return nil, again(err)
+			return api.ClusterConfImported{}, again(err)
 		}
 		res, err := cc.Apply(ctx, s)
 		if err != nil {
-			return nil, again(err)
+			return api.ClusterConfImported{}, again(err)
 		}
 		c.out.Index = res.Index
 	}
@@ -154,13 +147,8 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 
 // Export returns the cluster's configuration as a cluster.conf. Only an administrator can get the
 // secrets.
-func (cc *Conf) Export(r *http.Request) (any, error) {
-	open := httpapi.AsksForSecrets(r)
-	if err := cc.allows(httpapi.CallerOf(r), api.ForAdmins); open && err != nil {
-		return nil, err
-	}
-
-	p := cc.View(r.Context())
+func (cc *Conf) Export(ctx context.Context, _ api.Principal, req api.ClusterConfQuery) (api.ClusterConfExport, error) {
+	p := cc.View(ctx)
 	var devices []fencing.Device
 	ways := map[string]fencing.Ways{}
 	var services []service.Spec
@@ -174,19 +162,19 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 		}
 	})
 	out := api.ClusterConfExport{APIVersion: api.Version, Stale: p.Stale, Index: p.Index, LeftOut: []string{}}
-	secrets, err := cc.fences.Fencer.Secrets(r.Context(), devices)
+	secrets, err := cc.fences.Fencer.Secrets(ctx, devices)
 	if err != nil {
-		return nil, err
+		return api.ClusterConfExport{}, err
 	}
-	if !open {
+	if !req.Secrets {
 		out.LeftOut = append(out.LeftOut, hideFenceSecrets(devices, secrets, ways)...)
 		secrets = nil
 	}
 	for i := range services {
 		s := &services[i]
-		if open {
-			if *s, err = cc.Keys.OpenService(r.Context(), s); err != nil {
-				return nil, err
+		if req.Secrets {
+			if *s, err = cc.Keys.OpenService(ctx, s); err != nil {
+				return api.ClusterConfExport{}, err
 			}
 		} else if names := secret.List(s); len(names) > 0 {
 			*s, out.LeftOut = secret.Masked(s), append(out.LeftOut, "service "+s.Name+": "+strings.Join(names, ", "))

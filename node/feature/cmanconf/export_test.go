@@ -3,8 +3,6 @@ package cmanconf
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -13,7 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -37,19 +34,19 @@ func TestUnsealedPasswordsAreNotShown(t *testing.T) {
 			p.Members.Name = "alpha"
 			return p
 		}}
-	cc := New(deps, &fences.Fences{}, func(httpapi.Caller, api.Who) error { return nil })
-	export := func(query string) api.ClusterConfExport {
-		out, err := cc.Export(httptest.NewRequest(http.MethodGet, api.PathClusterConf+query, nil))
+	cc := New(deps, &fences.Fences{})
+	export := func(secrets bool) api.ClusterConfExport {
+		out, err := cc.Export(t.Context(), api.Principal{}, api.ClusterConfQuery{Secrets: secrets})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return out.(api.ClusterConfExport)
+		return out
 	}
 	imported := func(text string) *confImport {
 		return compared(t, text, []fencing.Device{device}, nil, map[string]fencing.Ways{"n1": ways})
 	}
 
-	masked, open := export(""), export("?secrets=1")
+	masked, open := export(false), export(true)
 	if strings.Contains(masked.Text, "hush") || len(masked.LeftOut) != 2 {
 		t.Errorf("the export without secrets leaves out %q:\n%s", masked.LeftOut, masked.Text)
 	}

@@ -26,28 +26,28 @@ const maxAccountName = 255
 
 // attach attaches a volume to a host and returns its grant. It proposes a command only if the
 // command is valid in the current state and would change that state.
-func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, q *api.DiskAttach) (any, error) {
+func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, q *api.DiskAttach) (api.DiskGrant, error) {
 	legacy := d.Format() < storage.FormatWithTenants
 	if legacy && (q.ReadOnly || q.MaxHosts != 0 || q.Join != "") {
-		return nil, api.Errorf(api.CodeRefused, upgradeAdvice,
+		return api.DiskGrant{}, api.Errorf(api.CodeRefused, upgradeAdvice,
 			"read-only disks, max_hosts and join require cluster format %d, which is not active yet", storage.FormatWithTenants)
 	}
 	c, err := d.command(ctx, by, host, q)
 	if err != nil {
-		return nil, err
+		return api.DiskGrant{}, err
 	}
 	effect, index, err := d.checkAttach(&c)
 	if err != nil {
-		return nil, err
+		return api.DiskGrant{}, err
 	}
 	if effect == storage.AttachNew && c.ReadOnly {
 		if err := d.refuseOldWorkers(ctx, c.Volume); err != nil {
-			return nil, err
+			return api.DiskGrant{}, err
 		}
 	}
 	if effect != storage.AttachNothing && (!legacy || effect != storage.AttachUpdate) {
 		if index, err = d.proposeAttach(ctx, c, legacy); err != nil {
-			return nil, err
+			return api.DiskGrant{}, err
 		}
 	} else if c.Held {
 		return d.grant(ctx, &c) // hosts poll with Held set, so do not wait for the targets
@@ -190,7 +190,7 @@ func accountName(s *storage.State, v *storage.Volume, by storage.DiskCaller, hos
 
 // grant returns what the host of c needs to log in. It authorizes the caller in the same read of
 // the state that yields the secret, so a replaced token never gets the secret of its successor.
-func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
+func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (api.DiskGrant, error) {
 	var g api.DiskGrant
 	var account storage.Account
 	var err error
@@ -226,11 +226,11 @@ func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
 	}
 	key, err := d.Keys.SealingKey(ctx, account.Key)
 	if err != nil {
-		return nil, err
+		return api.DiskGrant{}, err
 	}
 	secret, err := key.Open(account.Name, account.Sealed)
 	if err != nil {
-		return nil, fmt.Errorf("decrypt the CHAP secret of %s: %w", g.User, err)
+		return api.DiskGrant{}, fmt.Errorf("decrypt the CHAP secret of %s: %w", g.User, err)
 	}
 	g.Secret = string(secret)
 	if c.By.Kind == storage.ByOperator {

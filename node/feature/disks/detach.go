@@ -18,7 +18,7 @@ import (
 const drainPoll = 10 * time.Millisecond
 
 // detach detaches a volume, given by name or UUID, from the host of c.
-func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach) (any, error) {
+func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach) (api.Done, error) {
 	var v *storage.Volume
 	var err error
 	d.Cluster().Read(func(view machines.View) {
@@ -31,11 +31,11 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 		// This request may be the retry of a detach that timed out, and callers treat not_found as
 		// success.
 		if err := d.awaitDrain(ctx, v, c.Host, v.Changed); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 
 	if d.Format() < storage.FormatWithTenants {
@@ -44,11 +44,11 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 	res, err := d.Apply(ctx, c)
 	after, err := httpapi.Value[storage.Volume](res, err)
 	if err != nil {
-		return nil, needsFormat(err)
+		return api.Done{}, needsFormat(err)
 	}
 	if len(after.Disk.Hosts) > 0 {
 		if err := d.awaitDrain(ctx, v, c.Host, res.Index); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	d.Settle(ctx, res.Index)

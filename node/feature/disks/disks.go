@@ -4,10 +4,7 @@
 package disks
 
 import (
-	"bytes"
-	"encoding/json"
-	"io"
-	"net/http"
+	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -20,9 +17,7 @@ type disks struct{ feature.Deps }
 // New returns the feature of the control process that manages disks and their hosts.
 func New(n feature.Deps) feature.Feature {
 	d := &disks{n}
-	return feature.Feature{Routes: d.routes, Problems: d.problems, NodeRoutes: []api.Route{{Method: "POST", Path: pathForHost,
-		Who: api.ForMembers, In: request{}, Out: api.DiskGrant{},
-		Text: "forwards the request of a host with a token, before cluster format 3"}}}
+	return feature.Feature{Routes: d.routes, Problems: d.problems}
 }
 
 // pathForHost is where a follower forwards the request of a host before cluster format 3, because
@@ -41,61 +36,36 @@ type request struct {
 	Process string `json:"process,omitempty"`
 }
 
+// routeForHost responds with an api.DiskGrant or an api.Done.
+var routeForHost = httpapi.NodeRoute[request, any]("POST", pathForHost, api.ForMembers)
+
 func (d *disks) routes(mux *httpapi.Router) {
-	d.listRoute(mux)
-	mux.Handle("POST "+api.PathDisks, d.changeRoute(mux))
-	mux.Handle("DELETE "+api.PathDisks+"/{volume}/{host}", d.changeRoute(mux))
-	mux.Change("POST "+pathForHost, d.forwardedForHost)
+	httpapi.Dispatch(mux, api.RouteListDisks, d.placeList, d.list)
+	httpapi.Dispatch(mux, api.RouteAttachDisk, func(_ context.Context, who api.Principal, q api.DiskAttach) (httpapi.Placement, error) {
+		return d.placeChange(who, request{Attach: q}, httpapi.AsChange.Posting(api.PathDisks, q))
+	}, d.attachDisk)
+	httpapi.Dispatch(mux, api.RouteDetachDisk, func(_ context.Context, who api.Principal, q api.DiskDetach) (httpapi.Placement, error) {
+		return d.placeChange(who, request{Host: q.Host, Detach: q.Volume, Process: q.Process}, httpapi.AsChange)
+	}, d.detachDisk)
+	httpapi.Change(mux, routeForHost, d.forwardedForHost)
 }
 
-// changeRoute returns the handler for attaching and detaching. The node that receives a request
-// validates it, because a leader that runs an older release cannot identify the caller. The leader
-// then executes the request.
-func (d *disks) changeRoute(mux *httpapi.Router) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		p := httpapi.CallerOf(r).Principal
-		r.Body = http.MaxBytesReader(w, r.Body, httpapi.MaxBody)
-		q, err := readRequest(r)
-		if err == nil {
-			err = q.validate(p)
-		}
-		if err != nil {
-			httpapi.WriteError(w, err)
-			return
-		}
-
-		to, body := r.Clone(r.Context()), any(q.Attach)
-		if p.Kind == api.KindHost && d.Format() < storage.FormatWithTenants {
-			q.Host, body = p.Name, &q
-			to.Method, to.URL.Path, to.URL.RawPath, to.URL.RawQuery = http.MethodPost, pathForHost, "", ""
-		}
-		var b []byte
-		if to.Method == http.MethodPost {
-			if b, err = json.Marshal(body); err != nil {
-				httpapi.WriteError(w, err)
-				return
-			}
-		}
-		to.Body, to.ContentLength = io.NopCloser(bytes.NewReader(b)), int64(len(b))
-		mux.OnLeader(false, httpapi.Handler(func(r *http.Request) (any, error) { return d.execute(r, p, &q) })).ServeHTTP(w, to)
-	})
-}
-
-func readRequest(r *http.Request) (q request, err error) {
-	if r.Method == http.MethodDelete {
-		return request{Host: r.PathValue("host"), Detach: r.PathValue("volume"), Process: r.URL.Query().Get("process")}, nil
+// placeChange validates a request on the node that receives it, because a leader that runs an older
+// release cannot identify the caller. It returns usual, unless the request must go to pathForHost.
+func (d *disks) placeChange(who api.Principal, q request, usual httpapi.Placement) (httpapi.Placement, error) {
+	if err := q.validate(who); err != nil {
+		return usual, err
 	}
-	q.Attach, err = httpapi.Decode[api.DiskAttach](r)
-	return q, err
+	if who.Kind == api.KindHost && d.Format() < storage.FormatWithTenants {
+		q.Host = who.Name
+		return httpapi.AsChange.Posting(pathForHost, q), nil
+	}
+	return usual, nil
 }
 
 // forwardedForHost serves pathForHost. The follower has checked the host's key but does not forward
 // it, so the route is closed once a command must carry that key.
-func (d *disks) forwardedForHost(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[request](r)
-	if err != nil {
-		return nil, err
-	}
+func (d *disks) forwardedForHost(ctx context.Context, _ api.Principal, q request) (any, error) {
 	if d.Format() >= storage.FormatWithTenants {
 		return nil, api.Errorf(api.CodeNoQuorum, "repeat the command",
 			"the node that received the request has not applied the new cluster format yet")
@@ -107,21 +77,29 @@ func (d *disks) forwardedForHost(r *http.Request) (any, error) {
 	if err := q.validate(p); err != nil {
 		return nil, err
 	}
-	return d.execute(r, p, &q)
+	if q.Detach != "" {
+		return d.detachDisk(ctx, p, api.DiskDetach{Volume: q.Detach, Host: q.Host, Process: q.Process})
+	}
+	return d.attachDisk(ctx, p, q.Attach)
 }
 
-// execute runs a validated request on the leader. It first waits until the local state is current,
+// attachDisk runs a validated request on the leader. It first waits until the local state is current,
 // because many requests are served from the state alone.
-func (d *disks) execute(r *http.Request, p api.Principal, q *request) (any, error) {
-	if err := d.Current(r.Context()); err != nil {
-		return nil, err
+func (d *disks) attachDisk(ctx context.Context, who api.Principal, q api.DiskAttach) (api.DiskGrant, error) {
+	if err := d.Current(ctx); err != nil {
+		return api.DiskGrant{}, err
 	}
-	if q.Detach != "" {
-		by, host := callerOf(p, q.Host)
-		return d.detach(r.Context(), q.Detach, storage.DiskDetach{Host: host, Process: q.Process, By: by})
+	by, host := callerOf(who, q.Host)
+	return d.attach(ctx, by, host, &q)
+}
+
+// detachDisk is like attachDisk, for a request to detach.
+func (d *disks) detachDisk(ctx context.Context, who api.Principal, q api.DiskDetach) (api.Done, error) {
+	if err := d.Current(ctx); err != nil {
+		return api.Done{}, err
 	}
-	by, host := callerOf(p, q.Attach.Host)
-	return d.attach(r.Context(), by, host, &q.Attach)
+	by, host := callerOf(who, q.Host)
+	return d.detach(ctx, q.Volume, storage.DiskDetach{Host: host, Process: q.Process, By: by})
 }
 
 // callerOf returns the caller of a disk command, and the host for which it acts. named is the host

@@ -161,14 +161,12 @@ func newLabIn(t *testing.T, format uint32) *lab {
 		rt := httpapi.NewRouter(func(r *http.Request, _ api.Who) (*http.Request, error) { return r, nil })
 		rt.OnLeader = on
 		p.Routes(rt)
-		rt.Serve(api.Routes)
-		rt.Serve(p.NodeRoutes)
 		return rt
 	}
 	l.here = router(func(_ bool, h http.Handler) http.Handler { return h })
 	l.there = router(func(bool, http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // as node n2
-			c := httpapi.Caller{ID: pki.Identity{Role: pki.Node, Name: "n2"}, Principal: httpapi.CallerOf(r).Principal}
+			c := httpapi.Caller{ID: pki.Identity{Role: pki.Node, Name: "n2"}, Principal: httpapi.CallerOf(r.Context()).Principal}
 			if c.Principal.Kind == api.KindRoot || format < storage.FormatWithTenants {
 				c.Principal = api.Principal{Kind: api.KindRoot, Name: "n2", Role: api.RoleAdmin}
 			}

@@ -2,7 +2,7 @@ package disks
 
 import (
 	"cmp"
-	"net/http"
+	"context"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -11,29 +11,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
 const listKind = "DiskList"
 
-// listRoute registers the route that lists disks. Before FormatWithTenants, a request with a token
+// placeList selects the node that lists the disks. Before FormatWithTenants, a request with a token
 // is served by the node that receives it, because a leader that runs an older release would return
 // the disks of all hosts.
-func (d *disks) listRoute(mux *httpapi.Router) {
-	feature.ReadList(d.View, mux, api.PathDisks, listKind, List)
-	all := mux.Handlers["GET "+api.PathDisks]
-	mux.HandleFunc("GET "+api.PathDisks, func(w http.ResponseWriter, r *http.Request) {
-		by, _ := callerOf(httpapi.CallerOf(r).Principal, "")
-		own := httpapi.Handler(func(r *http.Request) (any, error) { return d.listFor(r, by) })
-		switch {
-		case !by.HasToken():
-			all.ServeHTTP(w, r)
-		case d.Format() < storage.FormatWithTenants:
-			own.ServeHTTP(w, r)
-		default:
-			mux.OnLeader(false, own).ServeHTTP(w, r)
-		}
-	})
+func (d *disks) placeList(_ context.Context, who api.Principal, _ api.None) (httpapi.Placement, error) {
+	switch by, _ := callerOf(who, ""); {
+	case !by.HasToken():
+		return httpapi.AsRead, nil
+	case d.Format() < storage.FormatWithTenants:
+		return httpapi.Placement{}, nil
+	}
+	return httpapi.AsChange, nil
+}
+
+func (d *disks) list(ctx context.Context, who api.Principal, _ api.None) (api.List[api.Disk], error) {
+	if by, _ := callerOf(who, ""); by.HasToken() {
+		return d.listFor(ctx, by)
+	}
+	p := d.View(ctx)
+	return httpapi.List(listKind, api.Status{Stale: p.Stale, Index: p.Index}, List(p)), nil
 }
 
 // List returns all disks, ordered by volume and host.
@@ -45,10 +45,10 @@ func List(p status.View) []api.Disk {
 
 // listFor returns the disks that a host or a tenant may see. It fails without quorum, because a
 // host discards its unwritten data when its disk is missing from the list.
-func (d *disks) listFor(r *http.Request, by storage.DiskCaller) (any, error) {
-	err := d.Current(r.Context())
+func (d *disks) listFor(ctx context.Context, by storage.DiskCaller) (api.List[api.Disk], error) {
+	err := d.Current(ctx)
 	if err != nil {
-		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show, on a node", "list disks: %v", err)
+		return api.List[api.Disk]{}, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show, on a node", "list disks: %v", err)
 	}
 	var items []api.Disk
 	var index uint64

@@ -8,7 +8,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -34,8 +33,10 @@ func New(deps feature.Deps, features func() []feature.Feature) feature.Feature {
 	return feature.Feature{
 		Problems: r.problems,
 		Routes: func(mux *httpapi.Router) {
-			mux.Read(api.PathErasures, func(req *http.Request) (any, error) { return r.current(req.Context()) })
-			mux.Change("POST "+api.PathErasures+"/resume", r.resume)
+			httpapi.Read(mux, api.RouteGetErasures, func(ctx context.Context, _ api.Principal, _ api.None) (api.Erasures, error) {
+				return r.current(ctx)
+			})
+			httpapi.Change(mux, api.RouteResumeErasure, r.resume)
 		},
 	}
 }
@@ -101,24 +102,20 @@ func unreported(p *status.View) string {
 		strings.Join(slices.Compact(nodes), ", ")
 }
 
-func (r *reviewer) resume(req *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ErasureResume](req)
-	if err != nil {
-		return nil, err
-	}
+func (r *reviewer) resume(ctx context.Context, _ api.Principal, q api.ErasureResume) (api.Done, error) {
 	var stored settings.Value
 	r.Cluster().Read(func(v machines.View) { stored, _ = v.Settings.Get(erasure.PauseSetting) })
-	list, err := r.current(req.Context())
+	list, err := r.current(ctx)
 	switch {
 	case err != nil:
-		return nil, err
+		return api.Done{}, err
 	case !list.Paused:
 		return api.Done{APIVersion: api.Version, Index: r.Cluster().Index(), Message: "automatic erasure is not paused"}, nil
 	case q.Plan != list.Plan:
-		return nil, api.Errorf(api.CodeConflict, erasure.ResumeCommand,
+		return api.Done{}, api.Errorf(api.CodeConflict, erasure.ResumeCommand,
 			"automatic erasure was not resumed, because the request does not confirm the current list of erasures")
 	}
-	res, err := r.Apply(req.Context(), settings.Delete{Key: erasure.PauseSetting, Version: stored.Version})
+	res, err := r.Apply(ctx, settings.Delete{Key: erasure.PauseSetting, Version: stored.Version})
 	if err == nil {
 		r.Event("erasure.resumed", fmt.Sprintf("an administrator has resumed automatic erasure; erasures that were waiting: %d",
 			len(list.Items)), map[string]any{"plan": list.Plan, "erasures": len(list.Items)})

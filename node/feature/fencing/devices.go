@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -27,8 +26,8 @@ func deviceOf(d fencing.Device) api.FenceDevice {
 	return x
 }
 
-func (fe *Fences) getDevices(r *http.Request) (any, error) {
-	p := fe.View(r.Context())
+func (fe *Fences) getDevices(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.FenceDevice], error) {
+	p := fe.View(ctx)
 	out := []api.FenceDevice{}
 	fe.Cluster().Read(func(v machines.View) {
 		for _, d := range v.Fencing.Devices() {
@@ -41,37 +40,33 @@ func (fe *Fences) getDevices(r *http.Request) (any, error) {
 
 // deviceSet adds or replaces a fence device. The agent must be installed on this node, because the
 // device's capabilities come from the agent's metadata and not from the administrator.
-func (fe *Fences) deviceSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.FenceDeviceSet](r)
-	if err != nil {
-		return nil, err
-	}
+func (fe *Fences) deviceSet(ctx context.Context, _ api.Principal, q api.FenceDeviceSet) (api.FenceDevice, error) {
 	old, exists := fe.Fencer.Device(q.Name)
 	if exists && !q.Replace {
-		return nil, api.Errorf(api.CodeExists, "clusteradm fence device list",
+		return api.FenceDevice{}, api.Errorf(api.CodeExists, "clusteradm fence device list",
 			"fence device %s already exists; use --replace to change it", q.Name)
 	}
 	for _, k := range q.Secret {
 		if _, given := q.Params[k]; !given {
-			return nil, api.Errorf(api.CodeUsage, "",
+			return api.FenceDevice{}, api.Errorf(api.CodeUsage, "",
 				"fence device %s: an option that is listed as secret has no value in params", q.Name)
 		}
 	}
-	md, err := fe.Fencer.Agents.Metadata(r.Context(), q.Agent)
+	md, err := fe.Fencer.Agents.Metadata(ctx, q.Agent)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage,
+		return api.FenceDevice{}, api.Errorf(api.CodeUsage,
 			"install the fence agent on "+fe.Self().Node+" (the leader) and on every node that may run it",
 			"fence device %s: cannot read the metadata of fence agent %s: %v", q.Name, q.Agent, err)
 	}
 	d, secret, err := NewDevice(md, q.Name, q.Agent, q.Params, q.Secret)
 	if err != nil {
-		return nil, err
+		return api.FenceDevice{}, err
 	}
 	if slices.Contains(fencing.Builtin, q.Agent) && md.Advertises(agent.ValidateAll) {
-		res, err := fe.Fencer.Agents.Run(r.Context(), agent.Request{Agent: q.Agent, Action: agent.ValidateAll, Params: q.Params,
+		res, err := fe.Fencer.Agents.Run(ctx, agent.Request{Agent: q.Agent, Action: agent.ValidateAll, Params: q.Params,
 			Secrets: slices.Collect(maps.Values(secret))})
 		if err != nil || !res.OK() {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add --help",
+			return api.FenceDevice{}, api.Errorf(api.CodeUsage, "clusteradm fence device add --help",
 				"fence device %s: %s", q.Name, cmp.Or(res.Why, fmt.Sprint(err)))
 		}
 	}
@@ -81,13 +76,13 @@ func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 		maps.Copy(options, secret)
 		d.Timeout = selffence.NewSBDAgent(fe.Config, fe.Self().Node, fe.Clock).Limit(options)
 	}
-	if err := fe.Seal(r.Context(), &d, secret); err != nil {
-		return nil, err
+	if err := fe.Seal(ctx, &d, secret); err != nil {
+		return api.FenceDevice{}, err
 	}
-	res, err := fe.Apply(r.Context(), fencing.DeviceSet{Device: d, Version: old.Changed})
+	res, err := fe.Apply(ctx, fencing.DeviceSet{Device: d, Version: old.Changed})
 	nd, err := httpapi.Value[fencing.Device](res, err)
 	if err != nil {
-		return nil, err
+		return api.FenceDevice{}, err
 	}
 	return deviceOf(nd), nil
 }
@@ -145,8 +140,8 @@ func (fe *Fences) Seal(ctx context.Context, d *fencing.Device, secret map[string
 	return err
 }
 
-func (fe *Fences) deviceDelete(r *http.Request) (any, error) {
-	name := r.PathValue("name")
-	res, err := fe.Apply(r.Context(), fencing.DeviceDelete{Name: name})
+func (fe *Fences) deviceDelete(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
+	res, err := fe.Apply(ctx, fencing.DeviceDelete{Name: name})
 	return httpapi.Done(res, err, "fence device "+name+" deleted")
 }

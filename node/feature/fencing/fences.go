@@ -6,7 +6,6 @@ package fencing
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -26,32 +25,25 @@ func New(deps feature.Deps, fencer *Fencer) *Fences { return &Fences{Deps: deps,
 func (fe *Fences) Feature() feature.Feature {
 	return feature.Feature{
 		Routes:         fe.routes,
-		NodeRoutes:     nodeRoutes,
 		WorkerRequests: feature.All(fe.ApplyTargetAck, ipc.CutAck),
 		Loops:          feature.Loops(fe.Fencer.Execute, fe.Fencer.KeepUnfenced, fe.emitFenceEvents),
 	}
 }
 
-// nodeRoutes are the routes that nodes call on each other.
-var nodeRoutes = []api.Route{
-	{Method: "POST", Path: PathEnd, Who: api.ForMembers, In: fencing.FenceEnd{}, Out: api.Done{}},
-	{Method: "POST", Path: pathUnfence, Who: api.ForMembers, In: api.Unfence{}, Out: api.FenceTested{}},
-}
-
 // routes registers the handlers for fence devices, methods and operator-requested fences.
 func (fe *Fences) routes(mux *httpapi.Router) {
-	feature.ReadList(fe.View, mux, api.PathFence, "FenceList", status.Fences)
-	mux.Read(api.PathFenceHistory, fe.getHistory)
-	mux.Change("POST "+api.PathFenceAck, fe.ack)
-	mux.Read(api.PathFenceDevices, fe.getDevices)
-	mux.Change("POST "+api.PathFenceDevices, fe.deviceSet)
-	mux.Change("DELETE "+api.PathFenceDevices+"/{name}", fe.deviceDelete)
-	mux.Read(api.PathFenceMethods, fe.getMethods)
-	mux.Change("POST "+api.PathFenceMethods, fe.methodsSet)
-	mux.Change("POST "+api.PathFenceRun, fe.run)
-	mux.Change("POST "+api.PathFenceTest, fe.test)
-	mux.Change("POST "+api.PathFenceUnfence, fe.unfenceNode)
+	feature.ReadList(fe.View, mux, api.RouteListFences, "FenceList", status.Fences)
+	httpapi.Read(mux, api.RouteListFenceHistory, fe.getHistory)
+	httpapi.Change(mux, api.RouteConfirmFence, fe.ack)
+	httpapi.Read(mux, api.RouteListFenceDevices, fe.getDevices)
+	httpapi.Change(mux, api.RouteSetFenceDevice, fe.deviceSet)
+	httpapi.Change(mux, api.RouteDeleteFenceDevice, fe.deviceDelete)
+	httpapi.Read(mux, api.RouteListFenceMethods, fe.getMethods)
+	httpapi.Change(mux, api.RouteSetFenceMethods, fe.methodsSet)
+	httpapi.Change(mux, api.RouteRunFence, fe.run)
+	httpapi.Change(mux, api.RouteTestFence, fe.test)
+	httpapi.Change(mux, api.RouteUnfence, fe.unfenceNode)
 
-	mux.Change("POST "+PathEnd, fe.attemptEnded)
-	mux.Handle("POST "+pathUnfence, httpapi.Handler(fe.unfenceHere))
+	httpapi.Change(mux, routeEnd, fe.attemptEnded)
+	httpapi.Direct(mux, routeUnfence, fe.unfenceHere)
 }

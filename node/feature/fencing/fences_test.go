@@ -3,8 +3,6 @@ package fencing
 import (
 	"encoding/json"
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -85,9 +83,8 @@ func TestManualConfirmationFreesServices(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	body := `{"node": "n2", "confirm": "n2", "operator": "op", "reason": "it burnt"}`
-	if _, err := fe.ack(httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.PathFenceAck,
-		strings.NewReader(body))); err != nil {
+	q := api.FenceAck{Node: "n2", Confirm: "n2", Operator: "op", Reason: "it burnt"}
+	if _, err := fe.ack(t.Context(), api.Principal{}, q); err != nil {
 		t.Fatal(err)
 	}
 	fe.Cluster().Read(func(v machines.View) {
@@ -96,7 +93,7 @@ func TestManualConfirmationFreesServices(t *testing.T) {
 		}
 	})
 
-	_, err := fe.ack(httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.PathFenceAck, strings.NewReader(body)))
+	_, err := fe.ack(t.Context(), api.Principal{}, q)
 	if !errors.Is(err, fsm.ErrNoOpenFence) || !strings.Contains(err.Error(), "already fenced") {
 		t.Errorf("a second confirmation: %v", err)
 	}
@@ -122,8 +119,7 @@ func TestManualConfirmationReleasesInitiators(t *testing.T) {
 		t.Fatal(err)
 	}
 	confirm := func() error {
-		_, err := fe.ack(httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.PathFenceAck,
-			strings.NewReader(`{"node": "n2", "confirm": "n2", "operator": "op"}`)))
+		_, err := fe.ack(t.Context(), api.Principal{}, api.FenceAck{Node: "n2", Confirm: "n2", Operator: "op"})
 		return err
 	}
 	if err := confirm(); err != nil {

@@ -2,7 +2,6 @@ package fencing
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -41,9 +40,9 @@ func (fe *Fences) emitFenceEvents(ctx context.Context) {
 	}
 }
 
-func (fe *Fences) getHistory(r *http.Request) (any, error) {
+func (fe *Fences) getHistory(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.FenceEvent], error) {
 	out := []api.FenceEvent{}
-	p := fe.View(r.Context())
+	p := fe.View(ctx)
 	for _, h := range p.History {
 		out = append(out, status.FenceEvent(h))
 	}

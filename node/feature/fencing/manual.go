@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"go.uber.org/zap"
 
@@ -20,18 +19,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
-func (fe *Fences) ack(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.FenceAck](r)
-	if err != nil {
-		return nil, err
-	}
+func (fe *Fences) ack(ctx context.Context, _ api.Principal, q api.FenceAck) (api.Done, error) {
 	if q.Confirm != "absolutely" && q.Confirm != q.Node {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
 			"confirm with the word absolutely or the node's name: if the node is still running, "+
 				"it will corrupt the data that the other nodes recover")
 	}
 	if q.Operator == "" {
-		return nil, api.Errorf(api.CodeUsage, "",
+		return api.Done{}, api.Errorf(api.CodeUsage, "",
 			"the request has no operator: a name is required to record who confirmed the action")
 	}
 	if q.Reason == "" {
@@ -41,26 +36,26 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	fe.Cluster().Read(func(v machines.View) { opens = v.Fencing.OpenFences() })
 	open, err := manual.Find(opens, q.Node)
 	if err != nil {
-		if d, taken, werr := fe.confirmFencedNode(r.Context(), q); taken {
+		if d, taken, werr := fe.confirmFencedNode(ctx, q); taken {
 			return d, werr
 		}
 		if rec, _ := fe.Record(q.Node); rec.Status == members.Fenced {
-			return nil, &fsm.Error{Kind: fsm.KindNoOpenFence, Op: "fence_manual", Object: q.Node,
+			return api.Done{}, &fsm.Error{Kind: fsm.KindNoOpenFence, Op: "fence_manual", Object: q.Node,
 				Why:  "the node has no open fence, because it is already fenced; it rejoins after a reboot",
 				Next: "run clusteradm fence history"}
 		}
-		return nil, err
+		return api.Done{}, err
 	}
 	if q.Epoch != 0 && q.Epoch != open.Epoch {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
 			"%s rejoined and was lost again in the meantime, so this confirmation is out of date", q.Node)
 	}
 	rec, err := manual.Record(open, q.Operator, q.Reason, fe.Clock.Wall())
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	fe.Cluster().Read(func(v machines.View) { rec.Evidence.Pending = drive.Pending(v, open.Node) })
-	res, err := fe.Apply(r.Context(), rec)
+	res, err := fe.Apply(ctx, rec)
 	return httpapi.Done(res, err,
 		fmt.Sprintf("node %s (incarnation %d, epoch %d) is now considered fenced, as confirmed by %s", q.Node,
 			open.Incarnation, open.Epoch, q.Operator))
@@ -72,7 +67,7 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 // continue a volume on a replica that may be missing writes, and to free a service that the node
 // could not stop. It also releases the node's additional initiator names. taken is false if nothing
 // is waiting for the confirmation.
-func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d any, taken bool, err error) {
+func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d api.Done, taken bool, err error) {
 	var rec members.Record
 	var said storage.Worker
 	var known bool
@@ -84,22 +79,22 @@ func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d any,
 	waited := rec.Roles.Storage && (!known || said.Incarnation != "")
 	revoked := len(rec.RevokedInitiators) > 0 && !rec.InitiatorsReleased
 	if rec.Status != members.Fenced || !waited && len(owned) == 0 && !revoked {
-		return nil, false, nil
+		return api.Done{}, false, nil
 	}
 	if q.Epoch != 0 && q.Epoch != rec.EvictEpoch {
-		return nil, true, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+		return api.Done{}, true, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
 			"%s rejoined and was lost again in the meantime, so this confirmation is out of date", q.Node)
 	}
 	var res fsm.Result
 	for _, s := range owned {
 		if res, err = fe.Apply(ctx,
 			service.Release{Name: s.Name, Seq: s.Seq, By: q.Operator, Reason: q.Reason}); err != nil || res.Err != nil {
-			return nil, true, errors.Join(err, res.Err)
+			return api.Done{}, true, errors.Join(err, res.Err)
 		}
 	}
 	if revoked {
 		if res, err = fe.Apply(ctx, members.ReleaseInitiators{Node: q.Node, Epoch: rec.EvictEpoch}); err != nil || res.Err != nil {
-			return nil, true, errors.Join(err, res.Err)
+			return api.Done{}, true, errors.Join(err, res.Err)
 		}
 	}
 	if waited {

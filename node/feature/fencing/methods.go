@@ -3,7 +3,6 @@ package fencing
 import (
 	"context"
 	"fmt"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
@@ -27,8 +26,8 @@ func MethodsOf(w fencing.Ways) api.FenceMethods {
 	return out
 }
 
-func (fe *Fences) getMethods(r *http.Request) (any, error) {
-	p := fe.View(r.Context())
+func (fe *Fences) getMethods(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.FenceMethods], error) {
+	p := fe.View(ctx)
 	out := []api.FenceMethods{}
 	fe.Cluster().Read(func(v machines.View) {
 		for _, n := range v.Members.State().List() {
@@ -41,13 +40,9 @@ func (fe *Fences) getMethods(r *http.Request) (any, error) {
 
 // methodsSet sets the fence methods of a node. It first expands them into a plan, so that an
 // unusable method is rejected now instead of failing when a node has to be fenced.
-func (fe *Fences) methodsSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.FenceMethods](r)
-	if err != nil {
-		return nil, err
-	}
+func (fe *Fences) methodsSet(ctx context.Context, _ api.Principal, q api.FenceMethods) (api.FenceMethods, error) {
 	if _, known := fe.Record(q.Node); !known {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
+		return api.FenceMethods{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
 	var have fencing.Ways
 	var devices []fencing.Device
@@ -59,7 +54,7 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 			use, secret := KeepPasswords(
 				fencing.Use{Device: u.Device, Plug: u.Plug, Params: u.Params, Action: u.Action, Delay: u.DelayNS}, have)
 			if len(secret) > 0 {
-				return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add",
+				return api.FenceMethods{}, api.Errorf(api.CodeUsage, "clusteradm fence device add",
 					"fence method %s of %s: option %s is a secret and must be set on the fence device, "+
 						"where it is stored encrypted", x.Name, q.Node, secret[0])
 			}
@@ -68,12 +63,12 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 		w.Ways = append(w.Ways, y)
 	}
 	if _, err := drive.PlanOf(w, devices); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm fence device list", "%v", err)
+		return api.FenceMethods{}, api.Errorf(api.CodeUsage, "clusteradm fence device list", "%v", err)
 	}
-	res, err := fe.Apply(r.Context(), fencing.WaysSet{Ways: w, Version: have.Changed})
+	res, err := fe.Apply(ctx, fencing.WaysSet{Ways: w, Version: have.Changed})
 	nw, err := httpapi.Value[fencing.Ways](res, err)
 	if err != nil {
-		return nil, err
+		return api.FenceMethods{}, err
 	}
 	return MethodsOf(nw), nil
 }

@@ -3,7 +3,6 @@ package fencing
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -18,39 +17,35 @@ import (
 )
 
 // run evicts a live node at an operator's request. The node is then fenced like a failed one.
-func (fe *Fences) run(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.FenceRun](r)
-	if err != nil {
-		return nil, err
-	}
+func (fe *Fences) run(ctx context.Context, _ api.Principal, q api.FenceRun) (api.Done, error) {
 	if q.Confirm != q.Node || q.Node == "" {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm fence run "+q.Node+" --confirm "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm fence run "+q.Node+" --confirm "+q.Node,
 			"fencing %s stops everything that runs on it: repeat the node's name to confirm", q.Node)
 	}
 	rec, known := fe.Record(q.Node)
 	switch {
 	case !known:
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
-	case q.Node == fe.Self().Node && r.Header.Get(httpapi.Forwarded) != "":
-		return nil, fe.stepDownForFence()
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
+	case q.Node == fe.Self().Node && httpapi.Forwarder(ctx) != "":
+		return api.Done{}, fe.stepDownForFence()
 	case q.KeepOut && q.Node != fe.Self().Node:
-		res, err := fe.keepOut(r.Context(), q)
+		res, err := fe.keepOut(ctx, q)
 		if err != nil || !rec.Active() {
 			return httpapi.Done(res, err, fmt.Sprintf("node %s is %s and blocked from rejoining", rec.Name, rec.Status))
 		}
 	case !rec.Active():
-		return nil, api.Errorf(api.CodeConflict,
+		return api.Done{}, api.Errorf(api.CodeConflict,
 			"clusteradm fence_manual "+q.Node+", after you have verified that the node is powered off",
 			"%s is already %s", q.Node, rec.Status)
 	case q.Node == fe.Self().Node:
-		return nil, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node,
 			"%s is the cluster leader and cannot fence itself", q.Node)
 	}
 	reason := "an operator requested fencing"
 	if q.Reason != "" {
 		reason += ": " + q.Reason
 	}
-	res, err := fe.Lead.Evict(r.Context(), localnode.MemberOf(&rec), reason)
+	res, err := fe.Lead.Evict(ctx, localnode.MemberOf(&rec), reason)
 	return httpapi.Done(res, err,
 		fmt.Sprintf("node %s (incarnation %d) is evicted and being fenced", rec.Name, rec.Incarnation))
 }
@@ -69,46 +64,40 @@ func (fe *Fences) stepDownForFence() error {
 		"%s is the leader and cannot be fenced until another node has taken over leadership", fe.Self().Node)
 }
 
+var routeEnd = httpapi.NodeRoute[fencing.FenceEnd, api.Done]("POST", PathEnd, api.ForMembers)
+
 // attemptEnded records the result that an executor reports for the attempt that was assigned to it.
-func (fe *Fences) attemptEnded(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[fencing.FenceEnd](r)
-	if err != nil {
-		return nil, err
-	}
-	c := httpapi.CallerOf(r)
+func (fe *Fences) attemptEnded(ctx context.Context, _ api.Principal, q fencing.FenceEnd) (api.Done, error) {
+	c := httpapi.CallerOf(ctx)
 	for _, a := range fe.Fencer.Attempts() {
 		if a.ID == q.Attempt && (c.Local || a.Executor != c.ID.Name) {
-			return nil, api.Errorf(api.CodeDenied, "", "fence attempt %d is assigned to %s, not to %v", a.ID, a.Executor, c)
+			return api.Done{}, api.Errorf(api.CodeDenied, "", "fence attempt %d is assigned to %s, not to %v", a.ID, a.Executor, c)
 		}
 	}
 	if q.Outcome == fencing.Abandoned {
-		return nil, api.Errorf(api.CodeDenied, "", "only the leader may abandon a fence attempt")
+		return api.Done{}, api.Errorf(api.CodeDenied, "", "only the leader may abandon a fence attempt")
 	}
-	res, err := fe.Apply(r.Context(), q)
+	res, err := fe.Apply(ctx, q)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: res.Index}, nil
 }
 
 // test queries every fence device of a node without changing anything. It runs the status action,
 // or monitor for a device that has no status. It runs on the leader.
-func (fe *Fences) test(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.FenceTest](r)
-	if err != nil {
-		return nil, err
-	}
+func (fe *Fences) test(ctx context.Context, _ api.Principal, q api.FenceTest) (api.FenceTested, error) {
 	if _, known := fe.Record(q.Node); !known {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
+		return api.FenceTested{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
 	var ways fencing.Ways
 	fe.Cluster().Read(func(v machines.View) { ways = v.Fencing.Ways(q.Node) })
 	out := api.FenceTested{APIVersion: api.Version, Node: q.Node, OK: true, By: fe.Self().Node, Results: []api.FenceTestResult{
 		{Method: string(fencing.Target), OK: true, Text: fe.targetTest(q.Node)}}}
 	for _, w := range ways.Ways {
-		steps, err := fe.Fencer.Steps(r.Context(), fencing.Attempt{Node: q.Node, Device: w.Name})
+		steps, err := fe.Fencer.Steps(ctx, fencing.Attempt{Node: q.Node, Device: w.Name})
 		if err != nil {
-			return nil, err
+			return api.FenceTested{}, err
 		}
 		seen := map[string]bool{}
 		for _, s := range steps {
@@ -117,7 +106,7 @@ func (fe *Fences) test(r *http.Request) (any, error) {
 			} else {
 				seen[id] = true
 			}
-			res := fe.testStep(r.Context(), q.Node, s)
+			res := fe.testStep(ctx, q.Node, s)
 			res.Method = w.Name
 			out.OK = out.OK && res.OK
 			out.Results = append(out.Results, res)

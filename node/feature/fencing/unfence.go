@@ -2,7 +2,6 @@ package fencing
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
@@ -20,8 +19,12 @@ import (
 // pathUnfence is the internal route that makes a member unfence itself.
 const pathUnfence = "/v1/cluster/unfence"
 
+var routeUnfence = httpapi.NodeRoute[api.None, api.FenceTested]("POST", pathUnfence, api.ForMembers)
+
 // unfenceHere handles the part of unfenceNode that runs on the member itself.
-func (fe *Fences) unfenceHere(r *http.Request) (any, error) { return fe.unfenceReply(r.Context()) }
+func (fe *Fences) unfenceHere(ctx context.Context, _ api.Principal, _ api.None) (api.FenceTested, error) {
+	return fe.unfenceReply(ctx)
+}
 
 func (fe *Fences) unfenceReply(ctx context.Context) (api.FenceTested, error) {
 	me := fe.Self().Node
@@ -34,46 +37,43 @@ func (fe *Fences) unfenceReply(ctx context.Context) (api.FenceTested, error) {
 
 // unfenceNode lifts the bar on a node that is kept out. If the node is an active member, it also
 // makes the node unfence itself on its devices.
-func (fe *Fences) unfenceNode(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.Unfence](r)
-	if err != nil {
-		return nil, err
-	}
+func (fe *Fences) unfenceNode(ctx context.Context, _ api.Principal, q api.Unfence) (api.FenceTested, error) {
 	me := fe.Self().Node
 	if q.Node == "" {
-		if q.Node = r.Header.Get(httpapi.Forwarded); q.Node == "" {
+		if q.Node = httpapi.Forwarder(ctx); q.Node == "" {
 			q.Node = me
 		}
 	}
 	rec, known := fe.Record(q.Node)
 	if !known {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
+		return api.FenceTested{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
 	out := api.FenceTested{APIVersion: api.Version, Node: q.Node, By: me, OK: true, Results: []api.FenceTestResult{}}
 	if h, held := fe.held(q.Node); held {
-		if _, err := fe.Apply(r.Context(),
+		if _, err := fe.Apply(ctx,
 			fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, In: true, By: operatorOf(q.Operator)}); err != nil {
-			return nil, err
+			return api.FenceTested{}, err
 		}
 		out.Results = append(out.Results, api.FenceTestResult{Method: "admission", OK: true,
 			Text: "the node may rejoin; it had been blocked by " + h.By})
 	}
 	switch {
 	case !rec.Active() && len(out.Results) == 0:
-		return nil, api.Errorf(api.CodeConflict, "systemctl start clusterd, on "+q.Node,
+		return api.FenceTested{}, api.Errorf(api.CodeConflict, "systemctl start clusterd, on "+q.Node,
 			"%s is %s and is not blocked from rejoining; it rejoins automatically when its clusterd runs", q.Node, rec.Status)
 	case !rec.Active():
 		return out, nil
 	}
 	var did api.FenceTested
+	var err error
 	if q.Node == me {
-		did, err = fe.unfenceReply(r.Context())
+		did, err = fe.unfenceReply(ctx)
 	} else {
-		did, err = api.Post[api.FenceTested](r.Context(),
+		did, err = api.Post[api.FenceTested](ctx,
 			fe.Client(localnode.Peer{Name: rec.Name, API: rec.Addresses.API}), pathUnfence, api.Unfence{})
 	}
 	if err != nil {
-		return nil, err
+		return api.FenceTested{}, err
 	}
 	out.By, out.OK, out.Results = q.Node, did.OK, append(out.Results, did.Results...)
 	return out, nil

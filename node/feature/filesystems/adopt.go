@@ -3,13 +3,10 @@ package filesystems
 import (
 	"cmp"
 	"context"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -18,25 +15,24 @@ import (
 const formatWithAdoption = 4
 
 // adopt records a filesystem on an existing volume. One of its hosts then reads and prepares it.
-func (f *filesystems) adopt(req *http.Request, all records) (any, error) {
-	q, err := httpapi.Decode[api.FilesystemAdopt](req)
-	if err := cmp.Or(err, localnode.RequireFormat(f.Format(), formatWithAdoption, "fs adopt")); err != nil {
-		return nil, err
-	}
-	v := f.Storage().VolumeByName(req.PathValue("name"))
+func (f *filesystems) adopt(ctx context.Context, _ api.Principal, req api.Named[api.FilesystemAdopt],
+	all records) (api.ManagedFilesystem, error) {
+	q := req.Body
+	v := f.Storage().VolumeByName(req.Name)
 	if v == nil {
-		return nil, status.VolumeNotFound(req.PathValue("name"))
+		return api.ManagedFilesystem{}, status.VolumeNotFound(req.Name)
 	}
 	if !validName.MatchString(v.Name) || v.Owner != "" {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm volume rename "+v.Name+" NAME, or clone the volume without a tenant",
+		return api.ManagedFilesystem{}, api.Errorf(api.CodeRefused, "clusteradm volume rename "+v.Name+" NAME, or clone the volume without a tenant",
 			"cannot adopt volume %s: it must not belong to a tenant, and its name must be 1 to 30 letters, digits, '-' or '_'", v.Name)
 	}
 	wanted := api.FilesystemCreate{Name: v.Name, Mount: q.Mount, Options: q.Options, Hosts: q.Hosts}
 	if err := validateMount(&wanted, "adopt"); err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
-	ctx, r := req.Context(), all[v.Name]
+	r := all[v.Name]
 	var warning string
+	var err error
 	switch other, _ := f.recordOf(v); {
 	case r == nil && other == "":
 		if r, warning, err = f.adoptedRecord(ctx, all, v, &wanted); err == nil {
@@ -51,7 +47,7 @@ func (f *filesystems) adopt(req *http.Request, all records) (any, error) {
 		err = r.checkRepeated(&wanted)
 	}
 	if err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	return f.request(ctx, v.Name, (*record).mountOnAllHosts, warning, thinWarning(v))
 }

@@ -54,15 +54,7 @@ type filesystems struct {
 func New(deps feature.Deps, admin *volumes.Admin) (feature.Feature, feature.ManagedFilesystems) {
 	f := &filesystems{Deps: deps, volumes: admin, changing: make(chan struct{}, 1), agent: newAgent(deps.Base)}
 	return feature.Feature{
-		Routes: f.routes,
-		NodeRoutes: []api.Route{
-			{Method: "POST", Path: pathCheck, Who: api.ForMembers, In: checkRequest{}, Out: checkResult{},
-				Text: "lists what keeps the node from mounting a filesystem"},
-			{Method: "POST", Path: pathFreeze, Who: api.ForMembers, In: freezeRequest{}, Out: api.Done{},
-				Text: "syncs, freezes or thaws a filesystem for a snapshot"},
-			{Method: "GET", Path: pathShutdown, Who: api.ForMembers, Out: shutdownState{},
-				Text: "reports whether the node is shutting down and still needs the cluster to unmount"},
-		},
+		Routes:     f.routes,
 		Name:       reportKey,
 		NodeReport: f.agent.report,
 		Loops:      feature.Loops(f.agent.run, f.thawOverdue),

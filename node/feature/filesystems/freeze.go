@@ -3,7 +3,6 @@ package filesystems
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -140,15 +139,16 @@ func (f *filesystems) freezeOn(ctx context.Context, node, step string, q freezeR
 	return nil
 }
 
-func (f *filesystems) freezeHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[freezeRequest](r)
-	if leader, _ := f.Leader(); err == nil && q.Step != freezeEnd { // a former leader may end its own attempt
-		err = httpapi.AsItself(r, leader.Name)
+// routeFreeze syncs, freezes or thaws a filesystem for a snapshot.
+var routeFreeze = httpapi.NodeRoute[freezeRequest, api.Done]("POST", pathFreeze, api.ForMembers)
+
+func (f *filesystems) freezeHandler(ctx context.Context, _ api.Principal, q freezeRequest) (api.Done, error) {
+	if leader, _ := f.Leader(); q.Step != freezeEnd { // a former leader may end its own attempt
+		if err := httpapi.AsItself(ctx, leader.Name); err != nil {
+			return api.Done{}, err
+		}
 	}
-	if err == nil {
-		err = f.freezeHere(r.Context(), q)
-	}
-	return api.Done{APIVersion: api.Version}, err
+	return api.Done{APIVersion: api.Version}, f.freezeHere(ctx, q)
 }
 
 func (f *filesystems) freezeHere(ctx context.Context, q freezeRequest) error {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -34,36 +33,37 @@ const (
 )
 
 func (f *filesystems) routes(mux *httpapi.Router) {
-	const one = api.PathManagedFilesystems + "/{name}"
-	feature.ReadList(f.View, mux, api.PathManagedFilesystems, "ManagedFilesystemList", f.list)
-	mux.Read(one, func(r *http.Request) (any, error) { return f.show(r.PathValue("name")) })
-	mux.Change("POST "+api.PathManagedFilesystems, f.exclusively(f.create))
-	mux.Change("POST "+one+"/adopt", f.exclusively(f.adopt))
-	mux.Change("POST "+one+"/grow", f.exclusively(f.grow))
-	mux.Change("POST "+one+"/hosts", f.exclusively(f.changeHost))
-	mux.Change("POST "+one+"/retire", f.exclusively(f.retire))
-	mux.Change("DELETE "+one, f.exclusively(f.remove))
-	mux.Handle("POST "+pathCheck, httpapi.Handler(f.checkHandler))
-	mux.Handle("POST "+pathFreeze, httpapi.Handler(f.freezeHandler))
-	mux.Handle("GET "+pathShutdown, httpapi.Handler(f.shutdownHandler))
+	feature.ReadList(f.View, mux, api.RouteListManagedFilesystems, "ManagedFilesystemList", f.list)
+	httpapi.Read(mux, api.RouteGetFilesystem, func(_ context.Context, _ api.Principal, req api.ByName) (api.ManagedFilesystem, error) {
+		return f.show(req.Name)
+	})
+	httpapi.Change(mux, api.RouteCreateFilesystem, exclusively(f, f.create))
+	httpapi.Change(mux, api.RouteAdoptFilesystem, exclusively(f, f.adopt))
+	httpapi.Change(mux, api.RouteGrowFilesystem, exclusively(f, f.grow))
+	httpapi.Change(mux, api.RouteChangeFilesystemHost, exclusively(f, f.changeHost))
+	httpapi.Change(mux, api.RouteRetireFilesystem, exclusively(f, f.retire))
+	httpapi.Change(mux, api.RouteRemoveFilesystem, exclusively(f, f.remove))
+	httpapi.Direct(mux, routeCheck, f.checkHandler)
+	httpapi.Direct(mux, routeFreeze, f.freezeHandler)
+	httpapi.Direct(mux, routeShutdown, f.shutdownHandler)
 }
 
 // exclusively returns a handler that calls h with the current records, for one request at a time.
-func (f *filesystems) exclusively(h func(*http.Request, records) (any, error)) httpapi.Handler {
-	return func(r *http.Request) (any, error) {
-		unlock, err := f.lock(r.Context())
+func exclusively[Q, R any](f *filesystems, h func(context.Context, api.Principal, Q, records) (R, error)) httpapi.Func[Q, R] {
+	return func(ctx context.Context, who api.Principal, q Q) (none R, _ error) {
+		unlock, err := f.lock(ctx)
 		if err != nil {
-			return nil, err
+			return none, err
 		}
 		defer unlock()
-		if err := f.Current(r.Context()); err != nil {
-			return nil, err
+		if err := f.Current(ctx); err != nil {
+			return none, err
 		}
 		all, err := stored.Get(f)
 		if err != nil {
-			return nil, err
+			return none, err
 		}
-		return h(r, all)
+		return h(ctx, who, q, all)
 	}
 }
 
@@ -107,7 +107,8 @@ func (f *filesystems) show(name string, warnings ...string) (out api.ManagedFile
 }
 
 // request commits an operator's change of one record, and returns the filesystem.
-func (f *filesystems) request(ctx context.Context, name string, change func(*record), warnings ...string) (any, error) {
+func (f *filesystems) request(ctx context.Context, name string, change func(*record),
+	warnings ...string) (api.ManagedFilesystem, error) {
 	_, err := f.update(ctx, func(all records) error {
 		r, err := all.find(name)
 		if err == nil {
@@ -117,23 +118,21 @@ func (f *filesystems) request(ctx context.Context, name string, change func(*rec
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	return f.show(name, warnings...)
 }
 
 // create commits the record before it creates the volume, so that a repeated request finds the
 // volume by the record's ID and never adopts another volume.
-func (f *filesystems) create(req *http.Request, all records) (any, error) {
-	q, err := httpapi.Decode[api.FilesystemCreate](req)
-	if err == nil {
-		err = validateCreate(&q)
-	}
+func (f *filesystems) create(ctx context.Context, who api.Principal, q api.FilesystemCreate,
+	all records) (api.ManagedFilesystem, error) {
+	err := validateCreate(&q)
 	if err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	q.Size = (min(q.Size, volumes.MaxSize+1) + 511) / 512 * 512
-	ctx, r := req.Context(), all[q.Name]
+	r := all[q.Name]
 	var hostWarning, volumeWarning string
 	if r != nil {
 		err = r.checkRepeated(&q)
@@ -141,27 +140,27 @@ func (f *filesystems) create(req *http.Request, all records) (any, error) {
 		_, err = f.update(ctx, func(all records) error { all[q.Name] = r; return nil })
 	}
 	if err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	if r.Volume == "" {
 		create := f.volumes.CreateVolume
 		if q.Reserved == nil {
 			create = f.volumes.CreateReservableVolume
 		}
-		volumeWarning, err = create(req,
+		volumeWarning, err = create(ctx, who,
 			api.VolumeCreate{Name: q.Name, Size: r.Format.Size, Replicas: r.Replicas, RequestID: r.ID.String(),
 				Reserved: q.Reserved != nil && *q.Reserved})
 		if err != nil {
 			f.undoCreate(ctx, q.Name)
 			if e := httpapi.Error(err); e.Code == api.CodeTimeout {
-				return nil, api.Errorf(e.Code, "repeat the command, which continues where it stopped", "%s", e.Message)
+				return api.ManagedFilesystem{}, api.Errorf(e.Code, "repeat the command, which continues where it stopped", "%s", e.Message)
 			}
-			return nil, err
+			return api.ManagedFilesystem{}, err
 		}
 	}
 	var reserveWarning string
 	if q.Reserved == nil && r.Size == 0 { // not if the request is repeated for a finished filesystem
-		reserveWarning = f.volumes.ReserveByDefault(req, r.ID.String())
+		reserveWarning = f.volumes.ReserveByDefault(ctx, r.ID.String())
 	}
 	return f.request(ctx, q.Name, (*record).mountOnAllHosts, hostWarning, volumeWarning, reserveWarning)
 }
@@ -282,15 +281,13 @@ func errRemoving(name string) error {
 }
 
 // grow resizes the volume. The leader task and the agents then grow the filesystem.
-func (f *filesystems) grow(req *http.Request, all records) (any, error) {
-	q, err := httpapi.Decode[api.FilesystemGrow](req)
-	if err != nil {
-		return nil, err
-	}
-	name := req.PathValue("name")
+func (f *filesystems) grow(ctx context.Context, who api.Principal, req api.Named[api.FilesystemGrow],
+	all records) (api.ManagedFilesystem, error) {
+	q := req.Body
+	name := req.Name
 	r, err := all.find(name)
 	if err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	var warning string
 	switch v := f.observe(nil).volume(r); {
@@ -307,12 +304,12 @@ func (f *filesystems) grow(req *http.Request, all records) (any, error) {
 		err = api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
 			"filesystem %s has %s, and GFS2 grows by at least %d MiB", name, status.Bytes(r.Size), ondisk.MinRGMB)
 	default:
-		warning, err = f.volumes.ResizeVolume(req, v, q.Size)
+		warning, err = f.volumes.ResizeVolume(ctx, who, v, q.Size)
 	}
 	if err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
-	return f.request(req.Context(), name, func(*record) {}, warning)
+	return f.request(ctx, name, func(*record) {}, warning)
 }
 
 // sameSizeWarning returns the warning for a request to grow to the size that the volume already has.
@@ -324,34 +321,32 @@ func (r *record) sameSizeWarning(name string, size int64) string {
 	return "filesystem " + name + " already has " + status.Bytes(size) + ", so nothing changes"
 }
 
-func (f *filesystems) changeHost(req *http.Request, all records) (any, error) {
-	q, err := httpapi.Decode[api.FilesystemHostChange](req)
-	if err != nil {
-		return nil, err
-	}
-	ctx, name, c := req.Context(), req.PathValue("name"), f.observe(nil)
+func (f *filesystems) changeHost(ctx context.Context, _ api.Principal, req api.Named[api.FilesystemHostChange],
+	all records) (api.ManagedFilesystem, error) {
+	q := req.Body
+	name, c := req.Name, f.observe(nil)
 	r, err := all.find(name)
 	switch {
 	case err != nil:
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	case (q.Add == "") == (q.Remove == ""):
-		return nil, api.Errorf(api.CodeUsage, "", "exactly one of the fields add and remove must be set")
+		return api.ManagedFilesystem{}, api.Errorf(api.CodeUsage, "", "exactly one of the fields add and remove must be set")
 	case q.Remove != "" && c.members.Members[q.Remove] == nil:
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm fs show "+name, "node %.130q not found", q.Remove)
+		return api.ManagedFilesystem{}, api.Errorf(api.CodeNotFound, "clusteradm fs show "+name, "node %.130q not found", q.Remove)
 	case q.Remove != "":
 		return f.request(ctx, name, func(r *record) { r.removeHost(q.Remove) })
 	case c.volume(r) == nil:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s has no volume", name)
+		return api.ManagedFilesystem{}, api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s has no volume", name)
 	}
 	if err := checkHosts(all, c, name, r.Mount, []string{q.Add}); err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	if err := f.checkServices(r, c.volume(r), []string{q.Add}); err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	warning, err := f.checkPrerequisites(ctx, c, []string{q.Add}, checkRequest{WWID: wwidOf(c.volume(r)), Mount: r.Mount})
 	if err != nil {
-		return nil, err
+		return api.ManagedFilesystem{}, err
 	}
 	return f.request(ctx, name, func(r *record) {
 		r.Removing, r.KeepVolume = false, false
@@ -359,46 +354,44 @@ func (f *filesystems) changeHost(req *http.Request, all records) (any, error) {
 	}, warning)
 }
 
-func (f *filesystems) retire(req *http.Request, all records) (any, error) {
-	q, err := httpapi.Decode[api.FilesystemRetire](req)
-	if err != nil {
-		return nil, err
-	}
-	if r := all[req.PathValue("name")]; r != nil && !q.KeepVolume {
+func (f *filesystems) retire(ctx context.Context, _ api.Principal, req api.Named[api.FilesystemRetire],
+	all records) (api.ManagedFilesystem, error) {
+	q := req.Body
+	if r := all[req.Name]; r != nil && !q.KeepVolume {
 		if v := f.observe(nil).volume(r); v != nil && v.HeldSnapshot() != nil {
-			return nil, api.Errorf(api.CodeRefused, "clusteradm snapshot release "+v.Name+" "+v.HeldSnapshot().Name,
+			return api.ManagedFilesystem{}, api.Errorf(api.CodeRefused, "clusteradm snapshot release "+v.Name+" "+v.HeldSnapshot().Name,
 				"volume %s has a held snapshot, so it cannot be deleted with its filesystem", v.Name)
 		}
 	}
-	return f.request(req.Context(), req.PathValue("name"), func(r *record) {
+	return f.request(ctx, req.Name, func(r *record) {
 		r.Removing, r.KeepVolume = true, q.KeepVolume
 		r.removeAllHosts()
 	})
 }
 
 // remove deletes the volume before the record, so that a repeated request still finds the volume.
-func (f *filesystems) remove(req *http.Request, all records) (any, error) {
-	name := req.PathValue("name")
+func (f *filesystems) remove(ctx context.Context, who api.Principal, req api.ByName, all records) (api.Done, error) {
+	name := req.Name
 	r, err := all.find(name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if !r.Removing || len(r.Leaving) > 0 {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm fs remove "+name,
+		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm fs remove "+name,
 			"filesystem %s must be retired and unmounted on all hosts before it is removed", name)
 	}
 	message := "filesystem " + name + " was removed"
 	if v := f.observe(nil).volume(r); v != nil && r.KeepVolume {
 		message += "; volume " + v.Name + " keeps its data"
 	} else if v != nil {
-		deleted, err := f.volumes.DeleteVolume(req, r.Volume)
+		deleted, err := f.volumes.DeleteVolume(ctx, who, r.Volume)
 		if err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		message += "; " + deleted
 	}
-	if _, err := f.update(req.Context(), func(all records) error { delete(all, name); return nil }); err != nil {
-		return nil, err
+	if _, err := f.update(ctx, func(all records) error { delete(all, name); return nil }); err != nil {
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: f.Cluster().Index(), Message: message}, nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"os/exec"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
@@ -36,10 +36,13 @@ func shuttingDown(ctx context.Context) bool {
 	return strings.TrimSpace(string(out)) == "stopping"
 }
 
-func (f *filesystems) shutdownHandler(r *http.Request) (any, error) {
+// routeShutdown reports whether the node is shutting down and still needs the cluster to unmount.
+var routeShutdown = httpapi.NodeRoute[api.None, shutdownState]("GET", pathShutdown, api.ForMembers)
+
+func (f *filesystems) shutdownHandler(ctx context.Context, _ api.Principal, _ api.None) (shutdownState, error) {
 	report, _ := f.agent.report().(nodeReport)
 	hasDisk := slices.ContainsFunc(slices.Collect(maps.Values(report)), func(h hostReport) bool { return h.DeviceSize > 0 })
-	return shutdownState{Unmounting: hasDisk && shuttingDown(r.Context())}, nil
+	return shutdownState{Unmounting: hasDisk && shuttingDown(ctx)}, nil
 }
 
 // awaitOtherHosts delays the shutdown of this machine while other hosts are shutting down and have

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"path"
 	"regexp"
 	"slices"
@@ -123,12 +122,11 @@ type checkResult struct {
 	Faults []hostdisk.Fault `json:"faults,omitempty"`
 }
 
-func (f *filesystems) checkHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[checkRequest](r)
-	if err != nil {
-		return nil, err
-	}
-	return f.checkHere(r.Context(), q)
+// routeCheck lists what keeps the node from mounting a filesystem.
+var routeCheck = httpapi.NodeRoute[checkRequest, checkResult]("POST", pathCheck, api.ForMembers)
+
+func (f *filesystems) checkHandler(ctx context.Context, _ api.Principal, q checkRequest) (checkResult, error) {
+	return f.checkHere(ctx, q)
 }
 
 func (f *filesystems) checkHere(ctx context.Context, q checkRequest) (checkResult, error) {

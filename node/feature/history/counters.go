@@ -3,7 +3,6 @@ package history
 import (
 	"context"
 	"encoding/json"
-	"net/http"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -54,20 +53,26 @@ const (
 // countersMaxAge lets all nodes share one query to the worker, because they ask at the same time.
 var countersMaxAge = interval / 10
 
-// serveCounters responds without indentation, which would make the histograms five times as large.
-func (h *history) serveCounters(w http.ResponseWriter, r *http.Request) {
-	c, err := h.localCounters(r.Context())
+// countersQuery selects the failovers that a node reports with its counters.
+type countersQuery struct {
+	// Failovers is "all" to select more than the recent failovers.
+	Failovers string `query:"failovers,allowempty"`
+}
+
+var routeCounters = httpapi.NodeRoute[countersQuery, api.RawBody]("GET", pathCounters, api.ForMembers)
+
+// getCounters returns nodeCounters as JSON without indentation, because the response is large and frequent.
+func (h *history) getCounters(ctx context.Context, _ api.Principal, q countersQuery) (api.RawBody, error) {
+	c, err := h.localCounters(ctx)
 	if err != nil {
-		httpapi.WriteError(w, err)
-		return
+		return nil, err
 	}
 	since := h.Clock.Wall().Add(-recentFailovers)
-	if r.URL.Query().Get("failovers") == "all" {
+	if q.Failovers == "all" {
 		since = time.Time{}
 	}
 	c.Failovers = h.failovers.since(since)
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(c) // fails only if the client is gone
+	return json.Marshal(c)
 }
 
 // localCounters returns the counters of this node. The caller must not change their volumes.

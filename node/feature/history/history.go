@@ -70,19 +70,12 @@ func New(deps feature.Deps, meter *capacity.Meter) feature.Feature {
 		queries: make(chan struct{}, 4), diskReads: make(chan struct{}, 2), failedAt: map[string]env.Boot{}}
 	f := feature.Feature{
 		Routes: func(mux *httpapi.Router) {
-			for path, handler := range map[string]httpapi.Handler{
-				api.PathHistory: h.getHistory, api.PathRates: h.getRates,
-				pathHistory: h.getLocalHistory, pathRates: h.getLocalRates, pathCells: h.getCells,
-			} {
-				mux.Handle("GET "+path, handler)
-			}
-			mux.HandleFunc("GET "+pathCounters, h.serveCounters)
-		},
-		NodeRoutes: []api.Route{
-			{Method: "GET", Path: pathCounters, Who: api.ForMembers, Out: nodeCounters{}},
-			{Method: "GET", Path: pathCells, Who: api.ForMembers, Out: storedCells{}},
-			{Method: "GET", Path: pathHistory, Who: api.ForMembers, Out: api.History{}},
-			{Method: "GET", Path: pathRates, Who: api.ForMembers, Out: api.List[api.VolumeRates]{}},
+			httpapi.Direct(mux, api.RouteGetHistory, h.getHistory)
+			httpapi.Direct(mux, api.RouteListRates, h.getRates)
+			httpapi.Direct(mux, routeHistory, h.getLocalHistory)
+			httpapi.Direct(mux, routeRates, h.getLocalRates)
+			httpapi.Direct(mux, routeCells, h.getCells)
+			httpapi.Direct(mux, routeCounters, h.getCounters)
 		},
 	}
 	if deps.Config.Roles.Storage {

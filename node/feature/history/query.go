@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"net/http"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
@@ -28,26 +29,34 @@ const (
 	maxSelected = 500
 )
 
-func (h *history) getHistory(r *http.Request) (any, error) {
+// A node that records no history passes requests on to these routes of a storage node.
+var (
+	routeHistory = httpapi.NodeRoute[api.HistoryQuery, api.History]("GET", pathHistory, api.ForMembers)
+	routeRates   = httpapi.NodeRoute[api.RatesQuery, api.List[api.VolumeRates]]("GET", pathRates, api.ForMembers)
+)
+
+func (h *history) getHistory(ctx context.Context, who api.Principal, q api.HistoryQuery) (api.History, error) {
 	if !h.Config.Roles.Storage {
-		return passOn[api.History](r.Context(), h, pathHistory+"?"+r.URL.RawQuery)
+		selection := url.Values{"volume": {q.Volume}, "node": {q.Node}, "range": {string(q.Range)}}
+		maps.DeleteFunc(selection, func(_ string, values []string) bool { return values[0] == "" })
+		return passOn[api.History](ctx, h, pathHistory+"?"+selection.Encode())
 	}
-	return h.getLocalHistory(r)
+	return h.getLocalHistory(ctx, who, q)
 }
 
-func (h *history) getRates(r *http.Request) (any, error) {
+func (h *history) getRates(ctx context.Context, who api.Principal, q api.RatesQuery) (api.List[api.VolumeRates], error) {
 	if !h.Config.Roles.Storage {
-		selection := url.Values{"volume": r.URL.Query()["volume"]} // this node filters and sorts the list
-		return passOn[api.List[api.VolumeRates]](r.Context(), h, pathRates+"?"+selection.Encode())
+		selection := url.Values{"volume": q.Volumes} // this node filters and sorts the list
+		return passOn[api.List[api.VolumeRates]](ctx, h, pathRates+"?"+selection.Encode())
 	}
-	return h.getLocalRates(r)
+	return h.getLocalRates(ctx, who, q)
 }
 
 // passOn returns the response of the first storage node that handles a request for path.
-func passOn[T any](ctx context.Context, h *history, path string) (any, error) {
+func passOn[T any](ctx context.Context, h *history, path string) (none T, _ error) {
 	state, err := h.queryState()
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	responsive, failed := h.otherRecorders(&state)
 	for _, p := range append(responsive, failed...) {
@@ -56,7 +65,7 @@ func passOn[T any](ctx context.Context, h *history, path string) (any, error) {
 			return out, err
 		}
 	}
-	return nil, api.Errorf(api.CodeUnreachable, "clusteradm node list",
+	return none, api.Errorf(api.CodeUnreachable, "clusteradm node list",
 		"read the performance history: only storage nodes record it, and no storage node responds")
 }
 
@@ -96,12 +105,6 @@ func findVolume(state *clusterState, name string) (*storage.Volume, error) {
 	return nil, api.Errorf(api.CodeNotFound, "clusteradm volume list", "volume %q not found", name)
 }
 
-// historyQuery holds the parameters of api.PathHistory.
-type historyQuery struct {
-	volume, node string
-	tier         tier
-}
-
 func tierNamed(name string) (tier, error) {
 	for _, t := range tiers {
 		if string(t.name) == name {
@@ -111,70 +114,51 @@ func tierNamed(name string) (tier, error) {
 	return tier{}, api.Errorf(api.CodeUsage, "", "invalid range %q: must be 1h, 24h or 30d", name)
 }
 
-func parseHistoryQuery(raw string) (q historyQuery, err error) {
-	values, err := url.ParseQuery(raw)
+func (h *history) getLocalHistory(ctx context.Context, _ api.Principal, q api.HistoryQuery) (api.History, error) {
+	if q.Volume != "" && q.Node != "" {
+		return api.History{}, api.Errorf(api.CodeUsage, "", "invalid query: select either a volume or a node")
+	}
+	t, err := tierNamed(string(cmp.Or(q.Range, api.HistoryHour)))
 	if err != nil {
-		return q, api.Errorf(api.CodeUsage, "", "invalid query: %v", err)
+		return api.History{}, err
 	}
-	for name, v := range values {
-		if name != "volume" && name != "node" && name != "range" {
-			return q, api.Errorf(api.CodeUsage, "", "unknown parameter %q: must be volume, node or range", name)
-		}
-		if len(v) > 1 || v[0] == "" {
-			return q, api.Errorf(api.CodeUsage, "", "invalid parameter %s: must have exactly one value", name)
-		}
-	}
-	q.volume, q.node = values.Get("volume"), values.Get("node")
-	if q.volume != "" && q.node != "" {
-		return q, api.Errorf(api.CodeUsage, "", "invalid query: select either a volume or a node")
-	}
-	q.tier, err = tierNamed(cmp.Or(values.Get("range"), string(api.HistoryHour)))
-	return q, err
-}
-
-func (h *history) getLocalHistory(r *http.Request) (any, error) {
-	q, err := parseHistoryQuery(r.URL.RawQuery)
-	if err != nil {
-		return nil, err
-	}
-	ctx := r.Context()
-	out := api.History{APIVersion: api.Version, Node: q.node, Range: q.tier.name, Step: q.tier.length}
+	out := api.History{APIVersion: api.Version, Node: q.Node, Range: t.name, Step: t.length}
 	var series, volumeID string
 	state, err := h.lookUp(ctx, func(s *clusterState) error {
 		switch {
-		case q.volume != "":
-			v, err := findVolume(s, q.volume)
+		case q.Volume != "":
+			v, err := findVolume(s, q.Volume)
 			if err != nil {
 				return err
 			}
 			out.Volume, volumeID, series = v.Name, v.Config.UUID, s.volumeSeries(v.Config.UUID)
-		case q.node == "":
+		case q.Node == "":
 			series = s.clusterSeries()
-		case slices.ContainsFunc(s.nodes, func(r members.Record) bool { return r.Name == q.node }):
-			series = s.nodeSeries(q.node)
+		case slices.ContainsFunc(s.nodes, func(r members.Record) bool { return r.Name == q.Node }):
+			series = s.nodeSeries(q.Node)
 		default:
-			return api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.node)
+			return api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 		}
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return api.History{}, err
 	}
 
 	select {
 	case h.queries <- struct{}{}:
 		defer func() { <-h.queries }()
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return api.History{}, ctx.Err()
 	}
-	last := q.tier.stepOf(lastCompleteStep(h.Clock.Wall()))
-	cells, err := h.clusterCells(ctx, &state, idOf(series), q.tier, last)
+	last := t.stepOf(lastCompleteStep(h.Clock.Wall()))
+	cells, err := h.clusterCells(ctx, &state, idOf(series), t, last)
 	if err != nil {
-		return nil, err
+		return api.History{}, err
 	}
-	out.Series, out.Current = seriesOf(q.tier, last, cells), h.current(series)
+	out.Series, out.Current = seriesOf(t, last, cells), h.current(series)
 	failovers := slices.DeleteFunc(h.failovers.since(time.Unix(out.Series.Time[0], 0)), func(f api.HistoryFailover) bool {
-		return volumeID != "" && f.UUID != volumeID || q.node != "" && f.From != q.node && f.To != q.node
+		return volumeID != "" && f.UUID != volumeID || q.Node != "" && f.From != q.Node && f.To != q.Node
 	})
 	setFailovers(&out, failovers, state.storage)
 	return out, nil
@@ -264,19 +248,26 @@ type storedCells struct {
 	Cells []byte `json:"cells"`
 }
 
-func (h *history) getCells(r *http.Request) (any, error) {
-	q := r.URL.Query()
-	t, err := tierNamed(q.Get("range"))
+// cellsQuery selects the cells of one series and range, up to the step Last.
+type cellsQuery struct {
+	Series string `query:"series,required"`
+	Range  string `query:"range,required"`
+	Last   int64  `query:"last,required"`
+}
+
+var routeCells = httpapi.NodeRoute[cellsQuery, storedCells]("GET", pathCells, api.ForMembers)
+
+func (h *history) getCells(ctx context.Context, _ api.Principal, q cellsQuery) (storedCells, error) {
+	t, err := tierNamed(q.Range)
 	if err != nil {
-		return nil, err
+		return storedCells{}, err
 	}
-	last, badStep := strconv.ParseInt(q.Get("last"), 10, 64)
-	raw, badID := hex.DecodeString(q.Get("series"))
-	if badStep != nil || badID != nil || len(raw) != len(seriesID{}) {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid query: series must be a SHA-256 hash, and last must be a number")
+	raw, err := hex.DecodeString(q.Series)
+	if err != nil || len(raw) != len(seriesID{}) {
+		return storedCells{}, api.Errorf(api.CodeUsage, "", "invalid query: series must be a SHA-256 hash")
 	}
-	id := seriesID(raw)
-	cells, err := h.localCells(r.Context(), id, t, last)
+	id, last := seriesID(raw), q.Last
+	cells, err := h.localCells(ctx, id, t, last)
 	out := storedCells{Cells: make([]byte, len(cells)*cellSize)}
 	for i, c := range cells {
 		c.encode(out.Cells[i*cellSize:], id, last-t.steps+1+int64(i))
@@ -284,14 +275,14 @@ func (h *history) getCells(r *http.Request) (any, error) {
 	return out, err
 }
 
-func (h *history) getLocalRates(r *http.Request) (any, error) {
-	names := r.URL.Query()["volume"]
+func (h *history) getLocalRates(ctx context.Context, _ api.Principal, q api.RatesQuery) (api.List[api.VolumeRates], error) {
+	names := q.Volumes
 	if len(names) > maxSelected {
-		return nil, api.Errorf(api.CodeUsage, "", "the query selects %d volumes, but the limit is %d; select none to get all",
+		return api.List[api.VolumeRates]{}, api.Errorf(api.CodeUsage, "", "the query selects %d volumes, but the limit is %d; select none to get all",
 			len(names), maxSelected)
 	}
 	var volumes map[string]*storage.Volume
-	state, err := h.lookUp(r.Context(), func(s *clusterState) error {
+	state, err := h.lookUp(ctx, func(s *clusterState) error {
 		if volumes = s.storage.Volumes; len(names) > 0 {
 			volumes = map[string]*storage.Volume{}
 		}
@@ -305,7 +296,7 @@ func (h *history) getLocalRates(r *http.Request) (any, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return api.List[api.VolumeRates]{}, err
 	}
 	items := make([]api.VolumeRates, 0, len(volumes))
 	for id, v := range volumes {

@@ -2,7 +2,6 @@ package images
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -22,8 +21,7 @@ func (id exportID) String() string {
 }
 
 // exportOf returns the export in the path of r.
-func exportOf(r *http.Request) (id exportID, err error) {
-	text := r.PathValue("id")
+func exportOf(text string) (id exportID, err error) {
 	var numbers string
 	id.volume, numbers, _ = strings.Cut(text, ".")
 	if _, err := fmt.Sscanf(numbers, "%x.%x.%x", &id.snapshot, &id.since, &id.nonce); err != nil || id.String() != text {

@@ -1,8 +1,8 @@
 package images
 
 import (
+	"context"
 	"encoding/json"
-	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -19,56 +19,57 @@ type exportRead struct {
 }
 
 // readOf returns the range that r asks for, which may have up to limit bytes.
-func (m *images) readOf(r *http.Request, limit int64) (q exportRead, err error) {
-	id, err := exportOf(r)
+func (m *images) readOf(ctx context.Context, req api.ExportRange, limit int64) (q exportRead, err error) {
+	id, err := exportOf(req.ID)
 	if err != nil {
 		return q, err
 	}
-	v, err := m.lookUp(r, id.find)
+	v, err := m.lookUp(ctx, id.find)
 	if err != nil {
 		return q, err
 	}
 	info := block.Info{Size: v.Snapshot(id.snapshot).Size, BlockSize: v.Config.BlockSize}
-	q = exportRead{Source: m.worker.Source(id.volume, id.snapshot, info), volume: v.Name, since: id.since}
-	if q.off, err = byteCount(r, "offset", info.BlockSize, info.Size); err == nil {
-		q.n, err = byteCount(r, "length", info.BlockSize, min(limit, info.Size-q.off))
+	q = exportRead{Source: m.worker.Source(id.volume, id.snapshot, info), volume: v.Name, since: id.since,
+		off: req.Offset, n: req.Length}
+	if err = checkByteCount("offset", q.off, info.BlockSize, info.Size); err == nil {
+		err = checkByteCount("length", q.n, info.BlockSize, min(limit, info.Size-q.off))
 	}
 	return q, err
 }
 
-func (m *images) readData(r *http.Request, _ []byte) ([]byte, error) {
-	q, err := m.readOf(r, api.MaxTransfer)
+func (m *images) readData(ctx context.Context, _ api.Principal, req api.ExportRange, _ []byte) ([]byte, error) {
+	q, err := m.readOf(ctx, req, api.MaxTransfer)
 	if err != nil {
 		return nil, err
 	}
 	data := make([]byte, q.n)
-	if err := q.ReadAt(r.Context(), data, q.off); err != nil {
+	if err := q.ReadAt(ctx, data, q.off); err != nil {
 		return nil, workerError("export", q.volume, err)
 	}
 	return data, nil
 }
 
-func (m *images) readAllocated(r *http.Request, _ []byte) ([]byte, error) {
-	q, err := m.readOf(r, api.MaxExtentRange)
+func (m *images) readAllocated(ctx context.Context, _ api.Principal, req api.ExportRange, _ []byte) ([]byte, error) {
+	q, err := m.readOf(ctx, req, api.MaxExtentRange)
 	if err != nil {
 		return nil, err
 	}
-	extents, err := q.Extents(r.Context(), q.off, q.n)
+	extents, err := q.Extents(ctx, q.off, q.n)
 	if err != nil {
 		return nil, workerError("export", q.volume, err)
 	}
 	return encodeRanges(slices.DeleteFunc(extents, func(e block.Extent) bool { return !e.Mapped }))
 }
 
-func (m *images) readChanged(r *http.Request, _ []byte) ([]byte, error) {
-	q, err := m.readOf(r, api.MaxExtentRange)
+func (m *images) readChanged(ctx context.Context, _ api.Principal, req api.ExportRange, _ []byte) ([]byte, error) {
+	q, err := m.readOf(ctx, req, api.MaxExtentRange)
 	if err != nil {
 		return nil, err
 	}
 	if q.since == 0 {
 		return nil, api.Errorf(api.CodeUsage, "", "the export has no changed ranges, because it was created without since")
 	}
-	extents, err := q.Changed(r.Context(), q.since, q.off, q.n)
+	extents, err := q.Changed(ctx, q.since, q.off, q.n)
 	if err != nil {
 		return nil, workerError("compare the snapshots of", q.volume, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/google/uuid"
@@ -12,26 +11,21 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
 
-func (m *images) beginExport(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ExportCreate](r)
+func (m *images) beginExport(ctx context.Context, _ api.Principal, q api.ExportCreate) (api.Export, error) {
+	id, err := m.prepareExport(ctx, q)
 	if err != nil {
-		return nil, err
-	}
-	id, err := m.prepareExport(r.Context(), q)
-	if err != nil {
-		return nil, err
+		return api.Export{}, err
 	}
 	v, err := id.find(m.Storage())
 	if err == nil {
 		err = m.report(id, 0)
 	}
 	if err != nil {
-		return nil, err
+		return api.Export{}, err
 	}
 	s := v.Snapshot(id.snapshot)
 	return api.Export{ID: id.String(), Volume: v.Name, Snapshot: s.Name, Temporary: q.Snapshot == "", Encrypted: v.Encrypted,
@@ -80,33 +74,34 @@ func (m *images) report(id exportID, done int64) error {
 	return m.exports.report(id, done, m.Clock.Now())
 }
 
-func (m *images) exportProgress(r *http.Request) (any, error) {
-	q, badBody := httpapi.Decode[api.ExportProgress](r)
-	id, badID := exportOf(r)
-	if err := cmp.Or(badBody, badID); err != nil {
-		return nil, err
-	}
-	v, err := m.lookUp(r, id.find)
+func (m *images) exportProgress(ctx context.Context, _ api.Principal,
+	req api.Identified[api.ExportProgress]) (api.Done, error) {
+	q := req.Body
+	id, err := exportOf(req.ID)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
+	}
+	v, err := m.lookUp(ctx, id.find)
+	if err != nil {
+		return api.Done{}, err
 	}
 	if size := v.Snapshot(id.snapshot).Size; q.Done < 0 || q.Done > size {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid progress %d: must be between 0 and %d", q.Done, size)
+		return api.Done{}, api.Errorf(api.CodeUsage, "", "invalid progress %d: must be between 0 and %d", q.Done, size)
 	}
 	return m.done(""), m.report(id, q.Done)
 }
 
-func (m *images) endExport(r *http.Request) (any, error) {
-	id, err := exportOf(r)
+func (m *images) endExport(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
+	id, err := exportOf(req.ID)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	m.mu.Lock()
 	delete(m.exports.running, id)
 	m.mu.Unlock()
 	if v := m.Storage().Volumes[id.volume]; v != nil {
 		if s := v.Snapshot(id.snapshot); isTemporary(s) && s.Name == id.temporaryName() {
-			err = snapshots.RemoveTemporary(r.Context(), &m.Deps, id.volume, id.snapshot, "its export has ended")
+			err = snapshots.RemoveTemporary(ctx, &m.Deps, id.volume, id.snapshot, "its export has ended")
 		}
 	}
 	return m.done("the export has ended"), err

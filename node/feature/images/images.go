@@ -5,7 +5,6 @@ package images
 
 import (
 	"context"
-	"net/http"
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -45,27 +44,26 @@ func (m *images) closeAtShutdown(ctx context.Context) {
 }
 
 func (m *images) routes(mux *httpapi.Router) {
-	const export, load = api.PathExports + "/{id}", api.PathImports + "/{id}"
-	mux.Change("POST "+api.PathExports, m.beginExport)
-	mux.Change("POST "+export+"/progress", m.exportProgress)
-	mux.Change("DELETE "+export, m.endExport)
-	mux.Handle("GET "+export+"/data", m.relay(binaryType, m.readData))
-	mux.Handle("GET "+export+"/allocated", m.relay(jsonType, m.readAllocated))
-	mux.Handle("GET "+export+"/changed", m.relay(jsonType, m.readChanged))
+	httpapi.Change(mux, api.RouteBeginExport, m.beginExport)
+	httpapi.Change(mux, api.RouteReportExportProgress, m.exportProgress)
+	httpapi.Change(mux, api.RouteEndExport, m.endExport)
+	httpapi.Raw(mux, api.RouteReadExport, relay(m, binaryType, m.readData))
+	httpapi.Raw(mux, api.RouteListExportAllocated, relay(m, jsonType, m.readAllocated))
+	httpapi.Raw(mux, api.RouteListExportChanged, relay(m, jsonType, m.readChanged))
 
-	m.admin.QueuedChange(mux, "POST "+api.PathImports, m.beginImport)
-	mux.Handle("POST "+load+"/data", m.relay(jsonType, m.writeData))
-	mux.Change("POST "+load+"/finish", m.finishImport)
-	mux.Change("DELETE "+load, m.abortImport)
+	httpapi.Change(mux, api.RouteBeginImport, volumes.Queued(m.admin, m.beginImport))
+	httpapi.Raw(mux, api.RouteWriteImport, relay(m, jsonType, m.writeData))
+	httpapi.Change(mux, api.RouteFinishImport, m.finishImport)
+	httpapi.Change(mux, api.RouteAbortImport, m.abortImport)
 }
 
 // lookUp calls find with the local state. If that fails, it calls find again with the current
 // state, because the client may have its ID from a leader that is ahead of this node.
-func (m *images) lookUp(r *http.Request, find func(*storage.State) (*storage.Volume, error)) (*storage.Volume, error) {
+func (m *images) lookUp(ctx context.Context, find func(*storage.State) (*storage.Volume, error)) (*storage.Volume, error) {
 	if v, err := find(m.Storage()); err == nil {
 		return v, nil
 	}
-	if err := m.Current(r.Context()); err != nil {
+	if err := m.Current(ctx); err != nil {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot read the current cluster state: %v", err)
 	}
 	return find(m.Storage())

@@ -2,81 +2,76 @@ package images
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 )
 
-func (m *images) beginImport(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ImportCreate](r)
-	if err != nil {
-		return nil, err
-	}
-	return m.admin.BeginLoad(r, q.Volume, storage.LoadImport, q.File)
+func (m *images) beginImport(ctx context.Context, who api.Principal, q api.ImportCreate) (api.Volume, error) {
+	return m.admin.BeginLoad(ctx, who, q.Volume, storage.LoadImport, q.File)
 }
 
 // importedVolume returns the volume of the import in the path, which may have finished.
-func (m *images) importedVolume(r *http.Request) (*storage.Volume, error) {
-	return m.lookUp(r, func(s *storage.State) (*storage.Volume, error) {
-		v := s.Volumes[r.PathValue("id")]
+func (m *images) importedVolume(ctx context.Context, id string) (*storage.Volume, error) {
+	return m.lookUp(ctx, func(s *storage.State) (*storage.Volume, error) {
+		v := s.Volumes[id]
 		if v == nil || v.Loading != nil && v.Loading.Kind != storage.LoadImport {
 			return nil, api.Errorf(api.CodeNotFound, "clusteradm task list",
-				"import %q not found: its volume may have been deleted", r.PathValue("id"))
+				"import %q not found: its volume may have been deleted", id)
 		}
 		return v, nil
 	})
 }
 
-func (m *images) writeData(r *http.Request, data []byte) ([]byte, error) {
-	v, err := m.importedVolume(r)
+func (m *images) writeData(ctx context.Context, _ api.Principal, req api.ImportWrite, data []byte) ([]byte, error) {
+	v, err := m.importedVolume(ctx, req.ID)
 	if err != nil {
 		return nil, err
 	}
 	if err := v.CheckFilling(); err != nil && v.State != storage.Creating { // this node may be behind the leader
 		return nil, err
 	}
-	q := snapdata.LoadWrite{Volume: v.Config.UUID, Len: int64(len(data)), Data: data}
-	if q.Off, err = byteCount(r, "offset", v.Config.BlockSize, v.Config.Size); err != nil {
+	q := snapdata.LoadWrite{Volume: v.Config.UUID, Off: req.Offset, Len: int64(len(data)), Data: data}
+	if err := checkByteCount("offset", q.Off, v.Config.BlockSize, v.Config.Size); err != nil {
 		return nil, err
 	}
 	if len(data)%v.Config.BlockSize != 0 || q.Len > v.Config.Size-q.Off {
 		return nil, api.Errorf(api.CodeUsage, "", "invalid body of %d bytes: must be a multiple of %d, and end within the volume",
 			len(data), v.Config.BlockSize)
 	}
-	if _, err := m.worker.WriteLoad(r.Context(), q); err != nil {
+	if _, err := m.worker.WriteLoad(ctx, q); err != nil {
 		return nil, workerError("import", v.Name, err)
 	}
 	return json.Marshal(m.done(""))
 }
 
-func (m *images) finishImport(r *http.Request) (any, error) {
-	v, err := m.importedVolume(r)
+func (m *images) finishImport(ctx context.Context, who api.Principal, req api.ByID) (api.Volume, error) {
+	v, err := m.importedVolume(ctx, req.ID)
 	if err == nil {
-		err = m.admin.FinishLoad(r.Context(), v.Config.UUID)
+		err = m.admin.FinishLoad(ctx, v.Config.UUID)
 	}
 	if err == nil {
-		v, err = m.importedVolume(r)
+		v, err = m.importedVolume(ctx, req.ID)
 	}
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
-	return status.VolumesOf(m.View(r.Context()), httpapi.CallerOf(r).Principal, v)[0], nil
+	return status.VolumesOf(m.View(ctx), who, v)[0], nil
 }
 
 // abortImport returns when the volume's name is free for another attempt.
-func (m *images) abortImport(r *http.Request) (any, error) {
-	v, err := m.importedVolume(r)
+func (m *images) abortImport(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
+	v, err := m.importedVolume(ctx, req.ID)
 	if err == nil {
-		err = m.admin.AbortLoad(r.Context(), v.Config.UUID)
+		err = m.admin.AbortLoad(ctx, v.Config.UUID)
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	for {
 		_, _, next := m.Cluster().Changed()
@@ -85,8 +80,8 @@ func (m *images) abortImport(r *http.Request) (any, error) {
 		}
 		select {
 		case <-next:
-		case <-r.Context().Done():
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+		case <-ctx.Done():
+			return api.Done{}, api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
 				"volume %s is erased when its primary %s confirms that all I/O has stopped", v.Name, v.Config.Primary)
 		}
 	}

@@ -26,12 +26,12 @@ const (
 )
 
 // relayed handles a request on a storage node, and returns the body of the response.
-type relayed func(r *http.Request, body []byte) ([]byte, error)
+type relayed[Q any] func(ctx context.Context, who api.Principal, q Q, body []byte) ([]byte, error)
 
 // relay returns a handler that runs h, or that passes the request on if this is not a storage node.
-func (m *images) relay(contentType string, h relayed) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r))
+func relay[Q any](m *images, contentType string, h relayed[Q]) httpapi.RawFunc[Q] {
+	return func(w http.ResponseWriter, r *http.Request, q Q) {
+		ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r.Context()))
 		defer cancel()
 		select {
 		case m.relays <- struct{}{}:
@@ -42,10 +42,12 @@ func (m *images) relay(contentType string, h relayed) http.HandlerFunc {
 			return
 		}
 		// A client that stalls must not keep its token. The server resets the deadlines afterward.
-		conn, deadline := http.NewResponseController(w), time.Now().Add(httpapi.TimeoutOf(r)+time.Second)
+		conn, deadline := http.NewResponseController(w), time.Now().Add(httpapi.TimeoutOf(r.Context())+time.Second)
 		_, _ = conn.SetReadDeadline(deadline), conn.SetWriteDeadline(deadline)
 
-		response, err := m.dispatch(r.WithContext(ctx), h)
+		response, err := m.dispatch(r.WithContext(ctx), func(body []byte) ([]byte, error) {
+			return h(ctx, httpapi.CallerOf(ctx).Principal, q, body)
+		})
 		if err != nil {
 			httpapi.WriteError(w, err)
 			return
@@ -56,13 +58,13 @@ func (m *images) relay(contentType string, h relayed) http.HandlerFunc {
 	}
 }
 
-func (m *images) dispatch(r *http.Request, h relayed) ([]byte, error) {
+func (m *images) dispatch(r *http.Request, h func(body []byte) ([]byte, error)) ([]byte, error) {
 	body, err := readBody(r)
 	if err != nil {
 		return nil, err
 	}
-	if self, _ := m.Record(m.Self().Node); self.Roles.Storage || httpapi.CallerOf(r).ID.Role == pki.Node {
-		return h(r, body)
+	if self, _ := m.Record(m.Self().Node); self.Roles.Storage || httpapi.CallerOf(r.Context()).ID.Role == pki.Node {
+		return h(body)
 	}
 	err = api.Errorf(api.CodeUnreachable, "clusteradm status", "no storage node is online")
 	for _, peer := range m.Peers() {
@@ -111,18 +113,13 @@ func readBody(r *http.Request) ([]byte, error) {
 	return body.Bytes(), nil
 }
 
-// byteCount returns a query parameter that must be a multiple of blockSize between 0 and limit.
-func byteCount(r *http.Request, name string, blockSize int, limit int64) (int64, error) {
-	values := r.URL.Query()[name]
-	if len(values) != 1 {
-		return 0, api.Errorf(api.CodeUsage, "", "the query must have the parameter %s exactly once", name)
+// checkByteCount returns an error unless n, the value of a query parameter, is a multiple of
+// blockSize and at most limit.
+func checkByteCount(name string, n int64, blockSize int, limit int64) error {
+	if n < 0 || n > limit || n%int64(blockSize) != 0 {
+		return api.Errorf(api.CodeUsage, "", "invalid %s %d: must be a multiple of %d between 0 and %d", name, n, blockSize, limit)
 	}
-	n, err := strconv.ParseInt(values[0], 10, 64)
-	if err != nil || n < 0 || n > limit || n%int64(blockSize) != 0 {
-		return 0, api.Errorf(api.CodeUsage, "", "invalid %s %.30q: must be a multiple of %d between 0 and %d",
-			name, values[0], blockSize, limit)
-	}
-	return n, nil
+	return nil
 }
 
 // workerError converts an error of the storage worker. Clients repeat a request after

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -155,7 +154,7 @@ func (s *server) isOwnPortal(addr string) bool {
 		func(p isns.Part) bool { return p.Object.Get(wire.PortalIP).Addr().String() == addr })
 }
 
-func (s *server) externalShow(*http.Request) (any, error) {
+func (s *server) externalShow(context.Context, api.Principal, api.None) (api.ISNSRegistration, error) {
 	r, _ := s.registration()
 	out := api.ISNSRegistration{Enabled: r.On, Address: r.Address, Port: r.Port}
 	if err := s.external.failed(); err != nil {
@@ -164,25 +163,21 @@ func (s *server) externalShow(*http.Request) (any, error) {
 	return out, nil
 }
 
-func (s *server) externalSet(req *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ISNSRegister](req)
-	if err != nil {
-		return nil, err
-	}
+func (s *server) externalSet(ctx context.Context, _ api.Principal, q api.ISNSRegister) (api.Done, error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	r, version := s.registration()
 	if q.Address != nil {
 		a, err := netip.ParseAddr(*q.Address)
 		if err != nil || a.IsUnspecified() || a.IsMulticast() {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help",
+			return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm isns register --help",
 				"invalid iSNS server %q: must be an IP address", *q.Address)
 		}
 		r.Address = a.Unmap().String()
 	}
 	if q.Port != nil {
 		if r.Port = *q.Port; r.Port < 1 || r.Port > 65535 {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help",
+			return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm isns register --help",
 				"invalid iSNS server port %d: must be 1 to 65535", *q.Port)
 		}
 	}
@@ -190,19 +185,19 @@ func (s *server) externalSet(req *http.Request) (any, error) {
 		r.On = *q.Enabled
 	}
 	if r.On && r.Port == wire.Port && s.settings().On && s.isOwnPortal(r.Address) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm isns show",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm isns show",
 			"cannot register with iSNS server %s: it is a node of this cluster, "+
 				"whose built-in iSNS server already lists the targets", r.Address)
 	}
 	if r.On && r.Address == "" {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm isns register SERVER",
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm isns register SERVER",
 			"no external iSNS server is configured: specify its address")
 	}
 	b, err := json.Marshal(r)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := s.Apply(req.Context(), settings.Set{Key: keyExternal, Value: string(b), Version: version})
+	res, err := s.Apply(ctx, settings.Set{Key: keyExternal, Value: string(b), Version: version})
 	if err == nil {
 		err = res.Err
 	}

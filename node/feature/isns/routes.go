@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -26,26 +25,26 @@ import (
 )
 
 func (s *server) routes(mux *httpapi.Router) {
-	mux.Handle("POST "+pathCall, httpapi.Handler(s.handleCall)) // other nodes call the leader directly
-	mux.Read(api.PathISNS, func(r *http.Request) (any, error) {
-		p := s.View(r.Context())
+	httpapi.Direct(mux, routeCall, s.handleCall) // other nodes call the leader directly
+	httpapi.Read(mux, api.RouteListISNSServers, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.ISNSServer], error) {
+		p := s.View(ctx)
 		return list(p, "ISNSServerList", servers(p, s.settings().On)), nil
 	})
-	mux.Read(api.PathISNSControl, func(r *http.Request) (any, error) {
-		return list(s.View(r.Context()), "ISNSControlList", s.settings().Control), nil
+	httpapi.Read(mux, api.RouteListISNSControl, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.ISNSControl], error) {
+		return list(s.View(ctx), "ISNSControlList", s.settings().Control), nil
 	})
-	mux.Change("POST "+api.PathISNS, s.set)
-	mux.Read(api.PathISNSClients, func(r *http.Request) (any, error) {
-		return list(s.View(r.Context()), "ISNSClientList", s.registered()), nil
+	httpapi.Change(mux, api.RouteSetISNS, s.set)
+	httpapi.Read(mux, api.RouteListISNSClients, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.ISNSClient], error) {
+		return list(s.View(ctx), "ISNSClientList", s.registered()), nil
 	})
-	mux.Change("DELETE "+api.PathISNSClients+"/{id}", s.clientRemove)
-	mux.Read(api.PathISNSDomains, func(r *http.Request) (any, error) {
-		return list(s.View(r.Context()), "ISNSDomainList", s.domains()), nil
+	httpapi.Change(mux, api.RouteRemoveISNSClient, s.clientRemove)
+	httpapi.Read(mux, api.RouteListISNSDomains, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.ISNSDomain], error) {
+		return list(s.View(ctx), "ISNSDomainList", s.domains()), nil
 	})
-	mux.Change("POST "+api.PathISNSDomains, s.domainSet)
-	mux.Change("DELETE "+api.PathISNSDomains+"/{name}", s.domainRemove)
-	mux.Read(api.PathISNSRegistration, s.externalShow)
-	mux.Change("POST "+api.PathISNSRegistration, s.externalSet)
+	httpapi.Change(mux, api.RouteSetISNSDomain, s.domainSet)
+	httpapi.Change(mux, api.RouteRemoveISNSDomain, s.domainRemove)
+	httpapi.Read(mux, api.RouteGetISNSRegistration, s.externalShow)
+	httpapi.Change(mux, api.RouteSetISNSRegistration, s.externalSet)
 }
 
 // list returns the response of a list route. It has an index only if it is stale.
@@ -113,11 +112,7 @@ func (s *server) problems(p status.View) (out []api.Problem) {
 }
 
 // set changes the cluster's iSNS configuration.
-func (s *server) set(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ISNSSet](r)
-	if err != nil {
-		return nil, err
-	}
+func (s *server) set(ctx context.Context, _ api.Principal, q api.ISNSSet) (api.Done, error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	var c config
@@ -140,7 +135,7 @@ func (s *server) set(r *http.Request) (any, error) {
 			continue
 		}
 		if err := normalizeControl(x); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		c.Control = slices.DeleteFunc(c.Control, func(y api.ISNSControl) bool { return y == *x })
 	}
@@ -153,14 +148,14 @@ func (s *server) set(r *http.Request) (any, error) {
 	}
 	b, err := json.Marshal(c)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := s.Apply(r.Context(), settings.Set{Key: keyConfig, Value: string(b), Version: version})
+	res, err := s.Apply(ctx, settings.Set{Key: keyConfig, Value: string(b), Version: version})
 	if err == nil {
 		err = res.Err
 	}
 	if err == nil && q.Enabled != nil {
-		s.settle(r.Context(), c.On)
+		s.settle(ctx, c.On)
 	}
 	return httpapi.Done(res, err, did)
 }
@@ -244,18 +239,18 @@ func (s *server) admin(ctx context.Context, f wire.Function, attrs ...wire.Attr)
 	return err
 }
 
-func (s *server) done(text string) (any, error) {
+func (s *server) done(text string) (api.Done, error) {
 	return api.Done{APIVersion: api.Version, Index: s.Cluster().Index(), Message: text}, nil
 }
 
-func (s *server) clientRemove(r *http.Request) (any, error) {
-	id := r.PathValue("id")
+func (s *server) clientRemove(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
+	id := req.ID
 	e := findClient(s.database(), id)
 	if e == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns clients", "iSNS client %q not found", id)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm isns clients", "iSNS client %q not found", id)
 	}
-	if err := s.admin(r.Context(), wire.DevDereg, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, e.ID())); err != nil {
-		return nil, err
+	if err := s.admin(ctx, wire.DevDereg, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, e.ID())); err != nil {
+		return api.Done{}, err
 	}
 	return s.done("client " + id + " was removed from the iSNS database; it can register again")
 }
@@ -322,61 +317,57 @@ func (s *server) own() *isns.Entity {
 	return &isns.Entity{} // not reached, because database always adds the entity
 }
 
-func (s *server) domainSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ISNSDomainSet](r)
-	if err != nil {
-		return nil, err
-	}
+func (s *server) domainSet(ctx context.Context, _ api.Principal, q api.ISNSDomainSet) (api.ISNSDomain, error) {
 	name := wire.Str(wire.DomainName, q.Name)
 	if q.Name == "" || name.Check() != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help",
+		return api.ISNSDomain{}, api.Errorf(api.CodeUsage, "clusteradm isns domain --help",
 			"invalid discovery domain name %q: must be 1 to 255 bytes without control characters", q.Name)
 	}
 	add, err := s.memberAttrs(q.Add)
 	if err != nil {
-		return nil, err
+		return api.ISNSDomain{}, err
 	}
 	remove, err := s.memberAttrs(q.Remove)
 	if err != nil {
-		return nil, err
+		return api.ISNSDomain{}, err
 	}
 
 	key, there := s.domain(q.Name)
 	if !there && len(q.Remove) > 0 {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", q.Name)
+		return api.ISNSDomain{}, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", q.Name)
 	}
 	if !there || len(add) > 0 {
-		err = s.admin(r.Context(), wire.DDReg, append(append(key, name), add...)...)
+		err = s.admin(ctx, wire.DDReg, append(append(key, name), add...)...)
 	}
 	if err == nil && len(remove) > 0 {
-		err = s.admin(r.Context(), wire.DDDereg, append(key, remove...)...)
+		err = s.admin(ctx, wire.DDDereg, append(key, remove...)...)
 	}
 	if errors.Is(err, wire.Busy) || errors.Is(err, wire.InvalidRegistration) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm isns domain list",
+		return api.ISNSDomain{}, api.Errorf(api.CodeRefused, "clusteradm isns domain list",
 			"discovery domain %s: the limit on the number of domains, the members of a domain, "+
 				"or their total size (%d MiB) has been reached",
 			q.Name, quota.DomainBytes>>20)
 	}
 	if err != nil {
-		return nil, err
+		return api.ISNSDomain{}, err
 	}
 	for _, d := range s.domains() {
 		if strings.EqualFold(d.Name, q.Name) {
 			return d, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeConflict, "clusteradm isns domain list",
+	return api.ISNSDomain{}, api.Errorf(api.CodeConflict, "clusteradm isns domain list",
 		"discovery domain %s was deleted by a concurrent request", q.Name)
 }
 
-func (s *server) domainRemove(r *http.Request) (any, error) {
-	name := r.PathValue("name")
+func (s *server) domainRemove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
 	key, there := s.domain(name)
 	if !there {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", name)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", name)
 	}
-	if err := s.admin(r.Context(), wire.DDDereg, key...); err != nil {
-		return nil, err
+	if err := s.admin(ctx, wire.DDDereg, key...); err != nil {
+		return api.Done{}, err
 	}
 	return s.done("discovery domain " + name + " was deleted; its members stay registered")
 }

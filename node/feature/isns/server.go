@@ -20,7 +20,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
@@ -80,9 +79,8 @@ func New(n feature.Deps) feature.Feature {
 	s := &server{Deps: n}
 	s.mu.heard, s.mu.pace = map[string]env.Boot{}, map[netip.Addr]*tokenBucket{}
 	return feature.Feature{
-		Routes:     s.routes,
-		NodeRoutes: []api.Route{{Method: "POST", Path: pathCall, Who: api.ForMembers, In: call{}, Out: callResult{}}},
-		Loops:      []func(context.Context){s.serve, s.recordSnapshots},
+		Routes: s.routes,
+		Loops:  []func(context.Context){s.serve, s.recordSnapshots},
 		LeaderTasks: []leader.Task{{Name: "maintain iSNS clients", Every: time.Second,
 			Run: s.inBackground(20*time.Second, s.maintainClients)},
 			{Name: "register with the external iSNS server", Every: time.Second,
@@ -197,21 +195,19 @@ func (s *server) onLeader(ctx context.Context, m *wire.Message, from, to netip.A
 	return a, r.Cause, err
 }
 
-func (s *server) handleCall(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[call](r)
-	if err != nil {
-		return nil, err
-	}
+var routeCall = httpapi.NodeRoute[call, callResult]("POST", pathCall, api.ForMembers)
+
+func (s *server) handleCall(ctx context.Context, _ api.Principal, q call) (callResult, error) {
 	m, err := wire.Read(bytes.NewReader(q.Message), len(q.Message))
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+		return callResult{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	if _, us := s.Leader(); !us {
-		return nil, api.Errorf(api.CodeNoQuorum, "", "node %s is not the leader", s.Self().Node)
+		return callResult{}, api.Errorf(api.CodeNoQuorum, "", "node %s is not the leader", s.Self().Node)
 	}
-	a, cause, err := s.change(r.Context(), isns.Call{Message: m, From: q.From, To: q.To, Now: s.Clock.Wall()})
+	a, cause, err := s.change(ctx, isns.Call{Message: m, From: q.From, To: q.To, Now: s.Clock.Wall()})
 	if err != nil {
-		return nil, err
+		return callResult{}, err
 	}
 	return callResult{Message: a.Append(nil), Cause: cause}, nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -33,7 +32,7 @@ type admission struct {
 	// ProofError explains why there is no proof.
 	ProofError string `json:"proof_error,omitempty"`
 
-	epoch  uint64       // cluster epoch of the proof; see proofEpoch
+	epoch  uint64       // cluster epoch of the proof; see epochParam
 	caller pki.Identity // from the certificate; zero for the leader's own request
 }
 
@@ -64,23 +63,29 @@ type admitted struct {
 // history distinguish a node that was stopped cleanly from one that flaps.
 const plannedCheck = "unplanned stop"
 
-// decodeAdmission decodes an admission request and checks that the caller makes it for itself.
-func decodeAdmission(r *http.Request) (q admission, err error) {
-	if q, err = httpapi.Decode[admission](r); err == nil {
-		err = httpapi.AsItself(r, q.Node)
-	}
-	q.epoch, q.caller = proofEpoch(r), httpapi.CallerOf(r).ID
-	return q, err
+// admissionRequest is an admission with the epoch of its proof. See epochParam.
+type admissionRequest struct {
+	Epoch uint64 `query:"epoch"`
+	Body  admission
 }
+
+// ofCaller returns the admission, or an error if the caller is not the node that it names.
+func (req admissionRequest) ofCaller(ctx context.Context) (admission, error) {
+	q := req.Body
+	q.epoch, q.caller = req.Epoch, httpapi.CallerOf(ctx).ID
+	return q, httpapi.AsItself(ctx, q.Node)
+}
+
+var routeAdmit = httpapi.NodeRoute[admissionRequest, admitted]("POST", PathAdmit, api.ForApplicants)
 
 // Admit handles an admission request on the leader. If the node has rebooted or has proved that its
 // kernel is clean, that confirms its own fence, because the evicted incarnation is gone.
-func (jo *Joins) Admit(r *http.Request) (any, error) {
-	q, err := decodeAdmission(r)
+func (jo *Joins) Admit(ctx context.Context, _ api.Principal, req admissionRequest) (admitted, error) {
+	q, err := req.ofCaller(ctx)
 	if err != nil {
-		return nil, err
+		return admitted{}, err
 	}
-	return jo.admitNode(r.Context(), q)
+	return jo.admitNode(ctx, q)
 }
 
 // admitNode admits a node. The leader is admitted in the same way, because after a power failure of

@@ -1,10 +1,7 @@
 package join
 
 import (
-	"bytes"
-	"encoding/json"
-	"io"
-	"net/http"
+	"context"
 
 	"go.uber.org/zap"
 
@@ -57,22 +54,11 @@ func Retryable(err error) bool {
 
 // exemptValidTokens passes a join request on to h. A client with a valid token is exempted from the
 // limits for unauthenticated clients, so that a flood of connections cannot displace it.
-func (jo *Joins) exemptValidTokens(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxAnonymousBody))
-		if err != nil {
-			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "", "read the request: %v", err))
-			return
-		}
-		var q Request
-		if json.Unmarshal(body, &q) == nil {
-			if _, err := jo.validateJoin(&q); err == nil {
-				jo.member.Guard().MarkAuthenticated(r)
-			}
-		}
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		h.ServeHTTP(w, r)
-	})
+func (jo *Joins) exemptValidTokens(ctx context.Context, _ api.Principal, q Request) (httpapi.Placement, error) {
+	if _, err := jo.validateJoin(&q); err == nil {
+		jo.member.Guard().MarkAuthenticated(ctx)
+	}
+	return httpapi.AsChange, nil
 }
 
 // validateJoin builds the command that adds a new node and validates it against the local state.
@@ -89,29 +75,27 @@ func (jo *Joins) validateJoin(q *Request) (members.AddNode, error) {
 	return add, err
 }
 
+// routeJoin is authenticated by the join token in the request.
+var routeJoin = httpapi.NodeRoute[Request, Reply]("POST", PathJoin, api.ForAnyone)
+
 // clusterJoin handles the join request of a new node on the leader.
-func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[Request](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx := r.Context()
+func (jo *Joins) clusterJoin(ctx context.Context, _ api.Principal, q Request) (Reply, error) {
 	if err := jo.Raft.Settle(ctx); err != nil {
-		return nil, localnode.NoLeader(err)
+		return Reply{}, localnode.NoLeader(err)
 	}
 	add, err := jo.validateJoin(&q)
 	if err != nil {
 		jo.member.Guard().Log.Warn("join request refused", httpapi.Text("peer", q.Node.Name),
-			zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
-		return nil, err
+			zap.String("from", httpapi.CallerOf(ctx).Address), httpapi.Text("error", err.Error()))
+		return Reply{}, err
 	}
 	ca, err := jo.Keys.Authority()
 	if err != nil {
-		return nil, err
+		return Reply{}, err
 	}
 	key, err := pki.KeyOfCSR([]byte(q.CSR))
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+		return Reply{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	if jo.Keys.KeysInLog() {
 		add.Key = key
@@ -120,12 +104,12 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	jo.admitting.Lock()
 	defer jo.admitting.Unlock()
 	if _, err := jo.forgetRemoved(ctx, add.Node.Name); err != nil {
-		return nil, err
+		return Reply{}, err
 	}
 	res, err := jo.Apply(ctx, add)
 	rec, err := httpapi.Value[members.Record](res, err)
 	if err != nil {
-		return nil, err
+		return Reply{}, err
 	}
 	who := pki.Identity{Cluster: jo.Identity.Get().UUID, Role: pki.Node, Name: rec.Name}
 	// The node is now in the Raft log, so a certificate without a number is from an earlier join.
@@ -134,30 +118,30 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	}
 	cert, err := ca.SignCSR([]byte(q.CSR), who, jo.Clock.Wall())
 	if err != nil {
-		return nil, err
+		return Reply{}, err
 	}
 	// The node joins Raft as a non-voter. It becomes a voter once it has caught up.
 	if _, ok := jo.Raft.Configuration().Find(rec.Name); !ok {
 		if err := jo.Raft.AddNonvoter(ctx, rec.Name, rec.Addresses.Raft); err != nil {
-			return nil, err
+			return Reply{}, err
 		}
 	}
 	if rec.Status == members.Joining {
 		secret, err := jo.accounts.NextSecret(ctx, rec.Name, rec.Incarnation+1)
 		if err != nil {
-			return nil, err
+			return Reply{}, err
 		}
 		res, err := jo.Apply(ctx, members.Admit{Now: jo.Clock.Wall(), Node: rec.Name, From: rec.Incarnation,
 			BootID: q.Node.BootID, Format: q.Node.Format, Secret: secret})
 		if rec, err = httpapi.Value[members.Record](res, err); err != nil {
-			return nil, err
+			return Reply{}, err
 		}
 		jo.Event("node.joined", "node "+rec.Name+" joined", map[string]any{"node": rec.Name})
 		jo.Log.Info("node joined", zap.String("peer", rec.Name), zap.Int("index", rec.Index))
 	}
 	caPEM, caKey, err := ca.Encode()
 	if err != nil {
-		return nil, err
+		return Reply{}, err
 	}
 	id := jo.Identity.Get()
 	rep := Reply{Cluster: id.Cluster, UUID: id.UUID, Incarnation: rec.Incarnation, Cert: string(cert),

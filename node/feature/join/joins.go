@@ -70,8 +70,7 @@ func New(deps feature.Deps, member Member, accounts *targets.Accounts, fences *f
 // Feature returns the routes, leader tasks and node report that manage the membership.
 func (jo *Joins) Feature() feature.Feature {
 	return feature.Feature{
-		Routes:     jo.routes,
-		NodeRoutes: nodeRoutes,
+		Routes: jo.routes,
 		LeaderTasks: []leader.Task{
 			jo.InfrequentTask("delete the records of node clones that are powered off", jo.forgetDiskClones),
 			jo.InfrequentTask("record node clones", jo.recordClones),
@@ -88,33 +87,23 @@ const (
 	PathLeaving = "/v1/cluster/leaving"
 )
 
-// nodeRoutes lists this package's routes between nodes.
-var nodeRoutes = []api.Route{
-	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{},
-		Text: "authenticated by the join token in the request"},
-	{Method: "POST", Path: PathAdmit, Who: api.ForApplicants, In: admission{}, Out: admitted{}},
-	{Method: "POST", Path: PathLeaving, Who: api.ForItself, In: leaveRequest{}, Out: api.Done{}},
-	{Method: "POST", Path: pathStopping, Who: api.ForItself, In: stopping{}, Out: stopReply{}},
-	{Method: "POST", Path: pathStopped, Who: api.ForItself, In: admission{}, Out: api.Done{}},
-}
-
 // routes registers the handlers for nodes, join tokens and membership changes.
 func (jo *Joins) routes(mux *httpapi.Router) {
-	mux.Read(api.PathNodes, jo.listNodes)
-	mux.Read(api.PathNodes+"/{name}", jo.getNode)
-	mux.Change("DELETE "+api.PathNodes+"/{name}", jo.nodeRemove)
-	mux.Change("POST "+api.PathNodeReplace, jo.nodeReplace)
-	mux.Handle("POST "+api.PathLeave, httpapi.Handler(jo.leave))
+	httpapi.Read(mux, api.RouteListNodes, jo.listNodes)
+	httpapi.Read(mux, api.RouteGetNode, jo.getNode)
+	httpapi.Change(mux, api.RouteRemoveNode, jo.nodeRemove)
+	httpapi.Change(mux, api.RouteReplaceNode, jo.nodeReplace)
+	httpapi.Direct(mux, api.RouteLeave, jo.leave)
 
-	mux.Read(api.PathTokens, jo.getTokens)
-	mux.Change("POST "+api.PathTokens, jo.tokenCreate)
-	mux.Change("DELETE "+api.PathTokens+"/{id}", jo.tokenRevoke)
+	httpapi.Read(mux, api.RouteListTokens, jo.getTokens)
+	httpapi.Change(mux, api.RouteCreateToken, jo.tokenCreate)
+	httpapi.Change(mux, api.RouteRevokeToken, jo.tokenRevoke)
 
-	mux.Handle("POST "+PathJoin, jo.exemptValidTokens(mux.OnLeader(false, httpapi.Handler(jo.clusterJoin))))
-	mux.Change("POST "+PathAdmit, jo.Admit)
-	mux.Change("POST "+PathLeaving, jo.Leaving)
-	mux.Change("POST "+pathStopping, jo.handleStopping)
-	mux.Change("POST "+pathStopped, jo.handleStopped)
+	httpapi.Dispatch(mux, routeJoin, jo.exemptValidTokens, jo.clusterJoin)
+	httpapi.Change(mux, routeAdmit, jo.Admit)
+	httpapi.Change(mux, routeLeaving, jo.Leaving)
+	httpapi.Change(mux, routeStopping, jo.handleStopping)
+	httpapi.Change(mux, routeStopped, jo.handleStopped)
 }
 
 // NoteLeaseRequest records a lease request that this node has received, whether or not it is the

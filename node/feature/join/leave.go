@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,12 +33,8 @@ type leaveRequest struct {
 }
 
 // leave removes this node from its cluster.
-func (jo *Joins) leave(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.Leave](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
+func (jo *Joins) leave(ctx context.Context, _ api.Principal, q api.Leave) (api.Done, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
 	node := jo.Self().Node
 	if err := jo.awaitCurrentState(ctx); err != nil && q.Force && jo.Keys.UntrustedPeer() != "" {
@@ -51,11 +46,12 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 		return api.Done{APIVersion: api.Version,
 			Message: node + " has discarded its membership; its volume files are kept"}, nil
 	} else if err != nil {
-		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
+		return api.Done{}, api.Errorf(api.CodeNoQuorum, "clusteradm status",
 			"%s cannot reach the cluster leader, which must approve the leave: %v", node, err)
 	}
 
 	var others int
+	var err error
 	jo.Cluster().Read(func(v machines.View) {
 		err = checkLeave(v.Members.State(), v.Storage.State(), drain.In(v), node, q.Force)
 		for _, r := range v.Members.State().List() {
@@ -68,10 +64,10 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 		err = jo.refuseSetAside(node)
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if others == 0 && !q.Force {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm leave --force",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm leave --force",
 			"%s is the last member, so leaving would dissolve the cluster", node)
 	}
 	if others == 0 {
@@ -84,7 +80,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	// Another node must process the leave as leader, so transfer leadership first.
 	if _, us := jo.Leader(); us {
 		if err := jo.Raft.LeadershipTransfer(ctx, jo.Successor()); err != nil {
-			return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "transfer leadership before leaving: %v", err)
+			return api.Done{}, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "transfer leadership before leaving: %v", err)
 		}
 	}
 	for {
@@ -96,11 +92,11 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 				return d, nil
 			}
 			if !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
-				return nil, err
+				return api.Done{}, err
 			}
 		}
 		if jo.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status",
+			return api.Done{}, api.Errorf(api.CodeTimeout, "clusteradm status",
 				"timed out waiting for a leader to accept the leave request")
 		}
 	}
@@ -239,38 +235,35 @@ func checkLeave(ms *members.State, st *storage.State, drained map[string]time.Ti
 	return nil
 }
 
+var routeLeaving = httpapi.NodeRoute[leaveRequest, api.Done]("POST", PathLeaving, api.ForItself)
+
 // Leaving handles a leave on the leader. It marks the node as left, removes it from the Raft
 // configuration and deletes its record.
-func (jo *Joins) Leaving(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[leaveRequest](r)
-	if err != nil {
-		return nil, err
-	}
-	if err := httpapi.AsItself(r, q.Node); err != nil {
-		return nil, err
+func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (api.Done, error) {
+	if err := httpapi.AsItself(ctx, q.Node); err != nil {
+		return api.Done{}, err
 	}
 	// As soon as the node has left, its lease is refused and it requests admission. That request
 	// must wait until the leave is complete, or the node would be readmitted.
 	jo.admitting.Lock()
 	defer jo.admitting.Unlock()
-	ctx := r.Context()
 	rec, known := jo.Record(q.Node)
 	if !known {
-		return nil, api.Errorf(api.CodeNotFound, "", "%s is not a cluster member", q.Node)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "", "%s is not a cluster member", q.Node)
 	}
 	if q.Force {
 		if err := jo.volumes.RemoveReplicasOf(ctx, q.Node); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	for _, fin := range []bool{false, true} {
 		if _, err := jo.Apply(ctx, members.Leave{Node: q.Node, Incarnation: rec.Incarnation, Done: fin}); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	if _, ok := jo.Raft.Configuration().Find(q.Node); ok {
 		if err := jo.Votes.Change(ctx, raftlog.Change{Op: raftlog.OpRemove, ID: q.Node}); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	res, err := jo.Apply(ctx, members.Remove{Node: q.Node})

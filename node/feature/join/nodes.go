@@ -3,7 +3,6 @@ package join
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -19,40 +18,40 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (jo *Joins) listNodes(r *http.Request) (any, error) {
-	p := jo.LastKnown(r)
+func (jo *Joins) listNodes(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Node], error) {
+	p := jo.LastKnown(ctx)
 	return httpapi.List("NodeList", api.Status{Stale: p.Stale, Index: p.Index}, status.Nodes(p)), nil
 }
 
-func (jo *Joins) getNode(r *http.Request) (any, error) {
-	name := r.PathValue("name")
-	for _, n := range status.Nodes(jo.LastKnown(r)) {
+func (jo *Joins) getNode(ctx context.Context, _ api.Principal, req api.ByName) (api.Node, error) {
+	name := req.Name
+	for _, n := range status.Nodes(jo.LastKnown(ctx)) {
 		if n.Name == name {
 			return n, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
+	return api.Node{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
 }
 
-func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
-	name := r.PathValue("name")
-	if err := jo.Current(r.Context()); err != nil {
-		return nil, err
+func (jo *Joins) nodeRemove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
+	if err := jo.Current(ctx); err != nil {
+		return api.Done{}, err
 	}
-	p := jo.View(r.Context())
+	p := jo.View(ctx)
 	if err := checkRemoval(&p, name); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	if err := jo.fences.RefusePendingWrites(r.Context(), name); err != nil {
-		return nil, err
+	if err := jo.fences.RefusePendingWrites(ctx, name); err != nil {
+		return api.Done{}, err
 	}
 	rec, member := jo.Record(name)
-	res, err := jo.Apply(r.Context(), members.Remove{Node: name})
+	res, err := jo.Apply(ctx, members.Remove{Node: name})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	methods, err := jo.forgetRemoved(r.Context(), name)
-	err = errors.Join(err, policy.CancelReplacement(r.Context(), jo.Host, name))
+	methods, err := jo.forgetRemoved(ctx, name)
+	err = errors.Join(err, policy.CancelReplacement(ctx, jo.Host, name))
 	if !member { // it left, or was removed before
 		return httpapi.Done(res, err, "node "+name+" is no longer a cluster member")
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -221,15 +220,6 @@ func (jo *Joins) admitPathWithEpoch() string {
 
 func pathWithEpoch(path string, epoch uint64) string {
 	return path + "?" + url.Values{epochParam: {strconv.FormatUint(epoch, 10)}}.Encode()
-}
-
-// proofEpoch returns the epoch that admitPathWithEpoch added to the request, or 0 if there is none.
-func proofEpoch(r *http.Request) uint64 {
-	e, err := strconv.ParseUint(r.URL.Query().Get(epochParam), 10, 64)
-	if err != nil {
-		return 0
-	}
-	return e
 }
 
 // predates returns an explanation if a proof from epoch is older than the eviction of rec, and ""

@@ -1,11 +1,13 @@
 package join
 
 import (
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
@@ -27,7 +29,10 @@ func TestAProofOlderThanTheEvictionProvesNothing(t *testing.T) {
 		if r.URL.Path != PathAdmit {
 			t.Errorf("asked at %s", r.URL.Path)
 		}
-		q := admission{Incarnation: 1, Proof: kernelstate.Proof{Checked: []string{"mounts"}}, epoch: proofEpoch(r)}
+		q := admission{Incarnation: 1, Proof: kernelstate.Proof{Checked: []string{"mounts"}}}
+		httpapi.RawHandler(routeAdmit, func(_ http.ResponseWriter, _ *http.Request, req admissionRequest) {
+			q.epoch = req.Epoch
+		}).ServeHTTP(httptest.NewRecorder(), r)
 		rec := members.Record{Name: "n1", Incarnation: 1, BootID: "b", Status: members.Evicted, EvictEpoch: 7}
 		if got := q.clean(&rec); (got != "") != c.want {
 			t.Errorf("refused in epoch %d, evicted in 7: %q", c.refusedIn, got)

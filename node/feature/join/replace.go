@@ -3,7 +3,6 @@ package join
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -21,21 +20,18 @@ import (
 
 // nodeReplace removes a lost node with its replicas, and returns a token for the new machine. Each step
 // is committed separately, and a repeated request continues with the steps that are left.
-func (jo *Joins) nodeReplace(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.NodeReplace](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx, node := r.Context(), r.PathValue("name")
+func (jo *Joins) nodeReplace(ctx context.Context, _ api.Principal, req api.Named[api.NodeReplace]) (api.NodeReplaced, error) {
+	q := req.Body
+	node := req.Name
 	if err := jo.Current(ctx); err != nil {
-		return nil, err
+		return api.NodeReplaced{}, err
 	}
-	if err := jo.awaitReplaceable(ctx, node, q, min(15*time.Second, httpapi.TimeoutOf(r)/2)); err != nil {
-		return nil, err
+	if err := jo.awaitReplaceable(ctx, node, q, min(15*time.Second, httpapi.TimeoutOf(ctx)/2)); err != nil {
+		return api.NodeReplaced{}, err
 	}
 	out, err := jo.removeLostNode(ctx, node, q)
 	if err != nil {
-		return nil, err
+		return api.NodeReplaced{}, err
 	}
 	token, err := jo.createToken(ctx, api.TokenCreate{})
 	if err != nil {

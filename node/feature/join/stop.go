@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -156,16 +155,14 @@ func postToLeader[T any](ctx context.Context, jo *Joins, path string, body any) 
 	}
 }
 
+var routeStopping = httpapi.NodeRoute[stopping, stopReply]("POST", pathStopping, api.ForItself)
+
 // handleStopping handles the first step on the leader.
-func (jo *Joins) handleStopping(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[stopping](r)
-	if err != nil {
-		return nil, err
+func (jo *Joins) handleStopping(ctx context.Context, _ api.Principal, q stopping) (stopReply, error) {
+	if err := httpapi.AsItself(ctx, q.Node); err != nil {
+		return stopReply{}, err
 	}
-	if err := httpapi.AsItself(r, q.Node); err != nil {
-		return nil, err
-	}
-	return jo.evictStopped(r.Context(), q)
+	return jo.evictStopped(ctx, q)
 }
 
 func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stopReply, error) {
@@ -196,13 +193,15 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stopReply, error
 	return stopReply{ev.Epoch}, err
 }
 
+var routeStopped = httpapi.NodeRoute[admissionRequest, api.Done]("POST", pathStopped, api.ForItself)
+
 // handleStopped handles the second step on the leader.
-func (jo *Joins) handleStopped(r *http.Request) (any, error) {
-	q, err := decodeAdmission(r)
+func (jo *Joins) handleStopped(ctx context.Context, _ api.Principal, req admissionRequest) (api.Done, error) {
+	q, err := req.ofCaller(ctx)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	return api.Done{APIVersion: api.Version}, jo.fenceStopped(r.Context(), q)
+	return api.Done{APIVersion: api.Version}, jo.fenceStopped(ctx, q)
 }
 
 func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {

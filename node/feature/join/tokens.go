@@ -3,7 +3,6 @@ package join
 import (
 	"context"
 	"crypto/rand"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -12,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
-func (jo *Joins) getTokens(r *http.Request) (any, error) {
-	p := jo.View(r.Context())
+func (jo *Joins) getTokens(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Token], error) {
+	p := jo.View(ctx)
 	out := []api.Token{}
 	for _, t := range p.Members.ListTokens() {
 		out = append(out, api.Token{ID: t.ID, Expires: t.Expires, Uses: t.Uses, Roles: api.WordsOf(t.Roles.Names()...)})
@@ -21,12 +20,8 @@ func (jo *Joins) getTokens(r *http.Request) (any, error) {
 	return api.List[api.Token]{APIVersion: api.Version, Kind: "TokenList", Stale: p.Stale, Index: p.Index, Items: out}, nil
 }
 
-func (jo *Joins) tokenCreate(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.TokenCreate](r)
-	if err != nil {
-		return nil, err
-	}
-	return jo.createToken(r.Context(), q)
+func (jo *Joins) tokenCreate(ctx context.Context, _ api.Principal, q api.TokenCreate) (api.Token, error) {
+	return jo.createToken(ctx, q)
 }
 
 func (jo *Joins) createToken(ctx context.Context, q api.TokenCreate) (api.Token, error) {
@@ -63,7 +58,7 @@ func (jo *Joins) createToken(ctx context.Context, q api.TokenCreate) (api.Token,
 		Join: "clusteradm join " + t.Text() + "@" + addr}, nil
 }
 
-func (jo *Joins) tokenRevoke(r *http.Request) (any, error) {
-	res, err := jo.Apply(r.Context(), members.TokenRevoke{ID: r.PathValue("id")})
+func (jo *Joins) tokenRevoke(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
+	res, err := jo.Apply(ctx, members.TokenRevoke{ID: req.ID})
 	return httpapi.Done(res, err, "")
 }

@@ -3,7 +3,6 @@ package maintenance
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -15,21 +14,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 )
 
 // setDrain starts or ends the drain of a node.
-func (m *maintenance) setDrain(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.NodeDrainSet](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx, node := r.Context(), r.PathValue("name")
+func (m *maintenance) setDrain(ctx context.Context, _ api.Principal, req api.Named[api.NodeDrainSet]) (api.Done, error) {
+	q := req.Body
+	node := req.Name
 	p := m.View(ctx)
 	var changed bool
 	kind, text := "node.drained", "node "+node+" is drained"
+	var err error
 	if q.On {
 		changed, err = drain.Start(ctx, m.Host, node, m.Clock.Wall())
 		if pinned := pinnedTo(p.Storage, node); len(pinned) > 0 {
@@ -46,7 +42,7 @@ func (m *maintenance) setDrain(r *http.Request) (any, error) {
 		}
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if changed {
 		m.Event(kind, text, map[string]any{"node": node})
@@ -66,14 +62,14 @@ func pinnedTo(st *storage.State, node string) (names []string) {
 }
 
 // showDrain reports whether a node can be stopped safely now.
-func (m *maintenance) showDrain(r *http.Request) (any, error) {
-	ctx, node := r.Context(), r.PathValue("name")
+func (m *maintenance) showDrain(ctx context.Context, _ api.Principal, req api.ByName) (api.NodeDrain, error) {
+	node := req.Name
 	p, err := m.leaderView(ctx)
 	if err != nil {
-		return nil, err
+		return api.NodeDrain{}, err
 	}
 	if p.Members.Members[node] == nil {
-		return nil, nodeNotFound(node)
+		return api.NodeDrain{}, nodeNotFound(node)
 	}
 	var notes []string
 	found, running := stopObstacles(p, node)

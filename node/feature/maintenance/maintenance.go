@@ -5,7 +5,6 @@ package maintenance
 
 import (
 	"context"
-	"net/http"
 	"sync"
 	"time"
 
@@ -41,10 +40,6 @@ func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 	m := &maintenance{Deps: deps, volumes: admin}
 	return feature.Feature{
 		Routes: m.routes,
-		NodeRoutes: []api.Route{
-			{Method: "GET", Path: pathHeldLocks, Who: api.ForMembers, Out: api.List[api.Obstacle]{}},
-			{Method: "POST", Path: pathRestartWorkers, Who: api.ForMembers, Out: api.Done{}},
-		},
 		LeaderTasks: []leader.Task{
 			deps.InfrequentTask("forget the drain of removed nodes", m.forgetRemoved),
 			deps.InfrequentTask("move the leadership from a drained node", m.moveLeadership),
@@ -53,17 +48,21 @@ func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 	}
 }
 
+var routeHeldLocks = httpapi.NodeRoute[api.None, api.List[api.Obstacle]]("GET", pathHeldLocks, api.ForMembers)
+
+var routeRestartWorkers = httpapi.NodeRoute[api.None, api.Done]("POST", pathRestartWorkers, api.ForMembers)
+
 func (m *maintenance) routes(mux *httpapi.Router) {
-	mux.Read(api.PathNodes+"/{name}/drain", m.showDrain)
-	mux.Change("POST "+api.PathNodes+"/{name}/drain", m.setDrain)
-	mux.Read(api.PathOldWorkers, m.showOldWorkers)
-	mux.Change("POST "+api.PathOldWorkers+"/{name}", m.restartWorkers)
-	mux.Handle("GET "+pathHeldLocks, httpapi.Handler(func(r *http.Request) (any, error) {
-		return api.List[api.Obstacle]{Items: m.localLocks(r.Context())}, nil
-	}))
-	mux.Handle("POST "+pathRestartWorkers, httpapi.Handler(func(r *http.Request) (any, error) {
-		return api.Done{APIVersion: api.Version}, m.restartLocalWorkers(r.Context())
-	}))
+	httpapi.Read(mux, api.RouteGetDrain, m.showDrain)
+	httpapi.Change(mux, api.RouteSetDrain, m.setDrain)
+	httpapi.Read(mux, api.RouteGetOldWorkers, m.showOldWorkers)
+	httpapi.Change(mux, api.RouteRestartWorkers, m.restartWorkers)
+	httpapi.Direct(mux, routeHeldLocks, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Obstacle], error) {
+		return api.List[api.Obstacle]{Items: m.localLocks(ctx)}, nil
+	})
+	httpapi.Direct(mux, routeRestartWorkers, func(ctx context.Context, _ api.Principal, _ api.None) (api.Done, error) {
+		return api.Done{APIVersion: api.Version}, m.restartLocalWorkers(ctx)
+	})
 }
 
 // leaderView returns the cluster view, or an error if no leader has confirmed it.

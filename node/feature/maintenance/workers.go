@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -87,10 +85,10 @@ func unsettled(p *status.View) []api.Obstacle {
 	return out
 }
 
-func (m *maintenance) showOldWorkers(r *http.Request) (any, error) {
-	p, found, err := m.restartView(r.Context())
+func (m *maintenance) showOldWorkers(ctx context.Context, _ api.Principal, _ api.None) (api.OldWorkers, error) {
+	p, found, err := m.restartView(ctx)
 	if err != nil {
-		return nil, err
+		return api.OldWorkers{}, err
 	}
 	out := api.OldWorkers{APIVersion: api.Version, Nodes: []string{}, Obstacles: found}
 	for _, n := range status.Nodes(*p) {
@@ -103,27 +101,24 @@ func (m *maintenance) showOldWorkers(r *http.Request) (any, error) {
 
 // restartWorkers restarts the old workers of one node. It changes nothing until all checks have
 // passed.
-func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.WorkerRestart](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx, node := r.Context(), r.PathValue("name")
+func (m *maintenance) restartWorkers(ctx context.Context, _ api.Principal, req api.Named[api.WorkerRestart]) (api.Done, error) {
+	q := req.Body
+	node := req.Name
 	if !m.restarting.TryLock() {
-		return nil, api.Errorf(api.CodeConflict, restartCommand, "another restart of workers is in progress")
+		return api.Done{}, api.Errorf(api.CodeConflict, restartCommand, "another restart of workers is in progress")
 	}
 	defer m.restarting.Unlock()
 	p, found, err := m.restartView(ctx)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	nodes := status.Nodes(*p)
 	i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == node })
 	if i < 0 {
-		return nil, nodeNotFound(node)
+		return api.Done{}, nodeNotFound(node)
 	}
 	if len(found) > 0 {
-		return nil, refusal(api.CodeConflict, node, found[0])
+		return api.Done{}, refusal(api.CodeConflict, node, found[0])
 	}
 	old := nodes[i].OldWorkers
 	if len(old) == 0 {
@@ -138,12 +133,12 @@ func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
 		var rebalance policy.Rebalance
 		m.Cluster().Read(func(v machines.View) { rebalance, err = policy.RebalanceIn(v) })
 		if err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		found = append(found, rebalanceObstacles(rebalance.Moves, node)...)
 	}
 	if len(found) > 0 {
-		return nil, refusal(api.CodeRefused, node, found[0])
+		return api.Done{}, refusal(api.CodeRefused, node, found[0])
 	}
 
 	defer func() {
@@ -160,7 +155,7 @@ func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
 	notes := m.restorePins(context.WithoutCancel(ctx), moves, node)
 	if err != nil {
 		e := api.AsError(err)
-		return nil, api.Errorf(e.Code, e.Next, "%s%s", e.Message, notes)
+		return api.Done{}, api.Errorf(e.Code, e.Next, "%s%s", e.Message, notes)
 	}
 	text := "restarted the old workers on " + node + ": " + strings.Join(old, ", ") + notes
 	m.Event("upgrade", text, map[string]any{"node": node})

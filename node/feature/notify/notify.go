@@ -54,11 +54,10 @@ type notifier struct {
 func New(deps feature.Deps, snapshot func(context.Context) *problems.Snapshot) feature.Feature {
 	n := &notifier{Deps: deps, snapshot: snapshot, senders: map[string]*sender{}}
 	return feature.Feature{
-		Routes:     n.routes,
-		NodeRoutes: nodeRoutes,
-		Loops:      feature.Loops(n.watchQuorum),
-		Stopping:   n.finishDeliveries,
-		Problems:   n.problems,
+		Routes:   n.routes,
+		Loops:    feature.Loops(n.watchQuorum),
+		Stopping: n.finishDeliveries,
+		Problems: n.problems,
 		LeaderTasks: []leader.Task{
 			{Name: "queue notifications", Every: interval, Limit: 5 * deps.Config.Times().TTL, Run: n.lead}},
 	}

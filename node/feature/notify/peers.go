@@ -2,7 +2,6 @@ package notify
 
 import (
 	"context"
-	"net/http"
 	"slices"
 	"time"
 
@@ -16,12 +15,6 @@ import (
 const pathPeer = "/v1/cluster/notifications"
 
 const peerTimeout = 2 * time.Second
-
-var nodeRoutes = []api.Route{
-	{Method: "GET", Path: pathPeer, Who: api.ForApplicants, Out: peerState{}, Text: "works without quorum"},
-	{Method: "POST", Path: pathPeer, Who: api.ForMembers, In: report{}, Out: api.Done{}},
-	{Method: "POST", Path: pathRelay, Who: api.ForMembers, In: delivery{}, Out: relayResult{}},
-}
 
 // peerState describes what a node is sending and has sent.
 type peerState struct {
@@ -81,12 +74,10 @@ func (n *notifier) reportToLeader(ctx context.Context, q report) error {
 	return n.ToLeader(ctx, pathPeer, q, func() error { return n.commitReport(ctx, q) })
 }
 
-func (n *notifier) handleReport(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[report](r)
-	if err != nil {
-		return nil, err
-	}
-	return api.Done{APIVersion: api.Version}, n.commitReport(r.Context(), q)
+var routeReport = httpapi.NodeRoute[report, api.Done]("POST", pathPeer, api.ForMembers)
+
+func (n *notifier) handleReport(ctx context.Context, _ api.Principal, q report) (api.Done, error) {
+	return api.Done{APIVersion: api.Version}, n.commitReport(ctx, q)
 }
 
 // commitReport records a report on the leader. A repeated report changes nothing.

@@ -3,7 +3,6 @@ package notify
 import (
 	"context"
 	"maps"
-	"net/http"
 	"slices"
 
 	"go.uber.org/zap"
@@ -64,14 +63,12 @@ func (n *notifier) relay(ctx context.Context, d *delivery, nodes []string) bool 
 	return false
 }
 
+var routeRelay = httpapi.NodeRoute[delivery, relayResult]("POST", pathRelay, api.ForMembers)
+
 // handleRelay makes one attempt to deliver the oldest notification in a receiver's queue. The request
 // only identifies the notification, so a node sends nothing that the cluster has not committed.
-func (n *notifier) handleRelay(req *http.Request) (any, error) {
-	d, err := httpapi.Decode[delivery](req)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(req.Context(), peerTimeout)
+func (n *notifier) handleRelay(ctx context.Context, _ api.Principal, d delivery) (relayResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	if n.Current(ctx) != nil {
 		return relayResult{}, nil
@@ -90,7 +87,7 @@ func (n *notifier) handleRelay(req *http.Request) (any, error) {
 		}
 	})
 	if !free {
-		return nil, api.Errorf(api.CodeConflict, "", "node %s is stopping, or is already sending to receiver %s", n.Self().Node, r.Name)
+		return relayResult{}, api.Errorf(api.CodeConflict, "", "node %s is stopping, or is already sending to receiver %s", n.Self().Node, r.Name)
 	}
 	defer n.withSender(r.ID, func(s *sender) { s.busy, s.claimed = false, false })
 	if slices.Contains(n.ownState().Delivered, d.ID) {

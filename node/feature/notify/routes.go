@@ -3,79 +3,74 @@ package notify
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
+// routePeerState works without quorum.
+var routePeerState = httpapi.NodeRoute[api.None, peerState]("GET", pathPeer, api.ForApplicants)
+
 func (n *notifier) routes(mux *httpapi.Router) {
-	feature.ReadList(n.View, mux, api.PathReceivers, "ReceiverList", func(status.View) []api.Receiver {
+	feature.ReadList(n.View, mux, api.RouteListReceivers, "ReceiverList", func(status.View) []api.Receiver {
 		out := []api.Receiver{}
 		for _, r := range n.receivers() {
 			out = append(out, n.describe(&r))
 		}
 		return out
 	})
-	mux.Read(api.PathReceivers+"/{name}", func(q *http.Request) (any, error) {
-		r, err := n.named(q)
+	httpapi.Read(mux, api.RouteGetReceiver, func(_ context.Context, _ api.Principal, req api.ByName) (api.Receiver, error) {
+		r, err := n.named(req.Name)
 		if err != nil {
-			return nil, mux.Missing(q, err)
+			return api.Receiver{}, err
 		}
 		return n.describe(&r), nil
 	})
-	mux.Change("POST "+api.PathReceivers, n.add)
-	mux.Change("DELETE "+api.PathReceivers+"/{name}", n.remove)
-	mux.Change("POST "+api.PathReceivers+"/{name}/test", n.test)
+	httpapi.Change(mux, api.RouteAddReceiver, n.add)
+	httpapi.Change(mux, api.RouteRemoveReceiver, n.remove)
+	httpapi.Change(mux, api.RouteTestReceiver, n.test)
 
-	mux.Handle("GET "+pathPeer, httpapi.Handler(func(*http.Request) (any, error) { return n.ownState(), nil }))
-	mux.Change("POST "+pathPeer, n.handleReport)
-	mux.Handle("POST "+pathRelay, httpapi.Handler(n.handleRelay))
+	httpapi.Direct(mux, routePeerState, func(context.Context, api.Principal, api.None) (peerState, error) {
+		return n.ownState(), nil
+	})
+	httpapi.Change(mux, routeReport, n.handleReport)
+	httpapi.Direct(mux, routeRelay, n.handleRelay)
 }
 
 // named returns the receiver that the path of a request names.
-func (n *notifier) named(q *http.Request) (receiver, error) {
+func (n *notifier) named(name string) (receiver, error) {
 	for _, r := range n.receivers() {
-		if r.Name == q.PathValue("name") {
+		if r.Name == name {
 			return r, nil
 		}
 	}
-	return receiver{}, api.Errorf(api.CodeNotFound, "clusteradm notify list", "receiver %q not found", q.PathValue("name"))
+	return receiver{}, api.Errorf(api.CodeNotFound, "clusteradm notify list", "receiver %q not found", name)
 }
 
-func (n *notifier) add(req *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ReceiverAdd](req)
-	if err != nil {
-		return nil, err
-	}
+func (n *notifier) add(ctx context.Context, _ api.Principal, q api.ReceiverAdd) (api.Receiver, error) {
 	r, s, err := newReceiver(&q)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm notify add --help", "add receiver: %v", err)
-	}
-	if err := localnode.RequireFormat(n.Format(), setting.Format, "notifications"); err != nil {
-		return nil, err
+		return api.Receiver{}, api.Errorf(api.CodeUsage, "clusteradm notify add --help", "add receiver: %v", err)
 	}
 	n.configuring.Lock()
 	defer n.configuring.Unlock()
 	all := n.receivers()
 	switch i := slices.IndexFunc(all, func(x receiver) bool { return x.Name == r.Name }); {
 	case i >= 0 && !q.Replace:
-		return nil, api.Errorf(api.CodeExists, "to change its settings, repeat the command with --replace",
+		return api.Receiver{}, api.Errorf(api.CodeExists, "to change its settings, repeat the command with --replace",
 			"receiver %s already exists", r.Name)
 	case i >= 0:
 		r.ID, r.version = all[i].ID, all[i].version
 	case len(all) >= maxReceivers:
-		return nil, api.Errorf(api.CodeRefused, "clusteradm notify list",
+		return api.Receiver{}, api.Errorf(api.CodeRefused, "clusteradm notify list",
 			"add receiver %s: the cluster already has the maximum of %d receivers", r.Name, maxReceivers)
 	}
-	if err := n.store(req.Context(), &r, s); err != nil {
-		return nil, err
+	if err := n.store(ctx, &r, s); err != nil {
+		return api.Receiver{}, err
 	}
 	n.retryNow(&r)
 	n.Event("receiver.added", "receiver "+r.Name+" was configured", map[string]any{"receiver": r.Name, "type": r.Type})
@@ -87,14 +82,14 @@ func (n *notifier) retryNow(r *receiver) {
 	n.withSender(r.ID, func(s *sender) { s.failures, s.lastError, s.notBefore = 0, "", 0 })
 }
 
-func (n *notifier) remove(q *http.Request) (any, error) {
+func (n *notifier) remove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
 	n.configuring.Lock()
 	defer n.configuring.Unlock()
-	r, err := n.named(q)
+	r, err := n.named(req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := n.Apply(q.Context(), settings.Delete{Key: receiverPrefix + r.Name, Version: r.version})
+	res, err := n.Apply(ctx, settings.Delete{Key: receiverPrefix + r.Name, Version: r.version})
 	text := "receiver " + r.Name + " was removed"
 	if err == nil {
 		n.Event("receiver.removed", text, map[string]any{"receiver": r.Name})
@@ -102,13 +97,11 @@ func (n *notifier) remove(q *http.Request) (any, error) {
 	return httpapi.Done(res, err, text)
 }
 
-func (n *notifier) test(q *http.Request) (any, error) {
-	r, err := n.named(q)
+func (n *notifier) test(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	r, err := n.named(req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	ctx, cancel := context.WithTimeout(q.Context(), httpapi.TimeoutOf(q))
-	defer cancel()
 	x := newNotification(&n.snapshot(ctx).Status, n.Clock.Wall())
 	x.Status = api.NotificationTest
 	refused, err := n.send(ctx, &r, &x)
@@ -116,7 +109,7 @@ func (n *notifier) test(q *http.Request) (any, error) {
 		if !errors.Is(ctx.Err(), context.Canceled) { // an interrupted test proves nothing
 			n.setError(n.Context, &r, cause)
 		}
-		return nil, failure
+		return api.Done{}, failure
 	}
 	n.retryNow(&r)
 	if n.describe(&r).Queued == 0 { // otherwise, only the delivery of the queue ends the problem

@@ -4,8 +4,6 @@ package overview
 
 import (
 	"context"
-	"io"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -17,16 +15,15 @@ import (
 // returns all features of the member.
 func New(deps feature.Deps, current func(context.Context) api.Status, features func() []feature.Feature) feature.Feature {
 	return feature.Feature{Routes: func(mux *httpapi.Router) {
-		mux.Read(api.PathSummary, func(r *http.Request) (any, error) {
-			s := current(r.Context())
-			return summarize(&s, deps.View(r.Context()), features())
+		httpapi.Read(mux, api.RouteGetSummary, func(ctx context.Context, _ api.Principal, _ api.None) (api.Summary, error) {
+			s := current(ctx)
+			return summarize(&s, deps.View(ctx), features())
 		})
-		feature.ReadList(deps.View, mux, api.PathTasks, "TaskList", func(p status.View) []api.Task {
+		feature.ReadList(deps.View, mux, api.RouteListTasks, "TaskList", func(p status.View) []api.Task {
 			return tasksOf(p, status.Volumes(p), features())
 		})
-		mux.HandleFunc("GET "+api.PathOpenAPI, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Type", "application/json")
-			_, _ = io.WriteString(w, api.OpenAPI()) // fails only if the client is gone
+		httpapi.Direct(mux, api.RouteOpenAPI, func(context.Context, api.Principal, api.None) (api.RawBody, error) {
+			return api.RawBody(api.OpenAPI()), nil
 		})
 	}}
 }

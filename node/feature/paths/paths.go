@@ -4,13 +4,12 @@
 package paths
 
 import (
-	"net/http"
+	"context"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -26,9 +25,9 @@ func New(deps feature.Deps) feature.Feature {
 }
 
 func (p *paths) routes(mux *httpapi.Router) {
-	feature.ReadList(p.View, mux, api.PathHostPaths, "HostPaths",
+	feature.ReadList(p.View, mux, api.RouteListHostPaths, "HostPaths",
 		func(view status.View) []api.HostPaths { return placement.NewPaths(&view).Records() })
-	mux.Change("POST "+api.PathHostPaths+"/forget", p.forget)
+	httpapi.Change(mux, api.RouteForgetHostPaths, p.forget)
 }
 
 func (p *paths) problems(view status.View) []api.Problem {
@@ -39,26 +38,18 @@ func (p *paths) problems(view status.View) []api.Problem {
 	return placement.NewPaths(&view).Problems(nodes)
 }
 
-func (p *paths) forget(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.HostPathsForget](r)
-	if err != nil {
-		return nil, err
-	}
+func (p *paths) forget(ctx context.Context, _ api.Principal, q api.HostPathsForget) (api.Done, error) {
 	if q.Initiator == "" {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm session paths", "forget initiator: the initiator name is missing")
-	}
-	err = localnode.RequireFormat(p.Format(), storage.FormatWithPaths, "the record of paths")
-	if err != nil {
-		return nil, err
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm session paths", "forget initiator: the initiator name is missing")
 	}
 	c := storage.PathsForget{Initiator: strings.ToLower(q.Initiator)}
 	if q.Target != "" {
-		t, err := status.Target(p.View(r.Context()), q.Target)
+		t, err := status.Target(p.View(ctx), q.Target)
 		if err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		c.Target = t.IQN
 	}
-	res, err := p.Apply(r.Context(), c)
+	res, err := p.Apply(ctx, c)
 	return httpapi.Done(res, err, "the recorded paths of "+c.Initiator+" were deleted")
 }

@@ -1,8 +1,8 @@
 package problems
 
 import (
+	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -21,14 +21,14 @@ var quorumCodes = []api.ProblemCode{api.ProblemClusterNoQuorum, api.ProblemClust
 	api.ProblemClusterSuperseded, api.ProblemNodeRaftLogMissing}
 
 func (ac *Acks) routes(mux *httpapi.Router) {
-	mux.Read(api.PathProblems, ac.list)
-	mux.Change("POST "+api.PathProblemsAck, ac.acknowledge)
-	mux.Change("POST "+api.PathProblemsUnack, ac.unacknowledge)
+	httpapi.Read(mux, api.RouteListProblems, ac.list)
+	httpapi.Change(mux, api.RouteAcknowledgeProblem, ac.acknowledge)
+	httpapi.Change(mux, api.RouteUnacknowledgeProblem, ac.unacknowledge)
 }
 
-func (ac *Acks) list(r *http.Request) (any, error) {
+func (ac *Acks) list(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Problem], error) {
 	acks := ac.load()
-	sn, now := ac.fullSnapshot(r.Context()), ac.Clock.Wall()
+	sn, now := ac.fullSnapshot(ctx), ac.Clock.Wall()
 	acks = ac.withoutEnded(acks, sn)
 	s := applyAcks(sn, acks, now)
 	items := append([]api.Problem{}, entries(&s)...)
@@ -117,45 +117,37 @@ func newAcks(sn *Snapshot, q api.ProblemSelector, by api.Acknowledgment) ([]ack,
 	return out, err
 }
 
-func (ac *Acks) acknowledge(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ProblemAck](r)
-	if err != nil {
-		return nil, err
-	}
+func (ac *Acks) acknowledge(ctx context.Context, who api.Principal, q api.ProblemAck) (api.Done, error) {
 	if err := checkAck(&q); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	sn := ac.fullSnapshot(r.Context())
+	sn := ac.fullSnapshot(ctx)
 	if sn.Status.Health == api.HealthNoQuorum {
-		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "acknowledge %s: the cluster has no quorum", q.Code)
+		return api.Done{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "acknowledge %s: the cluster has no quorum", q.Code)
 	}
-	by := api.Acknowledgment{By: httpapi.CallerOf(r).Principal.String(), Time: ac.Clock.Wall(), Comment: q.Comment}
+	by := api.Acknowledgment{By: who.String(), Time: ac.Clock.Wall(), Comment: q.Comment}
 	if q.For > 0 {
 		by.Expires = by.Time.Add(q.For)
 	}
 	added, err := newAcks(sn, api.ProblemSelector{Code: q.Code, Name: q.Name, All: q.All}, by)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	var refs []Ref
 	for _, a := range added {
 		refs = append(refs, a.Ref)
 	}
-	err = ac.update(r.Context(), func(acks []ack) ([]ack, error) { return append(without(acks, refs), added...), nil })
+	err = ac.update(ctx, func(acks []ack) ([]ack, error) { return append(without(acks, refs), added...), nil })
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return ac.done("problem.acknowledged", "acknowledged "+describe(refs), refs), nil
 }
 
-func (ac *Acks) unacknowledge(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ProblemSelector](r)
-	if err != nil {
-		return nil, err
-	}
-	sn := ac.fullSnapshot(r.Context())
+func (ac *Acks) unacknowledge(ctx context.Context, _ api.Principal, q api.ProblemSelector) (api.Done, error) {
+	sn := ac.fullSnapshot(ctx)
 	var refs []Ref
-	err = ac.update(r.Context(), func(acks []ack) (_ []ack, err error) {
+	err := ac.update(ctx, func(acks []ack) (_ []ack, err error) {
 		var known []Ref
 		for _, a := range acks {
 			a.Name = sn.currentName(a.Ref)
@@ -165,7 +157,7 @@ func (ac *Acks) unacknowledge(r *http.Request) (any, error) {
 		return without(acks, refs), err
 	})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return ac.done("problem.unacknowledged", "removed the acknowledgment of "+describe(refs), refs), nil
 }

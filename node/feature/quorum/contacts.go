@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"net"
-	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -43,9 +42,9 @@ type caller struct {
 
 // noteCaller remembers a node of another history, so that detectSplitBrain probes it in return. The
 // request changes nothing else, because only an answer from the caller's address is trusted.
-func (pa *Partitions) noteCaller(r *http.Request) {
-	c, address := httpapi.CallerOf(r), r.Header.Get(HeaderAddress)
-	life, err := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
+func (pa *Partitions) noteCaller(ctx context.Context) {
+	c, address := httpapi.CallerOf(ctx), httpapi.Header(ctx, HeaderAddress)
+	life, err := strconv.ParseUint(httpapi.Header(ctx, httpapi.Life), 10, 64)
 	if _, _, bad := net.SplitHostPort(address); err != nil || bad != nil || life == pa.Life() || c.Retired ||
 		!pa.trusted(c.ID) {
 		return

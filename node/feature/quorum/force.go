@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -44,8 +43,11 @@ func (pa *Partitions) OwnLog() (voters.LogReport, error) {
 	return s, err
 }
 
-func (pa *Partitions) logState(r *http.Request) (any, error) {
-	pa.noteCaller(r)
+// routeLog is also for removed nodes, retired keys and other incarnations of the cluster.
+var routeLog = httpapi.NodeRoute[api.None, logResponse]("GET", PathLog, api.ForItself)
+
+func (pa *Partitions) logState(ctx context.Context, _ api.Principal, _ api.None) (logResponse, error) {
+	pa.noteCaller(ctx)
 	log, err := pa.OwnLog()
 	own := slices.DeleteFunc(pa.Findings(), func(f status.Finding) bool { return !f.Impairs(pa.Self().Node) })
 	return logResponse{log, own}, err
@@ -183,58 +185,54 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 	return p, life, nil
 }
 
-func (pa *Partitions) forcePlan(r *http.Request) (any, error) {
-	p, _, err := pa.planForce(r.Context())
+func (pa *Partitions) forcePlan(ctx context.Context, _ api.Principal, _ api.None) (api.ForcePlan, error) {
+	p, _, err := pa.planForce(ctx)
 	return p, err
 }
 
 // force makes this node's Raft log the log of the cluster.
-func (pa *Partitions) force(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.Force](r)
-	if err != nil {
-		return nil, err
-	}
+func (pa *Partitions) force(ctx context.Context, _ api.Principal, q api.Force) (api.Done, error) {
 	if q.Operator == "" {
-		return nil, api.Errorf(api.CodeUsage, "",
+		return api.Done{}, api.Errorf(api.CodeUsage, "",
 			"the request has no operator: a name is required to record who confirmed the action")
 	}
 	if q.Reason == "" {
 		q.Reason = "forced quorum"
 	}
 	if err := q.Validate(); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	was := pa.Standing.Get().State
-	p, life, err := pa.planForce(r.Context())
+	p, life, err := pa.planForce(ctx)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	slices.Sort(q.Lost)
 	names := p.Names()
 	if !slices.Equal(q.Lost, p.Lost) {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum",
+		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum",
 			"the list of unreachable members has changed and is now: %s", names)
 	}
 	if q.Confirm != manual.Word && q.Confirm != names {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum",
 			"confirm with the word %s or the names of the lost nodes: if one of them is still running, "+
 				"it will corrupt the data that the other nodes recover", manual.Word)
 	}
 	st, id := pa.Standing.Get(), pa.Self()
 	next := voters.RollbackIncarnation(life, pa.Clock.Wall())
 	if err := pa.saveForcedQuorum(was, next, p.Lost, &q); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	// Update the arbiter, so that a node that starts a tiebreak later finds that it has lost.
 	if st.Arbiter.Address != "" {
-		if err := pa.Votes.Sync(r.Context(), st.Arbiter, race.Standing(id.Cluster, id.Node, next, 1, false)); err != nil {
+		if err := pa.Votes.Sync(ctx, st.Arbiter, race.Standing(id.Cluster, id.Node, next, 1, false)); err != nil {
 			pa.Log.Warn("cannot record the forced quorum at the arbiter", zap.Error(err))
 		}
 	}
 	text := fmt.Sprintf("quorum forced: %s; nodes that %s confirmed as powered off: %s", q.Reason, q.Operator, names)
 	pa.Log.Warn(text, zap.Uint64("life", next), zap.String("reason", q.Reason))
 	pa.Event("quorum.force", text, map[string]any{"node": id.Node, "life": next, "lost": p.Lost})
-	return pa.member.ReopenForced(r.Context(), next, p)
+	return pa.member.ReopenForced(ctx, next, p)
 }
 
 // saveForcedQuorum saves the operator's decision, provided that this node's quorum state has not

@@ -41,7 +41,7 @@ type Member interface {
 	Reopen()
 	// ReopenForced reopens the member after a forced quorum, and waits until the member is the
 	// leader in the cluster incarnation life.
-	ReopenForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error)
+	ReopenForced(ctx context.Context, life uint64, p api.ForcePlan) (api.Done, error)
 }
 
 // Partitions runs a member's tiebreaks, forced quorum and split-brain detection.
@@ -81,7 +81,7 @@ func NewPartitions(deps feature.Deps, member Member, rules detect.Config, newer 
 
 // Feature returns the routes and loops of tiebreaks, forced quorum and split-brain detection.
 func (pa *Partitions) Feature() feature.Feature {
-	return feature.Feature{Routes: pa.routes, NodeRoutes: nodeRoutes,
+	return feature.Feature{Routes: pa.routes,
 		Loops: feature.Loops(pa.runTiebreaks, pa.detectSplitBrain)}
 }
 
@@ -129,16 +129,10 @@ func (pa *Partitions) TiebreakStatus() string {
 // cluster.
 const PathLog = "/v1/cluster/log"
 
-// nodeRoutes lists the node-to-node routes of Partitions.
-var nodeRoutes = []api.Route{
-	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: logResponse{},
-		Text: "also for removed nodes, retired keys and other incarnations of the cluster"},
-}
-
 // routes registers the handlers for forced quorum and for PathLog. This node handles the requests
 // itself and does not forward them, because there is no leader.
 func (pa *Partitions) routes(mux *httpapi.Router) {
-	mux.Handle("GET "+api.PathForce, httpapi.Handler(pa.forcePlan))
-	mux.Handle("POST "+api.PathForce, httpapi.Handler(pa.force))
-	mux.Handle("GET "+PathLog, httpapi.Handler(pa.logState))
+	httpapi.Direct(mux, api.RoutePlanForcedQuorum, pa.forcePlan)
+	httpapi.Direct(mux, api.RouteForceQuorum, pa.force)
+	httpapi.Direct(mux, routeLog, pa.logState)
 }

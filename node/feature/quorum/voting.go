@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,49 +39,37 @@ func NewVoting(deps feature.Deps, disk *voters.Disk) feature.Feature {
 	vo := &voting{Deps: deps, disk: disk}
 	return feature.Feature{
 		Routes:      vo.routes,
-		NodeRoutes:  voteRoutes,
 		Loops:       feature.Loops(deps.Votes.Follow),
 		LeaderTasks: []leader.Task{deps.InfrequentTask("transfer leadership if the quorum disk heuristics fail", vo.stepDown)},
 	}
 }
 
-// voteRoutes lists the node-to-node routes of voting.
-var voteRoutes = []api.Route{
-	{Method: "POST", Path: voters.PathResign, Who: api.ForItself, Out: api.Done{}},
-	{Method: "POST", Path: pathArbiterCheck, Who: api.ForMembers, In: arbiter.Spec{}, Out: api.Done{}},
-}
+var routeResign = httpapi.NodeRoute[api.None, api.Done]("POST", voters.PathResign, api.ForItself)
 
 // resigned handles voters.PathResign on the leader. It demotes the calling voter.
-func (vo *voting) resigned(r *http.Request) (any, error) {
-	node := httpapi.CallerOf(r).ID.Name
+func (vo *voting) resigned(ctx context.Context, _ api.Principal, _ api.None) (api.Done, error) {
+	node := httpapi.CallerOf(ctx).ID.Name
 	if v := vo.Raft.Configuration().Voters(); len(v) != 2 || !slices.Contains(v, node) || node == vo.Self().Node {
-		return nil, api.Errorf(api.CodeRefused, "",
+		return api.Done{}, api.Errorf(api.CodeRefused, "",
 			"%s cannot give up its vote, because it is not one of exactly two voters", node)
 	}
 	vo.Table.Resign(node)
 	c := raftlog.Change{Op: raftlog.OpDemote, ID: node, Why: "its control process is stopping"}
-	if err := vo.Votes.Change(r.Context(), c); err != nil {
-		return nil, err
+	if err := vo.Votes.Change(ctx, c); err != nil {
+		return api.Done{}, err
 	}
 	vo.Log.Info("Raft voters changed", zap.String("op", string(c.Op)), zap.String("peer", c.ID), zap.String("why", c.Why))
 	return api.Done{APIVersion: api.Version}, nil
 }
 
-func (vo *voting) arbiterCheck(r *http.Request) (any, error) {
-	spec, err := httpapi.Decode[arbiter.Spec](r)
-	if err != nil {
-		return nil, err
-	}
-	return api.Done{APIVersion: api.Version}, vo.Votes.Check(r.Context(), spec)
+var routeArbiterCheck = httpapi.NodeRoute[arbiter.Spec, api.Done]("POST", pathArbiterCheck, api.ForMembers)
+
+func (vo *voting) arbiterCheck(ctx context.Context, _ api.Principal, spec arbiter.Spec) (api.Done, error) {
+	return api.Done{APIVersion: api.Version}, vo.Votes.Check(ctx, spec)
 }
 
 // arbiterSet configures or removes the arbiter for two voters.
-func (vo *voting) arbiterSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ArbiterSet](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx := r.Context()
+func (vo *voting) arbiterSet(ctx context.Context, _ api.Principal, q api.ArbiterSet) (api.Done, error) {
 	old := vo.Votes.Setting(voters.ArbiterSetting)
 	if q.Off {
 		if old.Value == "" {
@@ -93,19 +80,19 @@ func (vo *voting) arbiterSet(r *http.Request) (any, error) {
 	}
 	spec, err := arbiter.ParseSpec(q.Address, q.Secret)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
 	}
 	if len(spec.Addresses()) > 1 && vo.Format() < members.FormatWithAlt {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"a second address of the arbiter needs cluster format %d", members.FormatWithAlt)
 	}
 	if n := vo.Raft.Configuration().Voters(); len(n) > 2 {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm quorum show",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm quorum show",
 			"the cluster has %d voters (%s) and decides by majority; an arbiter is only useful with two voters", len(n),
 			strings.Join(n, ", "))
 	}
 	if err := vo.Votes.Check(ctx, spec); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	var others []localnode.Peer
 	vo.Cluster().Read(func(v machines.View) {
@@ -117,42 +104,38 @@ func (vo *voting) arbiterSet(r *http.Request) (any, error) {
 	})
 	for _, p := range others {
 		if _, err := api.Post[api.Done](ctx, vo.Client(p), pathArbiterCheck, spec); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	err = vo.Votes.Close(ctx, spec) // closed until both voters have stored the setting
 	if err != nil {
-		return nil, api.Errorf(api.CodeConflict, "", "arbiter %s: %v", spec.Address, err)
+		return api.Done{}, api.Errorf(api.CodeConflict, "", "arbiter %s: %v", spec.Address, err)
 	}
 	s := voters.Arbiter{Address: spec.Address}
 	if spec.Secret != "" {
 		key, err := vo.Keys.ClusterKey(ctx)
 		if err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		if s.Sealed, err = key.Seal(voters.ArbiterSetting, []byte(spec.Secret), rand.Reader); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		s.Key = key.ID()
 	}
 	b, err := json.Marshal(s)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	res, err := vo.Apply(ctx, settings.Set{Key: voters.ArbiterSetting, Value: string(b), Version: old.Version})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address +
 		" now breaks ties between two voters; run clusteradm quorum show to see when both nodes are voters"}, nil
 }
 
 // expectedSet sets the desired number of voters.
-func (vo *voting) expectedSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ExpectedVotes](r)
-	if err != nil {
-		return nil, err
-	}
+func (vo *voting) expectedSet(ctx context.Context, _ api.Principal, q api.ExpectedVotes) (api.Done, error) {
 	var may []string
 	vo.Cluster().Read(func(v machines.View) {
 		for _, x := range v.Members.State().List() {
@@ -162,8 +145,8 @@ func (vo *voting) expectedSet(r *http.Request) (any, error) {
 		}
 	})
 	old := vo.Votes.Setting(voters.VotersSetting)
-	refuse := func(next, format string, a ...any) (any, error) {
-		return nil, api.Errorf(api.CodeRefused, next, "cannot set the expected votes to %d: %s", q.Votes,
+	refuse := func(next, format string, a ...any) (api.Done, error) {
+		return api.Done{}, api.Errorf(api.CodeRefused, next, "cannot set the expected votes to %d: %s", q.Votes,
 			fmt.Sprintf(format, a...))
 	}
 	switch n := q.Votes; {
@@ -180,7 +163,7 @@ func (vo *voting) expectedSet(r *http.Request) (any, error) {
 	case n == 1 && vo.Votes.Setting(voters.ArbiterSetting).Value != "":
 		return refuse("clusteradm quorum two-node --off", "an arbiter is configured, which requires two voters")
 	}
-	res, err := vo.Apply(r.Context(),
+	res, err := vo.Apply(ctx,
 		settings.Set{Key: voters.VotersSetting, Value: strconv.Itoa(q.Votes), Version: old.Version})
 	return httpapi.Done(res, err,
 		fmt.Sprintf("expected votes set to %d; the voters are adjusted as nodes come online and catch up", q.Votes))
@@ -188,11 +171,13 @@ func (vo *voting) expectedSet(r *http.Request) (any, error) {
 
 // routes registers the handlers that show and change the voting configuration.
 func (vo *voting) routes(mux *httpapi.Router) {
-	mux.Read(api.PathQuorum, func(r *http.Request) (any, error) { return volumes.VotersIn(vo.View(r.Context())).Quorum, nil })
-	mux.Change("POST "+api.PathArbiter, vo.arbiterSet)
-	mux.Change("POST "+api.PathExpected, vo.expectedSet)
-	mux.Change("POST "+voters.PathResign, vo.resigned)
-	mux.Handle("POST "+pathArbiterCheck, httpapi.Handler(vo.arbiterCheck))
+	httpapi.Read(mux, api.RouteGetQuorum, func(ctx context.Context, _ api.Principal, _ api.None) (api.Quorum, error) {
+		return volumes.VotersIn(vo.View(ctx)).Quorum, nil
+	})
+	httpapi.Change(mux, api.RouteSetArbiter, vo.arbiterSet)
+	httpapi.Change(mux, api.RouteSetExpectedVotes, vo.expectedSet)
+	httpapi.Change(mux, routeResign, vo.resigned)
+	httpapi.Direct(mux, routeArbiterCheck, vo.arbiterCheck)
 }
 
 // stepDown transfers leadership to a voter that passes its quorum disk heuristics, if this node

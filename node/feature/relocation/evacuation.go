@@ -1,7 +1,7 @@
 package relocation
 
 import (
-	"net/http"
+	"context"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -13,9 +13,8 @@ import (
 
 // evacuation returns the progress of the evacuation of the node in the request's path, or its plan
 // if the node is not being evacuated.
-func (r *relocator) evacuation(req *http.Request) (api.Relocation, error) {
-	node := req.PathValue("name")
-	p, s, err := r.current(req.Context())
+func (r *relocator) evacuation(ctx context.Context, node string) (api.Relocation, error) {
+	p, s, err := r.current(ctx)
 	if err != nil {
 		return api.Relocation{}, err
 	}
@@ -34,13 +33,15 @@ func (r *relocator) evacuation(req *http.Request) (api.Relocation, error) {
 	return d, nil
 }
 
-func (r *relocator) showEvacuation(req *http.Request) (any, error) { return r.evacuation(req) }
+func (r *relocator) showEvacuation(ctx context.Context, _ api.Principal, req api.ByName) (api.Relocation, error) {
+	return r.evacuation(ctx, req.Name)
+}
 
-func (r *relocator) startEvacuation(req *http.Request) (any, error) {
-	ctx, node := req.Context(), req.PathValue("name")
-	plan, err := r.evacuation(req)
+func (r *relocator) startEvacuation(ctx context.Context, _ api.Principal, req api.ByName) (api.Relocation, error) {
+	node := req.Name
+	plan, err := r.evacuation(ctx, node)
 	if err != nil {
-		return nil, err
+		return api.Relocation{}, err
 	}
 	if plan.State != api.RelocationIdle {
 		return plan, leader.ApproveMoves(ctx, r.Host, plan.Moves...)
@@ -48,14 +49,14 @@ func (r *relocator) startEvacuation(req *http.Request) (any, error) {
 	if unfinished(plan.Moves) > 0 && !slices.ContainsFunc(plan.Moves, func(m api.Move) bool {
 		return m.State == api.MovePending || m.State == api.MoveRunning || m.Kind == api.MovePrimary
 	}) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node evacuate "+node+" --dry-run",
+		return api.Relocation{}, api.Errorf(api.CodeRefused, "clusteradm node evacuate "+node+" --dry-run",
 			"evacuate node %s: none of its replicas can move; volume %s: %s", node, plan.Moves[0].Volume, plan.Moves[0].Reason)
 	}
 	if err := leader.ApproveMoves(ctx, r.Host, plan.Moves...); err != nil {
-		return nil, err
+		return api.Relocation{}, err
 	}
 	if _, err := drain.Start(ctx, r.Host, node, r.Clock.Wall()); err != nil {
-		return nil, err
+		return api.Relocation{}, err
 	}
 	_, err = policy.Evacuations.Update(ctx, r.Host, func(nodes *map[string]policy.Evacuation) error {
 		if *nodes == nil {
@@ -65,9 +66,9 @@ func (r *relocator) startEvacuation(req *http.Request) (any, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return api.Relocation{}, err
 	}
 	r.Event("node.evacuating", "node "+node+" is drained, and its replicas are moving to other nodes",
 		map[string]any{"node": node})
-	return r.evacuation(req)
+	return r.evacuation(ctx, node)
 }

@@ -2,8 +2,6 @@ package relocation
 
 import (
 	"context"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -26,9 +24,7 @@ func TestEvacuationListsDeletedVolumes(t *testing.T) {
 			Storage: &storage.State{Deleted: map[string]*storage.Volume{"u": {Name: "db", Kept: &storage.Kept{},
 				Config: replica.Config{UUID: "u", Size: 1 << 20, Primary: "n1", ISR: []string{"n1"}}}}}}
 	}
-	req := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody)
-	req.SetPathValue("name", "n1")
-	d, err := (&relocator{Deps: feature.Deps{Base: h.Base(), View: view}}).evacuation(req)
+	d, err := (&relocator{Deps: feature.Deps{Base: h.Base(), View: view}}).evacuation(t.Context(), "n1")
 	if err != nil || d.Size != 0 || len(d.Moves) != 1 || d.Moves[0].State != api.MoveSkipped ||
 		!strings.Contains(d.Moves[0].Reason, "clusteradm volume undelete u") {
 		t.Errorf("got %+v and %v, want a skipped move that advises volume undelete", d, err)

@@ -1,12 +1,11 @@
 package relocation
 
 import (
+	"context"
 	"maps"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -15,16 +14,13 @@ func nodeNotFound(name string) error {
 	return api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
 }
 
-func (r *relocator) setLabels(req *http.Request) (any, error) {
-	name := req.PathValue("name")
-	q, err := httpapi.Decode[api.NodeLabels](req)
-	if err != nil {
-		return nil, err
-	}
+func (r *relocator) setLabels(ctx context.Context, _ api.Principal, req api.Named[api.NodeLabels]) (api.Node, error) {
+	name := req.Name
+	q := req.Body
 	if _, known := r.Record(name); !known {
-		return nil, nodeNotFound(name)
+		return api.Node{}, nodeNotFound(name)
 	}
-	_, err = policy.Labels.Update(req.Context(), r.Host, func(nodes *map[string]api.Labels) error {
+	_, err := policy.Labels.Update(ctx, r.Host, func(nodes *map[string]api.Labels) error {
 		labels, err := changeLabels((*nodes)[name], q)
 		if *nodes == nil {
 			*nodes = map[string]api.Labels{}
@@ -35,14 +31,14 @@ func (r *relocator) setLabels(req *http.Request) (any, error) {
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return api.Node{}, err
 	}
-	for _, n := range status.Nodes(r.View(req.Context())) {
+	for _, n := range status.Nodes(r.View(ctx)) {
 		if n.Name == name {
 			return n, nil
 		}
 	}
-	return nil, nodeNotFound(name)
+	return api.Node{}, nodeNotFound(name)
 }
 
 // changeLabels returns the labels after a change. Node labels follow the rules of volume labels.

@@ -5,12 +5,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"net/http"
 
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
@@ -32,29 +30,27 @@ func (r *relocator) plan(ctx context.Context) (api.Relocation, error) {
 	return plan, nil
 }
 
-func (r *relocator) showPlan(req *http.Request) (any, error) { return r.plan(req.Context()) }
+func (r *relocator) showPlan(ctx context.Context, _ api.Principal, _ api.None) (api.Relocation, error) {
+	return r.plan(ctx)
+}
 
-func (r *relocator) showRebalance(req *http.Request) (any, error) {
-	p, s, err := r.current(req.Context())
+func (r *relocator) showRebalance(ctx context.Context, _ api.Principal, _ api.None) (api.Relocation, error) {
+	p, s, err := r.current(ctx)
 	if err != nil {
-		return nil, err
+		return api.Relocation{}, err
 	}
 	d := document(cmp.Or(s.rebalance.State, api.RelocationIdle), placement.NewCluster(p).Progress(s.rebalance.Moves))
 	d.Plan = s.rebalance.Plan
 	return d, nil
 }
 
-func (r *relocator) startRebalance(req *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.RebalanceStart](req)
+func (r *relocator) startRebalance(ctx context.Context, who api.Principal, q api.RebalanceStart) (api.Relocation, error) {
+	plan, err := r.plan(ctx)
 	if err != nil {
-		return nil, err
-	}
-	plan, err := r.plan(req.Context())
-	if err != nil {
-		return nil, err
+		return api.Relocation{}, err
 	}
 	started := false
-	_, err = policy.Rebalancing.Update(req.Context(), r.Host, func(s *policy.Rebalance) error {
+	_, err = policy.Rebalancing.Update(ctx, r.Host, func(s *policy.Rebalance) error {
 		switch running := s.State == api.RelocationRunning; {
 		case running && q.Plan == s.Plan: // a repeated request
 		case running:
@@ -69,22 +65,22 @@ func (r *relocator) startRebalance(req *http.Request) (any, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return api.Relocation{}, err
 	}
 	if started {
 		r.Event("rebalance.started", fmt.Sprintf("a rebalance with %d moves has started", len(plan.Moves)),
 			map[string]any{"plan": plan.Plan, "moves": len(plan.Moves)})
-		if err := leader.ApproveMoves(req.Context(), r.Host, plan.Moves...); err != nil {
-			return nil, err
+		if err := leader.ApproveMoves(ctx, r.Host, plan.Moves...); err != nil {
+			return api.Relocation{}, err
 		}
 	}
-	return r.showRebalance(req)
+	return r.showRebalance(ctx, who, api.None{})
 }
 
-func (r *relocator) stopRebalance(req *http.Request) (any, error) {
-	stopped, err := r.endRebalance(req.Context(), "", api.RelocationStopped)
+func (r *relocator) stopRebalance(ctx context.Context, _ api.Principal, _ api.None) (api.Done, error) {
+	stopped, err := r.endRebalance(ctx, "", api.RelocationStopped)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	text := "no rebalance is running"
 	if stopped {

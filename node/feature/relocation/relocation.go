@@ -53,15 +53,15 @@ func New(deps feature.Deps) feature.Feature {
 }
 
 func (r *relocator) routes(mux *httpapi.Router) {
-	mux.Change("POST "+api.PathNodes+"/{name}/labels", r.setLabels)
-	mux.Read(api.PathNodes+"/{name}/evacuation", r.showEvacuation)
-	mux.Change("POST "+api.PathNodes+"/{name}/evacuation", r.startEvacuation)
-	mux.Read(api.PathSelfHealing, r.showSelfHealing)
-	mux.Change("POST "+api.PathSelfHealing, r.setSelfHealing)
-	mux.Read(api.PathRebalancePlan, r.showPlan)
-	mux.Read(api.PathRebalance, r.showRebalance)
-	mux.Change("POST "+api.PathRebalance, r.startRebalance)
-	mux.Change("DELETE "+api.PathRebalance, r.stopRebalance)
+	httpapi.Change(mux, api.RouteLabelNode, r.setLabels)
+	httpapi.Read(mux, api.RouteGetEvacuation, r.showEvacuation)
+	httpapi.Change(mux, api.RouteStartEvacuation, r.startEvacuation)
+	httpapi.Read(mux, api.RouteGetSelfHealing, r.showSelfHealing)
+	httpapi.Change(mux, api.RouteSetSelfHealing, r.setSelfHealing)
+	httpapi.Read(mux, api.RoutePlanRebalance, r.showPlan)
+	httpapi.Read(mux, api.RouteGetRebalance, r.showRebalance)
+	httpapi.Change(mux, api.RouteStartRebalance, r.startRebalance)
+	httpapi.Change(mux, api.RouteStopRebalance, r.stopRebalance)
 }
 
 // settings holds the stored settings of this feature.

@@ -2,11 +2,10 @@ package relocation
 
 import (
 	"cmp"
-	"net/http"
+	"context"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 )
@@ -44,10 +43,10 @@ func (r *relocator) healing(s policy.SelfHealing) placement.Healing {
 	return placement.Healing{Timer: &r.losses, Now: r.Clock.Now(), Delay: s.Delay, Leading: r.Table.TimeAsLeader(), Off: !s.On()}
 }
 
-func (r *relocator) showSelfHealing(req *http.Request) (any, error) {
-	p, s, err := r.current(req.Context())
+func (r *relocator) showSelfHealing(ctx context.Context, _ api.Principal, _ api.None) (api.SelfHealing, error) {
+	p, s, err := r.current(ctx)
 	if err != nil {
-		return nil, err
+		return api.SelfHealing{}, err
 	}
 	c := placement.NewCluster(p)
 	r.observe(c)
@@ -56,25 +55,22 @@ func (r *relocator) showSelfHealing(req *http.Request) (any, error) {
 		Parallel: s.healing.Parallel, Rebuilds: append([]api.Move{}, moves...)}, nil
 }
 
-func (r *relocator) setSelfHealing(req *http.Request) (any, error) {
+func (r *relocator) setSelfHealing(ctx context.Context, who api.Principal, q api.SelfHealingSet) (api.SelfHealing, error) {
 	const help = "clusteradm cluster self-heal --help"
-	q, err := httpapi.Decode[api.SelfHealingSet](req)
 	switch {
-	case err != nil:
-		return nil, err
 	case q.Delay != nil && (*q.Delay < minDelay || *q.Delay > placement.MaxHealingDelay):
-		return nil, api.Errorf(api.CodeUsage, help, "invalid delay %v: must be between 1s and 720h", *q.Delay)
+		return api.SelfHealing{}, api.Errorf(api.CodeUsage, help, "invalid delay %v: must be between 1s and 720h", *q.Delay)
 	case q.Parallel != nil && (*q.Parallel < 1 || *q.Parallel > maxParallel):
-		return nil, api.Errorf(api.CodeUsage, help, "invalid number of parallel copies %d: must be 1 to %d",
+		return api.SelfHealing{}, api.Errorf(api.CodeUsage, help, "invalid number of parallel copies %d: must be 1 to %d",
 			*q.Parallel, maxParallel)
 	}
-	_, err = policy.Healing.Update(req.Context(), r.Host, func(s *policy.SelfHealing) error {
+	_, err := policy.Healing.Update(ctx, r.Host, func(s *policy.SelfHealing) error {
 		s.Enabled = cmp.Or(q.Enabled, s.Enabled)
 		s.Delay, s.Parallel = *cmp.Or(q.Delay, &s.Delay), *cmp.Or(q.Parallel, &s.Parallel)
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return api.SelfHealing{}, err
 	}
-	return r.showSelfHealing(req)
+	return r.showSelfHealing(ctx, who, api.None{})
 }

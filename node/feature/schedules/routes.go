@@ -7,36 +7,26 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 )
 
 func (s *scheduler) routes(mux *httpapi.Router) {
-	const one = api.PathSchedules + "/{name}"
-	named := func(h func(context.Context, api.Principal, string) (any, error)) httpapi.Handler {
-		return func(r *http.Request) (any, error) {
-			return h(r.Context(), httpapi.CallerOf(r).Principal, r.PathValue("name"))
-		}
-	}
-	mux.Read(api.PathSchedules, s.list)
-	mux.Read(one, s.show)
-	mux.Change("POST "+api.PathSchedules, func(r *http.Request) (any, error) {
-		q, err := httpapi.Decode[api.ScheduleCreate](r)
-		if err != nil {
-			return nil, err
-		}
-		return s.add(r.Context(), httpapi.CallerOf(r).Principal, q)
-	})
-	mux.Change("DELETE "+one, named(s.remove))
-	mux.Change("POST "+one+"/run", named(s.runNow))
-	mux.Change("POST "+one+"/stop", named(s.stop))
+	httpapi.Read(mux, api.RouteListSchedules, s.list)
+	httpapi.Read(mux, api.RouteGetSchedule, s.show)
+	httpapi.Change(mux, api.RouteCreateSchedule, s.add)
+	httpapi.Change(mux, api.RouteRemoveSchedule, named(s.remove))
+	httpapi.Change(mux, api.RouteRunSchedule, named(s.runNow))
+	httpapi.Change(mux, api.RouteStopSchedule, named(s.stop))
+}
+
+// named adapts a function that takes the name of a schedule to its route.
+func named[R any](h httpapi.Func[string, R]) httpapi.Func[api.ByName, R] {
+	return func(ctx context.Context, who api.Principal, q api.ByName) (R, error) { return h(ctx, who, q.Name) }
 }
 
 // document returns the API form of a schedule.
@@ -51,31 +41,31 @@ func (s *scheduler) document(name string, rec *record, warning string) (doc api.
 	return doc, nil
 }
 
-func (s *scheduler) list(r *http.Request) (any, error) {
-	p := s.view(r.Context())
+func (s *scheduler) list(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Schedule], error) {
+	p := s.view(ctx)
 	all, err := stored.Get(s.Host)
 	if err != nil {
-		return nil, err
+		return api.List[api.Schedule]{}, err
 	}
 	var items []api.Schedule
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		doc, err := s.document(name, all[name], "")
 		if err != nil {
-			return nil, err
+			return api.List[api.Schedule]{}, err
 		}
 		items = append(items, doc)
 	}
 	return httpapi.List("ScheduleList", api.Status{Stale: p.Stale, Index: p.Index}, items), nil
 }
 
-func (s *scheduler) show(r *http.Request) (any, error) {
-	name := r.PathValue("name")
+func (s *scheduler) show(_ context.Context, _ api.Principal, req api.ByName) (api.Schedule, error) {
+	name := req.Name
 	all, err := stored.Get(s.Host)
 	if err != nil {
-		return nil, err
+		return api.Schedule{}, err
 	}
 	if all[name] == nil {
-		return nil, notFound(name)
+		return api.Schedule{}, notFound(name)
 	}
 	return s.document(name, all[name], "")
 }
@@ -97,33 +87,29 @@ func usage(format string, a ...any) error {
 	return api.Errorf(api.CodeUsage, "clusteradm schedule add --help", format, a...)
 }
 
-func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCreate) (any, error) {
+func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCreate) (api.Schedule, error) {
 	known := slices.Sorted(maps.Keys(s.jobs))
 	kinds := slices.DeleteFunc(slices.Clone(known), func(kind string) bool { return !s.jobs[kind].requested(q.ScheduleJob) })
 	if len(kinds) != 1 {
-		return nil, usage("a schedule needs exactly one of these jobs: %s", strings.Join(known, ", "))
+		return api.Schedule{}, usage("a schedule needs exactly one of these jobs: %s", strings.Join(known, ", "))
 	}
 	rec := &record{Job: kinds[0], When: strings.Join(strings.Fields(q.When), " "), TimeZone: cmp.Or(q.TimeZone, "UTC")}
 	if err := s.authorize(who, rec.Job); err != nil {
-		return nil, err
+		return api.Schedule{}, err
 	}
 	if q.Name == "" || q.Name != fsm.PlainName(q.Name) {
-		return nil, usage("invalid schedule name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
+		return api.Schedule{}, usage("invalid schedule name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
 			"start with a letter or digit, and not end with '-'", q.Name)
 	}
 	if err := rec.plan(s.Clock.Wall()); err != nil {
-		return nil, usage("%v", err)
-	}
-	// prepare may send requests that old nodes do not know.
-	if err := localnode.RequireFormat(s.Format(), setting.Format, "schedules"); err != nil {
-		return nil, err
+		return api.Schedule{}, usage("%v", err)
 	}
 	params, warning, err := s.jobs[rec.Job].prepare(ctx, q.ScheduleJob)
 	if err != nil {
-		return nil, err
+		return api.Schedule{}, err
 	}
 	if rec.Params, err = json.Marshal(params); err != nil {
-		return nil, err
+		return api.Schedule{}, err
 	}
 
 	all, err := stored.Update(ctx, s.Host, func(all *records) error {
@@ -146,12 +132,12 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return api.Schedule{}, err
 	}
 	return s.document(q.Name, all[q.Name], warning)
 }
 
-func (s *scheduler) remove(ctx context.Context, who api.Principal, name string) (any, error) {
+func (s *scheduler) remove(ctx context.Context, who api.Principal, name string) (api.Done, error) {
 	_, err := stored.Update(ctx, s.Host, func(all *records) error {
 		rec := (*all)[name]
 		if rec == nil {
@@ -166,7 +152,7 @@ func (s *scheduler) remove(ctx context.Context, who api.Principal, name string) 
 	return httpapi.Done(fsm.Result{Index: s.Cluster().Index()}, err, "schedule "+name+" was removed")
 }
 
-func (s *scheduler) runNow(ctx context.Context, who api.Principal, name string) (any, error) {
+func (s *scheduler) runNow(ctx context.Context, who api.Principal, name string) (api.Schedule, error) {
 	var warning string
 	rec, err := s.update(ctx, name, func(rec *record) error {
 		if err := s.authorize(who, rec.Job); err != nil {
@@ -179,12 +165,12 @@ func (s *scheduler) runNow(ctx context.Context, who api.Principal, name string) 
 		return rec.start(s.Clock.Wall())
 	})
 	if err != nil {
-		return nil, err
+		return api.Schedule{}, err
 	}
 	return s.document(name, rec, warning)
 }
 
-func (s *scheduler) stop(ctx context.Context, who api.Principal, name string) (any, error) {
+func (s *scheduler) stop(ctx context.Context, who api.Principal, name string) (api.Done, error) {
 	var message string
 	_, err := s.update(ctx, name, func(rec *record) error {
 		if err := s.authorize(who, rec.Job); err != nil {

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 
@@ -39,16 +38,14 @@ type saveReply struct {
 	Digest []byte `json:"digest"`
 }
 
-func (j *saveJob) handle(r *http.Request) (any, error) {
+var routeSave = httpapi.NodeRoute[saveRequest, saveReply]("POST", pathSave, api.ForMembers)
+
+func (j *saveJob) handle(ctx context.Context, _ api.Principal, q saveRequest) (saveReply, error) {
 	// Other members must not get a digest, against which they could test guesses of the passphrase.
-	if leader, _ := j.Leader(); leader.Name == "" || leader.Name != httpapi.CallerOf(r).ID.Name {
-		return nil, api.Errorf(api.CodeConflict, "repeat the command", "only the current leader may request a scheduled save")
+	if leader, _ := j.Leader(); leader.Name == "" || leader.Name != httpapi.CallerOf(ctx).ID.Name {
+		return saveReply{}, api.Errorf(api.CodeConflict, "repeat the command", "only the current leader may request a scheduled save")
 	}
-	q, err := httpapi.Decode[saveRequest](r)
-	if err != nil {
-		return nil, err
-	}
-	return j.serve(r.Context(), q)
+	return j.serve(ctx, q)
 }
 
 // serve executes a request on this node. It does not wait beyond ctx for a filesystem that hangs,

@@ -72,9 +72,8 @@ func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volum
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
 			s.routes(mux)
-			mux.Handle("POST "+pathSave, httpapi.Handler(saves.handle))
+			httpapi.Direct(mux, routeSave, saves.handle)
 		},
-		NodeRoutes: []api.Route{{Method: "POST", Path: pathSave, Who: api.ForMembers, In: saveRequest{}, Out: saveReply{}}},
 		// The task has no limit, because its runs use its context until the leader's term ends.
 		LeaderTasks: []leader.Task{{Name: "run schedules", Every: leader.SlowInterval, Run: s.tick}},
 		Problems:    s.problems,

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"reflect"
 	"slices"
 	"strings"
@@ -48,18 +47,10 @@ func commandOf(q api.ServiceAdd) (service.Define, *api.ServiceEdit, error) {
 	return service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: spec, Disabled: q.Disabled}, &q.Settings, nil
 }
 
-func (s *services) add(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ServiceAdd](r)
-	if err != nil {
-		return nil, err
-	}
-	return s.addService(r.Context(), q)
-}
-
-func (s *services) addService(ctx context.Context, q api.ServiceAdd) (any, error) {
+func (s *services) add(ctx context.Context, _ api.Principal, q api.ServiceAdd) (api.Service, error) {
 	c, settings, err := commandOf(q)
 	if err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	s.defining.Lock()
 	defer s.defining.Unlock()
@@ -68,42 +59,34 @@ func (s *services) addService(ctx context.Context, q api.ServiceAdd) (any, error
 			return s.show(old.Name)
 		}
 		// The command is not proposed, because the Raft log would keep its unsealed secrets.
-		return nil, service.NameTaken(old.Name)
+		return api.Service{}, service.NameTaken(old.Name)
 	}
 	return s.define(ctx, c, settings, nil)
 }
 
 // check makes those checks of add that need neither the service's volumes nor its agents, so that a
 // caller can find a mistake before it creates the volumes.
-func (s *services) check(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ServiceAdd](r)
-	if err != nil {
-		return nil, err
-	}
-	return s.checkService(r.Context(), q)
-}
-
-func (s *services) checkService(ctx context.Context, q api.ServiceAdd) (any, error) {
+func (s *services) check(ctx context.Context, _ api.Principal, q api.ServiceAdd) (api.Done, error) {
 	c, settings, err := commandOf(q)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	name := c.Spec.Name
 	if s.state().Services[name] != nil {
-		return nil, service.NameTaken(name)
+		return api.Done{}, service.NameTaken(name)
 	}
 	if c.Spec, err = edited(c.Spec, settings); err == nil {
 		err = cmp.Or(c.ValidateOpen(), resource.CheckNew(&c.Spec))
 	}
 	if err != nil {
-		return nil, invalidService(name, "clusteradm service add --help", err)
+		return api.Done{}, invalidService(name, "clusteradm service add --help", err)
 	}
 	if err := cmp.Or(s.checkReferences(settings), s.checkFormat(&c), s.checkUnique(&c.Spec),
 		s.checkNodeConflicts(&c.Spec, nil)); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := s.inspect(ctx, &c.Spec, false); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Message: "the checks of service " + name + " have passed"}, nil
 }
@@ -114,33 +97,32 @@ func invalidService(name, help string, err error) error {
 	return api.Errorf(api.CodeUsage, help, "%s%s", prefix, strings.TrimPrefix(err.Error(), prefix))
 }
 
-func (s *services) edit(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ServiceEdit](r)
-	if err != nil {
-		return nil, err
-	}
+func (s *services) edit(ctx context.Context, _ api.Principal, req api.Named[api.ServiceEdit]) (api.Service, error) {
+	q := req.Body
 	if err := checkRequestSize(q.RequestID, nil, &q); err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	s.defining.Lock()
 	defer s.defining.Unlock()
-	name := r.PathValue("name")
+	name := req.Name
 	old := s.state().Services[name]
 	if old == nil || q.RequestID != "" && old.Request == q.RequestID {
 		return s.show(name)
 	}
-	if old.Spec, err = s.Keys.OpenService(r.Context(), &old.Spec); err != nil {
-		return nil, err
+	var err error
+	if old.Spec, err = s.Keys.OpenService(ctx, &old.Spec); err != nil {
+		return api.Service{}, err
 	}
 	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: old.Spec, Version: old.Version,
 		Live: old.Owner != nil, Revertible: old.Owner != nil && s.Format() >= service.FormatWithRevert}
-	return s.define(r.Context(), c, &q, old)
+	return s.define(ctx, c, &q, old)
 }
 
 // define applies an edit to the command's configuration, validates the result and commits it. old
 // is nil for a new service. Both configurations have their secrets open. The caller holds
 // s.defining.
-func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceEdit, old *service.Service) (any, error) {
+func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceEdit,
+	old *service.Service) (api.Service, error) {
 	help := "clusteradm service add --help"
 	var before *service.Spec
 	if old != nil {
@@ -151,16 +133,16 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		c.Spec, err = secret.Inherit(&c.Spec, before)
 	}
 	if err != nil {
-		return nil, invalidService(c.Spec.Name, help, err)
+		return api.Service{}, invalidService(c.Spec.Name, help, err)
 	}
 	if err := s.setDatabases(&c, q.Series); err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) && len(c.Series) == 0 {
 		return s.show(old.Name)
 	}
 	if err := s.checkReferences(q); err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	// An edit that leaves the resources alone must work on whatever an earlier release has stored.
 	changed := old == nil
@@ -172,31 +154,31 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		err = resource.CheckNew(&c.Spec)
 	}
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, help, "%v", err)
+		return api.Service{}, api.Errorf(api.CodeUsage, help, "%v", err)
 	}
 	if err := cmp.Or(s.checkFormat(&c), s.checkNodeConflicts(&c.Spec, before)); err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	if changed {
 		if err := cmp.Or(s.checkVolumes(&c.Spec), s.checkUnique(&c.Spec), s.checkVolumesAreFree(&c.Spec, old)); err != nil {
-			return nil, err
+			return api.Service{}, err
 		}
 	}
 	if changed || !maps.Equal(old.Domain.Nodes, c.Spec.Domain.Nodes) || old.Domain.Restricted != c.Spec.Domain.Restricted {
 		if err := s.inspect(ctx, &c.Spec, (changed || old.Owner != nil) && !c.Spec.NoProbe); err != nil {
-			return nil, err
+			return api.Service{}, err
 		}
 	}
 	if c.Spec, err = s.Keys.SealService(ctx, &c.Spec, before); err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	return s.commit(ctx, c)
 }
 
-func (s *services) commit(ctx context.Context, c service.Define) (any, error) {
+func (s *services) commit(ctx context.Context, c service.Define) (api.Service, error) {
 	res, err := s.Apply(ctx, c)
 	if _, err := httpapi.Value[service.Service](res, err); err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	return s.show(c.Spec.Name)
 }

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -101,8 +99,7 @@ func TestCheckOfANewService(t *testing.T) {
 		fmt.Sprintf(`{"name":"db","nodes":["n9"],"resources":[`+ip+`]}`, 6): `node "n9" not found`,
 		`{"name":"db","resources":[` + db + `]}`:                            "n2 is missing",
 	} {
-		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.PathServiceCheck, strings.NewReader(body))
-		if out, err := s.check(r); !strings.Contains(fmt.Sprint(out, err), want) {
+		if out, err := s.check(t.Context(), api.Principal{}, parseAdd(t, body)); !strings.Contains(fmt.Sprint(out, err), want) {
 			t.Errorf("%s: got %v, %v; want %q", body, out, err, want)
 		}
 	}

@@ -13,13 +13,13 @@ type Definer struct{ s *services }
 
 // Check makes those checks of Add that do not need the service's volumes.
 func (d Definer) Check(ctx context.Context, q api.ServiceAdd) error {
-	_, err := d.s.checkService(ctx, q)
+	_, err := d.s.check(ctx, api.Principal{}, q)
 	return err
 }
 
 // Add adds a service.
 func (d Definer) Add(ctx context.Context, q api.ServiceAdd) error {
-	_, err := d.s.addService(ctx, q)
+	_, err := d.s.add(ctx, api.Principal{}, q)
 	return err
 }
 

@@ -1,9 +1,8 @@
 package services
 
 import (
+	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -13,14 +12,19 @@ import (
 )
 
 // checkAndAdd returns the results of the check and of the addition of service db with one resource.
-func checkAndAdd(t *testing.T, s *services, resource string) (results []string) {
+func checkAndAdd(t *testing.T, s *services, resource string) []string {
 	t.Helper()
 	body := `{"name":"db","resources":[` + resource + `]}`
-	for _, handler := range []func(*http.Request) (any, error){s.check, s.add} {
-		out, err := handler(httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", strings.NewReader(body)))
-		results = append(results, fmt.Sprint(out, err))
+	return []string{fmt.Sprint(s.check(t.Context(), api.Principal{}, parseAdd(t, body))),
+		fmt.Sprint(s.add(t.Context(), api.Principal{}, parseAdd(t, body)))}
+}
+
+func parseAdd(t *testing.T, body string) (q api.ServiceAdd) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(body), &q); err != nil {
+		t.Fatal(err)
 	}
-	return results
+	return q
 }
 
 func TestMountPointOfAManagedFilesystemIsRefused(t *testing.T) {

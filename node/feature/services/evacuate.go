@@ -2,7 +2,6 @@ package services
 
 import (
 	"context"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -12,16 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
 // evacuateRoute starts or ends the evacuation of this node. The client polls it.
-func (s *services) evacuateRoute(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ServiceEvacuation](r)
-	if err != nil {
-		return nil, err
-	}
+func (s *services) evacuateRoute(_ context.Context, _ api.Principal, q api.ServiceEvacuation) (api.ServiceEvacuation, error) {
 	s.evacuating.Store(q.On)
 	out := api.ServiceEvacuation{APIVersion: api.Version, On: q.On}
 	if q.On {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -26,10 +25,12 @@ type lockRecord struct {
 // operatorRoutes registers the routes with which operators lock all services, put a node in
 // standby, and release a service.
 func (s *services) operatorRoutes(mux *httpapi.Router) {
-	mux.Read(api.PathServiceLock, func(*http.Request) (any, error) { return s.locked(), nil })
-	mux.Change("POST "+api.PathServiceLock, s.lock)
-	mux.Change("POST "+api.PathNodes+"/{name}/standby", s.standby)
-	mux.Change("POST "+api.PathServices+"/{name}/release", s.release)
+	httpapi.Read(mux, api.RouteGetServiceLock, func(context.Context, api.Principal, api.None) (api.ServiceLock, error) {
+		return s.locked(), nil
+	})
+	httpapi.Change(mux, api.RouteSetServiceLock, s.lock)
+	httpapi.Change(mux, api.RouteSetStandby, s.standby)
+	httpapi.Change(mux, api.RouteReleaseService, s.release)
 }
 
 func (s *services) lockSetting() (x settings.Value) {
@@ -49,11 +50,7 @@ func (s *services) locked() api.ServiceLock {
 
 // lock prevents services from starting on any node, or allows them to start again. Once a request
 // to lock has returned, only services that were already placed can still start.
-func (s *services) lock(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ServiceLock](r)
-	if err != nil {
-		return nil, err
-	}
+func (s *services) lock(ctx context.Context, _ api.Principal, q api.ServiceLock) (api.ServiceLock, error) {
 	s.placing.Lock()
 	defer s.placing.Unlock()
 	have := s.lockSetting()
@@ -64,12 +61,12 @@ func (s *services) lock(r *http.Request) (any, error) {
 	if q.Locked {
 		b, err := json.Marshal(lockRecord{By: q.By, Since: s.Clock.Wall().UTC()})
 		if err != nil {
-			return nil, err
+			return api.ServiceLock{}, err
 		}
 		c.Value = string(b)
 	}
-	if _, err := s.Apply(r.Context(), c); err != nil {
-		return nil, err
+	if _, err := s.Apply(ctx, c); err != nil {
+		return api.ServiceLock{}, err
 	}
 	return s.locked(), nil
 }
@@ -84,47 +81,41 @@ func (s *services) place(ctx context.Context, what string, c service.Place) {
 }
 
 // standby excludes a node from service placement, or includes it again.
-func (s *services) standby(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.NodeStandby](r)
-	if err != nil {
-		return nil, err
-	}
-	node := r.PathValue("name")
+func (s *services) standby(ctx context.Context, _ api.Principal, req api.Named[api.NodeStandby]) (api.Done, error) {
+	q := req.Body
+	node := req.Name
 	if rec, known := s.Record(node); q.On && known && !rec.Roles.Host {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node list",
 			"node %s does not have the host role, so it runs no services", node)
 	}
 	text := "node " + node + " has left standby and can run services again"
 	if q.On {
 		text = "node " + node + " is in standby and will not run services"
 	}
-	res, err := s.Apply(r.Context(), service.Standby{Node: node, On: q.On})
+	res, err := s.Apply(ctx, service.Standby{Node: node, On: q.On})
 	return httpapi.Done(res, err, text)
 }
 
 // release records an operator's manual confirmation that no part of a service runs on its last
 // node.
-func (s *services) release(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ServiceRelease](r)
-	if err != nil {
-		return nil, err
-	}
-	name := r.PathValue("name")
+func (s *services) release(ctx context.Context, _ api.Principal, req api.Named[api.ServiceRelease]) (api.Service, error) {
+	q := req.Body
+	name := req.Name
 	x := s.cluster().Services.Services[name]
 	switch {
 	case x == nil || x.Owner == nil:
 		return s.show(name)
 	case q.Operator == "":
-		return nil, api.Errorf(api.CodeUsage, "",
+		return api.Service{}, api.Errorf(api.CodeUsage, "",
 			"release service: operator is missing; the cluster records who gave the confirmation")
 	case q.Confirm != x.Owner.Node:
-		return nil, api.Errorf(api.CodeRefused, "clusteradm service release "+name+" --confirm "+x.Owner.Node,
+		return api.Service{}, api.Errorf(api.CodeRefused, "clusteradm service release "+name+" --confirm "+x.Owner.Node,
 			"node %s last ran service %s: make sure that no part of the service still runs there, "+
 				"then confirm with the name of that node", x.Owner.Node, name)
 	}
 	why := cmp.Or(q.Reason, "no part of the service runs on the node")
-	if _, err := s.Apply(r.Context(), service.Release{Name: name, Seq: x.Owner.Seq, By: q.Operator, Reason: why}); err != nil {
-		return nil, err
+	if _, err := s.Apply(ctx, service.Release{Name: name, Seq: x.Owner.Seq, By: q.Operator, Reason: why}); err != nil {
+		return api.Service{}, err
 	}
 	s.Event("service.released", q.Operator+" confirmed that service "+name+" is not running on "+q.Confirm,
 		map[string]any{"service": name, "node": q.Confirm, "operator": q.Operator})

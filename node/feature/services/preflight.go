@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -36,31 +35,24 @@ type preflightReport struct {
 	Disks map[string][]resource.DiskUse `json:"disks,omitempty"`
 }
 
-// nodeRoutes are the routes that nodes call on each other for services.
-var nodeRoutes = []api.Route{
-	{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: preflightReport{},
-		Text: "lists the packages that a service needs and that are not installed on the node"},
-	{Method: "POST", Path: pathProbe, Who: api.ForMembers, In: service.Spec{}, Out: preflightReport{},
-		Text: "lists the missing packages, and probes the agents and disks of a service on the node"},
-	{Method: "POST", Path: pathQuiesce, Who: api.ForMembers, In: quiesceRequest{}, Out: quiesceReply{},
-		Text: "holds the writes of a service on the node for a snapshot, or ends that"},
+var routeNeeds = httpapi.NodeRoute[service.Spec, preflightReport]("POST", pathNeeds, api.ForMembers)
+
+// listNeeds lists the packages that a service needs and that are not installed on this node.
+func (s *services) listNeeds(ctx context.Context, _ api.Principal, q service.Spec) (preflightReport, error) {
+	return s.localPreflight(ctx, &q, false), nil
 }
 
-func (s *services) preflightRoute(probe bool) httpapi.Handler {
-	return func(r *http.Request) (any, error) {
-		// A probe runs the programs that the request names. The leader could do that anyway, by
-		// defining a service.
-		if leader, _ := s.Leader(); probe {
-			if err := httpapi.AsItself(r, leader.Name); err != nil {
-				return nil, err
-			}
-		}
-		spec, err := httpapi.Decode[service.Spec](r)
-		if err != nil {
-			return nil, err
-		}
-		return s.localPreflight(r.Context(), &spec, probe), nil
+var routeProbe = httpapi.NodeRoute[service.Spec, preflightReport]("POST", pathProbe, api.ForMembers)
+
+// probeHere lists the missing packages, and probes the agents and disks of a service on this node.
+func (s *services) probeHere(ctx context.Context, _ api.Principal, q service.Spec) (preflightReport, error) {
+	// A probe runs the programs that the request names. The leader could do that anyway, by
+	// defining a service.
+	leader, _ := s.Leader()
+	if err := httpapi.AsItself(ctx, leader.Name); err != nil {
+		return preflightReport{}, err
 	}
+	return s.localPreflight(ctx, &q, true), nil
 }
 
 func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe bool) (n preflightReport) {

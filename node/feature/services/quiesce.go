@@ -2,7 +2,6 @@ package services
 
 import (
 	"context"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -60,15 +59,16 @@ func (s *services) quiesceOn(ctx context.Context, node string, q quiesceRequest)
 	return api.Post[quiesceReply](ctx, s.Client(p), pathQuiesce, q)
 }
 
-func (s *services) quiesceRoute(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[quiesceRequest](r)
-	if leader, _ := s.Leader(); err == nil && q.Step != stepEnd { // a former leader may end its own attempt
-		err = httpapi.AsItself(r, leader.Name)
+// routeQuiesce holds the writes of a service on the node for a snapshot, or ends that.
+var routeQuiesce = httpapi.NodeRoute[quiesceRequest, quiesceReply]("POST", pathQuiesce, api.ForMembers)
+
+func (s *services) quiesceRoute(ctx context.Context, _ api.Principal, q quiesceRequest) (quiesceReply, error) {
+	if leader, _ := s.Leader(); q.Step != stepEnd { // a former leader may end its own attempt
+		if err := httpapi.AsItself(ctx, leader.Name); err != nil {
+			return quiesceReply{}, err
+		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return s.quiesceHere(r.Context(), q)
+	return s.quiesceHere(ctx, q)
 }
 
 func (s *services) quiesceHere(ctx context.Context, q quiesceRequest) (reply quiesceReply, err error) {

@@ -2,8 +2,8 @@ package services
 
 import (
 	"cmp"
+	"context"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -17,24 +17,26 @@ import (
 )
 
 func (s *services) routes(mux *httpapi.Router) {
-	mux.Read(api.PathServices, s.list)
-	mux.Read(api.PathServices+"/{name}", func(r *http.Request) (any, error) { return s.show(r.PathValue("name")) })
-	mux.Read(api.PathServicePlan, s.plan)
-	mux.Change("POST "+api.PathServices, s.add)
-	mux.Change("POST "+api.PathServiceCheck, s.check)
-	mux.Handle("POST "+pathNeeds, s.preflightRoute(false))
-	mux.Handle("POST "+pathProbe, s.preflightRoute(true))
-	mux.Change("POST "+api.PathServices+"/{name}/edit", s.edit)
-	mux.Change("POST "+api.PathServices+"/{name}", s.change)
-	mux.Change("DELETE "+api.PathServices+"/{name}", s.remove)
-	mux.Handle("POST "+api.PathServiceEvacuation, httpapi.Handler(s.evacuateRoute))
-	mux.Change("POST "+api.PathServices+"/{name}/snapshot", s.snapshot)
-	mux.Handle("POST "+pathQuiesce, httpapi.Handler(s.quiesceRoute))
+	httpapi.Read(mux, api.RouteListServices, s.list)
+	httpapi.Read(mux, api.RouteGetService, func(_ context.Context, _ api.Principal, req api.ByName) (api.Service, error) {
+		return s.show(req.Name)
+	})
+	httpapi.Read(mux, api.RoutePlanServices, s.plan)
+	httpapi.Change(mux, api.RouteAddService, s.add)
+	httpapi.Change(mux, api.RouteCheckService, s.check)
+	httpapi.Direct(mux, routeNeeds, s.listNeeds)
+	httpapi.Direct(mux, routeProbe, s.probeHere)
+	httpapi.Change(mux, api.RouteEditService, s.edit)
+	httpapi.Change(mux, api.RouteChangeService, s.change)
+	httpapi.Change(mux, api.RouteRemoveService, s.remove)
+	httpapi.Direct(mux, api.RouteEvacuateServices, s.evacuateRoute)
+	httpapi.Change(mux, api.RouteSnapshotService, s.snapshot)
+	httpapi.Direct(mux, routeQuiesce, s.quiesceRoute)
 	s.operatorRoutes(mux)
 }
 
-func (s *services) list(r *http.Request) (any, error) {
-	p := s.View(r.Context())
+func (s *services) list(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Service], error) {
+	p := s.View(ctx)
 	return httpapi.List("ServiceList", api.Status{Stale: p.Stale, Index: p.Index}, s.all()), nil
 }
 
@@ -56,38 +58,38 @@ func (s *services) all() []api.Service {
 	return out
 }
 
-func (s *services) show(name string) (any, error) {
+func (s *services) show(name string) (api.Service, error) {
 	c := s.cluster()
 	x := c.Services.Services[name]
 	if x == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm service list", "service %q not found", name)
+		return api.Service{}, api.Errorf(api.CodeNotFound, "clusteradm service list", "service %q not found", name)
 	}
 	return toAPI(x, plan.Next(c), c.Nodes, s.warnings(c)[name]), nil
 }
 
 // remove deletes a service. The state machine ignores an unknown name, but remove reports an error
 // because the name is probably mistyped.
-func (s *services) remove(r *http.Request) (any, error) {
-	name := r.PathValue("name")
+func (s *services) remove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
 	if _, err := s.show(name); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := s.Apply(r.Context(), service.Remove{Name: name})
+	res, err := s.Apply(ctx, service.Remove{Name: name})
 	return httpapi.Done(res, err, "service "+name+" was removed")
 }
 
 // plan returns where services run now and where they would run, optionally after hypothetical
 // events.
-func (s *services) plan(r *http.Request) (any, error) {
-	p := s.View(r.Context())
+func (s *services) plan(ctx context.Context, _ api.Principal, req api.ServicePlanQuery) (api.List[api.ServicePlan], error) {
+	p := s.View(ctx)
 	c := s.cluster()
 	c.Site.TargetFencing = s.targetFencing()
 	excludeSuspects(&c, status.Nodes(p))
 	then := c
-	if what := r.URL.Query().Get("if"); what != "" {
+	if req.If != "" {
 		var err error
-		if then, err = plan.If(c, what); err != nil {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm node list", "%v", err)
+		if then, err = plan.If(c, req.If); err != nil {
+			return api.List[api.ServicePlan]{}, api.Errorf(api.CodeUsage, "clusteradm node list", "%v", err)
 		}
 	}
 	st, left := plan.Settled(then)
@@ -190,36 +192,33 @@ func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 	return nil
 }
 
-func (s *services) change(r *http.Request) (any, error) {
-	name := r.PathValue("name")
-	q, err := httpapi.Decode[api.ServiceChange](r)
-	if err != nil {
-		return nil, err
-	}
+func (s *services) change(ctx context.Context, _ api.Principal, req api.Named[api.ServiceChange]) (api.Service, error) {
+	name := req.Name
+	q := req.Body
 	if err := refuseIneffective(s.cluster(), name, q); err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	w := service.Wish{Name: name, Disabled: q.Disabled, Frozen: q.Frozen}
 	if q.To != "" {
 		w.To = &q.To
 	}
-	res, err := s.Apply(r.Context(), w)
+	res, err := s.Apply(ctx, w)
 	x, err := httpapi.Value[service.Service](res, err)
 	if err != nil {
-		return nil, err
+		return api.Service{}, err
 	}
 	if q.Restart {
 		if x.Owner == nil {
-			return nil, api.Errorf(api.CodeRefused, "clusteradm service start "+name,
+			return api.Service{}, api.Errorf(api.CodeRefused, "clusteradm service start "+name,
 				"cannot restart service %s: it is not running", name)
 		}
-		res, err := s.Apply(r.Context(),
+		res, err := s.Apply(ctx,
 			service.Stop{Name: name, Seq: x.Owner.Seq, Why: "an operator requested a restart", To: x.Owner.Node})
 		if err == nil {
 			err = res.Err
 		}
 		if err != nil {
-			return nil, err
+			return api.Service{}, err
 		}
 	}
 	return s.show(name)

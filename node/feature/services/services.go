@@ -82,8 +82,7 @@ const planInterval = 100 * time.Millisecond
 func New(n feature.Deps) (feature.Feature, Definer) {
 	s := &services{Deps: n, waits: map[owner]env.Boot{}}
 	return feature.Feature{
-		Routes:     s.routes,
-		NodeRoutes: nodeRoutes,
+		Routes: s.routes,
 		WorkerRequests: map[string]feature.WorkerHandler{
 			ipc.ServiceReport: s.commitReport, ipc.ServiceDatabase: s.commitDatabase},
 		Name:       reportKey,

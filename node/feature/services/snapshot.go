@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -25,19 +24,16 @@ const retrySnapshot = "repeat the command, if necessary with a longer --max-free
 const cleanupTime = 10 * time.Second
 
 // snapshot takes a consistent snapshot of a service.
-func (s *services) snapshot(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ServiceSnapshot](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx := r.Context()
-	taken, err := s.takeSnapshot(ctx, SnapshotRequest{Service: r.PathValue("name"), MaxFreeze: q.MaxFreeze,
+func (s *services) snapshot(ctx context.Context, who api.Principal,
+	req api.Named[api.ServiceSnapshot]) (api.SnapshotGroup, error) {
+	q := req.Body
+	taken, err := s.takeSnapshot(ctx, SnapshotRequest{Service: req.Name, MaxFreeze: q.MaxFreeze,
 		RequestID: q.RequestID, Name: q.Name, Labels: q.Labels})
 	if err != nil {
-		return nil, err
+		return api.SnapshotGroup{}, err
 	}
 	p := s.View(ctx)
-	group, err := snapshots.Describe(&p, httpapi.CallerOf(r).Principal, taken.ID, taken.Volumes...)
+	group, err := snapshots.Describe(&p, who, taken.ID, taken.Volumes...)
 	group.Warning = strings.TrimSuffix(strings.Join(append(taken.Warnings, group.Warning), "; "), "; ")
 	return group, err
 }

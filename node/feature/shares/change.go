@@ -2,13 +2,12 @@ package shares
 
 import (
 	"cmp"
-	"net/http"
+	"context"
 	"reflect"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
@@ -30,30 +29,27 @@ func putShare(s nasconf.Share) service.ShareChange {
 	return service.ShareChange{Shares: map[string]*nasconf.Share{s.Name: &s}}
 }
 
-func (f *shares) create(r *http.Request, st *service.State) (any, error) {
-	q, err := httpapi.Decode[api.ShareCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreate, st *service.State) (api.Share, error) {
 	share := withSettings(nasconf.Share{Name: q.Name, Service: cmp.Or(q.Service, q.Name)}, q.Settings)
 	if err := validate(st, putShare(share)); err != nil {
-		return nil, err
+		return api.Share{}, err
 	}
 	if old, exists := st.Sharing.Shares[q.Name]; exists && !reflect.DeepEqual(old, share) {
-		return nil, api.Errorf(api.CodeExists, "clusteradm share edit --help",
+		return api.Share{}, api.Errorf(api.CodeExists, "clusteradm share edit --help",
 			"share %s already exists with different settings", q.Name).WithReason(api.ReasonMismatch)
 	}
 	var warning string
+	var err error
 	if q.Server != nil {
-		warning, err = f.createServer(r, st, share, q.Server)
+		warning, err = f.createServer(ctx, who, st, share, q.Server)
 	} else {
-		err = f.checkService(r, st, share)
+		err = f.checkService(ctx, st, share)
 	}
 	if err != nil {
-		return nil, err
+		return api.Share{}, err
 	}
-	if err := f.commit(r.Context(), st, putShare(share)); err != nil {
-		return nil, err
+	if err := f.commit(ctx, st, putShare(share)); err != nil {
+		return api.Share{}, err
 	}
 	out, err := f.show(q.Name)
 	out.Warning = warning
@@ -61,42 +57,40 @@ func (f *shares) create(r *http.Request, st *service.State) (any, error) {
 }
 
 // checkService returns an error unless the share's service exists, and its nodes can serve the share.
-func (f *shares) checkService(r *http.Request, st *service.State, share nasconf.Share) error {
+func (f *shares) checkService(ctx context.Context, st *service.State, share nasconf.Share) error {
 	x := st.Services[share.Service]
 	if x == nil || !x.IsNAS() {
 		return api.Errorf(api.CodeNotFound, "name an existing one with --service, or create one with --size and --ip",
 			"NAS service %.80q not found", share.Service)
 	}
 	server, _ := resource.NASOf(&x.Spec)
-	return f.checkNodes(r.Context(), x.Domain.Allows, checkRequest{Needs: needsOf(share, server.NFS3)})
+	return f.checkNodes(ctx, x.Domain.Allows, checkRequest{Needs: needsOf(share, server.NFS3)})
 }
 
-func (f *shares) edit(r *http.Request, st *service.State) (any, error) {
-	q, err := httpapi.Decode[api.ShareSettings](r)
+func (f *shares) edit(ctx context.Context, _ api.Principal, req api.Named[api.ShareSettings],
+	st *service.State) (api.Share, error) {
+	q := req.Body
+	old, err := find(st.Sharing.Shares, "share", req.Name)
 	if err != nil {
-		return nil, err
-	}
-	old, err := find(st.Sharing.Shares, "share", r.PathValue("name"))
-	if err != nil {
-		return nil, err
+		return api.Share{}, err
 	}
 	share := withSettings(old, q)
 	if share.SMB && !old.SMB || len(share.NFS) > 0 && len(old.NFS) == 0 {
-		if err := f.checkService(r, st, share); err != nil {
-			return nil, err
+		if err := f.checkService(ctx, st, share); err != nil {
+			return api.Share{}, err
 		}
 	}
-	if err := f.commit(r.Context(), st, putShare(share)); err != nil {
-		return nil, err
+	if err := f.commit(ctx, st, putShare(share)); err != nil {
+		return api.Share{}, err
 	}
 	return f.show(share.Name)
 }
 
-func (f *shares) remove(r *http.Request, st *service.State) (any, error) {
-	share, err := find(st.Sharing.Shares, "share", r.PathValue("name"))
+func (f *shares) remove(ctx context.Context, _ api.Principal, req api.ByName, st *service.State) (api.Done, error) {
+	share, err := find(st.Sharing.Shares, "share", req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return done("share " + share.Name + " was removed; its files remain on the volume of service " + share.Service),
-		f.commit(r.Context(), st, service.ShareChange{Shares: map[string]*nasconf.Share{share.Name: nil}})
+		f.commit(ctx, st, service.ShareChange{Shares: map[string]*nasconf.Share{share.Name: nil}})
 }

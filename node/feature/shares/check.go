@@ -3,7 +3,6 @@ package shares
 import (
 	"context"
 	"maps"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -40,12 +39,11 @@ func needsOf(s nasconf.Share, nfs3 bool) nashost.Needs {
 	return nashost.Needs{NFS: len(s.NFS) > 0, NFS3: nfs3, SMB: s.SMB}
 }
 
-func checkHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[checkRequest](r)
-	if err != nil {
-		return nil, err
-	}
-	return q.run(r.Context()), nil
+// routeCheck lists what keeps the node from serving a share.
+var routeCheck = httpapi.NodeRoute[checkRequest, checkResult]("POST", pathCheck, api.ForMembers)
+
+func checkHandler(ctx context.Context, _ api.Principal, q checkRequest) (checkResult, error) {
+	return q.run(ctx), nil
 }
 
 func (q checkRequest) run(ctx context.Context) checkResult {

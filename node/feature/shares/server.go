@@ -2,9 +2,9 @@ package shares
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"maps"
-	"net/http"
 	"net/netip"
 	"slices"
 
@@ -43,11 +43,12 @@ func serviceFor(name string, q *api.ShareServer) api.ServiceAdd {
 }
 
 // createServer creates the volume and the service of a share, after all checks have passed.
-func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.Share, q *api.ShareServer) (string, error) {
-	ctx, add := r.Context(), serviceFor(share.Service, q)
+func (f *shares) createServer(ctx context.Context, who api.Principal, st *service.State, share nasconf.Share,
+	q *api.ShareServer) (string, error) {
+	add := serviceFor(share.Service, q)
 	if old := st.Services[add.Name]; old != nil {
 		if old.Request == add.RequestID {
-			return "", f.checkService(r, st, share)
+			return "", f.checkService(ctx, st, share)
 		}
 		return "", api.Errorf(api.CodeExists, "omit --size, --volume and --ip to use that service, change it with "+
 			"clusteradm service edit, or choose another name with --service",
@@ -71,7 +72,7 @@ func (f *shares) createServer(r *http.Request, st *service.State, share nasconf.
 	if q.Volume != "" {
 		return redundancyWarning(f.Storage().FindVolume(q.Volume)), f.services.Add(ctx, add)
 	}
-	warning, err := f.volumes.CreateVolume(r, api.VolumeCreate{Name: add.Name, Size: q.Size, RequestID: add.RequestID,
+	warning, err := f.volumes.CreateVolume(ctx, who, api.VolumeCreate{Name: add.Name, Size: q.Size, RequestID: add.RequestID,
 		Replicas: cmp.Or(q.Replicas, min(defaultReplicas, len(f.View(ctx).Members.Storage())))})
 	if err != nil {
 		return "", err

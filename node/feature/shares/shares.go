@@ -4,7 +4,6 @@ package shares
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -41,31 +40,31 @@ func New(deps feature.Deps, admin *volumes.Admin, definer services.Definer) feat
 		LeaderTasks: []leader.Task{
 			{Name: "offer the previous versions of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.advanceVersions},
 		},
-		NodeRoutes: []api.Route{
-			{Method: "POST", Path: pathCheck, Who: api.ForMembers, In: checkRequest{}, Out: checkResult{},
-				Text: "lists what keeps the node from serving a share"},
-			{Method: "GET", Path: pathStatus, Who: api.ForMembers, Out: map[string]nashost.Status{},
-				Text: "reports the status of the node's file servers"},
-		},
 	}
 }
 
+// routeStatus reports the status of the node's file servers.
+var routeStatus = httpapi.NodeRoute[api.None, map[string]nashost.Status]("GET", pathStatus, api.ForMembers)
+
 func (f *shares) routes(mux *httpapi.Router) {
-	const one = "/{name}"
-	feature.ReadList(f.View, mux, api.PathShares, "ShareList", f.listShares)
-	feature.ReadList(f.View, mux, api.PathShareUsers, "ShareUserList", f.listUsers)
-	feature.ReadList(f.View, mux, api.PathShareGroups, "ShareGroupList", f.listGroups)
-	mux.Read(api.PathShares+one, func(r *http.Request) (any, error) { return f.show(r.PathValue("name")) })
-	mux.Change("POST "+api.PathShares, f.exclusively(f.create))
-	mux.Change("POST "+api.PathShares+one, f.exclusively(f.edit))
-	mux.Change("DELETE "+api.PathShares+one, f.exclusively(f.remove))
-	mux.Change("POST "+api.PathShareUsers, f.exclusively(f.createUser))
-	mux.Change("POST "+api.PathShareUsers+one, f.exclusively(f.editUser))
-	mux.Change("DELETE "+api.PathShareUsers+one, f.exclusively(f.removeUser))
-	mux.Change("POST "+api.PathShareGroups, f.exclusively(f.createGroup))
-	mux.Change("DELETE "+api.PathShareGroups+one, f.exclusively(f.removeGroup))
-	mux.Handle("POST "+pathCheck, httpapi.Handler(checkHandler))
-	mux.Handle("GET "+pathStatus, httpapi.Handler(func(*http.Request) (any, error) { return f.localStatus(), nil }))
+	feature.ReadList(f.View, mux, api.RouteListShares, "ShareList", f.listShares)
+	feature.ReadList(f.View, mux, api.RouteListShareUsers, "ShareUserList", f.listUsers)
+	feature.ReadList(f.View, mux, api.RouteListShareGroups, "ShareGroupList", f.listGroups)
+	httpapi.Read(mux, api.RouteGetShare, func(_ context.Context, _ api.Principal, req api.ByName) (api.Share, error) {
+		return f.show(req.Name)
+	})
+	httpapi.Change(mux, api.RouteCreateShare, exclusively(f, f.create))
+	httpapi.Change(mux, api.RouteEditShare, exclusively(f, f.edit))
+	httpapi.Change(mux, api.RouteRemoveShare, exclusively(f, f.remove))
+	httpapi.Change(mux, api.RouteCreateShareUser, exclusively(f, f.createUser))
+	httpapi.Change(mux, api.RouteEditShareUser, exclusively(f, f.editUser))
+	httpapi.Change(mux, api.RouteRemoveShareUser, exclusively(f, f.removeUser))
+	httpapi.Change(mux, api.RouteCreateShareGroup, exclusively(f, f.createGroup))
+	httpapi.Change(mux, api.RouteRemoveShareGroup, exclusively(f, f.removeGroup))
+	httpapi.Direct(mux, routeCheck, checkHandler)
+	httpapi.Direct(mux, routeStatus, func(context.Context, api.Principal, api.None) (map[string]nashost.Status, error) {
+		return f.localStatus(), nil
+	})
 }
 
 func (f *shares) state() (s *service.State) {
@@ -74,22 +73,22 @@ func (f *shares) state() (s *service.State) {
 }
 
 // exclusively returns a handler that calls h with the current state, for one request at a time.
-func (f *shares) exclusively(h func(*http.Request, *service.State) (any, error)) httpapi.Handler {
-	return func(r *http.Request) (any, error) {
+func exclusively[Q, R any](f *shares, h func(context.Context, api.Principal, Q, *service.State) (R, error)) httpapi.Func[Q, R] {
+	return func(ctx context.Context, who api.Principal, q Q) (none R, _ error) {
 		select {
 		case f.changing <- struct{}{}:
 			defer func() { <-f.changing }()
-		case <-r.Context().Done():
-			return nil, api.Errorf(api.CodeTimeout, "repeat the command", "another change of a share is still running")
+		case <-ctx.Done():
+			return none, api.Errorf(api.CodeTimeout, "repeat the command", "another change of a share is still running")
 		}
-		if err := f.Current(r.Context()); err != nil {
-			return nil, err
+		if err := f.Current(ctx); err != nil {
+			return none, err
 		}
 		if f.Format() < service.FormatWithShares {
-			return nil, api.Errorf(api.CodeRefused, "upgrade every node, then run clusteradm upgrade run",
+			return none, api.Errorf(api.CodeRefused, "upgrade every node, then run clusteradm upgrade run",
 				"shares need cluster format %d", service.FormatWithShares)
 		}
-		return h(r, f.state())
+		return h(ctx, who, q, f.state())
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"net/http"
 	"slices"
 	"strings"
 	"unicode"
@@ -13,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -60,45 +58,40 @@ func describeUser(st *service.State, u nasconf.User, servers statuses) api.Share
 	return out
 }
 
-func (f *shares) createUser(r *http.Request, st *service.State) (any, error) {
-	q, err := httpapi.Decode[api.ShareUserCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (f *shares) createUser(ctx context.Context, _ api.Principal, q api.ShareUserCreate,
+	st *service.State) (api.ShareUser, error) {
 	if _, exists := st.Sharing.Users[q.Name]; exists {
-		return nil, api.Errorf(api.CodeExists, "clusteradm share user edit --help", "share user %s already exists", q.Name)
+		return api.ShareUser{}, api.Errorf(api.CodeExists, "clusteradm share user edit --help", "share user %s already exists", q.Name)
 	}
 	var c service.ShareChange
 	u := nasconf.User{Name: q.Name, UID: chooseID(st.Sharing, q.UID, &c)}
-	return f.putUser(r.Context(), st, c, u, q.Settings)
+	return f.putUser(ctx, st, c, u, q.Settings)
 }
 
-func (f *shares) editUser(r *http.Request, st *service.State) (any, error) {
-	q, err := httpapi.Decode[api.ShareUserSettings](r)
+func (f *shares) editUser(ctx context.Context, _ api.Principal, req api.Named[api.ShareUserSettings],
+	st *service.State) (api.ShareUser, error) {
+	q := req.Body
+	u, err := find(st.Sharing.Users, "share user", req.Name)
 	if err != nil {
-		return nil, err
+		return api.ShareUser{}, err
 	}
-	u, err := find(st.Sharing.Users, "share user", r.PathValue("name"))
-	if err != nil {
-		return nil, err
-	}
-	return f.putUser(r.Context(), st, service.ShareChange{}, u, q)
+	return f.putUser(ctx, st, service.ShareChange{}, u, q)
 }
 
 func (f *shares) putUser(ctx context.Context, st *service.State, c service.ShareChange, u nasconf.User,
-	q api.ShareUserSettings) (any, error) {
+	q api.ShareUserSettings) (api.ShareUser, error) {
 	set(&u.Groups, q.Groups)
 	set(&u.Quota, q.Quota)
 	c.Users = map[string]*nasconf.User{u.Name: &u}
 	if q.Password != nil {
 		sealed, err := f.sealPassword(ctx, u.Name, *q.Password)
 		if err != nil {
-			return nil, err
+			return api.ShareUser{}, err
 		}
 		c.Passwords = map[string]*service.Sealed{u.Name: sealed}
 	}
 	if err := f.commit(ctx, st, c); err != nil {
-		return nil, err
+		return api.ShareUser{}, err
 	}
 	return describeUser(f.state(), u, f.queryServers(st)), nil
 }
@@ -133,12 +126,12 @@ func refuseGranted(st *service.State, name string) error {
 	return nil
 }
 
-func (f *shares) removeUser(r *http.Request, st *service.State) (any, error) {
-	u, err := find(st.Sharing.Users, "share user", r.PathValue("name"))
+func (f *shares) removeUser(ctx context.Context, _ api.Principal, req api.ByName, st *service.State) (api.Done, error) {
+	u, err := find(st.Sharing.Users, "share user", req.Name)
 	if err = cmp.Or(err, refuseGranted(st, u.Name)); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	return done("share user " + u.Name + " was removed; the user's files remain"), f.commit(r.Context(), st,
+	return done("share user " + u.Name + " was removed; the user's files remain"), f.commit(ctx, st,
 		service.ShareChange{Users: map[string]*nasconf.User{u.Name: nil}, Passwords: map[string]*service.Sealed{u.Name: nil}})
 }
 
@@ -154,24 +147,21 @@ func (f *shares) listGroups(status.View) []api.ShareGroup {
 	})
 }
 
-func (f *shares) createGroup(r *http.Request, st *service.State) (any, error) {
-	q, err := httpapi.Decode[api.ShareGroupCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (f *shares) createGroup(ctx context.Context, _ api.Principal, q api.ShareGroupCreate,
+	st *service.State) (api.ShareGroup, error) {
 	if _, exists := st.Sharing.Groups[q.Name]; exists {
-		return nil, api.Errorf(api.CodeExists, "clusteradm share group list", "share group %s already exists", q.Name)
+		return api.ShareGroup{}, api.Errorf(api.CodeExists, "clusteradm share group list", "share group %s already exists", q.Name)
 	}
 	var c service.ShareChange
 	g := nasconf.Group{Name: q.Name, GID: chooseID(st.Sharing, q.GID, &c)}
 	c.Groups = map[string]*nasconf.Group{g.Name: &g}
-	return api.ShareGroup{Name: g.Name, GID: g.GID}, f.commit(r.Context(), st, c)
+	return api.ShareGroup{Name: g.Name, GID: g.GID}, f.commit(ctx, st, c)
 }
 
-func (f *shares) removeGroup(r *http.Request, st *service.State) (any, error) {
-	g, err := find(st.Sharing.Groups, "share group", r.PathValue("name"))
+func (f *shares) removeGroup(ctx context.Context, _ api.Principal, req api.ByName, st *service.State) (api.Done, error) {
+	g, err := find(st.Sharing.Groups, "share group", req.Name)
 	if err = cmp.Or(err, refuseGranted(st, "@"+g.Name)); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	c := service.ShareChange{Groups: map[string]*nasconf.Group{g.Name: nil}, Users: map[string]*nasconf.User{}}
 	for name, u := range st.Sharing.Users {
@@ -180,5 +170,5 @@ func (f *shares) removeGroup(r *http.Request, st *service.State) (any, error) {
 			c.Users[name] = &u
 		}
 	}
-	return done("share group " + g.Name + " was removed"), f.commit(r.Context(), st, c)
+	return done("share group " + g.Name + " was removed"), f.commit(ctx, st, c)
 }

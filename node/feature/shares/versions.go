@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 
 	"go.uber.org/zap"
@@ -15,7 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
@@ -87,9 +85,9 @@ func (f *shares) advanceVersions(ctx context.Context) {
 }
 
 func (f *shares) createView(ctx context.Context, p version) error {
-	self := httpapi.Caller{Principal: api.Principal{Kind: api.KindRoot, Name: f.Self().Node, Role: api.RoleAdmin}}
-	r := httpapi.WithCaller(new(http.Request).WithContext(ctx), self)
-	_, err := f.volumes.CreateVolume(r, api.VolumeCreate{Name: p.Volume, Source: &p.source, Replicas: p.replicas, MinReplicas: 1})
+	self := api.Principal{Kind: api.KindRoot, Name: f.Self().Node, Role: api.RoleAdmin}
+	_, err := f.volumes.CreateVolume(ctx, self,
+		api.VolumeCreate{Name: p.Volume, Source: &p.source, Replicas: p.replicas, MinReplicas: 1})
 	return err
 }
 

@@ -1,12 +1,10 @@
 package snapshots
 
 import (
-	"net/http"
+	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -16,44 +14,38 @@ const minQuota = 1 << 20
 // exceeds reports whether a usage is above a quota.
 func exceeds(used, quota int64) bool { return quota != storage.NoSnapshotQuota && used > quota }
 
-func (m manager) showQuota(r *http.Request) (any, error) {
-	p := m.View(r.Context())
-	v, err := findVolume(p.Storage, principalOf(r), r.PathValue("name"))
+func (m manager) showQuota(ctx context.Context, who api.Principal, req api.ByName) (api.SnapshotUsage, error) {
+	p := m.View(ctx)
+	v, err := findVolume(p.Storage, who, req.Name)
 	if err != nil {
-		return nil, err
+		return api.SnapshotUsage{}, err
 	}
 	return p.SnapshotUsage(v), nil
 }
 
-func (m manager) setQuota(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.SnapshotQuota](r)
-	if err != nil {
-		return nil, err
-	}
-	p, who := m.View(r.Context()), principalOf(r)
+func (m manager) setQuota(ctx context.Context, who api.Principal, req api.Named[api.SnapshotQuota]) (api.SnapshotUsage, error) {
+	q := req.Body
+	p := m.View(ctx)
 	if q.Bytes < minQuota && q.Bytes != 0 && q.Bytes != api.NoSnapshotQuota {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm snapshot quota --help",
+		return api.SnapshotUsage{}, api.Errorf(api.CodeUsage, "clusteradm snapshot quota --help",
 			"invalid snapshot quota of %d bytes: must be at least %s", q.Bytes, status.Bytes(minQuota))
 	}
 	if q.Force && !who.Role.Includes(api.RoleAdmin) {
-		return nil, denied(who, "force a snapshot quota")
+		return api.SnapshotUsage{}, denied(who, "force a snapshot quota")
 	}
-	if err := localnode.RequireFormat(p.Format, storage.FormatWithSnapshots, "snapshots"); err != nil {
-		return nil, err
-	}
-	v, err := findVolume(p.Storage, who, r.PathValue("name"))
+	v, err := findVolume(p.Storage, who, req.Name)
 	if err != nil {
-		return nil, err
+		return api.SnapshotUsage{}, err
 	}
 	changed := *v
 	changed.SnapshotQuota = q.Bytes
 	usage := p.SnapshotUsage(&changed)
 	if !q.Force {
 		if err := checkLowerQuota(&p, v, usage); err != nil {
-			return nil, err
+			return api.SnapshotUsage{}, err
 		}
 	}
-	_, err = m.Apply(r.Context(), storage.SnapshotQuotaSet{UUID: v.Config.UUID, Bytes: q.Bytes})
+	_, err = m.Apply(ctx, storage.SnapshotQuotaSet{UUID: v.Config.UUID, Bytes: q.Bytes})
 	return usage, err
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -35,18 +34,15 @@ func timedName(volumes []*storage.Volume, prefix string, now time.Time) string {
 	return name
 }
 
-func (m manager) startRollback(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.SnapshotRollback](r)
-	if err != nil {
-		return nil, err
-	}
-	ctx, who := r.Context(), principalOf(r)
+func (m manager) startRollback(ctx context.Context, who api.Principal,
+	req api.OfSnapshot[api.SnapshotRollback]) (api.VolumeRollback, error) {
+	q := req.Body
 	if q.Force && !who.Role.Includes(api.RoleAdmin) {
-		return nil, denied(who, "force a rollback")
+		return api.VolumeRollback{}, denied(who, "force a rollback")
 	}
-	v, s, err := FindReady(m.Storage(), who, r.PathValue("volume"), r.PathValue("name"))
+	v, s, err := FindReady(m.Storage(), who, req.Volume, req.Name)
 	if err != nil {
-		return nil, err
+		return api.VolumeRollback{}, err
 	}
 	c := storage.RollbackStart{Request: "rollback/" + status.SnapshotID(s.ID) + "/" + cmp.Or(q.RequestID, uuid.NewString()),
 		UUID: v.Config.UUID, To: s.ID, Force: q.Force, Together: q.Together && s.Group != nil, Now: m.Clock.Wall()}
@@ -55,11 +51,11 @@ func (m manager) startRollback(r *http.Request) (any, error) {
 		err = localnode.RequireFormat(m.Format(), storage.FormatWithGroupRollback, "rollbacks of several volumes together")
 	}
 	if err != nil {
-		return nil, err
+		return api.VolumeRollback{}, err
 	}
 	c.UndoName = cmp.Or(q.UndoName, timedName(volumes, "before-rollback", c.Now))
 	if err := cmp.Or(c.Validate(), checkName(c.UndoName)); err != nil {
-		return nil, usageError(err, "rollback")
+		return api.VolumeRollback{}, usageError(err, "rollback")
 	}
 	var undo uint64
 	if i := slices.IndexFunc(v.Snapshots, func(s storage.Snapshot) bool {
@@ -67,11 +63,11 @@ func (m manager) startRollback(r *http.Request) (any, error) {
 	}); i >= 0 { // a repeated request
 		undo, c.UndoName, c.Now = v.Snapshots[i].ID, v.Snapshots[i].Name, v.Snapshots[i].Created
 	} else if undo, err = m.recordRollback(ctx, who, c, uuidsOf(volumes)); err != nil {
-		return nil, err
+		return api.VolumeRollback{}, err
 	}
 	if err := m.awaitReady(ctx, c.UUID, undo); err != nil {
 		if v.Rollback == nil || v.Rollback.Undo == undo && !v.Rollback.Replaces {
-			return nil, err
+			return api.VolumeRollback{}, err
 		}
 		c.UndoName = "" // a rollback that replaces another one continues without an undo snapshot
 	}
@@ -185,30 +181,30 @@ func (m manager) recordAbort(ctx context.Context, v *storage.Volume) error {
 	return err
 }
 
-func (m manager) abortRollback(r *http.Request) (any, error) {
-	v, err := findVolume(m.Storage(), principalOf(r), r.PathValue("name"))
+func (m manager) abortRollback(ctx context.Context, who api.Principal, req api.ByName) (api.Done, error) {
+	v, err := findVolume(m.Storage(), who, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if v.Rollback == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm task list", "volume %s is not being rolled back", v.Name)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm task list", "volume %s is not being rolled back", v.Name)
 	}
 	var advice string
 	if m.Filesystems != nil {
-		advice, err = m.Filesystems.KeepUnmounted(r.Context(), v)
+		advice, err = m.Filesystems.KeepUnmounted(ctx, v)
 	}
 	if err == nil {
-		err = m.recordAbort(r.Context(), v)
+		err = m.recordAbort(ctx, v)
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := m.Apply(r.Context(), storage.RollbackEnd{UUID: v.Config.UUID, Undo: v.Rollback.Undo})
+	res, err := m.Apply(ctx, storage.RollbackEnd{UUID: v.Config.UUID, Undo: v.Rollback.Undo})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	m.rollbackEvent("snapshot.rollback-aborted", v, v.Rollback.To, "was aborted")
-	m.Settle(r.Context(), res.Index)
+	m.Settle(ctx, res.Index)
 	done := api.Done{APIVersion: api.Version, Index: res.Index, Message: "the rollback of volume " + v.Name + " was aborted",
 		Warning: "the volume may hold a mixture of old and new blocks"}
 	if undo := v.Snapshot(v.Rollback.Undo); undo.Usable() {

@@ -1,8 +1,8 @@
 package snapshots
 
 import (
+	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -13,19 +13,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m manager) previewRollback(r *http.Request) (any, error) {
-	p, who := m.View(r.Context()), principalOf(r)
+func (m manager) previewRollback(ctx context.Context, who api.Principal,
+	req api.RollbackQuery) (api.SnapshotRollbackPlan, error) {
+	p := m.View(ctx)
 	if p.Stale {
-		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot plan a rollback, because there is no quorum")
+		return api.SnapshotRollbackPlan{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot plan a rollback, because there is no quorum")
 	}
-	v, s, err := FindReady(p.Storage, who, r.PathValue("volume"), r.PathValue("name"))
+	v, s, err := FindReady(p.Storage, who, req.Volume, req.Name)
 	if err != nil {
-		return nil, err
+		return api.SnapshotRollbackPlan{}, err
 	}
-	together := r.URL.Query().Get("together") == "1"
+	together := req.Together
 	volumes, err := volumesOfRollback(p.Storage, who, v, s, together)
 	if err != nil {
-		return nil, err
+		return api.SnapshotRollbackPlan{}, err
 	}
 	plan := api.SnapshotRollbackPlan{Snapshot: newDescriber(&p, who).describe(v, s)}
 	for _, v := range volumes {

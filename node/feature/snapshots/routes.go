@@ -2,8 +2,8 @@ package snapshots
 
 import (
 	"cmp"
+	"context"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -14,21 +14,22 @@ import (
 )
 
 func (m manager) routes(mux *httpapi.Router) {
-	const snapshot, volume = api.PathSnapshots + "/{volume}/{name}", api.PathVolumes + "/{name}"
-	mux.Read(api.PathSnapshots, m.list)
-	mux.Change("POST "+api.PathSnapshots, m.create)
-	mux.Read(snapshot, m.show)
-	mux.Change("DELETE "+snapshot, m.remove)
-	mux.Change("POST "+snapshot+"/hold", func(r *http.Request) (any, error) { return m.setHold(r, true) })
-	mux.Change("DELETE "+snapshot+"/hold", func(r *http.Request) (any, error) { return m.setHold(r, false) })
-	mux.Read(snapshot+"/rollback", m.previewRollback)
-	mux.Change("POST "+snapshot+"/rollback", m.startRollback)
-	mux.Change("DELETE "+volume+"/rollback", m.abortRollback)
-	mux.Read(volume+"/snapshot-quota", m.showQuota)
-	mux.Change("POST "+volume+"/snapshot-quota", m.setQuota)
+	httpapi.Read(mux, api.RouteListSnapshots, m.list)
+	httpapi.Change(mux, api.RouteCreateSnapshot, m.create)
+	httpapi.Read(mux, api.RouteGetSnapshot, m.show)
+	httpapi.Change(mux, api.RouteRemoveSnapshot, m.remove)
+	httpapi.Change(mux, api.RouteHoldSnapshot, func(ctx context.Context, who api.Principal, req api.OfSnapshot[api.None]) (api.Done, error) {
+		return m.setHold(ctx, who, req, true)
+	})
+	httpapi.Change(mux, api.RouteReleaseSnapshot, func(ctx context.Context, who api.Principal, req api.OfSnapshot[api.None]) (api.Done, error) {
+		return m.setHold(ctx, who, req, false)
+	})
+	httpapi.Read(mux, api.RoutePlanRollback, m.previewRollback)
+	httpapi.Change(mux, api.RouteStartRollback, m.startRollback)
+	httpapi.Change(mux, api.RouteAbortRollback, m.abortRollback)
+	httpapi.Read(mux, api.RouteGetSnapshotQuota, m.showQuota)
+	httpapi.Change(mux, api.RouteSetSnapshotQuota, m.setQuota)
 }
-
-func principalOf(r *http.Request) api.Principal { return httpapi.CallerOf(r).Principal }
 
 // denied returns the error for an action that requires an administrator.
 func denied(who api.Principal, action string) error {
@@ -45,31 +46,22 @@ func withSnapshots(state *storage.State) []*storage.Volume {
 	return out
 }
 
-func (m manager) list(r *http.Request) (any, error) {
-	q, err := httpapi.ParseQuery(r, "volume", "selector")
-	if err != nil {
-		return nil, err
-	}
-	var selector api.Selector
-	if q.Has("selector") {
-		if selector, err = api.ParseSelector(q.Get("selector")); err != nil {
-			return nil, err
-		}
-	}
-	p, who := m.View(r.Context()), principalOf(r)
+func (m manager) list(ctx context.Context, who api.Principal, req api.SnapshotQuery) (api.List[api.Snapshot], error) {
+	p := m.View(ctx)
 	volumes := make([]*storage.Volume, 1)
-	if !q.Has("volume") {
+	var err error
+	if req.Volume == "" {
 		volumes = withSnapshots(p.Storage)
-	} else if volumes[0], err = findVolume(p.Storage, who, q.Get("volume")); err != nil {
-		return nil, err
+	} else if volumes[0], err = findVolume(p.Storage, who, req.Volume); err != nil {
+		return api.List[api.Snapshot]{}, err
 	}
 	items, d := []api.Snapshot{}, newDescriber(&p, who)
 	if d.aborted, err = aborted.Get(m.Host); err != nil {
-		return nil, err
+		return api.List[api.Snapshot]{}, err
 	}
 	for _, v := range volumes {
 		for i := range v.Snapshots {
-			if s := &v.Snapshots[i]; who.Sees(v.Owner) && s.Listed() && selector.Matches(s.Labels) {
+			if s := &v.Snapshots[i]; who.Sees(v.Owner) && s.Listed() && req.Selector.Matches(s.Labels) {
 				items = append(items, d.describe(v, s))
 			}
 		}
@@ -77,32 +69,28 @@ func (m manager) list(r *http.Request) (any, error) {
 	return httpapi.List("SnapshotList", api.Status{Stale: p.Stale, Index: p.Index}, items), nil
 }
 
-func (m manager) show(r *http.Request) (any, error) {
-	p, who := m.View(r.Context()), principalOf(r)
-	v, s, err := Find(p.Storage, who, r.PathValue("volume"), r.PathValue("name"))
+func (m manager) show(ctx context.Context, who api.Principal, req api.OfSnapshot[api.None]) (api.Snapshot, error) {
+	p := m.View(ctx)
+	v, s, err := Find(p.Storage, who, req.Volume, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Snapshot{}, err
 	}
 	d := newDescriber(&p, who)
 	d.aborted, err = aborted.Get(m.Host)
 	return d.describe(v, s), err
 }
 
-func (m manager) create(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.SnapshotCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (m manager) create(ctx context.Context, who api.Principal, q api.SnapshotCreate) (api.SnapshotGroup, error) {
 	if n := len(q.Volumes); n == 0 || n > storage.MaxSnapshotGroup {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm snapshot create --help",
+		return api.SnapshotGroup{}, api.Errorf(api.CodeUsage, "clusteradm snapshot create --help",
 			"a snapshot must cover 1 to %d volumes, not %d", storage.MaxSnapshotGroup, n)
 	}
-	ctx, who, state := r.Context(), principalOf(r), m.Storage()
+	state := m.Storage()
 	c := storage.SnapshotCreate{Request: q.RequestID, Name: q.Name, Labels: q.Labels}
 	for _, name := range q.Volumes {
 		v, err := findVolume(state, who, name)
 		if err != nil {
-			return nil, err
+			return api.SnapshotGroup{}, err
 		}
 		c.Volumes = append(c.Volumes, v.Config.UUID)
 	}
@@ -113,7 +101,7 @@ func (m manager) create(r *http.Request) (any, error) {
 		}
 	}
 	if err != nil {
-		return nil, err
+		return api.SnapshotGroup{}, err
 	}
 	p := m.View(ctx)
 	group, err := Describe(&p, who, id, c.Volumes...)
@@ -134,20 +122,20 @@ func existing(state *storage.State, c storage.SnapshotCreate) (id uint64, err er
 	return id, nil
 }
 
-func (m manager) remove(r *http.Request) (any, error) {
-	p, who := m.View(r.Context()), principalOf(r)
-	v, s, err := Find(p.Storage, who, r.PathValue("volume"), r.PathValue("name"))
+func (m manager) remove(ctx context.Context, who api.Principal, req api.OfSnapshot[api.None]) (api.Done, error) {
+	p := m.View(ctx)
+	v, s, err := Find(p.Storage, who, req.Volume, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if !who.Sees("") && (s.By != "" || s.Purpose != storage.ForUser && s.Purpose != storage.ForRollback) {
-		return nil, denied(who, "remove snapshot "+fullName(v, s)+", which the cluster manages")
+		return api.Done{}, denied(who, "remove snapshot "+fullName(v, s)+", which the cluster manages")
 	}
 	if err := checkRemoval(&p, v, s); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	if err := m.removeSnapshot(r.Context(), erasure.Requested, v.Config.UUID, s.ID, erasure.ByUser); err != nil {
-		return nil, err
+	if err := m.removeSnapshot(ctx, erasure.Requested, v.Config.UUID, s.ID, erasure.ByUser); err != nil {
+		return api.Done{}, err
 	}
 	text := "snapshot " + fullName(v, s) + " was removed"
 	if clones := newDescriber(&p, who).describe(v, s).Clones; len(clones) > 0 {

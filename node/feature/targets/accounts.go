@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -34,12 +33,12 @@ type Accounts struct {
 
 // Routes registers the handlers for accounts and node secrets.
 func (ac *Accounts) Routes(mux *httpapi.Router) {
-	mux.Read(api.PathAccounts, ac.getAccounts)
-	mux.Change("POST "+api.PathAccounts, ac.accountCreate)
-	mux.Change("DELETE "+api.PathAccounts+"/{name}", ac.accountDelete)
-	mux.Change("POST "+api.PathBindings, ac.accountBind)
-	mux.Change("POST "+api.PathNodeSecrets, ac.nodeSecretSet)
-	mux.Handle("GET "+api.PathNodeSecret, httpapi.Handler(ac.nodeSecret)) // served locally, not by the leader
+	httpapi.Read(mux, api.RouteListAccounts, ac.getAccounts)
+	httpapi.Change(mux, api.RouteCreateAccount, ac.accountCreate)
+	httpapi.Change(mux, api.RouteDeleteAccount, ac.accountDelete)
+	httpapi.Change(mux, api.RouteBindAccount, ac.accountBind)
+	httpapi.Change(mux, api.RouteSetNodeSecrets, ac.nodeSecretSet)
+	httpapi.Direct(mux, api.RouteGetNodeSecret, ac.nodeSecret) // served locally, not by the leader
 }
 
 func accountsOf(s *storage.State) []api.Account {
@@ -64,13 +63,13 @@ func accountsOf(s *storage.State) []api.Account {
 	return out
 }
 
-func (ac *Accounts) getAccounts(r *http.Request) (any, error) {
-	p := ac.View(r.Context())
+func (ac *Accounts) getAccounts(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.Account], error) {
+	p := ac.View(ctx)
 	return api.List[api.Account]{APIVersion: api.Version, Kind: "AccountList", Stale: p.Stale, Index: p.Index,
 		Items: accountsOf(p.Storage)}, nil
 }
 
-func (ac *Accounts) findAccount(name, warning string) (any, error) {
+func (ac *Accounts) findAccount(name, warning string) (api.Account, error) {
 	var out *api.Account
 	ac.Cluster().Read(func(v machines.View) {
 		for _, a := range accountsOf(v.Storage.State()) {
@@ -80,7 +79,7 @@ func (ac *Accounts) findAccount(name, warning string) (any, error) {
 		}
 	})
 	if out == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm account list", "account %q not found", name)
+		return api.Account{}, api.Errorf(api.CodeNotFound, "clusteradm account list", "account %q not found", name)
 	}
 	out.Warning = warning
 	return *out, nil
@@ -90,13 +89,9 @@ func (ac *Accounts) findAccount(name, warning string) (any, error) {
 // accepted because tutorials use them.
 const recommendedSecret = 12
 
-func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.AccountCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (ac *Accounts) accountCreate(ctx context.Context, _ api.Principal, q api.AccountCreate) (api.Account, error) {
 	if n := len(q.Secret); n < 1 || n > 255 {
-		return nil, api.Errorf(api.CodeUsage, "",
+		return api.Account{}, api.Errorf(api.CodeUsage, "",
 			"create account %s: the secret must be 1 to 255 bytes long (12 to 16 are recommended), but has %d bytes", q.Name, n)
 	}
 	if q.RequestID == "" {
@@ -108,22 +103,22 @@ func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
 		if err != nil || same {
 			return old, err
 		}
-		replace = old != nil
+		replace = old.Name != ""
 	}
-	key, err := ac.Keys.ClusterKey(r.Context())
+	key, err := ac.Keys.ClusterKey(ctx)
 	if err != nil {
-		return nil, err
+		return api.Account{}, err
 	}
 	sealed, err := key.Seal(q.Name, []byte(q.Secret), rand.Reader)
 	if err != nil {
-		return nil, err
+		return api.Account{}, err
 	}
-	res, err := ac.Apply(r.Context(),
+	res, err := ac.Apply(ctx,
 		storage.AccountCreate{Request: q.RequestID, Name: q.Name, Sealed: sealed, Key: key.ID(), Replace: replace})
 	if err != nil {
-		return nil, err
+		return api.Account{}, err
 	}
-	ac.Admin.Settle(r.Context(), res.Index)
+	ac.Admin.Settle(ctx, res.Index)
 	warning := ""
 	if len(q.Secret) < recommendedSecret {
 		warning = fmt.Sprintf("the secret of account %s has only %d bytes; 12 to 16 are recommended, "+
@@ -136,7 +131,7 @@ func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
 // whether it already has the requested secret. It returns an error if the account is bound to a
 // target, or to discovery, that the request does not name, because the hosts that log in there must
 // not lose their secret.
-func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err error) {
+func (ac *Accounts) toReplace(q *api.AccountCreate) (old api.Account, same bool, err error) {
 	var a storage.Account
 	var shown api.Account
 	ac.Cluster().Read(func(v machines.View) {
@@ -151,7 +146,7 @@ func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err err
 		}
 	})
 	if a.Name == "" {
-		return nil, false, nil
+		return api.Account{}, false, nil
 	}
 	id := ac.ID.Get()
 	if b, err := id.Sealing(a.Key).Open(a.Name, a.Sealed); err == nil && string(b) == q.Secret {
@@ -159,7 +154,7 @@ func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err err
 	}
 	for _, b := range shown.Bindings {
 		if !slices.ContainsFunc(*q.Replace, func(p string) bool { return strings.EqualFold(p, b.Target) }) {
-			return nil, false, api.Errorf(api.CodeConflict, "clusteradm account list",
+			return api.Account{}, false, api.Errorf(api.CodeConflict, "clusteradm account list",
 				"account %s already exists with a different secret, which hosts use to log in to %s: "+
 					"use a different name for one of the two accounts", q.Name, b.Target)
 		}
@@ -167,39 +162,36 @@ func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err err
 	return shown, false, nil
 }
 
-func (ac *Accounts) accountDelete(r *http.Request) (any, error) {
-	name := r.PathValue("name")
-	res, err := ac.Apply(r.Context(), storage.AccountDelete{Name: name, Force: r.URL.Query().Get("force") == "1"})
+func (ac *Accounts) accountDelete(ctx context.Context, _ api.Principal, req api.AccountDelete) (api.Done, error) {
+	name := req.Name
+	res, err := ac.Apply(ctx, storage.AccountDelete{Name: name, Force: req.Force})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	ac.Admin.Settle(r.Context(), res.Index)
+	ac.Admin.Settle(ctx, res.Index)
 	return httpapi.Done(res, err, "account "+name+" was deleted")
 }
 
-func (ac *Accounts) accountBind(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.AccountBind](r)
-	if err != nil {
-		return nil, err
-	}
+func (ac *Accounts) accountBind(ctx context.Context, _ api.Principal, q api.AccountBind) (api.Account, error) {
 	iqn := ""
 	if q.Target == "" {
-		return nil, api.Errorf(api.CodeUsage, "", "bind account %s: specify a target, or \"discovery\"", q.Account)
+		return api.Account{}, api.Errorf(api.CodeUsage, "", "bind account %s: specify a target, or \"discovery\"", q.Account)
 	}
+	var err error
 	if q.Target != "discovery" {
 		if iqn, err = ac.Admin.TargetIQN(q.Target); err != nil {
-			return nil, err
+			return api.Account{}, err
 		}
 	}
 	var c fsm.Command = storage.AccountBind{Target: iqn, Name: q.Account, Outgoing: q.Outgoing}
 	if q.Remove {
 		c = storage.AccountUnbind{Target: iqn, Name: q.Account, Outgoing: q.Outgoing}
 	}
-	res, err := ac.Apply(r.Context(), c)
+	res, err := ac.Apply(ctx, c)
 	if err != nil {
-		return nil, err
+		return api.Account{}, err
 	}
-	ac.Admin.Settle(r.Context(), res.Index)
+	ac.Admin.Settle(ctx, res.Index)
 	return ac.findAccount(q.Account, ac.authWarning(iqn))
 }
 

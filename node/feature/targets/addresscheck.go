@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -41,15 +40,14 @@ type addressProbe struct {
 	Obstacle string `json:"obstacle,omitempty"`
 }
 
-func addressCheckHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[addressCheck](r)
-	if err != nil {
-		return nil, err
-	}
+// routeAddressCheck reports whether the node could take a floating address.
+var routeAddressCheck = httpapi.NodeRoute[addressCheck, addressProbe]("POST", pathAddressCheck, api.ForMembers)
+
+func addressCheckHandler(ctx context.Context, _ api.Principal, q addressCheck) (addressProbe, error) {
 	if !q.Address.IsValid() {
-		return nil, api.Errorf(api.CodeUsage, "", "check a floating address: the address is missing")
+		return addressProbe{}, api.Errorf(api.CodeUsage, "", "check a floating address: the address is missing")
 	}
-	return q.run(r.Context()), nil
+	return q.run(ctx), nil
 }
 
 func (q addressCheck) run(ctx context.Context) addressProbe {

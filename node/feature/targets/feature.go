@@ -26,9 +26,7 @@ type exports struct {
 func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 	ex := &exports{Deps: deps, admin: admin}
 	return feature.Feature{
-		Routes: ex.routes,
-		NodeRoutes: []api.Route{{Method: "POST", Path: pathAddressCheck, Who: api.ForMembers, In: addressCheck{},
-			Out: addressProbe{}, Text: "reports whether the node could take a floating address"}},
+		Routes:         ex.routes,
 		LeaderTasks:    []leader.Task{deps.InfrequentTask("record floating portals", ex.recordPortals)},
 		WorkerRequests: feature.All(ex.applyReserve, ipc.ReserveChange, ipc.ReserveBarrier),
 		Problems: func(p status.View) []api.Problem {
@@ -40,6 +38,6 @@ func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 func (ex *exports) routes(mux *httpapi.Router) {
 	ex.targetRoutes(mux)
 	ex.portalRoutes(mux)
-	mux.Handle("POST "+pathAddressCheck, httpapi.Handler(addressCheckHandler))
+	httpapi.Direct(mux, routeAddressCheck, addressCheckHandler)
 	ex.reservationRoutes(mux)
 }

@@ -1,8 +1,8 @@
 package targets
 
 import (
+	"context"
 	"fmt"
-	"net/http"
 	"strconv"
 	"time"
 
@@ -21,25 +21,25 @@ type killRequest struct {
 	TSIH uint16 `json:"tsih"`
 }
 
-func (se *Sessions) sessionKill(r *http.Request) (any, error) {
-	node := r.PathValue("node")
-	n, err := strconv.ParseUint(r.PathValue("tsih"), 10, 16)
+func (se *Sessions) sessionKill(ctx context.Context, _ api.Principal, req api.SessionKill) (api.Done, error) {
+	node := req.Node
+	n, err := strconv.ParseUint(req.TSIH, 10, 16)
 	if err != nil || n == 0 {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm session list -o wide",
-			"invalid session handle (TSIH) %q: must be 1 to 65535", r.PathValue("tsih"))
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm session list -o wide",
+			"invalid session handle (TSIH) %q: must be 1 to 65535", req.TSIH)
 	}
-	var who api.Session
+	var session api.Session
 	find := func() bool {
-		for _, s := range status.Sessions(se.Table.Leases()[node].Sessions, se.all(r.Context(), node)) {
-			if uint64(s.TSIH) == n && (who.Since.IsZero() || s.Since.Equal(who.Since)) {
-				who = s
+		for _, s := range status.Sessions(se.Table.Leases()[node].Sessions, se.all(ctx, node)) {
+			if uint64(s.TSIH) == n && (session.Since.IsZero() || s.Since.Equal(session.Since)) {
+				session = s
 				return true
 			}
 		}
 		return false
 	}
 	if !find() {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm session list -o wide",
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm session list -o wide",
 			"node %s has no session with TSIH %d", node, n)
 	}
 	q := killRequest{TSIH: uint16(n)}
@@ -48,31 +48,29 @@ func (se *Sessions) sessionKill(r *http.Request) (any, error) {
 	} else {
 		var p localnode.Peer
 		if p, err = se.Peer(node); err == nil {
-			_, err = api.Post[api.Done](r.Context(), se.Client(p), pathKill, q)
+			_, err = api.Post[api.Done](ctx, se.Client(p), pathKill, q)
 		}
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	for find() {
-		if se.Clock.Sleep(r.Context(), 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm session list",
-				"the session of %s on %s did not close in time", who.Initiator, node)
+		if se.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+			return api.Done{}, api.Errorf(api.CodeTimeout, "clusteradm session list",
+				"the session of %s on %s did not close in time", session.Initiator, node)
 		}
 	}
 	se.Event("session.killed", fmt.Sprintf("the session of initiator %s with target %s on %s was closed by an operator",
-		who.Initiator, who.Target, node),
-		map[string]any{"node": node, "initiator": who.Initiator, "target": who.Target, "tsih": n})
+		session.Initiator, session.Target, node),
+		map[string]any{"node": node, "initiator": session.Initiator, "target": session.Target, "tsih": n})
 	return api.Done{APIVersion: api.Version, Index: se.Cluster().Index(),
 		Message: fmt.Sprintf("the session of %s on %s was closed; to keep the initiator from logging in again, "+
-			"run clusteradm acl remove %s %s", who.Initiator, node, who.Target, who.Initiator)}, nil
+			"run clusteradm acl remove %s %s", session.Initiator, node, session.Target, session.Initiator)}, nil
 }
 
-func (se *Sessions) killHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[killRequest](r)
-	if err != nil {
-		return nil, err
-	}
+var routeKill = httpapi.NodeRoute[killRequest, api.Done]("POST", pathKill, api.ForMembers)
+
+func (se *Sessions) killHandler(_ context.Context, _ api.Principal, q killRequest) (api.Done, error) {
 	return api.Done{APIVersion: api.Version}, se.kill(q)
 }
 

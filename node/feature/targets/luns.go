@@ -1,8 +1,8 @@
 package targets
 
 import (
+	"context"
 	"fmt"
-	"net/http"
 	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -11,40 +11,37 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (ex *exports) lunDelete(r *http.Request) (any, error) {
-	iqn, err := ex.admin.TargetIQN(r.PathValue("iqn"))
+func (ex *exports) lunDelete(ctx context.Context, _ api.Principal, req api.OfLUN[api.None]) (api.Done, error) {
+	iqn, err := ex.admin.TargetIQN(req.IQN)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	n, err := strconv.Atoi(r.PathValue("n"))
+	n, err := strconv.Atoi(req.Number)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", r.PathValue("n"))
+		return api.Done{}, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", req.Number)
 	}
-	res, err := ex.Apply(r.Context(), storage.LunDelete{Target: iqn, Number: n})
-	ex.Settle(r.Context(), res.Index)
+	res, err := ex.Apply(ctx, storage.LunDelete{Target: iqn, Number: n})
+	ex.Settle(ctx, res.Index)
 	return httpapi.Done(res, err, fmt.Sprintf("LUN %d of target %s was deleted; its volume was kept", n, iqn))
 }
 
-func (ex *exports) lunSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.LUNSet](r)
+func (ex *exports) lunSet(ctx context.Context, _ api.Principal, req api.OfLUN[api.LUNSet]) (api.LUN, error) {
+	q := req.Body
+	iqn, err := ex.admin.TargetIQN(req.IQN)
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
-	iqn, err := ex.admin.TargetIQN(r.PathValue("iqn"))
+	n, err := strconv.Atoi(req.Number)
 	if err != nil {
-		return nil, err
+		return api.LUN{}, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", req.Number)
 	}
-	n, err := strconv.Atoi(r.PathValue("n"))
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", r.PathValue("n"))
-	}
-	res, err := ex.Apply(r.Context(),
+	res, err := ex.Apply(ctx,
 		storage.LunSet{Target: iqn, Number: n, ReadOnly: q.ReadOnly, Removable: q.Removable, NoCache: q.NoCache})
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
-	ex.Settle(r.Context(), res.Index)
-	shown, err := status.LUN(ex.View(r.Context()), iqn, n)
+	ex.Settle(ctx, res.Index)
+	shown, err := status.LUN(ex.View(ctx), iqn, n)
 	if l, ok := res.Value.(storage.LUN); ok && q.ReadOnly != nil {
 		shown.Warning = ex.admin.SecondWriterWarning(l)
 	}

@@ -1,9 +1,9 @@
 package targets
 
 import (
+	"context"
 	"maps"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -17,40 +17,38 @@ import (
 
 // portalRoutes registers the handlers for portals.
 func (ex *exports) portalRoutes(mux *httpapi.Router) {
-	feature.ReadList(ex.View, mux, api.PathPortals, "PortalList", portals)
-	mux.Change("POST "+api.PathPortals, ex.portalAdd)
-	mux.Change("POST "+api.PathPortals+"/{node}/{address}/takeover", ex.portalTakeover)
-	mux.Change("DELETE "+api.PathPortals+"/{node}/{address}", ex.portalRemove)
+	feature.ReadList(ex.View, mux, api.RouteListPortals, "PortalList", portals)
+	httpapi.Change(mux, api.RouteAddPortal, ex.portalAdd)
+	httpapi.Change(mux, api.RouteSetPortalTakeover, ex.portalTakeover)
+	httpapi.Change(mux, api.RouteRemovePortal, ex.portalRemove)
 }
 
-func (ex *exports) portalTakeover(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.PortalTakeover](r)
+func (ex *exports) portalTakeover(ctx context.Context, _ api.Principal,
+	req api.OfPortal[api.PortalTakeover]) (api.Done, error) {
+	q := req.Body
+	node := req.Node
+	a, err := netip.ParseAddr(req.Address)
 	if err != nil {
-		return nil, err
-	}
-	node := r.PathValue("node")
-	a, err := netip.ParseAddr(r.PathValue("address"))
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm portal takeover --help",
-			"invalid address %q: must be an IP address without a port", r.PathValue("address"))
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm portal takeover --help",
+			"invalid address %q: must be an IP address without a port", req.Address)
 	}
 	mode := q.Mode
 	if mode == "none" {
 		mode = ""
 	} else if refusal := ex.refuseTargetAddress(a.Unmap().String()); refusal != nil {
-		return nil, refusal
+		return api.Done{}, refusal
 	}
-	res, err := ex.Apply(r.Context(), members.PortalTakeover{Node: node, Address: a.Unmap().String(), Mode: mode})
+	res, err := ex.Apply(ctx, members.PortalTakeover{Node: node, Address: a.Unmap().String(), Mode: mode})
 	if err == nil {
-		ex.recordPortals(r.Context()) // before a host can register through the portal
-		ex.Settle(r.Context(), res.Index)
+		ex.recordPortals(ctx) // before a host can register through the portal
+		ex.Settle(ctx, res.Index)
 	}
 	return httpapi.Done(res, err, "the takeover mode of address "+a.Unmap().String()+" of node "+node+" is now "+q.Mode)
 }
 
 // receivingNode returns the node that first received a request.
-func (ex *exports) receivingNode(r *http.Request) string {
-	if n := r.Header.Get(httpapi.Forwarded); n != "" {
+func (ex *exports) receivingNode(ctx context.Context) string {
+	if n := httpapi.Forwarder(ctx); n != "" {
 		return n
 	}
 	return ex.Self().Node
@@ -64,48 +62,45 @@ func portalAddress(s string) (string, error) {
 	return a, nil
 }
 
-func (ex *exports) portalAdd(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.PortalAdd](r)
-	if err != nil {
-		return nil, err
-	}
+func (ex *exports) portalAdd(ctx context.Context, _ api.Principal, q api.PortalAdd) (api.Portal, error) {
 	if q.Node == "" {
-		q.Node = ex.receivingNode(r)
+		q.Node = ex.receivingNode(ctx)
 	}
+	var err error
 	if q.Address, err = portalAddress(q.Address); err != nil {
-		return nil, err
+		return api.Portal{}, err
 	}
 	host, _, _ := net.SplitHostPort(q.Address)
 	err = ex.refuseTargetAddress(host)
 	if err != nil {
-		return nil, err
+		return api.Portal{}, err
 	}
-	res, err := ex.Apply(r.Context(), members.PortalAdd{Node: q.Node, Address: q.Address})
+	res, err := ex.Apply(ctx, members.PortalAdd{Node: q.Node, Address: q.Address})
 	if err != nil {
-		return nil, err
+		return api.Portal{}, err
 	}
-	ex.Settle(r.Context(), res.Index)
-	for _, x := range portals(ex.View(r.Context())) {
+	ex.Settle(ctx, res.Index)
+	for _, x := range portals(ex.View(ctx)) {
 		if x.Node == q.Node && x.Address == q.Address {
 			return x, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeConflict, "clusteradm portal list",
+	return api.Portal{}, api.Errorf(api.CodeConflict, "clusteradm portal list",
 		"portal %s of node %s was added, but a concurrent request removed it", q.Address, q.Node)
 }
 
-func (ex *exports) portalRemove(r *http.Request) (any, error) {
-	node := r.PathValue("node")
+func (ex *exports) portalRemove(ctx context.Context, _ api.Principal, req api.OfPortal[api.None]) (api.Done, error) {
+	node := req.Node
 	if node == "-" {
-		node = ex.receivingNode(r)
+		node = ex.receivingNode(ctx)
 	}
-	a, err := portalAddress(r.PathValue("address"))
+	a, err := portalAddress(req.Address)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := ex.Apply(r.Context(), members.PortalRemove{Node: node, Address: a})
+	res, err := ex.Apply(ctx, members.PortalRemove{Node: node, Address: a})
 	if err == nil {
-		ex.Settle(r.Context(), res.Index)
+		ex.Settle(ctx, res.Index)
 	}
 	return httpapi.Done(res, err, "portal "+a+" of "+node+" was removed; its open sessions continue")
 }

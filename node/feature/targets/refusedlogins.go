@@ -3,7 +3,6 @@ package targets
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -35,13 +34,16 @@ type RefusedLogins struct {
 	entries []api.RefusedLogin // oldest first
 }
 
+var routeNodeRefusals = httpapi.NodeRoute[api.None, []api.RefusedLogin]("GET", pathNodeRefusals, api.ForMembers)
+
 // Feature returns the routes.
 func (rl *RefusedLogins) Feature() feature.Feature {
 	return feature.Feature{
-		NodeRoutes: []api.Route{{Method: "GET", Path: pathNodeRefusals, Who: api.ForMembers, Out: []api.RefusedLogin{}}},
 		Routes: func(mux *httpapi.Router) {
-			mux.Read(api.PathRefusedLogins, rl.list)
-			mux.Handle("GET "+pathNodeRefusals, httpapi.Handler(func(*http.Request) (any, error) { return rl.local(), nil }))
+			httpapi.Read(mux, api.RouteListRefusedLogins, rl.list)
+			httpapi.Direct(mux, routeNodeRefusals, func(context.Context, api.Principal, api.None) ([]api.RefusedLogin, error) {
+				return rl.local(), nil
+			})
 		},
 	}
 }
@@ -88,8 +90,8 @@ func (rl *RefusedLogins) local() []api.RefusedLogin {
 	return append([]api.RefusedLogin{}, rl.entries...)
 }
 
-func (rl *RefusedLogins) list(r *http.Request) (any, error) {
-	p, self := rl.View(r.Context()), rl.Self().Node
+func (rl *RefusedLogins) list(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.RefusedLogin], error) {
+	p, self := rl.View(ctx), rl.Self().Node
 	var peers []localnode.Peer
 	rl.Cluster().Read(func(v machines.View) {
 		for _, m := range v.Members.State().List() {
@@ -99,7 +101,7 @@ func (rl *RefusedLogins) list(r *http.Request) (any, error) {
 		}
 	})
 	// A follower that has forwarded the request waits for only two lease periods.
-	ctx, cancel := context.WithTimeout(r.Context(), min(statsTimeout, rl.Config.Times().TTL))
+	ctx, cancel := context.WithTimeout(ctx, min(statsTimeout, rl.Config.Times().TTL))
 	defer cancel()
 	byNode := localnode.AskAll(peers, func(peer localnode.Peer) ([]api.RefusedLogin, error) {
 		return api.Get[[]api.RefusedLogin](ctx, rl.Client(peer), pathNodeRefusals)

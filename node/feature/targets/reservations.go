@@ -117,5 +117,5 @@ func (ex *exports) modesEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 
 // reservationRoutes registers the handlers for SCSI reservations.
 func (ex *exports) reservationRoutes(mux *httpapi.Router) {
-	feature.ReadList(ex.View, mux, api.PathReservations, "ReservationList", status.Reservations)
+	feature.ReadList(ex.View, mux, api.RouteListReservations, "ReservationList", status.Reservations)
 }

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -52,15 +51,10 @@ func (ac *Accounts) NextSecret(ctx context.Context, node string, inc uint64) (*m
 	return ac.newSecret(ctx, node, inc)
 }
 
-func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.NodeSecretSet](r)
-	if err != nil {
-		return nil, err
-	}
+func (ac *Accounts) nodeSecretSet(ctx context.Context, _ api.Principal, q api.NodeSecretSet) (api.Done, error) {
 	if q.All == (len(q.Nodes) > 0) {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm node chap --help", "specify either node names or --all")
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm node chap --help", "specify either node names or --all")
 	}
-	ctx := r.Context()
 	var todo []members.Record
 	ac.Cluster().Read(func(v machines.View) {
 		for _, x := range v.Members.State().List() {
@@ -71,14 +65,15 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 	})
 	for _, n := range q.Nodes {
 		if !slices.ContainsFunc(todo, func(x members.Record) bool { return x.Name == n }) {
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", n)
+			return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", n)
 		}
 	}
 	var last fsm.Result
+	var err error
 	if q.All {
 		// Set this first, so that no node is admitted without a secret in the meantime.
 		if last, err = ac.Apply(ctx, members.SecretsForAll{On: q.On}); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
 	var changed []string
@@ -89,11 +84,11 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 		c := members.SecretSet{Node: x.Name}
 		if q.On {
 			if c.Secret, err = ac.newSecret(ctx, x.Name, x.Incarnation); err != nil {
-				return nil, err
+				return api.Done{}, err
 			}
 		}
 		if last, err = ac.Apply(ctx, c); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		changed = append(changed, x.Name)
 	}
@@ -114,8 +109,8 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 // nodeSecret returns this node's own secret, and only to local callers. It waits until the node has
 // been admitted with the running kernel, because until then the recorded secret is the one that is
 // about to be replaced.
-func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
-	ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r))
+func (ac *Accounts) nodeSecret(ctx context.Context, _ api.Principal, _ api.None) (api.NodeSecret, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpapi.TimeoutOf(ctx))
 	defer cancel()
 	me := ac.Self().Node
 	for {
@@ -130,26 +125,26 @@ func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
 		})
 		if err == nil && rec.Active() && rec.BootID == ac.BootID {
 			if rec.Secret == nil {
-				return nil, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me,
+				return api.NodeSecret{}, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me,
 					"node %s has no CHAP secret, because per-node CHAP is off for it", me)
 			}
 			key, err := ac.Keys.SealingKey(ctx, rec.Secret.Key)
 			if err != nil {
-				return nil, err
+				return api.NodeSecret{}, err
 			}
 			s, err := key.Open(members.SecretOwner(me, rec.Secret.Incarnation), rec.Secret.Sealed)
 			if err != nil {
-				return nil, fmt.Errorf("decrypt the CHAP secret of node %s: %w", me, err)
+				return api.NodeSecret{}, fmt.Errorf("decrypt the CHAP secret of node %s: %w", me, err)
 			}
 			return api.NodeSecret{APIVersion: api.Version, Node: me, Incarnation: rec.Incarnation,
 				Initiator: rec.InitiatorName, User: rec.InitiatorName, Secret: string(s), Targets: targets}, nil
 		}
 		if ac.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
 			if err != nil {
-				return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
+				return api.NodeSecret{}, api.Errorf(api.CodeNoQuorum, "clusteradm status",
 					"cannot determine the current CHAP secret of node %s without a leader: %v", me, err)
 			}
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm node show "+me,
+			return api.NodeSecret{}, api.Errorf(api.CodeTimeout, "clusteradm node show "+me,
 				"node %s has not been admitted to the cluster yet (status: %s); "+
 					"its CHAP secret is generated at admission", me, rec.Status)
 		}

@@ -2,7 +2,6 @@ package targets
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -20,18 +19,16 @@ type Sessions struct {
 	View    func(ctx context.Context) status.View
 }
 
-// NodeRoutes lists this package's routes between nodes.
-var NodeRoutes = []api.Route{
-	{Method: "POST", Path: pathKill, Who: api.ForMembers, In: killRequest{}, Out: api.Done{}},
-	{Method: "GET", Path: pathNodeStats, Who: api.ForMembers, Out: api.NodeStats{}},
-}
+var routeNodeStats = httpapi.NodeRoute[api.None, api.NodeStats]("GET", pathNodeStats, api.ForMembers)
 
 // Routes registers the handlers for sessions and statistics. Any node serves statistics, with or
 // without quorum, because no decision depends on them.
 func (se *Sessions) Routes(mux *httpapi.Router) {
-	mux.Read(api.PathSessions, se.getSessions)
-	mux.Change("DELETE "+api.PathSessions+"/{node}/{tsih}", se.sessionKill)
-	mux.Handle("POST "+pathKill, httpapi.Handler(se.killHandler)) // served locally, not by the leader
-	mux.Handle("GET "+api.PathStats, httpapi.Handler(se.getStats))
-	mux.Handle("GET "+pathNodeStats, httpapi.Handler(func(r *http.Request) (any, error) { return se.LocalStats(r.Context()) }))
+	httpapi.Read(mux, api.RouteListSessions, se.getSessions)
+	httpapi.Change(mux, api.RouteKillSession, se.sessionKill)
+	httpapi.Direct(mux, routeKill, se.killHandler) // served locally, not by the leader
+	httpapi.Direct(mux, api.RouteGetStats, se.getStats)
+	httpapi.Direct(mux, routeNodeStats, func(ctx context.Context, _ api.Principal, _ api.None) (api.NodeStats, error) {
+		return se.LocalStats(ctx)
+	})
 }

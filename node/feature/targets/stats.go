@@ -2,7 +2,6 @@ package targets
 
 import (
 	"context"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -78,30 +77,26 @@ func (se *Sessions) all(ctx context.Context, only string) []api.NodeStats {
 	return out
 }
 
-func (se *Sessions) getStats(r *http.Request) (any, error) {
-	only := r.URL.Query().Get("node")
-	ns := se.all(r.Context(), only)
+func (se *Sessions) getStats(ctx context.Context, _ api.Principal, req api.StatsQuery) (api.Stats, error) {
+	only := req.Node
+	ns := se.all(ctx, only)
 	if only != "" && len(ns) == 0 {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "storage node %q not found", only)
+		return api.Stats{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "storage node %q not found", only)
 	}
 	return api.Stats{APIVersion: api.Version, Nodes: ns}, nil
 }
 
-func (se *Sessions) getSessions(r *http.Request) (any, error) {
-	brief := r.URL.Query()["brief"]
-	if len(brief) > 0 && !slices.Equal(brief, []string{"1"}) {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid query: brief must have the value 1")
-	}
-	p := se.View(r.Context())
+func (se *Sessions) getSessions(ctx context.Context, _ api.Principal, req api.SessionQuery) (api.List[api.Session], error) {
+	p := se.View(ctx)
 	var renewed []api.Session
 	for _, l := range p.Leases {
-		if l.Left > 0 || brief == nil { // the report of a node without a lease may be arbitrarily old
+		if l.Left > 0 || !req.Brief { // the report of a node without a lease may be arbitrarily old
 			renewed = append(renewed, l.Sessions...)
 		}
 	}
 	var asked []api.NodeStats
-	if brief == nil || p.Stale { // only a leader has the reports
-		asked = se.all(r.Context(), "")
+	if !req.Brief || p.Stale { // only a leader has the reports
+		asked = se.all(ctx, "")
 	}
 	out := status.Sessions(renewed, asked)
 	slices.SortFunc(out, func(a, b api.Session) int {

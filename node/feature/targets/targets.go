@@ -1,8 +1,8 @@
 package targets
 
 import (
+	"context"
 	"errors"
-	"net/http"
 	"strings"
 
 	"github.com/google/uuid"
@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // targetName expands a short name to an IQN.
@@ -33,57 +34,49 @@ func (ex *exports) targetName(name string) (string, error) {
 	return c, nil
 }
 
-func (ex *exports) targetCreate(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.TargetCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (ex *exports) targetCreate(ctx context.Context, _ api.Principal, q api.TargetCreate) (api.Target, error) {
 	iqn, err := ex.targetName(q.Name)
 	if err != nil {
 		if strings.ContainsAny(q.Name, " \t") {
 			err = fsm.BadName(httpapi.Error(err).Message, "clusteradm target create", q.Name)
 		}
-		return nil, err
+		return api.Target{}, err
 	}
 	if err := iscsi.CheckAlias(q.Alias); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "create target %s: %v", iqn, err)
+		return api.Target{}, api.Errorf(api.CodeUsage, "", "create target %s: %v", iqn, err)
 	}
 	var change *addressChange
 	if q.Address != "" {
-		change, err = ex.prepareAddresses(r.Context(), iqn, append(ex.Storage().AddressesOf(iqn), q.Address))
+		change, err = ex.prepareAddresses(ctx, iqn, append(ex.Storage().AddressesOf(iqn), q.Address))
 		if err != nil {
-			return nil, err
+			return api.Target{}, err
 		}
 	}
-	res, err := ex.Apply(r.Context(), storage.TargetCreate{Request: uuid.NewString(), IQN: iqn, TID: q.TID, Alias: q.Alias})
+	res, err := ex.Apply(ctx, storage.TargetCreate{Request: uuid.NewString(), IQN: iqn, TID: q.TID, Alias: q.Alias})
 	if err != nil && (!q.IfNotExists || !errors.Is(err, fsm.ErrExists)) {
-		return nil, err
+		return api.Target{}, err
 	}
 	if change != nil {
-		return ex.applyAddresses(r.Context(), change)
+		return ex.applyAddresses(ctx, change)
 	}
-	ex.Settle(r.Context(), res.Index)
-	return status.Target(ex.View(r.Context()), iqn)
+	ex.Settle(ctx, res.Index)
+	return status.Target(ex.View(ctx), iqn)
 }
 
-func (ex *exports) targetDelete(r *http.Request) (any, error) {
-	iqn, err := ex.admin.TargetIQN(r.PathValue("iqn"))
+func (ex *exports) targetDelete(ctx context.Context, _ api.Principal, req api.TargetDelete) (api.Done, error) {
+	iqn, err := ex.admin.TargetIQN(req.IQN)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := ex.Apply(r.Context(), storage.TargetDelete{IQN: iqn, Force: r.URL.Query().Get("force") == "1"})
-	ex.Settle(r.Context(), res.Index)
+	res, err := ex.Apply(ctx, storage.TargetDelete{IQN: iqn, Force: req.Force})
+	ex.Settle(ctx, res.Index)
 	return httpapi.Done(res, err, "target "+iqn+" was deleted; its volumes were kept")
 }
 
-func (ex *exports) aclChange(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.ACLChange](r)
-	if err != nil {
-		return nil, err
-	}
+func (ex *exports) aclChange(ctx context.Context, _ api.Principal, q api.ACLChange) (api.Target, error) {
 	iqn, err := ex.admin.TargetIQN(q.Target)
 	if err != nil {
-		return nil, err
+		return api.Target{}, err
 	}
 	canon := func(a api.ACL) (storage.ACL, error) {
 		c, err := storage.CanonicalACL(storage.ACL{Initiators: a.Initiators, CIDRs: a.Addresses, Accounts: a.Accounts})
@@ -94,45 +87,45 @@ func (ex *exports) aclChange(r *http.Request) (any, error) {
 	}
 	add, err := canon(q.Add)
 	if err != nil {
-		return nil, err
+		return api.Target{}, err
 	}
 	rem, err := canon(q.Remove)
 	if err != nil {
-		return nil, err
+		return api.Target{}, err
 	}
 	if q.Open != nil {
 		add.Open, rem.Open = *q.Open, !*q.Open
 	}
 	var last fsm.Result
 	if rem.Open || len(rem.Initiators)+len(rem.CIDRs) > 0 {
-		if last, err = ex.Apply(r.Context(), storage.ACLRemove{Target: iqn, ACL: rem}); err != nil {
-			return nil, err
+		if last, err = ex.Apply(ctx, storage.ACLRemove{Target: iqn, ACL: rem}); err != nil {
+			return api.Target{}, err
 		}
 	}
 	if add.Open || len(add.Initiators)+len(add.CIDRs) > 0 {
-		if last, err = ex.Apply(r.Context(), storage.ACLAdd{Target: iqn, ACL: add}); err != nil {
-			return nil, err
+		if last, err = ex.Apply(ctx, storage.ACLAdd{Target: iqn, ACL: add}); err != nil {
+			return api.Target{}, err
 		}
 	}
-	ex.Settle(r.Context(), last.Index)
-	return status.Target(ex.View(r.Context()), iqn)
+	ex.Settle(ctx, last.Index)
+	return status.Target(ex.View(ctx), iqn)
 }
 
 // targetRoutes registers the handlers for targets, their LUNs and their access lists.
 func (ex *exports) targetRoutes(mux *httpapi.Router) {
-	feature.ReadList(ex.View, mux, api.PathTargets, "TargetList", status.Targets)
-	mux.Read(api.PathTargets+"/{iqn}", func(r *http.Request) (any, error) {
-		return status.Target(ex.View(r.Context()), r.PathValue("iqn"))
+	feature.ReadList(ex.View, mux, api.RouteListTargets, "TargetList", status.Targets)
+	httpapi.Read(mux, api.RouteGetTarget, func(ctx context.Context, _ api.Principal, req api.OfTarget[api.None]) (api.Target, error) {
+		return status.Target(ex.View(ctx), req.IQN)
 	})
-	ex.admin.QueuedChange(mux, "POST "+api.PathTargets, ex.targetCreate)
-	ex.admin.QueuedChange(mux, "DELETE "+api.PathTargets+"/{iqn}", ex.targetDelete)
-	mux.Change("POST "+api.PathTargets+"/{iqn}", ex.targetSet)
-	ex.admin.QueuedChange(mux, "POST "+api.PathACLs, ex.aclChange)
+	httpapi.Change(mux, api.RouteCreateTarget, volumes.Queued(ex.admin, ex.targetCreate))
+	httpapi.Change(mux, api.RouteDeleteTarget, volumes.Queued(ex.admin, ex.targetDelete))
+	httpapi.Change(mux, api.RouteSetTarget, ex.targetSet)
+	httpapi.Change(mux, api.RouteChangeACL, volumes.Queued(ex.admin, ex.aclChange))
 
-	feature.ReadList(ex.View, mux, api.PathLUNs, "LUNList", status.LUNs)
-	ex.admin.QueuedChange(mux, "POST "+api.PathLUNs, ex.admin.CreateLUN)
-	ex.admin.QueuedChange(mux, "DELETE "+api.PathLUNs+"/{iqn}/{n}", ex.lunDelete)
-	mux.Change("POST "+api.PathLUNs+"/{iqn}/{n}", ex.lunSet)
+	feature.ReadList(ex.View, mux, api.RouteListLUNs, "LUNList", status.LUNs)
+	httpapi.Change(mux, api.RouteCreateLUN, volumes.Queued(ex.admin, ex.admin.CreateLUN))
+	httpapi.Change(mux, api.RouteDeleteLUN, volumes.Queued(ex.admin, ex.lunDelete))
+	httpapi.Change(mux, api.RouteSetLUN, ex.lunSet)
 }
 
 // clusterName returns the cluster's name, which is part of generated target names.
@@ -141,34 +134,31 @@ func (ex *exports) clusterName() (name string) {
 	return name
 }
 
-func (ex *exports) targetSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.TargetSet](r)
+func (ex *exports) targetSet(ctx context.Context, _ api.Principal, req api.OfTarget[api.TargetSet]) (api.Target, error) {
+	q := req.Body
+	iqn, err := ex.admin.TargetIQN(req.IQN)
 	if err != nil {
-		return nil, err
-	}
-	iqn, err := ex.admin.TargetIQN(r.PathValue("iqn"))
-	if err != nil {
-		return nil, err
+		return api.Target{}, err
 	}
 	for k, v := range q.Params {
 		if err := api.CheckTargetParam(k, v); err != nil {
-			return nil, api.Errorf(api.CodeUsage, "", "change target %s: %v", iqn, err)
+			return api.Target{}, api.Errorf(api.CodeUsage, "", "change target %s: %v", iqn, err)
 		}
 	}
 	var change *addressChange
 	if q.Addresses != nil {
-		change, err = ex.prepareAddresses(r.Context(), iqn, *q.Addresses)
+		change, err = ex.prepareAddresses(ctx, iqn, *q.Addresses)
 		if err != nil {
-			return nil, err
+			return api.Target{}, err
 		}
 	}
-	res, err := ex.Apply(r.Context(), storage.TargetSet{Target: iqn, Params: q.Params, Offline: q.Offline})
+	res, err := ex.Apply(ctx, storage.TargetSet{Target: iqn, Params: q.Params, Offline: q.Offline})
 	if err != nil {
-		return nil, err
+		return api.Target{}, err
 	}
 	if change != nil {
-		return ex.applyAddresses(r.Context(), change)
+		return ex.applyAddresses(ctx, change)
 	}
-	ex.Settle(r.Context(), res.Index)
-	return status.Target(ex.View(r.Context()), iqn)
+	ex.Settle(ctx, res.Index)
+	return status.Target(ex.View(ctx), iqn)
 }

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"sync/atomic"
 	"time"
 
@@ -38,8 +37,7 @@ func NewRestarts(deps feature.Deps, renew func()) *Restarts {
 // Feature returns the route and the leader task that manage lease extensions.
 func (re *Restarts) Feature() feature.Feature {
 	return feature.Feature{
-		Routes:      func(mux *httpapi.Router) { mux.Change("POST "+PathExtend, re.Extend) },
-		NodeRoutes:  []api.Route{{Method: "POST", Path: PathExtend, Who: api.ForItself, In: members.Extend{}, Out: api.Done{}}},
+		Routes:      func(mux *httpapi.Router) { httpapi.Change(mux, routeExtend, re.Extend) },
 		LeaderTasks: []leader.Task{re.InfrequentTask("remove the lease extensions of restarted nodes", re.endExtensions)},
 	}
 }
@@ -83,18 +81,16 @@ func (re *Restarts) ExtendLease(ctx context.Context) error {
 	return re.Clock.Sleep(ctx, 50*time.Millisecond)
 }
 
+var routeExtend = httpapi.NodeRoute[members.Extend, api.Done]("POST", PathExtend, api.ForItself)
+
 // Extend handles a request for extended leases on the leader.
-func (re *Restarts) Extend(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[members.Extend](r)
-	if err != nil {
-		return nil, err
+func (re *Restarts) Extend(ctx context.Context, _ api.Principal, q members.Extend) (api.Done, error) {
+	if err := httpapi.AsItself(ctx, q.Node); err != nil {
+		return api.Done{}, err
 	}
-	if err := httpapi.AsItself(r, q.Node); err != nil {
-		return nil, err
-	}
-	res, err := re.grantExtension(r.Context(), q)
+	res, err := re.grantExtension(ctx, q)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: res.Index}, nil
 }

@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -130,33 +129,33 @@ func (up *upgrades) progress(ctx context.Context) api.Upgrade {
 	return u
 }
 
-func (up *upgrades) show(r *http.Request) (any, error) {
-	return up.progress(r.Context()), nil
+func (up *upgrades) show(ctx context.Context, _ api.Principal, _ api.None) (api.Upgrade, error) {
+	return up.progress(ctx), nil
 }
 
 // run activates the newest format that every member supports.
-func (up *upgrades) run(r *http.Request) (any, error) {
-	if err := up.reportFormats(r.Context()); err != nil {
-		return nil, err
+func (up *upgrades) run(ctx context.Context, _ api.Principal, _ api.None) (api.Done, error) {
+	if err := up.reportFormats(ctx); err != nil {
+		return api.Done{}, err
 	}
-	u := up.progress(r.Context())
+	u := up.progress(ctx)
 	if u.Format.Possible <= u.Format.InForce {
 		if len(u.Missing) > 0 {
-			return nil, tooOld(u)
+			return api.Done{}, tooOld(u)
 		}
 		text := fmt.Sprintf("cluster format %d is already active and is the newest that the nodes support", u.Format.InForce)
 		return api.Done{APIVersion: api.Version, Message: text}, nil
 	}
 	if err := oldServicesWorker(u); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := up.Apply(r.Context(), settings.Activate{Format: u.Format.Possible})
+	res, err := up.Apply(ctx, settings.Activate{Format: u.Format.Possible})
 	text := fmt.Sprintf("cluster format %d is now active", u.Format.Possible)
 	if err == nil && res.Err == nil {
 		up.Log.Info(text, zap.Uint32("was", u.Format.InForce))
 		up.Event("upgrade", text, map[string]any{"format": u.Format.Possible})
-		up.Settle(r.Context(), res.Index) // so that the next command sees the old workers
-		text += up.verifyVolumes(r.Context(), u.Format.InForce)
+		up.Settle(ctx, res.Index) // so that the next command sees the old workers
+		text += up.verifyVolumes(ctx, u.Format.InForce)
 	}
 	if len(u.Missing) > 0 {
 		text += "; to activate a newer format, upgrade clusterd on " + strings.Join(u.Missing, ", ")
@@ -201,18 +200,18 @@ func tooOld(u api.Upgrade) error {
 // routes registers the handlers for the cluster format. A leader with an older version does not
 // have these routes, so the node that receives the request reports that itself.
 func (up *upgrades) routes(mux *httpapi.Router) {
-	mux.Handle("GET "+api.PathUpgrade, httpapi.Handler(up.show))
-	mux.HandleLocal(api.PathUpgrade, up.show)
-	run := mux.OnLeader(false, httpapi.Handler(up.run))
-	mux.HandleFunc("POST "+api.PathUpgrade, func(w http.ResponseWriter, r *http.Request) {
-		if p, us := up.Leader(); !us && p.Name != "" {
-			if rec, known := up.Record(p.Name); known && rec.Format < 2 {
-				httpapi.WriteError(w, tooOld(up.progress(r.Context())))
-				return
-			}
+	httpapi.Direct(mux, api.RouteGetUpgrade, up.show)
+	httpapi.Dispatch(mux, api.RouteRunUpgrade, up.refuseOldLeader, up.run)
+}
+
+// refuseOldLeader refuses an upgrade on a follower if the leader is too old to know the request.
+func (up *upgrades) refuseOldLeader(ctx context.Context, _ api.Principal, _ api.None) (httpapi.Placement, error) {
+	if p, us := up.Leader(); !us && p.Name != "" {
+		if rec, known := up.Record(p.Name); known && rec.Format < 2 {
+			return httpapi.AsChange, tooOld(up.progress(ctx))
 		}
-		run.ServeHTTP(w, r)
-	})
+	}
+	return httpapi.AsChange, nil
 }
 
 // oldServicesWorker refuses a new format while a node runs its services with an older worker, which

@@ -2,9 +2,9 @@ package users
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -23,14 +23,14 @@ const (
 )
 
 func (u *Users) adminRoutes(mux *httpapi.Router) {
-	feature.ReadList(u.View, mux, api.PathWebUsers, "WebUserList", u.listUsers)
-	feature.ReadList(u.View, mux, api.PathWebSessions, "WebLoginList", u.listSessions)
-	mux.Change("POST "+api.PathWebLinks, u.linkCreate)
-	mux.Change("POST "+api.PathWebDisable, u.disable)
-	mux.Change("DELETE "+api.PathWebSessions+"/{id}", u.sessionClose)
-	mux.Change("DELETE "+api.PathWebUsers+"/{name}", u.loginDelete)
-	mux.Change("DELETE "+api.PathWebUsers+"/{name}/sessions", u.userLogout)
-	mux.Change("DELETE "+api.PathWebUsers+"/{name}/totp", u.totpReset)
+	feature.ReadList(u.View, mux, api.RouteListWebUsers, "WebUserList", u.listUsers)
+	feature.ReadList(u.View, mux, api.RouteListWebSessions, "WebLoginList", u.listSessions)
+	httpapi.Change(mux, api.RouteCreateWebLink, u.linkCreate)
+	httpapi.Change(mux, api.RouteDisableWeb, u.disable)
+	httpapi.Change(mux, api.RouteCloseWebSession, u.sessionClose)
+	httpapi.Change(mux, api.RouteRemoveWebUser, u.loginDelete)
+	httpapi.Change(mux, api.RouteLogOutWebUser, u.userLogout)
+	httpapi.Change(mux, api.RouteResetSecondFactor, u.totpReset)
 }
 
 // snapshot returns the console's records without the sessions that are no longer valid.
@@ -67,106 +67,95 @@ func (u *Users) listSessions(status.View) (out []api.WebLogin) {
 	return out
 }
 
-func (u *Users) linkCreate(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.WebLinkCreate](r)
-	if err != nil {
-		return nil, err
-	}
-	if err := u.require(); err != nil {
-		return nil, err
-	}
+func (u *Users) linkCreate(ctx context.Context, who api.Principal, q api.WebLinkCreate) (api.WebLink, error) {
 	if q.ValidFor < 0 || q.ValidFor > maxLinkLife {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid lifetime %s: must be more than 0 and at most 7 days", q.ValidFor)
+		return api.WebLink{}, api.Errorf(api.CodeUsage, "", "invalid lifetime %s: must be more than 0 and at most 7 days", q.ValidFor)
 	}
 	now := u.now()
 	link := records.Link{User: q.User, Role: string(q.Role), Expires: now.Add(cmp.Or(q.ValidFor, defaultLinkLife)),
 		Rotation: u.access.CompletedRotations()}
-	if p := httpapi.CallerOf(r).Principal; p.Kind == api.KindUser {
-		link.By = p.Name
+	if who.Kind == api.KindUser {
+		link.By = who.Name
 	}
 	user, exists := u.user(q.User)
 	switch {
 	case q.User == "":
 		link.Role = cmp.Or(link.Role, records.RoleAdmin)
 	case exists && link.Role != "": // an invitation must not hand over another person's account
-		return nil, api.Errorf(api.CodeExists,
+		return api.WebLink{}, api.Errorf(api.CodeExists,
 			"choose another name; to set that user's password, run clusteradm web link --user "+q.User,
 			"user %s already exists with the role %s", q.User, user.Role)
 	case !exists && link.Role == "":
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm user list, or add --role to create the user",
+		return api.WebLink{}, api.Errorf(api.CodeNotFound, "clusteradm user list, or add --role to create the user",
 			"user %q not found", q.User)
 	}
 	secret := newSecret()
 	add := records.LinkAdd{ID: hashOf(secret), Link: link, Now: now}
 	if err := add.Validate(); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+		return api.WebLink{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
-	if _, err := u.Apply(r.Context(), add); err != nil {
-		return nil, err
+	if _, err := u.Apply(ctx, add); err != nil {
+		return api.WebLink{}, err
 	}
 	return api.WebLink{APIVersion: api.Version, Path: "/enter#" + secret, User: q.User,
 		Role: api.Role(cmp.Or(link.Role, user.Role)), Expires: link.Expires}, nil
 }
 
-func (u *Users) disable(r *http.Request) (any, error) {
-	if _, err := httpapi.Decode[struct{}](r); err != nil {
-		return nil, err
-	}
-	if err := u.require(); err != nil {
-		return nil, err
-	}
-	res, err := u.Apply(r.Context(), records.ConsoleDisable{})
+func (u *Users) disable(ctx context.Context, _ api.Principal, _ api.Empty) (api.Done, error) {
+	res, err := u.Apply(ctx, records.ConsoleDisable{})
 	return httpapi.Done(res, err, "the web console is disabled, and its sessions and links are invalid")
 }
 
-func (u *Users) sessionClose(r *http.Request) (any, error) {
+func (u *Users) sessionClose(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
 	for id, s := range u.snapshot().Sessions {
-		if publicID(s.User, id) == r.PathValue("id") {
-			res, err := u.Apply(r.Context(), records.SessionClose{Family: s.Family})
+		if publicID(s.User, id) == req.ID {
+			res, err := u.Apply(ctx, records.SessionClose{Family: s.Family})
 			return httpapi.Done(res, err, "the session of user "+s.User+" is closed")
 		}
 	}
-	return nil, api.Errorf(api.CodeNotFound, "clusteradm web user sessions", "session %q not found", r.PathValue("id"))
+	return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm web user sessions", "session %q not found", req.ID)
 }
 
 // namedLogin returns the user in the path of r, and the user's login.
-func (u *Users) namedLogin(r *http.Request) (string, records.Login, error) {
-	name := r.PathValue("name")
+func (u *Users) namedLogin(name string) (records.Login, error) {
 	login, ok := u.loginOf(name)
 	if !ok {
-		return name, login, api.Errorf(api.CodeNotFound, "clusteradm web user list",
+		return login, api.Errorf(api.CodeNotFound, "clusteradm web user list",
 			"user %q has no login to the web console", name)
 	}
-	return name, login, nil
+	return login, nil
 }
 
-func (u *Users) loginDelete(r *http.Request) (any, error) {
-	name, login, err := u.namedLogin(r)
+func (u *Users) loginDelete(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
+	login, err := u.namedLogin(name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := u.Apply(r.Context(), records.LoginSet{User: name, Stamp: login.Stamp(), Delete: true})
+	res, err := u.Apply(ctx, records.LoginSet{User: name, Stamp: login.Stamp(), Delete: true})
 	return httpapi.Done(res, err, "user "+name+" can no longer log in to the web console")
 }
 
-func (u *Users) userLogout(r *http.Request) (any, error) {
-	name, _, err := u.namedLogin(r)
+func (u *Users) userLogout(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
+	_, err := u.namedLogin(name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := u.Apply(r.Context(), records.SessionClose{User: name})
+	res, err := u.Apply(ctx, records.SessionClose{User: name})
 	closed, _ := res.Value.(int)
 	return httpapi.Done(res, err, fmt.Sprintf("all sessions of user %s are closed (%d)", name, closed))
 }
 
-func (u *Users) totpReset(r *http.Request) (any, error) {
-	name, login, err := u.namedLogin(r)
+func (u *Users) totpReset(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := req.Name
+	login, err := u.namedLogin(name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if !login.TOTP {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm web user list", "user %s has no second factor", name)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm web user list", "user %s has no second factor", name)
 	}
-	res, err := u.Apply(r.Context(), records.LoginSet{User: name, Stamp: login.Stamp(), TOTP: new(false)})
+	res, err := u.Apply(ctx, records.LoginSet{User: name, Stamp: login.Stamp(), TOTP: new(false)})
 	return httpapi.Done(res, err, "the second factor of user "+name+" is deleted, and the user's sessions are closed")
 }

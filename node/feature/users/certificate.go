@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,7 +28,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
 // The files in data_dir/web.
@@ -272,19 +270,15 @@ func (s *certificateStore) selectFiles(ctx context.Context, files api.WebCertifi
 	return s.write(selectionFile, text)
 }
 
-func (u *Users) certificateSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.WebCertificateSet](r)
-	if err != nil {
-		return nil, err
-	}
+func (u *Users) certificateSet(ctx context.Context, _ api.Principal, q api.WebCertificateSet) (api.WebCertificate, error) {
 	if u.Config.WebAddr() == "" {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm web status",
+		return api.WebCertificate{}, api.Errorf(api.CodeRefused, "clusteradm web status",
 			"%s never serves the web console, because it is a witness or listen.web is off", u.Self().Node)
 	}
-	if err := u.certificates.selectFiles(r.Context(), q, u.now()); err != nil {
-		return nil, err
+	if err := u.certificates.selectFiles(ctx, q, u.now()); err != nil {
+		return api.WebCertificate{}, err
 	}
 	own, _ := u.hosts()
-	_, about, err := u.certificates.current(r.Context(), own, u.now())
+	_, about, err := u.certificates.current(ctx, own, u.now())
 	return about, err
 }

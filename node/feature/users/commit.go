@@ -2,7 +2,6 @@ package users
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -25,15 +24,13 @@ type change struct {
 	Secret string `json:"secret,omitempty"`
 }
 
-func (u *Users) changeRequested(r *http.Request) (any, error) {
-	if rec, _ := u.Record(httpapi.CallerOf(r).ID.Name); !rec.Roles.Storage && !rec.Roles.Host {
-		return nil, api.Errorf(api.CodeDenied, "", "a witness does not serve the web console, so it cannot log in users")
+var routeChange = httpapi.NodeRoute[change, api.Done]("POST", pathChange, api.ForMembers)
+
+func (u *Users) changeRequested(ctx context.Context, _ api.Principal, q change) (api.Done, error) {
+	if rec, _ := u.Record(httpapi.CallerOf(ctx).ID.Name); !rec.Roles.Storage && !rec.Roles.Host {
+		return api.Done{}, api.Errorf(api.CodeDenied, "", "a witness does not serve the web console, so it cannot log in users")
 	}
-	c, err := httpapi.Decode[change](r)
-	if err == nil {
-		err = u.applyChange(r.Context(), c)
-	}
-	return httpapi.Done(fsm.Result{}, err, "")
+	return httpapi.Done(fsm.Result{}, u.applyChange(ctx, q), "")
 }
 
 // applyChange commits c. It runs on the leader.

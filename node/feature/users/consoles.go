@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"net"
-	"net/http"
 	"net/netip"
 	"os"
 	"regexp"
@@ -132,7 +131,7 @@ func (u *Users) consoles(all map[string]report) []api.WebConsole {
 }
 
 // status is served from the local state, because the response names the node that has responded.
-func (u *Users) status(*http.Request) (any, error) {
+func (u *Users) status(context.Context, api.Principal, api.None) (api.WebStatus, error) {
 	return api.WebStatus{APIVersion: api.Version, Enabled: u.enabled(), Node: u.Self().Node, Stale: u.LeaseLeft() <= 0,
 		Consoles: u.consoles(u.reports()), Names: u.names()}, nil
 }
@@ -176,23 +175,19 @@ func canonicalHosts(hosts []string) (out []string) {
 	return slices.Compact(out)
 }
 
-func (u *Users) nameAdd(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.WebName](r)
-	if err != nil {
-		return nil, err
-	}
+func (u *Users) nameAdd(ctx context.Context, _ api.Principal, q api.WebName) (api.Done, error) {
 	name := canonicalHost(q.Name)
 	if _, err := netip.ParseAddr(name); err == nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%s is an IP address, and the web console accepts every IP address", name)
+		return api.Done{}, api.Errorf(api.CodeUsage, "", "%s is an IP address, and the web console accepts every IP address", name)
 	}
 	if len(name) > 253 || !hostName.MatchString(name) {
-		return nil, api.Errorf(api.CodeUsage, "",
+		return api.Done{}, api.Errorf(api.CodeUsage, "",
 			"invalid host name %q: must be a name such as san.example.org, without a scheme, port or wildcard", q.Name)
 	}
 	if _, known := u.Record(q.Node); q.Node != "" && !known {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
-	_, err = hostNames.Update(r.Context(), u, func(all *map[string]string) error {
+	_, err := hostNames.Update(ctx, u, func(all *map[string]string) error {
 		if _, exists := (*all)[name]; !exists && len(*all) >= maxNames {
 			return api.Errorf(api.CodeRefused, "clusteradm web name remove NAME",
 				"the web console already has %d names", maxNames)
@@ -209,9 +204,9 @@ func (u *Users) nameAdd(r *http.Request) (any, error) {
 	return httpapi.Done(fsm.Result{Index: u.Cluster().Index()}, err, "the web console accepts the name "+name)
 }
 
-func (u *Users) nameRemove(r *http.Request) (any, error) {
-	name := canonicalHost(r.PathValue("name"))
-	_, err := hostNames.Update(r.Context(), u, func(all *map[string]string) error {
+func (u *Users) nameRemove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	name := canonicalHost(req.Name)
+	_, err := hostNames.Update(ctx, u, func(all *map[string]string) error {
 		if _, exists := (*all)[name]; !exists {
 			return api.Errorf(api.CodeNotFound, "clusteradm web name list", "host name %q not found", name)
 		}

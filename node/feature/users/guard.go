@@ -20,50 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
 
-// recentPassword is how long a password authorizes the requests in needsRecentPassword.
+// recentPassword is how long a password authorizes the requests with api.BrowserRecentPassword.
 const recentPassword = 10 * time.Minute
-
-// notForBrowsers has the routes whose result would outlive the session: the cluster's keys, or the
-// certificate of a user.
-var notForBrowsers = map[string]bool{
-	"POST " + api.PathSave:                           true,
-	"POST " + api.PathCertificate:                    true,
-	"POST " + api.PathUsers:                          true,
-	"POST " + api.PathUsers + "/{name}/certificates": true,
-}
-
-// harmlessDeletes has the DELETE routes that need no typed confirmation. Every other one does.
-var harmlessDeletes = map[string]bool{
-	api.PathSessions + "/{node}/{tsih}":   true,
-	api.PathTokens + "/{id}":              true,
-	api.PathRebalance:                     true,
-	api.PathISNSClients + "/{id}":         true,
-	api.PathWebSessions + "/{id}":         true,
-	api.PathWebNames + "/{name}":          true,
-	api.PathWebUsers + "/{name}/sessions": true,
-}
-
-// browserRoutes returns the patterns of the routes that a browser may request.
-func browserRoutes() map[string]bool {
-	out := map[string]bool{}
-	for _, r := range api.Routes {
-		out[r.Pattern()] = strings.HasPrefix(r.Path, "/v1/") && !notForBrowsers[r.Pattern()] &&
-			r.Who != api.ForRoot && r.Who != api.ForOwner && r.Who != api.ForAnyone
-	}
-	return out
-}
-
-// needsRecentPassword reports whether a change overrides a safety rule or grants access.
-func needsRecentPassword(route api.Route) bool {
-	switch route.Path {
-	case api.PathFenceAck, api.PathVolumes + "/{name}/force", api.PathServices + "/{name}/release",
-		api.PathRepositories, // chooses where the data of volumes is sent
-		api.PathNodeReplace,  // returns a join token
-		api.PathTokens, api.PathWebLinks, api.PathCredentials + "/{id}/renew", api.PathTenants + "/{name}/tokens":
-		return true
-	}
-	return strings.HasPrefix(route.Path, api.PathUsers) || strings.HasPrefix(route.Path, api.PathWebUsers)
-}
 
 // NotForBrowsers returns the error for a request that is never allowed in the web console.
 func NotForBrowsers(node string) *api.Error {
@@ -93,16 +51,16 @@ func (u *Users) requireRecentPassword(s *session) error {
 }
 
 // Denied implements httpapi.RequestGuard.
-func (u *Users) Denied(r *http.Request, route api.Route, err error) {
-	if c := httpapi.CallerOf(r); !c.Browser || u.limits.of(c.Certificate.Name).denials.Allow() {
+func (u *Users) Denied(r *http.Request, route *api.Declaration, err error) {
+	if c := httpapi.CallerOf(r.Context()); !c.Browser || u.limits.of(c.Certificate.Name).denials.Allow() {
 		u.access.Denied(r, route, err)
 	}
 }
 
 // Serve implements httpapi.RequestGuard. It applies the rules for browsers, and then passes the
 // request on to the guard of package access.
-func (u *Users) Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler) {
-	c := httpapi.CallerOf(r)
+func (u *Users) Serve(w http.ResponseWriter, r *http.Request, route *api.Declaration, h http.Handler) {
+	c := httpapi.CallerOf(r.Context())
 	if c.Browser {
 		release, err := u.limits.admit(c.Principal.Name, route.Method != http.MethodGet)
 		if err != nil {
@@ -113,7 +71,7 @@ func (u *Users) Serve(w http.ResponseWriter, r *http.Request, route api.Route, h
 	}
 	var err error
 	switch {
-	case c.Browser && route.Path != "": // a request without a route gets the router's error
+	case c.Browser:
 		err = u.checkBrowser(w, r, route)
 	case c.Certificate.Stamp != "" && route.Method != http.MethodGet: // forwarded by another node
 		err = errLocked(api.WebLockNoQuorum)
@@ -124,13 +82,13 @@ func (u *Users) Serve(w http.ResponseWriter, r *http.Request, route api.Route, h
 		return
 	}
 	switch {
-	case c.Browser && route.Streams():
+	case c.Browser && route.Kind == api.KindEvents:
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
-		s := sessionOf(r)
+		s := sessionOf(r.Context())
 		u.Go(func() { u.cancelAtLogout(ctx, s, cancel) })
 		r = r.WithContext(ctx)
-	case c.Certificate.Role == httpapi.RoleSession && route.Method == http.MethodGet && route.Path != api.PathWebSession:
+	case c.Certificate.Role == httpapi.RoleSession && route.Method == http.MethodGet && route != api.RouteGetWebSession.Declaration:
 		h = u.limits.queueRead(c.Principal.Name, h) // also on the leader, to which other nodes forward reads
 	}
 	u.access.Serve(w, r, route, h)
@@ -148,16 +106,17 @@ func (u *Users) cancelAtLogout(ctx context.Context, s *session, cancel func()) {
 }
 
 // checkBrowser returns an error if the session may not make the request. It replaces the body of r.
-func (u *Users) checkBrowser(w http.ResponseWriter, r *http.Request, route api.Route) error {
-	s := sessionOf(r)
+func (u *Users) checkBrowser(w http.ResponseWriter, r *http.Request, route *api.Declaration) error {
+	s := sessionOf(r.Context())
 	switch {
-	case !u.browserRoutes[route.Pattern()], route.Path == api.PathClusterConf && httpapi.AsksForSecrets(r):
+	case route.Browser == api.BrowserNever:
 		return NotForBrowsers(u.Self().Node)
-	case route.Method == http.MethodGet:
+	case route.Browser == api.BrowserAny:
 		return nil
 	case s.lock != "":
 		return errLocked(s.lock)
-	case route.Path == api.PathUsers+"/{name}" && slices.Contains(pathParameters(route, r.URL.EscapedPath()), s.User):
+	case (route == api.RouteSetUser.Declaration || route == api.RouteRemoveUser.Declaration) &&
+		slices.Contains(pathParameters(route, r.URL.EscapedPath()), s.User):
 		// The last administrator could otherwise leave the console without one.
 		return api.Errorf(api.CodeDenied, "ask another administrator, or run the command in a shell on "+u.Self().Node,
 			"refused: you cannot remove your own user or change its role in the web console").
@@ -174,18 +133,18 @@ func (u *Users) checkBrowser(w http.ResponseWriter, r *http.Request, route api.R
 
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxBody))
 	if err == nil {
-		body, err = withOperator(route, body, s.User)
+		body, err = withOperator(route.Route, body, s.User)
 	}
 	if err != nil {
 		return api.Errorf(api.CodeUsage, "", "read the request: %v", err)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	if route.Path == api.PathFenceAck {
+	if route.Confirm == api.ConfirmFence {
 		if err := checkFenceAck(body); err != nil {
 			return err
 		}
 	}
-	if needsRecentPassword(route) {
+	if route.Browser == api.BrowserRecentPassword {
 		if err := u.requireRecentPassword(s); err != nil {
 			return err
 		}
@@ -200,31 +159,25 @@ func errUnconfirmed(format string, args ...any) error {
 
 // confirmation returns the name that the user must type to confirm a request, or "" if the request
 // needs no confirmation.
-func (u *Users) confirmation(r *http.Request, route api.Route) (string, error) {
+func (u *Users) confirmation(r *http.Request, route *api.Declaration) (string, error) {
 	params := pathParameters(route, r.URL.EscapedPath())
 	switch {
-	case route.Method == http.MethodDelete && harmlessDeletes[route.Path]:
+	case route.Confirm == api.ConfirmNothing, route.Confirm == api.ConfirmFence:
 		return "", nil
-	case route.Method == http.MethodDelete && route.Path == api.PathLUNs+"/{iqn}/{n}" && len(params) == 2:
+	case route.Confirm == api.ConfirmVolumeOfLUN && len(params) == 2:
 		return u.volumeOfLUN(params[0], params[1])
-	case route.Path == api.PathSnapshots+"/{volume}/{name}" && len(params) == 2:
+	case route.Confirm == api.ConfirmSnapshot && len(params) == 2:
 		return u.snapshotName(params[0], params[1]), nil
-	case route.Method == http.MethodDelete, route.Path == api.PathManagedFilesystems+"/{name}/retire",
-		route.Path == api.PathSnapshots+"/{volume}/{name}/rollback", route.Path == api.PathNodeReplace:
-		if len(params) > 0 && params[0] != "" {
-			return params[0], nil
-		}
-		return u.Identity.Get().Cluster, nil
-	case route.Path == api.PathRepositories+"/{name}/backups/{id}/remove" && len(params) == 2:
+	case route.Confirm == api.ConfirmID && len(params) == 2:
 		return params[1], nil
-	case route.Path == api.PathUpgrade, route.Path == api.PathKeys:
-		return u.Identity.Get().Cluster, nil
+	case len(params) > 0 && params[0] != "":
+		return params[0], nil
 	}
-	return "", nil
+	return u.Identity.Get().Cluster, nil
 }
 
 // pathParameters returns the values of the route's parameters in path.
-func pathParameters(route api.Route, path string) (out []string) {
+func pathParameters(route *api.Declaration, path string) (out []string) {
 	segments := strings.Split(path, "/")
 	for i, name := range strings.Split(route.Path, "/") {
 		if strings.HasPrefix(name, "{") && i < len(segments) {

@@ -46,7 +46,7 @@ func TestFewReadsAreComputedAtOnce(t *testing.T) {
 			for range 20 {
 				r := httpapi.WithCaller(httptest.NewRequest(http.MethodGet, api.PathStatus, nil), caller)
 				wg.Go(func() {
-					u.Serve(stalledBrowser{httptest.NewRecorder(), resume}, r, api.Route{Method: r.Method, Path: api.PathStatus},
+					u.Serve(stalledBrowser{httptest.NewRecorder(), resume}, r, api.RouteGetStatus.Declaration,
 						httpapi.Handler(func(*http.Request) (any, error) {
 							begun.Add(1)
 							<-computed

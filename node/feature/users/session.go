@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
-	"net/http"
 	"strings"
 	"sync"
 	"time"
@@ -65,8 +64,8 @@ type session struct {
 type sessionKey struct{}
 
 // sessionOf returns the session of a browser's request, or nil for any other request.
-func sessionOf(r *http.Request) *session {
-	s, _ := r.Context().Value(sessionKey{}).(*session)
+func sessionOf(ctx context.Context) *session {
+	s, _ := ctx.Value(sessionKey{}).(*session)
 	return s
 }
 
@@ -159,12 +158,12 @@ func (u *Users) keepAlive(ctx context.Context, s *session, active bool) {
 	}
 }
 
-func (u *Users) currentSession(r *http.Request) (any, error) {
-	s := sessionOf(r)
+func (u *Users) currentSession(ctx context.Context, _ api.Principal, _ api.None) (api.WebSession, error) {
+	s := sessionOf(ctx)
 	if s == nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm web user sessions", "only a browser has a session")
+		return api.WebSession{}, api.Errorf(api.CodeUsage, "clusteradm web user sessions", "only a browser has a session")
 	}
-	u.keepAlive(r.Context(), s, false)
+	u.keepAlive(ctx, s, false)
 	return u.describe(s), nil
 }
 

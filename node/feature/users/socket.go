@@ -77,7 +77,7 @@ func (u *Users) handleCall(c *call) (_ any, err error) {
 	if !ok || c.Method != http.MethodPost {
 		return nil, api.Errorf(api.CodeNotFound, "", "unknown request of the web worker")
 	}
-	if c.Credentials, err = httpapi.Decode[webipc.Credentials](c.Request); err != nil {
+	if err := httpapi.Decode(c.Body, &c.Credentials); err != nil {
 		return nil, err
 	}
 	if h.needsSession {

@@ -17,7 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 )
@@ -37,7 +36,6 @@ type Users struct {
 	// router returns the handler of the member's API.
 	router func() http.Handler
 
-	browserRoutes map[string]bool // the patterns that a browser may request
 	guesses       throttle
 	limits        limits
 	failureEvents *rate.Limiter
@@ -54,16 +52,15 @@ type Users struct {
 // New returns the feature.
 func New(deps feature.Deps, a *access.Access, targets Targets, ownHosts func() []string, router func() http.Handler) *Users {
 	return &Users{Deps: deps, access: a, targets: targets, ownHosts: ownHosts, router: router,
-		browserRoutes: browserRoutes(), failureEvents: rate.NewLimiter(rate.Every(time.Minute), 10),
-		refreshes: rate.NewLimiter(5, 20), certificates: certificateStore{dataDir: deps.Config.DataDir, read: readPEM}}
+		failureEvents: rate.NewLimiter(rate.Every(time.Minute), 10),
+		refreshes:     rate.NewLimiter(5, 20), certificates: certificateStore{dataDir: deps.Config.DataDir, read: readPEM}}
 }
 
 // Feature returns what the feature adds to the control process.
 func (u *Users) Feature() feature.Feature {
 	return feature.Feature{
-		Routes:     u.routes,
-		NodeRoutes: []api.Route{{Method: "POST", Path: pathChange, Who: api.ForMembers, In: change{}, Out: api.Done{}}},
-		Loops:      feature.Loops(u.superviseWorker),
+		Routes: u.routes,
+		Loops:  feature.Loops(u.superviseWorker),
 		LeaderTasks: []leader.Task{u.InfrequentTask("record the web consoles", func(ctx context.Context) {
 			if u.enabled() {
 				u.recordConsoles(ctx)
@@ -77,12 +74,12 @@ func (u *Users) Feature() feature.Feature {
 }
 
 func (u *Users) routes(mux *httpapi.Router) {
-	mux.Handle("GET "+api.PathWebStatus, httpapi.Handler(u.status))
-	mux.Handle("GET "+api.PathWebSession, httpapi.Handler(u.currentSession))
-	mux.Handle("POST "+api.PathWebCertificate, httpapi.Handler(u.certificateSet))
-	mux.Change("POST "+api.PathWebNames, u.nameAdd)
-	mux.Change("DELETE "+api.PathWebNames+"/{name}", u.nameRemove)
-	mux.Change("POST "+pathChange, u.changeRequested)
+	httpapi.Direct(mux, api.RouteGetWebStatus, u.status)
+	httpapi.Direct(mux, api.RouteGetWebSession, u.currentSession)
+	httpapi.Direct(mux, api.RouteSetWebCertificate, u.certificateSet)
+	httpapi.Change(mux, api.RouteAddWebName, u.nameAdd)
+	httpapi.Change(mux, api.RouteRemoveWebName, u.nameRemove)
+	httpapi.Change(mux, routeChange, u.changeRequested)
 	u.adminRoutes(mux)
 }
 
@@ -90,11 +87,6 @@ func (u *Users) routes(mux *httpapi.Router) {
 func (u *Users) enabled() (on bool) {
 	u.Cluster().Read(func(v machines.View) { on = v.Access.ConsoleEnabled() })
 	return on
-}
-
-// require returns an error if the cluster format is too old for the web console.
-func (u *Users) require() error {
-	return localnode.RequireFormat(u.Format(), records.Format, "the web console")
 }
 
 func (u *Users) loginOf(user string) (l records.Login, ok bool) {

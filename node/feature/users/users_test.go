@@ -1,9 +1,10 @@
 package users
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
+	"net/http/httptest"
 	"reflect"
 	"slices"
 	"strings"
@@ -104,25 +105,18 @@ func TestRecentPassword(t *testing.T) {
 			t.Errorf("after %v: %v", age, err)
 		}
 	}
-	for _, path := range []string{api.PathFenceAck, api.PathTokens, api.PathWebLinks, api.PathUsers + "/{name}",
-		api.PathCredentials + "/{id}/renew", api.PathTenants + "/{name}/tokens"} {
-		if !needsRecentPassword(api.Route{Path: path}) {
-			t.Errorf("%s needs no recent password", path)
-		}
-	}
-}
-
-// A renamed route must not silently lose its rule.
-func TestRulesNameRoutes(t *testing.T) {
-	t.Parallel()
-	routes := browserRoutes()
-	patterns := slices.Collect(maps.Keys(notForBrowsers))
-	for path := range harmlessDeletes {
-		patterns = append(patterns, "DELETE "+path)
-	}
-	for _, pattern := range patterns {
-		if allowed, exists := routes[pattern]; !exists || allowed == notForBrowsers[pattern] {
-			t.Errorf("%s: exists %t, allowed %t", pattern, exists, allowed)
+	for _, d := range []*api.Declaration{api.RouteConfirmFence.Declaration, api.RouteCreateToken.Declaration,
+		api.RouteCreateWebLink.Declaration, api.RouteSetUser.Declaration, api.RouteRenewCredential.Declaration,
+		api.RouteCreateTenant.Declaration, api.RouteCreateTenantToken.Declaration, api.RouteCreateHost.Declaration,
+		api.RouteCreateShareUser.Declaration, api.RouteAddService.Declaration, api.RouteEditService.Declaration,
+		api.RouteSetFenceDevice.Declaration, api.RouteAddReceiver.Declaration, api.RouteAttachDisk.Declaration} {
+		old := &session{Session: records.Session{User: "ann", Verified: time.Unix(1e9, 0)}}
+		u := new(Users)
+		u.Clock = fixedClock{now: old.Verified.Add(11 * time.Minute)}
+		r := httptest.NewRequestWithContext(context.WithValue(t.Context(), sessionKey{}, old), d.Method, d.Path,
+			strings.NewReader(`{"confirm":"absolutely","epoch":1,"reason":"unplugged"}`))
+		if err := u.checkBrowser(httptest.NewRecorder(), r, d); err == nil || api.AsError(err).Reason != api.ReasonPasswordRequired {
+			t.Errorf("%s, 11 minutes after the password: %v", d.Pattern(), err)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package volumebackup
 import (
 	"cmp"
 	"context"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -14,10 +13,10 @@ import (
 const queryNodes = 3
 
 // query reads a catalog from the repository that the path of a request names.
-func (b *Backups) query(req *http.Request, s step) (repo.Catalog, error) {
-	ctx, cancel := context.WithTimeout(req.Context(), httpapi.TimeoutOf(req))
+func (b *Backups) query(ctx context.Context, name string, s step) (repo.Catalog, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpapi.TimeoutOf(ctx))
 	defer cancel()
-	r, err := b.unseal(ctx, req.PathValue("name"))
+	r, err := b.unseal(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -48,12 +47,11 @@ func (b *Backups) withKnownDamage(repository string, c repo.Catalog) (repo.Catal
 }
 
 // named returns the backup that the path of a request names.
-func (b *Backups) named(req *http.Request) (*repo.Entry, error) {
-	name, id := req.PathValue("name"), req.PathValue("id")
+func (b *Backups) named(ctx context.Context, name, id string) (*repo.Entry, error) {
 	if err := repo.CheckID(id); err != nil {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm backup list "+name, "%v", err)
 	}
-	c, err := b.query(req, step{Kind: stepLookup, Backup: id})
+	c, err := b.query(ctx, name, step{Kind: stepLookup, Backup: id})
 	if e := c.Find(id); e != nil || err != nil {
 		return e, err
 	}
@@ -65,12 +63,13 @@ func (b *Backups) named(req *http.Request) (*repo.Entry, error) {
 }
 
 // jobOn returns a new job for the backup that the path of a request names.
-func (b *Backups) jobOn(req *http.Request, kind api.TaskKind, o api.BackupOptions, target string) (*job, *repo.Entry, error) {
-	e, err := b.named(req)
+func (b *Backups) jobOn(ctx context.Context, repository, id string, kind api.TaskKind, o api.BackupOptions,
+	target string) (*job, *repo.Entry, error) {
+	e, err := b.named(ctx, repository, id)
 	if err != nil {
 		return nil, nil, err
 	}
-	j := b.newJob(kind, req.PathValue("name"), o, e.ID, target)
+	j := b.newJob(kind, repository, o, e.ID, target)
 	if e.Incomplete && kind != api.TaskBackupRemove {
 		return nil, nil, api.Errorf(api.CodeRefused, "clusteradm backup list "+j.Repository,
 			"backup %s is incomplete: its manifest is missing", e.ID)
@@ -79,24 +78,24 @@ func (b *Backups) jobOn(req *http.Request, kind api.TaskKind, o api.BackupOption
 	return j, e, nil
 }
 
-func (b *Backups) listBackups(req *http.Request) (any, error) {
-	c, err := b.query(req, step{Kind: stepList})
+func (b *Backups) listBackups(ctx context.Context, _ api.Principal, req api.ByName) (api.List[api.Backup], error) {
+	c, err := b.query(ctx, req.Name, step{Kind: stepList})
 	if err != nil {
-		return nil, err
+		return api.List[api.Backup]{}, err
 	}
 	items := make([]api.Backup, len(c))
 	for i := range c {
-		items[i] = document(req.PathValue("name"), &c[i])
+		items[i] = document(req.Name, &c[i])
 	}
 	return httpapi.List("BackupList", api.Status{Index: b.Cluster().Index()}, items), nil
 }
 
-func (b *Backups) showBackup(req *http.Request) (any, error) {
-	e, err := b.named(req)
+func (b *Backups) showBackup(ctx context.Context, _ api.Principal, req api.OfBackup[api.None]) (api.Backup, error) {
+	e, err := b.named(ctx, req.Name, req.ID)
 	if err != nil {
-		return nil, err
+		return api.Backup{}, err
 	}
-	return document(req.PathValue("name"), e), nil
+	return document(req.Name, e), nil
 }
 
 func document(repository string, e *repo.Entry) api.Backup {

@@ -4,23 +4,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
-func (b *Backups) create(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.BackupCreate](r)
-	if err != nil {
-		return nil, err
-	}
-	return b.Start(r.Context(), r.PathValue("name"), q, Policy{})
+func (b *Backups) create(ctx context.Context, _ api.Principal, req api.Named[api.BackupCreate]) (api.BackupJob, error) {
+	q := req.Body
+	return b.Start(ctx, req.Name, q, Policy{})
 }
 
 // Accepts returns an error unless a repository exists and may hold backups of the given volumes.

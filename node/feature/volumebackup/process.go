@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"sync"
@@ -60,15 +59,13 @@ type process struct {
 	latest  atomic.Pointer[stepStatus]
 }
 
-func (b *Backups) handleStep(r *http.Request) (any, error) {
-	if current, _ := b.Leader(); current.Name == "" || current.Name != httpapi.CallerOf(r).ID.Name {
-		return nil, api.Errorf(api.CodeConflict, "repeat the command", "only the current leader may request a backup step")
+var routeStep = httpapi.NodeRoute[stepPoll, stepStatus]("POST", pathStep, api.ForMembers)
+
+func (b *Backups) handleStep(ctx context.Context, _ api.Principal, q stepPoll) (stepStatus, error) {
+	if current, _ := b.Leader(); current.Name == "" || current.Name != httpapi.CallerOf(ctx).ID.Name {
+		return stepStatus{}, api.Errorf(api.CodeConflict, "repeat the command", "only the current leader may request a backup step")
 	}
-	q, err := httpapi.Decode[stepPoll](r)
-	if err != nil {
-		return nil, err
-	}
-	return b.processes.poll(r.Context(), q)
+	return b.processes.poll(ctx, q)
 }
 
 func (ps *processes) poll(ctx context.Context, q stepPoll) (stepStatus, error) {

@@ -3,12 +3,10 @@ package volumebackup
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
@@ -24,28 +22,25 @@ const (
 	scopeExpired    removalScope = "expired"    // what the job's policy no longer keeps
 )
 
-func (b *Backups) remove(req *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.BackupRemove](req)
+func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[api.BackupRemove]) (api.BackupJob, error) {
+	q := req.Body
+	j, _, err := b.jobOn(ctx, req.Name, req.ID, api.TaskBackupRemove, api.BackupOptions{}, "")
 	if err != nil {
-		return nil, err
-	}
-	j, _, err := b.jobOn(req, api.TaskBackupRemove, api.BackupOptions{}, "")
-	if err != nil {
-		return nil, err
+		return api.BackupJob{}, err
 	}
 	s, err := b.state()
 	if err != nil {
-		return nil, err
+		return api.BackupJob{}, err
 	}
 	for _, other := range s.unfinished() {
 		if other.Kind == api.TaskBackup && other.Backup == j.Backup {
-			return nil, api.Errorf(api.CodeConflict, "clusteradm backup job stop "+other.ID, "backup %s is being written", j.Backup)
+			return api.BackupJob{}, api.Errorf(api.CodeConflict, "clusteradm backup job stop "+other.ID, "backup %s is being written", j.Backup)
 		}
 	}
 	if j.Scope = scopeOne; q.Dependents {
 		j.Scope = scopeDependents
 	}
-	return b.enqueue(req.Context(), j)
+	return b.enqueue(ctx, j)
 }
 
 func (r *runner) runRemove(ctx context.Context) (outcome, error) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -18,8 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -84,10 +81,10 @@ func (b *Backups) listRepositories(status.View) (out []api.Repository) {
 	return out
 }
 
-func (b *Backups) showRepository(req *http.Request) (any, error) {
-	r, err := b.repository(req.PathValue("name"))
+func (b *Backups) showRepository(_ context.Context, _ api.Principal, req api.ByName) (api.Repository, error) {
+	r, err := b.repository(req.Name)
 	if err != nil {
-		return nil, err
+		return api.Repository{}, err
 	}
 	return r.Repository, nil
 }
@@ -119,38 +116,30 @@ func (b *Backups) newRepository(q api.RepositoryAdd) (*repository, error) {
 	return r, err
 }
 
-func (b *Backups) addRepository(req *http.Request) (any, error) {
-	ctx := req.Context()
-	q, err := httpapi.Decode[api.RepositoryAdd](req)
-	if err != nil {
-		return nil, err
-	}
+func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.RepositoryAdd) (api.Repository, error) {
 	r, err := b.newRepository(q)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, addHelp, "add a backup repository: %v", err)
-	}
-	if err := localnode.RequireFormat(b.Format(), setting.Format, "backups of volumes"); err != nil {
-		return nil, err
+		return api.Repository{}, api.Errorf(api.CodeUsage, addHelp, "add a backup repository: %v", err)
 	}
 	if q.Replace {
 		if q.Passphrase != "" {
-			return nil, api.Errorf(api.CodeUsage, "omit the passphrase", "the passphrase of a repository cannot be replaced")
+			return api.Repository{}, api.Errorf(api.CodeUsage, "omit the passphrase", "the passphrase of a repository cannot be replaced")
 		}
 		old, err := b.unseal(ctx, q.Name)
 		if err != nil {
-			return nil, err
+			return api.Repository{}, err
 		}
 		r.version, r.secrets.Access = old.version, old.secrets.Access
 	}
 	if err := b.checkUnique(r); err != nil {
-		return nil, err
+		return api.Repository{}, err
 	}
 	created, err := b.connect(ctx, r, q.Passphrase)
 	if err != nil {
-		return nil, err
+		return api.Repository{}, err
 	}
 	if err := b.storeRepository(ctx, r); err != nil {
-		return nil, err
+		return api.Repository{}, err
 	}
 	b.Event("backup.repository-added", "backup repository "+r.Name+" was configured", map[string]any{"repository": r.Name})
 	r.Created = created
@@ -221,20 +210,20 @@ func (b *Backups) storeRepository(ctx context.Context, r *repository) error {
 	return err
 }
 
-func (b *Backups) removeRepository(req *http.Request) (any, error) {
+func (b *Backups) removeRepository(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
 	b.configuring.Lock()
 	defer b.configuring.Unlock()
-	r, err := b.repository(req.PathValue("name"))
+	r, err := b.repository(req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := b.RefuseRemoval(r.Name); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	if err := b.update(req.Context(), func(s *state) error { return s.forget(r.Name) }); err != nil {
-		return nil, err
+	if err := b.update(ctx, func(s *state) error { return s.forget(r.Name) }); err != nil {
+		return api.Done{}, err
 	}
-	res, err := b.Apply(req.Context(), settings.Delete{Key: repositoryPrefix + r.Name, Version: r.version})
+	res, err := b.Apply(ctx, settings.Delete{Key: repositoryPrefix + r.Name, Version: r.version})
 	text := fmt.Sprintf("backup repository %s was removed; its backups stay in %s", r.Name, r.Location)
 	if err == nil {
 		b.Event("backup.repository-removed", text, map[string]any{"repository": r.Name})

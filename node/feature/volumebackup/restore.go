@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -19,35 +18,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
-func (b *Backups) restore(req *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.BackupRestore](req)
+func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBackup[api.BackupRestore]) (api.BackupJob, error) {
+	q := req.Body
+	j, e, err := b.jobOn(ctx, req.Name, req.ID, api.TaskBackupRestore, q.BackupOptions, q.Volume)
 	if err != nil {
-		return nil, err
-	}
-	j, e, err := b.jobOn(req, api.TaskBackupRestore, q.BackupOptions, q.Volume)
-	if err != nil {
-		return nil, err
+		return api.BackupJob{}, err
 	}
 	if e.Damage != nil {
-		return nil, damaged(j.Repository, e.Damage)
+		return api.BackupJob{}, damaged(j.Repository, e.Damage)
 	}
 	s, err := b.state()
 	if err := cmp.Or(err, s.admit(j)); err != nil {
-		return nil, err
+		return api.BackupJob{}, err
 	}
 	if s.job(j.ID) != nil {
 		return b.Job(j.ID)
 	}
-	v, err := b.createTarget(req, j, q, e.Volume)
+	v, err := b.createTarget(ctx, who, j, q, e.Volume)
 	var doc api.BackupJob
 	if j.Target = v.UUID; err == nil {
-		doc, err = b.enqueue(req.Context(), j)
+		doc, err = b.enqueue(ctx, j)
 	}
 	if err != nil {
 		if err := b.discardTarget(b.Context, j); err != nil {
 			b.Log.Warn("cannot delete the volume of a restore that did not start", zap.String("volume", q.Volume), zap.Error(err))
 		}
-		return nil, err
+		return api.BackupJob{}, err
 	}
 	doc.Warning = v.Warning
 	return doc, nil
@@ -56,8 +52,9 @@ func (b *Backups) restore(req *http.Request) (any, error) {
 // targetRequest returns the ID of the request that creates the volume of a restore.
 func (j *job) targetRequest() string { return "restore-" + j.ID }
 
-func (b *Backups) createTarget(req *http.Request, j *job, q api.BackupRestore, original repo.Volume) (api.Volume, error) {
-	replicas, nodes := cmp.Or(q.Replicas, len(q.Nodes)), len(b.View(req.Context()).Members.Storage())
+func (b *Backups) createTarget(ctx context.Context, who api.Principal, j *job, q api.BackupRestore,
+	original repo.Volume) (api.Volume, error) {
+	replicas, nodes := cmp.Or(q.Replicas, len(q.Nodes)), len(b.View(ctx).Members.Storage())
 	switch {
 	case replicas < 0 || slices.Contains(q.Nodes, ""):
 		return api.Volume{}, api.Errorf(api.CodeUsage, "clusteradm backup restore --help",
@@ -70,12 +67,12 @@ func (b *Backups) createTarget(req *http.Request, j *job, q api.BackupRestore, o
 	create := api.VolumeCreate{Name: q.Volume, Size: original.Size, BlockSize: original.BlockSize,
 		Replicas: cmp.Or(replicas, original.Replicas), Node: strings.Join(q.Nodes, ","), RequestID: j.targetRequest(),
 		Integrity: settings.Integrity, Encrypted: settings.Encrypted, WWID: settings.WWID, Serial: settings.Serial}
-	v, err := b.beginLoad(req, create, "backup "+j.Backup)
+	v, err := b.beginLoad(ctx, who, create, "backup "+j.Backup)
 	if err != nil {
 		return v, err
 	}
 	// A setting that cannot be applied must not prevent the recovery of the data.
-	if warning := b.admin.ApplySettings(req.Context(), v.UUID, settings); warning != "" {
+	if warning := b.admin.ApplySettings(ctx, v.UUID, settings); warning != "" {
 		v.Warning = strings.TrimPrefix(v.Warning+"; "+warning, "; ")
 	}
 	return v, nil
@@ -83,15 +80,15 @@ func (b *Backups) createTarget(req *http.Request, j *job, q api.BackupRestore, o
 
 // beginLoad creates the volume of a restore. If the imported identity of the original is not available,
 // for example because the original still exists, the volume gets a generated one.
-func (b *Backups) beginLoad(req *http.Request, q api.VolumeCreate, source string) (api.Volume, error) {
-	v, refusal := b.admin.BeginLoad(req, q, storage.LoadRestore, source)
+func (b *Backups) beginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, source string) (api.Volume, error) {
+	v, refusal := b.admin.BeginLoad(ctx, who, q, storage.LoadRestore, source)
 	if q.WWID == "" {
 		return v, refusal
 	}
 	var err error
 	if refusal != nil {
 		q.WWID, q.Serial = "", ""
-		v, err = b.admin.BeginLoad(req, q, storage.LoadRestore, source)
+		v, err = b.admin.BeginLoad(ctx, who, q, storage.LoadRestore, source)
 	}
 	note := "the volume has the WWID " + v.WWID + " of the original, so no host may see both"
 	if v.WWID == "" && refusal != nil {

@@ -3,23 +3,18 @@ package volumebackup
 import (
 	"context"
 	"fmt"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (b *Backups) verify(req *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.BackupVerify](req)
+func (b *Backups) verify(ctx context.Context, _ api.Principal, req api.OfBackup[api.BackupVerify]) (api.BackupJob, error) {
+	q := req.Body
+	j, _, err := b.jobOn(ctx, req.Name, req.ID, api.TaskBackupVerify, q.BackupOptions, "")
 	if err != nil {
-		return nil, err
+		return api.BackupJob{}, err
 	}
-	j, _, err := b.jobOn(req, api.TaskBackupVerify, q.BackupOptions, "")
-	if err != nil {
-		return nil, err
-	}
-	return b.enqueue(req.Context(), j)
+	return b.enqueue(ctx, j)
 }
 
 func (r *runner) runVerify(ctx context.Context) (outcome, error) {

@@ -6,7 +6,7 @@
 package volumebackup
 
 import (
-	"net/http"
+	"context"
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -46,9 +46,8 @@ func New(deps feature.Deps, admin *volumes.Admin) *Backups {
 // Feature returns the routes and the background work.
 func (b *Backups) Feature() feature.Feature {
 	return feature.Feature{
-		Routes:     b.routes,
-		Erasures:   b.erasures,
-		NodeRoutes: []api.Route{{Method: "POST", Path: pathStep, Who: api.ForMembers, In: stepPoll{}, Out: stepStatus{}}},
+		Routes:   b.routes,
+		Erasures: b.erasures,
 		LeaderTasks: []leader.Task{
 			// The task has no limit, because its jobs use its context until the leader's term ends.
 			{Name: "run backup jobs", Every: leader.SlowInterval, Run: b.tick},
@@ -61,26 +60,24 @@ func (b *Backups) Feature() feature.Feature {
 }
 
 func (b *Backups) routes(mux *httpapi.Router) {
-	const (
-		one       = api.PathRepositories + "/{name}"
-		oneBackup = one + "/backups/{id}"
-	)
-	feature.ReadList(b.View, mux, api.PathRepositories, "RepositoryList", b.listRepositories)
-	mux.Read(one, b.showRepository)
-	mux.Change("POST "+api.PathRepositories, b.addRepository)
-	mux.Change("DELETE "+one, b.removeRepository)
+	feature.ReadList(b.View, mux, api.RouteListRepositories, "RepositoryList", b.listRepositories)
+	httpapi.Read(mux, api.RouteGetRepository, b.showRepository)
+	httpapi.Change(mux, api.RouteAddRepository, b.addRepository)
+	httpapi.Change(mux, api.RouteRemoveRepository, b.removeRepository)
 
-	mux.Read(one+"/backups", b.listBackups)
-	mux.Read(oneBackup, b.showBackup)
-	mux.Change("POST "+one+"/backups", b.create)
-	mux.Change("POST "+oneBackup+"/verify", b.verify)
-	mux.Change("POST "+oneBackup+"/restore", b.restore)
-	mux.Change("POST "+oneBackup+"/remove", b.remove)
+	httpapi.Read(mux, api.RouteListBackups, b.listBackups)
+	httpapi.Read(mux, api.RouteGetBackup, b.showBackup)
+	httpapi.Change(mux, api.RouteCreateBackup, b.create)
+	httpapi.Change(mux, api.RouteVerifyBackup, b.verify)
+	httpapi.Change(mux, api.RouteRestoreBackup, b.restore)
+	httpapi.Change(mux, api.RouteRemoveBackup, b.remove)
 
-	feature.ReadList(b.View, mux, api.PathBackupJobs, "BackupJobList", b.listJobs)
-	mux.Read(api.PathBackupJobs+"/{id}", func(r *http.Request) (any, error) { return b.Job(r.PathValue("id")) })
-	mux.Change("POST "+api.PathBackupJobs+"/{id}/stop", func(r *http.Request) (any, error) {
-		return b.Stop(r.Context(), r.PathValue("id"))
+	feature.ReadList(b.View, mux, api.RouteListBackupJobs, "BackupJobList", b.listJobs)
+	httpapi.Read(mux, api.RouteGetBackupJob, func(_ context.Context, _ api.Principal, req api.ByID) (api.BackupJob, error) {
+		return b.Job(req.ID)
 	})
-	mux.Handle("POST "+pathStep, httpapi.Handler(b.handleStep))
+	httpapi.Change(mux, api.RouteStopBackupJob, func(ctx context.Context, _ api.Principal, req api.ByID) (api.BackupJob, error) {
+		return b.Stop(ctx, req.ID)
+	})
+	httpapi.Direct(mux, routeStep, b.handleStep)
 }

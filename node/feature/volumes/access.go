@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"net/http"
 	"slices"
 	"time"
 
@@ -14,8 +13,6 @@ import (
 
 // The route table decides which principals may call a handler. This file has the rules that depend
 // on the volume or on an option of the request.
-
-func principalOf(r *http.Request) api.Principal { return httpapi.CallerOf(r).Principal }
 
 // requireAdmin returns an error unless the principal is an administrator. In the error message,
 // action follows the words "may not".
@@ -118,9 +115,9 @@ func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) er
 
 // guardLastData requires an administrator to erase the replica on node while no other in-sync
 // replica is available. Even an outdated replica may then be the last one that has the data.
-func (m *Admin) guardLastData(r *http.Request, v *storage.Volume, node string) error {
+func (m *Admin) guardLastData(who api.Principal, v *storage.Volume, node string) error {
 	if !v.Made(node) || slices.ContainsFunc(m.replicaStatesOf(v).Able, func(n string) bool { return n != node }) {
 		return nil
 	}
-	return requireAdmin(principalOf(r), "erase a replica of volume "+v.Name+" while no other in-sync replica is available")
+	return requireAdmin(who, "erase a replica of volume "+v.Name+" while no other in-sync replica is available")
 }

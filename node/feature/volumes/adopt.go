@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -28,19 +27,23 @@ import (
 // known volume.
 const PathStrays = "/v1/cluster/strays"
 
+var routeStrays = httpapi.NodeRoute[api.None, map[string]backup.Stray]("GET", PathStrays, api.ForMembers)
+
 func (m *Admin) lostRoutes(mux *httpapi.Router) {
-	mux.Handle("GET "+PathStrays, httpapi.Handler(func(*http.Request) (any, error) { return m.strays() }))
-	mux.Read(api.PathLost, func(r *http.Request) (any, error) {
-		strays, _ := m.allStrays(r.Context()) // the list shows what is known, and the adoption checks again
+	httpapi.Direct(mux, routeStrays, func(context.Context, api.Principal, api.None) (map[string]backup.Stray, error) {
+		return m.strays()
+	})
+	httpapi.Read(mux, api.RouteListLostVolumes, func(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.LostVolume], error) {
+		strays, _ := m.allStrays(ctx) // the list shows what is known, and the adoption checks again
 		lost := lostVolumes(strays)
 		out := make([]api.LostVolume, len(lost))
 		for i, l := range lost {
 			out[i] = l.LostVolume
 		}
-		p := m.View(r.Context())
-		return httpapi.List("LostVolumeList", api.Status{Stale: p.Stale, Index: p.Index}, m.withSetAside(r.Context(), out)), nil
+		p := m.View(ctx)
+		return httpapi.List("LostVolumeList", api.Status{Stale: p.Stale, Index: p.Index}, m.withSetAside(ctx, out)), nil
 	})
-	m.QueuedChange(mux, "POST "+api.PathLost+"/{name}/adopt", m.volumeAdopt)
+	httpapi.Change(mux, api.RouteAdoptVolume, Queued(m, m.volumeAdopt))
 }
 
 // strays returns the replicas on this node's disk that the cluster state has no record of.
@@ -140,30 +143,27 @@ func lostVolumes(found map[string]map[string]backup.Stray) (out []lostVolume) {
 }
 
 // volumeAdopt recreates the lost record of a volume from the volume's files.
-func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.VolumeAdopt](r)
-	if err != nil {
-		return nil, err
-	}
+func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Named[api.VolumeAdopt]) (api.Volume, error) {
+	q := req.Body
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
 	if id := m.volumeOfRequest(q.RequestID); id != "" {
-		return m.recoveredVolume(r.Context(), id)
+		return m.recoveredVolume(ctx, id)
 	}
-	unlock, err := m.adopting.lock(r.Context())
+	unlock, err := m.adopting.lock(ctx)
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 	unlock = sync.OnceFunc(unlock)
 	defer unlock()
-	name, err := m.releaseSetAside(r.Context(), r.PathValue("name"), q.As)
+	name, err := m.releaseSetAside(ctx, req.Name, q.As)
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
-	l, err := m.findLost(r.Context(), name, q.As)
+	l, err := m.findLost(ctx, name, q.As)
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 
 	c, label := l.newest.Config, l.newest.Label
@@ -178,7 +178,7 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 			label.Identity, err = storage.NewIdentity(id, rand.Reader)
 		}
 		if err != nil {
-			return nil, err
+			return api.Volume{}, err
 		}
 	}
 	settings := storage.Settings{}.Inherit(storage.OnAdopt, label.Settings())
@@ -198,28 +198,28 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	if m.Format() >= storage.FormatWithTenants && storage.CheckLabels(settings.Labels) == nil {
 		nv.Labels = settings.Labels // no schedule with a selector may miss the volume
 	}
-	if err := m.requireIdentitySupport(r.Context(), &nv); err != nil {
-		return nil, err
+	if err := m.requireIdentitySupport(ctx, &nv); err != nil {
+		return api.Volume{}, err
 	}
-	if err := m.prepareEncryption(r.Context(), &nv); err != nil {
-		return nil, err
+	if err := m.prepareEncryption(ctx, &nv); err != nil {
+		return api.Volume{}, err
 	}
 	adopt := storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv}
-	if err := m.applyNamed(r.Context(), adopt, func(s *storage.Machine) error {
-		return checkName(s, principalOf(r), nv.Name, nv.Owner, "clusteradm volume adopt "+l.UUID+" --as NAME")
+	if err := m.applyNamed(ctx, adopt, func(s *storage.Machine) error {
+		return checkName(s, who, nv.Name, nv.Owner, "clusteradm volume adopt "+l.UUID+" --as NAME")
 	}); err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 	unlock()
 	m.Event("volume.adopted", fmt.Sprintf("volume %s was adopted from its replica files on %v", nv.Name, nodes),
 		map[string]any{"volume": nv.Name, "uuid": l.UUID})
 	if v := m.Storage().Volumes[l.UUID]; v != nil {
 		facts := storage.ReplicaFacts{Size: c.Size, Label: label.State}.WithoutRollback()
-		if _, err := m.RebuildRecord(r.Context(), v, storage.OnAdopt, facts); err != nil {
-			return nil, err
+		if _, err := m.RebuildRecord(ctx, v, storage.OnAdopt, facts); err != nil {
+			return api.Volume{}, err
 		}
 	}
-	a, err := m.recoveredVolume(r.Context(), l.UUID)
+	a, err := m.recoveredVolume(ctx, l.UUID)
 	if nv.Owner != label.Owner {
 		a.Warning = warnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
 	}

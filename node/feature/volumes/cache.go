@@ -1,7 +1,7 @@
 package volumes
 
 import (
-	"net/http"
+	"context"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -9,23 +9,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m *Admin) volumeCache(r *http.Request, v *storage.Volume, q api.VolumeCache) (any, error) {
-	if err := m.refuseOldWorkers(r.Context(), v, "set the cache mode of", storage.FormatWithCacheMode); err != nil {
-		return nil, err
+func (m *Admin) volumeCache(ctx context.Context, _ api.Principal, v *storage.Volume, q api.VolumeCache) (api.Volume, error) {
+	if err := m.refuseOldWorkers(ctx, v, "set the cache mode of", storage.FormatWithCacheMode); err != nil {
+		return api.Volume{}, err
 	}
 	if v.WriteThrough && !q.WriteThrough {
-		if err := m.refuseLoggedIn(r, v); err != nil {
-			return nil, err
+		if err := m.refuseLoggedIn(ctx, v); err != nil {
+			return api.Volume{}, err
 		}
 	}
-	res, err := m.Apply(r.Context(), storage.VolumeCache{UUID: v.Config.UUID, WriteThrough: q.WriteThrough})
+	res, err := m.Apply(ctx, storage.VolumeCache{UUID: v.Config.UUID, WriteThrough: q.WriteThrough})
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
-	m.Settle(r.Context(), res.Index)
-	a, err := status.Volume(m.View(r.Context()), v.Config.UUID)
+	m.Settle(ctx, res.Index)
+	a, err := status.Volume(m.View(ctx), v.Config.UUID)
 	if err == nil && a.WriteThrough != q.WriteThrough {
-		return nil, api.Errorf(api.CodeConflict, "change storage.cache on "+a.Primary+", and restart clusterd there",
+		return api.Volume{}, api.Errorf(api.CodeConflict, "change storage.cache on "+a.Primary+", and restart clusterd there",
 			"volume %s stays write-through, because %s serves it with storage.cache = \"sync\"", v.Name, a.Primary)
 	}
 	return a, err
@@ -33,8 +33,8 @@ func (m *Admin) volumeCache(r *http.Request, v *storage.Volume, q api.VolumeCach
 
 // refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
 // enabled for a host that has already read that there is no write cache.
-func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
-	host, err := m.loggedInHost(r, v, "enable the write cache of volume "+v.Name)
+func (m *Admin) refuseLoggedIn(ctx context.Context, v *storage.Volume) error {
+	host, err := m.loggedInHost(ctx, v, "enable the write cache of volume "+v.Name)
 	if err != nil || host == "" {
 		return err
 	}
@@ -44,8 +44,8 @@ func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
 }
 
 // loggedInHost returns a host that is using the volume, or "". An error names the operation.
-func (m *Admin) loggedInHost(r *http.Request, v *storage.Volume, operation string) (string, error) {
-	p, err := m.ViewWithSessions(r.Context(), operation)
+func (m *Admin) loggedInHost(ctx context.Context, v *storage.Volume, operation string) (string, error) {
+	p, err := m.ViewWithSessions(ctx, operation)
 	if err != nil {
 		return "", err
 	}

@@ -2,8 +2,6 @@ package volumes
 
 import (
 	"context"
-	"net/http"
-	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -48,8 +46,7 @@ func TestWriteCacheNeedsCurrentSessions(t *testing.T) {
 		clock.Tick()
 
 		var got api.Code
-		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", http.NoBody)
-		if err := m.refuseLoggedIn(r, m.Storage().Volumes[id]); err != nil {
+		if err := m.refuseLoggedIn(t.Context(), m.Storage().Volumes[id]); err != nil {
 			got = api.AsError(err).Code
 		}
 		if got != c.want {

@@ -1,32 +1,26 @@
 package volumes
 
 import (
-	"net/http"
+	"cmp"
+	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 )
 
-func (m *Admin) capacity(r *http.Request) (any, error) {
-	q, err := httpapi.ParseQuery(r, "replicas", "tenant")
-	if err != nil {
-		return nil, err
-	}
-	out := api.Capacity{APIVersion: api.Version}
-	if out.Replicas, err = positive(q, "replicas", 1); err != nil {
-		return nil, err
-	}
+func (m *Admin) capacity(ctx context.Context, who api.Principal, req api.CapacityQuery) (api.Capacity, error) {
+	out := api.Capacity{APIVersion: api.Version, Replicas: cmp.Or(req.Replicas, 1)}
 	if out.Replicas > maxReplicas {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid replicas %d: must be 1 to %d", out.Replicas, maxReplicas)
+		return api.Capacity{}, api.Errorf(api.CodeUsage, "", "invalid replicas %d: must be 1 to %d", out.Replicas, maxReplicas)
 	}
-	if out.Tenant, err = tenantFor(principalOf(r), q.Get("tenant")); err != nil {
-		return nil, err
+	var err error
+	if out.Tenant, err = tenantFor(who, req.Tenant); err != nil {
+		return api.Capacity{}, err
 	}
-	p := m.View(r.Context())
+	p := m.View(ctx)
 	if p.Stale {
-		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "the capacity is unknown, because there is no quorum")
+		return api.Capacity{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "the capacity is unknown, because there is no quorum")
 	}
 	spots, _ := m.Lead.StorageNodes()
 	out.Nodes, out.Free, out.Largest = placement.Capacity(spots, out.Replicas)
@@ -40,7 +34,7 @@ func (m *Admin) capacity(r *http.Request) (any, error) {
 		var exists bool
 		m.Cluster().Read(func(v machines.View) { out.Quota, exists = v.Storage.Quota(out.Tenant) })
 		if !exists {
-			return nil, tenantNotFound(out.Tenant)
+			return api.Capacity{}, tenantNotFound(out.Tenant)
 		}
 		used := p.Storage.UsageOf(out.Tenant)
 		if out.Provisioned = used.Bytes; out.Quota > 0 {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -20,7 +19,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -47,19 +45,15 @@ type creation struct {
 	near   []string        // the online nodes that have the snapshot of source
 }
 
-func (m *Admin) volumeCreate(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.VolumeCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (m *Admin) volumeCreate(ctx context.Context, who api.Principal, q api.VolumeCreate) (api.Volume, error) {
 	c := creation{VolumeCreate: q}
-	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
+	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
 	})
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
-	p := m.View(r.Context())
+	p := m.View(ctx)
 	a, err := showVolume(p, c.who, v.Config.UUID)
 	a.Warning = m.creationWarning(p, &a)
 	return a, err
@@ -67,9 +61,9 @@ func (m *Admin) volumeCreate(r *http.Request) (any, error) {
 
 // create creates a volume with the given command, or finds the volume that the request repeats. It
 // returns when the volume is ready.
-func (m *Admin) create(r *http.Request, c *creation, command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
-	ctx := r.Context()
-	if err := m.prepare(r, c); err != nil {
+func (m *Admin) create(ctx context.Context, who api.Principal, c *creation,
+	command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
+	if err := m.prepare(ctx, who, c); err != nil {
 		return nil, err
 	}
 	v, err := c.repeats(m.Storage())
@@ -92,8 +86,8 @@ func (m *Admin) create(r *http.Request, c *creation, command func(storage.NewVol
 
 // prepare checks that the caller may make the request, validates it and fills in its defaults.
 // Replicas stays 0 if the request leaves it out, because it then matches any existing volume.
-func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
-	c.who = principalOf(r)
+func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (err error) {
+	c.who = who
 	switch {
 	case c.who.Tenant != "" && c.Node != "":
 		return api.Errorf(api.CodeDenied, "omit --node",
@@ -112,7 +106,7 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	if c.Source != nil && c.Store != "" {
 		return api.Errorf(api.CodeUsage, "", "create volume %s: a clone cannot use an existing backing store", c.Name)
 	}
-	if c.lv, err = m.probeStore(r, &c.VolumeCreate); err != nil {
+	if c.lv, err = m.probeStore(ctx, who, &c.VolumeCreate); err != nil {
 		return err
 	}
 	if c.RequestID, err = requestID(c.who.Tenant, c.RequestID); err != nil {

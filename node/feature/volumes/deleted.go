@@ -3,7 +3,6 @@ package volumes
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"slices"
 	"time"
 
@@ -19,9 +18,9 @@ import (
 )
 
 func (m *Admin) deletedRoutes(mux *httpapi.Router) {
-	feature.ReadList(m.View, mux, api.PathDeleted, "DeletedVolumeList", status.Deleted)
-	m.QueuedChange(mux, "DELETE "+api.PathDeleted+"/{name}", m.volumePurge)
-	m.QueuedChange(mux, "POST "+api.PathDeleted+"/{name}/undelete", m.volumeUndelete)
+	feature.ReadList(m.View, mux, api.RouteListDeletedVolumes, "DeletedVolumeList", status.Deleted)
+	httpapi.Change(mux, api.RoutePurgeVolume, Queued(m, m.volumePurge))
+	httpapi.Change(mux, api.RouteUndeleteVolume, Queued(m, m.volumeUndelete))
 }
 
 // undeleteHint returns the end of the response to a deletion, which explains how to undelete the
@@ -64,46 +63,43 @@ func (m *Admin) findDeleted(name, verb string) (found storage.Volume, err error)
 		len(all), name, last.Kept.At.Format(time.RFC3339))
 }
 
-func (m *Admin) volumePurge(r *http.Request) (any, error) {
-	d, err := m.findDeleted(r.PathValue("name"), "delete --now")
+func (m *Admin) volumePurge(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	d, err := m.findDeleted(req.Name, "delete --now")
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	res, err := m.Erase(r.Context(), erasure.Purge(erasure.Requested, &d, erasure.ByUser))
+	res, err := m.Erase(ctx, erasure.Purge(erasure.Requested, &d, erasure.ByUser))
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "deleted volume " + d.Name + " was erased"}, nil
 }
 
-func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.VolumeUndelete](r)
-	if err != nil {
-		return nil, err
-	}
+func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.Named[api.VolumeUndelete]) (api.Volume, error) {
+	q := req.Body
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
 	if id := m.volumeOfRequest(q.RequestID); id != "" {
-		return m.recoveredVolume(r.Context(), id)
+		return m.recoveredVolume(ctx, id)
 	}
-	d, err := m.findDeleted(r.PathValue("name"), "undelete")
+	d, err := m.findDeleted(req.Name, "undelete")
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 	c := storage.VolumeUndelete{Request: q.RequestID, UUID: d.Config.UUID, Name: cmp.Or(q.As, d.Name)}
 	if was, known := m.Record(d.Config.Primary); d.Reaches() && !(was.Active() && was.Roles.Storage) {
 		// if the node is known, the volume waits for it
-		if c.Node, err = m.successor(r.Context(), &d, ""); err != nil && !known {
-			return nil, err
+		if c.Node, err = m.successor(ctx, &d, ""); err != nil && !known {
+			return api.Volume{}, err
 		}
 	}
-	if err := m.applyNamed(r.Context(), c, func(s *storage.Machine) error {
-		return checkName(s, principalOf(r), c.Name, d.Owner, "clusteradm volume undelete "+c.UUID+" --as NAME")
+	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
+		return checkName(s, who, c.Name, d.Owner, "clusteradm volume undelete "+c.UUID+" --as NAME")
 	}); err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
-	return m.recoveredVolume(r.Context(), d.Config.UUID)
+	return m.recoveredVolume(ctx, d.Config.UUID)
 }
 
 // volumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"time"
 
 	"go.uber.org/zap"
@@ -82,21 +81,19 @@ func (m *Admin) Drain(ctx context.Context) {
 	}
 }
 
+var routeDrain = httpapi.NodeRoute[DrainRequest, api.Done]("POST", PathDrain, api.ForItself)
+
 // DrainHandler handles a Drain request on the leader.
-func (m *Admin) DrainHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[DrainRequest](r)
-	if err != nil {
-		return nil, err
+func (m *Admin) DrainHandler(ctx context.Context, _ api.Principal, q DrainRequest) (api.Done, error) {
+	if err := httpapi.AsItself(ctx, q.Node); err != nil {
+		return api.Done{}, err
 	}
-	if err := httpapi.AsItself(r, q.Node); err != nil {
-		return nil, err
-	}
-	return m.drainNode(r.Context(), q.Node)
+	return m.drainNode(ctx, q.Node)
 }
 
 // drainNode moves the volumes of a stopping node to the best other nodes. It does so even if a host or a
 // volume of a group cannot follow, because the node stops in any case.
-func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
+func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
 	m.Lead.Drain(node)
 	spots, vols := m.Lead.StorageNodes()
 	paths, moved := m.Lead.Paths(), map[string]string{}
@@ -118,14 +115,14 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 			continue
 		}
 		if err := m.prefer(ctx, v, to); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		moved[id] = to
 		paths.Assign(v, to)
 	}
 	for id, to := range moved {
 		if !m.awaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
-			return nil, api.Errorf(api.CodeTimeout, "", "%s did not take over volume %s in time", to, vols[id].Name)
+			return api.Done{}, api.Errorf(api.CodeTimeout, "", "%s did not take over volume %s in time", to, vols[id].Name)
 		}
 	}
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),

@@ -3,7 +3,6 @@ package volumes
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -18,10 +17,10 @@ import (
 )
 
 // volumeHandover moves the primary of a volume and of its group, unless that would cut off a host.
-func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeHandover) (any, error) {
-	ctx := r.Context()
+func (m *Admin) volumeHandover(ctx context.Context, _ api.Principal, v *storage.Volume,
+	q api.VolumeHandover) (api.Done, error) {
 	if err := m.refuseStuck(ctx, v); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	paths := m.Lead.Paths()
 	to, err := m.handoverDestination(ctx, paths, v, q.To)
@@ -36,7 +35,7 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		err = paths.RefuseStranding(v, to)
 	}
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	q.To = to
 	absent := paths.Consider(v, to).Absent
@@ -112,12 +111,13 @@ func (m *Admin) refuseDrained(v *storage.Volume, to string) error {
 
 // handOver makes q.To the primary of v, and waits until that node serves the moving volumes, which
 // include v.
-func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHandover, moving []*storage.Volume) (any, error) {
+func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHandover,
+	moving []*storage.Volume) (api.Done, error) {
 	q.Stay = q.Stay && !v.Reaches() // only another handover moves a shared volume back
 	from, began := v.Config.Primary, m.Clock.Now()
 	res, err := m.Apply(ctx, storage.VolumePrefer{UUID: v.Config.UUID, Node: q.To, Stay: q.Stay})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if from == q.To {
 		return httpapi.Done(res, nil, fmt.Sprintf("%s already serves volume %s", q.To, v.Name))
@@ -127,7 +127,7 @@ func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHan
 	arrived := func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.served(x.Config.UUID, q.To) }
 	for _, x := range moving {
 		if !m.awaitVolume(wait, x.Config.UUID, arrived) {
-			return nil, m.cancelHandover(ctx, x, q)
+			return api.Done{}, m.cancelHandover(ctx, x, q)
 		}
 	}
 	took, what := m.Clock.Now().Sub(began).Round(time.Millisecond), "volume "+v.Name

@@ -1,19 +1,20 @@
 package volumes
 
 import (
-	"net/http"
+	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-func (m *Admin) volumeLabels(r *http.Request, v *storage.Volume, q api.VolumeLabels) (any, error) {
+func (m *Admin) volumeLabels(ctx context.Context, who api.Principal, v *storage.Volume,
+	q api.VolumeLabels) (api.Volume, error) {
 	c := storage.VolumeLabels{UUID: v.Config.UUID, Set: q.Set, Remove: q.Remove}
 	if err := c.Validate(); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume label --help", "%v", err)
+		return api.Volume{}, api.Errorf(api.CodeUsage, "clusteradm volume label --help", "%v", err)
 	}
-	if _, err := m.Apply(r.Context(), c); err != nil {
-		return nil, err
+	if _, err := m.Apply(ctx, c); err != nil {
+		return api.Volume{}, err
 	}
-	return showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
+	return showVolume(m.View(ctx), who, v.Config.UUID)
 }

@@ -1,10 +1,8 @@
 package volumes
 
 import (
-	"net/http"
-	"net/url"
+	"context"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -13,11 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m *Admin) getVolume(r *http.Request) (any, error) {
-	p, who := m.LastKnown(r), principalOf(r)
-	v, err := showVolume(p, who, r.PathValue("name"))
+func (m *Admin) getVolume(ctx context.Context, who api.Principal, req api.ByName) (api.Volume, error) {
+	p := m.LastKnown(ctx)
+	v, err := showVolume(p, who, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 	v.UsedBy = status.UsedBy(&p, who, m.Uses(v.UUID))
 	return v, nil
@@ -25,38 +23,23 @@ func (m *Admin) getVolume(r *http.Request) (any, error) {
 
 // listVolumes lists the caller's volumes by name. Unless the request filters or sorts them by their
 // fields, it computes the health of the requested page only.
-func (m *Admin) listVolumes(r *http.Request) (any, error) {
-	q, err := httpapi.ParseQuery(r, "selector", "tenant", "limit")
+func (m *Admin) listVolumes(ctx context.Context, who api.Principal, req api.VolumeQuery) (api.List[api.Volume], error) {
+	tenant, err := tenantFor(who, req.Tenant)
 	if err != nil {
-		return nil, err
+		return api.List[api.Volume]{}, err
 	}
-	who := principalOf(r)
-	tenant, err := tenantFor(who, q.Get("tenant"))
-	if err != nil {
-		return nil, err
-	}
-	if q.Has("tenant") && !m.tenantExists(tenant) {
-		return nil, tenantNotFound(tenant)
-	}
-	var selector api.Selector
-	if q.Has("selector") {
-		if selector, err = api.ParseSelector(q.Get("selector")); err != nil {
-			return nil, err
-		}
-	}
-	limit, err := positive(q, "limit", 0)
-	if err != nil {
-		return nil, err
+	if req.Tenant != "" && !m.tenantExists(tenant) {
+		return api.List[api.Volume]{}, tenantNotFound(tenant)
 	}
 
-	p := m.LastKnown(r)
+	p := m.LastKnown(ctx)
 	var page []*storage.Volume
-	total, after := 0, q.Get("after")
-	if q.Get("q") != "" || q.Has("sort") { // package httpapi selects the page
-		limit, after = 0, ""
+	total, limit, after := 0, 0, ""
+	if q := req.List; q != nil && q.Filter == "" && q.Sort == "" { // otherwise package httpapi selects the page
+		limit, after = q.Limit, q.After
 	}
 	for _, v := range p.Storage.Volumes {
-		if (tenant == "" || v.Owner == tenant) && selector.Matches(v.Labels) {
+		if (tenant == "" || v.Owner == tenant) && req.Selector.Matches(v.Labels) {
 			if total++; v.Name > after {
 				page = append(page, v)
 			}
@@ -72,16 +55,4 @@ func (m *Admin) listVolumes(r *http.Request) (any, error) {
 		list.Total, list.Next = total, next
 	}
 	return list, nil
-}
-
-// positive returns the value of a numeric query parameter, or fallback if the parameter is missing.
-func positive(q url.Values, name string, fallback int) (int, error) {
-	if !q.Has(name) {
-		return fallback, nil
-	}
-	n, err := strconv.Atoi(q.Get(name))
-	if err != nil || n < 1 {
-		return 0, api.Errorf(api.CodeUsage, "", "invalid %s %q: must be a positive integer", name, q.Get(name))
-	}
-	return n, nil
 }

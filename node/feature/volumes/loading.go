@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -26,7 +25,8 @@ import (
 
 // BeginLoad is like CreateVolume for a volume that hosts cannot use until FinishLoad. The argument
 // source names the image or the backup for users.
-func (m *Admin) BeginLoad(r *http.Request, q api.VolumeCreate, kind storage.LoadKind, source string) (api.Volume, error) {
+func (m *Admin) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, kind storage.LoadKind,
+	source string) (api.Volume, error) {
 	if q.Store != "" || q.IfNotExists {
 		return api.Volume{}, api.Errorf(api.CodeUsage, "",
 			"%s volume %s: the volume must be new, so store and if_not_exists are not allowed", kind, q.Name)
@@ -34,19 +34,19 @@ func (m *Admin) BeginLoad(r *http.Request, q api.VolumeCreate, kind storage.Load
 	if err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, string(kind)+"s"); err != nil {
 		return api.Volume{}, err
 	}
-	p := m.View(r.Context())
+	p := m.View(ctx)
 	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, string(kind)+" a volume"); err != nil {
 		return api.Volume{}, err
 	}
 	c, now := creation{VolumeCreate: q, loaded: true, noMinReplicas: kind == storage.LoadRestore}, m.Clock.Wall().UTC()
-	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
+	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		nv.Loading = &storage.Loading{Kind: kind, State: storage.LoadFilling, Source: source, Began: now, Active: now}
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
 	})
 	if err != nil {
 		return api.Volume{}, err
 	}
-	p = m.View(r.Context())
+	p = m.View(ctx)
 	shown, err := showVolume(p, c.who, v.Config.UUID)
 	shown.Warning = m.creationWarning(p, &shown)
 	return shown, err
@@ -100,7 +100,7 @@ func (m *Admin) AbortLoad(ctx context.Context, id string) error {
 // loadFeature returns the route, the worker requests and the status entries of loads.
 func (m *Admin) loadFeature() feature.Feature {
 	return feature.Feature{
-		Routes:         func(mux *httpapi.Router) { mux.Change("POST "+api.PathVolumes+"/{name}/accept", m.volumeAccept) },
+		Routes:         func(mux *httpapi.Router) { httpapi.Change(mux, api.RouteAcceptVolume, m.volumeAccept) },
 		WorkerRequests: feature.All(m.applyLoad, ipc.LoadProgress, ipc.LoadEnd),
 		Problems:       loadProblems,
 	}
@@ -160,19 +160,19 @@ func loadProblems(p status.View) (out []api.Problem) {
 }
 
 // volumeAccept gives an incomplete volume to the hosts as it is.
-func (m *Admin) volumeAccept(r *http.Request) (any, error) {
-	v, err := m.volumeOf(r)
+func (m *Admin) volumeAccept(ctx context.Context, who api.Principal, req api.ByName) (api.Done, error) {
+	v, err := m.findVolume(who, req.Name)
 	switch {
 	case err != nil:
-		return nil, err
+		return api.Done{}, err
 	case v.Loading == nil:
-		return nil, v.CheckFilling()
+		return api.Done{}, v.CheckFilling()
 	case v.Loading.State == storage.LoadFilling && LoadObstacle(v.Loading, m.Clock.Wall()) == "":
-		return nil, api.Errorf(api.CodeConflict, "clusteradm task list",
+		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm task list",
 			"accept volume %s: its %s is still running", v.Name, v.Loading.Kind)
 	}
-	if err := m.sealLoad(r.Context(), v.Config.UUID, storage.LoadAccept); err != nil {
-		return nil, err
+	if err := m.sealLoad(ctx, v.Config.UUID, storage.LoadAccept); err != nil {
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: "hosts can now use volume " + v.Name}, nil
 }

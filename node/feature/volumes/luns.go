@@ -3,7 +3,6 @@ package volumes
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -18,49 +17,45 @@ import (
 
 // CreateLUN handles a request for a LUN. It also creates the volume if the request has a size or a
 // backing store.
-func (m *Admin) CreateLUN(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.LUNCreate](r)
-	if err != nil {
-		return nil, err
-	}
+func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreate) (api.LUN, error) {
 	iqn, err := m.TargetIQN(q.Target)
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
 	if q.Size > 0 || q.Store != "" {
-		return m.lunOfNewVolume(r, iqn, q)
+		return m.lunOfNewVolume(ctx, who, iqn, q)
 	}
 	if q.Encrypted {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "only a new volume can be encrypted")
+		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "only a new volume can be encrypted")
 	}
 	if q.Reserved {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume reserve "+q.Volume, "--reserve applies only to a new volume")
+		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm volume reserve "+q.Volume, "--reserve applies only to a new volume")
 	}
 	if q.MinInSync != 0 {
-		return nil, api.Errorf(api.CodeUsage, storage.LowerMinimumCommand(q.Volume, q.MinInSync),
+		return api.LUN{}, api.Errorf(api.CodeUsage, storage.LowerMinimumCommand(q.Volume, q.MinInSync),
 			"--min-in-sync applies only to a new volume")
 	}
 	if q.WWID != "" || q.Serial != "" {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume clone "+q.Volume+" NAME --wwid WWID --serial SERIAL",
+		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm volume clone "+q.Volume+" NAME --wwid WWID --serial SERIAL",
 			"--wwid and --serial apply only to a new volume, because hosts rely on a volume's identity")
 	}
 	if q.MinReplicas != 0 {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "min_replicas applies only to a new volume")
+		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "min_replicas applies only to a new volume")
 	}
-	v, err := m.findVolume(principalOf(r), q.Volume)
+	v, err := m.findVolume(who, q.Volume)
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
 	if q.RequestID, err = requestID("", q.RequestID); err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
 	if err := m.precheck(storage.OpExport, &v); err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
 	// The lock keeps two concurrent requests with if_not_exists from creating two LUNs.
-	unlock, err := m.naming.lock(r.Context())
+	unlock, err := m.naming.lock(ctx)
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
 	l, err := existingLUN(m.Storage(), iqn, &v, q)
 	if l == nil && err == nil {
@@ -69,40 +64,40 @@ func (m *Admin) CreateLUN(r *http.Request) (any, error) {
 	if l == nil && err == nil {
 		c := storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: v.Config.UUID, ReadOnly: q.ReadOnly}
 		l = new(storage.LUN)
-		*l, err = httpapi.Value[storage.LUN](m.Apply(r.Context(), c))
+		*l, err = httpapi.Value[storage.LUN](m.Apply(ctx, c))
 	}
 	unlock()
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
-	m.Settle(r.Context(), m.Cluster().Index())
-	return m.finishLUN(r.Context(), *l, q, "")
+	m.Settle(ctx, m.Cluster().Index())
+	return m.finishLUN(ctx, *l, q, "")
 }
 
 // lunOfNewVolume creates a volume and its LUN in one step.
-func (m *Admin) lunOfNewVolume(r *http.Request, iqn string, q api.LUNCreate) (any, error) {
+func (m *Admin) lunOfNewVolume(ctx context.Context, who api.Principal, iqn string, q api.LUNCreate) (api.LUN, error) {
 	c := creation{target: iqn, VolumeCreate: api.VolumeCreate{Name: q.Volume, Size: q.Size, BlockSize: q.BlockSize,
 		Replicas: q.Replicas, MinReplicas: q.MinReplicas, Node: q.Node, RequestID: q.RequestID,
 		IfNotExists: q.IfNotExists, Store: q.Store, Integrity: q.Integrity, Encrypted: q.Encrypted, Reserved: q.Reserved,
 		WWID: q.WWID, Serial: q.Serial, MinInSync: q.MinInSync}}
-	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
+	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		return storage.LunCreateVolume{Request: c.RequestID, Volume: nv, Target: iqn, Number: q.LUN, ReadOnly: q.ReadOnly}
 	})
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
-	p := m.View(r.Context())
+	p := m.View(ctx)
 	q.RequestID = c.RequestID
 	found, err := existingLUN(p.Storage, iqn, v, q)
 	if err != nil {
-		return nil, err
+		return api.LUN{}, err
 	}
 	if found == nil {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm lun create "+q.Volume+" --target "+iqn,
+		return api.LUN{}, api.Errorf(api.CodeConflict, "clusteradm lun create "+q.Volume+" --target "+iqn,
 			"volume %s already exists, but has no LUN in target %s", q.Volume, iqn).WithReason(api.ReasonMismatch)
 	}
 	made, _ := status.Volume(p, v.Config.UUID)
-	return m.finishLUN(r.Context(), *found, q, m.creationWarning(p, &made))
+	return m.finishLUN(ctx, *found, q, m.creationWarning(p, &made))
 }
 
 // existingLUN returns the LUN that q repeats, by its request ID or by if_not_exists. It returns nil

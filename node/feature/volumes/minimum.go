@@ -3,7 +3,6 @@ package volumes
 import (
 	"cmp"
 	"context"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -11,15 +10,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m *Admin) volumeMinInSync(r *http.Request, v *storage.Volume, q api.VolumeMinInSync) (any, error) {
+func (m *Admin) volumeMinInSync(ctx context.Context, who api.Principal, v *storage.Volume,
+	q api.VolumeMinInSync) (api.Volume, error) {
 	if err := storage.CheckMinInSync(cmp.Or(q.Replicas, -1)); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume min-in-sync --help",
+		return api.Volume{}, api.Errorf(api.CodeUsage, "clusteradm volume min-in-sync --help",
 			"invalid number of replicas %d: must be 1 to %d", q.Replicas, maxReplicas)
 	}
-	if err := m.setMinInSync(r.Context(), v, q.Replicas); err != nil {
-		return nil, err
+	if err := m.setMinInSync(ctx, v, q.Replicas); err != nil {
+		return api.Volume{}, err
 	}
-	return showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
+	return showVolume(m.View(ctx), who, v.Config.UUID)
 }
 
 // setMinInSync changes the minimum number of in-sync replicas of a volume.

@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"context"
-	"net/http"
 	"sync"
 	"time"
 
@@ -46,16 +45,14 @@ func (q *queue) enter(ctx context.Context) (leave func(), err error) {
 	}, nil
 }
 
-// QueuedChange is like httpapi.Router.Change, but queues the requests. It is for objects that
-// clients request in bulk: volumes, targets and LUNs. Requests about nodes, fencing and workers
-// never wait in this queue.
-func (m *Admin) QueuedChange(mux *httpapi.Router, pattern string, h httpapi.Handler) {
-	mux.Change(pattern, func(r *http.Request) (any, error) {
-		leave, err := m.queue.enter(r.Context())
+// Queued returns a handler that runs h when the queue of changes of m has a free slot.
+func Queued[Q, R any](m *Admin, h httpapi.Func[Q, R]) httpapi.Func[Q, R] {
+	return func(ctx context.Context, who api.Principal, q Q) (none R, _ error) {
+		leave, err := m.queue.enter(ctx)
 		if err != nil {
-			return nil, err
+			return none, err
 		}
 		defer leave()
-		return h(r)
-	})
+		return h(ctx, who, q)
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
 	"time"
@@ -33,40 +32,41 @@ func (m *Admin) replicaIsBroken(v *storage.Volume, node string) bool {
 // recreateReplica replaces an unusable replica with a new one on the same node, for example after a
 // disk replacement. It removes the old replica first, because a missing backing store is never
 // recreated while the record shows that it holds data.
-func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []placement.StorageNode, node string) (any, error) {
-	if err := m.guardLastData(r, v, node); err != nil {
-		return nil, err
+func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *storage.Volume,
+	spots []placement.StorageNode, node string, discard bool) (api.Done, error) {
+	if err := m.guardLastData(who, v, node); err != nil {
+		return api.Done{}, err
 	}
-	if err := m.guardSnapshots(r, v, node); err != nil {
-		return nil, err
+	if err := m.guardSnapshots(who, v, node, discard); err != nil {
+		return api.Done{}, err
 	}
 	if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Node == node && s.Online }) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node list",
 			"node %s is not online, and no other storage node can take its replica of volume %s", node, v.Name)
 	}
 	if err := placement.TooLarge(spots, []string{node}, v.Config.Size); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	if err := m.probeDisk(r.Context(), node); err != nil {
-		return nil, api.Errorf(api.CodeRefused, "replace that disk, then repeat the command",
+	if err := m.probeDisk(ctx, node); err != nil {
+		return api.Done{}, api.Errorf(api.CodeRefused, "replace that disk, then repeat the command",
 			"no other storage node can take the replica of volume %s, and a test write to the disk of %s failed: %s",
 			v.Name, node, api.AsError(err).Message)
 	}
 
-	if _, err := m.Erase(r.Context(),
+	if _, err := m.Erase(ctx,
 		erasure.Replica(erasure.Requested, v, node, uuid.NewString(), "it is unusable, and a user has it recreated")); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), eraseTime)
+	limited, cancel := context.WithTimeout(ctx, eraseTime)
 	defer cancel()
 	again := "clusteradm volume replica add " + v.Name + " " + node
-	if !m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
-		return nil, api.Errorf(api.CodeTimeout, again, "node %s has not erased its old replica of volume %s yet", node, v.Name)
+	if !m.awaitVolume(limited, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
+		return api.Done{}, api.Errorf(api.CodeTimeout, again, "node %s has not erased its old replica of volume %s yet", node, v.Name)
 	}
-	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node,
+	res, err := m.Apply(ctx, storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node,
 		Replaces: placement.ReplacedBy(v, node)})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	m.Event("replica.remade", fmt.Sprintf("the replica of volume %s on %s is being recreated", v.Name, node),
 		map[string]any{"volume": v.Name, "node": node})
@@ -92,9 +92,11 @@ func (m *Admin) probeDisk(ctx context.Context, node string) error {
 	return err
 }
 
-func (m *Admin) diskProbeHandler(*http.Request) (any, error) {
+var routeDiskProbe = httpapi.NodeRoute[api.None, api.Done]("POST", PathDiskProbe, api.ForMembers)
+
+func (m *Admin) diskProbeHandler(context.Context, api.Principal, api.None) (api.Done, error) {
 	if err := m.testVolumeDir(); err != nil {
-		return nil, api.Errorf(api.CodeRefused, "", "%v", err)
+		return api.Done{}, api.Errorf(api.CodeRefused, "", "%v", err)
 	}
 	return api.Done{APIVersion: api.Version, Message: "the disk is writable"}, nil
 }

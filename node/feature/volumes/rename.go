@@ -1,9 +1,9 @@
 package volumes
 
 import (
+	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -13,20 +13,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m *Admin) volumeRename(r *http.Request, v *storage.Volume, q api.VolumeRename) (any, error) {
-	ctx, who := r.Context(), principalOf(r)
+func (m *Admin) volumeRename(ctx context.Context, who api.Principal, v *storage.Volume,
+	q api.VolumeRename) (api.Volume, error) {
 	c := storage.VolumeRename{UUID: v.Config.UUID, From: v.Name, To: q.To}
 	p := m.View(ctx)
 	if c.To == c.From {
 		return showVolume(p, who, c.UUID)
 	}
 	if err := localnode.RequireFormat(p.Format, storage.FormatWithRename, "renaming a volume"); err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 	var refusal error
 	m.Cluster().Read(func(view machines.View) { refusal = view.Storage.PrecheckRename(v, c.To) })
 	if refusal != nil {
-		return nil, refusal
+		return api.Volume{}, refusal
 	}
 	// An old storage worker would report the new name to hosts as part of the SCSI product ID.
 	nodes := v.Config.Members()
@@ -34,12 +34,12 @@ func (m *Admin) volumeRename(r *http.Request, v *storage.Volume, q api.VolumeRen
 		nodes = slices.Sorted(maps.Keys(p.Members.Members))
 	}
 	if err := status.RequireWorkers(&p, nodes, storage.FormatWithRename, "rename volume "+v.Name); err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
 		return checkNameOf(s, who, c.UUID, c.To, v.Owner, "clusteradm volume rename "+v.Name+" NAME")
 	}); err != nil {
-		return nil, err
+		return api.Volume{}, err
 	}
 	m.Event("volume.renamed", fmt.Sprintf("volume %s was renamed to %s", c.From, c.To),
 		map[string]any{"volume": c.To, "from": c.From, "uuid": c.UUID})

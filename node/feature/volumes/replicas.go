@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -37,47 +36,42 @@ const (
 
 // replicaRoutes registers the handlers for replicated volumes.
 func (m *Admin) replicaRoutes(mux *httpapi.Router) {
-	for p, h := range map[string]func(*http.Request) (any, error){
-		"POST " + api.PathVolumes + "/{name}/handover":          ofVolume(m, m.volumeHandover),
-		"POST " + api.PathVolumes + "/{name}/replicas":          ofVolume(m, m.replicaAdd),
-		"DELETE " + api.PathVolumes + "/{name}/replicas/{node}": m.replicaRemove,
-		"POST " + api.PathVolumes + "/{name}/resize":            ofVolume(m, m.volumeResize),
-		"POST " + api.PathVolumes + "/{name}/limit":             ofVolume(m, m.volumeLimit),
-		"POST " + api.PathVolumes + "/{name}/cache":             ofVolume(m, m.volumeCache),
-		"POST " + api.PathVolumes + "/{name}/reserve":           ofVolume(m, m.volumeReserve),
-		"POST " + api.PathVolumes + "/{name}/min-in-sync":       ofVolume(m, m.volumeMinInSync),
-		"POST " + api.PathVolumes + "/{name}/force":             ofVolume(m, m.volumeForce),
-		"POST " + api.PathVolumes + "/{name}/verify":            ofVolume(m, m.volumeVerify),
-		"POST " + api.PathVolumes + "/{name}/scrub":             ofVolume(m, m.volumeScrub),
-		"POST " + PathDrain:                                     m.DrainHandler,
-	} {
-		mux.Handle(p, mux.OnLeader(false, httpapi.Handler(h)))
-	}
+	httpapi.Change(mux, api.RouteHandOverVolume, ofVolume(m, m.volumeHandover))
+	httpapi.Change(mux, api.RouteAddReplica, m.addReplica)
+	httpapi.Change(mux, api.RouteRemoveReplica, m.replicaRemove)
+	httpapi.Change(mux, api.RouteResizeVolume, ofVolume(m, m.volumeResize))
+	httpapi.Change(mux, api.RouteLimitVolume, ofVolume(m, m.volumeLimit))
+	httpapi.Change(mux, api.RouteSetVolumeCache, ofVolume(m, m.volumeCache))
+	httpapi.Change(mux, api.RouteReserveVolume, ofVolume(m, m.volumeReserve))
+	httpapi.Change(mux, api.RouteSetMinInSync, ofVolume(m, m.volumeMinInSync))
+	httpapi.Change(mux, api.RouteForcePromote, ofVolume(m, m.volumeForce))
+	httpapi.Change(mux, api.RouteVerifyVolume, ofVolume(m, m.volumeVerify))
+	httpapi.Change(mux, api.RouteScrubVolume, ofVolume(m, m.volumeScrub))
+	httpapi.Change(mux, routeDrain, m.DrainHandler)
 	// These routes are handled locally and are not forwarded to the leader.
-	mux.Handle("POST "+PathStoreProbe, httpapi.Handler(m.storeProbeHandler))
-	mux.Handle("POST "+PathDiskProbe, httpapi.Handler(m.diskProbeHandler))
-	mux.Handle("POST "+PathScrub, httpapi.Handler(m.scrubHandler))
+	httpapi.Direct(mux, routeStoreProbe, m.storeProbeHandler)
+	httpapi.Direct(mux, routeDiskProbe, m.diskProbeHandler)
+	httpapi.Direct(mux, routeScrub, m.scrubHandler)
 }
 
-// volumeOf returns the record of the volume that the path of a request names.
-func (m *Admin) volumeOf(r *http.Request) (storage.Volume, error) {
-	return m.findVolume(principalOf(r), r.PathValue("name"))
-}
-
-// ofVolume returns a handler that calls h with the decoded request body and the record of the
-// volume named in the path.
-func ofVolume[Q any](m *Admin, h func(r *http.Request, v *storage.Volume, q Q) (any, error)) func(*http.Request) (any, error) {
-	return func(r *http.Request) (any, error) {
-		q, err := httpapi.Decode[Q](r)
+// ofVolume returns a handler that calls h with the volume that the path of the request names.
+func ofVolume[B, R any](m *Admin,
+	h func(ctx context.Context, who api.Principal, v *storage.Volume, q B) (R, error)) httpapi.Func[api.Named[B], R] {
+	return func(ctx context.Context, who api.Principal, req api.Named[B]) (none R, _ error) {
+		v, err := m.findVolume(who, req.Name)
 		if err != nil {
-			return nil, err
+			return none, err
 		}
-		v, err := m.volumeOf(r)
-		if err != nil {
-			return nil, err
-		}
-		return h(r, &v, q)
+		return h(ctx, who, &v, req.Body)
 	}
+}
+
+func (m *Admin) addReplica(ctx context.Context, who api.Principal, req api.ReplicaAddition) (api.Done, error) {
+	v, err := m.findVolume(who, req.Name)
+	if err != nil {
+		return api.Done{}, err
+	}
+	return m.replicaAdd(ctx, who, &v, req.Body, req.DiscardSnapshots)
 }
 
 // awaitVolume waits until ok returns true for the volume's record. It returns false if the volume
@@ -103,10 +97,11 @@ func (m *Admin) awaitVolume(ctx context.Context, id string, ok func(v *storage.V
 	}
 }
 
-func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd) (any, error) {
+func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Volume, q api.ReplicaAdd,
+	discard bool) (api.Done, error) {
 	spots, _ := m.Lead.StorageNodes()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces,
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces,
 			"node %s has no replica of volume %s", q.Replaces, v.Name)
 	}
 	if by := v.Replacing[q.Replaces]; by != "" {
@@ -118,29 +113,29 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		}
 		switch {
 		case works && (q.Node == "" || q.Node == by):
-			return api.Done{APIVersion: api.Version, Index: v.Changed, Message: text}, m.approveReplacement(r.Context(), v, q.Replaces)
+			return api.Done{APIVersion: api.Version, Index: v.Changed, Message: text}, m.approveReplacement(ctx, v, q.Replaces)
 		case q.Node == by || unfinishedReplacement(v, by) == "":
-			return nil, api.Errorf(api.CodeConflict, "clusteradm volume replica remove "+v.Name+" "+by,
+			return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm volume replica remove "+v.Name+" "+by,
 				"%s; remove that replica first, and then repeat this command", text)
 		}
 		q.Replaces = by // the unfinished replica moves to another node
 	}
 	if w := m.Lead.ErasureGate().Dispute(v); w != nil {
-		return nil, api.Errorf(api.CodeRefused, w.Next,
+		return api.Done{}, api.Errorf(api.CodeRefused, w.Next,
 			"add a replica of volume %s: %s; a copy of the wrong replica would outvote the correct one", v.Name, w.Cause)
 	}
 	if q.Node != "" && q.Node == q.Replaces && m.replicaIsBroken(v, q.Node) {
-		return m.recreateReplica(r, v, spots, q.Node)
+		return m.recreateReplica(ctx, who, v, spots, q.Node, discard)
 	}
 	if q.Node == "" {
-		node, err := placement.ChooseAnother(m.withoutOldWorkers(r.Context(), v, m.Lead.Paths().ForReplica(v, spots)), v, q.Replaces)
+		node, err := placement.ChooseAnother(m.withoutOldWorkers(ctx, v, m.Lead.Paths().ForReplica(v, spots)), v, q.Replaces)
 		switch {
 		case err != nil && q.Replaces != "" && m.replicaIsBroken(v, q.Replaces):
-			return m.recreateReplica(r, v, spots, q.Replaces)
+			return m.recreateReplica(ctx, who, v, spots, q.Replaces, discard)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
-			return nil, err // the online nodes have no space for the replica
+			return api.Done{}, err // the online nodes have no space for the replica
 		case err != nil:
-			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+			return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node list",
 				"no node is available for another replica of volume %s: "+
 					"every online storage node already has one or is still erasing one; add a storage node, "+
 					"or remove a replica instead of replacing it", v.Name).
@@ -149,33 +144,33 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		q.Node = node
 	}
 	if err := cmp.Or(placement.TooLarge(spots, []string{q.Node}, v.Config.Size), placement.RefuseEvacuating(spots, q.Node),
-		checkReplicaAdd(v, q), m.refuseOldReplica(r.Context(), v, q.Node),
+		checkReplicaAdd(v, q), m.refuseOldReplica(ctx, v, q.Node),
 		placement.RefuseUnreservable(spots, v, q.Node)); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if old := unfinishedReplacement(v, q.Replaces); old != "" {
 		if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Node == q.Node }) ||
 			v.Dropped[q.Node] != 0 {
-			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+			return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node list",
 				"node %s is not an active storage node, or is still erasing a replica of volume %s", q.Node, v.Name)
 		}
-		if err := m.guardLastData(r, v, q.Replaces); err != nil {
-			return nil, err
+		if err := m.guardLastData(who, v, q.Replaces); err != nil {
+			return api.Done{}, err
 		}
 		// The unfinished replica has no complete data, so the new replica takes over its task.
 		remove := erasure.Replica(erasure.Requested, v, q.Replaces, uuid.NewString(), "it was unfinished, and a user has moved it")
-		if _, err := m.Erase(r.Context(), remove.IfUnchanged(m.Format())); err != nil {
-			return nil, err
+		if _, err := m.Erase(ctx, remove.IfUnchanged(m.Format())); err != nil {
+			return api.Done{}, err
 		}
 		q.Replaces = old
 	}
-	if err := m.approveReplacement(r.Context(), v, q.Replaces); err != nil {
-		return nil, err
+	if err := m.approveReplacement(ctx, v, q.Replaces); err != nil {
+		return api.Done{}, err
 	}
-	res, err := m.Apply(r.Context(),
+	res, err := m.Apply(ctx,
 		storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Node, Replaces: q.Replaces})
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	text := fmt.Sprintf("adding a replica on %s to volume %s; to follow the progress, run clusteradm volume status %s",
 		q.Node, v.Name, v.Name)
@@ -220,61 +215,61 @@ func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	return nil
 }
 
-func (m *Admin) replicaRemove(r *http.Request) (any, error) {
-	v, err := m.volumeOf(r)
+func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.ReplicaRemove) (api.Done, error) {
+	v, err := m.findVolume(who, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
-	if err := m.guardLastData(r, &v, r.PathValue("node")); err != nil {
-		return nil, err
+	if err := m.guardLastData(who, &v, req.Node); err != nil {
+		return api.Done{}, err
 	}
-	if err := m.guardSnapshots(r, &v, r.PathValue("node")); err != nil {
-		return nil, err
+	if err := m.guardSnapshots(who, &v, req.Node, req.DiscardSnapshots); err != nil {
+		return api.Done{}, err
 	}
-	if err := m.refuseAwaited(r.Context(), &v, r.PathValue("node")); err != nil {
-		return nil, err
+	if err := m.refuseAwaited(ctx, &v, req.Node); err != nil {
+		return api.Done{}, err
 	}
-	if err := m.Lead.Paths().RefuseLastPath(&v, r.PathValue("node")); err != nil {
-		return nil, err
+	if err := m.Lead.Paths().RefuseLastPath(&v, req.Node); err != nil {
+		return api.Done{}, err
 	}
-	res, err := m.Erase(r.Context(), erasure.Replica(erasure.Requested, &v, r.PathValue("node"), uuid.NewString(), erasure.ByUser))
+	res, err := m.Erase(ctx, erasure.Replica(erasure.Requested, &v, req.Node, uuid.NewString(), erasure.ByUser))
 	return httpapi.Done(res, err, fmt.Sprintf("the replica of volume %s on %s was removed, and its data will be erased",
-		v.Name, r.PathValue("node")))
+		v.Name, req.Node))
 }
 
-func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForce) (any, error) {
+func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Volume, q api.VolumeForce) (api.Done, error) {
 	switch {
 	case q.Node == "":
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name,
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name,
 			"force-promote: node is missing; specify the node whose replica to promote")
 	case q.Confirm != v.Name:
-		return nil, api.Errorf(api.CodeRefused, "clusteradm volume force-promote "+v.Name+" --node "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm volume force-promote "+v.Name+" --node "+q.Node,
 			"force-promote: confirm by typing the name of the volume; "+
 				"writes that the replica on %s is missing will be lost permanently to this volume", q.Node)
 	case q.Operator == "":
-		return nil, api.Errorf(api.CodeUsage, "", "force-promote: operator is missing; the cluster records who requested this")
+		return api.Done{}, api.Errorf(api.CodeUsage, "", "force-promote: operator is missing; the cluster records who requested this")
 	case q.Reason == "":
 		q.Reason = "no other replica will return"
 	}
 	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // otherwise VolumeForce below refuses the request
 	if asSeen {
-		found, err := m.recordUnrecorded(r.Context(), v, q.Node)
+		found, err := m.recordUnrecorded(ctx, v, q.Node)
 		if err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		if found != nil { // no recorded replica runs, so there is none to wait for or to compare with
-			q.Epoch, asSeen = m.IsolateReplica(r.Context(), found, q.Node).Config.Epoch, false
+			q.Epoch, asSeen = m.IsolateReplica(ctx, found, q.Node).Config.Epoch, false
 		}
 	}
 	if asSeen {
-		p := m.View(r.Context())
+		p := m.View(ctx)
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
 		if err := status.RefuseUnreported(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
-		nv, done, err := m.resumeWithSurvivors(r.Context(), v, q.Node, giveUp)
+		nv, done, err := m.resumeWithSurvivors(ctx, v, q.Node, giveUp)
 		if err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 		if done != "" {
 			m.Log.Warn("replicas discarded by force-promote", zap.String("volume", v.Name),
@@ -283,25 +278,25 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 				map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
 			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
 		}
-		p = m.View(r.Context())
+		p = m.View(ctx)
 		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
-		q.Epoch = m.IsolateReplica(r.Context(), nv, q.Node).Config.Epoch
+		q.Epoch = m.IsolateReplica(ctx, nv, q.Node).Config.Epoch
 	}
 	c := storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node,
-		Lineage: m.ForcedLineage(r.Context(), v, q.Node, false), Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()}
+		Lineage: m.ForcedLineage(ctx, v, q.Node, false), Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()}
 	if !q.Force {
-		if err := m.guardPromotion(r.Context(), &c); err != nil {
-			return nil, explainPromotion(err, q.Node)
+		if err := m.guardPromotion(ctx, &c); err != nil {
+			return api.Done{}, explainPromotion(err, q.Node)
 		}
 	}
-	if err := m.rebuildForPromotion(r.Context(), &c); err != nil {
-		return nil, err
+	if err := m.rebuildForPromotion(ctx, &c); err != nil {
+		return api.Done{}, err
 	}
-	res, err := m.Apply(r.Context(), c)
+	res, err := m.Apply(ctx, c)
 	if err != nil {
-		return nil, explainPromotion(err, q.Node)
+		return api.Done{}, explainPromotion(err, q.Node)
 	}
 	m.Log.Warn("replica force-promoted", zap.String("volume", v.Name), zap.String("copy", q.Node),
 		zap.String("operator", q.Operator), zap.String("reason", q.Reason))

@@ -3,8 +3,6 @@ package volumes
 import (
 	"context"
 	"maps"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"testing"
 	"time"
@@ -50,8 +48,7 @@ func TestReplaceAReplicaThatIsBeingReplaced(t *testing.T) {
 			View: func(context.Context) status.View { return status.View{} }}}
 
 		_, vols := m.Lead.StorageNodes()
-		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", http.NoBody)
-		if _, err := m.replicaAdd(r, vols[id], api.ReplicaAdd{Node: c.node, Replaces: "n1"}); err != nil {
+		if _, err := m.replicaAdd(t.Context(), api.Principal{}, vols[id], api.ReplicaAdd{Node: c.node, Replaces: "n1"}, false); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		_, vols = m.Lead.StorageNodes()

@@ -3,7 +3,6 @@ package volumes
 import (
 	"cmp"
 	"context"
-	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -13,26 +12,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-func (m *Admin) volumeReserve(r *http.Request, v *storage.Volume, q api.VolumeReserve) (any, error) {
+func (m *Admin) volumeReserve(ctx context.Context, who api.Principal, v *storage.Volume,
+	q api.VolumeReserve) (api.Volume, error) {
 	var size int64
 	if q.Reserved {
 		size = max(v.Config.Size, v.Config.Want)
 	}
-	if err := m.reserve(r.Context(), v.Config.UUID, size); err != nil {
-		return nil, err
+	if err := m.reserve(ctx, v.Config.UUID, size); err != nil {
+		return api.Volume{}, err
 	}
-	return showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
+	return showVolume(m.View(ctx), who, v.Config.UUID)
 }
 
 // ReserveByDefault reserves the space of the volume that a request ID has created, unless that was
 // already decided. It returns a warning if the volume stays thin-provisioned.
-func (m *Admin) ReserveByDefault(r *http.Request, requestID string) (warning string) {
+func (m *Admin) ReserveByDefault(ctx context.Context, requestID string) (warning string) {
 	s := m.Storage()
 	v := s.Volumes[s.MadeBy(requestID)]
 	if v == nil || v.Reserve.Index != 0 {
 		return ""
 	}
-	err := m.reserve(r.Context(), v.Config.UUID, v.Config.Size)
+	err := m.reserve(ctx, v.Config.UUID, v.Config.Size)
 	if err == nil {
 		return ""
 	}

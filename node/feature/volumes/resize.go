@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -18,45 +17,46 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeResize) (any, error) {
-	if err := m.checkResize(r, v, &q.Size); err != nil {
-		return nil, err
+func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.Volume,
+	q api.VolumeResize) (api.Volume, error) {
+	if err := m.checkResize(ctx, v, &q.Size); err != nil {
+		return api.Volume{}, err
 	}
 	// The replicas allocate the new space first, so that a refusal leaves the volume as it was.
 	reserves := v.IsReserved() && q.Size != v.Reserve.Bytes
 	if reserves {
-		if err := m.reserve(r.Context(), v.Config.UUID, q.Size); err != nil {
-			return nil, err
+		if err := m.reserve(ctx, v.Config.UUID, q.Size); err != nil {
+			return api.Volume{}, err
 		}
 	}
-	if _, err := m.Apply(r.Context(), storage.VolumeResize{UUID: v.Config.UUID, Size: q.Size}); err != nil {
+	if _, err := m.Apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: q.Size}); err != nil {
 		if reserves {
-			_ = m.reserve(r.Context(), v.Config.UUID, v.Reserve.Bytes) // otherwise the next resize frees the space
+			_ = m.reserve(ctx, v.Config.UUID, v.Reserve.Bytes) // otherwise the next resize frees the space
 		}
-		return nil, err
+		return api.Volume{}, err
 	}
 
 	var now storage.Volume
-	there := m.awaitVolume(r.Context(), v.Config.UUID, func(x *storage.Volume) bool {
+	there := m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
 		now = *x
 		return x.Config.Size >= q.Size || x.Config.Want != q.Size
 	})
 	switch {
 	case !there:
-		return nil, api.Errorf(api.CodeTimeout,
+		return api.Volume{}, api.Errorf(api.CodeTimeout,
 			fmt.Sprintf("clusteradm volume status %s; to cancel the resize, run clusteradm volume resize %s --size %d",
 				v.Name, v.Name, v.Config.Size),
 			"volume %s is being resized to %s, but not all in-sync replicas have grown yet", v.Name, status.Bytes(q.Size))
 	case now.Config.Size < q.Size:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name,
+		return api.Volume{}, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name,
 			"resize volume %s: a concurrent request set a different size", v.Name)
 	}
-	m.Settle(r.Context(), now.Changed) // the new size must be visible when the client gets the response
+	m.Settle(ctx, now.Changed) // the new size must be visible when the client gets the response
 	if now.Config.Size != v.Config.Size {
 		m.Event("volume.resized", fmt.Sprintf("volume %s was resized to %d bytes from %d bytes", v.Name, q.Size,
 			v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
 	}
-	a, err := showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
+	a, err := showVolume(m.View(ctx), who, v.Config.UUID)
 	a.Warning = m.thinWarning(&a, v.Config.Size)
 	return a, err
 }
@@ -64,7 +64,7 @@ func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeRes
 // checkResize returns an error if the volume's backing stores cannot have the requested size. If
 // *size is 0 and the volume is on a user-specified backing store, it sets *size to the size of that
 // store.
-func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) error {
+func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64) error {
 	if *size == 0 && v.Store == "" {
 		return api.Errorf(api.CodeUsage, "clusteradm volume resize "+v.Name+" --size 2GiB", "volume resize: --size is missing")
 	}
@@ -83,7 +83,7 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 		case *size == v.Config.Size:
 			return nil
 		}
-		if err := m.refuseSegments(r.Context(), v, *size); err != nil {
+		if err := m.refuseSegments(ctx, v, *size); err != nil {
 			return err
 		}
 		spots, _ := m.Lead.StorageNodes()
@@ -93,7 +93,7 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 	if active, _ := m.Cluster().Formats(nil); active < 2 {
 		return nil // the state machine refuses the resize
 	}
-	got, err := m.probeOn(r.Context(), v.Config.Primary,
+	got, err := m.probeOn(ctx, v.Config.Primary,
 		StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 			status.Bytes(has), has, status.Bytes(*size), v.Name).
 			WithReason(api.ReasonTooLarge)
 	}
-	return m.refuseSegments(r.Context(), v, *size)
+	return m.refuseSegments(ctx, v, *size)
 }
 
 // refuseSegments refuses to extend a checksum file by segments while an older version may have to

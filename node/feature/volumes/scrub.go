@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -19,47 +18,47 @@ import (
 // volumeScrub makes the primary verify the whole volume against its checksums. If several replicas
 // are in sync, it compares them instead. The comparison verifies the checksums of each replica as
 // it reads, and repairs damaged blocks from another replica.
-func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
+func (m *Admin) volumeScrub(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeScrub) (api.Done, error) {
 	switch {
 	case q.Accept != "":
-		return m.acceptUnverified(r, v, q)
+		return m.acceptUnverified(ctx, who, v, q)
 	case q.From != "":
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From,
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From,
 			"a scrub does not accept --from, because the checksums identify the damaged replica")
 	case !v.Integrity && len(v.Config.ISR) > 1:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name,
+		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name,
 			"cannot scrub volume %s: it was created without checksums (--integrity), "+
 				"so its replicas can only be compared with each other", v.Name)
 	case !v.Integrity:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
+		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
 			"cannot scrub volume %s: it has no checksums, "+
 				"which can be enabled only when a volume is created (--integrity)", v.Name)
 	case len(v.Config.ISR) > 1:
-		return m.volumeVerify(r, v, q)
+		return m.volumeVerify(ctx, who, v, q)
 	}
-	return m.controlScrub(r.Context(), v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", "clusteradm volume show "+v.Name)
+	return m.controlScrub(ctx, v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", "clusteradm volume show "+v.Name)
 }
 
 // volumeVerify starts or stops a comparison of a volume's in-sync replicas. If q.From is set, the
 // replica on that node is authoritative.
-func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
+func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeScrub) (api.Done, error) {
 	if q.Accept != "" {
-		return m.acceptUnverified(r, v, q)
+		return m.acceptUnverified(ctx, who, v, q)
 	}
 	if q.From != "" {
-		if err := requireAdmin(principalOf(r), "overwrite replicas with the one on "+q.From); err != nil {
-			return nil, err
+		if err := requireAdmin(who, "overwrite replicas with the one on "+q.From); err != nil {
+			return api.Done{}, err
 		}
 	}
 	show := "clusteradm volume status " + v.Name
 	switch {
 	case len(v.Config.ISR) < 2:
-		return nil, api.Errorf(api.CodeConflict, show,
+		return api.Done{}, api.Errorf(api.CodeConflict, show,
 			"cannot compare the replicas of volume %s: only one replica is in sync", v.Name)
 	case q.From != "" && q.Stop:
-		return nil, api.Errorf(api.CodeUsage, "", "--stop and --from cannot be combined")
+		return api.Done{}, api.Errorf(api.CodeUsage, "", "--stop and --from cannot be combined")
 	case q.From != "" && !v.Config.InSync(q.From):
-		return nil, api.Errorf(api.CodeConflict, show,
+		return api.Done{}, api.Errorf(api.CodeConflict, show,
 			"node %s has no in-sync replica of volume %s; in-sync replicas: %s", q.From, v.Name,
 			strings.Join(v.Config.ISR, ", "))
 	}
@@ -67,19 +66,18 @@ func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScr
 	var losers []string
 	if q.From != "" && q.Rate >= 0 {
 		var err error
-		if v, losers, err = m.setLosersAside(r, v, q.From); err != nil {
-			return nil, err
+		if v, losers, err = m.setLosersAside(ctx, who, v, q.From); err != nil {
+			return api.Done{}, err
 		}
 	}
 	// After the losers have left, the comparison only ends the recorded difference.
-	res, err := m.controlScrub(r.Context(), v, s, "replica comparison", show)
-	if done, ok := res.(api.Done); ok && len(losers) > 0 {
+	done, err := m.controlScrub(ctx, v, s, "replica comparison", show)
+	if err == nil && len(losers) > 0 {
 		done.Message += fmt.Sprintf("; the replica on %s was set aside and is being rebuilt from %s; "+
 			"to list it, run clusteradm volume adopt",
 			strings.Join(losers, " and on "), q.From)
-		return done, err
 	}
-	return res, err
+	return done, err
 }
 
 // comparedText returns the message of the event that is emitted when a comparison ends.
@@ -99,9 +97,9 @@ func comparedText(name string, v *replica.Verify) string {
 // controlScrub requests that the primary's worker start or stop a scrub or comparison, and returns
 // once the worker has done so. In messages, what is the name of the operation, and show is the
 // command that displays its progress.
-func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (any, error) {
+func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (api.Done, error) {
 	if err := m.runScrub(ctx, v, s, what, show, false); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	text := fmt.Sprintf("the %s of volume %s has started; to follow the progress, run %s", what, v.Name, show)
 	if s.Stop {
@@ -189,11 +187,9 @@ func (m *Admin) sendScrub(ctx context.Context, node string, s ipc.Scrub) error {
 	return err
 }
 
-func (m *Admin) scrubHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[ipc.Scrub](r)
-	if err != nil {
-		return nil, err
-	}
+var routeScrub = httpapi.NodeRoute[ipc.Scrub, api.Done]("POST", PathScrub, api.ForMembers)
+
+func (m *Admin) scrubHandler(_ context.Context, _ api.Principal, q ipc.Scrub) (api.Done, error) {
 	return api.Done{APIVersion: api.Version}, m.scrub(q)
 }
 

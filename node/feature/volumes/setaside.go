@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -27,22 +26,18 @@ const pathSetAside = "/v1/cluster/set-aside"
 // formatWithSetAside is the first cluster format in which every node can set a replica aside on request.
 const formatWithSetAside = 4
 
+var routeSetAside = httpapi.NodeRoute[ipc.SetAsideRequest, ipc.SetAsideReply]("POST", pathSetAside, api.ForMembers)
+
 // setAsideFeature returns the routes and the status entries of set-aside replicas. The cluster state
 // does not record them, because another rollback could discard that record.
 func (m *Admin) setAsideFeature() feature.Feature {
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
-			m.QueuedChange(mux, "DELETE "+api.PathLost+"/{name}", m.volumeDiscard)
-			mux.Handle("POST "+pathSetAside, httpapi.Handler(func(r *http.Request) (any, error) {
-				q, err := httpapi.Decode[ipc.SetAsideRequest](r)
-				if err != nil {
-					return nil, err
-				}
-				return m.querySetAside(r.Context(), q)
-			}))
+			httpapi.Change(mux, api.RouteDiscardLostVolume, Queued(m, m.volumeDiscard))
+			httpapi.Direct(mux, routeSetAside, func(ctx context.Context, _ api.Principal, q ipc.SetAsideRequest) (ipc.SetAsideReply, error) {
+				return m.querySetAside(ctx, q)
+			})
 		},
-		NodeRoutes: []api.Route{
-			{Method: "POST", Path: pathSetAside, Who: api.ForMembers, In: ipc.SetAsideRequest{}, Out: ipc.SetAsideReply{}}},
 		Problems: status.SetAsideProblems,
 	}
 }
@@ -131,23 +126,23 @@ func (m *Admin) releaseSetAside(ctx context.Context, name, as string) (string, e
 }
 
 // volumeDiscard erases a set-aside replica.
-func (m *Admin) volumeDiscard(r *http.Request) (any, error) {
-	unlock, err := m.adopting.lock(r.Context())
+func (m *Admin) volumeDiscard(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
+	unlock, err := m.adopting.lock(ctx)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	defer unlock()
-	s, err := m.findSetAside(r.Context(), r.PathValue("name"))
+	s, err := m.findSetAside(ctx, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if s == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume adopt",
-			"set-aside replica %q not found on any node that responded", r.PathValue("name"))
+		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm volume adopt",
+			"set-aside replica %q not found on any node that responded", req.Name)
 	}
 	node := s.Replicas[0]
-	if _, err := m.requestSetAside(r.Context(), node, ipc.SetAsideDiscard, s.UUID); err != nil {
-		return nil, err
+	if _, err := m.requestSetAside(ctx, node, ipc.SetAsideDiscard, s.UUID); err != nil {
+		return api.Done{}, err
 	}
 	text := fmt.Sprintf("the set-aside replica of volume %s on %s was erased", s.Name, node)
 	m.Event("replica.discarded", text, map[string]any{"volume": s.Name, "node": node, "uuid": s.UUID})
@@ -174,28 +169,29 @@ const loserTimeout = 20 * time.Second
 
 // setLosersAside sets all in-sync replicas but the one on winner aside, if the replicas are known to
 // differ. It returns the current record and the nodes of those replicas.
-func (m *Admin) setLosersAside(r *http.Request, v *storage.Volume, winner string) (*storage.Volume, []string, error) {
-	p, id, show := m.View(r.Context()), v.Config.UUID, "clusteradm volume status "+v.Name
+func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storage.Volume,
+	winner string) (*storage.Volume, []string, error) {
+	p, id, show := m.View(ctx), v.Config.UUID, "clusteradm volume status "+v.Name
 	if m.Format() < formatWithSetAside || status.DifferenceOf(&p, v).Bytes == 0 {
 		return v, nil, nil
 	}
 	if x := p.Leases[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
 		return nil, nil, api.Errorf(api.CodeConflict, show, "a replica comparison of volume %s is already running", v.Name)
 	}
-	if err := m.refuseOldWorkers(r.Context(), v, "choose between the replicas of", formatWithSetAside); err != nil {
+	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", formatWithSetAside); err != nil {
 		return nil, nil, err
 	}
 	if v.Config.Primary != winner || v.Config.Preferred != "" && v.Config.Preferred != winner {
-		if err := cmp.Or(m.refuseStuck(r.Context(), v), m.refuseDrained(v, winner)); err != nil {
+		if err := cmp.Or(m.refuseStuck(ctx, v), m.refuseDrained(v, winner)); err != nil {
 			return nil, nil, err
 		}
 		// A host without a path to the winner gets the volume back when its node is in sync again.
-		if _, err := m.handOver(r.Context(), v, api.VolumeHandover{To: winner}, []*storage.Volume{v}); err != nil {
+		if _, err := m.handOver(ctx, v, api.VolumeHandover{To: winner}, []*storage.Volume{v}); err != nil {
 			return nil, nil, err
 		}
 	}
 	losers := slices.DeleteFunc(slices.Clone(v.Config.ISR), func(n string) bool { return n == winner })
-	ctx, cancel := context.WithTimeout(r.Context(), loserTimeout)
+	ctx, cancel := context.WithTimeout(ctx, loserTimeout)
 	defer cancel()
 	for _, node := range losers {
 		before, err := m.requestSetAside(ctx, node, ipc.SetAsideBegin, id)
@@ -212,6 +208,6 @@ func (m *Admin) setLosersAside(r *http.Request, v *storage.Volume, winner string
 			}
 		}
 	}
-	now, err := m.volumeOf(r)
+	now, err := m.findVolume(who, id)
 	return &now, losers, err
 }

@@ -1,8 +1,6 @@
 package volumes
 
 import (
-	"net/http"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -11,9 +9,9 @@ import (
 
 // guardSnapshots refuses to erase the replica on node while it has the last copy of a snapshot,
 // unless an administrator accepts that.
-func (m *Admin) guardSnapshots(r *http.Request, v *storage.Volume, node string) error {
-	if r.URL.Query().Get("discard_snapshots") == "1" {
-		return requireAdmin(principalOf(r), "discard snapshots")
+func (m *Admin) guardSnapshots(who api.Principal, v *storage.Volume, node string, discard bool) error {
+	if discard {
+		return requireAdmin(who, "discard snapshots")
 	}
 	return placement.RefuseLastSnapshotCopy(v, m.Storage().Pins(), node)
 }

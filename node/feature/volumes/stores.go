@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"time"
 
@@ -123,22 +122,20 @@ func (m *Admin) probeOn(ctx context.Context, node string, q StoreProbe) (StorePr
 	return api.Post[StoreProbed](ctx, m.Client(n), PathStoreProbe, q)
 }
 
-func (m *Admin) storeProbeHandler(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[StoreProbe](r)
-	if err != nil {
-		return nil, err
-	}
-	return m.probe(r.Context(), q)
+var routeStoreProbe = httpapi.NodeRoute[StoreProbe, StoreProbed]("POST", PathStoreProbe, api.ForMembers)
+
+func (m *Admin) storeProbeHandler(ctx context.Context, _ api.Principal, q StoreProbe) (StoreProbed, error) {
+	return m.probe(ctx, q)
 }
 
 // probeStore completes a request for a volume on a backing store. It fills in the canonical URL,
 // the size of the store and, as the default node, the node that received the request. It returns
 // the UUID of the logical volume if the store is a shared one.
-func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err error) {
+func (m *Admin) probeStore(ctx context.Context, who api.Principal, q *api.VolumeCreate) (lv string, err error) {
 	if q.Store == "" {
 		return lv, nil
 	}
-	if err := requireAdmin(principalOf(r), "create a volume on a backing store"); err != nil {
+	if err := requireAdmin(who, "create a volume on a backing store"); err != nil {
 		return "", err
 	}
 	u, err := storeurl.Parse(q.Store)
@@ -165,12 +162,12 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 		return lv, nil
 	}
 	if q.Node == "" {
-		if q.Node = r.Header.Get(httpapi.Forwarded); q.Node == "" {
+		if q.Node = httpapi.Forwarder(ctx); q.Node == "" {
 			q.Node = m.Self().Node
 		}
 	}
 	if u.Base().Scheme == storeurl.LVM { // a node other than the requested one may serve a shared LV
-		seen, err := m.probeOn(r.Context(), q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize, Look: true})
+		seen, err := m.probeOn(ctx, q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize, Look: true})
 		if err == nil {
 			lv = seen.LV
 		}
@@ -191,7 +188,7 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 		q.Size = cmp.Or(q.Size, other.Config.Size) // a repeated request
 		return lv, nil
 	}
-	got, err := m.probeOn(r.Context(), q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize})
+	got, err := m.probeOn(ctx, q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize})
 	if err != nil {
 		return "", err
 	}

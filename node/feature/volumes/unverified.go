@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -146,24 +145,25 @@ func unverifiedProblem(volume string, all unverifiedByNode) api.Problem {
 
 // acceptUnverified ends the problem of a volume's unverified blocks with the version that an operator
 // has chosen.
-func (m *Admin) acceptUnverified(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
+func (m *Admin) acceptUnverified(ctx context.Context, who api.Principal, v *storage.Volume,
+	q api.VolumeScrub) (api.Done, error) {
 	if q != (api.VolumeScrub{Accept: q.Accept}) || q.Accept != ipc.AcceptCurrent && q.Accept != ipc.AcceptKept {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume verify --help",
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm volume verify --help",
 			"invalid use of --accept: must be %s or %s, without --from, --rate or --stop", ipc.AcceptCurrent, ipc.AcceptKept)
 	}
-	ctx, id := r.Context(), v.Config.UUID
+	id := v.Config.UUID
 	recorded, _ := unverifiedBlocks.Get(m.Host) // Update reports the error
 	reported := reportedUnverified(m.reports(), v)
 	all := recorded[id].with(reported)
 	if all.keeper() != "" {
-		if err := requireAdmin(principalOf(r), "discard a version of the blocks of volume "+v.Name); err != nil {
-			return nil, err
+		if err := requireAdmin(who, "discard a version of the blocks of volume "+v.Name); err != nil {
+			return api.Done{}, err
 		}
 	}
 	text := "the current blocks of volume " + v.Name + " were accepted"
 	if q.Accept == ipc.AcceptKept {
-		if err := m.checkKeptRestorable(r, v, all, reported); err != nil {
-			return nil, err
+		if err := m.checkKeptRestorable(ctx, v, all, reported); err != nil {
+			return api.Done{}, err
 		}
 		text = "the kept blocks of volume " + v.Name + " were restored, except those that hosts have overwritten since"
 	}
@@ -178,7 +178,7 @@ func (m *Admin) acceptUnverified(r *http.Request, v *storage.Volume, q api.Volum
 		}
 		if done = append(done, node); reported[node].Blocks > 0 {
 			if err := m.clearUnverified(ctx, v, node, s); err != nil {
-				return nil, err
+				return api.Done{}, err
 			}
 		}
 	}
@@ -186,13 +186,13 @@ func (m *Admin) acceptUnverified(r *http.Request, v *storage.Volume, q api.Volum
 		text = "volume " + v.Name + " has no unverified blocks"
 	}
 	if err := m.forgetUnverified(ctx, id, done); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
 }
 
 // checkKeptRestorable returns an error unless the primary has kept blocks and no host uses the volume.
-func (m *Admin) checkKeptRestorable(r *http.Request, v *storage.Volume, all, reported unverifiedByNode) error {
+func (m *Admin) checkKeptRestorable(ctx context.Context, v *storage.Volume, all, reported unverifiedByNode) error {
 	switch node := reported.keeper(); {
 	case all.keeper() == "":
 		return api.Errorf(api.CodeConflict, "clusteradm status", "volume %s has no kept blocks", v.Name)
@@ -206,7 +206,7 @@ func (m *Admin) checkKeptRestorable(r *http.Request, v *storage.Volume, all, rep
 		return api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
 			"cannot restore the kept blocks of volume %s while it is being loaded or rolled back", v.Name)
 	}
-	host, err := m.loggedInHost(r, v, "restore the kept blocks of volume "+v.Name)
+	host, err := m.loggedInHost(ctx, v, "restore the kept blocks of volume "+v.Name)
 	if err == nil && host != "" {
 		return api.Errorf(api.CodeRefused, "clusteradm session list",
 			"cannot restore the kept blocks of volume %s while %s is logged in to its target", v.Name, host)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -218,31 +217,29 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 	}
 }
 
-func (m *Admin) volumeDelete(r *http.Request) (any, error) {
-	who := principalOf(r)
-	now := !slices.Contains([]string{"", "0", "false"}, r.URL.Query().Get("now"))
-	if now {
+func (m *Admin) volumeDelete(ctx context.Context, who api.Principal, req api.VolumeDelete) (api.Done, error) {
+	if req.Now {
 		if err := requireAdmin(who, "erase a volume immediately"); err != nil {
-			return nil, err
+			return api.Done{}, err
 		}
 	}
-	v, err := m.volumeOf(r)
+	v, err := m.findVolume(who, req.Name)
 	if err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	if err := refuseTenantSnapshots(who, &v); err != nil {
-		return nil, err
+		return api.Done{}, err
 	}
 	id := v.Config.UUID
 	var keep *storage.Keep
-	if !now {
+	if !req.Now {
 		keep = m.keepFor(who)
 	}
 	if err = m.precheck(storage.OpDelete, &v); err == nil {
-		_, err = m.Erase(r.Context(), erasure.Volume(erasure.Requested, &v, keep, erasure.ByUser))
+		_, err = m.Erase(ctx, erasure.Volume(erasure.Requested, &v, keep, erasure.ByUser))
 	}
 	if err != nil {
-		return nil, m.explainInUse(who, &v, err)
+		return api.Done{}, m.explainInUse(who, &v, err)
 	}
 	// Wait until the primary confirms that it has drained the I/O. The record is then removed, and
 	// the replicas are erased or retained.
@@ -256,12 +253,12 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 		}
 		select {
 		case <-next:
-		case <-r.Context().Done():
+		case <-ctx.Done():
 			next := "clusteradm volume show " + v.Name
 			if rec, _ := m.Record(v.Config.Primary); !rec.Active() {
 				next = storage.NextReset(v.Config.Primary)
 			}
-			return nil, api.Errorf(api.CodeTimeout, next,
+			return api.Done{}, api.Errorf(api.CodeTimeout, next,
 				"volume %s is marked for deletion, but cannot be deleted until its primary %s confirms that all I/O "+
 					"has stopped", v.Name, v.Config.Primary)
 		}
@@ -270,13 +267,13 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 
 // volumeRoutes registers the handlers for volumes and their replicas.
 func (m *Admin) volumeRoutes(mux *httpapi.Router) {
-	mux.Read(api.PathVolumes, m.listVolumes)
-	mux.Read(api.PathCapacity, m.capacity)
-	m.QueuedChange(mux, "POST "+api.PathVolumes+"/{name}/labels", ofVolume(m, m.volumeLabels))
-	m.QueuedChange(mux, "POST "+api.PathVolumes+"/{name}/rename", ofVolume(m, m.volumeRename))
-	mux.Read(api.PathVolumes+"/{name}", m.getVolume)
-	m.QueuedChange(mux, "POST "+api.PathVolumes, m.volumeCreate)
-	m.QueuedChange(mux, "DELETE "+api.PathVolumes+"/{name}", m.volumeDelete)
+	httpapi.Read(mux, api.RouteListVolumes, m.listVolumes)
+	httpapi.Read(mux, api.RouteGetCapacity, m.capacity)
+	httpapi.Change(mux, api.RouteLabelVolume, Queued(m, ofVolume(m, m.volumeLabels)))
+	httpapi.Change(mux, api.RouteRenameVolume, Queued(m, ofVolume(m, m.volumeRename)))
+	httpapi.Read(mux, api.RouteGetVolume, m.getVolume)
+	httpapi.Change(mux, api.RouteCreateVolume, Queued(m, m.volumeCreate))
+	httpapi.Change(mux, api.RouteDeleteVolume, Queued(m, m.volumeDelete))
 	m.replicaRoutes(mux)
 	m.deletedRoutes(mux)
 	m.lostRoutes(mux)

@@ -3,7 +3,6 @@ package watch
 import (
 	"context"
 	"crypto/rand"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -27,7 +26,7 @@ const (
 // hub holds the sources and topics of a node, and serves their streams.
 type hub struct {
 	backend   backend
-	authorize func(*http.Request) error
+	authorize func(context.Context) error
 	log       *zap.Logger
 	// nonce is part of each event ID, so that the IDs of other nodes and processes do not match.
 	nonce string
@@ -56,7 +55,7 @@ type subscriber struct {
 	topics []*topic
 }
 
-func newHub(b backend, authorize func(*http.Request) error, log *zap.Logger) *hub {
+func newHub(b backend, authorize func(context.Context) error, log *zap.Logger) *hub {
 	h := &hub{backend: b, authorize: authorize, log: log, nonce: rand.Text(), reads: make(chan struct{}, maxReads),
 		streams: map[chan struct{}]subscriber{}, sources: map[string]*source{}, topics: map[string]*topic{}}
 	h.ctx, h.cancel = context.WithCancel(context.Background())

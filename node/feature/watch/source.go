@@ -33,7 +33,7 @@ const overdueAfter = 8 * time.Second
 // source reads one path for all topics that select from it.
 type source struct {
 	target  string
-	route   api.Route
+	route   *api.Declaration
 	streams map[chan struct{}]bool // guarded by hub.mu
 
 	latest atomic.Pointer[reading]

@@ -1,12 +1,12 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,15 +22,15 @@ const (
 	writeChunk   = 32 << 10
 )
 
-// ServeHTTP streams the topics of a request.
-func (h *hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	topics, resume, err := h.parseRequest(r)
+// serve streams the topics of a request.
+func (h *hub) serve(w http.ResponseWriter, r *http.Request, q api.WatchQuery) {
+	topics, err := h.parseTopics(q.Topics)
 	if err != nil {
 		httpapi.WriteError(w, err)
 		return
 	}
 	wake := make(chan struct{}, 1)
-	subs, err := h.subscribe(httpapi.CallerOf(r).Principal, topics, wake)
+	subs, err := h.subscribe(httpapi.CallerOf(r.Context()).Principal, topics, wake)
 	if err != nil {
 		httpapi.WriteError(w, err)
 		return
@@ -41,41 +41,30 @@ func (h *hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer context.AfterFunc(h.ctx, cancel)()
 
 	s := &stream{hub: h, w: w, subs: subs, name: h.streamName(topics)}
-	s.resume(resume)
+	// A browser that reconnects repeats the URL and adds the header, which is then the newer ID.
+	s.resume(cmp.Or(r.Header.Get("Last-Event-ID"), q.Resume))
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Connection", "close") // the connection keeps its write deadline
 	// An error means that the client is gone or may no longer read, so there is no one to report it to.
-	_ = s.run(ctx, wake, func() error { return h.authorize(r) })
+	_ = s.run(ctx, wake, func() error { return h.authorize(ctx) })
 }
 
-func (h *hub) parseRequest(r *http.Request) (topics []*topic, resume string, err error) {
-	values, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return nil, "", api.Errorf(api.CodeUsage, "", "invalid query: %v", err)
-	}
-	for name, all := range values {
-		if name != "topic" && (name != "resume" || len(all) > 1) {
-			return nil, "", api.Errorf(api.CodeUsage, "", "invalid parameter %.40q: use topic, and resume at most once", name)
-		}
-	}
-	urls := slices.Compact(slices.Sorted(slices.Values(values["topic"])))
-	if len(urls) == 0 || len(urls) > api.MaxWatchTopics {
-		return nil, "", api.Errorf(api.CodeUsage, "", "watch: a stream needs 1 to %d topics, such as ?topic=%s",
+// parseTopics validates the URLs of a stream's topics.
+func (h *hub) parseTopics(urls []string) (topics []*topic, err error) {
+	urls = slices.Compact(slices.Sorted(slices.Values(urls)))
+	if len(urls) > api.MaxWatchTopics {
+		return nil, api.Errorf(api.CodeUsage, "", "watch: a stream needs 1 to %d topics, such as ?topic=%s",
 			api.MaxWatchTopics, api.PathSummary)
 	}
 	for _, text := range urls {
 		t, err := parseTopic(h.backend, text)
 		if err != nil {
-			return nil, "", err
+			return nil, err
 		}
 		topics = append(topics, t)
 	}
-	// A browser that reconnects repeats the URL and adds the header, which is then the newer ID.
-	if resume = r.Header.Get("Last-Event-ID"); resume == "" {
-		resume = values.Get("resume")
-	}
-	return topics, resume, nil
+	return topics, nil
 }
 
 // streamName returns the first part of a stream's event IDs, which identifies the hub and the topics.

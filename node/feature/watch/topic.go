@@ -19,20 +19,11 @@ import (
 type topic struct {
 	url    string // as the client spelled it
 	target string // the path and query of its source
-	route  api.Route
+	route  *api.Declaration
 	query  *listquery.Query // nil for a document
 
 	subscribers int // guarded by hub.mu
 	state       atomic.Pointer[state]
-}
-
-// routeParameters lists what a topic may have in its query in addition to an api.ListQuery. A route
-// would ignore any other parameter, and each variant would be read separately.
-var routeParameters = map[string][]string{
-	api.PathAudit:       {"before", "since", "principal"},
-	api.PathCapacity:    {"replicas", "tenant"},
-	api.PathServicePlan: {"if"},
-	api.PathVolumes:     {"selector", "tenant"},
 }
 
 // parseTopic validates the URL of a topic.
@@ -42,7 +33,7 @@ func parseTopic(b backend, text string) (*topic, error) {
 	}
 	path, query, _ := strings.Cut(text, "?")
 	route, err := b.ReadRoute(path)
-	if err != nil || !route.Watchable() || !strings.HasPrefix(path, "/v1/") || strings.Contains(text, "#") {
+	if err != nil || !strings.HasPrefix(path, "/v1/") || strings.Contains(text, "#") {
 		return nil, invalid("must be the path of a route that %s marks as watchable", api.PathOpenAPI)
 	}
 	values, err := url.ParseQuery(query)
@@ -55,7 +46,8 @@ func parseTopic(b backend, text string) (*topic, error) {
 	}
 	l, isList := httpapi.ListingOf(route.Out)
 	for name := range values {
-		if !slices.Contains(routeParameters[route.Path], name) && (!isList || !slices.Contains(listquery.Parameters, name)) {
+		// The route would ignore an unknown parameter, and each variant would be read separately.
+		if !slices.Contains(httpapi.QueryNames(route), name) {
 			return nil, invalid("the route has no parameter %.40q", name)
 		}
 	}

@@ -22,11 +22,11 @@ import (
 // routes of a class.
 func New(deps feature.Deps, mayCall func(httpapi.Caller, api.Who) error) feature.Feature {
 	c := &cluster{Deps: deps}
-	h := newHub(c, func(r *http.Request) error { return mayCall(httpapi.CallerOf(r), api.ForReaders) }, deps.Log)
+	h := newHub(c, func(ctx context.Context) error { return mayCall(httpapi.CallerOf(ctx), api.ForReaders) }, deps.Log)
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
 			c.Router = mux
-			mux.Handle("GET "+api.PathWatch, h)
+			httpapi.Raw(mux, api.RouteWatch, h.serve)
 		},
 		Loops: feature.Loops(h.run),
 	}
@@ -35,10 +35,10 @@ func New(deps feature.Deps, mayCall func(httpapi.Caller, api.Who) error) feature
 // backend reads the routes of the API.
 type backend interface {
 	// ReadRoute and ReadLocal are as in httpapi.Router.
-	ReadRoute(target string) (api.Route, error)
+	ReadRoute(target string) (*api.Declaration, error)
 	ReadLocal(ctx context.Context, target string) (any, error)
 	// readLeader returns the leader's response, or errNoLeader.
-	readLeader(ctx context.Context, target string, route api.Route) (any, error)
+	readLeader(ctx context.Context, target string, route *api.Declaration) (any, error)
 	// phase changes with the leader and with the membership, which is when a failover may be running.
 	phase() phase
 }
@@ -63,7 +63,7 @@ func (c *cluster) phase() (p phase) {
 	return p
 }
 
-func (c *cluster) readLeader(ctx context.Context, target string, route api.Route) (any, error) {
+func (c *cluster) readLeader(ctx context.Context, target string, route *api.Declaration) (any, error) {
 	_, changed := c.Raft.Leadership()
 	leader, us := c.Leader()
 	if us {

@@ -50,36 +50,43 @@ func newFakeCluster(t testing.TB, names ...string) *fakeCluster {
 	}
 	c.caller.Principal.Role = api.RoleAdmin
 	c.OnLeader = func(_ bool, h http.Handler) http.Handler { return h }
-	c.Missing = func(_ *http.Request, err error) error { return err }
-	read := func(path string, h httpapi.Handler) {
-		c.Read(path, func(r *http.Request) (v any, err error) {
-			c.change(func() { c.reads++; v, err = h(r) })
-			return v, err
-		})
-	}
-	read(api.PathVolumes, func(*http.Request) (any, error) {
+	c.Missing = func(_ context.Context, err error) error { return err }
+	fakeRead(c, api.RouteListVolumes, func(api.VolumeQuery) (api.List[api.Volume], error) {
 		volumes := slices.Clone(c.volumes)
 		for i := range volumes {
 			volumes[i].LeaseLeft = time.Duration(c.reads)
 		}
 		return httpapi.List("VolumeList", api.Status{Index: uint64(c.reads)}, volumes), nil
 	})
-	read(api.PathVolumes+"/{name}", func(r *http.Request) (any, error) {
-		if i := slices.IndexFunc(c.volumes, func(v api.Volume) bool { return v.Name == r.PathValue("name") }); i >= 0 {
+	fakeRead(c, api.RouteGetVolume, func(q api.ByName) (api.Volume, error) {
+		if i := slices.IndexFunc(c.volumes, func(v api.Volume) bool { return v.Name == q.Name }); i >= 0 {
 			return c.volumes[i], nil
 		}
-		return nil, api.Errorf(api.CodeNotFound, "", "not found")
+		return api.Volume{}, api.Errorf(api.CodeNotFound, "", "not found")
 	})
-	read(api.PathLUNs, func(*http.Request) (any, error) { return httpapi.List("LUNList", api.Status{}, c.luns), nil })
-	read(api.PathSummary, func(*http.Request) (any, error) { return api.Summary{Targets: len(c.volumes)}, nil })
-	read(api.PathAccounts, func(*http.Request) (any, error) { return api.List[api.Account]{}, nil })
-	c.Serve(api.Routes)
+	fakeRead(c, api.RouteListLUNs, func(api.None) (api.List[api.LUN], error) {
+		return httpapi.List("LUNList", api.Status{}, c.luns), nil
+	})
+	fakeRead(c, api.RouteGetSummary, func(api.None) (api.Summary, error) { return api.Summary{Targets: len(c.volumes)}, nil })
+	fakeRead(c, api.RouteListAccounts, func(api.None) (none api.List[api.Account], _ error) { return none, nil })
 
-	c.hub = newHub(c, func(*http.Request) (err error) { c.change(func() { err = c.denied }); return err }, zap.NewNop())
+	c.hub = newHub(c, func(context.Context) (err error) { c.change(func() { err = c.denied }); return err }, zap.NewNop())
 	var wg sync.WaitGroup
 	wg.Go(func() { c.hub.run(t.Context()) })
 	t.Cleanup(wg.Wait)
 	return c
+}
+
+// fakeRead registers a handler that runs under the lock of c, and counts its calls.
+func fakeRead[Q, R any](c *fakeCluster, route api.Endpoint[Q, R], h func(Q) (R, error)) {
+	httpapi.Read(c.Router, route, func(_ context.Context, _ api.Principal, q Q) (v R, err error) {
+		c.change(func() { c.reads++; v, err = h(q) })
+		return v, err
+	})
+}
+
+func (c *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	httpapi.RawHandler(api.RouteWatch, c.hub.serve).ServeHTTP(w, r)
 }
 
 func (c *fakeCluster) change(f func()) {
@@ -91,7 +98,7 @@ func (c *fakeCluster) change(f func()) {
 func (c *fakeCluster) readCount() (n int) { c.change(func() { n = c.reads }); return n }
 func (c *fakeCluster) phase() (p phase)   { c.change(func() { p.view = c.view }); return p }
 
-func (c *fakeCluster) readLeader(ctx context.Context, target string, _ api.Route) (any, error) {
+func (c *fakeCluster) readLeader(ctx context.Context, target string, _ *api.Declaration) (any, error) {
 	var noLeader bool
 	var before func(context.Context, string)
 	if c.change(func() { noLeader, before = c.noLeader, c.before }); noLeader {
@@ -134,7 +141,7 @@ func (c *fakeCluster) connect(t *testing.T, resume string, topics ...string) *cl
 	go func() {
 		defer close(cl.ended)
 		defer far.Close()
-		c.hub.ServeHTTP(pipeWriter{far}, r)
+		c.ServeHTTP(pipeWriter{far}, r)
 	}()
 	return cl
 }
@@ -441,7 +448,7 @@ func TestInvalidRequests(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			w := httptest.NewRecorder()
-			c.hub.ServeHTTP(w, httpapi.WithCaller(httptest.NewRequestWithContext(ctx, "GET", "/?"+query, nil), c.caller))
+			c.ServeHTTP(w, httpapi.WithCaller(httptest.NewRequestWithContext(ctx, "GET", "/?"+query, nil), c.caller))
 			return w.Code
 		}
 		many := url.Values{}
