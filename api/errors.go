@@ -73,6 +73,8 @@ type Error struct {
 	Next    string `json:"next,omitempty" yaml:"next,omitempty"` // the next command to type
 	// Reason narrows Code down for programs. It is empty for most errors.
 	Reason Reason `json:"reason,omitempty" yaml:"reason,omitempty"`
+	// NextAction is the command with which Next begins, as data. Release 0.3.0 and older omit it.
+	NextAction PackedAction `json:"next_action,omitempty" yaml:"next_action,omitempty"`
 }
 
 // Reason is the machine-readable cause of an error, where its Code has several causes. Reasons are

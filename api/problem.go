@@ -19,6 +19,8 @@ type Problem struct {
 	Cause   string `json:"cause" yaml:"cause"`                         // the reason for the state
 	Action  string `json:"action" yaml:"action"`                       // the remedy, in words
 	Command string `json:"command,omitempty" yaml:"command,omitempty"` // the command to type
+	// CommandAction is Command as data. Release 0.3.0 and older omit it.
+	CommandAction PackedAction `json:"command_action,omitempty" yaml:"command_action,omitempty"`
 	// Acknowledgment is set if an operator has acknowledged the problem.
 	Acknowledgment *Acknowledgment `json:"acknowledgment,omitempty" yaml:"acknowledgment,omitempty"`
 }

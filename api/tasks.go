@@ -71,4 +71,7 @@ type Task struct {
 	// Command shows the details of the task, and Stop stops it. Stop is empty for most kinds.
 	Command string `json:"command,omitempty"`
 	Stop    string `json:"stop,omitempty"`
+	// CommandAction and StopAction are Command and Stop as data. Release 0.3.0 and older omit them.
+	CommandAction PackedAction `json:"command_action,omitempty"`
+	StopAction    PackedAction `json:"stop_action,omitempty"`
 }

@@ -115,6 +115,8 @@ func (m *model) shapeOf(t reflect.Type, request bool) shape {
 		return shape{kind: kindAny}
 	case reflect.TypeFor[[]byte]():
 		return shape{kind: kindBytes, nullable: true}
+	case reflect.TypeFor[api.PackedAction]():
+		return m.structShape(reflect.TypeFor[api.Action](), request)
 	case reflect.TypeFor[api.Words]():
 		return shape{kind: kindArray, elem: &shape{kind: kindString}, nullable: true}
 	}

@@ -16,6 +16,8 @@ func fill(v reflect.Value) {
 	case !v.CanSet():
 	case v.Type() == reflect.TypeFor[json.RawMessage]():
 		v.SetBytes([]byte("{}"))
+	case v.Type() == reflect.TypeFor[api.PackedAction]():
+		v.SetString(string(api.ActionOf("clusteradm volume handover x --to NODE")))
 	case v.CanInt():
 		v.SetInt(1)
 	case v.CanUint():

@@ -101,6 +101,18 @@ export interface Acknowledgment {
   suspended?: boolean;
 }
 
+/** Action is a suggested clusteradm command as data. Its values are not quoted. */
+export interface Action {
+  /** Name is the command without its arguments, such as "volume replica add". */
+  name: string;
+  /** Args has the operands. */
+  args?: string[];
+  /** Flags has the value of each flag, by its name without dashes. A flag without a value has "true". */
+  flags?: Record<string, string>;
+  /** Placeholders lists the operands and values that the user must replace, such as "NODE". */
+  placeholders?: string[];
+}
+
 /** Arbiter is the tiebreaker that decides which of two voters continues when they lose contact. */
 export interface Arbiter {
   /** HOST:PORT of clusterd --arbiter, or iscsi://HOST/IQN/LUN */
@@ -829,6 +841,8 @@ export interface Error {
   next?: string;
   /** Reason narrows Code down for programs. It is empty for most errors. */
   reason?: Reason;
+  /** NextAction is the command with which Next begins, as data. Release 0.3.0 and older omit it. */
+  next_action?: Action;
 }
 
 /** ErrorBody is the response body of a failed request. */
@@ -2202,6 +2216,8 @@ export interface Problem {
   action: string;
   /** the command to type */
   command?: string;
+  /** CommandAction is Command as data. Release 0.3.0 and older omit it. */
+  command_action?: Action;
   /** Acknowledgment is set if an operator has acknowledged the problem. */
   acknowledgment?: Acknowledgment;
 }
@@ -3922,6 +3938,9 @@ export interface Task {
   /** Command shows the details of the task, and Stop stops it. Stop is empty for most kinds. */
   command?: string;
   stop?: string;
+  /** CommandAction and StopAction are Command and Stop as data. Release 0.3.0 and older omit them. */
+  command_action?: Action;
+  stop_action?: Action;
 }
 
 /** TaskKind identifies what a Task does. Kinds are only ever appended. */

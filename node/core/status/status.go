@@ -125,6 +125,11 @@ func Of(p View, more ...func(View) []api.Problem) api.Status {
 			}
 		}
 	}
+	for _, list := range [][]api.Problem{s.Problems, s.Advice} {
+		for i := range list {
+			list[i].CommandAction = api.ActionOf(list[i].Command)
+		}
+	}
 	s.Health = HealthOf(s.Problems)
 	return s
 }

@@ -132,7 +132,7 @@ func shortened(p api.Problem) api.Problem {
 		}
 	}
 	if len(p.Command) > maxText {
-		p.Command = ""
+		p.Command, p.CommandAction = "", ""
 	}
 	return p
 }
