@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Config holds what the handler needs from its process.
@@ -102,7 +103,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// A page of the foreign name can read this response, so it has nothing about the cluster.
 		next := "clusteradm web name add NAME"
 		if plainHost(host) {
-			next = "clusteradm web name add " + host
+			next = advice.Run("web name add %s", host)
 		}
 		writeRefusal(w, r, http.StatusMisdirectedRequest, api.Errorf(api.CodeDenied, next,
 			"the web console does not accept the host name in this address; if the name is yours, add it on a node"))

@@ -87,6 +87,8 @@ func TestVolumesAreSharedOnlyOnPurpose(t *testing.T) { runScript(t, "sharing.ts"
 
 func TestProblemsAreMergedAsInStatus(t *testing.T) { runScript(t, "problems.ts") }
 
+func TestAdviceOpensItsForm(t *testing.T) { runScript(t, "advice.ts") }
+
 func TestCommandsSendTheSameRequests(t *testing.T) {
 	var actions []action
 	if err := json.Unmarshal(runScript(t, "run.ts"), &actions); err != nil || len(actions) == 0 {

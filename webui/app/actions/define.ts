@@ -86,7 +86,7 @@ export function define<R = unknown>(d: Definition<R>): Action {
             error.message += ` (${achieved.join(", and ")}; submit the form again to continue from there)`;
           }
           if (step.ifExists && error instanceof Error && "code" in error && error.code === "exists") {
-            Object.assign(error, { next: step.ifExists });
+            Object.assign(error, { next: step.ifExists, next_action: undefined });
           }
           throw error;
         }

@@ -13,7 +13,9 @@ import {
   validate,
   visibleFields,
 } from "../actions/action";
-import { type APIError, send, toAPIError } from "../data/client";
+import { formFor } from "../actions/advice";
+import type * as api from "../api.gen";
+import { type APIError, get, send, toAPIError } from "../data/client";
 import { useBlocked } from "../data/session";
 import { sentence } from "../format";
 import { Store, useStore } from "../store";
@@ -206,6 +208,18 @@ export function ActionButton({ action, disabled, primary, small, icon, onDone, c
     >
       {icon && <Icon name={icon} />}
       {children ?? action.label}
+    </button>
+  );
+}
+
+/** AdviceButton opens the form for an action that the server suggests. It is absent if there is no such form. */
+export function AdviceButton({ advice }: { advice: api.Action | undefined }) {
+  const build = formFor(advice);
+  if (!build) return null;
+  const open = () => build(get).then(openAction, (error) => toast(sentence(toAPIError(error).message), "bad"));
+  return (
+    <button type="button" class="button small" onClick={open}>
+      Show the form<span class="visually-hidden">{` for ${advice?.name}`}</span>
     </button>
   );
 }

@@ -6,6 +6,7 @@ import { outage } from "../data/stream";
 import type { Result } from "../data/topic";
 import { dateTime, sentence } from "../format";
 import { useStore } from "../store";
+import { AdviceButton } from "./action";
 import { Command } from "./command";
 import { Notice } from "./layout";
 
@@ -30,6 +31,7 @@ export function ErrorNotice({ error, children }: { error: ErrorBody["error"]; ch
         {sentence(error.message)}
       </p>
       <NextStep label="Next step" text={error.next} />
+      <AdviceButton advice={error.next_action} />
       {children}
     </Notice>
   );

@@ -9,12 +9,14 @@ export class APIError extends Error {
   readonly code: Code;
   /** next is the command or the step that the server suggests. */
   readonly next?: string;
+  readonly next_action?: ErrorBody["error"]["next_action"];
   readonly reason?: Reason;
 
   constructor(body: ErrorBody["error"]) {
     super(body.message);
     this.code = body.code;
     this.next = body.next;
+    this.next_action = body.next_action;
     this.reason = body.reason;
   }
 }

@@ -2,7 +2,7 @@
 
 import { acknowledgeProblem, confirmFence, unacknowledgeProblem } from "../actions";
 import type { Fence, Problem } from "../api.gen";
-import { ActionButton } from "../components/action";
+import { ActionButton, AdviceButton } from "../components/action";
 import { Command } from "../components/command";
 import { Icon } from "../components/icon";
 import { Card, Empty, Facts, Page } from "../components/layout";
@@ -24,6 +24,7 @@ function Buttons({ problem, fence }: { problem: Problem; fence?: Fence }) {
   return (
     <div class="row">
       {fence && <ActionButton small action={confirmFence(fence)} />}
+      <AdviceButton advice={problem.command_action} />
       {page && page !== here && (
         <a class="button small" href={page}>
           Open<span class="visually-hidden">{` ${problem.kind} ${problem.name ?? ""}`}</span>
