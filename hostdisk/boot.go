@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
@@ -273,7 +274,7 @@ func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *runtimeRecord) (
 		return nil // the next attach writes the units
 	}
 	if !loggedIn(was.Target) {
-		return api.Errorf(api.CodeUnreachable, "clusteradm disk attach "+w.Volume, "no path to %s is up", w.Volume)
+		return api.Errorf(api.CodeUnreachable, advice.Run("disk attach %s", w.Volume), "no path to %s is up", w.Volume)
 	}
 	d := Disk{Device: byID(was.WWID)}
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {

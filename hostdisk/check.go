@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
@@ -36,9 +37,9 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	if err := errors.Join(readRecord(wishDir, volume, &w), readRecord(runDir, volume, &was)); err != nil {
 		return d, nil, err
 	}
-	again := "clusteradm disk attach " + volume
+	again := advice.Run("disk attach %s", volume)
 	if was.WWID == "" && was.Target != "" {
-		return d, []Fault{{"the disk is detached, but the iSCSI logout failed", "clusteradm disk detach " + volume}}, nil
+		return d, []Fault{{"the disk is detached, but the iSCSI logout failed", advice.Run("disk detach %s", volume)}}, nil
 	}
 	if was.WWID == "" {
 		what := "the disk is not attached to this host"
@@ -49,7 +50,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	}
 	g, err := c.Attach(ctx, api.DiskAttach{Volume: volume, Held: true})
 	if err != nil && isNotAttached(err) {
-		return d, []Fault{{err.Error(), "clusteradm disk detach " + volume + " --force, then " + again}}, nil
+		return d, []Fault{{err.Error(), advice.Run("disk detach %s --force", volume) + ", then " + again}}, nil
 	}
 	if err != nil {
 		return d, nil, err
@@ -73,7 +74,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	for _, s := range []struct{ socket, unit string }{{iscsidSocket, "iscsid"}, {multipathdSocket, "multipathd"}} {
 		if !listens(s.socket) {
 			faults = append(faults, Fault{s.unit + " is not running, so failed paths will not recover",
-				"systemctl start " + s.unit})
+				advice.Shell("systemctl start %s", s.unit)})
 		}
 	}
 	dm := mapOf(g.WWID)
@@ -138,13 +139,13 @@ func checkPath(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []str
 			return bad("the kernel or udev failed to read the size or the identifier of "+sd, again)
 		case !contains(in, sd):
 			return bad("multipathd ignores "+sd+": check find_multipaths and the blacklist on this host",
-				"multipath -v3 /dev/"+sd+" | grep "+sd)
+				advice.Shell("multipath -v3 /dev/%s", sd)+" | "+advice.Shell("grep %s", sd))
 		}
 		x.Up = true
 		return x
 	}
 	if why := probePortal(ctx, p.Address); why != "" {
-		return bad(why, "clusteradm portal list "+p.Node)
+		return bad(why, advice.Run("portal list %s", p.Node))
 	}
 	host, port, _ := net.SplitHostPort(p.Address)
 	b, err := os.ReadFile(records(g.Target)[host+","+port])

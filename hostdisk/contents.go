@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/internal/sgio"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -145,7 +146,8 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 		f, err = os.OpenFile(dev, os.O_RDONLY|unix.O_EXCL, 0)
 	}
 	if errors.Is(err, unix.EBUSY) {
-		return api.Errorf(api.CodeConflict, "fuser -v "+dev, "cannot create a filesystem on %s: the device is in use", dev)
+		return api.Errorf(api.CodeConflict, advice.Shell("fuser -v %s", dev),
+			"cannot create a filesystem on %s: the device is in use", dev)
 	}
 	if err != nil {
 		return err
@@ -222,7 +224,8 @@ func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
 		return err
 	}
 	if is != "" {
-		return api.Errorf(api.CodeRefused, "wipefs "+dev, "refusing to create a filesystem: %s already contains %s", dev, is)
+		return api.Errorf(api.CodeRefused, advice.Shell("wipefs %s", dev),
+			"refusing to create a filesystem: %s already contains %s", dev, is)
 	}
 	if err := h.mayFormat(ctx, kind, dev); errors.Is(err, errHasData) {
 		next := "if the data is no longer needed: blkdiscard " + dev

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
@@ -166,7 +167,7 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 		return api.Errorf(api.CodeConflict, "findmnt "+w.Mount, "another filesystem is already mounted on %s", w.Mount)
 	}
 	if d.Filesystem == "" {
-		return api.Errorf(api.CodeRefused, "clusteradm disk attach "+w.Volume+" --mount "+w.Mount+" --mkfs ext4",
+		return api.Errorf(api.CodeRefused, advice.Run("disk attach %s --mount %s --mkfs ext4", w.Volume, w.Mount),
 			"%s has no filesystem to mount", w.Volume)
 	}
 	if err := os.MkdirAll(w.Mount, 0o755); err != nil {
@@ -217,7 +218,7 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force b
 	}
 	if _, err := runTool(ctx, "umount", dir); err != nil {
 		if !force {
-			return api.Errorf(api.CodeConflict, "fuser -vm "+dir, "unmount %s: %v", dir, err)
+			return api.Errorf(api.CodeConflict, advice.Shell("fuser -vm %s", dir), "unmount %s: %v", dir, err)
 		}
 		if _, err := runTool(ctx, "umount", "-l", dir); err != nil {
 			return fmt.Errorf("unmount %s: %w", dir, err)

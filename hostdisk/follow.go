@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
@@ -151,7 +152,7 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 }
 
 func accessChanged(volume string) error {
-	return api.Errorf(api.CodeRefused, "clusteradm disk check "+volume,
+	return api.Errorf(api.CodeRefused, advice.Run("disk check %s", volume),
 		"this host's access to %s has changed since the disk was attached, so its paths are not updated", volume)
 }
 
@@ -228,7 +229,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 	_, failed := h.waitForDevice(ctx, g)
 	for _, p := range portals { // the disk of a new session may still be appearing
 		if s := old[p.Address]; s != nil && !contains(pathsOf(mapOf(g.WWID)), s.disk(g.LUN)) {
-			err = errors.Join(err, api.Errorf(api.CodeTimeout, "clusteradm disk check "+g.Volume,
+			err = errors.Join(err, api.Errorf(api.CodeTimeout, advice.Run("disk check %s", g.Volume),
 				"the iSCSI session to %s has not been added as a path to %s", p.Address, g.Volume))
 		}
 	}
@@ -240,7 +241,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *runtimeRecord,
 	command []string) error {
 	if size := h.grow(ctx, g); size < g.Size {
-		return api.Errorf(api.CodeConflict, "clusteradm disk check "+volume,
+		return api.Errorf(api.CodeConflict, advice.Run("disk check %s", volume),
 			"grow the device of %s to %d bytes: its size is still %d bytes", volume, g.Size, size)
 	}
 	if command == nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // fsckRepaired are the bits in the exit status of e2fsck that mean "errors were corrected".
@@ -53,7 +54,8 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 	case code > 0 && code&^fsckRepaired == 0:
 		h.warn("e2fsck has repaired the filesystem of %s: %s", w.Volume, strings.Join(strings.Fields(out), " "))
 	case code != 0:
-		return api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm disk attach %s, then e2fsck -f %s", w.Volume, d.Device),
+		return api.Errorf(api.CodeRefused, fmt.Sprintf("%s, then %s", advice.Run("disk attach %s", w.Volume),
+			advice.Shell("e2fsck -f %s", d.Device)),
 			"the filesystem of %s cannot be repaired automatically, so it is not mounted: %s", w.Volume,
 			strings.Join(strings.Fields(err.Error()), " "))
 	case err != nil:

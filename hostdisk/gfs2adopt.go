@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
@@ -61,7 +62,7 @@ func (h *Host) AdoptGFS2(ctx context.Context, d *Disk, w GFS2Wish) (GFS2Size, er
 		if d.Filesystem == "" {
 			has = "has no filesystem"
 		}
-		return GFS2Size{}, api.Errorf(api.CodeRefused, "clusteradm volume show "+d.Volume, "volume %s %s", d.Volume, has).
+		return GFS2Size{}, api.Errorf(api.CodeRefused, advice.Run("volume show %s", d.Volume), "volume %s %s", d.Volume, has).
 			WithReason(api.ReasonMismatch)
 	}
 	has, err := readGFS2(d.Device)
@@ -157,7 +158,8 @@ func withGFS2(device string, read func(*gfsfs.FS) error) error {
 		err = read(f)
 	}
 	if err := errors.Join(err, d.Close()); err != nil {
-		return api.Errorf(api.CodeRefused, "fsck-gfs -n "+device, "read the GFS2 filesystem on %s: %v", device, err)
+		return api.Errorf(api.CodeRefused, advice.Shell("fsck-gfs -n %s", device), "read the GFS2 filesystem on %s: %v",
+			device, err)
 	}
 	return nil
 }

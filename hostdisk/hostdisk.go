@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
@@ -290,7 +291,7 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 		defer cancel()
 		if back := h.detach(end, undo, w.Volume, false); back != nil {
 			e := api.AsError(err)
-			err = api.Errorf(e.Code, "clusteradm disk detach "+w.Volume,
+			err = api.Errorf(e.Code, advice.Run("disk detach %s", w.Volume),
 				"%s; the volume is still attached to this host, because detaching it failed: %v",
 				e.Message, back)
 		}
@@ -325,7 +326,7 @@ func (w *Wish) applyReadOnly() error {
 	switch {
 	case !w.ReadOnly:
 	case w.Mkfs != "", slices.Contains(options, "rw"):
-		return api.Errorf(api.CodeUsage, "attach it without --read-only, after clusteradm disk detach "+w.Volume+
+		return api.Errorf(api.CodeUsage, "attach it without --read-only, after "+advice.Run("disk detach %s", w.Volume)+
 			" if it is attached",
 			"attach %s: a read-only disk cannot be formatted or mounted read-write", w.Volume)
 	case !slices.Contains(options, "ro"):
@@ -380,7 +381,7 @@ func (h *Host) mayChange(ctx context.Context, w, before *Wish, was *runtimeRecor
 			return notShared(w.Volume, m.kind)
 		}
 		if m.dir == was.Mount && m.dir != w.Mount {
-			return api.Errorf(api.CodeConflict, "clusteradm disk detach "+w.Volume, "%s is mounted on %s", w.Volume, m.dir)
+			return api.Errorf(api.CodeConflict, advice.Run("disk detach %s", w.Volume), "%s is mounted on %s", w.Volume, m.dir)
 		}
 	}
 	if before.Mount != w.Mount {
@@ -391,7 +392,7 @@ func (h *Host) mayChange(ctx context.Context, w, before *Wish, was *runtimeRecor
 }
 
 func notShared(volume, kind string) error {
-	return api.Errorf(api.CodeRefused, "clusteradm disk detach "+volume+", then attach it without --shared",
+	return api.Errorf(api.CodeRefused, advice.Run("disk detach %s", volume)+", then attach it without --shared",
 		"refusing to mount the shared disk %s: it contains %s, which is corrupted if several hosts mount it", volume, kind)
 }
 
@@ -407,7 +408,7 @@ func requestGrant(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has 
 		return api.DiskGrant{}, fmt.Errorf("release the different volume that is now named %s: %w", ask.Volume, err)
 	}
 	return api.DiskGrant{}, api.Errorf(api.CodeRefused,
-		"clusteradm disk detach "+ask.Volume+", or attach the new volume by name",
+		advice.Run("disk detach %s", ask.Volume)+", or attach the new volume by name",
 		"the volume %s that was attached to this host no longer exists, and a different volume now has that name",
 		ask.Volume)
 }
@@ -527,7 +528,7 @@ func checkSharing(w *Wish, d *Disk, g *api.DiskGrant) (gfs2 bool, err error) {
 		return false, notShared(w.Volume, kind)
 	}
 	if kind == "gfs2" && d.Size < g.Size { // another host may have grown the filesystem past the device's end
-		return false, api.Errorf(api.CodeConflict, "clusteradm disk check "+g.Volume,
+		return false, api.Errorf(api.CodeConflict, advice.Run("disk check %s", g.Volume),
 			"cannot use the GFS2 filesystem on %s: the device has %d bytes, but the volume has grown to %d",
 			g.Volume, d.Size, g.Size)
 	}
@@ -594,8 +595,8 @@ func (h *Host) detachFor(ctx context.Context, c Cluster, volume string, force bo
 		}
 		if err != nil {
 			pending = target
-			h.warn("disk %s is detached, but its iSCSI sessions remain: %s; to retry, run clusteradm disk detach %s",
-				volume, strings.ReplaceAll(err.Error(), "\n", " "), volume)
+			h.warn("disk %s is detached, but its iSCSI sessions remain: %s; to retry, run %s",
+				volume, strings.ReplaceAll(err.Error(), "\n", " "), advice.Run("disk detach %s", volume))
 		}
 	}
 	if stuck != nil {
@@ -625,7 +626,7 @@ func (h *Host) detachFor(ctx context.Context, c Cluster, volume string, force bo
 	if stuck != nil {
 		// Keep the record of the grant, so that stale data in those applications' memory cannot
 		// overwrite what other hosts write.
-		return api.Errorf(api.CodeConflict, "stop those processes, then run clusteradm disk detach "+volume+" --force",
+		return api.Errorf(api.CodeConflict, "stop those processes, then run "+advice.Run("disk detach %s --force", volume),
 			"%s is detached, but processes on this host still use it, and their writes are lost: %v", volume, stuck)
 	}
 	if scope == temporarily && w.Volume != "" {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -180,11 +181,12 @@ func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
 		}
 		h.log("starting %s", s.unit)
 		if _, err := runTool(ctx, "systemctl", "start", s.unit); err != nil {
-			return api.Errorf(api.CodeRefused, "systemctl status "+s.unit, "cannot start %s: %v", s.unit, err)
+			return api.Errorf(api.CodeRefused, advice.Shell("systemctl status %s", s.unit), "cannot start %s: %v", s.unit, err)
 		}
 		for end := time.Now().Add(10 * time.Second); !listens(s.socket); {
 			if time.Now().After(end) || sleep(ctx, 50*time.Millisecond) != nil {
-				return api.Errorf(api.CodeRefused, "systemctl status "+s.unit, "%s was started but does not respond",
+				return api.Errorf(api.CodeRefused, advice.Shell("systemctl status %s", s.unit),
+					"%s was started but does not respond",
 					s.unit)
 			}
 		}
@@ -329,7 +331,7 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 		}
 		why = paths[i].Address + ": " + paths[i].Why
 	}
-	return paths, api.Errorf(api.CodeUnreachable, "clusteradm disk check "+g.Volume, "no path to %s is up (%s)",
+	return paths, api.Errorf(api.CodeUnreachable, advice.Run("disk check %s", g.Volume), "no path to %s is up (%s)",
 		g.Volume, why)
 }
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
@@ -75,7 +76,7 @@ func lockFile(ctx context.Context, path, what string) (unlock func(), err error)
 	f, err := filelock.Await(ctx, path, filelock.Exclusive, 50*time.Millisecond)
 	switch {
 	case errors.Is(err, filelock.ErrHeld):
-		return nil, api.Errorf(api.CodeTimeout, "fuser -v "+path, "another process is changing %s", what)
+		return nil, api.Errorf(api.CodeTimeout, advice.Shell("fuser -v %s", path), "another process is changing %s", what)
 	case err != nil:
 		return nil, fmt.Errorf("lock %s: %w", what, err)
 	}

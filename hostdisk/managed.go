@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // This file serves managed hosts, such as Kubernetes nodes. Their tenant decides when a filesystem
@@ -60,7 +61,7 @@ func (h *Host) Grow(ctx context.Context, c Cluster, volume string) (size int64, 
 			return err
 		}
 		if !loggedIn(g.Target) { // a resize would hang
-			return api.Errorf(api.CodeUnreachable, "clusteradm disk check "+volume, "no path to %s is up", g.Volume)
+			return api.Errorf(api.CodeUnreachable, advice.Run("disk check %s", volume), "no path to %s is up", g.Volume)
 		}
 		return h.growMounted(ctx, volume, &g, was, growCommand(byID(g.WWID), mountOn(mapOf(g.WWID), was.Mount)))
 	})

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // flagImmutable is FS_IMMUTABLE_FL, the attribute that chattr +i sets.
@@ -52,7 +53,7 @@ func CheckIdle(volume, wwid string) error {
 	dev := deviceNumber(mapOf(wwid))
 	for _, m := range mountsOf(dev) {
 		if m.dir != dir {
-			return api.Errorf(api.CodeConflict, "umount "+m.dir, "the filesystem is also mounted on %s", m.dir)
+			return api.Errorf(api.CodeConflict, advice.Shell("umount %s", m.dir), "the filesystem is also mounted on %s", m.dir)
 		}
 	}
 	// MNT_EXPIRE only marks an idle mount, unless the mount is already marked. Any access removes the
@@ -62,7 +63,7 @@ func CheckIdle(volume, wwid string) error {
 	defer removeMark()
 	switch err := unix.Unmount(dir, unix.MNT_EXPIRE); {
 	case errors.Is(err, unix.EBUSY):
-		return api.Errorf(api.CodeConflict, "fuser -vm "+dir, "%s is in use", dir)
+		return api.Errorf(api.CodeConflict, advice.Shell("fuser -vm %s", dir), "%s is in use", dir)
 	case err != nil && !errors.Is(err, unix.EAGAIN):
 		return fmt.Errorf("check whether %s is in use: %w", dir, err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // mapOf returns the kernel name (dm-N) of a LUN's multipath device, or "" if there is none.
@@ -117,7 +118,7 @@ func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, err
 			}
 		}
 		if sleep(ctx, 100*time.Millisecond) != nil {
-			next := "clusteradm disk check " + g.Volume
+			next := advice.Run("disk check %s", g.Volume)
 			if strings.Contains(why, "blacklisted") {
 				next = "remove the devnode, property or protocol entry that matches it from the blacklist in " +
 					"/etc/multipath.conf"
@@ -267,7 +268,7 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 			if !force {
 				_, _ = runTool(ctx, "multipath", "-a", dev) // the map stays, so restore its WWID
 			}
-			return api.Errorf(api.CodeConflict, "fuser -v "+dev, "%s is in use: %v", dev, err)
+			return api.Errorf(api.CodeConflict, advice.Shell("fuser -v %s", dev), "%s is in use: %v", dev, err)
 		}
 		if force { // Attaching another disk may have reconfigured multipathd, which restores queueing.
 			failWithoutPath(ctx, wwid)

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
@@ -50,7 +51,8 @@ func (p procfs) checkOtherNamespaces(dev, dir string) error {
 				continue // a chroot hides the parent, so only the unmount can show whether it propagates
 			}
 			if at != place || !receives(parent, receivers) || v.hasSubmount(m) {
-				return api.Errorf(api.CodeConflict, "stop that process, or run nsenter -m -t "+v.pid+" umount -R "+m.Mountpoint,
+				return api.Errorf(api.CodeConflict, "stop that process, or run nsenter -m -t "+v.pid+" "+
+					advice.Shell("umount -R %s", m.Mountpoint),
 					"the filesystem is also mounted on %s in the mount namespace of %s", m.Mountpoint, p.describe(v.pid))
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
@@ -73,7 +74,7 @@ func (h *Host) followSecret(c Cluster, volume string, was *runtimeRecord) func(c
 		}
 		err = h.renewSessions(ctx, &g)
 		if !loggedIn(g.Target) {
-			return errors.Join(err, api.Errorf(api.CodeUnreachable, "clusteradm disk check "+volume,
+			return errors.Join(err, api.Errorf(api.CodeUnreachable, advice.Run("disk check %s", volume),
 				"no path to %s is up after its CHAP secret was changed", volume))
 		}
 		_, failed := h.waitForDevice(ctx, &g)

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // mayChangeForService refuses an operator's request to change a disk that a service has attached.
@@ -21,7 +22,8 @@ func mayChangeForService(ctx context.Context, c Cluster, w *Wish, was *runtimeRe
 	case err != nil, g.Service == "", w.Mount == was.Mount && (g.Shared || !w.Shared) && w.Mkfs == "":
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm disk attach "+w.Volume+" to repair it, or clusteradm service stop "+g.Service,
+	return api.Errorf(api.CodeRefused, advice.Run("disk attach %s", w.Volume)+" to repair it, or "+
+		advice.Run("service stop %s", g.Service),
 		"%s is attached by service %s, which controls how it is mounted", w.Volume, g.Service)
 }
 
@@ -49,6 +51,6 @@ func (h *Host) leaveToService(ctx context.Context, c Cluster, w *Wish, g *api.Di
 	if err := remove(filepath.Join(wishDir, w.Volume+".json")); err != nil || !atBoot {
 		return err
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm service show "+g.Service,
+	return api.Errorf(api.CodeRefused, advice.Run("service show %s", g.Service),
 		"%s belongs to the service %s, so it is no longer attached at boot", w.Volume, g.Service)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -449,7 +450,7 @@ func (a *App) cmanReload(o cmanArgs) int {
 			fmt.Fprintf(a.Err, "%s:%d: %s: %s\n", clean(file), n.Line, clean(n.What), clean(n.Text))
 		}
 	}
-	return a.refuse("clusteradm config import "+file+" --dry-run", "Not reloading, configuration is not valid")
+	return a.refuse(advice.Run("config import %s --dry-run", file), "Not reloading, configuration is not valid")
 }
 
 // cmanKill evicts members, which are then fenced like any failed node.

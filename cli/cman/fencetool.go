@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -251,10 +252,10 @@ func (a *App) fenceNode(args []string) int {
 	}
 	fmt.Fprintf(a.Err, "%s %s failed\n", word, clean(victim))
 	if n.State == api.NodeLost {
-		return a.refuse("clusteradm fence_manual "+victim, "fencing of %s is not complete and is waiting for %s",
+		return a.refuse(advice.Run("fence_manual %s", victim), "fencing of %s is not complete and is waiting for %s",
 			clean(victim), clean(waiting(c, victim)))
 	}
-	return a.refuse("clusteradm node show "+victim, "%s is %s; a node is fenced only after its lease has expired",
+	return a.refuse(advice.Run("node show %s", victim), "%s is %s; a node is fenced only after its lease has expired",
 		clean(victim), n.State)
 }
 
@@ -293,7 +294,7 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 		why = "fencing is not complete and is waiting for " + waiting(c, n.Name)
 		// api.Fence has no field for this state. Every release names the command only when manual
 		// confirmation is the last method left.
-		if strings.Contains(why, "clusteradm fence_manual "+n.Name) {
+		if strings.Contains(why, advice.Run("fence_manual %s", n.Name)) {
 			stuck++
 		} else {
 			stuck = 0
@@ -304,7 +305,7 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 		return fail(api.AsError(err).Next, clean(api.AsError(err).Message))
 	}
 	if fenced == nil {
-		return fail("clusteradm fence_manual "+n.Name, clean(why))
+		return fail(advice.Run("fence_manual %s", n.Name), clean(why))
 	}
 	if verbose {
 		fmt.Fprintf(a.Err, "fence %s: %s: %s\n", clean(n.Name), clean(fenced.Method), clean(fenced.Evidence))

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
@@ -451,7 +452,7 @@ func (d *Demo) printf(format string, a ...any) { fmt.Fprintf(d.Err, format+"\n",
 func (d *Demo) printCommand(prog string, args ...string) {
 	s := commandPath(prog)
 	for _, a := range args {
-		s += " " + quote(a)
+		s += " " + advice.Quote(a)
 	}
 	fmt.Fprintln(d.Err, "$ "+s)
 }
@@ -467,24 +468,16 @@ func commandPath(prog string) string {
 			if !strings.Contains(rel, "/") {
 				rel = "./" + rel
 			}
-			return quote(rel)
+			return advice.Quote(rel)
 		}
 	}
-	return quote(prog)
+	return advice.Quote(prog)
 }
 
 func sameFile(a, b string) bool {
 	x, err1 := os.Stat(a)
 	y, err2 := os.Stat(b)
 	return err1 == nil && err2 == nil && os.SameFile(x, y)
-}
-
-// quote quotes s for a shell.
-func quote(s string) string {
-	if s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@=,+") == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
 // undo removes what a failed Up created and returns cause. It first prints the end of each log,
@@ -619,7 +612,7 @@ func (d *Demo) printNextSteps(st *state, said api.Status) {
 	adm, at := d.invocation()
 	d.printf("\nThe filesystem demo:fs is on %s\nEach node has a replica of this volume.", st.URL)
 	d.printf("A sample service logs the node that it runs on, and moves when you kill that node: "+
-		"tail -f %s\n\nWhat to try next:", quote(filepath.Join(d.Dir, serviceLog)))
+		"%s\n\nWhat to try next:", advice.Shell("tail -f %s", filepath.Join(d.Dir, serviceLog)))
 	for _, l := range [][2]string{
 		{"demo write", "write to a disk continuously (run this in another terminal)"},
 		{"demo kill " + serving, "kill the node that serves the disk; another node takes over in seconds"},
@@ -633,14 +626,14 @@ func (d *Demo) printNextSteps(st *state, said api.Status) {
 	if survivor == serving {
 		survivor = nodeNames[1]
 	}
-	d.printf("To use the other commands with the demo: export BLOCKHOUSE_SOCKET=%s", quote(d.socket(survivor)))
+	d.printf("To use the other commands with the demo: export BLOCKHOUSE_SOCKET=%s", advice.Quote(d.socket(survivor)))
 }
 
 // invocation returns the command that invokes clusteradm from the current directory, and the --dir
 // flag if one is needed.
 func (d *Demo) invocation() (adm, dir string) {
 	if def, err := DefaultDir(os.Getenv); err != nil || def != d.Dir {
-		dir = " --dir " + quote(d.Dir)
+		dir = " --dir " + advice.Quote(d.Dir)
 	}
 	return commandPath(d.Clusteradm), dir
 }

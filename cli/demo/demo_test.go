@@ -540,17 +540,3 @@ func TestDefaultDir(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-func TestQuote(t *testing.T) {
-	t.Parallel()
-	for in, want := range map[string]string{"a-b_c.d/e:f@g=h": "a-b_c.d/e:f@g=h", "": "''", "a b": "'a b'",
-		"it's": `'it'\''s'`, "$x": "'$x'"} {
-		if got := quote(in); got != want {
-			t.Errorf("quote(%q) = %s, want %s", in, got, want)
-		}
-		out, err := exec.Command("sh", "-c", "printf %s "+quote(in)).Output()
-		if err != nil || string(out) != in {
-			t.Errorf("the shell reads %s as %q", quote(in), out)
-		}
-	}
-}

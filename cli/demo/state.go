@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
@@ -109,7 +110,7 @@ func (d *Demo) remove() error {
 		}
 	}
 	if err := os.Remove(d.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.CodeConflict, "ls -A "+d.Dir,
+		return api.Errorf(api.CodeConflict, advice.Shell("ls -A %s", d.Dir),
 			"remove the demo: %s was kept because it contains files that the demo did not create", d.Dir)
 	}
 	return nil

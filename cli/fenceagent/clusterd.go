@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // clusterd defines the fence_clusterd agent.
@@ -112,7 +113,8 @@ func (c *call) unfence() int {
 		return c.fail("%v", err)
 	}
 	if err == nil && !t.OK {
-		return c.fail("at least one fence device failed to unfence %s (retry with clusteradm fence unfence %s)", c.node, c.node)
+		return c.fail("at least one fence device failed to unfence %s (retry with %s)", c.node,
+			advice.Run("fence unfence %s", c.node))
 	}
 	fmt.Fprintln(c.out, "Success: Powered ON")
 	return done

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // manual defines the fence_manual agent. When it is run with arguments, fence_manual is the
@@ -46,8 +47,8 @@ func (c *call) await() int {
 			seen = max(seen, n.Incarnation)
 			if n.State != said {
 				said = n.State
-				fmt.Fprintf(c.err, "%s is %s. After you have reset it, run: clusteradm fence_manual %s\n", n.Name,
-					n.State, n.Name)
+				fmt.Fprintf(c.err, "%s is %s. After you have reset it, run: %s\n", n.Name,
+					n.State, advice.Run("fence_manual %s", n.Name))
 			}
 		}
 		if !c.wait() {

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -738,7 +739,7 @@ func (g *gfsTool) glocks() (*os.File, error) {
 		if _, err := os.Stat(debugfs); err != nil {
 			return nil, errors.New("cannot read the glocks: this kernel was built without debugfs")
 		}
-		return nil, fmt.Errorf("%w; to mount debugfs, run: mount -t debugfs debugfs %s", err, debugfs)
+		return nil, fmt.Errorf("%w; to mount debugfs, run: %s", err, advice.Shell("mount -t debugfs debugfs %s", debugfs))
 	}
 	return f, err
 }

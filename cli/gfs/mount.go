@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/version"
@@ -169,7 +170,7 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 		return nil, errors.New(pathText(dev, err))
 	}
 	if fi.Mode().IsRegular() {
-		return nil, refuse("mount -o loop "+dev+" DIRECTORY", "%s is a file, not a block device", dev)
+		return nil, refuse(advice.Shell("mount -o loop %s DIRECTORY", dev), "%s is a file, not a block device", dev)
 	}
 	d, err := a.open(ctx, dev, false)
 	if err != nil {
@@ -219,7 +220,7 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 	cluster, _, ok := strings.Cut(table, ":")
 	if !ok {
-		return refuse("tunegfs2 -o locktable=CLUSTER:NAME "+dev,
+		return refuse(advice.Shell("tunegfs2 -o locktable=CLUSTER:NAME %s", dev),
 			"%s has the lock table %q, which does not contain a cluster name", dev, table)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -234,7 +235,7 @@ func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 			dev, cluster)
 	}
 	if st.Cluster != cluster {
-		return refuse("tunegfs2 -L "+st.Cluster+":NAME "+dev,
+		return refuse(advice.Shell("tunegfs2 -L %s:NAME %s", st.Cluster, dev),
 			"%s belongs to cluster %s, but this host is in cluster %s; "+
 				"if no host in %s still uses the filesystem, change its lock table", dev, cluster, st.Cluster, cluster)
 	}
@@ -249,7 +250,7 @@ func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 		}
 	}
 	if state != api.NodeOnline {
-		return refuse("clusteradm node show "+st.Node, "this host (%s) is %s in cluster %s, but must be online",
+		return refuse(advice.Run("node show %s", st.Node), "this host (%s) is %s in cluster %s, but must be online",
 			st.Node, state, cluster)
 	}
 	a.warnInitiators(&st)

@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/fsck"
 	"github.com/blockhouse-san/blockhouse/gfs/undo"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // repairWithUndo runs a repair and records the overwritten data in an undo file at path.
@@ -32,7 +33,7 @@ func (a *App) repairWithUndo(name, target string, d disk.Device, path string, qu
 			fmt.Fprintf(a.Err, "%s: %v\n", name, err)
 		}
 	case !quiet:
-		fmt.Fprintf(a.Out, "To undo this repair, run: %s --undo-from %s %s\n", name, path, target)
+		fmt.Fprintf(a.Out, "To undo this repair, run: %s\n", advice.Shell("%s --undo-from %s %s", name, path, target))
 	}
 	return rc
 }

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -249,7 +250,7 @@ func (t *tool) removeIdle(nodes []*node) (kept int, err error) {
 		if n.inUse(sessions) {
 			kept++
 			t.warn("the record [iface: default, target: %s, portal: %s] is not deleted, because a session is using it\n"+
-				"next: iscsiadm -m node -T %[1]s -p %[3]s -u", n.target, n.portal(), n.address())
+				"next: %s", n.target, n.portal(), advice.Shell("iscsiadm -m node -T %s -p %s -u", n.target, n.address()))
 		} else if err := n.remove(); err != nil {
 			return kept, err
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // The runner's own exit statuses, as opposed to the command's. They match those of timeout(1),
@@ -131,7 +132,7 @@ func refused(l Lock, err error) *End {
 	}
 	if errors.Is(err, errHeld) {
 		return &End{ExitTimeout,
-			api.Errorf(api.CodeTimeout, "clusteradm lock show "+name, "timed out waiting for lock %s", name)}
+			api.Errorf(api.CodeTimeout, advice.Run("lock show %s", name), "timed out waiting for lock %s", name)}
 	}
 	return &End{ExitFailed, Explain(err)}
 }

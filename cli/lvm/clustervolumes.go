@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 )
 
@@ -132,14 +133,14 @@ func (r *run) mayBack(x *clusterVolume, group, name string, g *groups.Group, v *
 func (r *run) checkNotBackingStore(g *groups.Group, v *meta.LV) error {
 	x, err := r.clusterVolumeOn(g, v)
 	// Suggest deleting data only if the command itself would remove the volume.
-	advice := func(removes, keeps string) string {
+	next := func(removes, keeps string) string {
 		switch {
 		case r.removes:
-			return "\nnext: clusteradm " + removes
+			return "\nnext: " + removes
 		case r.inUseHint != "":
 			return "\nnext: " + r.inUseHint
 		}
-		return "\nnext: clusteradm " + keeps
+		return "\nnext: " + keeps
 	}
 	switch {
 	case err != nil:
@@ -154,14 +155,15 @@ func (r *run) checkNotBackingStore(g *groups.Group, v *meta.LV) error {
 			until = " until " + x.deleted.Until.Format(time.RFC3339)
 		}
 		return fmt.Errorf("logical volume %s/%s holds the data of the deleted volume %s, which can still be undeleted%s%s",
-			g.Name, v.Name, x.Name, until, advice("volume delete --now "+x.UUID, "volume list --deleted"))
+			g.Name, v.Name, x.Name, until, next(advice.Run("volume delete --now %s", x.UUID), "clusteradm volume list --deleted"))
 	case len(x.LUNs) == 0:
 		return fmt.Errorf("logical volume %s/%s is in use: it is the backing store of cluster volume %s%s",
-			g.Name, v.Name, x.Name, advice("volume delete --now "+x.Name, "volume show "+x.Name))
+			g.Name, v.Name, x.Name, next(advice.Run("volume delete --now %s", x.Name), advice.Run("volume show %s", x.Name)))
 	}
 	target, number := splitLUN(x.LUNs[0])
 	return fmt.Errorf("logical volume %s/%s is in use: it is the backing store of volume %s, LUN %s of %s%s",
-		g.Name, v.Name, x.Name, number, target, advice("lun delete "+target+" "+number, "volume show "+x.Name))
+		g.Name, v.Name, x.Name, number, target,
+		next(advice.Run("lun delete %s %s", target, number), advice.Run("volume show %s", x.Name)))
 }
 
 // splitLUN parses TARGET/NUMBER.
@@ -218,7 +220,7 @@ func (r *run) growClusterVolume(g *groups.Group, v *meta.LV) {
 	}
 	if err != nil {
 		r.warn("hosts do not see the new size yet: %v", err)
-		r.errorf("next: clusteradm volume resize %s", name)
+		r.errorf("next: %s", advice.Run("volume resize %s", name))
 		return
 	}
 	r.printf("Cluster volume %s was resized to match.", name)

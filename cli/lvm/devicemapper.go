@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
@@ -122,7 +123,12 @@ func (r *run) checkAllUnused(g *groups.Group, help string) error {
 }
 
 // These are the hints for errors about active volumes.
-const (
-	helpVolume = "deactivate it with lvm2's lvchange -an %s/%s"
-	helpGroup  = "deactivate the volume group with lvm2's vgchange -an %s"
-)
+// helpVolume returns the advice for a logical volume that lvm2 has activated.
+func helpVolume(group, volume string) string {
+	return "deactivate it with lvm2's " + advice.Shell("lvchange -an %s/%s", group, volume)
+}
+
+// helpGroup returns the advice for a volume group that lvm2 has activated.
+func helpGroup(group string) string {
+	return "deactivate the volume group with lvm2's " + advice.Shell("vgchange -an %s", group)
+}

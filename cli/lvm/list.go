@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 const (
@@ -101,7 +102,7 @@ func (r *run) warnAboutGroup(g *groups.Group) {
 	}
 	for _, c := range g.Stale {
 		r.warn("%s has outdated metadata of volume group %s; the next change updates it, "+
-			"or run vgck --updatemetadata %s", c.Device, g.Name, g.Name)
+			"or run %s", c.Device, g.Name, advice.Shell("vgck --updatemetadata %s", g.Name))
 	}
 	for _, p := range g.PVs {
 		if p.Twin != "" {

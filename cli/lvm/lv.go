@@ -22,7 +22,7 @@ func lvremove(r *run) error {
 	}
 	return t.eachVolume(groups.What{Discard: true}, "Logical volume %[2]q successfully removed.",
 		func(c *groups.Change, v *meta.LV) error {
-			if err := r.checkUnused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name)); err != nil {
+			if err := r.checkUnused(c.Group, v, helpVolume(c.Name, v.Name)); err != nil {
 				return err
 			}
 			if err := c.Delete(v); err != nil {

@@ -156,7 +156,7 @@ func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 	// The size of a GFS2 filesystem may be recorded in the part that is cut off, so read it first.
 	data := c.Data(v)
 	kind, needs, probeErr := disk.FilesystemSize(data, data.Size())
-	if err := cmp.Or(g.Reduce(v, to), x.checkUnused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name))); err != nil {
+	if err := cmp.Or(g.Reduce(v, to), x.checkUnused(c.Group, v, helpVolume(c.Name, v.Name))); err != nil {
 		return err
 	}
 	switch {

@@ -141,7 +141,7 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 			return nil
 		}
 		if slices.ContainsFunc(c.LVs, func(v *meta.LV) bool { return r.activeState(c.Group.Group, v) == 'a' }) {
-			return fmt.Errorf("the volume group of %s has active logical volumes: "+helpGroup, device, c.Name)
+			return fmt.Errorf("the volume group of %s has active logical volumes: %s", device, helpGroup(c.Name))
 		}
 		c.Renew(p, groups.NewID())
 		return nil

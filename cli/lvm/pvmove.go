@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // pvmove moves the data of unused volumes off a physical volume. Moving active volumes requires
@@ -69,7 +70,7 @@ func pvmove(r *run) error {
 			at, r.mapperQueried = v, false // query device-mapper again, because a move can take hours
 			if r.activeState(g.Group, v) == 'a' {
 				return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2's pvmove, "+
-					"or deactivate the volume with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
+					"or deactivate the volume with lvm2's %s", vg, v.Name, advice.Shell("lvchange -an %s/%s", vg, v.Name))
 			}
 			return nil
 		},
@@ -94,11 +95,11 @@ func pvmove(r *run) error {
 // releaseInstructions returns instructions for making the cluster release a volume temporarily.
 // Deleting a volume never modifies its backing store.
 func releaseInstructions(x *clusterVolume) string {
-	steps := []string{"clusteradm volume delete " + x.Name, "repeat this command", "clusteradm volume undelete " + x.Name}
+	steps := []string{advice.Run("volume delete %s", x.Name), "repeat this command", advice.Run("volume undelete %s", x.Name)}
 	for _, l := range x.LUNs {
 		target, number := splitLUN(l)
-		steps = append([]string{"clusteradm lun delete " + target + " " + number}, steps...)
-		steps = append(steps, fmt.Sprintf("clusteradm lun create %s --target %s --lun %s", x.Name, target, number))
+		steps = append([]string{advice.Run("lun delete %s %s", target, number)}, steps...)
+		steps = append(steps, advice.Run("lun create %s --target %s --lun %s", x.Name, target, number))
 	}
 	return "stop using the volume on all hosts, and note the options of its LUNs; then run\n  " +
 		strings.Join(steps, "\n  ") +

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // withClusterLocks runs a command with the locks for shared groups from this host's clusterd,
@@ -47,7 +48,7 @@ func (r *run) startNew(name string, id ondisk.ID) error {
 	r.printf("VG %s starting dlm lockspace", name)
 	if err := r.cluster.Start(r.ctx, name, id.String()); err != nil {
 		return fmt.Errorf("the volume group was created, but its lockspace could not be started on this host: %w\n"+
-			"next: vgchange --lockstart %s", err, name)
+			"next: %s", err, advice.Shell("vgchange --lockstart %s", name))
 	}
 	return nil
 }

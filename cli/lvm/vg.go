@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func vgcreate(r *run) error {
@@ -190,12 +191,12 @@ func (r *run) removeMissing(vg string) error {
 			}
 			if !r.has("force") || r.has("mirrorsonly") {
 				return fmt.Errorf("logical volume %s has extents on the missing device %s (%s): "+
-					"reconnect the device, or delete the logical volume with vgreduce --removemissing --force %s",
-					u.LV.Name, u.PV.Device, u.PV.ID, vg)
+					"reconnect the device, or delete the logical volume with %s",
+					u.LV.Name, u.PV.Device, u.PV.ID, advice.Shell("vgreduce --removemissing --force %s", vg))
 			}
 			// A process that still writes to the volume would overwrite the next volume that gets
 			// its extents.
-			if err := cmp.Or(r.checkUnused(c.Group, u.LV, fmt.Sprintf(helpVolume, vg, u.LV.Name)),
+			if err := cmp.Or(r.checkUnused(c.Group, u.LV, helpVolume(vg, u.LV.Name)),
 				g.Delete(u.LV)); err != nil {
 				return err
 			}
@@ -236,7 +237,7 @@ func vgremove(r *run) error {
 			if err := t.verify(g); err != nil {
 				return err
 			}
-			if err := r.checkAllUnused(g, fmt.Sprintf(helpGroup, vg)); err != nil {
+			if err := r.checkAllUnused(g, helpGroup(vg)); err != nil {
 				return err
 			}
 			if n := countVisible(g); n > 0 &&
@@ -318,7 +319,7 @@ func (r *run) export(g *groups.Group, export bool) error {
 	case !export && !is:
 		return fmt.Errorf("volume group %q is not exported", g.Name)
 	}
-	if err := r.checkAllUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
+	if err := r.checkAllUnused(g, helpGroup(g.Name)); err != nil {
 		return err
 	}
 	g.Export(export)

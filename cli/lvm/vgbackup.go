@@ -170,7 +170,7 @@ func vgcfgrestore(r *run) error {
 func (r *run) checkBackup(g *meta.Group) error {
 	for _, v := range g.LVs {
 		if r.activeState(g, v) == 'a' {
-			return fmt.Errorf("logical volume %s/%s is active on this host: "+helpGroup, g.Name, v.Name, g.Name)
+			return fmt.Errorf("logical volume %s/%s is active on this host: %s", g.Name, v.Name, helpGroup(g.Name))
 		}
 		if strings.HasPrefix(segType(v), "thin") && !r.has("force") {
 			return fmt.Errorf("volume group %s has thin volumes, and the thin pool's own metadata cannot be "+
@@ -188,7 +188,7 @@ func (r *run) mayReplace(now *groups.Group, saved *meta.Group) error {
 		// Volumes that the backup leaves unchanged may stay in use, so LUNs keep running during the
 		// repair of a label.
 		if r.activeState(now.Group, v) == 'a' || !now.SameIn(saved, v) {
-			if err := r.checkUnused(now, v, fmt.Sprintf(helpGroup, now.Name)); err != nil {
+			if err := r.checkUnused(now, v, helpGroup(now.Name)); err != nil {
 				return err
 			}
 		}

@@ -66,7 +66,7 @@ func (r *run) changeGroup(g *groups.Group) error {
 		if g.Shared() {
 			return fmt.Errorf("cannot change the UUID of shared volume group %s: its hosts identify it by that UUID", g.Name)
 		}
-		if err := r.checkAllUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
+		if err := r.checkAllUnused(g, helpGroup(g.Name)); err != nil {
 			return err
 		}
 		g.ID = groups.NewID()
@@ -129,7 +129,7 @@ func (r *run) changeSystemID(g *groups.Group) error {
 	}
 	if id != r.host.SystemID {
 		// Another host may use the group from now on.
-		if err := r.checkAllUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
+		if err := r.checkAllUnused(g, helpGroup(g.Name)); err != nil {
 			return err
 		}
 		question := fmt.Sprintf("volume group %q will become inaccessible from this host. Set its system ID to %q",

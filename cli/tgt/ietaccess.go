@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -80,8 +81,8 @@ func (c *conf) importAccessRules(fsys files, folder string) error {
 			c.addAllowRules(t, allow)
 		case len(who) > 0:
 			t.closed = true
-			c.addNote(e, "deny rules are not supported: no initiator may log in to %s until you run `clusteradm acl "+
-				"add %[1]s INITIATOR`", t.iqn)
+			c.addNote(e, "deny rules are not supported: no initiator may log in to %s until you run `%s`", t.iqn,
+				advice.Run("acl add %s INITIATOR", t.iqn))
 		}
 	}
 	return nil
@@ -111,7 +112,7 @@ func (c *conf) addAllowRules(t *confTarget, allow *ietRules) {
 		t.names = nil
 	}
 	if t.closed = len(t.addresses)+len(t.names) == 0; t.closed {
-		c.addNote(e, "no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
+		c.addNote(e, "no initiator may log in to %s until you run `%s`", t.iqn, advice.Run("acl add %s INITIATOR", t.iqn))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -70,7 +71,7 @@ func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) 
 func oneLine(cmd string, b []byte) (string, error) {
 	b, err := textfile.Line(b)
 	if err != nil || len(b) == 0 {
-		return "", usagef("clusteradm "+cmd+" --help",
+		return "", usagef(advice.Run("%s --help", cmd),
 			"%s: no valid secret or passphrase was given: it must be a single non-empty line", cmd)
 	}
 	return string(b), nil

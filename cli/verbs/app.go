@@ -11,13 +11,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/gfs"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
@@ -116,21 +116,10 @@ func suggestSudo(err error, uid int, command []string) error {
 	if uid != 0 {
 		next = "sudo"
 		for _, w := range command {
-			if strings.ContainsFunc(w, isShellSpecial) || w == "" {
-				w = shellQuoted(w)
-			}
-			next += " " + w
+			next += " " + advice.Quote(w)
 		}
 	}
 	return api.Errorf(api.CodeDenied, next, "%v", err)
-}
-
-// shellQuoted returns text as one word of a shell command.
-func shellQuoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
-
-// isShellSpecial reports whether r may have a special meaning to a shell.
-func isShellSpecial(r rune) bool {
-	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:=,@%+", r)
 }
 
 // fileError returns the error for a file that the user named for a command and that cannot be read.
@@ -178,6 +167,7 @@ func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)
 // report prints err in the requested output format and returns the exit status.
 func (a *app) report(err error) int {
 	e := api.AsError(err)
+	e.NextAction = api.ActionOf(e.Next) // the command may have replaced the node's advice
 	e.Message, e.Next = printable.Shorten(e.Message), printable.Shorten(e.Next)
 	if e.Code == "" {
 		e.Code = api.CodeInternal

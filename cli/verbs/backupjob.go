@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func backupJobPath(id string) string { return api.PathBackupJobs + "/" + url.PathEscape(id) }
@@ -107,7 +108,7 @@ func (a *app) followBackupJob(ctx context.Context, id string) error {
 	})
 	switch bar.clear(); {
 	case ctx.Err() != nil:
-		a.warn("the job continues; to stop it, run clusteradm backup job stop " + id)
+		a.warn("the job continues; to stop it, run " + advice.Run("backup job stop %s", id))
 		return ctx.Err()
 	case err != nil:
 		return err

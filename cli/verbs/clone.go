@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 const cloneHelp = `
@@ -22,7 +23,7 @@ const duplicateUUIDHint = `note: filesystems and LVM volumes on %s have the same
   ext4: mount it by its device, or run tune2fs -U random DEVICE after e2fsck -f DEVICE
   XFS:  mount -o nouuid, or run xfs_admin -U generate DEVICE
   LVM:  run vgimportclone DEVICE before you activate the volume group
-  GFS2: run clusteradm fs adopt %[1]s --mount DIRECTORY, which gives it a new lock table and UUID
+  GFS2: run %s, which gives it a new lock table and UUID
 `
 
 func (a *app) volumeCloneCmd() *cobra.Command {
@@ -46,7 +47,7 @@ func (a *app) snapshotCloneCmd() *cobra.Command {
 // volume's current contents.
 func snapshotSource(args []string) (api.VolumeSource, error) {
 	if args[1] == "" {
-		return api.VolumeSource{}, usagef("clusteradm snapshot list "+args[0], "the name of the snapshot is empty")
+		return api.VolumeSource{}, usagef(advice.Run("snapshot list %s", args[0]), "the name of the snapshot is empty")
 	}
 	return api.VolumeSource{Volume: args[0], Snapshot: args[1]}, nil
 }
@@ -82,7 +83,8 @@ func (a *app) cloneVerb(verb func(string, string, func(context.Context, []string
 			return err
 		}
 		if !q.readOnly && (a.format == "table" || a.format == "wide") {
-			fmt.Fprintf(a.Err, duplicateUUIDHint, clean(v.Name), clean(v.Clone.Volume))
+			fmt.Fprintf(a.Err, duplicateUUIDHint, clean(v.Name), clean(v.Clone.Volume),
+				advice.Run("fs adopt %s --mount DIRECTORY", v.Name))
 		}
 		if !q.wait {
 			return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) compatCmd() *cobra.Command {
@@ -103,8 +104,8 @@ func (a *app) installLinks(dir string) error {
 	}
 	if len(left) > 0 {
 		fmt.Fprintf(a.Err, "skipped these commands because other packages provide them: "+
-			"%s\nto run the Blockhouse version: clusteradm compat %s\n",
-			strings.Join(left, ", "), left[0])
+			"%s\nto run the Blockhouse version: %s\n",
+			strings.Join(left, ", "), advice.Run("compat %s", left[0]))
 	}
 	a.adviseMountHelpers(dir, "/sbin")
 	fmt.Fprintf(a.Err, "created %d links in %s (%d already existed); to use them, set PATH=%s:$PATH\n", len(missing),

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/service/rgmanager"
 )
 
@@ -74,8 +75,8 @@ func (a *app) printImport(d api.ClusterConfImported) error {
 	}
 	if len(d.Missing) > 0 {
 		fmt.Fprintf(a.Err, "these nodes are not members yet: %s. Join them, then repeat the import to add their "+
-			"fence methods:\n  clusteradm token create --uses %d\n  clusteradm join HOST:PORT     on each of these nodes\n",
-			clean(strings.Join(d.Missing, ", ")), len(d.Missing))
+			"fence methods:\n  %s\n  clusteradm join HOST:PORT     on each of these nodes\n",
+			clean(strings.Join(d.Missing, ", ")), advice.Run("token create --uses %d", len(d.Missing)))
 	}
 	return nil
 }

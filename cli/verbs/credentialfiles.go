@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/api/token"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -59,7 +60,7 @@ func (a *app) remoteClient() (*api.Client, error) {
 	}
 	f, err := pki.LoadFiles(a.certs)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "ls -l "+a.certs, "--certs %s: %v", a.certs, err)
+		return nil, api.Errorf(api.CodeUsage, advice.Shell("ls -l %s", a.certs), "--certs %s: %v", a.certs, err)
 	}
 	return api.DialTLS(a.addr, f.ClientTLS(time.Now, pki.Want{Role: pki.Node})), nil
 }
@@ -88,7 +89,8 @@ func (a *app) tokenClient(file string) (*token.Client, error) {
 		}
 	})
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm host token create "+t.Name+" FILE, on a node", "%s: %v", file, err)
+		return nil, api.Errorf(api.CodeUsage, advice.Run("host token create %s FILE", t.Name)+", on a node", "%s: %v", file,
+			err)
 	}
 	return c, nil
 }
@@ -108,7 +110,8 @@ func createToken(command, name, file string, request func(csr string) (api.HostT
 	}
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return t, api.Errorf(api.CodeExists, "rm "+file+", unless it is still needed", "%s: %s already exists", command, file)
+		return t, api.Errorf(api.CodeExists, advice.Shell("rm %s", file)+", unless it is still needed",
+			"%s: %s already exists", command, file)
 	}
 	if err != nil {
 		return t, fileError(command, err)
@@ -130,7 +133,7 @@ func createToken(command, name, file string, request func(csr string) (api.HostT
 func createCertificate(command, name, dir string, request func(csr string) (api.Certificate, error)) (c api.Certificate,
 	err error) {
 	if old, err := os.ReadDir(dir); err == nil && len(old) > 0 {
-		return c, api.Errorf(api.CodeExists, "clusteradm "+command+" "+name+" DIR, with a new directory",
+		return c, api.Errorf(api.CodeExists, advice.Run("%s %s DIR", command, name)+", with a new directory",
 			"%s is not empty", dir)
 	}
 	csr, key, err := pki.NewCSR(name)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func deletedPath(name string) string { return api.PathDeleted + "/" + url.PathEscape(name) }
@@ -77,7 +78,7 @@ func (a *app) volumeUndeleteCmd() *cobra.Command {
 			a.format != "table" && a.format != "wide" {
 			return err
 		}
-		fmt.Fprintf(a.Err, "the volume has no LUN yet; next: clusteradm lun create %s --target TARGET\n", clean(v.Name))
+		fmt.Fprintf(a.Err, "the volume has no LUN yet; next: %s\n", advice.Run("lun create %s --target TARGET", v.Name))
 		return nil
 	})
 	c.Long = `Restore a deleted volume with its data and its WWID. The restored volume has no

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func init() { noun((*app).diskCmd) }
@@ -114,7 +115,7 @@ func (a *app) diskAttachCmd() *cobra.Command {
 			return usagef("clusteradm disk attach --help", "disk attach: specify either one volume or --all")
 		}
 		if all && other != "" {
-			return usagef("clusteradm disk attach VOLUME --print "+other,
+			return usagef(advice.Run("disk attach VOLUME --print %s", other),
 				"disk attach: --print applies to one volume, not to --all")
 		}
 		if all && w.ReadOnly {

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -92,7 +93,7 @@ func claimDisk(g *api.DiskGrant) (io.Closer, error) {
 	if errors.As(err, &served) {
 		next := "kill " + served.PID + ", which flushes and detaches " + g.Volume
 		if served.PID == "?" {
-			next = "stop the process that runs clusteradm disk serve " + g.Volume
+			next = "stop the process that runs " + advice.Run("disk serve %s", g.Volume)
 		}
 		return nil, api.Errorf(api.CodeConflict, next, "disk %s: %v", g.Volume, err)
 	}
@@ -112,7 +113,7 @@ func checkServed(g *api.DiskGrant) (x checkedDisk, err error) {
 	default:
 		_ = c.Close()
 		x.Faults = []hostdisk.Fault{{What: "the \"disk serve\" process that attached this disk has exited without detaching it",
-			Next: "clusteradm disk detach " + g.Volume}}
+			Next: advice.Run("disk detach %s", g.Volume)}}
 	}
 	return x, nil
 }
@@ -230,12 +231,12 @@ func (h *heldDisk) detachInterruptibly(hurry context.Context, err error) error {
 		return err
 	}
 	text := fmt.Sprintf("volume %s is still attached to this host because detaching it failed: %v", h.request.Volume, back)
-	next := "clusteradm disk detach " + h.request.Volume
+	next := advice.Run("disk detach %s", h.request.Volume)
 	if api.AsError(back).Reason == api.ReasonRevoked {
 		text = fmt.Sprintf("cannot detach %s, because this token is no longer valid: if it was revoked, the disk is already "+
 			"detached; if it was replaced, the disk is still attached", h.request.Volume)
 		next = "if the token was replaced, repeat this command with the new token, or run " + next + " --host " +
-			h.grant.Host + " on a node"
+			advice.Quote(h.grant.Host) + " on a node"
 	}
 	if err != nil {
 		text = err.Error() + "; " + text

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/export"
 	"github.com/blockhouse-san/blockhouse/export/fusefile"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
@@ -56,7 +57,7 @@ func (a *app) diskServeCmd() *cobra.Command {
 	c := a.verb("serve VOLUME|URL", "Export a volume as an NBD socket or a file, without the kernel's iSCSI initiator", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if o.Socket == "" && o.File == "" {
-			return usagef(c.CommandPath()+" "+args[0]+" --nbd SOCKET", "disk serve: --nbd or --file is required")
+			return usagef(advice.Run("disk serve %s --nbd SOCKET", args[0]), "disk serve: --nbd or --file is required")
 		}
 		var err error
 		for _, p := range []*string{&o.Socket, &o.File} {
@@ -131,8 +132,8 @@ func serveError(o *export.Options, err error) error {
 		return api.Errorf(api.CodeDenied, gfs.EnvSecretFile+"=FILE clusteradm disk serve iscsi://ACCOUNT@HOST/IQN/LUN",
 			"disk serve: %v", err)
 	case errors.As(err, &refused) && refused.Status.Class() == 2 && o.Look == nil:
-		return api.Errorf(api.CodeDenied, fmt.Sprintf("clusteradm acl add %s %s", o.Disk.Paths[0].IQN,
-			o.Disk.Session.InitiatorName), "disk serve: %v", err)
+		return api.Errorf(api.CodeDenied, advice.Run("acl add %s %s", o.Disk.Paths[0].IQN, o.Disk.Session.InitiatorName),
+			"disk serve: %v", err)
 	case errors.Is(err, export.ErrTaken), errors.Is(err, fusefile.ErrTaken):
 		return api.Errorf(api.CodeConflict, "", "disk serve: %v", err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/manual"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -187,13 +188,13 @@ func (a *app) askAck(ctx context.Context, k ack, f api.Fence) (string, error) {
 	if k.reset != "" {
 		if k.reset != k.node {
 			return "", api.Errorf(api.CodeRefused,
-				fmt.Sprintf("clusteradm fence_manual %s --yes-i-reset-it %s", k.node, k.node),
+				advice.Run("fence_manual %s --yes-i-reset-it %s", k.node, k.node),
 				"%s--yes-i-reset-it %s does not match the node %s", k.prefix, k.reset, k.node)
 		}
 		return k.node, nil
 	}
 	if !k.script && !isTerminal(a.In) {
-		return "", api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm fence_manual %s --yes-i-reset-it %s", k.node, k.node),
+		return "", api.Errorf(api.CodeRefused, advice.Run("fence_manual %s --yes-i-reset-it %s", k.node, k.node),
 			"%scannot confirm that %s was reset, because standard input is not a terminal", k.prefix, k.node)
 	}
 	if !k.script {

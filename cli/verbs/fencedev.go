@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func fenceDeviceView() view[api.FenceDevice] {
@@ -112,7 +113,7 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 				return err
 			}
 			if agent.Secret(k) {
-				return usagef("clusteradm fence device add "+args[0]+" "+args[1]+" --secret-file "+k+"=FILE",
+				return usagef(advice.Run("fence device add %s %s --secret-file %s=FILE", args[0], args[1], k),
 					"%s: %s is a secret and must be read from a file, "+
 						"because every user of this host can read the command line", cmd, k)
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/manual"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) clusterCmd() *cobra.Command {
@@ -56,9 +57,9 @@ user name and --reason are recorded permanently in "clusteradm fence history".`
 			return err
 		}
 		warning := a.warnOfRisks(forceRisks(p, options))
-		again := name + rollbackFlags(options)
+		again := advice.Run("%s", name) + rollbackFlags(options)
 		if reason != "" {
-			again += " --reason " + shellQuoted(reason)
+			again += " --reason " + advice.Quote(reason)
 		}
 		confirm, err := a.askForce(ctx, again, reset, p.Names(), p)
 		if err != nil {
@@ -83,9 +84,11 @@ user name and --reason are recorded permanently in "clusteradm fence history".`
 }
 
 // askForce obtains the operator's confirmation that the nodes in lost are powered off, and returns
-// the value for Force.Confirm. reset is the value of --yes-i-reset-them.
-func (a *app) askForce(ctx context.Context, name, reset, lost string, p api.ForcePlan) (string, error) {
-	again := fmt.Sprintf("clusteradm %s --yes-i-reset-them %s", name, lost)
+// the value for Force.Confirm. reset is the value of --yes-i-reset-them, and command is the
+// command without that flag.
+func (a *app) askForce(ctx context.Context, command, reset, lost string, p api.ForcePlan) (string, error) {
+	again := command + " --yes-i-reset-them " + advice.Quote(lost)
+	name := strings.TrimPrefix(command, "clusteradm ")
 	if reset != "" {
 		if reset != lost {
 			return "", api.Errorf(api.CodeRefused, again,

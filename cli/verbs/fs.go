@@ -36,8 +36,8 @@ func fsError(cmd string, err error) error {
 	case errors.Is(err, syscall.EACCES):
 		return fmt.Errorf("%s: %w", cmd, err)
 	case errors.Is(err, gfs.ErrInUse), errors.Is(err, gfs.ErrUndecided):
-		why, advice, _ := strings.Cut(err.Error(), "\nnext: ")
-		return api.Errorf(api.CodeRefused, cmp.Or(advice, "findmnt -t gfs2"), "%s: %s", cmd, why)
+		why, next, _ := strings.Cut(err.Error(), "\nnext: ")
+		return api.Errorf(api.CodeRefused, cmp.Or(next, "findmnt -t gfs2"), "%s: %s", cmd, why)
 	case errors.Is(err, edit.ErrView), errors.Is(err, edit.ErrField), errors.Is(err, edit.ErrValue):
 		code = api.CodeUsage
 	case errors.Is(err, gfsfs.ErrNotExist), errors.Is(err, gfsfs.ErrRange), errors.Is(err, syscall.ENOENT):

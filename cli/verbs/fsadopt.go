@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) fsAdoptCmd() (c *cobra.Command) {
@@ -49,14 +50,14 @@ It is safe to repeat the command after an interruption.`
 // cancelAdoption removes a filesystem whose volume has turned out not to contain GFS2, and returns the
 // error for the user.
 func (a *app) cancelAdoption(ctx context.Context, f api.ManagedFilesystem) error {
-	why, next := "", "clusteradm volume show "+f.Volume
+	why, next := "", advice.Run("volume show %s", f.Volume)
 	for _, h := range f.Hosts {
 		if h.Error != nil && h.Error.Reason == api.ReasonMismatch {
 			why = h.Error.Message
 		}
 	}
 	if _, err := a.removeFS(ctx, f.Name, api.FilesystemRetire{KeepVolume: true}); err != nil {
-		next = "clusteradm fs remove " + f.Name + " --keep-volume"
+		next = advice.Run("fs remove %s --keep-volume", f.Name)
 	}
 	return api.Errorf(api.CodeRefused, next, "fs adopt: %s; the volume is unchanged", why)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func init() {
@@ -146,7 +147,7 @@ func (a *app) awaitFS(ctx context.Context, f api.ManagedFilesystem, goal fsGoal)
 		_, err = poll.Until(ctx, poll.Loop{Interval: fsPollInterval}, reader[api.ManagedFilesystem](a, fsPath(f.Name)), reached)
 	}
 	if poll.AsExpired(err) != nil {
-		err = api.Errorf(api.CodeTimeout, "repeat the command, or run clusteradm fs show "+f.Name,
+		err = api.Errorf(api.CodeTimeout, "repeat the command, or run "+advice.Run("fs show %s", f.Name),
 			"the change of filesystem %s is recorded, but has not finished: %s", f.Name, shown)
 	}
 	return f, err

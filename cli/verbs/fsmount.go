@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) fsStatusCmd() *cobra.Command {
@@ -103,13 +104,13 @@ func (a *app) fsUmountCmd() *cobra.Command {
 	c := a.verb("umount DIRECTORY", "Unmount a GFS2 filesystem on this host", func(_ context.Context, args []string) error {
 		switch err := unix.Unmount(args[0], 0); {
 		case errors.Is(err, unix.EBUSY):
-			return api.Errorf(api.CodeConflict, "fuser -vm "+args[0], "%s is in use", args[0])
+			return api.Errorf(api.CodeConflict, advice.Shell("fuser -vm %s", args[0]), "%s is in use", args[0])
 		case errors.Is(err, unix.EINVAL):
 			return api.Errorf(api.CodeNotFound, "findmnt -t gfs2", "nothing is mounted on %s", args[0])
 		case errors.Is(err, os.ErrNotExist):
 			return api.Errorf(api.CodeNotFound, "", "%s does not exist", args[0])
 		case errors.Is(err, os.ErrPermission):
-			return api.Errorf(api.CodeDenied, "sudo clusteradm fs umount "+args[0], "only root may unmount %s", args[0])
+			return api.Errorf(api.CodeDenied, "sudo "+advice.Run("fs umount %s", args[0]), "only root may unmount %s", args[0])
 		case err != nil:
 			return api.Errorf(api.CodeInternal, "", "unmount %s: %v", args[0], err)
 		}

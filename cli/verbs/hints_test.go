@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -57,9 +56,7 @@ func unknown(root *cobra.Command, line string) string {
 // manual exists.
 func TestHintsAreCommands(t *testing.T) {
 	t.Parallel()
-	// normally supplied by package cli
-	faces := []CompatCommand{{Name: "iscsiadm", Main: func(string, []string, io.Reader, io.Writer, io.Writer) int { return 0 }}}
-	tree := newApp("clusteradm", IO{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard, CompatCommands: faces}).root()
+	tree := commandTree()
 	if unknown(tree, "volume resize v1 --size 3G") != "" || unknown(tree, "upgrade walk") == "" ||
 		unknown(tree, "status --loud") == "" {
 		t.Fatal("the test does not tell commands from others")
@@ -73,6 +70,27 @@ func TestHintsAreCommands(t *testing.T) {
 			}
 		}
 	}
+	walkSource(t, func(where string, n ast.Node) {
+		if l, ok := n.(*ast.BasicLit); ok && l.Kind == token.STRING {
+			if s, err := strconv.Unquote(l.Value); err == nil {
+				look(where, s)
+			}
+		}
+	}, func(where, line string) {
+		// An error message and the heading for a symptom start with the name, but are not commands.
+		if !strings.HasPrefix(line, "clusteradm: ") && !strings.HasPrefix(line, "## clusteradm cannot ") {
+			look(where, line)
+		}
+	})
+	if seen < 300 {
+		t.Errorf("only %d commands found", seen)
+	}
+}
+
+// walkSource calls code for each literal and each call in the product, and text for each line of
+// the documentation.
+func walkSource(t *testing.T, code func(where string, n ast.Node), text func(where, line string)) {
+	t.Helper()
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -87,10 +105,9 @@ func TestHintsAreCommands(t *testing.T) {
 				return err
 			}
 			ast.Inspect(f, func(n ast.Node) bool {
-				if l, ok := n.(*ast.BasicLit); ok && l.Kind == token.STRING {
-					if s, err := strconv.Unquote(l.Value); err == nil {
-						look(set.Position(l.Pos()).String(), s)
-					}
+				switch n.(type) {
+				case *ast.BasicLit, *ast.CallExpr:
+					code(set.Position(n.Pos()).String(), n)
 				}
 				return true
 			})
@@ -100,18 +117,12 @@ func TestHintsAreCommands(t *testing.T) {
 				return err
 			}
 			for i, l := range strings.Split(string(b), "\n") {
-				// An error message and the heading for a symptom start with the name, but are not commands.
-				if !strings.HasPrefix(l, "clusteradm: ") && !strings.HasPrefix(l, "## clusteradm cannot ") {
-					look(path+":"+strconv.Itoa(i+1), l)
-				}
+				text(path+":"+strconv.Itoa(i+1), l)
 			}
 		}
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	if seen < 300 {
-		t.Errorf("only %d commands found", seen)
 	}
 }

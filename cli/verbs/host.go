@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func init() { noun((*app).hostCmd) }
@@ -132,8 +133,8 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 				allowed, first = "only "+strings.Join(h.Volumes.List(), ", "), h.Volumes.List()[0]
 			}
 			text := fmt.Sprintf("%s allows %s to attach %s. Copy the file to that host, and run there: "+
-				"clusteradm disk attach %s --token %s",
-				file, name, allowed, first, filepath.Base(file))
+				"%s",
+				file, name, allowed, advice.Run("disk attach %s --token %s", first, filepath.Base(file)))
 			return a.printDone(api.Done{Message: text + a.oldSecretsNote(ctx, name)}, "")
 		})
 	c.Long = `Create a token that allows a host outside the cluster to attach disks, and write
@@ -168,7 +169,7 @@ func (a *app) oldSecretsNote(ctx context.Context, host string) string {
 		return ""
 	}
 	return "\nThe current CHAP secrets of " + strings.Join(volumes, ", ") + " stay valid until the host attaches each disk " +
-		"with the new token. To revoke a secret now, run: clusteradm disk detach " + volumes[0] + " --host " + host
+		"with the new token. To revoke a secret now, run: " + advice.Run("disk detach %s --host %s", volumes[0], host)
 }
 
 func (a *app) hostTokenRevokeCmd() *cobra.Command {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -56,7 +57,7 @@ func (a *app) joinInput(ctx context.Context, arg, file string) (token, addr stri
 	case terminal != nil && isTerminal(a.In):
 		token, err = a.promptToken(ctx, terminal)
 	default:
-		err = usagef("clusteradm join "+addr+" --token-file FILE",
+		err = usagef(advice.Run("join %s --token-file FILE", addr),
 			"join: no token was given, and standard input is not a terminal")
 	}
 	return token, addr, err

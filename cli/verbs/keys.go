@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) rotateKeysCmd() *cobra.Command {
@@ -110,10 +111,10 @@ func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.
 	if err == nil {
 		return k, nil
 	}
-	next := "clusteradm " + name + ", to watch the progress"
+	next := advice.Run("%s", name) + ", to watch the progress"
 	if len(away) > 0 {
-		next = "start clusterd on the offline nodes, or run clusteradm " + name + " --without " +
-			strings.Join(away, " --without ")
+		next = "start clusterd on the offline nodes, or run " + advice.Run("%s --without %s", name,
+			advice.Each(away))
 	}
 	return k, api.Errorf(api.CodeTimeout, next,
 		"the key rotation is not complete yet%s; it continues in the background, "+
@@ -167,9 +168,9 @@ func (a *app) printReplacements(ended []api.Credential) {
 	for _, c := range ended {
 		switch name := clean(c.Name); c.Kind {
 		case api.KindUser:
-			commands = append(commands, "clusteradm user certificate "+name+" DIR")
+			commands = append(commands, advice.Run("user certificate %s DIR", name))
 		case api.KindHost:
-			commands = append(commands, "clusteradm host token create "+name+" "+name+".token")
+			commands = append(commands, advice.Run("host token create %s %s.token", name, name))
 		}
 	}
 	if len(commands) > 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // labelVerb returns the command "label" of a noun. change receives the name of the object, the labels
@@ -25,7 +26,7 @@ func (a *app) labelVerb(short string,
 			return err
 		}
 		if len(set)+len(remove) == 0 {
-			return usagef("clusteradm "+commandName(c)+" --help", "%s: specify KEY=VALUE or --remove KEY", commandName(c))
+			return usagef(advice.Run("%s --help", commandName(c)), "%s: specify KEY=VALUE or --remove KEY", commandName(c))
 		}
 		return change(ctx, args[0], set, remove)
 	})

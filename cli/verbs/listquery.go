@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/listquery"
 )
 
@@ -83,8 +84,5 @@ func (a *app) noteNextPage(shown, total int, next string) {
 	if next == "" {
 		return
 	}
-	if strings.ContainsFunc(next, isShellSpecial) {
-		next = shellQuoted(next)
-	}
-	fmt.Fprintf(a.Err, "note: showing %d of %d; for the next page, add --after %s\n", shown, total, clean(next))
+	fmt.Fprintf(a.Err, "note: showing %d of %d; for the next page, add %s\n", shown, total, "--after "+advice.Quote(next))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/lockrun"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // lockSpace is the default lockspace for the locks that users take.
@@ -123,7 +124,7 @@ func lockRunName(c *cobra.Command, args []string) (string, error) {
 	case len(args) == 0 || dash == 0:
 		return "", usagef(next, "lock run: missing NAME")
 	case dash < 0 && len(args) > 1:
-		return "", usagef("clusteradm lock run "+args[0]+" -- "+strings.Join(args[1:], " "),
+		return "", usagef(advice.Run("lock run %s -- %s", args[0], args[1:]),
 			"lock run: missing -- between the lock name and the command")
 	case len(args) == 1:
 		return "", usagef(next, "lock run: missing -- COMMAND")

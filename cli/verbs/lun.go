@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func lunView() view[api.LUN] {
@@ -94,7 +95,8 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 	case len(hits) == 1:
 		return hits[0], nil
 	case len(hits) > 1:
-		return api.LUN{}, usagef("clusteradm lun "+verb+" "+names[0], "lun %s: volume %s has %d LUNs: %s; specify one of them",
+		return api.LUN{}, usagef(advice.Run("lun %s %s", verb, names[0]),
+			"lun %s: volume %s has %d LUNs: %s; specify one of them",
 			verb, name, len(hits), strings.Join(names, ", "))
 	case target != "":
 		return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: volume %s has no LUN in target %s", verb, name, target)

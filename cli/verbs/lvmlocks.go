@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -135,7 +136,8 @@ func (a *app) lvmDisable(ctx context.Context, path string, try bool) error {
 	l, err := a.lvmListing(ctx)
 	if err == nil && len(l.Groups) > 0 && !try {
 		name := l.Groups[0].Name
-		return api.Errorf(api.CodeRefused, fmt.Sprintf("vgchange -an %s && vgchange --lockstop %s", name, name),
+		return api.Errorf(api.CodeRefused, fmt.Sprintf("%s && %s", advice.Shell("vgchange -an %s", name),
+			advice.Shell("vgchange --lockstop %s", name)),
 			"lvm disable: the shared volume group %s is started on this host", name)
 	}
 	changed, err := a.lvmChange(path, lockd.SwitchOff, try)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func init() {
@@ -118,7 +119,7 @@ func (a *app) printDrain(d api.NodeDrain) error {
 			}
 		}
 		if slices.ContainsFunc(d.Obstacles, isTemporary) {
-			fmt.Fprintf(a.Out, "next: clusteradm node drain %s\n", clean(d.Node))
+			fmt.Fprintf(a.Out, "next: %s\n", advice.Run("node drain %s", d.Node))
 		}
 	}
 	if !d.Safe {

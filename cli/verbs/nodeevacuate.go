@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func init() { subcommand("node", (*app).nodeEvacuateCmd) }
@@ -40,7 +41,7 @@ func (a *app) nodeEvacuateCmd() *cobra.Command {
 				return err
 			}
 		}
-		show := "clusteradm node evacuate " + node + " --dry-run"
+		show := advice.Run("node evacuate %s --dry-run", node)
 		if noWait {
 			return a.printOutcome(r, "node "+node+" is being evacuated; to see the progress, run "+show)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -32,7 +33,7 @@ func (a *app) nodeChapCmd() *cobra.Command {
 		})
 		c.Args = func(_ *cobra.Command, args []string) error {
 			if all == (len(args) > 0) {
-				return usagef("clusteradm node chap "+word+" --help", "node chap %s: specify either node names or --all", word)
+				return usagef(advice.Run("node chap %s --help", word), "node chap %s: specify either node names or --all", word)
 			}
 			return nil
 		}
@@ -120,7 +121,7 @@ func authLines(s api.NodeSecret) [][2]string {
 func lockRecords(ctx context.Context, lock string) (func(), error) {
 	unlock, err := openiscsi.Lock(ctx, lock)
 	if err != nil && ctx.Err() != nil {
-		return nil, api.Errorf(api.CodeTimeout, "ls -l "+lock+".write",
+		return nil, api.Errorf(api.CodeTimeout, advice.Shell("ls -l %s.write", lock),
 			"another process holds the lock on the open-iscsi records (%s.write)", lock)
 	}
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -130,7 +131,7 @@ func (a *app) receiverAddCmd(kind, short string, prepare func(context.Context, *
 			return err
 		}
 		if a.format == "table" {
-			fmt.Fprintf(a.Err, "receiver %s is configured\nnext: clusteradm notify test %[1]s\n", clean(r.Name))
+			fmt.Fprintf(a.Err, "receiver %s is configured\nnext: %s\n", clean(r.Name), advice.Run("notify test %s", r.Name))
 			return nil
 		}
 		return printOne(a, r, receiverView())
@@ -186,11 +187,11 @@ func (a *app) notifyAddEmailCmd() *cobra.Command {
 		func(ctx context.Context, q *api.ReceiverAdd) (err error) {
 			switch q.Mail = &m; {
 			case m.Address == "" || m.From == "" || len(m.To) == 0:
-				return usagef("clusteradm "+name+" --help", "%s: --server, --from and --to are required", name)
+				return usagef(advice.Run("%s --help", name), "%s: --server, --from and --to are required", name)
 			case m.User != "":
 				q.Password, err = a.readSecret(ctx, name, passwordFile)
 			case passwordFile != "":
-				return usagef("clusteradm "+name+" --help", "%s: --password-file requires --user", name)
+				return usagef(advice.Run("%s --help", name), "%s: --password-file requires --user", name)
 			}
 			return err
 		})

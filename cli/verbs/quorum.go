@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) quorumCmd() *cobra.Command {
@@ -67,7 +68,7 @@ func (a *app) twoNodeCmd() *cobra.Command {
 				return usagef("", "quorum two-node: --token-file requires --arbiter")
 			}
 			if file == "" && !q.Off && !strings.Contains(q.Address, "://") {
-				return usagef("clusteradm quorum two-node --arbiter "+q.Address+" --token-file FILE",
+				return usagef(advice.Run("quorum two-node --arbiter %s --token-file FILE", q.Address),
 					"quorum two-node: --token-file is required: "+
 						"copy /var/lib/blockhouse/arbiter/token from the arbiter's machine")
 			}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // volumePath returns the API path of a volume or of one of its subresources.
@@ -183,7 +184,7 @@ func (a *app) replicaCmds() []*cobra.Command {
 	handover := a.verb("handover NAME", "Move the primary of a volume to another in-sync node",
 		func(ctx context.Context, args []string) error {
 			if to.Stay && to.To == "" {
-				return usagef("clusteradm volume handover "+args[0]+" --to NODE --stay",
+				return usagef(advice.Run("volume handover %s --to NODE --stay", args[0]),
 					"volume handover: --stay requires --to")
 			}
 			d, err := post[api.Done](ctx, a, volumePath(args[0], "handover"), to)
@@ -373,7 +374,7 @@ pass --confirm NAME. The cluster records your user name and --reason.`
 		q.GiveUp = strings.Join(giveUp, ",")
 		ctx := c.Context() // the prompt has no deadline
 		if q.Node == "" {
-			return usagef("clusteradm volume status "+args[0],
+			return usagef(advice.Run("volume status %s", args[0]),
 				"%s: --node is required: specify the node whose replica to promote", name)
 		}
 		gctx, cancel := context.WithTimeout(ctx, a.timeout)
@@ -407,9 +408,9 @@ pass --confirm NAME. The cluster records your user name and --reason.`
 
 // askPromote requires the user to confirm by retyping the volume's name.
 func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v *api.Volume) error {
-	again := fmt.Sprintf("clusteradm %s %s --node %s --confirm %s", name, v.Name, q.Node, v.Name)
+	again := advice.Run("%s %s --node %s --confirm %s", name, v.Name, q.Node, v.Name)
 	if q.GiveUp != "" {
-		again += " --give-up " + q.GiveUp
+		again += " --give-up " + advice.Quote(q.GiveUp)
 	}
 	if q.Force {
 		again += " --force"

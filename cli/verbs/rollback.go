@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // This file has the flags and warnings that cluster force-quorum and init --restore share.
@@ -37,7 +38,7 @@ func addRollbackFlags(c *cobra.Command, o *api.RollbackOptions, byDefault string
 // rollbackFlags returns the flags that repeat o in a suggested command.
 func rollbackFlags(o api.RollbackOptions) (flags string) {
 	if o.Reservations != "" {
-		flags += " --reservations " + o.Reservations
+		flags += " --reservations " + advice.Quote(o.Reservations)
 	}
 	if o.DetachDisks {
 		flags += " --detach-disks"

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
@@ -103,9 +104,9 @@ func (a *app) restore(ctx context.Context, r restoreArgs) error {
 	}
 	if lost := p.Confirmation(); lost != "" {
 		fmt.Fprintf(a.Err, "cluster %s, saved on %s\n", clean(p.Cluster), p.Saved.UTC().Format(time.DateTime)+"Z")
-		again := restoreName + " " + r.file
+		again := advice.Run("init --restore %s", r.file)
 		if r.passphrase != "" {
-			again += " --passphrase-file " + r.passphrase
+			again += " --passphrase-file " + advice.Quote(r.passphrase)
 		}
 		if q.Confirm, err = a.askForce(ctx, again+rollbackFlags(r.options), r.reset, lost, p.ForcePlan); err != nil {
 			return err

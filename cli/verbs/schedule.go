@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func init() { noun((*app).scheduleCmd) }
@@ -173,7 +174,7 @@ and fails unless the run succeeds. The run continues if you interrupt it.`
 		if err := printOne(a, s, scheduleView()); err != nil || run.State == api.RunOK {
 			return err
 		}
-		return api.Errorf(api.CodeInternal, "clusteradm schedule show "+s.Name+" -o wide",
+		return api.Errorf(api.CodeInternal, advice.Run("schedule show %s -o wide", s.Name),
 			"run %d of schedule %s ended in the state %s: %s", run.Number, s.Name, run.State, runSummary(run))
 	}
 	return c
@@ -191,7 +192,8 @@ func (a *app) awaitRun(ctx context.Context, name string, number uint64) (s api.S
 		if time.Since(lastSeen) <= a.timeout { // a node without quorum may not know the run yet
 			return false, nil
 		}
-		return false, api.Errorf(api.CodeNotFound, "clusteradm schedule show "+name, "run %d of schedule %s not found", number, name)
+		return false, api.Errorf(api.CodeNotFound, advice.Run("schedule show %s", name), "run %d of schedule %s not found",
+			number, name)
 	})
 	return s, run, err
 }

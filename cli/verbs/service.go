@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func init() { noun((*app).serviceCmd) }
@@ -65,7 +66,7 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 		if ok := done(s); ok || !isBlocked(s) {
 			return ok, nil
 		}
-		next := cmp.Or(s.Next, "clusteradm service show "+name)
+		next := cmp.Or(s.Next, advice.Run("service show %s", name))
 		if s.For == api.ForNode && s.Node == "" && len(s.Failures) > 0 {
 			// The hint is "service start", which the user may have just run.
 			next += ", after you have fixed the cause"
@@ -75,7 +76,7 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 		}
 		return false, api.Errorf(api.CodeInternal, next, "service %s is %s: %s", name, s.State, s.Why)
 	})
-	return s, orTimeout(err, api.Errorf(api.CodeTimeout, "clusteradm service show "+name,
+	return s, orTimeout(err, api.Errorf(api.CodeTimeout, advice.Run("service show %s", name),
 		"service %s is still %s: %s; the cluster keeps trying", name, s.State, dash(s.Why)))
 }
 
@@ -111,7 +112,7 @@ func (a *app) serviceMove(ctx context.Context, name, node string) error {
 	if why == "" {
 		why = s.Failures[len(s.Failures)-1]
 	}
-	return api.Errorf(api.CodeConflict, "clusteradm service show "+name,
+	return api.Errorf(api.CodeConflict, advice.Run("service show %s", name),
 		"service %s runs on %s, not on %s: %s", name, s.Node, node, why)
 }
 

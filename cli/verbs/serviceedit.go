@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
@@ -39,7 +40,7 @@ func (a *app) serviceAddCmd() *cobra.Command {
 			return err
 		}
 		err = a.serviceWait(ctx, q.Name, func(s api.Service) bool { return disabled || isRunning(s) })
-		return alsoSuggest(err, "clusteradm service remove "+q.Name+", or clusteradm service edit "+q.Name)
+		return alsoSuggest(err, advice.Run("service remove %s", q.Name)+", or "+advice.Run("service edit %s", q.Name))
 	})
 	c.Long = `Add a service and start it. A service runs on one node at a time, and fails over
 to another node if that node is lost. Its resources start in this order:
@@ -127,10 +128,10 @@ func (a *app) awaitEdit(ctx context.Context, name string) error {
 		e := api.AsError(err)
 		return api.Errorf(e.Code, e.Next, "%s; %s", s.Reverted, e.Message)
 	case s.Reverted != "":
-		return api.Errorf(api.CodeInternal, "correct the edit, and repeat clusteradm service edit "+name,
+		return api.Errorf(api.CodeInternal, "correct the edit, and repeat "+advice.Run("service edit %s", name),
 			"service %s runs on %s with its previous definition: %s", name, s.Node, s.Reverted)
 	case err != nil:
-		return alsoSuggest(err, "undo the change with clusteradm service edit "+name+" and --remove, --set or --unset")
+		return alsoSuggest(err, "undo the change with "+advice.Run("service edit %s", name)+" and --remove, --set or --unset")
 	}
 	return printOne(a, s, serviceView())
 }
@@ -145,7 +146,7 @@ func (a *app) serviceEdit(ctx context.Context, command string, flags *serviceFla
 	}
 	q, err := flags.edit(existing)
 	if err != nil && readErr == nil {
-		err = usagef("clusteradm "+command+" --help", "%s: %v", command, err)
+		err = usagef(advice.Run("%s --help", command), "%s: %v", command, err)
 	}
 	return q, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // serviceControlCmds returns the verbs that affect all services, and the verb for a service whose
@@ -87,7 +88,7 @@ func (a *app) nodeStandbyCmd() *cobra.Command {
 		}
 		for _, s := range stay {
 			if s.Frozen && s.Why == "" { // a healthy service has no reason set
-				s.Why = "it is frozen; to let it move, run clusteradm service freeze --off " + s.Name
+				s.Why = "it is frozen; to let it move, run " + advice.Run("service freeze --off %s", s.Name)
 			}
 			fmt.Fprintf(a.Err, "service %s remains on the node: %s\n", clean(s.Name), clean(s.Why))
 		}
@@ -123,6 +124,6 @@ func (a *app) waitForStandby(ctx context.Context, node string) (stay []api.Servi
 			}
 			return goes == "", nil
 		})
-	return stay, orTimeout(err, api.Errorf(api.CodeTimeout, "clusteradm service show "+goes,
+	return stay, orTimeout(err, api.Errorf(api.CodeTimeout, advice.Run("service show %s", goes),
 		"node %s is in standby, but service %s has not moved off it yet", node, goes))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func shareUserView() view[api.ShareUser] {
@@ -48,7 +49,7 @@ func (u *shareUserFlags) add(c *cobra.Command) {
 func (u *shareUserFlags) readPassword(ctx context.Context, a *app, command string) error {
 	switch reads := u.prompt || u.file != ""; {
 	case reads && u.unset:
-		return usagef("clusteradm "+command+" --help", "%s: --no-password cannot be combined with a password", command)
+		return usagef(advice.Run("%s --help", command), "%s: --no-password cannot be combined with a password", command)
 	case u.unset:
 		u.settings.Password = new("")
 	case reads:

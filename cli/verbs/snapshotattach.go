@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 const viewNameHelp = "name of the read-only volume (default: VOLUME-at-NAME)"
@@ -102,8 +103,8 @@ func (a *app) attachView(ctx context.Context, cluster hostdisk.Cluster, v *api.V
 func gfs2ViewOptions(v *api.Volume, device string) (string, error) {
 	dirty, err := hostdisk.DirtyGFS2(device)
 	if dirty {
-		err = api.Errorf(api.CodeRefused, "clusteradm snapshot clone "+v.Clone.Volume+" "+v.Clone.Snapshot+
-			" NEW, and then clusteradm fs adopt NEW --mount DIRECTORY",
+		err = api.Errorf(api.CodeRefused, advice.Run("snapshot clone %s %s NEW", v.Clone.Volume, v.Clone.Snapshot)+
+			", and then clusteradm fs adopt NEW --mount DIRECTORY",
 			"cannot mount snapshot %s: its GFS2 filesystem was not frozen, and the kernel cannot replay journals on a "+
 				"write-protected disk", v.Clone.Source())
 	}
@@ -136,7 +137,7 @@ func (a *app) snapshotDetachCmd() (c *cobra.Command) {
 		}
 		if s := v.Clone; s == nil || s.State != api.CloneView || args[0] != s.Volume && args[0] != s.VolumeUUID ||
 			args[1] != s.Snapshot && args[1] != s.SnapshotID {
-			return api.Errorf(api.CodeRefused, "clusteradm volume show "+v.Name,
+			return api.Errorf(api.CodeRefused, advice.Run("volume show %s", v.Name),
 				"volume %s is not a read-only view of %s@%s", v.Name, args[0], args[1])
 		}
 		if err := a.removeView(ctx, cluster, &v, force); err != nil {

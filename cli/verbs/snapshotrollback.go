@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 const snapshotRollbackHelp = "clusteradm snapshot rollback --help"
@@ -123,7 +124,8 @@ func (a *app) unfinishedRollback(ctx context.Context, volume string) (r api.Volu
 		return r, err
 	}
 	if v.Rollback == nil {
-		return r, api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name, "volume %s is not being rolled back", v.Name)
+		return r, api.Errorf(api.CodeNotFound, advice.Run("snapshot list %s", v.Name), "volume %s is not being rolled back",
+			v.Name)
 	}
 	return *v.Rollback, nil
 }
@@ -166,7 +168,7 @@ func (a *app) printRollback(r api.VolumeRollback) error {
 
 // awaitRollback waits for the rollback r, which also covers the volumes in others, and describes the result.
 func (a *app) awaitRollback(ctx context.Context, r api.VolumeRollback, others []string) (string, error) {
-	undo := "; to undo this, run clusteradm snapshot rollback " + r.Volume + " " + r.Undo
+	undo := "; to undo this, run " + advice.Run("snapshot rollback %s %s", r.Volume, r.Undo)
 	result, volumes := "volume "+r.Volume+" was", append([]string{r.Volume}, others...)
 	if len(others) > 0 {
 		result, undo = "volumes "+strings.Join(volumes, ", ")+" were", undo+" --together"
@@ -207,7 +209,7 @@ func (a *app) followRollback(ctx context.Context, r api.VolumeRollback) (kept bo
 		return false, err
 	}
 	unfinished := func(why string) error {
-		return api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name, "the rollback of volume %s %s", v.Name, why)
+		return api.Errorf(api.CodeConflict, advice.Run("volume show %s", v.Name), "the rollback of volume %s %s", v.Name, why)
 	}
 	if now := v.Rollback; now != nil && now.UndoID == r.UndoID {
 		return false, unfinished("is paused: " + now.Why)
@@ -238,7 +240,7 @@ func (a *app) awaitRemount(ctx context.Context, volume string) error {
 			continue
 		}
 		if _, err := a.awaitFS(ctx, f, fsGoal{pending: notMountedYet, ready: true}); err != nil {
-			return api.Errorf(api.AsError(err).Code, "clusteradm fs show "+f.Name, "volume %s was rolled back, but: %s",
+			return api.Errorf(api.AsError(err).Code, advice.Run("fs show %s", f.Name), "volume %s was rolled back, but: %s",
 				volume, api.AsError(err).Message)
 		}
 	}

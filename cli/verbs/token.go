@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) tokenView() view[api.Token] {
@@ -44,7 +45,7 @@ func joinLine(join string) string {
 	if !ok {
 		return join
 	}
-	return "clusteradm join " + addr
+	return advice.Run("join %s", addr)
 }
 
 func (a *app) tokenCmd() *cobra.Command {

@@ -437,7 +437,8 @@ func TestErrors(t *testing.T) {
 				t.Fatalf("%q: %v", js.err, err)
 			}
 			want := api.ErrorBody{APIVersion: api.Version,
-				Error: &api.Error{Code: code, Message: "volume v1: because", Next: "clusteradm volume list"}}
+				Error: &api.Error{Code: code, Message: "volume v1: because", Next: "clusteradm volume list",
+					NextAction: `{"name":"volume list"}`}}
 			if diff := cmp.Diff(want, eb); diff != "" || js.code != exit || js.out != "" {
 				t.Errorf("exit %d, stdout %q, %s", js.code, js.out, diff)
 			}

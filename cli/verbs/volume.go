@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // volumeView returns the view of the given volumes. It has columns for the tenant and the labels
@@ -143,7 +144,7 @@ func storeSize(cmd, name, store string, sz int64, needed bool) error {
 	case u != nil && u.OwnSize() && sz != 0:
 		return usagef("", "%s: --size cannot be used with this --store, because the backing store determines the size", cmd)
 	case u != nil && !u.OwnSize() && sz == 0, u == nil && sz == 0 && needed:
-		return usagef("clusteradm "+cmd+" "+name+" --size 1GiB", "%s: --size is required", cmd)
+		return usagef(advice.Run("%s %s --size 1GiB", cmd, name), "%s: --size is required", cmd)
 	}
 	return needsUnit(cmd, sz)
 }

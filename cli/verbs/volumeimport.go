@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/diskimage"
 )
 
@@ -130,11 +131,12 @@ func (m *volumeImport) explain(err error) error {
 		return err
 	}
 	for reason, next := range map[error]string{
-		diskimage.ErrDamaged:     "copy the image again, or examine it with qemu-img check " + shellQuoted(m.file),
-		diskimage.ErrTruncated:   "copy the image again, and compare its checksum with that of the original",
-		diskimage.ErrUnsupported: "if you trust the image, run qemu-img convert -O qcow2 " + shellQuoted(m.file) + " NEW.qcow2",
-		diskimage.ErrFormat:      "unpack the file if it is compressed or an archive; otherwise state its format with --format",
-		diskimage.ErrInUse:       "stop the virtual machine or the process that uses the image",
+		diskimage.ErrDamaged:   "copy the image again, or examine it with " + advice.Shell("qemu-img check %s", m.file),
+		diskimage.ErrTruncated: "copy the image again, and compare its checksum with that of the original",
+		diskimage.ErrUnsupported: "if you trust the image, run " + advice.Shell("qemu-img convert -O qcow2 %s NEW.qcow2",
+			m.file),
+		diskimage.ErrFormat: "unpack the file if it is compressed or an archive; otherwise state its format with --format",
+		diskimage.ErrInUse:  "stop the virtual machine or the process that uses the image",
 	} {
 		if errors.Is(err, reason) {
 			return api.Errorf(api.CodeRefused, next, "import %s: %v", m.file, err)

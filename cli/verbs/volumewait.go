@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/internal/poll"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // volumeWaiter blocks until an operation on a volume has ended, and returns a text for its result.
@@ -82,7 +83,7 @@ func (a *app) runWaiter(c *cobra.Command, volume string, wait volumeWaiter) erro
 	defer cancel()
 	result, err := wait(a, ctx, volume)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return api.Errorf(api.CodeTimeout, "clusteradm volume wait "+volume,
+		return api.Errorf(api.CodeTimeout, advice.Run("volume wait %s", volume),
 			"stopped waiting for volume %s after %s; the operation continues in the background", volume, a.timeout)
 	}
 	if err == nil && (a.format == "table" || a.format == "wide") {
@@ -199,7 +200,7 @@ func (a *app) followCheck(ctx context.Context, name string, kind checkKind, bega
 	if err != nil {
 		return "", err
 	}
-	show := "clusteradm volume status " + v.Name + " -o wide"
+	show := advice.Run("volume status %s -o wide", v.Name)
 	switch s := kind(&v); {
 	case s == nil || !s.Began.Equal(began):
 		return "", api.Errorf(api.CodeConflict, show,
@@ -212,7 +213,7 @@ func (a *app) followCheck(ctx context.Context, name string, kind checkKind, bega
 			"the replicas of volume %s differ in %s, and the cluster cannot determine which one is correct",
 			v.Name, size.Format(int64(s.Differ)))
 	case v.Checksums != nil && v.Checksums.Damaged > 0:
-		return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
+		return "", api.Errorf(api.CodeConflict, advice.Run("volume show %s", v.Name),
 			"volume %s has %d damaged blocks that no replica can repair", v.Name, v.Checksums.Damaged)
 	case s == v.Compared && s.Damaged > 0:
 		return fmt.Sprintf("the check of volume %s is complete; %s was repaired", v.Name, size.Format(int64(s.Damaged))), nil

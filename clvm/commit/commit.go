@@ -22,6 +22,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Disk is a device with metadata areas. Offsets and lengths are multiples of 512, and a write of
@@ -243,7 +244,7 @@ func (s *Staged) Commit() error {
 // Unfinished wraps an error that occurred during the commit. The result is ErrUnfinished even if no
 // write was acknowledged, because a failed write may have reached the disk.
 func (s *Staged) Unfinished(err error) error {
-	return fmt.Errorf("%w: run vgck --updatemetadata %s: %w", ErrUnfinished, s.name, err)
+	return fmt.Errorf("%w: run %s: %w", ErrUnfinished, advice.Shell("vgck --updatemetadata %s", s.name), err)
 }
 
 // phase calls f for each copy and then flushes every disk.
@@ -387,8 +388,8 @@ func Resolve(copies []*Copy) State {
 	}
 	if rival != nil {
 		s.Err = errors.Join(s.Err, fmt.Errorf(
-			"%w (%d): %s and %s differ; restore the correct version with vgcfgrestore %s",
-			ErrDiverged, s.Group.Seqno, latest.Device, rival.Device, s.Group.Name))
+			"%w (%d): %s and %s differ; restore the correct version with %s",
+			ErrDiverged, s.Group.Seqno, latest.Device, rival.Device, advice.Shell("vgcfgrestore %s", s.Group.Name)))
 	}
 	for _, c := range copies {
 		if c.Writes() && s.Group != nil && (c.Text == nil || c.Header.Committed.CRC != latest.Header.Committed.CRC) {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/clvm/text"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Search configures which devices are scanned for physical volumes.
@@ -70,7 +71,7 @@ func (s *Search) Admits(path string) error {
 	if name != "" {
 		if s.inMultipath(name, s.multipathWWIDs()) {
 			return fmt.Errorf("%w: it is listed in multipath's wwids file\n"+
-				"next: use its multipath map, or remove the entry with multipath -w %s", ErrMember, path)
+				"next: use its multipath map, or remove the entry with %s", ErrMember, advice.Shell("multipath -w %s", path))
 		}
 		if why := s.whyUnusable(name, named); why != "" {
 			return fmt.Errorf("%w: %s", ErrExcluded, why)
@@ -200,8 +201,8 @@ func (s *Search) Sees(path, id string) error {
 	case i >= 0 && (found[i].IDs == nil || slices.Contains(found[i].IDs, id)):
 		return nil
 	case len(s.Named) == 0 && s.File != "" && s.kernelName(path) != "" && s.Admits(path) == nil:
-		return fmt.Errorf("%w: it is not listed in %s; add it with lvmdevices --adddev %s, or pass it with --devices",
-			ErrUnseen, s.File, path)
+		return fmt.Errorf("%w: it is not listed in %s; add it with %s, or pass it with --devices",
+			ErrUnseen, s.File, advice.Shell("lvmdevices --adddev %s", path))
 	case len(s.Named) > 0:
 		return fmt.Errorf("%w: it is not listed in --devices or $BLOCKHOUSE_LVM_DEVICES; add it there", ErrUnseen)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Host holds the configuration and the locks of the host on which changes are made.
@@ -304,9 +305,8 @@ func (g *Group) Newest(l locks.Lock) error {
 		return fmt.Errorf("volume group %s: the available disks have metadata version %d, "+
 			"but another host has written version %d; "+
 			"a missing disk may hold the newer version\n"+
-			"next: reconnect all disks (pvs lists them), or remove the lost disks with vgreduce "+
-			"--removemissing %[1]s",
-			g.Name, g.Seqno, v)
+			"next: reconnect all disks (pvs lists them), or remove the lost disks with %s",
+			g.Name, g.Seqno, v, advice.Shell("vgreduce --removemissing %s", g.Name))
 	}
 	return nil
 }
@@ -322,7 +322,8 @@ func (h *Host) MayUse(g *Group) error {
 	case g.Err != nil:
 		return g.Err
 	case g.Is(meta.Exported):
-		return fmt.Errorf("%w: %s is exported; import it with vgimport %s", meta.ErrReadOnly, g.Name, g.Name)
+		return fmt.Errorf("%w: %s is exported; import it with %s", meta.ErrReadOnly, g.Name,
+			advice.Shell("vgimport %s", g.Name))
 	case g.Shared() && !h.Locker.Cluster():
 		return g.lockTypeError()
 	case !h.Owns(g.Group):
@@ -384,7 +385,7 @@ func (h *Host) Create(ctx context.Context, name string, id ondisk.ID, extentSize
 		for _, d := range devices {
 			p := c.All.PV(d)
 			if p == nil {
-				return fmt.Errorf("%s is not a physical volume: initialize it with pvcreate %s", d, d)
+				return fmt.Errorf("%s is not a physical volume: initialize it with %s", d, advice.Shell("pvcreate %s", d))
 			}
 			if err := c.Join(p); err != nil {
 				return err

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // PV is a physical volume: a device with an LVM2 label.
@@ -376,13 +377,13 @@ func (g *Group) Changeable(missing bool) error {
 	}
 	if len(g.Missing) > 0 && !missing {
 		return fmt.Errorf("%w: %s (%s) of volume group %s; reconnect it, repair its label with pvcreate --uuid, "+
-			"or remove it with vgreduce --removemissing %s",
-			ErrMissing, g.Missing[0].Device, g.Missing[0].ID, g.Name, g.Name)
+			"or remove it with %s",
+			ErrMissing, g.Missing[0].Device, g.Missing[0].ID, g.Name, advice.Shell("vgreduce --removemissing %s", g.Name))
 	}
 	for _, p := range g.PVs {
 		if m := g.PV(string(p.Label.ID)); !missing && m.Is(meta.Missing) && g.holdsData(m) {
-			return fmt.Errorf("%w: %s was missing while volume group %s was changed\nnext: vgextend --restoremissing %s %s",
-				ErrMissing, p.Path, g.Name, g.Name, p.Path)
+			return fmt.Errorf("%w: %s was missing while volume group %s was changed\nnext: %s",
+				ErrMissing, p.Path, g.Name, advice.Shell("vgextend --restoremissing %s %s", g.Name, p.Path))
 		}
 	}
 	return nil

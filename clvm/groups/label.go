@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // ErrKeeps is returned for a device that holds other data.
@@ -61,8 +62,8 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 	}
 	if d.Served() && current == nil && n.Backup == nil {
 		return nil, fmt.Errorf("%s: %w: it backs a LUN\n"+
-			"next: if its label is damaged, repair it with pvcreate --uuid UUID --restorefile FILE %[1]s",
-			device, ErrKeeps)
+			"next: if its label is damaged, repair it with %s",
+			device, ErrKeeps, advice.Shell("pvcreate --uuid UUID --restorefile FILE %s", device))
 	}
 	if err := d.InArray(); err != nil {
 		return nil, fmt.Errorf("cannot use %s: %w", device, err)
@@ -130,8 +131,9 @@ func (p *PV) checkOverwritable(force bool) error {
 	case force:
 		return nil
 	case p.Group != nil:
-		return fmt.Errorf("physical volume %s belongs to volume group %s: run vgreduce %s %s first, "+
-			"or use -ff if the volume group is no longer needed", p.Path, p.Group.Name, p.Group.Name, p.Path)
+		return fmt.Errorf("physical volume %s belongs to volume group %s: run %s first, "+
+			"or use -ff if the volume group is no longer needed", p.Path, p.Group.Name,
+			advice.Shell("vgreduce %s %s", p.Group.Name, p.Path))
 	case p.Label.InUse:
 		return fmt.Errorf("physical volume %s belongs to a volume group that is currently not visible: "+
 			"use -ff if that volume group is no longer needed", p.Path)

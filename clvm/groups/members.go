@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // NewID returns a random UUID.
@@ -78,7 +79,8 @@ func (c *Change) Join(p *PV) error {
 	}
 	for _, copy := range p.Copies {
 		if copy.Err != nil {
-			return fmt.Errorf("%s: %w: reinitialize the device with pvcreate -ff %s", p.Path, copy.Err, p.Path)
+			return fmt.Errorf("%s: %w: reinitialize the device with %s", p.Path, copy.Err,
+				advice.Shell("pvcreate -ff %s", p.Path))
 		}
 	}
 	if err := c.checkSectors(p); err != nil {

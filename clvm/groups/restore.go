@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/commit"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Restore commits the metadata of a backup. All physical volumes of the backup must be present. If
@@ -90,8 +91,8 @@ func (h *Host) replacedBy(inv *Inventory, g *meta.Group, may func(now *Group) er
 func checkRestorable(g *meta.Group, m *meta.PV, p *PV) error {
 	switch {
 	case p == nil:
-		return fmt.Errorf("%w: %s (%s); recreate it with pvcreate --uuid %s --restorefile FILE DEVICE",
-			ErrMissing, m.Device, m.ID, m.ID)
+		return fmt.Errorf("%w: %s (%s); recreate it with %s",
+			ErrMissing, m.Device, m.ID, advice.Shell("pvcreate --uuid %s --restorefile FILE DEVICE", m.ID))
 	case m.Is(meta.Missing):
 		return fmt.Errorf("%w: the backup was taken while %s (%s) was missing; use an earlier backup",
 			ErrMissing, m.Device, m.ID)
@@ -108,7 +109,8 @@ func checkRestorable(g *meta.Group, m *meta.PV, p *PV) error {
 	for _, a := range p.Label.Metadata {
 		if int64(a.Offset+a.Size) > first && int64(a.Offset) < first+n {
 			return fmt.Errorf("the metadata area of %s overlaps the extents in the backup: "+
-				"recreate the physical volume with pvcreate -ff --uuid %s --restorefile FILE %s", p.Path, m.ID, p.Path)
+				"recreate the physical volume with %s", p.Path, advice.Shell("pvcreate -ff --uuid %s --restorefile FILE %s",
+				m.ID, p.Path))
 		}
 	}
 	return nil

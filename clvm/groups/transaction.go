@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // transaction is the only way in which this package writes to disks. An operation records all of
@@ -105,8 +106,8 @@ func (h *Host) updateDevicesFile(ctx context.Context, changes []relabeling) (err
 	defer func() { err = errors.Join(err, l.Unlock(0)) }()
 	for _, c := range changes {
 		if err := h.Search.Record(c.device, c.from, c.to); err != nil {
-			return fmt.Errorf("%s was changed, but updating the devices file failed: %w\nnext: lvmdevices --adddev %s",
-				c.device, err, c.device)
+			return fmt.Errorf("%s was changed, but updating the devices file failed: %w\nnext: %s",
+				c.device, err, advice.Shell("lvmdevices --adddev %s", c.device))
 		}
 	}
 	return nil

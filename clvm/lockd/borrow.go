@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Blockhouse's own commands do not need "vgchange --lockstart". If a group is not started on their
@@ -86,7 +88,7 @@ func (se *session) checkNotStarted(ctx context.Context, g *group) error {
 	}
 	if err == nil {
 		se.blocked, err = "its lockspace is started on "+strings.Join(on,
-			", ")+"; run vgchange --lockstop "+g.Name+" there", inUse
+			", ")+"; run "+advice.Shell("vgchange --lockstop %s", g.Name)+" there", inUse
 	}
 	return errors.Join(err, se.unlock(g, g.resource()))
 }

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // request describes one type of request of the lvmlockd protocol.
@@ -251,7 +252,8 @@ func (se *session) checkSoleUser(ctx context.Context, m message) (*group, result
 		return nil, inUse
 	case len(others) > 0:
 		se.s.o.Log.Warn("lockspace of the volume group is still started on other hosts", zap.String("group", g.Name),
-			zap.Strings("hosts", others), zap.String("next", "on those hosts, run vgchange --lockstop "+g.Name))
+			zap.Strings("hosts", others),
+			zap.String("next", "on those hosts, run "+advice.Shell("vgchange --lockstop %s", g.Name)))
 		return nil, inUse
 	}
 	return g, done

@@ -24,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/placeholder"
 )
 
@@ -109,7 +110,7 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	d.mu.disks = map[ondisk.ID]*disks.Disk{}
 	err = d.withMetadata(ctx, func(g *groups.Group, v *meta.LV) error {
 		if dirs, _ := groups.Mapped(); dirs[groups.MapperID(g.ID, v.ID)] != "" {
-			return fmt.Errorf("%w: deactivate it with lvchange -an %s/%s", ErrActive, group, v.Name)
+			return fmt.Errorf("%w: deactivate it with %s", ErrActive, advice.Shell("lvchange -an %s/%s", group, v.Name))
 		}
 		l, err := h.Locker.Lock(ctx, locks.Resource{Group: group, Args: g.LockArgs, Volume: v.ID.String()},
 			locks.Exclusive)

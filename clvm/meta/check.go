@@ -6,6 +6,8 @@ import (
 	"math/bits"
 	"slices"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // These are the valid status words of each object type. LVM2 refuses a group that has any other
@@ -225,8 +227,8 @@ func (g *Group) checkOverlaps(c *checker) {
 // Resizeable returns an error if physical volumes cannot be added to or removed from the group.
 func (g *Group) Resizeable() error {
 	if !g.Is(Resizeable) {
-		return fmt.Errorf("volume group %s is not resizeable: allow resizing with vgchange --resizeable y %s",
-			g.Name, g.Name)
+		return fmt.Errorf("volume group %s is not resizeable: allow resizing with %s",
+			g.Name, advice.Shell("vgchange --resizeable y %s", g.Name))
 	}
 	return nil
 }
@@ -241,7 +243,7 @@ func (g *Group) Writable() error {
 	}
 	switch {
 	case g.Is(Exported):
-		return fmt.Errorf("%w: %s is exported; import it with vgimport %s", ErrReadOnly, g.Name, g.Name)
+		return fmt.Errorf("%w: %s is exported; import it with %s", ErrReadOnly, g.Name, advice.Shell("vgimport %s", g.Name))
 	case !g.Is(Write):
 		return fmt.Errorf("%w: %s does not have the WRITE status flag", ErrReadOnly, g.Name)
 	case g.Format != "lvm2":

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 	"github.com/blockhouse-san/blockhouse/clvm/text"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // New returns a group without physical volumes. extentSize is in sectors.
@@ -113,8 +114,8 @@ func (g *Group) Remove(p *PV) error {
 		return fmt.Errorf("%w: logical volume %s has extents on %s", ErrInUse, uses[i].LV.Name, p.Device)
 	}
 	if len(g.PVs) == 1 {
-		return fmt.Errorf("%w: %s is the last physical volume of volume group %s; remove the volume group with vgremove %s",
-			ErrInUse, p.Device, g.Name, g.Name)
+		return fmt.Errorf("%w: %s is the last physical volume of volume group %s; remove the volume group with %s",
+			ErrInUse, p.Device, g.Name, advice.Shell("vgremove %s", g.Name))
 	}
 	g.PVs = slices.DeleteFunc(g.PVs, func(q *PV) bool { return q == p })
 	return nil

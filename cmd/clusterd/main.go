@@ -37,6 +37,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -84,7 +85,7 @@ func root() *cobra.Command {
 			}
 			if b, err := textfile.ReadFile(file, textfile.MaxConfig); err == nil && config.IsClusterConf(b) {
 				log.Info("the configuration file is a cluster.conf, from which only the node name and lease "+
-					"duration are read; to apply the rest, run clusteradm config import "+file+" on a cluster member",
+					"duration are read; to apply the rest, run "+advice.Run("config import %s", file)+" on a cluster member",
 					zap.String("node", cfg.Name), zap.Duration("lease", cfg.Times().TTL))
 			}
 			ctx, stop := untilSignal()

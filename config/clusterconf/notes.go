@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Weight classifies how an option is treated on import.
@@ -281,7 +283,7 @@ func (c *Config) fenceNotes(add adder, initiators map[string]bool) {
 			add(n.Line, Changed, "no fence method for "+n.Name, "target-level fencing is used")
 		default:
 			add(n.Line, Changed, "no fence method for "+n.Name,
-				"if the node fails, manual confirmation is required (clusteradm fence_manual %s)", n.Name)
+				"if the node fails, manual confirmation is required (%s)", advice.Run("fence_manual %s", n.Name))
 		}
 	}
 }

@@ -25,6 +25,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/plan"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
@@ -156,7 +157,7 @@ func (d *Driver) Next(in *Input) Act {
 		if in.Beyond != "" {
 			who += ", because it may write to " + fencing.ExplainBeyond(in.Beyond)
 		}
-		return Act{Why: cmp.Or(cut.why(), who+": clusteradm fence_manual "+o.Node)}
+		return Act{Why: cmp.Or(cut.why(), who+": "+advice.Run("fence_manual %s", o.Node))}
 	}
 	var pause time.Duration
 	for range ended {

@@ -37,6 +37,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -466,7 +467,8 @@ func readKey(path string) ([]byte, error) {
 		return nil, err
 	}
 	if m := fi.Mode().Perm(); m&0o077 != 0 {
-		return nil, fmt.Errorf("%s has mode %04o, so other users can read the key; run chmod 600 %s", path, m, path)
+		return nil, fmt.Errorf("%s has mode %04o, so other users can read the key; run %s", path, m,
+			advice.Shell("chmod 600 %s", path))
 	}
 	return readPEM(path)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -24,7 +25,7 @@ func (p *picker) waitsForOther(s *service.Service) Wait {
 		other := p.c.Services.Services[name]
 		if other == nil || other.Owner == nil || other.Owner.Stop != "" || !p.ownerIsUp(other.Owner) ||
 			other.Owner.Phase != service.Started && (!other.Frozen || other.Owner.Phase != service.Failed) {
-			return Wait{name + " must be running first", ForOther, "clusteradm service show " + name}
+			return Wait{name + " must be running first", ForOther, advice.Run("service show %s", name)}
 		}
 	}
 	return Wait{}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -122,7 +123,7 @@ func inProgress(format string, v ...any) Wait {
 
 // manualFenceCommand returns the command with which an operator confirms that a node has been
 // reset.
-func manualFenceCommand(node string) string { return "clusteradm fence_manual " + node }
+func manualFenceCommand(node string) string { return advice.Run("fence_manual %s", node) }
 
 // picker chooses nodes.
 type picker struct {
@@ -288,7 +289,7 @@ func (p *picker) planMove(s *service.Service, stop func(why, to string) *Step) (
 			return stop(why, to), Wait{}
 		}
 		wait = Wait{why + ", but no other node can run it: " + cmp.Or(others, "there is no other node"), ForNode,
-			"clusteradm service edit " + s.Name + " --help"}
+			advice.Run("service edit %s --help", s.Name)}
 	}
 	if excluded := p.excluded(s, o.Node); excluded != "" {
 		to, why := p.pick(s)
@@ -358,7 +359,7 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 		if len(s.Failures) > 0 { // the message already has all that "service show" would print
 			return nil, Wait{why + "; last failure: " + lastFailure(s), ForPerson, "reboot, on " + o.Node}
 		}
-		return nil, Wait{why, ForPerson, "clusteradm service show " + s.Name}
+		return nil, Wait{why, ForPerson, advice.Run("service show %s", s.Name)}
 	}
 	return nil, Wait{fmt.Sprintf("%s failed to stop the service: make sure that the node is off or has been reset, "+
 		"then confirm that with fence_manual", o.Node), ForPerson, manualFenceCommand(o.Node)}
@@ -373,7 +374,7 @@ func lastFailure(s *service.Service) string {
 
 // unowned returns the next step and the wait for a service that has no owner.
 func (p *picker) unowned(s *service.Service) (*Step, Wait) {
-	start := "clusteradm service start " + s.Name
+	start := advice.Run("service start %s", s.Name)
 	switch {
 	case s.Disabled && len(s.Failures) > 0:
 		return nil, Wait{"it is disabled; last failure: " + lastFailure(s), ForStart, start}
@@ -412,17 +413,17 @@ func (p *picker) unowned(s *service.Service) (*Step, Wait) {
 func (p *picker) waitForNode(s *service.Service, why string) Wait {
 	w := Wait{cmp.Or(why, "the cluster has no node with the host role"), ForNode, "clusteradm node list"}
 	if len(s.Failures) > 0 {
-		w.Next = "clusteradm service start " + s.Name // this command clears the failures
+		w.Next = advice.Run("service start %s", s.Name) // this command clears the failures
 		return w
 	}
 	for _, n := range p.c.Nodes {
 		if n.Drained && s.Domain.Allows(n.Name) {
-			w.Next = "clusteradm node undrain " + n.Name
+			w.Next = advice.Run("node undrain %s", n.Name)
 		}
 	}
 	for _, n := range slices.Sorted(maps.Keys(p.c.Services.Standby)) {
 		if p.c.Services.Standby[n] && s.Domain.Allows(n) {
-			w.Next = "clusteradm node standby --off " + n
+			w.Next = advice.Run("node standby --off %s", n)
 		}
 	}
 	return w
@@ -432,7 +433,7 @@ func (p *picker) frozen(s *service.Service) Wait {
 	if s.Owner != nil && p.ownerIsUp(s.Owner) {
 		return Wait{}
 	}
-	return Wait{"it is frozen", ForThaw, "clusteradm service freeze --off " + s.Name}
+	return Wait{"it is frozen", ForThaw, advice.Run("service freeze --off %s", s.Name)}
 }
 
 // outside is the rank of nodes that are not in a domain.

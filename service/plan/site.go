@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -87,7 +88,7 @@ func (p *picker) waitsForVolume(s *service.Service) Wait {
 			if (v.Name == name || v.UUID == name) && len(v.InSync) > 0 && p.c.Site.running(v.InSync, nil) == 0 {
 				return Wait{"every node with an in-sync replica of volume " + v.Name + " is down: " +
 					strings.Join(v.InSync, ", "),
-					ForVolume, "clusteradm volume show " + v.Name}
+					ForVolume, advice.Run("volume show %s", v.Name)}
 			}
 		}
 	}

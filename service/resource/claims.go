@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -112,7 +113,7 @@ func (m *Machine) attachedByHand(all []service.Claim) error {
 			return err
 		}
 		if on {
-			return fmt.Errorf("%s was attached to this node manually: run clusteradm disk detach %s", c, c.Name)
+			return fmt.Errorf("%s was attached to this node manually: run %s", c, advice.Run("disk detach %s", c.Name))
 		}
 	}
 	return nil

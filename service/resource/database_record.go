@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -124,7 +125,7 @@ func (l *launch) imported() bool { return l.record.Imported || l.importing() }
 // could corrupt the data, and a later one changes it irreversibly.
 func (l *launch) checkSeries(s settings) error {
 	server, data, d := s.series(), s.dataSeries(), l.record
-	allow := fmt.Sprintf("run clusteradm service edit %s --series %s", l.service, server)
+	allow := fmt.Sprintf("run %s", advice.Run("service edit %s --series %s", l.service, server))
 	switch recorded := cmp.Or(d.Series, d.Upgrade); {
 	case server == "":
 	case service.CompareSeries(data, server) > 0:

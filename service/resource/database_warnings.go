@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -187,9 +188,8 @@ func (i *inspection) checkAccounts(ctx context.Context) {
 	}
 	for _, row := range i.rows(ctx, "SELECT user, host FROM mysql.user") {
 		if host := row["host"]; host != "localhost" && hostName.MatchString(host) {
-			option := "--" + i.Type + "=skip-name-resolve=OFF"
-			i.degrade("%s@%s cannot log in, because the server resolves no host names: run clusteradm service edit %s %s",
-				row["user"], host, i.service, option)
+			i.degrade("%s@%s cannot log in, because the server resolves no host names: run %s",
+				row["user"], host, advice.Run("service edit %s --%s=skip-name-resolve=OFF", i.service, i.Type))
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -155,7 +156,8 @@ func (x database) seriesProblem(j job, server string, record service.Database) e
 		return fmt.Errorf("the database has release series %s, but the node's server has %s: upgrade %s", recorded, server, x.needs)
 	}
 	return fmt.Errorf("the node's server would irreversibly upgrade the database from release series %s to %s: "+
-		"to allow that, make a backup and run clusteradm service edit %s --series %s", recorded, server, j.service, server)
+		"to allow that, make a backup and run %s", recorded, server,
+		advice.Run("service edit %s --series %s", j.service, server))
 }
 
 // installedServer is the binary of a server and its release series.

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
@@ -64,14 +65,14 @@ func (m *Machine) unitProblem(ctx context.Context, r placed) error {
 	case "not-found":
 		return fmt.Errorf("unit %s not found", unit)
 	case "masked":
-		return fmt.Errorf("unit %s is masked: run systemctl unmask %s", unit, unit)
+		return fmt.Errorf("unit %s is masked: run %s", unit, advice.Shell("systemctl unmask %s", unit))
 	default:
-		return fmt.Errorf("unit %s cannot be loaded (%s): run systemctl status %s", unit, state, unit)
+		return fmt.Errorf("unit %s cannot be loaded (%s): run %s", unit, state, advice.Shell("systemctl status %s", unit))
 	}
 	// Only is-enabled knows whether a script in /etc/init.d starts at boot. It prints notices first.
 	out, _ = m.ask(ctx, "systemctl", "is-enabled", "--", unit)
 	if strings.Contains("\n"+out, "\nenabled") {
-		return fmt.Errorf("unit %s starts at boot: run systemctl disable %s", unit, unit)
+		return fmt.Errorf("unit %s starts at boot: run %s", unit, advice.Shell("systemctl disable %s", unit))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
@@ -107,7 +108,7 @@ func Becomes(kind string) string {
 func cannotText(kind string) string {
 	if a := agents[kind]; a != "" {
 		return "Debian's agent has different parameters: " +
-			"add the service with clusteradm service add NAME --ocf heartbeat:" + a + ",KEY=VALUE"
+			"add the service with " + advice.Run("service add NAME --ocf heartbeat:%s,KEY=VALUE", a)
 	}
 	if text := kinds[kind].text; text != "" {
 		return text
@@ -161,7 +162,8 @@ func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 		// supervise what systemd starts.
 		out.Type, out.Params = unit, map[string]string{"unit": name + ".service"}
 		m.say(r.Line, clusterconf.Changed, r.ID(),
-			"becomes the systemd unit "+name+".service, which must not start at boot: run systemctl disable "+name)
+			"becomes the systemd unit "+name+".service, which must not start at boot: run "+
+				advice.Shell("systemctl disable %s", name))
 	}
 	return []service.Resource{out}
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
@@ -30,7 +31,8 @@ type Service struct {
 // Taken returns the note for an imported service, which explains that an operator has to start it.
 func (s *Service) Taken() clusterconf.Note {
 	return clusterconf.Note{Line: s.Line, Weight: clusterconf.Kept, What: s.Called,
-		Text: "is imported but not started: after rgmanager has stopped it on all nodes, run clusteradm service start " + s.Spec.Name}
+		Text: "is imported but not started: after rgmanager has stopped it on all nodes, run " +
+			advice.Run("service start %s", s.Spec.Name)}
 }
 
 // Read returns the services of a file, and unordered notes on the differences from rgmanager. A
@@ -272,7 +274,7 @@ func (m *maker) policy(out *service.Spec, what string) {
 	}
 	if !on(r.Get("autostart")) && r.Get("autostart") != "" {
 		m.say(r.Line, clusterconf.Changed, what+": autostart=0",
-			"once started, the service also starts after a restart of the cluster; clusteradm service stop "+out.Name+
+			"once started, the service also starts after a restart of the cluster; "+advice.Run("service stop %s", out.Name)+
 				" keeps it stopped")
 	}
 	for _, a := range r.Policy {

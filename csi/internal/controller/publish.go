@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -77,7 +78,7 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 		if api.AsError(err).Reason == api.ReasonAttached {
 			return nil, api.Errorf(api.CodeRefused, "delete the pod on the other node; if that node is down, run "+
 				"kubectl taint node NODE node.kubernetes.io/out-of-service=:NoExecute; if that node has no VolumeAttachment "+
-				"for the volume, run clusteradm disk detach "+q.Volume+" --host "+t.owned("NODE"), "%v", err)
+				"for the volume, run "+advice.Run("disk detach %s --host %s", q.Volume, t.owned("NODE")), "%v", err)
 		}
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -92,7 +93,7 @@ func (t *tenant) checkSnapshotName(ctx context.Context, volume, name string) (ex
 	l, err := list[api.Snapshot](ctx, t, api.PathSnapshots, api.ListQuery{Filter: "name=" + name}.Values())
 	for _, x := range l.Items {
 		if err == nil && x.VolumeUUID != volume {
-			err = api.Errorf(api.CodeExists, "clusteradm snapshot list "+x.Volume,
+			err = api.Errorf(api.CodeExists, advice.Run("snapshot list %s", x.Volume),
 				"snapshot %s already exists for volume %s", name, x.Volume)
 		}
 	}
@@ -165,9 +166,10 @@ func (t *tenant) refuseSnapshots(ctx context.Context, volume string) error {
 		if x.Purpose != string(storage.ForUser) || x.State == api.SnapshotLost {
 			continue
 		}
-		next := "clusteradm snapshot remove " + x.Volume + " " + x.Name
+		next := advice.Run("snapshot remove %s %s", x.Volume, x.Name)
 		if name := x.Labels[labelSnapshot]; name != "" {
-			next = "kubectl delete volumesnapshot -n " + x.Labels[labelNamespace] + " " + name + "; if it was retained, " + next
+			next = advice.Shell("kubectl delete volumesnapshot -n %s %s", x.Labels[labelNamespace], name) +
+				"; if it was retained, " + next
 		}
 		return api.Errorf(api.CodeRefused, next, "volume %s is kept, because snapshot %s depends on it", x.Volume, x.Name)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // DeleteVolume deletes a volume that is not attached and has no manual snapshots.
@@ -28,7 +29,7 @@ func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (
 		err := t.remove(ctx, volumePath(id.UUID))
 		if err != nil && api.AsError(err).Reason == api.ReasonAttached { // a detach would let the next retry delete it
 			err = api.Errorf(api.CodeRefused, "if the data is still needed, set the reclaim policy of this PersistentVolume "+
-				"to Retain; otherwise run clusteradm disk detach "+id.UUID+" --host HOST", "%v", err)
+				"to Retain; otherwise run "+advice.Run("disk detach %s --host HOST", id.UUID), "%v", err)
 		}
 		return &csi.DeleteVolumeResponse{}, err
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
@@ -160,7 +161,8 @@ func bindReadOnly(source, target string) error {
 func (d *disk) unbind(target string) error {
 	if d.at(target) != nil {
 		if err := unix.Unmount(target, unix.UMOUNT_NOFOLLOW); err != nil {
-			return api.Errorf(api.CodeInternal, "fuser -vm "+target+", on the node", "unmount %s: %v", target, err)
+			return api.Errorf(api.CodeInternal, advice.Shell("fuser -vm %s", target)+", on the node", "unmount %s: %v", target,
+				err)
 		}
 	}
 	if err := os.Remove(target); !errors.Is(err, fs.ErrNotExist) {

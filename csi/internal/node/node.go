@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // operationTime limits an operation, except for a filesystem check.
@@ -127,7 +128,7 @@ func (s *Server) advise(volume string, err error) error {
 	case e.Code == api.CodeRefused && strings.Contains(next, "/dev/disk/"): // the failed attach has removed that device
 		next = "check the claim's fsType and volumeMode, and see Troubleshooting in the manual's page on Kubernetes"
 	case next == "" || strings.Contains(next, "clusteradm disk"):
-		next = "clusteradm volume status " + volume + " on a storage node, then multipath -ll and dmesg on " + s.config.Name
+		next = advice.Run("volume status %s", volume) + " on a storage node, then multipath -ll and dmesg on " + s.config.Name
 	}
 	return api.Errorf(e.Code, next, "%v", err).WithReason(e.Reason)
 }

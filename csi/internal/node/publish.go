@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // NodePublishVolume mounts a staged volume on the path of a pod.
@@ -44,7 +45,7 @@ func (s *Server) ensureStaged(ctx context.Context, w *staging) (*disk, error) {
 func (d *disk) publish(w *staging, target string, readOnly bool) error {
 	source := d.find(w.dir)
 	if source == nil || !w.matches(source) {
-		return api.Errorf(api.CodeRefused, "findmnt -R "+w.dir+", on the node",
+		return api.Errorf(api.CodeRefused, advice.Shell("findmnt -R %s", w.dir)+", on the node",
 			"volume %s is not staged with the requested filesystem or volume mode", w.volume)
 	}
 	if m := d.at(target); m != nil {

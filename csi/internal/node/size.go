@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // mounted returns a volume and its mount at the volume_path of a request.
@@ -58,7 +59,7 @@ func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRe
 				"; to try again, scale the workload to zero and back", "%v", err)
 		}
 		if want := q.GetCapacityRange().GetRequiredBytes(); err == nil && has < want {
-			err = api.Errorf(api.CodeUnreachable, "clusteradm volume status "+id,
+			err = api.Errorf(api.CodeUnreachable, advice.Run("volume status %s", id),
 				"volume %s has %d bytes, and has not grown to %d yet", id, has, want)
 		}
 		return &csi.NodeExpandVolumeResponse{CapacityBytes: has}, s.advise(id, err)

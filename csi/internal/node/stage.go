@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // staging describes how a volume is to be staged.
@@ -134,8 +135,9 @@ func (s *Server) connect(a *plugin.Attachment) error {
 	}
 	// All disks of a host share one open-iscsi interface, and with it one initiator name.
 	if i := slices.IndexFunc(all, isForeign); i >= 0 {
-		return status.Errorf(codes.FailedPrecondition, "node %[1]s has attached disk %[2]s outside Kubernetes, so it "+
-			"cannot use the driver's volumes; next: clusteradm disk detach %[2]s, on %[1]s", s.config.Name, all[i])
+		return status.Errorf(codes.FailedPrecondition, "node %s has attached disk %s outside Kubernetes, so it "+
+			"cannot use the driver's volumes; next: %s, on %s", s.config.Name, all[i], advice.Run("disk detach %s", all[i]),
+			s.config.Name)
 	}
 	return s.cluster.learn(a, len(all) > 0)
 }

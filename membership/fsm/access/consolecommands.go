@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -132,7 +133,7 @@ func (p *Password) validate() error {
 
 func userExists(op, name string) error {
 	return &fsm.Error{Kind: fsm.KindExists, Op: op, Why: fmt.Sprintf("user %q already exists", name),
-		Next: "run clusteradm web link --user " + name + " to set that user's password"}
+		Next: "run " + advice.Run("web link --user %s", name) + " to set that user's password"}
 }
 
 func (c *LinkAdd) apply(m *Machine) (any, error) {

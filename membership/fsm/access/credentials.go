@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -125,15 +126,15 @@ func (c *CredentialAdd) apply(m *Machine) (any, error) {
 	}
 
 	_, exists := m.s.Users[x.Name]
-	another := "user certificate " + x.Name + " DIR"
+	another := advice.Run("user certificate %s DIR", x.Name)
 	if x.Kind == KindTenant {
 		_, exists = m.s.Tenants[x.Name]
-		another = "tenant token create " + x.Name + " FILE"
+		another = advice.Run("tenant token create %s FILE", x.Name)
 	}
 	switch {
 	case exists && c.Mode == ToNew:
 		return nil, &fsm.Error{Kind: fsm.KindExists, Op: "create " + x.Kind, Object: x.Name,
-			Why: "the " + x.Kind + " already exists", Next: "run clusteradm " + another + " to add another credential"}
+			Why: "the " + x.Kind + " already exists", Next: "run " + another + " to add another credential"}
 	case exists:
 	case c.Mode == ToExisting:
 		return nil, notFound("add credential", x.Kind, x.Name)
@@ -156,7 +157,7 @@ func (c *CredentialRenew) apply(m *Machine) (any, error) {
 	}
 	if x.Revoked {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonRevoked, Op: op, Object: c.ID,
-			Why: "the credential was revoked", Next: "run clusteradm " + x.Kind + " --help, and create a new credential"}
+			Why: "the credential was revoked", Next: "run " + advice.Run("%s --help", x.Kind) + ", and create a new credential"}
 	}
 	x.Issued, x.Expires = c.Now, c.Expires
 	m.s.Credentials[c.ID] = x

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
@@ -161,7 +162,7 @@ func (c *TenantRemove) apply(m *Machine) (any, error) {
 	switch used := m.storage.UsageOf(c.Name); {
 	case used.Volumes > 0:
 		refusal.Why = fmt.Sprintf("the tenant still owns volumes (%d)", used.Volumes)
-		refusal.Next = "run clusteradm volume list --tenant " + c.Name + ", and delete them"
+		refusal.Next = "run " + advice.Run("volume list --tenant %s", c.Name) + ", and delete them"
 	case used.DeletedVolumes > 0:
 		refusal.Why = fmt.Sprintf("the tenant still owns deleted volumes that can be undeleted (%d)", used.DeletedVolumes)
 		refusal.Next = "run clusteradm volume list --deleted, and erase them or wait until they expire"
@@ -182,5 +183,5 @@ func (m *Machine) deleteCredentials(kind, name string) {
 
 func notFound(op, kind, name string) error {
 	return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Why: fmt.Sprintf("%s %q not found", kind, name),
-		Next: "run clusteradm " + kind + " list"}
+		Next: "run " + advice.Run("%s list", kind)}
 }

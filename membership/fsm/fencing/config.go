@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -246,7 +247,7 @@ func (m *Machine) deviceDelete(c *DeviceDelete) (any, error) {
 			if slices.ContainsFunc(x.Uses, func(u Use) bool { return u.Device == c.Name }) {
 				return nil, &fsm.Error{Kind: fsm.KindRefused, Op: "delete fence device", Object: c.Name,
 					Why:  fmt.Sprintf("the device is used by fence method %s of node %s", x.Name, w.Node),
-					Next: "clusteradm fence method clear " + w.Node}
+					Next: advice.Run("fence method clear %s", w.Node)}
 			}
 		}
 	}

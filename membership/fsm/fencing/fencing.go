@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -526,7 +527,7 @@ func (m *Machine) fenced(index uint64, c *Fenced) (any, error) {
 		if e.BootID == o.BootID {
 			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: "record fence of", Object: c.Node,
 				Why:  "the node has not rebooted since it was evicted (boot ID " + o.BootID + ")",
-				Next: "reboot the node, or run clusteradm fence_manual " + c.Node + " after you have reset it"}
+				Next: "reboot the node, or run " + advice.Run("fence_manual %s", c.Node) + " after you have reset it"}
 		}
 	case Clean:
 		if e.BootID != o.BootID {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -28,7 +29,8 @@ type volumeUsers struct {
 func (u volumeUsers) VolumeUsers(uuid, name string) storage.Uses {
 	uses := u.filesystems(uuid, name)
 	for _, s := range u.services.ServicesOfVolume(uuid, name) {
-		uses = append(uses, storage.Use{Kind: storage.UsedByService, Name: s.Name, Next: "run clusteradm service stop " + s.Name,
+		uses = append(uses, storage.Use{Kind: storage.UsedByService, Name: s.Name,
+			Next: "run " + advice.Run("service stop %s", s.Name),
 			Idle: s.Owner == nil && s.Disabled, Running: s.Owner != nil,
 			ByName: slices.Contains(s.Volumes(), name), Shared: s.Shares(uuid, name)})
 	}
@@ -44,7 +46,7 @@ func (u volumeUsers) filesystems(uuid, name string) (uses storage.Uses) {
 	for _, fs := range slices.Sorted(maps.Keys(all)) {
 		r := all[fs]
 		if uuid != "" && r.Volume == uuid || fs == name && (uuid == "" || r.Volume == "") {
-			uses = append(uses, storage.Use{Kind: storage.UsedByFilesystem, Name: fs, Next: "run clusteradm fs show " + fs,
+			uses = append(uses, storage.Use{Kind: storage.UsedByFilesystem, Name: fs, Next: "run " + advice.Run("fs show %s", fs),
 				Idle: r.Removing || r.Volume == ""})
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -147,7 +148,7 @@ func (m *Machine) checkJoin(c *AddNode) (*Record, error) {
 	}
 	if extra := c.Node.Roles.without(t.Roles).Names(); len(extra) > 0 {
 		return refuse(fsm.KindDenied,
-			"run clusteradm token create --roles "+strings.Join(c.Node.Roles.Names(), ",")+
+			"run "+advice.Run("token create --roles %s", strings.Join(c.Node.Roles.Names(), ","))+
 				" on a member, or change [roles] in the new node's clusterd.toml",
 			"token %s allows the roles %s, but the node also requests %s", c.Token,
 			strings.Join(t.Roles.Names(), ", "), strings.Join(extra, ", "))
@@ -155,8 +156,8 @@ func (m *Machine) checkJoin(c *AddNode) (*Record, error) {
 
 	if known != nil {
 		return refuse(fsm.KindExists,
-			"join under another name, or if this machine takes that node's place, run clusteradm node replace "+
-				c.Node.Name+" on a member first",
+			"join under another name, or if this machine takes that node's place, run "+
+				advice.Run("node replace %s", c.Node.Name)+" on a member first",
 			"a node with this name already exists (status: %s)", known.Status)
 	}
 	if f := m.config.Format(); c.Node.Format < f {

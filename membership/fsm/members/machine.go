@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
@@ -449,7 +450,7 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 	}
 	if by := m.fences.HeldBy(c.Node); by != "" {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node,
-			Why: by + " has blocked the node from rejoining", Next: "run clusteradm fence unfence " + c.Node}
+			Why: by + " has blocked the node from rejoining", Next: "run " + advice.Run("fence unfence %s", c.Node)}
 	}
 	open, attempts := m.fences.Pending(c.Node)
 	if open && !mutation.Off(mutation.AdmitNeedsFenced) || attempts > 0 && !mutation.Off(mutation.AdmitWaitsForAttempts) {
@@ -564,7 +565,7 @@ func (m *Machine) remove(index uint64, c *Remove) (any, error) {
 	case Joining, Left, Fenced:
 	case Evicted:
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: "the node has not been fenced yet",
-			Next: "run clusteradm fence_manual " + c.Node + " after you have reset the node"}
+			Next: "run " + advice.Run("fence_manual %s", c.Node) + " after you have reset the node"}
 	default:
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node,
 			Why: "the node's status is " + string(r.Status), Next: "run clusteradm leave on that node"}

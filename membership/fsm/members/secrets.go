@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -80,7 +81,7 @@ func (m *Machine) secretSet(c *SecretSet) (any, error) {
 	switch {
 	case c.Secret == nil:
 	case r.InitiatorName == "":
-		return refuse(fsm.KindRefused, "run clusteradm node show "+c.Node,
+		return refuse(fsm.KindRefused, "run "+advice.Run("node show %s", c.Node),
 			"the node has no initiator; only nodes with the host role log in to targets")
 	case c.Secret.Incarnation != r.Incarnation:
 		return refuse(fsm.KindConflict, "try again", "the secret is for incarnation %d, but the node has incarnation %d",

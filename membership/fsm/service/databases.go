@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -147,7 +148,7 @@ func (s *Service) databasesAfter(op string, c *Define) (map[string]Database, err
 			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: s.Name,
 				Why: "the database has release series " + d.Series + ", and a server of series " + series +
 					" can run only on data from before the upgrade",
-				Next: "run clusteradm service stop " + s.Name + ", restore that data, and try again"}
+				Next: "run " + advice.Run("service stop %s", s.Name) + ", restore that data, and try again"}
 		default:
 			d.Series = series
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -63,7 +64,7 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 // NameTaken returns the error for a new service with the name of an existing one.
 func NameTaken(name string) error {
 	return &fsm.Error{Kind: fsm.KindExists, Op: "add service", Object: name, Why: "a service with this name already exists",
-		Next: "run clusteradm service show " + name}
+		Next: "run " + advice.Run("service show %s", name)}
 }
 
 // mayDefine returns an error if the configuration of the service cannot be replaced now.
@@ -78,9 +79,9 @@ func mayDefine(op string, s *Service, live, changesResources bool) error {
 		return ownedError(op, s)
 	case s.Frozen:
 		return refuse("the service is frozen, so its resources cannot be restarted",
-			"run clusteradm service freeze --off "+s.Name)
+			"run "+advice.Run("service freeze --off %s", s.Name))
 	case o.Previous != nil:
-		return refuse(o.Node+" has not applied the previous edit yet", "wait, or run clusteradm service stop "+s.Name)
+		return refuse(o.Node+" has not applied the previous edit yet", "wait, or run "+advice.Run("service stop %s", s.Name))
 	}
 	return nil
 }
@@ -113,7 +114,7 @@ func (m *Machine) checkColocation(op string, spec *Spec) error {
 			return nil
 		}
 		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: spec.Name,
-			Next: "run clusteradm service show " + leader.Name,
+			Next: "run " + advice.Run("service show %s", leader.Name),
 			Why: follower.Name + " must run with " + leader.Name +
 				", but their constraints do not allow them to share a node"}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
@@ -144,7 +145,7 @@ func ownedError(op string, s *Service) error {
 	}
 	return &fsm.Error{
 		Kind: fsm.KindRefused, Op: op, Object: s.Name, Why: s.Owner.Node + " is or may still be running the service",
-		Next: "run clusteradm service stop " + s.Name + ", and try again when the service has stopped",
+		Next: "run " + advice.Run("service stop %s", s.Name) + ", and try again when the service has stopped",
 	}
 }
 
@@ -181,7 +182,7 @@ func (m *Machine) setDesired(c *Wish) (any, error) {
 			return nil, &fsm.Error{
 				Kind: fsm.KindRefused, Op: op, Object: c.Name,
 				Why:  *c.To + " is " + m.members.Standing(*c.To) + " and cannot run services until it rejoins",
-				Next: "run clusteradm node show " + *c.To + ", or choose another node",
+				Next: "run " + advice.Run("node show %s", *c.To) + ", or choose another node",
 			}
 		}
 	}
@@ -317,7 +318,7 @@ func (m *Machine) release(c *Release) error {
 		return &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: c.Name,
 			Why:  s.Owner.Node + " is still a cluster member and may be running the service",
-			Next: "run clusteradm service stop " + c.Name + ", or reset " + s.Owner.Node,
+			Next: "run " + advice.Run("service stop %s", c.Name) + ", or reset " + s.Owner.Node,
 		}
 	}
 	s.failed(Failure{

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -117,7 +118,7 @@ func (m *Machine) refuseWithShares(op, service string) error {
 		return nil
 	}
 	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: service, Why: "it serves the share " + shares[0].Name,
-		Next: "run clusteradm share remove " + shares[0].Name}
+		Next: "run " + advice.Run("share remove %s", shares[0].Name)}
 }
 
 func (m *Machine) sealedPasswords() (out []members.Sealed) {

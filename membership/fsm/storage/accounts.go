@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -294,7 +295,7 @@ func (t *Target) checkAccountUnused(op, account string) error {
 		if t.ACL.Accounts[initiator] == account {
 			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: account,
 				Why:  "initiator " + initiator + " can log in to " + t.IQN + " only with this account",
-				Next: "run clusteradm acl remove " + t.IQN + " " + initiator}
+				Next: "run " + advice.Run("acl remove %s %s", t.IQN, initiator)}
 		}
 	}
 	return nil

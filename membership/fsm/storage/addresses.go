@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/invariants"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -154,7 +155,7 @@ func (c *AddressUnbind) apply(m *Machine, _ uint64) (any, error) {
 	old := m.s.Addresses[c.Address]
 	if old == nil || !old.Binds(c.Target) {
 		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "remove the address of target", Object: c.Target,
-			Why: "the target does not have the address " + c.Address, Next: "run clusteradm target show " + c.Target}
+			Why: "the target does not have the address " + c.Address, Next: "run " + advice.Run("target show %s", c.Target)}
 	}
 	a := *old
 	a.Targets = withoutTarget(a.Targets, c.Target)

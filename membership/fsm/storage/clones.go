@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -98,7 +99,7 @@ func (s *State) checkSource(n *NewVolume) error {
 	}
 	refuse := func(kind fsm.ErrKind, why string) error {
 		return &fsm.Error{Kind: kind, Op: "create volume", Object: n.Name, Why: why,
-			Next: "run clusteradm snapshot list " + n.Source.VolumeName}
+			Next: "run " + advice.Run("snapshot list %s", n.Source.VolumeName)}
 	}
 	switch from, x := s.Volumes[n.Source.Volume], s.SnapshotOf(&n.Source.Origin); {
 	case !x.Usable():
@@ -126,7 +127,7 @@ func (s *State) CheckOriginKept(v *Volume) error {
 		Why: "the volume was still reading from a snapshot that no longer exists"}
 	if from := s.Deleted[v.Origin.Volume]; from != nil && from.Snapshot(v.Origin.Snapshot).Usable() {
 		err.Why = "the volume reads from a snapshot of the deleted volume " + from.Name
-		err.Next = "run clusteradm volume undelete " + from.Config.UUID + " first"
+		err.Next = "run " + advice.Run("volume undelete %s", from.Config.UUID) + " first"
 	}
 	return err
 }

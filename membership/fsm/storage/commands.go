@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -551,7 +552,7 @@ func validName(what, s string) error {
 			i > 0) {
 			why := fmt.Sprintf("invalid %s name %q: must consist of letters, digits, '-', '_' and '.', "+
 				"and start with a letter or digit", what, s)
-			return fsm.BadName(why, "clusteradm "+what+" create", s)
+			return fsm.BadName(why, advice.Run("%s create", what), s)
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -172,7 +173,7 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 	}
 	if x := m.s.VolumeByName(c.Name); x != nil {
 		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "another volume now has this name",
-			Next: "run clusteradm volume undelete " + c.UUID + " --as NAME"}
+			Next: "run " + advice.Run("volume undelete %s --as NAME", c.UUID)}
 	}
 
 	// The volume must not count against the quota twice, as a deleted volume and as a new one.

@@ -3,6 +3,7 @@ package storage
 import (
 	"fmt"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -57,7 +58,7 @@ type TenantKeys interface {
 // CheckCaller returns an error if the caller's token was revoked or replaced. Like the other
 // exported readers in this file, it must be called inside fsm.FSM.View.
 func (m *Machine) CheckCaller(by DiskCaller) error {
-	next := "run clusteradm host token create " + by.Name + " FILE on a cluster node"
+	next := "run " + advice.Run("host token create %s FILE", by.Name) + " on a cluster node"
 	switch by.Kind {
 	case ByHost:
 		if m.s.MayAttach(by.Name, by.Key) {
@@ -171,7 +172,7 @@ func (m *Machine) Attachment(by DiskCaller, v *Volume, host string, member bool,
 		why = m.nameFor(by, &v.Disk.Hosts[0]) + " has attached it"
 	}
 	return nil, &fsm.Error{Kind: fsm.KindConflict, Reason: fsm.ReasonNotHeld,
-		Why: host + " has not attached disk " + v.Name + ": " + why, Next: "run clusteradm disk attach " + v.Name}
+		Why: host + " has not attached disk " + v.Name + ": " + why, Next: "run " + advice.Run("disk attach %s", v.Name)}
 }
 
 // nameFor returns the name of h for use in a message, or "another host" if the caller may not see

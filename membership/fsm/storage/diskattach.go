@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -140,7 +141,7 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume, format uint32) (AttachE
 	}
 	if v.State != Ready {
 		return 0, &fsm.Error{Kind: fsm.KindConflict, Op: opAttach, Object: v.Name,
-			Why: "the volume is " + string(v.State), Next: "run clusteradm volume show " + v.Name}
+			Why: "the volume is " + string(v.State), Next: "run " + advice.Run("volume show %s", v.Name)}
 	}
 	h := v.Disk.Host(c.Host)
 	switch {
@@ -166,7 +167,8 @@ func (m *Machine) checkReattach(c *DiskAttach, v *Volume, h *DiskHost) (AttachEf
 	case c.InUse && c.Grant != 0 && (!d.Shared || h.Grant != 0) && !d.continues(h, c.Grant):
 		return 0, diskStale(v, c.Host)
 	case c.By.Kind == ByTenant && c.Shared != d.Shared, shared && d.joined():
-		return 0, mismatch(v, c.Host+" has already attached it as "+d.mode(), "run clusteradm disk detach "+v.Name+" first")
+		return 0, mismatch(v, c.Host+" has already attached it as "+d.mode(), "run "+advice.Run("disk detach %s", v.Name)+
+			" first")
 	case d.Shared && !d.GFS2 && !shared && len(d.Hosts) > 1:
 		return 0, m.sharedByOthers(c, v, fsm.ReasonMismatch)
 	case d.Shared && c.MaxHosts != 0 && c.MaxHosts != d.MaxHosts:
@@ -182,7 +184,7 @@ func (m *Machine) checkReattach(c *DiskAttach, v *Volume, h *DiskHost) (AttachEf
 // checkNewHost checks the request of a host, or of a process, that does not have the disk yet.
 func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk, format uint32) error {
 	if c.By.HasToken() && d.Host(c.Host) == nil && m.enforce(OpAttachByToken, v) != nil {
-		next := "run clusteradm disk attach " + v.Name + " --shared --print " + c.Host +
+		next := "run " + advice.Run("disk attach %s --shared --print %s", v.Name, c.Host) +
 			" on a node, if the volume is meant to be shared"
 		if c.Process != "" { // an operator can attach the disk only to the host's kernel
 			next = "run clusteradm disk serve iscsi://NODE/IQN/LUN --nbd SOCKET if the volume is a LUN whose " +
@@ -210,7 +212,7 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk, format uint32)
 		if c.By.HasToken() {
 			return refuseAttach(v, "", "the disk's target name is already in use", "run clusteradm target list, on a node")
 		}
-		return refuseAttach(v, "", "target "+c.Target+" already exists", "run clusteradm target delete "+c.Target)
+		return refuseAttach(v, "", "target "+c.Target+" already exists", "run "+advice.Run("target delete %s", c.Target))
 	}
 	if len(others) == 0 && format >= FormatWithUses {
 		shared = c.Shared || c.GFS2 // grantDisk drops all hosts, and the disk then loses its GFS2 mark
@@ -278,7 +280,7 @@ func (m *Machine) checkAccount(c *DiskAttach, v *Volume) error {
 	if taken {
 		return &fsm.Error{Kind: fsm.KindExists, Op: opAttach, Object: v.Name,
 			Why:  "an account already exists with the name " + c.Account,
-			Next: "run clusteradm account delete " + c.Account}
+			Next: "run " + advice.Run("account delete %s", c.Account)}
 	}
 	if k := m.s.SealingKey(); k != "" && k != c.Key {
 		return &fsm.Error{Kind: fsm.KindConflict, Op: opAttach, Object: v.Name,
@@ -305,9 +307,10 @@ func mismatch(v *Volume, why, next string) error {
 func accessMismatch(v *Volume, h *DiskHost) error {
 	if h.ReadOnly {
 		return mismatch(v, h.Name+" has attached the disk read-only",
-			"add --read-only, or run clusteradm disk detach "+v.Name+" first")
+			"add --read-only, or run "+advice.Run("disk detach %s", v.Name)+" first")
 	}
-	return mismatch(v, h.Name+" has attached the disk with write access", "run clusteradm disk detach "+v.Name+" first")
+	return mismatch(v, h.Name+" has attached the disk with write access", "run "+advice.Run("disk detach %s", v.Name)+
+		" first")
 }
 
 func limitMismatch(v *Volume) error {
@@ -322,7 +325,7 @@ func (h *DiskHost) busyError(v *Volume) error {
 	if h.Process != "" {
 		why = "a process on " + h.Name + " is using the disk (clusteradm disk serve)"
 	}
-	return refuseAttach(v, fsm.ReasonAttached, why, "run clusteradm disk detach "+v.Name+", on "+h.Name)
+	return refuseAttach(v, fsm.ReasonAttached, why, "run "+advice.Run("disk detach %s", v.Name)+", on "+h.Name)
 }
 
 // diskStale returns the error for a host that would resume with stale cached data, because other
@@ -331,13 +334,13 @@ func diskStale(v *Volume, host string) error {
 	return refuseAttach(v, fsm.ReasonStaleGrant,
 		host+" lost access while it was using the disk, and other hosts may have written to it since; "+
 			"the host's cached data would overwrite those writes",
-		"reboot "+host+", or run this on that host: clusteradm disk detach "+v.Name+" --force")
+		"reboot "+host+", or run this on that host: "+advice.Run("disk detach %s --force", v.Name))
 }
 
 // sharedByOthers returns the error for a request for exclusive access to a shared disk.
 func (m *Machine) sharedByOthers(c *DiskAttach, v *Volume, reason string) error {
 	return refuseAttach(v, reason, m.nameFor(c.By, &v.Disk.Hosts[0])+" has attached it as a shared disk",
-		"run clusteradm disk attach "+v.Name+" --shared if the disk has a cluster filesystem")
+		"run "+advice.Run("disk attach %s --shared", v.Name)+" if the disk has a cluster filesystem")
 }
 
 func (m *Machine) diskAttach(index uint64, c *DiskAttach) (any, error) {

@@ -3,6 +3,7 @@ package storage
 import (
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -336,8 +337,8 @@ func (m *Machine) checkNotDiskTarget(op string, t *Target) error {
 // detachHint returns a hint with the command that detaches the volume from the host.
 func (h *DiskHost) detachHint(v *Volume) string {
 	if h.Member {
-		return "run clusteradm disk detach " + v.Name + ", on " + h.Name
+		return "run " + advice.Run("disk detach %s", v.Name) + ", on " + h.Name
 	}
-	return "run clusteradm disk detach " + v.Name + " on " + h.Name + ", or with --host " + h.Name +
+	return "run " + advice.Run("disk detach %s", v.Name) + " on " + h.Name + ", or with --host " + h.Name +
 		" on this node if that host is gone"
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -122,7 +123,7 @@ func (c *HostSet) Validate() error {
 	}
 	if err := validName("host", c.Name); err != nil {
 		if bad, ok := errors.AsType[*fsm.Error](err); ok && bad.Next != "" {
-			bad.Next = "run clusteradm host token create " + fsm.PlainName(c.Name) + " FILE"
+			bad.Next = "run " + advice.Run("host token create %s FILE", fsm.PlainName(c.Name))
 		}
 		return err
 	}
@@ -226,8 +227,9 @@ func (m *Machine) restrictHost(op string, h *Host, volumes []string) error {
 	for _, v := range m.s.DisksOfHost(h.Name) {
 		if !h.Allows(v) {
 			return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: h.Name,
-				Why:  "the host has attached volume " + v.Name + ", which its token would no longer allow",
-				Next: "add --volume " + v.Name + ", or run clusteradm disk detach " + v.Name + " on " + h.Name + " first"}
+				Why: "the host has attached volume " + v.Name + ", which its token would no longer allow",
+				Next: "add --volume " + advice.Quote(v.Name) + ", or run " + advice.Run("disk detach %s", v.Name) + " on " +
+					h.Name + " first"}
 		}
 	}
 	return nil
@@ -275,13 +277,13 @@ func (c *HostRemove) apply(m *Machine, _ uint64) (any, error) {
 		return nil, hostNotFound(op, c.Name)
 	}
 	if disks := m.s.DisksOfHost(c.Name); len(disks) > 0 {
-		where := ", on " + c.Name
+		detach := advice.Run("disk detach %s", disks[0].Name) + ", on " + c.Name
 		if m.s.Hosts[c.Name].Tenant != "" { // a managed host cannot detach a disk itself
-			where = " --host " + c.Name
+			detach = advice.Run("disk detach %s --host %s", disks[0].Name, c.Name)
 		}
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: c.Name,
 			Why:  "the host still has an attached disk, " + disks[0].Name,
-			Next: "run clusteradm disk detach " + disks[0].Name + where}
+			Next: "run " + detach}
 	}
 	m.s.Hosts = maps.Clone(m.s.Hosts)
 	if delete(m.s.Hosts, c.Name); len(m.s.Hosts) == 0 {

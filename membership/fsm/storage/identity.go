@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -82,13 +83,13 @@ func (s *State) checkIdentity(op string, n *NewVolume) error {
 				if field.of(v.Identity) != value {
 					continue
 				}
-				e := &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name, Next: "run clusteradm volume show " + v.Name,
+				e := &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name, Next: "run " + advice.Run("volume show %s", v.Name),
 					Why: fmt.Sprintf("volume %s already has the %s %s", v.Name, field.name, value)}
 				switch {
 				case !n.Identity.Imported || field.name == "":
 					e.Why, e.Next = "the generated SCSI identity is already used by another volume", "try again"
 				case s.Deleted[id] != nil:
-					e.Why, e.Next = "the deleted "+e.Why, "run clusteradm volume delete --now "+id
+					e.Why, e.Next = "the deleted "+e.Why, "run "+advice.Run("volume delete --now %s", id)
 				}
 				return e
 			}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -93,7 +94,7 @@ func (m *Machine) volumeLabels(index uint64, c *VolumeLabels) (any, error) {
 	}
 	if err := CheckLabels(labels); err != nil {
 		return nil, &fsm.Error{Kind: fsm.KindInvalid, Op: op, Object: v.Name, Why: err.Error(),
-			Next: "run clusteradm volume label " + v.Name + " --remove KEY"}
+			Next: "run " + advice.Run("volume label %s --remove KEY", v.Name)}
 	}
 	if len(labels) == 0 {
 		labels = nil // as after a snapshot

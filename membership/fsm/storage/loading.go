@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -128,16 +129,16 @@ func (c *LoadChange) next(v *Volume) (*Loading, error) {
 // CheckFilling returns an error unless a load may write to the volume.
 func (v *Volume) CheckFilling() error {
 	refuse := func(why, command string) error {
-		return &fsm.Error{Kind: fsm.KindRefused, Op: opLoad, Object: v.Name, Why: why, Next: "run clusteradm " + command}
+		return &fsm.Error{Kind: fsm.KindRefused, Op: opLoad, Object: v.Name, Why: why, Next: "run " + command}
 	}
 	switch {
 	case v.State != Ready:
-		return refuse("the volume is "+string(v.State), "volume list")
+		return refuse("the volume is "+string(v.State), "clusteradm volume list")
 	case v.Loading == nil, v.Loading.State == LoadSealed:
-		return refuse("the volume is already complete", "volume show "+v.Name)
+		return refuse("the volume is already complete", advice.Run("volume show %s", v.Name))
 	case v.Loading.State != LoadFilling:
 		return refuse("a forced promotion, a forced quorum or a recovery of the cluster state interrupted the "+
-			string(v.Loading.Kind), "status")
+			string(v.Loading.Kind), "clusteradm status")
 	}
 	return nil
 }

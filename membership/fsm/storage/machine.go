@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -105,7 +106,7 @@ func (m *Machine) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	}
 	if disks := m.disksOf(node); step == fsm.NodeLeaves && len(disks) > 0 {
 		return fmt.Sprintf("the node has the disks %v attached", disks),
-			"run clusteradm disk detach " + disks[0] + ", on " + node
+			"run " + advice.Run("disk detach %s", disks[0]) + ", on " + node
 	}
 	return "", ""
 }
@@ -301,7 +302,7 @@ func (m *Machine) checkNew(n *NewVolume) error {
 	if old := m.s.VolumeByName(n.Name); old != nil {
 		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: n.Name,
 			Why:  "a volume with this name already exists and is " + string(old.State),
-			Next: "run clusteradm volume show " + n.Name}
+			Next: "run " + advice.Run("volume show %s", n.Name)}
 	}
 	if m.s.Volumes[n.Config.UUID] != nil || m.Gone(n.Config.UUID) {
 		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: n.Name, Why: "UUID " + n.Config.UUID + " is or was in use"}
@@ -316,7 +317,7 @@ func (m *Machine) checkNew(n *NewVolume) error {
 	if v != nil {
 		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name,
 			Why:  n.Store + " on " + v.Config.Primary + " is already the backing store of volume " + v.Name,
-			Next: "run clusteradm volume show " + v.Name}
+			Next: "run " + advice.Run("volume show %s", v.Name)}
 	}
 	for _, node := range n.Config.ISR {
 		if !m.members.IsStorage(node) {
@@ -440,7 +441,7 @@ func (v *Volume) ReadyWith(n int) bool {
 func epochConflict(op string, v *Volume, want uint64) error {
 	return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
 		Why:  fmt.Sprintf("the volume's epoch is %d, not %d", v.Config.Epoch, want),
-		Next: "run clusteradm volume status " + v.Name}
+		Next: "run " + advice.Run("volume status %s", v.Name)}
 }
 
 func (m *Machine) volumeCAS(index uint64, c *VolumeCAS) (any, error) {
@@ -693,7 +694,7 @@ func boundTo(iqn string, auth *Auth, accounts map[string]string) error {
 		if a := accounts[initiator]; !slices.Contains(auth.Incoming, a) {
 			return &fsm.Error{Kind: fsm.KindRefused, Op: "change access list", Object: iqn,
 				Why:  "account " + a + " of " + initiator + " is not bound to the target",
-				Next: "run clusteradm account bind " + a + " " + iqn}
+				Next: "run " + advice.Run("account bind %s %s", a, iqn)}
 		}
 	}
 	return nil
@@ -702,7 +703,7 @@ func boundTo(iqn string, auth *Auth, accounts map[string]string) error {
 func aclWithout(iqn string, a, b ACL) (ACL, error) {
 	missing := func(s string) error {
 		return &fsm.Error{Kind: fsm.KindNotFound, Op: "change access list", Object: iqn,
-			Why: s + " is not in the access list", Next: "run clusteradm acl list " + iqn}
+			Why: s + " is not in the access list", Next: "run " + advice.Run("acl list %s", iqn)}
 	}
 	out := a.Clone()
 	if b.Open {

@@ -3,6 +3,7 @@ package storage
 import (
 	"fmt"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -58,11 +59,11 @@ func (c *VolumeMinInSync) apply(m *Machine, index uint64) (any, error) {
 	case n > kept:
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
 			Why:  fmt.Sprintf("a minimum of %d needs %d replicas, but the volume has %d", n, n, kept),
-			Next: "run clusteradm volume status " + v.Name}
+			Next: "run " + advice.Run("volume status %s", v.Name)}
 	case n > len(v.Config.ISR):
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
 			Why:  fmt.Sprintf("writes would stop at once, because the in-sync replicas number %d", len(v.Config.ISR)),
-			Next: "run clusteradm volume wait " + v.Name}
+			Next: "run " + advice.Run("volume wait %s", v.Name)}
 	}
 	v.setMinInSync(index, n)
 	m.revise(index, v)
@@ -87,7 +88,7 @@ func (v *Volume) NeedsForMinimum(node string) bool {
 
 // LowerMinimumCommand returns the command that lets a volume accept writes with n in-sync replicas.
 func LowerMinimumCommand(volume string, n int) string {
-	return fmt.Sprintf("clusteradm volume min-in-sync %s --replicas %d", volume, max(n, 1))
+	return advice.Run("volume min-in-sync %s --replicas %d", volume, max(n, 1))
 }
 
 // RefuseBelowMinimum returns an error if the removal of the replica on node would make writes wait.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -69,5 +70,6 @@ func (m *Machine) checkInheritedProtection(c *DiskAttach, v *Volume) error {
 	}
 	return refuseAttach(v, fsm.ReasonAttached,
 		"it was created from a backup or from a protected volume, so the host's token must name it",
-		"run clusteradm host set "+c.Host+" --volume "+v.Name+" on a node, with a further --volume for each other volume of the host")
+		"run "+advice.Run("host set %s --volume %s", c.Host, v.Name)+
+			" on a node, with a further --volume for each other volume of the host")
 }

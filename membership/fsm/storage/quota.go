@@ -3,6 +3,7 @@ package storage
 import (
 	"fmt"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -91,7 +92,7 @@ func (m *Machine) checkQuota(op, volume, owner string, bytes int64, isNew bool) 
 	case quota > 0 && bytes > used.Available(quota):
 		refusal.Why = fmt.Sprintf("tenant %s needs %s more, but only %s of its %s quota is left",
 			owner, sizeText(bytes), sizeText(used.Available(quota)), sizeText(quota))
-		refusal.Next = "run clusteradm tenant set " + owner + " --quota SIZE, as an administrator"
+		refusal.Next = "run " + advice.Run("tenant set %s --quota SIZE", owner) + ", as an administrator"
 	default:
 		return nil
 	}

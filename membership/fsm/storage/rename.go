@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -26,7 +27,7 @@ func (VolumeRename) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kin
 func (c *VolumeRename) Validate() error {
 	err := validName("volume", c.To)
 	if bad, ok := errors.AsType[*fsm.Error](err); ok && bad.Next != "" {
-		bad.Next = "run clusteradm volume rename " + c.From + " " + fsm.PlainName(c.To)
+		bad.Next = "run " + advice.Run("volume rename %s %s", c.From, fsm.PlainName(c.To))
 	}
 	return err
 }
@@ -47,10 +48,10 @@ func (m *Machine) checkRename(v *Volume, c *VolumeRename) error {
 		return refuse(fsm.KindConflict, "the volume has just been renamed to "+v.Name, "run clusteradm volume list")
 	}
 	if v.State != Ready {
-		return refuse(fsm.KindConflict, "the volume is "+string(v.State), "run clusteradm volume show "+v.Name)
+		return refuse(fsm.KindConflict, "the volume is "+string(v.State), "run "+advice.Run("volume show %s", v.Name))
 	}
 	if m.s.VolumeByName(c.To) != nil {
-		return refuse(fsm.KindExists, "volume "+c.To+" already exists", "run clusteradm volume show "+c.To)
+		return refuse(fsm.KindExists, "volume "+c.To+" already exists", "run "+advice.Run("volume show %s", c.To))
 	}
 	if err := CheckOwnedName(c.To, v.Owner); err != nil {
 		return refuse(fsm.KindInvalid, err.Error(), "")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -318,7 +319,7 @@ func (m *Machine) volumePrefer(index uint64, c *VolumePrefer) (any, error) {
 	}
 	if !m.mayPrefer(v, c.Node) {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: c.Node + " has no in-sync replica",
-			Next: "run clusteradm volume status " + v.Name}
+			Next: "run " + advice.Run("volume status %s", v.Name)}
 	}
 	v.Stay = c.Stay && c.Node != ""
 	v.prefer(index, c.Node)
@@ -335,7 +336,7 @@ func (m *Machine) replicaAdd(index uint64, c *ReplicaAdd) (any, error) {
 	if v.LastCAS == c.Request {
 		return v.Clone(), nil
 	}
-	show := "run clusteradm volume status " + v.Name
+	show := "run " + advice.Run("volume status %s", v.Name)
 	switch {
 	case v.State != Ready:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
@@ -379,7 +380,7 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	if v.LastCAS == c.Request {
 		return v.Clone(), nil
 	}
-	show := "run clusteradm volume status " + v.Name
+	show := "run " + advice.Run("volume status %s", v.Name)
 	switch {
 	case c.Epoch != 0 && c.Epoch != v.Config.Epoch:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
@@ -392,7 +393,7 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 			Why: "the replica on " + c.Node + " is the only in-sync replica", Next: show}
 	case v.Config.Primary == c.Node:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: c.Node + " is the volume's primary",
-			Next: "run clusteradm volume handover " + v.Name}
+			Next: "run " + advice.Run("volume handover %s", v.Name)}
 	case v.State == Creating:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
 	case v.NeedsForMinimum(c.Node) && m.members.IsStorage(c.Node): // the replica of a lost node takes no writes anyway
@@ -456,7 +457,7 @@ func (m *Machine) CheckForce(c *VolumeForce) error {
 		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
 	case !slices.Contains(v.Config.Members(), c.Node):
 		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
-			Why: c.Node + " has no replica of the volume", Next: "run clusteradm volume status " + v.Name}
+			Why: c.Node + " has no replica of the volume", Next: "run " + advice.Run("volume status %s", v.Name)}
 	case !v.Made(c.Node) || v.Config.Other(c.Node) != nil && v.Config.Other(c.Node).State == core.NewCopy:
 		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
 			Why: "the replica on " + c.Node + " never completed its initial sync"}
@@ -546,6 +547,6 @@ func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 // NextReset returns the hint for an operator about a node that may still be serving a volume.
 // Scripts extract the first command from this text.
 func NextReset(node string) string {
-	return "reset " + node + " and confirm the reset with clusteradm fence_manual " + node +
-		", or fence the node with clusteradm fence run " + node
+	return "reset " + node + " and confirm the reset with " + advice.Run("fence_manual %s", node) +
+		", or fence the node with " + advice.Run("fence run %s", node)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -96,7 +97,7 @@ func (c *SnapshotCreate) Validate() error {
 	}
 	err := validName("snapshot", c.Name)
 	if bad, ok := errors.AsType[*fsm.Error](err); ok && bad.Next != "" {
-		bad.Next = "run clusteradm snapshot create VOLUME " + fsm.PlainName(c.Name)
+		bad.Next = "run " + advice.Run("snapshot create VOLUME %s", fsm.PlainName(c.Name))
 	}
 	return err
 }
@@ -114,7 +115,7 @@ const opCreateSnapshot = "create a snapshot of volume"
 // check returns an error if the snapshot cannot be taken of v.
 func (c *SnapshotCreate) check(v *Volume) error {
 	refuse := func(kind fsm.ErrKind, why, command string) error {
-		return &fsm.Error{Kind: kind, Op: opCreateSnapshot, Object: v.Name, Why: why, Next: "run clusteradm " + command}
+		return &fsm.Error{Kind: kind, Op: opCreateSnapshot, Object: v.Name, Why: why, Next: "run " + command}
 	}
 	count := 0
 	for i := range v.Snapshots {
@@ -122,7 +123,7 @@ func (c *SnapshotCreate) check(v *Volume) error {
 			count++
 		}
 	}
-	list, show := "snapshot list "+v.Name, "volume show "+v.Name
+	list, show := advice.Run("snapshot list %s", v.Name), advice.Run("volume show %s", v.Name)
 	switch {
 	case v.State != Ready:
 		return refuse(fsm.KindRefused, "the volume is "+string(v.State), show)
@@ -133,7 +134,7 @@ func (c *SnapshotCreate) check(v *Volume) error {
 	case v.Origin != nil:
 		return refuse(fsm.KindRefused, "the volume still reads from the snapshot that it was created from", show)
 	case v.Withheld() && c.Purpose != ForRollback:
-		return refuse(fsm.KindRefused, "the volume's contents are being replaced", "task list")
+		return refuse(fsm.KindRefused, "the volume's contents are being replaced", "clusteradm task list")
 	case v.SnapshotNamed(c.Name) != nil:
 		return refuse(fsm.KindExists, "snapshot "+c.Name+" already exists", list)
 	case count >= MaxSnapshots && c.Purpose != ForSync:

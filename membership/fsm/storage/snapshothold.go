@@ -1,6 +1,9 @@
 package storage
 
-import "github.com/blockhouse-san/blockhouse/membership/fsm"
+import (
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+)
 
 // FormatWithHolds is the first cluster format in which a snapshot can be held.
 const FormatWithHolds = 4
@@ -14,7 +17,7 @@ func (v *Volume) HeldSnapshot() *Snapshot { return v.findSnapshot((*Snapshot).Pr
 
 func heldError(op string, v *Volume, s *Snapshot) error {
 	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "an administrator holds snapshot " + s.Name,
-		Next: "run clusteradm snapshot release " + v.Name + " " + s.Name}
+		Next: "run " + advice.Run("snapshot release %s %s", v.Name, s.Name)}
 }
 
 // SnapshotHold sets Snapshot.Held on one volume. Value: nil.
@@ -34,7 +37,8 @@ func (c *SnapshotHold) apply(m *Machine, index uint64) (any, error) {
 		return nil, err
 	}
 	refuse := func(kind fsm.ErrKind, why string) (any, error) {
-		return nil, &fsm.Error{Kind: kind, Op: op, Object: v.Name, Why: why, Next: "run clusteradm snapshot list " + v.Name}
+		return nil, &fsm.Error{Kind: kind, Op: op, Object: v.Name, Why: why,
+			Next: "run " + advice.Run("snapshot list %s", v.Name)}
 	}
 	s := v.Snapshot(c.ID)
 	switch {

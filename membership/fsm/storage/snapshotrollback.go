@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -134,7 +135,7 @@ func (c *RollbackStart) check(m *Machine, id string, replaces bool) error {
 		return err
 	case !v.Snapshot(c.To).Usable():
 		return &fsm.Error{Kind: fsm.KindNotFound, Op: opRollBack, Object: v.Name,
-			Why: "no replica has the snapshot", Next: "run clusteradm snapshot list " + v.Name}
+			Why: "no replica has the snapshot", Next: "run " + advice.Run("snapshot list %s", v.Name)}
 	case replaces != (v.Rollback != nil):
 		return &fsm.Error{Kind: fsm.KindRefused, Op: opRollBack, Object: v.Name,
 			Why:  "only some of the snapshot's volumes have an unfinished rollback; resume or abort those first",

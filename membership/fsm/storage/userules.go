@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -147,7 +148,8 @@ func (us Uses) objections(op Operation, v verdict) (out []Objection) {
 				continue
 			}
 			fill := strings.NewReplacer("USER", u.Name, "USE", u.String()).Replace
-			out = append(out, Objection{Why: fill(cmp.Or(rule.why, "USE")), Next: cmp.Or(fill(rule.next), u.Next)})
+			next := strings.ReplaceAll(rule.next, "USER", advice.Quote(u.Name))
+			out = append(out, Objection{Why: fill(cmp.Or(rule.why, "USE")), Next: cmp.Or(next, u.Next)})
 		}
 		if out != nil {
 			break
@@ -221,7 +223,8 @@ func (m *Machine) permitRename(set ruleSet, v *Volume, to string) error {
 	if slices.ContainsFunc(claims, isNamesake) && !slices.ContainsFunc(uses, isNamesake) &&
 		ruleSet(m.format() >= FormatWithUses) == set {
 		return &fsm.Error{Kind: fsm.KindExists, Op: OpRename.String(), Object: v.Name,
-			Why: "the name " + to + " is reserved for the volume of the filesystem " + to, Next: "run clusteradm fs show " + to}
+			Why:  "the name " + to + " is reserved for the volume of the filesystem " + to,
+			Next: "run " + advice.Run("fs show %s", to)}
 	}
 	return m.permit(set, OpRename, &Volume{Name: v.Name + " to " + to}, claims.Without(isNamesake))
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // UseKind is a kind of user of a volume.
@@ -119,13 +121,14 @@ func (m *Machine) Uses(uuid string) Uses {
 	for _, l := range m.s.LUNsOf(uuid) {
 		if v.Disk == nil || l.Target != v.Disk.Target {
 			uses = append(uses, Use{Kind: UsedByLUN, Name: fmt.Sprintf("%s/%d", l.Target, l.Number), Target: l.Target,
-				Next: fmt.Sprintf("run clusteradm lun delete %s %d", l.Target, l.Number), Shared: l.Shared, ReadOnly: l.ReadOnly})
+				Next: fmt.Sprintf("run %s", advice.Run("lun delete %s %d", l.Target, l.Number)), Shared: l.Shared,
+				ReadOnly: l.ReadOnly})
 		}
 	}
 	var clones Uses
 	for _, c := range m.s.Volumes {
 		if c.Origin != nil && c.Origin.Volume == uuid {
-			clones = append(clones, Use{Kind: UsedByClone, Name: c.Name, Next: "run clusteradm volume show " + c.Name})
+			clones = append(clones, Use{Kind: UsedByClone, Name: c.Name, Next: "run " + advice.Run("volume show %s", c.Name)})
 		}
 	}
 	slices.SortFunc(clones, func(a, b Use) int { return cmp.Compare(a.Name, b.Name) })
