@@ -20,7 +20,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -340,7 +342,8 @@ func (d *Daemon) discardMembership() error {
 		return errors.Join(err, e)
 	}
 	for _, n := range slices.Concat([]string{identity.File}, clusterFiles) {
-		if e := os.Rename(filepath.Join(d.cfg.DataDir, n), filepath.Join(aside, n)); e != nil && !errors.Is(e, os.ErrNotExist) {
+		e := durable.Move(filepath.Join(d.cfg.DataDir, n), filepath.Join(aside, n))
+		if e != nil && !errors.Is(e, os.ErrNotExist) {
 			err = errors.Join(err, e)
 		}
 	}
@@ -475,16 +478,9 @@ func (d *Daemon) newNode() members.NewNode {
 // serveLocal starts serving the local socket and returns a function that stops it. Until the node
 // is a member, the socket mainly serves the requests that create, join or restore a cluster.
 func (d *Daemon) serveLocal() (func(), error) {
-	path := d.cfg.Socket()
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("remove the old local socket %s: %w", path, err)
-	}
-	ln, err := net.Listen("unix", path)
+	ln, err := sockname.Replace(d.cfg.Socket())
 	if err != nil {
 		return nil, fmt.Errorf("set up the local socket: %w", err)
-	}
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("set up the local socket: %w", err), ln.Close())
 	}
 	srv := &http.Server{Handler: d.asLocal(http.HandlerFunc(d.local)), ConnContext: httpapi.Local,
 		ReadHeaderTimeout: 10 * time.Second, ErrorLog: zap.NewStdLog(d.log.Named("api"))}

@@ -16,7 +16,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -72,7 +74,8 @@ type finisher struct {
 func (s *finisher) run(ctx context.Context) error {
 	var next, giveUp, unlockedSince time.Time
 	var lastErr string
-	for pause := 100 * time.Millisecond; !s.canceled(); time.Sleep(jobPoll) {
+	backoff := retry.Backoff{First: 100 * time.Millisecond, Max: maxReportPause}
+	for ; !s.canceled(); time.Sleep(jobPoll) {
 		if ctx.Err() != nil && giveUp.IsZero() {
 			giveUp = time.Now().Add(max(5*time.Second, s.cfg.Times().TTL))
 		}
@@ -80,8 +83,8 @@ func (s *finisher) run(ctx context.Context) error {
 			return errors.New("terminated before the stop was reported: the locks of this node stay held until it " +
 				"is fenced or returns")
 		}
-		err := unix.Flock(int(s.file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if errors.Is(err, unix.EWOULDBLOCK) {
+		err := filelock.Try(s.file, filelock.Exclusive)
+		if errors.Is(err, filelock.ErrHeld) {
 			unlockedSince = time.Time{}
 			continue
 		}
@@ -109,13 +112,13 @@ func (s *finisher) run(ctx context.Context) error {
 				lastErr = err.Error()
 				s.log.Warn("cannot report the node stop to the leader yet; retrying", zap.Error(err))
 			}
-			next, pause = time.Now().Add(pause), min(2*pause, maxReportPause)
+			next = time.Now().Add(backoff.Next())
 		case unlockedSince.IsZero():
 			unlockedSince = time.Now()
 		case time.Since(unlockedSince) > olderControlTime:
 			return os.Remove(s.file.Name())
 		}
-		if err := unix.Flock(int(s.file.Fd()), unix.LOCK_UN); err != nil {
+		if err := filelock.Unlock(s.file); err != nil {
 			return fmt.Errorf("unlock %s: %w", s.file.Name(), err)
 		}
 	}
@@ -194,7 +197,7 @@ func suspendPendingStop(runDir string) (*suspendedStop, error) {
 		return nil, nil
 	}
 	if err == nil {
-		if err = unix.Flock(int(f.Fd()), unix.LOCK_EX); err == nil {
+		if err = filelock.Lock(f, filelock.Exclusive); err == nil {
 			return &suspendedStop{file: f}, nil
 		}
 		_ = f.Close()

@@ -26,6 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -794,14 +795,14 @@ func (m *member) workerRequest(ctx context.Context, k ipc.Kind, r ipc.Request) i
 // workerCommand returns the command that starts a worker. The worker writes its output to this
 // process's standard error.
 func (d *Daemon) workerCommand(k ipc.Kind) *exec.Cmd {
-	cmd := exec.Command(d.exe, "worker", string(k), "--config", d.cfgPath)
-	cmd.Stdout, cmd.Stderr = d.binary.Stderr(), d.binary.Stderr()
+	p := run.Program{Args: []string{d.exe, "worker", string(k), "--config", d.cfgPath},
+		Stdout: d.binary.Stderr(), Stderr: d.binary.Stderr()}
 	// The systemd notification socket belongs to the control process. A worker may outlive that
 	// process and must not use the socket.
 	for _, kv := range d.binary.Environ() {
 		if !strings.HasPrefix(kv, "NOTIFY_SOCKET=") && !strings.HasPrefix(kv, "WATCHDOG_") {
-			cmd.Env = append(cmd.Env, kv)
+			p.Env = append(p.Env, kv)
 		}
 	}
-	return cmd
+	return p.Command()
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -46,7 +47,7 @@ func (d *Daemon) applyLogDecision(id identity.Identity) error {
 		// an operator may want to inspect it.
 		aside := filepath.Join(d.cfg.DataDir, "raft-aside")
 		if _, err := os.Stat(dir); err == nil {
-			if err := errors.Join(os.RemoveAll(aside), os.Rename(dir, aside)); err != nil {
+			if err := errors.Join(os.RemoveAll(aside), durable.Move(dir, aside)); err != nil {
 				return fmt.Errorf("move the old Raft log to raft-aside: %w", err)
 			}
 		}

@@ -3,11 +3,12 @@ package control
 import (
 	"context"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // startMayFollow reports whether a stop may be the first half of a restart. If systemd runs this
@@ -36,10 +37,8 @@ func runBySystemd() bool {
 }
 
 func systemctl(ctx context.Context, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, "systemctl", args...)
-	cmd.WaitDelay = time.Second
-	out, err := cmd.Output()
-	return string(out), err
+	r, err := run.Program{Args: append([]string{"systemctl"}, args...)}.Run(ctx)
+	return r.Stdout, err
 }
 
 // unitOf returns the innermost service in the content of /proc/PID/cgroup, or "".

@@ -12,17 +12,15 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
-
 	"net"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
@@ -115,18 +113,8 @@ const MaxBody = 4 << 20
 
 // Local adds the peer credentials of a unix connection to ctx.
 func Local(ctx context.Context, c net.Conn) context.Context {
-	uc, ok := c.(*net.UnixConn)
-	if !ok {
-		return ctx
-	}
-	raw, err := uc.SyscallConn()
+	cred, err := sockname.Peer(c)
 	if err != nil {
-		return ctx
-	}
-	var cred *unix.Ucred
-	if cerr := raw.Control(func(fd uintptr) {
-		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	}); cerr != nil || err != nil {
 		return ctx
 	}
 	return context.WithValue(ctx, KeyCred, cred)

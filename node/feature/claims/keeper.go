@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/forceunmount"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
@@ -211,12 +211,12 @@ func (k *keeper) drain(ctx context.Context, c *api.DiskClaim) {
 	}
 	// The kernel discards the pages that it fails to write, so a failed sync has drained too.
 	for ctx.Err() == nil {
-		out, err := exec.Command("sync", "--", c.Path).CombinedOutput()
+		r, err := run.Program{Args: []string{"sync", "--", c.Path}, Combined: true}.Run(context.WithoutCancel(ctx))
 		if err != nil {
 			k.Log.Warn("cannot flush the writes of an interrupted tool", zap.String("holder", c.Holder), zap.Error(err),
-				zap.ByteString("output", out))
+				zap.String("output", r.Stdout))
 		}
-		if exit := (*exec.ExitError)(nil); err == nil || errors.As(err, &exit) && exit.Exited() {
+		if r.Exit >= 0 {
 			return
 		}
 		_ = k.Clock.Sleep(ctx, unmountRetry)
@@ -236,14 +236,13 @@ func (k *keeper) unmountFailed(ctx context.Context, claims []lockspace.Claim, mo
 		k.start(c.Device, func() {
 			k.Log.Warn("unmounting a filesystem that is out of service", zap.String("filesystem", c.Table))
 			exe, err := k.Binary.Installed()
-			var out []byte
+			var r run.Result
 			if err == nil {
-				cmd := exec.Command(exe, "worker", UnmountWorker, c.Device)
-				cmd.Env = k.Binary.Environ()
-				out, err = cmd.CombinedOutput()
+				r, err = run.Program{Args: []string{exe, "worker", UnmountWorker, c.Device}, Env: k.Binary.Environ(),
+					Combined: true, KeepLocale: true}.Run(context.WithoutCancel(ctx))
 			}
 			if ctx.Err() == nil {
-				k.Log.Warn("forced unmount ended", zap.String("filesystem", c.Table), zap.ByteString("output", out), zap.Error(err))
+				k.Log.Warn("forced unmount ended", zap.String("filesystem", c.Table), zap.String("output", r.Stdout), zap.Error(err))
 			}
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/plan"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -80,7 +81,7 @@ func (f *Fencer) Pending() lease.Unfence {
 // succeeds.
 func (f *Fencer) KeepUnfenced(ctx context.Context) {
 	var last uint64
-	pause := time.Second
+	backoff := retry.Backoff{First: time.Second, Max: plan.LastPause}
 	for ctx.Err() == nil {
 		_, _, next := f.Cluster().Changed()
 		inc := f.Self().Incarnation
@@ -91,11 +92,11 @@ func (f *Fencer) KeepUnfenced(ctx context.Context) {
 		}
 		if inc != last {
 			if _, err := f.Unfence(ctx); err != nil {
-				_ = f.Clock.Sleep(ctx, pause)
-				pause = min(2*pause, plan.LastPause)
+				_ = f.Clock.Sleep(ctx, backoff.Next())
 				continue
 			}
-			last, pause = inc, time.Second
+			last = inc
+			backoff.Reset()
 		}
 		select {
 		case <-next:

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
@@ -50,7 +51,7 @@ type progress struct {
 	hostReport
 	running bool
 	last    stepKind
-	pause   time.Duration
+	repeats int // repeats counts the steps since the last request, and doubles the pause after each.
 	retryAt env.Boot
 }
 
@@ -153,7 +154,7 @@ func (a *agent) reconcile() (todo []step, err error) {
 		case s.Kind == "" && r == nil:
 			delete(a.progress, id)
 		case s.Kind == "":
-			p.Error, p.pause = nil, 0
+			p.Error, p.repeats = nil, 0
 		case s.Kind != p.last || a.Clock.Now() >= p.retryAt:
 			if _, has := claims[id]; !has && s.Kind != stepRescan {
 				claims[id] = claim{Volume: s.Volume, WWID: s.WWID, Journals: p.KnownJournals, Generation: s.Generation}
@@ -182,7 +183,8 @@ func (a *agent) collectResults(claims map[uuid.UUID]claim) {
 	for id, done := range results {
 		p := a.progress[id]
 		p.running, p.last, p.Error = false, done.Kind, nil
-		p.pause = min(max(2*p.pause, minPause), maxPause)
+		pause := retry.Delay(minPause, maxPause, p.repeats)
+		p.repeats++
 		if done.err != nil {
 			a.Log.Warn("filesystem step failed", zap.String("volume", done.Volume), zap.String("step", string(done.Kind)),
 				zap.Error(done.err))
@@ -193,7 +195,7 @@ func (a *agent) collectResults(claims map[uuid.UUID]claim) {
 		}
 		switch {
 		case done.err != nil && done.Request != p.Request:
-			p.pause = 0 // an operator has made a new request meanwhile
+			pause, p.repeats = 0, 0 // an operator has made a new request meanwhile
 		case done.err != nil:
 			e := api.AsError(done.err)
 			p.Error = api.Errorf(e.Code, fmt.Sprintf("%.200s", e.Next), "%.400s", e.Message).WithReason(e.Reason)
@@ -202,7 +204,7 @@ func (a *agent) collectResults(claims map[uuid.UUID]claim) {
 		case done.result.Size > 0 && done.Generation == p.Generation:
 			p.Size, p.Journals = done.result.Size, done.result.Journals
 		}
-		p.retryAt = a.Clock.Now().Add(p.pause)
+		p.retryAt = a.Clock.Now().Add(pause)
 	}
 }
 
@@ -210,7 +212,7 @@ func (a *agent) collectResults(claims map[uuid.UUID]claim) {
 // claim.
 func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims map[uuid.UUID]claim) {
 	if p.Request != r.Request {
-		p.Request, p.Error, p.pause, p.retryAt = r.Request, nil, 0, 0
+		p.Request, p.Error, p.repeats, p.retryAt = r.Request, nil, 0, 0
 	}
 	if p.Generation != r.Generation {
 		p.Generation, p.Size, p.Journals = r.Generation, 0, 0

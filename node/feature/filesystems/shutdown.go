@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -32,8 +32,9 @@ func shuttingDown(ctx context.Context) bool {
 	if !underSystemd() {
 		return false
 	}
-	out, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in every state but "running"
-	return strings.TrimSpace(string(out)) == "stopping"
+	// The command fails in every state but "running".
+	r, _ := run.Program{Args: []string{"systemctl", "is-system-running"}}.Run(ctx)
+	return strings.TrimSpace(r.Stdout) == "stopping"
 }
 
 // routeShutdown reports whether the node is shutting down and still needs the cluster to unmount.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"time"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // StepWorker is the subcommand of "clusterd worker" that calls RunStep.
@@ -107,12 +107,11 @@ func (a *agent) execute(ctx context.Context, s step) (res stepResult, err error)
 			"--property=After=clusterd.service iscsid.service multipathd.service blockhouse-disks-logout.service",
 			"--"}, args...)
 	}
-	c := exec.Command(args[0], args[1:]...)
-	c.Env = a.Binary.Environ()
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	var output strings.Builder
-	c.Stdout, c.Stderr = &output, &output
-	if err := c.Start(); err != nil {
+	// Program.Run is not used, because it would kill a step that needs time to stop cleanly.
+	c, err := run.Program{Args: args, Env: a.Binary.Environ(), Stdout: &output, Stderr: &output,
+		DeathSignal: syscall.SIGTERM}.Start()
+	if err != nil {
 		return res, fmt.Errorf("start the %s step: %w", s.Kind, err)
 	}
 	exited := make(chan error, 1)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -275,9 +276,6 @@ func holdOut(history []fencing.Record, node string, now time.Time, first time.Du
 	if len(flaps) <= flapFree || first == 0 {
 		return 0
 	}
-	wait := first
-	for range len(flaps) - flapFree - 1 {
-		wait = min(2*wait, flapMax)
-	}
+	wait := retry.Delay(first, flapMax, len(flaps)-flapFree-1)
 	return max(0, flaps[len(flaps)-1].Add(wait).Sub(now))
 }

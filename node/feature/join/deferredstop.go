@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -95,13 +96,14 @@ func postToAny[T any](ctx context.Context, nodes []*api.Client, path string, bod
 	answers := make(chan answer, len(nodes))
 	for _, c := range nodes {
 		go func() {
-			for pause := 50 * time.Millisecond; ; pause = min(2*pause, 400*time.Millisecond) {
+			backoff := retry.Backoff{First: 50 * time.Millisecond, Max: 400 * time.Millisecond}
+			for {
 				out, err := api.Post[T](ctx, c, path, body)
 				if err == nil || ctx.Err() != nil || !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
 					answers <- answer{out, err}
 					return
 				}
-				time.Sleep(pause)
+				time.Sleep(backoff.Next())
 			}
 		}()
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
@@ -173,20 +174,20 @@ func (m *maintenance) movePrimaries(ctx context.Context) {
 // transferSchedule spaces out the leadership transfers during one drain. If the other voters keep
 // returning the leadership, for example because of a network fault, the pauses grow.
 type transferSchedule struct {
-	drain time.Time
-	next  env.Boot
-	pause time.Duration
+	drain  time.Time
+	next   env.Boot
+	pauses retry.Backoff
 }
 
 // due reports whether a transfer may start now, and if so, schedules the next one.
 func (s *transferSchedule) due(drain time.Time, now env.Boot) bool {
 	if !s.drain.Equal(drain) || now.Sub(s.next) > time.Minute {
-		*s = transferSchedule{drain: drain, next: now, pause: time.Second}
+		*s = transferSchedule{drain: drain, next: now, pauses: retry.Backoff{First: time.Second, Max: 5 * time.Minute}}
 	}
 	if now < s.next {
 		return false
 	}
-	s.next, s.pause = now.Add(s.pause), min(2*s.pause, 5*time.Minute)
+	s.next = now.Add(s.pauses.Next())
 	return true
 }
 

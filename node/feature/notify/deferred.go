@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // The pause before a mail is repeated for deferred recipients doubles within these limits. The
@@ -16,13 +17,14 @@ import (
 const (
 	firstDeferredPause = time.Minute
 	lastDeferredPause  = 64 * time.Minute
+	deferredAttempts   = 7
 )
 
 // repeatMail calls send for the deferred recipients until none is left or the attempts are used up.
 // It reports whether every recipient of the mail has then received it.
 func repeatMail(ctx context.Context, clock env.Clock, left refusals, send func(to []string) (refusals, error)) bool {
-	for pause := firstDeferredPause; pause <= lastDeferredPause && len(left.deferred) > 0; pause *= 2 {
-		if clock.Sleep(ctx, pause) != nil {
+	for n := 0; n < deferredAttempts && len(left.deferred) > 0; n++ {
+		if clock.Sleep(ctx, retry.Delay(firstDeferredPause, lastDeferredPause, n)) != nil {
 			return false
 		}
 		if refused, err := send(left.deferred); err == nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -146,7 +147,7 @@ func (n *notifier) attempt(ctx context.Context, r *receiver, x *api.Notification
 		}
 		s.failures++
 		failures, s.lastError = s.failures, err.Error()
-		s.notBefore = n.Clock.Now().Add(min(time.Second<<min(s.failures-1, 8), maxBackoff))
+		s.notBefore = n.Clock.Now().Add(retry.Delay(time.Second, maxBackoff, s.failures-1))
 	})
 	fields := []zap.Field{zap.String("receiver", r.Name), zap.String("id", x.ID)}
 	if err == nil {

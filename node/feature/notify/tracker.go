@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 )
@@ -54,7 +55,7 @@ func reportable(r *receiver, rec *record, sn *problems.Snapshot, key string) (p 
 // holdTime returns how long a problem must be over before it is resolved. Each recurrence
 // quadruples the time, so a flapping problem soon stays open.
 func holdTime(delay time.Duration, recurrences int) time.Duration {
-	return min(delay<<(2*min(recurrences, 6)), flapWindow)
+	return retry.Delay(delay, flapWindow, 2*min(recurrences, 6))
 }
 
 // observe advances the timers by the time that has elapsed since the last snapshot. It reports

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -33,8 +34,8 @@ type phase struct {
 
 // syncPause delays the next sync snapshot of a volume.
 type syncPause struct {
-	until  env.Boot
-	length time.Duration
+	until    env.Boot
+	attempts int
 }
 
 // upkeep plans the leader's changes to snapshots. It measures times on the local clock, because the
@@ -107,8 +108,8 @@ func (u *upkeep) sync(out *work, p *status.View, v *storage.Volume, pins storage
 	}
 	if take && now >= pause.until && !v.Withheld() && v.CreatingSnapshot() == nil &&
 		checkWorkers(p, "take a snapshot of", v.Config.UUID) == nil {
-		pause.length = min(max(2*pause.length, firstSyncPause), lastSyncPause)
-		pause.until = now.Add(pause.length)
+		pause.until = now.Add(retry.Delay(firstSyncPause, lastSyncPause, pause.attempts))
+		pause.attempts++
 		out.commands = append(out.commands, storage.SnapshotCreate{Request: uuid.NewString(), Volumes: []string{v.Config.UUID},
 			Name: TimedName(v, "sync", p.Now), Purpose: storage.ForSync, Now: p.Now})
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
 // The limits on guessing passwords and one-time codes, at one node.
@@ -37,7 +38,7 @@ func (f *failures) slot(now env.Boot) env.Boot {
 	if f.count < freeFailures {
 		return now
 	}
-	return max(now, f.next).Add(min(time.Second<<min(f.count-freeFailures, 8), longestDelay))
+	return max(now, f.next).Add(retry.Delay(time.Second, longestDelay, f.count-freeFailures))
 }
 
 func (f *failures) forgotten(now env.Boot) bool { return now.Sub(max(f.last, f.next)) > failureMemory }

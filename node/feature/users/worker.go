@@ -17,12 +17,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
+	"github.com/blockhouse-san/blockhouse/internal/run"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/internal/webipc"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -59,8 +61,8 @@ func (u *Users) superviseWorker(ctx context.Context) {
 	if !u.awaitUsableState(ctx) {
 		return
 	}
-	const firstRetry = 100 * time.Millisecond
-	for retry := firstRetry; u.awaitEnabled(ctx); {
+	backoff := retry.Backoff{First: 100 * time.Millisecond, Max: 5 * time.Second}
+	for u.awaitEnabled(ctx) {
 		if u.Config.WebAddr() == "" {
 			u.worker.report.Store(&report{})
 			return
@@ -72,13 +74,12 @@ func (u *Users) superviseWorker(ctx context.Context) {
 		}
 		u.Log.Warn("cannot serve the web console; retrying", zap.Error(err))
 		if u.Clock.Now().Sub(began) > time.Minute {
-			retry = firstRetry
+			backoff.Reset()
 		}
-		if retry >= 4*firstRetry { // one crash or a port that is just being released is not worth a report
+		if backoff.Peek() >= 4*backoff.First { // one crash or a port that is just being released is not worth a report
 			u.worker.report.Store(&report{Address: u.publicAddress(), Error: err.Error()})
 		}
-		_ = u.Clock.Sleep(ctx, retry) // awaitEnabled checks ctx
-		retry = min(2*retry, 5*time.Second)
+		_ = u.Clock.Sleep(ctx, backoff.Next()) // awaitEnabled checks ctx
 	}
 }
 
@@ -248,11 +249,11 @@ func (u *Users) listenForWorker(dir string, uid, gid int) (func(), error) {
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700), os.Chmod(dir, 0o711)); err != nil {
 		return nil, err
 	}
-	ln, err := net.Listen("unix", path)
+	ln, err := sockname.Listen(path, sockname.Private)
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(os.Chmod(path, 0o600), os.Chown(path, uid, gid)); err != nil {
+	if err := os.Chown(path, uid, gid); err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
 	srv := &http.Server{Handler: http.HandlerFunc(u.serveWorker), ConnContext: httpapi.Local,
@@ -287,11 +288,11 @@ func startWorker(binary localnode.Binary, address, dir string) (*exec.Cmd, *os.F
 		return nil, nil, fmt.Errorf("create the pipe to the web worker: %w", err)
 	}
 	defer stdin.Close()
-	cmd := &exec.Cmd{Path: binary.Running(), Args: []string{os.Args[0], "worker", "web"}, Dir: dir,
+	cmd, err := run.Program{Path: binary.Running(), Args: []string{os.Args[0], "worker", "web"}, Dir: dir,
 		Env: workerEnvironment(binary.Environ()), Stdin: stdin, Stdout: binary.Stderr(), Stderr: binary.Stderr(),
-		ExtraFiles:  []*os.File{port},
-		SysProcAttr: &syscall.SysProcAttr{Setsid: true}} // the session of the control process has a raised priority
-	if err := cmd.Start(); err != nil {
+		Files: []*os.File{port},
+		Group: run.NewSession}.Start() // the session of the control process has a raised priority
+	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("start the web worker: %w", err), input.Close())
 	}
 	return cmd, input, nil

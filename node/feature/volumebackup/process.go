@@ -7,13 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
@@ -133,9 +132,12 @@ func (ps *processes) supervise(ctx context.Context, p *process, s *step, key, po
 
 // run runs the process to its end. The step travels through a pipe, so its secrets reach no file.
 func (p *process) run(ctx context.Context, binary localnode.Binary, runDir string, s *step) error {
-	c := exec.CommandContext(ctx, binary.Running(), "worker", StepWorker, runDir)
-	c.Args[0], c.Env, c.Stderr = os.Args[0], binary.Environ(), binary.Stderr()
-	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // leaves the scheduling group of the control process
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	c := run.Program{Path: binary.Running(), Args: []string{os.Args[0], "worker", StepWorker, runDir},
+		Env: binary.Environ(), Stderr: binary.Stderr(),
+		Group: run.NewSession}.Command() // leaves the scheduling group of the control process
 	in, err := c.StdinPipe()
 	if err != nil {
 		return err
@@ -147,6 +149,7 @@ func (p *process) run(ctx context.Context, binary localnode.Binary, runDir strin
 	if err := c.Start(); err != nil {
 		return err
 	}
+	defer context.AfterFunc(ctx, func() { _ = c.Process.Kill() })()
 	err = json.NewEncoder(in).Encode(s)
 	for lines := json.NewDecoder(out); err == nil; {
 		var line stepStatus

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -121,7 +122,7 @@ type moveSchedule struct {
 type moveState struct {
 	stuck  bool
 	next   env.Boot // earliest time of the next move
-	pause  time.Duration
+	pauses retry.Backoff
 	logged bool // a failed move has been logged
 }
 
@@ -137,7 +138,7 @@ func (t *moveSchedule) due(id string, now env.Boot, stuck bool) bool {
 		}
 		return false
 	case x == nil:
-		x = &moveState{pause: t.pause}
+		x = &moveState{pauses: retry.Backoff{First: t.pause, Max: maxMovePause}}
 		if t.byVolume == nil {
 			t.byVolume = map[string]*moveState{}
 		}
@@ -156,6 +157,6 @@ func (t *moveSchedule) moved(id string, now env.Boot, err error) (first bool) {
 		first, x.logged, x.next = !x.logged, true, now.Add(moveRetryDelay)
 		return first
 	}
-	x.next, x.pause = now.Add(x.pause), min(2*x.pause, maxMovePause)
+	x.next = now.Add(x.pauses.Next())
 	return false
 }
