@@ -13,7 +13,7 @@ linters:
     - depguard      # imports that pure cores and product code must not have
     - errcheck
     - errorlint     # errors are wrapped with %w and compared with errors.Is and errors.As
-    - forbidigo     # pure cores use no clock and no randomness
+    - forbidigo     # pure cores use no clock and no randomness, and the product uses the shared mechanisms
     - govet
     - ineffassign
     - misspell
@@ -79,6 +79,15 @@ linters:
         - pattern: ^rand\.
           pkg: ^(math/rand(/v2)?|crypto/rand)$
           msg: a pure core takes random values as data, so that every replica and every replay computes the same
+        # The exclusions below find these rules by the package in their message.
+        - pattern: ^(exec\.Command(Context)?|os\.StartProcess|syscall\.(ForkExec|StartProcess))$
+          msg: start subprocesses with internal/run
+        - pattern: ^(unix|syscall)\.(Flock|FcntlFlock)$
+          msg: lock files with internal/filelock
+        - pattern: ^(os(\.Root)?|unix|syscall)\.Rename(at2?)?$
+          msg: replace and move files with internal/durable
+        - pattern: ^(net\.ListenUnix|(unix|syscall)\.GetsockoptUcred)$
+          msg: listen on Unix sockets and identify their peers with internal/sockname
 
     errcheck:
       # Nothing can be done about a failed write to a terminal or a response, and closing
@@ -151,8 +160,18 @@ linters:
       # The clock rules are for the pure cores, and not for their tests.
       - path-except: ^(scsi|iscsi|isns/wire|dlm/core|dlm/wire|gfs/ondisk|membership/fsm|block/replica/core|node/core/(status|placement)|service/(plan|reconcile))/
         linters: [forbidigo]
+        text: a pure core
       - path: _test\.go$
         linters: [forbidigo]
+      # The raw calls are for the package that wraps them, for the helpers of tests, and for the
+      # tools of the Makefile.
+      - {path: ^internal/run/, linters: [forbidigo], text: with internal/run}
+      - {path: ^internal/filelock/, linters: [forbidigo], text: with internal/filelock}
+      - {path: ^internal/durable/, linters: [forbidigo], text: with internal/durable}
+      - {path: ^internal/sockname/, linters: [forbidigo], text: with internal/sockname}
+      - path: (^|/)[a-z]*test/|^internal/(test|cmd/)
+        linters: [forbidigo]
+        text: with internal/
       # A test reads a closed file's content, not Close's error.
       - path: _test\.go$|^test/|(^|/)internal/test|(^|/)[a-z]+test/
         linters: [errcheck]
