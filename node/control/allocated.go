@@ -49,7 +49,8 @@ func (a *allocations) addTo(reports []ipc.VolumeReport) []ipc.VolumeReport {
 
 // measureReplicas measures the disk space of the local replicas. The workers report that of the snapshots.
 func (m *member) measureReplicas() {
-	if volumes := m.base.Storage().Volumes; m.base.Format() >= formatWithAllocated {
+	volumes := m.base.Storage().Volumes
+	if m.base.Format() >= formatWithAllocated {
 		m.allocated.set(allocatedIn(m.d.cfg.VolumeDir(), func(id string) bool { return volumes[id] != nil }))
 	}
 }

@@ -36,7 +36,8 @@ func (e *evictedLeases) hide(ms *members.State, now env.Boot, provedStop func(no
 		if !seen {
 			end = now.Add(r.Lease + r.Lease/20 + dlm.Grace) // clocks may run at different rates
 		}
-		if ends[key] = end; now >= end || provedStop(r.Name, r.Incarnation) {
+		ends[key] = end
+		if now >= end || provedStop(r.Name, r.Incarnation) {
 			r.Lease = 0
 		}
 	}

@@ -82,7 +82,8 @@ func (f *forwarder) send(ctx context.Context, list []*forwarded) {
 		err = api.Errorf(api.CodeInternal, "", "the leader sent %d replies to %d worker requests", len(replies), len(list))
 	}
 	for i, q := range list {
-		if q.err = err; err == nil {
+		q.err = err
+		if err == nil {
 			q.reply = replies[i]
 		}
 		close(q.done)

@@ -102,14 +102,16 @@ func resolveHost(v machines.View, c httpapi.Certificate, now time.Time) verdict 
 	if h == nil || h.Key != c.Key {
 		return deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)
 	}
-	if p.Tenant = h.Tenant; h.Tenant != "" {
+	p.Tenant = h.Tenant
+	if h.Tenant != "" {
 		return verdict{principal: p}
 	}
 	expires, unrecorded := h.Expires, h.Expires.IsZero()
 	if unrecorded {
 		// A rotation in cluster format 2 leaves no succession, and it did end the tokens of hosts.
 		// An administrator may have relied on that, so such a token must stay invalid.
-		if expires = c.NotAfter; c.Authority == "" {
+		expires = c.NotAfter
+		if c.Authority == "" {
 			return deny(api.ReasonRevoked, another, "a key rotation has invalidated the token of %v", p)
 		}
 	}

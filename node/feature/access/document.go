@@ -142,7 +142,8 @@ func (d document) redacted() string {
 func withoutCredentials(text string) string {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
 		scheme, _, isURL := strings.Cut(text[:at], "://")
-		if text = redact.Mask + text[at:]; isURL {
+		text = redact.Mask + text[at:]
+		if isURL {
 			text = scheme + "://" + text
 		}
 	}

@@ -112,7 +112,8 @@ func (a *Access) hostCreate(ctx context.Context, _ api.Principal, q api.HostCrea
 	if err != nil {
 		return api.HostToken{}, err
 	}
-	if set.Key = x.Key; a.enabled() {
+	set.Key = x.Key
+	if a.enabled() {
 		set.Issued, set.Expires, set.Volumes = x.Issued, x.Expires, strings.Join(ids, ",")
 	}
 	if _, err := apply[storage.Host](ctx, a, set); err != nil {

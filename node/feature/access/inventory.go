@@ -70,7 +70,8 @@ func (in *inventory) credential(x records.Credential) api.Credential {
 	c := api.Credential{ID: x.ID(), Kind: api.PrincipalKind(x.Kind), Name: x.Name, Expires: x.Expires,
 		State: stateAt(in.now, x.Issued, x.Expires)}
 	if c.Kind == api.KindUser {
-		if c.Role = api.Role(in.Users[x.Name].Role); !slices.Contains(in.authorities, x.Authority) {
+		c.Role = api.Role(in.Users[x.Name].Role)
+		if !slices.Contains(in.authorities, x.Authority) {
 			c.State = api.CredentialRotated
 		}
 	}

@@ -98,7 +98,8 @@ func diskOf(nodes *members.State, v *storage.Volume, h *storage.DiskHost) api.Di
 	x := api.Disk{Volume: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, Host: h.Name, Initiator: h.Initiator,
 		Target: v.Disk.Target, Shared: v.Disk.MultiHost(), MaxHosts: v.Disk.MaxHosts, ReadOnly: h.ReadOnly,
 		Served: h.Process != ""}
-	if r := nodes.Members[h.Name]; h.Member {
+	r := nodes.Members[h.Name]
+	if h.Member {
 		x.Lost = r == nil || r.Status == members.Fenced || r.Status == members.Left
 	}
 	return x

@@ -233,7 +233,8 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 	if !hostdisk.HasGFS2(r.Format.Table) {
 		held.Journals = r.Journals
 	}
-	if p.KnownJournals = held.Journals; hasClaim {
+	p.KnownJournals = held.Journals
+	if hasClaim {
 		claims[r.ID] = held
 	}
 	request, isHost := r.Hosts[node]
@@ -278,7 +279,8 @@ func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport,
 		}
 	case isHost && r.Size == 0:
 		if r.formatter(c) == node && here.Size == 0 {
-			if s.Kind = stepFormat; r.Existing {
+			s.Kind = stepFormat
+			if r.Existing {
 				s.Kind = stepAdopt
 			}
 		}

@@ -127,7 +127,8 @@ func (f *filesystems) syncHosts(ctx context.Context, nodes []string, q freezeReq
 
 func (f *filesystems) freezeOn(ctx context.Context, node, step string, q freezeRequest) (err error) {
 	var peer localnode.Peer
-	if q.Step = step; node == f.Self().Node {
+	q.Step = step
+	if node == f.Self().Node {
 		err = f.freezeHere(ctx, q)
 	} else if peer, err = f.Peer(node); err == nil {
 		_, err = api.Post[api.Done](ctx, f.Client(peer), pathFreeze, q)
@@ -143,7 +144,8 @@ func (f *filesystems) freezeOn(ctx context.Context, node, step string, q freezeR
 var routeFreeze = httpapi.NodeRoute[freezeRequest, api.Done]("POST", pathFreeze, api.ForMembers)
 
 func (f *filesystems) freezeHandler(ctx context.Context, _ api.Principal, q freezeRequest) (api.Done, error) {
-	if leader, _ := f.Leader(); q.Step != freezeEnd { // a former leader may end its own attempt
+	leader, _ := f.Leader()
+	if q.Step != freezeEnd { // a former leader may end its own attempt
 		if err := httpapi.AsItself(ctx, leader.Name); err != nil {
 			return api.Done{}, err
 		}

@@ -179,7 +179,8 @@ func (f *filesystems) findFaults(ctx context.Context, c *cluster, nodes []string
 		}
 		wg.Go(func() {
 			res, err := f.checkOn(ctx, node, q)
-			if faults[i] = res.Faults; err != nil {
+			faults[i] = res.Faults
+			if err != nil {
 				faults[i] = []hostdisk.Fault{{What: "the node cannot be checked: " + err.Error(), Next: "clusteradm status"}}
 			}
 		})

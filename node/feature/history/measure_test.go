@@ -129,7 +129,8 @@ func BenchmarkStep(b *testing.B) {
 		counters.At = counters.At.Add(interval)
 		var received nodeCounters
 		text, err := json.Marshal(counters)
-		if size = len(text); err != nil || json.Unmarshal(text, &received) != nil {
+		size = len(text)
+		if err != nil || json.Unmarshal(text, &received) != nil {
 			b.Fatalf("encode and decode the counters: %v", err)
 		}
 		mustWrite(b, w, firstStep+int64(step), s.measure(state, map[string]nodeCounters{"n1": received}))

@@ -283,7 +283,8 @@ func (h *history) getLocalRates(ctx context.Context, _ api.Principal, q api.Rate
 	}
 	var volumes map[string]*storage.Volume
 	state, err := h.lookUp(ctx, func(s *clusterState) error {
-		if volumes = s.storage.Volumes; len(names) > 0 {
+		volumes = s.storage.Volumes
+		if len(names) > 0 {
 			volumes = map[string]*storage.Volume{}
 		}
 		for _, name := range names {

@@ -167,7 +167,8 @@ func (w *writer) write(fine int64, measured map[string]measurement, keep []strin
 	var fresh []seriesID
 	for name, m := range measured {
 		id := idOf(name)
-		if values[id] = m; unplaced[id] {
+		values[id] = m
+		if unplaced[id] {
 			fresh = append(fresh, id)
 		}
 	}

@@ -191,7 +191,8 @@ func (c *clients) sendInquiries(round context.Context, clock env.Clock, db *isns
 	for _, q := range db.Questions(clock.Wall()) {
 		k := portalKey{q.Entity, q.IP, q.Port}
 		x, known := c.inquiries[k]
-		if all[k] = true; !known {
+		all[k] = true
+		if !known {
 			c.inquiries[k] = inquiry{next: now + env.Boot(q.Every)}
 		} else if now >= x.next {
 			due[q.To] = append(due[q.To], q)
@@ -216,7 +217,8 @@ func (c *clients) sendInquiries(round context.Context, clock env.Clock, db *isns
 			} else if x.silent++; x.silent < maxMissedInquiries {
 				x.next = now + env.Boot(q.Every/(maxMissedInquiries+1))
 			}
-			if c.inquiries[k] = x; x.silent >= maxMissedInquiries && (q.Here || x.answers) {
+			c.inquiries[k] = x
+			if x.silent >= maxMissedInquiries && (q.Here || x.answers) {
 				delete(c.inquiries, k)
 				silent = append(silent, q)
 			}

@@ -108,7 +108,8 @@ func (a *admissions) holdUntil(node string, end env.Boot) {
 	if a.held == nil {
 		a.held = map[string]env.Boot{}
 	}
-	if a.held[node] = end; end == 0 {
+	a.held[node] = end
+	if end == 0 {
 		delete(a.held, node)
 	}
 }

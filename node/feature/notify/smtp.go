@@ -240,7 +240,8 @@ func transfer(c *smtp.Client, msg *message) (refused refusals, err error) {
 			texts = append(texts, fmt.Sprintf("recipient %s was deferred: %v", to, err))
 		}
 	}
-	if refused.warning = strings.Join(texts, "; "); len(texts) == len(msg.to) {
+	refused.warning = strings.Join(texts, "; ")
+	if len(texts) == len(msg.to) {
 		return refusals{}, errors.New(refused.warning)
 	}
 	w, err := c.Data()

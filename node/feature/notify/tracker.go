@@ -88,7 +88,8 @@ func (t *tracker) observe(r *receiver, rec *record, sn *problems.Snapshot, elaps
 		if !sn.Cleared(x.Ref, x.Problem.Severity) {
 			continue
 		}
-		if clearedFor[key] = 0; hasKey(t.clearedFor, key) {
+		clearedFor[key] = 0
+		if hasKey(t.clearedFor, key) {
 			clearedFor[key] = t.clearedFor[key] + elapsed
 		}
 		due = due || clearedFor[key] >= holdTime(r.Delay, x.Problem.Recurrences)+wait

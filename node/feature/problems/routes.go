@@ -80,7 +80,8 @@ func selectRefs(candidates []Ref, q api.ProblemSelector, verb, state string) ([]
 		if r.Code != q.Code {
 			continue
 		}
-		if names = append(names, r.Name); q.All || r.Name == q.Name {
+		names = append(names, r.Name)
+		if q.All || r.Name == q.Name {
 			out = append(out, r)
 		}
 	}

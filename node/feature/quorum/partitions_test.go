@@ -74,7 +74,8 @@ func TestForcedQuorumMayDiverge(t *testing.T) {
 	if !s.ByForce() {
 		t.Error("without an arbiter only force makes a later incarnation")
 	}
-	if s.Arbiter.Address = "a:1"; s.ByForce() {
+	s.Arbiter.Address = "a:1"
+	if s.ByForce() {
 		t.Error("the arbiter gave it")
 	}
 }
@@ -121,7 +122,8 @@ func TestALeaseFromBeforeAPauseIsNoQuorum(t *testing.T) {
 		for done := false; !done; {
 			select {
 			case got := <-answer:
-				if done = true; got != granted {
+				done = true
+				if got != granted {
 					t.Errorf("granted %v: it lives: %v", granted, got)
 				}
 			case <-time.After(time.Millisecond):

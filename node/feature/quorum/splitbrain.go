@@ -97,7 +97,8 @@ func (pa *Partitions) compareHistory(node string, s voters.LogReport) {
 	case st.Other != nil && s.Life == st.Other.Life:
 		// The first answer may have come from a node that was still starting and had incomplete
 		// state.
-		if now := s.Partition(node, st.Other.Met); s.Index > st.Other.Index ||
+		now := s.Partition(node, st.Other.Met)
+		if s.Index > st.Other.Index ||
 			node == st.Other.Node && s.Written.After(st.Other.Written) {
 			pa.noteOther(&now)
 		}
@@ -178,7 +179,8 @@ func (pa *Partitions) examinePartitions(ctx context.Context, n voters.LaterIncar
 		if node == n.Node || !heard {
 			other, theirs = s.Partition(node, pa.Clock.Wall()), s.Race()
 		}
-		if heard = true; s.Since.After(since) { // a node that joined later does not know the time
+		heard = true
+		if s.Since.After(since) { // a node that joined later does not know the time
 			since = s.Since
 		}
 	}

@@ -25,7 +25,8 @@ func (r *relocator) setLabels(ctx context.Context, _ api.Principal, req api.Name
 		if *nodes == nil {
 			*nodes = map[string]api.Labels{}
 		}
-		if (*nodes)[name] = labels; len(labels) == 0 {
+		(*nodes)[name] = labels
+		if len(labels) == 0 {
 			delete(*nodes, name)
 		}
 		return err

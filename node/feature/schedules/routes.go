@@ -158,7 +158,8 @@ func (s *scheduler) runNow(ctx context.Context, who api.Principal, name string) 
 		if err := s.authorize(who, rec.Job); err != nil {
 			return err
 		}
-		if warning = ""; rec.Current != "" {
+		warning = ""
+		if rec.Current != "" {
 			warning = fmt.Sprintf("run %d is already in progress, so no other run was started", rec.Runs[0].Number)
 			return nil
 		}
@@ -176,7 +177,8 @@ func (s *scheduler) stop(ctx context.Context, who api.Principal, name string) (a
 		if err := s.authorize(who, rec.Job); err != nil {
 			return err
 		}
-		if message = "schedule " + name + " has no run in progress"; rec.Current == "" {
+		message = "schedule " + name + " has no run in progress"
+		if rec.Current == "" {
 			return nil
 		}
 		now := s.Clock.Wall()

@@ -273,7 +273,8 @@ func (w *scrubWorker) scrub(ctx context.Context) (api.RunItem, error) {
 				return api.RunItem{}, err
 			}
 			if err := w.startScrub(ctx, &v); err != nil {
-				if failure = api.AsError(err).Message; api.AsError(err).Code == api.CodeRefused {
+				failure = api.AsError(err).Message
+				if api.AsError(err).Code == api.CodeRefused {
 					return result(api.RunSkipped, failure)
 				}
 				if err := w.Clock.Sleep(ctx, w.Config.Times().TTL); err != nil {

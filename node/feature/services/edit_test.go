@@ -40,7 +40,8 @@ func TestEditsOfResources(t *testing.T) {
 		before := database()
 		after, err := edited(before, &c.q)
 		got := fmt.Sprint(err)
-		if list := resources(resource.Flat(&after)); err == nil {
+		list := resources(resource.Flat(&after))
+		if err == nil {
 			_, restarts := resource.Changed(&before, &after)
 			i, _ := list.find("sql")
 			got = fmt.Sprint(resource.Text(restarts), " ", list[i].Params)

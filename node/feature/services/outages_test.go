@@ -50,7 +50,8 @@ func TestStatusReportsSlowStartsAndFailovers(t *testing.T) {
 			if strings.Join(got, " | ") != s.want {
 				t.Errorf("%s, second %d: got %q, want %q", name, s.second, got, s.want)
 			}
-			if x.Disabled = true; len(tracker.problems(now, c)) > 0 {
+			x.Disabled = true
+			if len(tracker.problems(now, c)) > 0 {
 				t.Errorf("%s, second %d: a disabled service is reported", name, s.second)
 			}
 		}

@@ -63,7 +63,8 @@ func (s *services) quiesceOn(ctx context.Context, node string, q quiesceRequest)
 var routeQuiesce = httpapi.NodeRoute[quiesceRequest, quiesceReply]("POST", pathQuiesce, api.ForMembers)
 
 func (s *services) quiesceRoute(ctx context.Context, _ api.Principal, q quiesceRequest) (quiesceReply, error) {
-	if leader, _ := s.Leader(); q.Step != stepEnd { // a former leader may end its own attempt
+	leader, _ := s.Leader()
+	if q.Step != stepEnd { // a former leader may end its own attempt
 		if err := httpapi.AsItself(ctx, leader.Name); err != nil {
 			return quiesceReply{}, err
 		}

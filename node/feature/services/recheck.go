@@ -83,7 +83,8 @@ func (s *services) findVolumesBelow(ctx context.Context) {
 					return slices.ContainsFunc(x.Volumes(), func(named string) bool { return find(named) == id })
 				})
 			}
-			if next[key] = volumes; len(volumes) > 0 {
+			next[key] = volumes
+			if len(volumes) > 0 {
 				byService[name] = volumes
 			}
 		}

@@ -87,7 +87,8 @@ func refusal(results map[string]checkResult) error {
 	var obstacles, packages []string
 	for _, node := range slices.Sorted(maps.Keys(results)) {
 		r := results[node]
-		if packages = append(packages, r.Packages...); len(r.Packages) > 0 {
+		packages = append(packages, r.Packages...)
+		if len(r.Packages) > 0 {
 			obstacles = append(obstacles, node+" is missing "+strings.Join(r.Packages, " and "))
 		}
 		if r.Network != "" {

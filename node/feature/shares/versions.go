@@ -78,7 +78,8 @@ func (f *shares) advanceVersions(ctx context.Context) {
 		}
 	}
 	if text := fmt.Sprint(err); text != f.lastVersionError && ctx.Err() == nil {
-		if f.lastVersionError = text; err != nil {
+		f.lastVersionError = text
+		if err != nil {
 			f.Log.Warn("cannot update the previous versions of shares", zap.Error(err))
 		}
 	}

@@ -93,7 +93,8 @@ func (d describer) describe(v *storage.Volume, s *storage.Snapshot) api.Snapshot
 			if c.ID != s.ID {
 				continue
 			}
-			if out.Used = max(out.Used, c.Used); c.Damaged {
+			out.Used = max(out.Used, c.Used)
+			if c.Damaged {
 				out.Damaged = append(out.Damaged, node)
 			}
 		}
@@ -111,7 +112,8 @@ func Describe(p *status.View, who api.Principal, id uint64, volumes ...string) (
 			return out, err
 		}
 		shown := d.describe(v, s)
-		if out.Snapshots = append(out.Snapshots, shown); len(shown.Missing) > 0 {
+		out.Snapshots = append(out.Snapshots, shown)
+		if len(shown.Missing) > 0 {
 			out.Warning = "the replica of volume " + v.Name + " on " + shown.Missing[0] +
 				" does not have the snapshot yet; it copies the snapshot when it is in sync"
 		}

@@ -37,7 +37,8 @@ func (h *freezingHost) Apply(ctx context.Context, c fsm.Command) (fsm.Result, er
 }
 
 func (h *freezingHost) Freeze(context.Context, *storage.Volume) (func() error, error) {
-	if h.steps = append(h.steps, "freeze"); h.freezeErr != nil {
+	h.steps = append(h.steps, "freeze")
+	if h.freezeErr != nil {
 		return nil, h.freezeErr
 	}
 	return func() error { h.steps = append(h.steps, "thaw"); return h.thawErr }, nil

@@ -57,7 +57,8 @@ func TestRollbackChecksSessionsAgainAfterASnapshot(t *testing.T) {
 		state.Volumes = map[string]*storage.Volume{id: w.v}
 		w.Storage, w.v.Config.UUID, n1.Volumes[0].UUID = &state, id, id
 		clock.Tick = func() {
-			if n1.Seq++; c.login && busy.attempts > 0 {
+			n1.Seq++
+			if c.login && busy.attempts > 0 {
 				n1.Sessions = []api.Session{{Initiator: "iqn.2026-01.test:host", Target: "iqn.2026-01.test:t"}}
 			}
 			w.Leases["n1"] = n1

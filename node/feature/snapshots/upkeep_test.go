@@ -268,7 +268,8 @@ func TestRollbackOfAnIncompleteGroup(t *testing.T) {
 		return len(planRollback(&w.View, api.Principal{Role: api.RoleAdmin}, w.v, s, users{}).Obstacles)
 	}
 	before := obstacles()
-	if other.Snapshots[0].State = storage.SnapshotLost; obstacles() != before+1 {
+	other.Snapshots[0].State = storage.SnapshotLost
+	if obstacles() != before+1 {
 		t.Error("the loss of the other volume's snapshot is no obstacle")
 	}
 }

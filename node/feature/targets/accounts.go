@@ -202,7 +202,8 @@ func (ac *Accounts) authWarning(iqn string) string {
 	accounts := map[string]storage.Account{}
 	ac.Cluster().Read(func(v machines.View) {
 		s := v.Storage.State()
-		if auth = s.Discovery; iqn != "" {
+		auth = s.Discovery
+		if iqn != "" {
 			if t := s.Targets[iqn]; t != nil {
 				auth = t.Auth
 			}

@@ -234,7 +234,8 @@ func addressHolders(p *status.View) map[string]api.Portal {
 	}
 	for _, r := range p.Members.List() {
 		for _, x := range p.Leases[r.Name].Workers["storage"].Portals {
-			if x.Node = r.Name; x.From == "takeover" && rank(x) >= rank(out[x.Address]) {
+			x.Node = r.Name
+			if x.From == "takeover" && rank(x) >= rank(out[x.Address]) {
 				out[x.Address] = x
 			}
 		}

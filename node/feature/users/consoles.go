@@ -152,7 +152,8 @@ func (u *Users) hosts() (own, accepted []string) {
 	own = append(u.ownHosts(), localnode.WithoutPort(u.publicAddress()), hostname)
 	accepted = slices.Collect(maps.Keys(u.memberRecords()))
 	for _, n := range u.names() {
-		if accepted = append(accepted, n.Name); n.Node == "" || n.Node == u.Self().Node {
+		accepted = append(accepted, n.Name)
+		if n.Node == "" || n.Node == u.Self().Node {
 			own = append(own, n.Name)
 		}
 	}

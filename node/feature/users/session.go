@@ -153,7 +153,8 @@ func (u *Users) keepAlive(ctx context.Context, s *session, active bool) {
 		u.Log.Debug("cannot extend a session of the web console", zap.Error(err))
 		return
 	}
-	if s.Expires = extend.Expires; !extend.Active.IsZero() {
+	s.Expires = extend.Expires
+	if !extend.Active.IsZero() {
 		s.Active = now
 	}
 }
@@ -218,7 +219,8 @@ func (l *unrecordedSessions) add(open records.SessionOpen) bool {
 	oldest, count := open, 0
 	for _, other := range l.byID {
 		if other.Session.User == user {
-			if count++; other.Session.Created.Before(oldest.Session.Created) {
+			count++
+			if other.Session.Created.Before(oldest.Session.Created) {
 				oldest = other
 			}
 		}

@@ -68,7 +68,8 @@ func (t *throttle) begin(now env.Boot, address, name string) (attempt, bool) {
 		return attempt{}, false
 	}
 	if at > now {
-		if byAddress.next = at; suspect {
+		byAddress.next = at
+		if suspect {
 			byName.next = at
 		}
 	}
@@ -96,8 +97,11 @@ func (a attempt) end(now env.Boot, failed bool) {
 	for _, f := range a.records {
 		if failed {
 			f.last = now
-		} else if f.count--; f.next <= now {
-			f.next = 0 // a success must not keep earlier failures from being forgotten
+		} else {
+			f.count--
+			if f.next <= now {
+				f.next = 0 // a success must not keep earlier failures from being forgotten
+			}
 		}
 	}
 }

@@ -134,7 +134,8 @@ func TestOperatorIsAlwaysTheUser(t *testing.T) {
 		for _, given := range []string{``, `null`, `{"operator":"x"}`, `{"operator":"x","OPERATOR":"y","oPerator":"z"}`} {
 			body, err := withOperator(r, []byte(given), "ann")
 			var got struct{ Operator string }
-			if checked++; err != nil || json.Unmarshal(body, &got) != nil || got.Operator != "ann" {
+			checked++
+			if err != nil || json.Unmarshal(body, &got) != nil || got.Operator != "ann" {
 				t.Errorf("%s: %s becomes %s: %v", r.Pattern(), given, body, err)
 			}
 		}

@@ -88,7 +88,8 @@ func (r *runner) runBackup(ctx context.Context) (outcome, error) {
 // recordWritten makes a job's backup the base of the next one, and records the damage that it found.
 func (s *state) recordWritten(j *job, w repo.Written) {
 	x := s.seriesOf(j)
-	if x.Base = (base{w.ID, j.Snapshot}); !w.Time.Before(x.Time) {
+	x.Base = base{w.ID, j.Snapshot}
+	if !w.Time.Before(x.Time) {
 		x.Time, x.Stored = w.Time, w.Stored
 	}
 	s.recordDamage(j.Repository, w.BaseDamage)
@@ -108,7 +109,8 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 		return err
 	}
 	return r.commit(ctx, func(s *state, j *job) {
-		if j.Backup, j.Snapshot = repo.NewID(snapshot.Created, j.Subject), id; !j.Full {
+		j.Backup, j.Snapshot = repo.NewID(snapshot.Created, j.Subject), id
+		if !j.Full {
 			j.Base = s.seriesOf(j).Base
 		}
 	})

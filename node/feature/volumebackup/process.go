@@ -114,7 +114,8 @@ func (ps *processes) find(q stepPoll) (*process, error) {
 }
 
 func (ps *processes) supervise(ctx context.Context, p *process, s *step, key, pool string) {
-	if err := p.run(ctx, ps.binary, ps.runDir, s); !p.latest.Load().Finished {
+	err := p.run(ctx, ps.binary, ps.runDir, s)
+	if !p.latest.Load().Finished {
 		p.latest.Store(&stepStatus{Progress: p.latest.Load().Progress, Finished: true,
 			Error: fmt.Sprintf("the backup process exited without a result: %v", err)})
 	}

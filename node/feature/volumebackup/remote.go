@@ -63,7 +63,8 @@ func (b *Backups) runStep(ctx context.Context, node, jobID string, r *repository
 		cancelCtx, cancel := context.WithTimeout(b.Context, 4*pollTime)
 		defer cancel()
 		_, _ = b.pollStep(cancelCtx, node, stepPoll{Job: jobID, Attempt: q.Attempt, Cancel: true})
-		if result.Error = api.AsError(err).Message; errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		result.Error = api.AsError(err).Message
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			result.Error = "the location did not respond in time"
 		}
 	}
@@ -88,7 +89,8 @@ func (b *Backups) followStep(ctx context.Context, node string, q stepPoll, obser
 			return stepStatus{}, err
 		}
 		if latest.Progress != last {
-			if last, deadline = latest.Progress, b.Clock.Now().Add(hangTime); observe != nil {
+			last, deadline = latest.Progress, b.Clock.Now().Add(hangTime)
+			if observe != nil {
 				observe(last)
 			}
 		}

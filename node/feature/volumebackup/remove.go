@@ -37,7 +37,8 @@ func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[
 			return api.BackupJob{}, api.Errorf(api.CodeConflict, "clusteradm backup job stop "+other.ID, "backup %s is being written", j.Backup)
 		}
 	}
-	if j.Scope = scopeOne; q.Dependents {
+	j.Scope = scopeOne
+	if q.Dependents {
 		j.Scope = scopeDependents
 	}
 	return b.enqueue(ctx, j)
@@ -133,7 +134,8 @@ func (j *job) selectRemovals(c repo.Catalog, clusterID string, readers map[strin
 func (j *job) removalSteps() []step {
 	remove := step{Kind: stepRemove, Remove: j.Remove}
 	if j.Scope == scopeExpired {
-		if remove.Backup = j.Backup; j.Verify {
+		remove.Backup = j.Backup
+		if j.Verify {
 			return []step{{Kind: stepVerify, Backup: j.Backup}, remove}
 		}
 	}

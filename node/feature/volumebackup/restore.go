@@ -36,7 +36,8 @@ func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBack
 	}
 	v, err := b.createTarget(ctx, who, j, q, e.Volume)
 	var doc api.BackupJob
-	if j.Target = v.UUID; err == nil {
+	j.Target = v.UUID
+	if err == nil {
 		doc, err = b.enqueue(ctx, j)
 	}
 	if err != nil {

@@ -166,7 +166,8 @@ func (r *runner) Finish(ctx context.Context, cause error) error {
 		fillProgress(&j.BackupJob, last)
 		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
 	})
-	if j := r.current.BackupJob; err == nil {
+	if err == nil {
+		j := r.current.BackupJob
 		r.Event("backup.job-finished", fmt.Sprintf("%s: %s", title(j), cmp.Or(j.Result, j.Why, string(j.State))),
 			map[string]any{"job": j.ID, "kind": j.Kind, "state": j.State, "repository": j.Repository, "volume": j.Volume})
 	}

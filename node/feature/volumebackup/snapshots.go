@@ -32,7 +32,8 @@ func (r *runner) takeSnapshot(ctx context.Context) (uint64, error) {
 		return id, nil
 	}
 	// A volume that stays offline must not keep a schedule's run from ending.
-	if e := httpapi.Error(err); r.run.Status().Failures+1 >= snapshotAttempts && ctx.Err() == nil {
+	e := httpapi.Error(err)
+	if r.run.Status().Failures+1 >= snapshotAttempts && ctx.Err() == nil {
 		return 0, failure(e.Next, "%s", e.Message)
 	}
 	return 0, err

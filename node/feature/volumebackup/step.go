@@ -110,14 +110,16 @@ type execution struct {
 
 func (x *execution) report(p repo.Progress) {
 	checkpoint := p.Checkpoint != x.result.Progress.Checkpoint
-	if x.result.Progress = p; checkpoint || time.Since(x.reported) >= reportInterval {
+	x.result.Progress = p
+	if checkpoint || time.Since(x.reported) >= reportInterval {
 		x.reported = time.Now()
 		_ = x.out.Encode(stepStatus{Progress: p}) // finish reports a broken pipe
 	}
 }
 
 func (x *execution) finish(err error) error {
-	if x.result.Finished = true; err != nil {
+	x.result.Finished = true
+	if err != nil {
 		x.result.Error = fmt.Sprintf("%.500s", err.Error())
 		x.result.Refused = objectstore.IsRefusal(err)
 		x.result.Permanent = errors.As(err, &x.result.Damage) || errors.Is(err, repo.ErrNotFound) ||

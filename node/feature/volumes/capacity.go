@@ -37,7 +37,8 @@ func (m *Admin) capacity(ctx context.Context, who api.Principal, req api.Capacit
 			return api.Capacity{}, tenantNotFound(out.Tenant)
 		}
 		used := p.Storage.UsageOf(out.Tenant)
-		if out.Provisioned = used.Bytes; out.Quota > 0 {
+		out.Provisioned = used.Bytes
+		if out.Quota > 0 {
 			left := used.Available(out.Quota)
 			out.QuotaLeft, out.Largest = &left, min(out.Largest, left)
 		}

@@ -40,7 +40,8 @@ func (m *Admin) listVolumes(ctx context.Context, who api.Principal, req api.Volu
 	}
 	for _, v := range p.Storage.Volumes {
 		if (tenant == "" || v.Owner == tenant) && req.Selector.Matches(v.Labels) {
-			if total++; v.Name > after {
+			total++
+			if v.Name > after {
 				page = append(page, v)
 			}
 		}

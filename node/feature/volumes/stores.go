@@ -309,7 +309,8 @@ func (m *Admin) EmitCheckEvents(node string, before, now []ipc.VolumeReport) {
 				fmt.Sprintf("volume %s on %s: %d KiB that were written shortly before a crash could not be verified and "+
 					"were accepted; check the filesystem or database on the volume", name, node, 4*c.Adopted), data)
 		}
-		if s := c.Scrub; scrubbed {
+		s := c.Scrub
+		if scrubbed {
 			m.Event("volume.scrubbed",
 				fmt.Sprintf("the scrub of volume %s on %s is %s after %d of %d bytes: %d damaged blocks", name, node,
 					s.State, s.Done, s.Size, s.Bad), data)

@@ -176,7 +176,8 @@ func (m *Admin) acceptUnverified(ctx context.Context, who api.Principal, v *stor
 			text += "; " + node + " has kept further blocks"
 			continue
 		}
-		if done = append(done, node); reported[node].Blocks > 0 {
+		done = append(done, node)
+		if reported[node].Blocks > 0 {
 			if err := m.clearUnverified(ctx, v, node, s); err != nil {
 				return api.Done{}, err
 			}

@@ -184,7 +184,8 @@ func (cl *client) expect(t *testing.T, wait time.Duration, want ...string) (hear
 			got = append(got, describe(e))
 		}
 	}
-	if cl.events = nil; !slices.Equal(got, want) {
+	cl.events = nil
+	if !slices.Equal(got, want) {
 		t.Fatalf("got the events %q, want %q", got, want)
 	}
 	return heartbeats

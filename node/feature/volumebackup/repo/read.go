@@ -69,7 +69,8 @@ func (t *Transfer) restoreSome(ctx context.Context, layers []*layer, dst Destina
 				return err
 			}
 			writes.Go(func() error { return writeData(writeCtx, dst, next) })
-			if rest.start = next.end; writeCtx.Err() != nil || !time.Now().Before(due) {
+			rest.start = next.end
+			if writeCtx.Err() != nil || !time.Now().Before(due) {
 				break
 			}
 		}
@@ -197,7 +198,8 @@ func (l *layer) overlay(ctx context.Context, dst record) error {
 		}
 		rec := l.records[0]
 		off = min(rec.end, dst.end)
-		if to := dst.data[start-dst.start : off-dst.start]; rec.data == nil {
+		to := dst.data[start-dst.start : off-dst.start]
+		if rec.data == nil {
 			clear(to)
 		} else {
 			copy(to, rec.data[start-rec.start:])

@@ -20,7 +20,8 @@ func TestEveryBackupOfAChainRestores(t *testing.T) {
 		}
 		for i := range round % 5 * 10 {
 			n := sector << random.IntN(11)
-			if data := f.change(sector*random.IntN((len(f.volume.data)-n)/sector), n); i%3 == 0 {
+			data := f.change(sector*random.IntN((len(f.volume.data)-n)/sector), n)
+			if i%3 == 0 {
 				clear(data)
 			}
 		}
