@@ -136,7 +136,8 @@ func (x template) completions(tree, c *cobra.Command) (all []template) {
 	}
 	for _, sub := range c.Commands() {
 		next := slices.Clone(words)
-		if next[depth] = sub.Name(); words[depth] != sub.Name() && words[depth] != "%s" {
+		next[depth] = sub.Name()
+		if words[depth] != sub.Name() && words[depth] != "%s" {
 			continue
 		}
 		all = append(all, template{strings.Join(next, " "), true}.completions(tree, sub)...)
