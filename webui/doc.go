@@ -62,30 +62,21 @@
 //
 // # Confirmations
 //
-// The control process refuses the following requests unless the header X-Blockhouse-Confirm has the
-// name that the user has typed, percent-encoded. The refusal has the expected name in the same
-// header.
+// Each route declares its rules for browsers in api.Rules, and docs/manual/api.md lists them.
 //
-//	DELETE /v1/luns/{iqn}/{n}                      the name of the LUN's volume
-//	any other DELETE, except those listed below    the first parameter in the path
-//	POST /v1/managed-filesystems/{name}/retire     the name of the filesystem
-//	POST /v1/upgrade, POST /v1/cluster/keys        the name of the cluster
-//
-// A DELETE under these paths needs no confirmation: /v1/sessions, /v1/tokens, /v1/rebalance,
-// /v1/isns/clients, /v1/web/sessions, /v1/web/names and /v1/web/users/{name}/sessions.
+// Unless the rule Confirm is api.ConfirmNothing, the control process refuses a request without the
+// name that the user has typed, percent-encoded, in the header X-Blockhouse-Confirm. The refusal has
+// the expected name in the same header.
 //
 // Fencing a node, force-promoting a replica and releasing a service have the field "confirm" in
 // their bodies instead. POST /v1/fence/ack needs the word "absolutely" in that field, the epoch
 // that the page has shown, and a reason.
 //
-// These requests also need a password that the user has entered within the last ten minutes:
-// POST /v1/fence/ack, /v1/volumes/{name}/force, /v1/services/{name}/release, /v1/tokens,
-// /v1/web/links, /v1/credentials/{id}/renew and /v1/tenants/{name}/tokens; every change under
-// /v1/users and /v1/web/users; and the requests under /v1/web/totp.
+// The routes with api.BrowserRecentPassword and the requests under /v1/web/totp also need a password
+// that the user has entered within the last ten minutes.
 //
-// These requests are never allowed: the routes for api.ForRoot and api.ForOwner, saving a backup,
-// GET /v1/cluster-conf?secrets=1, and the routes that issue a user's certificate. To create a user
-// of the console, a page creates a link.
+// The routes with api.BrowserNever and GET /v1/cluster-conf?secrets=1 are never allowed. They include
+// those that issue a user's certificate, so a page creates a link to create a user of the console.
 //
 // # Errors
 //

@@ -40,15 +40,32 @@ func writeAPI(w io.Writer) error {
 		fmt.Fprintf(&b, "- **%s**: %s\n", c.who, c.text)
 	}
 
-	b.WriteString("\n| request | allowed callers | query | request body | response | description |\n|---|---|---|---|---|---|\n")
+	b.WriteString("\nThe column \"console\" gives what the [web console](web-console.md#confirmations) requires in addition: " +
+		"a typed `name`, or a recent `password`.\n")
+	b.WriteString("\n| request | allowed callers | console | query | request body | response | description |\n|---|---|---|---|---|---|---|\n")
 	for _, r := range api.Routes {
-		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s | %s |\n", r.Method, r.Path, r.Who,
-			queryParameters(r.Declaration()), document(r.In), document(r.Out), r.Text)
+		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s | %s | %s |\n", r.Method, r.Path, r.Who,
+			consoleRule(r.Declaration()), queryParameters(r.Declaration()), document(r.In), document(r.Out), r.Text)
 	}
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the API reference: %w", err)
 	}
 	return nil
+}
+
+// consoleRule returns what a session of the web console needs for a route.
+func consoleRule(d *api.Declaration) string {
+	if d.Browser == api.BrowserNever {
+		return "never"
+	}
+	var needs []string
+	if d.Confirm != api.ConfirmNothing {
+		needs = append(needs, "name")
+	}
+	if d.Browser == api.BrowserRecentPassword {
+		needs = append(needs, "password")
+	}
+	return strings.Join(needs, ", ")
 }
 
 // queryParameters returns the names of a route's own query parameters.

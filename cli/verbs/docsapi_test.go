@@ -21,7 +21,7 @@ func TestReferenceOfTheAPI(t *testing.T) {
 			t.Errorf("%s, for %s, is not explained", r.Pattern(), r.Who)
 		}
 	}
-	if !strings.Contains(b.String(), "| `GET /v1/nodes` | readers |  |  | List[Node] |") {
+	if !strings.Contains(b.String(), "| `GET /v1/nodes` | readers |  |  |  | List[Node] |") {
 		t.Errorf("documents are not named:\n%s", b.String())
 	}
 }
