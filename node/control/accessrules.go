@@ -2,6 +2,7 @@ package control
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // accessRule specifies which callers may use the routes of one api.Who.
@@ -54,7 +55,7 @@ func allowsPrincipal(p api.Principal, who api.Who, me string) *refusal {
 	case may.role == "":
 		no = refuse("no-node", "", "only cluster nodes may make this request, not %v", p)
 	default:
-		no = refuse("role", "clusteradm user set "+p.Name+" --role "+string(may.role)+", as an administrator",
+		no = refuse("role", advice.Run("user set %s --role %s", p.Name, string(may.role))+", as an administrator",
 			"%v has the role %s, but this request needs the role %s", p, p.Role, may.role)
 	}
 	no.err.Reason = api.ReasonRole

@@ -532,12 +532,13 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	audited(api.RouteRestoreCluster.Declaration, httpapi.DirectHandler(api.RouteRestoreCluster, d.restorer().Restore))
 	mux.Handle(api.RouteEvents.Pattern(), httpapi.RawHandler(api.RouteEvents, d.events.serve))
 	mux.Handle(api.RouteGetStatus.Pattern(), httpapi.Handler(func(*http.Request) (any, error) {
+		const create = "clusteradm init NAME"
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
 			Problems: []api.Problem{{Severity: api.HealthUninit, Code: api.ProblemNodeNoCluster, Kind: "node", Name: d.cfg.Name,
 				What: "this node does not belong to a cluster", Cause: "it has not created or joined a cluster yet",
 				Action: "join a cluster with clusteradm join HOST:PORT (get a token with clusteradm token create " +
 					"on a member), restore a cluster with clusteradm init --restore FILE, or create a new cluster",
-				Command: "clusteradm init NAME"}},
+				Command: create, CommandAction: api.ActionOf(create)}},
 			Nodes: []api.Node{}, Volumes: []api.Volume{}, Fences: []api.Fence{}, LUNs: []api.LUN{}, Targets: []api.Target{}}, nil
 	}))
 	mux.Handle("/v1/", httpapi.Handler(func(*http.Request) (any, error) {

@@ -11,6 +11,7 @@ import (
 	"errors"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
@@ -54,9 +55,9 @@ func (g Gate) Dispute(v *storage.Volume) *Withheld {
 	if len(v.Config.ISR) == 1 && len(v.Config.Others) > 0 { // a comparison needs two replicas
 		node := v.Config.Others[0].Node
 		return &Withheld{cause + "; bring " + node + " back to compare them, or give up its replica",
-			"clusteradm volume replica remove " + v.Name + " " + node}
+			advice.Run("volume replica remove %s %s", v.Name, node)}
 	}
-	return &Withheld{cause, "clusteradm volume verify " + v.Name + " --from NODE"}
+	return &Withheld{cause, advice.Run("volume verify %s --from NODE", v.Name)}
 }
 
 // Check returns why an order must wait, or nil if it may proceed.
@@ -86,9 +87,9 @@ func (g Gate) Doubt(o Order) *Withheld {
 		return &Withheld{"a replica keeps the other version of some blocks", "clusteradm status"}
 	case o.outdated && g.Unverified != nil && g.Unverified(o.volume):
 		return &Withheld{"the replica on " + o.node + " may have the intact version of blocks that could not be verified after a crash; " +
-			"bring that node back, or accept the blocks", "clusteradm volume verify " + o.volume.Name + " --accept current"}
+			"bring that node back, or accept the blocks", advice.Run("volume verify %s --accept current", o.volume.Name)}
 	case o.volume.State == storage.Ready && o.volume.Unproven():
-		return &Withheld{"the newest replica has not been determined yet", "clusteradm volume status " + o.volume.Name}
+		return &Withheld{"the newest replica has not been determined yet", advice.Run("volume status %s", o.volume.Name)}
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // GroupsFile is the file in data_dir that records which shared volume groups are started on this
@@ -37,8 +38,8 @@ func sharedVolumeUses(root, dataDir string) (out []string, err error) {
 			}
 		}
 		for _, name := range names {
-			out = append(out, fmt.Sprintf("logical volume %s of shared volume group %s is active: run vgchange -an %s",
-				name, g.Name, g.Name))
+			out = append(out, fmt.Sprintf("logical volume %s of shared volume group %s is active: run %s",
+				name, g.Name, advice.Shell("vgchange -an %s", g.Name)))
 		}
 		for _, dir := range dirs {
 			who, err := locks.Files{Dir: filepath.Join(root, dir)}.Changes(g.Name)

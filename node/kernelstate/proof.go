@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"sort"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Proof is the result of checking that nothing from this node's previous incarnation is left in the
@@ -103,7 +105,7 @@ func kernelSessions(root string, iqns map[string]bool) ([]string, error) {
 			return nil, err
 		}
 		if iqn := strings.TrimSpace(string(b)); iqns[iqn] {
-			out = append(out, "iSCSI session to "+iqn+" is open: run iscsiadm -m node -T "+iqn+" -u")
+			out = append(out, "iSCSI session to "+iqn+" is open: run "+advice.Shell("iscsiadm -m node -T %s -u", iqn))
 		}
 	}
 	return out, nil

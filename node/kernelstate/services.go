@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
@@ -35,7 +36,8 @@ func proveGone(root string, cfg config.Config, boot string, names map[string]boo
 		return Proof{}, fmt.Errorf("verify that no \"lock run\" jobs are running: %w", err)
 	}
 	if running {
-		found = append(found, "a \"clusteradm lock run\" job is still running: fuser -v "+jobs+" lists its processes")
+		found = append(found, "a \"clusteradm lock run\" job is still running: "+advice.Shell("fuser -v %s", jobs)+
+			" lists its processes")
 	}
 	tools, err := runningTools(cfg.RunDir)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
@@ -277,7 +278,7 @@ func (wh *Book) nodeAddress(ctx context.Context, _ api.Principal, req api.Named[
 	q := req.Body
 	name := req.Name
 	if name == wh.Self().Node {
-		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node address "+name+" HOST, on another node",
+		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("node address %s HOST", name)+", on another node",
 			"set the address of %s: this is the local node; change its address in %s, "+
 				"and run this command on the other nodes", name, wh.ConfigPath)
 	}
@@ -321,7 +322,7 @@ func movedTo(p localnode.Peer, at string) (localnode.Peer, error) {
 		h, port = strings.Trim(at, "[]"), portOf(p.API)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); h == "" || err != nil || n == 0 || strings.ContainsAny(h, " /@") {
-		return p, api.Errorf(api.CodeUsage, "clusteradm node address "+p.Name+" 10.0.0.2",
+		return p, api.Errorf(api.CodeUsage, advice.Run("node address %s 10.0.0.2", p.Name),
 			"invalid address %q: must be HOST, or HOST:PORT if the API port has changed", at)
 	}
 	return localnode.Peer{Name: p.Name, API: net.JoinHostPort(h, port), Raft: net.JoinHostPort(h, portOf(p.Raft))}, nil

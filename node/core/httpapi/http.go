@@ -171,6 +171,7 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 // WriteError writes err as an api.ErrorBody response.
 func WriteError(w http.ResponseWriter, err error) {
 	e := *Error(err)
+	e.NextAction = api.ActionOf(e.Next)
 	e.Message, e.Next = printable.Shorten(e.Message), printable.Shorten(e.Next)
 	WriteJSON(w, e.Code.HTTP(), api.ErrorBody{APIVersion: api.Version, Error: &e})
 }
@@ -198,8 +199,8 @@ func Error(err error) *api.Error {
 // its hint as the last clause of an error, whereas api.Error.Next starts with the command to type.
 // Only the presentation depends on this, and any other hint is passed on unchanged.
 func bareCommand(hint string) string {
-	if args, ok := strings.CutPrefix(hint, "run clusteradm "); ok {
-		return "clusteradm " + args
+	if strings.HasPrefix(hint, "run clusteradm ") {
+		return strings.TrimPrefix(hint, "run ")
 	}
 	return hint
 }

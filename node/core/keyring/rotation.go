@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -292,7 +293,7 @@ func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error
 	names := strings.Join(slices.Compact(nodes), ", ")
 	return api.Errorf(api.CodeRefused,
 		"start "+names+", then clusteradm cluster rotate-keys; if the data is permanently lost, add --give-up "+
-			strings.Join(volumes, ","),
+			advice.Quote(strings.Join(volumes, ",")),
 		"cannot exclude %s from the key rotation: no other node has an in-sync replica of %s, "+
 			"and an excluded node cannot return with its replicas",
 		names, strings.Join(volumes, ", "))

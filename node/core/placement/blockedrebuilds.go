@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -66,7 +67,7 @@ func (c *Cluster) blockedRebuildProblem(moves []api.Move) api.Problem {
 		x.Command = "clusteradm node list"
 	case r.Status == members.Fenced:
 		x.Action = "bring " + m.From + " back online or join another node; only if " + m.From + " will never return, replace it"
-		x.Command = "clusteradm node replace " + m.From
+		x.Command = advice.Run("node replace %s", m.From)
 	default:
 		x.Action, x.Command = "bring "+m.From+" back online, or join another node", "clusteradm token create"
 	}

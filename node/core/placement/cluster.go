@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
@@ -366,8 +367,8 @@ func (c *Cluster) LeftBehind(node string) (moves []api.Move) {
 		m := replicaMove(v, node)
 		m.State, m.Reason = api.MoveSkipped, "the volume is deleted, so its replica stays on "+node
 		if len(othersInSync(v, node)) == 0 {
-			m.Reason += "; no other node has its data, so if you still need it, run clusteradm volume undelete " +
-				m.UUID + " before you remove the node"
+			m.Reason += "; no other node has its data, so if you still need it, run " + advice.Run("volume undelete %s",
+				m.UUID) + " before you remove the node"
 		}
 		moves = append(moves, m)
 	}
@@ -417,7 +418,7 @@ func (c *Cluster) evacuate(v *storage.Volume, node string) api.Move {
 	if to == nil {
 		why := cmp.Or(missingLogin, c.whyNoTarget(v))
 		if why == noOtherNode && len(othersInSync(v, node)) > 0 {
-			why += ", or keep one replica fewer with clusteradm volume replica remove " + v.Name + " " + node
+			why += ", or keep one replica fewer with " + advice.Run("volume replica remove %s %s", v.Name, node)
 		}
 		return blocked(m, why)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -176,7 +177,7 @@ func (p *Paths) reunite(g *group, ranked []Candidate) reunion {
 
 func unpin(v *storage.Volume, node, conflict string) reunion {
 	return reunion{node, conflict, "remove the pin of volume " + v.Name,
-		"clusteradm volume handover " + v.Name + " --to " + v.Config.Primary}
+		advice.Run("volume handover %s --to %s", v.Name, v.Config.Primary)}
 }
 
 // replicaAdvice returns how a volume of a group gets an in-sync replica on a node.
@@ -184,14 +185,14 @@ func replicaAdvice(v *storage.Volume, node string, g *group) (action, command st
 	members := v.Config.Members()
 	switch {
 	case v.Shown(node):
-		return "wait until " + node + " can serve volume " + v.Name, "clusteradm volume status " + v.Name
+		return "wait until " + node + " can serve volume " + v.Name, advice.Run("volume status %s", v.Name)
 	case v.Store != "":
 		return "export volume " + v.Name + " through another target, because its backing store cannot move",
-			"clusteradm volume show " + v.Name
+			advice.Run("volume show %s", v.Name)
 	case len(members) < 2:
-		return "add a replica of volume " + v.Name + " on " + node, "clusteradm volume replica add " + v.Name + " " + node
+		return "add a replica of volume " + v.Name + " on " + node, advice.Run("volume replica add %s %s", v.Name, node)
 	}
 	old := slices.MinFunc(members, func(a, b string) int { return cmp.Compare(g.replicas[a], g.replicas[b]) })
 	return "move a replica of volume " + v.Name + " to " + node,
-		"clusteradm volume replica replace " + v.Name + " " + old + " " + node
+		advice.Run("volume replica replace %s %s %s", v.Name, old, node)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -214,7 +215,8 @@ func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
 			case v.Replacing[l.node] != "":
 				m = c.replacement(v, l.node)
 			case !c.view.Drained[l.node].IsZero():
-				m = blocked(m, l.node+" is drained and expected to return; to rebuild now, run clusteradm node evacuate "+l.node)
+				m = blocked(m, l.node+" is drained and expected to return; to rebuild now, run "+
+					advice.Run("node evacuate %s", l.node))
 			case planned || c.queued(v):
 				m.Reason = "another replica of the volume is rebuilt first"
 			case why != "":

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -68,7 +69,7 @@ func refuseJoin(st *storage.State, addresses []string, joining []*storage.Volume
 	case st.Volumes[v.Config.UUID] == nil:
 		next = "create the volume on " + strings.Join(nodes, " or ") + ", or export it through another target"
 	case v.Config.InSync(nodes[0]):
-		why, next = "is pinned to "+v.Config.Preferred, "clusteradm volume handover "+v.Name+" --to "+v.Config.Primary
+		why, next = "is pinned to "+v.Config.Preferred, advice.Run("volume handover %s --to %s", v.Name, v.Config.Primary)
 	}
 	return api.Errorf(api.CodeRefused, next, "cannot %s: the volumes behind %s must share a primary, which can be %s, but volume %s %s",
 		operation, intact.Addresses[0], strings.Join(nodes, " or "), v.Name, why)

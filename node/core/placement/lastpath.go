@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -29,7 +30,7 @@ func (p *Paths) RefuseLastPath(v *storage.Volume, node string) error {
 	if len(hosts) == 0 || len(othersInSync(v, node)) == 0 {
 		return nil
 	}
-	next := "clusteradm disk attach " + v.Name + ", on " + hosts[0]
+	next := advice.Run("disk attach %s", v.Name) + ", on " + hosts[0]
 	if v.Disk.Host(hosts[0]) == nil {
 		if node == v.Config.Primary {
 			return nil

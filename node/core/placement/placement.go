@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -85,7 +86,7 @@ func ChooseAnother(spots []StorageNode, v *storage.Volume, replaces string) (str
 func RefuseEvacuating(spots []StorageNode, nodes ...string) error {
 	for _, s := range spots {
 		if s.Evacuating && slices.Contains(nodes, s.Node) {
-			return api.Errorf(api.CodeRefused, "clusteradm node undrain "+s.Node,
+			return api.Errorf(api.CodeRefused, advice.Run("node undrain %s", s.Node),
 				"node %s takes no replicas, because it was evacuated", s.Node)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -71,7 +72,7 @@ func (p *Paths) replacementAdvice(nodes []StorageNode) (out []api.Problem) {
 					Kind: "volume", Name: v.Name,
 					What:  "the replica of volume " + v.Name + " on " + old + " has been replaced, but is still needed",
 					Cause: why, Action: "resolve the cause; the old replica is then removed automatically",
-					Command: "clusteradm volume status " + v.Name})
+					Command: advice.Run("volume status %s", v.Name)})
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
@@ -199,13 +200,13 @@ func (p *Paths) RefuseSplit(v *storage.Volume, to string) error {
 	}
 	c := p.Consider(v, to)
 	if x := c.LeftBehind(v); x != nil {
-		return api.Errorf(api.CodeRefused, "clusteradm volume status "+x.Name,
+		return api.Errorf(api.CodeRefused, advice.Run("volume status %s", x.Name),
 			"cannot hand volume %s over to %s: volume %s is behind the same floating address, and has no in-sync replica there",
 			v.Name, to, x.Name)
 	}
 	for _, x := range p.Together(v) {
 		if x.Stay && x.Config.UUID != v.Config.UUID && x.Config.Preferred != to {
-			return api.Errorf(api.CodeRefused, "clusteradm volume handover "+x.Name+" --to "+x.Config.Primary,
+			return api.Errorf(api.CodeRefused, advice.Run("volume handover %s --to %s", x.Name, x.Config.Primary),
 				"cannot hand volume %s over to %s: volume %s is behind the same floating address, and is pinned to %s; "+
 					"remove that pin first", v.Name, to, x.Name, x.Config.Preferred)
 		}
@@ -231,7 +232,7 @@ func (p *Paths) RefuseStranding(v *storage.Volume, to string) error {
 	if c.NoLink {
 		remedy = "connect " + to + " to the network of the floating address"
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm volume handover "+v.Name+" --to "+to+" --force",
+	return api.Errorf(api.CodeRefused, advice.Run("volume handover %s --to %s --force", v.Name, to),
 		"cannot hand volume %s over to %s: %s would have no path to it; %s first, or force the handover and let I/O fail",
 		v.Name, to, strings.Join(c.Stranded, ", "), remedy)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -83,7 +84,7 @@ func (r NodeReplacement) requireFence() error {
 	switch rec := r.View.Members.Members[r.Node]; {
 	case rec == nil || mutation.Off(mutation.ReplaceNeedsFence):
 	case rec.Active():
-		return api.Errorf(api.CodeRefused, "clusteradm node evacuate "+r.Node+" --dry-run",
+		return api.Errorf(api.CodeRefused, advice.Run("node evacuate %s --dry-run", r.Node),
 			"replace node %s: it is an active cluster member; power it off first, or evacuate it and make it leave", r.Node)
 	case rec.Status == members.Evicted:
 		return api.Errorf(api.CodeRefused, storage.NextReset(r.Node), "replace node %s: it has not been fenced yet", r.Node)
@@ -109,7 +110,7 @@ func (r NodeReplacement) requireConfirmation(losses []dataLoss) error {
 	if len(unconfirmed) > maxDescribedLosses {
 		unconfirmed = append(unconfirmed[:maxDescribedLosses], "and more")
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm node replace "+r.Node+" --give-up "+strings.Join(names, ","),
+	return api.Errorf(api.CodeRefused, advice.Run("node replace %s --give-up %s", r.Node, strings.Join(names, ",")),
 		"replace node %s: this data would be lost with the node: %s. Bring the node back online, or confirm the loss",
 		r.Node, strings.Join(unconfirmed, "; "))
 }
@@ -164,7 +165,7 @@ func (r NodeReplacement) lossesWithReplica(v *storage.Volume, pins storage.Pins,
 func (r NodeReplacement) refuseDeletion(v *storage.Volume) error {
 	const refusal = "replace node %s: volume %s is lost with the node, but cannot be deleted, because %s"
 	if s := v.HeldSnapshot(); s != nil {
-		return api.Errorf(api.CodeRefused, "clusteradm snapshot release "+v.Name+" "+s.Name, refusal, r.Node, v.Name,
+		return api.Errorf(api.CodeRefused, advice.Run("snapshot release %s %s", v.Name, s.Name), refusal, r.Node, v.Name,
 			"an administrator holds snapshot "+s.Name)
 	}
 	obstacles := r.Uses(v.Config.UUID).Without(func(u storage.Use) bool {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -46,7 +47,7 @@ func RefuseUnreservable(spots []StorageNode, v *storage.Volume, node string) err
 	for _, s := range spots {
 		if s.Node == node && s.cannotReserve(v, 0) {
 			return api.Errorf(api.CodeRefused,
-				"free up disk space on "+node+", choose another node, or run clusteradm volume reserve "+v.Name+" --off",
+				"free up disk space on "+node+", choose another node, or run "+advice.Run("volume reserve %s --off", v.Name),
 				"a replica of volume %s must reserve %s, but %s can spare only %s", v.Name, status.Bytes(v.ReservedSize()),
 				node, status.Bytes(max(file.Spare(s.Space, s.Size), 0)))
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -93,7 +94,7 @@ func CloneTasks(p View) (out []api.Task) {
 			t := api.Task{ID: "clone/" + v.Name + "/" + node, Kind: api.TaskClone, State: api.TaskRunning, Object: "volume",
 				Name: v.Name, Node: node, Done: fill.Done, Size: v.Source.Size, Why: fill.Error,
 				What:    fmt.Sprintf("copy %s into the replica of volume %s on %s", cloneOf(&p, v).Source(), v.Name, node),
-				Command: "clusteradm volume wait " + v.Name}
+				Command: advice.Run("volume wait %s", v.Name)}
 			if p.Stale {
 				t.State = api.TaskUnknown
 			} else if t.Why != "" {
@@ -138,7 +139,7 @@ func unavailableSource(p *View, v *storage.Volume) *api.Problem {
 		problem.Cause, problem.Command = "the source volume is not in the cluster state", "clusteradm volume adopt"
 		problem.Action = "adopt the source volume; if it is not listed, delete volume " + v.Name
 	case s == nil:
-		problem.Cause, problem.Command = "no replica has the snapshot any longer", "clusteradm volume show "+v.Name
+		problem.Cause, problem.Command = "no replica has the snapshot any longer", advice.Run("volume show %s", v.Name)
 		problem.Action = "save the data that is still readable, and then delete the volume"
 	case len(OnlineHolders(p, v.Origin.Volume, s)) == 0:
 		problem.Cause = "the snapshot is only on " + strings.Join(s.Nodes, " and ")
@@ -158,11 +159,11 @@ func stalledClone(p *View, v *storage.Volume) *api.Problem {
 		}
 		problem := &api.Problem{Severity: api.HealthDegraded, Code: api.ProblemCloneStalled, Cause: fill.Error,
 			What:   fmt.Sprintf("volume %s cannot finish copying %s", v.Name, cloneOf(p, v).Source()),
-			Action: "resolve the cause; the copy then continues automatically", Command: "clusteradm node show " + node}
+			Action: "resolve the cause; the copy then continues automatically", Command: advice.Run("node show %s", node)}
 		if fill.NoSpace {
 			problem.Action = "free some space on " + node + "; the copy then continues automatically"
 		} else if v.HasFilledReplica() && len(v.Config.Members()) > 1 {
-			problem.Action += "; or give up that replica with clusteradm volume replica remove " + v.Name + " " + node
+			problem.Action += "; or give up that replica with " + advice.Run("volume replica remove %s %s", v.Name, node)
 		}
 		return problem
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
@@ -19,7 +20,7 @@ func Fences(p View) []api.Fence {
 func fenceOf(f fencing.Open, why string) api.Fence {
 	if why == "" {
 		// The fence_node of release 0.2.0 and older matches "an operator who has reset it".
-		why = "manual confirmation by an operator who has reset it: clusteradm fence_manual " + f.Node
+		why = "manual confirmation by an operator who has reset it: " + advice.Run("fence_manual %s", f.Node)
 	}
 	return api.Fence{Node: f.Node, Incarnation: f.Incarnation, Epoch: f.Epoch, Since: f.Since, Reason: f.Reason,
 		Attempts: f.Attempts, Waiting: why}

@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // An operator who force-promotes a replica needs to know which replica is the newest. This file
@@ -158,10 +159,10 @@ func RefuseUnreported(p *View, name string, c *replica.Config, node string, give
 		if n == node || p.Leases[n].Left <= 0 || r.Shut() || r != nil && r.Replica != nil || slices.Contains(givenUp, n) {
 			continue
 		}
-		return api.Errorf(api.CodeRefused, "clusteradm volume status "+name,
+		return api.Errorf(api.CodeRefused, advice.Run("volume status %s", name),
 			"force-promote volume %s: %s is running but has not reported the state of its replica yet, which may be newer. "+
-				"Wait for the report, or add --give-up %s to discard any writes that only that replica has",
-			name, n, n)
+				"Wait for the report, or add %s to discard any writes that only that replica has",
+			name, n, "--give-up "+advice.Quote(n))
 	}
 	return nil
 }
@@ -175,7 +176,7 @@ func RefuseOlder(p *View, name string, c *replica.Config, node string, givenUp [
 			return nil
 		}
 	}
-	look := "clusteradm volume status " + name
+	look := advice.Run("volume status %s", name)
 	if h := p.replicaData(c, node); h.diskFailing {
 		return api.Errorf(api.CodeRefused, look,
 			"force-promote volume %s: the disk of the replica on %s is failing. First %s; "+

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
@@ -59,7 +60,7 @@ func keyProblems(p View) (out problems) {
 				What:    "node " + r.Name + " does not have the cluster's current keys",
 				Cause:   "the node was down during a key rotation and was excluded from it",
 				Action:  "remove the node and its replicas; then run clusteradm leave --force and clusteradm join on it",
-				Command: "clusteradm node replace " + r.Name})
+				Command: advice.Run("node replace %s", r.Name)})
 		} else if c.Open() && c.TakesPart(&r) && !there {
 			away = append(away, r.Name)
 		}
@@ -70,7 +71,7 @@ func keyProblems(p View) (out problems) {
 			What:    "the key rotation is waiting for " + names,
 			Cause:   "a node that is down cannot receive the new keys; the old keys remain valid until the rotation is complete",
 			Action:  "start clusterd on " + names + "; alternatively, exclude a node from the rotation and join it again later",
-			Command: "clusteradm cluster rotate-keys --without " + strings.Join(away, " --without ")})
+			Command: advice.Run("cluster rotate-keys --without %s", advice.Each(away))})
 	}
 	return out
 }
@@ -86,7 +87,7 @@ func excludedFromRotationProblem(p View) (out problems) {
 		What: "node " + p.Node + " does not have the cluster's current keys",
 		Cause: p.Keys.Stranger + " presents a certificate from a different CA, " +
 			"so this node was excluded from a key rotation while it was down",
-		Action: "run clusteradm node replace " + p.Node + " on another node; " +
+		Action: "run " + advice.Run("node replace %s", p.Node) + " on another node; " +
 			"then make this node leave the cluster and join it again",
 		Command: "clusteradm leave --force"})
 	return out

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // Lockspaces returns the status of the cluster's lockspaces, sorted by name.
@@ -39,7 +40,7 @@ func Lockspaces(p View) []api.Lockspace {
 			for _, f := range p.Fences {
 				x.Waits = append(x.Waits, "fencing of "+f.Node)
 				// A fence that needs manual confirmation names this command, whatever its wording.
-				confirm := "clusteradm fence_manual " + f.Node
+				confirm := advice.Run("fence_manual %s", f.Node)
 				if strings.Contains(fenceOf(f, p.FenceWhy[f.Node]).Waiting, confirm) {
 					x.Next = confirm
 				}

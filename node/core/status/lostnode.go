@@ -2,12 +2,12 @@ package status
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
@@ -17,14 +17,14 @@ import (
 // strings if no other node has data of the volume, so that the volume can only be deleted.
 func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command string) {
 	c := &v.Config
-	show := "clusteradm volume status " + v.Name
+	show := advice.Run("volume status %s", v.Name)
 	if waits, restored := p.Restored[c.UUID]; restored && waits.Best != "" && waits.Best != node {
 		return "force-promote the replica of " + v.Name + " on " + waits.Best + ", which may be missing writes",
 			forcePromoteCommand(v.Name, waits.Best)
 	}
 	if w := p.Storage.Workers[node]; v.OnSharedStore() && (w == nil || w.Incarnation != "") {
 		return "confirm that " + node + " is powered off, because it could still write to " + v.Store,
-			"clusteradm fence_manual " + node
+			advice.Run("fence_manual %s", node)
 	}
 	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node })
 	switch other := bestRunningReplica(p, c); {
@@ -42,7 +42,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		if len(c.Others) > 0 && anotherHasData(c, node) && AllFenced(p, c) {
 			outdated := c.Others[0].Node
 			return "bring " + outdated + " back online for its outdated replica of " + v.Name + ", or replace that node first " +
-				"if it is permanently lost too", "clusteradm node replace " + outdated
+				"if it is permanently lost too", advice.Run("node replace %s", outdated)
 		}
 		if anotherHasData(c, node) {
 			return "bring another node with a replica of " + v.Name + " back online, " +
@@ -77,14 +77,14 @@ func anotherHasData(c *replica.Config, node string) bool {
 
 func deleteVolumeCommand(p *View, v *storage.Volume) string {
 	if luns := p.Storage.LUNsOf(v.Config.UUID); len(luns) > 0 {
-		return fmt.Sprintf("clusteradm lun delete %s/%d", luns[0].Target, luns[0].Number)
+		return advice.Run("lun delete %s/%d", luns[0].Target, luns[0].Number)
 	}
-	return "clusteradm volume delete " + v.Name
+	return advice.Run("volume delete %s", v.Name)
 }
 
 // permanentLossAdvice returns the last part of the advice for a volume whose data exists only on a
 // node that is down.
 func permanentLossAdvice(node string) string {
-	return "; if the node is permanently lost, run clusteradm node replace " + node +
+	return "; if the node is permanently lost, run " + advice.Run("node replace %s", node) +
 		", which asks before it deletes the volume"
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -36,7 +37,7 @@ func (out *problems) addWritesWait(p *View, v *storage.Volume, is string) {
 	case v.Short > 0 && len(r.Awaited) > 0:
 		action = "join the machine that replaces " + r.Awaited[0]
 	default:
-		action = "add a replica with clusteradm volume replica add " + v.Name
+		action = "add a replica with " + advice.Run("volume replica add %s", v.Name)
 	}
 	out.add(api.ProblemVolumeBelowMinimum, v.Name, api.Problem{Severity: api.HealthFaulted,
 		What: is + "not accepting writes", Cause: WritesWaitCause(v),

@@ -2,6 +2,7 @@ package status
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -36,9 +37,9 @@ func missingReplicaAdvice(p *View, v *api.Volume) (action, command string) {
 	switch r := p.Replacements; {
 	case len(r.Awaited) > 0 && !p.hasSpareNode(p.Storage.Volumes[v.UUID]):
 		return "join the machine that replaces " + r.Awaited[0] + ", and the replica is rebuilt automatically; " +
-			"if there will be no such machine, run clusteradm node remove " + r.Awaited[0], "clusteradm token create"
+			"if there will be no such machine, run " + advice.Run("node remove %s", r.Awaited[0]), "clusteradm token create"
 	case r.Rebuilding:
 		return "wait for the replica to be rebuilt", "clusteradm cluster self-heal"
 	}
-	return "add a replica to the volume", "clusteradm volume replica add " + v.Name
+	return "add a replica to the volume", advice.Run("volume replica add %s", v.Name)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -186,7 +187,7 @@ func newAddressAdvice(n *api.Node) string {
 	if err != nil {
 		return ""
 	}
-	return "; if its address is no longer " + host + ", run clusteradm node address " + n.Name + " HOST"
+	return "; if its address is no longer " + host + ", run " + advice.Run("node address %s HOST", n.Name)
 }
 
 // nodeProblems reports the problems of each node.
@@ -212,7 +213,7 @@ func nodeProblems(p View, s *api.Status) (out problems) {
 				What:    "node " + n.Name + " is lost and has not been fenced yet",
 				Cause:   cause,
 				Action:  "power the node on, or reset it manually and then confirm the reset" + newAddressAdvice(n),
-				Command: "clusteradm fence_manual " + n.Name})
+				Command: advice.Run("fence_manual %s", n.Name)})
 		case api.NodeFenced:
 			out = append(out, fencedNodeProblems(&p, n)...)
 		case api.NodeSuspect:
@@ -238,7 +239,7 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 			What:    "node " + n.Name + " is fenced and may not rejoin",
 			Cause:   h.By + " has kept the node out of the cluster since " + h.Since.UTC().Format(time.DateTime) + "Z",
 			Action:  "unfence the node when it is safe for it to rejoin",
-			Command: "clusteradm fence unfence " + n.Name})
+			Command: advice.Run("fence unfence %s", n.Name)})
 		return out
 	}
 	code, x := api.ProblemNodeFenced, api.Problem{Severity: api.HealthDegraded, Cause: n.Reason,
@@ -254,11 +255,11 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		code, x.What = api.ProblemNodeStopped, "node "+n.Name+" was shut down cleanly and has not rejoined"
 	case n.Drained:
 		x.What = "node " + n.Name + " went down while it was drained, and has not rejoined"
-		x.Action += "; if the node will not return soon, rebuild its replicas with clusteradm node evacuate " + n.Name
+		x.Action += "; if the node will not return soon, rebuild its replicas with " + advice.Run("node evacuate %s", n.Name)
 	default:
 		x.What = "node " + n.Name + " is fenced and has not rejoined"
 		x.Action += "; only if the node will never return or was reinstalled, replace it"
-		x.Command = "clusteradm node replace " + n.Name
+		x.Command = advice.Run("node replace %s", n.Name)
 	}
 	out.add(code, n.Name, x)
 	return out
@@ -298,7 +299,7 @@ func onlineNodeProblems(p *View, n *api.Node) problems {
 			What:    "node " + n.Name + " has not been unfenced on " + strings.Join(u.Pending, ", "),
 			Cause:   unfenceCause(u),
 			Action:  "unfence the node before it uses the storage",
-			Command: "clusteradm fence unfence " + n.Name})
+			Command: advice.Run("fence unfence %s", n.Name)})
 	}
 	for _, k := range []string{"storage", "locks", "services"} {
 		if w, ok := n.Workers[k]; ok && w.State == "down" && p.justJoined(n.Name) {

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -245,7 +246,7 @@ func (p *View) creationProgress(v *storage.Volume) string {
 // redundancyAdvice returns the problem code and the advice for a replicated volume that has lost
 // some of its redundancy.
 func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command string) {
-	show := "clusteradm volume status " + v.Name
+	show := advice.Run("volume status %s", v.Name)
 	if r := p.reportOf(v.Primary, v.UUID); r != nil && r.Replica != nil &&
 		slices.ContainsFunc(r.Replica.Peers, func(x replica.Peer) bool { return x.Unread > 0 }) {
 		return api.ProblemVolumeResyncBlocked, "overwrite the unreadable range, from a backup if necessary, " +
@@ -255,9 +256,9 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 		if r.State == "primary" || r.State == "in-sync" {
 			continue
 		}
-		replace := "clusteradm volume replica replace " + v.Name + " " + r.Node
+		replace := advice.Run("volume replica replace %s %s", v.Name, r.Node)
 		if StorageUnmounted(p.Leases[r.Node]) {
-			return api.ProblemVolumeReplicaFailed, "mount the data disk on " + r.Node, "clusteradm node show " + r.Node
+			return api.ProblemVolumeReplicaFailed, "mount the data disk on " + r.Node, advice.Run("node show %s", r.Node)
 		}
 		if v.Encrypted && p.replicaError(r.Node, v.UUID) != "" {
 			return api.ProblemVolumeReplicaFailed, "if the cause concerns a key, follow its advice; otherwise repair or " +

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -30,7 +31,7 @@ func (out *problems) addReserve(v *api.Volume) {
 			What:  "volume " + v.Name + " is missing its reserved space",
 			Cause: v.ReserveError,
 			Action: "free up disk space, which the replica then takes automatically, or make the volume thin-provisioned " +
-				"with clusteradm volume reserve " + v.Name + " --off",
+				"with " + advice.Run("volume reserve %s --off", v.Name),
 			Command: "clusteradm node capacity"})
 	}
 }

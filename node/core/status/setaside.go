@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -13,7 +14,7 @@ import (
 
 // AdoptSetAsideCommand returns the command that adopts a set-aside replica of the named volume.
 func AdoptSetAsideCommand(id, volume string) string {
-	return fmt.Sprintf("clusteradm volume adopt %s --as %.40s-%.8s", id, volume, id)
+	return advice.Run("volume adopt %s --as %.40s-%.8s", id, volume, id)
 }
 
 // SetAsideReportOf returns what the node with the lease l reports about its volume directory.
@@ -61,7 +62,7 @@ func SetAsideProblems(p View) (out []api.Problem) {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeStorageUnmounted, Kind: "node",
 				Name: node, What: "node " + node + " does not use its volume directory", Cause: r.Unmounted,
 				Action:  "mount the data disk on " + node + "; the node then continues automatically",
-				Command: "clusteradm node show " + node})
+				Command: advice.Run("node show %s", node)})
 		}
 		for _, s := range r.Oldest {
 			if p.Storage.Volumes[s.ID] == nil {
@@ -85,6 +86,6 @@ func setAsideProblem(node string, s *ipc.SetAside) api.Problem {
 	}
 	return api.Problem{Severity: api.HealthDegraded, Code: api.ProblemReplicaSetAside, Kind: "replica", Name: s.ID,
 		What: fmt.Sprintf("the replica of volume %s on %s was set aside", s.Name, node), Cause: cause,
-		Action:  "erase it with clusteradm volume discard " + s.ID + ", or adopt it as a new volume to read its data",
+		Action:  "erase it with " + advice.Run("volume discard %s", s.ID) + ", or adopt it as a new volume to read its data",
 		Command: AdoptSetAsideCommand(s.ID, s.Name)}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -98,7 +99,7 @@ func (p *View) slownessAdvice(c *replica.Config) (code api.ProblemCode, action s
 		case x == nil:
 		case strings.Contains(x.LastError, core.ErrNoSpace.Error()): // the error arrives as text from the replica's node
 			return api.ProblemVolumeResyncFailing, "free up or add space on " + o.Node + ", or move its replica to another node " +
-				"with clusteradm volume replica replace " + p.Storage.Volumes[c.UUID].Name + " " + o.Node +
+				"with " + advice.Run("volume replica replace %s %s", p.Storage.Volumes[c.UUID].Name, o.Node) +
 				"; the resync is retried at least every 30 seconds"
 		default:
 			return api.ProblemVolumeResyncFailing, "check the disk of " + o.Node + " and the replication link between " +

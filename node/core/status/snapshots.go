@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -36,7 +37,7 @@ func SnapshotNames(list []*storage.Snapshot) string {
 
 // DiscardSnapshotsCommand returns the command that removes a replica even if snapshots are lost with it.
 func DiscardSnapshotsCommand(v *storage.Volume, node string) string {
-	return "clusteradm volume replica remove " + v.Name + " " + node + " --discard-snapshots"
+	return advice.Run("volume replica remove %s %s --discard-snapshots", v.Name, node)
 }
 
 // SnapshotReport returns what a node with a lease reports about its snapshots of v, or the zero value.
@@ -140,7 +141,7 @@ func noteInterruptedRollbacks(v *storage.Volume, a *api.Volume) {
 }
 
 func snapshotRollbackProblem(v *storage.Volume, r *api.VolumeRollback) api.Problem {
-	rollback := "clusteradm snapshot rollback " + v.Name
+	rollback := advice.Run("snapshot rollback %s", v.Name)
 	x := api.Problem{Code: api.ProblemVolumeRollbackStuck, Severity: api.HealthFaulted,
 		What:  "volume " + v.Name + " is not available to hosts",
 		Cause: "its rollback to snapshot " + r.Snapshot + " is stuck: " + r.Why, Command: rollback + " --resume"}
@@ -150,7 +151,7 @@ func snapshotRollbackProblem(v *storage.Volume, r *api.VolumeRollback) api.Probl
 		x.Code, x.Severity = api.ProblemVolumeRollingBack, api.HealthDegraded
 		x.Cause, x.Action = "it is being rolled back to snapshot "+r.Snapshot, "wait for the rollback to finish"
 	case !v.Snapshot(v.Rollback.To).Usable():
-		x.Action, x.Command = "roll back to another snapshot"+abort, "clusteradm snapshot list "+v.Name
+		x.Action, x.Command = "roll back to another snapshot"+abort, advice.Run("snapshot list %s", v.Name)
 	case r.Paused:
 		x.Action = "resume the rollback if no host has used the volume since" + abort
 	default:

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
@@ -57,7 +58,7 @@ func diskSpaceProblems(r lease.DiskSpace, node string) (out problems) {
 			What:  "the filesystem for volumes on node " + node + " is full",
 			Cause: fmt.Sprintf("%s has %s free of %s; writes that need more space fail", v.Path, Bytes(v.Free), Bytes(v.Size)),
 			Action: "grow the filesystem, remove other files from it, or move a replica to another node with " +
-				"clusteradm volume replica replace VOLUME " + node,
+				advice.Run("volume replica replace VOLUME %s", node),
 			Command: "clusteradm volume list"})
 	}
 	return out

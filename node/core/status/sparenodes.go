@@ -3,6 +3,7 @@ package status
 import (
 	"slices"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -72,7 +73,7 @@ func (p *View) replacementAdvice(v *storage.Volume, node string) (action, comman
 			return "", ""
 		case by != "" && p.RunsStorage(by):
 			return "wait until the new replica of " + v.Name + " on " + by + " is in sync",
-				"clusteradm volume status " + v.Name
+				advice.Run("volume status %s", v.Name)
 		case by != "" && !v.Config.InSync(by) && p.hasSpareNode(v):
 			return "move the unfinished replica of " + v.Name + " to another node", replace + v.Name + " " + by
 		}

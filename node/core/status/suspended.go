@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // SuspendedAdvice returns the advice for a volume whose in-sync replicas are waiting for each other or for
@@ -23,7 +24,7 @@ func SuspendedAdvice(p *View, c *replica.Config, name string) (action, command s
 		from = c.Primary
 	}
 	best := NewestReplica(p, c, from)
-	show, force := "clusteradm volume status "+name, forcePromoteCommand(name, best)
+	show, force := advice.Run("volume status %s", name), forcePromoteCommand(name, best)
 	h := p.replicaData(c, best)
 
 	switch {
@@ -53,14 +54,14 @@ func SuspendedAdvice(p *View, c *replica.Config, name string) (action, command s
 	if len(x.Silent) == 0 {
 		return action + promote, force
 	}
-	confirm := "clusteradm fence_manual " + x.Silent[0]
+	confirm := advice.Run("fence_manual %s", x.Silent[0])
 	return action + "power off " + strings.Join(x.Silent, " and ") + ", confirm that with clusteradm fence_manual, and " +
 		promote + ": " + force, confirm
 }
 
 // forcePromoteCommand returns the command that force-promotes the replica on node.
 func forcePromoteCommand(name, node string) string {
-	return "clusteradm volume force-promote " + name + " --node " + node
+	return advice.Run("volume force-promote %s --node %s", name, node)
 }
 
 // failingDiskAlternative returns the advice for continuing without the newer replicas whose disks
@@ -72,12 +73,12 @@ func failingDiskAlternative(p *View, c *replica.Config, name string) string {
 	}
 	if !c.InSync(best) { // allowed only if no running node could serve an in-sync replica
 		off := strings.Join(c.ISR, " and ")
-		return "; if that is impossible, power off " + off + ", confirm that with clusteradm fence_manual " + c.ISR[0] +
+		return "; if that is impossible, power off " + off + ", confirm that with " + advice.Run("fence_manual %s", c.ISR[0]) +
 			", and force-promote the replica on " + best + ", which is missing writes: " + forcePromoteCommand(name, best)
 	}
 	_, lost := NewerReplicas(p, c, best)
 	return "; if that is impossible, discard the writes that exist only on " + strings.Join(lost, " and ") + ": " +
-		forcePromoteCommand(name, best) + " --give-up " + strings.Join(lost, ",")
+		forcePromoteCommand(name, best) + " --give-up " + advice.Quote(strings.Join(lost, ","))
 }
 
 // bestRunningReplica returns the running node that has the newest replica on a healthy disk, or ""

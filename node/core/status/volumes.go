@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -169,8 +170,8 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 				fmt.Sprintf("the replica on %s is in state %q: %s", v.Config.Primary, r.State, r.Error), ": ")
 		}
 		if c := r.Checks; c != nil && c.BadUnits > 0 {
-			cause := fmt.Sprintf("checksum mismatch in %d blocks of 4 KiB; for details, run clusteradm volume show %s",
-				c.BadUnits, v.Name)
+			cause := fmt.Sprintf("checksum mismatch in %d blocks of 4 KiB; for details, run %s",
+				c.BadUnits, advice.Run("volume show %s", v.Name))
 			if h, why := redundancy(p, v); h != api.HealthOK && len(v.Config.Members()) > 1 {
 				cause = why + "; " + cause
 			}
@@ -237,7 +238,7 @@ func volumeProblems(p View, s *api.Status) (out problems) {
 				Cause: "the replicas differ in " + Bytes(d.Bytes) + ", and it is not known which one is correct; " +
 					"hosts currently read the replica on " + v.Primary,
 				Action:  "determine which replica is correct, and overwrite the others from it",
-				Command: "clusteradm volume verify " + v.Name + " --from NODE"})
+				Command: advice.Run("volume verify %s --from NODE", v.Name)})
 		}
 		if waits, ok := p.Restored[v.UUID]; ok {
 			action, command := restoredAdvice(&v, waits)
@@ -280,7 +281,7 @@ func degradedAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comman
 	if a, c := missingReplicaAdvice(&p, v); a != "" {
 		code, action, command = api.ProblemVolumeReplicaMissing, a, c
 	} else if c := v.Checksums; c != nil && c.Damaged > 0 && len(v.ISR) == len(v.Replicas) {
-		code, command = api.ProblemVolumeChecksumErrors, "clusteradm volume show "+v.Name
+		code, command = api.ProblemVolumeChecksumErrors, advice.Run("volume show %s", v.Name)
 		action = "overwrite each damaged 4 KiB block completely, or restore the volume from a backup"
 	} else if len(v.Replicas) > 1 {
 		code, action, command = redundancyAdvice(p, v)
@@ -307,7 +308,7 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 		return api.ProblemVolumeSharedNotServed, a, c
 	}
 	if len(v.Replicas) > 1 {
-		command = "clusteradm volume status " + v.Name
+		command = advice.Run("volume status %s", v.Name)
 	}
 	if v.Next != "" && p.Leases[v.Primary].Left > 0 && isPromoting(p.reportOf(v.Primary, v.UUID)) {
 		return api.ProblemVolumeFailingOver, "wait for " + v.Primary + " to serve the volume; after a crash of all " +
@@ -350,7 +351,7 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 		return "raise the cluster format, so that the cluster can record that replica", "clusteradm upgrade run"
 	case waits.Unrecorded, waits.Discarded:
 		return "if the other replicas are permanently lost, force-promote the replica on " + waits.Best,
-			"clusteradm volume force-promote " + v.Name + " --node " + waits.Best
+			advice.Run("volume force-promote %s --node %s", v.Name, waits.Best)
 	}
 	var steps []string
 	if len(away) > 0 {
@@ -364,12 +365,12 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 	switch {
 	case waits.Best != "":
 		return action + "; if that is impossible, force-promote the replica on " + waits.Best +
-			", which may be missing writes", "clusteradm volume force-promote " + v.Name + " --node " + waits.Best
+			", which may be missing writes", advice.Run("volume force-promote %s --node %s", v.Name, waits.Best)
 	case len(away) == 0:
 		return action + "; if the volume was deleted after the backup was taken, delete it again " +
 			"and look for volumes that were created since then", "clusteradm volume adopt"
 	}
-	return action + permanentLossAdvice(away[0]), "clusteradm volume status " + v.Name
+	return action + permanentLossAdvice(away[0]), advice.Run("volume status %s", v.Name)
 }
 
 // restoredCause returns why a volume is not served after a rollback.

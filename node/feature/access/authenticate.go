@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -28,9 +29,9 @@ func deny(reason api.Reason, next, format string, args ...any) verdict {
 }
 
 func expired(p api.Principal, at time.Time, recorded bool) verdict {
-	next := "clusteradm credential renew " + credentialID(p) + ", on a node"
+	next := advice.Run("credential renew %s", credentialID(p)) + ", on a node"
 	if !recorded {
-		next = "clusteradm cluster certificate " + p.Name + " DIR, on a node"
+		next = advice.Run("cluster certificate %s DIR", p.Name) + ", on a node"
 	}
 	return deny(api.ReasonExpired, next, "the credential of %v expired on %s", p, at.UTC().Format(time.RFC3339))
 }
@@ -63,7 +64,7 @@ func resolveUser(v machines.View, c httpapi.Certificate, now time.Time) verdict 
 	if known {
 		p.Role = api.Role(user.Role)
 	}
-	another := "clusteradm user certificate " + c.Name + " DIR, on a node"
+	another := advice.Run("user certificate %s DIR", c.Name) + ", on a node"
 	if !known {
 		another = "clusteradm user list, on a node"
 	}
@@ -87,7 +88,7 @@ func resolveTenant(v machines.View, c httpapi.Certificate, now time.Time) verdic
 	record, recorded := v.Access.Credential(records.KindTenant, c.Name, c.Key)
 	switch {
 	case !recorded || record.Revoked:
-		return deny(api.ReasonRevoked, "clusteradm tenant token create "+c.Name+" FILE, on a node",
+		return deny(api.ReasonRevoked, advice.Run("tenant token create %s FILE", c.Name)+", on a node",
 			"the token of %v was revoked", p)
 	case now.After(record.Expires):
 		return expired(p, record.Expires, true)
@@ -97,7 +98,7 @@ func resolveTenant(v machines.View, c httpapi.Certificate, now time.Time) verdic
 
 func resolveHost(v machines.View, c httpapi.Certificate, now time.Time) verdict {
 	p := api.Principal{Kind: api.KindHost, Name: c.Name, Key: c.Key}
-	another := "clusteradm host token create " + c.Name + " FILE, on a node"
+	another := advice.Run("host token create %s FILE", c.Name) + ", on a node"
 	h := v.Storage.Host(c.Name)
 	if h == nil || h.Key != c.Key {
 		return deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -35,12 +36,12 @@ func (in *inventory) find(id string) (api.Credential, error) {
 func replacement(c api.Credential) string {
 	switch c.Kind {
 	case api.KindUser:
-		return "clusteradm user certificate " + c.Name + " DIR"
+		return advice.Run("user certificate %s DIR", c.Name)
 	case api.KindJoin:
 		return "clusteradm token create"
 	}
 	file := c.Name + "-" + c.ID[:4] + ".token" // the old file may still exist
-	return "clusteradm " + string(c.Kind) + " token create " + c.Name + " " + file
+	return advice.Run("%s token create %s %s", string(c.Kind), c.Name, file)
 }
 
 func (a *Access) renew(ctx context.Context, _ api.Principal, req api.Identified[api.CredentialRenew]) (api.Credential, error) {
@@ -99,7 +100,7 @@ func (a *Access) revoke(ctx context.Context, _ api.Principal, req api.ByID) (api
 func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) (api.Done, error) {
 	if !a.enabled() {
 		return api.Done{}, api.Errorf(api.CodeRefused,
-			"clusteradm disk detach VOLUME --host "+name+" for each of its disks, then clusteradm host remove "+name,
+			advice.Run("disk detach VOLUME --host %s", name)+" for each of its disks, then "+advice.Run("host remove %s", name),
 			"the cluster uses format %d, but format %d is required for revoking a token", a.Format(), records.Format)
 	}
 	var disks []string

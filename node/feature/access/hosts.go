@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -138,7 +139,7 @@ func (a *Access) hostSet(ctx context.Context, who api.Principal, req api.Named[a
 		return api.Host{}, api.Errorf(api.CodeRefused, "clusteradm host list",
 			"only tenant %s can change which volumes its host %s may attach", h.Tenant, h.Name)
 	case q.AddVolumes != "" && h.Volumes == "":
-		return api.Host{}, api.Errorf(api.CodeRefused, "clusteradm host set "+h.Name+" --volume VOLUME, to restrict it",
+		return api.Host{}, api.Errorf(api.CodeRefused, advice.Run("host set %s --volume VOLUME", h.Name)+", to restrict it",
 			"host %s is not restricted, so it may already attach any free volume", h.Name)
 	}
 	ids, err := volumeIDs(in.storage, q.Volumes+q.AddVolumes)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -31,7 +32,7 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 	for _, c := range all {
 		holder := api.Principal{Kind: c.Kind, Name: c.Name}
 		p := api.Problem{Severity: api.HealthDegraded, Code: api.ProblemCredentialExpiring, Kind: "credential", Name: c.ID,
-			Command: "clusteradm credential renew " + c.ID,
+			Command: advice.Run("credential renew %s", c.ID),
 			Action:  "renew the credential (its file stays the same), or revoke it if it is no longer in use",
 			Cause:   "the cluster refuses requests with an expired credential"}
 		switch {
@@ -83,7 +84,7 @@ func (in *inventory) unrestrictedHosts() []api.Problem {
 	p := api.Problem{Severity: api.HealthOK, Code: api.ProblemHostUnrestricted, Kind: "host", Name: names[0],
 		What:  "the token of host " + names[0] + " may attach any free volume",
 		Cause: "the token was created without --volume", Action: "restrict the token to the host's volumes",
-		Command: "clusteradm host set " + names[0] + " --volume VOLUME"}
+		Command: advice.Run("host set %s --volume VOLUME", names[0])}
 	if n := len(names); n > 1 {
 		p.Name = ""
 		p.What = fmt.Sprintf("the tokens of %d hosts may attach any free volume: %s", n, strings.Join(names[:min(n, 3)], ", "))
@@ -91,9 +92,9 @@ func (in *inventory) unrestrictedHosts() []api.Problem {
 		p.Action = "restrict each token to its host's volumes; clusteradm host list shows them all"
 	}
 	if disks := in.storage.DisksOfHost(names[0]); len(disks) > 0 {
-		p.Command = "clusteradm host set " + names[0]
+		p.Command = advice.Run("host set %s", names[0])
 		for _, v := range disks {
-			p.Command += " --volume " + v.Name
+			p.Command += " --volume " + advice.Quote(v.Name)
 		}
 	}
 	return []api.Problem{p}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
@@ -59,7 +60,7 @@ func (a *Access) userCertificate(ctx context.Context, _ api.Principal,
 // no record of such a certificate takes its holder for an administrator, so no other role gets one.
 func (a *Access) adminCertificate(ctx context.Context, _ api.Principal, q api.CertificateRequest) (api.Certificate, error) {
 	if u, ok := a.user(q.Name); ok && u.Role != records.RoleAdmin {
-		return api.Certificate{}, api.Errorf(api.CodeExists, "clusteradm user certificate "+q.Name+" DIR",
+		return api.Certificate{}, api.Errorf(api.CodeExists, advice.Run("user certificate %s DIR", q.Name),
 			"user %s has the role %s, so it cannot get an administrator's certificate", q.Name, u.Role)
 	}
 	return a.certificate(a.issue(ctx, pki.Admin, q.Name, api.CredentialCreate{CSR: q.CSR},

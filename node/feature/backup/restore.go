@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/fence/manual"
 	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -198,8 +199,8 @@ func (re *Restorer) refuseReplaced(ctx context.Context, s *backupFile, k *keySet
 }
 
 func joinAgain(member, me string) string {
-	return "clusteradm status, on " + member + "; once that node has a quorum, run clusteradm node replace " + me +
-		" there, and clusteradm join " + member + " here"
+	return "clusteradm status, on " + member + "; once that node has a quorum, run " + advice.Run("node replace %s", me) +
+		" there, and " + advice.Run("join %s", member) + " here"
 }
 
 // prepare opens the file of a request, and plans its restore.
@@ -272,7 +273,7 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 		return api.Errorf(api.CodeConflict, "clusteradm init --restore FILE",
 			"the list of unreachable nodes has changed and is now: %s", p.Names())
 	case word != "" && q.Confirm != manual.Word && q.Confirm != word:
-		return api.Errorf(api.CodeRefused, "clusteradm init --restore FILE --yes-i-reset-them "+word,
+		return api.Errorf(api.CodeRefused, advice.Run("init --restore FILE --yes-i-reset-them %s", word),
 			"confirm with the word %s or the names of the lost nodes: if one of them is still serving the old "+
 				"volumes, their data will be corrupted", manual.Word)
 	case len(p.Reserved) > 0 && q.Confirm == "" && q.Reservations == "":
@@ -293,7 +294,7 @@ func checkMethods(s *backupFile) (reminder string) {
 	s.state.Read(func(v machines.View) {
 		if s.keys.files.ID.Key != s.me.Key && (s.own == nil || s.me.Key != "") && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
 			reminder = "; if this is not the same hardware as the original " + s.me.Name +
-				", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
+				", its fence methods are wrong: run " + advice.Run("fence method set %s", s.me.Name)
 		}
 	})
 	return reminder

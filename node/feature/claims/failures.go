@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -97,8 +98,8 @@ func failureProblem(f *lockspace.Failure, claims []lockspace.Claim, st *storage.
 		What:  "filesystem " + f.Table + " is out of service",
 		Cause: fmt.Sprintf("%s crashed at %s with this error: %s", f.Node, f.At.Format(time.RFC3339), f.Why),
 		Action: "check the filesystem on one host that has the disk, which puts it back into service; if you have fixed the cause " +
-			"in another way, run clusteradm fs resume " + f.Table,
-		Command: "fsck-gfs -y " + device}
+			"in another way, run " + advice.Run("fs resume %s", f.Table),
+		Command: advice.Shell("fsck-gfs -y %s", device)}
 	_, p.Name, _ = strings.Cut(f.Table, ":")
 	var mounted []string
 	for _, c := range claims {

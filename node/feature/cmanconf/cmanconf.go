@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -54,7 +55,7 @@ func (cc *Conf) load(ctx context.Context, _ api.Principal, q api.ClusterConfImpo
 		err = conf.Validate()
 	}
 	if err != nil {
-		return api.ClusterConfImported{}, api.Errorf(api.CodeUsage, "clusteradm config check "+q.File, "%v", err)
+		return api.ClusterConfImported{}, api.Errorf(api.CodeUsage, advice.Run("config check %s", q.File), "%v", err)
 	}
 	c := confImport{conf: conf, lenient: q.Lenient, ways: map[string]fencing.Ways{},
 		imported: map[string]settings.Value{}, resolve: resolver(ctx),

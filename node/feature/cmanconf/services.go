@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/resource"
@@ -110,8 +111,8 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 	}
 	if ch.Action == api.ActionChange && have.Owner != nil {
 		c.note(x.Line, clusterconf.Refused, what,
-			"is running on %s and has a different definition in the file: run clusteradm service stop %s first",
-			have.Owner.Node, spec.Name)
+			"is running on %s and has a different definition in the file: run %s first",
+			have.Owner.Node, advice.Run("service stop %s", spec.Name))
 		return false
 	}
 	c.out.Changes = append(c.out.Changes, ch)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -159,10 +160,10 @@ func (d *disks) initiator(by storage.DiskCaller, host, volume string) (string, e
 	name := d.Config.ISCSI.IQNPrefix + ":host." + host
 	switch rec, isNode := d.Record(host); {
 	case by.Kind == storage.ByOperator && isNode:
-		return "", api.Errorf(api.CodeUsage, "clusteradm disk attach "+volume+", on "+host,
+		return "", api.Errorf(api.CodeUsage, advice.Run("disk attach %s", volume)+", on "+host,
 			"%s is a cluster node, so the disk must be attached on that node", host)
 	case by.Kind == storage.ByNode && rec.InitiatorName == "":
-		return "", api.Errorf(api.CodeRefused, "clusteradm node show "+host,
+		return "", api.Errorf(api.CodeRefused, advice.Run("node show %s", host),
 			"attach %s: node %s does not have the host role, so it has no initiator name", volume, host)
 	case by.Kind == storage.ByNode:
 		name = rec.InitiatorName

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -65,7 +66,7 @@ func (d *disks) awaitDrain(ctx context.Context, v *storage.Volume, host string, 
 			return nil
 		}
 		if d.Clock.Sleep(ctx, drainPoll) != nil {
-			return api.Errorf(api.CodeTimeout, "clusteradm volume status "+v.Name+", then repeat the command",
+			return api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name)+", then repeat the command",
 				"%s is detached from %s, but node %s has not confirmed that the host's last writes have finished",
 				v.Name, host, primary)
 		}

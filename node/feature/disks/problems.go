@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -34,27 +35,27 @@ func OutdatedSecrets(p status.View) (out []api.Disk) {
 
 func outdatedSecretAdvice(p status.View) (out []api.Problem) {
 	for _, x := range OutdatedSecrets(p) {
-		advice := api.Problem{Severity: api.HealthOK,
+		problem := api.Problem{Severity: api.HealthOK,
 			Code: api.ProblemDiskSecretOutdated, Kind: "disk", Name: x.Volume,
 			What:    fmt.Sprintf("the CHAP secret of disk %s on host %s is older than the host's token", x.Volume, x.Host),
 			Cause:   "the holder of an earlier token can log in until the host uses its new token for this disk",
 			Action:  "attach the disk again on " + x.Host + " with the new token",
-			Command: "clusteradm disk attach " + x.Volume + " --token FILE"}
+			Command: advice.Run("disk attach %s --token FILE", x.Volume)}
 		switch tenant := p.Storage.Hosts[x.Host].Tenant; {
 		case p.Format < storage.FormatWithTenants:
-			advice.Cause = "the holder of an earlier token can log in, and this cluster format cannot replace the secret"
-			advice.Code = api.ProblemDiskSecretNeedsUpgrade
-			advice.Action = "finish the upgrade, then " + advice.Action
+			problem.Cause = "the holder of an earlier token can log in, and this cluster format cannot replace the secret"
+			problem.Code = api.ProblemDiskSecretNeedsUpgrade
+			problem.Action = "finish the upgrade, then " + problem.Action
 		case tenant != "":
-			advice.Code = api.ProblemDiskTenantSecretOutdated
-			advice.Action = "have tenant " + tenant + " stage or unpublish the volume, or detach the disk if it is unused"
-			advice.Command = "clusteradm disk detach " + x.Volume + " --host " + x.Host
+			problem.Code = api.ProblemDiskTenantSecretOutdated
+			problem.Action = "have tenant " + tenant + " stage or unpublish the volume, or detach the disk if it is unused"
+			problem.Command = advice.Run("disk detach %s --host %s", x.Volume, x.Host)
 		case x.Served:
-			advice.Code = api.ProblemDiskServedSecretOutdated
-			advice.Action = "restart disk serve on " + x.Host + " with the new token and its previous options"
-			advice.Command = "clusteradm disk serve " + x.Volume + " --token FILE --nbd SOCKET"
+			problem.Code = api.ProblemDiskServedSecretOutdated
+			problem.Action = "restart disk serve on " + x.Host + " with the new token and its previous options"
+			problem.Command = advice.Run("disk serve %s --token FILE --nbd SOCKET", x.Volume)
 		}
-		out = append(out, advice)
+		out = append(out, problem)
 	}
 	return out
 }
@@ -70,19 +71,19 @@ func protectedVolumeAdvice(p status.View, services *service.State) (out []api.Pr
 		if h.Member || h.Approved || p.Storage.Hosts[h.Name] == nil || !protected(v) {
 			return
 		}
-		advice := api.Problem{Severity: api.HealthOK,
+		problem := api.Problem{Severity: api.HealthOK,
 			Code: api.ProblemDiskUnapproved, Kind: "disk", Name: v.Name,
 			What:    fmt.Sprintf("host %s has attached volume %s, which a service or another target also uses", h.Name, v.Name),
 			Cause:   "an earlier release allowed the host's token to attach such a volume, and the attachment was kept",
 			Action:  "detach the disk if the host should not have it",
-			Command: "clusteradm disk detach " + v.Name + " --host " + h.Name}
+			Command: advice.Run("disk detach %s --host %s", v.Name, h.Name)}
 		if v.Disk.Shared && h.Process == "" && p.Format >= storage.FormatWithTenants {
-			advice.Action += ", or approve it with clusteradm disk attach " + v.Name + " --shared --print " + h.Name
+			problem.Action += ", or approve it with " + advice.Run("disk attach %s --shared --print %s", v.Name, h.Name)
 			if h.ReadOnly {
-				advice.Action += " --read-only"
+				problem.Action += " --read-only"
 			}
 		}
-		out = append(out, advice)
+		out = append(out, problem)
 	})
 	return out
 }
@@ -111,7 +112,7 @@ func blockedReplacements(p status.View) (out []api.Problem) {
 						"so its I/O would hang if the old replica were removed", host, v.Replacing[old]),
 					Action: "if this persists, attach the disk again on " + host +
 						", or run a newly generated script from disk attach --print on that host",
-					Command: "clusteradm disk attach " + v.Name})
+					Command: advice.Run("disk attach %s", v.Name)})
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
 	"github.com/blockhouse-san/blockhouse/fence/manual"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -21,7 +22,7 @@ import (
 
 func (fe *Fences) ack(ctx context.Context, _ api.Principal, q api.FenceAck) (api.Done, error) {
 	if q.Confirm != "absolutely" && q.Confirm != q.Node {
-		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("fence_manual %s", q.Node),
 			"confirm with the word absolutely or the node's name: if the node is still running, "+
 				"it will corrupt the data that the other nodes recover")
 	}
@@ -47,7 +48,7 @@ func (fe *Fences) ack(ctx context.Context, _ api.Principal, q api.FenceAck) (api
 		return api.Done{}, err
 	}
 	if q.Epoch != 0 && q.Epoch != open.Epoch {
-		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("fence_manual %s", q.Node),
 			"%s rejoined and was lost again in the meantime, so this confirmation is out of date", q.Node)
 	}
 	rec, err := manual.Record(open, q.Operator, q.Reason, fe.Clock.Wall())
@@ -82,7 +83,7 @@ func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d api.
 		return api.Done{}, false, nil
 	}
 	if q.Epoch != 0 && q.Epoch != rec.EvictEpoch {
-		return api.Done{}, true, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+		return api.Done{}, true, api.Errorf(api.CodeRefused, advice.Run("fence_manual %s", q.Node),
 			"%s rejoined and was lost again in the meantime, so this confirmation is out of date", q.Node)
 	}
 	var res fsm.Result

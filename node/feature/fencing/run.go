@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/plan"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -19,7 +20,7 @@ import (
 // run evicts a live node at an operator's request. The node is then fenced like a failed one.
 func (fe *Fences) run(ctx context.Context, _ api.Principal, q api.FenceRun) (api.Done, error) {
 	if q.Confirm != q.Node || q.Node == "" {
-		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm fence run "+q.Node+" --confirm "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("fence run %s --confirm %s", q.Node, q.Node),
 			"fencing %s stops everything that runs on it: repeat the node's name to confirm", q.Node)
 	}
 	rec, known := fe.Record(q.Node)
@@ -35,7 +36,7 @@ func (fe *Fences) run(ctx context.Context, _ api.Principal, q api.FenceRun) (api
 		}
 	case !rec.Active():
 		return api.Done{}, api.Errorf(api.CodeConflict,
-			"clusteradm fence_manual "+q.Node+", after you have verified that the node is powered off",
+			advice.Run("fence_manual %s", q.Node)+", after you have verified that the node is powered off",
 			"%s is already %s", q.Node, rec.Status)
 	case q.Node == fe.Self().Node:
 		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node,

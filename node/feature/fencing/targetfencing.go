@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -28,7 +29,7 @@ func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
 			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) {
 				names = append(names, x.Name)
 				if r, _ := v.Members.Get(x.Config.Primary); r.Status == members.Fenced && r.Name != node {
-					next = "start " + r.Name + ", or if it is also permanently lost, run clusteradm node replace " + r.Name
+					next = "start " + r.Name + ", or if it is also permanently lost, run " + advice.Run("node replace %s", r.Name)
 				}
 			}
 		}
@@ -36,7 +37,7 @@ func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, cmp.Or(next, "clusteradm volume status "+names[0]),
+	return api.Errorf(api.CodeRefused, cmp.Or(next, advice.Run("volume status %s", names[0])),
 		"writes from %s may still reach the disk of volume %s; the volume stays suspended and %s cannot be removed "+
 			"until the volume's primary confirms that no such writes are pending",
 		node, strings.Join(names, ", "), node)
@@ -50,7 +51,7 @@ func (fe *Fences) ApplyTargetAck(ctx context.Context, from string, r ipc.Request
 	}
 	// An old worker's acknowledgment is accepted only after another method has completed the fence.
 	if rec, _ := fe.Record(q.Victim); rec.Status == members.Evicted && len(rec.RevokedInitiators) > 0 && len(q.Initiators) == 0 {
-		return 0, api.Errorf(api.CodeRefused, "reset "+q.Victim+", then run clusteradm fence_manual "+q.Victim,
+		return 0, api.Errorf(api.CodeRefused, "reset "+q.Victim+", then run "+advice.Run("fence_manual %s", q.Victim),
 			"the storage worker of %s is too old to revoke all initiator names of %s", from, q.Victim)
 	}
 	c := fencing.CutAck{Victim: q.Victim, Epoch: q.Epoch, By: from}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -88,7 +89,8 @@ func (fe *Fences) held(node string) (h fencing.Held, held bool) {
 // for each futile admission request.
 func (fe *Fences) RefuseHeld(node string) error {
 	if h, held := fe.held(node); held {
-		return api.Errorf(api.CodeRefused, "clusteradm fence unfence "+node, "%s was blocked from rejoining by %s", node, h.By)
+		return api.Errorf(api.CodeRefused, advice.Run("fence unfence %s", node), "%s was blocked from rejoining by %s", node,
+			h.By)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -23,7 +24,8 @@ func (f *filesystems) adopt(ctx context.Context, _ api.Principal, req api.Named[
 		return api.ManagedFilesystem{}, status.VolumeNotFound(req.Name)
 	}
 	if !validName.MatchString(v.Name) || v.Owner != "" {
-		return api.ManagedFilesystem{}, api.Errorf(api.CodeRefused, "clusteradm volume rename "+v.Name+" NAME, or clone the volume without a tenant",
+		return api.ManagedFilesystem{}, api.Errorf(api.CodeRefused, advice.Run("volume rename %s NAME", v.Name)+
+			", or clone the volume without a tenant",
 			"cannot adopt volume %s: it must not belong to a tenant, and its name must be 1 to 30 letters, digits, '-' or '_'", v.Name)
 	}
 	wanted := api.FilesystemCreate{Name: v.Name, Mount: q.Mount, Options: q.Options, Hosts: q.Hosts}
@@ -40,7 +42,7 @@ func (f *filesystems) adopt(ctx context.Context, _ api.Principal, req api.Named[
 		}
 	case other != v.Name:
 		other = cmp.Or(other, v.Name)
-		err = api.Errorf(api.CodeExists, "clusteradm fs show "+other,
+		err = api.Errorf(api.CodeExists, advice.Run("fs show %s", other),
 			"cannot adopt volume %s: filesystem %s already has that volume or that name", v.Name, other)
 	default:
 		wanted.Size = r.Size
@@ -58,7 +60,7 @@ func thinWarning(v *storage.Volume) string {
 		return ""
 	}
 	return "the space of volume " + v.Name + " is not reserved, so its writes fail if the disk fills up; " +
-		"next: clusteradm volume reserve " + v.Name
+		"next: " + advice.Run("volume reserve %s", v.Name)
 }
 
 // adoptedRecord returns the record for an existing volume, after checking that nothing else uses it.
@@ -87,7 +89,7 @@ func checkUnused(view machines.View, v *storage.Volume) error {
 	case v.IsView():
 		return refuse("clusteradm snapshot clone VOLUME SNAPSHOT NEW, without --read-only", "it is a read-only view of a snapshot")
 	case v.State != storage.Ready || v.Withheld():
-		return refuse("clusteradm volume wait "+v.Name, "it is not ready, or its contents are being replaced")
+		return refuse(advice.Run("volume wait %s", v.Name), "it is not ready, or its contents are being replaced")
 	}
 	return view.Storage.Uses(v.Config.UUID).Permit(storage.OpAdopt, v.Name)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // describe returns the API document of a filesystem.
@@ -122,7 +123,7 @@ func problemsOf(all records, c *cluster) (out []api.Problem) {
 }
 
 func (r *record) problems(x api.ManagedFilesystem, c *cluster) (out []api.Problem) {
-	remove := "clusteradm fs remove " + x.Name + " --yes"
+	remove := advice.Run("fs remove %s --yes", x.Name)
 	if r.KeepVolume || r.firstAdoption() && !r.Removing {
 		remove += " --keep-volume"
 	}
@@ -149,7 +150,7 @@ func (r *record) problems(x api.ManagedFilesystem, c *cluster) (out []api.Proble
 		p := api.Problem{Code: api.ProblemFilesystemNotGrown, Cause: x.Why,
 			What:    "filesystem " + x.Name + " has not grown to fit its volume and its hosts",
 			Action:  "wait for the filesystem to grow",
-			Command: fmt.Sprintf("clusteradm fs grow %s --size %d", x.Name, x.VolumeSize)}
+			Command: advice.Run("fs grow %s --size %d", x.Name, x.VolumeSize)}
 		for _, h := range x.Hosts {
 			if h.State == api.MountMounted {
 				p = withFailure(p, h)
@@ -171,7 +172,7 @@ func (r *record) problems(x api.ManagedFilesystem, c *cluster) (out []api.Proble
 			p := api.Problem{Code: api.ProblemFilesystemNotMounted,
 				What:  fmt.Sprintf("filesystem %s is not mounted on %s", x.Name, h.Node),
 				Cause: cmp.Or(h.Why, "the node is mounting the filesystem"), Action: "mount the filesystem",
-				Command: "clusteradm fs host add " + x.Name + " " + h.Node}
+				Command: advice.Run("fs host add %s %s", x.Name, h.Node)}
 			switch {
 			case r.firstAdoption() && h.Error != nil && h.Error.Reason == api.ReasonMismatch:
 				p.Cause, p.Action, p.Command, h.Error = h.Error.Message, "cancel the adoption, which keeps the volume", remove, nil
@@ -183,17 +184,17 @@ func (r *record) problems(x api.ManagedFilesystem, c *cluster) (out []api.Proble
 			case !needsRemount:
 			case r.isLeaving(r.Outdated[0]):
 				p.Action = "on " + r.Outdated[0] + ", stop the processes that use " + r.Mount + "; then finish the removal"
-				p.Command = "clusteradm fs host remove " + x.Name + " " + r.Outdated[0]
+				p.Command = advice.Run("fs host remove %s %s", x.Name, r.Outdated[0])
 			default:
 				p.Action = "on " + r.Outdated[0] + ", stop the processes that use " + r.Mount + " and unmount it; then mount it again"
-				p.Command = "clusteradm fs host add " + x.Name + " " + r.Outdated[0]
+				p.Command = advice.Run("fs host add %s %s", x.Name, r.Outdated[0])
 			}
 			out = append(out, withFailure(p, h))
 		case api.MountUnmounting:
 			out = append(out, withFailure(api.Problem{Code: api.ProblemFilesystemStillMounted,
 				What:  fmt.Sprintf("%s still has the disk of filesystem %s", h.Node, x.Name),
 				Cause: cmp.Or(h.Why, "the node is unmounting the filesystem"), Action: "wait for the unmount",
-				Command: "clusteradm fs host remove " + x.Name + " " + h.Node}, h))
+				Command: advice.Run("fs host remove %s %s", x.Name, h.Node)}, h))
 		}
 	}
 	return out

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -296,7 +297,7 @@ func (f *filesystems) grow(ctx context.Context, who api.Principal, req api.Named
 	case v == nil || r.Size == 0:
 		err = api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s is not ready, or has no volume", name)
 	case q.Size < v.Config.Size:
-		err = api.Errorf(api.CodeRefused, "clusteradm fs show "+name,
+		err = api.Errorf(api.CodeRefused, advice.Run("fs show %s", name),
 			"GFS2 cannot shrink: the volume of filesystem %s already has %s", name, status.Bytes(v.Config.Size))
 	case q.Size == v.Config.Size:
 		warning = r.sameSizeWarning(name, q.Size)
@@ -332,7 +333,8 @@ func (f *filesystems) changeHost(ctx context.Context, _ api.Principal, req api.N
 	case (q.Add == "") == (q.Remove == ""):
 		return api.ManagedFilesystem{}, api.Errorf(api.CodeUsage, "", "exactly one of the fields add and remove must be set")
 	case q.Remove != "" && c.members.Members[q.Remove] == nil:
-		return api.ManagedFilesystem{}, api.Errorf(api.CodeNotFound, "clusteradm fs show "+name, "node %.130q not found", q.Remove)
+		return api.ManagedFilesystem{}, api.Errorf(api.CodeNotFound, advice.Run("fs show %s", name), "node %.130q not found",
+			q.Remove)
 	case q.Remove != "":
 		return f.request(ctx, name, func(r *record) { r.removeHost(q.Remove) })
 	case c.volume(r) == nil:
@@ -359,8 +361,9 @@ func (f *filesystems) retire(ctx context.Context, _ api.Principal, req api.Named
 	q := req.Body
 	if r := all[req.Name]; r != nil && !q.KeepVolume {
 		if v := f.observe(nil).volume(r); v != nil && v.HeldSnapshot() != nil {
-			return api.ManagedFilesystem{}, api.Errorf(api.CodeRefused, "clusteradm snapshot release "+v.Name+" "+v.HeldSnapshot().Name,
-				"volume %s has a held snapshot, so it cannot be deleted with its filesystem", v.Name)
+			return api.ManagedFilesystem{},
+				api.Errorf(api.CodeRefused, advice.Run("snapshot release %s %s", v.Name, v.HeldSnapshot().Name),
+					"volume %s has a held snapshot, so it cannot be deleted with its filesystem", v.Name)
 		}
 	}
 	return f.request(ctx, req.Name, func(r *record) {
@@ -377,7 +380,7 @@ func (f *filesystems) remove(ctx context.Context, who api.Principal, req api.ByN
 		return api.Done{}, err
 	}
 	if !r.Removing || len(r.Leaving) > 0 {
-		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm fs remove "+name,
+		return api.Done{}, api.Errorf(api.CodeConflict, advice.Run("fs remove %s", name),
 			"filesystem %s must be retired and unmounted on all hosts before it is removed", name)
 	}
 	message := "filesystem " + name + " was removed"

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -107,7 +108,7 @@ func (f *filesystems) suspend(ctx context.Context, v *storage.Volume) error {
 		}
 		if f.Clock.Sleep(ctx, unmountPoll) != nil {
 			return errStillMounted(api.CodeTimeout, name, "the unmount has not finished on "+strings.Join(nodes, ", "),
-				"clusteradm fs show "+name)
+				advice.Run("fs show %s", name))
 		}
 	}
 }
@@ -118,14 +119,14 @@ func errStillMounted(code api.Code, name, why, next string) error {
 }
 
 // KeepUnmounted implements feature.ManagedFilesystems.
-func (f *filesystems) KeepUnmounted(ctx context.Context, v *storage.Volume) (advice string, err error) {
+func (f *filesystems) KeepUnmounted(ctx context.Context, v *storage.Volume) (next string, err error) {
 	name, r := f.rollbackRecord(v)
 	if r == nil || len(r.Hosts) == 0 {
 		return "", nil
 	}
 	_, err = f.request(ctx, name, (*record).removeAllHosts)
-	return "filesystem " + name + " stays unmounted: roll it back or check it with fsck-gfs, and then run clusteradm fs host add " +
-		name + " NODE for " + strings.Join(r.hostNames(), ", "), err
+	return "filesystem " + name + " stays unmounted: roll it back or check it with fsck-gfs, and then run " +
+		advice.Run("fs host add %s NODE", name) + " for " + strings.Join(r.hostNames(), ", "), err
 }
 
 // suspend tells the hosts to unmount the filesystem for a rollback of its volume v.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -53,7 +54,7 @@ func (r *record) refuseHosts(v *storage.Volume, all []*service.Service, nodes []
 		dirs := r.overlappingMounts(v, &s.Spec)
 		for _, node := range nodes {
 			if _, isHost := r.Hosts[node]; len(dirs) > 0 && !isHost && s.Domain.Allows(node) {
-				return api.Errorf(api.CodeConflict, "clusteradm service show "+s.Name,
+				return api.Errorf(api.CodeConflict, advice.Run("service show %s", s.Name),
 					"mount point %s overlaps with %s, which service %s mounts when it runs on %s", r.Mount, dirs[0], s.Name, node)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -77,8 +78,8 @@ func StopAdvice(view machines.View, table, node string) string {
 	for name, r := range all {
 		if _, isHost := r.Hosts[node]; isHost && r.Format.Table == table {
 			return fmt.Sprintf("reboot or shut down %[1]s normally, which unmounts the filesystem safely and mounts it again "+
-				"at the next boot; to stop only clusterd, first unmount %[2]s on %[1]s, and afterwards run "+
-				"clusteradm fs host add %[3]s %[1]s", node, r.Mount, name)
+				"at the next boot; to stop only clusterd, first unmount %[2]s on %[1]s, and afterwards run %[3]s",
+				node, r.Mount, advice.Run("fs host add %s %s", name, node))
 		}
 	}
 	return ""

@@ -2,6 +2,7 @@ package filesystems
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -27,7 +28,7 @@ var stepVerbs = map[api.FilesystemState]string{api.FilesystemCreating: "create",
 func tasksOf(x *api.ManagedFilesystem, stale bool) (out []api.Task) {
 	step := func(verb string) api.Task {
 		return api.Task{ID: "filesystem/" + x.Name + "/" + verb, Kind: api.TaskFilesystem, State: api.TaskRunning,
-			Object: "filesystem", Name: x.Name, What: verb + " filesystem " + x.Name, Command: "clusteradm fs show " + x.Name}
+			Object: "filesystem", Name: x.Name, What: verb + " filesystem " + x.Name, Command: advice.Run("fs show %s", x.Name)}
 	}
 	if verb := stepVerbs[x.State]; verb != "" {
 		t := step(verb)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -62,7 +63,7 @@ func validateCreate(q *api.FilesystemCreate) error {
 // normalizes the mount point and the list of hosts.
 func validateMount(q *api.FilesystemCreate, verb string) error {
 	invalid := func(format string, a ...any) error {
-		return api.Errorf(api.CodeUsage, "clusteradm fs "+verb+" --help", format, a...)
+		return api.Errorf(api.CodeUsage, advice.Run("fs %s --help", verb), format, a...)
 	}
 	typed := q.Mount
 	q.Mount, q.Hosts = path.Clean(typed), slices.Compact(slices.Sorted(slices.Values(q.Hosts)))
@@ -221,7 +222,7 @@ func (r *record) checkRepeated(q *api.FilesystemCreate) error {
 	case r.Removing:
 		return errRemoving(q.Name)
 	case len(r.differences(q)) > 0:
-		return api.Errorf(api.CodeExists, "clusteradm fs show "+q.Name, "filesystem %s already exists with different "+
+		return api.Errorf(api.CodeExists, advice.Run("fs show %s", q.Name), "filesystem %s already exists with different "+
 			"parameters: %s", q.Name, strings.Join(r.differences(q), "; ")).WithReason(api.ReasonMismatch)
 	}
 	return nil

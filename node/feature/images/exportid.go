@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -50,7 +51,7 @@ func (id exportID) find(s *storage.State) (*storage.Volume, error) {
 }
 
 func checkUsable(v *storage.Volume, s *storage.Snapshot) error {
-	list := "clusteradm snapshot list " + v.Name
+	list := advice.Run("snapshot list %s", v.Name)
 	switch {
 	case s.Usable():
 		return nil

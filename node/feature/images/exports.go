@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
@@ -65,7 +66,8 @@ func usableSnapshot(v *storage.Volume, name string) (uint64, error) {
 			return s.ID, checkUsable(v, s)
 		}
 	}
-	return 0, api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name, "snapshot %q of volume %s not found", name, v.Name)
+	return 0, api.Errorf(api.CodeNotFound, advice.Run("snapshot list %s", v.Name), "snapshot %q of volume %s not found",
+		name, v.Name)
 }
 
 func (m *images) report(id exportID, done int64) error {
@@ -130,7 +132,7 @@ func (m *images) exportTasks(p status.View) (out []api.Task) {
 		s := v.Snapshot(id.snapshot)
 		t := api.Task{ID: fmt.Sprintf("export/%s/%x", v.Name, id.nonce), Kind: api.TaskExport, State: api.TaskRunning,
 			Object: "volume", Name: v.Name, What: "export snapshot " + v.Name + "@" + s.Name,
-			Command: "clusteradm snapshot show " + v.Name + " " + s.Name}
+			Command: advice.Run("snapshot show %s %s", v.Name, s.Name)}
 		if report.done > 0 {
 			t.Done, t.Size = report.done, s.Size
 		}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
@@ -81,7 +82,7 @@ func (m *images) abortImport(ctx context.Context, _ api.Principal, req api.ByID)
 		select {
 		case <-next:
 		case <-ctx.Done():
-			return api.Done{}, api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+			return api.Done{}, api.Errorf(api.CodeTimeout, advice.Run("volume show %s", v.Name),
 				"volume %s is erased when its primary %s confirms that all I/O has stopped", v.Name, v.Config.Primary)
 		}
 	}
@@ -95,7 +96,7 @@ func importTasks(p status.View) (out []api.Task) {
 		t := api.Task{ID: "import/" + v.Name, Kind: api.TaskImport, State: api.TaskRunning, Object: "volume", Name: v.Name,
 			Node: v.Config.Primary, What: "import " + cmp.Or(v.Loading.Source, "an image") + " into volume " + v.Name,
 			Why: volumes.LoadObstacle(v.Loading, p.Now), Done: v.Loading.Position, Size: v.Config.Size, Began: v.Loading.Began,
-			Command: "clusteradm volume show " + v.Name, Stop: "clusteradm volume delete " + v.Name}
+			Command: advice.Run("volume show %s", v.Name), Stop: advice.Run("volume delete %s", v.Name)}
 		if p.Stale {
 			t.State = api.TaskUnknown
 		} else if t.Why != "" {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -130,7 +131,7 @@ func workerError(operation, volume string, err error) error {
 	case snapdata.Transient(err):
 		code = api.CodeUnreachable
 	case errors.Is(err, snapdata.ErrNotFound):
-		code, next = api.CodeNotFound, "clusteradm snapshot list "+volume
+		code, next = api.CodeNotFound, advice.Run("snapshot list %s", volume)
 	case errors.Is(err, snapdata.ErrNotLoading):
 		code = api.CodeRefused
 	case errors.Is(err, block.ErrNoSpace):

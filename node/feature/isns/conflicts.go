@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/isns"
 )
 
@@ -59,7 +60,7 @@ func conflictProblems(db *isns.DB) (out []api.Problem) {
 			Cause: "the client registered " + strings.Join(parts, ", ") +
 				" before the cluster used it; hosts receive only the cluster's entries",
 			Action:  "correct the configuration of that client, and remove its registration",
-			Command: "clusteradm isns remove " + argument})
+			Command: advice.Run("isns remove %s", argument)})
 	}
 	if more := len(all) - len(out); more > 0 {
 		out[len(out)-1].Action += fmt.Sprintf("; %d more clients have such conflicts", more)

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -73,7 +74,7 @@ func (jo *Joins) refuseClone(rec *members.Record, boot string, newcomer bootActi
 	if !rec.Active() && rec.Status != members.Evicted || known == "" && !isClone {
 		return nil
 	}
-	next := "power off the unresponsive machine, then run clusteradm fence_manual " + rec.Name
+	next := "power off the unresponsive machine, then run " + advice.Run("fence_manual %s", rec.Name)
 	if isClone || known == boot {
 		return api.Errorf(api.CodeExists, next,
 			"two machines were running as node %s, and the original at %s no longer responds; this machine is the clone, "+

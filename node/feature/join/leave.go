@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -190,17 +191,17 @@ func checkLeave(ms *members.State, st *storage.State, drained map[string]time.Ti
 	}
 
 	if len(only) > 0 && only[0].Reaches() {
-		return api.Errorf(api.CodeRefused, "clusteradm volume handover "+only[0].Name,
+		return api.Errorf(api.CodeRefused, advice.Run("volume handover %s", only[0].Name),
 			"%s cannot leave while it serves volume %s", node, only[0].Name)
 	}
 	if len(only) > 0 {
-		next := "clusteradm volume replica replace " + only[0].Name + " " + node
+		next := advice.Run("volume replica replace %s %s", only[0].Name, node)
 		switch {
 		case only[0].Store != "":
 			next = "copy the data of " + only[0].Name + " to another volume and delete it; its backing store cannot move"
 		case spare(only[0]):
 		case len(only[0].Config.Members()) > 1:
-			next = "clusteradm volume status " + only[0].Name + ", and wait until another replica is in sync"
+			next = advice.Run("volume status %s", only[0].Name) + ", and wait until another replica is in sync"
 		default:
 			next = "clusteradm token create, and join a node that can hold the replicas"
 		}
@@ -219,11 +220,11 @@ func checkLeave(ms *members.State, st *storage.State, drained map[string]time.Ti
 		}
 	}
 	if len(shared) > 0 && !force {
-		next := "clusteradm volume replica replace " + shared[0].Name + " " + node
+		next := advice.Run("volume replica replace %s %s", shared[0].Name, node)
 		if len(shared[0].Replacing) > 0 {
-			next = "clusteradm volume status " + shared[0].Name + ", and wait until the new replica is in sync"
+			next = advice.Run("volume status %s", shared[0].Name) + ", and wait until the new replica is in sync"
 		} else if !spare(shared[0]) {
-			next = "clusteradm volume replica remove " + shared[0].Name + " " + node
+			next = advice.Run("volume replica remove %s %s", shared[0].Name, node)
 		}
 		return api.Errorf(api.CodeRefused, next,
 			"%s has replicas of %s, and leaving would reduce their redundancy: move or remove the replicas, "+

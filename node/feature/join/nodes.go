@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -95,7 +96,7 @@ func checkRemoval(p *status.View, node string) error {
 	for i := range volumes {
 		names = append(names, volumes[i].Name)
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm node replace "+node,
+	return api.Errorf(api.CodeRefused, advice.Run("node replace %s", node),
 		"%s still has a replica of these volumes: %s. If %s is permanently lost, replace it, which removes all its replicas. "+
 			"If no machine will take its place, repeat this command afterward", node, strings.Join(names, ", "), node)
 }
@@ -112,8 +113,8 @@ func refuseLastDeletedReplica(st *storage.State, node string) error {
 		names = append(names, last[i].Name)
 	}
 	id := last[0].Config.UUID
-	return api.Errorf(api.CodeRefused, "clusteradm volume delete --now "+id,
+	return api.Errorf(api.CodeRefused, advice.Run("volume delete --now %s", id),
 		"%s has the only in-sync replica of these deleted volumes, which could then no longer be undeleted: %s. "+
-			"To keep %s, run clusteradm volume undelete %s and move it. Otherwise erase it, and repeat this command",
-		node, strings.Join(names, ", "), names[0], id)
+			"To keep %s, run %s and move it. Otherwise erase it, and repeat this command",
+		node, strings.Join(names, ", "), names[0], advice.Run("volume undelete %s", id))
 }

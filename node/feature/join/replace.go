@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -59,7 +60,8 @@ func (jo *Joins) replacement(ctx context.Context, node string, q api.NodeReplace
 	r := placement.NodeReplacement{View: &p, Node: node, GiveUp: q.GiveUp, Uses: jo.Uses}
 	switch {
 	case p.Stale:
-		return r, api.Errorf(api.CodeNoQuorum, "clusteradm node replace "+node, "replace node %s: the leader has lost its quorum", node)
+		return r, api.Errorf(api.CodeNoQuorum, advice.Run("node replace %s", node),
+			"replace node %s: the leader has lost its quorum", node)
 	case p.Members.Members[node] == nil && p.Members.Removed[node] == nil:
 		return r, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", node)
 	}
@@ -87,7 +89,7 @@ func (jo *Joins) planReplacement(ctx context.Context, node string, q api.NodeRep
 	case attempts > 0:
 		err = api.Errorf(api.CodeRefused, "clusteradm fence list", "replace node %s: a fence attempt against it is still running", node)
 	case services != "":
-		err = api.Errorf(api.CodeRefused, "clusteradm fence_manual "+node,
+		err = api.Errorf(api.CodeRefused, advice.Run("fence_manual %s", node),
 			"replace node %s: %s; power the node off and confirm that, and then repeat this command", node, services)
 	case !slices.ContainsFunc(steps, func(d placement.Detachment) bool { return d.Delete }):
 		// The writes may be pending on a volume that is about to be deleted, so removeLostNode checks again.
@@ -124,7 +126,7 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 	// The new machine has an empty Raft log, so it must not take over the old machine's vote.
 	if _, listed := jo.Raft.Configuration().Find(node); listed {
 		if err := jo.Votes.Change(ctx, raftlog.Change{Op: raftlog.OpRemove, ID: node}); err != nil {
-			return out, api.Errorf(api.CodeTimeout, "clusteradm node replace "+node, "remove the vote of %s: %v", node, err)
+			return out, api.Errorf(api.CodeTimeout, advice.Run("node replace %s", node), "remove the vote of %s: %v", node, err)
 		}
 	}
 	if !member {
@@ -154,7 +156,7 @@ func (jo *Joins) detachVolumes(ctx context.Context, node string, q api.NodeRepla
 		}
 		if err := jo.volumes.DetachFromLostNode(ctx, d, node); err != nil {
 			e := httpapi.Error(err)
-			return nil, api.Errorf(e.Code, "clusteradm node replace "+node, "replace node %s: %s", node, e.Message)
+			return nil, api.Errorf(e.Code, advice.Run("node replace %s", node), "replace node %s: %s", node, e.Message)
 		}
 		done = append(done, d)
 	}
@@ -183,7 +185,7 @@ func describeReplacement(rec members.Record, steps []placement.Detachment, hadMe
 	}
 	if hadMethods {
 		note("the node's fence methods were deleted, because they refer to the old machine; " +
-			"after the join, run clusteradm fence method set " + rec.Name)
+			"after the join, run " + advice.Run("fence method set %s", rec.Name))
 	}
 	if format < policy.FormatWithReplacements {
 		note("the cluster format is too old to record the replacement; after the join, set the node's labels again, " +

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -55,7 +56,7 @@ func (jo *Joins) createToken(ctx context.Context, q api.TokenCreate) (api.Token,
 	}
 	addr := jo.member.Advertised().API
 	return api.Token{ID: t.ID, Secret: t.Text(), Expires: c.Expires, Uses: q.Uses, Roles: api.WordsOf(roles.Names()...),
-		Join: "clusteradm join " + t.Text() + "@" + addr}, nil
+		Join: advice.Run("join %s@%s", t.Text(), addr)}, nil
 }
 
 func (jo *Joins) tokenRevoke(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {

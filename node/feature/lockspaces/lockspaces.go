@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	dlm "github.com/blockhouse-san/blockhouse/dlm/control"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -59,8 +60,8 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 		if node != "" {
 			return 0, api.Errorf(api.CodeTimeout, "",
 				"node %s is lost and may still be writing to the disks of lockspace %s: reset the node, "+
-					"then confirm that with clusteradm fence_manual %s",
-				node, b.Space, node)
+					"then confirm that with %s",
+				node, b.Space, advice.Run("fence_manual %s", node))
 		}
 		if node = lo.Lead.UnreachableMember(from, b.Space); node != "" {
 			return 0, api.Errorf(api.CodeTimeout, "clusteradm status",
@@ -145,7 +146,7 @@ func (lo *lockspaces) list(p status.View) []api.Lockspace {
 		own, _ := lockspace.OwnName(x.Name)
 		for _, g := range p.Locks.Spaces[x.Name].Gone {
 			if g.Node == node && leader.MayWrite(p.Storage, own, &g) {
-				x.Waits, x.Next = []string{"a reset of " + node}, "clusteradm fence_manual "+node
+				x.Waits, x.Next = []string{"a reset of " + node}, advice.Run("fence_manual %s", node)
 			}
 		}
 	}

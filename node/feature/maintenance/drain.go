@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -39,7 +40,7 @@ func (m *maintenance) setDrain(ctx context.Context, _ api.Principal, req api.Nam
 			text = "node " + node + " is not drained"
 		}
 		if p.Standby[node] {
-			text += "; it remains in standby until you run clusteradm node standby --off " + node
+			text += "; it remains in standby until you run " + advice.Run("node standby --off %s", node)
 		}
 	}
 	if err != nil {

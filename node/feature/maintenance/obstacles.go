@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -58,7 +59,7 @@ func quorumObstacles(p *status.View, nodes []api.Node, node string) (out []api.O
 			missing += "; " + n.Name + " is not available"
 			b.Temporary = b.Temporary || n.State == api.NodeSuspect
 		case n.Drained:
-			missing, b.Next = missing+"; "+n.Name+" is drained too", "clusteradm node undrain "+n.Name
+			missing, b.Next = missing+"; "+n.Name+" is drained too", advice.Run("node undrain %s", n.Name)
 		case p.Stopping[n.Name]:
 			missing, b.Temporary = missing+"; "+n.Name+" is stopping", true
 		default:
@@ -85,7 +86,7 @@ func volumeObstacles(t *topology, node string) (out []api.Obstacle) {
 			out = append(out, *b)
 			continue
 		}
-		moving := api.Obstacle{Kind: api.ObstaclePrimary, Name: v.Name, Next: "clusteradm volume status " + v.Name,
+		moving := api.Obstacle{Kind: api.ObstaclePrimary, Name: v.Name, Next: advice.Run("volume status %s", v.Name),
 			Temporary: true}
 		switch c := &v.Config; {
 		case c.Primary == node:

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -84,7 +85,7 @@ func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obst
 	}); len(ready) > 0 {
 		return ready, api.Obstacle{}
 	}
-	b := api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Next: "clusteradm volume status " + v.Name,
+	b := api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Next: advice.Run("volume status %s", v.Name),
 		Why: node + " has the last in-sync replica of volume " + v.Name}
 	others := slices.DeleteFunc(slices.Clone(v.Config.Members()), func(n string) bool { return n == node })
 	switch {
@@ -93,7 +94,7 @@ func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obst
 	case len(others) == 0:
 		b.Why = node + " has the only replica of volume " + v.Name
 		if v.Store == "" {
-			b.Next = "clusteradm volume replica add " + v.Name
+			b.Next = advice.Run("volume replica add %s", v.Name)
 		}
 	case len(peers) > 0:
 		b.Why = node + " has the last available replica of volume " + v.Name
@@ -103,7 +104,7 @@ func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obst
 		case !t.active(n):
 			b.Why += "; " + n + " is down"
 		case t.drained(n):
-			b.Why, b.Next = b.Why+"; "+n+" is drained", "clusteradm node undrain "+n
+			b.Why, b.Next = b.Why+"; "+n+" is drained", advice.Run("node undrain %s", n)
 		case t.Stopping[n]:
 			b.Why, b.Temporary = b.Why+"; "+n+" is stopping", true
 		default:
@@ -152,7 +153,7 @@ func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstac
 	if x := best.LeftBehind(v); x != nil {
 		return nil, api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Temporary: x.Shown(best.Node),
 			Why:  cannot + "volume " + x.Name + " is behind the same floating address and has no in-sync replica on " + best.Node,
-			Next: "clusteradm volume status " + x.Name}
+			Next: advice.Run("volume status %s", x.Name)}
 	}
 	hosts := strings.Join(best.Stranded, ", ")
 	b = api.Obstacle{Kind: api.ObstacleLastPath, Name: v.Name, Why: cannot + hosts + " would have no path to it",
@@ -161,7 +162,7 @@ func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstac
 	case best.NoLink:
 		b.Next = "connect " + best.Node + " to the network of the floating address"
 	case v.Disk != nil:
-		b.Next = "clusteradm disk attach " + v.Name + ", on the host " + hosts
+		b.Next = advice.Run("disk attach %s", v.Name) + ", on the host " + hosts
 	}
 	return nil, b
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -68,7 +69,7 @@ func unsettled(p *status.View) []api.Obstacle {
 	}
 	t := newTopology(p)
 	for _, v := range t.volumes {
-		b := api.Obstacle{Kind: api.ObstacleResync, Name: v.Name, Next: "clusteradm volume status " + v.Name, Temporary: true}
+		b := api.Obstacle{Kind: api.ObstacleResync, Name: v.Name, Next: advice.Run("volume status %s", v.Name), Temporary: true}
 		if !t.served(v) {
 			b.Kind, b.Why = api.ObstaclePrimary, v.Config.Primary+" is not serving volume "+v.Name
 			out = append(out, b)
@@ -253,7 +254,7 @@ func (m *maintenance) handOver(ctx context.Context, t *topology, moves []*storag
 	}
 	for waiting := slices.Clone(moves); len(waiting) > 0; {
 		if m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
-			return api.Errorf(api.CodeTimeout, "clusteradm volume status "+waiting[0].Name,
+			return api.Errorf(api.CodeTimeout, advice.Run("volume status %s", waiting[0].Name),
 				"no other node took over volume %s in time, so no worker was restarted", waiting[0].Name)
 		}
 		p := m.View(ctx)

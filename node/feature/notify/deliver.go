@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -250,7 +251,7 @@ func (n *notifier) problems(status.View) (out []api.Problem) {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemReceiverDeliveryFailed,
 				Kind: "receiver", Name: r.Name, What: "notifications do not reach receiver " + r.Name, Cause: d.Error,
 				Action:  "repair the receiver or correct its settings, and then test it; queued notifications are retried automatically",
-				Command: "clusteradm notify test " + r.Name})
+				Command: advice.Run("notify test %s", r.Name)})
 		}
 	}
 	return out

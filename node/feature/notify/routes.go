@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -123,7 +124,7 @@ func (n *notifier) test(ctx context.Context, _ api.Principal, req api.ByName) (a
 // for the client. The code must not be api.CodeUnreachable, for which a client with several
 // addresses would repeat the request on another node.
 func testFailure(name, node string, refused refusals, err error) (cause string, failure error) {
-	next := "clusteradm notify show " + name
+	next := advice.Run("notify show %s", name)
 	switch {
 	case err != nil:
 		return err.Error(), api.Errorf(api.CodeRefused, next, "send a test notification from %s to receiver %s: %v", node, name, err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
@@ -28,6 +29,9 @@ func tasksOf(p status.View, volumes []api.Volume, features []feature.Feature) (o
 			t.State, t.Why, t.Done, t.Size = api.TaskUnknown, "the progress is unknown because the cluster has no quorum", 0, 0
 		}
 	}
+	for i := range out {
+		out[i].CommandAction, out[i].StopAction = api.ActionOf(out[i].Command), api.ActionOf(out[i].Stop)
+	}
 	rank := func(s api.TaskState) int {
 		switch {
 		case s == api.TaskRunning:
@@ -46,7 +50,7 @@ func tasksOf(p status.View, volumes []api.Volume, features []feature.Feature) (o
 func volumeTasks(p *status.View, v *api.Volume) (out []api.Task) {
 	add := func(kind api.TaskKind, t api.Task) {
 		t.ID, t.Kind, t.Object, t.Name = string(kind)+"/"+v.Name, kind, "volume", v.Name
-		t.Command = cmp.Or(t.Command, "clusteradm volume status "+v.Name)
+		t.Command = cmp.Or(t.Command, advice.Run("volume status %s", v.Name))
 		if kind == api.TaskResync {
 			t.ID += "/" + t.Node
 		}
@@ -69,7 +73,7 @@ func volumeTasks(p *status.View, v *api.Volume) (out []api.Task) {
 	}
 	if v.Checksums != nil && v.Checksums.Scrub != nil {
 		t := passTask(v, v.Checksums.Scrub, "scrub")
-		t.What, t.Command = "verify the checksums of volume "+v.Name, "clusteradm volume show "+v.Name
+		t.What, t.Command = "verify the checksums of volume "+v.Name, advice.Run("volume show %s", v.Name)
 		if n := v.Checksums.Scrub.Damaged; n > 0 && t.Why == "" {
 			t.Why = fmt.Sprintf("%d blocks of 4 KiB had a checksum mismatch", n)
 		}
@@ -124,7 +128,7 @@ func passTask(v *api.Volume, s *api.Scrub, verb string) api.Task {
 	if t.State != api.TaskRunning {
 		return t
 	}
-	t.Stop = "clusteradm volume " + verb + " " + v.Name + " --stop"
+	t.Stop = advice.Run("volume %s %s --stop", verb, v.Name)
 	// The start is a time on the primary's clock, so the estimate ignores the first seconds.
 	if elapsed := time.Since(s.Began); elapsed > 5*time.Second && s.Done > 0 {
 		t.Rate = int64(float64(s.Done) / elapsed.Seconds())

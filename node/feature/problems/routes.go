@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
@@ -71,7 +72,7 @@ func checkAck(q *api.ProblemAck) error {
 // is the command, and state describes the candidates, for example "acknowledged".
 func selectRefs(candidates []Ref, q api.ProblemSelector, verb, state string) ([]Ref, error) {
 	if q.Code == "" || q.All && q.Name != "" {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm problem "+verb+" --help",
+		return nil, api.Errorf(api.CodeUsage, advice.Run("problem %s --help", verb),
 			"problem %s: give a code, and either the name of one object or --all", verb)
 	}
 	var out []Ref
@@ -91,7 +92,7 @@ func selectRefs(candidates []Ref, q api.ProblemSelector, verb, state string) ([]
 	case len(names) == 0:
 		return nil, api.Errorf(api.CodeNotFound, listHint, "problem %s: no %s problem has the code %q", verb, state, q.Code)
 	case names[0] == "":
-		return nil, api.Errorf(api.CodeUsage, fmt.Sprintf("clusteradm problem %s %s", verb, q.Code),
+		return nil, api.Errorf(api.CodeUsage, advice.Run("problem %s %s", verb, q.Code),
 			"problem %s: the problem %s has no object name", verb, q.Code)
 	case len(names) > 5:
 		names = append(names[:5], fmt.Sprintf("and %d more", len(names)-5))

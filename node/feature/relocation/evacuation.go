@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -49,7 +50,7 @@ func (r *relocator) startEvacuation(ctx context.Context, _ api.Principal, req ap
 	if unfinished(plan.Moves) > 0 && !slices.ContainsFunc(plan.Moves, func(m api.Move) bool {
 		return m.State == api.MovePending || m.State == api.MoveRunning || m.Kind == api.MovePrimary
 	}) {
-		return api.Relocation{}, api.Errorf(api.CodeRefused, "clusteradm node evacuate "+node+" --dry-run",
+		return api.Relocation{}, api.Errorf(api.CodeRefused, advice.Run("node evacuate %s --dry-run", node),
 			"evacuate node %s: none of its replicas can move; volume %s: %s", node, plan.Moves[0].Volume, plan.Moves[0].Reason)
 	}
 	if err := leader.ApproveMoves(ctx, r.Host, plan.Moves...); err != nil {

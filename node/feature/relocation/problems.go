@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
@@ -18,15 +19,15 @@ func (r *relocator) problems(p status.View) []api.Problem {
 	if err != nil || p.Stale || p.Format < setting.Format {
 		return nil // the leader task logs the error
 	}
-	out := advice(&p, s)
+	out := adviceOf(&p, s)
 	if s.rebuilds() && slices.ContainsFunc(slices.Collect(maps.Values(p.Storage.Volumes)), missesReplica) {
 		out = append(out, r.blockedRebuilds(placement.NewCluster(&p), s.healing)...)
 	}
 	return out
 }
 
-// advice returns the advice about placement. None of it affects the health of the cluster.
-func advice(p *status.View, s settings) (out []api.Problem) {
+// adviceOf returns the advice about placement. None of it affects the health of the cluster.
+func adviceOf(p *status.View, s settings) (out []api.Problem) {
 	add := func(code api.ProblemCode, name string, x api.Problem) {
 		x.Severity, x.Code, x.Name = api.HealthOK, code, name
 		x.Kind, _, _ = strings.Cut(string(code), ".")
@@ -71,7 +72,7 @@ func advice(p *status.View, s settings) (out []api.Problem) {
 				What:    fmt.Sprintf("node %s is being evacuated; replicas left: %d", node, len(moves)),
 				Cause:   "an operator has evacuated the node",
 				Action:  nextStep(moves),
-				Command: "clusteradm node evacuate " + node + " --dry-run"})
+				Command: advice.Run("node evacuate %s --dry-run", node)})
 		}
 	}
 	if rebalancing {

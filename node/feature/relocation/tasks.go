@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -14,14 +15,14 @@ func (r *relocator) tasks(p status.View) (out []api.Task) {
 	for node, e := range s.evacuations {
 		t := api.Task{ID: "evacuation/" + node, Kind: api.TaskEvacuation, State: api.TaskRunning, Object: "node", Name: node,
 			What: "move all replicas off node " + node, Began: e.Drain,
-			Command: "clusteradm node evacuate " + node + " --dry-run"}
+			Command: advice.Run("node evacuate %s --dry-run", node)}
 		if !p.Stale {
 			setProgress(&t, placement.NewCluster(&p).Evacuate(node))
 			moved := max(e.Size-t.Size, 0)
 			t.Done, t.Size = t.Done+moved, t.Size+moved
 		}
 		if !t.State.Finished() {
-			t.Stop = "clusteradm node undrain " + node
+			t.Stop = advice.Run("node undrain %s", node)
 		}
 		out = append(out, t)
 	}

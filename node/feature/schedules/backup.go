@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -67,7 +68,7 @@ func (j *backupJob) refuseRemoval(repository string) error {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		var p api.BackupSchedule
 		if rec := all[name]; rec.Job == api.JobBackup && json.Unmarshal(rec.Params, &p) == nil && p.Repository == repository {
-			return api.Errorf(api.CodeConflict, "clusteradm schedule remove "+name,
+			return api.Errorf(api.CodeConflict, advice.Run("schedule remove %s", name),
 				"backup repository %s is in use by schedule %s", repository, name)
 		}
 	}

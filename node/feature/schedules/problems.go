@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -32,13 +33,13 @@ func (s *scheduler) problems(p status.View) (out []api.Problem) {
 		rec := all[name]
 		add := func(code api.ProblemCode, what, cause, action, verb string) {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: code, Kind: "schedule", Name: name,
-				What: what, Cause: cause, Action: action, Command: "clusteradm schedule " + verb + " " + name})
+				What: what, Cause: cause, Action: action, Command: advice.Run("schedule %s %s", verb, name)})
 		}
 		if f := rec.Failure; f != nil {
 			item := f.Items[0]
 			cause, action := item.Name+": "+item.Detail, "fix the cause"
 			if f.Failed > 1 {
-				cause += fmt.Sprintf(" (and %d more; see clusteradm schedule show %s)", f.Failed-1, name)
+				cause += fmt.Sprintf(" (and %d more; see %s)", f.Failed-1, advice.Run("schedule show %s", name))
 			}
 			if item.Next != "" {
 				action += " (" + item.Next + ")"

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
@@ -118,7 +119,7 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 		case old.Job == rec.Job && old.When == rec.When && old.TimeZone == rec.TimeZone && bytes.Equal(old.Params, rec.Params):
 			return nil
 		default:
-			return api.Errorf(api.CodeExists, "clusteradm schedule remove "+q.Name+", then repeat the command",
+			return api.Errorf(api.CodeExists, advice.Run("schedule remove %s", q.Name)+", then repeat the command",
 				"schedule %s already exists with other settings", q.Name).WithReason(api.ReasonMismatch)
 		}
 		if len(*all) >= maxSchedules {

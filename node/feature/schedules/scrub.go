@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
@@ -233,7 +234,7 @@ func (w *scrubWorker) scrub(ctx context.Context) (api.RunItem, error) {
 		result := func(state api.RunState, detail string) (api.RunItem, error) {
 			item := api.RunItem{Name: cmp.Or(v.Name, w.slot.UUID), State: state, Detail: detail}
 			if state == api.RunFailed || state == api.RunDamaged {
-				item.Next = "clusteradm volume status " + v.Name
+				item.Next = advice.Run("volume status %s", v.Name)
 			}
 			return item, nil
 		}

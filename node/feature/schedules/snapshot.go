@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -94,7 +95,7 @@ func deletedItem(schedule, id string, named bool) api.RunItem {
 	if !named {
 		return api.RunItem{Name: id, State: api.RunSkipped, Detail: "the volume was deleted"}
 	}
-	return api.RunItem{Name: id, State: api.RunFailed, Next: "clusteradm schedule show " + schedule,
+	return api.RunItem{Name: id, State: api.RunFailed, Next: advice.Run("schedule show %s", schedule),
 		Detail: "the volume was deleted; undelete it, or remove the schedule and add it again with the current volumes"}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -212,7 +213,7 @@ func (s *services) checkFormat(c *service.Define) error {
 				"--secret-file and --no-probe need cluster format %d",
 			c.Spec.Name, service.FormatWithEdits)
 	case c.Live:
-		return api.Errorf(api.CodeRefused, "clusteradm service stop "+c.Spec.Name+"; or "+upgrade,
+		return api.Errorf(api.CodeRefused, advice.Run("service stop %s", c.Spec.Name)+"; or "+upgrade,
 			"service %s is running, and editing a running service requires cluster format %d", c.Spec.Name,
 			service.FormatWithEdits)
 	}

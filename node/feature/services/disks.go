@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -22,7 +23,7 @@ func (s *services) checkVolumes(spec *service.Spec) (err error) {
 		have := v.Storage.Shared()
 		for _, name := range spec.Volumes() {
 			if have.VolumeByName(name) == nil && have.Volumes[name] == nil {
-				err = api.Errorf(api.CodeNotFound, "clusteradm volume list; or clusteradm volume create "+name+" --size SIZE",
+				err = api.Errorf(api.CodeNotFound, "clusteradm volume list; or "+advice.Run("volume create %s --size SIZE", name),
 					"service %s: volume %q not found", spec.Name, name)
 				return
 			}
@@ -46,7 +47,7 @@ func (s *services) checkVolumesAreFree(spec *service.Spec, old *service.Service)
 		}
 		for _, h := range v.Disk.Hosts {
 			if node, _ := s.Record(h.Name); !h.Member || node.Active() {
-				return api.Errorf(api.CodeRefused, "clusteradm disk detach "+v.Name+", on "+h.Name,
+				return api.Errorf(api.CodeRefused, advice.Run("disk detach %s", v.Name)+", on "+h.Name,
 					"service %s: volume %s is attached to %s", spec.Name, v.Name, h.Name)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -109,7 +110,7 @@ func (s *services) release(ctx context.Context, _ api.Principal, req api.Named[a
 		return api.Service{}, api.Errorf(api.CodeUsage, "",
 			"release service: operator is missing; the cluster records who gave the confirmation")
 	case q.Confirm != x.Owner.Node:
-		return api.Service{}, api.Errorf(api.CodeRefused, "clusteradm service release "+name+" --confirm "+x.Owner.Node,
+		return api.Service{}, api.Errorf(api.CodeRefused, advice.Run("service release %s --confirm %s", name, x.Owner.Node),
 			"node %s last ran service %s: make sure that no part of the service still runs there, "+
 				"then confirm with the name of that node", x.Owner.Node, name)
 	}

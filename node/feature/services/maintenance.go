@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/service/plan"
@@ -24,11 +25,11 @@ func obstaclesOn(c plan.Cluster, node string) (out []api.Obstacle) {
 	waits := plan.Next(c).Waits
 	for _, x := range c.Services.List() {
 		o, w := x.Owner, waits[x.Name]
-		b := api.Obstacle{Kind: api.ObstacleService, Name: x.Name, Next: "clusteradm service show " + x.Name}
+		b := api.Obstacle{Kind: api.ObstacleService, Name: x.Name, Next: advice.Run("service show %s", x.Name)}
 		stays := "service " + x.Name + " cannot leave " + node + ": "
 		switch here := o != nil && o.Node == node; {
 		case here && x.Frozen && o.Stop == "":
-			b.Why, b.Next = stays+"it is frozen", "clusteradm service freeze --off "+x.Name
+			b.Why, b.Next = stays+"it is frozen", advice.Run("service freeze --off %s", x.Name)
 		case here && c.Locked && o.Stop == "" && !x.Disabled:
 			b.Why, b.Next = stays+"services are locked", "clusteradm service unlock"
 		case here && w.For != "" && w.For != plan.ForNothing && w.For != plan.ForOther:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/plan"
@@ -81,7 +82,7 @@ func (t *outages) problems(now env.Boot, c plan.Cluster) (out []api.Problem) {
 		p := api.Problem{Severity: api.HealthDegraded, Code: api.ProblemServiceStarting, Kind: "service", Name: name,
 			What: "service " + name + " is not available yet", Cause: w.Why,
 			Action:  "wait until the service has started; if it does not, check the clusterd log on its node",
-			Command: "clusteradm service show " + name}
+			Command: advice.Run("service show %s", name)}
 		if o.failed {
 			p.Severity = api.HealthFaulted
 		}

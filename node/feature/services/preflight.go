@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -161,7 +162,7 @@ func firstPreflightError(name string, reports map[string]preflightReport) error 
 	for _, other := range slices.Sorted(maps.Keys(disks)) {
 		for _, own := range disks[name] {
 			if other != name && slices.ContainsFunc(disks[other], own.Conflicts) {
-				return api.Errorf(api.CodeRefused, "clusteradm service edit "+other+" --help",
+				return api.Errorf(api.CodeRefused, advice.Run("service edit %s --help", other),
 					"service %s: service %s already uses the disk %s, and a second mount would corrupt it", name, other,
 					own.Device)
 			}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
@@ -26,7 +27,7 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 			out = append(out, api.Problem{Severity: api.HealthFaulted,
 				Code: api.ProblemServiceFailed, Kind: "service", Name: n,
 				What: "service " + n + " has failed on " + o.Node, Cause: w.Why,
-				Action: "wait until the cluster has recovered the service", Command: "clusteradm service show " + n})
+				Action: "wait until the cluster has recovered the service", Command: advice.Run("service show %s", n)})
 		}
 		if !waits || w.For == plan.ForNothing || w.For == plan.ForStart && !disabledByPolicy(x) {
 			continue
@@ -39,7 +40,7 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 		}
 		if o := x.Owner; o != nil && o.Fenced && w.For == plan.ForFence {
 			p.Action = "wait until the lease has expired, and the service then fails over automatically; to skip the wait, " +
-				"make sure that " + o.Node + " is off and confirm that with clusteradm fence_manual " + o.Node
+				"make sure that " + o.Node + " is off and confirm that with " + advice.Run("fence_manual %s", o.Node)
 		}
 		out = append(out, p)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -111,7 +112,8 @@ func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err er
 	x, node := s.state().Services[name], s.Self().Node
 	switch {
 	case x == nil || !runsSteadily(x) || x.Owner.Node != node:
-		return plan, api.Errorf(api.CodeConflict, "clusteradm service show "+name, "service %s is not running on %s", name, node)
+		return plan, api.Errorf(api.CodeConflict, advice.Run("service show %s", name), "service %s is not running on %s",
+			name, node)
 	case slices.Contains(s.Workers.Old(), string(ipc.Services)): // its health checks would not pause
 		return plan, api.Errorf(api.CodeRefused, "clusteradm upgrade restart-workers",
 			"cannot take a snapshot of service %s: the services worker on %s still runs an old version", name, node)
@@ -119,7 +121,8 @@ func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err er
 	plan, err = resource.PlanSnapshot(&x.Spec, s.volumeFinder(), s.Config.DataDir, s.Config.RunDir, s.Config.VolumeDir())
 	switch {
 	case err != nil:
-		err = api.Errorf(api.CodeRefused, "clusteradm service show "+name, "cannot take a snapshot of service %s: %v", name, err)
+		err = api.Errorf(api.CodeRefused, advice.Run("service show %s", name), "cannot take a snapshot of service %s: %v",
+			name, err)
 	case len(plan.Filesystems) == 0:
 		err = api.Errorf(api.CodeRefused, "clusteradm snapshot create VOLUME NAME",
 			"service %s has no writable filesystem on a volume of the cluster, so there is nothing to freeze", name)

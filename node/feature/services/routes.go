@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -160,29 +161,30 @@ func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 	switch x := c.Services.Services[name]; {
 	case x == nil || q.Frozen != nil:
 	case x.Frozen:
-		return api.Errorf(api.CodeRefused, "clusteradm service freeze --off "+x.Name,
+		return api.Errorf(api.CodeRefused, advice.Run("service freeze --off %s", x.Name),
 			"service %s is frozen, so the cluster does not start, stop or move it", x.Name)
 	case c.Locked && starts:
 		return api.Errorf(api.CodeRefused, "clusteradm service unlock",
 			"cannot start service %s while services are locked", x.Name)
 	case x.Disabled && q.To != "" && q.Disabled == nil:
-		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", then move it",
+		return api.Errorf(api.CodeRefused, advice.Run("service start %s", x.Name)+", then move it",
 			"cannot move service %s: it is disabled", x.Name)
 	case x.Owner == nil && q.To != "" && q.Disabled == nil:
 		// If the node refuses the service, the move would stay pending. The state machine rejects
 		// unknown node names.
 		known := slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name == q.To })
 		if why := plan.Refuses(c, x, q.To); known && why != "" {
-			next := cmp.Or(plan.Next(c).Waits[name].Next, "clusteradm service show "+name)
+			next := cmp.Or(plan.Next(c).Waits[name].Next, advice.Run("service show %s", name))
 			if c.Services.Standby[q.To] {
-				next = "clusteradm node standby --off " + q.To
+				next = advice.Run("node standby --off %s", q.To)
 			} else if slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name == q.To && n.Drained }) {
-				next = "clusteradm node undrain " + q.To
+				next = advice.Run("node undrain %s", q.To)
 			}
 			return api.Errorf(api.CodeRefused, next, "service %s cannot move to %s: %s", name, q.To, why)
 		}
 	case x.Disabled && q.Restart && q.Disabled == nil:
-		return api.Errorf(api.CodeRefused, "clusteradm service start "+name, "cannot restart service %s: it is disabled", name)
+		return api.Errorf(api.CodeRefused, advice.Run("service start %s", name), "cannot restart service %s: it is disabled",
+			name)
 	case x.Owner != nil && starts: // otherwise it would start unexpectedly when its node is reset
 		if w := plan.Next(c).Waits[name]; w.For == plan.ForPerson || x.Owner.Phase == service.Stuck {
 			return api.Errorf(api.CodeRefused, cmp.Or(w.Next, "clusteradm fence list"),
@@ -209,7 +211,7 @@ func (s *services) change(ctx context.Context, _ api.Principal, req api.Named[ap
 	}
 	if q.Restart {
 		if x.Owner == nil {
-			return api.Service{}, api.Errorf(api.CodeRefused, "clusteradm service start "+name,
+			return api.Service{}, api.Errorf(api.CodeRefused, advice.Run("service start %s", name),
 				"cannot restart service %s: it is not running", name)
 		}
 		res, err := s.Apply(ctx,

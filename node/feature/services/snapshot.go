@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -104,10 +105,11 @@ func (s *services) nodeToQuiesce(q quiesceRequest) (string, error) {
 	case x == nil:
 		return "", api.Errorf(api.CodeNotFound, "clusteradm service list", "service %q not found", q.Service)
 	case x.Owner == nil:
-		return "", api.Errorf(api.CodeRefused, "clusteradm snapshot create "+cmp.Or(strings.Join(x.Volumes(), ","), "VOLUME")+" NAME",
+		return "", api.Errorf(api.CodeRefused,
+			advice.Run("snapshot create %s NAME", cmp.Or(strings.Join(x.Volumes(), ","), "VOLUME")),
 			"service %s is not running, so there is nothing to freeze", q.Service)
 	case !runsSteadily(x):
-		return "", api.Errorf(api.CodeConflict, "clusteradm service show "+q.Service,
+		return "", api.Errorf(api.CodeConflict, advice.Run("service show %s", q.Service),
 			"service %s has failed, or is being started, stopped or edited", q.Service)
 	default:
 		return x.Owner.Node, localnode.RequireFormat(s.Format(), storage.FormatWithSnapshots, "snapshots")
@@ -129,7 +131,8 @@ func (s *services) prepareSnapshot(c *storage.SnapshotCreate, stem, request stri
 		}
 		c.Name = cmp.Or(c.Name, snapshots.TimedName(v, stem, s.Clock.Wall()))
 		if v.SnapshotNamed(c.Name) != nil {
-			return 0, api.Errorf(api.CodeExists, "clusteradm snapshot list "+v.Name, "snapshot %s@%s already exists", v.Name, c.Name)
+			return 0, api.Errorf(api.CodeExists, advice.Run("snapshot list %s", v.Name), "snapshot %s@%s already exists",
+				v.Name, c.Name)
 		}
 	}
 	if err := cmp.Or(c.Validate(), storage.CheckLabels(c.Labels)); err != nil {

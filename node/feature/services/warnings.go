@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -33,7 +34,7 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 		if x.Disabled {
 			continue
 		}
-		forget, edit := "clusteradm service start "+x.Name, "clusteradm service edit "+x.Name+" --help"
+		forget, edit := advice.Run("service start %s", x.Name), advice.Run("service edit %s --help", x.Name)
 		if recent := plan.RecentFailures(x, c.Now); len(recent) > 1 {
 			add(api.ProblemServiceFlapping,
 				fmt.Sprintf("the service has failed %d times in the last %.0f minutes, most recently on %s",
@@ -47,7 +48,7 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 		switch why, unready := lostStandby[x.Name], c.Unready[x.Name]; {
 		case why != "" && len(unready) > 0 && len(x.Failures) == 0:
 			add(api.ProblemServiceNoFailover, noFailover+why, "fix the other nodes, which repeat their check automatically",
-				"clusteradm service show "+x.Name)
+				advice.Run("service show %s", x.Name))
 		case why != "":
 			add(api.ProblemServiceNoFailover, noFailover+why, "fix the other nodes, then clear the failures", forget)
 		default:
@@ -93,7 +94,7 @@ func (s *services) warnings(c plan.Cluster) map[string][]warning {
 				resources + " is running on " + n.Name + " outside the cluster's control",
 				"stop it on " + n.Name +
 					" and disable its start at boot; if its status action gives a wrong result, turn off the probes",
-				"clusteradm service edit " + name + " --no-probe"})
+				advice.Run("service edit %s --no-probe", name)})
 		}
 	}
 	return out

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -89,7 +90,7 @@ func redundancyWarning(v *storage.Volume) string {
 	if v == nil || len(v.Config.Members()) > 1 {
 		return ""
 	}
-	return "volume " + v.Name + " has only one replica; add one with clusteradm volume replica add " + v.Name
+	return "volume " + v.Name + " has only one replica; add one with " + advice.Run("volume replica add %s", v.Name)
 }
 
 // checkVolume returns an error unless a request names a suitable volume or the size of a new one.
@@ -108,7 +109,7 @@ func (f *shares) checkVolume(q *api.ShareServer) error {
 		case v.IsView():
 			return api.Errorf(api.CodeRefused, "create a writable clone with clusteradm snapshot clone", "volume %s is read-only", v.Name)
 		}
-		size, next = v.Config.Size, "clusteradm volume resize "+v.Name+" --size 512M"
+		size, next = v.Config.Size, advice.Run("volume resize %s --size 512M", v.Name)
 	}
 	if size < minSize {
 		return api.Errorf(api.CodeUsage, next, "the volume of a NAS service needs at least %s", status.Bytes(minSize))

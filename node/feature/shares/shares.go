@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -100,7 +101,7 @@ func validate(st *service.State, c service.ShareChange) error {
 		} else if len(c.Users) > 0 {
 			noun = "share user"
 		}
-		return api.Errorf(api.CodeUsage, "clusteradm "+noun+" create --help", "%v", err)
+		return api.Errorf(api.CodeUsage, advice.Run("%s create --help", noun), "%v", err)
 	}
 	return nil
 }
@@ -122,7 +123,7 @@ func (f *shares) commit(ctx context.Context, st *service.State, c service.ShareC
 func find[T any](records map[string]T, noun, name string) (T, error) {
 	x, ok := records[name]
 	if !ok {
-		return x, api.Errorf(api.CodeNotFound, "clusteradm "+noun+" list", "%s %.80q not found", noun, name)
+		return x, api.Errorf(api.CodeNotFound, advice.Run("%s list", noun), "%s %.80q not found", noun, name)
 	}
 	return x, nil
 }

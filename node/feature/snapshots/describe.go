@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -29,7 +30,7 @@ func Find(state *storage.State, who api.Principal, volume, snapshot string) (*st
 			return v, s, nil
 		}
 	}
-	return nil, nil, api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name,
+	return nil, nil, api.Errorf(api.CodeNotFound, advice.Run("snapshot list %s", v.Name),
 		"snapshot %q of volume %s not found", snapshot, v.Name)
 }
 
@@ -48,7 +49,8 @@ func FindReady(state *storage.State, who api.Principal, volume, snapshot string)
 }
 
 func lostError(v *storage.Volume, s *storage.Snapshot) error {
-	return api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name, "snapshot %s is lost: %s", fullName(v, s), s.Why)
+	return api.Errorf(api.CodeNotFound, advice.Run("snapshot list %s", v.Name), "snapshot %s is lost: %s", fullName(v, s),
+		s.Why)
 }
 
 // describer builds the API documents of snapshots, limited to what one principal may see.

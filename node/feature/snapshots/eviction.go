@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -106,7 +107,7 @@ func checkRemoval(p *status.View, v *storage.Volume, s *storage.Snapshot) error 
 		return nil
 	}
 	if !slices.ContainsFunc(s.Nodes, func(node string) bool { return len(p.SnapshotReport(v, node).List) > 0 }) {
-		return api.Errorf(api.CodeRefused, "clusteradm volume show "+v.Name,
+		return api.Errorf(api.CodeRefused, advice.Run("volume show %s", v.Name),
 			"remove snapshot %s: no replica reports its size, so older snapshots could be evicted; try again when a replica is online",
 			fullName(v, s)).WithReason(api.ReasonHasSnapshots)
 	}

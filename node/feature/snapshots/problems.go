@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -32,7 +33,7 @@ func problems(p status.View) (out []api.Problem) {
 }
 
 func removeCommand(v *storage.Volume, s *storage.Snapshot) string {
-	return "clusteradm snapshot remove " + v.Name + " " + s.Name
+	return advice.Run("snapshot remove %s %s", v.Name, s.Name)
 }
 
 func lostProblem(p *status.View, v *storage.Volume) *api.Problem {
@@ -69,7 +70,7 @@ func damageProblem(p *status.View, v *storage.Volume) *api.Problem {
 		What:    "volume " + v.Name + " has damage in " + status.SnapshotNames(damaged),
 		Cause:   "some blocks of snapshot " + s.Name + " are unreadable on " + strings.Join(nodes[s.ID], ", "),
 		Action:  "check the disk; the blocks are repaired automatically once another replica that has them is in sync",
-		Command: "clusteradm snapshot show " + v.Name + " " + s.Name}
+		Command: advice.Run("snapshot show %s %s", v.Name, s.Name)}
 	if len(nodes[s.ID]) >= len(s.Nodes) {
 		x.Action, x.Command = "check the disks, and remove the snapshot, because no replica has an intact copy", removeCommand(v, s)
 	}
@@ -87,7 +88,7 @@ func differenceProblem(p *status.View, v *storage.Volume) *api.Problem {
 			", and it is not known which replica is correct; a rollback, clone or backup may read any of them",
 		Action: "remove the snapshot, or determine which replica is correct and overwrite the others from it, " +
 			"which does not keep their versions",
-		Command: "clusteradm volume verify " + v.Name + " --from NODE"}
+		Command: advice.Run("volume verify %s --from NODE", v.Name)}
 }
 
 // gap describes the snapshots that an in-sync replica does not have.
@@ -129,7 +130,7 @@ func copiesProblem(p *status.View, v *storage.Volume, pins storage.Pins) *api.Pr
 	x := &api.Problem{Code: api.ProblemSnapshotCopiesMissing, Kind: "volume", Name: v.Name, Severity: api.HealthDegraded,
 		Cause:   g.why,
 		What:    "the replica of volume " + v.Name + " on " + g.node + " is missing " + status.SnapshotNames(g.missing),
-		Command: "clusteradm snapshot list " + v.Name}
+		Command: advice.Run("snapshot list %s", v.Name)}
 	switch {
 	case g.stranded != nil:
 		holder := g.stranded.Nodes[0]
@@ -158,5 +159,5 @@ func quotaProblem(p *status.View, v *storage.Volume) *api.Problem {
 }
 
 func raiseQuotaCommand(v *storage.Volume, u api.SnapshotUsage) string {
-	return fmt.Sprintf("clusteradm snapshot quota %s %dG", v.Name, 2*max(u.Used, u.Quota)>>30+1)
+	return advice.Run("snapshot quota %s %dG", v.Name, 2*max(u.Used, u.Quota)>>30+1)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -189,9 +190,9 @@ func (m manager) abortRollback(ctx context.Context, who api.Principal, req api.B
 	if v.Rollback == nil {
 		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm task list", "volume %s is not being rolled back", v.Name)
 	}
-	var advice string
+	var hint string
 	if m.Filesystems != nil {
-		advice, err = m.Filesystems.KeepUnmounted(ctx, v)
+		hint, err = m.Filesystems.KeepUnmounted(ctx, v)
 	}
 	if err == nil {
 		err = m.recordAbort(ctx, v)
@@ -208,13 +209,13 @@ func (m manager) abortRollback(ctx context.Context, who api.Principal, req api.B
 	done := api.Done{APIVersion: api.Version, Index: res.Index, Message: "the rollback of volume " + v.Name + " was aborted",
 		Warning: "the volume may hold a mixture of old and new blocks"}
 	if undo := v.Snapshot(v.Rollback.Undo); undo.Usable() {
-		done.Warning += "; to restore its previous contents, run clusteradm snapshot rollback " + v.Name + " " + undo.Name
+		done.Warning += "; to restore its previous contents, run " + advice.Run("snapshot rollback %s %s", v.Name, undo.Name)
 		if undo.Group != nil {
 			done.Warning += " --together, after the rollbacks of the snapshot's other volumes have ended, which continue"
 		}
 	}
-	if advice != "" {
-		done.Warning += "; " + advice
+	if hint != "" {
+		done.Warning += "; " + hint
 	}
 	return done, nil
 }

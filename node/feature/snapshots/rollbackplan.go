@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -45,11 +46,11 @@ func (m manager) previewRollback(ctx context.Context, who api.Principal,
 	}
 	others := slices.DeleteFunc(slices.Clone(plan.Snapshot.Group), func(name string) bool { return name == v.Name })
 	if len(others) > 0 && !together {
-		advice := "to roll back all of its volumes, run clusteradm snapshot rollback " + v.Name + " " + s.Name + " --together"
+		hint := "to roll back all of its volumes, run " + advice.Run("snapshot rollback %s %s --together", v.Name, s.Name)
 		if p.Format < storage.FormatWithGroupRollback {
-			advice = "roll back each volume separately"
+			hint = "roll back each volume separately"
 		}
-		plan.Warnings = append(plan.Warnings, "the snapshot also covers "+strings.Join(others, ", ")+"; "+advice)
+		plan.Warnings = append(plan.Warnings, "the snapshot also covers "+strings.Join(others, ", ")+"; "+hint)
 	}
 	return plan, nil
 }
@@ -103,19 +104,19 @@ func planRollback(p *status.View, who api.Principal, v *storage.Volume, s *stora
 	}
 	for _, node := range v.Config.ISR {
 		if l := p.Leases[node]; l.Left > 0 && l.Space < plan.Space {
-			plan.Obstacles = append(plan.Obstacles, obstacle(v, api.ReasonNoSpace, "clusteradm node show "+node,
+			plan.Obstacles = append(plan.Obstacles, obstacle(v, api.ReasonNoSpace, advice.Run("node show %s", node),
 				fmt.Sprintf("the undo snapshot needs about %s, but %s has %s free", status.Bytes(plan.Space), node, status.Bytes(l.Space))))
 		}
 	}
 	for _, id := range s.Group {
 		if other := p.Storage.Volumes[id]; other != nil && who.Sees(other.Owner) && other.Snapshot(s.ID) != nil &&
 			other.Snapshot(s.ID).State == storage.SnapshotLost {
-			plan.Obstacles = append(plan.Obstacles, obstacle(v, "", "clusteradm snapshot list "+other.Name,
+			plan.Obstacles = append(plan.Obstacles, obstacle(v, "", advice.Run("snapshot list %s", other.Name),
 				"volume "+other.Name+" has lost its part of snapshot "+s.Name+", so the volumes would not match"))
 		}
 	}
 	if damaged := plan.Snapshot.Damaged; len(damaged) == len(s.Nodes) {
-		plan.Obstacles = append(plan.Obstacles, obstacle(v, "", "clusteradm snapshot list "+v.Name,
+		plan.Obstacles = append(plan.Obstacles, obstacle(v, "", advice.Run("snapshot list %s", v.Name),
 			"snapshot "+s.Name+" has unreadable blocks on every replica, so the rollback may never finish"))
 	}
 	if !slices.ContainsFunc(s.Nodes, p.RunsStorage) {
@@ -177,8 +178,8 @@ func rollbackWarnings(p *status.View, v *storage.Volume, plan *api.SnapshotRollb
 	if u := p.SnapshotUsage(v); exceeds(u.Used+plan.Space, u.Quota) {
 		out = append(out, fmt.Sprintf("the snapshots will use about %s, which exceeds their quota of %s, so the oldest will be "+
 			"evicted, unless they are held or are undo snapshots of the last week; to keep them, "+
-			"run clusteradm snapshot quota %s SIZE",
-			status.Bytes(u.Used+plan.Space), status.Bytes(u.Quota), v.Name))
+			"run %s",
+			status.Bytes(u.Used+plan.Space), status.Bytes(u.Quota), advice.Run("snapshot quota %s SIZE", v.Name)))
 	}
 	if plan.Snapshot.Size < v.Config.Size {
 		out = append(out, "the volume has grown since the snapshot, and keeps its size of "+status.Bytes(v.Config.Size)+

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -118,7 +119,7 @@ func checkName(name string) error {
 // usageError converts a validation error for the given verb of "clusteradm snapshot".
 func usageError(err error, verb string) error {
 	e := httpapi.Error(err)
-	return api.Errorf(api.CodeUsage, cmp.Or(e.Next, "clusteradm snapshot "+verb+" --help"), "%s", e.Message)
+	return api.Errorf(api.CodeUsage, cmp.Or(e.Next, advice.Run("snapshot %s --help", verb)), "%s", e.Message)
 }
 
 // awaitWorkers waits briefly until the volumes are served by workers that support snapshots.
@@ -149,7 +150,8 @@ func checkWorkers(p *status.View, operation, id string) error {
 		return err
 	}
 	if !Served(p, v) {
-		return api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name, "cannot %s: no node is serving it", operation)
+		return api.Errorf(api.CodeConflict, advice.Run("volume status %s", v.Name), "cannot %s: no node is serving it",
+			operation)
 	}
 	return nil
 }
@@ -215,14 +217,14 @@ func (m manager) awaitReady(ctx context.Context, volume string, id uint64) error
 		case s.State == storage.SnapshotLost:
 			return lostError(v, s)
 		case s.State == storage.SnapshotFailed:
-			return api.Errorf(api.CodeConflict, "repeat the command, or run clusteradm volume status "+v.Name,
+			return api.Errorf(api.CodeConflict, "repeat the command, or run "+advice.Run("volume status %s", v.Name),
 				"snapshot %s was not taken: %s", fullName(v, s), s.Why)
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			if err := m.cancelCreation(ctx, v, id); err != nil {
-				return api.Errorf(api.CodeTimeout, "clusteradm snapshot list "+v.Name,
+				return api.Errorf(api.CodeTimeout, advice.Run("snapshot list %s", v.Name),
 					"it is unknown whether snapshot %s was taken: %v", fullName(v, s), err)
 			}
 		}

@@ -2,6 +2,7 @@ package snapshots
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -19,13 +20,13 @@ func tasks(p status.View) (out []api.Task) {
 		if r := p.RollbackOf(v); r != nil {
 			add(api.Task{Kind: api.TaskRollback, Node: v.Config.Primary, Why: r.Why, Done: r.Done, Size: r.Size, Began: r.Began,
 				What:    "roll back volume " + v.Name + " to snapshot " + r.Snapshot,
-				Command: "clusteradm volume show " + v.Name, Stop: "clusteradm snapshot rollback " + v.Name + " --abort"})
+				Command: advice.Run("volume show %s", v.Name), Stop: advice.Run("snapshot rollback %s --abort", v.Name)})
 		}
 		for _, g := range gapsOf(&p, v, pins) {
 			progress := p.SnapshotReport(v, g.node).Copy
 			add(api.Task{Kind: api.TaskSnapshotCopy, ID: "/" + g.node, Node: g.node, Why: g.why, Done: progress.Done, Size: progress.Size,
 				What:    "copy " + status.SnapshotNames(g.missing) + " of volume " + v.Name + " to " + g.node,
-				Command: "clusteradm snapshot list " + v.Name})
+				Command: advice.Run("snapshot list %s", v.Name)})
 		}
 	}
 	return out

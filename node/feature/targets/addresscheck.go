@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -150,6 +151,6 @@ func (ex *exports) refuseTargetAddress(ip string) error {
 	if a == nil || a.Portal {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm target address "+a.Targets[0]+" none",
+	return api.Errorf(api.CodeRefused, advice.Run("target address %s none", a.Targets[0]),
 		"cannot use %s for the portal of a node: it is the floating address of target %s", ip, a.Targets[0])
 }

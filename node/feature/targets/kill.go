@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -65,7 +66,7 @@ func (se *Sessions) sessionKill(ctx context.Context, _ api.Principal, req api.Se
 		map[string]any{"node": node, "initiator": session.Initiator, "target": session.Target, "tsih": n})
 	return api.Done{APIVersion: api.Version, Index: se.Cluster().Index(),
 		Message: fmt.Sprintf("the session of %s on %s was closed; to keep the initiator from logging in again, "+
-			"run clusteradm acl remove %s %s", session.Initiator, node, session.Target, session.Initiator)}, nil
+			"run %s", session.Initiator, node, advice.Run("acl remove %s %s", session.Target, session.Initiator))}, nil
 }
 
 var routeKill = httpapi.NodeRoute[killRequest, api.Done]("POST", pathKill, api.ForMembers)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -125,14 +126,14 @@ func portalProblems(p status.View) (out []api.Problem) {
 				What:    "the floating address " + host + " is not active on any node",
 				Cause:   x.Holder + " cannot take over the address: " + x.Error,
 				Action:  "fix the error on " + x.Holder + ", which keeps retrying, or give the target another address",
-				Command: "clusteradm target show " + first})
+				Command: advice.Run("target show %s", first)})
 		case x.Takeover == members.TakeoverServe && x.Holder != "":
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
 				Code: api.ProblemPortalTakeoverFailed, Kind: "portal", Name: x.Address,
 				What:    "the floating address " + host + " is not active on any node",
 				Cause:   x.Holder + " cannot take over the address: " + x.Error,
 				Action:  "fix the error on " + x.Holder + ", which retries every second, or turn off takeover for the address",
-				Command: "clusteradm portal takeover " + x.Node + " " + host + " none"})
+				Command: advice.Run("portal takeover %s %s none", x.Node, host)})
 		// a portal from the config file is reported as a worker error
 		case x.From == "cluster" && p.Leases[x.Node].Left > 0:
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
@@ -140,7 +141,7 @@ func portalProblems(p status.View) (out []api.Problem) {
 				What:    "node " + x.Node + " cannot listen on portal " + x.Address,
 				Cause:   x.Error,
 				Action:  "fix the error on " + x.Node + ", which retries every second, or remove the portal",
-				Command: "clusteradm portal rm " + x.Node + " " + x.Address})
+				Command: advice.Run("portal rm %s %s", x.Node, x.Address)})
 		}
 	}
 	return out

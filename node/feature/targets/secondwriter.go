@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -33,7 +34,7 @@ func secondWriterAdvice(p status.View) (out []api.Problem) {
 			What:    "several hosts write to volume " + v.Name + ", which corrupts it unless they use a cluster filesystem",
 			Cause:   strings.Join(writers[id], ", ") + " are logged in and have written",
 			Action:  "log out all hosts but one, or mark the LUN as shared if the hosts coordinate their writes",
-			Command: "clusteradm lun create " + v.Name + " --target " + luns[id].Target + " --shared --if-not-exists"})
+			Command: advice.Run("lun create %s --target %s --shared --if-not-exists", v.Name, luns[id].Target)})
 	}
 	return out
 }

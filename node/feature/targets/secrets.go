@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -125,7 +126,7 @@ func (ac *Accounts) nodeSecret(ctx context.Context, _ api.Principal, _ api.None)
 		})
 		if err == nil && rec.Active() && rec.BootID == ac.BootID {
 			if rec.Secret == nil {
-				return api.NodeSecret{}, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me,
+				return api.NodeSecret{}, api.Errorf(api.CodeNotFound, advice.Run("node chap on %s", me),
 					"node %s has no CHAP secret, because per-node CHAP is off for it", me)
 			}
 			key, err := ac.Keys.SealingKey(ctx, rec.Secret.Key)
@@ -144,7 +145,7 @@ func (ac *Accounts) nodeSecret(ctx context.Context, _ api.Principal, _ api.None)
 				return api.NodeSecret{}, api.Errorf(api.CodeNoQuorum, "clusteradm status",
 					"cannot determine the current CHAP secret of node %s without a leader: %v", me, err)
 			}
-			return api.NodeSecret{}, api.Errorf(api.CodeTimeout, "clusteradm node show "+me,
+			return api.NodeSecret{}, api.Errorf(api.CodeTimeout, advice.Run("node show %s", me),
 				"node %s has not been admitted to the cluster yet (status: %s); "+
 					"its CHAP secret is generated at admission", me, rec.Status)
 		}

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -191,7 +192,7 @@ func tooOld(u api.Upgrade) error {
 				n.Format))
 		}
 	}
-	next := "upgrade and restart clusterd on these nodes, or remove them: clusteradm node remove " + u.Missing[0]
+	next := "upgrade and restart clusterd on these nodes, or remove them: " + advice.Run("node remove %s", u.Missing[0])
 	return api.Errorf(api.CodeRefused, next,
 		"cluster format %d remains active, because not every member supports a newer one: %s",
 		u.Format.InForce, strings.Join(who, ", "))

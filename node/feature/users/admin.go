@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -83,7 +84,7 @@ func (u *Users) linkCreate(ctx context.Context, who api.Principal, q api.WebLink
 		link.Role = cmp.Or(link.Role, records.RoleAdmin)
 	case exists && link.Role != "": // an invitation must not hand over another person's account
 		return api.WebLink{}, api.Errorf(api.CodeExists,
-			"choose another name; to set that user's password, run clusteradm web link --user "+q.User,
+			"choose another name; to set that user's password, run "+advice.Run("web link --user %s", q.User),
 			"user %s already exists with the role %s", q.User, user.Role)
 	case !exists && link.Role == "":
 		return api.WebLink{}, api.Errorf(api.CodeNotFound, "clusteradm user list, or add --role to create the user",

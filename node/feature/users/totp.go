@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/webipc"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -59,14 +60,14 @@ func (u *Users) verifyCode(c *call, user string, login records.Login) (uint64, e
 	}
 	if c.Code == "" {
 		return 0, api.Errorf(api.CodeDenied,
-			"if you have lost your device, run clusteradm web user reset-totp "+user+" on a node",
+			"if you have lost your device, run "+advice.Run("web user reset-totp %s", user)+" on a node",
 			"enter the one-time code from your authenticator app").WithReason(api.ReasonCodeRequired)
 	}
 	var sealed settings.Sealed
 	var ok bool
 	u.Cluster().Read(func(v machines.View) { sealed, ok = v.Settings.GetSealed(secretPrefix + user) })
 	if !ok {
-		return 0, api.Errorf(api.CodeInternal, "clusteradm web user reset-totp "+user,
+		return 0, api.Errorf(api.CodeInternal, advice.Run("web user reset-totp %s", user),
 			"the secret of the second factor of user %s is missing", user)
 	}
 	key, err := u.Keys.SealingKey(c.Context(), sealed.Key)
@@ -80,7 +81,7 @@ func (u *Users) verifyCode(c *call, user string, login records.Login) (uint64, e
 	correct, ok := u.limits.admitCode(user, login.Stamp(), c.name)
 	if !ok {
 		return 0, api.Errorf(api.CodeConflict,
-			"wait ten minutes; if you did not enter these codes, get a new password with clusteradm web link --user "+user,
+			"wait ten minutes; if you did not enter these codes, get a new password with "+advice.Run("web link --user %s", user),
 			"there were too many wrong one-time codes for this user").WithReason(api.ReasonRateLimit)
 	}
 	step := stepOf(string(secret), c.Code, u.now())

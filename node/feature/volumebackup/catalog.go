@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -49,7 +50,7 @@ func (b *Backups) withKnownDamage(repository string, c repo.Catalog) (repo.Catal
 // named returns the backup that the path of a request names.
 func (b *Backups) named(ctx context.Context, name, id string) (*repo.Entry, error) {
 	if err := repo.CheckID(id); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm backup list "+name, "%v", err)
+		return nil, api.Errorf(api.CodeUsage, advice.Run("backup list %s", name), "%v", err)
 	}
 	c, err := b.query(ctx, name, step{Kind: stepLookup, Backup: id})
 	if e := c.Find(id); e != nil || err != nil {
@@ -59,7 +60,8 @@ func (b *Backups) named(ctx context.Context, name, id string) (*repo.Entry, erro
 	if s, _ := b.state(); s.damageIn(name)[id] != nil {
 		return &repo.Entry{Manifest: repo.Manifest{ID: id}, Damage: s.damageIn(name)[id]}, nil
 	}
-	return nil, api.Errorf(api.CodeNotFound, "clusteradm backup list "+name, "backup %s not found in repository %s", id, name)
+	return nil, api.Errorf(api.CodeNotFound, advice.Run("backup list %s", name), "backup %s not found in repository %s",
+		id, name)
 }
 
 // jobOn returns a new job for the backup that the path of a request names.
@@ -71,7 +73,7 @@ func (b *Backups) jobOn(ctx context.Context, repository, id string, kind api.Tas
 	}
 	j := b.newJob(kind, repository, o, e.ID, target)
 	if e.Incomplete && kind != api.TaskBackupRemove {
-		return nil, nil, api.Errorf(api.CodeRefused, "clusteradm backup list "+j.Repository,
+		return nil, nil, api.Errorf(api.CodeRefused, advice.Run("backup list %s", j.Repository),
 			"backup %s is incomplete: its manifest is missing", e.ID)
 	}
 	j.Backup, j.Volume, j.Subject = e.ID, cmp.Or(target, e.Volume.Name), e.Volume.UUID

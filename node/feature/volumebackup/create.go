@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
@@ -47,12 +48,13 @@ func (b *Backups) Start(ctx context.Context, repository string, q api.BackupCrea
 	if q.Snapshot != "" {
 		snapshot := v.SnapshotNamed(q.Snapshot)
 		if !snapshot.Usable() {
-			return api.BackupJob{}, api.Errorf(api.CodeNotFound, "clusteradm snapshot list "+v.Name,
+			return api.BackupJob{}, api.Errorf(api.CodeNotFound, advice.Run("snapshot list %s", v.Name),
 				"volume %s has no snapshot %.80q that is ready", v.Name, q.Snapshot)
 		}
 		j.Snapshot = snapshot.ID
 	} else if why := snapshots.Unsuitable(v); why != "" {
-		return api.BackupJob{}, api.Errorf(api.CodeRefused, "clusteradm volume show "+v.Name, "back up volume %s: %s", v.Name, why)
+		return api.BackupJob{}, api.Errorf(api.CodeRefused, advice.Run("volume show %s", v.Name), "back up volume %s: %s",
+			v.Name, why)
 	}
 	return b.enqueue(ctx, j)
 }
@@ -126,7 +128,8 @@ func (r *runner) source(id uint64) (*storage.Volume, *storage.Snapshot, error) {
 	case snapshot.Usable():
 		return v, snapshot, nil
 	case snapshot != nil && snapshot.Why != "":
-		return nil, nil, failure("clusteradm snapshot list "+v.Name, "the snapshot was lost during the backup: %s", snapshot.Why)
+		return nil, nil, failure(advice.Run("snapshot list %s", v.Name), "the snapshot was lost during the backup: %s",
+			snapshot.Why)
 	}
 	return nil, nil, failure("repeat the backup", "the snapshot was removed during the backup")
 }
@@ -140,7 +143,8 @@ func (r *runner) checkBase(ctx context.Context, v *storage.Volume, snapshot *sto
 	case !previous.Usable():
 		return "the snapshot of the previous backup no longer exists", nil
 	case !slices.ContainsFunc(snapshot.Nodes, p.RunsStorage):
-		return "", api.Errorf(api.CodeUnreachable, "clusteradm volume status "+v.Name, "no node with the snapshot is online")
+		return "", api.Errorf(api.CodeUnreachable, advice.Run("volume status %s", v.Name),
+			"no node with the snapshot is online")
 	case !slices.ContainsFunc(snapshot.Nodes, func(node string) bool { return previous.On(node) && p.RunsStorage(node) }):
 		return "no online replica has the snapshot of the previous backup", nil
 	}

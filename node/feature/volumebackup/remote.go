@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -32,7 +33,7 @@ type damageError struct {
 func (e damageError) Unwrap() error { return e.error }
 
 func damaged(repository string, d *repo.Damage) error {
-	return damageError{failure("choose an undamaged backup from clusteradm backup list "+repository, "%v", d), d}
+	return damageError{failure("choose an undamaged backup from "+advice.Run("backup list %s", repository), "%v", d), d}
 }
 
 // onlineNodes returns the nodes that can access a repository now, sorted by name.
@@ -74,7 +75,7 @@ func (b *Backups) runStep(ctx context.Context, node, jobID string, r *repository
 	case result.Damage != nil:
 		return result, damaged(r.Name, result.Damage)
 	case result.Permanent:
-		return result, failure("clusteradm backup list "+r.Name, "repository %s: %s", r.Name, result.Error)
+		return result, failure(advice.Run("backup list %s", r.Name), "repository %s: %s", r.Name, result.Error)
 	}
 	// The code is not api.CodeUnreachable, for which a client would repeat the request on another node.
 	return result, corejob.Temporary(api.Errorf(api.CodeRefused, fmt.Sprintf("make sure that %s can access %s", node, r.Location),

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -34,7 +35,8 @@ func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[
 	}
 	for _, other := range s.unfinished() {
 		if other.Kind == api.TaskBackup && other.Backup == j.Backup {
-			return api.BackupJob{}, api.Errorf(api.CodeConflict, "clusteradm backup job stop "+other.ID, "backup %s is being written", j.Backup)
+			return api.BackupJob{}, api.Errorf(api.CodeConflict, advice.Run("backup job stop %s", other.ID),
+				"backup %s is being written", j.Backup)
 		}
 	}
 	j.Scope = scopeOne

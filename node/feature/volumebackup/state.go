@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
@@ -151,7 +152,7 @@ func (s *state) trim() {
 func (s *state) forget(repository string) error {
 	for _, j := range s.unfinished() {
 		if j.Repository == repository {
-			return api.Errorf(api.CodeConflict, "wait for the job, or run clusteradm backup job stop "+j.ID,
+			return api.Errorf(api.CodeConflict, "wait for the job, or run "+advice.Run("backup job stop %s", j.ID),
 				"backup repository %s is in use by job %s", repository, j.ID)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -32,7 +33,7 @@ func (b *Backups) tasks(p status.View) (out []api.Task) {
 		j := b.describe(s, record)
 		t := api.Task{ID: string(j.Kind) + "/" + j.ID, Kind: j.Kind, State: j.State, Object: "cluster", Node: j.Node,
 			What: title(j), Why: j.Why, Done: j.Done, Size: j.Size, Rate: j.Rate, Began: j.Began,
-			Command: "clusteradm backup job show " + j.ID, Stop: "clusteradm backup job stop " + j.ID}
+			Command: advice.Run("backup job show %s", j.ID), Stop: advice.Run("backup job stop %s", j.ID)}
 		if v := p.Storage.Volumes[cmp.Or(record.Target, record.Subject)]; v != nil {
 			t.Object, t.Name = "volume", v.Name
 		}
@@ -51,30 +52,30 @@ func (b *Backups) problems(p status.View) (out []api.Problem) {
 	}
 	add := func(code api.ProblemCode, name, what, cause, action, command string) {
 		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: code, Kind: "backup", Name: name, What: what,
-			Cause: cause, Action: action, Command: "clusteradm " + command})
+			Cause: cause, Action: action, Command: command})
 	}
 	s, err := b.state()
 	if err != nil {
-		add(api.ProblemBackupFailed, "", "no backup job can run", err.Error(), "upgrade clusterd on every node", "node list")
+		add(api.ProblemBackupFailed, "", "no backup job can run", err.Error(), "upgrade clusterd on every node", "clusteradm node list")
 	}
 	for _, x := range s.Series {
 		if v := p.Storage.Volumes[x.Volume]; v != nil && x.Failure != "" {
 			add(api.ProblemBackupFailed, x.Repository+"/"+v.Name,
 				fmt.Sprintf("the last backup of volume %s to %s failed", v.Name, x.Repository), x.Failure,
-				"fix the cause, then repeat the backup", "backup create "+x.Repository+" "+v.Name)
+				"fix the cause, then repeat the backup", advice.Run("backup create %s %s", x.Repository, v.Name))
 		}
 	}
 	for _, d := range s.Damaged {
 		add(api.ProblemBackupDamaged, d.Repository+"/"+d.Backup,
 			fmt.Sprintf("backup %s in %s and the backups that depend on it cannot be restored", d.Backup, d.Repository),
 			d.Object+": "+d.Problem, "replace the object from a copy and verify the backup, or take a new backup and remove these",
-			"backup remove "+d.Repository+" "+d.Backup+" --dependents")
+			advice.Run("backup remove %s %s --dependents", d.Repository, d.Backup))
 	}
 	for _, j := range s.unfinished() {
 		a, _ := b.jobs.Status(j.ID)
 		if a.Failure != nil && a.Waiting == "" && b.Clock.Wall().Sub(a.FailingSince) > stalledAfter {
 			add(api.ProblemBackupStalled, j.ID, "the job to "+title(j.BackupJob)+" makes no progress", a.Failure.Message,
-				"fix the cause, and the job continues automatically; or stop the job", "backup job stop "+j.ID)
+				"fix the cause, and the job continues automatically; or stop the job", advice.Run("backup job stop %s", j.ID))
 		}
 	}
 	return out

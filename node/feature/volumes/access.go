@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -99,13 +100,13 @@ func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) er
 		return &refusal
 	}
 	refusal.Message = "remove volume " + v.Name + ": it is in use"
-	refusal.Next = "clusteradm volume show " + v.Name + ", as an administrator"
+	refusal.Next = advice.Run("volume show %s", v.Name) + ", as an administrator"
 	if v.Disk != nil {
 		hosts := m.Storage().Hosts
 		for _, attached := range v.Disk.Hosts {
 			if h := hosts[attached.Name]; h != nil && !attached.Member && who.Sees(h.Tenant) {
 				refusal.Message = "remove volume " + v.Name + ": it is attached to host " + h.Name
-				refusal.Next = "clusteradm disk detach " + v.Name + " --host " + h.Name
+				refusal.Next = advice.Run("disk detach %s --host %s", v.Name, h.Name)
 				break
 			}
 		}

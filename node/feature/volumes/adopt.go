@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -206,7 +207,7 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 	}
 	adopt := storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv}
 	if err := m.applyNamed(ctx, adopt, func(s *storage.Machine) error {
-		return checkName(s, who, nv.Name, nv.Owner, "clusteradm volume adopt "+l.UUID+" --as NAME")
+		return checkName(s, who, nv.Name, nv.Owner, advice.Run("volume adopt %s --as NAME", l.UUID))
 	}); err != nil {
 		return api.Volume{}, err
 	}

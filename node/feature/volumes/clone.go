@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -179,10 +180,10 @@ func (c *creation) findSnapshot(s *storage.State, from *storage.Volume) error {
 	name := c.Source.Snapshot
 	switch {
 	case from.IsView():
-		return api.Errorf(api.CodeRefused, "clusteradm snapshot list "+from.Source.VolumeName,
+		return api.Errorf(api.CodeRefused, advice.Run("snapshot list %s", from.Source.VolumeName),
 			"volume %s is a read-only view; clone its snapshot instead", from.Name)
 	case name == "" && from.Origin != nil:
-		return api.Errorf(api.CodeConflict, "clusteradm volume wait "+from.Name,
+		return api.Errorf(api.CodeConflict, advice.Run("volume wait %s", from.Name),
 			"volume %s cannot be cloned until it has finished copying its own source", from.Name)
 	case name == "":
 		return nil

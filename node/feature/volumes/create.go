@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -174,7 +175,7 @@ func (c *creation) repeats(s *storage.State) (*storage.Volume, error) {
 	if v == nil {
 		return nil, nil
 	}
-	show := "clusteradm volume show " + v.Name
+	show := advice.Run("volume show %s", v.Name)
 	switch {
 	case !c.who.Sees(v.Owner):
 		return nil, api.Errorf(api.CodeExists, "choose another name", "volume name %s is not available", c.Name)

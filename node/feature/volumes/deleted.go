@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -32,7 +33,7 @@ func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 			if who.Tenant != "" {
 				how = "an operator can undelete it"
 			}
-			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " " + how + ": clusteradm volume undelete " + d.Name
+			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " " + how + ": " + advice.Run("volume undelete %s", d.Name)
 			if v.Storage.Shared().CheckOriginKept(d) != nil {
 				text = "; it cannot be undeleted, because it was still reading from a snapshot that has been removed"
 			}
@@ -43,7 +44,7 @@ func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 
 // findDeleted returns the deleted volume with the given name or UUID. It returns an error if
 // several deleted volumes had that name.
-func (m *Admin) findDeleted(name, verb string) (found storage.Volume, err error) {
+func (m *Admin) findDeleted(name, command string) (found storage.Volume, err error) {
 	var all []storage.Volume
 	m.Cluster().Read(func(v machines.View) { all = v.Storage.Shared().ListDeleted() })
 	if i := slices.IndexFunc(all, func(v storage.Volume) bool { return v.Config.UUID == name }); i >= 0 {
@@ -57,14 +58,14 @@ func (m *Admin) findDeleted(name, verb string) (found storage.Volume, err error)
 		return all[0], nil
 	}
 	last := all[len(all)-1]
-	return found, api.Errorf(api.CodeConflict, "clusteradm volume "+verb+" "+last.Config.UUID,
+	return found, api.Errorf(api.CodeConflict, command+" "+advice.Quote(last.Config.UUID),
 		"%d deleted volumes are named %s: specify one by its UUID (clusteradm volume list --deleted); "+
 			"the most recent one was deleted at %s",
 		len(all), name, last.Kept.At.Format(time.RFC3339))
 }
 
 func (m *Admin) volumePurge(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {
-	d, err := m.findDeleted(req.Name, "delete --now")
+	d, err := m.findDeleted(req.Name, "clusteradm volume delete --now")
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -83,7 +84,7 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 	if id := m.volumeOfRequest(q.RequestID); id != "" {
 		return m.recoveredVolume(ctx, id)
 	}
-	d, err := m.findDeleted(req.Name, "undelete")
+	d, err := m.findDeleted(req.Name, "clusteradm volume undelete")
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -95,7 +96,7 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 		}
 	}
 	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
-		return checkName(s, who, c.Name, d.Owner, "clusteradm volume undelete "+c.UUID+" --as NAME")
+		return checkName(s, who, c.Name, d.Owner, advice.Run("volume undelete %s --as NAME", c.UUID))
 	}); err != nil {
 		return api.Volume{}, err
 	}

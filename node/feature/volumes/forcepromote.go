@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -129,7 +130,7 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
 		return err
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
+	return api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
 		"cannot remove the replica: volume %s is not available, "+
 			"and its replica on %s may have writes that the other replicas are missing", v.Name, node)
 }

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
@@ -97,13 +98,13 @@ func (m *Admin) handoverDestination(ctx context.Context, paths *placement.Paths,
 	if len(candidates) > 0 {
 		return candidates[0].Node, m.refuseDrained(v, candidates[0].Node)
 	}
-	return "", api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
+	return "", api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
 		"no other online node has an in-sync replica of volume %s", v.Name)
 }
 
 func (m *Admin) refuseDrained(v *storage.Volume, to string) error {
 	if _, drained := drain.Nodes(m.Host)[to]; drained {
-		return api.Errorf(api.CodeRefused, "clusteradm node undrain "+to,
+		return api.Errorf(api.CodeRefused, advice.Run("node undrain %s", to),
 			"cannot hand volume %s over to %s: the node is drained", v.Name, to)
 	}
 	return nil
@@ -142,7 +143,7 @@ func (m *Admin) handOver(ctx context.Context, v *storage.Volume, q api.VolumeHan
 
 // cancelHandover withdraws a handover that v has not completed in time, and returns the error to report.
 func (m *Admin) cancelHandover(ctx context.Context, v *storage.Volume, q api.VolumeHandover) error {
-	show, from := "clusteradm volume status "+v.Name, v.Config.Primary
+	show, from := advice.Run("volume status %s", v.Name), v.Config.Primary
 	back, why := storage.VolumePrefer{UUID: v.Config.UUID}, ""
 	if v.Reaches() {
 		if why = m.handoverFailure(v.Config.UUID, q.To); why != "" {

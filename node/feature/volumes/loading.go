@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -77,7 +78,7 @@ func (m *Admin) sealLoad(ctx context.Context, id string, step storage.LoadStep) 
 		select {
 		case <-next:
 		case <-ctx.Done():
-			return api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+			return api.Errorf(api.CodeTimeout, advice.Run("volume show %s", v.Name),
 				"volume %s becomes available when its primary %s confirms that all writes have completed", v.Name, v.Config.Primary)
 		}
 	}
@@ -146,10 +147,11 @@ func loadProblems(p status.View) (out []api.Problem) {
 		}
 		problem := api.Problem{Severity: api.HealthDegraded, Code: api.ProblemVolumeIncomplete, Kind: "volume", Name: v.Name,
 			What: "volume " + v.Name + " is incomplete, so hosts cannot use it", Cause: LoadObstacle(v.Loading, p.Now),
-			Action: "delete the volume, and repeat the " + string(v.Loading.Kind), Command: "clusteradm volume delete " + v.Name}
+			Action:  "delete the volume, and repeat the " + string(v.Loading.Kind),
+			Command: advice.Run("volume delete %s", v.Name)}
 		if v.Loading.State == storage.LoadInterrupted {
-			problem.Action = fmt.Sprintf("if the %s had reported success, run clusteradm volume accept %s; otherwise %s",
-				v.Loading.Kind, v.Name, problem.Action)
+			problem.Action = fmt.Sprintf("if the %s had reported success, run %s; otherwise %s",
+				v.Loading.Kind, advice.Run("volume accept %s", v.Name), problem.Action)
 		}
 		if problem.Cause != "" {
 			out = append(out, problem)

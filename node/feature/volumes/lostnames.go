@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
@@ -74,6 +75,7 @@ func (m *Admin) refuseLostName(ctx context.Context, c *creation) error {
 	if !found {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm volume adopt "+c.Name+", as an administrator; with --as NAME, that frees the name",
+	return api.Errorf(api.CodeRefused, advice.Run("volume adopt %s", c.Name)+
+		", as an administrator; with --as NAME, that frees the name",
 		"create volume %s: the nodes still have the data of a volume with this name, whose record was lost", c.Name)
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
@@ -32,7 +33,7 @@ func (m *Admin) DetachFromLostNode(ctx context.Context, d placement.Detachment, 
 	m.removeAbandoned(ctx)
 	m.awaitVolume(ctx, v.Config.UUID, func(*storage.Volume) bool { return false })
 	if ctx.Err() != nil {
-		return api.Errorf(api.CodeTimeout, "clusteradm node replace "+node, "volume %s is still being deleted", v.Name)
+		return api.Errorf(api.CodeTimeout, advice.Run("node replace %s", node), "volume %s is still being deleted", v.Name)
 	}
 	return nil
 }

@@ -2,11 +2,11 @@ package volumes
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -29,14 +29,15 @@ func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreat
 		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "only a new volume can be encrypted")
 	}
 	if q.Reserved {
-		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm volume reserve "+q.Volume, "--reserve applies only to a new volume")
+		return api.LUN{}, api.Errorf(api.CodeUsage, advice.Run("volume reserve %s", q.Volume),
+			"--reserve applies only to a new volume")
 	}
 	if q.MinInSync != 0 {
 		return api.LUN{}, api.Errorf(api.CodeUsage, storage.LowerMinimumCommand(q.Volume, q.MinInSync),
 			"--min-in-sync applies only to a new volume")
 	}
 	if q.WWID != "" || q.Serial != "" {
-		return api.LUN{}, api.Errorf(api.CodeUsage, "clusteradm volume clone "+q.Volume+" NAME --wwid WWID --serial SERIAL",
+		return api.LUN{}, api.Errorf(api.CodeUsage, advice.Run("volume clone %s NAME --wwid WWID --serial SERIAL", q.Volume),
 			"--wwid and --serial apply only to a new volume, because hosts rely on a volume's identity")
 	}
 	if q.MinReplicas != 0 {
@@ -93,7 +94,7 @@ func (m *Admin) lunOfNewVolume(ctx context.Context, who api.Principal, iqn strin
 		return api.LUN{}, err
 	}
 	if found == nil {
-		return api.LUN{}, api.Errorf(api.CodeConflict, "clusteradm lun create "+q.Volume+" --target "+iqn,
+		return api.LUN{}, api.Errorf(api.CodeConflict, advice.Run("lun create %s --target %s", q.Volume, iqn),
 			"volume %s already exists, but has no LUN in target %s", q.Volume, iqn).WithReason(api.ReasonMismatch)
 	}
 	made, _ := status.Volume(p, v.Config.UUID)
@@ -119,7 +120,7 @@ func existingLUN(s *storage.State, iqn string, v *storage.Volume, q api.LUNCreat
 		}
 		// A request for a free number adds a second LUN to an existing volume.
 		if repeated || q.LUN == storage.NextFree || q.LUN == n || q.Size > 0 || q.Store != "" {
-			differs = api.Errorf(api.CodeConflict, fmt.Sprintf("clusteradm lun show %s/%d", iqn, n),
+			differs = api.Errorf(api.CodeConflict, advice.Run("lun show %s/%d", iqn, n),
 				"LUN %d of target %s already exists, but its number, "+
 					"volume or read-only setting differs from the request", n, iqn).
 				WithReason(api.ReasonMismatch)

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -70,7 +71,7 @@ func checkNameOf(s *storage.Machine, who api.Principal, id, name, owner, next st
 	}
 	if prefix, _, dotted := strings.Cut(strings.ToLower(name), "."); dotted && owner == "" {
 		if _, reserved := s.Quota(prefix); reserved {
-			return api.Errorf(api.CodeUsage, next+", or clusteradm volume create --tenant "+prefix,
+			return api.Errorf(api.CodeUsage, next+", or "+advice.Run("volume create --tenant %s", prefix),
 				"invalid volume name %q: names that begin with %q are reserved for tenant %s", name, prefix+".", prefix)
 		}
 	}

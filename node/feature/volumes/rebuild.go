@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -100,8 +101,8 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 	}
 	note := func(setting, verb string, err error) {
 		if err != nil {
-			warning = warnings(warning, fmt.Sprintf("volume %s did not get its %s (see clusteradm %s --help): %s",
-				v.Name, setting, verb, httpapi.Error(err).Message))
+			warning = warnings(warning, fmt.Sprintf("volume %s did not get its %s (see %s): %s",
+				v.Name, setting, advice.Run("%s --help", verb), httpapi.Error(err).Message))
 		}
 	}
 	if want.WriteThrough && !v.WriteThrough {
@@ -179,5 +180,5 @@ func (m *Admin) partialRollbackAdvice(id string) string {
 		return ""
 	}
 	return "; it has only a part of a rollback, so hosts cannot use the volume until you run " +
-		"clusteradm snapshot rollback " + v.Name + " --resume"
+		advice.Run("snapshot rollback %s --resume", v.Name)
 }

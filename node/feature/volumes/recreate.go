@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -59,7 +60,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 	}
 	limited, cancel := context.WithTimeout(ctx, eraseTime)
 	defer cancel()
-	again := "clusteradm volume replica add " + v.Name + " " + node
+	again := advice.Run("volume replica add %s %s", v.Name, node)
 	if !m.awaitVolume(limited, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
 		return api.Done{}, api.Errorf(api.CodeTimeout, again, "node %s has not erased its old replica of volume %s yet", node, v.Name)
 	}
@@ -72,7 +73,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 		map[string]any{"volume": v.Name, "node": node})
 	return httpapi.Done(res, nil,
 		fmt.Sprintf("the replica of volume %s on %s is being recreated; to follow the progress, "+
-			"run clusteradm volume status %s", v.Name, node, v.Name))
+			"run %s", v.Name, node, advice.Run("volume status %s", v.Name)))
 }
 
 // probeDisk makes a node perform a test write in its volume directory. A node whose version does

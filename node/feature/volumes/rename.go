@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -37,7 +38,7 @@ func (m *Admin) volumeRename(ctx context.Context, who api.Principal, v *storage.
 		return api.Volume{}, err
 	}
 	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
-		return checkNameOf(s, who, c.UUID, c.To, v.Owner, "clusteradm volume rename "+v.Name+" NAME")
+		return checkNameOf(s, who, c.UUID, c.To, v.Owner, advice.Run("volume rename %s NAME", v.Name))
 	}); err != nil {
 		return api.Volume{}, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -101,7 +102,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 	discard bool) (api.Done, error) {
 	spots, _ := m.Lead.StorageNodes()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
-		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces,
+		return api.Done{}, api.Errorf(api.CodeNotFound, advice.Run("volume replica add %s %s", v.Name, q.Replaces),
 			"node %s has no replica of volume %s", q.Replaces, v.Name)
 	}
 	if by := v.Replacing[q.Replaces]; by != "" {
@@ -115,7 +116,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		case works && (q.Node == "" || q.Node == by):
 			return api.Done{APIVersion: api.Version, Index: v.Changed, Message: text}, m.approveReplacement(ctx, v, q.Replaces)
 		case q.Node == by || unfinishedReplacement(v, by) == "":
-			return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm volume replica remove "+v.Name+" "+by,
+			return api.Done{}, api.Errorf(api.CodeConflict, advice.Run("volume replica remove %s %s", v.Name, by),
 				"%s; remove that replica first, and then repeat this command", text)
 		}
 		q.Replaces = by // the unfinished replica moves to another node
@@ -172,8 +173,8 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 	if err != nil {
 		return api.Done{}, err
 	}
-	text := fmt.Sprintf("adding a replica on %s to volume %s; to follow the progress, run clusteradm volume status %s",
-		q.Node, v.Name, v.Name)
+	text := fmt.Sprintf("adding a replica on %s to volume %s; to follow the progress, run %s",
+		q.Node, v.Name, advice.Run("volume status %s", v.Name))
 	if q.Replaces != "" {
 		text += "; the replica on " + q.Replaces + " will be removed when the new replica is in sync"
 		if v.Disk != nil && len(v.Disk.Hosts) > 0 {
@@ -205,11 +206,11 @@ func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	has := v.Config.Members()
 	switch n := len(has); {
 	case slices.Contains(has, q.Node):
-		return api.Errorf(api.CodeExists, "clusteradm volume status "+v.Name,
+		return api.Errorf(api.CodeExists, advice.Run("volume status %s", v.Name),
 			"node %s already has a replica of volume %s", q.Node, v.Name)
 	case unfinishedReplacement(v, q.Replaces) != "":
 	case n > maxReplicas, n == maxReplicas && q.Replaces == "":
-		return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
+		return api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
 			"volume %s already has %d replicas; the limit is %d", v.Name, n, maxReplicas)
 	}
 	return nil
@@ -240,10 +241,10 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Volume, q api.VolumeForce) (api.Done, error) {
 	switch {
 	case q.Node == "":
-		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name,
+		return api.Done{}, api.Errorf(api.CodeUsage, advice.Run("volume status %s", v.Name),
 			"force-promote: node is missing; specify the node whose replica to promote")
 	case q.Confirm != v.Name:
-		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm volume force-promote "+v.Name+" --node "+q.Node,
+		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("volume force-promote %s --node %s", v.Name, q.Node),
 			"force-promote: confirm by typing the name of the volume; "+
 				"writes that the replica on %s is missing will be lost permanently to this volume", q.Node)
 	case q.Operator == "":

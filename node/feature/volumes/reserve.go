@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -38,7 +39,7 @@ func (m *Admin) ReserveByDefault(ctx context.Context, requestID string) (warning
 	}
 	e := httpapi.Error(err)
 	return "the space of volume " + v.Name + " is not reserved, so its writes fail if the disk fills up: " + e.Message +
-		"; next: " + cmp.Or(e.Next, "clusteradm volume reserve "+v.Name)
+		"; next: " + cmp.Or(e.Next, advice.Run("volume reserve %s", v.Name))
 }
 
 // checkReserve returns an error if a new volume cannot reserve its space as requested.
@@ -115,7 +116,8 @@ func (m *Admin) awaitReserve(ctx context.Context, v *storage.Volume) (err error)
 				all = false
 			case r.Reserve.Error != "":
 				err = api.Errorf(api.CodeRefused, "free up disk space on "+node+" (see clusteradm node capacity), then run "+
-					"clusteradm volume reserve "+v.Name+" or repeat the resize", "volume %s on %s: %s", v.Name, node, r.Reserve.Error)
+					advice.Run("volume reserve %s", v.Name)+" or repeat the resize", "volume %s on %s: %s", v.Name, node,
+					r.Reserve.Error)
 				return true
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/nbd"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -44,11 +45,11 @@ func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.
 	switch {
 	case !there:
 		return api.Volume{}, api.Errorf(api.CodeTimeout,
-			fmt.Sprintf("clusteradm volume status %s; to cancel the resize, run clusteradm volume resize %s --size %d",
-				v.Name, v.Name, v.Config.Size),
+			fmt.Sprintf("%s; to cancel the resize, run %s",
+				advice.Run("volume status %s", v.Name), advice.Run("volume resize %s --size %d", v.Name, v.Config.Size)),
 			"volume %s is being resized to %s, but not all in-sync replicas have grown yet", v.Name, status.Bytes(q.Size))
 	case now.Config.Size < q.Size:
-		return api.Volume{}, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name,
+		return api.Volume{}, api.Errorf(api.CodeConflict, advice.Run("volume status %s", v.Name),
 			"resize volume %s: a concurrent request set a different size", v.Name)
 	}
 	m.Settle(ctx, now.Changed) // the new size must be visible when the client gets the response
@@ -66,7 +67,7 @@ func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.
 // store.
 func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64) error {
 	if *size == 0 && v.Store == "" {
-		return api.Errorf(api.CodeUsage, "clusteradm volume resize "+v.Name+" --size 2GiB", "volume resize: --size is missing")
+		return api.Errorf(api.CodeUsage, advice.Run("volume resize %s --size 2GiB", v.Name), "volume resize: --size is missing")
 	}
 	if err := checkSize(*size); err != nil && *size != 0 {
 		return err
@@ -76,7 +77,7 @@ func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64)
 		switch {
 		case *size < v.Config.Size:
 			return api.Errorf(api.CodeRefused,
-				fmt.Sprintf("clusteradm volume create %s-new --size %d, then copy the data that you need", v.Name, *size),
+				fmt.Sprintf("%s, then copy the data that you need", advice.Run("volume create %s-new --size %d", v.Name, *size)),
 				"cannot shrink volume %s, because hosts may already use all of its %s. Unless its space is "+
 					"reserved, only written data takes up disk space", v.Name, status.Bytes(v.Config.Size)).
 				WithReason(api.ReasonMismatch)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -34,6 +35,6 @@ func (m *Admin) LastScrub(v *storage.Volume, compare bool) (last api.Scrub, serv
 // returns when the primary has confirmed the request.
 func (m *Admin) RequestScrub(ctx context.Context, v *storage.Volume, compare bool, q api.VolumeScrub) error {
 	_, err := m.controlScrub(ctx, v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop, Copies: compare}, "scrub",
-		"clusteradm volume status "+v.Name)
+		advice.Run("volume status %s", v.Name))
 	return err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -23,20 +24,20 @@ func (m *Admin) volumeScrub(ctx context.Context, who api.Principal, v *storage.V
 	case q.Accept != "":
 		return m.acceptUnverified(ctx, who, v, q)
 	case q.From != "":
-		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From,
+		return api.Done{}, api.Errorf(api.CodeUsage, advice.Run("volume verify %s --from %s", v.Name, q.From),
 			"a scrub does not accept --from, because the checksums identify the damaged replica")
 	case !v.Integrity && len(v.Config.ISR) > 1:
-		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name,
+		return api.Done{}, api.Errorf(api.CodeConflict, advice.Run("volume verify %s", v.Name),
 			"cannot scrub volume %s: it was created without checksums (--integrity), "+
 				"so its replicas can only be compared with each other", v.Name)
 	case !v.Integrity:
-		return api.Done{}, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
+		return api.Done{}, api.Errorf(api.CodeConflict, advice.Run("volume show %s", v.Name),
 			"cannot scrub volume %s: it has no checksums, "+
 				"which can be enabled only when a volume is created (--integrity)", v.Name)
 	case len(v.Config.ISR) > 1:
 		return m.volumeVerify(ctx, who, v, q)
 	}
-	return m.controlScrub(ctx, v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", "clusteradm volume show "+v.Name)
+	return m.controlScrub(ctx, v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", advice.Run("volume show %s", v.Name))
 }
 
 // volumeVerify starts or stops a comparison of a volume's in-sync replicas. If q.From is set, the
@@ -50,7 +51,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 			return api.Done{}, err
 		}
 	}
-	show := "clusteradm volume status " + v.Name
+	show := advice.Run("volume status %s", v.Name)
 	switch {
 	case len(v.Config.ISR) < 2:
 		return api.Done{}, api.Errorf(api.CodeConflict, show,
@@ -89,7 +90,7 @@ func comparedText(name string, v *replica.Verify) string {
 	out += fmt.Sprintf("%d damaged or differing bytes were repaired", v.Differ-v.Open)
 	if v.Open > 0 {
 		out += fmt.Sprintf("; %d bytes still differ, and the cluster cannot determine which replica is correct; "+
-			"choose one with clusteradm volume verify %s --from NODE", v.Open, name)
+			"choose one with %s", v.Open, advice.Run("volume verify %s --from NODE", name))
 	}
 	return out
 }

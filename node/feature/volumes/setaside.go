@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -171,7 +172,7 @@ const loserTimeout = 20 * time.Second
 // differ. It returns the current record and the nodes of those replicas.
 func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storage.Volume,
 	winner string) (*storage.Volume, []string, error) {
-	p, id, show := m.View(ctx), v.Config.UUID, "clusteradm volume status "+v.Name
+	p, id, show := m.View(ctx), v.Config.UUID, advice.Run("volume status %s", v.Name)
 	if m.Format() < formatWithSetAside || status.DifferenceOf(&p, v).Bytes == 0 {
 		return v, nil, nil
 	}

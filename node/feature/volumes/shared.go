@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -53,7 +54,7 @@ func (m *Admin) refuseUnfencedPrimary(v *storage.Volume) error {
 	if active || known && w.Incarnation == "" {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm fence_manual "+v.Config.Primary,
+	return api.Errorf(api.CodeRefused, advice.Run("fence_manual %s", v.Config.Primary),
 		"cannot move volume %s: its primary %s is lost and may still be writing to it; reset that node, "+
 			"then confirm the fence manually", v.Name, v.Config.Primary)
 }

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -25,6 +26,6 @@ func refuseTenantSnapshots(who api.Principal, v *storage.Volume) error {
 	if who.Tenant == "" || len(manual) == 0 || v.State == storage.Removing {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm snapshot remove "+v.Name+" "+manual[0].Name,
+	return api.Errorf(api.CodeRefused, advice.Run("snapshot remove %s %s", v.Name, manual[0].Name),
 		"remove volume %s: it still has %s", v.Name, status.SnapshotNames(manual)).WithReason(api.ReasonHasSnapshots)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/store"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -61,7 +62,7 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 		case errors.Is(err, file.ErrInUse):
 			code = api.CodeConflict
 			if v := m.sameFile(u.Base().Path); v != "" {
-				return StoreProbed{}, api.Errorf(code, "clusteradm volume show "+v,
+				return StoreProbed{}, api.Errorf(code, advice.Run("volume show %s", v),
 					"%s is already the backing store of volume %s, under a different path", q.Store, v)
 			}
 		case errors.Is(err, block.ErrUnreachable):
@@ -182,7 +183,7 @@ func (m *Admin) probeStore(ctx context.Context, who api.Principal, q *api.Volume
 	})
 	if other != nil {
 		if other.Name != q.Name {
-			return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name,
+			return "", api.Errorf(api.CodeConflict, advice.Run("volume show %s", other.Name),
 				"%s on %s is already the backing store of volume %s", q.Store, other.Config.Primary, other.Name)
 		}
 		q.Size = cmp.Or(q.Size, other.Config.Size) // a repeated request

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
@@ -123,13 +124,14 @@ func (m *Admin) unverifiedProblems(p status.View) (out []api.Problem) {
 // a crash interrupts leaves such a block.
 func unverifiedProblem(volume string, all unverifiedByNode) api.Problem {
 	node := cmp.Or(all.keeper(), slices.Min(slices.Collect(maps.Keys(all))))
-	u, accept := all[node], "clusteradm volume verify "+volume+" --accept "
+	u := all[node]
+	accept := func(blocks string) string { return advice.Run("volume verify %s --accept %s", volume, blocks) }
 	x := api.Problem{Code: api.ProblemVolumeBlocksUnverified, Kind: "volume", Name: volume, Severity: api.HealthOK,
 		What: "volume " + volume + " has blocks that could not be verified after a crash",
 		Cause: fmt.Sprintf("%d blocks of 4 KiB on %s did not match their checksums, for example at the offsets %v; "+
 			"an interrupted write causes that, but so does damage", u.Blocks, node, u.Offsets),
 		Action:  "check the filesystem or database on the volume, and then accept the blocks",
-		Command: accept + ipc.AcceptCurrent}
+		Command: accept(ipc.AcceptCurrent)}
 	if u.Kept > 0 {
 		x.Code, x.Severity = api.ProblemVolumeBlocksDisputed, api.HealthDegraded
 		x.What = "volume " + volume + " has two versions of some blocks"
@@ -137,7 +139,7 @@ func unverifiedProblem(volume string, all unverifiedByNode) api.Problem {
 			"offsets %v; hosts read those blocks, and %s has kept the matching versions of another replica, "+
 			"which may be older", u.Kept, node, u.Offsets, node)
 		x.Action = "check the filesystem or database on the volume; if it is intact, accept the current blocks, " +
-			"which erases the kept ones, and otherwise restore those with " + accept + ipc.AcceptKept +
+			"which erases the kept ones, and otherwise restore those with " + accept(ipc.AcceptKept) +
 			"; until then, the cluster erases no snapshot or replica of the volume"
 	}
 	return x
@@ -198,13 +200,13 @@ func (m *Admin) checkKeptRestorable(ctx context.Context, v *storage.Volume, all,
 	case all.keeper() == "":
 		return api.Errorf(api.CodeConflict, "clusteradm status", "volume %s has no kept blocks", v.Name)
 	case node == "":
-		return api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name,
+		return api.Errorf(api.CodeConflict, advice.Run("volume status %s", v.Name),
 			"cannot restore the kept blocks of volume %s: its replica on %s is offline or was removed", v.Name, all.keeper())
 	case reported[v.Config.Primary].Kept == 0:
-		return api.Errorf(api.CodeConflict, "clusteradm volume handover "+v.Name+" --to "+node,
+		return api.Errorf(api.CodeConflict, advice.Run("volume handover %s --to %s", v.Name, node),
 			"cannot restore the kept blocks of volume %s: %s has them, but is not the primary", v.Name, node)
 	case v.Withheld():
-		return api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
+		return api.Errorf(api.CodeConflict, advice.Run("volume show %s", v.Name),
 			"cannot restore the kept blocks of volume %s while it is being loaded or rolled back", v.Name)
 	}
 	host, err := m.loggedInHost(ctx, v, "restore the kept blocks of volume "+v.Name)
@@ -225,7 +227,7 @@ func (m *Admin) clearUnverified(ctx context.Context, v *storage.Volume, node str
 			return nil
 		}
 		if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return api.Errorf(api.CodeTimeout, "clusteradm volume status "+v.Name,
+			return api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name),
 				"node %s received the request, but did not confirm it in time; its clusterd log has any error", node)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -197,12 +198,12 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 			continue
 		}
 		if node, why := m.storeFailed(&v); why != "" {
-			next := "clusteradm node show " + node
+			next := advice.Run("node show %s", node)
 			if v.IsReserved() {
 				next = "check the free space with clusteradm node capacity, or omit --reserve"
 			}
 			if !m.undoCreation(&v) {
-				next = "clusteradm volume delete " + v.Name
+				next = advice.Run("volume delete %s", v.Name)
 			}
 			return api.Errorf(api.CodeConflict, next, "%s cannot serve volume %s: %s", node, v.Name, why)
 		}
@@ -210,7 +211,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		case <-next:
 		case <-time.After(20 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
 		case <-ctx.Done():
-			return api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+			return api.Errorf(api.CodeTimeout, advice.Run("volume show %s", v.Name),
 				"volume %s was added to the cluster state, but node %s has not created its backing store yet", v.Name,
 				v.Config.Primary)
 		}
@@ -254,7 +255,7 @@ func (m *Admin) volumeDelete(ctx context.Context, who api.Principal, req api.Vol
 		select {
 		case <-next:
 		case <-ctx.Done():
-			next := "clusteradm volume show " + v.Name
+			next := advice.Run("volume show %s", v.Name)
 			if rec, _ := m.Record(v.Config.Primary); !rec.Active() {
 				next = storage.NextReset(v.Config.Primary)
 			}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -148,7 +149,8 @@ func (w *worker) recordForLayers(rec *fsmstorage.Volume, node string) (*fsmstora
 		}
 		if min(s.Used, rec.Config.Size) > w.spaceForClones() {
 			return nil, fmt.Errorf("the rebuild is waiting for %d MiB of free space in %s, because the previous replica was set aside; "+
-				"free some space, or erase that replica: clusteradm volume discard %s", (s.Used+1<<20-1)>>20, w.files().dir, s.ID)
+				"free some space, or erase that replica: %s", (s.Used+1<<20-1)>>20, w.files().dir,
+				advice.Run("volume discard %s", s.ID))
 		}
 	}
 	fresh := rec.Clone()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/crypt"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/internal/volumekey"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -46,8 +47,8 @@ func unlockAdvice(err error, f volumekey.File, node string, v *fsmstorage.Volume
 	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, volumekey.ErrDamaged) && !errors.Is(err, volumekey.ErrForeign):
 		return ""
 	case len(v.Config.Members()) > 1:
-		return fmt.Sprintf("; restore this node's own %s, or rebuild the replica: clusteradm volume replica replace %s %s",
-			f.Path(), v.Name, node)
+		return fmt.Sprintf("; restore this node's own %s, or rebuild the replica: %s",
+			f.Path(), advice.Run("volume replica replace %s %s", v.Name, node))
 	}
 	return "; restore " + f.Path() + " or mount its filesystem, because the data cannot be decrypted without that file"
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/volumedir"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -33,8 +34,8 @@ func (s deviceStack) checkLVIdentity(v *fsmstorage.Volume, d block.Device) error
 		return fmt.Errorf("read the recorded UUID of logical volume %s: %w", v.Store, err)
 	case was != lv.ID():
 		return fmt.Errorf("logical volume %s has the UUID %s, but the one that was served before has %.38q; "+
-			"restore the old logical volume in this volume group, or serve the new one instead: rm %s", v.Store,
-			lv.ID(), was, path)
+			"restore the old logical volume in this volume group, or serve the new one instead: %s", v.Store,
+			lv.ID(), was, advice.Shell("rm %s", path))
 	}
 	return nil
 }
@@ -52,6 +53,7 @@ func (s deviceStack) keepInactive(ctx context.Context, lv *lvmap.Device) {
 	defer cancel()
 	if err := lv.DisableAutoactivation(ctx); err != nil {
 		s.log.Warn("cannot disable the autoactivation of a logical volume; it will not be served after a reboot",
-			zap.String("uuid", lv.ID()), zap.Error(err), zap.String("next", "lvchange --setautoactivation n -S lv_uuid="+lv.ID()))
+			zap.String("uuid", lv.ID()), zap.Error(err),
+			zap.String("next", advice.Shell("lvchange --setautoactivation n -S lv_uuid=%s", lv.ID())))
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -60,9 +61,9 @@ func truncatedError(store string, got, want int64, v *fsmstorage.Volume) error {
 	err := fmt.Errorf("backing store %s is truncated to %d bytes and is not served, because the volume has %d bytes",
 		store, got, want)
 	if len(v.Config.Members()) > 1 {
-		return fmt.Errorf("%w; restore the file, or rebuild the replica: clusteradm volume replica remove %s NODE, "+
-			"then clusteradm volume replica add %s NODE",
-			err, v.Name, v.Name)
+		return fmt.Errorf("%w; restore the file, or rebuild the replica: %s, "+
+			"then %s",
+			err, advice.Run("volume replica remove %s NODE", v.Name), advice.Run("volume replica add %s NODE", v.Name))
 	}
 	return fmt.Errorf("%w; restore the file, or replace the lost data with zeros: truncate -s %d %s", err, want, store)
 }
