@@ -9,6 +9,15 @@ const PathTasks = "/v1/tasks"
 var RouteListTasks = declare[None, List[Task]]("GET", PathTasks, ForReaders, watched,
 	"lists the long-running operations, unfinished ones first; without quorum, scrubs and verifications are missing")
 
+// These routes identify a task by its ID, whose slashes are escaped in the path.
+var (
+	RouteGetTask = declare[ByID, Task]("GET", PathTasks+"/{id}", ForReaders, view.strictQuery(),
+		"also finds the recent backup jobs and exports; a task that is not found may have succeeded or failed")
+	// Browsers use the routes of the kinds, which have their own confirmations.
+	RouteStopTask = declare[ByID, Done]("POST", PathTasks+"/{id}/stop", ForOperators, shellOnly.strictQuery(),
+		"needs the right for the task's own stop command, and refuses a kind that cannot be stopped")
+)
+
 // TaskKind identifies what a Task does. Kinds are only ever appended.
 type TaskKind string
 

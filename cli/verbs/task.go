@@ -3,6 +3,8 @@ package verbs
 import (
 	"context"
 	"fmt"
+	"net/url"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -11,6 +13,29 @@ import (
 )
 
 func init() { noun((*app).taskCmd) }
+
+func taskPath(id string) string { return api.PathTasks + "/" + url.PathEscape(id) }
+
+const taskKindsHelp = `The kinds of tasks are these. Those marked with * can be stopped.
+
+  resync            brings a replica in sync
+  scrub *           verifies the checksums of a volume
+  verify *          compares the replicas of a volume
+  resize            grows a volume
+  handover          moves the primary of a volume
+  rebalance *       spreads replicas and primaries over the nodes
+  evacuation *      moves all replicas off a node
+  rollback *        restores a volume to one of its snapshots
+  snapshot-copy     copies snapshots to a replica that is missing them
+  clone             copies a snapshot into a replica of a clone
+  import *          fills a new volume from an image
+  export            reads a snapshot into an image, or serves it over NBD
+  backup *          writes a backup of a volume
+  backup-verify *   checks a backup
+  backup-restore *  fills a new volume from a backup
+  backup-remove *   deletes backups
+  filesystem        changes, mounts or unmounts a managed filesystem
+  key-rotation      replaces the cluster's keys`
 
 func taskView() view[api.Task] {
 	return view[api.Task]{
@@ -47,8 +72,7 @@ func (a *app) taskCmd() *cobra.Command {
 		}
 		return printList(a, l, taskView())
 	})
-	list.Long = `List the resyncs, scrubs, verifications, resizes, handovers, rebalances,
-evacuations, filesystem steps and key rotations of the cluster. STATE is one of:
+	list.Long = `List the long-running operations of the cluster. STATE is one of:
 
   running   the task is making progress
   waiting   the task cannot continue until the cause in DESCRIPTION is resolved
@@ -56,7 +80,48 @@ evacuations, filesystem steps and key rotations of the cluster. STATE is one of:
   done, stopped, failed
 
 Most tasks disappear when they finish. The latest scrub and verification of each
-volume, the latest rebalance and the latest key rotation stay in the list.`
+volume, the latest rebalance and the latest key rotation stay in the list.
+
+` + taskKindsHelp
 	list.Example = "  clusteradm task list\n  clusteradm task list --filter 'kind=resync state=running' --sort=-eta_ns"
-	return a.group(&cobra.Command{Use: "task", Short: "Show long-running operations"}, alias(list, "ls"))
+	show := a.verb("show TASK", "Show a task", showAt(a, func(args []string) string { return taskPath(args[0]) }, taskView()))
+	wait, stop := a.taskWaitCmd(), a.taskStopCmd()
+	for _, c := range []*cobra.Command{show, wait, stop} {
+		c.ValidArgsFunction = complete(a, api.PathTasks, func(t api.Task) string { return t.ID })
+	}
+	return a.group(&cobra.Command{Use: "task", Short: "Manage long-running operations",
+		Long: "Manage long-running operations.\n\n" + taskKindsHelp}, alias(list, "ls"), show, wait, stop)
+}
+
+// stopWarnings has the consequence of a stop for the kinds whose own stop command needs a confirmation.
+var stopWarnings = map[api.TaskKind]string{
+	api.TaskRollback: "which may leave a mixture of old and new blocks",
+	api.TaskImport:   "which erases its incomplete volume",
+}
+
+func (a *app) taskStopCmd() *cobra.Command {
+	c := a.verb("stop TASK", "Stop a task", nil)
+	c.Long = `Stop a task. The effect and the required role are those of the command that
+"clusteradm task show" prints. Stopping an evacuation therefore undrains the node.
+For a kind that cannot be stopped, the command fails and explains why.
+
+` + taskKindsHelp
+	c.Example = "  clusteradm task stop scrub/db"
+	c.RunE = func(c *cobra.Command, args []string) error {
+		kind, _, _ := strings.Cut(args[0], "/")
+		if warning := stopWarnings[api.TaskKind(kind)]; warning != "" {
+			if err := a.confirm(c.Context(), "stop task "+clean(args[0])+", "+warning); err != nil {
+				return err
+			}
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
+		defer cancel()
+		d, err := post[api.Done](ctx, a, taskPath(args[0])+"/stop", nil)
+		if err != nil {
+			return err
+		}
+		a.warn(d.Warning)
+		return a.printDone(d, "task "+args[0]+" was stopped")
+	}
+	return c
 }

@@ -190,7 +190,9 @@ func (a *app) withExport(ctx context.Context, source, since string, use func(*tr
 	if err != nil {
 		return err
 	}
-	err = use(s)
+	if err = use(s); err == nil {
+		s.ReportSuccess(ctx)
+	}
 	if unended := s.Close(); unended != nil && s.Temporary {
 		a.warn(fmt.Sprintf("the cluster removes the temporary snapshot %s@%s in a few minutes, because this command could not: %v",
 			s.Volume, s.Snapshot, unended))

@@ -128,7 +128,7 @@ func (m *member) makeFeatures() {
 		{Routes: accounts.Routes},
 		{Routes: m.sessions.Routes},
 		m.refusals.Feature(),
-		overview.New(deps, m.status, func() []feature.Feature { return m.features.all }),
+		overview.New(deps, m.status, func() []feature.Feature { return m.features.all }, m.mayCall),
 		erasures.New(deps, func() []feature.Feature { return m.features.all }),
 		watch.New(deps, m.mayCall),
 	}, m.admin.Features(), []feature.Feature{

@@ -56,6 +56,8 @@ type Feature struct {
 	Problems func(p status.View) []api.Problem
 	// Tasks returns the feature's long-running operations, in any order.
 	Tasks func(p status.View) []api.Task
+	// EndedTasks returns the finished tasks that are no longer listed, but whose result is still known.
+	EndedTasks func(p status.View) []api.Task
 	// Erasures returns the feature's automatic erasures that are due, whether or not the gate withholds
 	// them. An operator sees them before resuming erasure. The view is never stale.
 	Erasures func(p status.View) []erasure.Order

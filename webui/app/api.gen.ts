@@ -5096,6 +5096,10 @@ export interface Routes {
   "GET /v1/targets/{iqn}": { request: undefined; response: Target };
   /** lists the long-running operations, unfinished ones first; without quorum, scrubs and verifications are missing */
   "GET /v1/tasks": { request: undefined; response: List<Task> };
+  /** also finds the recent backup jobs and exports; a task that is not found may have succeeded or failed */
+  "GET /v1/tasks/{id}": { request: undefined; response: Task };
+  /** needs the right for the task's own stop command, and refuses a kind that cannot be stopped */
+  "POST /v1/tasks/{id}/stop": { request: undefined; response: Done };
   /** creates the tenant and its first token */
   "POST /v1/tenants": { request: TenantCreate; response: TenantToken };
   "GET /v1/tenants": { request: undefined; response: List<Tenant> };
@@ -5453,6 +5457,8 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/targets/{iqn}": "operators",
   "GET /v1/targets/{iqn}": "readers",
   "GET /v1/tasks": "readers",
+  "GET /v1/tasks/{id}": "readers",
+  "POST /v1/tasks/{id}/stop": "operators",
   "POST /v1/tenants": "admins",
   "GET /v1/tenants": "readers+tenants",
   "DELETE /v1/tenants/{name}": "admins",

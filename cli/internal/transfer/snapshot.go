@@ -42,6 +42,12 @@ func (c Client) Open(ctx context.Context, q api.ExportCreate) (*Snapshot, error)
 
 func (s *Snapshot) path() string { return api.PathExports + "/" + url.PathEscape(s.ID) }
 
+// ReportSuccess lets the export's task end as a success. It ignores errors, because the data is complete.
+func (s *Snapshot) ReportSuccess(ctx context.Context) {
+	s.stopKeepAlive()
+	_ = s.client.once(context.WithoutCancel(ctx), "POST", s.path()+"/progress", api.ExportProgress{Done: s.Size}, nil)
+}
+
 // Close ends the export. After an error, the cluster ends the export itself within minutes.
 func (s *Snapshot) Close() error {
 	s.stopKeepAlive()

@@ -104,6 +104,7 @@ func (t *Router) handle(d *api.Declaration, h http.Handler) {
 // register serves the route d with h. The result of place, if that is not nil, replaces p.
 func (t *Router) register(d *api.Declaration, p Placement, place, h call) {
 	t.handle(d, t.handler(d, p, place, h))
+	t.calls[d.Pattern()] = h
 	if d.Topic {
 		t.reads.Handle(d.Pattern(), localRead(func(r *http.Request) (any, error) {
 			q, _, err := decodeParameters(d, r)

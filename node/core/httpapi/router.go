@@ -14,7 +14,8 @@ type Router struct {
 	authorize func(r *http.Request, who api.Who) (*http.Request, error) // called before the body is read
 	Routes    map[string]*api.Declaration                               // the routes that are served, by pattern
 	mux       *http.ServeMux
-	reads     *http.ServeMux // the handlers for ReadLocal
+	reads     *http.ServeMux  // the handlers for ReadLocal
+	calls     map[string]call // the handlers for Call, by pattern
 
 	// OnLeader wraps a handler so that it runs on the leader. A read that no leader can serve is
 	// served locally.
@@ -43,7 +44,7 @@ var noRoute = &api.Declaration{Route: api.Route{Method: http.MethodGet, Who: api
 // caller but refuses the request, it returns the request together with the error.
 func NewRouter(authorize func(*http.Request, api.Who) (*http.Request, error)) *Router {
 	return &Router{authorize: authorize, Routes: map[string]*api.Declaration{},
-		mux: http.NewServeMux(), reads: http.NewServeMux()}
+		mux: http.NewServeMux(), reads: http.NewServeMux(), calls: map[string]call{}}
 }
 
 // NodeRoute declares a route between nodes. It accepts unknown query parameters, which a node of a

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/google/uuid"
@@ -98,9 +99,7 @@ func (m *images) endExport(ctx context.Context, _ api.Principal, req api.ByID) (
 	if err != nil {
 		return api.Done{}, err
 	}
-	m.mu.Lock()
-	delete(m.exports.running, id)
-	m.mu.Unlock()
+	m.recordEnd(id)
 	if v := m.Storage().Volumes[id.volume]; v != nil {
 		if s := v.Snapshot(id.snapshot); isTemporary(s) && s.Name == id.temporaryName() {
 			err = snapshots.RemoveTemporary(ctx, &m.Deps, id.volume, id.snapshot, "its export has ended")
@@ -121,6 +120,41 @@ func (m *images) endAbandonedExports(ctx context.Context) {
 	}
 }
 
+// recordEnd turns a running export into a result. A client reports the whole size only after a success.
+func (m *images) recordEnd(id exportID) {
+	v, err := id.find(m.Storage())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	report, running := m.exports.running[id]
+	delete(m.exports.running, id)
+	if !running || err != nil {
+		return
+	}
+	t := exportTask(v, id, report)
+	t.State, t.Ended, t.Command = api.TaskDone, m.Clock.Wall().UTC(), ""
+	if report.done < v.Snapshot(id.snapshot).Size {
+		t.State, t.Why = api.TaskStopped, "its client has ended it without reporting a success"
+	}
+	m.exports.ended = append(m.exports.ended[max(0, len(m.exports.ended)-maxEnded+1):], t)
+}
+
+func (m *images) endedExports(status.View) []api.Task {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.exports.ended)
+}
+
+func exportTask(v *storage.Volume, id exportID, report exportReport) api.Task {
+	s := v.Snapshot(id.snapshot)
+	t := api.Task{ID: fmt.Sprintf("export/%s/%x", v.Name, id.nonce), Kind: api.TaskExport, State: api.TaskRunning,
+		Object: "volume", Name: v.Name, What: "export snapshot " + v.Name + "@" + s.Name,
+		Command: advice.Run("snapshot show %s %s", v.Name, s.Name)}
+	if report.done > 0 {
+		t.Done, t.Size = report.done, s.Size
+	}
+	return t
+}
+
 func (m *images) exportTasks(p status.View) (out []api.Task) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,13 +163,7 @@ func (m *images) exportTasks(p status.View) (out []api.Task) {
 		if err != nil || p.Stale {
 			continue
 		}
-		s := v.Snapshot(id.snapshot)
-		t := api.Task{ID: fmt.Sprintf("export/%s/%x", v.Name, id.nonce), Kind: api.TaskExport, State: api.TaskRunning,
-			Object: "volume", Name: v.Name, What: "export snapshot " + v.Name + "@" + s.Name,
-			Command: advice.Run("snapshot show %s %s", v.Name, s.Name)}
-		if report.done > 0 {
-			t.Done, t.Size = report.done, s.Size
-		}
+		t := exportTask(v, id, report)
 		if m.Clock.Now().Sub(report.at) > exportPatience/3 {
 			t.State, t.Why = api.TaskWaiting, "the client has stopped reporting its progress"
 		}

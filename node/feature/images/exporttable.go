@@ -14,6 +14,8 @@ const (
 	exportPatience = 3 * time.Minute
 	// maxExports limits the exports that are open in the cluster.
 	maxExports = 1024
+	// maxEnded limits the exports whose result the leader remembers.
+	maxEnded = 64
 )
 
 // exportTable is what the leader knows about running exports. A new leader learns it from the
@@ -23,6 +25,8 @@ type exportTable struct {
 	// needed holds the last time at which each temporary snapshot was known to be in use.
 	needed map[storage.SnapshotRef]env.Boot
 	swept  env.Boot
+	// ended has the results of the latest exports, the oldest first.
+	ended []api.Task
 }
 
 type exportReport struct {

@@ -35,6 +35,7 @@ func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 		Loops:       feature.Loops(m.closeAtShutdown),
 		LeaderTasks: []leader.Task{deps.InfrequentTask("end abandoned exports", m.endAbandonedExports)},
 		Tasks:       func(p status.View) []api.Task { return append(importTasks(p), m.exportTasks(p)...) },
+		EndedTasks:  m.endedExports,
 	}
 }
 

@@ -12,8 +12,9 @@ import (
 )
 
 // New returns the feature. The function current returns the status that users see, and features
-// returns all features of the member.
-func New(deps feature.Deps, current func(context.Context) api.Status, features func() []feature.Feature) feature.Feature {
+// returns all features of the member. The function mayCall checks a caller's right to a route.
+func New(deps feature.Deps, current func(context.Context) api.Status, features func() []feature.Feature,
+	mayCall func(httpapi.Caller, api.Who) error) feature.Feature {
 	return feature.Feature{Routes: func(mux *httpapi.Router) {
 		httpapi.Read(mux, api.RouteGetSummary, func(ctx context.Context, _ api.Principal, _ api.None) (api.Summary, error) {
 			s := current(ctx)
@@ -21,6 +22,17 @@ func New(deps feature.Deps, current func(context.Context) api.Status, features f
 		})
 		feature.ReadList(deps.View, mux, api.RouteListTasks, "TaskList", func(p status.View) []api.Task {
 			return tasksOf(p, status.Volumes(p), features())
+		})
+		httpapi.Read(mux, api.RouteGetTask, func(ctx context.Context, _ api.Principal, q api.ByID) (api.Task, error) {
+			return findTask(deps.View(ctx), features(), q.ID)
+		})
+		httpapi.Change(mux, api.RouteStopTask, func(ctx context.Context, _ api.Principal, q api.ByID) (api.Done, error) {
+			p := deps.View(ctx)
+			t, err := findTask(p, features(), q.ID)
+			if err != nil {
+				return api.Done{}, err
+			}
+			return stopper{mux, mayCall}.stop(ctx, p, t)
 		})
 		httpapi.Direct(mux, api.RouteOpenAPI, func(context.Context, api.Principal, api.None) (api.RawBody, error) {
 			return api.RawBody(api.OpenAPI()), nil

@@ -47,6 +47,25 @@ func tasksOf(p status.View, volumes []api.Volume, features []feature.Feature) (o
 	return out
 }
 
+// findTask returns a task that is listed or has recently ended.
+func findTask(p status.View, features []feature.Feature, id string) (api.Task, error) {
+	all := tasksOf(p, status.Volumes(p), features)
+	for _, f := range features {
+		if f.EndedTasks != nil {
+			all = append(all, f.EndedTasks(p)...)
+		}
+	}
+	if i := slices.IndexFunc(all, func(t api.Task) bool { return t.ID == id }); i >= 0 {
+		all[i].CommandAction = api.ActionOf(all[i].Command) // is missing in an ended task
+		return all[i], nil
+	}
+	if p.Stale {
+		return api.Task{}, api.Errorf(api.CodeNoQuorum, "clusteradm status",
+			"the state of task %.200q is unknown, because there is no quorum", id)
+	}
+	return api.Task{}, api.Errorf(api.CodeNotFound, "clusteradm task list", "task %.200q not found: it may have ended", id)
+}
+
 func volumeTasks(p *status.View, v *api.Volume) (out []api.Task) {
 	add := func(kind api.TaskKind, t api.Task) {
 		t.ID, t.Kind, t.Object, t.Name = string(kind)+"/"+v.Name, kind, "volume", v.Name

@@ -26,10 +26,13 @@ func title(j api.BackupJob) string {
 	return "remove backups from " + j.Repository
 }
 
-// tasks returns the unfinished jobs.
-func (b *Backups) tasks(p status.View) (out []api.Task) {
+// tasks returns either the finished or the unfinished jobs.
+func (b *Backups) tasks(p status.View, finished bool) (out []api.Task) {
 	s, _ := b.state() // problems reports the error
-	for _, record := range s.unfinished() {
+	for _, record := range s.Jobs {
+		if record.State.Finished() != finished {
+			continue
+		}
 		j := b.describe(s, record)
 		t := api.Task{ID: string(j.Kind) + "/" + j.ID, Kind: j.Kind, State: j.State, Object: "cluster", Node: j.Node,
 			What: title(j), Why: j.Why, Done: j.Done, Size: j.Size, Rate: j.Rate, Began: j.Began,
@@ -37,7 +40,9 @@ func (b *Backups) tasks(p status.View) (out []api.Task) {
 		if v := p.Storage.Volumes[cmp.Or(record.Target, record.Subject)]; v != nil {
 			t.Object, t.Name = "volume", v.Name
 		}
-		if j.Rate > 0 {
+		if finished {
+			t.Ended, t.Rate, t.Stop = j.Ended, 0, ""
+		} else if j.Rate > 0 {
 			t.ETA = time.Duration(min((j.Size-j.Done)/j.Rate, 1<<30)) * time.Second
 		}
 		out = append(out, t)

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
@@ -54,8 +55,9 @@ func (b *Backups) Feature() feature.Feature {
 			b.InfrequentTask("remove unused snapshots of backups", b.tidy),
 			b.InfrequentTask("mark the volumes of waiting restores as active", b.renewLoads),
 		},
-		Problems: b.problems,
-		Tasks:    b.tasks,
+		Problems:   b.problems,
+		Tasks:      func(p status.View) []api.Task { return b.tasks(p, false) },
+		EndedTasks: func(p status.View) []api.Task { return b.tasks(p, true) },
 	}
 }
 

@@ -1,0 +1,48 @@
+package overview
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// Each kind of task either needs the right of its own stop command, or has a reason why it cannot be stopped.
+func TestEveryKindIsStoppedOrExplained(t *testing.T) {
+	rights := map[api.TaskKind]api.Who{api.TaskRollback: api.ForAdminsAndTenants, api.TaskImport: api.ForAdminsAndTenants}
+	files, _ := filepath.Glob("../../../api/*.go")
+	kinds := 0
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range regexp.MustCompile(`TaskKind = "(.+?)"`).FindAllSubmatch(source, -1) {
+			kinds++
+			kind, denied := api.TaskKind(match[1]), errors.New("denied")
+			var needed api.Who
+			s := stopper{mayCall: func(_ httpapi.Caller, who api.Who) error {
+				needed = who
+				return denied
+			}}
+			_, err := s.stop(t.Context(), status.View{}, api.Task{Kind: kind, State: api.TaskRunning})
+			want, special := rights[kind]
+			if !special {
+				want = api.ForOperators
+			}
+			if why := unstoppable[kind]; why != "" && (err == nil || !strings.Contains(err.Error(), why)) ||
+				why == "" && (!errors.Is(err, denied) || needed != want) {
+				t.Errorf("%s needs the right %q: %v", kind, needed, err)
+			}
+		}
+	}
+	if kinds < 18 {
+		t.Errorf("found only %d kinds", kinds)
+	}
+}
