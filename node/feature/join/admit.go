@@ -79,9 +79,9 @@ func (req admissionRequest) ofCaller(ctx context.Context) (admission, error) {
 
 var routeAdmit = httpapi.NodeRoute[admissionRequest, admitted]("POST", PathAdmit, api.ForApplicants)
 
-// Admit handles an admission request on the leader. If the node has rebooted or has proved that its
+// handleAdmit handles an admission request on the leader. If the node has rebooted or has proved that its
 // kernel is clean, that confirms its own fence, because the evicted incarnation is gone.
-func (jo *Joins) Admit(ctx context.Context, _ api.Principal, req admissionRequest) (admitted, error) {
+func (jo *Joins) handleAdmit(ctx context.Context, _ api.Principal, req admissionRequest) (admitted, error) {
 	q, err := req.ofCaller(ctx)
 	if err != nil {
 		return admitted{}, err

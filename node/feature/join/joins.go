@@ -100,7 +100,7 @@ func (jo *Joins) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteRevokeToken, jo.tokenRevoke)
 
 	httpapi.Dispatch(mux, routeJoin, jo.exemptValidTokens, jo.clusterJoin)
-	httpapi.Change(mux, routeAdmit, jo.Admit)
+	httpapi.Change(mux, routeAdmit, jo.handleAdmit)
 	httpapi.Change(mux, routeLeaving, jo.Leaving)
 	httpapi.Change(mux, routeStopping, jo.handleStopping)
 	httpapi.Change(mux, routeStopped, jo.handleStopped)
