@@ -55,3 +55,14 @@ func (p Principal) String() string {
 // The owner is empty for an object of the cluster itself. A tenant and its hosts see only the
 // tenant's objects, and a request for any other object is answered with CodeNotFound.
 func (p Principal) Sees(owner string) bool { return p.Tenant == "" || p.Tenant == owner }
+
+// Require returns an error with CodeDenied unless the principal has at least the given role. A handler
+// calls it when a request can delete or override more than its route implies. In the error message,
+// action follows the words "may not".
+func (p Principal) Require(role Role, action string) error {
+	if p.Role.Includes(role) {
+		return nil
+	}
+	return Errorf(CodeDenied, "ask an administrator", "%v may not %s: the %s role is required", p, action, role).
+		WithReason(ReasonRole)
+}

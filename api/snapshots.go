@@ -208,13 +208,20 @@ type VolumeRollback struct {
 // JobSnapshot is the kind of job that takes snapshots.
 const JobSnapshot = "snapshot"
 
+// NoTenant is the value of SnapshotJob.Tenant that selects the volumes without a tenant.
+const NoTenant = "-"
+
 // SnapshotJob takes snapshots of volumes, and removes its own older snapshots.
 type SnapshotJob struct {
 	// Volumes has the names or UUIDs of the volumes, and Selector selects volumes by their labels at
 	// each run. If both are empty, each run covers all volumes that can have snapshots.
 	Volumes  []string `json:"volumes,omitempty" audit:"show"`
 	Selector string   `json:"selector,omitempty" audit:"show"`
-	// Together takes the snapshots of all volumes at the same point.
+	// Tenant limits a schedule that names no volumes to the volumes of that tenant. From cluster format
+	// 4, its default for a new schedule with a selector is NoTenant. Empty means every owner.
+	Tenant string `json:"tenant,omitempty" audit:"show"`
+	// Together takes the snapshots of all named volumes at the same point. If the schedule names no
+	// volumes, it does so separately for each owner.
 	Together bool `json:"together,omitempty"`
 	ScheduledService
 	// Keep is the number of most recent snapshots that each volume keeps. 0 selects the default.

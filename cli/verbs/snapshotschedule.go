@@ -18,6 +18,8 @@ Each snapshot is named after the schedule and the time in UTC. After a successfu
 snapshot, the schedule removes its own snapshots of that volume that none of the
 --keep flags covers. Removing the schedule keeps its snapshots.
 
+A selector matches only the volumes without a tenant, or those of --tenant.
+
 With --service, each run takes a consistent snapshot of that service's volumes,
 as "service snapshot" does.`,
 		func(c *cobra.Command) (api.ScheduleJob, error) {
@@ -26,6 +28,8 @@ as "service snapshot" does.`,
 				return api.ScheduleJob{}, flagUsage(c, "--volume and --selector must not be empty")
 			case emptyName(c, "service", []string{p.Service}):
 				return api.ScheduleJob{}, flagUsage(c, "--service must not be empty")
+			case emptyName(c, "tenant", []string{p.Tenant}):
+				return api.ScheduleJob{}, flagUsage(c, "--tenant must not be empty")
 			case p.Keep < 1:
 				return api.ScheduleJob{}, flagUsage(c, "--keep must be at least 1")
 			}
@@ -35,13 +39,14 @@ as "service snapshot" does.`,
 	f := c.Flags()
 	f.StringSliceVar(&p.Volumes, "volume", nil, "take snapshots of this volume; can be repeated (default: all volumes)")
 	f.StringVar(&p.Selector, "selector", "", "take snapshots of the volumes whose labels match these `TERMS`")
+	f.StringVar(&p.Tenant, "tenant", "", "cover only the volumes of this tenant, or with - only those without a tenant")
 	f.BoolVar(&p.Together, "together", false, "take the snapshots of all volumes at the same point")
 	f.IntVar(&p.Keep, "keep", 24, "number of most recent snapshots to keep")
 	f.IntVar(&p.KeepDaily, "keep-daily", 0, "also keep the last snapshot of this many days")
 	f.IntVar(&p.KeepWeekly, "keep-weekly", 0, "also keep the last snapshot of this many weeks")
 	f.IntVar(&p.KeepMonthly, "keep-monthly", 0, "also keep the last snapshot of this many months")
 	scheduledServiceFlags(c, &p.ScheduledService)
-	onlyOnce(c, "selector", "keep", "keep-daily", "keep-weekly", "keep-monthly")
+	onlyOnce(c, "selector", "tenant", "keep", "keep-daily", "keep-weekly", "keep-monthly")
 	return c
 }
 
@@ -55,6 +60,11 @@ func scheduledServiceFlags(c *cobra.Command, p *api.ScheduledService) {
 
 func snapshotJobSummary(p *api.SnapshotJob) string {
 	text := cmp.Or(suffix("service ", p.Service), strings.Join(p.Volumes, ","), suffix("volumes with ", p.Selector), "all volumes")
+	if p.Tenant == api.NoTenant {
+		text += " without a tenant"
+	} else {
+		text += suffix(" of tenant ", p.Tenant)
+	}
 	if p.Together {
 		text += " together"
 	}

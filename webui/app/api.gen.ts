@@ -3628,7 +3628,15 @@ export interface SnapshotJob {
    */
   volumes?: string[];
   selector?: string;
-  /** Together takes the snapshots of all volumes at the same point. */
+  /**
+   * Tenant limits a schedule that names no volumes to the volumes of that tenant. From cluster format
+   * 4, its default for a new schedule with a selector is NoTenant. Empty means every owner.
+   */
+  tenant?: string;
+  /**
+   * Together takes the snapshots of all named volumes at the same point. If the schedule names no
+   * volumes, it does so separately for each owner.
+   */
   together?: boolean;
   /** Service names the service. A schedule with a service selects no volumes in any other way. */
   service?: string;
@@ -3653,7 +3661,15 @@ export interface SnapshotJobInput {
    */
   volumes?: string[];
   selector?: string;
-  /** Together takes the snapshots of all volumes at the same point. */
+  /**
+   * Tenant limits a schedule that names no volumes to the volumes of that tenant. From cluster format
+   * 4, its default for a new schedule with a selector is NoTenant. Empty means every owner.
+   */
+  tenant?: string;
+  /**
+   * Together takes the snapshots of all named volumes at the same point. If the schedule names no
+   * volumes, it does so separately for each owner.
+   */
   together?: boolean;
   /** Service names the service. A schedule with a service selects no volumes in any other way. */
   service?: string;
@@ -5973,6 +5989,9 @@ export const PathSnapshots = "/v1/snapshots";
 
 /** JobSnapshot is the kind of job that takes snapshots. */
 export const JobSnapshot = "snapshot";
+
+/** NoTenant is the value of SnapshotJob.Tenant that selects the volumes without a tenant. */
+export const NoTenant = "-";
 
 /** PathSummary is the path of the cluster's summary. */
 export const PathSummary = "/v1/summary";

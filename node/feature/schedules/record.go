@@ -34,6 +34,9 @@ type record struct {
 	Params   json.RawMessage `json:"params"`
 	When     string          `json:"when"`
 	TimeZone string          `json:"time_zone"`
+	// Series is set if the schedule must not expire the snapshots of earlier schedules with its name. It
+	// is a tag in the ID of each run.
+	Series string `json:"series,omitempty"`
 
 	// Next is the time at which the next run is due, and Planned is when Next was computed.
 	Next    time.Time `json:"next"`
@@ -87,7 +90,7 @@ func (r *record) start(now time.Time) error {
 	if len(r.Runs) > 2 {
 		r.Runs[2].Items = nil
 	}
-	r.Current = uuid.NewString()
+	r.Current = uuid.NewString() + r.Series
 	return nil
 }
 

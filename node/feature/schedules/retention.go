@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -14,6 +16,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
+
+// retention specifies which snapshots a schedule keeps.
+type retention struct {
+	api.SnapshotJob
+	// series is record.Series. If it is set, all snapshots of other series are kept.
+	series string
+}
+
+// takenBy reports whether s is a listed snapshot of a schedule with the given name.
+func takenBy(s *storage.Snapshot, schedule string) bool {
+	return s.Purpose == storage.ForSchedule && s.By == schedule && s.Listed()
+}
 
 // retained returns the IDs of the snapshots that p keeps. The list is sorted, oldest first.
 func retained(list []*storage.Snapshot, p api.SnapshotJob, zone *time.Location) map[uint64]bool {
@@ -37,16 +51,21 @@ func retained(list []*storage.Snapshot, p api.SnapshotJob, zone *time.Location) 
 
 // expiredSnapshots returns the IDs of the snapshots of v that a schedule has taken and no longer
 // keeps. A lost snapshot never displaces one that still exists, and its record stays for as long as
-// the snapshot would have been kept. A held snapshot neither expires nor counts.
-func expiredSnapshots(v *storage.Volume, schedule string, p api.SnapshotJob, zone *time.Location) (ids []uint64) {
+// the snapshot would have been kept. The snapshot of an operator's extra run displaces only those of
+// other extra runs. A held snapshot neither expires nor counts.
+func expiredSnapshots(v *storage.Volume, schedule string, p retention, zone *time.Location) (ids []uint64) {
 	own := status.SnapshotsWhere(v, func(s *storage.Snapshot) bool {
-		return s.Purpose == storage.ForSchedule && s.By == schedule && s.Listed() && s.State != storage.SnapshotCreating &&
+		return takenBy(s, schedule) && strings.Contains(s.Request, p.series) && s.State != storage.SnapshotCreating &&
 			!s.Protected()
 	})
-	ready := slices.DeleteFunc(slices.Clone(own), func(s *storage.Snapshot) bool { return !s.Usable() })
-	keptOfAll, keptOfReady := retained(own, p, zone), retained(ready, p, zone)
+	kept := map[uint64]bool{}
+	for _, list := range [][]*storage.Snapshot{own, slices.DeleteFunc(slices.Clone(own), isExtra)} {
+		ready := slices.DeleteFunc(slices.Clone(list), func(s *storage.Snapshot) bool { return !s.Usable() })
+		maps.Copy(kept, retained(list, p.SnapshotJob, zone))
+		maps.Copy(kept, retained(ready, p.SnapshotJob, zone))
+	}
 	for _, s := range own {
-		if !keptOfAll[s.ID] && !keptOfReady[s.ID] {
+		if !kept[s.ID] {
 			ids = append(ids, s.ID)
 		}
 	}
@@ -54,7 +73,7 @@ func expiredSnapshots(v *storage.Volume, schedule string, p api.SnapshotJob, zon
 }
 
 // prune removes the snapshots of a volume that a schedule no longer keeps.
-func prune(ctx context.Context, deps *feature.Deps, volume, schedule string, p api.SnapshotJob, zone *time.Location) error {
+func prune(ctx context.Context, deps *feature.Deps, volume, schedule string, p retention, zone *time.Location) error {
 	v := deps.Storage().Volumes[volume]
 	if v == nil || v.Rollback != nil {
 		return nil
@@ -69,7 +88,7 @@ func prune(ctx context.Context, deps *feature.Deps, volume, schedule string, p a
 
 // keptBase is the retention of the snapshots that a schedule of backups takes of a service. The
 // newest one is the base of the next incremental backup.
-var keptBase = api.SnapshotJob{Keep: 1}
+var keptBase = retention{SnapshotJob: api.SnapshotJob{Keep: 1}}
 
 // baseOwner returns what stands for a schedule of backups in storage.Snapshot.By. No schedule can have
 // that name, so keptBase never applies to the snapshots of an earlier schedule with the same name.
@@ -77,10 +96,11 @@ func baseOwner(schedule string) string { return schedule + " (backups)" }
 
 // retentionOf returns storage.Snapshot.By of a schedule's snapshots and which of them the schedule
 // keeps, and false if it takes none.
-func retentionOf(name string, rec *record) (by string, p api.SnapshotJob, ok bool) {
+func retentionOf(name string, rec *record) (by string, p retention, ok bool) {
 	switch rec.Job {
 	case api.JobSnapshot:
-		err := json.Unmarshal(rec.Params, &p)
+		p.series = rec.Series
+		err := json.Unmarshal(rec.Params, &p.SnapshotJob)
 		return name, p, err == nil
 	case api.JobBackup:
 		var b api.BackupSchedule
@@ -101,7 +121,7 @@ func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
 		if !ok || err != nil {
 			continue
 		}
-		ids, _ := snapshotVolumes(p.Storage, params) // a run fails with the same error
+		ids, _ := snapshotVolumes(p.Storage, params.SnapshotJob) // a run fails with the same error
 		for _, id := range ids {
 			v := p.Storage.Volumes[id]
 			if v == nil {

@@ -11,7 +11,7 @@ import (
 
 func TestRetentionOverMonths(t *testing.T) {
 	zone := time.FixedZone("east", 9*3600)
-	p := api.SnapshotJob{Keep: 2, KeepDaily: 3, KeepWeekly: 3, KeepMonthly: 3}
+	p := retention{SnapshotJob: api.SnapshotJob{Keep: 2, KeepDaily: 3, KeepWeekly: 3, KeepMonthly: 3}}
 	v := &storage.Volume{Snapshots: []storage.Snapshot{
 		{ID: 1, Name: "manual", State: storage.SnapshotReady, Purpose: storage.ForUser, By: "hourly"},
 		{ID: 2, Name: "other", State: storage.SnapshotReady, Purpose: storage.ForSchedule, By: "other"},
@@ -39,7 +39,30 @@ func TestLostSnapshotsDisplaceNothing(t *testing.T) {
 	for id, state := range []storage.SnapshotState{ready, ready, lost, lost, ready} {
 		v.Snapshots = append(v.Snapshots, storage.Snapshot{ID: uint64(id), State: state, Purpose: storage.ForSchedule, By: "s"})
 	}
-	if got := expiredSnapshots(v, "s", api.SnapshotJob{Keep: 2}, time.UTC); !slices.Equal(got, []uint64{0, 2}) {
+	if got := expiredSnapshots(v, "s", retention{SnapshotJob: api.SnapshotJob{Keep: 2}}, time.UTC); !slices.Equal(got, []uint64{0, 2}) {
 		t.Fatalf("expired %v", got)
+	}
+}
+
+func TestOperatorsExpireNoEarlierSnapshot(t *testing.T) {
+	const series = seriesTag + "a"
+	for _, c := range []struct {
+		series   string
+		requests []string
+		want     []uint64
+	}{
+		{"", []string{"", "", extraTag, extraTag, extraTag}, []uint64{2}},
+		{"", []string{"", "", extraTag, "", ""}, []uint64{0, 1, 2}},
+		{series, []string{"", seriesTag + "b", series, series, series, series + extraTag}, []uint64{2}},
+		{"", []string{series, series, series, ""}, []uint64{0, 1}},
+	} {
+		v := &storage.Volume{}
+		for id, tags := range c.requests {
+			v.Snapshots = append(v.Snapshots, storage.Snapshot{ID: uint64(id), State: storage.SnapshotReady,
+				Purpose: storage.ForSchedule, By: "s", Request: "run" + tags})
+		}
+		if got := expiredSnapshots(v, "s", retention{api.SnapshotJob{Keep: 2}, c.series}, time.UTC); !slices.Equal(got, c.want) {
+			t.Errorf("series %q, snapshots %q: expired %v, want %v", c.series, c.requests, got, c.want)
+		}
 	}
 }

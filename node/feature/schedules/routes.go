@@ -77,11 +77,7 @@ func (s *scheduler) authorize(who api.Principal, kind string) error {
 	if j := s.jobs[kind]; j != nil {
 		role = j.role()
 	}
-	if who.Role.Includes(role) {
-		return nil
-	}
-	return api.Errorf(api.CodeDenied, "ask an administrator", "%v may not manage a %s schedule: the %s role is required",
-		who, kind, role).WithReason(api.ReasonRole)
+	return who.Require(role, "manage a "+kind+" schedule")
 }
 
 func usage(format string, a ...any) error {
@@ -105,7 +101,7 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 	if err := rec.plan(s.Clock.Wall()); err != nil {
 		return api.Schedule{}, usage("%v", err)
 	}
-	params, warning, err := s.jobs[rec.Job].prepare(ctx, q.ScheduleJob)
+	params, warning, err := s.jobs[rec.Job].prepare(ctx, s.confine(q))
 	if err != nil {
 		return api.Schedule{}, err
 	}
@@ -113,9 +109,14 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 		return api.Schedule{}, err
 	}
 
-	all, err := stored.Update(ctx, s.Host, func(all *records) error {
+	var earlier string
+	all, err := stored.Update(ctx, s.Host, func(all *records) (err error) {
 		switch old := (*all)[q.Name]; {
 		case old == nil:
+			earlier, err = s.takeOver(who, q.Name, rec)
+			if err != nil {
+				return err
+			}
 		case old.Job == rec.Job && old.When == rec.When && old.TimeZone == rec.TimeZone && bytes.Equal(old.Params, rec.Params):
 			return nil
 		default:
@@ -135,7 +136,7 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	return s.document(q.Name, all[q.Name], warning)
+	return s.document(q.Name, all[q.Name], joinWarnings(warning, earlier))
 }
 
 func (s *scheduler) remove(ctx context.Context, who api.Principal, name string) (api.Done, error) {
@@ -164,7 +165,7 @@ func (s *scheduler) runNow(ctx context.Context, who api.Principal, name string) 
 			warning = fmt.Sprintf("run %d is already in progress, so no other run was started", rec.Runs[0].Number)
 			return nil
 		}
-		return rec.start(s.Clock.Wall())
+		return rec.startFor(who, s.Clock.Wall())
 	})
 	if err != nil {
 		return api.Schedule{}, err

@@ -57,7 +57,8 @@ func (s serviceSnapshots) check(p api.ScheduledService, selects bool) error {
 // snapshot, forRun records the reason as the result of the run and returns a snapshot without
 // volumes. It returns an error only if the run is interrupted. by is storage.Snapshot.By.
 func (s serviceSnapshots) forRun(ctx context.Context, r *run, p api.ScheduledService, by string) (services.Snapshot, error) {
-	q := services.SnapshotRequest{Service: p.Service, MaxFreeze: p.MaxFreeze, RequestID: r.id, Schedule: r.schedule, By: by}
+	q := services.SnapshotRequest{Service: p.Service, MaxFreeze: p.MaxFreeze, RequestID: r.id, Schedule: r.schedule, By: by,
+		Tags: tagsOf(r.id)}
 	var item api.RunItem
 	for attempt := 1; ; attempt++ {
 		taken, err := s.take(ctx, q)

@@ -12,8 +12,10 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
@@ -46,6 +48,8 @@ func checkSnapshotJob(p api.SnapshotJob) error {
 		return usage("invalid numbers of snapshots to keep: must not be negative, and at most %d in total", maxKeptSnapshots)
 	case len(p.Volumes) > 0 && p.Selector != "":
 		return usage("a schedule selects its volumes either by name or by a selector")
+	case p.Tenant != "" && (len(p.Volumes) > 0 || p.Service != "") && p.Selector == "":
+		return usage("a schedule that names its volumes or a service cannot be limited to a tenant")
 	case len(p.Volumes) > maxChosen:
 		return usage("too many volumes: %d, but a schedule can name at most %d; use a selector", len(p.Volumes), maxChosen)
 	}
@@ -61,6 +65,9 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 	if p.Service != "" {
 		p.Together = false // the snapshot of a service always covers all of its volumes
 		return p, "", nil
+	}
+	if err := j.checkTenant(p.Tenant); err != nil {
+		return nil, "", err
 	}
 	p.Volumes = nil
 	for _, name := range q.Snapshot.Volumes {
@@ -80,9 +87,24 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 	case p.Together && len(ids) > storage.MaxSnapshotGroup:
 		return nil, "", usage("one snapshot can cover at most %d volumes, not %d", storage.MaxSnapshotGroup, len(ids))
 	case len(ids) == 0:
-		return p, "the schedule covers no volume yet", nil
+		return p, joinWarnings("the schedule covers no volume yet", leftOutWarning(s, p)), nil
 	}
-	return p, "", nil
+	return p, leftOutWarning(s, p), nil
+}
+
+// checkTenant returns an error unless a schedule can be limited to the tenant, which may be empty.
+func (j snapshotJob) checkTenant(tenant string) error {
+	if tenant == "" {
+		return nil
+	}
+	exists := tenant == api.NoTenant
+	if !exists {
+		j.Cluster().Read(func(v machines.View) { _, exists = v.Storage.Quota(tenant) })
+	}
+	if !exists {
+		return api.Errorf(api.CodeNotFound, "clusteradm tenant list", "tenant %.80q not found", tenant)
+	}
+	return localnode.RequireFormat(j.Format(), formatWithOwners, "schedules for tenants")
 }
 
 func neverHasSnapshots(v *storage.Volume) bool {
@@ -111,7 +133,7 @@ func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err err
 		}
 	}
 	for id, v := range s.Volumes {
-		if selector.Matches(v.Labels) && !v.IsView() && (p.Selector != "" || !v.Reaches()) {
+		if selector.Matches(v.Labels) && ownedAsSelected(v, p) && !v.IsView() && (p.Selector != "" || !v.Reaches()) {
 			ids = append(ids, id)
 		}
 	}
@@ -176,8 +198,11 @@ func (j snapshotJob) run(ctx context.Context, r *run) error {
 // batches returns the volumes of each snapshot. Volumes that are down come last, so that they do not
 // delay the others.
 func (w *snapshotRun) batches(ctx context.Context, ids []string) (out [][]string) {
-	if w.params.Together || w.params.Service != "" {
+	switch {
+	case w.params.Service != "", w.params.Together && len(w.params.Volumes) > 0:
 		return [][]string{ids}
+	case w.params.Together:
+		return byOwner(w.Storage(), ids)
 	}
 	var down [][]string
 	p := w.View(ctx)
@@ -211,7 +236,7 @@ func (w *snapshotRun) cover(ctx context.Context, ids []string) error {
 	for _, v := range volumes {
 		item, err := api.RunItem{Name: v.Name, State: api.RunOK, Detail: withWarnings(name, &w.ofService)}, failure
 		if err == nil {
-			err = prune(ctx, w.Deps, v.Config.UUID, w.current.schedule, w.params, w.zone)
+			err = prune(ctx, w.Deps, v.Config.UUID, w.current.schedule, retention{w.params, seriesOf(w.current.id)}, w.zone)
 		}
 		if err != nil {
 			item = failedItem(v.Name, httpapi.Error(err))

@@ -51,6 +51,8 @@ type SnapshotRequest struct {
 	Schedule string
 	// By is storage.Snapshot.By for the snapshot of a schedule. It selects the retention that applies.
 	By string
+	// Tags is appended to storage.Snapshot.Request, where the schedule's retention reads it.
+	Tags string
 }
 
 // Snapshot is a consistent snapshot of a service.
@@ -84,7 +86,7 @@ func (s *services) takeSnapshot(ctx context.Context, q SnapshotRequest) (Snapsho
 	}
 	// With the attempt in its request ID, a snapshot from an earlier freeze is never confirmed.
 	request := requestPrefix(cmp.Or(q.RequestID, hold.Attempt))
-	c := storage.SnapshotCreate{Request: request + "/" + hold.Attempt, Volumes: plan.Volumes, Name: q.Name,
+	c := storage.SnapshotCreate{Request: request + "/" + hold.Attempt + q.Tags, Volumes: plan.Volumes, Name: q.Name,
 		Purpose: storage.ForUser, By: "service " + q.Service, Labels: q.Labels}
 	if q.Schedule != "" {
 		c.Purpose, c.By = storage.ForSchedule, q.By

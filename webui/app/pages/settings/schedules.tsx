@@ -37,7 +37,9 @@ function LastRun({ schedule }: { schedule: Schedule }) {
 
 function jobText({ job, save, scrub, snapshot, backup }: Schedule): string {
   const named = (scrub ?? snapshot ?? backup)?.volumes?.join(", ");
-  const volumes = named || (snapshot?.selector ? `the volumes with ${snapshot.selector}` : "all volumes");
+  const selected = snapshot?.selector ? `the volumes with ${snapshot.selector}` : "all volumes";
+  const owner = snapshot?.tenant === "-" ? " without a tenant" : ` of tenant ${snapshot?.tenant}`;
+  const volumes = named || selected + (snapshot?.tenant ? owner : "");
   if (save) return `Back up the configuration to ${save.directory}`;
   if (backup) return `Back up ${volumes} to ${backup.repository}, and keep ${backup.keep}`;
   if (!snapshot) return scrub ? `Scrub ${volumes}` : job;
