@@ -21,14 +21,15 @@ func (id exportID) String() string {
 	return fmt.Sprintf("%s.%x.%x.%x", id.volume, id.snapshot, id.since, id.nonce)
 }
 
-// exportOf returns the export in the path of r.
-func exportOf(text string) (id exportID, err error) {
+// parseExportID returns the export that a client names, and its signature, which may be empty.
+func parseExportID(text string) (id exportID, signature string, err error) {
+	unsigned, signature, _ := strings.Cut(text, signatureSeparator)
 	var numbers string
-	id.volume, numbers, _ = strings.Cut(text, ".")
-	if _, err := fmt.Sscanf(numbers, "%x.%x.%x", &id.snapshot, &id.since, &id.nonce); err != nil || id.String() != text {
-		return id, api.Errorf(api.CodeNotFound, "", "export %.100q not found", text)
+	id.volume, numbers, _ = strings.Cut(unsigned, ".")
+	if _, err := fmt.Sscanf(numbers, "%x.%x.%x", &id.snapshot, &id.since, &id.nonce); err != nil || id.String() != unsigned {
+		return id, "", api.Errorf(api.CodeNotFound, "", "export %.100q not found", text)
 	}
-	return id, nil
+	return id, signature, nil
 }
 
 // exportOwner is storage.Snapshot.By of a temporary snapshot.

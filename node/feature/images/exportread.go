@@ -3,10 +3,12 @@ package images
 import (
 	"context"
 	"encoding/json"
+	"net/http"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/ipc/snapdata"
 )
 
@@ -18,9 +20,28 @@ type exportRead struct {
 	off, n int64
 }
 
-// readOf returns the range that r asks for, which may have up to limit bytes.
+// relayRead is relay for a read of an export. It checks the caller on the node that has received the
+// request, and has the request audited unless an earlier audit entry is certain.
+func (m *images) relayRead(contentType string, h relayed[api.ExportRange]) httpapi.RawFunc[api.ExportRange] {
+	serve := relay(m, contentType, h)
+	return func(w http.ResponseWriter, r *http.Request, q api.ExportRange) {
+		who := httpapi.CallerOf(r.Context()).Principal
+		id, audited, err := m.exportOf(who, q.ID)
+		if err != nil {
+			httpapi.WriteError(w, err)
+			return
+		}
+		if !audited {
+			httpapi.RequestAudit(r.Context())
+			m.admitted.add(id, who)
+		}
+		serve(w, r, q)
+	}
+}
+
+// readOf returns the range that req asks for, which may have up to limit bytes.
 func (m *images) readOf(ctx context.Context, req api.ExportRange, limit int64) (q exportRead, err error) {
-	id, err := exportOf(req.ID)
+	id, _, err := parseExportID(req.ID) // relayRead has checked the signature
 	if err != nil {
 		return q, err
 	}

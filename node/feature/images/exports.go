@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
 
-func (m *images) beginExport(ctx context.Context, _ api.Principal, q api.ExportCreate) (api.Export, error) {
+func (m *images) beginExport(ctx context.Context, who api.Principal, q api.ExportCreate) (api.Export, error) {
 	id, err := m.prepareExport(ctx, q)
 	if err != nil {
 		return api.Export{}, err
@@ -30,8 +30,8 @@ func (m *images) beginExport(ctx context.Context, _ api.Principal, q api.ExportC
 		return api.Export{}, err
 	}
 	s := v.Snapshot(id.snapshot)
-	return api.Export{ID: id.String(), Volume: v.Name, Snapshot: s.Name, Temporary: q.Snapshot == "", Encrypted: v.Encrypted,
-		Since: q.Since, Size: s.Size, BlockSize: v.Config.BlockSize}, nil
+	return api.Export{ID: m.publish(id, who), Volume: v.Name, Snapshot: s.Name, Temporary: q.Snapshot == "",
+		Encrypted: v.Encrypted, Since: q.Since, Size: s.Size, BlockSize: v.Config.BlockSize}, nil
 }
 
 // prepareExport finds the snapshots that a request names, or takes the temporary one.
@@ -77,10 +77,10 @@ func (m *images) report(id exportID, done int64) error {
 	return m.exports.report(id, done, m.Clock.Now())
 }
 
-func (m *images) exportProgress(ctx context.Context, _ api.Principal,
+func (m *images) exportProgress(ctx context.Context, who api.Principal,
 	req api.Identified[api.ExportProgress]) (api.Done, error) {
 	q := req.Body
-	id, err := exportOf(req.ID)
+	id, _, err := m.exportOf(who, req.ID)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -94,8 +94,8 @@ func (m *images) exportProgress(ctx context.Context, _ api.Principal,
 	return m.done(""), m.report(id, q.Done)
 }
 
-func (m *images) endExport(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
-	id, err := exportOf(req.ID)
+func (m *images) endExport(ctx context.Context, who api.Principal, req api.ByID) (api.Done, error) {
+	id, _, err := m.exportOf(who, req.ID)
 	if err != nil {
 		return api.Done{}, err
 	}

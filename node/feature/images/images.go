@@ -23,6 +23,8 @@ type images struct {
 	worker *snapdata.Client
 	relays chan struct{} // holds a token for each request that is being relayed
 
+	admitted admissions
+
 	mu      sync.Mutex
 	exports exportTable
 }
@@ -48,9 +50,9 @@ func (m *images) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteBeginExport, m.beginExport)
 	httpapi.Change(mux, api.RouteReportExportProgress, m.exportProgress)
 	httpapi.Change(mux, api.RouteEndExport, m.endExport)
-	httpapi.Raw(mux, api.RouteReadExport, relay(m, binaryType, m.readData))
-	httpapi.Raw(mux, api.RouteListExportAllocated, relay(m, jsonType, m.readAllocated))
-	httpapi.Raw(mux, api.RouteListExportChanged, relay(m, jsonType, m.readChanged))
+	httpapi.Raw(mux, api.RouteReadExport, m.relayRead(binaryType, m.readData))
+	httpapi.Raw(mux, api.RouteListExportAllocated, m.relayRead(jsonType, m.readAllocated))
+	httpapi.Raw(mux, api.RouteListExportChanged, m.relayRead(jsonType, m.readChanged))
 
 	httpapi.Change(mux, api.RouteBeginImport, volumes.Queued(m.admin, m.beginImport))
 	httpapi.Raw(mux, api.RouteWriteImport, relay(m, jsonType, m.writeData))
