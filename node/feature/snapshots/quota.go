@@ -31,7 +31,7 @@ func (m manager) setQuota(ctx context.Context, who api.Principal, req api.Named[
 			"invalid snapshot quota of %d bytes: must be at least %s", q.Bytes, status.Bytes(minQuota))
 	}
 	if q.Force && !who.Role.Includes(api.RoleAdmin) {
-		return api.SnapshotUsage{}, denied(who, "force a snapshot quota")
+		return api.SnapshotUsage{}, who.Require(api.RoleAdmin, "force a snapshot quota")
 	}
 	v, err := findVolume(p.Storage, who, req.Name)
 	if err != nil {
@@ -40,6 +40,11 @@ func (m manager) setQuota(ctx context.Context, who api.Principal, req api.Named[
 	changed := *v
 	changed.SnapshotQuota = q.Bytes
 	usage := p.SnapshotUsage(&changed)
+	if isLower(usage.Quota, v.SnapshotLimit()) { // even if it evicts nothing now, it evicts later snapshots
+		if err := who.Require(api.RoleAdmin, "set or lower a snapshot quota, which evicts snapshots"); err != nil {
+			return api.SnapshotUsage{}, err
+		}
+	}
 	if !q.Force {
 		if err := checkLowerQuota(&p, v, usage); err != nil {
 			return api.SnapshotUsage{}, err
@@ -49,12 +54,16 @@ func (m manager) setQuota(ctx context.Context, who api.Principal, req api.Named[
 	return usage, err
 }
 
+// isLower reports whether quota allows less than old.
+func isLower(quota, old int64) bool {
+	return quota != storage.NoSnapshotQuota && (old == storage.NoSnapshotQuota || quota < old)
+}
+
 // checkLowerQuota refuses to lower the quota of v to that of u if this could evict snapshots.
 func checkLowerQuota(p *status.View, v *storage.Volume, u api.SnapshotUsage) error {
 	const next = "remove snapshots first, or repeat the command with --force"
-	old := v.SnapshotLimit()
 	switch {
-	case u.Count == 0, u.Quota == api.NoSnapshotQuota, old != api.NoSnapshotQuota && u.Quota >= old:
+	case u.Count == 0, !isLower(u.Quota, v.SnapshotLimit()):
 	case !Served(p, v):
 		return api.Errorf(api.CodeRefused, next, "the size of the snapshots of volume %s is unknown, because no node is serving it",
 			v.Name).WithReason(api.ReasonHasSnapshots)

@@ -39,7 +39,7 @@ func (m manager) startRollback(ctx context.Context, who api.Principal,
 	req api.OfSnapshot[api.SnapshotRollback]) (api.VolumeRollback, error) {
 	q := req.Body
 	if q.Force && !who.Role.Includes(api.RoleAdmin) {
-		return api.VolumeRollback{}, denied(who, "force a rollback")
+		return api.VolumeRollback{}, who.Require(api.RoleAdmin, "force a rollback")
 	}
 	v, s, err := FindReady(m.Storage(), who, req.Volume, req.Name)
 	if err != nil {

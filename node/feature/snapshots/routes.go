@@ -31,12 +31,6 @@ func (m manager) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteSetSnapshotQuota, m.setQuota)
 }
 
-// denied returns the error for an action that requires an administrator.
-func denied(who api.Principal, action string) error {
-	return api.Errorf(api.CodeDenied, "ask an administrator", "%v may not %s: the admin role is required", who, action).
-		WithReason(api.ReasonRole)
-}
-
 // withSnapshots returns the volumes that have snapshots, sorted by name.
 func withSnapshots(state *storage.State) []*storage.Volume {
 	out := slices.DeleteFunc(slices.Collect(maps.Values(state.Volumes)), func(v *storage.Volume) bool {
@@ -129,7 +123,7 @@ func (m manager) remove(ctx context.Context, who api.Principal, req api.OfSnapsh
 		return api.Done{}, err
 	}
 	if !who.Sees("") && (s.By != "" || s.Purpose != storage.ForUser && s.Purpose != storage.ForRollback) {
-		return api.Done{}, denied(who, "remove snapshot "+fullName(v, s)+", which the cluster manages")
+		return api.Done{}, who.Require(api.RoleAdmin, "remove snapshot "+fullName(v, s)+", which the cluster manages")
 	}
 	if err := checkRemoval(&p, v, s); err != nil {
 		return api.Done{}, err

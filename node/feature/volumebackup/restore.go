@@ -51,7 +51,7 @@ func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBack
 }
 
 // targetRequest returns the ID of the request that creates the volume of a restore.
-func (j *job) targetRequest() string { return "restore-" + j.ID }
+func (j *job) targetRequest() string { return storage.RestoreRequestPrefix + j.ID }
 
 func (b *Backups) createTarget(ctx context.Context, who api.Principal, j *job, q api.BackupRestore,
 	original repo.Volume) (api.Volume, error) {
@@ -65,7 +65,7 @@ func (b *Backups) createTarget(ctx context.Context, who api.Principal, j *job, q
 			"volume %s had %d replicas, but this cluster has storage nodes for only %d", original.Name, original.Replicas, nodes)
 	}
 	settings := storage.Settings{Encrypted: q.Encrypted}.Inherit(storage.OnBackupRestore, original.AllSettings())
-	create := api.VolumeCreate{Name: q.Volume, Size: original.Size, BlockSize: original.BlockSize,
+	create := api.VolumeCreate{Name: q.Volume, Tenant: original.AllSettings().Owner, Size: original.Size, BlockSize: original.BlockSize,
 		Replicas: cmp.Or(replicas, original.Replicas), Node: strings.Join(q.Nodes, ","), RequestID: j.targetRequest(),
 		Integrity: settings.Integrity, Encrypted: settings.Encrypted, WWID: settings.WWID, Serial: settings.Serial}
 	v, err := b.beginLoad(ctx, who, create, "backup "+j.Backup)

@@ -10,20 +10,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
 
 // The route table decides which principals may call a handler. This file has the rules that depend
 // on the volume or on an option of the request.
-
-// requireAdmin returns an error unless the principal is an administrator. In the error message,
-// action follows the words "may not".
-func requireAdmin(who api.Principal, action string) error {
-	if who.Role.Includes(api.RoleAdmin) {
-		return nil
-	}
-	return api.Errorf(api.CodeDenied, "ask an administrator", "%v may not %s: the admin role is required", who, action).
-		WithReason(api.ReasonRole)
-}
 
 func (m *Admin) tenantExists(name string) (exists bool) {
 	m.Cluster().Read(func(v machines.View) { _, exists = v.Storage.Quota(name) })
@@ -68,6 +59,22 @@ func tenantFor(who api.Principal, named string) (string, error) {
 			WithReason(api.ReasonRole)
 	}
 	return named, nil
+}
+
+// inheritOwner gives a copy of a tenant's volume to that tenant, if its name is one of that tenant's.
+func (m *Admin) inheritOwner(c *creation) {
+	if c.Tenant == "" && c.sourceOwner != "" && storage.CheckOwnedName(c.Name, c.sourceOwner) == nil && m.tenantExists(c.sourceOwner) {
+		c.Tenant = c.sourceOwner
+	}
+}
+
+// ownerWarning returns a warning if a copy of a tenant's volume has no tenant.
+func (c *creation) ownerWarning() string {
+	if c.sourceOwner == "" || c.Tenant != "" {
+		return ""
+	}
+	return "the volume does not belong to tenant " + c.sourceOwner + " like its source; for that, the tenant must exist, " +
+		"and the name must be " + c.sourceOwner + ".NAME"
 }
 
 func tenantNotFound(name string) error {
@@ -115,10 +122,17 @@ func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) er
 }
 
 // guardLastData requires an administrator to erase the replica on node while no other in-sync
-// replica is available. Even an outdated replica may then be the last one that has the data.
+// replica is available. Even an outdated replica may then be the last one that has the data. It does the
+// same while it is unknown which replica is correct, because the erasure would decide that.
 func (m *Admin) guardLastData(who api.Principal, v *storage.Volume, node string) error {
-	if !v.Made(node) || slices.ContainsFunc(m.replicaStatesOf(v).Able, func(n string) bool { return n != node }) {
+	if !v.Made(node) {
 		return nil
 	}
-	return requireAdmin(who, "erase a replica of volume "+v.Name+" while no other in-sync replica is available")
+	if m.Lead.ErasureGate().Doubt(erasure.Replica(erasure.Requested, v, node, "", "")) != nil {
+		return who.Require(api.RoleAdmin, "erase a replica of volume "+v.Name+" while it is unknown which replica is correct")
+	}
+	if slices.ContainsFunc(m.replicaStatesOf(v).Able, func(n string) bool { return n != node }) {
+		return nil
+	}
+	return who.Require(api.RoleAdmin, "erase a replica of volume "+v.Name+" while no other in-sync replica is available")
 }

@@ -196,6 +196,7 @@ func (c *creation) findSnapshot(s *storage.State, from *storage.Volume) error {
 }
 
 func (c *creation) inherit(from *storage.Volume, size int64) {
+	c.sourceOwner = from.Owner
 	c.Size, c.BlockSize = cmp.Or(c.Size, size), cmp.Or(c.BlockSize, from.Config.BlockSize)
 	s := storage.Settings{Integrity: c.Integrity, Encrypted: c.Encrypted}.Inherit(storage.OnClone, from.Settings())
 	c.Integrity, c.Encrypted = s.Integrity, s.Encrypted

@@ -42,6 +42,9 @@ type creation struct {
 	// target is the IQN of the target in which the volume gets a LUN, or empty.
 	target string
 
+	// sourceOwner is the tenant of the volume that is cloned or restored, or empty.
+	sourceOwner string
+
 	source *storage.Source // the resolved Source, unless the volume exists
 	near   []string        // the online nodes that have the snapshot of source
 }
@@ -56,7 +59,7 @@ func (m *Admin) volumeCreate(ctx context.Context, who api.Principal, q api.Volum
 	}
 	p := m.View(ctx)
 	a, err := showVolume(p, c.who, v.Config.UUID)
-	a.Warning = m.creationWarning(p, &a)
+	a.Warning = warnings(m.creationWarning(p, &a), c.ownerWarning())
 	return a, err
 }
 
@@ -94,7 +97,7 @@ func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (er
 		return api.Errorf(api.CodeDenied, "omit --node",
 			"%v may not choose the nodes of a volume: the operator role is required", c.who).WithReason(api.ReasonRole)
 	case c.who.Tenant == "" && c.Tenant != "":
-		if err := requireAdmin(c.who, "create a volume for a tenant"); err != nil {
+		if err := c.who.Require(api.RoleAdmin, "create a volume for a tenant"); err != nil {
 			return err
 		}
 	}
@@ -125,6 +128,7 @@ func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (er
 			return err
 		}
 	}
+	m.inheritOwner(c)
 	c.BlockSize = cmp.Or(c.BlockSize, 512)
 	switch replicas := max(c.Replicas, 1); {
 	case c.BlockSize != 512 && c.BlockSize != 4096:

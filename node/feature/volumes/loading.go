@@ -25,7 +25,7 @@ import (
 // writes through snapdata.Client.Load, and the leader then calls FinishLoad or AbortLoad.
 
 // BeginLoad is like CreateVolume for a volume that hosts cannot use until FinishLoad. The argument
-// source names the image or the backup for users.
+// source names the image or the backup for users. For a restore, q.Tenant is the tenant of the original.
 func (m *Admin) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, kind storage.LoadKind,
 	source string) (api.Volume, error) {
 	if q.Store != "" || q.IfNotExists {
@@ -40,6 +40,9 @@ func (m *Admin) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCr
 		return api.Volume{}, err
 	}
 	c, now := creation{VolumeCreate: q, loaded: true, noMinReplicas: kind == storage.LoadRestore}, m.Clock.Wall().UTC()
+	if kind == storage.LoadRestore {
+		c.sourceOwner, c.Tenant = q.Tenant, ""
+	}
 	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		nv.Loading = &storage.Loading{Kind: kind, State: storage.LoadFilling, Source: source, Began: now, Active: now}
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
@@ -49,7 +52,7 @@ func (m *Admin) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCr
 	}
 	p = m.View(ctx)
 	shown, err := showVolume(p, c.who, v.Config.UUID)
-	shown.Warning = m.creationWarning(p, &shown)
+	shown.Warning = warnings(m.creationWarning(p, &shown), c.ownerWarning())
 	return shown, err
 }
 

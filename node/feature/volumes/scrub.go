@@ -47,7 +47,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		return m.acceptUnverified(ctx, who, v, q)
 	}
 	if q.From != "" {
-		if err := requireAdmin(who, "overwrite replicas with the one on "+q.From); err != nil {
+		if err := who.Require(api.RoleAdmin, "overwrite replicas with the one on "+q.From); err != nil {
 			return api.Done{}, err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // unless an administrator accepts that.
 func (m *Admin) guardSnapshots(who api.Principal, v *storage.Volume, node string, discard bool) error {
 	if discard {
-		return requireAdmin(who, "discard snapshots")
+		return who.Require(api.RoleAdmin, "discard snapshots")
 	}
 	return placement.RefuseLastSnapshotCopy(v, m.Storage().Pins(), node)
 }

@@ -136,7 +136,7 @@ func (m *Admin) probeStore(ctx context.Context, who api.Principal, q *api.Volume
 	if q.Store == "" {
 		return lv, nil
 	}
-	if err := requireAdmin(who, "create a volume on a backing store"); err != nil {
+	if err := who.Require(api.RoleAdmin, "create a volume on a backing store"); err != nil {
 		return "", err
 	}
 	u, err := storeurl.Parse(q.Store)

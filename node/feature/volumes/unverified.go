@@ -158,7 +158,7 @@ func (m *Admin) acceptUnverified(ctx context.Context, who api.Principal, v *stor
 	reported := reportedUnverified(m.reports(), v)
 	all := recorded[id].with(reported)
 	if all.keeper() != "" {
-		if err := requireAdmin(who, "discard a version of the blocks of volume "+v.Name); err != nil {
+		if err := who.Require(api.RoleAdmin, "discard a version of the blocks of volume "+v.Name); err != nil {
 			return api.Done{}, err
 		}
 	}

@@ -220,7 +220,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 
 func (m *Admin) volumeDelete(ctx context.Context, who api.Principal, req api.VolumeDelete) (api.Done, error) {
 	if req.Now {
-		if err := requireAdmin(who, "erase a volume immediately"); err != nil {
+		if err := who.Require(api.RoleAdmin, "erase a volume immediately"); err != nil {
 			return api.Done{}, err
 		}
 	}
