@@ -103,9 +103,10 @@ func TestReleasedFeatures(t *testing.T) {
 		intact()
 		checkHistory(t, c, want)
 		for _, command := range []string{"volume wait unfinished", "volume scrub sums --wait", "volume scrub secret --wait",
-			"volume verify db --wait", "schedule run snapshots --wait", "schedule run offsite --wait", "upgrade run"} {
+			"volume verify db --wait", "schedule run snapshots --wait", "schedule run offsite --wait"} {
 			admOn(t, n1, strings.Fields(command)...)
 		}
+		checkRightsAcrossUpgrade(t, c, want)
 		checkContents(t, c, "unfinished", want.Contents["unfinished"])
 		checkGrownVolume(t, c, want)
 		rotateKeys(t, c, n1, api.RotateKeys{}) // a rotation decrypts every stored secret

@@ -146,6 +146,13 @@ func TestADisputedVolumeDoesNotMove(t *testing.T) {
 			t.Errorf("%s: %v\n%s", command, err, out)
 		}
 	}
+	certs := filepath.Join(t.TempDir(), "otto")
+	typeCommand(t, c, n1, "user create otto "+certs+" --role operator")
+	remove := "clusteradm volume replica remove v n2 --yes --addr " + n1.IP + ":7420 --certs " + certs
+	c.Wait("an operator may not choose the correct replica", time.Minute, func() (bool, string) {
+		out, _ := n1.Command(t.Context(), remove)
+		return strings.Contains(out, "while it is unknown which replica is correct"), out
+	})
 	typeCommand(t, c, n1, "volume verify v --from n2 --yes")
 	typeCommand(t, c, n1, "node evacuate n2 --yes")
 }

@@ -252,10 +252,16 @@ func (w *world) removeSchedule() {
 }
 
 // awaitRun waits until the schedule has no run in progress, and returns its latest run.
-func (w *world) awaitRun() (run api.ScheduleRun) {
+func (w *world) awaitRun() api.ScheduleRun {
+	w.t.Helper()
+	return w.awaitRunOf(schedulePath)
+}
+
+// awaitRunOf is awaitRun for the schedule with the given path.
+func (w *world) awaitRunOf(path string) (run api.ScheduleRun) {
 	w.t.Helper()
 	w.eventually("the run of the schedule ends", func() error {
-		runs := get[api.Schedule](w, schedulePath).Runs
+		runs := get[api.Schedule](w, path).Runs
 		if len(runs) == 0 {
 			return nil
 		}

@@ -2,7 +2,8 @@
 // nodes with default settings: host writes and discards, every command that changes volumes, snapshots,
 // clones, schedules or nodes, restarts, power cuts, clock steps, restores and forced quorums. Every
 // flushed write, snapshot and clone that no command or retention rule has deleted must read back. A
-// set-aside replica counts only after a forced recovery or a dispute.
+// set-aside replica counts only after a forced recovery or a dispute. An operator, a tenant and a host
+// token also try to read or destroy what SECURITY.md denies to them.
 //
 // Incidents and maintenance are among the operations. Disks fill up and fail, machines move and are
 // replaced, and software is upgraded. A simulated operator repairs those faults only with the commands
@@ -85,7 +86,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 // TestShortYear runs every command of the generator once, with a power cut, a clock step, a restore
-// and a forced quorum among them.
+// and a forced quorum among them. It then acts as an operator, a tenant and a host.
 func TestShortYear(t *testing.T) {
 	testproc.Tier(t, testproc.System)
 	t.Parallel()
@@ -97,7 +98,9 @@ func TestShortYear(t *testing.T) {
 		}
 	}
 	w.round(math.MaxInt)
-	w.checkAll()
+	for _, k := range rightsKinds { // each ends with a check of everything
+		w.operate(k)
+	}
 	t.Log(w.tally)
 }
 
