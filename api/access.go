@@ -101,6 +101,11 @@ type Tenant struct {
 	Provisioned int64 `json:"provisioned" yaml:"provisioned"`
 	Volumes     int   `json:"volumes" yaml:"volumes"`
 	Hosts       int   `json:"hosts" yaml:"hosts"`
+	// Retained is the disk space of the tenant's snapshots and deleted volumes, in bytes. Replicas count
+	// once. It has an allowance of the size of Quota.
+	Retained int64 `json:"retained,omitempty" yaml:"retained,omitempty"`
+	// OverAllowance is set while a full disk would evict the tenant's snapshots first.
+	OverAllowance bool `json:"over_allowance,omitempty" yaml:"over_allowance,omitempty"`
 }
 
 // TenantCreate creates a tenant.

@@ -91,6 +91,8 @@ var (
 		"?discard_snapshots=1 accepts the loss of snapshots that no other replica has, and requires an administrator")
 	RouteResizeVolume = declare[Named[VolumeResize], Volume]("POST", PathVolumes+"/{name}/resize", ForOperatorsAndTenants,
 		routine, "returns when all in-sync replicas have the new size")
+	RouteSetVolumeSettings = declare[Named[VolumeSettings], Volume]("POST", PathVolumes+"/{name}/settings", ForOperators,
+		routine, "changes the given settings, and keeps the others")
 	RouteLimitVolume = declare[Named[VolumeLimits], Volume]("POST", PathVolumes+"/{name}/limit", ForOperatorsAndTenants,
 		routine, "a value of 0 means no limit")
 	RouteSetVolumeCache = declare[Named[VolumeCache], Volume]("POST", PathVolumes+"/{name}/cache", ForOperators, routine,

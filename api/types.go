@@ -172,7 +172,7 @@ type Volume struct {
 	UUID      string   `json:"uuid" yaml:"uuid"`
 	Size      int64    `json:"size" yaml:"size"`
 	BlockSize int      `json:"block_size" yaml:"block_size"`
-	State     string   `json:"state" yaml:"state"`                         // creating loading ready removing
+	State     string   `json:"state" yaml:"state"`                         // creating loading ready hidden removing
 	Health    Health   `json:"health" yaml:"health"`                       // ok, degraded (not redundant), faulted (down)
 	Cause     string   `json:"cause,omitempty" yaml:"cause,omitempty"`     // "not redundant: one copy"
 	Command   string   `json:"command,omitempty" yaml:"command,omitempty"` // suggested command while the volume is down
@@ -243,6 +243,9 @@ type Volume struct {
 	WWID string `json:"wwid,omitempty" yaml:"wwid,omitempty"`
 	// Serial is the serial number, if WWID is set. Otherwise it is the UUID without hyphens.
 	Serial string `json:"serial,omitempty" yaml:"serial,omitempty"`
+	// Settings is set only by GET /v1/volumes/{name} and by a change of settings, and only if one of them
+	// differs from its default.
+	Settings *VolumeSettings `json:"settings,omitempty" yaml:"settings,omitempty"`
 	// UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}.
 	UsedBy []VolumeUse `json:"used_by,omitempty" yaml:"used_by,omitempty"`
 }

@@ -31,6 +31,7 @@ func tenantView() view[api.Tenant] {
 			{head: "PROVISIONED", right: true, cell: func(t api.Tenant) string { return size.Format(t.Provisioned) }},
 			{head: "VOLUMES", right: true, cell: func(t api.Tenant) string { return strconv.Itoa(t.Volumes) }},
 			{head: "HOSTS", right: true, cell: func(t api.Tenant) string { return strconv.Itoa(t.Hosts) }},
+			{head: "RETAINED", right: true, cell: func(t api.Tenant) string { return bytesOr(t.Retained) }},
 		},
 	}
 }

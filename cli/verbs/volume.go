@@ -65,6 +65,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.MinInSync > 1 }) {
 		more = append(more, col[api.Volume]{head: "MIN-IN-SYNC", right: true, cell: minInSyncCell})
 	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Settings != nil }) {
+		more = append(more, col[api.Volume]{head: "SETTINGS", wide: true, cell: settingsCell})
+	}
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.WWID != "" }) {
 		more = append(more, col[api.Volume]{head: "WWID", wide: true, cell: func(v api.Volume) string { return dash(v.WWID) }},
 			col[api.Volume]{head: "SERIAL", wide: true, cell: func(v api.Volume) string { return dash(v.Serial) }})
@@ -316,14 +319,14 @@ repairs, as a comparison of the replicas.`
 	scrub.Flags().Var(&rate, "rate", "maximum bytes per second (default: no limit): "+size.Help)
 	scrub.Flags().BoolVar(&stop, "stop", false, "stop a running scrub")
 	limit, cache, label, reserve := a.volumeLimitCmd(), a.volumeCacheCmd(), a.volumeLabelCmd(), a.volumeReserveCmd()
-	minimum := a.volumeMinInSyncCmd()
-	minimum.ValidArgsFunction = volumes
+	minimum, set := a.volumeMinInSyncCmd(), a.volumeSetCmd()
+	minimum.ValidArgsFunction, set.ValidArgsFunction = volumes, volumes
 	cache.ValidArgsFunction, label.ValidArgsFunction, reserve.ValidArgsFunction = volumes, volumes, volumes
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes,
 		volumes, volumes
 	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"),
 		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), a.volumeDiscardCmd(), a.volumeKeyCmd(), a.volumeCloneCmd(),
-		limit, cache, label, reserve, minimum},
+		limit, cache, label, reserve, minimum, set},
 		a.replicaCmds()...)
 	return a.group(&cobra.Command{Use: "volume", Short: "Manage volumes and their replicas", Aliases: []string{"vol"}}, cmds...)
 }

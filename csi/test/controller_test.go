@@ -22,7 +22,7 @@ func TestController(t *testing.T) {
 	c := cluster.New(t, 1, longLeases).Up()
 	s := startController(t, c, nil)
 	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens,
-		wrongOwner, reinstalledNode, orphanedAttachment} {
+		wrongOwner, reinstalledNode, orphanedAttachment, replacedClaim} {
 		scenario(t, c, s)
 		must(t, count(t, c, api.PathVolumes, 0))
 	}
@@ -144,4 +144,23 @@ func orphanedAttachment(t *testing.T, c *cluster.Cluster, s *sidecar) {
 	}
 	administer(t, c, strings.Replace(advice[1], "NODE", "former", 1)+" --yes")
 	must(t, errors.Join(errOf(s.attach(v, absentNode("current"))), s.detach(v, ""), s.delete(v)))
+}
+
+// replacedClaim deletes a claim that takes the whole quota, and creates it again from its snapshot.
+func replacedClaim(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	administer(t, c, "tenant create --quota 32M small "+s.token+"3")
+	s = &sidecar{t: t, token: s.token + "3", socket: s.socket + "3"}
+	s.start()
+	old, restored := newClaim("db", "block"), newClaim("db", "block")
+	must(t, s.create(old))
+	snapshot, err := s.snapshot(old, "good")
+	must(t, errors.Join(err, s.delete(old), s.delete(old)))
+	refused(t, errOf(s.attach(old, absentNode("worker"))), codes.NotFound)
+	restored.source = snapshot
+	must(t, s.create(restored))
+	if restored.id == old.id {
+		t.Fatal("the new claim has the deleted volume")
+	}
+	must(t, errors.Join(s.deleteSnapshot(snapshot), s.delete(restored)))
+	eventually(t, func() error { return count(t, c, api.PathVolumes, 0) })
 }

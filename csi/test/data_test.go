@@ -71,7 +71,7 @@ func (s *site) growAndClone(kind string) {
 	for _, each := range []*claim{v, restored, copied} {
 		k.release(each)
 	}
-	refused(t, s.controller.delete(v), codes.FailedPrecondition)
+	must(t, s.controller.delete(v))
 }
 
 func (k *kubelet) checkReadOnlyPod(v *claim) {

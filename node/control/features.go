@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
+	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/claims"
@@ -141,6 +142,7 @@ func (m *member) makeFeatures() {
 		disks.New(deps),
 		images.New(deps, m.admin),
 		snapshots.New(deps, m.volumeBackups.BackingUp),
+		allowance.New(deps),
 		gfs2,
 		capacity.New(deps, &m.meter),
 		history.New(deps, &m.meter),

@@ -61,7 +61,18 @@ func (m *member) deletedHere() map[string]int64 {
 	if len(st.Deleted) == 0 {
 		return nil
 	}
-	return allocatedIn(m.d.cfg.VolumeDir(), func(id string) bool { return st.Deleted[id] != nil || st.Gone[id] != nil })
+	return allocatedWithSnapshots(m.d.cfg.VolumeDir(), func(id string) bool { return st.Deleted[id] != nil || st.Gone[id] != nil })
+}
+
+// allocatedWithSnapshots is like allocatedIn, but includes the directory of each volume's snapshots.
+func allocatedWithSnapshots(dir string, selected func(id string) bool) map[string]int64 {
+	out := allocatedIn(dir, selected)
+	for id := range out {
+		for _, bytes := range allocatedIn(filepath.Join(dir, id+".snap"), func(string) bool { return true }) {
+			out[id] += bytes
+		}
+	}
+	return out
 }
 
 // allocatedIn returns the bytes that the files of each selected volume occupy in dir.

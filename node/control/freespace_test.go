@@ -42,13 +42,16 @@ func TestLargestFile(t *testing.T) {
 func TestDeletedVolumesUseSpace(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	for _, name := range []string{"a.img", "a.rep", "b.img", "other.img"} {
+	if err := os.Mkdir(filepath.Join(dir, "a.snap"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"a.img", "a.rep", "a.snap/1.data", "b.img", "other.img"} {
 		if err := os.WriteFile(filepath.Join(dir, name), make([]byte, 64<<10), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got := allocatedIn(dir, func(id string) bool { return id == "a" || id == "b" || id == "erased" })
-	if len(got) != 2 || got["b"] < 64<<10 || got["a"] != 2*got["b"] {
+	got := allocatedWithSnapshots(dir, func(id string) bool { return id == "a" || id == "b" || id == "erased" })
+	if len(got) != 2 || got["b"] < 64<<10 || got["a"]/got["b"] != 3 {
 		t.Errorf("deleted volumes take %v", got)
 	}
 }

@@ -125,6 +125,19 @@ func Volume(basis Basis, v *storage.Volume, keep *storage.Keep, reason string) O
 	return o.announced("volume.erased", "volume "+v.Name+" is being erased")
 }
 
+// TenantVolume returns the order for a tenant's deletion of v, which erases no data. The volume is only
+// hidden if it has manual snapshots. The order needs storage.FormatWithHidden.
+func TenantVolume(v *storage.Volume, keep storage.Keep) Order {
+	return newOrder(Requested, api.EraseVolume, v, ByUser, storage.VolumeRemove{UUID: v.Config.UUID, Keep: &keep, Hide: true})
+}
+
+// HiddenVolume returns the automatic order to finish the deletion of a hidden volume, whose data then stays
+// until an order of Purge. It fails if the volume was undeleted meanwhile.
+func HiddenVolume(v *storage.Volume, keep storage.Keep) Order {
+	return newOrder(Automatic, api.EraseVolume, v, "its tenant has deleted it, and its last manual snapshot is gone",
+		storage.VolumeRemove{UUID: v.Config.UUID, Keep: &keep, Hide: true, IfHidden: true})
+}
+
 // UnfinishedLoad returns the order to erase a volume whose import or restore was given up. The state
 // machine refuses it if hosts may have used the volume (SAFETY §9.11).
 func UnfinishedLoad(v *storage.Volume) Order {

@@ -4001,6 +4001,13 @@ export interface Tenant {
   provisioned: number;
   volumes: number;
   hosts: number;
+  /**
+   * Retained is the disk space of the tenant's snapshots and deleted volumes, in bytes. Replicas count
+   * once. It has an allowance of the size of Quota.
+   */
+  retained?: number;
+  /** OverAllowance is set while a full disk would evict the tenant's snapshots first. */
+  over_allowance?: boolean;
 }
 
 /** TenantCreate creates a tenant. */
@@ -4132,7 +4139,7 @@ export interface Volume {
   uuid: string;
   size: number;
   block_size: number;
-  /** creating loading ready removing */
+  /** creating loading ready hidden removing */
   state: string;
   /** ok, degraded (not redundant), faulted (down) */
   health: Health;
@@ -4222,6 +4229,11 @@ export interface Volume {
   wwid?: string;
   /** Serial is the serial number, if WWID is set. Otherwise it is the UUID without hyphens. */
   serial?: string;
+  /**
+   * Settings is set only by GET /v1/volumes/{name} and by a change of settings, and only if one of them
+   * differs from its default.
+   */
+  settings?: VolumeSettings;
   /** UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}. */
   used_by?: VolumeUse[];
 }
@@ -4450,6 +4462,32 @@ export interface VolumeScrub {
    * "current", they stay as they are. With "kept", the versions kept from another replica replace them.
    */
   accept?: string;
+}
+
+/**
+ * VolumeSettings holds the settings of a volume that can change. In a request, a missing field keeps its
+ * value, and the zero value restores the default. A response omits the fields that have their default.
+ */
+export interface VolumeSettings {
+  /** Limits replaces all I/O limits. */
+  limits?: VolumeLimits;
+  /** WriteThrough makes every write durable before it is acknowledged. */
+  write_through?: boolean;
+  /** MinInSync makes writes wait while fewer than this many replicas are in sync. */
+  min_in_sync?: number;
+}
+
+/**
+ * VolumeSettings holds the settings of a volume that can change. In a request, a missing field keeps its
+ * value, and the zero value restores the default. A response omits the fields that have their default.
+ */
+export interface VolumeSettingsInput {
+  /** Limits replaces all I/O limits. */
+  limits?: VolumeLimitsInput;
+  /** WriteThrough makes every write durable before it is acknowledged. */
+  write_through?: boolean;
+  /** MinInSync makes writes wait while fewer than this many replicas are in sync. */
+  min_in_sync?: number;
 }
 
 /**
@@ -5180,6 +5218,8 @@ export interface Routes {
   /** aborts a rollback, which may leave a mixture of old and new blocks */
   "DELETE /v1/volumes/{name}/rollback": { request: undefined; response: Done };
   "POST /v1/volumes/{name}/scrub": { request: VolumeScrub; response: Done };
+  /** changes the given settings, and keeps the others */
+  "POST /v1/volumes/{name}/settings": { request: VolumeSettingsInput; response: Volume };
   "GET /v1/volumes/{name}/snapshot-quota": { request: undefined; response: SnapshotUsage };
   "POST /v1/volumes/{name}/snapshot-quota": { request: SnapshotQuota; response: SnapshotUsage };
   /** compares the in-sync replicas */
@@ -5512,6 +5552,7 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/volumes/{name}/resize": "operators+tenants",
   "DELETE /v1/volumes/{name}/rollback": "admins+tenants",
   "POST /v1/volumes/{name}/scrub": "operators",
+  "POST /v1/volumes/{name}/settings": "operators",
   "GET /v1/volumes/{name}/snapshot-quota": "readers+tenants",
   "POST /v1/volumes/{name}/snapshot-quota": "operators",
   "POST /v1/volumes/{name}/verify": "operators",

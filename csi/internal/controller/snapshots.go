@@ -17,7 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 var snapshotNumber = regexp.MustCompile(`^[0-9a-z]{1,32}$`)
@@ -153,25 +152,4 @@ func (t *tenant) snapshots(ctx context.Context, volume string) ([]api.Snapshot, 
 		return nil, nil
 	}
 	return l.Items, err
-}
-
-// refuseSnapshots returns an error if deleting a volume would destroy a snapshot that a user has
-// taken. The provisioner repeats the deletion until it succeeds.
-func (t *tenant) refuseSnapshots(ctx context.Context, volume string) error {
-	all, err := t.snapshots(ctx, volume)
-	if err != nil {
-		return err
-	}
-	for _, x := range all {
-		if x.Purpose != string(storage.ForUser) || x.State == api.SnapshotLost {
-			continue
-		}
-		next := advice.Run("snapshot remove %s %s", x.Volume, x.Name)
-		if name := x.Labels[labelSnapshot]; name != "" {
-			next = advice.Shell("kubectl delete volumesnapshot -n %s %s", x.Labels[labelNamespace], name) +
-				"; if it was retained, " + next
-		}
-		return api.Errorf(api.CodeRefused, next, "volume %s is kept, because snapshot %s depends on it", x.Volume, x.Name)
-	}
-	return nil
 }

@@ -16,16 +16,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
-// DeleteVolume deletes a volume that is not attached and has no manual snapshots.
+// DeleteVolume deletes a volume that is not attached. The cluster keeps its snapshots, or refuses the
+// deletion if its format is too old for that.
 func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	id, err := plugin.ParseVolumeID(q.GetVolumeId())
 	if err != nil { // no such volume can exist
 		return &csi.DeleteVolumeResponse{}, plugin.Required("volume_id", q.GetVolumeId())
 	}
 	return change(ctx, s, "delete", id, func(ctx context.Context, t *tenant) (*csi.DeleteVolumeResponse, error) {
-		if err := t.refuseSnapshots(ctx, id.UUID); err != nil {
-			return nil, err
-		}
 		err := t.remove(ctx, volumePath(id.UUID))
 		if err != nil && api.AsError(err).Reason == api.ReasonAttached { // a detach would let the next retry delete it
 			err = api.Errorf(api.CodeRefused, "if the data is still needed, set the reclaim policy of this PersistentVolume "+

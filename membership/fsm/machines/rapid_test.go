@@ -113,11 +113,12 @@ func genVolumeChange(c *machines.Cluster, r *rand.Rand, vol *storage.NewVolume, 
 		storage.VolumeResize{UUID: id, Size: 8 << 20},
 		storage.SnapshotCreate{Request: req, Volumes: []string{id}, Name: req, Purpose: storage.ForUser, Now: now},
 		storage.SnapshotRemove{UUID: id, ID: 1},
-		storage.VolumeMinInSync{UUID: id, Replicas: 1 + r.IntN(2)},
+		storage.VolumeSet{UUID: id, Names: []string{"MinInSync"}, Settings: storage.Settings{MinInSync: 1 + r.IntN(2)}},
+		storage.OverAllowanceSet{Tenants: []string{"t"}[:r.IntN(2)]},
 		storage.VolumeReserve{UUID: id, Bytes: 4 << 20},
 		storage.VolumeRebuild{UUID: id, Facts: storage.ReplicaFacts{Size: 16 << 20, Label: &storage.LabelState{
 			Revision: r.Uint64N(100), Settings: storage.Settings{Reserved: true, SnapshotQuota: 4096}, Attached: r.Uint64N(100)}}},
-	}[r.IntN(10)]
+	}[r.IntN(11)]
 }
 
 // genAddress draws a change of a floating address.

@@ -81,7 +81,8 @@ const (
 	kindAddressAdopt
 	kindPathsAdd
 	kindPathsForget
-	kindVolumeMinInSync
+	kindVolumeSet
+	kindOverAllowance
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -157,6 +158,11 @@ type VolumeCAS struct {
 type VolumeRemove struct {
 	UUID string `json:"uuid"`
 	Keep *Keep  `json:"keep,omitempty"` // if nil, the replicas are erased immediately
+	// Hide only hides a tenant's volume if it has a snapshot that keeps it (Snapshot.KeepsVolume).
+	// Since FormatWithHidden.
+	Hide bool `json:"hide,omitempty"`
+	// IfHidden makes the command fail unless the volume is hidden. Since FormatWithHidden.
+	IfHidden bool `json:"if_hidden,omitempty"`
 }
 
 // VolumeRemoved completes the removal and deletes the record. An entry in State.Gone then makes the
@@ -260,6 +266,9 @@ func (c VolumeCAS) FSMKind() (fsm.ID, uint16, uint32) {
 }
 func (VolumeRemoved) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindVolumeRemoved, 1 }
 func (c VolumeRemove) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Hide || c.IfHidden {
+		return fsm.Storage, kindVolumeRemove, 3
+	}
 	if c.Keep == nil {
 		return fsm.Storage, kindVolumeRemove, 1
 	}
@@ -329,7 +338,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeReady) }},
 		{Number: kindVolumeCAS, Name: "volume-cas", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithMinInSync},
 			New: func() any { return new(VolumeCAS) }},
-		later(kindVolumeRemove, "volume-remove", func() any { return new(VolumeRemove) }),
+		{Number: kindVolumeRemove, Name: "volume-remove", Since: 1, MaxVersion: 3,
+			Later: []uint32{FormatWithDeleted, FormatWithHidden}, New: func() any { return new(VolumeRemove) }},
 		{Number: kindVolumeRemoved, Name: "volume-removed",
 			Since: 1, MaxVersion: 1, New: func() any { return new(VolumeRemoved) }, Touches: []fsm.ID{fsm.PR}},
 		later(kindTargetCreate, "target-create", func() any { return new(TargetCreate) }),
@@ -376,8 +386,9 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeCache) }},
 		{Number: kindVolumeReserve, Name: "volume-reserve", Since: FormatWithReserve, MaxVersion: 1,
 			New: func() any { return new(VolumeReserve) }},
-		{Number: kindVolumeMinInSync, Name: "volume-min-in-sync", Since: FormatWithMinInSync, MaxVersion: 1,
-			New: func() any { return new(VolumeMinInSync) }},
+		settingsKind[VolumeSet](kindVolumeSet, "volume-set"),
+		{Number: kindOverAllowance, Name: "over-allowance-set", Since: FormatWithAllowance, MaxVersion: 1,
+			New: func() any { return new(OverAllowanceSet) }},
 		{Number: kindVolumeLabels, Name: "volume-labels", Since: FormatWithTenants, MaxVersion: 1,
 			New: func() any { return new(VolumeLabels) }},
 		{Number: kindVolumeRename, Name: "volume-rename", Since: FormatWithRename, MaxVersion: 1,
@@ -395,8 +406,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		snapshotKind[SnapshotConfirm](kindSnapshotConfirm, "snapshot-confirm"),
 		{Number: kindSnapshotHold, Name: "snapshot-hold", Since: FormatWithHolds, MaxVersion: 1,
 			New: func() any { return new(SnapshotHold) }},
-		{Number: kindVolumeRebuild, Name: "volume-rebuild", Since: FormatWithRevisions, MaxVersion: 1,
-			New: func() any { return new(VolumeRebuild) }},
+		settingsKind[VolumeRebuild](kindVolumeRebuild, "volume-rebuild"),
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds

@@ -42,7 +42,7 @@ type Kept struct {
 	Left string `json:"left,omitempty"`
 }
 
-// VolumeUndelete restores a deleted volume under Name, with its data and identity. The restored
+// VolumeUndelete restores a deleted or hidden volume under Name, with its data and identity. The restored
 // volume has no LUNs. Value: Volume.
 type VolumeUndelete struct {
 	Request string `json:"request"`
@@ -120,6 +120,10 @@ func (v *Volume) setRetention(c *VolumeRemove) {
 func (m *Machine) retainDeleted(index uint64, v *Volume) {
 	k := *v.Kept
 	k.Index = index
+	if v.IsHidden() {
+		v.setName(index, v.DeletedName)
+		v.DeletedName = ""
+	}
 
 	// Clear the request ID, so that the request that created this volume may now create another.
 	v.Kept, v.State, v.Changed, v.Request = &k, Deleted, index, ""
@@ -151,14 +155,24 @@ func (v *Volume) gone(index uint64) *Gone {
 		Members: append(v.Config.Members(), slices.Sorted(maps.Keys(v.Dropped))...)}
 }
 
+const opUndelete = "undelete volume"
+
+func nameTakenSinceDeletion(c *VolumeUndelete) error {
+	return &fsm.Error{Kind: fsm.KindExists, Op: opUndelete, Object: c.Name, Why: "another volume now has this name",
+		Next: "run " + advice.Run("volume undelete %s --as NAME", c.UUID)}
+}
+
 func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
-	const op = "undelete volume"
+	const op = opUndelete
 	made, err := m.volumeOfRequest(op, c.Request, c.Name)
 	if err != nil {
 		return nil, err
 	}
 	if made != nil {
 		return made.Clone(), nil
+	}
+	if v := m.s.Volumes[c.UUID]; v != nil && v.IsHidden() && v.State == Ready {
+		return m.unhide(index, v, c)
 	}
 	old := m.s.Deleted[c.UUID]
 	switch {
@@ -172,8 +186,7 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 		return nil, err
 	}
 	if x := m.s.VolumeByName(c.Name); x != nil {
-		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "another volume now has this name",
-			Next: "run " + advice.Run("volume undelete %s --as NAME", c.UUID)}
+		return nil, nameTakenSinceDeletion(c)
 	}
 
 	// The volume must not count against the quota twice, as a deleted volume and as a new one.

@@ -83,7 +83,7 @@ func (m *Machine) Visible(by DiskCaller, v *Volume) bool {
 		h := m.s.Hosts[by.Name]
 		return h != nil && h.Allows(v)
 	case ByTenant:
-		return v.Owner == by.Name
+		return v.Owner == by.Name && !v.IsHidden()
 	}
 	return true
 }

@@ -175,6 +175,9 @@ func (s *State) checkDisk(v *Volume) error {
 }
 
 func (c *checker) checkOwner(v *Volume) error {
+	if v.IsHidden() && (v.Owner == "" || v.State != Ready && v.State != Removing) {
+		return fmt.Errorf("the volume is hidden, but its owner is %q and its state is %s", v.Owner, v.State)
+	}
 	if v.Owner == "" || c.m.tenants == nil {
 		return nil
 	}

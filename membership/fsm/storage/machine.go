@@ -390,7 +390,9 @@ func (m *Machine) volumeCreate(index uint64, c *VolumeCreate) (any, error) {
 	if err := m.checkCreate(&c.Volume); err != nil {
 		return nil, err
 	}
-	return m.put(index, c.Request, &c.Volume).Clone(), nil
+	v = m.put(index, c.Request, &c.Volume)
+	m.inheritFromSource(index, v)
+	return v.Clone(), nil
 }
 
 func (m *Machine) volumeReady(index uint64, c *VolumeReady) (any, error) {
@@ -468,6 +470,12 @@ func (m *Machine) volumeRemove(index uint64, c *VolumeRemove) (any, error) {
 	v, err := m.volume(op, c.UUID)
 	if err != nil {
 		return nil, err
+	}
+	if c.IfHidden && !v.IsHidden() {
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume was undeleted in the meantime"}
+	}
+	if c.Hide && v.Owner != "" && v.State == Ready && v.HasKeepingSnapshot() && v.HeldSnapshot() == nil {
+		return m.hide(index, v)
 	}
 	if err := m.enforce(OpDelete, v); err != nil {
 		return nil, err
@@ -667,6 +675,7 @@ func (m *Machine) lunCreateVolume(index uint64, c *LunCreateVolume) (any, error)
 		return nil, err
 	}
 	v := m.put(index, c.Request, &c.Volume)
+	m.inheritFromSource(index, v)
 	return Mapped{Volume: v.Clone(),
 		LUN: m.bind(t, LUN{Number: n, Volume: v.Config.UUID, ReadOnly: c.ReadOnly, Request: c.Request})}, nil
 }

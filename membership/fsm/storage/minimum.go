@@ -14,20 +14,6 @@ const FormatWithMinInSync = 4
 // maxMinInSync is the highest minimum, because a volume keeps at most three replicas.
 const maxMinInSync = 3
 
-// VolumeMinInSync sets Config.MinInSync. The values 0 and 1 both remove the minimum. The command is
-// refused if it raises the minimum above the number of replicas that are in sync and will stay. Value:
-// Volume.
-type VolumeMinInSync struct {
-	UUID     string `json:"uuid"`
-	Replicas int    `json:"replicas"`
-}
-
-// FSMKind implements fsm.Command.
-func (VolumeMinInSync) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindVolumeMinInSync, 1 }
-
-// Validate implements fsm.Validator.
-func (c *VolumeMinInSync) Validate() error { return CheckMinInSync(c.Replicas) }
-
 // CheckMinInSync returns an error if no volume can require n in-sync replicas.
 func CheckMinInSync(n int) error {
 	if n < 0 || n > maxMinInSync {
@@ -45,29 +31,21 @@ func StoredMinInSync(n int) int {
 	return n
 }
 
-func (c *VolumeMinInSync) apply(m *Machine, index uint64) (any, error) {
+// checkMinInSync returns an error if raising the minimum of v to n would stop its writes.
+func (v *Volume) checkMinInSync(n int) error {
 	const op = "set the minimum of in-sync replicas of volume"
-	v, err := m.volume(op, c.UUID)
-	if err != nil {
-		return nil, err
-	}
-	n := StoredMinInSync(c.Replicas)
 	switch kept := len(v.Config.Members()) - len(v.Replacing); {
-	case n == v.Config.MinInSync:
-		return v.Clone(), nil
-	case n < v.Config.MinInSync:
+	case n <= v.Config.MinInSync:
 	case n > kept:
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
 			Why:  fmt.Sprintf("a minimum of %d needs %d replicas, but the volume has %d", n, n, kept),
 			Next: "run " + advice.Run("volume status %s", v.Name)}
 	case n > len(v.Config.ISR):
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
 			Why:  fmt.Sprintf("writes would stop at once, because the in-sync replicas number %d", len(v.Config.ISR)),
 			Next: "run " + advice.Run("volume wait %s", v.Name)}
 	}
-	v.setMinInSync(index, n)
-	m.revise(index, v)
-	return v.Clone(), nil
+	return nil
 }
 
 // setMinInSync changes the minimum in a new epoch, so that no replica can shrink the in-sync set

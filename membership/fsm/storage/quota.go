@@ -35,12 +35,18 @@ type Usage struct {
 	DeletedVolumes int
 	DeletedBytes   int64
 	Hosts          int
+	// HiddenVolumes is the number of Volumes that are hidden. Bytes does not include them.
+	HiddenVolumes int
 }
 
 // UsageOf returns what a tenant owns. A volume that is growing counts with its new size.
 func (s *State) UsageOf(tenant string) (u Usage) {
 	for _, v := range s.Volumes {
-		if v.Owner == tenant {
+		switch {
+		case v.Owner != tenant:
+		case v.IsHidden():
+			u.Volumes, u.HiddenVolumes = u.Volumes+1, u.HiddenVolumes+1
+		default:
 			u.Volumes, u.Bytes = u.Volumes+1, u.Bytes+max(v.Config.Size, v.Config.Want)
 		}
 	}
@@ -64,11 +70,18 @@ func (m *Machine) UsageOf(tenant string) Usage { return m.s.UsageOf(tenant) }
 // limit keeps a tenant from filling the cluster state with tiny volumes.
 const MaxTenantVolumes = 10000
 
-// Available returns how many more bytes the tenant may provision under a quota that is not 0.
-// Deleted volumes keep their space until they are erased. They have an allowance of one more quota,
-// so that a deletion frees the quota at once but a loop of creating and deleting cannot fill the disks.
+// Available returns how many more bytes Apply lets the tenant provision before FormatWithAllowance, under
+// a quota that is not 0. Deleted volumes count with the part of their sizes that exceeds one more quota.
 func (u Usage) Available(quota int64) int64 {
 	return max(0, quota-u.Bytes-max(0, u.DeletedBytes-quota))
+}
+
+// AvailableIn is Available for any cluster format.
+func (u Usage) AvailableIn(format uint32, quota int64) int64 {
+	if format >= FormatWithAllowance {
+		u.DeletedBytes = 0
+	}
+	return u.Available(quota)
 }
 
 // checkQuota refuses a change that adds bytes, and perhaps a new volume, to what a tenant owns.
@@ -83,15 +96,20 @@ func (m *Machine) checkQuota(op, volume, owner string, bytes int64, isNew bool) 
 			Why: fmt.Sprintf("tenant %q not found", owner), Next: "run clusteradm tenant list"}
 	}
 	used := m.s.UsageOf(owner)
+	left := used.AvailableIn(m.format(), quota)
 	refusal := &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonQuota, Op: op, Object: volume}
 	switch {
 	case isNew && used.Volumes+used.DeletedVolumes >= MaxTenantVolumes:
 		refusal.Why = fmt.Sprintf("tenant %s has reached the limit of %d volumes, including %d deleted ones",
 			owner, MaxTenantVolumes, used.DeletedVolumes)
 		refusal.Next = "run clusteradm volume list --deleted, as an administrator"
-	case quota > 0 && bytes > used.Available(quota):
-		refusal.Why = fmt.Sprintf("tenant %s needs %s more, but only %s of its %s quota is left",
-			owner, sizeText(bytes), sizeText(used.Available(quota)), sizeText(quota))
+	case quota > 0 && bytes > left:
+		refusal.Why = fmt.Sprintf("tenant %s needs %s more, but only %s of its %s quota is left; its volumes have %s",
+			owner, sizeText(bytes), sizeText(left), sizeText(quota), sizeText(used.Bytes))
+		if left < quota-used.Bytes {
+			refusal.Why += fmt.Sprintf(", and its %d deleted volumes count with their sizes of %s until cluster format %d",
+				used.DeletedVolumes, sizeText(used.DeletedBytes), FormatWithAllowance)
+		}
 		refusal.Next = "run " + advice.Run("tenant set %s --quota SIZE", owner) + ", as an administrator"
 	default:
 		return nil

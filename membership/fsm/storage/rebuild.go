@@ -60,7 +60,12 @@ type VolumeRebuild struct {
 }
 
 // FSMKind implements fsm.Command.
-func (VolumeRebuild) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindVolumeRebuild, 1 }
+func (c VolumeRebuild) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Facts.Label == nil {
+		return fsm.Storage, kindVolumeRebuild, 1
+	}
+	return fsm.Storage, kindVolumeRebuild, settingsVersion(c.Facts.Label.Settings.Format())
+}
 
 // Validate implements fsm.Validator.
 func (c *VolumeRebuild) Validate() error {

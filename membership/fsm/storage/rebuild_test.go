@@ -41,7 +41,7 @@ func TestEveryChangeOfASettingOutranksARestoredRecord(t *testing.T) {
 		VolumeLimit{UUID: volID, Limits: Limits{IOPS: 500}},
 		VolumeLabels{UUID: volID, Set: map[string]string{"app": "db"}},
 		VolumeReserve{UUID: volID, Bytes: 1 << 20},
-		VolumeMinInSync{UUID: volID, Replicas: 2},
+		setMinimum(2),
 		SnapshotQuotaSet{UUID: volID, Bytes: NoSnapshotQuota},
 	} {
 		l := newRevisedLab(t)

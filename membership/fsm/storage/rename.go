@@ -70,9 +70,15 @@ func (m *Machine) volumeRename(index uint64, c *VolumeRename) (any, error) {
 	if err := m.checkRename(v, c); err != nil {
 		return nil, err
 	}
-	if v.Identity.Name = cmp.Or(v.Identity.Name, v.Name); v.Identity.Name == c.To {
+	v.setName(index, c.To)
+	return v.Clone(), nil
+}
+
+// setName changes the name of v, and keeps its ProductID.
+func (v *Volume) setName(index uint64, name string) {
+	v.Identity.Name = cmp.Or(v.Identity.Name, v.Name)
+	if v.Identity.Name == name {
 		v.Identity.Name = ""
 	}
-	v.Name, v.Changed = c.To, index
-	return v.Clone(), nil
+	v.Name, v.Changed = name, index
 }

@@ -8,7 +8,7 @@ import (
 
 // Settings holds everything that users configure for a volume, apart from its name, its size and its
 // placement. The record, the label of each replica and the manifest of each backup store this value.
-// A new field needs a row in settingRules.
+// CONTRIBUTING.md has the checklist for a new field.
 type Settings struct {
 	Integrity    bool              `json:"integrity,omitempty"`
 	Encrypted    bool              `json:"encrypted,omitempty"`
@@ -62,6 +62,14 @@ var settingRules = map[string][derivations]inheritance{
 	// The identity never changes, so a restored record has it already.
 	"WWID":   {copied, notCopied, notCopied, copied},
 	"Serial": {copied, notCopied, notCopied, copied},
+}
+
+// changeable maps each field of Settings that VolumeSet changes to the cluster format that introduced
+// it. Each has a field of the same name in api.VolumeSettings.
+var changeable = map[string]uint32{
+	"Limits":       FormatWithLimits,
+	"WriteThrough": FormatWithCacheMode,
+	"MinInSync":    FormatWithMinInSync,
 }
 
 // Inherit returns s with those settings of source that the derivation copies.

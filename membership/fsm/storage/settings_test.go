@@ -31,8 +31,9 @@ func TestEverySettingHasARuleForEveryDerivation(t *testing.T) {
 			t.Errorf("%s needs a rule for adoption, restore, clone and backup restore in settingRules", f.Name)
 		}
 	}
-	// The request for a clone can express only these settings.
-	if got := (Settings{}).Inherit(OnClone, allSettings(t)); !got.Equal(Settings{Integrity: true, Encrypted: true}) {
+	// Apart from the changeable settings, the request for a clone can express only these.
+	got := Settings{}.Inherit(OnClone, allSettings(t)).With(Settings{}, ChangeableSettings()...)
+	if !got.Equal(Settings{Integrity: true, Encrypted: true}) {
 		t.Errorf("a clone inherits %+v", got)
 	}
 }
@@ -47,7 +48,7 @@ func TestEveryFieldOfTheRecordIsASettingOrHasARule(t *testing.T) {
 		"is derived from the source in the label":           {"SourceAccess"},
 		"comes from the replicas' metadata":                 {"Config", "Copies", "Ages"},
 		"is reported again by the replicas":                 {"Snapshots", "LastSnapshot", "Origin", "Filling"},
-		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept"},
+		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept", "DeletedName"},
 		"describes the history of the record":               {"Created", "Changed", "Request", "LastCAS", "Forced"},
 		"belongs to a volume without replicas":              {"LV"},
 	}
@@ -98,5 +99,67 @@ func TestSaferSettings(t *testing.T) {
 		if got.SnapshotQuota != c[2] || !got.WriteThrough {
 			t.Errorf("%v: got %+v", c, got)
 		}
+	}
+}
+
+func TestVolumeSetChangesExactlyTheNamedSetting(t *testing.T) {
+	t.Parallel()
+	all := allSettings(t)
+	for _, name := range ChangeableSettings() {
+		l := newLab(t)
+		l.members = members{format: FormatWithVolumeSet}
+		c := VolumeSet{UUID: volID, Names: []string{name}, Settings: Settings{}.With(all, name)}
+		l.must(c)
+		revision := l.vol().Revision
+		l.must(c)
+		if v := l.vol(); !v.Settings().Equal(c.Settings) || v.Revision != revision || revision == 0 {
+			t.Errorf("%s: got %+v with revision %d, which was %d", name, v.Settings(), v.Revision, revision)
+		}
+		if got := c.Settings.Format(); got != changeable[name] {
+			t.Errorf("%s needs format %d", name, got)
+		}
+		l.must(VolumeSet{UUID: volID, Names: c.Names})
+		if got := l.vol().Settings(); !got.Equal(Settings{}) {
+			t.Errorf("%s was not reset: %+v", name, got)
+		}
+	}
+	for what, c := range map[string]VolumeSet{
+		"nothing":                  {},
+		"the owner":                {Names: []string{"Owner"}, Settings: Settings{Owner: "t"}},
+		"an unlisted value":        {Names: []string{"Limits"}, Settings: Settings{WriteThrough: true}},
+		"an invalid value":         {Names: []string{"Limits"}, Settings: Settings{Limits: Limits{IOPS: 1}}},
+		"a partly refused command": {Names: []string{"WriteThrough", "MinInSync"}, Settings: Settings{WriteThrough: true, MinInSync: 3}},
+	} {
+		c.UUID = volID
+		if newLab(t).do(c) == nil {
+			t.Errorf("%s is accepted", what)
+		}
+	}
+}
+
+// The test changes the tables of the package, so it does not run in parallel.
+func TestNewSettingNeedsOnlyRowsInTheTables(t *testing.T) {
+	rules, format := settingRules["WriteThrough"], changeable["WriteThrough"]
+	defer func() { settingRules["WriteThrough"], changeable["WriteThrough"] = rules, format }()
+	settingRules["WriteThrough"] = [derivations]inheritance{copied, copied, copied, copied}
+	changeable["WriteThrough"] = FormatWithVolumeSet + 2
+
+	l := newLab(t)
+	l.members = members{format: FormatWithVolumeSet + 2}
+	set := VolumeSet{UUID: volID, Names: []string{"Limits", "WriteThrough"}, Settings: Settings{WriteThrough: true, Limits: Limits{IOPS: 500}}}
+	l.must(set)
+	clone := l.creation("clone", "", 1<<20)
+	clone.Volume.Source = &Source{Origin: Origin{Volume: volID, Snapshot: l.snapshotOn("a", "n1")}, Size: 1 << 20}
+	l.must(clone)
+	if got := l.s.Volumes[clone.Request].Settings(); !got.Equal(Settings{WriteThrough: true}) {
+		t.Errorf("the clone has %+v", got)
+	}
+
+	// Older nodes must never receive the setting.
+	_, _, setVersion := set.FSMKind()
+	_, _, rebuildVersion := VolumeRebuild{Facts: ReplicaFacts{Label: l.vol().Label().State}}.FSMKind()
+	kind := settingsKind[VolumeSet](kindVolumeSet, "")
+	if setVersion != 3 || rebuildVersion != 3 || kind.MaxVersion != 3 || kind.Later[1] != FormatWithVolumeSet+2 {
+		t.Errorf("the versions are %d and %d of %+v", setVersion, rebuildVersion, kind)
 	}
 }

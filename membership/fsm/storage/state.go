@@ -133,6 +133,9 @@ type Volume struct {
 
 	// SourceAccess is the protection that the volume has inherited. It never changes. Since FormatWithUses.
 	SourceAccess SourceAccess `json:"source_access,omitempty"`
+	// DeletedName is the name under which a hidden volume was deleted (see IsHidden). Since
+	// FormatWithHidden.
+	DeletedName string `json:"deleted_name,omitempty"`
 }
 
 // Clone returns a deep copy.
@@ -287,6 +290,9 @@ type State struct {
 	// Addresses holds the floating addresses by IP address. The map is replaced and never modified.
 	// Since FormatWithAddresses.
 	Addresses map[string]*Address `json:"addresses,omitempty"`
+	// OverAllowance lists the tenants that exceed their allowance, sorted. It is replaced and never
+	// modified. Since FormatWithAllowance.
+	OverAllowance []string `json:"over_allowance,omitempty"`
 }
 
 func newState() *State {
@@ -298,6 +304,7 @@ func (s *State) Clone() *State {
 	c := newState()
 	c.Generation, c.Hosts, c.Paths = s.Generation, maps.Clone(s.Hosts), s.Paths
 	c.Discovery, c.RetiredLUNs, c.Addresses = s.Discovery.Clone(), s.RetiredLUNs, s.Addresses
+	c.OverAllowance = s.OverAllowance
 	if s.Workers != nil {
 		c.Workers = make(map[string]*Worker, len(s.Workers))
 	}

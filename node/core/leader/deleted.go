@@ -40,7 +40,7 @@ func (ld *Leader) Retention() *storage.Keep {
 // needed.
 func (ld *Leader) eraseDeleted(ctx context.Context, k *purgePlanner) {
 	var deleted []storage.Volume
-	ld.Cluster().Read(func(v machines.View) { deleted = v.Storage.Shared().ListDeleted() })
+	ld.Cluster().Read(func(v machines.View) { deleted = purgeOrder(v.Storage.Shared()) })
 	if len(deleted) == 0 {
 		*k = purgePlanner{}
 		return
@@ -62,6 +62,20 @@ func (ld *Leader) eraseDeleted(ctx context.Context, k *purgePlanner) {
 			ld.Log.Warn("cannot erase a deleted volume", zap.String("volume", e.name), zap.Error(err))
 		}
 	}
+}
+
+// purgeOrder returns the deleted volumes in the order in which a lack of space purges them. Those of tenants
+// that exceed their allowance come first (SAFETY §9.27), and otherwise the oldest deletion.
+func purgeOrder(s *storage.State) []storage.Volume {
+	var first, others []storage.Volume
+	for _, v := range s.ListDeleted() {
+		if s.ExceedsAllowance(&v) {
+			first = append(first, v)
+		} else {
+			others = append(others, v)
+		}
+	}
+	return append(first, others...)
 }
 
 const retentionExpired = "its retention period has expired"
@@ -121,7 +135,7 @@ const spaceReportDelay = 3 * time.Second
 // this delay leaves time to correct the clock.
 const minRetention = time.Hour
 
-// next returns the deleted volumes to purge now, oldest deletion first. wall is the wall-clock
+// next returns the deleted volumes to purge now, in the order of deleted. wall is the wall-clock
 // time, or zero if it is unknown. It is used only when a volume is first seen, and once more for a
 // volume in expiredEarly. The remaining time is measured on the boot clock, which cannot be set.
 func (k *purgePlanner) next(

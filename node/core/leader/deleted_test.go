@@ -114,6 +114,13 @@ func TestPurgeForFreeSpace(t *testing.T) {
 		}
 	}
 
+	state := &storage.State{Deleted: map[string]*storage.Volume{"a": &all[0], "b": &all[1]}, OverAllowance: []string{"t"}}
+	all[1].Owner = "t"
+	rooms := map[string]lease.DiskSpace{"n1": room(5, of{"a": 9, "b": 9})}
+	if got := names(new(purgePlanner).next(env.Boot(time.Hour), noon, purgeOrder(state), rooms)); got != "b" {
+		t.Errorf("%q is purged before the volume of a tenant that exceeds its allowance", got)
+	}
+
 	// Nothing else is purged until the node has reported its new free space.
 	var k purgePlanner
 	now := env.Boot(time.Hour)

@@ -15,10 +15,11 @@ const MaxReplicas = 3
 
 // FormatToServe returns the cluster format that a storage worker must support to enforce the
 // settings of a volume, or 0 if every worker enforces them.
-func FormatToServe(v *storage.Volume) uint32 {
+func FormatToServe(v *storage.Volume) uint32 { return max(v.Settings().Format(), formatOfState(v)) }
+
+// formatOfState is FormatToServe without the changeable settings.
+func formatOfState(v *storage.Volume) uint32 {
 	switch {
-	case v.Config.MinInSync > 0:
-		return storage.FormatWithMinInSync
 	case v.IsReserved():
 		return storage.FormatWithReserve
 	case v.HeldSnapshot() != nil:
@@ -31,10 +32,6 @@ func FormatToServe(v *storage.Volume) uint32 {
 		return storage.FormatWithRename
 	case v.Encrypted:
 		return storage.FormatWithEncryption
-	case v.WriteThrough:
-		return storage.FormatWithCacheMode
-	case v.Limits != storage.Limits{}:
-		return storage.FormatWithLimits
 	}
 	return 0
 }

@@ -41,6 +41,15 @@ func VolumeNotFound(name string) error {
 	return api.Errorf(api.CodeNotFound, "clusteradm volume list", "volume %q not found", name)
 }
 
+// stateHidden is api.Volume.State of a volume that remains only for its snapshots.
+const stateHidden = "hidden"
+
+// SeesVolume reports whether a principal may see a volume. A tenant sees only the snapshots of a volume
+// that is hidden.
+func SeesVolume(who api.Principal, v *storage.Volume) bool {
+	return who.Sees(v.Owner) && (who.Tenant == "" || !v.IsHidden())
+}
+
 // VolumesOf returns the API documents of the given volumes, in order, limited to what the principal
 // may see. A tenant sees only the LUN that attaches a volume to its hosts, because all other
 // targets belong to the cluster.
@@ -83,6 +92,9 @@ func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	}
 	if v.Loading != nil && v.State == storage.Ready {
 		a.State = "loading"
+	}
+	if v.IsHidden() && v.State == storage.Ready {
+		a.State = stateHidden
 	}
 	a.Clone = cloneOf(&p, v)
 	if v.Identity.Imported {
@@ -285,7 +297,7 @@ func degradedAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comman
 		action = "overwrite each damaged 4 KiB block completely, or restore the volume from a backup"
 	} else if len(v.Replicas) > 1 {
 		code, action, command = redundancyAdvice(p, v)
-	} else if v.State == string(storage.Ready) {
+	} else if v.State == string(storage.Ready) || v.State == stateHidden {
 		code = api.ProblemVolumeSingleReplica
 		action = "add a replica or keep a backup, because the data is lost if " + v.Primary + " is lost"
 	}

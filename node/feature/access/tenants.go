@@ -22,16 +22,20 @@ func (a *Access) tenantRoutes(mux *httpapi.Router) {
 
 func tenantOf(t records.Tenant, s *storage.State) api.Tenant {
 	used := s.UsageOf(t.Name)
-	return api.Tenant{Name: t.Name, Quota: t.Quota, Provisioned: used.Bytes, Volumes: used.Volumes, Hosts: used.Hosts}
+	return api.Tenant{Name: t.Name, Quota: t.Quota, Provisioned: used.Bytes, Volumes: used.Volumes - used.HiddenVolumes,
+		Hosts: used.Hosts, OverAllowance: slices.Contains(s.OverAllowance, t.Name)}
 }
 
 func (a *Access) tenantList(ctx context.Context, who api.Principal, _ api.None) (api.List[api.Tenant], error) {
 	p := a.View(ctx)
 	in := a.inventory()
 	var out []api.Tenant
+	retained := p.Retained()
 	for _, name := range slices.Sorted(maps.Keys(in.Tenants)) {
 		if who.Sees(name) {
-			out = append(out, tenantOf(in.Tenants[name], in.storage))
+			t := tenantOf(in.Tenants[name], in.storage)
+			t.Retained = retained[name].Bytes
+			out = append(out, t)
 		}
 	}
 	return httpapi.List("TenantList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil

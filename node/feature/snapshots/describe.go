@@ -12,6 +12,15 @@ import (
 // findVolume returns a volume by its name or UUID, unless the principal may not see it.
 func findVolume(state *storage.State, who api.Principal, name string) (*storage.Volume, error) {
 	v := state.FindVolume(name)
+	if v == nil || !status.SeesVolume(who, v) {
+		return nil, status.VolumeNotFound(name)
+	}
+	return v, nil
+}
+
+// findSnapshotted is like findVolume, but also finds a hidden volume, whose snapshots stay visible.
+func findSnapshotted(state *storage.State, who api.Principal, name string) (*storage.Volume, error) {
+	v := state.FindVolume(name)
 	if v == nil || !who.Sees(v.Owner) {
 		return nil, status.VolumeNotFound(name)
 	}
@@ -21,7 +30,7 @@ func findVolume(state *storage.State, who api.Principal, name string) (*storage.
 // Find returns a volume that the principal may see, by its name or UUID, and its snapshot, by its
 // name or ID. The snapshot may be lost or still being taken. The results are part of state.
 func Find(state *storage.State, who api.Principal, volume, snapshot string) (*storage.Volume, *storage.Snapshot, error) {
-	v, err := findVolume(state, who, volume)
+	v, err := findSnapshotted(state, who, volume)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -17,13 +17,13 @@ type freeze struct {
 
 // takeFrozen takes a snapshot while the managed filesystems on its volumes are frozen, and marks it
 // as consistent on each volume whose freeze has lasted (SAFETY §9.18). A failed freeze causes only a
-// warning, because a crash-consistent snapshot is better than none.
-func (m manager) takeFrozen(ctx context.Context, c storage.SnapshotCreate) (id uint64, warnings []string, err error) {
+// warning, because a crash-consistent snapshot is better than none. tenant is as for take.
+func (m manager) takeFrozen(ctx context.Context, tenant string, c storage.SnapshotCreate) (id uint64, warnings []string, err error) {
 	if err := m.prepare(ctx, &c); err != nil {
 		return 0, nil, err
 	}
 	freezes := m.freezeAll(ctx, &c)
-	id, err = m.take(ctx, c)
+	id, err = m.take(ctx, tenant, c)
 	for i, f := range freezes {
 		if f.thaw != nil {
 			freezes[i].err = f.thaw()

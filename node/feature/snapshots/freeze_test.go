@@ -67,7 +67,7 @@ func TestSnapshotIsConsistentOnlyAfterAWholeFreeze(t *testing.T) {
 	} {
 		m := manager{&feature.Deps{Base: h.Base(), Filesystems: &c.host, View: func(context.Context) status.View { return w.View }}}
 		m.Host, c.host.Host = &c.host, h
-		id, warnings, err := m.takeFrozen(t.Context(), storage.SnapshotCreate{Request: c.name, Name: c.name, Volumes: []string{volume}})
+		id, warnings, err := m.takeFrozen(t.Context(), "", storage.SnapshotCreate{Request: c.name, Name: c.name, Volumes: []string{volume}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
 // TimedName returns a snapshot name that v does not use yet. It consists of prefix and the time in UTC.
@@ -79,13 +80,16 @@ func (m manager) startRollback(ctx context.Context, who api.Principal,
 // volumesOfRollback returns v, or with together all volumes that its snapshot s covers.
 func volumesOfRollback(state *storage.State, who api.Principal, v *storage.Volume, s *storage.Snapshot,
 	together bool) ([]*storage.Volume, error) {
+	if !status.SeesVolume(who, v) {
+		return nil, status.VolumeNotFound(v.Name)
+	}
 	if !together || !slices.Contains(s.Group, v.Config.UUID) {
 		return []*storage.Volume{v}, nil
 	}
 	var out []*storage.Volume
 	for _, id := range s.Group {
 		other := state.Volumes[id]
-		if other == nil || !who.Sees(other.Owner) || !other.Snapshot(s.ID).Usable() {
+		if other == nil || !status.SeesVolume(who, other) || !other.Snapshot(s.ID).Usable() {
 			return nil, api.Errorf(api.CodeRefused, "clusteradm snapshot list",
 				"cannot roll back the volumes of snapshot %s together: one of them was deleted or no longer has it", fullName(v, s))
 		}
@@ -154,6 +158,9 @@ func (m manager) checkRollback(ctx context.Context, who api.Principal, c storage
 		if err != nil {
 			return nil, err
 		}
+		if err := m.admitUndo(ctx, who, v, s); err != nil {
+			return nil, err
+		}
 		volumes = append(volumes, v)
 		if c.Force {
 			continue
@@ -163,6 +170,19 @@ func (m manager) checkRollback(ctx context.Context, who api.Principal, c storage
 		}
 	}
 	return volumes, nil
+}
+
+// admitUndo returns an error if a tenant may not store the undo snapshot of a rollback of v to s. The damage
+// that a rollback repairs can itself fill the allowance, so only a further undo snapshot is refused.
+func (m manager) admitUndo(ctx context.Context, who api.Principal, v *storage.Volume, s *storage.Snapshot) error {
+	earlier := status.SnapshotsWhere(v, func(o *storage.Snapshot) bool {
+		return o.Usable() && o.Purpose == storage.ForRollback && o.ID != s.ID
+	})
+	if len(earlier) == 0 || v.Rollback != nil { // a rollback that replaces another one has no undo snapshot
+		return nil
+	}
+	return allowance.AdmitSnapshot(ctx, m.Deps, who.Tenant, "roll back volume "+v.Name+", which already has the undo "+
+		status.SnapshotNames(earlier))
 }
 
 // aborted holds the undo snapshot of the last aborted rollback, by volume UUID. Without it, a client

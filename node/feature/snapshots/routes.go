@@ -46,7 +46,7 @@ func (m manager) list(ctx context.Context, who api.Principal, req api.SnapshotQu
 	var err error
 	if req.Volume == "" {
 		volumes = withSnapshots(p.Storage)
-	} else if volumes[0], err = findVolume(p.Storage, who, req.Volume); err != nil {
+	} else if volumes[0], err = findSnapshotted(p.Storage, who, req.Volume); err != nil {
 		return api.List[api.Snapshot]{}, err
 	}
 	items, d := []api.Snapshot{}, newDescriber(&p, who)
@@ -88,7 +88,7 @@ func (m manager) create(ctx context.Context, who api.Principal, q api.SnapshotCr
 		}
 		c.Volumes = append(c.Volumes, v.Config.UUID)
 	}
-	id, warnings, err := m.takeFrozen(ctx, c)
+	id, warnings, err := m.takeFrozen(ctx, who.Tenant, c)
 	if err != nil && q.IfNotExists && httpapi.Error(err).Code == api.CodeExists {
 		if id, err = existing(m.Storage(), c); err == nil {
 			err = m.awaitReady(ctx, c.Volumes[0], id)

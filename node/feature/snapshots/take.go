@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
 const (
@@ -36,7 +37,7 @@ const (
 // taken later than the caller expects. A failed snapshot returns api.CodeConflict and frees its name.
 // Managed filesystems on the volumes are frozen for the snapshot.
 func Take(ctx context.Context, deps *feature.Deps, c storage.SnapshotCreate) (uint64, error) {
-	id, _, err := manager{deps}.takeFrozen(ctx, c)
+	id, _, err := manager{deps}.takeFrozen(ctx, "", c)
 	return id, err
 }
 
@@ -46,7 +47,7 @@ func TakeHeld(ctx context.Context, deps *feature.Deps, c storage.SnapshotCreate)
 	if err := m.prepare(ctx, &c); err != nil {
 		return 0, err
 	}
-	return m.take(ctx, c)
+	return m.take(ctx, "", c)
 }
 
 // prepare completes and validates c, and waits until its volumes are served.
@@ -58,8 +59,16 @@ func (m manager) prepare(ctx context.Context, c *storage.SnapshotCreate) error {
 	return m.awaitWorkers(ctx, "take a snapshot of", c.Volumes...)
 }
 
-func (m manager) take(ctx context.Context, c storage.SnapshotCreate) (uint64, error) {
+// take records a snapshot, and waits until it is ready. tenant is the tenant that requests the snapshot, or
+// empty. The allowance limits only that tenant, so that it cannot stop an administrator's backups.
+func (m manager) take(ctx context.Context, tenant string, c storage.SnapshotCreate) (uint64, error) {
 	id, err := httpapi.Value[uint64](m.applyWhenIdle(ctx, c.Volumes, func() (fsm.Command, error) {
+		// A repeated request creates nothing.
+		if v := m.Storage().Volumes[c.Volumes[0]]; v != nil && v.SnapshotNamed(c.Name) == nil {
+			if err := allowance.AdmitSnapshot(ctx, m.Deps, tenant, "create a snapshot of volume "+v.Name); err != nil {
+				return nil, err
+			}
+		}
 		c.Now = m.Clock.Wall()
 		return c, nil
 	}))

@@ -25,7 +25,7 @@ func (m *Admin) tenantExists(name string) (exists bool) {
 // not exist and for a volume that the principal may not see.
 func visibleVolume(s *storage.State, who api.Principal, name string) (*storage.Volume, error) {
 	v := s.FindVolume(name)
-	if v == nil || !who.Sees(v.Owner) {
+	if v == nil || !status.SeesVolume(who, v) {
 		return nil, status.VolumeNotFound(name)
 	}
 	return v, nil

@@ -6,29 +6,19 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m *Admin) volumeCache(ctx context.Context, _ api.Principal, v *storage.Volume, q api.VolumeCache) (api.Volume, error) {
-	if err := m.refuseOldWorkers(ctx, v, "set the cache mode of", storage.FormatWithCacheMode); err != nil {
-		return api.Volume{}, err
+func (m *Admin) volumeCache(ctx context.Context, who api.Principal, v *storage.Volume, q api.VolumeCache) (api.Volume, error) {
+	return m.setSettings(ctx, who, v, api.VolumeSettings{WriteThrough: &q.WriteThrough}, "clusteradm volume cache --help")
+}
+
+// checkCacheMode returns an error if v cannot get a cache mode now.
+func (m *Admin) checkCacheMode(ctx context.Context, v *storage.Volume, writeThrough bool) error {
+	err := m.refuseOldWorkers(ctx, v, "set the cache mode of", storage.FormatWithCacheMode)
+	if err == nil && v.WriteThrough && !writeThrough {
+		return m.refuseLoggedIn(ctx, v)
 	}
-	if v.WriteThrough && !q.WriteThrough {
-		if err := m.refuseLoggedIn(ctx, v); err != nil {
-			return api.Volume{}, err
-		}
-	}
-	res, err := m.Apply(ctx, storage.VolumeCache{UUID: v.Config.UUID, WriteThrough: q.WriteThrough})
-	if err != nil {
-		return api.Volume{}, err
-	}
-	m.Settle(ctx, res.Index)
-	a, err := status.Volume(m.View(ctx), v.Config.UUID)
-	if err == nil && a.WriteThrough != q.WriteThrough {
-		return api.Volume{}, api.Errorf(api.CodeConflict, "change storage.cache on "+a.Primary+", and restart clusterd there",
-			"volume %s stays write-through, because %s serves it with storage.cache = \"sync\"", v.Name, a.Primary)
-	}
-	return a, err
+	return err
 }
 
 // refuseLoggedIn returns an error if a host is using the volume. The write cache must not be

@@ -7,6 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
 func (m *Admin) capacity(ctx context.Context, who api.Principal, req api.CapacityQuery) (api.Capacity, error) {
@@ -36,10 +37,9 @@ func (m *Admin) capacity(ctx context.Context, who api.Principal, req api.Capacit
 		if !exists {
 			return api.Capacity{}, tenantNotFound(out.Tenant)
 		}
-		used := p.Storage.UsageOf(out.Tenant)
-		out.Provisioned = used.Bytes
+		out.Provisioned = p.Storage.UsageOf(out.Tenant).Bytes
 		if out.Quota > 0 {
-			left := used.Available(out.Quota)
+			left := allowance.Available(&p, out.Tenant, out.Quota)
 			out.QuotaLeft, out.Largest = &left, min(out.Largest, left)
 		}
 	}

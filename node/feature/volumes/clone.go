@@ -150,9 +150,9 @@ func (c *creation) prepareSource(s *storage.State) error {
 		c.inherit(old, old.Config.Size)
 		return nil
 	}
-	from, err := visibleVolume(s, c.who, c.Source.Volume)
-	if err != nil {
-		return err
+	from := s.FindVolume(c.Source.Volume)
+	if from == nil || !c.who.Sees(from.Owner) || c.Source.Snapshot == "" && !status.SeesVolume(c.who, from) {
+		return status.VolumeNotFound(c.Source.Volume)
 	}
 	c.source = &storage.Source{Origin: storage.Origin{Volume: from.Config.UUID, ReadOnly: c.Source.ReadOnly},
 		Size: from.Config.Size, VolumeName: from.Name}

@@ -23,6 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
 // creation is a request for a new volume, which prepare checks and completes.
@@ -249,6 +250,9 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		return nil, tenantNotFound(c.Tenant)
 	}
 	if err := m.refuseLostName(ctx, c); err != nil {
+		return nil, err
+	}
+	if err := allowance.AdmitGrowth(ctx, &m.Deps, c.Tenant, "create volume "+c.Name, c.Size); err != nil {
 		return nil, err
 	}
 	release, err := m.openSource(ctx, c)

@@ -28,6 +28,9 @@ func (m *Admin) deletedRoutes(mux *httpapi.Router) {
 // volume. It returns "" if the volume cannot be undeleted.
 func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 	m.Cluster().Read(func(v machines.View) {
+		if hidden := v.Storage.Shared().Volumes[id]; hidden != nil {
+			text = "; its snapshots remain under the volume name " + hidden.Name
+		}
 		if d := v.Storage.Shared().Deleted[id]; d != nil {
 			how := "you can undelete it"
 			if who.Tenant != "" {
@@ -84,11 +87,11 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 	if id := m.volumeOfRequest(q.RequestID); id != "" {
 		return m.recoveredVolume(ctx, id)
 	}
-	d, err := m.findDeleted(req.Name, "clusteradm volume undelete")
+	d, err := m.findUndeletable(req.Name)
 	if err != nil {
 		return api.Volume{}, err
 	}
-	c := storage.VolumeUndelete{Request: q.RequestID, UUID: d.Config.UUID, Name: cmp.Or(q.As, d.Name)}
+	c := storage.VolumeUndelete{Request: q.RequestID, UUID: d.Config.UUID, Name: cmp.Or(q.As, d.DeletedName, d.Name)}
 	if was, known := m.Record(d.Config.Primary); d.Reaches() && !(was.Active() && was.Roles.Storage) {
 		// if the node is known, the volume waits for it
 		if c.Node, err = m.successor(ctx, &d, ""); err != nil && !known {
@@ -96,7 +99,7 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 		}
 	}
 	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
-		return checkName(s, who, c.Name, d.Owner, advice.Run("volume undelete %s --as NAME", c.UUID))
+		return checkNameOf(s, who, c.UUID, c.Name, d.Owner, advice.Run("volume undelete %s --as NAME", c.UUID))
 	}); err != nil {
 		return api.Volume{}, err
 	}

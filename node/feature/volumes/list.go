@@ -18,6 +18,7 @@ func (m *Admin) getVolume(ctx context.Context, who api.Principal, req api.ByName
 		return api.Volume{}, err
 	}
 	v.UsedBy = status.UsedBy(&p, who, m.Uses(v.UUID))
+	v.Settings = describeSettings(p.Storage.Volumes[v.UUID].Settings())
 	return v, nil
 }
 
@@ -39,7 +40,7 @@ func (m *Admin) listVolumes(ctx context.Context, who api.Principal, req api.Volu
 		limit, after = q.Limit, q.After
 	}
 	for _, v := range p.Storage.Volumes {
-		if (tenant == "" || v.Owner == tenant) && req.Selector.Matches(v.Labels) {
+		if (tenant == "" || v.Owner == tenant) && status.SeesVolume(who, v) && req.Selector.Matches(v.Labels) {
 			total++
 			if v.Name > after {
 				page = append(page, v)

@@ -16,27 +16,7 @@ func (m *Admin) volumeMinInSync(ctx context.Context, who api.Principal, v *stora
 		return api.Volume{}, api.Errorf(api.CodeUsage, "clusteradm volume min-in-sync --help",
 			"invalid number of replicas %d: must be 1 to %d", q.Replicas, maxReplicas)
 	}
-	if err := m.setMinInSync(ctx, v, q.Replicas); err != nil {
-		return api.Volume{}, err
-	}
-	return showVolume(m.View(ctx), who, v.Config.UUID)
-}
-
-// setMinInSync changes the minimum number of in-sync replicas of a volume.
-func (m *Admin) setMinInSync(ctx context.Context, v *storage.Volume, n int) error {
-	if n = storage.StoredMinInSync(n); n == 0 && m.Format() < storage.FormatWithMinInSync {
-		return nil
-	}
-	if n > v.Config.MinInSync { // lowering must work while nodes are down
-		if err := m.requireMinInSync(ctx, v.Name, v.Config.Members()); err != nil {
-			return err
-		}
-	}
-	res, err := m.Apply(ctx, storage.VolumeMinInSync{UUID: v.Config.UUID, Replicas: n})
-	if err == nil {
-		m.Settle(ctx, res.Index)
-	}
-	return err
+	return m.setSettings(ctx, who, v, api.VolumeSettings{MinInSync: &q.Replicas}, "clusteradm volume min-in-sync --help")
 }
 
 // requireMinInSync returns an error unless the cluster and the storage workers of the nodes can enforce

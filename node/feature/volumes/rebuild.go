@@ -86,7 +86,8 @@ func (m *Admin) rebuildInOldFormat(ctx context.Context, v *storage.Volume, facts
 }
 
 // ApplySettings gives the volume with the UUID id those of the settings that can change, with one
-// command for each. It returns a warning about the settings that it could not apply.
+// command for each. It neither enables the write cache nor lowers the minimum of in-sync replicas. It
+// returns a warning about the settings that it could not apply.
 func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Settings) (warning string) {
 	v := m.Storage().Volumes[id]
 	if v == nil {
@@ -105,11 +106,10 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 				v.Name, setting, advice.Run("%s --help", verb), httpapi.Error(err).Message))
 		}
 	}
-	if want.WriteThrough && !v.WriteThrough {
-		note("cache mode", "volume cache", apply(storage.FormatWithCacheMode, storage.VolumeCache{UUID: id, WriteThrough: true}))
-	}
-	if want.Limits != v.Limits {
-		note("limits", "volume limit", apply(storage.FormatWithLimits, storage.VolumeLimit{UUID: id, Limits: want.Limits}))
+	want.WriteThrough, want.MinInSync = want.WriteThrough || v.WriteThrough, max(want.MinInSync, v.Config.MinInSync)
+	for _, name := range v.Settings().Differences(want) {
+		_, err := m.changeSettings(ctx, v, want, name)
+		note("setting "+settingKey(name), "volume set", err)
 	}
 	if !maps.Equal(want.Labels, v.Labels) {
 		c := storage.VolumeLabels{UUID: id, Set: want.Labels}
@@ -125,9 +125,6 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 	}
 	if want.Reserved && !v.IsReserved() {
 		note("reserved space", "volume reserve", m.reserve(ctx, id, v.Config.Size))
-	}
-	if want.MinInSync > v.Config.MinInSync {
-		note("minimum of in-sync replicas", "volume min-in-sync", m.setMinInSync(ctx, v, want.MinInSync))
 	}
 	return warning
 }

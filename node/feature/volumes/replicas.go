@@ -41,6 +41,7 @@ func (m *Admin) replicaRoutes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteAddReplica, m.addReplica)
 	httpapi.Change(mux, api.RouteRemoveReplica, m.replicaRemove)
 	httpapi.Change(mux, api.RouteResizeVolume, ofVolume(m, m.volumeResize))
+	httpapi.Change(mux, api.RouteSetVolumeSettings, ofVolume(m, m.volumeSet))
 	httpapi.Change(mux, api.RouteLimitVolume, ofVolume(m, m.volumeLimit))
 	httpapi.Change(mux, api.RouteSetVolumeCache, ofVolume(m, m.volumeCache))
 	httpapi.Change(mux, api.RouteReserveVolume, ofVolume(m, m.volumeReserve))

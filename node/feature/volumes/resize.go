@@ -16,11 +16,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
 func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeResize) (api.Volume, error) {
 	if err := m.checkResize(ctx, v, &q.Size); err != nil {
+		return api.Volume{}, err
+	}
+	if err := allowance.AdmitGrowth(ctx, &m.Deps, v.Owner, "resize volume "+v.Name, q.Size-v.Provisioned()); err != nil {
 		return api.Volume{}, err
 	}
 	// The replicas allocate the new space first, so that a refusal leaves the volume as it was.

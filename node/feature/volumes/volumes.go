@@ -16,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -228,16 +227,17 @@ func (m *Admin) volumeDelete(ctx context.Context, who api.Principal, req api.Vol
 	if err != nil {
 		return api.Done{}, err
 	}
-	if err := refuseTenantSnapshots(who, &v); err != nil {
-		return api.Done{}, err
-	}
 	id := v.Config.UUID
 	var keep *storage.Keep
 	if !req.Now {
 		keep = m.keepFor(who)
 	}
+	order, err := m.deletionOrder(who, &v, keep)
+	if err != nil {
+		return api.Done{}, err
+	}
 	if err = m.precheck(storage.OpDelete, &v); err == nil {
-		_, err = m.Erase(ctx, erasure.Volume(erasure.Requested, &v, keep, erasure.ByUser))
+		_, err = m.Erase(ctx, order)
 	}
 	if err != nil {
 		return api.Done{}, m.explainInUse(who, &v, err)
@@ -246,9 +246,7 @@ func (m *Admin) volumeDelete(ctx context.Context, who api.Principal, req api.Vol
 	// the replicas are erased or retained.
 	for {
 		_, _, next := m.Cluster().Changed()
-		var there bool
-		m.Cluster().Read(func(w machines.View) { _, there = w.Storage.Volume(id) })
-		if !there {
+		if left := m.Storage().Volumes[id]; left == nil || !status.SeesVolume(who, left) {
 			return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
 				Message: "volume " + v.Name + " was deleted" + m.undeleteHint(who, id)}, nil
 		}

@@ -86,7 +86,11 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 		return nil
 	}
 	pins := k.w.snapshots.pinsIn(s.want)
-	k.m.snapshots.SetRanks(snapshotRanks(s.rec, pins))
+	ranks := snapshotRanks(s.rec, pins)
+	if s.want.storage.ExceedsAllowance(s.rec) {
+		evictFirst(s.rec, ranks)
+	}
+	k.m.snapshots.SetRanks(ranks)
 	local, open := k.m.snapshots.Status()
 	if !open || k.w.stateOf(k.m.uuid).rec != s.rec {
 		return nil // local may be ahead of the record, and the new record wakes the keeper

@@ -29,3 +29,16 @@ func TestOnlyHoldsClonesAndRollbacksPreventEviction(t *testing.T) {
 		t.Error("a removed snapshot is not kept for its view")
 	}
 }
+
+func TestTenantOverItsAllowanceIsEvictedFirst(t *testing.T) {
+	v := record(theID, fsmstorage.Ready, 1<<20)
+	v.Owner, v.Rollback = "t", &fsmstorage.Rollback{To: 4, Undo: 5}
+	v.Snapshots = []fsmstorage.Snapshot{{ID: 1, Purpose: fsmstorage.ForSchedule}, {ID: 2, Purpose: fsmstorage.ForUser},
+		{ID: 3, State: fsmstorage.SnapshotReady, Held: true}, {ID: 4}, {ID: 5}}
+	state := fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: v}}
+	r := snapshotRanks(v, state.Pins())
+	evictFirst(v, r)
+	if r[1] >= r[2] || r[2] >= snap.Expendable || r[3] != snap.Held || r[4] != snap.Pinned || r[5] != snap.Valuable {
+		t.Errorf("the ranks are %v", r)
+	}
+}

@@ -172,6 +172,16 @@ func snapshotRanks(rec *fsmstorage.Volume, pins fsmstorage.Pins) map[uint64]snap
 	return ranks
 }
 
+// evictFirst lowers the ranks of a tenant that exceeds its allowance below those of all other snapshots
+// (SAFETY §9.27). It keeps their order, and the rank of the undo snapshot of an unfinished rollback.
+func evictFirst(rec *fsmstorage.Volume, ranks map[uint64]snap.Rank) {
+	for i := range rec.Snapshots {
+		if id := rec.Snapshots[i].ID; ranks[id] < snap.Pinned && (rec.Rollback == nil || rec.Rollback.Undo != id) {
+			ranks[id] -= snap.Pinned - snap.Expendable
+		}
+	}
+}
+
 // setWritePriority makes sure that only the writes of hosts evict snapshots (SAFETY §9.20). No host's
 // write depends on a replica that is out of sync. The layer may be nil.
 func setWritePriority(layer *snap.Device, node string, rec *fsmstorage.Volume) {

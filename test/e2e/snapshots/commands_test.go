@@ -239,7 +239,6 @@ func snapshotsOfTenants(t *testing.T, s *site) {
 	if out := s.adm("snapshot list -o json" + as); strings.Contains(out, "private") {
 		t.Fatalf("the tenant sees another volume: %s", out)
 	}
-	s.refused(api.CodeRefused, "volume delete k8s.a"+as)
 	s.adm("snapshot remove k8s.a own" + as)
 	s.adm("volume delete k8s.a" + as)
 }

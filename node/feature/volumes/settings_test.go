@@ -1,0 +1,38 @@
+package volumes
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+func TestAPIHasExactlyTheChangeableSettings(t *testing.T) {
+	t.Parallel()
+	var q api.VolumeSettings
+	for field, value := range reflect.ValueOf(&q).Elem().Fields() {
+		stored, _ := reflect.TypeFor[storage.Settings]().FieldByName(field.Name)
+		if stored.Type == nil || !stored.Type.ConvertibleTo(field.Type.Elem()) {
+			t.Fatalf("storage.Settings has no field %s like %v", field.Name, field.Type.Elem())
+		}
+		value.Set(reflect.New(field.Type.Elem()))
+	}
+	defaults, names := requestedSettings(q)
+	slices.Sort(names)
+	if !slices.Equal(names, storage.ChangeableSettings()) || describeSettings(defaults) != nil {
+		t.Errorf("the API has %v, and the state machine %v", names, storage.ChangeableSettings())
+	}
+}
+
+func TestOldFormatsGetTheirOwnCommands(t *testing.T) {
+	t.Parallel()
+	want := storage.Settings{WriteThrough: true, Limits: storage.Limits{IOPS: 500}}
+	got := settingCommands(3, "u", want, storage.ChangeableSettings())
+	if !reflect.DeepEqual(got, []fsm.Command{storage.VolumeCache{UUID: "u", WriteThrough: true},
+		storage.VolumeLimit{UUID: "u", Limits: want.Limits}}) {
+		t.Errorf("got %+v", got)
+	}
+}
