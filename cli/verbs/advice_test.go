@@ -26,9 +26,8 @@ var hostileNames = []string{"x;marker", "$(marker)`marker`$HOME", `it's "a" \`, 
 	"--force", "-y", "a\nmarker\n", "\x1b[2J\t%s\u202e"}
 
 var (
-	stringVerb = regexp.MustCompile(`%[0-9.]*[sv]`)
-	anyVerb    = regexp.MustCompile(`%[0-9.]*[a-z]`)
-	capitals   = regexp.MustCompile(`\b[A-Z]{2,}\b`)
+	anyVerb  = regexp.MustCompile(`%[0-9.]*[a-z]`)
+	capitals = regexp.MustCompile(`\b[A-Z]{2,}\b`)
 )
 
 // commandTree returns the commands of clusteradm.
@@ -50,7 +49,7 @@ func interpret(tree *cobra.Command, args []string) (a advice.Action, c *cobra.Co
 	flags.AddFlagSet(c.InheritedFlags())
 	a = advice.Action{Name: strings.TrimPrefix(strings.TrimPrefix(c.CommandPath(), "clusteradm"), " "), Flags: map[string]string{}}
 	err = flags.ParseAll(args, func(f *pflag.Flag, value string) error {
-		if slices.Contains(args, "-"+f.Shorthand) {
+		if slices.Contains(args, "-"+f.Shorthand) && !slices.Contains(args, "--"+f.Name) {
 			a.Flags[f.Shorthand] = value
 		} else {
 			a.Flags[f.Name] = value
@@ -106,9 +105,12 @@ type template struct {
 func (x template) fill(name string) (line string, words []string) {
 	var values []any
 	for _, verb := range anyVerb.FindAllString(x.text, -1) {
-		if stringVerb.MatchString(verb) {
+		switch {
+		case verb == "%s" || verb == "%v":
 			values = append(values, name)
-		} else {
+		case strings.HasSuffix(verb, "s"): // the start of a UUID
+			values = append(values, "0123abcd")
+		default:
 			values = append(values, 7)
 		}
 	}

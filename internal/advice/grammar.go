@@ -21,7 +21,7 @@ var (
 
 	// placeholder matches the words that advice uses for a value that the user must choose.
 	placeholder = regexp.MustCompile(`\b(AGENT|DIR|DIRECTORY|FILE|HOST|INITIATOR|IQN|KEY|LOCATION|LUN|NAME|NEW|NODE|` +
-		`OTHER|PORT|SERVER|SIZE|SNAPSHOT|SOCKET|TARGET|TENANT|USER|VALUE|VOLUME)\b`)
+		`OTHER|PORT|SERIAL|SERVER|SIZE|SNAPSHOT|SOCKET|TARGET|TENANT|USER|VALUE|VOLUME|WWID)\b`)
 
 	// prose has the words with which a sentence continues directly after a command.
 	prose = strings.Fields("after again and as at before first for from here if in instead on once or shows then there to " +

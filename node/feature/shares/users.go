@@ -120,8 +120,8 @@ func (f *shares) sealPassword(ctx context.Context, user, password string) (*serv
 func refuseGranted(st *service.State, name string) error {
 	for _, s := range nasconf.Sorted(st.Sharing.Shares) {
 		if slices.ContainsFunc(s.Allow, func(g nasconf.Grant) bool { return g.Name == name }) {
-			return api.Errorf(api.CodeRefused, "replace that list with "+advice.Run("share edit %s --allow", s.Name)+
-				", or remove the share",
+			return api.Errorf(api.CodeRefused, "replace that list with "+advice.Run("share edit %s", s.Name)+
+				" --allow, or remove the share",
 				"cannot remove %s: it is in the allow list of share %s", name, s.Name)
 		}
 	}
