@@ -231,16 +231,22 @@ func (w *world) readAsOperator(op *caller, v *modelVolume, s *modelSnapshot) {
 	})
 }
 
-// tryEveryRoute sends a request to every route, with the names of a foreign volume and its snapshot. Only
-// a GET without parameters may succeed, and it must not show the volume. The map bodies has a valid body
-// for each route that admits the caller, because an invalid request would prove nothing.
-func (c *caller) tryEveryRoute(v *modelVolume, s *modelSnapshot, host string, bodies map[string]any) {
+// tryRoutes sends a request to every route that admits tokens, and to a random fifth of the others, with
+// the names of a foreign volume and its snapshot. Only a GET without parameters may succeed, and it must
+// not show the volume. The map bodies has a valid body for each route that admits the caller, because an
+// invalid request would prove nothing.
+func (c *caller) tryRoutes(v *modelVolume, s *modelSnapshot, host string, bodies map[string]any) {
 	w := c.w
 	w.t.Helper()
 	fill := strings.NewReplacer("{volume}/{name}", v.uuid+"/"+s.name, "{volume}", v.uuid, "{name}", v.uuid, "{host}", host,
 		"{node}", w.show(v).Primary, "{iqn}", w.targetOf(v), "{n}", "1", "{tsih}", "1", "{address}", "192.0.2.1",
 		"{id}", w.forgedExport(v, s))
+	forTokens := []api.Who{api.ForReadersAndTenants, api.ForReadersAndTokens, api.ForOperatorsAndTenants, api.ForAdminsAndTenants,
+		api.ForHosts}
 	for _, r := range api.Routes {
+		if !slices.Contains(forTokens, r.Who) && w.rnd.IntN(5) != 0 { // TestAccessTable tries all of these
+			continue
+		}
 		path := fill.Replace(r.Path)
 		if r.Method != "GET" || path != r.Path {
 			c.fails(r.Method, path, bodies[r.Pattern()], api.CodeDenied, api.CodeNotFound, api.CodeRefused)
@@ -253,7 +259,7 @@ func (c *caller) tryEveryRoute(v *modelVolume, s *modelSnapshot, host string, bo
 	}
 }
 
-// actAsTenant makes every request as a tenant, for a volume of the cluster.
+// actAsTenant makes requests as a tenant, for a volume of the cluster.
 func (w *world) actAsTenant() {
 	v, s := w.guardedSnapshot()
 	tenant := w.login(api.PathTenants, func(name string, q api.CredentialCreate) any {
@@ -262,7 +268,7 @@ func (w *world) actAsTenant() {
 	host := api.ManagedHost{Name: tenant.name + ".host", Key: fmt.Sprintf("%x", randomBytes(w.rnd, 32))}
 	tenant.call("POST", api.PathTenants+"/"+tenant.name+"/hosts", host, nil)
 	source := &api.VolumeSource{Volume: v.uuid, Snapshot: pick(w.rnd, []string{"", s.name}), ReadOnly: w.rnd.IntN(2) == 0}
-	tenant.tryEveryRoute(v, s, host.Name, map[string]any{
+	tenant.tryRoutes(v, s, host.Name, map[string]any{
 		"POST " + api.PathVolumes:                   api.VolumeCreate{Name: tenant.name + ".copy", Source: source},
 		"POST " + volumeRoute + "/resize":           api.VolumeResize{Size: 2 * int64(len(v.data))},
 		"POST " + volumeRoute + "/limit":            api.VolumeLimits{IOPS: 100},
@@ -276,12 +282,12 @@ func (w *world) actAsTenant() {
 	w.remove(api.PathTenants + "/" + tenant.name)
 }
 
-// actAsHost makes every request with a host token that names no volumes, for a volume that is a LUN. The
+// actAsHost makes requests with a host token that names no volumes, for a volume that is a LUN. The
 // host then tries to attach a view or a clone of that volume.
 func (w *world) actAsHost() {
 	v, s := w.guardedSnapshot()
 	host := w.login(api.PathHosts, func(name string, q api.CredentialCreate) any { return api.HostCreate{Name: name, CSR: q.CSR} })
-	host.tryEveryRoute(v, s, "another", map[string]any{"POST " + api.PathDisks: api.DiskAttach{Volume: v.uuid, Shared: true}})
+	host.tryRoutes(v, s, "another", map[string]any{"POST " + api.PathDisks: api.DiskAttach{Volume: v.uuid, Shared: true}})
 
 	name := w.newName("copy")
 	derived := w.add(api.VolumeCreate{Name: name, RequestID: name,
