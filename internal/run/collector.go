@@ -19,6 +19,7 @@ type collector struct {
 	done      chan struct{}
 	text      []byte
 	truncated bool
+	leftOpen  bool // leftOpen is set if a writer still had the pipe at the deadline.
 }
 
 // open starts to collect, and returns the end of the pipe that the program writes to.
@@ -56,7 +57,13 @@ func (c *collector) drain() {
 		return
 	}
 	var n int
-	if raw.Control(func(fd uintptr) { n, err = unix.IoctlGetInt(int(fd), unix.TIOCINQ) }) == nil && err == nil {
+	inspect := func(fd uintptr) {
+		state := []unix.PollFd{{Fd: int32(fd)}}
+		_, _ = unix.Poll(state, 0) // after a failure, the pipe counts as open
+		c.leftOpen = state[0].Revents&unix.POLLHUP == 0
+		n, err = unix.IoctlGetInt(int(fd), unix.TIOCINQ)
+	}
+	if raw.Control(inspect) == nil && err == nil {
 		_, _ = io.CopyN(c, c.r, int64(n)) // the bytes are in the pipe, and it has no other reader
 	}
 }

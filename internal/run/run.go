@@ -27,6 +27,7 @@ type Result struct {
 	Stdout, Stderr string
 	Started        bool // Started is false if the program could not be executed.
 	Stopped        bool // Stopped reports whether Run interrupted the program.
+	Incomplete     bool // Incomplete reports whether a descendant could still have added to Stdout.
 	Exit           int  // Exit is the exit status, or -1 if the program did not exit by itself.
 }
 
@@ -95,6 +96,7 @@ func (p Program) Run(ctx context.Context) (r Result, err error) {
 		r.Exit, deadline = c.ProcessState.ExitCode(), deadline.Add(grace)
 	}
 	r.Stdout, r.Stderr = stdout.finish(deadline), stderr.finish(deadline)
+	r.Incomplete = stdout.leftOpen
 	if stdout.truncated && stdout.overflow != nil {
 		err = ErrTooLong
 	}

@@ -80,6 +80,8 @@ func (c *Command) run(ctx context.Context) ([]seal.Key, error) {
 		return nil, fmt.Errorf("it printed more than %d bytes", maxOutput)
 	case err != nil:
 		return nil, err
+	case r.Incomplete:
+		return nil, errors.New("a process that it started has kept its output open")
 	}
 	return parseSecrets(r.Stdout)
 }

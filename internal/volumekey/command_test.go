@@ -28,8 +28,9 @@ func TestCommandOutput(t *testing.T) {
 		"echo " + hexOne + "01":                    nil,
 		"echo " + hexOne + "; exit 1":              nil,
 		"echo " + hexOne + " >&2":                  nil,
-		"yes " + hexOne:                            nil,
-		"printf %064d $$":                          nil, // differs in each run
+		"echo " + hexOne + "; (while echo; do sleep 0.1; done) &": nil,
+		"yes " + hexOne:   nil,
+		"printf %064d $$": nil, // differs in each run
 	} {
 		c := Command{Line: line, Clock: env.NewManual(0)}
 		got, err := c.Secrets(t.Context())
