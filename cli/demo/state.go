@@ -82,8 +82,9 @@ func (d *Demo) lock(ctx context.Context) (release func(), err error) {
 		fmt.Fprintln(d.Err, "waiting for another demo command to finish")
 		f, err = filelock.Await(ctx, path, filelock.Exclusive, 50*time.Millisecond)
 	}
+	_, notLink := os.Readlink(path) // a dangling link would be missing in every attempt
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist) && notLink != nil:
 		return nil, errGone
 	case errors.Is(err, filelock.ErrHeld):
 		return nil, api.Errorf(api.CodeTimeout, "repeat the command",
