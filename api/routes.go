@@ -84,10 +84,11 @@ var (
 		"compares the in-sync replicas")
 	RouteHandOverVolume = declare[Named[VolumeHandover], Done]("POST", PathVolumes+"/{name}/handover", ForOperators,
 		routine, "returns when the new primary is serving the volume")
-	RouteAddReplica = declare[ReplicaAddition, Done]("POST", PathVolumes+"/{name}/replicas", ForOperators, routine,
+	RouteAddReplica = declare[ReplicaAddition, Done]("POST", PathVolumes+"/{name}/replicas", ForOperators,
+		routine.raisedBy("discard_snapshots", ForOperators, privileged),
 		"?discard_snapshots=1 is as for the removal of a replica, if a broken replica is recreated on its node")
 	RouteRemoveReplica = declare[ReplicaRemove, Done]("DELETE", PathVolumes+"/{name}/replicas/{node}", ForOperators,
-		destructive,
+		destructive.raisedBy("discard_snapshots", ForOperators, critical),
 		"?discard_snapshots=1 accepts the loss of snapshots that no other replica has, and requires an administrator")
 	RouteResizeVolume = declare[Named[VolumeResize], Volume]("POST", PathVolumes+"/{name}/resize", ForOperatorsAndTenants,
 		routine, "returns when all in-sync replicas have the new size")

@@ -144,13 +144,23 @@ func (u *Users) checkBrowser(w http.ResponseWriter, r *http.Request, route *api.
 			return err
 		}
 	}
-	if route.Browser == api.BrowserRecentPassword {
+	if route.Browser == api.BrowserRecentPassword || overrides(route.Route, body) {
 		if err := u.requireRecentPassword(s); err != nil {
 			return err
 		}
 	}
 	u.keepAlive(r.Context(), s, true)
 	return nil
+}
+
+// overrides reports whether body overrides a safety rule. Like the router, it reads only the first
+// JSON value.
+func overrides(route api.Route, body []byte) bool {
+	if _, can := route.In.(api.Overrider); !can {
+		return false
+	}
+	q := reflect.New(reflect.TypeOf(route.In)).Interface().(api.Overrider)
+	return json.NewDecoder(bytes.NewReader(body)).Decode(q) == nil && q.Overrides()
 }
 
 func errUnconfirmed(format string, args ...any) error {

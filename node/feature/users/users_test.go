@@ -121,6 +121,30 @@ func TestRecentPassword(t *testing.T) {
 	}
 }
 
+func TestOverridesNeedARecentPassword(t *testing.T) {
+	t.Parallel()
+	for _, r := range api.Routes {
+		d := r.Declaration()
+		if r.In == nil || d.Browser != api.BrowserUnlocked {
+			continue
+		}
+		_, hasForce := reflect.TypeOf(r.In).FieldByName("Force")
+		if hasForce != overrides(r, []byte(`{"FORCE":true} trailing`)) || overrides(r, []byte(`{}`)) {
+			t.Errorf("%s: a forced request, and only that, must count as an override", r.Pattern())
+		}
+	}
+
+	old := &session{Session: records.Session{User: "ann", Verified: time.Unix(1e9, 0)}}
+	u := new(Users)
+	u.Clock = fixedClock{now: old.Verified.Add(11 * time.Minute)}
+	d := api.RouteVerifyVolume.Declaration
+	r := httptest.NewRequestWithContext(context.WithValue(t.Context(), sessionKey{}, old), d.Method, d.Path,
+		strings.NewReader(`{"from":"n2"}`))
+	if err := u.checkBrowser(httptest.NewRecorder(), r, d); err == nil || api.AsError(err).Reason != api.ReasonPasswordRequired {
+		t.Errorf("choosing the winning replica 11 minutes after the password: %v", err)
+	}
+}
+
 func TestOperatorIsAlwaysTheUser(t *testing.T) {
 	t.Parallel()
 	checked := 0

@@ -68,6 +68,7 @@ export const snapshots: Suite = {
     await choose(good, "Remove");
     await submit(page, "Remove", { "Type good to confirm": "good" });
     await good.waitFor({ state: "detached" });
+    await ui.unlock(page);
     await ui.button(page, "Schedule snapshots").click();
     await submit(page, "Schedule snapshots", { Name: "regular", When: "monthly" });
     assert.equal((await adm<Schedule>("schedule show regular")).snapshot?.keep, 24);
