@@ -29,7 +29,7 @@ type Saved struct {
 // Restore recreates the cluster saved in File on the receiving node, which must have no Raft log.
 // Lost and Confirm have the same meaning as in Force. A request for the plan needs neither.
 type Restore struct {
-	File       []byte   `json:"file" audit:"show"`
+	File       []byte   `json:"file"`
 	Passphrase string   `json:"passphrase"`
 	Lost       []string `json:"lost,omitempty" audit:"show"`
 	Confirm    string   `json:"confirm,omitempty" audit:"show"`

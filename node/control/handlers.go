@@ -19,6 +19,10 @@ func (m *member) routes() *httpapi.Router {
 	mux.OnLeader, mux.Guard = m.onLeader, m.users
 	mux.Missing = func(ctx context.Context, err error) error { return notFoundIn(m.view(ctx), err) }
 	mux.RequireFormat = func(needed uint32, feature string) error {
+		if _, us := m.leaderPeer(); us && m.base.Format() < needed {
+			// A new leader may not have applied the upgrade yet. Without quorum, the last known format counts.
+			_ = m.awaitCurrentState(m.ctx)
+		}
 		return localnode.RequireFormat(m.base.Format(), needed, feature)
 	}
 	for _, p := range m.features.all {

@@ -54,6 +54,9 @@ func valuesOf(t *testing.T, p api.Parameter) (valid string, malformed []string) 
 
 // malformedQueries returns the invalid queries for a route, each with a text that its error must contain.
 func malformedQueries(t *testing.T, d *api.Declaration) map[string]string {
+	if d.AcceptUnknown && len(httpapi.QueryNames(d)) == 0 { // the route ignores any query, with a warning
+		return nil
+	}
 	queries := map[string]string{"x=%zz": "invalid query", "x=1;y=2": "invalid query"}
 	required := url.Values{}
 	for _, p := range d.Parameters {

@@ -50,8 +50,16 @@ func withParameters(d *api.Declaration, h func(w http.ResponseWriter, r *http.Re
 // parameter that the route accepts. It respells the booleans in the query of r for earlier releases.
 func decodeParameters(d *api.Declaration, r *http.Request) (q reflect.Value, unknown string, err error) {
 	q = reflect.New(d.Request).Elem()
+	for _, p := range d.Parameters {
+		if p.InPath {
+			q.FieldByIndex(p.Field.Index).SetString(r.PathValue(p.Name))
+		}
+	}
 	values, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil { // ignoring a malformed filter would select too much
+	switch {
+	case err != nil && d.AcceptUnknown && len(QueryNames(d)) == 0: // no part of the query can matter
+		return q, r.URL.RawQuery, nil
+	case err != nil: // ignoring a malformed filter would select too much
 		return q, "", api.Errorf(api.CodeUsage, "", "invalid query: %v", err)
 	}
 	if unknown, err = checkNames(d, values); err != nil {
@@ -62,11 +70,10 @@ func decodeParameters(d *api.Declaration, r *http.Request) (q reflect.Value, unk
 		return q, "", api.Errorf(api.CodeUsage, "", "invalid query: %s must be 1 until all nodes are upgraded", d.Raised.Parameter)
 	}
 	for _, p := range d.Parameters {
-		field := q.FieldByIndex(p.Field.Index)
 		if p.InPath {
-			field.SetString(r.PathValue(p.Name))
 			continue
 		}
+		field := q.FieldByIndex(p.Field.Index)
 		if err := setParameter(p, field, values[p.Name]); err != nil {
 			return q, "", err
 		}

@@ -31,8 +31,10 @@ const (
 
 // A node that records no history passes requests on to these routes of a storage node.
 var (
-	routeHistory = httpapi.NodeRoute[api.HistoryQuery, api.History]("GET", pathHistory, api.ForMembers)
-	routeRates   = httpapi.NodeRoute[api.RatesQuery, api.List[api.VolumeRates]]("GET", pathRates, api.ForMembers)
+	// routeHistory refuses unknown parameters, because a node of release 0.3.0 passes a query on unchecked.
+	routeHistory = api.NewEndpoint[api.HistoryQuery, api.History]("GET", pathHistory, api.ForMembers,
+		api.Rules{Audit: api.AuditNever})
+	routeRates = httpapi.NodeRoute[api.RatesQuery, api.List[api.VolumeRates]]("GET", pathRates, api.ForMembers)
 )
 
 func (h *history) getHistory(ctx context.Context, who api.Principal, q api.HistoryQuery) (api.History, error) {
