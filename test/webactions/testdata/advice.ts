@@ -23,7 +23,7 @@ const cases: [string, string[], Record<string, string>, string][] = [
   ["service stop", ["s"], {}, "s"],
   ["service unlock", [], {}, ""],
   ["volume delete", ["a/b"], {}, "a/b"],
-  ["volume force-promote", ["db"], { node: "n2" }, "db --node n2 --reason REASON"],
+  ["volume force-promote", ["db"], { node: "n2" }, "db --node n2 --reason REASON --confirm db"],
   ["volume handover", ["db"], { to: "n2", stay: "true" }, "db --to n2 --stay"],
   ["volume handover", ["db"], { to: "NODE" }, "db"],
   ["volume replica add", ["db", "n3"], {}, "db n3"],
