@@ -1,6 +1,6 @@
 package api
 
-// These are the codes of the problems that concern the disk space of a node or a volume.
+// These are the codes of the problems that concern the disk space of a node, a volume or a tenant.
 const (
 	// ProblemNodeVolumeDiskFilling means that the filesystem that holds the node's replicas has
 	// reached the fill level of storage.warn_percent.
@@ -14,4 +14,7 @@ const (
 	// ProblemNodeOverprovisioned means that the replicas on the node are larger in total than their
 	// filesystem, so hosts can fill it. It is advice.
 	ProblemNodeOverprovisioned ProblemCode = "node.overprovisioned"
+	// ProblemTenantOverAllowance means that the snapshots and deleted volumes of a tenant exceed their
+	// allowance. The excess counts against the quota, and a full disk takes from this tenant first.
+	ProblemTenantOverAllowance ProblemCode = "tenant.over-allowance"
 )

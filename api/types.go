@@ -235,6 +235,8 @@ type Volume struct {
 	Checksums *Checksums `json:"checksums,omitempty" yaml:"checksums,omitempty"`
 	// Tenant owns the volume. It is empty for a volume of the cluster itself.
 	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
+	// DeletedName is the name under which the tenant has deleted a hidden volume.
+	DeletedName string `json:"deleted_name,omitempty" yaml:"deleted_name,omitempty"`
 	// Labels are notes of users and programs, by which lists can be filtered.
 	Labels Labels `json:"labels,omitempty" yaml:"labels,omitempty"`
 	// Clone is set if the volume was created from a snapshot or from another volume.

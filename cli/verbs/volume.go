@@ -53,6 +53,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Tenant != "" }) {
 		more = append(more, col[api.Volume]{head: "TENANT", cell: func(v api.Volume) string { return dash(v.Tenant) }})
 	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.DeletedName != "" }) {
+		more = append(more, col[api.Volume]{head: "OLD-NAME", cell: func(v api.Volume) string { return dash(v.DeletedName) }})
+	}
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return len(v.Labels) > 0 }) {
 		more = append(more, col[api.Volume]{head: "LABELS", cell: labelsCell})
 	}

@@ -163,13 +163,19 @@ func TestFullClaimIsReplacedFromItsSnapshot(t *testing.T) {
 	s.tenant("volume create k8s.db --size 8M")
 	s.fill("k8s.db", 1)
 	s.tenant("snapshot create k8s.db good")
+	s.fill("k8s.db", 2)
 
 	// An operator can undo the deletion while the volume is hidden.
 	s.tenant("volume delete k8s.db", "its snapshots remain")
 	s.admin("volume undelete k8s.db")
-	hidden := strings.TrimSpace(s.tenant("volume delete k8s.db"))
-	hidden = hidden[strings.Index(hidden, "k8s.deleted-"):]
-	s.admin("volume show "+hidden, "hidden")
+	hidden := s.hide("k8s.db")
+	s.admin("volume show "+hidden, "hidden", "k8s.db")
+	s.await("tenant list -o json", `"over_allowance": true`)
+	s.admin("tenant set k8s --quota 8M -o json", `"retained"`)
+	if out, _ := s.c.Node("n1").Command(t.Context(), "clusteradm status"); !strings.Contains(out, "tenant.over-allowance") {
+		t.Errorf("status does not report the excess:\n%s", out)
+	}
+	s.refused("volume create k8s.new --size 8M", "exceed their allowance", "tenant set k8s --quota SIZE")
 	if out := s.tenant("volume list"); strings.Contains(out, "k8s.") {
 		t.Fatalf("the tenant sees the volume:\n%s", out)
 	}
@@ -187,12 +193,95 @@ func TestFullClaimIsReplacedFromItsSnapshot(t *testing.T) {
 	s.await("volume list --deleted", "k8s.db ")
 	s.admin("tenant set k8s --quota 16M")
 	s.admin("volume undelete k8s.db --as k8s.old")
-	s.expectFilled("k8s.old", 1)
+	s.expectFilled("k8s.old", 2)
+	s.admin("events", "is now the deleted volume k8s.db")
 }
 
-// The older snapshot of the cluster's own volume would be the first one to go otherwise.
-func TestFullDiskFirstEvictsFromATenantOverItsAllowance(t *testing.T) {
+// hide deletes a volume that has a manual snapshot, and returns its new name.
+func (s *tenantSite) hide(volume string) string {
+	s.t.Helper()
+	out := strings.TrimSpace(s.tenant("volume delete " + volume))
+	return out[strings.Index(out, "k8s.deleted-"):]
+}
+
+func TestSchedulesTreatAHiddenVolumeAsDeleted(t *testing.T) {
 	t.Parallel()
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	s.tenant("volume create k8s.db --size 1M")
+	s.tenant("volume delete k8s.db")
+	s.tenant("volume create k8s.db --size 1M")
+	s.tenant("snapshot create k8s.db good")
+	s.admin("backup repository add r " + t.TempDir())
+	jobs := []string{"snapshot", "backup"}
+	flags := map[string]string{"snapshot": " --when monthly --keep 1 --volume ", "backup": " --when monthly --repository r --volume "}
+	for _, job := range jobs {
+		s.admin("schedule add " + job + " " + job + "s" + flags[job] + "k8s.db")
+	}
+	s.admin("schedule run snapshots --wait")
+	hidden := s.hide("k8s.db")
+	for _, job := range jobs {
+		s.run(false, "schedule run "+job+"s --wait", "the volume was deleted")
+		s.run(false, "schedule add "+job+" other"+flags[job]+hidden, "volume undelete")
+	}
+	s.run(false, "service add sql --volume "+hidden, "volume undelete")
+	s.run(false, "volume undelete k8s.db", strings.TrimPrefix(hidden, "k8s.deleted-"), "volume list --deleted")
+}
+
+func TestOperatorsSeriesMustFitNextToTheEarlierOne(t *testing.T) {
+	t.Parallel()
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	operator := filepath.Join(t.TempDir(), "operator")
+	s.admin("user create op " + operator + " --role operator")
+	s.admin("volume create db --size 1M")
+	const add = "schedule add snapshot s --when monthly --volume db --keep "
+	s.admin(add + "1")
+	s.admin("schedule run s --wait")
+	s.admin("schedule remove s")
+	asOperator := " --addr " + s.c.Node("n1").IP + ":7420 --certs " + operator
+	s.run(false, add+"250"+asOperator, "admin role")
+	s.admin(add + "249" + asOperator)
+}
+
+func TestFullDiskErasesOnlyTheHiddenVolumesThatExceedTheAllowance(t *testing.T) {
+	t.Parallel()
+	s, dir := newSiteWithSmallDisk(t)
+	s.admin("tenant set k8s --quota 24M")
+	var hidden []string
+	for _, name := range []string{"k8s.held", "k8s.old", "k8s.new"} {
+		s.tenant("volume create " + name + " --size 8M")
+		s.fill(name, 1)
+		s.tenant("snapshot create " + name + " s")
+		hidden = append(hidden, s.hide(name))
+	}
+	s.admin("snapshot hold " + hidden[0] + " s")
+	s.admin("tenant set k8s --quota 20M")
+	s.await("tenant list -o json", `"over_allowance": true`)
+	s.c.Settle()
+	s.admin("volume list", hidden...)
+
+	// After one eviction, the tenant is within its allowance, so a disk that fills again takes no more.
+	fillDisk := func(name string) {
+		free, size, err := file.Space(dir)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, name), make([]byte, max(0, free-file.Kept(size)-1<<20)), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	fillDisk("ballast")
+	s.await("events", "deleted volume k8s.old is being erased with its snapshots")
+	s.c.Wait("the volume is erased", time.Minute, func() (bool, string) {
+		out := s.admin("volume list")
+		return !strings.Contains(out, hidden[1]), out
+	})
+	fillDisk("more")
+	s.c.Settle()
+	s.admin("volume list", hidden[0], hidden[2])
+}
+
+// newSiteWithSmallDisk returns a site and its volume directory, which has 128 MiB.
+func newSiteWithSmallDisk(t *testing.T) (*tenantSite, string) {
 	testproc.NeedRoot(t, "to mount a filesystem")
 	c := inprocess.New(t, 1)
 	dir := filepath.Join(c.Nodes[0].Dir, "data", "volumes")
@@ -207,7 +296,13 @@ func TestFullDiskFirstEvictsFromATenantOverItsAllowance(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	s := newTenantSite(t, c.Up())
+	return newTenantSite(t, c.Up()), dir
+}
+
+// The older snapshot of the cluster's own volume would be the first one to go otherwise.
+func TestFullDiskFirstEvictsFromATenantOverItsAllowance(t *testing.T) {
+	t.Parallel()
+	s, dir := newSiteWithSmallDisk(t)
 	s.admin("volume create own --size 8M")
 	s.tenant("volume create k8s.db --size 8M")
 	for i, volume := range []string{"own", "k8s.db", "k8s.db"} {
@@ -221,7 +316,7 @@ func TestFullDiskFirstEvictsFromATenantOverItsAllowance(t *testing.T) {
 	// The writes end 2 MiB after the disk is full, so one eviction is enough.
 	s.admin("volume create filler --size 128M")
 	s.use("filler", func(lun int) {
-		dev, data := c.OpenLUN(s.iqn, lun), bytes.Repeat([]byte{3}, 1<<20)
+		dev, data := s.c.OpenLUN(s.iqn, lun), bytes.Repeat([]byte{3}, 1<<20)
 		free, _, err := file.Space(dir)
 		for at := int64(0); err == nil && at < free+2<<20; at += int64(len(data)) {
 			err = dev.WriteAt(t.Context(), data, at, 0)

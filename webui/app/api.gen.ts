@@ -2324,6 +2324,7 @@ export type ProblemCode =
   | "node.data-dir-filling"
   | "volume.not-reserved"
   | "node.overprovisioned"
+  | "tenant.over-allowance"
   | "clone.stalled"
   | "clone.source-unavailable"
   | "cluster.erasure-paused"
@@ -4221,6 +4222,8 @@ export interface Volume {
   checksums?: Checksums;
   /** Tenant owns the volume. It is empty for a volume of the cluster itself. */
   tenant?: string;
+  /** DeletedName is the name under which the tenant has deleted a hidden volume. */
+  deleted_name?: string;
   /** Labels are notes of users and programs, by which lists can be filtered. */
   labels?: Record<string, string>;
   /** Clone is set if the volume was created from a snapshot or from another volume. */

@@ -113,6 +113,9 @@ func (v *Volume) setRetention(c *VolumeRemove) {
 		v.Kept = nil
 	case v.State != Removing:
 		v.Kept = &Kept{Keep: *c.Keep}
+		if c.IfHidden && v.MaybeUndeleted {
+			v.Kept.Until = time.Time{}
+		}
 	}
 }
 
@@ -122,7 +125,7 @@ func (m *Machine) retainDeleted(index uint64, v *Volume) {
 	k.Index = index
 	if v.IsHidden() {
 		v.setName(index, v.DeletedName)
-		v.DeletedName = ""
+		v.DeletedName, v.MaybeUndeleted = "", false
 	}
 
 	// Clear the request ID, so that the request that created this volume may now create another.

@@ -136,7 +136,7 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume, format uint32) (AttachE
 	if c.Member && m.isFenced(&DiskHost{Name: c.Host, Member: true}) {
 		return 0, refuseAttach(v, "", c.Host+" is not an active cluster member", "run clusteradm status")
 	}
-	if err := v.checkLoaded(opAttach); err != nil {
+	if err := first(v.CheckNotHidden(opAttach), v.checkLoaded(opAttach)); err != nil {
 		return 0, err
 	}
 	if v.State != Ready {

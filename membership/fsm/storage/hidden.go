@@ -15,6 +15,17 @@ const FormatWithHidden = 4
 // IsHidden reports whether the volume was deleted and remains only for its snapshots.
 func (v *Volume) IsHidden() bool { return v.DeletedName != "" }
 
+// CheckNotHidden returns an error if the volume is hidden. Such a volume must get no new name, user or
+// data, because it is deleted automatically. op names the operation in the error.
+func (v *Volume) CheckNotHidden(op string) error {
+	if !v.IsHidden() {
+		return nil
+	}
+	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+		Why:  "its tenant has deleted the volume, which remains only for its snapshots",
+		Next: "run " + advice.Run("volume undelete %s", v.Config.UUID)}
+}
+
 // KeepsVolume reports whether the snapshot must outlive a tenant's deletion of its volume.
 func (s *Snapshot) KeepsVolume() bool {
 	return s.Listed() && s.State != SnapshotLost && s.Purpose == ForUser && s.By == ""
@@ -54,7 +65,7 @@ func (m *Machine) unhide(index uint64, old *Volume, c *VolumeUndelete) (any, err
 		return nil, err
 	}
 	v := m.s.renewVolume(old)
-	v.DeletedName, v.Request = "", c.Request
+	v.DeletedName, v.MaybeUndeleted, v.Request = "", false, c.Request
 	v.setName(index, c.Name)
 	return v.Clone(), nil
 }

@@ -61,6 +61,48 @@ func TestHidingRespectsUsersAndHoldsAndCanBeUndone(t *testing.T) {
 	}
 }
 
+func TestHiddenVolumeGetsNoNewNameUserOrData(t *testing.T) {
+	t.Parallel()
+	l := newTenantLab(t, FormatWithHidden)
+	id := l.snapshotOn("a", "n1")
+	l.must(TargetCreate{Request: "t", IQN: iqnA}, VolumeRemove{UUID: volID, Keep: forAnHour, Hide: true})
+	for _, c := range []fsm.Command{
+		VolumeRename{UUID: volID, From: l.vol().Name, To: "t.rescued"},
+		VolumeResize{UUID: volID, Size: 2 << 20},
+		LunCreate{Request: "l", Target: iqnA, Number: 1, Volume: volID},
+		RollbackStart{Request: "r", UUID: volID, To: id, UndoName: "undo", Now: deletedAt, Force: true},
+	} {
+		if err := l.do(c); err == nil || !strings.Contains(err.Error(), "its tenant has deleted") {
+			t.Errorf("%T: %v", c, err)
+		}
+	}
+	_, err := l.attachEffect(&DiskAttach{Host: "h"}, l.vol(), FormatWithHidden)
+	if err == nil || !strings.Contains(err.Error(), "its tenant has deleted") {
+		t.Errorf("attach: %v", err)
+	}
+	if name := l.vol().Label().Name; name != "t.v1" {
+		t.Errorf("the label has the name %s", name)
+	}
+}
+
+func TestHiddenVolumeOfARecoveredStateNeverExpires(t *testing.T) {
+	t.Parallel()
+	for name, recoverState := range map[string]func(*lab){
+		"restore":       func(l *lab) { l.Resume() },
+		"forced quorum": func(l *lab) { l.RollBack(l.index, addEpochs) },
+	} {
+		l := newTenantLab(t, FormatWithHidden)
+		id := l.snapshotOn("a", "n1")
+		l.must(VolumeRemove{UUID: volID, Keep: forAnHour, Hide: true})
+		recoverState(l)
+		l.must(SnapshotRemove{UUID: volID, ID: id}, VolumeRemove{UUID: volID, Keep: forAnHour, Hide: true, IfHidden: true})
+		l.must(VolumeRemoved{UUID: volID, Epoch: l.vol().Config.Epoch})
+		if v := l.s.Deleted[volID]; v == nil || !v.Kept.Until.IsZero() || v.MaybeUndeleted {
+			t.Errorf("after a %s, the deleted volume is %+v", name, v)
+		}
+	}
+}
+
 // Nodes of the releases count the sizes of deleted volumes, and must reach the same result.
 func TestSizesOfDeletedVolumesCountOnlyInOldFormats(t *testing.T) {
 	t.Parallel()

@@ -178,6 +178,9 @@ func (c *checker) checkOwner(v *Volume) error {
 	if v.IsHidden() && (v.Owner == "" || v.State != Ready && v.State != Removing) {
 		return fmt.Errorf("the volume is hidden, but its owner is %q and its state is %s", v.Owner, v.State)
 	}
+	if v.MaybeUndeleted && !v.IsHidden() {
+		return fmt.Errorf("the volume may have been undeleted, but it is %s and not hidden", v.State)
+	}
 	if v.Owner == "" || c.m.tenants == nil {
 		return nil
 	}

@@ -1,5 +1,7 @@
 package storage
 
+import "cmp"
+
 // Label is stored as JSON next to each replica of a volume. It identifies a volume whose record was
 // lost along with every copy of the Raft log, and it corrects a record that is older than the replica.
 type Label struct {
@@ -50,8 +52,9 @@ func (v *Volume) Label() Label {
 			state.Hosts, state.Attached = append(state.Hosts, h.Name), max(state.Attached, h.Since)
 		}
 	}
-	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Encrypted: v.Encrypted,
-		Owner: v.Owner, Reserved: v.IsReserved(), Loading: v.UnfinishedLoad(), Source: v.Source, State: state}
+	return Label{Name: cmp.Or(v.DeletedName, v.Name), Identity: v.Identity, Store: v.Store, Integrity: v.Integrity,
+		Encrypted: v.Encrypted, Owner: v.Owner, Reserved: v.IsReserved(), Loading: v.UnfinishedLoad(), Source: v.Source,
+		State: state}
 }
 
 // LabelOn returns the label of the volume's replica on node.

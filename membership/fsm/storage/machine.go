@@ -611,7 +611,7 @@ func (m *Machine) lunCreate(index uint64, c *LunCreate) (any, error) {
 	if v.State == Removing {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is being removed"}
 	}
-	if err := v.checkLoaded(op); err != nil {
+	if err := first(v.CheckNotHidden(op), v.checkLoaded(op)); err != nil {
 		return nil, err
 	}
 	if err := m.enforce(OpExport, v); err != nil {

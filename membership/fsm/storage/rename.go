@@ -47,6 +47,9 @@ func (m *Machine) checkRename(v *Volume, c *VolumeRename) error {
 	if v.Name != c.From {
 		return refuse(fsm.KindConflict, "the volume has just been renamed to "+v.Name, "run clusteradm volume list")
 	}
+	if err := v.CheckNotHidden(OpRename.String()); err != nil {
+		return err
+	}
 	if v.State != Ready {
 		return refuse(fsm.KindConflict, "the volume is "+string(v.State), "run "+advice.Run("volume show %s", v.Name))
 	}

@@ -24,6 +24,8 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 	in, ok := m.members.(formats)
 	later := ok && in.Format() >= formatWithResizeChanges
 	switch {
+	case v.IsHidden():
+		return nil, v.CheckNotHidden(op)
 	case v.State != Ready:
 		return nil, refuse(fsm.KindConflict, "the volume is "+string(v.State), "")
 	case v.IsView():

@@ -44,7 +44,7 @@ func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 }
 
 func (v *Volume) resume(raise func(uint64) uint64) {
-	v.Config.Epoch = raise(v.Config.Epoch)
+	v.Config.Epoch, v.MaybeUndeleted = raise(v.Config.Epoch), v.IsHidden()
 	v.interruptSnapshotWork()
 	v.interruptLoad()
 	v.markUnproven()
@@ -92,6 +92,7 @@ func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 
 func (v *Volume) rollBack(index uint64, raise func(epoch uint64) uint64) {
 	v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
+	v.MaybeUndeleted = v.IsHidden()
 	v.interruptSnapshotWork()
 	v.interruptLoad()
 	if v.Unproven() {

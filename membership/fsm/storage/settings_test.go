@@ -50,6 +50,7 @@ func TestEveryFieldOfTheRecordIsASettingOrHasARule(t *testing.T) {
 		"is reported again by the replicas":                 {"Snapshots", "LastSnapshot", "Origin", "Filling"},
 		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept", "DeletedName"},
 		"describes the history of the record":               {"Created", "Changed", "Request", "LastCAS", "Forced"},
+		"is set by a recovery":                              {"MaybeUndeleted"},
 		"belongs to a volume without replicas":              {"LV"},
 	}
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[Volume]()) {

@@ -133,6 +133,8 @@ func (c *RollbackStart) check(m *Machine, id string, replaces bool) error {
 	switch {
 	case err != nil:
 		return err
+	case v.IsHidden():
+		return v.CheckNotHidden(opRollBack)
 	case !v.Snapshot(c.To).Usable():
 		return &fsm.Error{Kind: fsm.KindNotFound, Op: opRollBack, Object: v.Name,
 			Why: "no replica has the snapshot", Next: "run " + advice.Run("snapshot list %s", v.Name)}

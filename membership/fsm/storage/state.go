@@ -136,6 +136,9 @@ type Volume struct {
 	// DeletedName is the name under which a hidden volume was deleted (see IsHidden). Since
 	// FormatWithHidden.
 	DeletedName string `json:"deleted_name,omitempty"`
+	// MaybeUndeleted is set if the volume was hidden in a state that was restored or rolled back. The lost
+	// history may have undeleted it, so it is never erased automatically. Since FormatWithHidden.
+	MaybeUndeleted bool `json:"maybe_undeleted,omitempty"`
 }
 
 // Clone returns a deep copy.

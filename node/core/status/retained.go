@@ -37,10 +37,8 @@ func (p *View) Retained() map[string]Retained {
 			if !IsRetaining(v) {
 				continue
 			}
-			part, sum := p.retainedBy(v), out[v.Owner]
-			if part.Bytes+part.Unmeasured > 0 {
-				out[v.Owner] = Retained{Bytes: addSizes(sum.Bytes, part.Bytes), Unmeasured: addSizes(sum.Unmeasured, part.Unmeasured),
-					Awaited: sum.Awaited || part.awaited, Volumes: append(sum.Volumes, part)}
+			if part := p.retainedBy(v); part.Bytes+part.Unmeasured > 0 {
+				out[v.Owner] = out[v.Owner].with(part)
 			}
 		}
 	}
@@ -50,6 +48,21 @@ func (p *View) Retained() map[string]Retained {
 		})
 	}
 	return out
+}
+
+func (r Retained) with(part RetainedVolume) Retained {
+	return Retained{Bytes: addSizes(r.Bytes, part.Bytes), Unmeasured: addSizes(r.Unmeasured, part.Unmeasured),
+		Awaited: r.Awaited || part.awaited, Volumes: append(r.Volumes, part)}
+}
+
+// WithoutHidden returns r without the hidden volumes and their snapshots.
+func (r Retained) WithoutHidden() (rest Retained) {
+	for _, part := range r.Volumes {
+		if !part.IsHidden() {
+			rest = rest.with(part)
+		}
+	}
+	return rest
 }
 
 // addSizes returns a+b, but at most 2 EiB, so that sums of the sizes of thin volumes cannot overflow.

@@ -86,7 +86,8 @@ func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 		State: string(v.State), Epoch: v.Config.Epoch, Primary: v.Config.Primary,
 		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{},
 		Store: v.Store, LV: v.LV, Integrity: v.Integrity, Encrypted: v.Encrypted,
-		Limits: api.VolumeLimits(v.Limits), WriteThrough: v.WriteThrough, Tenant: v.Owner, Labels: v.Labels}
+		Limits: api.VolumeLimits(v.Limits), WriteThrough: v.WriteThrough, Tenant: v.Owner, Labels: v.Labels,
+		DeletedName: v.DeletedName}
 	for _, l := range luns {
 		a.LUNs = append(a.LUNs, fmt.Sprintf("%s/%d", l.Target, l.Number))
 	}

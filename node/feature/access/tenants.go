@@ -69,7 +69,9 @@ func (a *Access) tenantSet(ctx context.Context, _ api.Principal, req api.Named[a
 	if err != nil {
 		return api.Tenant{}, err
 	}
-	return tenantOf(t, a.inventory().storage), nil
+	p, out := a.View(ctx), tenantOf(t, a.inventory().storage)
+	out.Retained = p.Retained()[t.Name].Bytes
+	return out, nil
 }
 
 func (a *Access) tenantRemove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {

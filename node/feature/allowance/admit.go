@@ -43,22 +43,38 @@ func Available(p *status.View, tenant string, quota int64) int64 {
 
 // AdmitGrowth returns an error if the excess over the allowance leaves too little of the tenant's quota for
 // more bytes of volumes. It leaves all other refusals to the state machine. The tenant may be empty.
-// operation begins the message, as in "create volume a".
+// operation begins the message, as in "resize volume a".
 func AdmitGrowth(ctx context.Context, deps *feature.Deps, tenant, operation string, more int64) error {
-	return admit(ctx, deps, tenant, operation, func(a account, retained int64) string {
+	return admit(ctx, deps, tenant, operation, false, growthObstacle(more))
+}
+
+// AdmitVolume is AdmitGrowth for a new volume, whose source may be nil. Hidden volumes do not count
+// against a clone of one of them, because they remain for exactly that use. The space stays bounded,
+// because a volume is hidden only with a snapshot, which a full allowance refuses.
+func AdmitVolume(ctx context.Context, deps *feature.Deps, tenant, name string, size int64, source *storage.Source) error {
+	restores := false
+	if source != nil {
+		from := deps.Storage().Volumes[source.Volume]
+		restores = from != nil && from.IsHidden() && from.Owner == tenant
+	}
+	return admit(ctx, deps, tenant, "create volume "+name, restores, growthObstacle(size))
+}
+
+func growthObstacle(more int64) func(account, int64) string {
+	return func(a account, retained int64) string {
 		if left := a.left(retained); more > left && more <= a.left(0) {
 			return fmt.Sprintf("tenant %s needs %s more, but only %s of its %s quota is left, because its snapshots and "+
-				"deleted volumes exceed their allowance of the same size", tenant, status.Bytes(more), status.Bytes(left),
+				"deleted volumes exceed their allowance of the same size", a.tenant, status.Bytes(more), status.Bytes(left),
 				status.Bytes(a.quota))
 		}
 		return ""
-	})
+	}
 }
 
 // AdmitSnapshot returns an error if the allowance of the tenant is full. The arguments are those of
 // AdmitGrowth.
 func AdmitSnapshot(ctx context.Context, deps *feature.Deps, tenant, operation string) error {
-	return admit(ctx, deps, tenant, operation, func(a account, retained int64) string {
+	return admit(ctx, deps, tenant, operation, false, func(a account, retained int64) string {
 		if retained < a.quota {
 			return ""
 		}
@@ -68,7 +84,8 @@ func AdmitSnapshot(ctx context.Context, deps *feature.Deps, tenant, operation st
 
 // admit returns an error if obstacle returns a cause. Unmeasured space counts with its upper bound, so
 // admit waits for the reports of the nodes if they can change the result.
-func admit(ctx context.Context, deps *feature.Deps, tenant, operation string, obstacle func(a account, retained int64) string) error {
+func admit(ctx context.Context, deps *feature.Deps, tenant, operation string, ignoreHidden bool,
+	obstacle func(a account, retained int64) string) error {
 	quota := quotaOf(deps, tenant)
 	if quota == 0 {
 		return nil
@@ -76,6 +93,9 @@ func admit(ctx context.Context, deps *feature.Deps, tenant, operation string, ob
 	for end := deps.Clock.Now().Add(reportLimit); ; {
 		p := deps.View(ctx)
 		r := p.Retained()[tenant]
+		if ignoreHidden {
+			r = r.WithoutHidden()
+		}
 		a := account{tenant: tenant, quota: quota, provisioned: p.Storage.UsageOf(tenant).Bytes, retained: r}
 		cause := obstacle(a, r.Bytes+r.Unmeasured)
 		if cause == "" {
@@ -89,19 +109,27 @@ func admit(ctx context.Context, deps *feature.Deps, tenant, operation string, ob
 
 // refusal returns an error that names the largest parts of the retained space, which must not be empty.
 func (a account) refusal(text string) error {
+	next := advice.Run("tenant set %s --quota SIZE", a.tenant) + ", as an administrator"
+	switch largest := a.retained.Volumes[0]; {
+	case largest.State == storage.Deleted:
+		next = "clusteradm volume list --deleted, as an administrator, who can erase them before they expire"
+	case !largest.IsHidden() && largest.HasKeepingSnapshot(): // the tenant cannot free other space
+		next = advice.Run("snapshot list %s", largest.Name) + ", and remove the snapshots that you no longer need"
+	}
+	return api.Errorf(api.CodeRefused, next, "%s: %s", text, largestParts(a.retained)).WithReason(api.ReasonQuota)
+}
+
+// largestParts describes the volumes that contribute most to r.
+func largestParts(r status.Retained) string {
 	var parts []string
-	for i, v := range a.retained.Volumes {
+	for i, v := range r.Volumes {
 		if i == namedVolumes {
-			parts = append(parts, fmt.Sprintf("and %d smaller ones", len(a.retained.Volumes)-i))
+			parts = append(parts, fmt.Sprintf("and %d smaller ones", len(r.Volumes)-i))
 			break
 		}
 		parts = append(parts, describe(v))
 	}
-	next := advice.Run("snapshot list %s", a.retained.Volumes[0].Name) + ", and remove the snapshots that you no longer need"
-	if a.retained.Volumes[0].State == storage.Deleted {
-		next = "clusteradm volume list --deleted, as an administrator, who can erase them before they expire"
-	}
-	return api.Errorf(api.CodeRefused, next, "%s: %s", text, strings.Join(parts, ", ")).WithReason(api.ReasonQuota)
+	return strings.Join(parts, ", ")
 }
 
 func describe(v status.RetainedVolume) string {

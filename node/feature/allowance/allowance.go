@@ -1,26 +1,61 @@
 // Package allowance bounds the disk space of each tenant's snapshots and deleted volumes (SAFETY §9.27).
-// They share an allowance of the size of the tenant's quota. The package refuses requests and orders the
-// evictions of a full disk, but never erases anything.
+// They share an allowance of the size of the tenant's quota. The package refuses requests, and makes a
+// full disk begin with the tenants that exceed their allowance.
 package allowance
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// New returns the feature, which records the tenants that exceed their allowance.
+// New returns the feature, which records and reports the tenants that exceed their allowance, and evicts
+// their hidden volumes from full disks.
 func New(deps feature.Deps) feature.Feature {
-	return feature.Feature{LeaderTasks: []leader.Task{
-		deps.InfrequentTask("record the tenants that exceed their allowance", func(ctx context.Context) { record(ctx, &deps) }),
-	}}
+	return feature.Feature{
+		Problems: func(p status.View) []api.Problem { return problems(&deps, &p) },
+		Erasures: func(p status.View) []erasure.Order { return evictions(&deps, &p) },
+		LeaderTasks: []leader.Task{
+			deps.InfrequentTask("record the tenants that exceed their allowance", func(ctx context.Context) { record(ctx, &deps) }),
+			deps.InfrequentTask("evict hidden volumes from full disks", func(ctx context.Context) { evict(ctx, &deps) }),
+		},
+	}
+}
+
+// exceeding returns the accounts of the tenants whose measured space exceeds their allowance, sorted by name.
+func exceeding(deps *feature.Deps, p *status.View) (out []account) {
+	for tenant, r := range p.Retained() {
+		if quota := quotaOf(deps, tenant); quota > 0 && r.Bytes > quota {
+			out = append(out, account{tenant: tenant, quota: quota, retained: r})
+		}
+	}
+	slices.SortFunc(out, func(a, b account) int { return cmp.Compare(a.tenant, b.tenant) })
+	return out
+}
+
+func problems(deps *feature.Deps, p *status.View) (out []api.Problem) {
+	if p.Stale {
+		return nil
+	}
+	for _, a := range exceeding(deps, p) {
+		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemTenantOverAllowance, Kind: "tenant", Name: a.tenant,
+			What:    "the snapshots and deleted volumes of tenant " + a.tenant + " exceed their allowance of " + status.Bytes(a.quota),
+			Cause:   "they occupy " + largestParts(a.retained),
+			Action:  "remove snapshots, erase deleted volumes or raise the quota, because the excess counts against the quota",
+			Command: advice.Run("tenant set %s --quota SIZE", a.tenant)})
+	}
+	return out
 }
 
 // quotaOf returns the quota of a tenant in bytes, or 0 if it has none.
@@ -37,12 +72,9 @@ func record(ctx context.Context, deps *feature.Deps) {
 	}
 	p := deps.View(ctx)
 	var over []string
-	for tenant, r := range p.Retained() {
-		if quota := quotaOf(deps, tenant); quota > 0 && r.Bytes > quota {
-			over = append(over, tenant)
-		}
+	for _, a := range exceeding(deps, &p) {
+		over = append(over, a.tenant)
 	}
-	slices.Sort(over)
 	if p.Stale || slices.Equal(over, p.Storage.OverAllowance) {
 		return
 	}

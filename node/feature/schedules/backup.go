@@ -96,6 +96,9 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 		if v == nil {
 			return nil, "", status.VolumeNotFound(name)
 		}
+		if err := v.CheckNotHidden("schedule backups of volume"); err != nil {
+			return nil, "", err
+		}
 		p.Volumes = append(p.Volumes, v.Config.UUID)
 	}
 	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
@@ -119,7 +122,7 @@ func backedUp(s *storage.State, p api.BackupSchedule) []string {
 	if len(p.Volumes) > 0 {
 		return p.Volumes
 	}
-	return slices.Sorted(maps.Keys(s.Volumes))
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Volumes)), func(id string) bool { return liveVolume(s, id) == nil })
 }
 
 func (j *backupJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
@@ -243,7 +246,7 @@ func (j *backupJob) backUpTaken(ctx context.Context, r *run, p api.BackupSchedul
 // backUp implements a backUpFunc. snapshot names the snapshot to back up, or is empty for a new one.
 func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id, snapshot string,
 	yield func()) (api.RunItem, error) {
-	v := j.Storage().Volumes[id]
+	v := liveVolume(j.Storage(), id)
 	if v == nil {
 		return deletedItem(r.schedule, id, len(p.Volumes) > 0), nil
 	}

@@ -64,7 +64,14 @@ func expiredSnapshots(v *storage.Volume, schedule string, p retention, zone *tim
 		maps.Copy(kept, retained(list, p.SnapshotJob, zone))
 		maps.Copy(kept, retained(ready, p.SnapshotJob, zone))
 	}
-	for _, s := range own {
+
+	// Extra runs must leave room for the next run, because only a successful run removes snapshots.
+	excess := len(status.SnapshotsWhere(v, (*storage.Snapshot).Listed)) - (len(own) - len(kept)) - (maxKeptSnapshots + 1)
+	for i, s := range own {
+		if excess > 0 && kept[s.ID] && isExtra(s) && i < len(own)-1 {
+			kept[s.ID] = false
+			excess--
+		}
 		if !kept[s.ID] {
 			ids = append(ids, s.ID)
 		}
@@ -74,7 +81,7 @@ func expiredSnapshots(v *storage.Volume, schedule string, p retention, zone *tim
 
 // prune removes the snapshots of a volume that a schedule no longer keeps.
 func prune(ctx context.Context, deps *feature.Deps, volume, schedule string, p retention, zone *time.Location) error {
-	v := deps.Storage().Volumes[volume]
+	v := liveVolume(deps.Storage(), volume)
 	if v == nil || v.Rollback != nil {
 		return nil
 	}
@@ -123,7 +130,7 @@ func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
 		}
 		ids, _ := snapshotVolumes(p.Storage, params.SnapshotJob) // a run fails with the same error
 		for _, id := range ids {
-			v := p.Storage.Volumes[id]
+			v := liveVolume(p.Storage, id)
 			if v == nil {
 				continue
 			}

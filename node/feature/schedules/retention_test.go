@@ -66,3 +66,21 @@ func TestOperatorsExpireNoEarlierSnapshot(t *testing.T) {
 		}
 	}
 }
+
+func TestExtraRunsLeaveRoomForTheNextRun(t *testing.T) {
+	for _, keep := range []int{168, maxKeptSnapshots} {
+		v := &storage.Volume{}
+		for id := range 2 * keep {
+			s := storage.Snapshot{ID: uint64(id), State: storage.SnapshotReady, Purpose: storage.ForSchedule, By: "s"}
+			if id >= keep {
+				s.Request = extraTag
+			}
+			v.Snapshots = append(v.Snapshots, s)
+			expired := expiredSnapshots(v, "s", retention{SnapshotJob: api.SnapshotJob{Keep: keep}}, time.UTC)
+			v.Snapshots = slices.DeleteFunc(v.Snapshots, func(s storage.Snapshot) bool { return slices.Contains(expired, s.ID) })
+		}
+		if n := len(v.Snapshots); n != maxKeptSnapshots+1 || v.Snapshots[keep-1].ID != uint64(keep-1) || v.Snapshots[n-1].ID != uint64(2*keep-1) {
+			t.Errorf("keep %d: %d snapshots remain, or a regular or the newest snapshot is missing", keep, n)
+		}
+	}
+}

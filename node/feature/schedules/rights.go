@@ -70,12 +70,27 @@ func (s *scheduler) takeOver(who api.Principal, name string, rec *record) (warni
 	if len(earlier) == 0 {
 		return "", nil
 	}
-	if s.Format() < formatWithOwners {
+	if s.Format() < formatWithOwners || !fitsNewSeries(state, name, rec) {
 		return "", who.Require(api.RoleAdmin, "reuse the name of a schedule that has left snapshots ("+abridge(earlier)+")")
 	}
 	rec.Series = seriesTag + rand.Text()
 	return "these snapshots of an earlier schedule with this name stay until an administrator removes them, " +
 		"or adds the schedule again: " + abridge(earlier), nil
+}
+
+// fitsNewSeries reports whether each volume has room for all snapshots that a schedule keeps, next to those of
+// earlier schedules of its name.
+func fitsNewSeries(state *storage.State, schedule string, rec *record) bool {
+	_, p, _ := retentionOf(schedule, rec)
+	ids, _ := snapshotVolumes(state, p.SnapshotJob) // prepare has validated the selector
+	if p.Service != "" {
+		ids = slices.Collect(maps.Keys(state.Volumes))
+	}
+	room := maxKeptSnapshots - p.Keep - p.KeepDaily - p.KeepWeekly - p.KeepMonthly
+	return !slices.ContainsFunc(ids, func(id string) bool {
+		v := liveVolume(state, id)
+		return v != nil && len(status.SnapshotsWhere(v, func(x *storage.Snapshot) bool { return takenBy(x, schedule) })) > room
+	})
 }
 
 // snapshotsOf returns the names of the snapshots that schedules with the given name have taken. It
@@ -98,7 +113,7 @@ func expiredByNextRun(state *storage.State, schedule string, rec *record) (names
 	}
 	ids, _ := snapshotVolumes(state, p.SnapshotJob) // prepare has validated the selector
 	for _, id := range ids {
-		v := state.Volumes[id]
+		v := liveVolume(state, id)
 		if v == nil {
 			continue
 		}

@@ -75,21 +75,45 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 		if v == nil {
 			return nil, "", status.VolumeNotFound(name)
 		}
+		if err := v.CheckNotHidden("schedule snapshots of volume"); err != nil {
+			return nil, "", err
+		}
 		if neverHasSnapshots(v) {
 			return nil, "", usage("volume %s cannot have snapshots: %s", v.Name, snapshots.Unsuitable(v))
 		}
 		p.Volumes = append(p.Volumes, v.Config.UUID)
 	}
 	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
-	switch ids, err := snapshotVolumes(s, p); {
-	case err != nil:
+	ids, err := snapshotVolumes(s, p)
+	if err != nil {
 		return nil, "", err
-	case p.Together && len(ids) > storage.MaxSnapshotGroup:
-		return nil, "", usage("one snapshot can cover at most %d volumes, not %d", storage.MaxSnapshotGroup, len(ids))
-	case len(ids) == 0:
-		return p, joinWarnings("the schedule covers no volume yet", leftOutWarning(s, p)), nil
 	}
-	return p, leftOutWarning(s, p), nil
+	warning, err := checkGroups(s, p, ids)
+	if len(ids) == 0 {
+		warning = "the schedule covers no volume yet"
+	}
+	return p, joinWarnings(warning, leftOutWarning(s, p)), err
+}
+
+// checkGroups returns an error if one snapshot of a run would cover too many volumes. A tenant that the
+// schedule does not name only causes a warning, because its volumes get a snapshot of their own.
+func checkGroups(s *storage.State, p api.SnapshotJob, ids []string) (warning string, err error) {
+	groups := [][]string{ids}
+	if len(p.Volumes) == 0 {
+		groups = byOwner(s, ids)
+	}
+	for _, group := range groups {
+		if !p.Together || len(group) <= storage.MaxSnapshotGroup {
+			continue
+		}
+		text := fmt.Sprintf("one snapshot can cover at most %d volumes, not %d", storage.MaxSnapshotGroup, len(group))
+		owner := s.Volumes[group[0]].Owner
+		if len(p.Volumes) > 0 || owner == "" || owner == p.Tenant {
+			return "", usage("%s", text)
+		}
+		warning = joinWarnings(warning, "each run fails for the volumes of tenant "+owner+", because "+text)
+	}
+	return warning, nil
 }
 
 // checkTenant returns an error unless a schedule can be limited to the tenant, which may be empty.
@@ -109,6 +133,15 @@ func (j snapshotJob) checkTenant(tenant string) error {
 
 func neverHasSnapshots(v *storage.Volume) bool {
 	return v.Reaches() || v.Origin != nil && v.Origin.ReadOnly
+}
+
+// liveVolume returns the volume with a UUID, or nil if it was deleted. A hidden volume counts as deleted, so
+// that copies of its last contents never displace its earlier snapshots and backups.
+func liveVolume(s *storage.State, id string) *storage.Volume {
+	if v := s.Volumes[id]; v != nil && !v.IsHidden() {
+		return v
+	}
+	return nil
 }
 
 // deletedItem returns the result for a volume that no longer exists. If the schedule names that
@@ -133,7 +166,7 @@ func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err err
 		}
 	}
 	for id, v := range s.Volumes {
-		if selector.Matches(v.Labels) && ownedAsSelected(v, p) && !v.IsView() && (p.Selector != "" || !v.Reaches()) {
+		if selector.Matches(v.Labels) && ownedAsSelected(v, p) && !v.IsView() && !v.IsHidden() && (p.Selector != "" || !v.Reaches()) {
 			ids = append(ids, id)
 		}
 	}
@@ -224,7 +257,7 @@ func (w *snapshotRun) cover(ctx context.Context, ids []string) error {
 	var volumes []*storage.Volume
 	s := w.Storage()
 	for _, id := range ids {
-		if v := s.Volumes[id]; v == nil {
+		if v := liveVolume(s, id); v == nil {
 			items = append(items, deletedItem(w.current.schedule, id, len(w.params.Volumes) > 0))
 		} else if why := snapshots.Unsuitable(v); why != "" && len(ids) == 1 {
 			items = append(items, api.RunItem{Name: v.Name, State: api.RunSkipped, Detail: why})

@@ -16,15 +16,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// checkVolumes returns an error if a volume of the service does not exist, because no node could
-// start the service.
+// checkVolumes returns an error if a volume of the service does not exist or is hidden, because no node
+// could start the service.
 func (s *services) checkVolumes(spec *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
 		have := v.Storage.Shared()
 		for _, name := range spec.Volumes() {
-			if have.VolumeByName(name) == nil && have.Volumes[name] == nil {
+			volume := have.FindVolume(name)
+			if volume == nil {
 				err = api.Errorf(api.CodeNotFound, "clusteradm volume list; or "+advice.Run("volume create %s --size SIZE", name),
 					"service %s: volume %q not found", spec.Name, name)
+				return
+			}
+			if err = volume.CheckNotHidden("service " + spec.Name + ": use volume"); err != nil {
 				return
 			}
 		}

@@ -252,7 +252,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	if err := m.refuseLostName(ctx, c); err != nil {
 		return nil, err
 	}
-	if err := allowance.AdmitGrowth(ctx, &m.Deps, c.Tenant, "create volume "+c.Name, c.Size); err != nil {
+	if err := allowance.AdmitVolume(ctx, &m.Deps, c.Tenant, c.Name, c.Size, c.source); err != nil {
 		return nil, err
 	}
 	release, err := m.openSource(ctx, c)

@@ -3,6 +3,8 @@ package volumes
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -82,6 +84,11 @@ func (m *Admin) findUndeletable(name string) (storage.Volume, error) {
 	case len(hidden) == 1 && err != nil && api.AsError(err).Code == api.CodeNotFound:
 		return hidden[0].Clone(), nil
 	}
-	return storage.Volume{}, api.Errorf(api.CodeConflict, advice.Run("volume list --tenant %s", hidden[0].Owner),
-		"several deleted or hidden volumes were named %s: specify one by its UUID", name)
+	var ids []string
+	for _, v := range hidden {
+		ids = append(ids, v.Config.UUID)
+	}
+	slices.Sort(ids)
+	return storage.Volume{}, api.Errorf(api.CodeConflict, "clusteradm volume list --deleted",
+		"several deleted or hidden volumes were named %s: specify one by its UUID; the hidden ones are %s", name, strings.Join(ids, ", "))
 }

@@ -21,6 +21,9 @@ import (
 
 func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.Volume,
 	q api.VolumeResize) (api.Volume, error) {
+	if err := v.CheckNotHidden("resize volume"); err != nil { // before the replicas reserve space
+		return api.Volume{}, err
+	}
 	if err := m.checkResize(ctx, v, &q.Size); err != nil {
 		return api.Volume{}, err
 	}
