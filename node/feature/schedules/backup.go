@@ -36,6 +36,8 @@ const (
 	maxOpenBackups = 8
 	// parallelBackups is the number of them that transfer data, unless the schedule limits the rate.
 	parallelBackups = 2
+	// formatWithOpenBackups is the cluster format in which every leader knows backupProgress.Open.
+	formatWithOpenBackups = 4
 )
 
 // backupJob backs up volumes, a few at a time.
@@ -47,8 +49,10 @@ type backupJob struct {
 
 // backupProgress is the checkpoint of a run.
 type backupProgress struct {
-	// After is the UUID up to which all volumes are finished. Volumes start in the order of their UUIDs.
+	// After is the UUID up to which all volumes have started. Volumes start in the order of their UUIDs.
 	After string `json:"after,omitempty"`
+	// Open lists the volumes up to After that have no result yet.
+	Open []string `json:"open,omitempty"`
 }
 
 func newBackupJob(base localnode.Base, backups *volumebackup.Backups, ofServices serviceSnapshots) *backupJob {
@@ -154,68 +158,100 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 			return j.backUpTaken(ctx, r, p, id, &taken, yield)
 		}
 	}
-	var rest []string
-	err := checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
-		rest = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id <= progress.After })
-		result.Total = result.Done + result.Skipped + result.Failed + len(rest)
-	})
-	if err != nil {
-		return err
-	}
-	parallel := parallelBackups
+	pass := backupPass{backUp: backUp, parallel: parallelBackups, sequential: j.Format() < formatWithOpenBackups,
+		checkpoint: func(ctx context.Context, change func(*backupProgress, *api.ScheduleRun)) error {
+			return checkpoint(ctx, r, change)
+		}}
 	if p.Rate > 0 {
-		parallel = 1
+		pass.parallel = 1
 	}
-	return backUpAll(ctx, rest, parallel, backUp, func(ctx context.Context, id string, item api.RunItem) error {
-		return checkpoint(ctx, r, func(progress *backupProgress, result *api.ScheduleRun) {
-			progress.After = id
-			addItem(result, item)
-		})
-	})
+	return pass.run(ctx, ids)
 }
 
 // backUpFunc takes one volume to a result. It calls yield when the volume no longer transfers data, so
 // that the next volume starts. It returns an error only if the run is interrupted.
 type backUpFunc func(ctx context.Context, id string, yield func()) (api.RunItem, error)
 
-// backUpAll calls backUp for the given volumes, of which up to parallel have not yielded. It calls record
-// in the order of the volumes, because a checkpoint names only one volume. A new leader finds the
-// results of the later volumes in their jobs.
-func backUpAll(ctx context.Context, ids []string, parallel int, backUp backUpFunc,
-	record func(context.Context, string, api.RunItem) error) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxOpenBackups + 1) // one goroutine records
-	items := make([]chan api.RunItem, len(ids))
-	for i := range items {
-		items[i] = make(chan api.RunItem, 1)
-	}
-	group.Go(func() (err error) {
-		for i := 0; i < len(ids) && err == nil; i++ {
-			select {
-			case item := <-items[i]:
-				err = record(ctx, ids[i], item)
-			case <-ctx.Done():
-				err = context.Cause(ctx)
-			}
-		}
-		return err
+// backupPass takes the volumes of a run to their results. It records each result when it arrives,
+// because the cluster soon forgets a finished job, and a new leader would then repeat the backup
+// (SAFETY §10.6).
+type backupPass struct {
+	backUp     backUpFunc
+	checkpoint func(context.Context, func(*backupProgress, *api.ScheduleRun)) error
+	// parallel is the number of volumes that may be open without having yielded.
+	parallel int
+	// sequential makes each volume wait for the result of the previous one, and leaves Open empty.
+	sequential bool
+}
+
+// run backs up those of the sorted volumes that have no result yet.
+func (b backupPass) run(ctx context.Context, ids []string) error {
+	var rest, resumed []string
+	err := b.checkpoint(ctx, func(progress *backupProgress, result *api.ScheduleRun) {
+		resumed = slices.Clone(progress.Open)
+		rest = slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+			return id <= progress.After && !slices.Contains(resumed, id)
+		})
+		result.Total = result.Done + result.Skipped + result.Failed + len(rest)
 	})
-	transferring := semaphore.NewWeighted(int64(parallel))
-	for i := 0; i < len(ids) && transferring.Acquire(ctx, 1) == nil; i++ {
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var group errgroup.Group
+	group.SetLimit(maxOpenBackups)
+	if b.sequential {
+		group.SetLimit(1)
+	}
+	transferring := semaphore.NewWeighted(int64(b.parallel))
+	for _, id := range rest {
 		yield := sync.OnceFunc(func() { transferring.Release(1) })
+		if !slices.Contains(resumed, id) {
+			if err := b.open(ctx, transferring, id); err != nil {
+				cancel(err)
+				break
+			}
+		} else if !transferring.TryAcquire(1) {
+			yield = func() {} // the volume's job is running already, so its end must not be missed
+		}
 		group.Go(func() error {
 			defer yield()
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
+			if err := b.complete(ctx, id, yield); err != nil {
+				cancel(err)
 			}
-			item, err := backUp(ctx, ids[i], yield)
-			if err == nil {
-				items[i] <- item
-			}
-			return err
+			return nil
 		})
 	}
-	return group.Wait()
+	return cmp.Or(group.Wait(), context.Cause(ctx))
+}
+
+// open waits for the turn of a volume, and records that the volume starts.
+func (b backupPass) open(ctx context.Context, transferring *semaphore.Weighted, id string) error {
+	if err := transferring.Acquire(ctx, 1); err != nil || b.sequential {
+		return err
+	}
+	return b.checkpoint(ctx, func(progress *backupProgress, _ *api.ScheduleRun) {
+		if id > progress.After {
+			progress.After, progress.Open = id, append(progress.Open, id)
+		}
+	})
+}
+
+// complete backs up a volume, and records the result.
+func (b backupPass) complete(ctx context.Context, id string, yield func()) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	item, err := b.backUp(ctx, id, yield)
+	if err != nil {
+		return err
+	}
+	return b.checkpoint(ctx, func(progress *backupProgress, result *api.ScheduleRun) {
+		progress.After = max(progress.After, id)
+		progress.Open = slices.DeleteFunc(progress.Open, func(open string) bool { return open == id })
+		addItem(result, item)
+	})
 }
 
 // backUpTaken is like backUp for a volume of a service's snapshot. The volume then keeps only the

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -21,37 +22,80 @@ func volumeIDs(n int) (ids []string) {
 	return ids
 }
 
-// The checkpoint must not pass the waiting volume, because a new leader would leave it out.
-func TestWaitingVolumeDelaysNoOther(t *testing.T) {
+// savedRun is the record of a run in memory.
+type savedRun struct {
+	mu       sync.Mutex
+	progress backupProgress
+	result   api.ScheduleRun
+}
+
+func (s *savedRun) checkpoint(ctx context.Context, change func(*backupProgress, *api.ScheduleRun)) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ctx.Err() == nil {
+		change(&s.progress, &s.result)
+	}
+	return ctx.Err()
+}
+
+// The first leader's term ends while three volumes are waiting. The second leader must continue exactly
+// those, and all at once, because their jobs are running.
+func TestWaitingVolumeDelaysNoOtherAndNoneIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ids, resume := volumeIDs(20), make(chan struct{})
-		var finished, transferring atomic.Int32
-		var recorded []string
-		go func() {
-			time.Sleep(time.Hour)
-			if finished.Load() != 19 || len(recorded) != 1 {
-				t.Errorf("%d volumes have finished, and %v are recorded", finished.Load(), recorded)
-			}
-			close(resume)
-		}()
-		err := backUpAll(t.Context(), ids, 1, func(_ context.Context, id string, yield func()) (api.RunItem, error) {
-			defer finished.Add(1)
+		ids := volumeIDs(20)
+		waiting := []string{ids[1], ids[5], ids[6]}
+		var saved savedRun
+		var transferring, resumed atomic.Int32
+		pass := backupPass{checkpoint: saved.checkpoint, parallel: 1}
+		pass.backUp = func(ctx context.Context, id string, yield func()) (api.RunItem, error) {
 			if transferring.Add(1) > 1 {
 				t.Error("two volumes transfer data, which would exceed the rate")
 			}
 			time.Sleep(time.Minute)
 			transferring.Add(-1)
-			if id == ids[1] {
+			if slices.Contains(waiting, id) {
 				yield()
-				<-resume
+				<-ctx.Done()
+			}
+			return api.RunItem{Name: id}, ctx.Err()
+		}
+		term, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if err := pass.run(term, ids); err == nil || saved.result.Done != 17 {
+			t.Fatalf("%d results are recorded: %v", saved.result.Done, err)
+		}
+
+		pass.backUp = func(_ context.Context, id string, _ func()) (api.RunItem, error) {
+			resumed.Add(1)
+			time.Sleep(time.Minute)
+			if !slices.Contains(waiting, id) || resumed.Load() != 3 {
+				t.Errorf("%s is backed up, and %d volumes have resumed", id, resumed.Load())
 			}
 			return api.RunItem{Name: id}, nil
-		}, func(_ context.Context, _ string, item api.RunItem) error {
-			recorded = append(recorded, item.Name)
-			return nil
-		})
-		if err != nil || !slices.Equal(recorded, ids) {
-			t.Errorf("recorded %v: %v", recorded, err)
+		}
+		if err := pass.run(t.Context(), ids); err != nil || saved.result.Done != 20 || saved.result.Total != 20 {
+			t.Errorf("the result is %+v: %v", saved.result, err)
+		}
+	})
+}
+
+// A leader of release 0.3.0 continues with the volume after After, and knows nothing else.
+func TestOldFormatRunsOneVolumeAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var saved savedRun
+		var last string
+		pass := backupPass{checkpoint: saved.checkpoint, parallel: 2, sequential: true}
+		pass.backUp = func(_ context.Context, id string, yield func()) (api.RunItem, error) {
+			yield()
+			time.Sleep(time.Minute)
+			if saved.progress.After != last || len(saved.progress.Open) > 0 {
+				t.Errorf("the checkpoint during %s is %+v", id, saved.progress)
+			}
+			last = id
+			return api.RunItem{Name: id}, nil
+		}
+		if err := pass.run(t.Context(), volumeIDs(5)); err != nil || saved.result.Done != 5 {
+			t.Errorf("the result is %+v: %v", saved.result, err)
 		}
 	})
 }
@@ -61,15 +105,16 @@ func TestStoppedRunStartsNoFurtherBackup(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Hour, func() { cancel(corejob.ErrEnded) })
 		var stopped atomic.Int32
-		err := backUpAll(ctx, volumeIDs(20), 2, func(ctx context.Context, _ string, yield func()) (api.RunItem, error) {
+		pass := backupPass{checkpoint: new(savedRun).checkpoint, parallel: 2}
+		pass.backUp = func(ctx context.Context, _ string, yield func()) (api.RunItem, error) {
 			yield()
 			<-ctx.Done()
 			if errors.Is(context.Cause(ctx), corejob.ErrEnded) {
 				stopped.Add(1)
 			}
 			return api.RunItem{}, ctx.Err()
-		}, nil)
-		if err == nil || stopped.Load() != maxOpenBackups {
+		}
+		if err := pass.run(ctx, volumeIDs(20)); err == nil || stopped.Load() != maxOpenBackups {
 			t.Errorf("%d backups were stopped: %v", stopped.Load(), err)
 		}
 	})
