@@ -71,19 +71,42 @@ func (s *state) beginRemoval(j *job, ids []string) (reader string) {
 
 func mustFinishFirst(id string) string { return "job " + id + " must finish first" }
 
-// slotKey identifies the jobs that share maxParallel slots.
+// slotKey identifies the jobs that share slots: those of one kind in a repository, or those of a schedule.
 type slotKey struct {
 	repository string
 	kind       api.TaskKind
+	schedule   string
 }
 
-// takeSlot waits until the job may run a step. A job has a slot only during a step, so a job that is
-// blocked, or that pauses after an error, delays no other job.
-func (r *runner) takeSlot(ctx context.Context) (release func(), err error) {
-	key := slotKey{r.current.Repository, r.current.Kind}
+// takeSlots waits until the job may run a step. A job has slots only during a step, so a job that is
+// blocked, or that pauses after an error, delays no other job. The rate of a schedule applies to each of
+// its backups, so they run one step at a time.
+func (r *runner) takeSlots(ctx context.Context) (release func(), err error) {
+	j, releaseSchedule := &r.current, func() {}
+	if j.Policy.Schedule != "" && j.Limit > 0 {
+		releaseSchedule, err = r.takeSlot(ctx, slotKey{schedule: j.Policy.Schedule, repository: j.Repository}, 1,
+			"another backup is using the rate of schedule "+j.Policy.Schedule)
+		if err != nil {
+			return nil, err
+		}
+	}
+	releaseRepository, err := r.takeSlot(ctx, slotKey{repository: j.Repository, kind: j.Kind}, maxParallel,
+		fmt.Sprintf("%d other jobs of this kind are using repository %s", maxParallel, j.Repository))
+	if err != nil {
+		releaseSchedule()
+		return nil, err
+	}
+	return func() {
+		releaseRepository()
+		releaseSchedule()
+	}, nil
+}
+
+// takeSlot waits for one of the count slots with the given key, and meanwhile shows why as the reason.
+func (r *runner) takeSlot(ctx context.Context, key slotKey, count int, why string) (release func(), err error) {
 	r.mu.Lock()
 	if r.slots[key] == nil {
-		r.slots[key] = make(chan struct{}, maxParallel)
+		r.slots[key] = make(chan struct{}, count)
 	}
 	slots := r.slots[key]
 	r.mu.Unlock()
@@ -94,7 +117,6 @@ func (r *runner) takeSlot(ctx context.Context) (release func(), err error) {
 		return release, nil
 	default:
 	}
-	why := fmt.Sprintf("%d other jobs of this kind are using repository %s", maxParallel, key.repository)
 	return release, r.run.Wait(why, func() error {
 		select {
 		case slots <- struct{}{}:

@@ -189,8 +189,29 @@ func (s *state) afterBackup(j *job) {
 	if j.Backup == "" || scope == scopeExpired && j.Policy.Keep == 0 {
 		return
 	}
-	s.Jobs = slices.DeleteFunc(s.Jobs, func(old *job) bool { return old.ID == CleanupID(j.ID) })
+	s.addCleanup(j, CleanupID(j.ID), j.Backup, scope)
+}
+
+// addCleanup adds a removal that follows the finished backup job j.
+func (s *state) addCleanup(j *job, id, backup string, scope removalScope) {
+	s.Jobs = slices.DeleteFunc(s.Jobs, func(old *job) bool { return old.ID == id })
 	s.Jobs = append(s.Jobs, &job{Subject: j.Subject, Scope: scope, Verify: j.Verify, Policy: j.Policy,
-		BackupJob: api.BackupJob{ID: CleanupID(j.ID), Kind: api.TaskBackupRemove, State: api.TaskRunning,
-			Repository: j.Repository, Volume: j.Volume, Backup: j.Backup, Began: j.Ended}})
+		BackupJob: api.BackupJob{ID: id, Kind: api.TaskBackupRemove, State: api.TaskRunning,
+			Repository: j.Repository, Volume: j.Volume, Backup: backup, Began: j.Ended}})
+}
+
+// trackAbandoned is called for each finished job. It remembers an incomplete backup that its cleanup job
+// could not delete, and repeats one such cleanup after each successful backup of the volume.
+func (s *state) trackAbandoned(j *job) {
+	switch {
+	case j.Scope == scopeAbandoned && j.State == api.TaskFailed:
+		if x := s.seriesOf(j); len(x.Abandoned) < maxAbandoned {
+			x.Abandoned = append(x.Abandoned, j.Backup)
+		}
+	case j.Kind == api.TaskBackup && j.State == api.TaskDone:
+		if x := s.seriesOf(j); len(x.Abandoned) > 0 {
+			s.addCleanup(j, j.ID+"-leftover", x.Abandoned[0], scopeAbandoned)
+			x.Abandoned = x.Abandoned[1:]
+		}
+	}
 }

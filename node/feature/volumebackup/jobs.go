@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -36,11 +37,14 @@ func CleanupID(jobID string) string { return jobID + "-cleanup" }
 
 // admit returns an error if a job cannot be added.
 func (s *state) admit(j *job) error {
-	switch unfinished := len(s.unfinished()); {
+	sameSchedule := func(other *job) bool {
+		return other.Policy.Schedule == j.Policy.Schedule && other.Repository == j.Repository
+	}
+	switch unfinished := s.unfinished(); {
 	case s.job(j.ID) != nil:
-	case j.Policy.Schedule != "" && unfinished >= maxScheduled:
-		return api.Errorf(api.CodeConflict, "clusteradm backup job list", "the cluster has %d unfinished backup jobs", unfinished)
-	case unfinished >= maxUnfinished:
+	case j.Policy.Schedule != "" && len(unfinished) >= maxShared && slices.ContainsFunc(unfinished, sameSchedule):
+		return api.Errorf(api.CodeConflict, "clusteradm backup job list", "the cluster has %d unfinished backup jobs", len(unfinished))
+	case len(unfinished) >= maxUnfinished:
 		return api.Errorf(api.CodeRefused, "clusteradm backup job list",
 			"the cluster has reached its limit of %d unfinished backup jobs", maxUnfinished)
 	}

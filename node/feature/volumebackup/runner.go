@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
@@ -21,6 +22,9 @@ const (
 	// response does not end it. The job also gets one attempt for each node, because only one node
 	// may be missing the permission.
 	minRefusals = 3
+	// minRefusalTime is how long the refusals must last, so that a job outlasts the update of a bucket's
+	// policy or the reload of an export.
+	minRefusalTime = 10 * time.Second
 )
 
 // runner is the work of one job on the leader. It implements corejob.Work.
@@ -29,10 +33,11 @@ type runner struct {
 	id  string
 	run *corejob.Run
 
-	current    job     // as it was last committed
-	checkpoint int64   // may be ahead of current.Checkpoint
-	refusals   int     // counts the steps that the repository has refused since the last progress
-	result     outcome // of the last attempt
+	current    job      // as it was last committed
+	checkpoint int64    // may be ahead of current.Checkpoint
+	refusals   int      // counts the steps that the repository has refused since the last progress
+	refusedAt  env.Boot // is the time of the first of those refusals
+	result     outcome  // of the last attempt
 }
 
 func fillProgress(doc *api.BackupJob, p corejob.Progress) {
@@ -101,7 +106,7 @@ func (r *runner) commit(ctx context.Context, change func(*state, *job)) error {
 
 // step runs a step on one of the repository's nodes. It tries the preferred nodes first.
 func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepStatus, error) {
-	release, err := r.takeSlot(ctx)
+	release, err := r.takeSlots(ctx)
 	if err != nil {
 		return stepStatus{}, err
 	}
@@ -120,14 +125,22 @@ func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepSta
 	r.run.Report(func(p *corejob.Progress) { p.Node = node })
 	s.Rate, s.Checkpoint = r.current.Limit, r.checkpoint
 	result, err := r.runStep(ctx, node, r.id, where, s, r.observer(ctx))
-	if result.Refused {
-		r.refusals++
-		if r.refusals >= max(minRefusals, len(nodes)) {
-			return result, failure("make sure that "+where.Location+" has free space and permits this access, "+
-				"then repeat the command", "%v", err)
-		}
+	if result.Refused && r.noteRefusal(len(nodes)) {
+		return result, failure("make sure that "+where.Location+" has free space and permits this access, "+
+			"then repeat the command", "%v", err)
 	}
 	return result, err
+}
+
+// noteRefusal counts a step that the repository has refused, and reports whether the job must fail. A job
+// that reads never must, because it would lose its progress, and no backup waits for it.
+func (r *runner) noteRefusal(nodes int) (final bool) {
+	now := r.Clock.Now()
+	if r.refusals == 0 {
+		r.refusedAt = now
+	}
+	r.refusals++
+	return !r.current.reads() && r.refusals >= max(minRefusals, nodes) && now.Sub(r.refusedAt) >= minRefusalTime
 }
 
 // observer returns the function that records the progress of a step that starts now.
@@ -161,10 +174,13 @@ func (r *runner) Finish(ctx context.Context, cause error) error {
 			return err
 		}
 	}
-	last := r.run.Status().Progress
+	last, format := r.run.Status().Progress, r.Format()
 	err := r.commit(ctx, func(s *state, j *job) {
 		fillProgress(&j.BackupJob, last)
 		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
+		if format >= formatWithAbandoned {
+			s.trackAbandoned(j)
+		}
 	})
 	if err == nil {
 		j := r.current.BackupJob

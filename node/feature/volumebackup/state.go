@@ -17,9 +17,13 @@ const (
 	// maxUnfinished and maxFinished bound the setting, which every change writes to the Raft log.
 	maxUnfinished = 64
 	maxFinished   = 40
-	// maxScheduled is the number of unfinished jobs at which schedules wait, so that a restore can
-	// still be added.
-	maxScheduled = maxUnfinished - 16
+	// maxShared is the number of unfinished jobs from which a schedule may have only one. The 32 possible
+	// schedules then leave room for each other, and for a restore.
+	maxShared = 16
+	// maxAbandoned bounds series.Abandoned.
+	maxAbandoned = 4
+	// formatWithAbandoned is the cluster format that series.Abandoned requires.
+	formatWithAbandoned = 4
 	// commitTime limits one change of the cluster state.
 	commitTime = 30 * time.Second
 )
@@ -83,6 +87,8 @@ type series struct {
 	Stored int64     `json:"stored,omitempty"`
 	// Failure is the reason why the last backup failed, if it did.
 	Failure string `json:"failure,omitempty"`
+	// Abandoned lists the failed backups whose cleanup job has failed too.
+	Abandoned []string `json:"abandoned,omitempty"`
 }
 
 // knownDamage is damage that a job has found.
@@ -140,11 +146,12 @@ func (s *state) clearDamage(repository string, ids ...string) {
 	})
 }
 
-// trim drops the jobs that ended first.
+// trim drops the jobs that ended first. A backup stays as long as its cleanup job, because a schedule
+// records their result only after both have ended.
 func (s *state) trim() {
 	ended := slices.DeleteFunc(slices.Clone(s.Jobs), func(j *job) bool { return !j.State.Finished() })
 	slices.SortStableFunc(ended, func(a, b *job) int { return a.Ended.Compare(b.Ended) })
-	ended = ended[:max(0, len(ended)-maxFinished)]
+	ended = slices.DeleteFunc(ended[:max(0, len(ended)-maxFinished)], func(j *job) bool { return s.job(CleanupID(j.ID)) != nil })
 	s.Jobs = slices.DeleteFunc(s.Jobs, func(j *job) bool { return slices.Contains(ended, j) })
 }
 

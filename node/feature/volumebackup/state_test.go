@@ -1,6 +1,7 @@
 package volumebackup
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -70,17 +71,65 @@ func TestBackupThatIsBeingReadIsNotRemoved(t *testing.T) {
 	}
 }
 
-func TestSchedulesLeaveRoomForARestore(t *testing.T) {
+// No job ends, as if all repositories were unreachable.
+func TestSchedulesLeaveRoomForEachOtherAndARestore(t *testing.T) {
 	var s state
-	for range maxScheduled {
-		s.Jobs = append(s.Jobs, jobOf(api.TaskBackup, "r", "v"))
+	for schedule := range 32 {
+		for volume := range 8 {
+			j := jobOf(api.TaskBackup, "r", "v")
+			j.Policy.Schedule = fmt.Sprint("s", schedule)
+			if err := s.admit(j); err == nil {
+				s.Jobs = append(s.Jobs, j)
+			} else if volume == 0 || corejob.IsRefusal(err) {
+				t.Fatalf("volume %d of schedule %d: %v", volume, schedule, err)
+			}
+		}
 	}
-	scheduled := jobOf(api.TaskBackup, "r", "v")
-	scheduled.Policy.Schedule = "nightly"
-	if err := s.admit(scheduled); err == nil || corejob.IsRefusal(err) {
-		t.Errorf("a scheduled backup gets %v, want a temporary error", err)
+	if len(s.Jobs) > maxUnfinished-16 {
+		t.Errorf("the schedules have started %d jobs", len(s.Jobs))
 	}
 	must(t, s.admit(jobOf(api.TaskBackupRestore, "r", "v")))
+}
+
+// A new leader would repeat the backup if it did not find the job.
+func TestBackupIsKeptAsLongAsItsCleanup(t *testing.T) {
+	backup := jobOf(api.TaskBackup, "r", "v")
+	backup.Policy = Policy{Schedule: "s", Keep: 1}
+	s, now := state{Jobs: []*job{backup}}, time.Now()
+	finishOthers := func() {
+		for range 2 * maxFinished {
+			now = now.Add(time.Second)
+			s.Jobs = append(s.Jobs, jobOf(api.TaskBackupVerify, "r", "w"))
+			s.finish(s.Jobs[len(s.Jobs)-1], now, outcome{}, nil)
+		}
+	}
+	s.finish(backup, now, outcome{}, nil)
+	finishOthers()
+	if s.job(backup.ID) == nil {
+		t.Fatal("the backup was dropped before its cleanup has ended")
+	}
+	s.finish(s.job(CleanupID(backup.ID)), now, outcome{}, nil)
+	finishOthers()
+	if len(s.Jobs) > maxFinished+1 {
+		t.Errorf("%d jobs are kept", len(s.Jobs))
+	}
+}
+
+func TestFailedCleanupIsRepeatedAfterTheNextBackup(t *testing.T) {
+	failed, next := jobOf(api.TaskBackup, "r", "v"), jobOf(api.TaskBackup, "r", "v")
+	next.Backup = "next"
+	s := state{Jobs: []*job{failed, next}}
+	end := func(j *job, cause error) {
+		s.finish(j, time.Now(), outcome{}, cause)
+		s.trackAbandoned(j)
+	}
+	end(failed, failure("", "denied"))
+	end(s.job(CleanupID(failed.ID)), failure("", "denied"))
+	end(next, nil)
+	jobs := s.unfinished()
+	if len(jobs) != 1 || jobs[0].Scope != scopeAbandoned || jobs[0].Backup != failed.Backup || len(s.Series[0].Abandoned) > 0 {
+		t.Errorf("the jobs are %+v, and the series is %+v", jobs, s.Series[0])
+	}
 }
 
 func TestCleanupRemovesOnlyItsOwnBackups(t *testing.T) {
