@@ -251,3 +251,12 @@ func TestConstantAdviceHasItsAction(t *testing.T) {
 		checkParsed(t, where, text, want)
 	}, func(string, string) {})
 }
+
+// A program may run an action that has no placeholders, so an example must not pass for a value.
+func TestAdviceForAMissingSizeHasAPlaceholder(t *testing.T) {
+	t.Parallel()
+	got := newFake(t, nil).run(t, "", "volume", "create", "v1")
+	if !strings.Contains(fmt.Sprint(got), "volume create v1 --size SIZE") {
+		t.Errorf("%+v", got)
+	}
+}

@@ -150,7 +150,7 @@ func storeSize(cmd, name, store string, sz int64, needed bool) error {
 	case u != nil && u.OwnSize() && sz != 0:
 		return usagef("", "%s: --size cannot be used with this --store, because the backing store determines the size", cmd)
 	case u != nil && !u.OwnSize() && sz == 0, u == nil && sz == 0 && needed:
-		return usagef(advice.Run("%s %s --size 1GiB", cmd, name), "%s: --size is required", cmd)
+		return usagef(advice.Run("%s %s --size SIZE", cmd, name), "%s: --size is required, for example 1GiB", cmd)
 	}
 	return needsUnit(cmd, sz)
 }

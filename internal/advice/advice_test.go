@@ -39,6 +39,9 @@ func TestParse(t *testing.T) {
 		"clusteradm volume replica add db, on a node":  {Name: "volume replica add", Args: []string{"db"}},
 		"clusteradm node standby --off n1":             {"node standby", []string{"n1"}, map[string]string{"off": "true"}, nil},
 		"clusteradm volume verify DB --from NODE":      {"volume verify", []string{"DB"}, map[string]string{"from": "NODE"}, []string{"NODE"}},
+		"clusteradm volume show prod-NODE-1":           {Name: "volume show", Args: []string{"prod-NODE-1"}},
+		"clusteradm volume show red.NEW":               {Name: "volume show", Args: []string{"red.NEW"}},
+		"clusteradm node address n1 HOST:PORT":         {"node address", []string{"n1", "HOST:PORT"}, nil, []string{"HOST:PORT"}},
 		"clusteradm disk detach db first":              {},
 		"clusteradm acl remove t iqn.2024-05.a:x;rm":   {}, // from an older node
 		"clusteradm acl remove t $(rm)":                {},

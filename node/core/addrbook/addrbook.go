@@ -322,7 +322,7 @@ func movedTo(p localnode.Peer, at string) (localnode.Peer, error) {
 		h, port = strings.Trim(at, "[]"), portOf(p.API)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); h == "" || err != nil || n == 0 || strings.ContainsAny(h, " /@") {
-		return p, api.Errorf(api.CodeUsage, advice.Run("node address %s 10.0.0.2", p.Name),
+		return p, api.Errorf(api.CodeUsage, advice.Run("node address %s HOST", p.Name),
 			"invalid address %q: must be HOST, or HOST:PORT if the API port has changed", at)
 	}
 	return localnode.Peer{Name: p.Name, API: net.JoinHostPort(h, port), Raft: net.JoinHostPort(h, portOf(p.Raft))}, nil

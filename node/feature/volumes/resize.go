@@ -74,7 +74,7 @@ func (m *Admin) volumeResize(ctx context.Context, who api.Principal, v *storage.
 // store.
 func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64) error {
 	if *size == 0 && v.Store == "" {
-		return api.Errorf(api.CodeUsage, advice.Run("volume resize %s --size 2GiB", v.Name), "volume resize: --size is missing")
+		return api.Errorf(api.CodeUsage, advice.Run("volume resize %s --size SIZE", v.Name), "volume resize: --size is missing")
 	}
 	if err := checkSize(*size); err != nil && *size != 0 {
 		return err
