@@ -229,12 +229,16 @@ func decodeBody(d *api.Declaration, body io.Reader, q reflect.Value) error {
 	return Decode(body, into.Addr().Interface())
 }
 
-// Decode decodes the JSON body of a request, which may be empty. Unknown fields are errors.
+// Decode decodes the JSON body of a request, which may be empty. Unknown fields and text after the
+// value are errors, because ignoring them would drop a part of the request.
 func Decode(body io.Reader, into any) error {
 	decoder := json.NewDecoder(body)
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(into); err != nil && !errors.Is(err, io.EOF) {
 		return api.Errorf(api.CodeUsage, "", "read the request: %v", err)
+	}
+	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
+		return api.Errorf(api.CodeUsage, "", "read the request: the body must be one JSON value")
 	}
 	return nil
 }

@@ -84,6 +84,9 @@ func TestBodyAndFormatAreCheckedByTheLeader(t *testing.T) {
 	for _, c := range []struct{ path, body, want string }{
 		{api.PathTenants + "/red", `{"newer":1}`, "unknown field"},
 		{api.PathTenants + "/red", `{"quota":1}`, "old format"},
+		{api.PathTenants + "/red", "{\"quota\":1} \r\n", "old format"},
+		{api.PathTenants + "/red", `{"quota":1}{"quota":2}`, "one JSON value"},
+		{api.PathTenants + "/red", `{},"quota":2}`, "one JSON value"},
 		{api.PathUpgrade, `ignored`, "apiVersion"},
 	} {
 		if w := f.send("POST", c.path, c.body); !strings.Contains(w.Body.String(), c.want) ||
