@@ -106,7 +106,7 @@ func (a *app) taskStopCmd() *cobra.Command {
 For a kind that cannot be stopped, the command fails and explains why.
 
 ` + taskKindsHelp
-	c.Example = "  clusteradm task stop scrub/db"
+	c.Example = "  clusteradm task stop verify/db"
 	c.RunE = func(c *cobra.Command, args []string) error {
 		kind, _, _ := strings.Cut(args[0], "/")
 		if warning := stopWarnings[api.TaskKind(kind)]; warning != "" {

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -58,7 +60,7 @@ the task.`
 
 // awaitTask waits for the end of the task t, and returns the task in a finished state.
 func (a *app) awaitTask(ctx context.Context, t api.Task) (api.Task, error) {
-	w := &taskWatch{app: a, last: t, lastSeen: time.Now()}
+	w := &taskWatch{app: a, last: t, lastSeen: time.Now(), uncopied: map[string]api.Snapshot{}}
 	if _, derived := volumeResults[t.Kind]; derived || slices.Contains(followedKinds, t.Kind) {
 		var err error
 		w.volume, err = a.pollVolume(ctx, t.Name, func(v *api.Volume, _ *progressBar) bool { return v.Health != api.HealthNoQuorum })
@@ -120,10 +122,48 @@ type taskWatch struct {
 	lastSeen time.Time
 	volume   api.Volume    // as it was when the wait began, for the kinds in volumeResults
 	derived  api.TaskState // the result of the previous read, if the task was missing
+	// uncopied has the snapshots, by ID, that a snapshot copy has had to copy and has not copied.
+	uncopied map[string]api.Snapshot
+}
+
+// trackCopies updates uncopied. A snapshot that is no longer listed gets the state lost.
+func (w *taskWatch) trackCopies(ctx context.Context) error {
+	l, err := get[api.List[api.Snapshot]](ctx, w.app, api.PathSnapshots+"?volume="+url.QueryEscape(w.volume.UUID))
+	if err != nil && api.AsError(err).Code != api.CodeNotFound {
+		return err
+	}
+	for id, s := range w.uncopied {
+		s.State = api.SnapshotLost
+		w.uncopied[id] = s
+	}
+	for _, s := range l.Items {
+		switch {
+		case slices.Contains(s.Nodes, w.last.Node):
+			delete(w.uncopied, s.ID)
+		case s.State == api.SnapshotReady && s.Purpose != "sync":
+			w.uncopied[s.ID] = s
+		}
+	}
+	return nil
+}
+
+// lostCopy returns why a snapshot will never be copied, or "".
+func (w *taskWatch) lostCopy() string {
+	for _, id := range slices.Sorted(maps.Keys(w.uncopied)) {
+		if s := w.uncopied[id]; s.State == api.SnapshotLost {
+			return "snapshot " + s.Name + " was lost or removed before it was copied"
+		}
+	}
+	return ""
 }
 
 // read returns the current state of the task, even if the cluster no longer knows the task.
 func (w *taskWatch) read(ctx context.Context) (api.Task, error) {
+	if w.last.Kind == api.TaskSnapshotCopy {
+		if err := w.trackCopies(ctx); err != nil {
+			return w.last, err
+		}
+	}
 	t, err := get[api.Task](ctx, w.app, taskPath(w.last.ID))
 	switch {
 	case err == nil && !t.Began.Equal(w.last.Began) && !t.Began.IsZero() && !w.last.Began.IsZero():
@@ -176,9 +216,9 @@ func (w *taskWatch) volumeResult(ctx context.Context) (_ api.TaskState, why stri
 		t.Name = v.Name
 	default:
 		switch reached, failure := volumeResults[t.Kind](t, &w.volume, &v); {
-		case failure != "":
-			return api.TaskFailed, failure, nil
-		case reached:
+		case failure != "" || w.lostCopy() != "":
+			return api.TaskFailed, cmp.Or(failure, w.lostCopy()), nil
+		case reached && len(w.uncopied) == 0:
 			return api.TaskDone, "", nil
 		}
 	}

@@ -93,9 +93,33 @@ func TestTaskWaitFollowsARename(t *testing.T) {
 	task := api.Task{ID: "snapshot-copy/v1/n2", Kind: api.TaskSnapshotCopy, State: api.TaskRunning, Name: "v1", Node: "n2"}
 	f := newFake(t, map[string]any{"GET " + taskPath(task.ID): inTurn(task, api.Errorf(api.CodeNotFound, "", "not found")),
 		"GET " + taskPath("snapshot-copy/v2/n2"): api.Task{State: api.TaskFailed},
+		"GET " + api.PathSnapshots:               api.List[api.Snapshot]{},
 		"GET /v1/volumes/v1":                     before, "GET /v1/volumes/id": after})
 	if got := f.run(t, "", "task", "wait", task.ID); got.code != api.CodeConflict.Exit() {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestSnapshotCopySucceedsOnlyIfTheSnapshotsArrive(t *testing.T) {
+	t.Parallel()
+	list := func(state api.SnapshotState, nodes ...string) api.List[api.Snapshot] {
+		return api.List[api.Snapshot]{Items: []api.Snapshot{{ID: "1", Name: "s1", State: state, Nodes: nodes}}}
+	}
+	for name, then := range map[string]api.List[api.Snapshot]{
+		"copied": list(api.SnapshotReady, "n1", "n2"), "lost": list(api.SnapshotLost), "removed": {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			v := servedVolume(api.Replica{Node: "n2", State: "in-sync"}, nil)
+			task := api.Task{ID: "snapshot-copy/v1/n2", Kind: api.TaskSnapshotCopy, State: api.TaskRunning, Name: "v1", Node: "n2"}
+			f := newFake(t, map[string]any{"GET " + taskPath(task.ID): inTurn(task, api.Errorf(api.CodeNotFound, "", "not found")),
+				"GET " + api.PathSnapshots: inTurn(list(api.SnapshotReady, "n1"), then),
+				"GET /v1/volumes/v1":       v, "GET /v1/volumes/id": v})
+			got := f.run(t, "", "task", "wait", task.ID, "--timeout", "1m")
+			if name == "copied" && got.code != 0 || name != "copied" && got.code != api.CodeConflict.Exit() {
+				t.Errorf("%+v", got)
+			}
+		})
 	}
 }
 

@@ -43,6 +43,14 @@ func TestTaskCommands(t *testing.T) {
 	run("task stop scrub/db")
 	exits(4, "stopped", "task wait scrub/db")
 
+	// With a second replica, a request for a scrub starts a comparison, but a stop must still reach the scrub.
+	run("volume create grown --size 64M --replicas 1 --integrity --node " + n.Name)
+	run("volume scrub grown --rate 64K")
+	run("volume replica add grown " + leader.Name)
+	await(t, c, api.PathVolumes+"/grown", "two replicas are in sync", func(v api.Volume) bool { return len(v.ISR) == 2 })
+	run("task stop scrub/grown")
+	exits(4, "stopped", "task wait scrub/grown")
+
 	dir := filepath.Join(t.TempDir(), "mounted")
 	rename := func(from, to string) {
 		if err := os.Rename(from, to); err != nil {

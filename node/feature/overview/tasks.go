@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -55,7 +56,7 @@ func findTask(p status.View, features []feature.Feature, id string) (api.Task, e
 			all = append(all, f.EndedTasks(p)...)
 		}
 	}
-	if i := slices.IndexFunc(all, func(t api.Task) bool { return t.ID == id }); i >= 0 {
+	if i := slices.IndexFunc(all, func(t api.Task) bool { return hasID(t, id) }); i >= 0 {
 		all[i].CommandAction = api.ActionOf(all[i].Command) // is missing in an ended task
 		return all[i], nil
 	}
@@ -64,6 +65,12 @@ func findTask(p status.View, features []feature.Feature, id string) (api.Task, e
 			"the state of task %.200q is unknown, because there is no quorum", id)
 	}
 	return api.Task{}, api.Errorf(api.CodeNotFound, "clusteradm task list", "task %.200q not found: it may have ended", id)
+}
+
+// hasID reports whether id names the task t. The last element identifies an export, so that its ID stays
+// valid when its volume is renamed.
+func hasID(t api.Task, id string) bool {
+	return t.ID == id || t.Kind == api.TaskExport && strings.HasPrefix(id, "export/") && path.Base(t.ID) == path.Base(id)
 }
 
 func volumeTasks(p *status.View, v *api.Volume) (out []api.Task) {

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
 // Each kind of task either needs the right of its own stop command, or has a reason why it cannot be stopped.
@@ -44,5 +45,18 @@ func TestEveryKindIsStoppedOrExplained(t *testing.T) {
 	}
 	if kinds < 18 {
 		t.Errorf("found only %d kinds", kinds)
+	}
+}
+
+func TestExportIsFoundAfterARename(t *testing.T) {
+	features := []feature.Feature{{Tasks: func(status.View) []api.Task {
+		return []api.Task{{ID: "export/new/1f", Kind: api.TaskExport}, {ID: "clone/new/n1", Kind: api.TaskClone}}
+	}}}
+	p := largeCluster()
+	for id, want := range map[string]bool{"export/old/1f": true, "export/new/2f": false,
+		"clone/old/n1": false, "clone/new/1f": false} {
+		if _, err := findTask(p, features, id); (err == nil) != want {
+			t.Errorf("%s: %v", id, err)
+		}
 	}
 }

@@ -34,6 +34,8 @@ func (m *Admin) volumeScrub(ctx context.Context, who api.Principal, v *storage.V
 		return api.Done{}, api.Errorf(api.CodeConflict, advice.Run("volume show %s", v.Name),
 			"cannot scrub volume %s: it has no checksums, "+
 				"which can be enabled only when a volume is created (--integrity)", v.Name)
+	case q.Stop && m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID}).State == "running":
+		// The scrub may have begun before a second replica was in sync.
 	case len(v.Config.ISR) > 1:
 		return m.volumeVerify(ctx, who, v, q)
 	}
@@ -52,8 +54,9 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		}
 	}
 	show := advice.Run("volume status %s", v.Name)
+	stopping := q.Stop && m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID, Copies: true}).State == "running"
 	switch {
-	case len(v.Config.ISR) < 2:
+	case len(v.Config.ISR) < 2 && !stopping:
 		return api.Done{}, api.Errorf(api.CodeConflict, show,
 			"cannot compare the replicas of volume %s: only one replica is in sync", v.Name)
 	case q.From != "" && q.Stop:
