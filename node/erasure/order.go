@@ -139,13 +139,6 @@ func HiddenVolume(v *storage.Volume, keep storage.Keep) Order {
 		announced("volume.hidden-deleted", "hidden volume "+v.Name+" is now the deleted volume "+v.DeletedName)
 }
 
-// HiddenEviction returns the automatic order to erase a hidden volume with its snapshots. It fails if the
-// volume was undeleted meanwhile.
-func HiddenEviction(v *storage.Volume, reason string) Order {
-	return newOrder(Automatic, api.EraseVolume, v, reason, storage.VolumeRemove{UUID: v.Config.UUID, IfHidden: true}).
-		announced("volume.erased", "deleted volume "+v.DeletedName+" is being erased with its snapshots")
-}
-
 // UnfinishedLoad returns the order to erase a volume whose import or restore was given up. The state
 // machine refuses it if hosts may have used the volume (SAFETY §9.11).
 func UnfinishedLoad(v *storage.Volume) Order {

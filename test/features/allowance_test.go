@@ -225,6 +225,7 @@ func TestSchedulesTreatAHiddenVolumeAsDeleted(t *testing.T) {
 	}
 	s.run(false, "service add sql --volume "+hidden, "volume undelete")
 	s.run(false, "volume undelete k8s.db", strings.TrimPrefix(hidden, "k8s.deleted-"), "volume list --deleted")
+	s.admin("volume delete " + hidden + " --now --yes")
 }
 
 func TestOperatorsSeriesMustFitNextToTheEarlierOne(t *testing.T) {
@@ -240,44 +241,6 @@ func TestOperatorsSeriesMustFitNextToTheEarlierOne(t *testing.T) {
 	asOperator := " --addr " + s.c.Node("n1").IP + ":7420 --certs " + operator
 	s.run(false, add+"250"+asOperator, "admin role")
 	s.admin(add + "249" + asOperator)
-}
-
-func TestFullDiskErasesOnlyTheHiddenVolumesThatExceedTheAllowance(t *testing.T) {
-	t.Parallel()
-	s, dir := newSiteWithSmallDisk(t)
-	s.admin("tenant set k8s --quota 24M")
-	var hidden []string
-	for _, name := range []string{"k8s.held", "k8s.old", "k8s.new"} {
-		s.tenant("volume create " + name + " --size 8M")
-		s.fill(name, 1)
-		s.tenant("snapshot create " + name + " s")
-		hidden = append(hidden, s.hide(name))
-	}
-	s.admin("snapshot hold " + hidden[0] + " s")
-	s.admin("tenant set k8s --quota 20M")
-	s.await("tenant list -o json", `"over_allowance": true`)
-	s.c.Settle()
-	s.admin("volume list", hidden...)
-
-	// After one eviction, the tenant is within its allowance, so a disk that fills again takes no more.
-	fillDisk := func(name string) {
-		free, size, err := file.Space(dir)
-		if err == nil {
-			err = os.WriteFile(filepath.Join(dir, name), make([]byte, max(0, free-file.Kept(size)-1<<20)), 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	fillDisk("ballast")
-	s.await("events", "deleted volume k8s.old is being erased with its snapshots")
-	s.c.Wait("the volume is erased", time.Minute, func() (bool, string) {
-		out := s.admin("volume list")
-		return !strings.Contains(out, hidden[1]), out
-	})
-	fillDisk("more")
-	s.c.Settle()
-	s.admin("volume list", hidden[0], hidden[2])
 }
 
 // newSiteWithSmallDisk returns a site and its volume directory, which has 128 MiB.

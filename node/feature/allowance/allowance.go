@@ -1,6 +1,6 @@
 // Package allowance bounds the disk space of each tenant's snapshots and deleted volumes (SAFETY §9.27).
 // They share an allowance of the size of the tenant's quota. The package refuses requests, and makes a
-// full disk begin with the tenants that exceed their allowance.
+// full disk begin with the tenants that exceed their allowance. It never erases anything.
 package allowance
 
 import (
@@ -16,19 +16,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// New returns the feature, which records and reports the tenants that exceed their allowance, and evicts
-// their hidden volumes from full disks.
+// New returns the feature, which records and reports the tenants that exceed their allowance.
 func New(deps feature.Deps) feature.Feature {
 	return feature.Feature{
 		Problems: func(p status.View) []api.Problem { return problems(&deps, &p) },
-		Erasures: func(p status.View) []erasure.Order { return evictions(&deps, &p) },
 		LeaderTasks: []leader.Task{
 			deps.InfrequentTask("record the tenants that exceed their allowance", func(ctx context.Context) { record(ctx, &deps) }),
-			deps.InfrequentTask("evict hidden volumes from full disks", func(ctx context.Context) { evict(ctx, &deps) }),
 		},
 	}
 }
