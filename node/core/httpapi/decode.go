@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -15,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/listquery"
@@ -229,15 +231,20 @@ func decodeBody(d *api.Declaration, body io.Reader, q reflect.Value) error {
 	return Decode(body, into.Addr().Interface())
 }
 
-// Decode decodes the JSON body of a request, which may be empty. Unknown fields and text after the
-// value are errors, because ignoring them would drop a part of the request.
+// Decode decodes the JSON body of a request, which may be empty. Unknown fields and further
+// values are errors, because ignoring them would drop a part of the request. Stray punctuation after
+// the value says nothing, and releases have accepted it.
 func Decode(body io.Reader, into any) error {
 	decoder := json.NewDecoder(body)
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(into); err != nil && !errors.Is(err, io.EOF) {
 		return api.Errorf(api.CodeUsage, "", "read the request: %v", err)
 	}
-	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
+	rest, err := io.ReadAll(io.MultiReader(decoder.Buffered(), body))
+	if err != nil {
+		return api.Errorf(api.CodeUsage, "", "read the request: %v", err)
+	}
+	if bytes.ContainsFunc(rest, func(c rune) bool { return unicode.IsLetter(c) || unicode.IsDigit(c) }) {
 		return api.Errorf(api.CodeUsage, "", "read the request: the body must be one JSON value")
 	}
 	return nil

@@ -85,6 +85,7 @@ func TestBodyAndFormatAreCheckedByTheLeader(t *testing.T) {
 		{api.PathTenants + "/red", `{"newer":1}`, "unknown field"},
 		{api.PathTenants + "/red", `{"quota":1}`, "old format"},
 		{api.PathTenants + "/red", "{\"quota\":1} \r\n", "old format"},
+		{api.PathTenants + "/red", `{"quota":1}};`, "old format"},
 		{api.PathTenants + "/red", `{"quota":1}{"quota":2}`, "one JSON value"},
 		{api.PathTenants + "/red", `{},"quota":2}`, "one JSON value"},
 		{api.PathUpgrade, `ignored`, "apiVersion"},
