@@ -73,7 +73,7 @@ type app struct {
 
 	cl *api.Client
 	// answered is set once a request has succeeded, so that clusterd is known to be at the address.
-	answered atomic.Bool
+	answered *atomic.Bool
 }
 
 // Run runs clusteradm with args (without argv[0]) and returns its exit status. It returns early,
@@ -149,7 +149,7 @@ func newApp(name string, o IO) *app {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	return &app{IO: o, name: name}
+	return &app{IO: o, name: name, answered: new(atomic.Bool)}
 }
 
 func (a *app) close() {

@@ -105,15 +105,20 @@ func (p Program) Run(ctx context.Context) (r Result, err error) {
 
 // wait waits until the program has exited or has been abandoned.
 func (p Program) wait(ctx context.Context, c *exec.Cmd) (stopped bool, err error) {
-	exited := make(chan error, 1)
-	go func() { exited <- c.Wait() }()
+	exited := make(chan struct{})
+	var result error // may be read once exited is closed
+	go func() {
+		defer close(exited)
+		result = c.Wait()
+	}()
 	select {
-	case err = <-exited:
-		return false, err
+	case <-exited:
 	case <-ctx.Done():
 	}
-	if len(exited) > 0 {
-		return false, <-exited
+	select { // an exit counts even if ctx has ended too
+	case <-exited:
+		return false, result
+	default:
 	}
 	if p.Terminate > 0 {
 		p.signal(c, syscall.SIGTERM)
