@@ -161,9 +161,18 @@ func (r *runner) checkBase(ctx context.Context, v *storage.Volume, snapshot *sto
 func (r *runner) manifest(v *storage.Volume, snapshot *storage.Snapshot) repo.Manifest {
 	replicas := min(len(v.Config.Members())-len(v.Replacing)+v.Short, status.MaxReplicas)
 	return repo.Manifest{ID: r.current.Backup, Time: snapshot.Created, Cluster: r.Self().Cluster,
-		Schedule: r.current.Policy.Schedule,
+		Schedule: r.current.Policy.Schedule, Group: groupOf(snapshot),
 		Volume: repo.Volume{Name: v.Name, UUID: v.Config.UUID, Replicas: replicas, Integrity: v.Integrity,
 			Encrypted: v.Encrypted, Settings: new(v.Settings())}}
+}
+
+// groupOf returns the group of a snapshot, or nil if the snapshot covers one volume.
+func groupOf(s *storage.Snapshot) *repo.Group {
+	if len(s.Group) < 2 {
+		return nil
+	}
+	volumes := slices.Sorted(slices.Values(s.Group))
+	return &repo.Group{ID: fmt.Sprintf("%x-%.8s", s.ID, volumes[0]), Volumes: volumes}
 }
 
 func describeWritten(w repo.Written, whyFull string) string {

@@ -36,6 +36,17 @@ type Manifest struct {
 	Schedule string    `json:"schedule,omitempty"`
 	Volume   Volume    `json:"volume"`
 	Stored   int64     `json:"stored"` // bytes of all parts
+	// Group is nil if the snapshot covered only this volume, and in a backup of release 0.3.0.
+	Group *Group `json:"group,omitempty"`
+}
+
+// Group identifies a snapshot that covered several volumes. Backups of one cluster whose groups have
+// the same ID show their volumes at the same moment.
+type Group struct {
+	ID string `json:"id"`
+	// Volumes lists the UUIDs of all volumes that the snapshot covered, sorted. Some of them may have
+	// no backup of that snapshot.
+	Volumes []string `json:"volumes"`
 }
 
 // Volume holds the properties of the volume that was backed up.
