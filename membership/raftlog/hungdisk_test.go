@@ -15,14 +15,14 @@ type blockedLog struct {
 	release chan struct{}
 }
 
-func (b blockedLog) StoreLogs([]*raft.Log) error {
+func (b blockedLog) StoreLogs(logs []*raft.Log) error {
 	<-b.release
-	return nil
+	return b.LogStore.StoreLogs(logs)
 }
 
 func TestOnlyAnUnfinishedWriteHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := blockedLog{release: make(chan struct{})}
+		disk := blockedLog{LogStore: raft.NewInmemStore(), release: make(chan struct{})}
 		w := &watchedLog{LogStore: disk, clock: &pipes{began: time.Now()}, limit: 5 * time.Second}
 		go func() { _ = w.StoreLog(&raft.Log{}) }()
 		if time.Sleep(4 * time.Second); w.hangs() {
@@ -44,7 +44,11 @@ func hungLeaderIsReplaced(t *testing.T) (replaced bool) {
 		c := startInBubble(t, 3)
 		old := c.leader()
 		time.Sleep(time.Second) // the last entry is stored
-		old.trans.log.began.Store(int64(c.pipes.Now()))
+		synctest.Wait()
+		disk := blockedLog{LogStore: old.trans.log.LogStore, release: make(chan struct{})}
+		defer close(disk.release)
+		old.trans.log.LogStore = disk
+		go old.raft.Barrier(0)
 		time.Sleep(2 * old.trans.log.limit)
 		replaced = slices.ContainsFunc(c.nodes, func(n *testNode) bool { return n != old && n.IsLeader() })
 	})
