@@ -74,6 +74,8 @@ func (b *Backups) runStep(ctx context.Context, node, jobID string, r *repository
 		return result, nil
 	case result.Damage != nil:
 		return result, damaged(r.Name, result.Damage)
+	case result.InUse != nil:
+		return result, failure("repeat the command when that job has ended", "%v", result.InUse)
 	case result.Permanent:
 		return result, failure(advice.Run("backup list %s", r.Name), "repository %s: %s", r.Name, result.Error)
 	}

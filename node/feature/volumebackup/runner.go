@@ -123,7 +123,7 @@ func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepSta
 	first := max(0, slices.IndexFunc(nodes, func(node string) bool { return slices.Contains(preferred, node) }))
 	node := nodes[(first+r.run.Status().Failures)%len(nodes)]
 	r.run.Report(func(p *corejob.Progress) { p.Node = node })
-	s.Rate, s.Checkpoint = r.current.Limit, r.checkpoint
+	s.Rate, s.Checkpoint, s.markers = r.current.Limit, r.checkpoint, r.markersFor(s.Kind)
 	result, err := r.runStep(ctx, node, r.id, where, s, r.observer(ctx))
 	if result.Refused && r.noteRefusal(len(nodes)) {
 		return result, failure("make sure that "+where.Location+" has free space and permits this access, "+

@@ -54,6 +54,8 @@ type step struct {
 	Manifest repo.Manifest `json:"manifest,omitzero"`
 	Base     base          `json:"base,omitzero"`
 	MaxChain int           `json:"max_chain,omitempty"`
+
+	markers
 }
 
 // stepStatus is one line of the output of the process that RunStep implements.
@@ -67,6 +69,8 @@ type stepStatus struct {
 	// Refused reports that the repository has denied the access, or is full.
 	Refused bool         `json:"refused,omitempty"`
 	Damage  *repo.Damage `json:"damage,omitempty"`
+	// InUse is set if a removal has left backups that a job is reading.
+	InUse *repo.InUse `json:"in_use,omitempty"`
 
 	Access  repo.Access  `json:"access,omitzero"`
 	Created bool         `json:"created,omitempty"`
@@ -122,7 +126,7 @@ func (x *execution) finish(err error) error {
 	if err != nil {
 		x.result.Error = fmt.Sprintf("%.500s", err.Error())
 		x.result.Refused = objectstore.IsRefusal(err)
-		x.result.Permanent = errors.As(err, &x.result.Damage) || errors.Is(err, repo.ErrNotFound) ||
+		x.result.Permanent = errors.As(err, &x.result.Damage) || errors.As(err, &x.result.InUse) || errors.Is(err, repo.ErrNotFound) ||
 			errors.Is(err, repo.ErrPassphrase) || errors.Is(err, repo.ErrNotEncrypted) ||
 			x.Kind == stepWrite && errors.Is(err, block.ErrMedium)
 	}
@@ -160,13 +164,13 @@ func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 	case stepWrite:
 		x.result.Written, err = x.write(ctx, t)
 	case stepVerify, stepRestore:
-		err = x.read(ctx, t)
+		err = x.marked(ctx, t, x.read)
 	case stepRemove:
 		if x.Backup != "" {
 			err = t.CheckComplete(ctx, x.Backup)
 		}
-		for i := 0; i < len(x.Remove) && err == nil; i++ {
-			err = t.Remove(ctx, x.Remove[i])
+		if err == nil {
+			err = t.RemoveUnread(ctx, x.Remove, x.Backup != "", x.EndedJobs)
 		}
 	default:
 		err = fmt.Errorf("this version of clusterd has no backup step %q", x.Kind)

@@ -4,7 +4,8 @@
 // has for one range of the volume, and its name states that range. A listing therefore shows what an
 // interrupted backup still lacks, and two attempts that run at the same time cannot harm each other.
 //
-// The package does not lock. The caller must not remove a backup that is in use.
+// The package does not lock. A reader leaves a marker, which RemoveUnread respects. The caller must not
+// remove the parent of a backup that is being written.
 package repo
 
 import (
@@ -15,6 +16,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/crypto/argon2"
@@ -58,6 +60,8 @@ type Access struct {
 type Repository struct {
 	store objectstore.Store
 	key   seal.Key
+	// renewEvery replaces markerRenewal in tests.
+	renewEvery time.Duration
 }
 
 // Init unlocks the repository in a store, or creates one if the store has none. A new repository is
@@ -158,8 +162,17 @@ func checksum(label string, payload []byte) []byte {
 	return h.Sum(nil)
 }
 
-// get reads and checks an object, and returns its payload.
+// get reads and checks an object, and returns its payload. It reads a missing or corrupt object twice,
+// because a proxy may have given one wrong response.
 func (r *Repository) get(ctx context.Context, name, label string, limit int64) ([]byte, error) {
+	payload, err := r.getOnce(ctx, name, label, limit)
+	if isCorrupt(err) || errors.Is(err, objectstore.ErrNotFound) {
+		return r.getOnce(ctx, name, label, limit)
+	}
+	return payload, err
+}
+
+func (r *Repository) getOnce(ctx context.Context, name, label string, limit int64) ([]byte, error) {
 	object, err := r.store.Get(ctx, name, limit)
 	if err != nil {
 		return nil, err

@@ -1,0 +1,48 @@
+package volumebackup
+
+import (
+	"context"
+	"errors"
+
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// formatWithMarkers is the cluster format that the markers in a step require.
+const formatWithMarkers = 4
+
+// markers holds what a step needs to coordinate with the other clusters of its repository.
+type markers struct {
+	// Reader identifies the job of a verification or a restore. Without it, the step leaves no marker.
+	Reader repo.Reader `json:"reader,omitzero"`
+	// EndedJobs lists the finished jobs of this cluster for a removal. A job that was stopped has not
+	// released its marker.
+	EndedJobs []string `json:"ended_jobs,omitempty"`
+}
+
+func (r *runner) markersFor(kind stepKind) (m markers) {
+	switch {
+	case r.Format() < formatWithMarkers:
+	case kind == stepVerify, kind == stepRestore:
+		m.Reader = repo.Reader{Cluster: r.Self().Cluster, Job: r.id}
+	case kind == stepRemove:
+		s, _ := r.state() // problems reports the error
+		for _, j := range s.Jobs {
+			if j.State.Finished() {
+				m.EndedJobs = append(m.EndedJobs, j.ID)
+			}
+		}
+	}
+	return m
+}
+
+// marked calls read while a marker protects the step's backup. The marker stays if the step will be
+// repeated.
+func (x *execution) marked(ctx context.Context, t *repo.Transfer, read func(context.Context, *repo.Transfer) error) error {
+	if x.Reader.Job == "" {
+		return read(ctx, t)
+	}
+	stop := t.Mark(ctx, x.Backup, x.Reader)
+	err := read(ctx, t)
+	stop(err == nil || errors.As(err, new(*repo.Damage)) || errors.Is(err, repo.ErrNotFound))
+	return err
+}
