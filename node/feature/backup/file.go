@@ -25,6 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
 // backupFile is an opened backup file from "clusteradm cluster save", together with what this node
@@ -90,6 +91,10 @@ func decodeFile(file []byte, passphrase, ifDamaged string) (*backupFile, backup.
 func (re *Restorer) openFile(q api.Restore) (*backupFile, error) {
 	if err := q.Validate(); err != nil {
 		return nil, err
+	}
+	if repo.IsSave(q.File) {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm init --restore FILE, with a file of clusteradm cluster save",
+			"the file is from a backup repository, so it does not have the keys with which the nodes authenticate each other")
 	}
 	s, k, err := decodeFile(q.File, q.Passphrase, otherFileHint)
 	if err != nil {

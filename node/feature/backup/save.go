@@ -44,30 +44,47 @@ func (b *Backups) Encode(passphrase string) (api.Saved, error) {
 		return api.Saved{}, err
 	}
 
-	id := b.Identity.Get()
-	h := backup.Head{Cluster: id.Cluster, UUID: id.UUID, Node: id.Node, Saved: b.Clock.Wall().UTC(),
-		Release: version.String(), Life: b.Life()}
-	var format uint32
-	var sealing string
-	b.Cluster().Read(func(v machines.View) {
-		h.Index, format, sealing = v.Index, v.Settings.Format(), keyring.Wanted(v)
-	})
-	if format < storage.FormatWithAges {
+	if format := b.Format(); format < storage.FormatWithAges {
 		return api.Saved{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"saving the cluster needs cluster format %d, but the active format is %d",
 			storage.FormatWithAges, format)
+	}
+	id := b.Identity.Get()
+	h, state, sealing, err := b.encodeState()
+	if err != nil {
+		return api.Saved{}, err
 	}
 	if sealing != "" && len(id.ClusterKey) == 0 {
 		return api.Saved{}, api.Errorf(api.CodeConflict, "repeat the command",
 			"%s has not received the key that encrypts the cluster's secrets yet", id.Node)
 	}
-	state, err := b.Cluster().Encode()
-	if err != nil {
-		return api.Saved{}, err
-	}
-	file, err := backup.Encode(h, backup.Keys{Authority: string(cert), AuthorityKey: string(key),
+	saved, err := encodeFile(h, backup.Keys{Authority: string(cert), AuthorityKey: string(key),
 		Trusted: string(pki.EncodeCAs(b.Keys.Files.CAs()...)), Gossip: id.GossipKey, Sealing: id.ClusterKey}, state,
 		passphrase)
+	if err == nil {
+		b.Event("cluster.saved", "the cluster configuration was saved to a backup file", map[string]any{"index": h.Index})
+	}
+	return saved, err
+}
+
+// encodeState returns this node's copy of the cluster state, and the ID of the key that seals its secrets.
+func (b *Backups) encodeState() (h backup.Head, state []byte, keyID string, err error) {
+	id := b.Identity.Get()
+	h = backup.Head{Cluster: id.Cluster, UUID: id.UUID, Node: id.Node, Saved: b.Clock.Wall().UTC(),
+		Release: version.String(), Life: b.Life()}
+	for {
+		var after string
+		b.Cluster().Read(func(v machines.View) { h.Index, keyID = v.Index, keyring.Wanted(v) })
+		state, err = b.Cluster().Encode()
+		b.Cluster().Read(func(v machines.View) { after = keyring.Wanted(v) })
+		if after == keyID { // otherwise a key rotation has resealed the secrets in the meantime
+			return h, state, keyID, err
+		}
+	}
+}
+
+func encodeFile(h backup.Head, k backup.Keys, state []byte, passphrase string) (api.Saved, error) {
+	file, err := backup.Encode(h, k, state, passphrase)
 	if errors.Is(err, backup.ErrTooLarge) {
 		return api.Saved{}, api.Errorf(api.CodeRefused, "remove services, volumes or targets that you no longer need",
 			"save the cluster: %v", err)
@@ -75,6 +92,5 @@ func (b *Backups) Encode(passphrase string) (api.Saved, error) {
 	if err != nil {
 		return api.Saved{}, err
 	}
-	b.Event("cluster.saved", "the cluster configuration was saved to a backup file", map[string]any{"index": h.Index})
 	return api.Saved{APIVersion: api.Version, Cluster: h.Cluster, Index: h.Index, Time: h.Saved, File: file}, nil
 }

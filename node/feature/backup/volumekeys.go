@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -10,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
 // pathMasterKeys is the route on which the leader receives imported master keys. The node that
@@ -37,12 +39,22 @@ func (b *Backups) importVolumeKeys(ctx context.Context, _ api.Principal, q api.V
 	return api.Done{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "import the master keys: the cluster has no leader")
 }
 
-// masterKeysIn returns the master keys in a backup file, or in the node.json of a former cluster.
+// masterKeysIn returns the master keys in a backup file, in a saved cluster from a repository, or in the
+// node.json of a former cluster.
 func masterKeysIn(q api.VolumeKeyImport) (found masterKeys, err error) {
 	if key := volumekey.ClusterKeyIn(q.File); key != nil {
 		return masterKeys{[]seal.Key{volumekey.FirstMaster(key)}}, nil
 	}
 	const next = "clusteradm volume key import FILE, with another backup file"
+	if repo.IsSave(q.File) {
+		q.File, q.Passphrase, err = repo.UnlockSave(q.File, q.Passphrase)
+		if errors.Is(err, repo.ErrPassphrase) {
+			return found, api.Errorf(api.CodeDenied, "repeat the command with the passphrase of the repository",
+				"open the backup file: %v", err)
+		} else if err != nil {
+			return found, api.Errorf(api.CodeRefused, next, "open the backup file: %v", err)
+		}
+	}
 	s, k, err := decodeFile(q.File, q.Passphrase, next)
 	if err != nil {
 		return found, err

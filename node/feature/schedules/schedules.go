@@ -66,7 +66,7 @@ func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volum
 		api.JobSnapshot: snapshotJob{&deps, ofServices},
 		api.JobScrub:    &scrubJob{Base: deps.Base, scrubber: admin},
 		api.JobSave:     saves,
-		api.JobBackup:   newBackupJob(deps.Base, volumeBackups, ofServices),
+		api.JobBackup:   savingBackupJob{newBackupJob(deps.Base, volumeBackups, ofServices), backups},
 	})
 	s.view = deps.View
 	return feature.Feature{

@@ -58,7 +58,9 @@ type process struct {
 	latest  atomic.Pointer[stepStatus]
 }
 
-var routeStep = httpapi.NodeRoute[stepPoll, stepStatus]("POST", pathStep, api.ForMembers)
+// routeStep is like an httpapi.NodeRoute, but its request can carry a saved cluster in base64.
+var routeStep = api.NewEndpoint[stepPoll, stepStatus]("POST", pathStep, api.ForMembers,
+	api.Rules{AcceptUnknown: true, MaxBody: api.MaxSaved/3*4 + httpapi.MaxBody})
 
 func (b *Backups) handleStep(ctx context.Context, _ api.Principal, q stepPoll) (stepStatus, error) {
 	if current, _ := b.Leader(); current.Name == "" || current.Name != httpapi.CallerOf(ctx).ID.Name {

@@ -56,6 +56,8 @@ type step struct {
 	MaxChain int           `json:"max_chain,omitempty"`
 
 	markers
+
+	SaveData saveData `json:"save_data,omitzero"`
 }
 
 // stepStatus is one line of the output of the process that RunStep implements.
@@ -77,6 +79,8 @@ type stepStatus struct {
 	Catalog repo.Catalog `json:"catalog,omitempty"`
 	Written repo.Written `json:"written,omitzero"`
 	Chain   []string     `json:"chain,omitempty"` // the backups that were verified
+
+	SaveData saveData `json:"save_data,omitzero"`
 }
 
 // RunStep reads a step from in, runs it, and writes its progress and its result to out. It returns
@@ -128,6 +132,7 @@ func (x *execution) finish(err error) error {
 		x.result.Refused = objectstore.IsRefusal(err)
 		x.result.Permanent = errors.As(err, &x.result.Damage) || errors.As(err, &x.result.InUse) || errors.Is(err, repo.ErrNotFound) ||
 			errors.Is(err, repo.ErrPassphrase) || errors.Is(err, repo.ErrNotEncrypted) ||
+			x.Kind == stepReadSave && errors.Is(err, repo.ErrSaveDamaged) ||
 			x.Kind == stepWrite && errors.Is(err, block.ErrMedium)
 	}
 	return x.out.Encode(x.result)
@@ -157,6 +162,8 @@ func (x *execution) run(ctx context.Context) error {
 func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 	switch x.Kind {
 	case stepCheck:
+	case stepWriteSave, stepListSaves, stepReadSave, stepExpireSaves:
+		err = x.useSaves(ctx, t.Repository)
 	case stepList:
 		x.result.Catalog, err = t.List(ctx, x.Backup)
 	case stepLookup:
