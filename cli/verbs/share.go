@@ -3,6 +3,7 @@ package verbs
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -139,12 +140,23 @@ func (a *app) shareCreateCmd() *cobra.Command {
 		case changed("replicas") && server.Replicas < 1:
 			return usagef(help, "share create: invalid --replicas %d: must be 1 to 3", server.Replicas)
 		}
-		return a.changeShare(ctx, api.PathShares, q, q.Server != nil)
+		err := a.changeShare(ctx, api.PathShares, q, q.Server != nil)
+		// The cluster waits for the service on an existing volume, but only for as long as a request may take.
+		if e := (*api.Error)(nil); server.Volume != "" && errors.As(err, &e) && e.Code == api.CodeTimeout && ctx.Err() == nil {
+			if _, err := a.serviceUntil(ctx, cmp.Or(q.Service, q.Name), isRunning); err != nil {
+				return err
+			}
+			return a.changeShare(ctx, api.PathShares, q, true)
+		}
+		return err
 	})
 	c.Long = `Create a share. With --size and --ip, the command also creates a replicated
 volume, an XFS filesystem and a NAS service that fails over with its address.
 With only --service, it adds the share to an existing NAS service without
 interrupting the clients of that service.
+
+With --volume, the command imports the users and groups that the volume has
+recorded. It refuses the volume if an account would get another's files.
 
 The command checks the packages and the network of each node before it creates
 anything, and it is safe to repeat after an interruption.`

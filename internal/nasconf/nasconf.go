@@ -90,6 +90,8 @@ type Config struct {
 	// Generation changes when the volume is rolled back, force-promoted or replaced. All NFS file
 	// handles change with it, because a client that kept its caches and locks would corrupt the files.
 	Generation string `json:"generation"`
+	// LastID is the user or group ID above which the cluster chooses.
+	LastID uint32 `json:"last_id,omitempty"`
 	// Hashes has the NTHash of each user who has a password.
 	Hashes map[string]string `json:"hashes,omitempty"`
 	// Snapshots lists the snapshots of the volume that are mounted on the node.

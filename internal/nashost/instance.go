@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // root has the directory of each instance. Like an address, it belongs to the machine.
@@ -48,6 +49,8 @@ type Settings struct {
 	Address   netip.Prefix `json:"address"`
 	Routes    []Route      `json:"routes,omitempty"`
 	NFS3      bool         `json:"nfs3,omitempty"`
+	// AcceptOwners is the token of the conflicts that an administrator has accepted.
+	AcceptOwners string `json:"accept_owners,omitempty"`
 }
 
 // Status is what a file server reports. It exists once the server is ready.
@@ -73,6 +76,10 @@ type Status struct {
 	// Snapshots has the labels of the snapshots of each share.
 	Snapshots map[string][]string `json:"snapshots,omitempty"`
 	Clients   []Client            `json:"clients,omitempty"`
+	// Owners is the volume's record. A file server of release 0.3.0 reports none.
+	Owners *nasconf.Owners `json:"owners,omitempty"`
+	// Conflicts lists the accounts because of which the configuration is not in effect.
+	Conflicts nasconf.Conflicts `json:"conflicts,omitempty"`
 }
 
 // Client is a connected client. NFS clients connect to the server, so they have no Share and User.

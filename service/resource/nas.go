@@ -21,7 +21,8 @@ import (
 // nas is the resource type for an NFS and SMB server (node/worker/nas) on the XFS filesystem that
 // the service mounts on `directory`. The server has the IPv4 `address`, with a prefix length, in
 // its own network namespace. `interface` and `gateway` are optional, and `nfs3` may be "true".
-// `versions` limits the number of snapshots that clients see.
+// `versions` limits the number of snapshots that clients see. `accept_owners` is the
+// nasconf.Conflicts.Token of the conflicts that an administrator has accepted.
 type nas struct{}
 
 // FileServers connects the file servers of NAS services with the cluster state.

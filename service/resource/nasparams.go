@@ -21,6 +21,8 @@ type NAS struct {
 	NFS3   bool
 	// Versions is the number of snapshots that clients see as previous versions.
 	Versions int
+	// AcceptsOwners reports whether the parameter accept_owners is set.
+	AcceptsOwners bool
 }
 
 // NASOf returns the file server of a service, if it has one.
@@ -35,7 +37,7 @@ func NASOf(s *service.Spec) (out NAS, ok bool) {
 				out.Volume = m.Volume
 			}
 		}
-		out.Address, out.NFS3 = settings.Address, settings.NFS3
+		out.Address, out.NFS3, out.AcceptsOwners = settings.Address, settings.NFS3, settings.AcceptOwners != ""
 		out.Versions, _ = nasVersions(r) // a stored service is valid
 		return out, err == nil
 	}
@@ -78,7 +80,7 @@ func checkNASOptions(r placed) error {
 
 func nasSettings(r placed) (s nashost.Settings, err error) {
 	p := r.Params
-	s.Directory, s.NFS3 = p["directory"], p["nfs3"] == "true"
+	s.Directory, s.NFS3, s.AcceptOwners = p["directory"], p["nfs3"] == "true", p["accept_owners"]
 	s.Address, err = netip.ParsePrefix(p["address"])
 	if a := s.Address.Addr(); err != nil || !a.Is4() || !a.IsGlobalUnicast() || s.Address.Bits() == 0 ||
 		s.Address == s.Address.Masked() || !s.Address.Contains(a.Next()) {

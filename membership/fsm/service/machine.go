@@ -371,7 +371,11 @@ func (m *Machine) NodeChanged(_ uint64, e fsm.NodeEvent) {
 
 // RollBack raises the ownership counter for a new Raft log (machines.Cluster.RollBack). A node
 // remembers the ownerships under which it has started a service, and starts none of them twice.
+// RollBack also skips the IDs that the lost entries may have given to users of shares.
 func (m *Machine) RollBack(raise func(uint64) uint64) {
+	if slices.ContainsFunc(m.s.List(), func(s *Service) bool { return s.IsNAS() }) {
+		m.s.Sharing.LastID = m.s.Sharing.LastIDAfterLoss()
+	}
 	if m.s.Used() {
 		m.s.Last = raise(m.s.Last)
 	}

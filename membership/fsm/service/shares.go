@@ -30,6 +30,13 @@ type Sharing struct {
 	LastID uint32 `json:"last_id,omitempty"`
 }
 
+// LastIDAfterLoss returns LastID for a cluster that continues from s although s may be outdated. The
+// accounts that were created later own files, and their volumes report them only when they are served.
+func (s Sharing) LastIDAfterLoss() uint32 {
+	const skipped = 2000 // as many users and groups as a cluster can have
+	return max(s.LastID, nasconf.FirstChosenID-1) + skipped
+}
+
 // passwordPrefix starts the name of a sealed password. No service name has a colon.
 const passwordPrefix = "share-user:"
 

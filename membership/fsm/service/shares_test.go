@@ -60,3 +60,12 @@ func TestSharesSurviveRotationAndRestore(t *testing.T) {
 		t.Errorf("restored %+v from %+v", restored.s, m.s)
 	}
 }
+
+func TestARollbackSkipsTheIDsOfLostUsers(t *testing.T) {
+	t.Parallel()
+	m, _ := withShare(t)
+	m.s.Sharing.LastID = 20001
+	if m.RollBack(func(n uint64) uint64 { return n }); m.s.Sharing.LastID != 22001 {
+		t.Errorf("LastID is %d", m.s.Sharing.LastID)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"reflect"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
@@ -31,10 +32,19 @@ func putShare(s nasconf.Share) service.ShareChange {
 
 func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreate, st *service.State) (api.Share, error) {
 	share := withSettings(nasconf.Share{Name: q.Name, Service: cmp.Or(q.Service, q.Name)}, q.Settings)
-	if err := validate(st, putShare(share)); err != nil {
+	old, exists := st.Sharing.Shares[q.Name]
+	onVolume := q.Server != nil && q.Server.Volume != ""
+	adopting, known := onVolume && len(st.Sharing.SharesOf(share.Service)) == 0, share
+	if adopting {
+		known.Allow = nil // the list may name accounts that only the volume has
+	} else if onVolume && exists {
+		share = withSettings(withRestrictions(share, old), q.Settings) // as in the request that this one repeats
+		known = share
+	}
+	if err := validate(st, putShare(known)); err != nil {
 		return api.Share{}, err
 	}
-	if old, exists := st.Sharing.Shares[q.Name]; exists && !reflect.DeepEqual(old, share) {
+	if exists && !reflect.DeepEqual(old, share) {
 		return api.Share{}, api.Errorf(api.CodeExists, "clusteradm share edit --help",
 			"share %s already exists with different settings", q.Name).WithReason(api.ReasonMismatch)
 	}
@@ -48,11 +58,24 @@ func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreat
 	if err != nil {
 		return api.Share{}, err
 	}
-	if err := f.commit(ctx, st, putShare(share)); err != nil {
+	a := adoption{ShareChange: putShare(share)}
+	if adopting {
+		servers, err := f.awaitServer(ctx, share.Service, st.Sharing.Version)
+		if err != nil {
+			return api.Share{}, err
+		}
+		if a, err = adopt(st.Sharing, servers, share, q.Settings); err != nil {
+			return api.Share{}, err
+		}
+	}
+	if err := f.commit(ctx, st, a.ShareChange); err != nil {
 		return api.Share{}, err
 	}
+	if warning != "" {
+		a.notes = append(a.notes, warning)
+	}
 	out, err := f.show(q.Name)
-	out.Warning = warning
+	out.Warning = strings.Join(a.notes, "; ")
 	return out, err
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
 const (
@@ -48,7 +49,7 @@ func (f *shares) createServer(ctx context.Context, who api.Principal, st *servic
 	q *api.ShareServer) (string, error) {
 	add := serviceFor(share.Service, q)
 	if old := st.Services[add.Name]; old != nil {
-		if old.Request == add.RequestID {
+		if old.Request == add.RequestID || acceptsOwnersFor(old, q) {
 			return "", f.checkService(ctx, st, share)
 		}
 		return "", api.Errorf(api.CodeExists, "omit --size, --volume and --ip to use that service, change it with "+
@@ -84,6 +85,13 @@ func (f *shares) createServer(ctx context.Context, who api.Principal, st *servic
 			"volume %s was created, but its service was not: %s", add.Name, e.Message)
 	}
 	return warning, nil
+}
+
+// acceptsOwnersFor reports whether a service has the volume and the address of a request, and was edited
+// because the request had been refused for its owners.
+func acceptsOwnersFor(x *service.Service, q *api.ShareServer) bool {
+	n, ok := resource.NASOf(&x.Spec)
+	return ok && n.AcceptsOwners && n.Volume == q.Volume && n.Address.String() == q.Address
 }
 
 func redundancyWarning(v *storage.Volume) string {

@@ -31,15 +31,18 @@ type shares struct {
 	changing chan struct{} // a lock for the requests that change records
 	// lastVersionError keeps advanceVersions from logging the same error in each round.
 	lastVersionError string
+	// reserved has the last ownership of each service whose IDs reserveIDs has reserved.
+	reserved map[string]uint64
 }
 
 // New returns the feature of the control process that manages shares.
 func New(deps feature.Deps, admin *volumes.Admin, definer services.Definer) feature.Feature {
-	f := &shares{Deps: deps, volumes: admin, services: definer, changing: make(chan struct{}, 1)}
+	f := &shares{Deps: deps, volumes: admin, services: definer, changing: make(chan struct{}, 1), reserved: map[string]uint64{}}
 	return feature.Feature{
 		Routes: f.routes,
 		LeaderTasks: []leader.Task{
 			{Name: "offer the previous versions of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.advanceVersions},
+			{Name: "reserve the user IDs of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.reserveIDs},
 		},
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"maps"
 	"slices"
 	"strings"
 	"unicode"
@@ -16,15 +17,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-const (
-	// firstID is above the IDs that the local users of NFS clients usually have.
-	firstID = 20000
+const minPassword, maxPassword = 8, 127 // characters
 
-	minPassword, maxPassword = 8, 127 // characters
-)
-
-// chooseID returns the requested ID, or else an unused one. It records in c that the ID is used.
-func chooseID(s service.Sharing, requested *uint32, c *service.ShareChange) uint32 {
+// chooseID returns the requested ID, or else one that neither the cluster nor the volume of a server
+// has used. It records in c that the ID is used.
+func chooseID(s service.Sharing, servers statuses, requested *uint32, c *service.ShareChange) uint32 {
 	if requested != nil {
 		if *requested < nasconf.GuestID { // a higher ID would leave too few to choose from
 			c.LastID = *requested
@@ -38,7 +35,14 @@ func chooseID(s service.Sharing, requested *uint32, c *service.ShareChange) uint
 	for _, g := range s.Groups {
 		used[g.GID] = true
 	}
-	for c.LastID = max(firstID, s.LastID+1); used[c.LastID]; {
+	for _, server := range servers {
+		if o := server.Owners; o != nil {
+			for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(o.UIDs)), maps.Keys(o.GIDs)) {
+				used[id] = true
+			}
+		}
+	}
+	for c.LastID = max(nasconf.FirstChosenID, s.LastID+1, lastIDOf(servers)+1); used[c.LastID]; {
 		c.LastID++
 	}
 	return c.LastID
@@ -65,7 +69,7 @@ func (f *shares) createUser(ctx context.Context, _ api.Principal, q api.ShareUse
 		return api.ShareUser{}, api.Errorf(api.CodeExists, "clusteradm share user edit --help", "share user %s already exists", q.Name)
 	}
 	var c service.ShareChange
-	u := nasconf.User{Name: q.Name, UID: chooseID(st.Sharing, q.UID, &c)}
+	u := nasconf.User{Name: q.Name, UID: chooseID(st.Sharing, f.queryServers(st), q.UID, &c)}
 	return f.putUser(ctx, st, c, u, q.Settings)
 }
 
@@ -155,7 +159,7 @@ func (f *shares) createGroup(ctx context.Context, _ api.Principal, q api.ShareGr
 		return api.ShareGroup{}, api.Errorf(api.CodeExists, "clusteradm share group list", "share group %s already exists", q.Name)
 	}
 	var c service.ShareChange
-	g := nasconf.Group{Name: q.Name, GID: chooseID(st.Sharing, q.GID, &c)}
+	g := nasconf.Group{Name: q.Name, GID: chooseID(st.Sharing, f.queryServers(st), q.GID, &c)}
 	c.Groups = map[string]*nasconf.Group{g.Name: &g}
 	return api.ShareGroup{Name: g.Name, GID: g.GID}, f.commit(ctx, st, c)
 }

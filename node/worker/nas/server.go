@@ -35,6 +35,9 @@ type server struct {
 	appliedAt  time.Time
 	status     nashost.Status
 
+	owners    ownerGuard
+	ownersErr error // why the last configuration was not admitted
+
 	projects map[string]uint32 // the XFS project of each share
 	bound    map[string]bool   // the directories on which a snapshot is mounted
 	exported string            // the exports and accounts that nfsd has
@@ -120,6 +123,9 @@ func (s *server) load() (changed bool, err error) {
 		return false, fmt.Errorf("read the configuration: %w", err)
 	}
 	c.Generation = cmp.Or(s.config.Generation, c.Generation) // a later one describes the volume of the next start
+	if c, err = s.admit(c); err != nil {
+		return false, err
+	}
 	s.config, s.configFile = c, now
 	return true, nil
 }
@@ -127,7 +133,7 @@ func (s *server) load() (changed bool, err error) {
 // setResult records the outcome of applying the configuration.
 func (s *server) setResult(err error) {
 	s.status.Version, s.status.Error, s.appliedAt = s.config.Version, "", time.Now()
-	if err != nil {
+	if err := errors.Join(s.ownersErr, err); err != nil {
 		s.status.Error = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 }

@@ -121,7 +121,7 @@ func (f *fileServers) publish(name string, in nashost.Instance) error {
 
 // configOf returns the shares of one service, and all users with their passwords decrypted.
 func configOf(s service.Sharing, name string, key seal.Key) (nasconf.Config, error) {
-	c := nasconf.Config{Catalog: s.Catalog, Hashes: map[string]string{}}
+	c := nasconf.Config{Catalog: s.Catalog, LastID: s.LastID, Hashes: map[string]string{}}
 	c.Shares = s.SharesOf(name)
 	for user, sealed := range s.Passwords {
 		hash, err := key.Open(service.PasswordOwner(user), sealed.Data)
