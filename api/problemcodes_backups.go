@@ -4,6 +4,8 @@ package api
 const (
 	// ProblemBackupFailed means that the last backup of a volume to a repository failed.
 	ProblemBackupFailed ProblemCode = "backup.failed"
+	// ProblemBackupRestorable means that a faulted volume has a backup, which can be restored in place.
+	ProblemBackupRestorable ProblemCode = "backup.restorable"
 	// ProblemBackupStalled means that a backup job keeps failing, usually because the repository is
 	// unreachable. The job continues when the cause is fixed.
 	ProblemBackupStalled ProblemCode = "backup.stalled"

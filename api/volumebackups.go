@@ -106,6 +106,8 @@ type Backup struct {
 	Replicas int `json:"replicas,omitempty"`
 	// VolumeEncrypted reports that the volume was encrypted, so that a restored volume is too.
 	VolumeEncrypted bool `json:"volume_encrypted,omitempty"`
+	// IdentityUUID is the UUID that hosts read from the volume, if a restore in place has made it differ from VolumeUUID.
+	IdentityUUID string `json:"identity_uuid,omitempty"`
 }
 
 // BackupOptions holds the parameters that all jobs that transfer data share.
@@ -142,6 +144,9 @@ type BackupRestore struct {
 	Nodes []string `json:"nodes,omitempty" audit:"show"`
 	// Encrypted encrypts the new volume even if the original volume was not encrypted.
 	Encrypted bool `json:"encrypted,omitempty"`
+	// Tenant gets the volume, and requires the admin role. The default is the original's tenant, if Volume is
+	// one of its names.
+	Tenant string `json:"tenant,omitempty" audit:"show"`
 	BackupOptions
 }
 

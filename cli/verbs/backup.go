@@ -129,26 +129,40 @@ object is missing, truncated or changed, the command fails and names it.`,
 }
 
 func (a *app) backupRestoreCmd() *cobra.Command {
-	var q api.BackupRestore
-	c := a.backupJobVerb("restore REPOSITORY BACKUP VOLUME", "Restore a backup into a new volume",
+	var q api.BackupRestoreInPlace
+	var inPlace bool
+	c := a.backupJobVerb("restore REPOSITORY BACKUP VOLUME", "Restore a backup into a new volume, or in place",
 		`Create VOLUME and fill it from a backup. An existing volume is never overwritten.
 Hosts cannot use the new volume until it is complete. If the backup is damaged,
-the command names the damage and the new volume is deleted.`,
+the command names the damage and the new volume is deleted.
+
+With --in-place, the complete new volume takes the name, the WWID, the tenant, the
+LUNs, the services and the schedules of VOLUME. The previous volume is kept under
+another name and WWID. Like a rollback, this is refused while VOLUME is in use. If
+VOLUME no longer exists, the new volume gets the identity that it had.`,
 		func(c *cobra.Command, args []string) (string, any, error) {
 			switch q.Volume = args[2]; {
 			case emptyName(c, "node", q.Nodes):
 				return "", nil, flagUsage(c, "--node must not be empty")
 			case c.Flags().Changed("replicas") && q.Replicas < 1:
 				return "", nil, flagUsage(c, "--replicas must be at least 1")
+			case q.Force && !inPlace:
+				return "", nil, flagUsage(c, "--force requires --in-place")
+			case inPlace:
+				return backupPath(args) + "/restore-in-place", q,
+					a.confirm(c.Context(), "Replace the contents of volume "+clean(args[2])+" with backup "+clean(args[1]))
 			}
-			return backupPath(args) + "/restore", q, nil
+			return backupPath(args) + "/restore", q.BackupRestore, nil
 		})
 	c.Example = "  clusteradm backup restore offsite 20260131-020000-9f0e1a2b3c4d db-restored"
 	c.Flags().IntVar(&q.Replicas, "replicas", 0, "number of replicas (default: as the original volume)")
 	c.Flags().StringSliceVar(&q.Nodes, "node", nil, "place a replica on this node; can be repeated")
 	c.Flags().BoolVar(&q.Encrypted, "encrypt", false, "encrypt the new volume even if the original volume was not encrypted")
+	c.Flags().StringVar(&q.Tenant, "tenant", "", "give the new volume to this tenant; VOLUME must be named TENANT.NAME")
+	c.Flags().BoolVar(&inPlace, "in-place", false, "give the restored volume the identity of VOLUME, and keep the previous volume")
+	c.Flags().BoolVar(&q.Force, "force", false, "with --in-place, replace VOLUME even if it is in use; its hosts must discard their caches")
 	backupOptionFlags(c, &q.BackupOptions)
-	onlyOnce(c, "replicas")
+	onlyOnce(c, "replicas", "tenant")
 	a.completeNodes(c, "node")
 	return c
 }

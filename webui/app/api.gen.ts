@@ -189,6 +189,8 @@ export interface Backup {
   replicas?: number;
   /** VolumeEncrypted reports that the volume was encrypted, so that a restored volume is too. */
   volume_encrypted?: boolean;
+  /** IdentityUUID is the UUID that hosts read from the volume, if a restore in place has made it differ from VolumeUUID. */
+  identity_uuid?: string;
 }
 
 /** BackupCreate backs up a volume. The backup is incremental if that is possible. */
@@ -250,10 +252,42 @@ export interface BackupRestore {
   nodes?: string[];
   /** Encrypted encrypts the new volume even if the original volume was not encrypted. */
   encrypted?: boolean;
+  /**
+   * Tenant gets the volume, and requires the admin role. The default is the original's tenant, if Volume is
+   * one of its names.
+   */
+  tenant?: string;
   /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
   rate?: number;
   /** RequestID makes the request idempotent. */
   request_id?: string;
+}
+
+/**
+ * BackupRestoreInPlace restores a backup into a new volume, which then takes the name, the WWID, the tenant
+ * and the users of Volume. The previous volume is kept under another name and WWID. If Volume does not
+ * exist, the new volume gets the identity that the backup records.
+ */
+export interface BackupRestoreInPlace {
+  /** Volume is the name of the new volume. */
+  volume?: string;
+  /** Replicas is the number of replicas. 0 selects the number of Nodes, or else the original number. */
+  replicas?: number;
+  /** Nodes lists the nodes of the replicas. If it is empty, the cluster chooses. */
+  nodes?: string[];
+  /** Encrypted encrypts the new volume even if the original volume was not encrypted. */
+  encrypted?: boolean;
+  /**
+   * Tenant gets the volume, and requires the admin role. The default is the original's tenant, if Volume is
+   * one of its names.
+   */
+  tenant?: string;
+  /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
+  rate?: number;
+  /** RequestID makes the request idempotent. */
+  request_id?: string;
+  /** Force replaces the volume even if hosts or services use it. */
+  force?: boolean;
 }
 
 /** BackupSchedule backs up volumes one after another, and then deletes their expired backups. */
@@ -2318,6 +2352,7 @@ export type ProblemCode =
   | "volume.creating"
   | "volume.removing"
   | "backup.failed"
+  | "backup.restorable"
   | "backup.stalled"
   | "backup.damaged"
   | "node.volume-disk-filling"
@@ -2389,6 +2424,7 @@ export type ProblemCode =
   | "node.evacuating"
   | "schedule.failed"
   | "schedule.overdue"
+  | "schedule.gap"
   | "replica.set-aside"
   | "node.storage-unmounted"
   | "volume.snapshot-lost"
@@ -4859,6 +4895,8 @@ export interface Routes {
   /** starts a job, and does not wait for it */
   "POST /v1/backup-repositories/{name}/backups/{id}/restore": { request: BackupRestore; response: BackupJob };
   /** starts a job, and does not wait for it */
+  "POST /v1/backup-repositories/{name}/backups/{id}/restore-in-place": { request: BackupRestoreInPlace; response: BackupJob };
+  /** starts a job, and does not wait for it */
   "POST /v1/backup-repositories/{name}/backups/{id}/verify": { request: BackupVerify; response: BackupJob };
   "POST /v1/bindings": { request: AccountBind; response: Account };
   /** ?replicas=N: for volumes with N replicas (default 1); ?tenant=NAME: for that tenant */
@@ -5339,6 +5377,7 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/backup-repositories/{name}/backups/{id}": "readers",
   "POST /v1/backup-repositories/{name}/backups/{id}/remove": "admins",
   "POST /v1/backup-repositories/{name}/backups/{id}/restore": "operators",
+  "POST /v1/backup-repositories/{name}/backups/{id}/restore-in-place": "admins",
   "POST /v1/backup-repositories/{name}/backups/{id}/verify": "operators",
   "POST /v1/bindings": "operators",
   "GET /v1/capacity": "readers+tenants",

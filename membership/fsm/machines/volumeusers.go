@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -51,4 +52,26 @@ func (u volumeUsers) filesystems(uuid, name string) (uses storage.Uses) {
 		}
 	}
 	return uses
+}
+
+// VolumeReplaced makes the services and the managed filesystem of the volume old use its replacement. The
+// filesystem's record then reflects a rollback that the volume does not have, so the hosts adopt the
+// filesystem again before they mount it (SAFETY §9.19).
+func (u volumeUsers) VolumeReplaced(index uint64, old, replacement string) {
+	u.services.VolumeReplaced(old, replacement)
+	var all map[string]map[string]json.RawMessage
+	stored, ok := u.settings.Get(filesystemsSetting)
+	if !ok || json.Unmarshal([]byte(stored.Value), &all) != nil {
+		return
+	}
+	changed := false
+	for _, r := range all {
+		if string(r["volume"]) == strconv.Quote(old) {
+			r["volume"], r["existing"] = strconv.AppendQuote(nil, replacement), []byte("true")
+			r["rollback"], changed = strconv.AppendUint(nil, index, 10), true
+		}
+	}
+	if text, err := json.Marshal(all); changed && err == nil {
+		u.settings.Overwrite(filesystemsSetting, string(text))
+	}
 }

@@ -261,5 +261,14 @@ func (m *Machine) Reserved(uuid string) bool {
 	return v != nil && (len(v.Registrations) > 0 || v.Legacy != nil)
 }
 
+// VolumeReplaced moves the record of the volume old to the volume that has taken its identity.
+// storage.Machine calls it. The record is dropped if that volume does not exist.
+func (m *Machine) VolumeReplaced(_ uint64, old, replacement string) {
+	if _, _, exists := m.volumes.Serving(replacement); exists && m.s.Volumes[old] != nil {
+		m.s.Volumes[replacement] = m.s.Volumes[old]
+	}
+	delete(m.s.Volumes, old)
+}
+
 // VolumeGone deletes a volume's record. storage.Machine calls it while removing the volume.
 func (m *Machine) VolumeGone(uuid string) { delete(m.s.Volumes, uuid) }

@@ -83,6 +83,7 @@ const (
 	kindPathsForget
 	kindVolumeSet
 	kindOverAllowance
+	kindVolumeReplace
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -116,6 +117,8 @@ type NewVolume struct {
 
 	// Reserved makes every replica reserve its disk space. Since FormatWithReserve.
 	Reserved bool `json:"reserved,omitempty"`
+	// RestoredFrom is Volume.RestoredFrom. Since FormatWithReplace.
+	RestoredFrom string `json:"restored_from,omitempty"`
 }
 
 // VolumeCreate records a volume in the state Creating. Every member of its in-sync set must be an
@@ -297,9 +300,10 @@ func (v *NewVolume) extended() bool {
 
 // version returns the payload version of a command that creates the volume. Version 2 added
 // logical volumes of LVM2, version 3 the fields that extended checks, and version 4 Reserved,
-// Identity.Imported and Config.MinInSync.
+// RestoredFrom, Identity.Imported, Identity.UUID, Loading.Damaged and Config.MinInSync.
 func (v *NewVolume) version() uint32 {
-	if v.Reserved || v.Identity.Imported || v.Config.MinInSync != 0 {
+	if v.Reserved || v.RestoredFrom != "" || v.Identity.Imported || v.Identity.UUID != "" || v.Config.MinInSync != 0 ||
+		v.Loading != nil && v.Loading.Damaged {
 		return 4
 	}
 	if v.extended() {
@@ -401,7 +405,10 @@ func (*Machine) Kinds() []fsm.Kind {
 		{Number: kindRollbackStart, Name: "rollback-start", Since: FormatWithSnapshots, MaxVersion: 2,
 			Later: []uint32{FormatWithGroupRollback}, New: func() any { return new(RollbackStart) }},
 		snapshotKind[RollbackEnd](kindRollbackEnd, "rollback-end"),
-		snapshotKind[LoadChange](kindLoadChange, "load-change"),
+		{Number: kindLoadChange, Name: "load-change", Since: FormatWithSnapshots, MaxVersion: 2,
+			Later: []uint32{FormatWithReplace}, New: func() any { return new(LoadChange) }},
+		{Number: kindVolumeReplace, Name: "volume-replace", Since: FormatWithReplace, MaxVersion: 1,
+			New: func() any { return new(VolumeReplace) }},
 		snapshotKind[CloneFilled](kindCloneFilled, "clone-filled"),
 		snapshotKind[SnapshotConfirm](kindSnapshotConfirm, "snapshot-confirm"),
 		{Number: kindSnapshotHold, Name: "snapshot-hold", Since: FormatWithHolds, MaxVersion: 1,

@@ -104,7 +104,18 @@ func (m *Machine) VisibleHost(by DiskCaller, h *DiskHost) bool {
 // volume that is not visible to the caller yields the same error as one that does not exist. The
 // returned record must not be modified.
 func (m *Machine) FindVolume(by DiskCaller, host, volume string) (*Volume, error) {
-	return m.authorize(by, host, volume, m.s.FindVolume(volume))
+	return m.authorize(by, host, volume, m.s.FindVolumeFor(m.TenantOf(by), volume))
+}
+
+// TenantOf returns the tenant that the caller is or that manages the caller, or "".
+func (m *Machine) TenantOf(by DiskCaller) string {
+	switch h := m.s.Hosts[by.Name]; {
+	case by.Kind == ByTenant:
+		return by.Name
+	case by.Kind == ByHost && h != nil:
+		return h.Tenant
+	}
+	return ""
 }
 
 // authorize checks the caller's token and the host, and returns v if it exists and is visible.

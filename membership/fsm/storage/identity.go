@@ -2,12 +2,16 @@ package storage
 
 import (
 	"cmp"
+	"encoding/hex"
 	"fmt"
 	"regexp"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
 // FormatWithImportedIdentity is the cluster format from which a volume can have the WWID and the serial
@@ -58,6 +62,56 @@ func (id Identity) Import(naa, serial string) Identity {
 // WWID returns the identifier under which multipath and udev know the volume.
 func (id Identity) WWID() string { return "3" + id.NAA }
 
+// IdentityUUID returns the UUID that hosts read from the volume, and by which tenants and schedules refer
+// to it. Unlike Config.UUID, it passes to a volume that is restored in place.
+func (v *Volume) IdentityUUID() string { return cmp.Or(v.Identity.UUID, v.Config.UUID) }
+
+// PortableIdentity returns the identity in a form that depends on neither the name nor the UUID of the volume.
+func (v *Volume) PortableIdentity() Identity {
+	id := v.Identity
+	id.UUID, id.Name = v.IdentityUUID(), cmp.Or(id.Name, v.Name)
+	return id
+}
+
+// VolumeByIdentity returns the volume with the given IdentityUUID, or nil. The result is part of s.
+func (s *State) VolumeByIdentity(id string) *Volume {
+	if v := s.Volumes[id]; v != nil && v.Identity.UUID == "" {
+		return v
+	}
+	for _, v := range s.Volumes {
+		if v.Identity.UUID == id && id != "" {
+			return v
+		}
+	}
+	return nil
+}
+
+// FindVolumeFor is FindVolume for a caller that is a tenant, or for any other caller if tenant is empty.
+// Kubernetes stores the UUID of a volume permanently, so a tenant's volume is also found by its IdentityUUID.
+func (s *State) FindVolumeFor(tenant, nameOrUUID string) *Volume {
+	if tenant != "" && IsUUID(nameOrUUID) {
+		if v := s.VolumeByIdentity(nameOrUUID); v != nil && v.Owner == tenant {
+			return v
+		}
+	}
+	return s.FindVolume(nameOrUUID)
+}
+
+// UUIDFor returns the UUID by which a tenant knows the volume, or Config.UUID if tenant is empty.
+func (v *Volume) UUIDFor(tenant string) string {
+	if tenant != "" {
+		return v.IdentityUUID()
+	}
+	return v.Config.UUID
+}
+
+// validPortable reports whether the identity is complete, and whether a storage worker would accept it.
+func (id Identity) validPortable() bool {
+	parsed, err := uuid.Parse(id.UUID)
+	derived := scsi.NAA6(parsed)
+	return err == nil && id.valid() && (id.Imported || id.NAA == hex.EncodeToString(derived[:]))
+}
+
 // valid reports whether the identity is complete.
 func (id Identity) valid() bool {
 	if id.Imported {
@@ -86,7 +140,7 @@ func (s *State) checkIdentity(op string, n *NewVolume) error {
 				e := &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name, Next: "run " + advice.Run("volume show %s", v.Name),
 					Why: fmt.Sprintf("volume %s already has the %s %s", v.Name, field.name, value)}
 				switch {
-				case !n.Identity.Imported || field.name == "":
+				case !n.Identity.Imported && n.Identity.UUID == "" || field.name == "":
 					e.Why, e.Next = "the generated SCSI identity is already used by another volume", "try again"
 				case s.Deleted[id] != nil:
 					e.Why, e.Next = "the deleted "+e.Why, "run "+advice.Run("volume delete --now %s", id)

@@ -202,7 +202,7 @@ func (c *checker) checkChange(v *Volume) error {
 		return fmt.Errorf("the configuration changed from %+v to %+v without a new epoch", was.config, *now)
 	case now.Size < was.config.Size:
 		return fmt.Errorf("the size decreased from %d to %d", was.config.Size, now.Size)
-	case identity != was.identity || now.BlockSize != was.config.BlockSize:
+	case identity != was.identity && (identity.UUID == was.identity.UUID || v.Revision == was.revision), now.BlockSize != was.config.BlockSize:
 		return errors.New("the SCSI identity or the block size changed")
 	case v.LastSnapshot < was.lastSnapshot:
 		return fmt.Errorf("the last snapshot ID decreased from %d to %d", was.lastSnapshot, v.LastSnapshot)
@@ -211,7 +211,7 @@ func (c *checker) checkChange(v *Volume) error {
 	case v.Revision == was.revision && c.format >= FormatWithRevisions && !v.Settings().Equal(was.settings):
 		return fmt.Errorf("the settings changed from %+v to %+v without a new revision", was.settings, v.Settings())
 	case now.Epoch == was.config.Epoch:
-		was.lastSnapshot, was.settings, was.revision = v.LastSnapshot, v.Settings(), v.Revision
+		was.lastSnapshot, was.settings, was.revision, was.identity = v.LastSnapshot, v.Settings(), v.Revision, identity
 		return nil
 	}
 	c.volumes[now.UUID] = &volumeHistory{now.Clone(), identity, v.LastSnapshot, v.Settings(), v.Revision}

@@ -33,6 +33,8 @@ type LabelState struct {
 	Hosts []string `json:"hosts,omitempty"`
 	// Attached is the Raft log index of the last known attachment.
 	Attached uint64 `json:"attached,omitempty"`
+	// Replaced is Volume.Replaced.
+	Replaced *Replacement `json:"replaced,omitempty"`
 }
 
 // LabelSuffix follows the UUID in the name of a label file.
@@ -40,7 +42,7 @@ const LabelSuffix = ".volume"
 
 // Label returns the label of an in-sync replica of the volume.
 func (v *Volume) Label() Label {
-	state := &LabelState{Revision: v.Revision, Settings: v.Settings(), Rollback: v.Rollback}
+	state := &LabelState{Revision: v.Revision, Settings: v.Settings(), Rollback: v.Rollback, Replaced: v.Replaced}
 	for i := range v.Snapshots {
 		if v.Snapshots[i].Held {
 			state.Holds = append(state.Holds, v.Snapshots[i].ID)

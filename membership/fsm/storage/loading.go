@@ -15,6 +15,9 @@ type LoadState string
 // returns to that state.
 const (
 	LoadFilling LoadState = "filling"
+	// LoadFilled means that all data is written, but that the volume has yet to replace another one (see
+	// VolumeReplace). Since FormatWithReplace.
+	LoadFilled LoadState = "filled"
 	// LoadSealed means that all data is written. The primary ends the load when its last write has
 	// returned.
 	LoadSealed LoadState = "sealed"
@@ -45,6 +48,8 @@ type Loading struct {
 	Active time.Time `json:"active"`
 	// Position is the end of the highest range that the primary has reported as written.
 	Position int64 `json:"position,omitempty"`
+	// Damaged is set in the state LoadFilled if the restore has skipped damaged parts of its backup.
+	Damaged bool `json:"damaged,omitempty"`
 }
 
 // LoadStep is the change that a LoadChange makes.
@@ -53,6 +58,7 @@ type LoadStep string
 // The steps of a load.
 const (
 	LoadProgress LoadStep = "progress" // records that the writer is active
+	LoadFill     LoadStep = "fill"     // ends the writes, but keeps hosts away; since FormatWithReplace
 	LoadSeal     LoadStep = "seal"     // declares the contents complete, unless the load was interrupted
 	LoadAccept   LoadStep = "accept"   // seals the load in any state, at an operator's request
 	LoadEnd      LoadStep = "end"      // gives a sealed volume to the hosts
@@ -69,15 +75,22 @@ type LoadChange struct {
 	// Now and Position are set for LoadProgress.
 	Now      time.Time `json:"now,omitzero"`
 	Position int64     `json:"position,omitempty"`
+	// Now and Damaged are set for LoadFill.
+	Damaged bool `json:"damaged,omitempty"`
 }
 
 // FSMKind implements fsm.Command.
-func (LoadChange) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindLoadChange, 1 }
+func (c LoadChange) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Step == LoadFill || c.Damaged {
+		return fsm.Storage, kindLoadChange, 2
+	}
+	return fsm.Storage, kindLoadChange, 1
+}
 
 // Validate implements fsm.Validator.
 func (c *LoadChange) Validate() error {
 	switch c.Step {
-	case LoadProgress, LoadSeal, LoadAccept, LoadEnd, LoadAbort:
+	case LoadProgress, LoadFill, LoadSeal, LoadAccept, LoadEnd, LoadAbort:
 		return nil
 	}
 	return fmt.Errorf("invalid load step %q", c.Step)
@@ -118,6 +131,10 @@ func (c *LoadChange) next(v *Volume) (*Loading, error) {
 	case c.Step == LoadEnd:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: opLoad, Object: v.Name,
 			Why: "only the primary can end a load, and only after the load is sealed"}
+	case c.Step == LoadFill:
+		if l.State == LoadFilling {
+			l.State, l.Active, l.Damaged = LoadFilled, c.Now.UTC(), c.Damaged
+		}
 	case v.State != Ready, c.Step == LoadSeal && l.State == LoadInterrupted:
 		return nil, v.CheckFilling()
 	default:
@@ -134,7 +151,7 @@ func (v *Volume) CheckFilling() error {
 	switch {
 	case v.State != Ready:
 		return refuse("the volume is "+string(v.State), "clusteradm volume list")
-	case v.Loading == nil, v.Loading.State == LoadSealed:
+	case v.Loading == nil, v.Loading.State == LoadSealed, v.Loading.State == LoadFilled:
 		return refuse("the volume is already complete", advice.Run("volume show %s", v.Name))
 	case v.Loading.State != LoadFilling:
 		return refuse("a forced promotion, a forced quorum or a recovery of the cluster state interrupted the "+

@@ -338,7 +338,7 @@ func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 		Name: n.Name, State: Creating, Identity: n.Identity, Config: n.Config.Clone(),
 		Created: index, Changed: index, Request: request, Store: n.Store, Integrity: n.Integrity, LV: n.LV,
 		Encrypted: n.Encrypted,
-		Owner:     n.Owner, Loading: n.Loading,
+		Owner:     n.Owner, Loading: n.Loading, RestoredFrom: n.RestoredFrom,
 	}
 	if len(n.Labels) > 0 {
 		v.Labels = maps.Clone(n.Labels)

@@ -52,8 +52,8 @@ func (l *LabelState) supersedes(h DiskHost) bool {
 
 // VolumeRebuild updates a record with those facts of a replica that are newer. It grows the volume,
 // replaces its settings, adds holds, detaches former hosts and withholds a partly rolled back volume.
-// The tenant's quota does not limit the growth, because the data exists. Repeating the command has no
-// effect. Value: Volume.
+// It also repeats a VolumeReplace that the record has missed. The tenant's quota does not limit the growth,
+// because the data exists. Repeating the command has no effect. Value: Volume.
 type VolumeRebuild struct {
 	UUID  string       `json:"uuid"`
 	Facts ReplicaFacts `json:"facts"`
@@ -92,6 +92,9 @@ func (c *VolumeRebuild) apply(m *Machine, index uint64) (any, error) {
 		v.changeTo(index, fmt.Sprintf("rebuilt@%d", index), next)
 	}
 	if l := c.Facts.Label; l != nil {
+		if v.missesReplacement(l) && l.Replaced.validate() == nil {
+			v = m.repeatReplacement(index, v, *l.Replaced)
+		}
 		v.takeSettings(index, l)
 		if v.missesRollback(l) {
 			v.withholdPartialRollback(index, *l.Rollback)
@@ -110,7 +113,9 @@ func (v *Volume) takeSettings(index uint64, l *LabelState) {
 		return
 	}
 	v.Revision, v.Changed = l.Revision, index
-	v.setSettings(index, l.Settings)
+	if l.Replaced == nil || v.Replaced != nil { // otherwise the settings have passed on only in a discarded history
+		v.setSettings(index, l.Settings)
+	}
 	for _, id := range l.Holds {
 		if s := v.Snapshot(id); s != nil && s.Listed() {
 			s.Held = true

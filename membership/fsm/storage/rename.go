@@ -73,6 +73,9 @@ func (m *Machine) volumeRename(index uint64, c *VolumeRename) (any, error) {
 	if err := m.checkRename(v, c); err != nil {
 		return nil, err
 	}
+	if m.format() >= FormatWithReplace {
+		v.FormerName = v.Name
+	}
 	v.setName(index, c.To)
 	return v.Clone(), nil
 }

@@ -59,7 +59,7 @@ var settingRules = map[string][derivations]inheritance{
 	"SnapshotQuota": {copied, copied, notCopied, copied},
 	"Reserved":      {copied, copied, notCopied, copied},
 	"MinInSync":     {copied, copied, notCopied, copied},
-	// The identity never changes, so a restored record has it already.
+	// A restored record has the identity already, unless the volume was replaced (see repeatReplacement).
 	"WWID":   {copied, notCopied, notCopied, copied},
 	"Serial": {copied, notCopied, notCopied, copied},
 }

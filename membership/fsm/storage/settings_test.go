@@ -44,12 +44,12 @@ func TestEveryFieldOfTheRecordIsASettingOrHasARule(t *testing.T) {
 	t.Parallel()
 	others := map[string][]string{
 		"is in the label, and a restore keeps the record's": {"Name", "Identity", "Store", "Loading", "Source"},
-		"comes from the label if that is newer":             {"Revision", "Reserve", "Disk", "Rollback", "LastRollback", "PartialRollbacks"},
+		"comes from the label if that is newer":             {"Revision", "Reserve", "Disk", "Rollback", "LastRollback", "PartialRollbacks", "Replaced"},
 		"is derived from the source in the label":           {"SourceAccess"},
 		"comes from the replicas' metadata":                 {"Config", "Copies", "Ages"},
 		"is reported again by the replicas":                 {"Snapshots", "LastSnapshot", "Origin", "Filling"},
 		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept", "DeletedName"},
-		"describes the history of the record":               {"Created", "Changed", "Request", "LastCAS", "Forced"},
+		"describes the history of the record":               {"Created", "Changed", "Request", "LastCAS", "Forced", "RestoredFrom", "FormerName"},
 		"is set by a recovery":                              {"MaybeUndeleted"},
 		"belongs to a volume without replicas":              {"LV"},
 	}

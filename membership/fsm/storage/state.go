@@ -22,7 +22,7 @@ const (
 	Removing VolumeState = "removing" // the primary drains I/O, then sends VolumeRemoved
 )
 
-// Identity holds the values by which initiators identify a volume. It is fixed at creation.
+// Identity holds the values by which initiators identify a volume. Only VolumeReplace changes it.
 type Identity struct {
 	// Product has 8 characters and is unique. It is the first half of the INQUIRY product ID, and
 	// the volume's first name is the second half (see Volume.ProductID).
@@ -35,6 +35,9 @@ type Identity struct {
 	// Imported is set if a user has chosen NAA or Serial. Otherwise both follow from the volume's UUID.
 	// Since FormatWithImportedIdentity.
 	Imported bool `json:"imported,omitempty"`
+	// UUID takes the place of the volume's own UUID in the identity, if the volume has taken part in a
+	// VolumeReplace. Since FormatWithReplace.
+	UUID string `json:"uuid,omitempty"`
 }
 
 // Volume is the record of a volume in the cluster state.
@@ -93,7 +96,7 @@ type Volume struct {
 
 	// Since FormatWithTenants.
 
-	// Owner is the tenant that owns the volume, or empty. It never changes.
+	// Owner is the tenant that owns the volume, or empty. Only VolumeReplace changes it.
 	Owner string `json:"owner,omitempty"`
 	// Labels are annotations set by users and applications. They have no effect on the volume.
 	Labels map[string]string `json:"labels,omitempty"`
@@ -131,7 +134,7 @@ type Volume struct {
 	// PartialRollbacks maps each member that fell out of sync during a rollback to that rollback.
 	PartialRollbacks map[string]Rollback `json:"partial_rollbacks,omitempty"`
 
-	// SourceAccess is the protection that the volume has inherited. It never changes. Since FormatWithUses.
+	// SourceAccess is the protection that the volume has inherited. Since FormatWithUses.
 	SourceAccess SourceAccess `json:"source_access,omitempty"`
 	// DeletedName is the name under which a hidden volume was deleted (see IsHidden). Since
 	// FormatWithHidden.
@@ -139,6 +142,15 @@ type Volume struct {
 	// MaybeUndeleted is set if the volume was hidden in a state that was restored or rolled back. The lost
 	// history may have undeleted it, so it is never erased automatically. Since FormatWithHidden.
 	MaybeUndeleted bool `json:"maybe_undeleted,omitempty"`
+
+	// Since FormatWithReplace.
+
+	// Replaced is set if the volume has passed its identity to a restored volume.
+	Replaced *Replacement `json:"replaced,omitempty"`
+	// RestoredFrom is the IdentityUUID of the volume from whose backup this volume was filled.
+	RestoredFrom string `json:"restored_from,omitempty"`
+	// FormerName is the name that the volume had before its last rename.
+	FormerName string `json:"former_name,omitempty"`
 }
 
 // Clone returns a deep copy.

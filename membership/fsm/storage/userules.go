@@ -26,13 +26,14 @@ const (
 	OpAttachExclusively // attach the volume as a disk that is not shared
 	OpAttachByToken     // attach the volume on the authority of a host's or a tenant's token
 	OpAdopt             // make the volume a managed filesystem
+	OpReplace           // give the identity of the volume to a restored volume
 	numOperations
 )
 
 // String returns the name of the operation in errors.
 func (op Operation) String() string {
 	return [numOperations]string{"remove volume", "rename volume", opRollBack, "force-promote volume", "create lun",
-		opAttach, opAttach, "adopt volume"}[op]
+		opAttach, opAttach, "adopt volume", opReplace}[op]
 }
 
 type verdict int
@@ -63,6 +64,16 @@ func isByName(u Use) bool     { return u.ByName }
 func isExclusive(u Use) bool  { return !u.Shared }
 func isOnlyWriter(u Use) bool { return !u.Shared && !u.ReadOnly }
 
+// rollBackRules are the rules for the operations that put older data under the identity of a volume.
+var rollBackRules = [numUseKinds]useRule{
+	UsedByFilesystem: allowed, // its hosts refuse until they have unmounted it
+	UsedByService:    {verdict: verdictRefuse, when: isNeeded, since: FormatWithUses},
+	UsedByHost:       {verdict: verdictRefuse},
+	UsedByLUN:        allowed, // its sessions refuse
+	UsedBySession:    {verdict: verdictRefuse},
+	UsedByClone:      allowed, // the snapshot does not change
+}
+
 // useRules is the table of uses (SAFETY §4.14). It has a rule for every operation and kind of user.
 // Sessions are not in the cluster state, so only the leader enforces their rules.
 var useRules = [numOperations][numUseKinds]useRule{
@@ -84,14 +95,8 @@ var useRules = [numOperations][numUseKinds]useRule{
 		UsedBySession: allowed,
 		UsedByClone:   allowed,
 	},
-	OpRollBack: {
-		UsedByFilesystem: allowed, // its hosts refuse until they have unmounted it
-		UsedByService:    {verdict: verdictRefuse, when: isNeeded, since: FormatWithUses},
-		UsedByHost:       {verdict: verdictRefuse},
-		UsedByLUN:        allowed, // its sessions refuse
-		UsedBySession:    {verdict: verdictRefuse},
-		UsedByClone:      allowed, // the snapshot does not change
-	},
+	OpRollBack: rollBackRules,
+	OpReplace:  rollBackRules,
 	OpPromoteOutdated: {
 		UsedByFilesystem: allowed, // its hosts refuse until they have unmounted it
 		UsedByService:    {verdict: verdictRefuse, when: isRunning, since: FormatWithUses},

@@ -20,6 +20,8 @@ func FormatToServe(v *storage.Volume) uint32 { return max(v.Settings().Format(),
 // formatOfState is FormatToServe without the changeable settings.
 func formatOfState(v *storage.Volume) uint32 {
 	switch {
+	case v.Identity.UUID != "":
+		return storage.FormatWithReplace
 	case v.IsReserved():
 		return storage.FormatWithReserve
 	case v.HeldSnapshot() != nil:

@@ -65,6 +65,7 @@ func VolumesOf(p View, who api.Principal, volumes ...*storage.Volume) []api.Volu
 			return !who.Sees("") && p.Storage.Targets[l.Target].Disk != v.Config.UUID
 		})
 		a := volumeOf(p, v, luns)
+		a.UUID = v.UUIDFor(who.Tenant)
 		hideForeignSource(a.Clone, who)
 		out = append(out, a)
 	}

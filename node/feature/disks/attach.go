@@ -205,7 +205,8 @@ func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (api.DiskGrant
 		v := s.Volumes[c.Volume]
 		h := v.Disk.Host(c.Host)
 		access := accessOf(view, v, h)
-		g = api.DiskGrant{APIVersion: api.Version, Volume: v.Name, UUID: c.Volume, Size: v.Config.Size, Host: h.Name,
+		g = api.DiskGrant{APIVersion: api.Version, Volume: v.Name, UUID: v.UUIDFor(view.Storage.TenantOf(c.By)),
+			Size: v.Config.Size, Host: h.Name,
 			Grant: access.Grant, Shared: v.Disk.MultiHost(), ReadOnly: h.ReadOnly, Process: h.Process,
 			Target: v.Disk.Target, LUN: storage.DiskLUN, WWID: access.WWID, Initiator: h.Initiator,
 			Portals: access.Portals, SecretReplaced: h.SecretReplaced}

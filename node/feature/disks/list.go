@@ -64,6 +64,7 @@ func (d *disks) listFor(ctx context.Context, by storage.DiskCaller) (api.List[ap
 				return
 			}
 			x := diskOf(nodes, v, h)
+			x.UUID = v.UUIDFor(view.Storage.TenantOf(by))
 			switch {
 			case by.Kind == storage.ByHost:
 				x.Access = accessOf(view, v, h)

@@ -103,7 +103,7 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 		if err := v.CheckNotHidden("schedule backups of volume"); err != nil {
 			return nil, "", err
 		}
-		p.Volumes = append(p.Volumes, v.Config.UUID)
+		p.Volumes = append(p.Volumes, v.IdentityUUID())
 	}
 	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
 	var sources []*storage.Volume
@@ -124,16 +124,18 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 // backedUp returns the sorted UUIDs of the volumes that a run covers.
 func backedUp(s *storage.State, p api.BackupSchedule) []string {
 	if len(p.Volumes) > 0 {
-		return p.Volumes
+		return namedVolumes(s, p.Volumes)
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Volumes)), func(id string) bool { return liveVolume(s, id) == nil })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Volumes)), func(id string) bool {
+		return liveVolume(s, id) == nil || s.Volumes[id].IsReplaced()
+	})
 }
 
 func (j *backupJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
 	var p api.BackupSchedule
 	err := json.Unmarshal(params, &p)
 	s := j.Storage()
-	for i, id := range p.Volumes {
+	for i, id := range namedVolumes(s, p.Volumes) {
 		p.Volumes[i] = nameOf(s, id)
 	}
 	slices.Sort(p.Volumes)

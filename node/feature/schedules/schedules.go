@@ -68,7 +68,7 @@ func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volum
 		api.JobSave:     saves,
 		api.JobBackup:   savingBackupJob{newBackupJob(deps.Base, volumeBackups, ofServices), backups},
 	})
-	s.view = deps.View
+	s.view, volumeBackups.ScheduleWarning = deps.View, s.gapWarning
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
 			s.routes(mux)
@@ -76,7 +76,7 @@ func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volum
 		},
 		// The task has no limit, because its runs use its context until the leader's term ends.
 		LeaderTasks: []leader.Task{{Name: "run schedules", Every: leader.SlowInterval, Run: s.tick}},
-		Problems:    s.problems,
+		Problems:    func(p status.View) []api.Problem { return append(s.problems(p), s.gapProblems(p)...) },
 		Erasures:    s.erasures,
 	}
 }

@@ -97,7 +97,7 @@ func (j *scrubJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, e
 		if v == nil {
 			return nil, "", status.VolumeNotFound(name)
 		}
-		p.Volumes = append(p.Volumes, v.Config.UUID)
+		p.Volumes = append(p.Volumes, v.IdentityUUID())
 	}
 	slices.Sort(p.Volumes)
 	p.Volumes = slices.Compact(p.Volumes)
@@ -121,7 +121,7 @@ func (j *scrubJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, e
 // covered returns the sorted UUIDs of the volumes that a run covers.
 func covered(s *storage.State, p api.ScrubJob) []string {
 	if len(p.Volumes) > 0 {
-		return p.Volumes
+		return namedVolumes(s, p.Volumes)
 	}
 	return slices.Sorted(maps.Keys(s.Volumes))
 }
@@ -139,7 +139,7 @@ func (j *scrubJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
 	var p api.ScrubJob
 	err := json.Unmarshal(params, &p)
 	s := j.Storage()
-	for i, id := range p.Volumes {
+	for i, id := range namedVolumes(s, p.Volumes) {
 		p.Volumes[i] = nameOf(s, id)
 	}
 	slices.Sort(p.Volumes)

@@ -81,7 +81,7 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 		if neverHasSnapshots(v) {
 			return nil, "", usage("volume %s cannot have snapshots: %s", v.Name, snapshots.Unsuitable(v))
 		}
-		p.Volumes = append(p.Volumes, v.Config.UUID)
+		p.Volumes = append(p.Volumes, v.IdentityUUID())
 	}
 	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
 	ids, err := snapshotVolumes(s, p)
@@ -157,7 +157,7 @@ func deletedItem(schedule, id string, named bool) api.RunItem {
 // snapshotVolumes returns the sorted UUIDs of the volumes that a run covers.
 func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err error) {
 	if len(p.Volumes) > 0 {
-		return p.Volumes, nil
+		return namedVolumes(s, p.Volumes), nil
 	}
 	var selector api.Selector
 	if p.Selector != "" {
@@ -166,7 +166,8 @@ func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err err
 		}
 	}
 	for id, v := range s.Volumes {
-		if selector.Matches(v.Labels) && ownedAsSelected(v, p) && !v.IsView() && !v.IsHidden() && (p.Selector != "" || !v.Reaches()) {
+		if selector.Matches(v.Labels) && ownedAsSelected(v, p) && !v.IsView() && !v.IsHidden() && !v.IsReplaced() &&
+			(p.Selector != "" || !v.Reaches()) {
 			ids = append(ids, id)
 		}
 	}
@@ -178,7 +179,7 @@ func (j snapshotJob) describe(params json.RawMessage) (api.ScheduleJob, error) {
 	var p api.SnapshotJob
 	err := json.Unmarshal(params, &p)
 	s := j.Storage()
-	for i, id := range p.Volumes {
+	for i, id := range namedVolumes(s, p.Volumes) {
 		p.Volumes[i] = nameOf(s, id)
 	}
 	slices.Sort(p.Volumes)

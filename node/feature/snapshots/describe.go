@@ -11,7 +11,7 @@ import (
 
 // findVolume returns a volume by its name or UUID, unless the principal may not see it.
 func findVolume(state *storage.State, who api.Principal, name string) (*storage.Volume, error) {
-	v := state.FindVolume(name)
+	v := state.FindVolumeFor(who.Tenant, name)
 	if v == nil || !status.SeesVolume(who, v) {
 		return nil, status.VolumeNotFound(name)
 	}
@@ -20,7 +20,7 @@ func findVolume(state *storage.State, who api.Principal, name string) (*storage.
 
 // findSnapshotted is like findVolume, but also finds a hidden volume, whose snapshots stay visible.
 func findSnapshotted(state *storage.State, who api.Principal, name string) (*storage.Volume, error) {
-	v := state.FindVolume(name)
+	v := state.FindVolumeFor(who.Tenant, name)
 	if v == nil || !who.Sees(v.Owner) {
 		return nil, status.VolumeNotFound(name)
 	}
@@ -82,7 +82,7 @@ func newDescriber(p *status.View, who api.Principal) describer {
 }
 
 func (d describer) describe(v *storage.Volume, s *storage.Snapshot) api.Snapshot {
-	out := api.Snapshot{ID: status.SnapshotID(s.ID), Name: s.Name, Volume: v.Name, VolumeUUID: v.Config.UUID,
+	out := api.Snapshot{ID: status.SnapshotID(s.ID), Name: s.Name, Volume: v.Name, VolumeUUID: v.UUIDFor(d.who.Tenant),
 		Tenant: v.Owner, State: api.SnapshotState(s.State), Cause: s.Why, Purpose: string(s.Purpose), Labels: s.Labels,
 		Created: s.Created, Size: s.Size, Hold: s.Hold, Consistent: s.Consistent, Held: s.Protected(),
 		Nodes: []string{}, RollbackAborted: d.aborted[v.Config.UUID] == s.ID,

@@ -105,6 +105,9 @@ func document(repository string, e *repo.Entry) api.Backup {
 	doc := api.Backup{ID: e.ID, Repository: repository, State: api.BackupComplete, Parent: e.Parent, Time: e.Time,
 		Volume: v.Name, VolumeUUID: v.UUID, Cluster: e.Cluster, Schedule: e.Schedule, Size: v.Size, Stored: e.Stored,
 		Replicas: v.Replicas, VolumeEncrypted: v.Encrypted}
+	if v.IdentityUUID() != v.UUID {
+		doc.IdentityUUID = v.IdentityUUID()
+	}
 	if e.Incomplete {
 		doc.State = api.BackupIncomplete
 	} else if e.Damage != nil {

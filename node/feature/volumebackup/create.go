@@ -163,7 +163,7 @@ func (r *runner) manifest(v *storage.Volume, snapshot *storage.Snapshot) repo.Ma
 	return repo.Manifest{ID: r.current.Backup, Time: snapshot.Created, Cluster: r.Self().Cluster,
 		Schedule: r.current.Policy.Schedule, Group: groupOf(snapshot),
 		Volume: repo.Volume{Name: v.Name, UUID: v.Config.UUID, Replicas: replicas, Integrity: v.Integrity,
-			Encrypted: v.Encrypted, Settings: new(v.Settings())}}
+			Encrypted: v.Encrypted, Settings: new(v.Settings()), Identity: v.PortableIdentity()}}
 }
 
 // groupOf returns the group of a snapshot, or nil if the snapshot covers one volume.

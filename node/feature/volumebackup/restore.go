@@ -11,6 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
@@ -24,19 +26,58 @@ func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBack
 	if err != nil {
 		return api.BackupJob{}, err
 	}
-	if e.Damage != nil {
-		return api.BackupJob{}, damaged(j.Repository, e.Damage)
-	}
-	s, err := b.state()
-	if err := cmp.Or(err, s.admit(j)); err != nil {
+	if err := b.admitRestore(j, e); err != nil {
 		return api.BackupJob{}, err
 	}
-	if s.job(j.ID) != nil {
-		return b.Job(j.ID)
+	if doc, err := b.Job(j.ID); err == nil {
+		return doc, nil
 	}
-	v, err := b.createTarget(ctx, who, j, q, e.Volume)
+	if err := b.refuseTenantName(j, q.Tenant, e.Volume.AllSettings().Owner); err != nil {
+		return api.BackupJob{}, err
+	}
+	doc, err := b.startRestore(ctx, who, j, q, e.Volume)
+	if v := b.Storage().VolumeByName(q.Volume); err != nil && httpapi.Error(err).Code == api.CodeExists && v != nil &&
+		isBackupOf(b.Storage(), e.Volume, v) && b.Format() >= storage.FormatWithReplace {
+		return doc, api.Errorf(api.CodeExists, "choose another name, or run "+
+			advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, v.Name), "%s", httpapi.Error(err).Message)
+	}
+	return doc, err
+}
+
+// refuseTenantName returns an error if the name of j's volume is reserved for a tenant that is not among owners.
+func (b *Backups) refuseTenantName(j *job, owners ...string) error {
+	tenant, _, reserved := strings.Cut(j.Volume, ".")
+	b.Cluster().Read(func(v machines.View) {
+		_, exists := v.Storage.Quota(tenant)
+		reserved = reserved && exists && v.Storage.Shared().VolumeByName(j.Volume) == nil
+	})
+	if !reserved || slices.Contains(owners, tenant) {
+		return nil
+	}
+	return api.Errorf(api.CodeUsage, "choose another name, or repeat the command with --tenant "+tenant,
+		"invalid volume name %q: names that begin with %q are reserved for tenant %s, which the backup does not name",
+		j.Volume, tenant+".", tenant)
+}
+
+// admitRestore returns an error if the job j cannot restore the backup e.
+func (b *Backups) admitRestore(j *job, e *repo.Entry) error {
+	if e.Damage != nil {
+		return damaged(j.Repository, e.Damage)
+	}
+	s, err := b.state()
+	return cmp.Or(err, s.admit(j))
+}
+
+// startRestore creates the volume that q describes, and adds the job that fills it.
+func (b *Backups) startRestore(ctx context.Context, who api.Principal, j *job, q api.BackupRestore,
+	original repo.Volume) (api.BackupJob, error) {
+	v, err := b.createTarget(ctx, who, j, q, original)
 	var doc api.BackupJob
 	j.Target = v.UUID
+	if err == nil && j.Replace != nil {
+		j.Replace.Kept.By = v.UUID
+		err = b.refuseNodes(j)
+	}
 	if err == nil {
 		doc, err = b.enqueue(ctx, j)
 	}
@@ -47,8 +88,18 @@ func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBack
 		return api.BackupJob{}, err
 	}
 	doc.Warning = v.Warning
+	if b.ScheduleWarning != nil && j.Replace == nil {
+		doc.Warning = joinWarnings(doc.Warning, b.ScheduleWarning(v.UUID))
+	}
 	return doc, nil
 }
+
+func joinWarnings(warnings ...string) string {
+	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
+}
+
+// loadSource returns storage.Loading.Source for the volume of a restore.
+func loadSource(j *job) string { return "backup " + j.Backup }
 
 // targetRequest returns the ID of the request that creates the volume of a restore.
 func (j *job) targetRequest() string { return storage.RestoreRequestPrefix + j.ID }
@@ -65,31 +116,30 @@ func (b *Backups) createTarget(ctx context.Context, who api.Principal, j *job, q
 			"volume %s had %d replicas, but this cluster has storage nodes for only %d", original.Name, original.Replicas, nodes)
 	}
 	settings := storage.Settings{Encrypted: q.Encrypted}.Inherit(storage.OnBackupRestore, original.AllSettings())
-	create := api.VolumeCreate{Name: q.Volume, Tenant: original.AllSettings().Owner, Size: original.Size, BlockSize: original.BlockSize,
+	create := api.VolumeCreate{Name: q.Volume, Tenant: q.Tenant, Size: original.Size, BlockSize: original.BlockSize,
 		Replicas: cmp.Or(replicas, original.Replicas), Node: strings.Join(q.Nodes, ","), RequestID: j.targetRequest(),
 		Integrity: settings.Integrity, Encrypted: settings.Encrypted, WWID: settings.WWID, Serial: settings.Serial}
-	v, err := b.beginLoad(ctx, who, create, "backup "+j.Backup)
+	v, err := b.beginLoad(ctx, who, create,
+		volumes.RestoreSource{Text: loadSource(j), Identity: original.IdentityUUID(), Owner: original.AllSettings().Owner})
 	if err != nil {
 		return v, err
 	}
 	// A setting that cannot be applied must not prevent the recovery of the data.
-	if warning := b.admin.ApplySettings(ctx, v.UUID, settings); warning != "" {
-		v.Warning = strings.TrimPrefix(v.Warning+"; "+warning, "; ")
-	}
+	v.Warning = joinWarnings(v.Warning, b.admin.ApplySettings(ctx, v.UUID, settings))
 	return v, nil
 }
 
 // beginLoad creates the volume of a restore. If the imported identity of the original is not available,
 // for example because the original still exists, the volume gets a generated one.
-func (b *Backups) beginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, source string) (api.Volume, error) {
-	v, refusal := b.admin.BeginLoad(ctx, who, q, storage.LoadRestore, source)
+func (b *Backups) beginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, source volumes.RestoreSource) (api.Volume, error) {
+	v, refusal := b.admin.BeginRestore(ctx, who, q, source)
 	if q.WWID == "" {
 		return v, refusal
 	}
 	var err error
 	if refusal != nil {
 		q.WWID, q.Serial = "", ""
-		v, err = b.admin.BeginLoad(ctx, who, q, storage.LoadRestore, source)
+		v, err = b.admin.BeginRestore(ctx, who, q, source)
 	}
 	note := "the volume has the WWID " + v.WWID + " of the original, so no host may see both"
 	if v.WWID == "" && refusal != nil {
@@ -97,7 +147,7 @@ func (b *Backups) beginLoad(ctx context.Context, who api.Principal, q api.Volume
 		note = "the volume has a new WWID and serial number: " + httpapi.Error(refusal).Message +
 			"; to keep the original ones, resolve that and restore the backup again"
 	}
-	v.Warning = strings.TrimPrefix(v.Warning+"; "+note, "; ")
+	v.Warning = joinWarnings(v.Warning, note)
 	return v, err
 }
 
@@ -153,6 +203,9 @@ func (r *runner) runRestore(ctx context.Context) (outcome, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, commitTime)
 	defer cancel()
+	if j.Replace != nil {
+		return r.takeIdentity(ctx, v)
+	}
 	// After an error, the next attempt finds out whether the filled volume is lost.
 	return outcome{text: fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name)},
 		corejob.Temporary(r.admin.FinishLoad(ctx, j.Target))

@@ -170,9 +170,11 @@ func (r *runner) observer(ctx context.Context) func(repo.Progress) {
 // Finish implements corejob.Work.
 func (r *runner) Finish(ctx context.Context, cause error) error {
 	if cause != nil && r.current.Kind == api.TaskBackupRestore {
-		if err := r.discardTarget(ctx, &r.current); err != nil {
+		recorded, err := r.finishRestore(ctx, cause)
+		if err != nil {
 			return err
 		}
+		cause = recorded
 	}
 	last, format := r.run.Status().Progress, r.Format()
 	err := r.commit(ctx, func(s *state, j *job) {

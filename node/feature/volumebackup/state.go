@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -57,6 +58,8 @@ type job struct {
 	// Target is the UUID of the volume that a restore fills. Filled is set once all data is written.
 	Target string `json:"target,omitempty"`
 	Filled bool   `json:"filled,omitempty"`
+	// Replace is the command that ends a restore in place, or nil. Since storage.FormatWithReplace.
+	Replace *storage.VolumeReplace `json:"replace,omitempty"`
 
 	// Scope selects the backups to remove, and Remove lists them once the removal has begun.
 	Scope  removalScope `json:"scope,omitempty"`

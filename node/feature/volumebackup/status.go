@@ -83,5 +83,5 @@ func (b *Backups) problems(p status.View) (out []api.Problem) {
 				"fix the cause, and the job continues automatically; or stop the job", advice.Run("backup job stop %s", j.ID))
 		}
 	}
-	return out
+	return append(out, adviseRestores(p, s)...)
 }

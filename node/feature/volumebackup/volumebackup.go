@@ -23,6 +23,8 @@ type Backups struct {
 	feature.Deps
 	// RefuseRemoval returns an error if a schedule uses a repository.
 	RefuseRemoval func(repository string) error
+	// ScheduleWarning names the schedules that cover the original of a restored volume, but not that volume.
+	ScheduleWarning func(uuid string) string
 
 	admin     *volumes.Admin
 	jobs      *corejob.Runner
@@ -72,6 +74,7 @@ func (b *Backups) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteCreateBackup, b.create)
 	httpapi.Change(mux, api.RouteVerifyBackup, b.verify)
 	httpapi.Change(mux, api.RouteRestoreBackup, b.restore)
+	httpapi.Change(mux, api.RouteRestoreInPlace, b.restoreInPlace)
 	httpapi.Change(mux, api.RouteRemoveBackup, b.remove)
 
 	feature.ReadList(b.View, mux, api.RouteListBackupJobs, "BackupJobList", b.listJobs)

@@ -24,7 +24,7 @@ func (m *Admin) tenantExists(name string) (exists bool) {
 // visibleVolume returns a volume by its name or UUID. The error is the same for a volume that does
 // not exist and for a volume that the principal may not see.
 func visibleVolume(s *storage.State, who api.Principal, name string) (*storage.Volume, error) {
-	v := s.FindVolume(name)
+	v := s.FindVolumeFor(who.Tenant, name)
 	if v == nil || !status.SeesVolume(who, v) {
 		return nil, status.VolumeNotFound(name)
 	}

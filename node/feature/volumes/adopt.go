@@ -109,6 +109,8 @@ func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup
 type lostVolume struct {
 	api.LostVolume
 	newest backup.Stray
+	// rival is the result of identityRival. Only findLost sets it.
+	rival string
 }
 
 // lostVolumes returns the volumes that have files on some node but no record in the cluster state,
@@ -173,7 +175,7 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 	if len(nodes) == 0 { // the nodes have been renamed
 		nodes = l.Replicas
 	}
-	if label.Name == "" {
+	if label.Identity.NAA == "" {
 		id, err := uuid.Parse(l.UUID)
 		if err == nil {
 			label.Identity, err = storage.NewIdentity(id, rand.Reader)
@@ -224,6 +226,9 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 	if nv.Owner != label.Owner {
 		a.Warning = warnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
 	}
+	if l.rival != "" {
+		a.Warning = warnings(a.Warning, "the volume has a new WWID, because volume "+l.rival+" has its previous one")
+	}
 	if label.State == nil {
 		a.Warning = warnings(a.Warning, "the volume has lost its labels and limits, so schedules with a selector skip it; "+
 			"set them with clusteradm volume label and volume limit", "its replica files do not record its settings, "+
@@ -259,5 +264,16 @@ func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, err
 		return nil, api.Errorf(api.CodeUsage, list+" "+name+" --as NAME",
 			"adopt volume: its replica files do not record a name, so you must specify one")
 	}
-	return &found[0], nil
+	l := &found[0]
+	if l.rival = identityRival(m.Storage(), l, lostVolumes(strays)); l.rival == "" {
+		return l, nil
+	}
+	if as == "" {
+		return nil, api.Errorf(api.CodeConflict, advice.Run("volume adopt %s --as NAME", l.UUID),
+			"adopt %s: volume %s has the same WWID, because one of them was restored in place of the other; "+
+				"this volume needs a new name, and gets a new WWID", name, l.rival)
+	}
+	var err error
+	l.newest.Label.Identity, err = UnusedIdentity("")
+	return l, err
 }

@@ -150,7 +150,7 @@ func (c *creation) prepareSource(s *storage.State) error {
 		c.inherit(old, old.Config.Size)
 		return nil
 	}
-	from := s.FindVolume(c.Source.Volume)
+	from := s.FindVolumeFor(c.who.Tenant, c.Source.Volume)
 	if from == nil || !c.who.Sees(from.Owner) || c.Source.Snapshot == "" && !status.SeesVolume(c.who, from) {
 		return status.VolumeNotFound(c.Source.Volume)
 	}
@@ -217,7 +217,7 @@ func (c *creation) sourceDifferences(s *storage.State, v *storage.Volume) []stri
 		return []string{fmt.Sprintf("read_only is %v, not %v", has.ReadOnly, wanted.ReadOnly)}
 	}
 	same := wanted.Volume == has.Volume || wanted.Volume == has.VolumeName
-	if from := s.FindVolume(wanted.Volume); from != nil { // either name may have been reused
+	if from := s.FindVolumeFor(c.who.Tenant, wanted.Volume); from != nil { // either name may have been reused
 		x := from.SnapshotNamed(wanted.Snapshot)
 		same = from.Config.UUID == has.Volume && (x == nil || x.ID == has.Snapshot)
 	}

@@ -45,6 +45,8 @@ type creation struct {
 
 	// sourceOwner is the tenant of the volume that is cloned or restored, or empty.
 	sourceOwner string
+	// restoredFrom is storage.NewVolume.RestoredFrom.
+	restoredFrom string
 
 	source *storage.Source // the resolved Source, unless the volume exists
 	near   []string        // the online nodes that have the snapshot of source

@@ -30,7 +30,7 @@ func (c *creation) parseIdentity() (err error) {
 // requireIdentitySupport returns an error if a node cannot export the identity of a new volume. It
 // checks every storage node, because replicas move.
 func (m *Admin) requireIdentitySupport(ctx context.Context, v *storage.NewVolume) error {
-	if !v.Identity.Imported {
+	if !v.Identity.Imported && v.Identity.UUID == "" {
 		return nil
 	}
 	if err := localnode.RequireFormat(m.Format(), storage.FormatWithImportedIdentity, "imported WWIDs and serial numbers"); err != nil {

@@ -17,8 +17,9 @@ func (m *Admin) getVolume(ctx context.Context, who api.Principal, req api.ByName
 	if err != nil {
 		return api.Volume{}, err
 	}
-	v.UsedBy = status.UsedBy(&p, who, m.Uses(v.UUID))
-	v.Settings = describeSettings(p.Storage.Volumes[v.UUID].Settings())
+	record := p.Storage.FindVolumeFor(who.Tenant, v.UUID)
+	v.UsedBy = status.UsedBy(&p, who, m.Uses(record.Config.UUID))
+	v.Settings = describeSettings(record.Settings())
 	return v, nil
 }
 

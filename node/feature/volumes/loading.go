@@ -25,12 +25,34 @@ import (
 // writes through snapdata.Client.Load, and the leader then calls FinishLoad or AbortLoad.
 
 // BeginLoad is like CreateVolume for a volume that hosts cannot use until FinishLoad. The argument
-// source names the image or the backup for users. For a restore, q.Tenant is the tenant of the original.
+// source names the image for users.
 func (m *Admin) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCreate, kind storage.LoadKind,
 	source string) (api.Volume, error) {
-	if q.Store != "" || q.IfNotExists {
+	return m.beginLoad(ctx, who, creation{VolumeCreate: q}, kind, source)
+}
+
+// RestoreSource describes the backup that fills a new volume.
+type RestoreSource struct {
+	// Text names the backup for users.
+	Text string
+	// Identity and Owner are the IdentityUUID and the tenant of the volume that was backed up.
+	Identity, Owner string
+}
+
+// BeginRestore is BeginLoad for the restore of a backup.
+func (m *Admin) BeginRestore(ctx context.Context, who api.Principal, q api.VolumeCreate, from RestoreSource) (api.Volume, error) {
+	c := creation{VolumeCreate: q, noMinReplicas: true, sourceOwner: from.Owner}
+	if m.Format() >= storage.FormatWithReplace {
+		c.restoredFrom = from.Identity
+	}
+	return m.beginLoad(ctx, who, c, storage.LoadRestore, from.Text)
+}
+
+func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, kind storage.LoadKind,
+	source string) (api.Volume, error) {
+	if c.Store != "" || c.IfNotExists {
 		return api.Volume{}, api.Errorf(api.CodeUsage, "",
-			"%s volume %s: the volume must be new, so store and if_not_exists are not allowed", kind, q.Name)
+			"%s volume %s: the volume must be new, so store and if_not_exists are not allowed", kind, c.Name)
 	}
 	if err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, string(kind)+"s"); err != nil {
 		return api.Volume{}, err
@@ -39,12 +61,11 @@ func (m *Admin) BeginLoad(ctx context.Context, who api.Principal, q api.VolumeCr
 	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, string(kind)+" a volume"); err != nil {
 		return api.Volume{}, err
 	}
-	c, now := creation{VolumeCreate: q, loaded: true, noMinReplicas: kind == storage.LoadRestore}, m.Clock.Wall().UTC()
-	if kind == storage.LoadRestore {
-		c.sourceOwner, c.Tenant = q.Tenant, ""
-	}
+	now := m.Clock.Wall().UTC()
+	c.loaded = true
 	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		nv.Loading = &storage.Loading{Kind: kind, State: storage.LoadFilling, Source: source, Began: now, Active: now}
+		nv.RestoredFrom = c.restoredFrom
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
 	})
 	if err != nil {
@@ -136,6 +157,8 @@ func LoadObstacle(l *storage.Loading, now time.Time) string {
 		return "a forced promotion, a forced quorum or a recovery of the cluster state interrupted the " + string(l.Kind)
 	case l.State == storage.LoadFilling && now.Sub(l.Active) > loadAbandonedAfter:
 		return fmt.Sprintf("the %s has written nothing since %s", l.Kind, l.Active.Format("2006-01-02 15:04 MST"))
+	case l.State == storage.LoadFilled && now.Sub(l.Active) > loadAbandonedAfter:
+		return "it was filled from " + l.Source + ", but its restore in place has not finished"
 	}
 	return ""
 }
@@ -152,7 +175,14 @@ func loadProblems(p status.View) (out []api.Problem) {
 			What: "volume " + v.Name + " is incomplete, so hosts cannot use it", Cause: LoadObstacle(v.Loading, p.Now),
 			Action:  "delete the volume, and repeat the " + string(v.Loading.Kind),
 			Command: advice.Run("volume delete %s", v.Name)}
-		if v.Loading.State == storage.LoadInterrupted {
+		switch {
+		case v.AwaitsIdentity():
+			problem.Action = "repeat the restore with --in-place, which uses this volume; or run " +
+				advice.Run("volume accept %s", v.Name) + " to use it as a separate volume; or delete it"
+		case v.Loading.State == storage.LoadFilled:
+			problem.Action = "wait for the restore's job; if that has ended, give the volume to its hosts"
+			problem.Command = advice.Run("volume accept %s", v.Name)
+		case v.Loading.State == storage.LoadInterrupted:
 			problem.Action = fmt.Sprintf("if the %s had reported success, run %s; otherwise %s",
 				v.Loading.Kind, advice.Run("volume accept %s", v.Name), problem.Action)
 		}

@@ -72,7 +72,7 @@ func (m *Admin) setSettings(ctx context.Context, who api.Principal, v *storage.V
 		return api.Volume{}, api.Errorf(api.CodeConflict, "change storage.cache on "+a.Primary+", and restart clusterd there",
 			"volume %s stays write-through, because %s serves it with storage.cache = \"sync\"", v.Name, a.Primary)
 	}
-	a.Settings = describeSettings(p.Storage.Volumes[a.UUID].Settings())
+	a.Settings = describeSettings(p.Storage.Volumes[v.Config.UUID].Settings())
 	return a, nil
 }
 

@@ -175,10 +175,9 @@ func aliasOf(t *fsmstorage.Target) string {
 	return t.Alias
 }
 
-// identity returns the volume's SCSI identity, which is fixed at creation and the same on every
-// node.
+// identity returns the volume's SCSI identity, which is the same on every node.
 func identity(v *fsmstorage.Volume) (target.Identity, error) {
-	id, err := uuid.Parse(v.Config.UUID)
+	id, err := uuid.Parse(v.IdentityUUID())
 	if err != nil {
 		return target.Identity{}, fmt.Errorf("identity of volume %s: %w", v.Name, err)
 	}

@@ -60,6 +60,8 @@ type Volume struct {
 	Encrypted bool   `json:"encrypted,omitempty"`
 	// Settings is nil in a backup of release 0.3.0.
 	Settings *storage.Settings `json:"settings,omitempty"`
+	// Identity is storage.Volume.PortableIdentity. It is the zero value in a backup of release 0.3.0.
+	Identity storage.Identity `json:"identity,omitzero"`
 }
 
 // AllSettings returns the settings that the backup records.

@@ -1,0 +1,353 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// A restore in place fills a new volume under a temporary name. One Raft command then gives that volume the
+// identity of the original, which is kept (SAFETY §10.4).
+
+// maxKeptPrefix is how much of its name a replaced volume keeps, which leaves room for the suffix.
+const maxKeptPrefix = 100
+
+// Original describes the restore of a volume that the cluster does not have.
+type Original struct {
+	Repository, Backup string
+	// Record is the volume in a saved cluster, or nil. Its name, tenant, identity and settings take precedence
+	// over those in the backup.
+	Record *storage.Volume
+	// Replicas is the number of replicas. 0 selects the original number, as far as there are storage nodes.
+	Replicas int
+	// The RequestID in BackupOptions identifies the job. A job that has failed is repeated with another ID.
+	api.BackupOptions
+}
+
+// RestoreOriginal adds the job that restores a backup as a new volume with the name, the tenant and the
+// identity of its original. It refuses if another volume has that name or identity. A repetition returns the
+// same job. It works only on the leader.
+func (b *Backups) RestoreOriginal(ctx context.Context, who api.Principal, q Original) (api.BackupJob, error) {
+	j, e, err := b.jobOn(ctx, q.Repository, q.Backup, api.TaskBackupRestore, q.BackupOptions, "")
+	if err != nil {
+		return api.BackupJob{}, err
+	}
+	p := inPlace{job: j, entry: e, settings: e.Volume.AllSettings()}
+	p.request.Replicas = cmp.Or(q.Replicas, min(e.Volume.Replicas, len(b.View(ctx).Members.Storage())))
+	if p.identity, err = e.Volume.PortableIdentity(); err != nil {
+		return api.BackupJob{}, err
+	}
+	if v := q.Record; v != nil {
+		j.Volume, p.identity, p.settings = v.Name, v.PortableIdentity(), v.Settings()
+		p.size = max(v.Config.Size, v.Config.Want)
+	}
+	return b.startInPlace(ctx, who, &p)
+}
+
+// inPlace is a restore that ends with the identity of the original.
+type inPlace struct {
+	job     *job
+	entry   *repo.Entry
+	request api.BackupRestoreInPlace
+	// old is the UUID of the volume whose references follow the identity, or empty.
+	old      string
+	identity storage.Identity
+	settings storage.Settings
+	size     int64 // of the original, or 0
+}
+
+func (b *Backups) restoreInPlace(ctx context.Context, who api.Principal,
+	req api.OfBackup[api.BackupRestoreInPlace]) (api.BackupJob, error) {
+	q := req.Body
+	if q.Volume == "" || q.Tenant != "" && b.Storage().FindVolume(q.Volume) != nil {
+		return api.BackupJob{}, api.Errorf(api.CodeUsage, "clusteradm backup restore --help",
+			"a restore in place needs the name of a volume, and cannot change the tenant of an existing volume")
+	}
+	// The suffix keeps the request ID of an ordinary restore from matching.
+	j, e, err := b.jobOn(ctx, req.Name, req.ID, api.TaskBackupRestore, q.BackupOptions, q.Volume+" in place")
+	if err != nil {
+		return api.BackupJob{}, err
+	}
+	j.Volume = q.Volume
+	if doc, repeated := b.repeatedInPlace(j); repeated {
+		return doc, nil
+	}
+	p := inPlace{job: j, entry: e, request: q}
+	if err := p.findOriginal(b.View(ctx)); err != nil {
+		return api.BackupJob{}, err
+	}
+	return b.startInPlace(ctx, who, &p)
+}
+
+// findOriginal fills in the volume to replace, or else what the backup records about it.
+func (p *inPlace) findOriginal(view status.View) (err error) {
+	s, j, recorded := view.Storage, p.job, p.entry.Volume
+	v := s.FindVolume(j.Volume)
+	if v != nil {
+		if !isBackupOf(s, recorded, v) {
+			return api.Errorf(api.CodeRefused, advice.Run("backup list %s", j.Repository),
+				"cannot replace volume %s: backup %s belongs to another volume, which was named %s", v.Name, j.Backup, recorded.Name)
+		}
+		j.Volume, p.old, p.identity, p.settings = v.Name, v.Config.UUID, v.PortableIdentity(), v.Settings()
+		p.size = max(v.Config.Size, v.Config.Want)
+		p.placeLike(view, v)
+		return nil
+	}
+	p.settings = recorded.AllSettings()
+	p.settings.Owner = cmp.Or(p.request.Tenant, p.settings.Owner)
+	if p.identity, err = recorded.PortableIdentity(); err != nil {
+		return err
+	}
+	if holder := s.VolumeByIdentity(p.identity.UUID); holder != nil {
+		return errIdentityInUse(j, holder)
+	}
+	if s.Volumes[recorded.UUID] == nil && s.Deleted[recorded.UUID] == nil {
+		p.old = recorded.UUID
+	}
+	for id, deleted := range s.Deleted {
+		if deleted.IdentityUUID() == p.identity.UUID {
+			p.old, p.identity, p.size = id, deleted.PortableIdentity(), deleted.Config.Size
+			p.settings.Owner = cmp.Or(p.settings.Owner, deleted.Owner) // a backup of release 0.3.0 has no tenant
+		}
+	}
+	return nil
+}
+
+func errIdentityInUse(j *job, holder *storage.Volume) error {
+	next := advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, holder.Name)
+	if holder.IsHidden() {
+		next = advice.Run("volume undelete %s", holder.Config.UUID)
+	}
+	return api.Errorf(api.CodeConflict, next, "cannot restore backup %s as volume %s: volume %s has the identity of its original",
+		j.Backup, j.Volume, holder.Name)
+}
+
+// isBackupOf reports whether a backup of the volume recorded may replace v. A backup of the volume that v has
+// replaced undoes that replacement.
+func isBackupOf(s *storage.State, recorded repo.Volume, v *storage.Volume) bool {
+	kept := s.Volumes[recorded.UUID]
+	return recorded.UUID == v.Config.UUID || recorded.IdentityUUID() == v.IdentityUUID() ||
+		recorded.Name == v.Name && recorded.AllSettings().Owner == v.Owner ||
+		kept != nil && kept.Replaced != nil && kept.Replaced.By == v.Config.UUID
+}
+
+// placeLike gives the new volume the nodes of v if they can take it, because the hosts have paths to them.
+func (p *inPlace) placeLike(view status.View, v *storage.Volume) {
+	q, nodes := &p.request, v.Config.Members()
+	if q.Replicas != 0 || len(q.Nodes) > 0 {
+		return
+	}
+	q.Replicas = min(len(nodes)-len(v.Replacing)+v.Short, len(view.Members.Storage()))
+	unfit := func(node string) bool {
+		return !view.CanTake(&storage.Volume{}, node) || view.Leases[node].Space < p.size
+	}
+	if len(nodes) == q.Replicas && !slices.ContainsFunc(nodes, unfit) {
+		q.Nodes = nodes
+	}
+}
+
+// repeatedInPlace returns the job of an earlier request with the same ID. The cluster forgets a finished job,
+// but its volume records the request.
+func (b *Backups) repeatedInPlace(j *job) (doc api.BackupJob, repeated bool) {
+	if doc, err := b.Job(j.ID); err == nil {
+		return doc, true
+	}
+	s := b.Storage()
+	v := s.Volumes[s.MadeBy(j.targetRequest())]
+	if v == nil || v.Identity.UUID == "" || v.Loading != nil {
+		return doc, false
+	}
+	doc = j.BackupJob
+	doc.State, doc.Result = api.TaskDone, fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name)
+	return doc, true
+}
+
+// command returns the command that ends the restore. Kept.By is not known yet.
+func (p *inPlace) command() (*storage.VolumeReplace, error) {
+	j := p.job
+	// A name with a dot may be reserved for a tenant.
+	kept := fmt.Sprintf("%.*s-replaced-%.6s", maxKeptPrefix, strings.ReplaceAll(j.Volume, ".", "-"), j.ID)
+	spare, err := volumes.UnusedIdentity(kept)
+	return &storage.VolumeReplace{Request: j.targetRequest(), Old: p.old, Identity: p.identity, Name: j.Volume,
+		Owner: p.settings.Owner, Force: p.request.Force, Kept: storage.Replacement{Name: kept, Identity: spare}}, err
+}
+
+func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlace) (api.BackupJob, error) {
+	j, original := p.job, p.entry.Volume
+	if doc, repeated := b.repeatedInPlace(j); repeated {
+		return doc, nil
+	}
+	c, err := p.command()
+	if err != nil {
+		return api.BackupJob{}, err
+	}
+	original.Size, j.Replace = max(original.Size, p.size), c
+	if err := b.checkInPlace(ctx, p, original); err != nil {
+		return api.BackupJob{}, err
+	}
+	if v := b.filledVolume(p, original.Size); v != nil {
+		j.Target, j.Filled, c.Kept.By = v.Config.UUID, true, v.Config.UUID
+		doc, err := b.enqueue(ctx, j)
+		doc.Warning = "an earlier job has already filled volume " + v.Name + " from this backup, so that volume is used"
+		return doc, err
+	}
+	settings := p.settings
+	// The volume gets the other settings together with the identity.
+	settings.Owner, settings.WWID, settings.Serial = "", "", ""
+	if b.Storage().Volumes[p.old] != nil {
+		settings.Labels = nil
+	}
+	original.Integrity, original.Encrypted = original.Integrity || settings.Integrity, original.Encrypted || settings.Encrypted
+	original.Settings = &settings
+	q := p.request.BackupRestore
+	q.Volume, q.Tenant = "restore-"+j.ID, ""
+	doc, err := b.startRestore(ctx, who, j, q, original)
+	if err == nil && original.Size > p.entry.Volume.Size {
+		doc.Warning = joinWarnings(doc.Warning, "the volume has grown since the backup, and keeps its size of "+
+			status.Bytes(original.Size)+"; the added part is zeroed")
+	}
+	return doc, err
+}
+
+// checkInPlace returns an error if the restore could not end if its volume were filled now.
+func (b *Backups) checkInPlace(ctx context.Context, p *inPlace, original repo.Volume) error {
+	j, c := p.job, p.job.Replace
+	if err := b.admitRestore(j, p.entry); err != nil {
+		return err
+	}
+	if err := cmp.Or(storage.CheckOwnedName(c.Name, c.Owner), (&storage.VolumeRename{To: c.Name}).Validate()); err != nil {
+		return api.Errorf(api.CodeUsage, "clusteradm backup restore --help", "%s", httpapi.Error(err).Message)
+	}
+	s, _ := b.state() // admitRestore has checked the error
+	for _, other := range s.unfinished() {
+		if other.Replace != nil && other.Replace.Identity.UUID == c.Identity.UUID {
+			return api.Errorf(api.CodeConflict, advice.Run("backup job show %s", other.ID),
+				"job %s is already restoring volume %s in place", other.ID, other.Volume)
+		}
+	}
+	if b.Storage().Volumes[c.Old] == nil {
+		if err := b.refuseTenantName(j, c.Owner); err != nil {
+			return err
+		}
+	}
+	return b.admin.CheckReplace(ctx, c, original.Size, original.BlockSize)
+}
+
+// filledVolume returns the volume that an earlier job has filled for the same restore, or nil.
+func (b *Backups) filledVolume(p *inPlace, size int64) (found *storage.Volume) {
+	s, _ := b.state() // admitRestore has checked the error
+	for id, v := range b.Storage().Volumes {
+		if v.AwaitsIdentity() && v.Loading.Source == loadSource(p.job) && v.Config.Size == size && !v.Loading.Damaged &&
+			(v.Encrypted || !p.request.Encrypted && !p.settings.Encrypted) &&
+			!slices.ContainsFunc(s.unfinished(), func(j *job) bool { return j.Target == id }) &&
+			(found == nil || v.Created > found.Created) {
+			found = v
+		}
+	}
+	return found
+}
+
+// refuseNodes returns an error if the floating address of a target could not reach the new volume of j.
+func (b *Backups) refuseNodes(j *job) error {
+	s := b.Storage()
+	v := s.Volumes[j.Target]
+	if v == nil {
+		return nil // the job reports that
+	}
+	for _, l := range s.LUNsOf(j.Replace.Old) {
+		// The original may have lost its nodes, and then only the other volumes of the target matter.
+		others := s.Clone()
+		delete(others.Targets[l.Target].LUNs, l.Number)
+		if err := placement.RefuseLUN(others, l.Target, &storage.Volume{Name: j.Volume, Config: v.Config}); err != nil {
+			return api.Errorf(api.CodeRefused, "choose the nodes with --node", "%s", httpapi.Error(err).Message)
+		}
+	}
+	return nil
+}
+
+// takeIdentity ends a restore in place whose volume v is filled.
+func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, error) {
+	j := r.current
+	if v.Identity.UUID == "" {
+		_, err := r.Apply(ctx, storage.LoadChange{UUID: j.Target, Step: storage.LoadFill, Now: r.Clock.Wall()})
+		if err != nil {
+			return outcome{}, corejob.Temporary(err)
+		}
+		if err := r.admin.Replace(ctx, *j.Replace); err != nil {
+			return outcome{}, r.explainRefusal(err)
+		}
+	}
+	text := fmt.Sprintf("restored backup %s as volume %s, with its WWID %s", j.Backup, j.Volume, j.Replace.Identity.WWID())
+	if old := r.Storage().Volumes[j.Replace.Old]; old != nil {
+		text += "; its previous contents and its snapshots are kept as volume " + old.Name + ", until you run " +
+			advice.Run("volume delete %s", old.Name)
+	}
+	return outcome{text: text}, corejob.Temporary(r.admin.FinishReplace(ctx, *j.Replace))
+}
+
+// explainRefusal adds the way forward to an error that has kept the filled volume from replacing its original.
+// The job must not wait for a user or a conflict to go away, because it would then revert the volume unexpectedly.
+func (r *runner) explainRefusal(err error) error {
+	j, e := &r.current, httpapi.Error(err)
+	v := r.Storage().Volumes[j.Target]
+	if v == nil || !v.AwaitsIdentity() || !corejob.IsRefusal(err) && !errors.Is(err, fsm.ErrConflict) && e.Reason != api.ReasonAttached {
+		return err
+	}
+	next := advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, j.Volume)
+	if e.Next != "" {
+		next = e.Next + "; then " + next
+	}
+	return failure(next, "%s; the restored data is kept as volume %s, which the next restore of this backup uses", e.Message, v.Name)
+}
+
+// finishRestore cleans up after a restore that ends because of cause, and returns the cause to record. A job
+// whose volume has the identity already is completed instead of stopped, because the original is gone.
+func (r *runner) finishRestore(ctx context.Context, cause error) (recorded, err error) {
+	v := r.Storage().Volumes[r.current.Target]
+	if r.current.Replace == nil || v == nil || v.Identity.UUID == "" || !errors.Is(cause, corejob.ErrStopped) {
+		return cause, r.discardTarget(ctx, &r.current)
+	}
+	r.result, err = r.runRestore(ctx)
+	if corejob.IsRefusal(err) {
+		return err, nil
+	}
+	return nil, err
+}
+
+// adviseRestores reports the faulted volumes that have a backup.
+func adviseRestores(p status.View, s *state) (out []api.Problem) {
+	newest := map[string]*series{}
+	for _, x := range s.Series {
+		if other := newest[x.Volume]; x.Base.Backup != "" && (other == nil || x.Time.After(other.Time)) {
+			newest[x.Volume] = x
+		}
+	}
+	for _, x := range s.Series {
+		v := p.Storage.Volumes[x.Volume]
+		if newest[x.Volume] != x || v == nil || v.Replaced != nil || v.IsHidden() || p.Format < storage.FormatWithReplace {
+			continue
+		}
+		if shown, err := status.Volume(p, x.Volume); err == nil && shown.Health == api.HealthFaulted {
+			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
+				Name: x.Repository + "/" + v.Name, What: "the faulted volume " + v.Name + " has a backup in " + x.Repository,
+				Cause:   "its last backup was taken at " + x.Time.UTC().Format("2006-01-02 15:04 MST"),
+				Action:  "only if its replicas are lost permanently, restore the backup; the volume keeps its WWID and its LUNs",
+				Command: advice.Run("backup restore %s %s %s --in-place", x.Repository, x.Base.Backup, v.Name)})
+		}
+	}
+	return out
+}
