@@ -369,8 +369,8 @@ bench-services: ## a service's downtime after the loss of its node, compared wit
 	BLOCKHOUSE_TIER=system bin/tools/bench-services -test.run TestBench -test.v -test.timeout 1h $(BENCHARGS)
 
 .PHONY: bench-backup
-bench-backup: ## incremental backups compared with a full backup; needs 4 GiB in $TMPDIR
-	BLOCKHOUSE_TIER=integration $(GO) test -run '^$$' -bench IncrementalBackup -benchtime 1x -timeout 1h ./test/e2e/snapshots
+bench-backup: ## incremental backups compared with a full backup, and a backup and a restore compared with restic; needs 5 GiB in $TMPDIR: make bench-backup [RUN=Restic] [BENCHARGS='-image-mib 1024 -rounds 5']
+	BLOCKHOUSE_TIER=integration $(GO) test -run '^$$' -bench '$(RUN)' -benchtime 1x -timeout 1h ./test/e2e/snapshots $(BENCHARGS)
 
 .PHONY: bench-web
 bench-web: ## the web console with 500 volumes, and its effect on failover, about 35 minutes: make bench-web [WEB_MINUTES=10] [WEB_RUNS=11]

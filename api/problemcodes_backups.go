@@ -9,6 +9,7 @@ const (
 	// ProblemBackupStalled means that a backup job keeps failing, usually because the repository is
 	// unreachable. The job continues when the cause is fixed.
 	ProblemBackupStalled ProblemCode = "backup.stalled"
-	// ProblemBackupDamaged means that a verification or a restore found a damaged backup.
+	// ProblemBackupDamaged means that a job found a damaged backup, or a damaged header of a repository
+	// that it could not repair.
 	ProblemBackupDamaged ProblemCode = "backup.damaged"
 )

@@ -80,7 +80,7 @@ type BackupState string
 const (
 	BackupComplete   BackupState = "complete"   // no damage is known
 	BackupIncomplete BackupState = "incomplete" // being written or removed, or abandoned
-	BackupDamaged    BackupState = "damaged"    // cannot be restored
+	BackupDamaged    BackupState = "damaged"    // has a damaged object, or depends on a backup that has one
 )
 
 // Backup is a backup of a volume. If its manifest is missing or unreadable, only ID, Repository, State
@@ -147,6 +147,9 @@ type BackupRestore struct {
 	// Tenant gets the volume, and requires the admin role. The default is the original's tenant, if Volume is
 	// one of its names.
 	Tenant string `json:"tenant,omitempty" audit:"show"`
+	// SkipDamaged continues past damaged and missing objects. If data is lost, the job lists the ranges, and
+	// hosts cannot use the volume until it is accepted.
+	SkipDamaged bool `json:"skip_damaged,omitempty"`
 	BackupOptions
 }
 
@@ -181,6 +184,8 @@ type BackupJob struct {
 	Next string `json:"next,omitempty"`
 	// Result describes what a successful job has done.
 	Result string `json:"result,omitempty"`
+	// Loss describes the data that a restore with SkipDamaged could not read.
+	Loss *BackupLoss `json:"loss,omitempty"`
 	// Done and Size are the progress in bytes, and Rate is the speed in bytes per second.
 	Done int64 `json:"done,omitempty"`
 	Size int64 `json:"size,omitempty"`

@@ -133,8 +133,9 @@ func (a *app) backupRestoreCmd() *cobra.Command {
 	var inPlace bool
 	c := a.backupJobVerb("restore REPOSITORY BACKUP VOLUME", "Restore a backup into a new volume, or in place",
 		`Create VOLUME and fill it from a backup. An existing volume is never overwritten.
-Hosts cannot use the new volume until it is complete. If the backup is damaged,
-the command names the damage and the new volume is deleted.
+Hosts cannot use the new volume until it is complete. If the restore needs a
+damaged object, the command names it and the new volume is deleted, unless you
+pass --skip-damaged.
 
 With --in-place, the complete new volume takes the name, the WWID, the tenant, the
 LUNs, the services and the schedules of VOLUME. The previous volume is kept under
@@ -158,6 +159,7 @@ VOLUME no longer exists, the new volume gets the identity that it had.`,
 	c.Flags().IntVar(&q.Replicas, "replicas", 0, "number of replicas (default: as the original volume)")
 	c.Flags().StringSliceVar(&q.Nodes, "node", nil, "place a replica on this node; can be repeated")
 	c.Flags().BoolVar(&q.Encrypted, "encrypt", false, "encrypt the new volume even if the original volume was not encrypted")
+	c.Flags().BoolVar(&q.SkipDamaged, "skip-damaged", false, "continue past damaged and missing objects, and list the lost ranges")
 	c.Flags().StringVar(&q.Tenant, "tenant", "", "give the new volume to this tenant; VOLUME must be named TENANT.NAME")
 	c.Flags().BoolVar(&inPlace, "in-place", false, "give the restored volume the identity of VOLUME, and keep the previous volume")
 	c.Flags().BoolVar(&q.Force, "force", false, "with --in-place, replace VOLUME even if it is in use; its hosts must discard their caches")

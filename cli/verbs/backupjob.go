@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -37,6 +38,7 @@ func backupJobView() view[api.BackupJob] {
 			{head: "BEGAN", wide: true, cell: func(j api.BackupJob) string { return when(j.Began) }},
 			{head: "ENDED", wide: true, cell: func(j api.BackupJob) string { return when(j.Ended) }},
 			{head: "DETAIL", cell: func(j api.BackupJob) string { return cmp.Or(j.Why, j.Result, "-") }},
+			{head: "LOST", wide: true, cell: func(j api.BackupJob) string { return dash(strings.Join(lostRanges(j.Loss), ", ")) }},
 			{head: "NEXT", wide: true, cell: func(j api.BackupJob) string { return dash(j.Next) }},
 		},
 	}
@@ -118,7 +120,20 @@ func (a *app) followBackupJob(ctx context.Context, id string) error {
 		return printOne(a, j, backupJobView())
 	}
 	fmt.Fprintln(a.Out, clean(j.Result))
+	for _, text := range lostRanges(j.Loss) {
+		fmt.Fprintln(a.Out, "lost: bytes", text)
+	}
 	return nil
+}
+
+// lostRanges returns the first and the last byte of each range. The argument may be nil.
+func lostRanges(loss *api.BackupLoss) (out []string) {
+	if loss != nil {
+		for _, r := range loss.Ranges {
+			out = append(out, fmt.Sprintf("%d to %d", r.Offset, r.Offset+r.Length-1))
+		}
+	}
+	return out
 }
 
 // awaitBackupJob polls a job until it has ended. It tolerates errors for as long as --timeout, because

@@ -224,6 +224,8 @@ export interface BackupJob {
   next?: string;
   /** Result describes what a successful job has done. */
   result?: string;
+  /** Loss describes the data that a restore with SkipDamaged could not read. */
+  loss?: BackupLoss;
   /** Done and Size are the progress in bytes, and Rate is the speed in bytes per second. */
   done?: number;
   size?: number;
@@ -234,6 +236,18 @@ export interface BackupJob {
   ended?: string;
   /** only in the response to a change */
   warning?: string;
+}
+
+/** BackupLoss describes the data that a restore with SkipDamaged could not read. */
+export interface BackupLoss {
+  /** Bytes is the amount of the volume whose content at the time of the backup is unknown. */
+  bytes: number;
+  /**
+   * Ranges includes all those bytes, in ascending order. A lost byte has its value from an earlier backup
+   * of the volume, or is zero. Beyond MaxLostRanges, the closest ranges are merged, and then also include
+   * intact data.
+   */
+  ranges: LostRange[] | null;
 }
 
 /** BackupRemove deletes a backup from its repository. */
@@ -257,6 +271,11 @@ export interface BackupRestore {
    * one of its names.
    */
   tenant?: string;
+  /**
+   * SkipDamaged continues past damaged and missing objects. If data is lost, the job lists the ranges, and
+   * hosts cannot use the volume until it is accepted.
+   */
+  skip_damaged?: boolean;
   /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
   rate?: number;
   /** RequestID makes the request idempotent. */
@@ -282,6 +301,11 @@ export interface BackupRestoreInPlace {
    * one of its names.
    */
   tenant?: string;
+  /**
+   * SkipDamaged continues past damaged and missing objects. If data is lost, the job lists the ranges, and
+   * hosts cannot use the volume until it is accepted.
+   */
+  skip_damaged?: boolean;
   /** Rate limits the traffic with the repository, in bytes per second. 0 means no limit. */
   rate?: number;
   /** RequestID makes the request idempotent. */
@@ -1795,6 +1819,12 @@ export interface LockspaceMember {
   /** DLM nodeid */
   id: number;
   state: string;
+}
+
+/** LostRange is a range of a volume, in bytes. */
+export interface LostRange {
+  offset: number;
+  length: number;
 }
 
 /** LostVolume is a volume whose files exist on nodes but which is missing from the cluster state. */

@@ -165,6 +165,10 @@ func (v *Volume) checkLoaded(op string) error {
 	if v.Loading == nil {
 		return nil
 	}
+	if v.Loading.Damaged {
+		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the restore of the volume has lost data",
+			Next: "to use the volume as it is, run " + advice.Run("volume accept %s", v.Name)}
+	}
 	return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
 		Why: "the " + string(v.Loading.Kind) + " of the volume has not finished", Next: "run clusteradm task list"}
 }

@@ -226,7 +226,7 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 // checkInPlace returns an error if the restore could not end if its volume were filled now.
 func (b *Backups) checkInPlace(ctx context.Context, p *inPlace, original repo.Volume) error {
 	j, c := p.job, p.job.Replace
-	if err := b.admitRestore(j, p.entry); err != nil {
+	if err := b.admitRestore(j, p.entry, p.request.SkipDamaged); err != nil {
 		return err
 	}
 	if err := cmp.Or(storage.CheckOwnedName(c.Name, c.Owner), (&storage.VolumeRename{To: c.Name}).Validate()); err != nil {
@@ -283,9 +283,8 @@ func (b *Backups) refuseNodes(j *job) error {
 func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, error) {
 	j := r.current
 	if v.Identity.UUID == "" {
-		_, err := r.Apply(ctx, storage.LoadChange{UUID: j.Target, Step: storage.LoadFill, Now: r.Clock.Wall()})
-		if err != nil {
-			return outcome{}, corejob.Temporary(err)
+		if err := r.endWrites(ctx); err != nil {
+			return outcome{}, err
 		}
 		if err := r.admin.Replace(ctx, *j.Replace); err != nil {
 			return outcome{}, r.explainRefusal(err)
@@ -296,7 +295,7 @@ func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, 
 		text += "; its previous contents and its snapshots are kept as volume " + old.Name + ", until you run " +
 			advice.Run("volume delete %s", old.Name)
 	}
-	return outcome{text: text}, corejob.Temporary(r.admin.FinishReplace(ctx, *j.Replace))
+	return outcome{text: text + j.lossNote(j.Volume)}, corejob.Temporary(r.admin.FinishReplace(ctx, *j.Replace))
 }
 
 // explainRefusal adds the way forward to an error that has kept the filled volume from replacing its original.
@@ -310,6 +309,9 @@ func (r *runner) explainRefusal(err error) error {
 	next := advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, j.Volume)
 	if e.Next != "" {
 		next = e.Next + "; then " + next
+	}
+	if j.Loss != nil {
+		return failure(next+" --skip-damaged", "%s; the restored data is kept as volume %s", e.Message, v.Name)
 	}
 	return failure(next, "%s; the restored data is kept as volume %s, which the next restore of this backup uses", e.Message, v.Name)
 }

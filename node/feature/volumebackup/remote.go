@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -91,7 +92,7 @@ func (b *Backups) followStep(ctx context.Context, node string, q stepPoll, obser
 		if err != nil {
 			return stepStatus{}, err
 		}
-		if latest.Progress != last {
+		if !reflect.DeepEqual(latest.Progress, last) {
 			last, deadline = latest.Progress, b.Clock.Now().Add(hangTime)
 			if observe != nil {
 				observe(last)

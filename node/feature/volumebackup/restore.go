@@ -26,7 +26,7 @@ func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBack
 	if err != nil {
 		return api.BackupJob{}, err
 	}
-	if err := b.admitRestore(j, e); err != nil {
+	if err := b.admitRestore(j, e, q.SkipDamaged); err != nil {
 		return api.BackupJob{}, err
 	}
 	if doc, err := b.Job(j.ID); err == nil {
@@ -60,9 +60,9 @@ func (b *Backups) refuseTenantName(j *job, owners ...string) error {
 }
 
 // admitRestore returns an error if the job j cannot restore the backup e.
-func (b *Backups) admitRestore(j *job, e *repo.Entry) error {
-	if e.Damage != nil {
-		return damaged(j.Repository, e.Damage)
+func (b *Backups) admitRestore(j *job, e *repo.Entry, skipDamaged bool) error {
+	if err := b.admitDamage(j, e, skipDamaged); err != nil {
+		return err
 	}
 	s, err := b.state()
 	return cmp.Or(err, s.admit(j))
@@ -194,7 +194,7 @@ func (r *runner) runRestore(ctx context.Context) (outcome, error) {
 	case v.CheckFilling() != nil:
 		return outcome{}, failure("repeat the restore", "volume %s was accepted before the restore had filled it", v.Name)
 	default:
-		if _, err := r.step(ctx, step{Kind: stepRestore, Backup: j.Backup, Volume: j.Target}, v.Config.Primary); err != nil {
+		if err := r.fillTarget(ctx, v.Config.Primary); err != nil {
 			return outcome{}, err
 		}
 		if err := r.commit(ctx, func(_ *state, j *job) { j.Filled = true }); err != nil {
@@ -205,6 +205,10 @@ func (r *runner) runRestore(ctx context.Context) (outcome, error) {
 	defer cancel()
 	if j.Replace != nil {
 		return r.takeIdentity(ctx, v)
+	}
+	if r.current.Loss != nil {
+		return outcome{text: fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name) + r.current.lossNote(v.Name)},
+			r.endWrites(ctx)
 	}
 	// After an error, the next attempt finds out whether the filled volume is lost.
 	return outcome{text: fmt.Sprintf("restored backup %s as volume %s", j.Backup, v.Name)},

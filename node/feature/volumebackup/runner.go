@@ -33,11 +33,12 @@ type runner struct {
 	id  string
 	run *corejob.Run
 
-	current    job      // as it was last committed
-	checkpoint int64    // may be ahead of current.Checkpoint
-	refusals   int      // counts the steps that the repository has refused since the last progress
-	refusedAt  env.Boot // is the time of the first of those refusals
-	result     outcome  // of the last attempt
+	current    job             // as it was last committed
+	checkpoint int64           // may be ahead of current.Checkpoint
+	loss       *api.BackupLoss // belongs to checkpoint
+	refusals   int             // counts the steps that the repository has refused since the last progress
+	refusedAt  env.Boot        // is the time of the first of those refusals
+	result     outcome         // of the last attempt
 }
 
 func fillProgress(doc *api.BackupJob, p corejob.Progress) {
@@ -66,7 +67,7 @@ func (b *Backups) tick(termCtx context.Context) {
 // Load implements corejob.Work.
 func (r *runner) Load(ctx context.Context) (stopping bool, err error) {
 	err = r.commit(ctx, func(*state, *job) {})
-	r.checkpoint = r.current.Checkpoint
+	r.checkpoint, r.loss = r.current.Checkpoint, r.current.Loss
 	return r.current.Stopping, err
 }
 
@@ -125,6 +126,7 @@ func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepSta
 	r.run.Report(func(p *corejob.Progress) { p.Node = node })
 	s.Rate, s.Checkpoint, s.markers = r.current.Limit, r.checkpoint, r.markersFor(s.Kind)
 	result, err := r.runStep(ctx, node, r.id, where, s, r.observer(ctx))
+	r.recordHeader(ctx, result.Header)
 	if result.Refused && r.noteRefusal(len(nodes)) {
 		return result, failure("make sure that "+where.Location+" has free space and permits this access, "+
 			"then repeat the command", "%v", err)
@@ -158,11 +160,13 @@ func (r *runner) observer(ctx context.Context) func(repo.Progress) {
 			shown.Done, shown.Size, shown.Resumed = p.Done, p.Size, p.Resumed
 			shown.Rate = int64(float64(p.Done-p.Resumed) / max(now.Sub(began).Seconds(), 0.001))
 		})
-		r.checkpoint = max(r.checkpoint, p.Checkpoint)
+		if p.Checkpoint > r.checkpoint {
+			r.checkpoint, r.loss = p.Checkpoint, p.Loss
+		}
 		if now >= nextCommit {
 			nextCommit = now.Add(checkpointInterval)
 			// Without this checkpoint, the next leader only repeats more work.
-			_ = r.commit(ctx, func(_ *state, j *job) { j.Checkpoint = r.checkpoint })
+			_ = r.commit(ctx, func(_ *state, j *job) { j.Checkpoint, j.Loss = r.checkpoint, r.loss })
 		}
 	}
 }

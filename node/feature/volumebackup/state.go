@@ -36,6 +36,8 @@ type state struct {
 	Jobs    []*job        `json:"jobs,omitempty"` // in the order of their requests
 	Series  []*series     `json:"series,omitempty"`
 	Damaged []knownDamage `json:"damaged,omitempty"`
+	// DamagedHeaders describes the headers that could not be repaired, by the name of the repository.
+	DamagedHeaders map[string]string `json:"damaged_headers,omitempty"`
 }
 
 // job is a job in the cluster state. Its progress is stored only when it ends.
@@ -60,6 +62,8 @@ type job struct {
 	Filled bool   `json:"filled,omitempty"`
 	// Replace is the command that ends a restore in place, or nil. Since storage.FormatWithReplace.
 	Replace *storage.VolumeReplace `json:"replace,omitempty"`
+	// Pass is set for a restore that continues past damage.
+	Pass salvagePass `json:"pass,omitempty"`
 
 	// Scope selects the backups to remove, and Remove lists them once the removal has begun.
 	Scope  removalScope `json:"scope,omitempty"`
@@ -168,6 +172,7 @@ func (s *state) forget(repository string) error {
 	}
 	s.Series = slices.DeleteFunc(s.Series, func(x *series) bool { return x.Repository == repository })
 	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool { return d.Repository == repository })
+	delete(s.DamagedHeaders, repository)
 	return nil
 }
 

@@ -71,11 +71,9 @@ func (b *Backups) problems(p status.View) (out []api.Problem) {
 		}
 	}
 	for _, d := range s.Damaged {
-		add(api.ProblemBackupDamaged, d.Repository+"/"+d.Backup,
-			fmt.Sprintf("backup %s in %s and the backups that depend on it cannot be restored", d.Backup, d.Repository),
-			d.Object+": "+d.Problem, "replace the object from a copy and verify the backup, or take a new backup and remove these",
-			advice.Run("backup remove %s %s --dependents", d.Repository, d.Backup))
+		out = append(out, damageProblem(d))
 	}
+	out = append(out, s.headerProblems()...)
 	for _, j := range s.unfinished() {
 		a, _ := b.jobs.Status(j.ID)
 		if a.Failure != nil && a.Waiting == "" && b.Clock.Wall().Sub(a.FailingSince) > stalledAfter {

@@ -56,6 +56,8 @@ type step struct {
 	MaxChain int           `json:"max_chain,omitempty"`
 
 	markers
+	// Salvage lets a restore continue past damage. It needs cluster format 4.
+	Salvage *repo.Salvage `json:"salvage,omitempty"`
 
 	SaveData saveData `json:"save_data,omitzero"`
 }
@@ -73,6 +75,10 @@ type stepStatus struct {
 	Damage  *repo.Damage `json:"damage,omitempty"`
 	// InUse is set if a removal has left backups that a job is reading.
 	InUse *repo.InUse `json:"in_use,omitempty"`
+	// Noticed is damage that a restore has skipped or has not needed.
+	Noticed *repo.Damage `json:"noticed,omitempty"`
+	// Header is set if the step has checked the repository's header.
+	Header *repo.HeaderCheck `json:"header,omitempty"`
 
 	Access  repo.Access  `json:"access,omitzero"`
 	Created bool         `json:"created,omitempty"`
@@ -148,7 +154,7 @@ func (x *execution) run(ctx context.Context) error {
 		return err
 	}
 	r, err := repo.Open(ctx, store, x.Access)
-	if err != nil {
+	if x.checkHeader(ctx, r, err); err != nil {
 		return err
 	}
 	if err = x.use(ctx, r.Transfer(x.Rate, x.report)); err != nil {
@@ -170,8 +176,10 @@ func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 		x.result.Catalog, err = t.Lookup(ctx, x.Backup)
 	case stepWrite:
 		x.result.Written, err = x.write(ctx, t)
-	case stepVerify, stepRestore:
-		err = x.marked(ctx, t, x.read)
+	case stepVerify:
+		err = x.marked(ctx, t, x.verify)
+	case stepRestore:
+		err = x.marked(ctx, t, x.restore)
 	case stepRemove:
 		if x.Backup != "" {
 			err = t.CheckComplete(ctx, x.Backup)
@@ -195,26 +203,4 @@ func (x *execution) write(ctx context.Context, t *repo.Transfer) (repo.Written, 
 		Changed: func(ctx context.Context, off, n int64) ([]block.Extent, error) {
 			return source.Changed(ctx, x.Base.Snapshot, off, n)
 		}})
-}
-
-func (x *execution) read(ctx context.Context, t *repo.Transfer) error {
-	chain, err := t.Chain(ctx, x.Backup)
-	if err != nil {
-		return err
-	}
-	if x.Kind == stepVerify {
-		if x.Alone {
-			chain = chain[len(chain)-1:]
-		}
-		for _, m := range chain {
-			x.result.Chain = append(x.result.Chain, m.ID)
-		}
-		return t.Verify(ctx, chain, x.Checkpoint)
-	}
-	dst, err := x.worker.Load(ctx, x.Volume)
-	if err != nil {
-		return fmt.Errorf("open the new volume: %w", err)
-	}
-	defer dst.Close()
-	return t.Restore(ctx, chain, dst, x.Checkpoint)
 }

@@ -157,6 +157,8 @@ func LoadObstacle(l *storage.Loading, now time.Time) string {
 		return "a forced promotion, a forced quorum or a recovery of the cluster state interrupted the " + string(l.Kind)
 	case l.State == storage.LoadFilling && now.Sub(l.Active) > loadAbandonedAfter:
 		return fmt.Sprintf("the %s has written nothing since %s", l.Kind, l.Active.Format("2006-01-02 15:04 MST"))
+	case l.State == storage.LoadFilled && l.Damaged:
+		return "the restore skipped damaged objects, so some ranges may hold older data or zeroes"
 	case l.State == storage.LoadFilled && now.Sub(l.Active) > loadAbandonedAfter:
 		return "it was filled from " + l.Source + ", but its restore in place has not finished"
 	}
@@ -176,6 +178,9 @@ func loadProblems(p status.View) (out []api.Problem) {
 			Action:  "delete the volume, and repeat the " + string(v.Loading.Kind),
 			Command: advice.Run("volume delete %s", v.Name)}
 		switch {
+		case v.Loading.State == storage.LoadFilled && v.Loading.Damaged:
+			problem.Action = "accept the volume and check its data, or run " + problem.Command
+			problem.Command = advice.Run("volume accept %s", v.Name)
 		case v.AwaitsIdentity():
 			problem.Action = "repeat the restore with --in-place, which uses this volume; or run " +
 				advice.Run("volume accept %s", v.Name) + " to use it as a separate volume; or delete it"

@@ -158,7 +158,8 @@ func (s *backupSite) damageChain(server backupServer, chain []api.Backup) {
 	s.refused("backup verify r "+last, name)
 	s.refused("backup restore r "+last+" broken --replicas 1", name)
 	s.refused("backup remove r "+victim+" --yes", "--dependents")
-	_, err = s.at.Type(ctx, s.awaitProblem(api.ProblemBackupDamaged, "r/"+victim, true).Command)
+	_, removal, _ := strings.Cut(s.awaitProblem(api.ProblemBackupDamaged, "r/"+victim, true).Action, "only then run ")
+	_, err = s.at.Type(ctx, removal)
 	s.must(err)
 	s.awaitProblem(api.ProblemBackupDamaged, "r/"+victim, false)
 	if left := s.backups(); !slices.Equal(left, chain[:3]) {

@@ -200,18 +200,27 @@ export function restoreBackup(b: Backup): Action {
       { ...nameField(`${b.volume ?? "data"}-restored`), label: "Name of the new volume" },
       sameReplicasField,
       { ...encryptField, help: "The backup of an encrypted volume always becomes an encrypted volume." },
+      {
+        name: "skip_damaged",
+        label: "Continue past damaged and missing objects",
+        kind: "checkbox",
+        advanced: true,
+        help: "Lost ranges hold older data or zeroes. If there are any, you must accept the volume before hosts can use it.",
+      },
       optionalRate,
     ],
     steps: (v) => ({
       args: args("backup restore", [b.repository, b.id, v.name], {
         replicas: v.replicas,
         encrypt: !!v.encrypt,
+        "skip-damaged": !!v.skip_damaged,
         rate: v.rate,
       }),
       request: post<api.BackupRestore>(route`/v1/backup-repositories/${b.repository}/backups/${b.id}/restore`, {
         volume: v.name,
         replicas: Number(v.replicas),
         encrypted: !!v.encrypt,
+        skip_damaged: !!v.skip_damaged,
         rate: parseSize(v.rate),
         request_id: "",
       }),

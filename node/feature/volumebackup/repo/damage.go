@@ -14,7 +14,7 @@ var (
 
 // Damage is the error for an object that is missing, truncated or changed.
 type Damage struct {
-	Backup  string `json:"backup"` // the backup that cannot be restored, and neither can its dependents
+	Backup  string `json:"backup"` // the damaged backup, which its dependents may need too
 	Object  string `json:"object"`
 	Problem string `json:"problem"`
 }

@@ -83,6 +83,11 @@ func (r *restored) WriteAt(_ context.Context, p []byte, off int64, _ block.Flags
 	return nil
 }
 
+type discard struct{}
+
+func (discard) WriteAt(context.Context, []byte, int64, block.Flags) error { return nil }
+func (discard) Flush(context.Context) error                               { return nil }
+
 func (r *restored) Flush(context.Context) error {
 	for _, rec := range r.cached {
 		copy(r.durable[rec.start:], rec.data)
@@ -139,6 +144,7 @@ func newFixture(t testing.TB, size int, passphrase string) *fixture {
 	r, err := Open(t.Context(), store, access)
 	must(t, err)
 	f.Transfer = r.Transfer(0, func(Progress) {})
+	f.rereadAfter = 0
 	return f
 }
 

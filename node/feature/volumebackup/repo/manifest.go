@@ -36,6 +36,9 @@ type Manifest struct {
 	Schedule string    `json:"schedule,omitempty"`
 	Volume   Volume    `json:"volume"`
 	Stored   int64     `json:"stored"` // bytes of all parts
+
+	// damage is set if the manifest is unreadable, and this value replaces it (RestorableChain).
+	damage *Damage
 	// Group is nil if the snapshot covered only this volume, and in a backup of release 0.3.0.
 	Group *Group `json:"group,omitempty"`
 }

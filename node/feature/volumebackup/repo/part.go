@@ -38,6 +38,12 @@ type span struct{ start, end int64 }
 
 func (s span) len() int64 { return s.end - s.start }
 
+// intersect returns the common part of two spans. Its length is not positive if there is none.
+func (s span) intersect(o span) span { return span{max(s.start, o.start), min(s.end, o.end)} }
+
+// compare orders spans by their start.
+func (s span) compare(o span) int { return cmp.Compare(s.start, o.start) }
+
 // part identifies the object that holds everything that a backup has within a span.
 type part struct {
 	span
@@ -165,6 +171,14 @@ type inventory struct {
 	gaps   []span  // the spans that no part covers
 	stored int64   // bytes of parts
 	damage *Damage // describes the first gap
+	// wrongSize describes the parts that do not have the size in their name, by their start.
+	wrongSize map[int64]*Damage
+}
+
+// damageOf describes a gap.
+func (inv *inventory) damageOf(m *Manifest, gap span) *Damage {
+	return cmp.Or(inv.wrongSize[gap.start], &Damage{Backup: m.ID, Object: m.partLabel(gap) + "-*",
+		Problem: fmt.Sprintf("the data for bytes %d to %d of the volume is missing", gap.start, gap.end-1)})
 }
 
 func (r *Repository) inventory(ctx context.Context, m *Manifest) (inv inventory, err error) {
@@ -184,10 +198,8 @@ func (r *Repository) inventory(ctx context.Context, m *Manifest) (inv inventory,
 	if covered < m.Volume.Size {
 		inv.gaps = append(inv.gaps, span{covered, m.Volume.Size})
 	}
-	if len(inv.gaps) > 0 {
-		gap := inv.gaps[0]
-		inv.damage = cmp.Or(wrongSize[gap.start], &Damage{Backup: m.ID, Object: m.partLabel(gap) + "-*",
-			Problem: fmt.Sprintf("the data for bytes %d to %d of the volume is missing", gap.start, gap.end-1)})
+	if inv.wrongSize = wrongSize; len(inv.gaps) > 0 {
+		inv.damage = inv.damageOf(m, inv.gaps[0])
 	}
 	return inv, nil
 }

@@ -3,7 +3,7 @@ package repo
 import (
 	"context"
 	"fmt"
-	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,8 +12,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// window is the range of the volume that a restore assembles at a time.
-const window = 1 << 20
+const (
+	// maxWrite limits one write to the destination. Each write is durable, so large writes are faster.
+	maxWrite = partData
+	// minHole is the smallest run of zeroes at which a restore splits a write.
+	minHole = 64 << 10
+	// checkpointUnit aligns the checkpoints of a restore, because release 0.3.0 writes wrong data if it
+	// continues at another offset.
+	checkpointUnit = 1 << 20
+)
 
 // Destination is the new volume that a restore fills.
 type Destination interface {
@@ -21,188 +28,230 @@ type Destination interface {
 	Flush(ctx context.Context) error
 }
 
-type discard struct{}
+// restorer fills a volume segment by segment. Within a segment, each backup of the chain has one piece.
+type restorer struct {
+	*Transfer
+	layers []*layer // newest first
+	dst    Destination
+	writes chan struct{} // holds a token for each running write
+	lost   loss
+}
 
-func (discard) WriteAt(context.Context, []byte, int64, block.Flags) error { return nil }
-func (discard) Flush(context.Context) error                               { return nil }
-
-// Verify is like Restore, but discards the data. It accepts any section of a chain.
-func (t *Transfer) Verify(ctx context.Context, chain []Manifest, checkpoint int64) error {
-	return t.Restore(ctx, chain, discard{}, checkpoint)
+// segment is a range of the volume that is being restored.
+type segment struct {
+	span
+	pieces []*piece // newest first
+	fresh  int      // the number of pieces that no earlier segment has
+	done   chan struct{}
+	lost   []span
 }
 
 // Restore writes the last backup of a chain to dst, which must read as zeroes where no earlier attempt
-// has written. It starts at a Progress.Checkpoint, or at 0.
+// has written. It starts at a Progress.Checkpoint, or at 0. It reads a part only if the newer backups
+// do not replace that part's whole range.
 //
-// It returns a *Damage for a missing or truncated part before it writes anything, and for a changed
-// part before it writes any of that part's data. It writes only final data, never that of an older
-// backup, so a delayed write of an earlier attempt is harmless.
+// If it needs a damaged part, it returns a *Damage, unless t.Salvage is set. It writes only final data,
+// never that of an older backup, so a delayed write of an earlier attempt is harmless.
 func (t *Transfer) Restore(ctx context.Context, chain []Manifest, dst Destination, checkpoint int64) error {
-	var fetches sync.WaitGroup
-	defer fetches.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	layers, err := t.openLayers(ctx, chain, checkpoint, &fetches)
+	layers, err := t.openLayers(ctx, chain, checkpoint)
 	if err != nil {
 		return err
 	}
+	if d := layers[0].damage; d != nil && t.Salvage == nil { // the newest backup needs each of its parts
+		return d
+	}
+	r := &restorer{Transfer: t, layers: layers, dst: dst, writes: make(chan struct{}, parallel), lost: t.Salvage.loss()}
+	t.update(func(p *Progress) { p.Loss = r.lost.document() })
 	for rest := (span{checkpoint, chain[len(chain)-1].Volume.Size}); rest.len() > 0; {
-		if rest.start, err = t.restoreSome(ctx, layers, dst, rest); err != nil {
+		if rest.start, err = r.restoreSome(ctx, rest); err != nil {
 			return err
 		}
 		if err := dst.Flush(ctx); err != nil {
 			return fmt.Errorf("flush the volume: %w", err)
 		}
-		t.update(func(p *Progress) { p.Checkpoint = rest.start })
-	}
-	return nil
-}
-
-// restoreSome restores the start of rest until a checkpoint is due, and returns how far it got.
-func (t *Transfer) restoreSome(ctx context.Context, layers []*layer, dst Destination, rest span) (int64, error) {
-	writes, writeCtx := errgroup.WithContext(ctx)
-	writes.SetLimit(parallel + 1)
-	writes.Go(func() error {
-		for due := time.Now().Add(t.checkpointEvery); rest.len() > 0; {
-			next, err := assemble(ctx, layers, rest)
-			if err != nil {
-				return err
-			}
-			writes.Go(func() error { return writeData(writeCtx, dst, next) })
-			rest.start = next.end
-			if writeCtx.Err() != nil || !time.Now().Before(due) {
-				break
-			}
-		}
-		return writeCtx.Err()
-	})
-	err := writes.Wait()
-	return rest.start, err
-}
-
-// assemble returns the content of the first window in rest for which any layer has a record. If there
-// is none, it returns rest without data.
-func assemble(ctx context.Context, layers []*layer, rest span) (record, error) {
-	first := rest.end
-	for _, l := range layers {
-		next, err := l.seek(ctx, rest.start)
-		if err != nil {
-			return record{}, err
-		}
-		first = min(first, next)
-	}
-	if first == rest.end {
-		return record{span: rest}, nil
-	}
-	first -= first % window
-	out := record{span: span{first, min(first+window, rest.end)}}
-	out.data = make([]byte, out.len())
-	for _, l := range layers {
-		if err := l.overlay(ctx, out); err != nil {
-			return record{}, err
-		}
-	}
-	return out, nil
-}
-
-// writeData leaves out long runs of zeroes, so that the volume stays thin.
-func writeData(ctx context.Context, dst Destination, content record) error {
-	for rec := range splitZeroes(content.data, content.start, len(zeroes)) {
-		if rec.data == nil {
-			continue
-		}
-		if err := dst.WriteAt(ctx, rec.data, rec.start, 0); err != nil {
-			return fmt.Errorf("write the volume at offset %d: %w", rec.start, err)
-		}
-	}
-	return nil
-}
-
-// layer reads the records of one backup of a chain in ascending order.
-type layer struct {
-	transfer *Transfer
-	manifest *Manifest
-	fetches  *sync.WaitGroup
-	ahead    int // the number of parts to request at a time
-
-	parts   []part                     // not requested yet
-	pending []func() ([]record, error) // each waits for a requested part
-	records []record                   // the rest of the current part
-}
-
-func (t *Transfer) openLayers(ctx context.Context, chain []Manifest, from int64, fetches *sync.WaitGroup) ([]*layer, error) {
-	var layers []*layer
-	progress := Progress{Checkpoint: from}
-	for i := range chain {
-		inv, err := t.inventory(ctx, &chain[i])
-		if err != nil {
-			return nil, err
-		}
-		if inv.damage != nil {
-			return nil, inv.damage
-		}
-		l := &layer{transfer: t, manifest: &chain[i], fetches: fetches, parts: inv.parts}
-		for ; len(l.parts) > 0 && l.parts[0].end <= from; l.parts = l.parts[1:] {
-			progress.Done += l.parts[0].size
-		}
-		progress.Size += inv.stored
-		layers = append(layers, l)
-	}
-	for _, l := range layers { // the layers share the read-ahead by their size, which bounds the memory
-		l.ahead = 1 + int(parallel*min(max(l.manifest.Stored, 0), progress.Size)/max(progress.Size, 1))
-	}
-	progress.Resumed = progress.Done
-	t.update(func(p *Progress) { *p = progress })
-	return layers, nil
-}
-
-// seek drops the records before off, and returns the first offset from there on that has a record. It
-// returns math.MaxInt64 if there is none.
-func (l *layer) seek(ctx context.Context, off int64) (next int64, err error) {
-	for {
-		for ; len(l.records) > 0; l.records = l.records[1:] {
-			if l.records[0].end > off {
-				return max(l.records[0].start, off), nil
-			}
-		}
-		if l.request(ctx); len(l.pending) == 0 {
-			return math.MaxInt64, nil
-		}
-		if l.records, err = l.pending[0](); err != nil {
-			return 0, err
-		}
-		l.pending[0], l.pending = nil, l.pending[1:]
-	}
-}
-
-// request starts to read the next parts.
-func (l *layer) request(ctx context.Context) {
-	for ; len(l.parts) > 0 && len(l.pending) < l.ahead; l.parts = l.parts[1:] {
-		p := l.parts[0]
-		fetch := sync.OnceValues(func() ([]record, error) { return l.transfer.readPart(ctx, l.manifest, p) })
-		l.pending = append(l.pending, fetch)
-		l.fetches.Go(func() {
-			if _, err := fetch(); err == nil { // seek reports the error
-				l.transfer.advance(p.size)
+		t.update(func(p *Progress) {
+			if p.Checkpoint, p.Loss = rest.start, r.lost.document(); t.Salvage == nil && rest.len() > 0 {
+				p.Checkpoint -= p.Checkpoint % checkpointUnit
 			}
 		})
 	}
+	return nil
 }
 
-// overlay applies the layer's records to the data of dst.
-func (l *layer) overlay(ctx context.Context, dst record) error {
-	for off := dst.start; ; {
-		start, err := l.seek(ctx, off)
-		if err != nil || start >= dst.end {
-			return err
-		}
-		rec := l.records[0]
-		off = min(rec.end, dst.end)
-		to := dst.data[start-dst.start : off-dst.start]
-		if rec.data == nil {
-			clear(to)
-		} else {
-			copy(to, rec.data[start-rec.start:])
+// restoreSome restores the start of rest until a checkpoint is due, and returns how far it got. Besides
+// the parts of the oldest running segment, it holds at most parallel parts in memory.
+func (r *restorer) restoreSome(ctx context.Context, rest span) (int64, error) {
+	group, groupCtx := errgroup.WithContext(ctx)
+	var running []*segment
+	ahead := 0 // the fresh pieces of running[1:]
+	retire := func() {
+		<-running[0].done
+		r.retire(running[0])
+		if running[0], running = nil, running[1:]; len(running) > 0 {
+			ahead -= running[0].fresh
 		}
 	}
+	for due := time.Now().Add(r.checkpointEvery); rest.len() > 0 && groupCtx.Err() == nil; {
+		s := r.nextSegment(rest)
+		for len(running) > 0 && ahead+s.fresh > parallel {
+			retire()
+		}
+		if running = append(running, s); len(running) > 1 {
+			ahead += s.fresh
+		}
+		group.Go(func() error {
+			defer close(s.done)
+			return r.restoreSegment(groupCtx, s)
+		})
+		if rest.start = s.end; !time.Now().Before(due) {
+			break
+		}
+	}
+	if err := group.Wait(); err != nil {
+		return 0, err
+	}
+	for len(running) > 0 {
+		retire()
+	}
+	return rest.start, ctx.Err()
+}
+
+// nextSegment returns the segment at the start of rest.
+func (r *restorer) nextSegment(rest span) *segment {
+	s := &segment{span: rest, done: make(chan struct{})}
+	for _, l := range r.layers {
+		for len(l.pieces) > 0 && l.pieces[0].end <= rest.start {
+			l.pieces[0], l.pieces = nil, l.pieces[1:]
+		}
+		if len(l.pieces) > 0 {
+			p := l.pieces[0]
+			if s.pieces, s.end = append(s.pieces, p), min(s.end, p.end); p.start == rest.start {
+				s.fresh++
+			}
+		}
+	}
+	s.fresh = max(s.fresh, 1) // the segment began where a smaller, older volume ended
+	return s
+}
+
+// retire records the result of a finished segment. Segments retire in ascending order.
+func (r *restorer) retire(s *segment) {
+	for _, lost := range s.lost {
+		r.lost.add(lost)
+	}
+	for _, p := range s.pieces {
+		if p.end == s.end {
+			r.count(p)
+		}
+	}
+}
+
+func (r *restorer) restoreSegment(ctx context.Context, s *segment) error {
+	for _, wanted := range r.Salvage.within(s.span) {
+		data, lost, err := r.resolve(ctx, s.pieces, wanted)
+		if err != nil {
+			return err
+		}
+		s.lost = append(s.lost, lost...)
+		if err := r.write(ctx, data, len(lost) == 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resolve returns the sorted records with the data of a span, and the spans whose content is unknown.
+func (r *restorer) resolve(ctx context.Context, pieces []*piece, wanted span) (data []record, lost []span, err error) {
+	open := []span{wanted}
+	for i := 0; i < len(pieces) && len(open) > 0; i++ {
+		records, damage, err := r.load(ctx, pieces[i])
+		switch {
+		case err != nil:
+			return nil, nil, err
+		case damage == nil:
+			data, open = takeRecords(data, records, open)
+		case r.Salvage == nil:
+			return nil, nil, damage
+		case !r.Salvage.Substitute:
+			r.noteDamage(damage)
+			lost, open = open, nil
+		}
+	}
+	slices.SortFunc(data, func(a, b record) int { return a.compare(b.span) })
+	return data, lost, nil
+}
+
+// takeRecords appends to data what the sorted records have within the sorted spans, except for zeroes. It
+// also returns the spans for which there is no record.
+func takeRecords(data, records []record, spans []span) (_ []record, open []span) {
+	for _, s := range spans {
+		first, _ := slices.BinarySearchFunc(records, s.start, func(rec record, off int64) int {
+			if rec.end <= off {
+				return -1
+			}
+			return 1
+		})
+		for i := first; i < len(records) && records[i].start < s.end; i++ {
+			rec := records[i]
+			common := rec.intersect(s)
+			if common.start > s.start {
+				open = append(open, span{s.start, common.start})
+			}
+			if s.start = common.end; rec.data != nil {
+				data = append(data, record{common, rec.data[common.start-rec.start : common.end-rec.start]})
+			}
+		}
+		if s.len() > 0 {
+			open = append(open, s)
+		}
+	}
+	return data, open
+}
+
+// write writes sorted records. If pad is set, the gaps between them are zeroes, and short gaps are
+// written too, to save requests.
+func (r *restorer) write(ctx context.Context, data []record, pad bool) error {
+	group, ctx := errgroup.WithContext(ctx)
+	for len(data) > 0 {
+		n := 1
+		for ; n < len(data) && data[n].end-data[0].start <= maxWrite; n++ {
+			if gap := data[n].start - data[n-1].end; gap >= minHole || gap > 0 && !pad {
+				break
+			}
+		}
+		select {
+		case r.writes <- struct{}{}:
+		case <-ctx.Done():
+			if err := group.Wait(); err != nil {
+				return err
+			}
+			return ctx.Err()
+		}
+		run := data[:n]
+		group.Go(func() error {
+			defer func() { <-r.writes }()
+			return r.writeRun(ctx, run)
+		})
+		data = data[n:]
+	}
+	return group.Wait()
+}
+
+var writeBuffers = sync.Pool{New: func() any { return new([maxWrite]byte) }}
+
+// writeRun writes records and the zeroes between them with one request.
+func (r *restorer) writeRun(ctx context.Context, run []record) error {
+	start, content := run[0].start, run[0].data
+	if len(run) > 1 {
+		buffer := writeBuffers.Get().(*[maxWrite]byte)
+		defer writeBuffers.Put(buffer)
+		content = buffer[:0]
+		for _, rec := range run {
+			content = append(append(content, zeroes[:rec.start-start-int64(len(content))]...), rec.data...)
+		}
+	}
+	if err := r.dst.WriteAt(ctx, content, start, 0); err != nil {
+		return fmt.Errorf("write the volume at offset %d: %w", start, err)
+	}
+	return nil
 }

@@ -38,6 +38,7 @@ var headerNames = []string{headerName, headerName + ".copy"}
 // Errors of Init and Open.
 var (
 	ErrNoRepository = errors.New("the location has no backup repository")
+	ErrNoHeader     = errors.New("the repository has no intact header")
 	ErrPassphrase   = errors.New("the repository is encrypted, and the passphrase is missing or wrong")
 	ErrNotEncrypted = errors.New("the repository was created without a passphrase")
 )
@@ -135,7 +136,7 @@ func readHeader(ctx context.Context, store objectstore.Store) (h header, err err
 		switch err := (&Repository{store: store}).getJSON(ctx, name, headerName, &h); {
 		case errors.Is(err, objectstore.ErrNotFound):
 		case isCorrupt(err):
-			failure = fmt.Errorf("the repository has no intact header: %s: %w", name, err)
+			failure = fmt.Errorf("%w: %s: %w", ErrNoHeader, name, err)
 		case err != nil:
 			return h, fmt.Errorf("read %s: %w", name, err)
 		case h.Format != format:

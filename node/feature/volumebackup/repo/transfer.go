@@ -2,9 +2,12 @@ package repo
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/blockhouse-san/blockhouse/api"
 )
 
 // parallel is the number of parts that are transferred at a time.
@@ -19,12 +22,20 @@ type Progress struct {
 	Resumed int64 `json:"resumed,omitempty"`
 	// Checkpoint is the offset in the volume from which a verification or a restore can continue.
 	Checkpoint int64 `json:"checkpoint,omitempty"`
+	// Loss lists what a restore with a Salvage could not read before the checkpoint.
+	Loss *api.BackupLoss `json:"loss,omitempty"`
 }
 
 // Transfer runs one backup, verification or restore at a time.
 type Transfer struct {
 	*Repository
+	// Salvage lets Restore continue past damage.
+	Salvage *Salvage
+
 	limiter *rate.Limiter
+	// rereadAfter is the pause before a part that seems damaged is read again.
+	rereadAfter time.Duration
+	noticed     atomic.Pointer[Damage]
 	// checkpointEvery is the time between two checkpoints.
 	checkpointEvery time.Duration
 
@@ -41,8 +52,14 @@ func (r *Repository) Transfer(bytesPerSecond int64, report func(Progress)) *Tran
 		limiter = rate.NewLimiter(rate.Limit(bytesPerSecond), maxPart)
 		limiter.AllowN(time.Now(), maxPart) // start without a burst
 	}
-	return &Transfer{Repository: r, limiter: limiter, report: report, checkpointEvery: 2 * time.Second}
+	return &Transfer{Repository: r, limiter: limiter, report: report, checkpointEvery: 2 * time.Second,
+		rereadAfter: 500 * time.Millisecond}
 }
+
+// Noticed returns the first damage that a restore has skipped or has not needed, or nil.
+func (t *Transfer) Noticed() *Damage { return t.noticed.Load() }
+
+func (t *Transfer) noteDamage(d *Damage) { t.noticed.CompareAndSwap(nil, d) }
 
 func (t *Transfer) update(change func(*Progress)) {
 	t.mu.Lock()
