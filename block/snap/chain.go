@@ -42,6 +42,8 @@ type layer struct {
 	Damaged bool `json:"damaged,omitempty"`
 	// Differs is the value of SetDiffers.
 	Differs bool `json:"differs,omitempty"`
+	// Repaired is set by MarkRepaired.
+	Repaired bool `json:"repaired,omitempty"`
 }
 
 // logInfo describes a log. The map has all entries of a sealed log.

@@ -40,6 +40,7 @@ func (d *Device) Import(ctx context.Context, id uint64, size int64, base uint64,
 		}
 		i, err := c.find(base, complete)
 		if err == nil {
+			imported.Repaired = c.Layers[i].Repaired // the repair has happened after both snapshots
 			c.Layers = slices.Insert(c.Layers, i, shield, imported)
 		}
 		return err
@@ -115,6 +116,8 @@ func (d *Device) Repair(id uint64, fill func(block.Device) error) error {
 		}
 		shields = append(shields, shield)
 	}
+	d.MarkRepaired()
+	patch.Repaired = true
 	// The patch becomes the snapshot's layer, and collect merges the old layer into it.
 	return d.update(func(c *chain) error {
 		i, err := c.find(id, complete)

@@ -92,6 +92,8 @@ type Device struct {
 	rotten   map[uint64]map[int64]bool // blocks in which reads of a snapshot have found damage
 	indexes  map[uint32]*mapIndex      // by map
 	indexed  map[uint32]bool           // by map: whether the index is complete, once that is known
+	// repairedUpTo is the newest snapshot that MarkRepaired could not mark durably.
+	repairedUpTo uint64
 
 	life context.Context
 	stop context.CancelFunc

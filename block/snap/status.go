@@ -27,6 +27,8 @@ type Snapshot struct {
 	Damaged bool
 	// Differs is the value of SetDiffers.
 	Differs bool
+	// Repaired is set if the device or one of its snapshots was repaired after the snapshot was taken.
+	Repaired bool
 }
 
 // usageCache holds the disk space of each layer. While the chain stays the same, only the head grows.
@@ -54,7 +56,8 @@ func (d *Device) Status() (Status, bool) {
 		}
 		s.Used += cache.used[l.Map]
 		if l.State != removed {
-			s.Snapshots = append(s.Snapshots, Snapshot{l.ID, l.Label, l.State == pending, cache.used[l.Map], l.Damaged, l.Differs})
+			s.Snapshots = append(s.Snapshots, Snapshot{l.ID, l.Label, l.State == pending, cache.used[l.Map], l.Damaged, l.Differs,
+				l.Repaired})
 		}
 	}
 	d.mu.Lock()
@@ -62,6 +65,7 @@ func (d *Device) Status() (Status, bool) {
 	maps.DeleteFunc(d.rotten, func(id uint64, _ map[int64]bool) bool { _, err := c.find(id, complete); return err != nil })
 	for i := range s.Snapshots {
 		s.Snapshots[i].Damaged = s.Snapshots[i].Damaged || d.rotten[s.Snapshots[i].ID] != nil
+		s.Snapshots[i].Repaired = s.Snapshots[i].Repaired || s.Snapshots[i].ID <= d.repairedUpTo
 	}
 	return s, !c.closed
 }

@@ -24,6 +24,9 @@ func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	d.barrier.enter()
 	defer d.barrier.leave()
 	n := int64(len(p))
+	if d.mustMark(fl) {
+		d.MarkRepaired()
+	}
 	if d.mustPreserve(off, n, fl) {
 		if err := d.preserve([]block.Extent{{Off: off, Len: n}}); err != nil {
 			return err
@@ -46,6 +49,9 @@ func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
 	d.barrier.enter()
 	defer d.barrier.leave()
+	if d.mustMark(fl) {
+		d.MarkRepaired()
+	}
 	if err := d.preserveMapped(ctx, off, n, fl); err != nil {
 		return err
 	}
@@ -161,9 +167,16 @@ type asyncWrite struct {
 }
 
 func (w *asyncWrite) admitted() {
-	if n := int64(len(w.p)); w.d.mustPreserve(w.off, n, w.flags) {
+	switch n := int64(len(w.p)); {
+	case w.d.mustPreserve(w.off, n, w.flags):
 		w.d.queue.add(newRequest(w.off, n, w.submit))
-	} else {
+	case w.d.mustMark(w.flags):
+		go func() {
+			w.d.MarkRepaired()
+			w.submit(nil)
+			w.d.Push()
+		}()
+	default:
 		w.submit(nil)
 	}
 }

@@ -37,6 +37,9 @@ type SnapshotCopy struct {
 	Damaged bool `json:"damaged,omitempty"`
 	// Differs is set if a verification has found other contents on another replica, and no majority.
 	Differs bool `json:"differs,omitempty"`
+	// Repaired is set if this replica was repaired after the snapshot was taken, so that an earlier
+	// backup of the snapshot may be wrong. Older workers never set it, and older leaders ignore it.
+	Repaired bool `json:"repaired,omitempty"`
 }
 
 // SnapshotProgress is the progress of an operation that reads the snapshot ID.

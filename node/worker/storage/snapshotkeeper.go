@@ -211,7 +211,7 @@ func (k *snapshotKeeper) report(local snap.Status) *ipc.SnapshotReport {
 		r.Layout = *l
 	}
 	for _, l := range local.Snapshots {
-		r.List = append(r.List, ipc.SnapshotCopy{ID: l.ID, Used: l.Used, Damaged: l.Damaged, Differs: l.Differs})
+		r.List = append(r.List, ipc.SnapshotCopy{ID: l.ID, Used: l.Used, Damaged: l.Damaged, Differs: l.Differs, Repaired: l.Repaired})
 	}
 	return r
 }

@@ -112,6 +112,9 @@ func (w *worker) acceptUnverified(ctx context.Context, m *localReplica, version 
 	}
 	w.wg.Go(func() {
 		var err error
+		if m.snapshots != nil {
+			m.snapshots.MarkRepaired() // no write has tracked the blocks that are accepted
+		}
 		if version == ipc.AcceptKept {
 			err = restoreKept(ctx, plaintextVersions{sums, m.rep.Device()})
 		}
