@@ -250,6 +250,8 @@ type Volume struct {
 	Settings *VolumeSettings `json:"settings,omitempty" yaml:"settings,omitempty"`
 	// UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}.
 	UsedBy []VolumeUse `json:"used_by,omitempty" yaml:"used_by,omitempty"`
+	// Backups is set only by GET /v1/volumes/{name}, and only if the cluster has a backup repository.
+	Backups *VolumeBackups `json:"backups,omitempty" yaml:"backups,omitempty"`
 }
 
 // Checksums holds the checksum results of the served replica since it was opened.

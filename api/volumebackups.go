@@ -206,6 +206,9 @@ type BackupSchedule struct {
 	// Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes.
 	Volumes []string `json:"volumes,omitempty" audit:"show"`
 	ScheduledService
+	// Together backs up all named volumes from one snapshot. If the schedule names no volumes, it does so
+	// separately for each owner. The volumes of one service always share a snapshot.
+	Together bool `json:"together,omitempty"`
 	// Keep is the number of this schedule's newest backups that are kept for each volume, together
 	// with the backups that they depend on. 0 selects the default.
 	Keep int `json:"keep,omitempty"`

@@ -18,6 +18,9 @@ func (a *app) scheduleAddBackupCmd() *cobra.Command {
 successful backup, the schedule deletes its own older backups of that volume. It
 keeps the newest --keep backups, and every backup that another backup depends on.
 
+The volumes of one service are backed up from one snapshot. With --together, so are
+all named volumes, or else all volumes of each owner.
+
 With --service, each run backs up the volumes of that service from one consistent
 snapshot, which it takes as "service snapshot" does.`,
 		func(c *cobra.Command) (api.ScheduleJob, error) {
@@ -41,6 +44,7 @@ snapshot, which it takes as "service snapshot" does.`,
 	f.IntVar(&p.FullEvery, "full-every", 14, "write a full backup when a chain has this many backups")
 	f.BoolVar(&p.Verify, "verify", false, "read each new backup back before older backups are deleted")
 	f.Var((*sizeFlag)(&p.Rate), "rate", backupRateUsage)
+	f.BoolVar(&p.Together, "together", false, "back up all volumes from one snapshot")
 	scheduledServiceFlags(c, &p.ScheduledService)
 	onlyOnce(c, "repository", "keep", "full-every", "rate")
 	return c
@@ -50,6 +54,9 @@ snapshot, which it takes as "service snapshot" does.`,
 func backupScheduleSummary(p *api.BackupSchedule) string {
 	text := fmt.Sprintf("%s to %s, newest %d, full every %d",
 		cmp.Or(suffix("service ", p.Service), strings.Join(p.Volumes, ","), "all volumes"), p.Repository, p.Keep, p.FullEvery)
+	if p.Together {
+		text += ", together"
+	}
 	if p.Verify {
 		text += ", verified"
 	}

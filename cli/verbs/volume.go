@@ -81,6 +81,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return len(v.UsedBy) > 0 }) {
 		more = append(more, col[api.Volume]{head: "USED-BY", cell: usedByCell})
 	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Backups != nil }) {
+		more = append(more, backupColumns()...)
+	}
 	cause := slices.IndexFunc(out.cols, func(c col[api.Volume]) bool { return c.head == "CAUSE" })
 	out.cols = slices.Insert(out.cols, cause, more...)
 	return out

@@ -106,6 +106,7 @@ func (m *member) makeFeatures() {
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
 	m.backups = backup.New(deps, m.d.restorer(), m.admin)
 	m.volumeBackups = volumebackup.New(deps, m.admin)
+	m.admin.Backups = m.volumeBackups.OfVolume
 	haServices, definer := services.New(deps)
 	diskClaims := claims.New(deps)
 	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,

@@ -116,6 +116,18 @@ groups:
           description: clusteradm status shows how to renew it ({{ $labels.kind }} {{ $labels.name }}).
           runbook_url: https://github.com/blockhouse-san/blockhouse/blob/main/docs/manual/troubleshooting.md#a-credential-expires
 
+      # The limit suits every schedule up to a monthly one. Lower it to match your schedules.
+      - alert: BlockhouseBackupMissing
+        expr: |
+          time() - max by (cluster, volume) (blockhouse_backup_last_good_timestamp_seconds) > 35 * 86400
+          and max by (cluster, volume) (blockhouse_backup_last_success_timestamp_seconds) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Volume {{ $labels.volume }} of cluster {{ $labels.cluster }} has no good backup from the last 35 days.
+          description: Run clusteradm volume show {{ $labels.volume }}.
+          runbook_url: https://github.com/blockhouse-san/blockhouse/blob/main/docs/manual/troubleshooting.md#a-volume-has-no-recent-backup
+
       - alert: BlockhouseProblem
         expr: |
           max by (cluster, code, name) (max_over_time(blockhouse_problems{

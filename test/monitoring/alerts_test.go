@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -135,6 +136,17 @@ func TestEveryRuleFiresAndClears(t *testing.T) {
 	p.waitForData(`count(up == 1) == 3 and max(blockhouse_cluster_health{health="ok"}) == 1`)
 	p.clears("", "")
 	p.waitForData(`blockhouse_problems_acknowledged{code="volume.single-replica", name="on-n1"}`)
+
+	t.Log("the only backup of a volume is removed")
+	run(t, c, "backup repository add r %s", t.TempDir())
+	run(t, c, "backup create r on-n3 --verify")
+	p.waitForData(`blockhouse_backup_last_verified_timestamp_seconds{repository="r", volume="on-n3"} > 0`)
+	id := strings.TrimSpace(run(t, c, "backup list r -o name"))
+	p.waitForData(`blockhouse_backup_last_info{kind="good", backup="` + id + `"}`)
+	run(t, c, "backup remove r %s --yes", id)
+	p.fires("BackupMissing", "")
+	run(t, c, "backup create r on-n3")
+	p.clears("BackupMissing", "")
 
 	for _, r := range shippedRules(t) {
 		if !p.fired[r.Alert] {

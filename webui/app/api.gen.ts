@@ -250,6 +250,14 @@ export interface BackupLoss {
   ranges: LostRange[] | null;
 }
 
+/** BackupRef identifies a backup. */
+export interface BackupRef {
+  repository: string;
+  id: string;
+  /** Time is when the backup's snapshot was taken, in whole seconds. */
+  time: string;
+}
+
 /** BackupRemove deletes a backup from its repository. */
 export interface BackupRemove {
   /** Dependents also deletes the incremental backups that depend on the backup. */
@@ -324,6 +332,11 @@ export interface BackupSchedule {
   /** MaxFreeze has the same meaning as in ServiceSnapshot. */
   max_freeze_ns?: number;
   /**
+   * Together backs up all named volumes from one snapshot. If the schedule names no volumes, it does so
+   * separately for each owner. The volumes of one service always share a snapshot.
+   */
+  together?: boolean;
+  /**
    * Keep is the number of this schedule's newest backups that are kept for each volume, together
    * with the backups that they depend on. 0 selects the default.
    */
@@ -345,6 +358,11 @@ export interface BackupScheduleInput {
   service?: string;
   /** MaxFreeze has the same meaning as in ServiceSnapshot. */
   max_freeze_ns?: number;
+  /**
+   * Together backs up all named volumes from one snapshot. If the schedule names no volumes, it does so
+   * separately for each owner. The volumes of one service always share a snapshot.
+   */
+  together?: boolean;
   /**
    * Keep is the number of this schedule's newest backups that are kept for each volume, together
    * with the backups that they depend on. 0 selects the default.
@@ -4305,6 +4323,8 @@ export interface Volume {
   settings?: VolumeSettings;
   /** UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}. */
   used_by?: VolumeUse[];
+  /** Backups is set only by GET /v1/volumes/{name}, and only if the cluster has a backup repository. */
+  backups?: VolumeBackups;
 }
 
 /** VolumeAdopt recreates a volume from the files of a LostVolume. */
@@ -4313,6 +4333,20 @@ export interface VolumeAdopt {
   as?: string;
   /** makes the request idempotent */
   request_id?: string;
+}
+
+/**
+ * VolumeBackups describes how well backups protect a volume. A backup no longer counts if it was removed
+ * or found damaged, or if its repository was removed.
+ */
+export interface VolumeBackups {
+  /** LastGood is the newest complete backup. It is omitted if there is none. */
+  last_good?: BackupRef;
+  /**
+   * LastVerified is the newest backup for which one job has read and checked everything that a restore
+   * needs. It is omitted if there is none.
+   */
+  last_verified?: BackupRef;
 }
 
 /** VolumeCache sets the cache mode of a volume. */

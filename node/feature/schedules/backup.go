@@ -22,7 +22,6 @@ import (
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
@@ -38,6 +37,10 @@ const (
 	parallelBackups = 2
 	// formatWithOpenBackups is the cluster format in which every leader knows backupProgress.Open.
 	formatWithOpenBackups = 4
+	// formatWithTogether is the cluster format in which every leader knows api.BackupSchedule.Together.
+	formatWithTogether = 4
+	// groupRetry is the time between two attempts to take the snapshot of a group.
+	groupRetry = 2 * time.Second
 )
 
 // backupJob backs up volumes, a few at a time.
@@ -57,7 +60,7 @@ type backupProgress struct {
 
 func newBackupJob(base localnode.Base, backups *volumebackup.Backups, ofServices serviceSnapshots) *backupJob {
 	j := &backupJob{Base: base, backups: backups, services: ofServices}
-	backups.RefuseRemoval = j.refuseRemoval
+	backups.RefuseRemoval, backups.RunSnapshots = j.refuseRemoval, j.runSnapshots
 	return j
 }
 
@@ -106,6 +109,15 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 		p.Volumes = append(p.Volumes, v.IdentityUUID())
 	}
 	p.Volumes = slices.Compact(slices.Sorted(slices.Values(p.Volumes)))
+	p.Together = p.Together && p.Service == "" // the snapshot of a service always covers all of its volumes
+	var warning string
+	if p.Together {
+		var err error
+		warning, err = checkGroups(s, api.SnapshotJob{Together: true, Volumes: p.Volumes}, backedUp(s, p))
+		if err := cmp.Or(err, localnode.RequireFormat(j.Format(), formatWithTogether, "backups with --together")); err != nil {
+			return nil, "", err
+		}
+	}
 	var sources []*storage.Volume
 	if p.Service == "" {
 		for _, id := range backedUp(s, p) {
@@ -118,7 +130,7 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 			}
 		}
 	}
-	return p, "", cmp.Or(volumebackup.CheckRate(p.Rate), j.backups.Accepts(p.Repository, sources...))
+	return p, warning, cmp.Or(volumebackup.CheckRate(p.Rate), j.backups.Accepts(p.Repository, sources...))
 }
 
 // backedUp returns the sorted UUIDs of the volumes that a run covers.
@@ -148,17 +160,26 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
 	}
 	ids := backedUp(j.Storage(), p)
-	var backUp backUpFunc = func(ctx context.Context, id string, yield func()) (api.RunItem, error) {
-		return j.backUp(ctx, r, p, id, "", yield)
-	}
-	if p.Service != "" {
-		taken, err := j.services.forRun(ctx, r, p.ScheduledService, baseOwner(r.schedule))
-		if ids = slices.Sorted(slices.Values(taken.Volumes)); len(ids) == 0 {
+	var groups map[string]*backupGroup
+	if p.Service == "" {
+		groups = groupBackups(j.Storage(), p, ids, j.services.volumes())
+	} else {
+		taken, err := j.services.forRun(ctx, r, backupRequest(r, p.Repository, p.ScheduledService))
+		if len(taken.Volumes) == 0 {
 			return err
 		}
-		backUp = func(ctx context.Context, id string, yield func()) (api.RunItem, error) {
-			return j.backUpTaken(ctx, r, p, id, &taken, yield)
+		g := &backupGroup{}
+		g.once.Do(func() { g.taken = taken })
+		ids, groups = slices.Sorted(slices.Values(taken.Volumes)), map[string]*backupGroup{}
+		for _, id := range ids {
+			groups[id] = g
 		}
+	}
+	backUp := func(ctx context.Context, id string, yield func()) (api.RunItem, error) {
+		if g := groups[id]; g != nil {
+			return j.backUpMember(ctx, r, p, id, g, yield)
+		}
+		return j.backUp(ctx, r, p, id, "", yield)
 	}
 	pass := backupPass{backUp: backUp, parallel: parallelBackups, sequential: j.Format() < formatWithOpenBackups,
 		checkpoint: func(ctx context.Context, change func(*backupProgress, *api.ScheduleRun)) error {
@@ -254,31 +275,6 @@ func (b backupPass) complete(ctx context.Context, id string, yield func()) error
 		progress.Open = slices.DeleteFunc(progress.Open, func(open string) bool { return open == id })
 		addItem(result, item)
 	})
-}
-
-// backUpTaken is like backUp for a volume of a service's snapshot. The volume then keeps only the
-// snapshot of its last successful backup.
-func (j *backupJob) backUpTaken(ctx context.Context, r *run, p api.BackupSchedule, id string,
-	taken *services.Snapshot, yield func()) (api.RunItem, error) {
-	v := j.Storage().Volumes[id]
-	if v == nil || v.Snapshot(taken.ID) == nil {
-		return api.RunItem{Name: nameOf(j.Storage(), id), State: api.RunFailed, Next: "clusteradm snapshot list",
-			Detail: "the snapshot or its volume was removed before the backup"}, nil
-	}
-	item, err := j.backUp(ctx, r, p, id, v.Snapshot(taken.ID).Name, yield)
-	if err != nil {
-		return item, err
-	}
-	if item.State == api.RunOK {
-		item.Detail = withWarnings(item.Detail, taken)
-		err = prune(ctx, j.services.Deps, id, baseOwner(r.schedule), keptBase, time.UTC)
-	} else {
-		err = snapshots.Expire(ctx, j.services.Deps, id, taken.ID, expiryReason(r.schedule))
-	}
-	if err != nil && ctx.Err() == nil { // the next successful run removes the snapshot
-		j.Log.Warn("cannot remove a snapshot that a backup no longer needs", zap.String("volume", v.Name), zap.Error(err))
-	}
-	return item, ctx.Err()
 }
 
 // backUp implements a backUpFunc. snapshot names the snapshot to back up, or is empty for a new one.

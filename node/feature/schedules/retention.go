@@ -93,28 +93,11 @@ func prune(ctx context.Context, deps *feature.Deps, volume, schedule string, p r
 	return nil
 }
 
-// keptBase is the retention of the snapshots that a schedule of backups takes of a service. The
-// newest one is the base of the next incremental backup.
-var keptBase = retention{SnapshotJob: api.SnapshotJob{Keep: 1}}
-
-// baseOwner returns what stands for a schedule of backups in storage.Snapshot.By. No schedule can have
-// that name, so keptBase never applies to the snapshots of an earlier schedule with the same name.
-func baseOwner(schedule string) string { return schedule + " (backups)" }
-
-// retentionOf returns storage.Snapshot.By of a schedule's snapshots and which of them the schedule
-// keeps, and false if it takes none.
-func retentionOf(name string, rec *record) (by string, p retention, ok bool) {
-	switch rec.Job {
-	case api.JobSnapshot:
-		p.series = rec.Series
-		err := json.Unmarshal(rec.Params, &p.SnapshotJob)
-		return name, p, err == nil
-	case api.JobBackup:
-		var b api.BackupSchedule
-		err := json.Unmarshal(rec.Params, &b)
-		return baseOwner(name), keptBase, err == nil && b.Service != "" && rec.Current == "" // a run needs the old base too
-	}
-	return "", p, false
+// retentionOf returns which snapshots a schedule keeps, and false if it is not a schedule of snapshots.
+func retentionOf(rec *record) (p retention, ok bool) {
+	p.series = rec.Series
+	ok = rec.Job == api.JobSnapshot && json.Unmarshal(rec.Params, &p.SnapshotJob) == nil
+	return p, ok
 }
 
 func expiryReason(schedule string) string { return "schedule " + schedule + " no longer keeps it" }
@@ -123,7 +106,7 @@ func expiryReason(schedule string) string { return "schedule " + schedule + " no
 func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
 	all, _ := stored.Get(s.Host) // no schedule runs after an error
 	for name, rec := range all {
-		by, params, ok := retentionOf(name, rec)
+		params, ok := retentionOf(rec)
 		zone, err := time.LoadLocation(rec.TimeZone)
 		if !ok || err != nil {
 			continue
@@ -134,7 +117,7 @@ func (s *scheduler) erasures(p status.View) (out []erasure.Order) {
 			if v == nil {
 				continue
 			}
-			for _, expired := range expiredSnapshots(v, by, params, zone) {
+			for _, expired := range expiredSnapshots(v, name, params, zone) {
 				out = append(out, erasure.Snapshot(erasure.Automatic, v, v.Snapshot(expired), expiryReason(name)))
 			}
 		}

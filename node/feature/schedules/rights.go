@@ -81,7 +81,7 @@ func (s *scheduler) takeOver(who api.Principal, name string, rec *record) (warni
 // fitsNewSeries reports whether each volume has room for all snapshots that a schedule keeps, next to those of
 // earlier schedules of its name.
 func fitsNewSeries(state *storage.State, schedule string, rec *record) bool {
-	_, p, _ := retentionOf(schedule, rec)
+	p, _ := retentionOf(rec)
 	ids, _ := snapshotVolumes(state, p.SnapshotJob) // prepare has validated the selector
 	if p.Service != "" {
 		ids = slices.Collect(maps.Keys(state.Volumes))
@@ -106,7 +106,7 @@ func snapshotsOf(state *storage.State, schedule string) (names []string) {
 
 // expiredByNextRun returns the names of the snapshots that a schedule removes after its next snapshot.
 func expiredByNextRun(state *storage.State, schedule string, rec *record) (names []string) {
-	by, p, ok := retentionOf(schedule, rec)
+	p, ok := retentionOf(rec)
 	zone, err := time.LoadLocation(rec.TimeZone)
 	if !ok || err != nil {
 		return nil
@@ -117,10 +117,10 @@ func expiredByNextRun(state *storage.State, schedule string, rec *record) (names
 		if v == nil {
 			continue
 		}
-		next := storage.Snapshot{ID: v.LastSnapshot + 1, State: storage.SnapshotReady, Purpose: storage.ForSchedule, By: by,
+		next := storage.Snapshot{ID: v.LastSnapshot + 1, State: storage.SnapshotReady, Purpose: storage.ForSchedule, By: schedule,
 			Created: rec.Next}
 		after := &storage.Volume{Snapshots: append(slices.Clone(v.Snapshots), next)}
-		for _, expired := range expiredSnapshots(after, by, p, zone) {
+		for _, expired := range expiredSnapshots(after, schedule, p, zone) {
 			names = append(names, v.Name+"@"+after.Snapshot(expired).Name)
 		}
 	}

@@ -60,7 +60,7 @@ func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
 // New returns the feature of the control process that manages and runs schedules.
 func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volumeBackups *volumebackup.Backups,
 	haServices services.Definer) feature.Feature {
-	ofServices := serviceSnapshots{&deps, haServices.Snapshot}
+	ofServices := serviceSnapshots{&deps, haServices.Snapshot, haServices.Volumes}
 	saves := &saveJob{Base: deps.Base, encode: backups.Encode}
 	s := newScheduler(deps.Base, map[string]job{
 		api.JobSnapshot: snapshotJob{&deps, ofServices},

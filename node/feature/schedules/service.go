@@ -27,6 +27,8 @@ const (
 type serviceSnapshots struct {
 	*feature.Deps
 	take func(context.Context, services.SnapshotRequest) (services.Snapshot, error)
+	// volumes returns the UUIDs of the volumes of each service.
+	volumes func() map[string][]string
 }
 
 // find returns a service, or nil.
@@ -55,23 +57,21 @@ func (s serviceSnapshots) check(p api.ScheduledService, selects bool) error {
 
 // forRun returns the run's snapshot of a service, and takes it unless it exists. If there is no
 // snapshot, forRun records the reason as the result of the run and returns a snapshot without
-// volumes. It returns an error only if the run is interrupted. by is storage.Snapshot.By.
-func (s serviceSnapshots) forRun(ctx context.Context, r *run, p api.ScheduledService, by string) (services.Snapshot, error) {
-	q := services.SnapshotRequest{Service: p.Service, MaxFreeze: p.MaxFreeze, RequestID: r.id, Schedule: r.schedule, By: by,
-		Tags: tagsOf(r.id)}
+// volumes. It returns an error only if the run is interrupted.
+func (s serviceSnapshots) forRun(ctx context.Context, r *run, q services.SnapshotRequest) (services.Snapshot, error) {
 	var item api.RunItem
 	for attempt := 1; ; attempt++ {
 		taken, err := s.take(ctx, q)
 		if err == nil {
 			return taken, nil
 		}
-		x := s.find(p.Service)
+		x := s.find(q.Service)
 		if x != nil && x.Disabled {
-			item = api.RunItem{Name: "service " + p.Service, State: api.RunSkipped, Detail: "the service is stopped"}
+			item = api.RunItem{Name: "service " + q.Service, State: api.RunSkipped, Detail: "the service is stopped"}
 			break
 		}
 		e := httpapi.Error(err)
-		item = failedItem("service "+p.Service, e)
+		item = failedItem("service "+q.Service, e)
 		if x == nil || e.Code == api.CodeRefused && x.Owner != nil || attempt == serviceAttempts ||
 			s.Clock.Sleep(ctx, serviceRetry) != nil {
 			break

@@ -205,7 +205,9 @@ func (j snapshotJob) run(ctx context.Context, r *run) error {
 	}
 	ids, err := snapshotVolumes(j.Storage(), w.params)
 	if w.params.Service != "" {
-		w.ofService, err = j.services.forRun(ctx, r, w.params.ScheduledService, r.schedule)
+		w.ofService, err = j.services.forRun(ctx, r, services.SnapshotRequest{Service: w.params.Service,
+			MaxFreeze: w.params.MaxFreeze, RequestID: r.id, Schedule: r.schedule, Purpose: storage.ForSchedule, By: r.schedule,
+			Tags: tagsOf(r.id)})
 		if ids = w.ofService.Volumes; len(ids) == 0 {
 			return err
 		}

@@ -23,6 +23,21 @@ func (d Definer) Add(ctx context.Context, q api.ServiceAdd) error {
 	return err
 }
 
+// Volumes returns the UUIDs of the volumes of each service, by name. They include the volumes that a
+// running service uses without naming them.
+func (d Definer) Volumes() map[string][]string {
+	c, find, out := d.s.cluster(), d.s.volumeFinder(), map[string][]string{}
+	for name, x := range c.Services.Services {
+		out[name] = slices.Clone(c.VolumesBelow[name])
+		for _, volume := range x.Volumes() {
+			if id := find(volume); id != "" {
+				out[name] = append(out[name], id)
+			}
+		}
+	}
+	return out
+}
+
 // Snapshot takes a consistent snapshot of a service. If an earlier request with the same ID has
 // succeeded, Snapshot returns that result, even if the service no longer runs.
 func (d Definer) Snapshot(ctx context.Context, q SnapshotRequest) (taken Snapshot, err error) {

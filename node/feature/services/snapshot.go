@@ -49,8 +49,10 @@ type SnapshotRequest struct {
 	Labels    api.Labels
 	// Schedule names the schedule to which the snapshot belongs, or is empty for a user's snapshot.
 	Schedule string
-	// By is storage.Snapshot.By for the snapshot of a schedule. It selects the retention that applies.
-	By string
+	// Purpose and By are those of storage.Snapshot for the snapshot of a schedule. They select the
+	// retention that applies.
+	Purpose storage.SnapshotPurpose
+	By      string
 	// Tags is appended to storage.Snapshot.Request, where the schedule's retention reads it.
 	Tags string
 }
@@ -89,7 +91,7 @@ func (s *services) takeSnapshot(ctx context.Context, q SnapshotRequest) (Snapsho
 	c := storage.SnapshotCreate{Request: request + "/" + hold.Attempt + q.Tags, Volumes: plan.Volumes, Name: q.Name,
 		Purpose: storage.ForUser, By: "service " + q.Service, Labels: q.Labels}
 	if q.Schedule != "" {
-		c.Purpose, c.By = storage.ForSchedule, q.By
+		c.Purpose, c.By = q.Purpose, q.By
 	}
 	id, err := s.prepareSnapshot(&c, cmp.Or(q.Schedule, strings.ToLower(q.Service)), request)
 	if id == 0 && err == nil {

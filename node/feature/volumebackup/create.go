@@ -44,6 +44,13 @@ func (b *Backups) Start(ctx context.Context, repository string, q api.BackupCrea
 		return api.BackupJob{}, err
 	}
 	j := b.newJob(api.TaskBackup, repository, q.BackupOptions, v.Config.UUID, q.Snapshot)
+	if policy.Schedule != "" {
+		// A run has one job for each volume, even if a new leader chooses another snapshot.
+		j = b.newJob(api.TaskBackup, repository, q.BackupOptions, v.Config.UUID, "")
+		if started, err := b.Job(j.ID); err == nil {
+			return started, nil
+		}
+	}
 	j.Volume, j.Subject, j.Full, j.Verify, j.Policy = v.Name, v.Config.UUID, q.Full, q.Verify, policy
 	if q.Snapshot != "" {
 		snapshot := v.SnapshotNamed(q.Snapshot)
@@ -81,20 +88,29 @@ func (r *runner) runBackup(ctx context.Context) (outcome, error) {
 	}
 	result, err := r.step(ctx, s, snapshot.Nodes...)
 	if err == nil && j.Verify {
-		_, err = r.step(ctx, step{Kind: stepVerify, Backup: j.Backup, Alone: true})
+		// A full backup is its whole chain, so it counts as verified.
+		_, err = r.step(ctx, step{Kind: stepVerify, Backup: j.Backup, Alone: result.Written.Parent != ""})
 	}
 	w := result.Written
-	return outcome{describeWritten(w, whyFull), func(s *state) { s.recordWritten(&j, w) }}, err
+	return outcome{describeWritten(w, cmp.Or(r.whyFull, whyFull)), func(s *state) { s.recordWritten(s.job(j.ID), w) }}, err
 }
 
 // recordWritten makes a job's backup the base of the next one, and records the damage that it found.
 func (s *state) recordWritten(j *job, w repo.Written) {
 	x := s.seriesOf(j)
-	x.Base = base{w.ID, j.Snapshot}
-	if !w.Time.Before(x.Time) {
-		x.Time, x.Stored = w.Time, w.Stored
+	x.Base, x.Tracking = base{w.ID, j.Snapshot}, j.Tracking
+	if w.WhyFull == repo.WhyRemoved {
+		s.reviewProtection(j.Repository, w.ID)
 	}
 	s.recordDamage(j.Repository, w.BaseDamage)
+	if w.Time.Before(x.Time) && !x.Time.After(j.Ended) { // the snapshot is old, and the clock has not stepped back
+		s.reviewProtection(j.Repository, w.ID)
+		return
+	}
+	x.Time, x.Stored = w.Time, w.Stored
+	if x.Protection != nil {
+		x.Protection.recordGood(w.ID)
+	}
 }
 
 // beginBackup takes the snapshot, and commits it together with the ID of the backup. If the ID were
@@ -106,14 +122,22 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	_, snapshot, err := r.source(id)
+	v, snapshot, err := r.source(id)
 	if err != nil {
 		return err
 	}
+	r.whyFull, err = r.checkTracking(ctx, id)
+	if err != nil {
+		return err
+	}
+	format := r.Format()
 	return r.commit(ctx, func(s *state, j *job) {
 		j.Backup, j.Snapshot = repo.NewID(snapshot.Created, j.Subject), id
-		if !j.Full {
-			j.Base = s.seriesOf(j).Base
+		if x := s.seriesOf(j); !j.Full && r.whyFull == "" {
+			j.Base = x.Base
+		}
+		if format >= formatWithTracking {
+			j.Tracking.Lineage = v.Config.Lineage
 		}
 	})
 }

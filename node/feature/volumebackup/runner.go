@@ -39,6 +39,8 @@ type runner struct {
 	refusals   int             // counts the steps that the repository has refused since the last progress
 	refusedAt  env.Boot        // is the time of the first of those refusals
 	result     outcome         // of the last attempt
+	whyFull    string          // is the result of checkTracking; a new leader does not know it
+	verified   string          // is the backup whose whole chain the job has read
 }
 
 func fillProgress(doc *api.BackupJob, p corejob.Progress) {
@@ -127,6 +129,9 @@ func (r *runner) step(ctx context.Context, s step, preferred ...string) (stepSta
 	s.Rate, s.Checkpoint, s.markers = r.current.Limit, r.checkpoint, r.markersFor(s.Kind)
 	result, err := r.runStep(ctx, node, r.id, where, s, r.observer(ctx))
 	r.recordHeader(ctx, result.Header)
+	if err == nil && s.Kind == stepVerify && !s.Alone {
+		r.verified = s.Backup
+	}
 	if result.Refused && r.noteRefusal(len(nodes)) {
 		return result, failure("make sure that "+where.Location+" has free space and permits this access, "+
 			"then repeat the command", "%v", err)
@@ -181,8 +186,10 @@ func (r *runner) Finish(ctx context.Context, cause error) error {
 		cause = recorded
 	}
 	last, format := r.run.Status().Progress, r.Format()
+	protect := r.protectionChange(cause)
 	err := r.commit(ctx, func(s *state, j *job) {
 		fillProgress(&j.BackupJob, last)
+		protect(s, j)
 		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
 		if format >= formatWithAbandoned {
 			s.trackAbandoned(j)

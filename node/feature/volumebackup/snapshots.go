@@ -42,27 +42,35 @@ func (r *runner) takeSnapshot(ctx context.Context) (uint64, error) {
 // snapshotAttempts is how often a job tries to take its snapshot. The attempts outlast a failover.
 const snapshotAttempts = 7
 
-// BackingUp returns the UUIDs of the volumes that have an unfinished backup.
+// BackingUp returns the UUIDs of the volumes that have an unfinished backup, or a snapshot that a
+// scheduled run has taken for a backup.
 func (b *Backups) BackingUp() (map[string]bool, error) {
+	existing, volumes := b.Storage().Volumes, map[string]bool{}
+	ofRun, unknown := b.RunSnapshots()
+	for id, v := range existing {
+		if len(status.SnapshotsWhere(v, func(x *storage.Snapshot) bool { return x.Listed() && ofRun(x) })) > 0 {
+			volumes[id] = true
+		}
+	}
 	s, err := b.state()
-	volumes := map[string]bool{}
 	for _, j := range s.unfinished() {
 		if j.Kind == api.TaskBackup {
 			volumes[j.Subject] = true
 		}
 	}
-	return volumes, err
+	return volumes, cmp.Or(err, unknown)
 }
 
-// tidy removes the snapshots that no job and no next backup needs, and forgets deleted volumes.
+// tidy removes the snapshots that no run, no job and no next backup needs, and forgets deleted volumes.
 func (b *Backups) tidy(ctx context.Context) {
-	// The volumes are read first, so that the state knows the job of every snapshot among them.
+	// The volumes are read first, so that the runs or the state know the user of every snapshot among them.
 	existing := b.Storage().Volumes
+	ofRun, unknown := b.RunSnapshots()
 	s, err := b.state()
-	if err != nil {
-		return // problems reports the error
+	if err != nil || unknown != nil {
+		return // status reports the error
 	}
-	for _, ref := range s.unneededSnapshots(existing) {
+	for _, ref := range s.unneededSnapshots(existing, ofRun) {
 		err = cmp.Or(err, snapshots.Expire(ctx, &b.Deps, ref.Volume, ref.ID, unneededReason))
 	}
 	deleted := func(x *series) bool { return existing[x.Volume] == nil && b.Storage().Volumes[x.Volume] == nil }
@@ -81,24 +89,25 @@ const unneededReason = "no backup needs it any longer"
 
 // erasures returns the orders for the snapshots that tidy removes.
 func (b *Backups) erasures(p status.View) (out []erasure.Order) {
+	ofRun, unknown := b.RunSnapshots()
 	s, err := b.state()
-	if err != nil {
-		return nil // problems reports the error
+	if err != nil || unknown != nil {
+		return nil // status reports the error
 	}
-	for _, ref := range s.unneededSnapshots(p.Storage.Volumes) {
+	for _, ref := range s.unneededSnapshots(p.Storage.Volumes, ofRun) {
 		v := p.Storage.Volumes[ref.Volume]
 		out = append(out, erasure.Snapshot(erasure.Automatic, v, v.Snapshot(ref.ID), unneededReason))
 	}
 	return out
 }
 
-func (s *state) unneededSnapshots(existing map[string]*storage.Volume) (out []storage.SnapshotRef) {
+func (s *state) unneededSnapshots(existing map[string]*storage.Volume, ofRun func(*storage.Snapshot) bool) (out []storage.SnapshotRef) {
 	needed := s.neededSnapshots(existing)
 	for id, v := range existing {
 		for i := range v.Snapshots {
 			x := &v.Snapshots[i]
 			if ref := (storage.SnapshotRef{Volume: id, ID: x.ID}); x.Purpose == storage.ForBackup && x.Listed() &&
-				v.State == storage.Ready && v.CreatingSnapshot() == nil && !needed[ref] {
+				v.State == storage.Ready && v.CreatingSnapshot() == nil && !needed[ref] && !ofRun(x) {
 				out = append(out, ref)
 			}
 		}

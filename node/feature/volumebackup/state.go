@@ -56,6 +56,8 @@ type job struct {
 	Verify   bool   `json:"verify,omitempty"`
 	Snapshot uint64 `json:"snapshot,omitempty"`
 	Base     base   `json:"base,omitzero"`
+	// Tracking becomes series.Tracking.
+	Tracking tracking `json:"tracking,omitzero"`
 
 	// Target is the UUID of the volume that a restore fills. Filled is set once all data is written.
 	Target string `json:"target,omitempty"`
@@ -89,6 +91,10 @@ type series struct {
 	Volume     string `json:"volume"` // UUID
 	// Base is what the next backup builds on. If it is the zero value, that backup is full.
 	Base base `json:"base,omitzero"`
+	// Tracking shows whether the next backup may still build on Base.
+	Tracking tracking `json:"tracking,omitzero"`
+	// Protection is nil before formatWithProtection.
+	Protection *protection `json:"protection,omitempty"`
 	// Time and Stored describe the newest successful backup.
 	Time   time.Time `json:"time,omitzero"`
 	Stored int64     `json:"stored,omitempty"`
@@ -117,12 +123,20 @@ func (s *state) unfinished() []*job {
 	return slices.DeleteFunc(slices.Clone(s.Jobs), func(j *job) bool { return j.State.Finished() })
 }
 
-// seriesOf returns the series of a job's volume, which it adds if necessary.
-func (s *state) seriesOf(j *job) *series {
+// findSeries returns the series of a volume in a repository, or nil.
+func (s *state) findSeries(repository, volume string) *series {
 	for _, x := range s.Series {
-		if x.Repository == j.Repository && x.Volume == j.Subject {
+		if x.Repository == repository && x.Volume == volume {
 			return x
 		}
+	}
+	return nil
+}
+
+// seriesOf returns the series of a job's volume, which it adds if necessary.
+func (s *state) seriesOf(j *job) *series {
+	if x := s.findSeries(j.Repository, j.Subject); x != nil {
+		return x
 	}
 	s.Series = append(s.Series, &series{Repository: j.Repository, Volume: j.Subject})
 	return s.Series[len(s.Series)-1]
@@ -144,10 +158,16 @@ func (s *state) recordDamage(repository string, d *repo.Damage) {
 	if d != nil {
 		s.clearDamage(repository, d.Backup)
 		s.Damaged = append(s.Damaged, knownDamage{repository, *d})
+		s.reviewProtection(repository, d.Backup)
 	}
 }
 
 func (s *state) clearDamage(repository string, ids ...string) {
+	for _, d := range s.Damaged {
+		if d.Repository == repository && slices.Contains(ids, d.Backup) {
+			s.reviewProtection(repository, d.Backup) // the dependents of the backup may be good again
+		}
+	}
 	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool {
 		return d.Repository == repository && slices.Contains(ids, d.Backup)
 	})

@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -25,6 +27,8 @@ type Backups struct {
 	RefuseRemoval func(repository string) error
 	// ScheduleWarning names the schedules that cover the original of a restored volume, but not that volume.
 	ScheduleWarning func(uuid string) string
+	// RunSnapshots returns a function that reports whether a scheduled run in progress has taken a snapshot.
+	RunSnapshots func() (func(*storage.Snapshot) bool, error)
 
 	admin     *volumes.Admin
 	jobs      *corejob.Runner
@@ -41,6 +45,9 @@ type Backups struct {
 // New returns the backups of a control process.
 func New(deps feature.Deps, admin *volumes.Admin) *Backups {
 	return &Backups{Deps: deps, admin: admin, slots: map[slotKey]chan struct{}{},
+		RunSnapshots: func() (func(*storage.Snapshot) bool, error) {
+			return func(*storage.Snapshot) bool { return false }, nil
+		},
 		jobs: corejob.NewRunner("backup job", deps.Host, deps.Clock, deps.Log),
 		processes: processes{ctx: deps.Context, runDir: deps.Config.RunDir, binary: deps.Binary,
 			byKey: map[string]*process{}, live: map[string]int{}}}
@@ -56,6 +63,9 @@ func (b *Backups) Feature() feature.Feature {
 			{Name: "run backup jobs", Every: leader.SlowInterval, Run: b.tick},
 			b.InfrequentTask("remove unused snapshots of backups", b.tidy),
 			b.InfrequentTask("mark the volumes of waiting restores as active", b.renewLoads),
+			b.InfrequentTask("record the repairs that require a full backup", b.recordDoubts),
+			// Each query of a repository has its own limit.
+			{Name: "find the last good backups", Every: leader.SlowInterval, Run: reviewer{b, map[string]env.Boot{}}.run},
 		},
 		Problems:   b.problems,
 		Tasks:      func(p status.View) []api.Task { return b.tasks(p, false) },

@@ -6,6 +6,7 @@ package volumes
 import (
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -15,6 +16,8 @@ import (
 // Admin holds the state that the storage handlers share.
 type Admin struct {
 	feature.Deps
+	// Backups returns api.Volume.Backups for the volume with the given UUID. It may be nil.
+	Backups func(uuid string) *api.VolumeBackups
 
 	queue queue // limits concurrent changes
 	// naming is held from the check of a volume's name until the Raft log has recorded the name.

@@ -20,6 +20,9 @@ func (m *Admin) getVolume(ctx context.Context, who api.Principal, req api.ByName
 	record := p.Storage.FindVolumeFor(who.Tenant, v.UUID)
 	v.UsedBy = status.UsedBy(&p, who, m.Uses(record.Config.UUID))
 	v.Settings = describeSettings(record.Settings())
+	if m.Backups != nil {
+		v.Backups = m.Backups(record.Config.UUID)
+	}
 	return v, nil
 }
 

@@ -171,13 +171,11 @@ func (d *databaseSite) runSchedules() {
 	for earlier, name := range []string{"regular", "nightly"} {
 		d.adm("schedule run " + name + " --wait")
 		d.adm("schedule run " + name + " --wait")
-		own := slices.DeleteFunc(admJSON[api.List[api.Snapshot]](d.site, "snapshot list sqldata").Items,
-			func(s api.Snapshot) bool { return !strings.HasPrefix(s.Name, name) })
-		all := len(own)
-		own = slices.DeleteFunc(own, func(s api.Snapshot) bool { return !s.Consistent })
-		if len(own) != 1 || all != 1+earlier {
-			d.t.Errorf("schedule %s has left %d snapshots, of which these are consistent: %s", name, all, cluster.JSON(own))
-		}
+		await(d.site, "schedule "+name+" keeps one consistent snapshot", api.PathSnapshots, func(l api.List[api.Snapshot]) bool {
+			own := slices.DeleteFunc(slices.Clone(l.Items), func(s api.Snapshot) bool { return !strings.HasPrefix(s.Name, name) })
+			all := len(own)
+			return all == 1+earlier && len(slices.DeleteFunc(own, func(s api.Snapshot) bool { return !s.Consistent })) == 1
+		})
 	}
 	if run := admJSON[api.Schedule](d.site, "schedule show nightly").Runs[0]; !strings.Contains(run.Items[0].Detail, "incremental") {
 		d.t.Errorf("the second backup: %s", cluster.JSON(run))

@@ -1,7 +1,7 @@
 // One volume: who serves it, whether its replicas are equal, who uses it, and how fast it is.
 
 import * as actions from "../actions";
-import type { Clone, Replica, Scrub, Volume, VolumeUse } from "../api.gen";
+import type { BackupRef, Clone, Replica, Scrub, Volume, VolumeUse } from "../api.gen";
 import { Measured, Performance, RateStats, useHistory } from "../charts/performance";
 import { ActionButton, ActionMenu, type MenuEntry } from "../components/action";
 import { Card, Empty, Facts, Page, Stat } from "../components/layout";
@@ -173,6 +173,15 @@ function Source({ clone: c }: { clone: Clone }) {
   );
 }
 
+function LastBackup({ backup: b }: { backup: BackupRef | undefined }) {
+  if (!b) return <None />;
+  return (
+    <Detail note={b.id}>
+      <Time value={b.time} /> in <a href={href("backups", b.repository)}>{b.repository}</a>
+    </Detail>
+  );
+}
+
 function Details({ volume: v }: { volume: Volume }) {
   const limits = [v.limits?.iops && `${count(v.limits.iops)} IOPS`, v.limits?.bytes && byteRate(v.limits.bytes)].filter(
     Boolean,
@@ -191,6 +200,8 @@ function Details({ volume: v }: { volume: Volume }) {
           ],
           ["Last scrub", v.integrity && <Check label="Scrub" scrub={v.checksums?.scrub} />],
           ["Last verify", (v.replicas?.length ?? 0) > 1 && <Check label="Verification" scrub={v.compared} />],
+          ["Last good backup", v.backups && <LastBackup backup={v.backups.last_good} />],
+          ["Last verified backup", v.backups && <LastBackup backup={v.backups.last_verified} />],
           ["Encryption", v.encrypted ? "on" : "off"],
           ["Cloned from", v.clone && <Source clone={v.clone} />],
           ["Backing store", v.store],

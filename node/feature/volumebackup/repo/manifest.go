@@ -84,6 +84,13 @@ func NewID(t time.Time, volume string) string {
 	return fmt.Sprintf("%s-%.2x%.8s", t.UTC().Format("20060102-150405"), sha256.Sum256([]byte(volume)), uuid.NewString())
 }
 
+// TimeOf returns the time of a backup's snapshot in whole seconds, or the zero value for an invalid ID.
+func TimeOf(id string) time.Time {
+	const layout = "20060102-150405"
+	t, _ := time.Parse(layout, id[:min(len(id), len(layout))])
+	return t
+}
+
 // volumeTag returns the digits that the IDs of all backups of a volume share.
 func volumeTag(id string) string { return idPattern.ReplaceAllString(id, "$1") }
 

@@ -38,6 +38,9 @@ type Base struct {
 	Changed func(ctx context.Context, off, n int64) ([]block.Extent, error)
 }
 
+// WhyRemoved is Written.WhyFull if the base is no longer in the repository.
+const WhyRemoved = "the previous backup was removed"
+
 // Written is the result of a backup.
 type Written struct {
 	Manifest
@@ -99,7 +102,7 @@ func (w *writer) useBase(ctx context.Context) (whyFull string, err error) {
 	}
 	switch {
 	case errors.Is(err, ErrNotFound):
-		return "the previous backup was removed", nil
+		return WhyRemoved, nil
 	case err != nil:
 		return "", err
 	case len(chain) >= min(cmp.Or(w.base.MaxChain, MaxChain), MaxChain):

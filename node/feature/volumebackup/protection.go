@@ -1,0 +1,256 @@
+package volumebackup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// The cluster state has the last good and the last verified backup of each series, so that showing them
+// needs no access to a repository. After an event that may have affected one of them, that backup does
+// not count until the leader has read the catalog again (SAFETY §10.41).
+
+const (
+	// formatWithProtection is the cluster format that series.Protection requires.
+	formatWithProtection = 4
+	// reviewPause is the time between two attempts to read the catalog of an unavailable repository.
+	reviewPause = 30 * time.Second
+)
+
+// protection holds the IDs of the newest backup of a series that can be restored, and of the newest
+// backup whose whole chain one job has read.
+type protection struct {
+	Good     string `json:"good,omitempty"`
+	Verified string `json:"verified,omitempty"`
+	// ReviewGood and ReviewVerified are set while the catalog must confirm these backups.
+	ReviewGood     bool `json:"review_good,omitempty"`
+	ReviewVerified bool `json:"review_verified,omitempty"`
+	// Revision counts the events that make a catalog outdated.
+	Revision uint64 `json:"revision,omitempty"`
+	// Incarnation is the incarnation of the cluster in which the backups were recorded. A discarded
+	// history may have removed them.
+	Incarnation uint64 `json:"incarnation,omitempty"`
+}
+
+func (p *protection) suspect() {
+	p.ReviewGood, p.ReviewVerified = true, p.Verified != ""
+	p.Revision++
+}
+
+// protectionOf returns the backups of a series that count now. The IDs are empty if there are none.
+func (s *state) protectionOf(x *series) (good, verified string) {
+	switch p := x.Protection; {
+	case p != nil:
+		if !p.ReviewGood {
+			good = p.Good
+		}
+		if !p.ReviewVerified {
+			verified = p.Verified
+		}
+	case !slices.ContainsFunc(s.Damaged, func(d knownDamage) bool { return x.mayHave(d.Repository, d.Backup) }):
+		good = x.Base.Backup // an older cluster format knows no more than that
+	}
+	for _, j := range s.Jobs {
+		if j.Repository == x.Repository && slices.Contains(j.Remove, good) {
+			good = ""
+		}
+		if j.Repository == x.Repository && slices.Contains(j.Remove, verified) {
+			verified = ""
+		}
+	}
+	return good, verified
+}
+
+// mayHave reports whether a backup may belong to the series.
+func (x *series) mayHave(repository, backup string) bool {
+	return x.Repository == repository && repo.MayBelongTo(backup, x.Volume)
+}
+
+// reviewProtection requests a review of the series that a backup may belong to.
+func (s *state) reviewProtection(repository, backup string) {
+	for _, x := range s.Series {
+		if x.Protection != nil && x.mayHave(repository, backup) {
+			x.Protection.suspect()
+		}
+	}
+}
+
+// endRemoval updates the protection at the end of a job that has selected backups for removal. A
+// removal that has failed may have deleted any of them.
+func (s *state) endRemoval(j *job, complete bool) {
+	for _, x := range s.Series {
+		p := x.Protection
+		if p == nil || !slices.ContainsFunc(j.Remove, func(id string) bool { return x.mayHave(j.Repository, id) }) {
+			continue
+		}
+		p.Revision++
+		p.ReviewGood = p.ReviewGood || slices.Contains(j.Remove, p.Good)
+		if slices.Contains(j.Remove, p.Verified) {
+			p.ReviewVerified = !complete
+			if complete {
+				p.Verified = ""
+			}
+		}
+	}
+}
+
+// protectionChange returns the change that records what the job has shown about the backups of its volume,
+// except for a new backup and for damage. The change precedes state.finish.
+func (r *runner) protectionChange(cause error) func(*state, *job) {
+	format, incarnation, exists := r.Format(), r.Life(), r.Storage().Volumes[r.current.Subject] != nil
+	return func(s *state, j *job) {
+		if format < formatWithProtection {
+			return
+		}
+		if exists && (r.verified != "" || j.Kind == api.TaskBackup && cause == nil) {
+			s.protect(j, incarnation)
+		}
+		if exists && r.verified != "" {
+			s.seriesOf(j).Protection.recordVerified(r.verified)
+		}
+		if j.reads() && cause != nil && !errors.Is(cause, corejob.ErrStopped) {
+			s.reviewProtection(j.Repository, j.Backup) // another cluster may have removed the backup
+		}
+		s.endRemoval(j, cause == nil)
+	}
+}
+
+// protect prepares the series of a job for recordGood and recordVerified. The older backups of a series
+// from an older cluster format are unknown, so that series needs a review.
+func (s *state) protect(j *job, incarnation uint64) {
+	if x := s.seriesOf(j); x.Protection == nil {
+		x.Protection = &protection{ReviewGood: true, Incarnation: incarnation}
+	}
+}
+
+// recordGood records the newest backup of the series.
+func (p *protection) recordGood(id string) {
+	p.Good, p.ReviewGood = id, false
+	p.Revision++
+}
+
+// recordVerified records that a job has read the whole chain of a backup.
+func (p *protection) recordVerified(id string) {
+	if id == p.Good || id > p.Verified || p.ReviewVerified { // IDs begin with the time
+		p.Verified, p.ReviewVerified = id, false
+	}
+	p.ReviewGood = p.ReviewGood || id > p.Good
+	p.Revision++
+}
+
+// review replaces the backups with those that the catalog confirms.
+func (p *protection) review(c repo.Catalog, volume string) {
+	next := protection{Revision: p.Revision, Incarnation: p.Incarnation}
+	for _, e := range c {
+		if e.Volume.UUID == volume && !e.Incomplete && e.Damage == nil {
+			next.Good = e.ID
+			if e.ID == p.Verified {
+				next.Verified = e.ID
+			}
+		}
+	}
+	*p = next
+}
+
+// outdated reports whether the protection of the series is from an older cluster format or incarnation.
+func (x *series) outdated(incarnation uint64) bool {
+	if x.Protection == nil {
+		return !x.Time.IsZero()
+	}
+	return x.Protection.Incarnation != incarnation
+}
+
+// reviewer is the leader task that reads the catalogs for the series that need a review.
+type reviewer struct {
+	*Backups
+	pausedUntil map[string]env.Boot // by repository
+}
+
+func (r reviewer) run(ctx context.Context) {
+	if r.Format() < formatWithProtection {
+		return
+	}
+	if err := r.suspectOutdated(ctx); err != nil {
+		return // the next round repeats it
+	}
+	s, _ := r.state() // problems reports the error
+	for _, x := range s.Series {
+		p := x.Protection
+		if p == nil || !p.ReviewGood && !p.ReviewVerified || r.Clock.Now() < r.pausedUntil[x.Repository] {
+			continue
+		}
+		if err := r.reviewSeries(ctx, x); err != nil && ctx.Err() == nil {
+			r.pausedUntil[x.Repository] = r.Clock.Now().Add(reviewPause)
+			r.Log.Warn("cannot determine the last good backup of a volume; retrying",
+				zap.String("repository", x.Repository), zap.String("uuid", x.Volume), zap.Error(err))
+		}
+	}
+}
+
+func (r reviewer) suspectOutdated(ctx context.Context) error {
+	incarnation := r.Life()
+	s, err := r.state()
+	if !slices.ContainsFunc(s.Series, func(x *series) bool { return x.outdated(incarnation) }) {
+		return err
+	}
+	return r.update(ctx, func(s *state) error {
+		for _, x := range s.Series {
+			if !x.outdated(incarnation) {
+				continue
+			}
+			if x.Protection == nil {
+				x.Protection = &protection{}
+			}
+			x.Protection.Incarnation = incarnation
+			x.Protection.suspect()
+		}
+		return nil
+	})
+}
+
+// reviewSeries reads the catalog, and commits the result unless the series has changed meanwhile.
+func (r reviewer) reviewSeries(ctx context.Context, seen *series) error {
+	c, err := r.query(ctx, seen.Repository, step{Kind: stepList, Backup: repo.NewID(time.Time{}, seen.Volume)})
+	if err != nil {
+		return err
+	}
+	return r.update(ctx, func(s *state) error {
+		if x := s.findSeries(seen.Repository, seen.Volume); x != nil && x.Protection != nil && *x.Protection == *seen.Protection {
+			x.Protection.review(c, x.Volume)
+		}
+		return nil
+	})
+}
+
+// OfVolume returns the protection of a volume in all repositories, or nil if there is no repository.
+func (b *Backups) OfVolume(uuid string) *api.VolumeBackups {
+	if len(b.repositories()) == 0 {
+		return nil
+	}
+	s, _ := b.state() // problems reports the error
+	out := &api.VolumeBackups{}
+	for _, x := range s.Series {
+		if x.Volume == uuid {
+			good, verified := s.protectionOf(x)
+			out.LastGood = later(out.LastGood, x.Repository, good)
+			out.LastVerified = later(out.LastVerified, x.Repository, verified)
+		}
+	}
+	return out
+}
+
+// later returns the backup with the given ID if it is newer than old, and otherwise old, which may be nil.
+func later(old *api.BackupRef, repository, id string) *api.BackupRef {
+	if at := repo.TimeOf(id); id != "" && (old == nil || at.After(old.Time)) {
+		return &api.BackupRef{Repository: repository, ID: id, Time: at}
+	}
+	return old
+}

@@ -1,0 +1,151 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// An incremental backup assumes that its parent has the contents of the parent's snapshot, and that the
+// replicas have tracked every change since. This file decides when that is in doubt (SAFETY §10.40).
+
+const (
+	// formatWithTracking is the cluster format that job.Tracking and series.Tracking require.
+	formatWithTracking = 4
+	// reportTime limits the wait for the reports of the replicas. It outlasts the eviction of a node.
+	reportTime = time.Minute
+	// reportPoll is how often those reports are checked.
+	reportPoll = 20 * time.Millisecond
+)
+
+// tracking is what the cluster remembers about the change tracking since a backup has begun.
+type tracking struct {
+	// Lineage is the volume's lineage when the backup began. A forced promotion or quorum and a restore
+	// of the cluster state change the lineage.
+	Lineage string `json:"lineage,omitempty"`
+	// Doubt is the first result of reportedDoubt. The replica that has reported it may be gone by the
+	// time of the next backup.
+	Doubt string `json:"doubt,omitempty"`
+}
+
+// reportedDoubt returns why a backup of a snapshot may differ from that snapshot, or "". A backup reads
+// from any replica, so the report of each replica counts.
+func reportedDoubt(p *status.View, v *storage.Volume, snapshot uint64) string {
+	for _, node := range v.Config.Members() {
+		switch c := reportedCopy(p, v, node, snapshot); {
+		case c == nil:
+		case c.Repaired:
+			return "the replica on " + node + " was repaired"
+		case c.Differs:
+			return "the replicas had different versions of the previous backup's snapshot"
+		}
+	}
+	if status.DifferenceOf(p, v).Bytes > 0 {
+		return "a verification has found that the replicas differ"
+	}
+	return ""
+}
+
+// reportedCopy returns what the replica on node reports about a snapshot, or nil.
+func reportedCopy(p *status.View, v *storage.Volume, node string, snapshot uint64) *ipc.SnapshotCopy {
+	list := p.SnapshotReport(v, node).List
+	if i := slices.IndexFunc(list, func(c ipc.SnapshotCopy) bool { return c.ID == snapshot }); i >= 0 {
+		return &list[i]
+	}
+	return nil
+}
+
+// distrust returns why the next backup must not build on the base of the series, or "".
+func (x *series) distrust(p *status.View, v *storage.Volume) string {
+	if t := x.Tracking; t.Lineage != "" && t.Lineage != v.Config.Lineage {
+		return "a forced promotion, a forced quorum or a restore of the cluster has happened"
+	}
+	return cmp.Or(x.Tracking.Doubt, reportedDoubt(p, v, x.Base.Snapshot))
+}
+
+// silentReplica returns a node whose in-sync replica has both snapshots, but has not reported the newer
+// one yet, or "". A report with the newer snapshot shows every repair that has not marked that snapshot.
+func silentReplica(p *status.View, v *storage.Volume, older, newer uint64) string {
+	a, b := v.Snapshot(older), v.Snapshot(newer)
+	if !a.Usable() || !b.Usable() {
+		return ""
+	}
+	for _, node := range v.Config.ISR {
+		if a.On(node) && b.On(node) && reportedCopy(p, v, node, newer) == nil {
+			return node
+		}
+	}
+	return ""
+}
+
+// checkTracking returns why the job's backup of a snapshot must not build on its base, or "".
+func (r *runner) checkTracking(ctx context.Context, snapshot uint64) (string, error) {
+	for end := r.Clock.Now().Add(reportTime); ; {
+		p := r.View(ctx)
+		s, err := r.state()
+		v, x := p.Storage.Volumes[r.current.Subject], s.findSeries(r.current.Repository, r.current.Subject)
+		if v == nil || x == nil || r.current.Full || x.Base == (base{}) {
+			return "", err
+		}
+		silent := silentReplica(&p, v, x.Base.Snapshot, snapshot)
+		if why := x.distrust(&p, v); why != "" || silent == "" {
+			return why, nil
+		}
+		if r.Clock.Now() >= end {
+			return "the replica on " + silent + " did not report whether it was repaired", nil
+		}
+		if err := r.Clock.Sleep(ctx, reportPoll); err != nil {
+			return "", err
+		}
+	}
+}
+
+// noteDoubts stores the doubts that the replicas report about the bases and about the running backups.
+// It reports whether there is a new doubt, and changes s only if store is set.
+func (s *state) noteDoubts(p *status.View, store bool) (found bool) {
+	note := func(t *tracking, volume string, snapshot uint64) {
+		if v := p.Storage.Volumes[volume]; v != nil && snapshot != 0 && t.Doubt == "" {
+			why := reportedDoubt(p, v, snapshot)
+			found = found || why != ""
+			if store {
+				t.Doubt = why
+			}
+		}
+	}
+	for _, x := range s.Series {
+		note(&x.Tracking, x.Volume, x.Base.Snapshot)
+	}
+	for _, j := range s.unfinished() {
+		if j.Kind == api.TaskBackup && j.Backup != "" {
+			note(&j.Tracking, j.Subject, j.Snapshot)
+		}
+	}
+	return found
+}
+
+// recordDoubts is the leader task that commits new doubts.
+func (b *Backups) recordDoubts(ctx context.Context) {
+	s, _ := b.state() // problems reports the error
+	if len(s.Series) == 0 || b.Format() < formatWithTracking {
+		return
+	}
+	p := b.View(ctx)
+	if !s.noteDoubts(&p, false) {
+		return
+	}
+	err := b.update(ctx, func(s *state) error {
+		s.noteDoubts(&p, true)
+		return nil
+	})
+	if err != nil && ctx.Err() == nil {
+		b.Log.Warn("cannot record that the next backup must be full; retrying", zap.Error(err))
+	}
+}
