@@ -57,6 +57,8 @@ type RepositoryAdd struct {
 	CA string `json:"ca,omitempty" maxlen:"65536"`
 	// Passphrase encrypts a new repository, or opens an existing encrypted repository.
 	Passphrase string `json:"passphrase,omitempty"`
+	// Existing refuses a location that has no repository, instead of creating one.
+	Existing bool `json:"existing,omitempty"`
 	// Replace changes the settings of a known repository. It needs no passphrase.
 	Replace bool `json:"replace,omitempty"`
 }

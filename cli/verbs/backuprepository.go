@@ -82,6 +82,13 @@ be restored on another cluster without it.`
 		}
 		return printOne(a, r, repositoryView())
 	}
+	a.repositoryFlags(c, &q)
+	c.Flags().BoolVar(&q.Replace, "replace", false, "replace the location, the nodes and the S3 settings of a known repository")
+	return c
+}
+
+// repositoryFlags adds the flags that give access to a repository.
+func (a *app) repositoryFlags(c *cobra.Command, q *api.RepositoryAdd) {
 	f := c.Flags()
 	f.StringSliceVar(&q.Nodes, "node", nil, "access the repository from this node; can be repeated (default: all storage nodes)")
 	f.StringVar(&q.AccessKey, "access-key", "", "access key ID for S3")
@@ -89,10 +96,8 @@ be restored on another cluster without it.`
 	f.StringVar(&q.Region, "region", "", "region of the bucket (default: as the server reports)")
 	f.String("ca-file", "", "trust only the PEM certificates in this file for the S3 server")
 	f.String("passphrase-file", "", passphraseUsage)
-	f.BoolVar(&q.Replace, "replace", false, "replace the location, the nodes and the S3 settings of a known repository")
 	onlyOnce(c, "access-key", "secret-key-file", "region", "ca-file", "passphrase-file")
 	a.completeNodes(c, "node")
-	return c
 }
 
 // readRepositoryFiles reads the files that the flags name. An empty name or file is an error, so that

@@ -13,7 +13,7 @@ var (
 	groups = strings.Split("account,acl,backup,backup job,backup repository,cluster,compat,config,credential,demo,"+
 		"disk,docs,erasure,fence,fence device,fence method,fs,fs host,host,host token,isns,isns control,isns domain,lock,"+
 		"lun,lv,lvm,multipath,node,node chap,notify,notify add,portal,problem,pv,qdisk,quorum,reservation,sbd,"+
-		"schedule,schedule add,service,session,share,share group,share user,snapshot,target,task,tenant,"+
+		"schedule,schedule add,service,session,share,share group,share user,site,snapshot,target,task,tenant,"+
 		"tenant token,token,upgrade,user,vg,volume,volume key,volume replica,web,web cert,web name,web user", ",")
 
 	// switches has the flags without a value that advice puts in front of an operand.

@@ -42,6 +42,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/shares"
+	"github.com/blockhouse-san/blockhouse/node/feature/site"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
@@ -154,6 +155,7 @@ func (m *member) makeFeatures() {
 		haServices,
 		shares.New(deps, m.admin, definer),
 		isns.New(deps),
+		site.New(deps, m.volumeBackups, definer),
 	})
 
 	m.workerHandlers = map[string]feature.WorkerHandler{}

@@ -26,8 +26,9 @@ var exemptions = map[string][]string{
 	"it makes writes wait, but the model expects every write to complete; test/features covers it": {
 		"POST /v1/volumes/{name}/min-in-sync",
 	},
-	"the routes for single settings call the same code": {"POST /v1/volumes/{name}/settings"},
-	"it needs a cluster without volumes":                {"POST /v1/init", "POST /v1/volume-keys"},
+	"it needs the repository of another cluster; test/features covers it": {"/v1/site-recovery"},
+	"the routes for single settings call the same code":                   {"POST /v1/volumes/{name}/settings"},
+	"it needs a cluster without volumes":                                  {"POST /v1/init", "POST /v1/volume-keys"},
 	"the operator types the command during an upgrade or maintenance, after which the model is checked": {
 		"POST /v1/upgrade", "POST /v1/upgrade/workers/{name}",
 	},

@@ -44,6 +44,9 @@ type Define struct {
 	RecordsDatabases bool `json:"records_databases,omitempty"`
 	// Series has, by database resource, the release series that an operator has set.
 	Series map[string]string `json:"series,omitempty"`
+	// Databases has, by database resource, the records that the service had in a lost cluster. They apply
+	// to the resources that the command adds.
+	Databases map[string]Database `json:"databases,omitempty"`
 	// Revertible restores the configuration of a started service if the new resources do not start.
 	Revertible bool `json:"revertible,omitempty"`
 }
@@ -125,7 +128,7 @@ type Standby struct {
 
 // FSMKind implements fsm.Command.
 func (c Define) FSMKind() (fsm.ID, uint16, uint32) {
-	if c.RecordsDatabases || len(c.Series) > 0 || c.Revertible {
+	if c.RecordsDatabases || len(c.Series) > 0 || len(c.Databases) > 0 || c.Revertible {
 		return fsm.Service, kindDefine, 3
 	}
 	return fsm.Service, kindDefine, version(c.Live || c.Spec.NeedsEditFormat())

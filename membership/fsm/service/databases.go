@@ -79,6 +79,11 @@ func (d Database) Accepts(series string) bool {
 	return !d.Pinned && CompareSeries(series, d.Series) > 0
 }
 
+// contradictory reports whether no sequence of commands leads to the record.
+func (d Database) contradictory() bool {
+	return d.Upgrade != "" && (!d.Pinned || CompareSeries(d.Upgrade, d.Series) <= 0) || d.New && d.Series != ""
+}
+
 // RecordDatabase stores the facts about a database. It applies only if Node owns the service. A
 // lower series than the recorded one means that an upgrade has left the data unchanged. Value: nil.
 type RecordDatabase struct {
@@ -111,6 +116,11 @@ func validateSeries(name, series string) error {
 
 // validateDatabases checks the fields that FormatWithDatabases added.
 func (c *Define) validateDatabases() error {
+	for _, name := range slices.Sorted(maps.Keys(c.Databases)) {
+		if c.Databases[name].contradictory() {
+			return fmt.Errorf("service %s: the record of database %.64q contradicts itself", c.Spec.Name, name)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(c.Series)) {
 		if !slices.Contains(c.Spec.DatabaseNames(), name) {
 			return fmt.Errorf("service %s has no database resource %.64q", c.Spec.Name, name)
@@ -134,6 +144,9 @@ func (s *Service) databasesAfter(op string, c *Define) (map[string]Database, err
 	for _, name := range c.Spec.DatabaseNames() {
 		if c.RecordsDatabases && !slices.Contains(before, name) {
 			all[name] = Database{New: true, Pinned: true}
+		}
+		if d, recovered := c.Databases[name]; recovered && !slices.Contains(before, name) {
+			all[name] = d
 		}
 		series, set := c.Series[name]
 		if !set {

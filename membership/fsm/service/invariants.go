@@ -83,7 +83,7 @@ func (c *checker) checkRequired(x *Service) error {
 
 func checkDatabases(x *Service) error {
 	for name, d := range x.Databases {
-		if d.Upgrade != "" && (!d.Pinned || CompareSeries(d.Upgrade, d.Series) <= 0) || d.New && d.Series != "" {
+		if d.contradictory() {
 			return fmt.Errorf("the record of database %s contradicts itself: %+v", name, d)
 		}
 	}

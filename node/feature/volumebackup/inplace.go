@@ -34,6 +34,8 @@ type Original struct {
 	Record *storage.Volume
 	// Replicas is the number of replicas. 0 selects the original number, as far as there are storage nodes.
 	Replicas int
+	// Nodes lists the nodes of the replicas. If it is empty, the cluster chooses.
+	Nodes []string
 	// The RequestID in BackupOptions identifies the job. A job that has failed is repeated with another ID.
 	api.BackupOptions
 }
@@ -48,6 +50,7 @@ func (b *Backups) RestoreOriginal(ctx context.Context, who api.Principal, q Orig
 	}
 	p := inPlace{job: j, entry: e, settings: e.Volume.AllSettings()}
 	p.request.Replicas = cmp.Or(q.Replicas, min(e.Volume.Replicas, len(b.View(ctx).Members.Storage())))
+	p.request.Nodes = q.Nodes
 	if p.identity, err = e.Volume.PortableIdentity(); err != nil {
 		return api.BackupJob{}, err
 	}

@@ -134,6 +134,11 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 	if err := b.checkUnique(r); err != nil {
 		return api.Repository{}, err
 	}
+	if q.Existing {
+		if err := b.requireExisting(ctx, r); err != nil {
+			return api.Repository{}, err
+		}
+	}
 	created, err := b.connect(ctx, r, q.Passphrase)
 	if err != nil {
 		return api.Repository{}, err

@@ -149,6 +149,9 @@ func (x *execution) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if x.Kind == stepFind {
+		return find(ctx, store)
+	}
 	if x.Kind == stepInit {
 		x.result.Access, x.result.Created, err = repo.Init(ctx, store, x.Passphrase)
 		return err

@@ -1,0 +1,259 @@
+package site
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+var firstDay = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// scene is the input of a plan.
+type scene struct {
+	t          *testing.T
+	lost, here state
+	catalog    repo.Catalog
+	earlier    record
+	request    api.SiteRecover
+}
+
+func emptyState(t *testing.T, uuid string, nodes ...string) state {
+	c, err := machines.New(zap.NewNop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := readState(c)
+	s.members.Name, s.members.UUID = "demo", uuid
+	for i, name := range nodes {
+		s.members.Members[name] = &members.Record{Name: name, Index: i + 1, Roles: members.Roles{Storage: true, Host: true}}
+	}
+	return s
+}
+
+func newScene(t *testing.T, volumes ...string) *scene {
+	s := &scene{t: t, lost: emptyState(t, "lost", "n1", "n2"), here: emptyState(t, "here", "m1", "m2")}
+	for _, name := range volumes {
+		addVolume(s.lost, name, "id-"+name)
+	}
+	return s
+}
+
+func addVolume(s state, name, uuid string) {
+	s.storage.Volumes[uuid] = &storage.Volume{Name: name, State: storage.Ready, Config: replica.Config{UUID: uuid}}
+}
+
+// backUp adds backups of one moment. The backup of volume a on day 1 has the ID a1.
+func (s *scene) backUp(day int, volumes ...string) {
+	var group *repo.Group
+	if len(volumes) > 1 {
+		group = &repo.Group{ID: fmt.Sprint("group", day)}
+		for _, name := range volumes {
+			group.Volumes = append(group.Volumes, "id-"+name)
+		}
+	}
+	for _, name := range volumes {
+		s.catalog = append(s.catalog, repo.Entry{Manifest: repo.Manifest{ID: fmt.Sprint(name, day), Cluster: "lost", Group: group,
+			Time: firstDay.AddDate(0, 0, day), Volume: repo.Volume{Name: name, UUID: "id-" + name}}})
+	}
+}
+
+func (s *scene) damage(id string) { s.catalog.Find(id).Damage = &repo.Damage{Backup: id} }
+
+func (s *scene) addService(name string, volumes ...string) *service.Service {
+	x := &service.Service{Spec: service.Spec{Name: name}}
+	for _, v := range volumes {
+		x.Resources = append(x.Resources, service.Resource{Type: "fs", Name: v, Params: map[string]string{"volume": v, "directory": "/" + v}})
+	}
+	s.lost.services.Services[name] = x
+	return x
+}
+
+func (s *scene) set(key, value string) { s.lost.settings.Values[key] = &settings.Value{Value: value} }
+
+var testKey = make(seal.Key, seal.KeySize)
+
+func (s *scene) seal(owner, secret string) []byte {
+	sealed, err := testKey.Seal(owner, []byte(secret), strings.NewReader(strings.Repeat("n", 64)))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return sealed
+}
+
+// plan requires each item "KEY: STATE [BACKUP]" of want, optionally with a text after " ~ ".
+func (s *scene) plan(want ...string) *planner {
+	s.t.Helper()
+	p := newPlanner(s.request, s.lost, s.here, &s.earlier)
+	p.key, p.catalog, p.Saved = testKey, s.catalog, firstDay.AddDate(0, 0, 10)
+	if err := p.build(); err != nil {
+		s.t.Fatal(err)
+	}
+	for _, line := range want {
+		key, rest, _ := strings.Cut(line, ": ")
+		result, text, _ := strings.Cut(rest, " ~ ")
+		x := p.byKey()[key]
+		if x == nil || strings.TrimSpace(string(x.State)+" "+x.Backup) != result || !strings.Contains(x.Detail+x.Why+x.Next, text) {
+			s.t.Errorf("want %s, got %+v", line, x)
+		}
+	}
+	return p
+}
+
+func TestVolumesOfAServiceShowOneMoment(t *testing.T) {
+	s := newScene(t, "a", "b")
+	s.addService("db", "a", "id-b")
+	s.backUp(1, "a", "b")
+	s.backUp(2, "a", "b")
+	s.backUp(3, "a")
+	p := s.plan("volume a: pending a2 ~ does not match", "volume b: pending b2")
+	if got := p.actions["service db"].Service.Spec.Volumes(); !slices.Equal(got, []string{"a", "b"}) {
+		t.Errorf("the service has the volumes %v", got)
+	}
+	s.damage("b2")
+	s.plan("volume a: pending a1", "volume b: pending b1 ~ b2 is damaged")
+
+	// The damage is found only after the other volume has been restored.
+	addVolume(s.here, "a", "new-a")
+	s.earlier.Items = []item{{SiteItem: api.SiteItem{Kind: kindVolume, Name: "a", State: api.SiteDone, Backup: "a2"}, Volume: "new-a"}}
+	s.plan("volume a: done a2", "volume b: failed ~ --newest", "service db: failed ~ volume b")
+	s.request.Newest = true
+	s.plan("volume a: done a2", "volume b: pending b1", "service db: pending")
+	s.request.Newest = false
+	delete(s.here.storage.Volumes, "new-a")
+	s.plan("volume a: pending a1", "volume b: pending b1")
+}
+
+func TestVolumesWithoutACommonMomentAreNamed(t *testing.T) {
+	s := newScene(t, "a", "b")
+	s.addService("db", "a", "b")
+	s.backUp(1, "a")
+	s.backUp(2, "b")
+	s.plan("volume a: pending a1 ~ may not match", "volume b: pending b2 ~ may not match")
+}
+
+func TestSnapshotGroupShowsOneMomentUntilItIsDissolved(t *testing.T) {
+	s := newScene(t, "a", "b")
+	s.backUp(1, "a", "b")
+	s.backUp(2, "a", "b")
+	s.damage("a2")
+	s.plan("volume a: pending a1", "volume b: pending b1")
+	s.backUp(3, "b")
+	s.plan("volume a: pending a1", "volume b: pending b3")
+}
+
+func TestVolumeWithoutABackupIsNeverCreated(t *testing.T) {
+	s := newScene(t, "a", "scratch")
+	s.backUp(1, "a", "scratch")
+	s.catalog[1].Cluster = "a drill"
+	s.backUp(11, "later")
+	s.addService("db", "scratch")
+	s.lost.storage.Targets["t"] = &storage.Target{IQN: "t", LUNs: map[int]*storage.LUN{1: {Volume: "id-a"}, 2: {Volume: "id-scratch"}}}
+	s.set(schedulesSetting, `{"one": {"job": "scrub", "params": {"volumes": ["id-scratch"]}},
+		"both": {"job": "snapshot", "params": {"volumes": ["id-a", "id-scratch"]}}}`)
+	addVolume(s.here, "scratch", "unrelated")
+	p := s.plan("volume scratch: no-backup", "lun t/1: pending", "lun t/2: left-out ~ no backup", "service db: left-out",
+		"service-start db: left-out", "schedule one: left-out", "schedule both: waiting ~ without volume scratch",
+		"volume later: left-out ~ backup restore")
+	if _, planned := p.actions["volume scratch"]; planned {
+		t.Error("the volume has an action")
+	}
+	s.request.UseVolumes = []string{"scratch"}
+	s.plan("volume scratch: done", "lun t/2: pending", "service db: pending", "schedule one: waiting")
+}
+
+func TestObjectsOfThisClusterAreNotReplaced(t *testing.T) {
+	s := newScene(t, "a")
+	s.backUp(1, "a")
+	addVolume(s.here, "a", "other")
+	s.lost.storage.Accounts = map[string]*storage.Account{"ann": {Name: "ann", Sealed: s.seal("ann", "secret")}}
+	s.here.storage.Accounts = map[string]*storage.Account{"ann": {Name: "ann"}}
+	s.lost.storage.Targets["t"] = &storage.Target{IQN: "t", Auth: storage.Auth{Incoming: []string{"ann"}}}
+	s.plan("volume a: failed ~ --use-volume a", "account ann: failed", "target t: failed ~ account ann")
+}
+
+func TestNothingReachesOutsideWithoutTheConfirmation(t *testing.T) {
+	s := newScene(t)
+	s.addService("web").Depend = "zone"
+	s.addService("zone")
+	s.addService("off").Disabled = true
+	s.lost.devices = []fencing.Device{{Name: "pdu"}}
+	s.lost.storage.Targets["t"] = &storage.Target{IQN: "t"}
+	s.lost.storage.Addresses = map[string]*storage.Address{"192.0.2.9": {Bits: 24, Targets: []string{"t"}}}
+	s.lost.services.Sharing.Users = map[string]nasconf.User{"ann": {Name: "ann", UID: 20001}}
+	s.lost.services.Sharing.Passwords = map[string]service.Sealed{"ann": {Data: s.seal(service.PasswordOwner("ann"), "hidden")}}
+	hook, _ := json.Marshal(settings.Sealed{Public: []byte(`{"name": "hook", "type": "webhook"}`),
+		Secret: s.seal(receiverPrefix+"hook", `{"url": "https://example.com/hidden"}`)})
+	s.set(receiverPrefix+"hook", string(hook))
+	s.set(isnsExternalSetting, `{"on": true, "address": "192.0.2.1"}`)
+	s.set(schedulesSetting, `{"nightly": {"job": "backup", "params": {}}, "odd": {"job": "future", "params": {}}}`)
+	s.set("future", "1")
+	p := s.plan("service web: pending", "service-start web: waiting", "address 192.0.2.9@t: waiting", "receiver hook: waiting",
+		"isns settings: waiting", "schedule nightly: waiting", "schedule odd: left-out", "fence-device pdu: left-out",
+		"share-users all: pending", "setting future: left-out")
+	if p.byKey()["service-start off"] != nil {
+		t.Error("a stopped service would be started")
+	}
+	if a := p.actions["receiver hook"].Receiver; a.Name != "hook" || a.URL != "https://example.com/hidden" {
+		t.Errorf("the receiver is %+v", a)
+	}
+	if text, _ := json.Marshal(p.record); strings.Contains(string(text), "hidden") {
+		t.Errorf("the record has a secret: %s", text)
+	}
+	for key, a := range p.actions {
+		if a.work() == nil {
+			t.Errorf("%s has no work", key)
+		}
+	}
+	if again := s.plan(); again.Plan != p.Plan {
+		t.Error("the same input gives another plan")
+	}
+}
+
+func TestNodesAreMappedOrDropped(t *testing.T) {
+	s := newScene(t, "gfs")
+	s.backUp(1, "gfs")
+	s.addService("web").Domain = service.Domain{Nodes: map[string]int{"n1": 1, "n2": 2}, Ordered: true, Restricted: true}
+	s.set(filesystemsSetting, `{"gfs": {"volume": "id-gfs", "mount": "/gfs", "hosts": {"n2": 1}}}`)
+	p := s.plan("service web: pending ~ all nodes instead of n1, n2", "filesystem gfs: pending ~ all nodes instead of n2")
+	if d := p.actions["service web"].Service.Spec.Domain; d.Restricted || len(d.Nodes) > 0 {
+		t.Errorf("the domain is %+v", d)
+	}
+	s.request.Nodes = []api.SiteNode{{Old: "n2", New: "m1"}}
+	p = s.plan("service web: pending ~ only m1")
+	if d := p.actions["service web"].Service.Spec.Domain; !d.Restricted || len(d.Nodes) != 1 || d.Nodes["m1"] != 2 {
+		t.Errorf("the domain is %+v", d)
+	}
+	if hosts := p.actions["filesystem gfs"].Filesystem.Adopt.Hosts; !slices.Equal(hosts, []string{"m1"}) {
+		t.Errorf("the hosts are %v", hosts)
+	}
+}
+
+func TestOneOfSeveralClustersMustBeChosen(t *testing.T) {
+	for _, c := range []struct{ cluster, earlier, want string }{
+		{"", "", ""}, {"demo", "", ""}, {"none", "", ""}, {"other", "", "c"}, {"a", "", "a"}, {"", "b", "b"},
+	} {
+		saves := []repo.Save{{Cluster: "a", ClusterName: "demo"}, {Cluster: "b", ClusterName: "demo"},
+			{Cluster: "c", ClusterName: "other"}, {Cluster: "c", Damage: "unreadable"}}
+		got, err := selectCluster(saves, api.SiteRecover{Cluster: c.cluster}, c.earlier)
+		if (err != nil) != (c.want == "") || slices.ContainsFunc(got, func(s repo.Save) bool { return s.Cluster != c.want }) {
+			t.Errorf("%+v: got %v, %v", c, got, err)
+		}
+	}
+}

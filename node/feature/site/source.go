@@ -1,0 +1,104 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
+	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// plan returns the record and the actions for a request. If a recovery is running, it returns only its record.
+func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[string]action, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpapi.TimeoutOf(ctx))
+	defer cancel()
+	if err := r.Current(ctx); err != nil {
+		return record{}, nil, err
+	}
+	earlier, err := stored.Get(r.Host)
+	if err != nil {
+		return record{}, nil, err
+	}
+	if earlier.Run != "" && slices.Contains([]string{"", earlier.Cluster, earlier.ClusterUUID}, q.Cluster) {
+		return earlier, nil, nil
+	}
+	saves, err := r.backups.ListSaves(ctx, q.Repository)
+	if err != nil {
+		return record{}, nil, err
+	}
+	saves = slices.DeleteFunc(saves, func(s repo.Save) bool { return s.Cluster == r.Self().Cluster })
+	saves, err = selectCluster(saves, q, earlier.ClusterUUID)
+	if err != nil {
+		return record{}, nil, err
+	}
+	if earlier.exists() && saves[0].Cluster != earlier.ClusterUUID {
+		return record{}, nil, api.Errorf(api.CodeRefused, "clusteradm site forget",
+			"this cluster already has the record of a recovery of cluster %s (%s)", earlier.Cluster, earlier.ClusterUUID)
+	}
+	saved, warnings, err := r.newestSave(ctx, q.Repository, saves)
+	if err != nil {
+		return record{}, nil, err
+	}
+	catalog, err := r.backups.Catalog(ctx, q.Repository)
+	if err != nil {
+		return record{}, nil, err
+	}
+	p := newPlanner(q, readState(saved.State), readState(r.Cluster()), &earlier)
+	p.key, p.catalog, p.Saved, p.Warnings = saved.Sealing, catalog, saved.Saved, warnings
+	err = p.build()
+	return p.record, p.actions, err
+}
+
+// selectCluster returns the saves of the cluster that a request means. earlier is the UUID of the cluster
+// of an earlier recovery, or empty. The result is not empty.
+func selectCluster(saves []repo.Save, q api.SiteRecover, earlier string) ([]repo.Save, error) {
+	newest := map[string]repo.Save{} // by UUID, among the saves whose description is readable
+	for _, s := range saves {
+		if _, known := newest[s.Cluster]; !known || s.Damage == "" {
+			newest[s.Cluster] = s
+		}
+	}
+	var all, matching []string
+	for id, s := range sorted(newest) {
+		all = append(all, fmt.Sprintf("%s (%s, saved %s)", id, cmp.Or(s.ClusterName, "name unknown"), when(s.Time)))
+		if wanted := cmp.Or(q.Cluster, earlier); wanted == "" || wanted == id || wanted == s.ClusterName {
+			matching = append(matching, id)
+		}
+	}
+	const choose = "repeat the command with --cluster and one of these UUIDs"
+	switch {
+	case len(all) == 0:
+		return nil, api.Errorf(api.CodeNotFound, advice.Run("backup list %s", q.Repository)+", and restore the volumes one by one",
+			"repository %s has no saved configuration of another cluster; only scheduled backups to an encrypted repository store one",
+			q.Repository)
+	case len(matching) == 0:
+		return nil, api.Errorf(api.CodeNotFound, choose, "cluster %.80q not found in repository %s, which has these clusters: %s",
+			cmp.Or(q.Cluster, earlier), q.Repository, strings.Join(all, ", "))
+	case len(matching) > 1:
+		return nil, api.Errorf(api.CodeUsage, choose, "repository %s has several clusters: %s", q.Repository, strings.Join(all, ", "))
+	}
+	return slices.DeleteFunc(saves, func(s repo.Save) bool { return s.Cluster != matching[0] }), nil
+}
+
+// newestSave returns the newest of a cluster's saves that can be read, and a warning for each newer one. A
+// temporary error does not select an older save.
+func (r *recoverer) newestSave(ctx context.Context, repository string,
+	saves []repo.Save) (saved *backup.Configuration, warnings []string, err error) {
+	for _, s := range slices.Backward(saves) {
+		saved, err = r.backups.FetchSave(ctx, repository, s.ID)
+		if !corejob.IsRefusal(err) {
+			return saved, warnings, err
+		}
+		warnings = append(warnings, fmt.Sprintf("the plan uses an older configuration, because save %s cannot be read: %s",
+			s.ID, httpapi.Error(err).Message))
+	}
+	return nil, nil, api.Errorf(api.CodeRefused, advice.Run("backup list %s", repository)+", and restore the volumes one by one",
+		"no saved configuration of cluster %s can be read: %s", saves[0].Cluster, httpapi.Error(err).Message)
+}

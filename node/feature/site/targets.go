@@ -1,0 +1,226 @@
+package site
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// addAccounts adds the CHAP accounts, except those that the attachment of a disk has created.
+func (p *planner) addAccounts() {
+	ofDisks := map[string]bool{}
+	for _, v := range p.lost.storage.Volumes {
+		if v.Disk != nil {
+			for _, h := range v.Disk.Hosts {
+				ofDisks[h.Account] = true
+			}
+		}
+	}
+	for _, a := range p.lost.storage.ListAccounts() {
+		if ofDisks[a.Name] {
+			continue
+		}
+		x := newItem(kindAccount, a.Name)
+		secret := p.open(&x, a.Name, a.Sealed)
+		if other := p.here.storage.Accounts[a.Name]; other != nil && other.Request != requestID(p.ClusterUUID, x.key()) {
+			nameTaken(&x)
+		}
+		p.add(x, action{Account: &accountAction{secret}})
+	}
+	if auth := p.lost.storage.Discovery; len(accountKeys(auth)) > 0 {
+		p.add(newItem("discovery", "accounts", accountKeys(auth)...), action{Discovery: &discoveryAction{auth}})
+	}
+}
+
+func accountKeys(auth storage.Auth) (keys []string) {
+	for _, name := range append(slices.Clone(auth.Incoming), auth.Outgoing) {
+		if name != "" {
+			keys = append(keys, keyOf(kindAccount, name))
+		}
+	}
+	return keys
+}
+
+// accountAction creates a CHAP account.
+type accountAction struct {
+	Secret []byte `json:"secret"`
+}
+
+func (a *accountAction) perform(ctx context.Context, r *run, x *item) error {
+	_, err := call(ctx, r, api.RouteCreateAccount, api.AccountCreate{Name: x.Name, Secret: string(a.Secret), RequestID: r.requestID(x)})
+	return err
+}
+
+// discoveryAction binds accounts to discovery.
+type discoveryAction struct{ storage.Auth }
+
+func (a *discoveryAction) perform(ctx context.Context, r *run, _ *item) error {
+	return r.bind(ctx, "", a.Auth, r.Storage().Discovery)
+}
+
+// bind adds the bindings of want that are missing from have. An empty IQN stands for discovery.
+func (r *run) bind(ctx context.Context, iqn string, want, have storage.Auth) error {
+	for _, name := range want.Incoming {
+		if slices.Contains(have.Incoming, name) {
+			continue
+		}
+		if err := r.apply(ctx, storage.AccountBind{Target: iqn, Name: name}); err != nil {
+			return err
+		}
+	}
+	if want.Outgoing == "" || want.Outgoing == have.Outgoing {
+		return nil
+	}
+	return r.apply(ctx, storage.AccountBind{Target: iqn, Name: want.Outgoing, Outgoing: true})
+}
+
+// addTargets adds the targets and their LUNs, except those that the attachment of a disk has created.
+func (p *planner) addTargets() {
+	for _, t := range p.lost.storage.ListTargets() {
+		if t.Disk != "" {
+			continue
+		}
+		x := newItem(kindTarget, t.IQN, accountKeys(t.Auth)...)
+		if other := p.here.storage.Targets[t.IQN]; other != nil && other.Request != requestID(p.ClusterUUID, x.key()) {
+			nameTaken(&x)
+		}
+		a := targetAction{t}
+		a.LUNs = nil
+		p.add(x, action{Target: &a})
+		for number, l := range sorted(t.LUNs) {
+			volume := p.volumeKey(l.Volume)
+			lun := newItem("lun", fmt.Sprintf("%s/%d", t.IQN, number), volume, x.key())
+			lun.note(volume)
+			p.add(lun, action{LUN: &lunAction{*l, volume}})
+		}
+	}
+}
+
+// targetAction creates a target without its LUNs.
+type targetAction struct{ storage.Target }
+
+// perform sets the access list last, because a target without one refuses all logins, whereas a target
+// without accounts needs no secret (SAFETY §13.4).
+func (a *targetAction) perform(ctx context.Context, r *run, x *item) error {
+	create := storage.TargetCreate{Request: r.requestID(x), IQN: a.IQN, TID: a.TID, Alias: a.Alias}
+	for _, other := range r.Storage().Targets {
+		if other.TID == a.TID && other.IQN != a.IQN {
+			create.TID = 0
+			x.note(fmt.Sprintf("it has a new number, because another target has the number %d", a.TID))
+		}
+	}
+	if err := r.apply(ctx, create); err != nil {
+		return err
+	}
+	var have storage.Auth
+	if t := r.Storage().Targets[a.IQN]; t != nil {
+		have = t.Auth
+	}
+	if err := r.bind(ctx, a.IQN, a.Auth, have); err != nil {
+		return err
+	}
+	if err := r.apply(ctx, storage.TargetSet{Target: a.IQN, Params: a.Params, Offline: &a.Offline}); err != nil {
+		return err
+	}
+	return r.apply(ctx, storage.ACLSet{Target: a.IQN, ACL: a.ACL})
+}
+
+// lunAction creates a LUN.
+type lunAction struct {
+	storage.LUN
+	VolumeKey string `json:"volume_key"`
+}
+
+func (a *lunAction) perform(ctx context.Context, r *run, x *item) error {
+	_, err := call(ctx, r, api.RouteCreateLUN, api.LUNCreate{Target: a.Target, Volume: r.volume(a.VolumeKey), LUN: a.Number,
+		ReadOnly: a.ReadOnly, Shared: a.Shared, RequestID: r.requestID(x), IfNotExists: true})
+	if err == nil && (a.Removable || a.NoCache) {
+		_, err = call(ctx, r, api.RouteSetLUN, api.OfLUN[api.LUNSet]{IQN: a.Target, Number: strconv.Itoa(a.Number),
+			Body: api.LUNSet{Removable: &a.Removable, NoCache: &a.NoCache}})
+	}
+	return err
+}
+
+// addDisks adds the disks that hosts outside the cluster have attached. The services and filesystems of the
+// nodes attach their own disks again, and so does a tenant for its hosts.
+func (p *planner) addDisks() {
+	for _, v := range p.lost.storage.ListVolumes() {
+		if v.Disk == nil || !isLive(&v) {
+			continue
+		}
+		volume := keyOf(kindVolume, v.Name)
+		for _, h := range v.Disk.Hosts {
+			x := newItem("disk", v.Name+"/"+h.Name, volume)
+			account, host := p.lost.storage.Accounts[h.Account], p.lost.storage.Hosts[h.Name]
+			switch {
+			case h.Member && (p.lost.services.UserOf(v.Name, v.Config.UUID) != "" || p.isFilesystem(&v)):
+			case h.Member && v.Disk.GFS2:
+				p.leaveOut(x.Kind, x.Name, "the lock table of its GFS2 filesystem names the lost cluster", "clusteradm fs adopt --help")
+			case h.Member || h.Process != "" || account == nil || !v.Disk.Shared && len(v.Disk.Hosts) > 1:
+				p.leaveOut(x.Kind, x.Name, "the host must attach the disk again", advice.Run("disk attach %s", v.Name))
+			case host != nil && host.Tenant != "":
+				p.leaveOut(x.Kind, x.Name, "tenant "+host.Tenant+" must attach the disk again", "")
+			default:
+				secret := p.open(&x, account.Name, account.Sealed)
+				p.add(x, action{Disk: &diskAction{VolumeKey: volume, Secret: secret, Attach: storage.DiskAttach{
+					Target: v.Disk.Target, Host: h.Name, Initiator: h.Initiator, Account: h.Account, ReadOnly: h.ReadOnly,
+					Shared: v.Disk.Shared, GFS2: v.Disk.GFS2, MaxHosts: v.Disk.MaxHosts, By: storage.DiskCaller{Kind: storage.ByOperator}}}})
+			}
+		}
+	}
+}
+
+// diskAction attaches a disk to a host, with the target's name and the secret that the host knows.
+type diskAction struct {
+	Attach    storage.DiskAttach `json:"attach"`
+	VolumeKey string             `json:"volume_key"`
+	Secret    []byte             `json:"secret"`
+}
+
+func (a *diskAction) perform(ctx context.Context, r *run, _ *item) error {
+	key, err := r.Keys.ClusterKey(ctx)
+	if err != nil {
+		return err
+	}
+	c := a.Attach
+	c.Volume, c.Key = r.volume(a.VolumeKey), key.ID()
+	c.Sealed, err = key.Seal(c.Account, a.Secret, rand.Reader)
+	if err != nil {
+		return err
+	}
+	return r.apply(ctx, c)
+}
+
+func (p *planner) addAddresses() {
+	for ip, a := range sorted(p.lost.storage.Addresses) {
+		text := ip
+		if a.Bits != 0 {
+			text = fmt.Sprintf("%s/%d", ip, a.Bits)
+		}
+		for _, iqn := range a.Targets {
+			p.add(newOutwardItem("address", ip+"@"+iqn, keyOf(kindTarget, iqn)), action{Address: &addressAction{iqn, text}})
+		}
+	}
+}
+
+// addressAction gives a target a floating address.
+type addressAction struct {
+	Target  string `json:"target"`
+	Address string `json:"address"`
+}
+
+func (a *addressAction) perform(ctx context.Context, r *run, x *item) error {
+	// A target that the user has deleted since the recovery must not be created again.
+	if r.Storage().Targets[a.Target] == nil {
+		return api.Errorf(api.CodeNotFound, "clusteradm target list", "target %q not found", a.Target)
+	}
+	t, err := call(ctx, r, api.RouteCreateTarget, api.TargetCreate{Name: a.Target, IfNotExists: true, Address: a.Address})
+	x.note(t.Warning)
+	return err
+}
