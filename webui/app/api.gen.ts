@@ -2475,6 +2475,8 @@ export type ProblemCode =
   | "schedule.gap"
   | "replica.set-aside"
   | "node.storage-unmounted"
+  | "cluster.recovery-unconfirmed"
+  | "cluster.recovery-incomplete"
   | "volume.snapshot-lost"
   | "volume.snapshot-copies-missing"
   | "volume.snapshot-damaged"
@@ -2789,6 +2791,8 @@ export interface RepositoryAdd {
   ca?: string;
   /** Passphrase encrypts a new repository, or opens an existing encrypted repository. */
   passphrase?: string;
+  /** Existing refuses a location that has no repository, instead of creating one. */
+  existing?: boolean;
   /** Replace changes the settings of a known repository. It needs no passphrase. */
   replace?: boolean;
 }
@@ -3636,6 +3640,75 @@ export interface ShareUserSettings {
   password?: string;
   groups?: string[];
   quota?: number;
+}
+
+/** SiteItem is one object of the lost cluster. */
+export interface SiteItem {
+  /** Kind is the type of the object, such as "volume", "target" or "service". */
+  kind: string;
+  name: string;
+  state: SiteItemState;
+  /** Backup is the ID of the backup from which a volume is restored. */
+  backup?: string;
+  /** Detail describes what the recovery does with the object, and how the result differs from the original. */
+  detail?: string;
+  /** Why explains why the item is not recovered or makes no progress, and Next suggests a fix. */
+  why?: string;
+  next?: string;
+}
+
+/** SiteItemState is the state of a SiteItem. */
+export type SiteItemState =
+  | "pending"
+  | "done"
+  | "failed"
+  | "waiting"
+  | "no-backup"
+  | "left-out";
+
+/** SiteNode names the node that replaces a lost node. */
+export interface SiteNode {
+  old?: string;
+  new?: string;
+}
+
+/** SiteRecover recreates the objects of a cluster from its saved configuration and its backups. */
+export interface SiteRecover {
+  repository?: string;
+  /** Cluster is the name or the UUID of the lost cluster. It is required if the repository has several. */
+  cluster?: string;
+  /**
+   * Nodes maps nodes of the lost cluster to nodes of this cluster. Every other node keeps its name if this
+   * cluster has that name, and is dropped otherwise.
+   */
+  nodes?: SiteNode[];
+  /** UseVolumes names existing volumes that replace the lost volumes with the same names. */
+  use_volumes?: string[];
+  /**
+   * Newest restores each volume from its newest backup, even if the volumes of a service then show
+   * different moments.
+   */
+  newest?: boolean;
+  /**
+   * Plan is SiteRecovery.Plan of the plan that the user has accepted. If it is set, the recovery is
+   * refused if the plan has changed.
+   */
+  plan?: string;
+}
+
+/** SiteRecovery is the plan, the progress or the result of the recovery of a site. */
+export interface SiteRecovery {
+  /** Cluster and ClusterUUID identify the lost cluster, and Saved is the time of its saved configuration. */
+  cluster: string;
+  cluster_uuid: string;
+  saved: string;
+  repository: string;
+  /** Plan identifies the content of the plan. */
+  plan: string;
+  /** Running is set while the cluster works on the pending items. */
+  running: boolean;
+  warnings?: string[];
+  items: SiteItem[] | null;
 }
 
 /** Snapshot is the read-only contents of one volume at a point in time. */
@@ -5226,6 +5299,15 @@ export interface Routes {
   "POST /v1/shares/{name}": { request: ShareSettings; response: Share };
   /** the files of the share remain on its volume */
   "DELETE /v1/shares/{name}": { request: undefined; response: Done };
+  "GET /v1/site-recovery": { request: undefined; response: SiteRecovery };
+  /** starts or resumes the recovery, and does not wait for it */
+  "POST /v1/site-recovery": { request: SiteRecover; response: SiteRecovery };
+  /** the recovered objects stay */
+  "DELETE /v1/site-recovery": { request: undefined; response: Done };
+  /** starts the items that could harm the original site, and does not wait for them */
+  "POST /v1/site-recovery/confirm": { request: undefined; response: SiteRecovery };
+  /** changes nothing */
+  "POST /v1/site-recovery/plan": { request: SiteRecover; response: SiteRecovery };
   /** sorted by volume, oldest first; ?volume=NAME selects one volume, and ?selector=TERMS selects snapshots by their labels */
   "GET /v1/snapshots": { request: undefined; response: List<Snapshot> };
   /** returns when the snapshot is ready; after the error conflict, the request can be repeated with the same name */
@@ -5602,6 +5684,11 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/shares/{name}": "readers",
   "POST /v1/shares/{name}": "admins",
   "DELETE /v1/shares/{name}": "admins",
+  "GET /v1/site-recovery": "admins",
+  "POST /v1/site-recovery": "admins",
+  "DELETE /v1/site-recovery": "admins",
+  "POST /v1/site-recovery/confirm": "admins",
+  "POST /v1/site-recovery/plan": "admins",
   "GET /v1/snapshots": "readers+tenants",
   "POST /v1/snapshots": "operators+tenants",
   "GET /v1/snapshots/{volume}/{name}": "readers+tenants",
@@ -6130,6 +6217,9 @@ export const PathShareUsers = "/v1/share-users";
 
 /** The paths of NFS and SMB shares, and of their users and groups. */
 export const PathShareGroups = "/v1/share-groups";
+
+/** PathSiteRecovery is the path of the recovery of a lost cluster from its backup repository. */
+export const PathSiteRecovery = "/v1/site-recovery";
 
 /** PathSnapshots is the path of the snapshots of all volumes. */
 export const PathSnapshots = "/v1/snapshots";
