@@ -76,7 +76,7 @@ type Storage struct {
 	WarnPercent int      `toml:"warn_percent" comment:"Fill level, in percent, at which status warns about the filesystem of dir or of data_dir. 0 disables the warning."`
 	// ActivityLogGiB has the limits of core.MinLogSize and core.MaxLogSize.
 	ActivityLogGiB int `toml:"activity_log_gib" comment:"Most data, from 16 to 160 GiB, that a replica compares after a crash. Random writes are fastest over at most three quarters of this size. Use the same value on every node."`
-	// KeyCommand is run by the storage worker (internal/volumekey).
+	// KeyCommand is run by the storage worker, and for backup repositories by the control process (internal/volumekey).
 	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. Empty: the keys in data_dir are sufficient."`
 }
 

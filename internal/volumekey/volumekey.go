@@ -31,6 +31,11 @@ func FirstMaster(clusterKey seal.Key) seal.Key {
 	return derive(clusterKey, "blockhouse volume master key")
 }
 
+// RepositoryKey returns the key with which a secret of a Command wraps the keys of backup repositories.
+func RepositoryKey(secret seal.Key) seal.Key {
+	return derive(secret, "blockhouse repository secrets")
+}
+
 func derive(secret []byte, purpose string) seal.Key {
 	key, _ := hkdf.Key(sha256.New, secret, nil, purpose, seal.KeySize) // only an excessive length fails
 	return key

@@ -31,6 +31,7 @@ func New(deps feature.Deps, restorer *Restorer, admin *volumes.Admin) *Backups {
 func (b *Backups) Feature() feature.Feature {
 	return feature.Feature{
 		Routes:      b.routes,
+		Problems:    b.unsavedKeys,
 		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.promoteNewestReplicas)},
 	}
 }

@@ -33,10 +33,18 @@ func DecodeConfiguration(file []byte, passphrase, ifDamaged string) (*Configurat
 
 // SaveConfiguration encodes the current Configuration and passes it to store. It works only on the
 // leader, which may be a witness. Unlike a complete save, it also works during a key rotation.
-func (b *Backups) SaveConfiguration(ctx context.Context, passphrase string, store func(api.Saved) error) error {
+func (b *Backups) SaveConfiguration(ctx context.Context, passphrase string, store func(api.Saved) error) (err error) {
 	if err := b.Raft.Settle(ctx); err != nil {
 		return localnode.NoLeader(err)
 	}
+	b.Saving(ctx, func() bool {
+		err = b.saveConfiguration(ctx, passphrase, store)
+		return err == nil
+	})
+	return err
+}
+
+func (b *Backups) saveConfiguration(ctx context.Context, passphrase string, store func(api.Saved) error) error {
 	h, state, keyID, err := b.encodeState()
 	if err != nil {
 		return err

@@ -214,7 +214,8 @@ var noMachine = strings.Repeat("0", 64)
 func (s *backupFile) rollBack(o api.RollbackOptions, now time.Time) (state []byte, err error) {
 	var before []members.Record
 	s.state.Read(func(v machines.View) { before = v.Members.State().List() })
-	if err := errors.Join(s.adoptKeys(now), s.state.RollBack(voters.RollbackOf(o, true, now), 0)); err != nil {
+	if err := errors.Join(s.recordOwnKeys(), s.adoptKeys(now),
+		s.state.RollBack(voters.RollbackOf(o, true, now), 0)); err != nil {
 		return nil, err
 	}
 	if s.own == nil || mutation.Off(mutation.RollbackRevokes) {

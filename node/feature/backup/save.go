@@ -15,7 +15,7 @@ import (
 )
 
 // save returns the cluster's state and keys as one backup file (see package backup).
-func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (api.Saved, error) {
+func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (saved api.Saved, err error) {
 	if len(q.Passphrase) < backup.MinPassphrase {
 		return api.Saved{}, api.Errorf(api.CodeUsage, "",
 			"the passphrase is too short (%d bytes): it must have at least %d bytes, because it protects the cluster's keys",
@@ -24,7 +24,11 @@ func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (api.Sa
 	if err := b.Raft.Settle(ctx); err != nil {
 		return api.Saved{}, localnode.NoLeader(err)
 	}
-	return b.Encode(q.Passphrase)
+	b.Saving(ctx, func() bool {
+		saved, err = b.Encode(q.Passphrase)
+		return err == nil
+	})
+	return saved, err
 }
 
 // Encode returns this node's copy of the cluster state, and the cluster's keys, as a backup file. The

@@ -36,6 +36,8 @@ const (
 type saveJob struct {
 	localnode.Base
 	encode func(passphrase string) (api.Saved, error)
+	// saving is backup.Backups.Saving.
+	saving func(ctx context.Context, save func() bool)
 	// busy has a key for each schedule for which this node is accessing its disk.
 	busy sync.Map
 }
@@ -115,7 +117,11 @@ func (j *saveJob) run(ctx context.Context, r *run) error {
 		return fmt.Errorf("read the parameters of schedule %s: %w", r.schedule, err)
 	}
 	// A node writes one file for each run, so a new leader can simply repeat the requests.
-	results := j.onNodes(ctx, j.nodes(p), saveRequest{Schedule: r.schedule, Run: r.id}, patience)
+	var results []nodeResult
+	j.saving(ctx, func() bool {
+		results = j.onNodes(ctx, j.nodes(p), saveRequest{Schedule: r.schedule, Run: r.id}, patience)
+		return slices.ContainsFunc(results, func(x nodeResult) bool { return x.err == nil && !x.down })
+	})
 	if err := ctx.Err(); err != nil {
 		return err
 	}

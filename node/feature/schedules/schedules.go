@@ -61,7 +61,7 @@ func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
 func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volumeBackups *volumebackup.Backups,
 	haServices services.Definer) feature.Feature {
 	ofServices := serviceSnapshots{&deps, haServices.Snapshot, haServices.Volumes}
-	saves := &saveJob{Base: deps.Base, encode: backups.Encode}
+	saves := &saveJob{Base: deps.Base, encode: backups.Encode, saving: backups.Saving}
 	s := newScheduler(deps.Base, map[string]job{
 		api.JobSnapshot: snapshotJob{&deps, ofServices},
 		api.JobScrub:    &scrubJob{Base: deps.Base, scrubber: admin},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -30,16 +31,30 @@ const (
 
 // repository is a repository in the cluster state.
 type repository struct {
-	api.Repository
+	publicPart
 	version uint64
 	sealed  settings.Sealed
-	secrets secrets // set by unseal
+	// The following fields are set by unseal.
+	secrets secrets
+	wrapped map[string][]byte // has the wrapped secrets, by the ID of a key command's secret
 }
 
-// secrets is the sealed part of a repository's setting. The passphrase is not stored.
+// publicPart is the part of a repository's setting that is not sealed.
+type publicPart struct {
+	api.Repository
+	wrapping
+}
+
+// sealedPart is the sealed part of a repository's setting. Only one of its fields is set.
+type sealedPart struct {
+	secrets
+	Wrapped map[string][]byte `json:"wrapped,omitempty"`
+}
+
+// secrets holds what a step needs to open a repository. The passphrase is not stored.
 type secrets struct {
-	Store  objectstore.Config `json:"store"`
-	Access repo.Access        `json:"access"`
+	Store  objectstore.Config `json:"store,omitzero"`
+	Access repo.Access        `json:"access,omitzero"`
 }
 
 func (b *Backups) repositories() (out []*repository) {
@@ -47,7 +62,7 @@ func (b *Backups) repositories() (out []*repository) {
 		for _, key := range v.Settings.KeysWithPrefix(repositoryPrefix) {
 			value, _ := v.Settings.Get(key)
 			sealed, ok := v.Settings.GetSealed(key)
-			if r := (&repository{version: value.Version, sealed: sealed}); ok && json.Unmarshal(sealed.Public, &r.Repository) == nil {
+			if r := (&repository{version: value.Version, sealed: sealed}); ok && json.Unmarshal(sealed.Public, &r.publicPart) == nil {
 				out = append(out, r)
 			}
 		}
@@ -70,8 +85,20 @@ func (b *Backups) unseal(ctx context.Context, name string) (*repository, error) 
 	if err != nil {
 		return nil, err
 	}
-	// This node may not have received the current sealing key yet.
-	return r, corejob.Temporary(b.Keys.OpenSetting(ctx, repositoryPrefix+name, r.sealed, &r.secrets))
+	// This node may not have received the current sealing key yet, and a key command may recover.
+	return r, corejob.Temporary(b.openSecrets(ctx, r))
+}
+
+func (b *Backups) openSecrets(ctx context.Context, r *repository) error {
+	var part sealedPart
+	if err := b.Keys.OpenSetting(ctx, repositoryPrefix+r.Name, r.sealed, &part); err != nil {
+		return err
+	}
+	r.secrets, r.wrapped = part.secrets, part.Wrapped
+	if len(r.wrapped) == 0 {
+		return nil
+	}
+	return b.unwrap(ctx, r)
 }
 
 func (b *Backups) listRepositories(status.View) (out []api.Repository) {
@@ -91,8 +118,9 @@ func (b *Backups) showRepository(_ context.Context, _ api.Principal, req api.ByN
 
 // newRepository validates a request.
 func (b *Backups) newRepository(q api.RepositoryAdd) (*repository, error) {
-	r := &repository{Repository: api.Repository{Name: q.Name, Location: q.Location, Region: q.Region,
-		Nodes: slices.Compact(slices.Sorted(slices.Values(q.Nodes)))}}
+	r := &repository{}
+	r.Repository = api.Repository{Name: q.Name, Location: q.Location, Region: q.Region,
+		Nodes: slices.Compact(slices.Sorted(slices.Values(q.Nodes)))}
 	r.secrets.Store = objectstore.Config{Location: q.Location, AccessKey: q.AccessKey, SecretKey: q.SecretKey,
 		Region: q.Region, CA: q.CA}
 	if q.Name == "" || q.Name != fsm.PlainName(q.Name) {
@@ -122,14 +150,9 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 		return api.Repository{}, api.Errorf(api.CodeUsage, addHelp, "add a backup repository: %v", err)
 	}
 	if q.Replace {
-		if q.Passphrase != "" {
-			return api.Repository{}, api.Errorf(api.CodeUsage, "omit the passphrase", "the passphrase of a repository cannot be replaced")
-		}
-		old, err := b.unseal(ctx, q.Name)
-		if err != nil {
+		if err := b.takeOver(ctx, r, q.Passphrase); err != nil {
 			return api.Repository{}, err
 		}
-		r.version, r.secrets.Access = old.version, old.secrets.Access
 	}
 	if err := b.checkUnique(r); err != nil {
 		return api.Repository{}, err
@@ -143,12 +166,34 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 	if err != nil {
 		return api.Repository{}, err
 	}
+	if err := b.wrapNew(ctx, r); err != nil {
+		return api.Repository{}, err
+	}
 	if err := b.storeRepository(ctx, r); err != nil {
 		return api.Repository{}, err
 	}
 	b.Event("backup.repository-added", "backup repository "+r.Name+" was configured", map[string]any{"repository": r.Name})
 	r.Created = created
 	return r.Repository, nil
+}
+
+// takeOver makes r the successor of the stored repository with its name. If the stored key is locked,
+// the passphrase has to unlock the repository again.
+func (b *Backups) takeOver(ctx context.Context, r *repository, passphrase string) error {
+	old, err := b.unseal(ctx, r.Name)
+	_, locked := errors.AsType[lockedError](err)
+	switch {
+	case locked && (passphrase != "" || !old.Encrypted):
+		r.secrets.Access.UUID = old.UUID
+	case err != nil:
+		return err
+	case passphrase != "":
+		return api.Errorf(api.CodeUsage, "omit the passphrase", "the passphrase of a repository cannot be replaced")
+	default:
+		r.secrets.Access = old.secrets.Access
+	}
+	r.version, r.ExposedTo = old.version, old.lastExposure()
+	return nil
 }
 
 // checkUnique returns an error if a new repository is already known or is one too many. Under a
@@ -171,13 +216,13 @@ func (b *Backups) checkUnique(r *repository) error {
 	return nil
 }
 
-// connect unlocks or creates a repository unless it is known, and checks that its nodes can open it.
+// connect unlocks or creates a repository unless its key is known, and checks that its nodes can open it.
 func (b *Backups) connect(ctx context.Context, r *repository, passphrase string) (created bool, err error) {
 	nodes, err := b.onlineNodes(ctx, r)
 	if err != nil {
 		return false, err
 	}
-	if r.version == 0 {
+	if r.version == 0 || passphrase != "" {
 		result, err := b.runStep(ctx, nodes[0], "", r, step{Kind: stepInit, Passphrase: passphrase}, nil)
 		if corejob.IsRefusal(err) {
 			return false, api.Errorf(api.CodeRefused, "use --passphrase-file as when the repository was created, "+
@@ -202,7 +247,11 @@ func (b *Backups) connect(ctx context.Context, r *repository, passphrase string)
 }
 
 func (b *Backups) storeRepository(ctx context.Context, r *repository) error {
-	value, err := b.Keys.SealSetting(ctx, repositoryPrefix+r.Name, r.Repository, r.secrets)
+	part := sealedPart{Wrapped: r.wrapped}
+	if len(r.wrapped) == 0 {
+		part.secrets = r.secrets
+	}
+	value, err := b.Keys.SealSetting(ctx, repositoryPrefix+r.Name, r.publicPart, part)
 	if err != nil {
 		return err
 	}

@@ -153,6 +153,11 @@ func (x *execution) run(ctx context.Context) error {
 		return find(ctx, store)
 	}
 	if x.Kind == stepInit {
+		if x.Access.UUID != "" { // a known repository is unlocked again, so none may be created
+			if _, err := repo.Open(ctx, store, x.Access); err != nil {
+				return err
+			}
+		}
 		x.result.Access, x.result.Created, err = repo.Init(ctx, store, x.Passphrase)
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/volumekey"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
@@ -35,6 +36,8 @@ type Backups struct {
 	processes processes
 	cache     stateCache
 
+	keyCommand *keyCommand
+
 	// configuring keeps jobs from being added while their repository is removed.
 	configuring sync.RWMutex
 
@@ -45,6 +48,7 @@ type Backups struct {
 // New returns the backups of a control process.
 func New(deps feature.Deps, admin *volumes.Admin) *Backups {
 	return &Backups{Deps: deps, admin: admin, slots: map[slotKey]chan struct{}{},
+		keyCommand: &keyCommand{Command: volumekey.Command{Line: deps.Config.Storage.KeyCommand, Clock: deps.Clock}},
 		RunSnapshots: func() (func(*storage.Snapshot) bool, error) {
 			return func(*storage.Snapshot) bool { return false }, nil
 		},
@@ -56,8 +60,11 @@ func New(deps feature.Deps, admin *volumes.Admin) *Backups {
 // Feature returns the routes and the background work.
 func (b *Backups) Feature() feature.Feature {
 	return feature.Feature{
-		Routes:   b.routes,
-		Erasures: b.erasures,
+		Routes:     b.routes,
+		Erasures:   b.erasures,
+		Loops:      feature.Loops(b.followKeyCommands),
+		Name:       keyReportName,
+		NodeReport: b.reportKeyCommand,
 		LeaderTasks: []leader.Task{
 			// The task has no limit, because its jobs use its context until the leader's term ends.
 			{Name: "run backup jobs", Every: leader.SlowInterval, Run: b.tick},
@@ -67,7 +74,7 @@ func (b *Backups) Feature() feature.Feature {
 			// Each query of a repository has its own limit.
 			{Name: "find the last good backups", Every: leader.SlowInterval, Run: reviewer{b, map[string]env.Boot{}}.run},
 		},
-		Problems:   b.problems,
+		Problems:   func(p status.View) []api.Problem { return append(b.problems(p), b.keyProblems(p)...) },
 		Tasks:      func(p status.View) []api.Task { return b.tasks(p, false) },
 		EndedTasks: func(p status.View) []api.Task { return b.tasks(p, true) },
 	}
@@ -95,4 +102,5 @@ func (b *Backups) routes(mux *httpapi.Router) {
 		return b.Stop(ctx, req.ID)
 	})
 	httpapi.Direct(mux, routeStep, b.handleStep)
+	httpapi.Direct(mux, routeWrap, b.handleWrap)
 }

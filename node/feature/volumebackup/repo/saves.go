@@ -128,25 +128,20 @@ func (r *Repository) WriteSave(ctx context.Context, s Save, file []byte) (Save, 
 	return s, r.putJSON(ctx, name, name, s)
 }
 
-// backupsWithoutSave returns the newest backup of each volume of the schedule of s, unless one of saves
-// lists that backup.
+// backupsWithoutSave returns the backups of the schedule of s that none of saves lists.
 func (r *Repository) backupsWithoutSave(ctx context.Context, s Save, saves []Save) (ids []string, _ error) {
 	c, err := r.List(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	listed, seen := map[string]bool{}, map[string]bool{}
+	listed := map[string]bool{}
 	for _, earlier := range saves {
 		for _, id := range earlier.Backups {
 			listed[id] = true
 		}
 	}
 	for _, e := range slices.Backward(c) {
-		if e.Cluster != s.Cluster || e.Schedule != s.Schedule || seen[e.Volume.UUID] {
-			continue
-		}
-		seen[e.Volume.UUID] = true
-		if !listed[e.ID] && len(ids) < maxSaveBackups {
+		if e.Cluster == s.Cluster && e.Schedule == s.Schedule && !listed[e.ID] && len(ids) < maxSaveBackups {
 			ids = append(ids, e.ID)
 		}
 	}
