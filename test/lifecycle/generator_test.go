@@ -39,7 +39,7 @@ const (
 
 // kinds returns all kinds. It is a function because operations run other operations.
 func kinds() []kind {
-	return slices.Concat(volumeKinds, snapshotKinds, nodeKinds, recoveryKinds, rightsKinds)
+	return slices.Concat(volumeKinds, snapshotKinds, backupKinds, nodeKinds, recoveryKinds, rightsKinds)
 }
 
 // selected reports whether YEAR_ONLY is empty or has a word that the name contains.

@@ -163,9 +163,11 @@ func (w *world) checkListed() map[string][]api.Snapshot {
 	return all
 }
 
-// checkAll reads back every volume, and every snapshot on every running node that has it.
+// checkAll reads back every volume, and every snapshot on every running node that has it. It lists
+// the backups, but does not restore them.
 func (w *world) checkAll() {
 	w.t.Helper()
+	w.checkBackups()
 	all := w.checkListed()
 	for _, v := range w.where((*modelVolume).usable) {
 		w.checkVolume(v)

@@ -45,8 +45,8 @@ var exemptions = map[string][]string{
 		"POST /v1/managed-filesystems/{name}/adopt", "POST /v1/managed-filesystems/{name}/grow",
 		"POST /v1/managed-filesystems/{name}/hosts", "POST /v1/managed-filesystems/{name}/retire", "DELETE /v1/managed-filesystems/{name}",
 	},
-	"it only calls the route of the task's own stop command":   {"POST /v1/tasks/{id}/stop"},
-	"the model has no backups; test/e2e/snapshots covers them": {"/v1/backup-repositories", "/v1/backup-jobs"},
+	"it only calls the route of the task's own stop command":                         {"POST /v1/tasks/{id}/stop"},
+	"it discards only an unfinished backup or restore; test/e2e/snapshots covers it": {"POST /v1/backup-jobs/{id}/stop"},
 }
 
 // covers reports whether an entry of exemptions applies to a route.

@@ -47,6 +47,7 @@ type world struct {
 	pause time.Duration
 
 	model
+	backupModel
 	*tally
 	kinds []kind // the kinds that the generator runs
 	// incidents and routines are the events that remain before any event is repeated.

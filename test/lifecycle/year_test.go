@@ -1,7 +1,7 @@
 // Package lifecycle is the model test of the whole product. It runs random operations on three real
 // nodes with default settings: host writes and discards, every command that changes volumes, snapshots,
-// clones, schedules or nodes, restarts, power cuts, clock steps, restores and forced quorums. Every
-// flushed write, snapshot and clone that no command or retention rule has deleted must read back. A
+// clones, backups, schedules or nodes, restarts, power cuts, clock steps, restores and forced quorums. Every
+// flushed write, snapshot, clone and backup that no command or retention rule has deleted must read back. A
 // set-aside replica counts only after a forced recovery or a dispute. An operator, a tenant and a host
 // token also try to read or destroy what SECURITY.md denies to them.
 //
@@ -92,12 +92,13 @@ func TestShortYear(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, setup{seed: 1, profile: "normal"})
 	for _, k := range kinds() {
-		if k.needs != control || slices.Contains([]string{"power cut", "clock step", "restore", "forced quorum"}, k.name) {
+		if k.needs != control || slices.Contains([]string{"power cut", "clock step", "restore", "forced quorum", "restore in place"}, k.name) {
 			k.weight = 1
 			w.kinds = append(w.kinds, k)
 		}
 	}
 	w.round(math.MaxInt)
+	w.restoreAllBackups()
 	for _, k := range rightsKinds { // each ends with a check of everything
 		w.operate(k)
 	}
@@ -140,6 +141,7 @@ func TestYear(t *testing.T) {
 				w.round(share)
 			}
 			w.checkAll()
+			w.restoreAllBackups()
 		})
 	}
 }
