@@ -185,7 +185,9 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	inSpace := lockspace.Member{Node: node, Incarnation: max(1, inc), Space: "fs" + string("12"[r.IntN(2)])}
 	var change uint64
 	c.Read(func(v machines.View) { change = v.Locks.State().Last })
-	switch r.IntN(154) {
+	switch r.IntN(166) {
+	case 154, 155, 156, 157, 158, 159, 160, 161, 162, 163, 164, 165:
+		return genRestore(t, c, r, &vol, fmt.Sprint("restore", i), now)
 	case 142, 143, 144, 145, 146, 147, 148, 149, 150, 151, 152, 153:
 		return genVolumeChange(c, r, &vol, fmt.Sprint("change", i), now)
 	case 136, 137, 138, 139, 140, 141:

@@ -173,18 +173,18 @@ func (c *VolumeReplace) apply(m *Machine, index uint64) (any, error) {
 	if old != nil {
 		m.inheritFromOriginal(index, v, old)
 	} else {
-		m.setIdentity(index, v, c.Name, c.Owner, c.Identity)
+		v.setIdentity(index, c.Name, c.Owner, c.Identity)
 	}
 	m.handOver(index, c.Old, c.Kept)
 	return v.Clone(), nil
 }
 
-func (m *Machine) setIdentity(index uint64, v *Volume, name, owner string, id Identity) {
+func (v *Volume) setIdentity(index uint64, name, owner string, id Identity) {
 	if id.Name == name {
 		id.Name = ""
 	}
 	v.Name, v.Owner, v.Identity, v.FormerName = name, owner, id, ""
-	m.revise(index, v)
+	v.Revision, v.Changed = max(index, v.Revision+1), index
 }
 
 // inheritFromOriginal gives v the identity and the settings of old. The minimum of in-sync replicas is not
@@ -193,11 +193,12 @@ func (m *Machine) inheritFromOriginal(index uint64, v, old *Volume) {
 	settings := old.Settings()
 	settings.MinInSync, settings.WriteThrough = v.Config.MinInSync, settings.WriteThrough || v.WriteThrough
 	v.setSettings(index, settings)
-	if v.SourceAccess = SourceFree; m.inheritsProtection(old, "") {
+	v.SourceAccess = SourceFree
+	if m.inheritsProtection(old, "") {
 		v.SourceAccess = SourceProtected
 	}
 	v.Revision = max(v.Revision, old.Revision)
-	m.setIdentity(index, v, old.Name, old.Owner, old.PortableIdentity())
+	v.setIdentity(index, old.Name, old.Owner, old.PortableIdentity())
 }
 
 // handOver takes the identity from the volume with the UUID id, if it has a record, and changes all
@@ -210,14 +211,15 @@ func (m *Machine) handOver(index uint64, id string, r Replacement) {
 		if old.Disk != nil {
 			m.detachHostsOf(index, old, func(DiskHost) bool { return true })
 		}
-		m.markReplaced(index, m.s.renewVolume(m.s.Volumes[id]), r)
+		m.s.renewVolume(m.s.Volumes[id]).markReplaced(index, r)
 	} else if old := m.s.Deleted[id]; old != nil {
 		m.s.Deleted[id] = new(old.Clone())
-		m.markReplaced(index, m.s.Deleted[id], r)
+		m.s.Deleted[id].markReplaced(index, r)
 	}
 	for _, l := range m.s.LUNsOf(id) {
 		t := m.s.renewTarget(m.s.Targets[l.Target])
-		if l.Volume = r.By; m.s.Volumes[r.By] != nil {
+		l.Volume = r.By
+		if m.s.Volumes[r.By] != nil {
 			m.bind(t, l) // with a new generation, so that no session continues
 			continue
 		}
@@ -236,12 +238,12 @@ func (m *Machine) handOver(index uint64, id string, r Replacement) {
 }
 
 // markReplaced also takes v from its tenant and from the schedules that select it by its labels.
-func (m *Machine) markReplaced(index uint64, v *Volume, r Replacement) {
+func (v *Volume) markReplaced(index uint64, r Replacement) {
 	settings := v.Settings()
 	settings.Labels, settings.Reserved = nil, false
 	v.setSettings(index, settings)
 	v.Replaced, v.Request, v.SourceAccess = &r, "", SourceProtected
-	m.setIdentity(index, v, r.Name, "", r.Identity)
+	v.setIdentity(index, r.Name, "", r.Identity)
 }
 
 func (s *State) redirectRetiredLUNs(from, to string) {

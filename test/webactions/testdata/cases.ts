@@ -95,6 +95,8 @@ export const cases = [
   of(a.createBackup, [{ volume: "db", snapshot: "good" }], { repository: "nas", full: "on", verify: "on", rate: "50M" }),
   of(a.verifyBackup, [backup], { rate: "50M" }),
   of(a.restoreBackup, [backup], { name, replicas: "2", encrypt: "on" }),
+  of(a.restoreBackup, [backup], { name: "k8s.db", tenant: "k8s" }),
+  of(a.restoreBackupInPlace, [backup], { volume: "db", force: "on" }),
   of(a.removeBackup, [backup], { dependents: "on" }),
   of(a.stopBackupJob, [{ id: "1a2b" }]),
 

@@ -207,6 +207,14 @@ export function restoreBackup(b: Backup): Action {
         advanced: true,
         help: "Lost ranges hold older data or zeroes. If there are any, you must accept the volume before hosts can use it.",
       },
+      {
+        name: "tenant",
+        label: "Tenant",
+        kind: "text",
+        advanced: true,
+        placeholder: "As the original",
+        help: "Only an administrator can choose the tenant. The name of the volume must be TENANT.NAME.",
+      },
       optionalRate,
     ],
     steps: (v) => ({
@@ -214,6 +222,7 @@ export function restoreBackup(b: Backup): Action {
         replicas: v.replicas,
         encrypt: !!v.encrypt,
         "skip-damaged": !!v.skip_damaged,
+        tenant: v.tenant,
         rate: v.rate,
       }),
       request: post<api.BackupRestore>(route`/v1/backup-repositories/${b.repository}/backups/${b.id}/restore`, {
@@ -221,11 +230,57 @@ export function restoreBackup(b: Backup): Action {
         replicas: Number(v.replicas),
         encrypted: !!v.encrypt,
         skip_damaged: !!v.skip_damaged,
+        tenant: v.tenant,
         rate: parseSize(v.rate),
         request_id: "",
       }),
     }),
     outcome: (v) => `The restore into volume ${v.name} has started.`,
+  });
+}
+
+/** restoreBackupInPlace restores a backup under the identity of its volume. */
+export function restoreBackupInPlace(b: Backup): Action {
+  return define({
+    title: `Restore backup ${b.id} in place`,
+    label: "Restore in place",
+    description:
+      "When the restore is complete, it takes the name, the WWID, the LUNs and the schedules of the volume. " +
+      "The previous contents are kept as another volume.",
+    role: "admin",
+    danger: true,
+    fields: [
+      { name: "volume", label: "Volume", kind: "text", required: true, initial: b.volume, source: namesOf("/v1/volumes") },
+      {
+        name: "force",
+        label: "Replace the volume even if it is in use",
+        kind: "checkbox",
+        advanced: true,
+        help: "A host that has the volume mounted will corrupt it.",
+      },
+      {
+        name: "skip_damaged",
+        label: "Continue past damaged and missing objects",
+        kind: "checkbox",
+        advanced: true,
+        help: "If data is lost, the job lists the ranges and replaces nothing. Repeat the restore to accept them.",
+      },
+      optionalRate,
+    ],
+    confirm: { word: b.id, warning: "Hosts will see the volume as it was at the backup." },
+    steps: (v) => ({
+      args: args("backup restore", [b.repository, b.id, v.volume], {
+        "in-place": true,
+        force: !!v.force,
+        "skip-damaged": !!v.skip_damaged,
+        rate: v.rate,
+      }),
+      request: post<api.BackupRestoreInPlace>(
+        route`/v1/backup-repositories/${b.repository}/backups/${b.id}/restore-in-place`,
+        { volume: v.volume, force: !!v.force, skip_damaged: !!v.skip_damaged, rate: parseSize(v.rate), request_id: "" },
+      ),
+    }),
+    outcome: (v) => `The restore of volume ${v.volume} has started.`,
   });
 }
 

@@ -107,6 +107,7 @@ const backupColumns: Column<Backup>[] = [
     (b) => `backup ${b.id}`,
     (b) => [
       b.state === "complete" && act.restoreBackup(b),
+      b.state === "complete" && act.restoreBackupInPlace(b),
       b.state !== "incomplete" && act.verifyBackup(b),
       act.removeBackup(b),
     ],

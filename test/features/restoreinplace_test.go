@@ -1,0 +1,228 @@
+package features
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/scsi"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
+)
+
+// eventually repeats a command until it succeeds, because the leader learns late that a host has logged out.
+func (s *tenantSite) eventually(command string) (out string) {
+	s.t.Helper()
+	s.c.Wait(command, time.Minute, func() (bool, string) {
+		var err error
+		out, err = s.c.Leader().Command(s.t.Context(), "clusteradm "+command+" --yes")
+		return err == nil, out
+	})
+	return out
+}
+
+// backUp backs up a volume to the repository r, and returns the beginning of the command that restores it.
+func (s *tenantSite) backUp(volume string) (restore string) {
+	s.t.Helper()
+	s.admin("backup create r " + volume)
+	jobs := await(s.t, s.c, api.PathBackupJobs, "the jobs are listed", func(api.List[api.BackupJob]) bool { return true }).Items
+	for _, j := range jobs {
+		if j.Kind == api.TaskBackup {
+			restore = "backup restore r " + j.Backup + " "
+		}
+	}
+	return restore
+}
+
+func (s *tenantSite) volumeNamed(name string) api.Volume {
+	s.t.Helper()
+	return await(s.t, s.c, api.PathVolumes+"/"+name, "volume "+name+" exists", func(api.Volume) bool { return true })
+}
+
+// inspect writes value to the first block of LUN 1, unless it is 0. It returns the first byte of that block,
+// and everything by which a host can identify the LUN.
+func (s *tenantSite) inspect(value byte) (first byte, identity string) {
+	s.t.Helper()
+	dev, block := s.c.OpenLUN(s.iqn, 1), bytes.Repeat([]byte{value}, 512)
+	defer dev.Close()
+	if value != 0 {
+		if err := dev.WriteAt(s.t.Context(), block, 0, 0); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	if err := dev.ReadAt(s.t.Context(), block, 0); err != nil {
+		s.t.Fatal(err)
+	}
+	session, err := initiator.Login(s.t.Context(), s.c.Leader().IP+":3260", s.iqn, initiator.Config{InitiatorName: "iqn.2026-01.test:id"})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer session.Close()
+	for _, cdb := range []scsi.CDB{scsi.InquiryCDB(36), scsi.InquiryVPD(scsi.VPDSerial, 512), scsi.InquiryVPD(scsi.VPDDeviceID, 512)} {
+		page := make([]byte, 512)
+		if res, err := session.Exec(s.t.Context(), 1, cdb.Bytes(), scsi.DirIn, nil, page); err != nil || res.Status != scsi.StatusGood {
+			s.t.Fatal(res, err)
+		}
+		identity += fmt.Sprintf("%q\n", bytes.TrimRight(page, "\x00"))
+	}
+	return block[0], identity
+}
+
+func TestRestoreInPlace(t *testing.T) {
+	t.Parallel()
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	s.admin("backup repository add r " + t.TempDir())
+	s.tenant("volume create k8s.first --size 4M --label app=shop")
+	s.admin("volume rename k8s.first k8s.db")
+	s.admin("volume create other --size 4M")
+	s.admin("lun create k8s.db --target disks --lun 1")
+	s.admin("schedule add backup nightly --when monthly --repository r --volume k8s.db")
+	_, identity := s.inspect(1)
+	restore, uuid := s.backUp("k8s.db"), s.volumeNamed("k8s.db").UUID
+	s.tenant("volume resize k8s.db --size 8M") // this fills the quota
+	s.run(false, restore+"other --in-place", "belongs to another volume")
+	s.run(false, restore+"missing --in-place", "has the identity of its original")
+	s.run(false, restore+"k8s.db", "k8s.db --in-place")
+	s.refused(restore + "k8s.db --in-place")
+
+	for range 2 {
+		s.inspect(2)
+		if out := s.eventually(restore + "k8s.db --in-place"); !strings.Contains(out, "kept as volume k8s-db-replaced-") {
+			t.Fatal(out)
+		}
+		if first, now := s.inspect(0); first != 1 || now != identity {
+			t.Fatalf("the host reads %d from\n%swant 1 from\n%s", first, now, identity)
+		}
+	}
+	if v := s.volumeNamed("k8s.db"); v.Size != 8<<20 || v.Tenant != "k8s" || v.Labels["app"] != "shop" || v.UUID == uuid {
+		t.Errorf("the restored volume is %+v", v)
+	}
+	s.tenant("volume show "+uuid+" -o json", `"k8s.db"`, uuid) // as Kubernetes does
+	s.tenant("snapshot create "+uuid+" claim -o json", uuid)
+	if out := s.tenant("volume list"); strings.Contains(out, "replaced") {
+		t.Errorf("the tenant has a replaced volume:\n%s", out)
+	}
+	s.admin("schedule run nightly --wait")
+	s.admin("schedule show nightly", "k8s.db")
+
+	t.Log("the original is erased, and the backup of a restored volume has its identity")
+	restore = s.backUp("k8s.db")
+	s.admin("lun delete disks 1")
+	s.admin("volume delete k8s.db --now")
+	s.eventually(restore + "k8s.db --in-place")
+	s.admin("lun create k8s.db --target disks")
+	if first, now := s.inspect(0); first != 1 || now != identity {
+		t.Fatalf("the host reads %d from\n%swant 1 from\n%s", first, now, identity)
+	}
+	s.admin("schedule run nightly --wait")
+	s.tenant("volume show "+uuid, "k8s.db")
+}
+
+func TestRestoreInPlaceIsGuardedUntilItEnds(t *testing.T) {
+	t.Parallel()
+	pass := func(string, string) int { return 0 }
+	bucket := &faultyBucket{objects: map[string][]byte{}, fault: pass}
+	server, secret := httptest.NewServer(bucket), filepath.Join(t.TempDir(), "secret")
+	t.Cleanup(server.Close)
+	if err := os.WriteFile(secret, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	s.admin("backup repository add r " + server.URL + "/bucket --region r1 --access-key key --secret-key-file " + secret)
+	s.admin("lun create db --target disks --lun 1 --size 4M")
+	s.inspect(1)
+	restore := s.backUp("db") + "db --in-place"
+	s.inspect(2)
+	bucket.fail(func(method, key string) int {
+		if method == http.MethodGet && strings.HasPrefix(key, "data/") {
+			return http.StatusForbidden
+		}
+		return 0
+	})
+	start := func() (id string) {
+		s.eventually(restore + " --no-wait")
+		jobs := await(t, s.c, api.PathBackupJobs, "the jobs are listed", func(api.List[api.BackupJob]) bool { return true }).Items
+		return jobs[len(jobs)-1].ID
+	}
+	ended := func(id string) api.BackupJob {
+		return await(t, s.c, api.PathBackupJobs+"/"+id, "the job ends", func(j api.BackupJob) bool { return j.State.Finished() })
+	}
+
+	id := start()
+	s.run(false, restore, "is already restoring")
+	s.admin("backup job stop " + id)
+	ended(id)
+	await(t, s.c, api.PathVolumes, "only db is left", func(l api.List[api.Volume]) bool { return len(l.Items) == 1 })
+
+	id = start()
+	host := s.c.OpenLUN(s.iqn, 1)
+	bucket.fail(pass)
+	if j := ended(id); j.State != api.TaskFailed || !strings.Contains(j.Why, "is logged in") || !strings.Contains(j.Next, restore) {
+		t.Fatalf("the job is %+v", j)
+	}
+	s.run(false, restore, "is logged in")
+	if first, _ := s.inspect(0); first != 2 {
+		t.Fatalf("the host reads %d", first)
+	}
+	if out := s.admin(restore+" --force", "already filled"); !strings.Contains(out, "with its WWID") {
+		t.Fatal(out)
+	}
+	_ = host.Close()
+	if first, _ := s.inspect(0); first != 1 {
+		t.Fatalf("the host reads %d", first)
+	}
+	await(t, s.c, api.PathVolumes, "two volumes are left", func(l api.List[api.Volume]) bool { return len(l.Items) == 2 })
+}
+
+func TestRestoreForATenant(t *testing.T) {
+	t.Parallel()
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	s.admin("backup repository add r " + t.TempDir())
+	s.admin("volume create db --size 8M")
+	restore := s.backUp("db")
+	s.run(false, restore+"k8s.db", "--tenant k8s")
+	s.run(false, restore+"plain --tenant k8s", "must be named k8s.NAME")
+	s.admin(restore + "k8s.db --tenant k8s")
+	s.tenant("volume show k8s.db")
+	s.run(false, restore+"k8s.more --tenant k8s", "quota")
+}
+
+func TestScheduleThatMissesARestoredVolumeIsReported(t *testing.T) {
+	t.Parallel()
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	s.admin("backup repository add r " + t.TempDir())
+	s.admin("volume create first --size 1M")
+	s.admin("volume rename first db")
+	s.admin("schedule add backup nightly --when monthly --repository r --volume db --keep 1 --full-every 1")
+	s.admin("schedule run nightly --wait")
+	backups := func(want int) []api.Backup {
+		return await(t, s.c, api.PathRepositories+"/r/backups", fmt.Sprint("the repository has ", want, " backups"),
+			func(l api.List[api.Backup]) bool { return len(l.Items) == want }).Items
+	}
+	reported := func(want bool) {
+		await(t, s.c, api.PathStatus, "status reports the gap, or does not", func(status api.Status) bool {
+			return (cluster.Problem(status, api.ProblemScheduleGap, "nightly/db") != nil) == want
+		})
+	}
+	restore := "backup restore r " + backups(1)[0].ID
+	if out := s.admin(restore + " drill"); strings.Contains(out, "schedule") {
+		t.Errorf("a copy next to its original needs no schedule: %s", out)
+	}
+	s.admin("volume rename db broken")
+	s.admin(restore+" db", "schedule nightly covers volume broken")
+	reported(true)
+	s.admin("schedule run nightly --wait")
+	backups(2)
+	s.admin("schedule add backup again --when monthly --repository r --volume db")
+	reported(false)
+	s.admin("schedule run nightly --wait")
+	backups(1)
+}
