@@ -68,7 +68,8 @@ func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volum
 		api.JobSave:     saves,
 		api.JobBackup:   savingBackupJob{newBackupJob(deps.Base, volumeBackups, ofServices), backups},
 	})
-	s.view, volumeBackups.ScheduleWarning = deps.View, s.gapWarning
+	s.view = deps.View
+	volumeBackups.ScheduleWarning, volumeBackups.HoldsBackups = s.gapWarning, s.holdsBackups
 	return feature.Feature{
 		Routes: func(mux *httpapi.Router) {
 			s.routes(mux)

@@ -12,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -127,30 +126,30 @@ func findGaps(s *storage.State, all records, ofService map[string][]string) (out
 	return out
 }
 
-// currentGaps is findGaps for the state of this node.
-func currentGaps(node localnode.Base) []gap {
-	all, _ := stored.Get(node.Host) // problems reports the error
+// gaps is findGaps for the state of this node.
+func (s *scheduler) gaps() []gap {
+	all, _ := stored.Get(s.Host) // problems reports the error
 	if len(all) == 0 {
 		return nil
 	}
-	var s *storage.State
+	var state *storage.State
 	ofService := map[string][]string{}
-	node.Cluster().Read(func(view machines.View) {
-		s = view.Storage.Shared()
+	s.Cluster().Read(func(view machines.View) {
+		state = view.Storage.Shared()
 		for name, x := range view.Services.State().Services {
 			for _, volume := range x.Volumes() {
-				if v := s.FindVolume(volume); v != nil {
+				if v := state.FindVolume(volume); v != nil {
 					ofService[name] = append(ofService[name], v.Config.UUID)
 				}
 			}
 		}
 	})
-	return findGaps(s, all, ofService)
+	return findGaps(state, all, ofService)
 }
 
 // gapWarning implements volumebackup.Backups.ScheduleWarning.
 func (s *scheduler) gapWarning(id string) (warning string) {
-	for _, g := range currentGaps(s.Base) {
+	for _, g := range s.gaps() {
 		if g.successor.Config.UUID == id {
 			warning = joinWarnings(warning, g.String())
 		}
@@ -163,7 +162,7 @@ func (s *scheduler) gapProblems(p status.View) (out []api.Problem) {
 	if p.Stale {
 		return nil
 	}
-	for _, g := range currentGaps(s.Base) {
+	for _, g := range s.gaps() {
 		if g.successor.Loading != nil {
 			continue
 		}
@@ -183,6 +182,6 @@ func (s *scheduler) gapProblems(p status.View) (out []api.Problem) {
 
 // holdsBackups reports whether a schedule must not delete backups of the volume with the given UUID. They may
 // be the only ones of its successor's data, and new backups of the abandoned original would displace them.
-func holdsBackups(node localnode.Base, schedule, id string) bool {
-	return slices.ContainsFunc(currentGaps(node), func(g gap) bool { return g.schedule == schedule && g.original.Config.UUID == id })
+func (s *scheduler) holdsBackups(schedule, id string) bool {
+	return slices.ContainsFunc(s.gaps(), func(g gap) bool { return g.schedule == schedule && g.original.Config.UUID == id })
 }

@@ -30,6 +30,8 @@ type Backups struct {
 	ScheduleWarning func(uuid string) string
 	// RunSnapshots returns a function that reports whether a scheduled run in progress has taken a snapshot.
 	RunSnapshots func() (func(*storage.Snapshot) bool, error)
+	// HoldsBackups reports whether a schedule must not delete backups of the volume with the given UUID now.
+	HoldsBackups func(schedule, uuid string) bool
 
 	admin     *volumes.Admin
 	jobs      *corejob.Runner
