@@ -96,11 +96,14 @@ func TestRestoreGetsWhatADamagedRepositoryHas(t *testing.T) {
 
 	t.Log("a lost range of the incremental backup has the data of the full backup")
 	bucket.flipBit(t, "data/"+incremental)
-	if out := runOnce(t, n, "backup restore r "+incremental+" db --skip-damaged --in-place"); !strings.Contains(out, "lost: bytes 0 to 8388607") {
+	inPlace := "backup restore r " + incremental + " db --in-place --skip-damaged"
+	j = job(inPlace + " --yes")
+	if j.State != api.TaskFailed || j.Loss == nil || j.Loss.Bytes != 2*part || !strings.HasSuffix(j.Next, inPlace) {
+		t.Fatalf("the restore must list its loss before it replaces the volume: %s", cluster.JSON(j))
+	}
+	if out := runOnce(t, n, inPlace+" --yes"); !strings.Contains(out, "already filled") || !strings.Contains(out, "could not be read") {
 		t.Fatal(out)
 	}
-	problem(api.ProblemVolumeIncomplete, "db", true)
-	runOnce(t, n, "volume accept db --yes")
 	expect("db", image)
 }
 

@@ -126,46 +126,76 @@ func TestRestoreInPlace(t *testing.T) {
 	s.tenant("volume show "+uuid, "k8s.db")
 }
 
-func TestRestoreInPlaceIsGuardedUntilItEnds(t *testing.T) {
-	t.Parallel()
-	pass := func(string, string) int { return 0 }
-	bucket := &faultyBucket{objects: map[string][]byte{}, fault: pass}
-	server, secret := httptest.NewServer(bucket), filepath.Join(t.TempDir(), "secret")
+// stalledSite has the LUN db with the value 2, and a backup with the value 1 whose data cannot be read yet.
+type stalledSite struct {
+	*tenantSite
+	bucket  *faultyBucket
+	restore string // restores the backup in place
+}
+
+func newStalledSite(t *testing.T, nodes int) *stalledSite {
+	s := &stalledSite{tenantSite: newTenantSite(t, inprocess.New(t, nodes).Up()), bucket: &faultyBucket{objects: map[string][]byte{}}}
+	s.resume()
+	server, secret := httptest.NewServer(s.bucket), filepath.Join(t.TempDir(), "secret")
 	t.Cleanup(server.Close)
 	if err := os.WriteFile(secret, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := newTenantSite(t, inprocess.New(t, 1).Up())
-	s.admin("backup repository add r " + server.URL + "/bucket --region r1 --access-key key --secret-key-file " + secret)
-	s.admin("lun create db --target disks --lun 1 --size 4M")
+	s.eventually("backup repository add r " + server.URL + "/bucket --region r1 --access-key key --secret-key-file " + secret)
+	s.c.CreateLUN(api.LUNCreate{Target: s.iqn, Volume: "db", LUN: 1, Size: 4 << 20, Replicas: nodes})
 	s.inspect(1)
-	restore := s.backUp("db") + "db --in-place"
+	s.restore = s.backUp("db") + "db --in-place"
 	s.inspect(2)
-	bucket.fail(func(method, key string) int {
+	s.bucket.fail(func(method, key string) int {
 		if method == http.MethodGet && strings.HasPrefix(key, "data/") {
 			return http.StatusForbidden
 		}
 		return 0
 	})
-	start := func() (id string) {
-		s.eventually(restore + " --no-wait")
-		jobs := await(t, s.c, api.PathBackupJobs, "the jobs are listed", func(api.List[api.BackupJob]) bool { return true }).Items
-		return jobs[len(jobs)-1].ID
-	}
-	ended := func(id string) api.BackupJob {
-		return await(t, s.c, api.PathBackupJobs+"/"+id, "the job ends", func(j api.BackupJob) bool { return j.State.Finished() })
-	}
+	return s
+}
 
-	id := start()
+func (s *stalledSite) resume() { s.bucket.fail(func(string, string) int { return 0 }) }
+
+func (s *stalledSite) start() (job string) {
+	s.eventually(s.restore + " --no-wait")
+	jobs := await(s.t, s.c, api.PathBackupJobs, "the jobs are listed", func(api.List[api.BackupJob]) bool { return true }).Items
+	return jobs[len(jobs)-1].ID
+}
+
+func (s *stalledSite) ended(job string) api.BackupJob {
+	return await(s.t, s.c, api.PathBackupJobs+"/"+job, "the job ends", func(j api.BackupJob) bool { return j.State.Finished() })
+}
+
+func TestRestoreInPlaceOutlivesItsLeader(t *testing.T) {
+	t.Parallel()
+	s := newStalledSite(t, 3)
+	job, leader := s.start(), s.c.Leader()
+	leader.Replace()
+	leader.Start()
+	s.resume()
+	if j := s.ended(job); j.State != api.TaskDone {
+		t.Fatalf("the job is %+v", j)
+	}
+	if first, _ := s.inspect(0); first != 1 {
+		t.Fatalf("the host reads %d", first)
+	}
+}
+
+func TestRestoreInPlaceIsGuardedUntilItEnds(t *testing.T) {
+	t.Parallel()
+	s := newStalledSite(t, 1)
+	restore := s.restore
+	id := s.start()
 	s.run(false, restore, "is already restoring")
 	s.admin("backup job stop " + id)
-	ended(id)
+	s.ended(id)
 	await(t, s.c, api.PathVolumes, "only db is left", func(l api.List[api.Volume]) bool { return len(l.Items) == 1 })
 
-	id = start()
+	id = s.start()
 	host := s.c.OpenLUN(s.iqn, 1)
-	bucket.fail(pass)
-	if j := ended(id); j.State != api.TaskFailed || !strings.Contains(j.Why, "is logged in") || !strings.Contains(j.Next, restore) {
+	s.resume()
+	if j := s.ended(id); j.State != api.TaskFailed || !strings.Contains(j.Why, "is logged in") || !strings.Contains(j.Next, restore) {
 		t.Fatalf("the job is %+v", j)
 	}
 	s.run(false, restore, "is logged in")
@@ -219,7 +249,7 @@ func TestScheduleThatMissesARestoredVolumeIsReported(t *testing.T) {
 	s.admin("volume rename db broken")
 	s.admin(restore+" db", "schedule nightly covers volume broken")
 	reported(true)
-	s.admin("schedule run nightly --wait")
+	s.admin("schedule run nightly --wait", "deleted no backup")
 	backups(2)
 	s.admin("schedule add backup again --when monthly --repository r --volume db")
 	reported(false)

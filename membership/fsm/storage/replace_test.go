@@ -72,6 +72,10 @@ func TestReplacePassesEverythingOn(t *testing.T) {
 	if before.Hosts["web"].Volumes != l.old || before.RetiredLUNs[otherIQN][2] != l.old || lun.Volume != l.old || was.Name != "t.db" {
 		t.Error("a record that a reader shares was modified")
 	}
+	l.s.Hosts["t.node"] = &Host{Name: "t.node", Tenant: "t", Key: "k"}
+	if found, err := l.FindVolume(DiskCaller{Kind: ByHost, Name: "t.node", Key: "k"}, "t.node", l.old); found != v {
+		t.Errorf("a host of the tenant finds %+v: %v", found, err)
+	}
 	l.failsWith(fsm.ErrRefused, LoadChange{UUID: id, Step: LoadAbort})
 }
 

@@ -217,7 +217,7 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 	original.Integrity, original.Encrypted = original.Integrity || settings.Integrity, original.Encrypted || settings.Encrypted
 	original.Settings = &settings
 	q := p.request.BackupRestore
-	q.Volume, q.Tenant = "restore-"+j.ID, ""
+	q.Volume, q.Tenant = j.targetRequest(), ""
 	doc, err := b.startRestore(ctx, who, j, q, original)
 	if err == nil && original.Size > p.entry.Volume.Size {
 		doc.Warning = joinWarnings(doc.Warning, "the volume has grown since the backup, and keeps its size of "+
@@ -250,11 +250,13 @@ func (b *Backups) checkInPlace(ctx context.Context, p *inPlace, original repo.Vo
 	return b.admin.CheckReplace(ctx, c, original.Size, original.BlockSize)
 }
 
-// filledVolume returns the volume that an earlier job has filled for the same restore, or nil.
+// filledVolume returns the volume that an earlier job has filled for the same restore, or nil. Only such
+// a volume is named after its request.
 func (b *Backups) filledVolume(p *inPlace, size int64) (found *storage.Volume) {
 	s, _ := b.state() // admitRestore has checked the error
 	for id, v := range b.Storage().Volumes {
-		if v.AwaitsIdentity() && v.Loading.Source == loadSource(p.job) && v.Config.Size == size && !v.Loading.Damaged &&
+		if v.AwaitsIdentity() && v.Loading.Source == loadSource(p.job) && v.Config.Size == size &&
+			v.Name == v.Request && (!v.Loading.Damaged || p.request.SkipDamaged) &&
 			(v.Encrypted || !p.request.Encrypted && !p.settings.Encrypted) &&
 			!slices.ContainsFunc(s.unfinished(), func(j *job) bool { return j.Target == id }) &&
 			(found == nil || v.Created > found.Created) {
@@ -289,6 +291,11 @@ func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, 
 		if err := r.endWrites(ctx); err != nil {
 			return outcome{}, err
 		}
+		if j.Loss != nil { // the user has allowed a loss, but has not seen its extent yet
+			return outcome{}, failure(advice.Run("backup job show %s -o wide", j.ID)+" lists the lost ranges; to accept them, run "+j.repetition(),
+				"volume %s was not replaced, because %s of the backup could not be read; the rest is kept as volume %s",
+				j.Volume, status.Bytes(j.Loss.Bytes), v.Name)
+		}
 		if err := r.admin.Replace(ctx, *j.Replace); err != nil {
 			return outcome{}, r.explainRefusal(err)
 		}
@@ -298,7 +305,18 @@ func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, 
 		text += "; its previous contents and its snapshots are kept as volume " + old.Name + ", until you run " +
 			advice.Run("volume delete %s", old.Name)
 	}
-	return outcome{text: text + j.lossNote(j.Volume)}, corejob.Temporary(r.admin.FinishReplace(ctx, *j.Replace))
+	if v.Loading != nil && v.Loading.Damaged {
+		text += "; the ranges that could not be read may hold older data or zeroes"
+	}
+	return outcome{text: text}, corejob.Temporary(r.admin.FinishReplace(ctx, *j.Replace))
+}
+
+// repetition returns the command that repeats a restore in place.
+func (j *job) repetition() string {
+	if j.Pass != "" {
+		return advice.Run("backup restore %s %s %s --in-place --skip-damaged", j.Repository, j.Backup, j.Volume)
+	}
+	return advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, j.Volume)
 }
 
 // explainRefusal adds the way forward to an error that has kept the filled volume from replacing its original.
@@ -309,12 +327,9 @@ func (r *runner) explainRefusal(err error) error {
 	if v == nil || !v.AwaitsIdentity() || !corejob.IsRefusal(err) && !errors.Is(err, fsm.ErrConflict) && e.Reason != api.ReasonAttached {
 		return err
 	}
-	next := advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, j.Volume)
+	next := j.repetition()
 	if e.Next != "" {
 		next = e.Next + "; then " + next
-	}
-	if j.Loss != nil {
-		return failure(next+" --skip-damaged", "%s; the restored data is kept as volume %s", e.Message, v.Name)
 	}
 	return failure(next, "%s; the restored data is kept as volume %s, which the next restore of this backup uses", e.Message, v.Name)
 }

@@ -83,6 +83,10 @@ func (r *runner) Attempt(ctx context.Context) (err error) {
 	case api.TaskBackupRestore:
 		r.result, err = r.runRestore(ctx)
 	case api.TaskBackupRemove:
+		if j := &r.current; j.Scope == scopeExpired && r.HoldsBackups != nil && r.HoldsBackups(j.Policy.Schedule, j.Subject) {
+			r.result = outcome{text: "deleted no backup, because the volume that has taken the place of " + j.Volume + " has no schedule"}
+			return nil
+		}
 		r.result, err = r.runRemove(ctx)
 	default:
 		err = failure("upgrade clusterd on every node", "this version of clusterd has no job %q", r.current.Kind)

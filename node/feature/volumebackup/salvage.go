@@ -77,11 +77,8 @@ func (r *runner) endWrites(ctx context.Context) error {
 	return corejob.Temporary(err)
 }
 
-// lossNote returns the end of the result of a restore that has lost data, or "".
+// lossNote returns the end of the result of a restore that has lost data.
 func (j *job) lossNote(volume string) string {
-	if j.Loss == nil {
-		return ""
-	}
 	return fmt.Sprintf("; %s could not be read, and may hold older data or zeroes; to let hosts use the volume, run %s",
 		status.Bytes(j.Loss.Bytes), advice.Run("volume accept %s", volume))
 }

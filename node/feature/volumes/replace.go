@@ -127,9 +127,6 @@ func (m *Admin) FinishReplace(ctx context.Context, c storage.VolumeReplace) erro
 				"%s has not confirmed that it no longer exports the previous contents of volume %s", old.Config.Primary, c.Name)
 		}
 	}
-	if v := m.Storage().Volumes[c.Kept.By]; v != nil && v.Loading != nil && v.Loading.Damaged {
-		return nil // a user must accept the volume
-	}
 	return m.FinishLoad(ctx, c.Kept.By)
 }
 
