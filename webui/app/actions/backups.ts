@@ -250,7 +250,14 @@ export function restoreBackupInPlace(b: Backup): Action {
     role: "admin",
     danger: true,
     fields: [
-      { name: "volume", label: "Volume", kind: "text", required: true, initial: b.volume, source: namesOf("/v1/volumes") },
+      {
+        name: "volume",
+        label: "Volume",
+        kind: "text",
+        required: true,
+        initial: b.volume,
+        source: namesOf("/v1/volumes"),
+      },
       {
         name: "force",
         label: "Replace the volume even if it is in use",
