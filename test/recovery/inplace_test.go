@@ -63,7 +63,7 @@ func TestSaveThatIsOlderThanARestoreInPlace(t *testing.T) {
 	w.awaitLabel(n, old, func(l *storage.LabelState) bool { return l.Replaced != nil })
 	w.awaitLabel(n, "v", func(l *storage.LabelState) bool { return l.Revision > 0 })
 
-	w.restoreAlone("")
+	w.restoreAlone("--reservations keep")
 	if v := w.volume(n, old); !strings.HasPrefix(v.Name, "v-replaced-") || len(v.LUNs) > 0 {
 		t.Fatalf("the replaced data is back: %+v", v)
 	}

@@ -74,6 +74,11 @@ func TestUsersFollowARestoreInPlace(t *testing.T) {
 	replace.Force = true
 	now := must[storage.Volume](l, replace).Config.UUID
 
+	for _, machine := range []fsm.ID{fsm.PR, fsm.Service, fsm.Config} {
+		if l.c.Modified(machine) != l.c.Index() {
+			t.Errorf("the workers do not receive the new state of machine %v", machine)
+		}
+	}
 	if !slices.Equal(l.service("app").Volumes(), []string{now}) || !slices.Equal(before.Volumes(), []string{id}) {
 		t.Errorf("the service uses %v, and a reader's copy uses %v", l.service("app").Volumes(), before.Volumes())
 	}

@@ -407,13 +407,13 @@ func (*Machine) Kinds() []fsm.Kind {
 		snapshotKind[RollbackEnd](kindRollbackEnd, "rollback-end"),
 		{Number: kindLoadChange, Name: "load-change", Since: FormatWithSnapshots, MaxVersion: 2,
 			Later: []uint32{FormatWithReplace}, New: func() any { return new(LoadChange) }},
-		{Number: kindVolumeReplace, Name: "volume-replace", Since: FormatWithReplace, MaxVersion: 1,
-			New: func() any { return new(VolumeReplace) }},
+		handingOver(fsm.Kind{Number: kindVolumeReplace, Name: "volume-replace", Since: FormatWithReplace, MaxVersion: 1,
+			New: func() any { return new(VolumeReplace) }}),
 		snapshotKind[CloneFilled](kindCloneFilled, "clone-filled"),
 		snapshotKind[SnapshotConfirm](kindSnapshotConfirm, "snapshot-confirm"),
 		{Number: kindSnapshotHold, Name: "snapshot-hold", Since: FormatWithHolds, MaxVersion: 1,
 			New: func() any { return new(SnapshotHold) }},
-		settingsKind[VolumeRebuild](kindVolumeRebuild, "volume-rebuild"),
+		handingOver(settingsKind[VolumeRebuild](kindVolumeRebuild, "volume-rebuild")),
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds

@@ -69,6 +69,12 @@ type follower interface {
 	VolumeReplaced(index uint64, old, replacement string)
 }
 
+// handingOver declares that a command changes the followers, so that the workers receive their new state.
+func handingOver(k fsm.Kind) fsm.Kind {
+	k.Touches = []fsm.ID{fsm.PR, fsm.Service, fsm.Config}
+	return k
+}
+
 const opReplace = "replace volume"
 
 // IsReplaced reports whether the volume has passed its identity to another volume, and remains only as a
