@@ -31,13 +31,15 @@ func mayShareVolume(a, b *job) bool {
 
 // blocker returns a job that must finish before j may start, or nil. The backups and removals of one
 // volume run in the order of their requests, so that no backup loses its parent. A job that reads waits
-// only for a removal that has selected its backup (SAFETY §10.3).
+// only for a manual removal that has selected its backup (SAFETY §10.3). It never waits for a retention,
+// which respects its marker or has already deleted the manifest.
 func (s *state) blocker(j *job) *job {
 	for _, other := range s.Jobs {
 		switch {
 		case other.ID == j.ID && !j.reads():
 			return nil
 		case other.State.Finished() || other.Repository != j.Repository || other.reads():
+		case j.reads() && other.Scope == scopeExpired:
 		case j.reads() && slices.Contains(other.Remove, j.Backup), !j.reads() && mayShareVolume(j, other):
 			return other
 		}

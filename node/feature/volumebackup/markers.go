@@ -1,6 +1,7 @@
 package volumebackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -37,12 +38,16 @@ func (r *runner) markersFor(kind stepKind) (m markers) {
 
 // marked calls read while a marker protects the step's backup. The marker stays if the step will be
 // repeated.
-func (x *execution) marked(ctx context.Context, t *repo.Transfer, read func(context.Context, *repo.Transfer) error) error {
-	if x.Reader.Job == "" {
-		return read(ctx, t)
+func (x *execution) marked(ctx context.Context, t *repo.Transfer, read func(context.Context, *repo.Transfer) error) (err error) {
+	if x.Reader.Job != "" {
+		stop := t.Mark(ctx, x.Backup, x.Reader)
+		defer func() { stop(err == nil || errors.As(err, new(*repo.Damage)) || errors.Is(err, repo.ErrNotFound)) }()
 	}
-	stop := t.Mark(ctx, x.Backup, x.Reader)
-	err := read(ctx, t)
-	stop(err == nil || errors.As(err, new(*repo.Damage)) || errors.Is(err, repo.ErrNotFound))
-	return err
+	err = read(ctx, t)
+	if x.result.Noticed == nil && !errors.As(err, new(*repo.Damage)) {
+		return err
+	}
+	// The objects are not damaged if the backup was removed meanwhile, because the marker had no effect.
+	_, gone := t.Manifest(ctx, x.Backup)
+	return cmp.Or(gone, err)
 }

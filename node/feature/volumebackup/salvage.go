@@ -1,7 +1,6 @@
 package volumebackup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,12 +96,7 @@ func (x *execution) restore(ctx context.Context, t *repo.Transfer) error {
 	t.Salvage = x.Salvage
 	err = t.Restore(ctx, chain, dst, x.Checkpoint)
 	x.result.Noticed = t.Noticed()
-	if x.result.Noticed == nil && !errors.As(err, new(*repo.Damage)) {
-		return err
-	}
-	// The objects are not damaged if the backup was removed during the restore.
-	_, gone := t.Manifest(ctx, x.Backup)
-	return cmp.Or(gone, err)
+	return err
 }
 
 // damageProblem returns the problem of a damaged backup. Its command deletes nothing, because the

@@ -24,6 +24,8 @@ func TestJobsExcludeEachOther(t *testing.T) {
 		j.Remove = ids
 		return j
 	}
+	expiring := removing("b")
+	expiring.Scope = scopeExpired
 	// The volume of a backup without a manifest is unknown, but its ID has a hash of the volume.
 	incomplete := jobOf(remove, "r", "")
 	incomplete.Backup = repo.NewID(time.Now(), "v")
@@ -34,6 +36,7 @@ func TestJobsExcludeEachOther(t *testing.T) {
 		"two backups of a volume":                   {[]*job{jobOf(write, "r", "v"), jobOf(write, "r", "v")}, true},
 		"removal during a backup":                   {[]*job{jobOf(write, "r", "v"), jobOf(remove, "r", "v")}, true},
 		"restore of a backup that is being removed": {[]*job{removing("b"), jobOf(read, "r", "v")}, true},
+		"restore of a backup that is expiring":      {[]*job{expiring, jobOf(read, "r", "v")}, false},
 		"restore during another removal":            {[]*job{removing("a"), jobOf(read, "r", "v")}, false},
 		"restore behind a blocked removal":          {[]*job{jobOf(write, "r", "v"), removing(), jobOf(read, "r", "v")}, false},
 		"removal during a restore":                  {[]*job{jobOf(read, "r", "v"), removing()}, false},
