@@ -51,8 +51,12 @@ func RegisterLoad(mux *http.ServeMux, write func(context.Context, LoadWrite) (bl
 // WriteLoad sends one write without repeating it, and returns the description of the volume.
 func (c *Client) WriteLoad(ctx context.Context, q LoadWrite) (info block.Info, err error) {
 	path := fmt.Sprintf("/loads/%s?"+loadQuery, q.Volume, q.Off, q.Len)
-	// After an error, net/http may still be sending the body while the caller reuses its buffer.
-	err = c.Do(ctx, http.MethodPut, path, append([]byte(nil), q.Data...), &info)
+	// After an error, net/http may still be sending the body, so the body is a copy that is not reused then.
+	body := block.Get(len(q.Data))
+	copy(body.B, q.Data)
+	if err = c.Do(ctx, http.MethodPut, path, body.B, &info); err == nil {
+		body.Free()
+	}
 	return info, err
 }
 

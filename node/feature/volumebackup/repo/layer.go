@@ -26,6 +26,7 @@ type piece struct {
 	counted  atomic.Bool // in Progress.Done
 
 	loaded  sync.Once
+	buffer  *partBuffer // holds the records of a large part until its last segment retires
 	records []record
 	damage  *Damage
 	err     error
@@ -91,7 +92,12 @@ func (t *Transfer) load(ctx context.Context, p *piece) ([]record, *Damage, error
 		if p.damage != nil {
 			return
 		}
-		records, err := t.readPartPatiently(ctx, p.manifest, p.part)
+		var buffer []byte
+		if p.part.size > minHole {
+			p.buffer = partBuffers.Get().(*partBuffer)
+			buffer = p.buffer[:]
+		}
+		records, err := t.readPartPatiently(ctx, p.manifest, p.part, buffer)
 		if p.records = records; !errors.As(err, &p.damage) {
 			p.err = err
 		}
@@ -104,9 +110,9 @@ func (t *Transfer) load(ctx context.Context, p *piece) ([]record, *Damage, error
 
 // readPartPatiently reads a part that seems damaged once more after a pause. For a salvage, a file that
 // its disk cannot read is damaged too.
-func (t *Transfer) readPartPatiently(ctx context.Context, m *Manifest, p part) ([]record, error) {
+func (t *Transfer) readPartPatiently(ctx context.Context, m *Manifest, p part, buffer []byte) ([]record, error) {
 	unreadable := func(err error) bool { return t.Salvage != nil && errors.Is(err, syscall.EIO) }
-	records, err := t.readPart(ctx, m, p)
+	records, err := t.readPart(ctx, m, p, buffer)
 	if !errors.As(err, new(*Damage)) && !unreadable(err) {
 		return records, err
 	}
@@ -115,7 +121,7 @@ func (t *Transfer) readPartPatiently(ctx context.Context, m *Manifest, p part) (
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if records, err = t.readPart(ctx, m, p); !unreadable(err) {
+	if records, err = t.readPart(ctx, m, p, buffer); !unreadable(err) {
 		return records, err
 	}
 	if _, err := readHeader(ctx, t.store); err != nil { // a network filesystem reports an outage in the same way
@@ -160,7 +166,9 @@ func (t *Transfer) verifySome(ctx context.Context, pieces []*piece) ([]*piece, e
 	for due := time.Now().Add(t.checkpointEvery); len(pieces) > 0 && groupCtx.Err() == nil; {
 		p := pieces[0]
 		group.Go(func() error {
-			_, err := t.readPartPatiently(groupCtx, p.manifest, p.part)
+			buffer := partBuffers.Get().(*partBuffer)
+			defer partBuffers.Put(buffer)
+			_, err := t.readPartPatiently(groupCtx, p.manifest, p.part, buffer[:])
 			if err == nil {
 				t.count(p)
 			}

@@ -29,9 +29,15 @@ var (
 		return zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(parallel))
 	})
 	decoder = sync.OnceValues(func() (*zstd.Decoder, error) {
-		return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(maxPart))
+		return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(maxPart), zstd.WithDecoderLowmem(false))
 	})
 )
+
+// partBuffer has room for the content of a part as this package writes it.
+type partBuffer [partData + 64<<10]byte
+
+// partBuffers saves the page faults of new memory, which cost as much as the decompression.
+var partBuffers = sync.Pool{New: func() any { return new(partBuffer) }}
 
 // span is the range [start, end) of a volume, in bytes.
 type span struct{ start, end int64 }
@@ -144,7 +150,8 @@ func (t *Transfer) writePart(ctx context.Context, m *Manifest, s span, content [
 	return nil
 }
 
-func (t *Transfer) readPart(ctx context.Context, m *Manifest, p part) (records []record, err error) {
+// readPart returns the records of a part. Their data is in buffer if it fits.
+func (t *Transfer) readPart(ctx context.Context, m *Manifest, p part, buffer []byte) (records []record, err error) {
 	z, err := decoder()
 	if err != nil {
 		return nil, err
@@ -156,7 +163,7 @@ func (t *Transfer) readPart(ctx context.Context, m *Manifest, p part) (records [
 	if err != nil {
 		return nil, readError(m.ID, m.partName(p), err)
 	}
-	if content, err = z.DecodeAll(content, nil); err == nil {
+	if content, err = z.DecodeAll(content, buffer[:0]); err == nil {
 		records, err = parseRecords(content, p.span)
 	}
 	if err != nil {

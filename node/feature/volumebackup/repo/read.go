@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -13,8 +12,10 @@ import (
 )
 
 const (
-	// maxWrite limits one write to the destination. Each write is durable, so large writes are faster.
-	maxWrite = partData
+	// maxWrite limits one write to the destination. The storage worker pools no larger buffers.
+	maxWrite = 1 << 20
+	// parallelWrites hides the cost of making each write durable.
+	parallelWrites = 8
 	// minHole is the smallest run of zeroes at which a restore splits a write.
 	minHole = 64 << 10
 	// checkpointUnit aligns the checkpoints of a restore, because release 0.3.0 writes wrong data if it
@@ -60,7 +61,7 @@ func (t *Transfer) Restore(ctx context.Context, chain []Manifest, dst Destinatio
 	if d := layers[0].damage; d != nil && t.Salvage == nil { // the newest backup needs each of its parts
 		return d
 	}
-	r := &restorer{Transfer: t, layers: layers, dst: dst, writes: make(chan struct{}, parallel), lost: t.Salvage.loss()}
+	r := &restorer{Transfer: t, layers: layers, dst: dst, writes: make(chan struct{}, parallelWrites), lost: t.Salvage.loss()}
 	t.update(func(p *Progress) { p.Loss = r.lost.document() })
 	for rest := (span{checkpoint, chain[len(chain)-1].Volume.Size}); rest.len() > 0; {
 		if rest.start, err = r.restoreSome(ctx, rest); err != nil {
@@ -141,7 +142,9 @@ func (r *restorer) retire(s *segment) {
 	}
 	for _, p := range s.pieces {
 		if p.end == s.end {
-			r.count(p)
+			if r.count(p); p.buffer != nil {
+				partBuffers.Put(p.buffer)
+			}
 		}
 	}
 }
@@ -237,14 +240,12 @@ func (r *restorer) write(ctx context.Context, data []record, pad bool) error {
 	return group.Wait()
 }
 
-var writeBuffers = sync.Pool{New: func() any { return new([maxWrite]byte) }}
-
 // writeRun writes records and the zeroes between them with one request.
 func (r *restorer) writeRun(ctx context.Context, run []record) error {
 	start, content := run[0].start, run[0].data
 	if len(run) > 1 {
-		buffer := writeBuffers.Get().(*[maxWrite]byte)
-		defer writeBuffers.Put(buffer)
+		buffer := partBuffers.Get().(*partBuffer)
+		defer partBuffers.Put(buffer)
 		content = buffer[:0]
 		for _, rec := range run {
 			content = append(append(content, zeroes[:rec.start-start-int64(len(content))]...), rec.data...)

@@ -121,12 +121,12 @@ func TestInterruptedRestoreResumes(t *testing.T) {
 	parent := f.backUp("").ID
 	f.change(5<<20-sector, 2<<20)
 	id, dst := f.backUp(parent).ID, expect(f.volume.data)
-	dst.failAt = 3
+	dst.failAt = 10
 	if err := f.restore(id, dst, 0); !errors.Is(err, errOutage) {
 		t.Fatal(err)
 	}
 	must(t, f.restore(id, dst, f.progress.Checkpoint))
-	if p := f.progress; !bytes.Equal(dst.durable, dst.want) || dst.writes != 4 || p.Resumed < partData || p.Done != p.Size {
+	if p := f.progress; !bytes.Equal(dst.durable, dst.want) || dst.writes != 11 || p.Resumed < partData || p.Done != p.Size {
 		t.Fatalf("wrong data or repeated work: %d writes, %+v", dst.writes, p)
 	}
 	f.store = faultyStore{f.store, func(string) (bool, error) { return true, errOutage }}

@@ -202,8 +202,10 @@ func (w *writer) divide(ctx context.Context, gap span, emit func(plan)) error {
 
 // copy reads the data of a part from the source, and writes the part.
 func (w *writer) copy(ctx context.Context, p plan) error {
-	content := make([]byte, 0, int(p.bytes)+recordHeader*len(p.reads))
-	buffer := make([]byte, min(p.bytes, readSize))
+	pooled, buffer := partBuffers.Get().(*partBuffer), partBuffers.Get().(*partBuffer)
+	defer partBuffers.Put(pooled)
+	defer partBuffers.Put(buffer)
+	content := pooled[:0]
 	for _, s := range p.reads {
 		if err := w.source.ReadAt(ctx, buffer[:s.len()], s.start); err != nil {
 			return fmt.Errorf("read the snapshot at offset %d: %w", s.start, err)
