@@ -43,6 +43,12 @@ type Config struct {
 	SecretKey string `json:"secret_key,omitempty"`
 	Region    string `json:"region,omitempty"`
 	CA        string `json:"ca,omitempty"` // PEM certificates that replace the system's
+	// SessionToken belongs to temporary keys.
+	SessionToken string `json:"session_token,omitempty"`
+	// Proxy is the URL of the HTTP proxy for all requests.
+	Proxy string `json:"proxy,omitempty"`
+	// VirtualHosted sends the requests to BUCKET.HOST. Location has the same form without it.
+	VirtualHosted bool `json:"virtual_hosted,omitempty"`
 }
 
 // IsDirectory reports whether the store is a directory.
@@ -54,7 +60,7 @@ func New(c Config) (Store, error) {
 		return newBucket(c)
 	}
 	if c != (Config{Location: c.Location}) {
-		return nil, errors.New("a directory takes no access key, secret key, region or CA")
+		return nil, errors.New("a directory takes no access key, secret key, region or CA, and no other setting of S3")
 	}
 	return newDirectory(filepath.Clean(c.Location)), nil
 }

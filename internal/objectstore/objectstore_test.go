@@ -62,6 +62,11 @@ func TestS3Faults(t *testing.T) {
 		case "whole", "cut":
 			w.Header().Set("Content-Length", "5")
 			fmt.Fprint(w, name)
+		case "/bucket/":
+			if r.URL.Query().Get("prefix") != "prefix/NoSuchKey" {
+				w.WriteHeader(http.StatusNotFound)
+			}
+			fmt.Fprint(w, "<ListBucketResult></ListBucketResult>")
 		default:
 			w.WriteHeader(http.StatusNotFound)
 			fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", name)

@@ -18,7 +18,7 @@ func IsRefusal(err error) bool {
 		switch response.Code {
 		case "RequestTimeTooSkewed": // has the status 403, but passes when a clock is corrected
 			return false
-		case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded":
+		case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "ExpiredToken", "InvalidToken":
 			return true
 		}
 		return slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusMethodNotAllowed,
