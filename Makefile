@@ -226,9 +226,9 @@ gray: testsum ## run the matrix of single faults, and report the pauses; as root
 EVENTS ?= 3000
 
 .PHONY: test-s3
-test-s3: testsum ## back up and restore through an S3 server that is killed in between; needs SeaweedFS's weed in $PATH
+test-s3: testsum ## back up and restore through an S3 server that fails in many ways; needs SeaweedFS's weed in $PATH
 	@command -v weed >/dev/null || { echo 'make test-s3: weed not found; install SeaweedFS, for example from conda-forge' >&2; exit 2; }
-	BLOCKHOUSE_TIER=integration BLOCKHOUSE_PROVE=10 $(TESTSUM) -v -- $(GOTEST) -tags $(TAGS),s3 -timeout 30m -run 'TestBackupsToS3$$' ./test/e2e/snapshots
+	BLOCKHOUSE_TIER=integration BLOCKHOUSE_PROVE=10 $(TESTSUM) -v -- $(GOTEST) -tags $(TAGS),s3 -timeout 30m -run 'S3$$' ./test/e2e/snapshots
 
 .PHONY: recovery
 recovery: testsum ## run every pair and 100 triples of restore, force-quorum and other changes: make recovery [RECOVERY_SEED=n]

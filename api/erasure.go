@@ -21,6 +21,7 @@ const (
 	EraseReplica  ErasureKind = "replica"
 	EraseSnapshot ErasureKind = "snapshot"
 	EraseVolume   ErasureKind = "volume"
+	EraseBackup   ErasureKind = "backup"
 )
 
 // Erasure is an automatic erasure that is due but must wait.
@@ -33,6 +34,9 @@ type Erasure struct {
 	Node string `json:"node,omitempty"`
 	// Snapshot is the name of the snapshot, if the erasure concerns one.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Repository and Backup are set for backups. Backup is the oldest, and Reason has their number.
+	Repository string `json:"repository,omitempty"`
+	Backup     string `json:"backup,omitempty"`
 	// Reason explains why the cluster would erase the data.
 	Reason string `json:"reason"`
 	// Cause explains why the erasure waits.

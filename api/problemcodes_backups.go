@@ -9,7 +9,7 @@ const (
 	// ProblemBackupStalled means that a backup job keeps failing, usually because the repository is
 	// unreachable. The job continues when the cause is fixed.
 	ProblemBackupStalled ProblemCode = "backup.stalled"
-	// ProblemBackupDamaged means that a job found a damaged backup, or a damaged header of a repository
-	// that it could not repair.
+	// ProblemBackupDamaged means that a job found a damaged backup, a backup without its manifest, or a
+	// damaged header of a repository that it could not repair.
 	ProblemBackupDamaged ProblemCode = "backup.damaged"
 )

@@ -55,6 +55,12 @@ type RepositoryAdd struct {
 	Region string `json:"region,omitempty" audit:"show"`
 	// CA has the PEM certificates that are trusted instead of the system's certificates.
 	CA string `json:"ca,omitempty" maxlen:"65536"`
+	// SessionToken is the token of temporary keys. It needs cluster format 4, like Proxy and VirtualHosted.
+	SessionToken string `json:"session_token,omitempty" maxlen:"16384"`
+	// Proxy is the HTTP proxy for all requests to S3, as http[s]://HOST[:PORT].
+	Proxy string `json:"proxy,omitempty" audit:"address"`
+	// VirtualHosted sends the requests to BUCKET.HOST. Location still has the bucket in its path.
+	VirtualHosted bool `json:"virtual_hosted,omitempty"`
 	// Passphrase encrypts a new repository, or opens an existing encrypted repository.
 	Passphrase string `json:"passphrase,omitempty"`
 	// Existing refuses a location that has no repository, instead of creating one.
@@ -71,6 +77,9 @@ type Repository struct {
 	Region    string   `json:"region,omitempty"`
 	Nodes     []string `json:"nodes,omitempty"` // empty means all storage nodes
 	Encrypted bool     `json:"encrypted"`
+	// Proxy and VirtualHosted are the settings of RepositoryAdd.
+	Proxy         string `json:"proxy,omitempty"`
+	VirtualHosted bool   `json:"virtual_hosted,omitempty"`
 	// Created is set in the response to RepositoryAdd if the location had no repository before.
 	Created bool `json:"created,omitempty"`
 }
@@ -159,6 +168,8 @@ type BackupRestore struct {
 type BackupRemove struct {
 	// Dependents also deletes the incremental backups that depend on the backup.
 	Dependents bool `json:"dependents,omitempty"`
+	// OtherCluster permits deleting the newest backup that another cluster has written of a volume.
+	OtherCluster bool `json:"other_cluster,omitempty"`
 }
 
 // The kinds of tasks that a BackupJob can be.
@@ -214,6 +225,11 @@ type BackupSchedule struct {
 	// Keep is the number of this schedule's newest backups that are kept for each volume, together
 	// with the backups that they depend on. 0 selects the default.
 	Keep int `json:"keep,omitempty"`
+	// KeepDaily, KeepWeekly and KeepMonthly also keep the last backup of that many days, weeks and
+	// months. Periods without a backup do not count. They need cluster format 4.
+	KeepDaily   int `json:"keep_daily,omitempty"`
+	KeepWeekly  int `json:"keep_weekly,omitempty"`
+	KeepMonthly int `json:"keep_monthly,omitempty"`
 	// FullEvery is the number of backups after which the next is a full backup. 0 selects the default.
 	FullEvery int `json:"full_every,omitempty"`
 	// Verify reads each new backup back before older backups are deleted.

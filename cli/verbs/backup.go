@@ -173,7 +173,8 @@ func (a *app) backupRemoveCmd() *cobra.Command {
 	var q api.BackupRemove
 	c := a.backupJobVerb("remove REPOSITORY BACKUP", "Delete a backup permanently",
 		`Delete a backup permanently. If incremental backups depend on it, the command
-fails unless you pass --dependents.`,
+fails unless you pass --dependents. If another cluster may still be adding to the
+backup's chain, the command fails unless you pass --other-cluster.`,
 		func(c *cobra.Command, args []string) (string, any, error) {
 			what := "Permanently delete backup " + clean(args[1])
 			if q.Dependents {
@@ -182,5 +183,6 @@ fails unless you pass --dependents.`,
 			return backupPath(args) + "/remove", q, a.confirm(c.Context(), what)
 		})
 	c.Flags().BoolVar(&q.Dependents, "dependents", false, "also delete the incremental backups that depend on this backup")
+	c.Flags().BoolVar(&q.OtherCluster, "other-cluster", false, "delete the backup even if another cluster may be adding to its chain")
 	return c
 }

@@ -26,6 +26,7 @@ func repositoryView() view[api.Repository] {
 			{head: "NODES", cell: func(r api.Repository) string { return cmp.Or(strings.Join(r.Nodes, ","), "all") }},
 			{head: "REGION", wide: true, cell: func(r api.Repository) string { return dash(r.Region) }},
 			{head: "UUID", wide: true, cell: func(r api.Repository) string { return r.UUID }},
+			{head: "PROXY", wide: true, cell: func(r api.Repository) string { return dash(r.Proxy) }},
 		},
 	}
 }
@@ -95,6 +96,10 @@ func (a *app) repositoryFlags(c *cobra.Command, q *api.RepositoryAdd) {
 	f.String("secret-key-file", "", "read the secret key for S3 from this file (- is standard input)")
 	f.StringVar(&q.Region, "region", "", "region of the bucket (default: as the server reports)")
 	f.String("ca-file", "", "trust only the PEM certificates in this file for the S3 server")
+	f.String("session-token-file", "", "read the session token of temporary keys for S3 from this file")
+	f.StringVar(&q.Proxy, "proxy", "", "reach the S3 server through the HTTP proxy at this `URL`")
+	f.BoolVar(&q.VirtualHosted, "virtual-hosted", false, "send the requests for S3 to BUCKET.HOST")
+	onlyOnce(c, "session-token-file", "proxy")
 	f.String("passphrase-file", "", passphraseUsage)
 	onlyOnce(c, "access-key", "secret-key-file", "region", "ca-file", "passphrase-file")
 	a.completeNodes(c, "node")
@@ -115,7 +120,8 @@ func (a *app) readRepositoryFiles(c *cobra.Command, q *api.RepositoryAdd) error 
 		flag string
 		read func(string) (string, error)
 		to   *string
-	}{{"secret-key-file", secret, &q.SecretKey}, {"passphrase-file", secret, &q.Passphrase}, {"ca-file", certificates, &q.CA}} {
+	}{{"secret-key-file", secret, &q.SecretKey}, {"passphrase-file", secret, &q.Passphrase}, {"ca-file", certificates, &q.CA},
+		{"session-token-file", secret, &q.SessionToken}} {
 		if file := c.Flag(x.flag).Value.String(); file != "" {
 			var err error
 			if *x.to, err = x.read(file); err != nil {

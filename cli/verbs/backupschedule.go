@@ -16,7 +16,8 @@ func (a *app) scheduleAddBackupCmd() *cobra.Command {
 	c := a.scheduleAddJobCmd(api.JobBackup, "Back up volumes regularly",
 		`Back up all volumes, or those named with --volume, one after another. After each
 successful backup, the schedule deletes its own older backups of that volume. It
-keeps the newest --keep backups, and every backup that another backup depends on.
+keeps the backups that a --keep flag covers, and every backup that another backup
+depends on.
 
 The volumes of one service are backed up from one snapshot. With --together, so are
 all named volumes, or else all volumes of each owner.
@@ -41,6 +42,7 @@ snapshot, which it takes as "service snapshot" does.`,
 	f.StringVar(&p.Repository, "repository", "", "write the backups to this repository (required)")
 	f.StringSliceVar(&p.Volumes, "volume", nil, "back up this volume; can be repeated (default: all volumes)")
 	f.IntVar(&p.Keep, "keep", 14, "number of backups to keep for each volume")
+	keepPeriodFlags(c, "backup", &p.KeepDaily, &p.KeepWeekly, &p.KeepMonthly)
 	f.IntVar(&p.FullEvery, "full-every", 14, "write a full backup when a chain has this many backups")
 	f.BoolVar(&p.Verify, "verify", false, "read each new backup back before older backups are deleted")
 	f.Var((*sizeFlag)(&p.Rate), "rate", backupRateUsage)
@@ -52,8 +54,9 @@ snapshot, which it takes as "service snapshot" does.`,
 
 // backupScheduleSummary formats the parameters of a schedule of backups.
 func backupScheduleSummary(p *api.BackupSchedule) string {
-	text := fmt.Sprintf("%s to %s, newest %d, full every %d",
-		cmp.Or(suffix("service ", p.Service), strings.Join(p.Volumes, ","), "all volumes"), p.Repository, p.Keep, p.FullEvery)
+	text := fmt.Sprintf("%s to %s, %s, full every %d",
+		cmp.Or(suffix("service ", p.Service), strings.Join(p.Volumes, ","), "all volumes"), p.Repository,
+		keepSummary(p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly), p.FullEvery)
 	if p.Together {
 		text += ", together"
 	}

@@ -77,7 +77,7 @@ func (a *app) printErasures(list api.Erasures) {
 	tableOf(a, list.Items, view[api.Erasure]{cols: []col[api.Erasure]{
 		{head: "VOLUME", cell: func(e api.Erasure) string { return e.Volume }},
 		{head: "KIND", cell: func(e api.Erasure) string { return string(e.Kind) }},
-		{head: "NAME", cell: func(e api.Erasure) string { return dash(e.Snapshot + e.Node) }},
+		{head: "NAME", cell: func(e api.Erasure) string { return dash(e.Snapshot + e.Node + e.Backup) }},
 		{head: "REASON", cell: func(e api.Erasure) string { return e.Reason }},
 		{head: "WAITS BECAUSE", cell: func(e api.Erasure) string { return e.Cause }},
 	}}).write(a.Out, "")

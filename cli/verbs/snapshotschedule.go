@@ -42,12 +42,18 @@ as "service snapshot" does.`,
 	f.StringVar(&p.Tenant, "tenant", "", "cover only the volumes of this tenant, or with - only those without a tenant")
 	f.BoolVar(&p.Together, "together", false, "take the snapshots of all volumes at the same point")
 	f.IntVar(&p.Keep, "keep", 24, "number of most recent snapshots to keep")
-	f.IntVar(&p.KeepDaily, "keep-daily", 0, "also keep the last snapshot of this many days")
-	f.IntVar(&p.KeepWeekly, "keep-weekly", 0, "also keep the last snapshot of this many weeks")
-	f.IntVar(&p.KeepMonthly, "keep-monthly", 0, "also keep the last snapshot of this many months")
+	keepPeriodFlags(c, "snapshot", &p.KeepDaily, &p.KeepWeekly, &p.KeepMonthly)
 	scheduledServiceFlags(c, &p.ScheduledService)
-	onlyOnce(c, "selector", "tenant", "keep", "keep-daily", "keep-weekly", "keep-monthly")
+	onlyOnce(c, "selector", "tenant", "keep")
 	return c
+}
+
+// keepPeriodFlags adds the flags with which a schedule keeps the last snapshot or backup of each period.
+func keepPeriodFlags(c *cobra.Command, noun string, daily, weekly, monthly *int) {
+	c.Flags().IntVar(daily, "keep-daily", 0, "also keep the last "+noun+" of this many days")
+	c.Flags().IntVar(weekly, "keep-weekly", 0, "also keep the last "+noun+" of this many weeks")
+	c.Flags().IntVar(monthly, "keep-monthly", 0, "also keep the last "+noun+" of this many months")
+	onlyOnce(c, "keep-daily", "keep-weekly", "keep-monthly")
 }
 
 // scheduledServiceFlags adds the flags with which a schedule covers a service.
@@ -68,8 +74,13 @@ func snapshotJobSummary(p *api.SnapshotJob) string {
 	if p.Together {
 		text += " together"
 	}
-	text += fmt.Sprintf(", newest %d", p.Keep)
-	for i, n := range []int{p.KeepDaily, p.KeepWeekly, p.KeepMonthly} {
+	return text + ", " + keepSummary(p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly)
+}
+
+// keepSummary formats the numbers of snapshots or backups that a schedule keeps.
+func keepSummary(newest, daily, weekly, monthly int) string {
+	text := fmt.Sprintf("newest %d", newest)
+	for i, n := range []int{daily, weekly, monthly} {
 		if n > 0 {
 			text += fmt.Sprintf(", %d %s", n, []string{"daily", "weekly", "monthly"}[i])
 		}

@@ -1,4 +1,4 @@
-// Package erasure is the gate through which the cluster erases replicas, snapshots and volumes
+// Package erasure is the gate through which the cluster erases replicas, snapshots, volumes and backups
 // (SAFETY §11). The key of an encrypted replica is erased only with that replica.
 //
 // Only this package creates the Raft commands that erase data, which test/layers enforces. The leader
@@ -109,8 +109,8 @@ func Perform(ctx context.Context, c Cluster, gate func() Gate, o Order) (fsm.Res
 		}
 	}
 	res, err := c.Apply(ctx, o.command)
-	if err == nil && o.event != "" {
-		c.Event(o.event, o.text, o.eventData())
+	if err == nil {
+		Announce(c, o)
 	}
 	return res, err
 }
@@ -122,7 +122,7 @@ func (g Gate) Waiting(o Order) (api.Erasure, bool) {
 		return api.Erasure{}, false
 	}
 	return api.Erasure{Kind: o.kind, Volume: o.volume.Name, UUID: o.volume.Config.UUID, Node: o.node, Snapshot: o.snapshot,
-		Reason: o.reason, Cause: w.Cause, Next: w.Next}, true
+		Repository: o.repository, Backup: o.backup, Reason: o.reason, Cause: w.Cause, Next: w.Next}, true
 }
 
 // Outdated reports whether an order to erase a replica is older than that replica. ordered is the

@@ -36,6 +36,8 @@ type Order struct {
 	kind           api.ErasureKind
 	volume         *storage.Volume
 	node, snapshot string
+	// repository and backup name the oldest of the backups that the order erases.
+	repository, backup string
 	// redundant marks a replica that is in sync. It has no data of its own, so no clock matters.
 	redundant bool
 	// outdated marks a replica that was once in sync, and no longer is.

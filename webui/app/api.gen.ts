@@ -262,6 +262,8 @@ export interface BackupRef {
 export interface BackupRemove {
   /** Dependents also deletes the incremental backups that depend on the backup. */
   dependents?: boolean;
+  /** OtherCluster permits deleting the newest backup that another cluster has written of a volume. */
+  other_cluster?: boolean;
 }
 
 /** BackupRestore restores a backup into a new volume, which hosts cannot use until it is complete. */
@@ -341,6 +343,13 @@ export interface BackupSchedule {
    * with the backups that they depend on. 0 selects the default.
    */
   keep?: number;
+  /**
+   * KeepDaily, KeepWeekly and KeepMonthly also keep the last backup of that many days, weeks and
+   * months. Periods without a backup do not count. They need cluster format 4.
+   */
+  keep_daily?: number;
+  keep_weekly?: number;
+  keep_monthly?: number;
   /** FullEvery is the number of backups after which the next is a full backup. 0 selects the default. */
   full_every?: number;
   /** Verify reads each new backup back before older backups are deleted. */
@@ -368,6 +377,13 @@ export interface BackupScheduleInput {
    * with the backups that they depend on. 0 selects the default.
    */
   keep?: number;
+  /**
+   * KeepDaily, KeepWeekly and KeepMonthly also keep the last backup of that many days, weeks and
+   * months. Periods without a backup do not count. They need cluster format 4.
+   */
+  keep_daily?: number;
+  keep_weekly?: number;
+  keep_monthly?: number;
   /** FullEvery is the number of backups after which the next is a full backup. 0 selects the default. */
   full_every?: number;
   /** Verify reads each new backup back before older backups are deleted. */
@@ -871,6 +887,9 @@ export interface Erasure {
   node?: string;
   /** Snapshot is the name of the snapshot, if the erasure concerns one. */
   snapshot?: string;
+  /** Repository and Backup are set for backups. Backup is the oldest, and Reason has their number. */
+  repository?: string;
+  backup?: string;
   /** Reason explains why the cluster would erase the data. */
   reason: string;
   /** Cause explains why the erasure waits. */
@@ -883,7 +902,8 @@ export interface Erasure {
 export type ErasureKind =
   | "replica"
   | "snapshot"
-  | "volume";
+  | "volume"
+  | "backup";
 
 /** ErasureResume is the request to resume automatic erasure. */
 export interface ErasureResume {
@@ -2774,6 +2794,9 @@ export interface Repository {
   /** empty means all storage nodes */
   nodes?: string[];
   encrypted: boolean;
+  /** Proxy and VirtualHosted are the settings of RepositoryAdd. */
+  proxy?: string;
+  virtual_hosted?: boolean;
   /** Created is set in the response to RepositoryAdd if the location had no repository before. */
   created?: boolean;
 }
@@ -2792,6 +2815,12 @@ export interface RepositoryAdd {
   region?: string;
   /** CA has the PEM certificates that are trusted instead of the system's certificates. */
   ca?: string;
+  /** SessionToken is the token of temporary keys. It needs cluster format 4, like Proxy and VirtualHosted. */
+  session_token?: string;
+  /** Proxy is the HTTP proxy for all requests to S3, as http[s]://HOST[:PORT]. */
+  proxy?: string;
+  /** VirtualHosted sends the requests to BUCKET.HOST. Location still has the bucket in its path. */
+  virtual_hosted?: boolean;
   /** Passphrase encrypts a new repository, or opens an existing encrypted repository. */
   passphrase?: string;
   /** Existing refuses a location that has no repository, instead of creating one. */

@@ -37,6 +37,11 @@ func main() {
 	if os.Getenv("BLOCKHOUSE_NO_MYSQL") != "" {
 		all = withoutMySQL(all, os.Stdout)
 	}
+	if _, err := exec.LookPath("weed"); err == nil {
+		all = append(all, part{"s3", []string{"test-s3"}})
+	} else {
+		fmt.Println("== not selected, because SeaweedFS is not installed: s3")
+	}
 	parts, err := selectParts(all, *pattern)
 	exitOn(err, 2)
 	results, err := openResults(root)

@@ -62,7 +62,7 @@ func (r *reviewer) waiting(p status.View) []api.Erasure {
 
 // identity names the data of an erasure. It leaves out the reason, whose figures keep changing.
 func identity(e api.Erasure) string {
-	return strings.Join([]string{e.UUID, string(e.Kind), e.Node, e.Snapshot}, "/")
+	return strings.Join([]string{e.UUID, string(e.Kind), e.Node, e.Snapshot, e.Repository, e.Backup}, "/")
 }
 
 func (r *reviewer) current(ctx context.Context) (api.Erasures, error) {

@@ -130,7 +130,7 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 			}
 		}
 	}
-	return p, warning, cmp.Or(volumebackup.CheckRate(p.Rate), j.backups.Accepts(p.Repository, sources...))
+	return p, warning, cmp.Or(volumebackup.CheckRate(p.Rate), j.checkPeriods(p), j.backups.Accepts(p.Repository, sources...))
 }
 
 // backedUp returns the sorted UUIDs of the volumes that a run covers.
@@ -293,7 +293,7 @@ func (j *backupJob) backUp(ctx context.Context, r *run, p api.BackupSchedule, id
 		started, err = j.backups.Start(context.WithoutCancel(ctx), p.Repository,
 			api.BackupCreate{Volume: id, Snapshot: snapshot, Verify: p.Verify,
 				BackupOptions: api.BackupOptions{Rate: p.Rate, RequestID: r.id}},
-			volumebackup.Policy{Schedule: r.schedule, Keep: p.Keep, FullEvery: p.FullEvery})
+			policyOf(r.schedule, r.timeZone, p))
 		return err
 	})
 	if err != nil {

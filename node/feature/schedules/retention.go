@@ -3,13 +3,13 @@ package schedules
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/keeprule"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
@@ -32,20 +32,10 @@ func takenBy(s *storage.Snapshot, schedule string) bool {
 // retained returns the IDs of the snapshots that p keeps. The list is sorted, oldest first.
 func retained(list []*storage.Snapshot, p api.SnapshotJob, zone *time.Location) map[uint64]bool {
 	kept := map[uint64]bool{}
-	for _, s := range list[max(0, len(list)-p.Keep):] {
+	rules := keeprule.Rules{Newest: p.Keep, Daily: p.KeepDaily, Weekly: p.KeepWeekly, Monthly: p.KeepMonthly}
+	for s := range keeprule.Kept(list, rules, zone, func(s *storage.Snapshot) time.Time { return s.Created }) {
 		kept[s.ID] = true
 	}
-	keepLast := func(count int, period func(time.Time) string) {
-		seen := map[string]bool{}
-		for _, s := range slices.Backward(list) {
-			if key := period(s.Created.In(zone)); !seen[key] && len(seen) < count {
-				seen[key], kept[s.ID] = true, true
-			}
-		}
-	}
-	keepLast(p.KeepDaily, func(t time.Time) string { return t.Format(time.DateOnly) })
-	keepLast(p.KeepWeekly, func(t time.Time) string { return fmt.Sprint(t.ISOWeek()) })
-	keepLast(p.KeepMonthly, func(t time.Time) string { return t.Format("2006-01") })
 	return kept
 }
 

@@ -26,6 +26,7 @@ type run struct {
 	schedule string
 	id       string
 	kind     string
+	timeZone string
 	params   json.RawMessage
 	active   *corejob.Run
 }
@@ -97,7 +98,8 @@ func (s *scheduler) tick(termCtx context.Context) {
 	for name, rec := range all {
 		if rec.Current != "" {
 			runs = append(runs, corejob.Job{ID: rec.Current, Key: name, Work: func(active *corejob.Run) corejob.Work {
-				return &run{s: s, schedule: name, id: rec.Current, kind: rec.Job, params: rec.Params, active: active}
+				return &run{s: s, schedule: name, id: rec.Current, kind: rec.Job, timeZone: rec.TimeZone, params: rec.Params,
+					active: active}
 			}})
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
@@ -78,6 +79,8 @@ func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups, volum
 		// The task has no limit, because its runs use its context until the leader's term ends.
 		LeaderTasks: []leader.Task{{Name: "run schedules", Every: leader.SlowInterval, Run: s.tick}},
 		Problems:    func(p status.View) []api.Problem { return append(s.problems(p), s.gapProblems(p)...) },
-		Erasures:    s.erasures,
+		Erasures: func(p status.View) []erasure.Order {
+			return append(s.erasures(p), s.waitingBackups(p, volumeBackups)...)
+		},
 	}
 }

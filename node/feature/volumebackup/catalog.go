@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
-// queryNodes is the number of nodes on which a query is tried.
-const queryNodes = 3
+// queryAttempts is how often a query is tried at most, on one node after another. One failed request to the
+// repository therefore does not fail a command, even on a single node.
+const queryAttempts = 3
 
 // query reads a catalog from the repository that the path of a request names.
 func (b *Backups) query(ctx context.Context, name string, s step) (repo.Catalog, error) {
@@ -22,8 +23,8 @@ func (b *Backups) query(ctx context.Context, name string, s step) (repo.Catalog,
 		return nil, err
 	}
 	nodes, firstErr := b.onlineNodes(ctx, r)
-	for _, node := range nodes[:min(len(nodes), queryNodes)] {
-		result, err := b.runStep(ctx, node, "", r, s, nil)
+	for i := 0; i < min(2*len(nodes), queryAttempts); i++ {
+		result, err := b.runStep(ctx, nodes[i%len(nodes)], "", r, s, nil)
 		if err == nil {
 			return b.withKnownDamage(r.Name, result.Catalog)
 		}

@@ -86,13 +86,19 @@ func (r *runner) runBackup(ctx context.Context) (outcome, error) {
 	if whyFull == "" {
 		s.Base = j.Base
 	}
+	if r.Format() >= FormatWithRetention {
+		s.Manifest.Sequence = 1 // the step continues the sequence in the repository
+	}
 	result, err := r.step(ctx, s, snapshot.Nodes...)
 	if err == nil && j.Verify {
 		// A full backup is its whole chain, so it counts as verified.
 		_, err = r.step(ctx, step{Kind: stepVerify, Backup: j.Backup, Alone: result.Written.Parent != ""})
 	}
 	w := result.Written
-	return outcome{describeWritten(w, cmp.Or(r.whyFull, whyFull)), func(s *state) { s.recordWritten(s.job(j.ID), w) }}, err
+	return outcome{describeWritten(w, cmp.Or(r.whyFull, whyFull)), func(s *state) {
+		s.recordUnreadable(&j, result.Unreadable)
+		s.recordWritten(s.job(j.ID), w)
+	}}, err
 }
 
 // recordWritten makes a job's backup the base of the next one, and records the damage that it found.
@@ -228,7 +234,7 @@ func (s *state) afterBackup(j *job) {
 // addCleanup adds a removal that follows the finished backup job j.
 func (s *state) addCleanup(j *job, id, backup string, scope removalScope) {
 	s.Jobs = slices.DeleteFunc(s.Jobs, func(old *job) bool { return old.ID == id })
-	s.Jobs = append(s.Jobs, &job{Subject: j.Subject, Scope: scope, Verify: j.Verify, Policy: j.Policy,
+	s.Jobs = append(s.Jobs, &job{Subject: j.Subject, Scope: scope, Verify: j.Verify, Policy: j.Policy, Limit: j.Limit,
 		BackupJob: api.BackupJob{ID: id, Kind: api.TaskBackupRemove, State: api.TaskRunning,
 			Repository: j.Repository, Volume: j.Volume, Backup: backup, Began: j.Ended}})
 }

@@ -1,15 +1,17 @@
 package volumebackup
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
-	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
@@ -25,7 +27,7 @@ const (
 
 func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[api.BackupRemove]) (api.BackupJob, error) {
 	q := req.Body
-	j, _, err := b.jobOn(ctx, req.Name, req.ID, api.TaskBackupRemove, api.BackupOptions{}, "")
+	j, e, err := b.jobOn(ctx, req.Name, req.ID, api.TaskBackupRemove, api.BackupOptions{}, "")
 	if err != nil {
 		return api.BackupJob{}, err
 	}
@@ -43,36 +45,142 @@ func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[
 	if q.Dependents {
 		j.Scope = scopeDependents
 	}
-	return b.enqueue(ctx, j)
+	warning, err := b.checkOwner(ctx, j.Repository, e, q)
+	if err != nil {
+		return api.BackupJob{}, err
+	}
+	doc, err := b.enqueue(ctx, j)
+	doc.Warning = warning
+	return doc, err
 }
 
-func (r *runner) runRemove(ctx context.Context) (outcome, error) {
-	paused := false
-	r.Cluster().Read(func(v machines.View) { paused = leader.ErasurePauseIn(v) != nil })
-	if paused && r.current.Scope == scopeExpired { // the schedule's next run removes these backups too
-		return outcome{text: "no backup was removed, because automatic erasure is paused"}, nil
+// checkOwner refuses to remove the backup on which another cluster builds its next backup, and returns a
+// warning for that cluster's other backups. A damaged backup is of no use to that cluster (SAFETY §10.34).
+func (b *Backups) checkOwner(ctx context.Context, repository string, e *repo.Entry, q api.BackupRemove) (warning string, err error) {
+	if e.Cluster == "" || e.Cluster == b.Self().Cluster || e.Damage != nil || q.OtherCluster {
+		return "", nil
 	}
+	c, err := b.query(ctx, repository, step{Kind: stepList, Backup: e.ID})
+	if err != nil {
+		return "", err
+	}
+	newest := c.Newest(e.Cluster, e.Volume.UUID)
+	if newest != nil && (newest.ID == e.ID || q.Dependents && slices.Contains(c.WithDependents(e.ID), newest.ID)) {
+		return "", failure("remove the backup on that cluster, or repeat the command with --other-cluster if that cluster "+
+			"no longer writes backups", "backup %s belongs to cluster %s, which may still be adding to its chain", e.ID, e.Cluster)
+	}
+	return fmt.Sprintf("backup %s belongs to another cluster (%s)", e.ID, e.Cluster), nil
+}
+
+const (
+	nothingRemoved = "no backup had to be removed"
+	// minCleanupFailures and minCleanupTime determine when an automatic removal that keeps failing gives
+	// up, so that the volume's next backup can start.
+	minCleanupFailures = 3
+	minCleanupTime     = time.Minute
+)
+
+// removalProgress is what a removal knows between its attempts on one leader.
+type removalProgress struct {
+	// checked is set when the retention needs no further verification.
+	checked bool
+	// interrupted is the backup at which the last attempt has failed.
+	interrupted string
+}
+
+func (r *runner) runRemove(ctx context.Context) (out outcome, err error) {
+	scope := r.current.Scope
+	if scope == scopeExpired {
+		out, err = r.runRetention(ctx)
+	} else {
+		out, err = r.removeNamed(ctx)
+	}
+	if err == nil || ctx.Err() != nil || corejob.IsRefusal(err) || errors.Is(err, corejob.ErrEnded) {
+		return out, err
+	}
+	repeatedLater := scope == scopeExpired || scope == scopeAbandoned && r.Format() >= formatWithAbandoned
+	if repeatedLater && keepsFailing(r.run.Status(), r.Clock.Wall()) {
+		e := httpapi.Error(err)
+		return out, failure(e.Next, "%s", e.Message)
+	}
+	return out, err
+}
+
+// keepsFailing reports whether a cleanup with the given status must give up after another failure.
+func keepsFailing(s corejob.Status, now time.Time) bool {
+	return s.Failure != nil && s.Failures >= minCleanupFailures && now.Sub(s.FailingSince) >= minCleanupTime
+}
+
+// removeNamed removes the job's backup, and its dependents if the scope includes them.
+func (r *runner) removeNamed(ctx context.Context) (outcome, error) {
 	if err := r.selectBackups(ctx); err != nil || len(r.current.Remove) == 0 {
-		return outcome{text: "no backup had to be removed"}, err
+		return outcome{text: nothingRemoved}, err
 	}
+	out, _, err := r.removeSelected(ctx)
+	return out, err
+}
+
+// removeSelected deletes the backups that the job has selected, and returns the IDs of those that are gone.
+// A retention deletes nothing if the newest chain is missing an object, and leaves the backups that
+// another cluster is reading to its next run.
+func (r *runner) removeSelected(ctx context.Context) (out outcome, removed []string, err error) {
 	j := r.current
-	for _, s := range j.removalSteps() {
-		if _, err := r.step(ctx, s); err != nil {
-			return outcome{}, err
-		}
+	s := step{Kind: stepRemove, Remove: j.Remove}
+	if j.Scope == scopeExpired {
+		s.Backup = j.Backup
 	}
-	text := "removed backup " + j.Remove[0]
-	if len(j.Remove) > 1 {
-		text = fmt.Sprintf("removed %d backups", len(j.Remove))
+	result, err := r.step(ctx, s)
+	if err != nil && (result.InUse == nil || j.Scope != scopeExpired) {
+		r.removal.interrupted = cmp.Or(result.Removing, r.removal.interrupted)
+		return outcome{}, nil, err
+	}
+	r.removal.interrupted = ""
+	removed = slices.DeleteFunc(slices.Clone(j.Remove), func(id string) bool {
+		return result.InUse != nil && slices.Contains(result.InUse.Left, id)
+	})
+	text := fmt.Sprintf("removed %d backups", len(removed))
+	if len(removed) == 1 {
+		text = "removed backup " + removed[0]
+	}
+	if result.Versioned {
+		text += ", but the bucket keeps versions, so only its lifecycle rule for noncurrent versions frees the space"
+	}
+	if result.InUse != nil {
+		text += fmt.Sprintf("; %d wait for the next run, because %v", len(result.InUse.Left), result.InUse)
 	}
 	return outcome{text, func(s *state) {
-		s.clearDamage(j.Repository, j.Remove...)
+		s.clearDamage(j.Repository, removed...)
 		for _, x := range s.Series {
-			if x.Repository == j.Repository && slices.Contains(j.Remove, x.Base.Backup) {
+			if x.Repository == j.Repository && slices.Contains(removed, x.Base.Backup) {
 				x.Base = base{}
 			}
 		}
-	}}, nil
+	}}, removed, nil
+}
+
+// remove implements stepRemove.
+func (x *execution) remove(ctx context.Context, t *repo.Transfer) error {
+	if x.Backup != "" {
+		if err := t.CheckComplete(ctx, x.Backup); err != nil {
+			return err
+		}
+	}
+	err := t.RemoveUnread(ctx, x.Remove, x.Backup != "", x.EndedJobs)
+	if interrupted, ok := errors.AsType[*repo.Interrupted](err); ok {
+		x.result.Removing = interrupted.Backup
+	}
+	return err
+}
+
+// trackInterrupted remembers the backup that the finished removal j may have left without its manifest, so
+// that a later cleanup deletes its parts. The argument id is empty if there is no such backup.
+func (s *state) trackInterrupted(j *job, id string) {
+	if id == "" || j.Subject == "" {
+		return
+	}
+	if x := s.seriesOf(j); len(x.Abandoned) < maxAbandoned && !slices.Contains(x.Abandoned, id) {
+		x.Abandoned = append(x.Abandoned, id)
+	}
 }
 
 // selectBackups commits the backups that the job removes, unless an earlier attempt has done so. A backup
@@ -83,11 +191,7 @@ func (r *runner) selectBackups(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		s, err := r.state()
-		if err != nil {
-			return err
-		}
-		ids, err := r.current.selectRemovals(c, r.Self().Cluster, s.readers(r.current.Repository))
+		ids, err := r.current.selectRemovals(c)
 		if err != nil || len(ids) == 0 {
 			return err
 		}
@@ -95,7 +199,7 @@ func (r *runner) selectBackups(ctx context.Context) error {
 		if err := r.commit(ctx, func(s *state, j *job) { reader = s.beginRemoval(j, ids) }); err != nil {
 			return err
 		}
-		if reader == "" || r.current.Scope == scopeExpired {
+		if reader == "" {
 			continue
 		}
 		err = r.run.Wait(mustFinishFirst(reader), func() error {
@@ -109,18 +213,20 @@ func (r *runner) selectBackups(ctx context.Context) error {
 	return nil
 }
 
-// selectRemovals returns the backups that the job removes, each before its parent. A backup that is being
-// read does not expire, so a long restore delays neither the schedule nor the volume's next backup.
-func (j *job) selectRemovals(c repo.Catalog, clusterID string, readers map[string]*job) ([]string, error) {
-	switch e := c.Find(j.Backup); {
-	case j.Scope == scopeExpired:
-		return c.Expired(func(e repo.Entry) bool {
-			return e.Cluster == clusterID && e.Schedule == j.Policy.Schedule && e.Volume.UUID == j.Subject && readers[e.ID] == nil
-		}, j.Policy.Keep, j.Backup), nil
+// selectRemovals returns the job's backup and those that depend on it, each before its parent.
+func (j *job) selectRemovals(c repo.Catalog) ([]string, error) {
+	e := c.Find(j.Backup)
+	switch {
 	case j.Scope == scopeAbandoned && (e == nil || !e.Incomplete):
 		return nil, nil
 	case e == nil:
 		return []string{j.Backup}, nil
+	}
+	for _, other := range c {
+		if other.MayReturn() && e.ManifestDamage() == nil {
+			return nil, failure("repeat the command later, or first run "+advice.Run("backup remove %s %s", j.Repository, other.ID),
+				"backup %s may depend on backup %s: %s", other.ID, j.Backup, other.Damage.Problem)
+		}
 	}
 	ids := c.WithDependents(j.Backup)
 	if len(ids) > 1 && j.Scope != scopeDependents {
@@ -128,18 +234,4 @@ func (j *job) selectRemovals(c repo.Catalog, clusterID string, readers map[strin
 			"incremental backups depend on backup %s: %d in all, up to %s", j.Backup, len(ids)-1, ids[0])
 	}
 	return ids, nil
-}
-
-// removalSteps returns the steps that remove the selected backups. Expired backups may be the last
-// restorable ones. They are therefore removed only if the newest backup's chain has all its objects,
-// and if the schedule verifies its backups, only after that whole chain has been read.
-func (j *job) removalSteps() []step {
-	remove := step{Kind: stepRemove, Remove: j.Remove}
-	if j.Scope == scopeExpired {
-		remove.Backup = j.Backup
-		if j.Verify {
-			return []step{{Kind: stepVerify, Backup: j.Backup}, remove}
-		}
-	}
-	return []step{remove}
 }

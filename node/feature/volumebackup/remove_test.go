@@ -55,9 +55,11 @@ func checkRetention(t *testing.T, verify bool, spoil func(dir string) error) {
 	}
 	old, full := write(""), write("")
 	expireAfter := func(latest string) error {
-		j := &job{Scope: scopeExpired, Verify: verify, Remove: []string{old}}
-		j.Backup = latest
-		for _, s := range j.removalSteps() {
+		steps := []step{{Kind: stepRemove, Backup: latest, Remove: []string{old}}}
+		if verify {
+			steps = append([]step{{Kind: stepVerify, Backup: latest}}, steps...)
+		}
+		for _, s := range steps {
 			if err := (&execution{step: s}).use(ctx, transfer); err != nil {
 				return err
 			}

@@ -120,9 +120,10 @@ func (b *Backups) showRepository(_ context.Context, _ api.Principal, req api.ByN
 func (b *Backups) newRepository(q api.RepositoryAdd) (*repository, error) {
 	r := &repository{}
 	r.Repository = api.Repository{Name: q.Name, Location: q.Location, Region: q.Region,
+		Proxy: q.Proxy, VirtualHosted: q.VirtualHosted,
 		Nodes: slices.Compact(slices.Sorted(slices.Values(q.Nodes)))}
 	r.secrets.Store = objectstore.Config{Location: q.Location, AccessKey: q.AccessKey, SecretKey: q.SecretKey,
-		Region: q.Region, CA: q.CA}
+		Region: q.Region, CA: q.CA, SessionToken: q.SessionToken, Proxy: q.Proxy, VirtualHosted: q.VirtualHosted}
 	if q.Name == "" || q.Name != fsm.PlainName(q.Name) {
 		return nil, fmt.Errorf("invalid name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
 			"start with a letter or digit, and not end with '-'", q.Name)
@@ -148,6 +149,9 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 	r, err := b.newRepository(q)
 	if err != nil {
 		return api.Repository{}, api.Errorf(api.CodeUsage, addHelp, "add a backup repository: %v", err)
+	}
+	if err := b.checkS3Settings(q); err != nil {
+		return api.Repository{}, err
 	}
 	if q.Replace {
 		if err := b.takeOver(ctx, r, q.Passphrase); err != nil {

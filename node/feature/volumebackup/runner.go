@@ -41,6 +41,7 @@ type runner struct {
 	result     outcome         // of the last attempt
 	whyFull    string          // is the result of checkTracking; a new leader does not know it
 	verified   string          // is the backup whose whole chain the job has read
+	removal    removalProgress
 }
 
 func fillProgress(doc *api.BackupJob, p corejob.Progress) {
@@ -197,6 +198,7 @@ func (r *runner) Finish(ctx context.Context, cause error) error {
 		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
 		if format >= formatWithAbandoned {
 			s.trackAbandoned(j)
+			s.trackInterrupted(j, r.removal.interrupted)
 		}
 	})
 	if err == nil {

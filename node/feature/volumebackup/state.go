@@ -77,6 +77,11 @@ type Policy struct {
 	Schedule  string `json:"schedule"`
 	Keep      int    `json:"keep"`
 	FullEvery int    `json:"full_every"`
+	// KeepDaily, KeepWeekly and KeepMonthly count periods in TimeZone, which is UTC if it is empty.
+	KeepDaily   int    `json:"keep_daily,omitempty"`
+	KeepWeekly  int    `json:"keep_weekly,omitempty"`
+	KeepMonthly int    `json:"keep_monthly,omitempty"`
+	TimeZone    string `json:"time_zone,omitempty"`
 }
 
 // base is a backup and the snapshot that has the same content.
@@ -100,8 +105,10 @@ type series struct {
 	Stored int64     `json:"stored,omitempty"`
 	// Failure is the reason why the last backup failed, if it did.
 	Failure string `json:"failure,omitempty"`
-	// Abandoned lists the failed backups whose cleanup job has failed too.
+	// Abandoned lists the backups that a failed removal may have left incomplete.
 	Abandoned []string `json:"abandoned,omitempty"`
+	// Waiting has an element for each schedule whose last retention the erasure gate has withheld.
+	Waiting []expiry `json:"waiting,omitempty"`
 }
 
 // knownDamage is damage that a job has found.

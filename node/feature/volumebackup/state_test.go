@@ -67,8 +67,7 @@ func TestBackupThatIsBeingReadIsNotRemoved(t *testing.T) {
 		return repo.Entry{Manifest: repo.Manifest{ID: id, Parent: parent, Volume: repo.Volume{UUID: "v"}}}
 	}
 	removal.Scope, removal.Backup, removal.Policy.Keep = scopeExpired, "new", 1
-	ids, err := removal.selectRemovals(repo.Catalog{entry("old", ""), entry("a", ""), entry("b", "a"), entry("new", "")}, "",
-		s.readers("r"))
+	ids, err := s.expired(removal, repo.Catalog{entry("old", ""), entry("a", ""), entry("b", "a"), entry("new", "")}, "")
 	if err != nil || s.beginRemoval(removal, ids) != "" || !slices.Equal(removal.Remove, []string{"old"}) {
 		t.Errorf("the retention selects %v and removes %v: %v", ids, removal.Remove, err)
 	}
@@ -156,7 +155,12 @@ func TestCleanupRemovesOnlyItsOwnBackups(t *testing.T) {
 		j.Policy = Policy{Schedule: "s", Keep: 1}
 		s := state{Jobs: []*job{j}}
 		s.finish(j, time.Now(), outcome{}, tc.cause)
-		if got, err := s.job(CleanupID(j.ID)).selectRemovals(c, "c", nil); err != nil || !slices.Equal(got, tc.want) {
+		cleanup := s.job(CleanupID(j.ID))
+		got, err := cleanup.selectRemovals(c)
+		if cleanup.Scope == scopeExpired {
+			got, err = s.expired(cleanup, c, "c")
+		}
+		if err != nil || !slices.Equal(got, tc.want) {
 			t.Errorf("%s: removes %v, %v", name, got, err)
 		}
 	}

@@ -86,6 +86,13 @@ type stepStatus struct {
 	Written repo.Written `json:"written,omitzero"`
 	Chain   []string     `json:"chain,omitempty"` // the backups that were verified
 
+	// Unreadable lists the volume's other backups whose manifests a write has found missing or damaged.
+	Unreadable repo.Catalog `json:"unreadable,omitempty"`
+	// Removing is the backup at which a removal has failed.
+	Removing string `json:"removing,omitempty"`
+	// Versioned reports that the bucket keeps the deleted objects as versions.
+	Versioned bool `json:"versioned,omitempty"`
+
 	SaveData saveData `json:"save_data,omitzero"`
 }
 
@@ -170,6 +177,7 @@ func (x *execution) run(ctx context.Context) error {
 		_, gone := repo.Open(ctx, store, x.Access)
 		return cmp.Or(gone, err)
 	}
+	x.result.Versioned = objectstore.KeepsVersions(store)
 	return nil
 }
 
@@ -189,12 +197,7 @@ func (x *execution) use(ctx context.Context, t *repo.Transfer) (err error) {
 	case stepRestore:
 		err = x.marked(ctx, t, x.restore)
 	case stepRemove:
-		if x.Backup != "" {
-			err = t.CheckComplete(ctx, x.Backup)
-		}
-		if err == nil {
-			err = t.RemoveUnread(ctx, x.Remove, x.Backup != "", x.EndedJobs)
-		}
+		err = x.remove(ctx, t)
 	default:
 		err = fmt.Errorf("this version of clusterd has no backup step %q", x.Kind)
 	}
@@ -207,6 +210,10 @@ func (x *execution) write(ctx context.Context, t *repo.Transfer) (repo.Written, 
 		return repo.Written{}, fmt.Errorf("open the snapshot: %w", err)
 	}
 	defer source.Close()
+	x.Manifest.Sequence, x.result.Unreadable, err = t.Survey(ctx, x.Manifest)
+	if err != nil {
+		return repo.Written{}, err
+	}
 	return t.Write(ctx, x.Manifest, source, repo.Base{Parent: x.Base.Backup, MaxChain: x.MaxChain,
 		Changed: func(ctx context.Context, off, n int64) ([]block.Extent, error) {
 			return source.Changed(ctx, x.Base.Snapshot, off, n)

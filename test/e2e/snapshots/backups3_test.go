@@ -20,6 +20,51 @@ import (
 
 // TestBackupsToS3 runs against SeaweedFS on loopback, which it kills three times. See `make test-s3`.
 func TestBackupsToS3(t *testing.T) {
+	server, _ := startSeaweedFS(t)
+	testBackups(t, server)
+}
+
+// TestFaultyProxyToS3 fails each request to SeaweedFS once with each fault.
+func TestFaultyProxyToS3(t *testing.T) {
+	server, _ := startSeaweedFS(t)
+	testFaultyProxy(t, server.Config, true)
+}
+
+// TestVersionedBucketOnS3 checks that the retention reports the versions of a bucket, and deletes none.
+func TestVersionedBucketOnS3(t *testing.T) {
+	server, client := startSeaweedFS(t)
+	s := newBackupSite(t, 1)
+	s.must(client.EnableVersioning(t.Context(), "backups"))
+	s.run("backup repository add r " + server.Location + " --access-key access --secret-key-file " + s.secretFile(server.SecretKey))
+	s.run("volume create db --size 1M")
+	disk, data := s.open("db"), make([]byte, 1<<20)
+	s.run("schedule add backup nightly --when monthly --repository r --keep 1 --full-every 1")
+	s.scribble(disk, data, 0)
+	s.run("schedule run nightly --wait")
+	first := s.backups()[0].ID
+	s.scribble(disk, data, 0)
+	if out := s.run("schedule run nightly --wait -o json"); !strings.Contains(out, "the bucket keeps versions") {
+		t.Errorf("the run does not report the versions: %s", out)
+	}
+	left := s.backups()
+	if len(left) != 1 || left[0].ID == first {
+		t.Fatalf("backups: %+v", left)
+	}
+	s.run("backup restore r " + left[0].ID + " copy")
+	s.compare("copy", data)
+	var kept int64
+	for version := range client.ListObjectsIter(t.Context(), "backups",
+		minio.ListObjectsOptions{Prefix: "site/data/" + first + "/", Recursive: true, WithVersions: true}) {
+		s.must(version.Err)
+		kept += version.Size
+	}
+	if kept < int64(len(data)) {
+		t.Errorf("the versions of the expired backup have only %d bytes", kept)
+	}
+}
+
+// startSeaweedFS starts a server on loopback with the bucket "backups".
+func startSeaweedFS(t *testing.T) (backupServer, *minio.Client) {
 	testproc.Tier(t, testproc.Integration)
 	const identities = `{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"],
 		"credentials": [{"accessKey": "access", "secretKey": "secret-key"}]}]}`
@@ -49,7 +94,7 @@ func TestBackupsToS3(t *testing.T) {
 	server.start()
 
 	transport := &http.Transport{}
-	defer transport.CloseIdleConnections()
+	t.Cleanup(transport.CloseIdleConnections)
 	client, err := minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(server.AccessKey, server.SecretKey, ""),
 		Transport: transport})
 	if err != nil {
@@ -62,5 +107,5 @@ func TestBackupsToS3(t *testing.T) {
 			t.Fatalf("create the bucket: %v\n%s", err, weed.Tail(20))
 		}
 	}
-	testBackups(t, server)
+	return server, client
 }

@@ -90,6 +90,7 @@ export const cases = [
 
   of(a.addRepository, [], { name: "nas", location: "/mnt/my backups", nodes: "n1,n2" }),
   of(a.addRepository, [], { name: "s3", location: "https://s3.example/b", access_key: "id", secret_key: "s3cret", passphrase: text, again: text, region: "r", ca: "PEM" }, { files: { "secret-key.txt": "s3cret\n", "passphrase.txt": text, "ca.pem": "PEM" } }),
+  of(a.addRepository, [], { name: "s3", location: "https://s3.example/b", access_key: "id", secret_key: "s3cret", session_token: "t0ken", proxy: "http://proxy.example:3128", virtual_hosted: "on" }, { files: { "secret-key.txt": "s3cret\n", "session-token.txt": "t0ken\n" } }),
   of(a.removeRepository, [{ name }]),
   of(a.createBackup, [{ repository: "nas" }], { volume: "db" }),
   of(a.createBackup, [{ volume: "db", snapshot: "good" }], { repository: "nas", full: "on", verify: "on", rate: "50M" }),
@@ -97,7 +98,7 @@ export const cases = [
   of(a.restoreBackup, [backup], { name, replicas: "2", encrypt: "on" }),
   of(a.restoreBackup, [backup], { name: "k8s.db", tenant: "k8s" }),
   of(a.restoreBackupInPlace, [backup], { volume: "db", force: "on" }),
-  of(a.removeBackup, [backup], { dependents: "on" }),
+  of(a.removeBackup, [backup], { dependents: "on", other: "on" }),
   of(a.stopBackupJob, [{ id: "1a2b" }]),
 
   of(a.addNode, []),
@@ -215,7 +216,7 @@ export const cases = [
   of(a.scheduleScrub, [], { name: "scrub", when: "30 2 * * 1-5", zone: "Europe/Berlin", rate: "50M", volumes: "db\nlogs" }),
   of(a.scheduleSnapshots, [], { name: "hourly", volumes: "db\nlogs", together: "on", weekly: "4", monthly: "6" }),
   of(a.scheduleSnapshots, [], { name: "hourly", selector: "app=db,!test" }),
-  of(a.scheduleBackups, [], { name: "nightly", repository: "nas", volumes: "db", verify: "on", rate: "50M" }, { adminOnly: true }),
+  of(a.scheduleBackups, [], { name: "nightly", repository: "nas", volumes: "db", daily: "7", weekly: "4", monthly: "12", verify: "on", rate: "50M" }, { adminOnly: true }),
   of(a.runSchedule, [{ name: "nightly", job: "backup" }], {}, { adminOnly: true }),
   of(a.scheduleSave, [], { name: "save", dir: "/backup", file: "/root/pass phrase" }, { adminOnly: true }),
   of(a.runSchedule, [{ name: "scrub", job: "scrub" }]),

@@ -71,6 +71,9 @@ export function addRepository(): Action {
         placeholder: "Those of the system",
         when: isS3,
       },
+      { name: "session_token", label: "Session token", kind: "password", advanced: true, when: isS3 },
+      { name: "proxy", label: "HTTP proxy", kind: "text", advanced: true, placeholder: "None", when: isS3 },
+      { name: "virtual_hosted", label: "Use virtual-hosted addressing", kind: "checkbox", advanced: true, when: isS3 },
       {
         name: "nodes",
         label: "Nodes",
@@ -87,6 +90,9 @@ export function addRepository(): Action {
         "passphrase-file": v.passphrase && "passphrase.txt",
         region: v.region,
         "ca-file": v.ca && "ca.pem",
+        "session-token-file": v.session_token && "session-token.txt",
+        proxy: v.proxy,
+        "virtual-hosted": !!v.virtual_hosted,
         node: words(v.nodes),
       }),
       request: post<api.RepositoryAdd>("/v1/backup-repositories", {
@@ -97,6 +103,9 @@ export function addRepository(): Action {
         passphrase: v.passphrase,
         region: v.region,
         ca: v.ca,
+        session_token: v.session_token,
+        proxy: v.proxy,
+        virtual_hosted: !!v.virtual_hosted,
         nodes: words(v.nodes),
       }),
     }),
@@ -299,12 +308,16 @@ export function removeBackup(b: Backup): Action {
     description: "A backup on which incremental backups depend can be deleted only together with them.",
     role: "admin",
     danger: true,
-    fields: [{ name: "dependents", label: "Also delete the backups that depend on it", kind: "checkbox" }],
+    fields: [
+      { name: "dependents", label: "Also delete the backups that depend on it", kind: "checkbox" },
+      { name: "other", label: "Delete it even if another cluster may be adding to its chain", kind: "checkbox" },
+    ],
     confirm: { word: b.id, warning: "The backup is deleted permanently." },
     steps: (v) => ({
-      args: args("backup remove", [b.repository, b.id], { dependents: !!v.dependents }),
+      args: args("backup remove", [b.repository, b.id], { dependents: !!v.dependents, "other-cluster": !!v.other }),
       request: post<api.BackupRemove>(route`/v1/backup-repositories/${b.repository}/backups/${b.id}/remove`, {
         dependents: !!v.dependents,
+        other_cluster: !!v.other,
       }),
     }),
     outcome: () => "The deletion has started.",

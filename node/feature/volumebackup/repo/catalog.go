@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -20,6 +21,8 @@ type Entry struct {
 	Manifest
 	Incomplete bool    `json:"incomplete,omitempty"`
 	Damage     *Damage `json:"damage,omitempty"` // of this backup, or of a backup that it depends on
+	// Independent is set for an incomplete backup whose parts show that it has no parent.
+	Independent bool `json:"independent,omitempty"`
 }
 
 // Catalog lists backups, oldest first.
@@ -44,19 +47,32 @@ func listIDs(ctx context.Context, store objectstore.Store, dirs ...string) (ids 
 // List returns all backups. It reads the manifests, but no parts. If sibling is the ID of a backup,
 // List saves time by leaving out most backups of other volumes.
 func (r *Repository) List(ctx context.Context, sibling string) (Catalog, error) {
-	ids, err := listIDs(ctx, r.store, manifestDir, dataDir)
+	return r.list(ctx, sibling, r.entry)
+}
+
+// list finds each backup through two listings, so that one faulty listing cannot hide it.
+func (r *Repository) list(ctx context.Context, sibling string, read func(context.Context, string) (Entry, error)) (Catalog, error) {
+	manifests, err := listIDs(ctx, r.store, manifestDir)
 	if err != nil {
 		return nil, err
 	}
+	ids, err := listIDs(ctx, r.store, dataDir)
+	if err != nil {
+		return nil, err
+	}
+	ids = slices.Compact(slices.Sorted(slices.Values(append(ids, manifests...))))
 	if sibling != "" {
 		ids = slices.DeleteFunc(ids, func(id string) bool { return volumeTag(id) != volumeTag(sibling) })
 	}
 	c := make(Catalog, len(ids))
-	group, ctx := errgroup.WithContext(ctx)
+	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelManifests)
 	for i, id := range ids {
 		group.Go(func() (err error) {
-			c[i], err = r.entry(ctx, id)
+			c[i], err = read(groupCtx, id)
+			if err == nil && (c[i].ID == "" || c[i].Incomplete) && slices.Contains(manifests, id) {
+				c[i], err = r.recheck(groupCtx, id, read)
+			}
 			return err
 		})
 	}
@@ -67,6 +83,20 @@ func (r *Repository) List(ctx context.Context, sibling string) (Catalog, error) 
 	slices.SortStableFunc(c, func(a, b Entry) int { return a.Time.Compare(b.Time) })
 	c.MarkDamaged(nil)
 	return c, nil
+}
+
+// recheck returns the entry of a backup whose manifest was listed, but not found. The manifest counts as
+// unreadable, unless it has been removed meanwhile.
+func (r *Repository) recheck(ctx context.Context, id string, read func(context.Context, string) (Entry, error)) (Entry, error) {
+	manifests, err := listIDs(ctx, r.store, manifestDir)
+	if err != nil {
+		return Entry{}, err
+	}
+	e, err := read(ctx, id)
+	if err == nil && (e.ID == "" || e.Incomplete) && slices.Contains(manifests, id) {
+		e = Entry{Manifest: Manifest{ID: id}, Damage: &Damage{Backup: id, Object: manifestName(id), Problem: problemListed}}
+	}
+	return e, err
 }
 
 // Lookup returns the part of the catalog that has a backup and the backups that it depends on.
@@ -95,10 +125,12 @@ func (r *Repository) entry(ctx context.Context, id string) (Entry, error) {
 		return Entry{Manifest: m}, err
 	}
 	// Some S3 servers keep listing a directory after its last object has been deleted.
-	if objects, err := r.store.List(ctx, partDir(id)); err != nil || len(objects) == 0 {
+	objects, err := r.store.List(ctx, partDir(id))
+	if err != nil || len(objects) == 0 {
 		return Entry{}, err
 	}
-	return Entry{Manifest: Manifest{ID: id}, Incomplete: true}, nil
+	incremental := slices.ContainsFunc(objects, func(o objectstore.Entry) bool { return strings.HasPrefix(o.Name, "incr-") })
+	return Entry{Manifest: Manifest{ID: id}, Incomplete: true, Independent: !incremental}, nil
 }
 
 // Find returns the entry of a backup, or nil.
@@ -140,24 +172,6 @@ func (c Catalog) MarkDamaged(known map[string]*Damage) {
 func (c Catalog) WithDependents(id string) []string {
 	x := c.index()
 	return c.removalOrder(func(e Entry) bool { return slices.Contains(x.lineage(e.ID), x[id]) })
-}
-
-// Expired returns the selected backups that are older than the newest keep undamaged ones, and that
-// no remaining backup depends on, in the order in which to remove them. The backup latest is always
-// kept, even if a wrong clock has made it look old.
-func (c Catalog) Expired(selected func(Entry) bool, keep int, latest string) []string {
-	x, needed := c.index(), map[string]bool{}
-	for _, e := range slices.Backward(c) {
-		if !selected(e) || keep > 0 || e.ID == latest {
-			for _, ancestor := range x.lineage(e.ID) {
-				needed[ancestor.ID] = true
-			}
-		}
-		if selected(e) && e.Damage == nil {
-			keep--
-		}
-	}
-	return c.removalOrder(func(e Entry) bool { return !needed[e.ID] })
 }
 
 // removalOrder returns the IDs of the selected backups, each before its parent.

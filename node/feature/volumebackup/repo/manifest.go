@@ -36,11 +36,14 @@ type Manifest struct {
 	Schedule string    `json:"schedule,omitempty"`
 	Volume   Volume    `json:"volume"`
 	Stored   int64     `json:"stored"` // bytes of all parts
+	// Sequence orders the backups of a volume in a repository, independently of any clock. It is 0 in a
+	// backup from before cluster format 4.
+	Sequence uint64 `json:"sequence,omitempty"`
+	// Group is nil if the snapshot covered only this volume, and in a backup of release 0.3.0.
+	Group *Group `json:"group,omitempty"`
 
 	// damage is set if the manifest is unreadable, and this value replaces it (RestorableChain).
 	damage *Damage
-	// Group is nil if the snapshot covered only this volume, and in a backup of release 0.3.0.
-	Group *Group `json:"group,omitempty"`
 }
 
 // Group identifies a snapshot that covered several volumes. Backups of one cluster whose groups have

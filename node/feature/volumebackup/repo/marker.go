@@ -105,7 +105,7 @@ func (r *Repository) RemoveUnread(ctx context.Context, ids []string, partial boo
 		if !needed[id] {
 			found, err := r.removeIfUnread(ctx, id, ended)
 			if err != nil {
-				return err
+				return &Interrupted{Backup: id, err: err}
 			}
 			if found == nil {
 				continue

@@ -240,31 +240,6 @@ func TestListOfOneVolume(t *testing.T) {
 	}
 }
 
-func TestRetention(t *testing.T) {
-	// A word is the ID of a backup and that of its parent. Backups with capital letters are manual.
-	for _, tc := range []struct {
-		backups, damaged string
-		keep             int
-		latest, want     string
-	}{
-		{"a ba cb d ed", "", 3, "e", ""},
-		{"a ba cb d ed", "", 2, "e", "cba"},
-		{"a ba cb d ed", "", 1, "e", "cba"},
-		{"a Ba cB d", "", 1, "d", "c"},
-		{"a b c dc e", "c", 2, "e", "a"},
-		{"a b c", "", 1, "a", "b"},
-	} {
-		var c Catalog
-		for word := range strings.FieldsSeq(tc.backups) {
-			c = append(c, Entry{Manifest: Manifest{ID: word[:1], Parent: word[1:]}})
-		}
-		c.MarkDamaged(map[string]*Damage{tc.damaged: {}})
-		if got := c.Expired(func(e Entry) bool { return e.ID >= "a" }, tc.keep, tc.latest); strings.Join(got, "") != tc.want {
-			t.Errorf("%+v: got %v", tc, got)
-		}
-	}
-}
-
 func FuzzRecords(f *testing.F) {
 	f.Add(appendRecord(appendRecord(nil, record{span{1, 3}, []byte("ab")}), record{span: span{5, 900}}))
 	f.Fuzz(func(t *testing.T, content []byte) {

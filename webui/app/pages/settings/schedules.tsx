@@ -41,16 +41,16 @@ function jobText({ job, save, scrub, snapshot, backup }: Schedule): string {
   const owner = snapshot?.tenant === "-" ? " without a tenant" : ` of tenant ${snapshot?.tenant}`;
   const volumes = named || selected + (snapshot?.tenant ? owner : "");
   if (save) return `Back up the configuration to ${save.directory}`;
-  if (backup) return `Back up ${volumes} to ${backup.repository}, and keep ${backup.keep}`;
+  if (backup) return `Back up ${volumes} to ${backup.repository}, and keep ${keptText(backup)}`;
   if (!snapshot) return scrub ? `Scrub ${volumes}` : job;
-  const counts = {
-    newest: snapshot.keep,
-    daily: snapshot.keep_daily,
-    weekly: snapshot.keep_weekly,
-    monthly: snapshot.keep_monthly,
-  };
-  const kept = Object.entries(counts).flatMap(([kind, n]) => (n ? `${n} ${kind}` : []));
-  return `Take snapshots of ${volumes}, and keep ${kept.join(", ")}`;
+  return `Take snapshots of ${volumes}, and keep ${keptText(snapshot)}`;
+}
+
+function keptText(p: NonNullable<Schedule["snapshot" | "backup"]>): string {
+  const counts = { newest: p.keep, daily: p.keep_daily, weekly: p.keep_weekly, monthly: p.keep_monthly };
+  return Object.entries(counts)
+    .flatMap(([kind, n]) => (n ? `${n} ${kind}` : []))
+    .join(", ");
 }
 
 const columns: Column<Schedule>[] = [
