@@ -124,6 +124,8 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 		"share group create staff --gid 30001",
 		"share user create bob --uid 30002 --password-file " + secret,
 		"service add web --no-probe --nodes n1 --script " + siteFile(t, "#!/bin/sh\nexit 0\n"),
+		"isns domain add lab " + siteInitiator,
+		"node label n1 zone=a",
 		"notify add webhook hook --url-file " + siteFile(t, hook.URL+"/"+siteSecret),
 		"backup repository add offsite " + dir + " --passphrase-file " + secret,
 		"schedule add backup nightly --when monthly --keep 1 --full-every 1 --repository offsite --volume db,disk,k8s.claim",
@@ -182,9 +184,9 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 	t.Log("the original is lost, and a repeated command adds what an operator has replaced")
 	n.Kill()
 	runOnce(t, m, "volume create scratch --size 1M")
-	output += runOnce(t, m, recoverSite+" --yes --use-volume scratch") + runOnce(t, m, "site confirm --yes")
+	output += runOnce(t, m, recoverSite+" --yes --use-volume scratch --map-node n1=m1") + runOnce(t, m, "site confirm --yes")
 	awaitSite(t, c, map[string]api.SiteItemState{"lun " + siteIQN + "/7": api.SiteDone, "service-start web": api.SiteDone,
-		"schedule nightly": api.SiteDone, "receiver hook": api.SiteDone})
+		"schedule nightly": api.SiteDone, "receiver hook": api.SiteDone, "isns settings": api.SiteDone, "node-labels n1": api.SiteDone})
 	awaitSiteProblems(t, c)
 	await(t, c, api.PathServices+"/web", "the service has a node", func(s api.Service) bool { return s.Node == "m1" })
 	runOnce(t, m, "notify test hook")
@@ -251,7 +253,9 @@ func TestTheRecoveryOfASiteOutlastsItsLeaderAndDamage(t *testing.T) {
 	if out := runOnce(t, c.Leader(), "site recover "+location+" --dry-run"); !strings.Contains(out, "uses an older configuration") {
 		t.Errorf("the plan does not name the damaged save: %s", out)
 	}
-	bucket.fail(func(_, key string) int { return map[bool]int{true: http.StatusBadRequest}[strings.HasPrefix(key, "data/")] })
+	bucket.fail(func(_, key string) int {
+		return map[bool]int{true: http.StatusBadRequest}[strings.HasPrefix(key, "data/")]
+	})
 	first := c.Leader()
 	cluster.NewCaller(t, first.API()).OK("POST", api.PathSiteRecovery, api.SiteRecover{Repository: "recovery"}, nil)
 	await(t, c, api.PathSiteRecovery, "the restore is stuck", func(r api.SiteRecovery) bool {

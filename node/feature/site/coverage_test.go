@@ -82,7 +82,8 @@ func TestEverySettingHasAFate(t *testing.T) {
 			if m[1] != "" {
 				key = settings.SealedPrefix + key
 			}
-			if found++; !hasFate(key) {
+			found++
+			if !hasFate(key) {
 				t.Errorf("%s: recover the setting %s in package site, or add the reason for dropping it to settingFates", path, key)
 			}
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 var firstDay = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -191,7 +192,12 @@ func TestObjectsOfThisClusterAreNotReplaced(t *testing.T) {
 func TestNothingReachesOutsideWithoutTheConfirmation(t *testing.T) {
 	s := newScene(t)
 	s.addService("web").Depend = "zone"
-	s.addService("zone")
+	spec, err := secret.Seal(&service.Spec{Name: "zone", Resources: []service.Resource{
+		{Type: "ocf:heartbeat:named", Name: "dns", Params: map[string]string{"password": "hidden"}}}}, nil, testKey)
+	if err != nil || spec.Sealed == nil {
+		t.Fatalf("the service is not sealed: %v", err)
+	}
+	s.addService("zone").Spec = spec
 	s.addService("off").Disabled = true
 	s.lost.devices = []fencing.Device{{Name: "pdu"}}
 	s.lost.storage.Targets["t"] = &storage.Target{IQN: "t"}
@@ -212,6 +218,9 @@ func TestNothingReachesOutsideWithoutTheConfirmation(t *testing.T) {
 	}
 	if a := p.actions["receiver hook"].Receiver; a.Name != "hook" || a.URL != "https://example.com/hidden" {
 		t.Errorf("the receiver is %+v", a)
+	}
+	if got := p.actions["service zone"].Service.Spec.Resources[0].Params["password"]; got != "hidden" {
+		t.Errorf("the service has the password %q", got)
 	}
 	if text, _ := json.Marshal(p.record); strings.Contains(string(text), "hidden") {
 		t.Errorf("the record has a secret: %s", text)

@@ -39,16 +39,14 @@ func (p *planner) addServices() {
 		for _, required := range s.Requires() {
 			x.Needs = append(x.Needs, keyOf(kindService, required))
 		}
-		spec, err := s.Spec, error(nil)
-		if s.Sealed != nil {
-			spec, err = secret.Open(&s.Spec, p.key)
-		}
-		if other := p.here.services.Services[s.Name]; err != nil {
-			unreadable(&x, err)
-		} else if other != nil && other.Request != requestID(p.ClusterUUID, x.key()) {
+		if other := p.here.services.Services[s.Name]; other != nil && other.Request != requestID(p.ClusterUUID, x.key()) {
 			nameTaken(&x)
 		}
-		x.note("stopped")
+		spec, err := secret.Open(&s.Spec, p.key)
+		if err != nil {
+			unreadable(&x, err)
+		}
+		x.note("added as disabled")
 		spec.Sealed, spec.Resources, spec.Domain = nil, p.withVolumeNames(spec.Resources), p.newDomain(&x, s.Domain)
 		p.add(x, action{Service: &serviceAction{Spec: spec, Databases: s.Databases}})
 	}
