@@ -116,6 +116,9 @@ func (s *state) recordWritten(j *job, w repo.Written) {
 	x.Time, x.Stored = w.Time, w.Stored
 	if x.Protection != nil {
 		x.Protection.recordGood(w.ID)
+		if j.Verify && w.Parent == "" { // the time in its ID may not show that it is the newest backup
+			x.Protection.recordVerified(w.ID)
+		}
 	}
 }
 
@@ -139,7 +142,8 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 	format := r.Format()
 	return r.commit(ctx, func(s *state, j *job) {
 		j.Backup, j.Snapshot = repo.NewID(snapshot.Created, j.Subject), id
-		if x := s.seriesOf(j); !j.Full && r.whyFull == "" {
+		x := s.seriesOf(j)
+		if !j.Full && r.whyFull == "" {
 			j.Base = x.Base
 		}
 		if format >= formatWithTracking {
