@@ -145,7 +145,8 @@ func TestLabelRepeatsAReplacement(t *testing.T) {
 		saved, by := l.State(), l.replace.Kept.By
 		l.must(l.replace)
 		facts := ReplicaFacts{Label: l.s.Volumes[l.old].Label().State}
-		if l.s = saved; !savedDuringRestore {
+		l.s = saved
+		if !savedDuringRestore {
 			delete(l.s.Volumes, by)
 		}
 		l.Resume()

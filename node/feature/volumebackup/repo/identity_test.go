@@ -17,7 +17,8 @@ func TestManifestOfRelease030HasTheIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err := Volume{Name: "db", UUID: id.String()}.PortableIdentity()
-	if want.Product, want.UUID, want.Name = got.Product, id.String(), "db"; err != nil || got != want {
+	want.Product, want.UUID, want.Name = got.Product, id.String(), "db"
+	if err != nil || got != want {
 		t.Errorf("got %+v, want %+v: %v", got, want, err)
 	}
 }
