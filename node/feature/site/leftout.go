@@ -36,6 +36,7 @@ var settingFates = map[string]string{
 
 	"cluster.keys":                        "the new cluster has its own keys",
 	settings.SealedPrefix + "volume-keys": "a restored volume is encrypted with a key of the new cluster",
+	"saved.master-keys":                   "describes the keys of the lost cluster",
 	"backup.":                             "the new cluster starts its own chains of backups",
 	"isns.last":                           "clients register again",
 	"isns.entity.":                        "clients register again",
