@@ -141,6 +141,14 @@ func TestVolumesOfAServiceShowOneMoment(t *testing.T) {
 	s.plan("volume a: pending a1", "volume b: pending b1")
 }
 
+func TestSequenceOutranksTheClock(t *testing.T) {
+	s := newScene(t, "a")
+	s.backUp(1, "a")
+	s.backUp(2, "a")
+	s.catalog[0].Sequence, s.catalog[1].Sequence = 2, 1
+	s.plan("volume a: pending a1")
+}
+
 func TestVolumesWithoutACommonMomentAreNamed(t *testing.T) {
 	s := newScene(t, "a", "b")
 	s.addService("db", "a", "b")

@@ -61,6 +61,24 @@ func (p *planner) checkUsedVolumes() error {
 	return nil
 }
 
+// newestFirst returns the entries of a catalog in reverse order. The sequence numbers order the backups of one
+// volume, because the lost cluster's clock may have gone back. They restart with each new UUID.
+func newestFirst(c repo.Catalog) (out []*repo.Entry) {
+	byVolume := map[string][]*repo.Entry{}
+	for i := range slices.Backward(c) {
+		byVolume[c[i].Volume.UUID] = append(byVolume[c[i].Volume.UUID], &c[i])
+	}
+	for _, list := range byVolume {
+		slices.SortStableFunc(list, func(a, b *repo.Entry) int { return cmp.Compare(b.Sequence, a.Sequence) })
+	}
+	for i := range slices.Backward(c) {
+		id := c[i].Volume.UUID
+		out = append(out, byVolume[id][0])
+		byVolume[id] = byVolume[id][1:]
+	}
+	return out
+}
+
 func (p *planner) addVolumes() {
 	var all []*lostVolume
 	byIdentity := map[string]*lostVolume{}
@@ -71,8 +89,8 @@ func (p *planner) addVolumes() {
 		}
 	}
 	var later []*repo.Entry
-	for i := range slices.Backward(p.catalog) {
-		switch e := &p.catalog[i]; {
+	for _, e := range newestFirst(p.catalog) {
+		switch {
 		case e.Cluster != p.ClusterUUID:
 		case byIdentity[e.Volume.IdentityUUID()] != nil:
 			v := byIdentity[e.Volume.IdentityUUID()]
