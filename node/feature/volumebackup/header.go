@@ -49,7 +49,8 @@ func (r *runner) recordHeader(ctx context.Context, check *repo.HeaderCheck) {
 		if s.DamagedHeaders == nil {
 			s.DamagedHeaders = map[string]string{}
 		}
-		if s.DamagedHeaders[name] = check.Problem; check.Problem == "" {
+		s.DamagedHeaders[name] = check.Problem
+		if check.Problem == "" {
 			delete(s.DamagedHeaders, name)
 		}
 	})

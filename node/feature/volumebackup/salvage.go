@@ -58,7 +58,8 @@ func (r *runner) fillTarget(ctx context.Context, primary string) error {
 			return err
 		}
 		err = r.commit(ctx, func(s *state, j *job) {
-			if s.recordDamage(j.Repository, result.Noticed); substitute {
+			s.recordDamage(j.Repository, result.Noticed)
+			if substitute {
 				j.Pass, j.Checkpoint, j.Loss = passSubstitute, 0, result.Progress.Loss
 			}
 		})

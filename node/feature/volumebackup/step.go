@@ -169,7 +169,8 @@ func (x *execution) run(ctx context.Context) error {
 		return err
 	}
 	r, err := repo.Open(ctx, store, x.Access)
-	if x.checkHeader(ctx, r, err); err != nil {
+	x.checkHeader(ctx, r, err)
+	if err != nil {
 		return err
 	}
 	if err = x.use(ctx, r.Transfer(x.Rate, x.report)); err != nil {

@@ -79,7 +79,8 @@ func (s *backupSite) writeMixedImage(path string) {
 	random, chunk := rand.NewChaCha8([32]byte{}), make([]byte, 0, 2*mib)
 	states := []string{"ordered", "paid", "shipped", "delivered", "returned"}
 	for i := range *imageMiB {
-		if chunk = chunk[:0]; i%2 == 0 {
+		chunk = chunk[:0]
+		if i%2 == 0 {
 			_, _ = random.Read(chunk[:mib])
 		}
 		for i%2 == 1 && len(chunk) < mib {

@@ -98,7 +98,8 @@ func (t *Transfer) load(ctx context.Context, p *piece) ([]record, *Damage, error
 			buffer = p.buffer[:]
 		}
 		records, err := t.readPartPatiently(ctx, p.manifest, p.part, buffer)
-		if p.records = records; !errors.As(err, &p.damage) {
+		p.records = records
+		if !errors.As(err, &p.damage) {
 			p.err = err
 		}
 		if p.err == nil {
@@ -174,7 +175,8 @@ func (t *Transfer) verifySome(ctx context.Context, pieces []*piece) ([]*piece, e
 			}
 			return err
 		})
-		if pieces = pieces[1:]; !time.Now().Before(due) {
+		pieces = pieces[1:]
+		if !time.Now().Before(due) {
 			break
 		}
 	}

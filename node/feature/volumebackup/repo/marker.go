@@ -81,7 +81,8 @@ func (r *Repository) Mark(ctx context.Context, backup string, reader Reader) (st
 	})
 	return func(release bool) {
 		close(stopped)
-		if renewals.Wait(); release && r.store.Delete(ctx, name) != nil && written {
+		renewals.Wait()
+		if release && r.store.Delete(ctx, name) != nil && written {
 			put(true) // the bucket denies deletions
 		}
 	}

@@ -205,7 +205,8 @@ func (r *Repository) inventory(ctx context.Context, m *Manifest) (inv inventory,
 	if covered < m.Volume.Size {
 		inv.gaps = append(inv.gaps, span{covered, m.Volume.Size})
 	}
-	if inv.wrongSize = wrongSize; len(inv.gaps) > 0 {
+	inv.wrongSize = wrongSize
+	if len(inv.gaps) > 0 {
 		inv.damage = inv.damageOf(m, inv.gaps[0])
 	}
 	return inv, nil

@@ -71,7 +71,8 @@ func (t *Transfer) Restore(ctx context.Context, chain []Manifest, dst Destinatio
 			return fmt.Errorf("flush the volume: %w", err)
 		}
 		t.update(func(p *Progress) {
-			if p.Checkpoint, p.Loss = rest.start, r.lost.document(); t.Salvage == nil && rest.len() > 0 {
+			p.Checkpoint, p.Loss = rest.start, r.lost.document()
+			if t.Salvage == nil && rest.len() > 0 {
 				p.Checkpoint -= p.Checkpoint % checkpointUnit
 			}
 		})
@@ -88,7 +89,8 @@ func (r *restorer) restoreSome(ctx context.Context, rest span) (int64, error) {
 	retire := func() {
 		<-running[0].done
 		r.retire(running[0])
-		if running[0], running = nil, running[1:]; len(running) > 0 {
+		running[0], running = nil, running[1:]
+		if len(running) > 0 {
 			ahead -= running[0].fresh
 		}
 	}
@@ -97,14 +99,16 @@ func (r *restorer) restoreSome(ctx context.Context, rest span) (int64, error) {
 		for len(running) > 0 && ahead+s.fresh > parallel {
 			retire()
 		}
-		if running = append(running, s); len(running) > 1 {
+		running = append(running, s)
+		if len(running) > 1 {
 			ahead += s.fresh
 		}
 		group.Go(func() error {
 			defer close(s.done)
 			return r.restoreSegment(groupCtx, s)
 		})
-		if rest.start = s.end; !time.Now().Before(due) {
+		rest.start = s.end
+		if !time.Now().Before(due) {
 			break
 		}
 	}
@@ -126,7 +130,8 @@ func (r *restorer) nextSegment(rest span) *segment {
 		}
 		if len(l.pieces) > 0 {
 			p := l.pieces[0]
-			if s.pieces, s.end = append(s.pieces, p), min(s.end, p.end); p.start == rest.start {
+			s.pieces, s.end = append(s.pieces, p), min(s.end, p.end)
+			if p.start == rest.start {
 				s.fresh++
 			}
 		}
@@ -142,7 +147,8 @@ func (r *restorer) retire(s *segment) {
 	}
 	for _, p := range s.pieces {
 		if p.end == s.end {
-			if r.count(p); p.buffer != nil {
+			r.count(p)
+			if p.buffer != nil {
 				partBuffers.Put(p.buffer)
 			}
 		}
@@ -200,7 +206,8 @@ func takeRecords(data, records []record, spans []span) (_ []record, open []span)
 			if common.start > s.start {
 				open = append(open, span{s.start, common.start})
 			}
-			if s.start = common.end; rec.data != nil {
+			s.start = common.end
+			if rec.data != nil {
 				data = append(data, record{common, rec.data[common.start-rec.start : common.end-rec.start]})
 			}
 		}

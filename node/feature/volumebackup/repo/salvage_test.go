@@ -91,7 +91,8 @@ func (f *fixture) modelChain(random *rand.Rand) (id string, sectors int, newestF
 			s := span{int64(p.start) * sector, int64(p.end) * sector}
 			must(f.t, f.writePart(f.t.Context(), &m, s, content))
 			p.name, p.damaged = f.objects(m.partLabel(s) + "-*")[0], random.IntN(6) == 0
-			if object := f.content(p.name); p.damaged {
+			object := f.content(p.name)
+			if p.damaged {
 				object[0] ^= 1
 				f.replace(p.name, [][]byte{nil, object[1:], object}[random.IntN(3)])
 			}
