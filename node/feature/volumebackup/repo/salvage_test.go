@@ -142,7 +142,8 @@ func TestRestoreMatchesTheModel(t *testing.T) {
 			needed := map[string]bool{}
 			for at := range sectors {
 				value, isLost := modelSector(model, at, needed)
-				if want = append(want, bytes.Repeat([]byte{value}, sector)...); isLost {
+				want = append(want, bytes.Repeat([]byte{value}, sector)...)
+				if isLost {
 					lost.add(span{int64(at) * sector, int64(at+1) * sector})
 				}
 			}
