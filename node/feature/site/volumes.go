@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
@@ -36,8 +37,11 @@ type lostVolume struct {
 
 func replicasOf(v *storage.Volume) int { return len(v.Config.Members()) - len(v.Replacing) + v.Short }
 
-// isLive reports whether users of the lost cluster could use a volume.
-func isLive(v *storage.Volume) bool { return v != nil && v.State != storage.Removing && !v.IsHidden() }
+// isLive reports whether users of the lost cluster could use a volume. The previous version of a share
+// only presents a snapshot, and the cluster creates and deletes such volumes automatically.
+func isLive(v *storage.Volume) bool {
+	return v != nil && v.State != storage.Removing && !v.IsHidden() && (!v.IsView() || !nasconf.IsSnapshotVolume(v.Name))
+}
 
 // volumeKey returns the key of the item of a lost volume that is given by name or UUID.
 func (p *planner) volumeKey(volume string) string {
