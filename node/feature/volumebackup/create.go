@@ -81,15 +81,7 @@ func (r *runner) runBackup(ctx context.Context) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	s := step{Kind: stepWrite, Volume: j.Subject, Snapshot: j.Snapshot, MaxChain: j.Policy.FullEvery,
-		Manifest: r.manifest(v, snapshot)}
-	if whyFull == "" {
-		s.Base = j.Base
-	}
-	if r.Format() >= FormatWithRetention {
-		s.Manifest.Sequence = 1 // the step continues the sequence in the repository
-	}
-	result, err := r.step(ctx, s, snapshot.Nodes...)
+	result, err := r.step(ctx, r.writeStep(v, snapshot, whyFull == ""), snapshot.Nodes...)
 	if err == nil && j.Verify {
 		// A full backup is its whole chain, so it counts as verified.
 		_, err = r.step(ctx, step{Kind: stepVerify, Backup: j.Backup, Alone: result.Written.Parent != ""})
@@ -192,12 +184,27 @@ func (r *runner) checkBase(ctx context.Context, v *storage.Volume, snapshot *sto
 	return "", err
 }
 
-func (r *runner) manifest(v *storage.Volume, snapshot *storage.Snapshot) repo.Manifest {
+// formatWithDescription is the cluster format that the settings, the identity and the group in a manifest
+// require. A node of release 0.3.0 rejects a step with a field that it does not know.
+const formatWithDescription = 4
+
+// writeStep returns the step that writes the job's backup.
+func (r *runner) writeStep(v *storage.Volume, snapshot *storage.Snapshot, useBase bool) step {
+	j, format := r.current, r.Format()
 	replicas := min(len(v.Config.Members())-len(v.Replacing)+v.Short, status.MaxReplicas)
-	return repo.Manifest{ID: r.current.Backup, Time: snapshot.Created, Cluster: r.Self().Cluster,
-		Schedule: r.current.Policy.Schedule, Group: groupOf(snapshot),
-		Volume: repo.Volume{Name: v.Name, UUID: v.Config.UUID, Replicas: replicas, Integrity: v.Integrity,
-			Encrypted: v.Encrypted, Settings: new(v.Settings()), Identity: v.PortableIdentity()}}
+	m := repo.Manifest{ID: j.Backup, Time: snapshot.Created, Cluster: r.Self().Cluster, Schedule: j.Policy.Schedule,
+		Volume: repo.Volume{Name: v.Name, UUID: v.Config.UUID, Replicas: replicas, Integrity: v.Integrity, Encrypted: v.Encrypted}}
+	if format >= formatWithDescription {
+		m.Group, m.Volume.Settings, m.Volume.Identity = groupOf(snapshot), new(v.Settings()), v.PortableIdentity()
+	}
+	if format >= FormatWithRetention {
+		m.Sequence = 1 // the step continues the sequence in the repository
+	}
+	s := step{Kind: stepWrite, Volume: j.Subject, Snapshot: j.Snapshot, MaxChain: j.Policy.FullEvery, Manifest: m}
+	if useBase {
+		s.Base = j.Base
+	}
+	return s
 }
 
 // groupOf returns the group of a snapshot, or nil if the snapshot covers one volume.
