@@ -1,7 +1,6 @@
 package volumebackup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,8 +83,16 @@ const (
 type removalProgress struct {
 	// checked is set when the retention needs no further verification.
 	checked bool
-	// interrupted is the backup at which the last attempt has failed.
+	// interrupted is the backup at which the attempt that came furthest has failed.
 	interrupted string
+}
+
+// noteFailure records that an attempt to remove the backups in selected has failed at the backup id. Each
+// attempt starts at the beginning, so it may fail before the backup that is partly deleted.
+func (p *removalProgress) noteFailure(selected []string, id string) {
+	if slices.Index(selected, id) > slices.Index(selected, p.interrupted) {
+		p.interrupted = id
+	}
 }
 
 func (r *runner) runRemove(ctx context.Context) (out outcome, err error) {
@@ -131,7 +138,7 @@ func (r *runner) removeSelected(ctx context.Context) (out outcome, removed []str
 	}
 	result, err := r.step(ctx, s)
 	if err != nil && (result.InUse == nil || j.Scope != scopeExpired) {
-		r.removal.interrupted = cmp.Or(result.Removing, r.removal.interrupted)
+		r.removal.noteFailure(j.Remove, result.Removing)
 		return outcome{}, nil, err
 	}
 	r.removal.interrupted = ""

@@ -90,3 +90,24 @@ func TestCleanupGivesUpOnlyAfterLastingFailures(t *testing.T) {
 		t.Error("a cleanup must give up after lasting failures, and only then")
 	}
 }
+
+func TestRetryDoesNotForgetThePartlyDeletedBackup(t *testing.T) {
+	var p removalProgress
+	for _, id := range []string{"third", "second", "third", ""} {
+		p.noteFailure([]string{"third", "second", "first"}, id)
+	}
+	if p.interrupted != "second" {
+		t.Errorf("the removal remembers %q", p.interrupted)
+	}
+}
+
+func TestAbsentManifestDoesNotHideDamagedData(t *testing.T) {
+	j, id := retentionJob("new", 1), repo.NewID(time.Now(), "v")
+	s, want := state{}, repo.Damage{Backup: id, Object: "part", Problem: "the checksum does not match"}
+	s.recordDamage("r", &want)
+	s.recordUnreadable(j, repo.Catalog{{Manifest: repo.Manifest{ID: id}, Incomplete: true}})
+	s.recordUnreadable(j, nil)
+	if got := s.damageIn("r")[id]; got == nil || *got != want {
+		t.Errorf("after the manifest has returned, the known damage is %v", got)
+	}
+}

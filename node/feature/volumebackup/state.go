@@ -160,13 +160,17 @@ func (s *state) damageIn(repository string) map[string]*repo.Damage {
 	return out
 }
 
-// recordDamage replaces the known damage of a backup. It does nothing if d is nil.
+// recordDamage replaces the known damage of a backup. It does nothing if d is nil. An absent manifest
+// replaces no other damage, because its record is dropped when the manifest returns.
 func (s *state) recordDamage(repository string, d *repo.Damage) {
-	if d != nil {
+	if d == nil {
+		return
+	}
+	if known := s.damageIn(repository)[d.Backup]; known == nil || known.IsAbsentManifest() || !d.IsAbsentManifest() {
 		s.clearDamage(repository, d.Backup)
 		s.Damaged = append(s.Damaged, knownDamage{repository, *d})
-		s.reviewProtection(repository, d.Backup)
 	}
+	s.reviewProtection(repository, d.Backup)
 }
 
 func (s *state) clearDamage(repository string, ids ...string) {

@@ -106,7 +106,7 @@ func (r *Repository) RemoveUnread(ctx context.Context, ids []string, partial boo
 		if !needed[id] {
 			found, err := r.removeIfUnread(ctx, id, ended)
 			if err != nil {
-				return &Interrupted{Backup: id, err: err}
+				return &Interrupted{Backup: r.firstRemaining(ctx, ids[i:]), err: err}
 			}
 			if found == nil {
 				continue
@@ -125,6 +125,17 @@ func (r *Repository) RemoveUnread(ctx context.Context, ids []string, partial boo
 	}
 	inUse.Left = left
 	return inUse
+}
+
+// firstRemaining returns the first of the backups that may still have an object, or "". A repeated removal
+// can fail at a backup that an earlier attempt has deleted completely.
+func (r *Repository) firstRemaining(ctx context.Context, ids []string) string {
+	for _, id := range ids {
+		if e, err := r.entry(ctx, id); err != nil || e.ID != "" {
+			return id
+		}
+	}
+	return ""
 }
 
 // removeIfUnread deletes one backup, or returns its reader. A reader writes its marker and then reads the

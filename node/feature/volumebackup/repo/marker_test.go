@@ -139,3 +139,16 @@ func TestMarkersNeedNoRights(t *testing.T) {
 		must(t, f.withHook(deny("put")).RemoveUnread(t.Context(), []string{id}, false, nil))
 	}
 }
+
+// A new leader does not know how far the previous attempts have come.
+func TestRepeatedRemovalNamesThePartlyDeletedBackup(t *testing.T) {
+	ctx, f := t.Context(), newFixture(t, 4096, "")
+	f.change(0, 4096)
+	ids := []string{f.backUp("").ID, f.backUp("").ID, f.backUp("").ID}
+	must(t, f.Remove(ctx, ids[0]))
+	f.replace(manifestName(ids[1]), nil)
+	err := f.withHook(deny("delete")).RemoveUnread(ctx, ids, true, nil)
+	if interrupted, ok := errors.AsType[*Interrupted](err); !ok || interrupted.Backup != ids[1] {
+		t.Errorf("got %+v, want the backup %s", interrupted, ids[1])
+	}
+}
