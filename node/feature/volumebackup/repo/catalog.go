@@ -28,20 +28,17 @@ type Entry struct {
 // Catalog lists backups, oldest first.
 type Catalog []Entry
 
-func listIDs(ctx context.Context, store objectstore.Store, dirs ...string) (ids []string, err error) {
-	for _, dir := range dirs {
-		entries, err := store.List(ctx, dir)
-		if err != nil {
-			return nil, fmt.Errorf("list %s: %w", dir, err)
-		}
-		for _, e := range entries {
-			if CheckID(e.Name) == nil {
-				ids = append(ids, e.Name)
-			}
+func listIDs(ctx context.Context, store objectstore.Store, dir string) (ids []string, _ error) {
+	entries, err := store.List(ctx, dir)
+	if err != nil {
+		return nil, fmt.Errorf("list %s: %w", dir, err)
+	}
+	for _, e := range entries {
+		if CheckID(e.Name) == nil {
+			ids = append(ids, e.Name)
 		}
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids), nil
+	return ids, nil
 }
 
 // List returns all backups. It reads the manifests, but no parts. If sibling is the ID of a backup,

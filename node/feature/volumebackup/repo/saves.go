@@ -213,14 +213,12 @@ func (r *Repository) ExpireSaves(ctx context.Context, latest Save) (removed int,
 	if err != nil {
 		return 0, err
 	}
-	backups, err := listIDs(ctx, r.store, manifestDir, dataDir)
+	c, err := r.List(ctx, "")
 	if err != nil {
 		return 0, err
 	}
-	exists := func(id string) bool {
-		_, found := slices.BinarySearch(backups, id)
-		return found
-	}
+	backups := c.index()
+	exists := func(id string) bool { return backups[id] != nil }
 	saves = slices.DeleteFunc(saves, func(s Save) bool {
 		return s.Damage != "" || s.Cluster != latest.Cluster || s.Schedule != latest.Schedule || s.Sequence > latest.Sequence
 	})

@@ -83,6 +83,13 @@ func TestSavesExpireWithTheirBackups(t *testing.T) {
 	}
 	must(t, r.store.Put(ctx, saveDir+"/"+s[1].ID, []byte("damaged")))
 	expire(s[5], foreign, weekly, s[0], s[1], s[3], s[4], s[5])
+	// Some S3 servers keep listing the directory of a deleted backup.
+	must(t, r.store.Put(ctx, partDir(m.ID)+"/part", nil))
 	must(t, r.store.Delete(ctx, manifestName(m.ID)))
+	expire(s[5], foreign, weekly, s[0], s[1], s[3], s[4], s[5])
+	must(t, r.store.Delete(ctx, partDir(m.ID)+"/part"))
+	if ids, err := listIDs(ctx, r.store, dataDir); err != nil || len(ids) != 1 {
+		t.Fatalf("the directory is not listed: %v, %v", ids, err)
+	}
 	expire(s[5], foreign, weekly, s[1], s[3], s[4], s[5])
 }
