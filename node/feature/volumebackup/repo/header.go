@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 
 	"github.com/blockhouse-san/blockhouse/internal/objectstore"
 )
@@ -16,8 +17,8 @@ type HeaderCheck struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// RepairHeader rewrites a missing or corrupt copy of the header from the other copy. It returns nil if it
-// cannot read the copies, because it then knows nothing about them.
+// RepairHeader rewrites a missing, corrupt or unreadable copy of the header from the other copy. It returns
+// nil if the store fails, because it then knows nothing about the copies.
 func (r *Repository) RepairHeader(ctx context.Context) *HeaderCheck {
 	plain := &Repository{store: r.store}
 	var intact []byte
@@ -25,7 +26,7 @@ func (r *Repository) RepairHeader(ctx context.Context) *HeaderCheck {
 	var cause error
 	for _, name := range headerNames {
 		switch payload, err := plain.get(ctx, name, headerName, maxDocument); {
-		case isCorrupt(err), errors.Is(err, objectstore.ErrNotFound):
+		case isCorrupt(err), errors.Is(err, objectstore.ErrNotFound), errors.Is(err, syscall.EIO):
 			damaged, cause = name, err
 		case err != nil:
 			return nil

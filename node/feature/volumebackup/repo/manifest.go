@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/google/uuid"
@@ -39,7 +40,7 @@ type Manifest struct {
 	// Sequence orders the backups of a volume in a repository, independently of any clock. It is 0 in a
 	// backup from before cluster format 4.
 	Sequence uint64 `json:"sequence,omitempty"`
-	// Group is nil if the snapshot covered only this volume, and in a backup of release 0.3.0.
+	// Group is nil if the snapshot covered only this volume, and in a backup from before cluster format 4.
 	Group *Group `json:"group,omitempty"`
 
 	// damage is set if the manifest is unreadable, and this value replaces it (RestorableChain).
@@ -64,9 +65,9 @@ type Volume struct {
 	Replicas  int    `json:"replicas"`
 	Integrity bool   `json:"integrity,omitempty"`
 	Encrypted bool   `json:"encrypted,omitempty"`
-	// Settings is nil in a backup of release 0.3.0.
+	// Settings is nil in a backup from before cluster format 4.
 	Settings *storage.Settings `json:"settings,omitempty"`
-	// Identity is storage.Volume.PortableIdentity. It is the zero value in a backup of release 0.3.0.
+	// Identity is storage.Volume.PortableIdentity. It is the zero value in a backup from before cluster format 4.
 	Identity storage.Identity `json:"identity,omitzero"`
 }
 
@@ -121,12 +122,20 @@ func (r *Repository) Manifest(ctx context.Context, id string) (m Manifest, err e
 	}
 	name := manifestName(id)
 	err = r.getJSON(ctx, name, name, &m)
+	if errors.Is(err, syscall.EIO) {
+		if _, err := readHeader(ctx, r.store); err != nil { // a network filesystem reports an outage in the same way
+			return Manifest{}, err
+		}
+		err = r.getJSON(ctx, name, name, &m)
+	}
 	if err == nil && (m.ID != id || !m.valid()) {
 		err = errMalformed
 	}
 	switch {
 	case errors.Is(err, objectstore.ErrNotFound):
 		return Manifest{}, ErrNotFound
+	case errors.Is(err, syscall.EIO):
+		return Manifest{}, &Damage{Backup: id, Object: name, Problem: problemUnreadable}
 	case err != nil:
 		return Manifest{}, readError(id, name, err)
 	}

@@ -10,12 +10,14 @@ package repo
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"github.com/google/uuid"
@@ -129,14 +131,18 @@ func create(ctx context.Context, store objectstore.Store, passphrase string) (a 
 	return a, nil
 }
 
-// readHeader returns the first intact copy of the header.
+// readHeader returns the first intact copy of the header. If there is none, an I/O error takes precedence,
+// because that copy may be intact.
 func readHeader(ctx context.Context, store objectstore.Store) (h header, err error) {
+	var unreadable error
 	failure := ErrNoRepository
 	for _, name := range headerNames {
 		switch err := (&Repository{store: store}).getJSON(ctx, name, headerName, &h); {
 		case errors.Is(err, objectstore.ErrNotFound):
 		case isCorrupt(err):
 			failure = fmt.Errorf("%w: %s: %w", ErrNoHeader, name, err)
+		case errors.Is(err, syscall.EIO):
+			unreadable = fmt.Errorf("read %s: %w", name, err)
 		case err != nil:
 			return h, fmt.Errorf("read %s: %w", name, err)
 		case h.Format != format:
@@ -145,7 +151,7 @@ func readHeader(ctx context.Context, store objectstore.Store) (h header, err err
 			return h, nil
 		}
 	}
-	return h, failure
+	return h, cmp.Or(unreadable, failure)
 }
 
 // wrap returns the object for a payload. The label ties the object to its place in the repository.

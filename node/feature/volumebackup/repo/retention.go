@@ -12,18 +12,19 @@ import (
 
 // These problems of a manifest last only until a catalog shows the manifest again.
 const (
-	problemMissing = "the manifest is missing"
-	problemListed  = "the manifest is listed, but the repository does not return it"
+	problemMissing    = "the manifest is missing"
+	problemListed     = "the manifest is listed, but the repository does not return it"
+	problemUnreadable = "the manifest cannot be read: input/output error"
 )
 
-// IsAbsentManifest reports whether d stands for a manifest that a catalog did not find.
+// IsAbsentManifest reports whether d stands for a manifest that a catalog did not find, or that its disk did not return.
 func (d *Damage) IsAbsentManifest() bool {
-	return d.Problem == problemMissing || d.Problem == problemListed
+	return d.Problem == problemMissing || d.Problem == problemListed || d.Problem == problemUnreadable
 }
 
 // MayReturn reports whether the manifest of e is listed but was not returned, so that it may be intact.
 func (e *Entry) MayReturn() bool {
-	return e.Volume.UUID == "" && !e.Incomplete && e.Damage != nil && e.Damage.Problem == problemListed
+	return e.Volume.UUID == "" && !e.Incomplete && e.Damage != nil && e.Damage.IsAbsentManifest()
 }
 
 // ManifestDamage returns why the manifest of e could not be read, or nil if it was read.
@@ -128,6 +129,7 @@ func (c Catalog) Newest(cluster, volume string) (newest *Entry) {
 
 // Interrupted is the error of a removal that may have deleted only a part of a backup.
 type Interrupted struct {
+	// Backup is the first backup that the removal has failed to delete, and that is not gone already.
 	Backup string
 	err    error
 }
