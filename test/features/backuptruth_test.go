@@ -105,6 +105,7 @@ func TestScheduledBackupsShowOneMoment(t *testing.T) {
 	if b := run("all"); len(b) != 3 || b["data"].ID != b["log"].ID || len(b["data"].Group) != 2 || b["other"].Group != nil {
 		t.Errorf("the volumes of the stopped service do not share a snapshot: %s", cluster.JSON(b))
 	}
+	newTenantSite(t, c).admin("schedule show all -o wide", "only crash-consistent, because service db is not running")
 	runOnce(t, n, "schedule add backup named --when monthly --repository r --volume other --volume log --together")
 	if b := run("named"); len(b) != 3 || b["other"].ID != b["log"].ID || b["data"].ID == b["log"].ID {
 		t.Errorf("the named volumes do not share a snapshot: %s", cluster.JSON(b))

@@ -111,16 +111,22 @@ func (j *backupJob) takeGroup(ctx context.Context, r *run, p api.BackupSchedule,
 	if taken.ID != 0 {
 		return taken, nil
 	}
-	if x := j.services.find(g.service); x != nil && x.Owner != nil {
-		limited, cancel := context.WithTimeout(ctx, patience)
-		paused, err := j.services.take(limited, backupRequest(r, p.Repository, api.ScheduledService{Service: g.service}))
-		cancel()
-		if err != nil {
-			taken.Warnings = []string{fmt.Sprintf("the backup is only crash-consistent, because service %s was not paused: %s",
-				g.service, httpapi.Error(err).Message)}
-		} else if paused.ID == g.earlierSnapshot(j.Storage(), r.id) { // it covers the whole group
-			return paused, nil
+	if x := j.services.find(g.service); x != nil {
+		why := "is not running"
+		if x.Owner != nil {
+			limited, cancel := context.WithTimeout(ctx, patience)
+			paused, err := j.services.take(limited, backupRequest(r, p.Repository, api.ScheduledService{Service: g.service}))
+			cancel()
+			switch {
+			case err != nil:
+				why = "was not paused: " + httpapi.Error(err).Message
+			case paused.ID == g.earlierSnapshot(j.Storage(), r.id): // it covers the whole group
+				return paused, nil
+			default:
+				why = "has a volume without a writable filesystem, which its consistent snapshot does not cover"
+			}
 		}
+		taken.Warnings = []string{fmt.Sprintf("the backup is only crash-consistent, because service %s %s", g.service, why)}
 	}
 	for began := j.Clock.Now(); ; {
 		first := j.Storage().Volumes[g.volumes[0]]

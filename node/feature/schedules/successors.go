@@ -65,20 +65,23 @@ func originalOf(s *storage.State, v *storage.Volume) *storage.Volume {
 }
 
 // successions returns the volumes that have taken the name of their original, or its place in a service.
-// ofService holds the UUIDs of the volumes of each service.
-func successions(s *storage.State, ofService map[string][]string) (out []gap) {
+// An original that still has users has kept its place. ofService holds the UUIDs of the volumes of each service.
+func successions(s *storage.State, ofService map[string][]string, uses func(uuid string) storage.Uses) (out []gap) {
 	used := map[string]bool{}
 	for _, ids := range ofService {
 		for _, id := range ids {
 			used[id] = true
 		}
 	}
+	idle := func(id string) bool {
+		return !used[id] && !slices.ContainsFunc(uses(id), func(u storage.Use) bool { return u.Kind != storage.UsedByClone })
+	}
 	for id, v := range s.Volumes {
 		x := originalOf(s, v)
 		if x == nil || x == v || v.IsHidden() || v.IsReplaced() || v.State != storage.Ready {
 			continue
 		}
-		if v.Name == x.FormerName || v.Name == x.Identity.Name || used[id] && !used[x.Config.UUID] {
+		if v.Name == x.FormerName || v.Name == x.Identity.Name || used[id] && idle(x.Config.UUID) {
 			out = append(out, gap{original: x, successor: v})
 		}
 	}
@@ -103,8 +106,8 @@ func protectedBy(s *storage.State, rec *record, ofService map[string][]string) (
 }
 
 // findGaps returns the gaps, ordered by successor and schedule.
-func findGaps(s *storage.State, all records, ofService map[string][]string) (out []gap) {
-	pairs := successions(s, ofService)
+func findGaps(s *storage.State, all records, ofService map[string][]string, uses func(uuid string) storage.Uses) (out []gap) {
+	pairs := successions(s, ofService, uses)
 	if len(pairs) == 0 {
 		return nil
 	}
@@ -127,15 +130,14 @@ func findGaps(s *storage.State, all records, ofService map[string][]string) (out
 }
 
 // gaps is findGaps for the state of this node.
-func (s *scheduler) gaps() []gap {
+func (s *scheduler) gaps() (out []gap) {
 	all, _ := stored.Get(s.Host) // problems reports the error
 	if len(all) == 0 {
 		return nil
 	}
-	var state *storage.State
 	ofService := map[string][]string{}
 	s.Cluster().Read(func(view machines.View) {
-		state = view.Storage.Shared()
+		state := view.Storage.Shared()
 		for name, x := range view.Services.State().Services {
 			for _, volume := range x.Volumes() {
 				if v := state.FindVolume(volume); v != nil {
@@ -143,8 +145,9 @@ func (s *scheduler) gaps() []gap {
 				}
 			}
 		}
+		out = findGaps(state, all, ofService, view.Storage.Uses)
 	})
-	return findGaps(state, all, ofService)
+	return out
 }
 
 // gapWarning implements volumebackup.Backups.ScheduleWarning.

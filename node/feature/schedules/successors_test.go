@@ -19,6 +19,8 @@ func TestGapAfterAServiceSwitchesVolumes(t *testing.T) {
 	for id, v := range s.Volumes {
 		v.Name, v.State, v.Config = id, storage.Ready, replica.Config{UUID: id}
 	}
+	uses := storage.Uses{{Kind: storage.UsedByClone}}
+	usesOf := func(string) storage.Uses { return uses }
 	for _, c := range []struct {
 		used          []string // by the service
 		second, wants string   // the parameters of another schedule, and the unprotected volume
@@ -33,11 +35,18 @@ func TestGapAfterAServiceSwitchesVolumes(t *testing.T) {
 		all := records{"hourly": {Job: api.JobSnapshot, Params: []byte(`{"volumes":["old"]}`)},
 			"second": {Job: api.JobSnapshot, Params: []byte(c.second)}}
 		got := ""
-		for _, g := range findGaps(s, all, map[string][]string{"office": c.used}) {
+		for _, g := range findGaps(s, all, map[string][]string{"office": c.used}, usesOf) {
 			got += g.successor.Name
 		}
 		if got != c.wants {
 			t.Errorf("%+v: the gaps are %q", c, got)
+		}
+	}
+	all := records{"nightly": {Job: api.JobBackup, Params: []byte(`{"volumes":["old"]}`)}}
+	for _, kind := range []storage.UseKind{storage.UsedByLUN, storage.UsedByHost, storage.UsedByFilesystem} {
+		uses[0].Kind = kind
+		if gaps := findGaps(s, all, map[string][]string{"staging": {"clone", "restored"}}, usesOf); len(gaps) > 0 {
+			t.Errorf("the original is used by a %v, but %v", kind, gaps)
 		}
 	}
 }
