@@ -126,6 +126,47 @@ func TestRestoreInPlace(t *testing.T) {
 	s.tenant("volume show "+uuid, "k8s.db")
 }
 
+func TestEarlierBackupsCountAfterARestoreInPlace(t *testing.T) {
+	t.Parallel()
+	s := newTenantSite(t, inprocess.New(t, 1).Up())
+	s.admin("backup repository add r " + t.TempDir())
+	s.admin("volume create db --size 1M")
+	backUp := func(options string) string {
+		s.admin("backup create r " + options)
+		return awaitIdleJobs(t, s.c).Backup
+	}
+	// restore returns the name of the replaced volume.
+	restore := func(id string, warnings ...string) string {
+		old := s.volumeNamed("db").UUID
+		s.admin("backup restore r "+id+" db --in-place", warnings...)
+		return s.volumeNamed(old).Name
+	}
+	expect := func(good, verified string) {
+		t.Helper()
+		is := func(b *api.BackupRef, id string) bool { return b == nil && id == "" || b != nil && b.ID == id }
+		await(t, s.c, api.PathVolumes+"/db", fmt.Sprintf("%q is good and %q is verified", good, verified), func(v api.Volume) bool {
+			return v.Backups != nil && is(v.Backups.LastGood, good) && is(v.Backups.LastVerified, verified)
+		})
+	}
+	first, second := backUp("db --verify"), backUp("db --full")
+	s.admin("volume handover db --to n1 --stay")
+	kept := restore(first, "volume handover db --to n1 --stay")
+	expect(second, first)
+	backUp(kept + " --full") // this is not a backup of db
+	s.admin("volume delete " + kept + " --now")
+	s.admin("volume delete " + restore(first) + " --now")
+	expect(second, first)
+	s.admin("backup verify r " + second)
+	expect(second, second)
+	s.admin("backup remove r " + second)
+	expect(first, "")
+
+	s.admin("volume delete db --now")
+	s.eventually("backup restore r " + first + " db --in-place")
+	expect(first, "")
+	expect(backUp("db"), "")
+}
+
 // stalledSite has the LUN db with the value 2, and a backup with the value 1 whose data cannot be read yet.
 type stalledSite struct {
 	*tenantSite
@@ -210,6 +251,22 @@ func TestRestoreInPlaceIsGuardedUntilItEnds(t *testing.T) {
 		t.Fatalf("the host reads %d", first)
 	}
 	await(t, s.c, api.PathVolumes, "two volumes are left", func(l api.List[api.Volume]) bool { return len(l.Items) == 2 })
+}
+
+func TestRestoreInPlaceKeepsTheLabelsOfADeletedOriginal(t *testing.T) {
+	t.Parallel()
+	s := newStalledSite(t, 1)
+	s.admin("volume label db app=shop")
+	id := s.start()
+	s.eventually("lun delete " + s.iqn + " 1")
+	s.eventually("volume delete db --now")
+	s.resume()
+	if j := s.ended(id); j.State != api.TaskDone {
+		t.Fatalf("the job is %+v", j)
+	}
+	if v := s.volumeNamed("db"); v.Labels["app"] != "shop" {
+		t.Errorf("the restored volume is %+v", v)
+	}
 }
 
 func TestRestoreForATenant(t *testing.T) {

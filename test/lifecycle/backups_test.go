@@ -266,6 +266,9 @@ func (w *world) checkBackups() []api.Backup {
 			return x.ID == id && x.VolumeUUID == volume && x.State == api.BackupComplete
 		})
 	}
+	inherited := func(id string, v *modelVolume) bool {
+		return slices.ContainsFunc(v.replaced, func(earlier string) bool { return complete(id, earlier) })
+	}
 	w.backups = slices.DeleteFunc(w.backups, func(b *modelBackup) bool {
 		switch {
 		case complete(b.id, b.volume):
@@ -279,7 +282,7 @@ func (w *world) checkBackups() []api.Backup {
 	for _, v := range w.where((*modelVolume).usable) {
 		w.await(v, "shows only backups that exist", func(r api.Volume) bool {
 			return r.Backups == nil || !slices.ContainsFunc([]*api.BackupRef{r.Backups.LastGood, r.Backups.LastVerified},
-				func(ref *api.BackupRef) bool { return ref != nil && !complete(ref.ID, v.uuid) })
+				func(ref *api.BackupRef) bool { return ref != nil && !complete(ref.ID, v.uuid) && !inherited(ref.ID, v) })
 		})
 	}
 	return listed
@@ -323,6 +326,7 @@ func (w *world) restoreInPlace() {
 		w.t.Fatalf("the volume was %s, and is %s", cluster.JSON(before), cluster.JSON(after))
 	}
 	restored := &modelVolume{uuid: after.UUID, name: after.Name, blockSize: v.blockSize, data: padded(b.data, len(v.data))}
+	restored.replaced = append(slices.Clone(v.replaced), v.uuid)
 	w.volumes, v.name = append(w.volumes, restored), w.show(v).Name
 	w.setQuota(restored, api.NoSnapshotQuota) // the volume has inherited a quota
 	w.checkVolume(restored)

@@ -32,6 +32,8 @@ type modelVolume struct {
 	unreachable bool
 	// quota is the snapshot quota that a command has set, or 0.
 	quota int64
+	// replaced lists the UUIDs of the volumes whose identity this volume has taken.
+	replaced []string
 }
 
 // modelSnapshot is a snapshot that no command has removed.

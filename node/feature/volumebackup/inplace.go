@@ -71,6 +71,9 @@ type inPlace struct {
 	identity storage.Identity
 	settings storage.Settings
 	size     int64 // of the original, or 0
+	// replicas and nodes are the placement that the user has demanded, or the zero values.
+	replicas int
+	nodes    []string
 }
 
 func (b *Backups) restoreInPlace(ctx context.Context, who api.Principal,
@@ -89,7 +92,7 @@ func (b *Backups) restoreInPlace(ctx context.Context, who api.Principal,
 	if doc, repeated := b.repeatedInPlace(j); repeated {
 		return doc, nil
 	}
-	p := inPlace{job: j, entry: e, request: q}
+	p := inPlace{job: j, entry: e, request: q, replicas: q.Replicas, nodes: q.Nodes}
 	if err := p.findOriginal(b.View(ctx)); err != nil {
 		return api.BackupJob{}, err
 	}
@@ -202,18 +205,20 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 	if err := b.checkInPlace(ctx, p, original); err != nil {
 		return api.BackupJob{}, err
 	}
+	pin := pinWarning(b.Storage().Volumes[p.old])
 	if v := b.filledVolume(p, original.Size); v != nil {
 		j.Target, j.Filled, c.Kept.By = v.Config.UUID, true, v.Config.UUID
+		if err := b.refuseNodes(j); err != nil {
+			return api.BackupJob{}, err
+		}
 		doc, err := b.enqueue(ctx, j)
-		doc.Warning = "an earlier job has already filled volume " + v.Name + " from this backup, so that volume is used"
+		doc.Warning = joinWarnings("an earlier job has already filled volume "+v.Name+" from this backup, so that volume is used", pin)
 		return doc, err
 	}
 	settings := p.settings
-	// The volume gets the other settings together with the identity.
+	// The volume gets these settings together with the identity. It gets the labels now, because the original
+	// may be deleted before the exchange.
 	settings.Owner, settings.WWID, settings.Serial = "", "", ""
-	if b.Storage().Volumes[p.old] != nil {
-		settings.Labels = nil
-	}
 	original.Integrity, original.Encrypted = original.Integrity || settings.Integrity, original.Encrypted || settings.Encrypted
 	original.Settings = &settings
 	q := p.request.BackupRestore
@@ -223,7 +228,17 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 		doc.Warning = joinWarnings(doc.Warning, "the volume has grown since the backup, and keeps its size of "+
 			status.Bytes(original.Size)+"; the added part is zeroed")
 	}
+	doc.Warning = joinWarnings(doc.Warning, pin)
 	return doc, err
+}
+
+// pinWarning returns a warning if the original, which may be nil, is pinned to a node.
+func pinWarning(old *storage.Volume) string {
+	if old == nil || !old.Stay || old.Config.Preferred == "" {
+		return ""
+	}
+	return "the restored volume is not pinned to a node; after the restore, run " +
+		advice.Run("volume handover %s --to %s --stay", old.Name, old.Config.Preferred)
 }
 
 // checkInPlace returns an error if the restore could not end if its volume were filled now.
@@ -255,7 +270,7 @@ func (b *Backups) checkInPlace(ctx context.Context, p *inPlace, original repo.Vo
 func (b *Backups) filledVolume(p *inPlace, size int64) (found *storage.Volume) {
 	s, _ := b.state() // admitRestore has checked the error
 	for id, v := range b.Storage().Volumes {
-		if v.AwaitsIdentity() && v.Loading.Source == loadSource(p.job) && v.Config.Size == size &&
+		if v.AwaitsIdentity() && v.Loading.Source == loadSource(p.job) && v.Config.Size == size && p.acceptsNodes(v) &&
 			v.Name == v.Request && (!v.Loading.Damaged || p.request.SkipDamaged) &&
 			(v.Encrypted || !p.request.Encrypted && !p.settings.Encrypted) &&
 			!slices.ContainsFunc(s.unfinished(), func(j *job) bool { return j.Target == id }) &&
@@ -264,6 +279,13 @@ func (b *Backups) filledVolume(p *inPlace, size int64) (found *storage.Volume) {
 		}
 	}
 	return found
+}
+
+// acceptsNodes reports whether v has the placement that the user has demanded.
+func (p *inPlace) acceptsNodes(v *storage.Volume) bool {
+	nodes := v.Config.Members()
+	want := cmp.Or(p.replicas, len(p.nodes), len(nodes))
+	return len(nodes) == want && !slices.ContainsFunc(p.nodes, func(node string) bool { return !slices.Contains(nodes, node) })
 }
 
 // refuseNodes returns an error if the floating address of a target could not reach the new volume of j.
@@ -350,23 +372,23 @@ func (r *runner) finishRestore(ctx context.Context, cause error) (recorded, err 
 
 // adviseRestores reports the faulted volumes that have a backup.
 func adviseRestores(p status.View, s *state) (out []api.Problem) {
-	newest := map[string]*series{}
+	newest := map[string]*api.BackupRef{}
 	for _, x := range s.Series {
-		if other := newest[x.Volume]; x.Base.Backup != "" && (other == nil || x.Time.After(other.Time)) {
-			newest[x.Volume] = x
-		}
+		good, _ := s.protectionOf(x)
+		newest[x.Volume] = later(newest[x.Volume], x.Repository, cmp.Or(good, x.Base.Backup))
 	}
 	for _, x := range s.Series {
-		v := p.Storage.Volumes[x.Volume]
-		if newest[x.Volume] != x || v == nil || v.Replaced != nil || v.IsHidden() || p.Format < storage.FormatWithReplace {
+		v, backup := p.Storage.Volumes[x.Volume], newest[x.Volume]
+		if backup == nil || backup.Repository != x.Repository || v == nil || v.Replaced != nil || v.IsHidden() ||
+			p.Format < storage.FormatWithReplace {
 			continue
 		}
 		if shown, err := status.Volume(p, x.Volume); err == nil && shown.Health == api.HealthFaulted {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
 				Name: x.Repository + "/" + v.Name, What: "the faulted volume " + v.Name + " has a backup in " + x.Repository,
-				Cause:   "its last backup was taken at " + x.Time.UTC().Format("2006-01-02 15:04 MST"),
+				Cause:   "its last backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
 				Action:  "only if its replicas are lost permanently, restore the backup; the volume keeps its WWID and its LUNs",
-				Command: advice.Run("backup restore %s %s %s --in-place", x.Repository, x.Base.Backup, v.Name)})
+				Command: advice.Run("backup restore %s %s %s --in-place", x.Repository, backup.ID, v.Name)})
 		}
 	}
 	return out

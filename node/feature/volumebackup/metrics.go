@@ -51,7 +51,7 @@ func (m Metrics) Collect(ch chan<- prometheus.Metric) {
 	s, _ := b.state() // problems reports the error
 	existing := b.Storage().Volumes
 	for _, x := range s.Series {
-		if v := existing[x.Volume]; v != nil {
+		if v := existing[x.Volume]; v != nil && !v.IsReplaced() {
 			send(descLastTime, max(x.Time.Unix(), 0), x.Repository, v.Name)
 			send(descLastStored, x.Stored, x.Repository, v.Name)
 			send(descLastFailed, int64(min(len(x.Failure), 1)), x.Repository, v.Name)

@@ -1,6 +1,7 @@
 package volumebackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -23,6 +24,8 @@ const (
 	formatWithProtection = 4
 	// reviewPause is the time between two attempts to read the catalog of an unavailable repository.
 	reviewPause = 30 * time.Second
+	// maxEarlier bounds series.Earlier, apart from the volume whose backup was restored last.
+	maxEarlier = 4
 )
 
 // protection holds the IDs of the newest backup of a series that can be restored, and of the newest
@@ -71,7 +74,40 @@ func (s *state) protectionOf(x *series) (good, verified string) {
 
 // mayHave reports whether a backup may belong to the series.
 func (x *series) mayHave(repository, backup string) bool {
-	return x.Repository == repository && repo.MayBelongTo(backup, x.Volume)
+	return x.Repository == repository && slices.ContainsFunc(x.volumes(), func(id string) bool { return repo.MayBelongTo(backup, id) })
+}
+
+// volumes returns the UUIDs of the volumes whose backups may count for the series, oldest first.
+func (x *series) volumes() []string { return append(slices.Clone(x.Earlier), x.Volume) }
+
+// inherit makes the backups of the original count for the volume that the job j has restored in place. They
+// count only after a review, and continue to count when the replaced volume is deleted.
+func (s *state) inherit(j *job, incarnation uint64) {
+	heir := func(repository string) *series {
+		of := &job{BackupJob: api.BackupJob{Repository: repository}, Subject: j.Target}
+		s.protect(of, incarnation)
+		return s.seriesOf(of)
+	}
+	for _, old := range slices.Clone(s.Series) {
+		if old.Volume != j.Replace.Old {
+			continue
+		}
+		x, all := heir(old.Repository), old.volumes()
+		x.Earlier = all[max(0, len(all)-maxEarlier):]
+		old.Waiting = nil // no retention follows for a replaced volume
+		if x.Time.IsZero() {
+			x.Time, x.Stored = old.Time, old.Stored
+		}
+		if p := old.Protection; p != nil {
+			x.Protection.Verified = cmp.Or(x.Protection.Verified, p.Verified)
+			p.suspect() // the replaced volume has lost the backups that it had inherited
+		}
+		x.Protection.suspect()
+	}
+	if x := heir(j.Repository); !slices.Contains(x.Earlier, j.Subject) {
+		x.Earlier = slices.Insert(x.Earlier, 0, j.Subject)
+		x.Protection.suspect()
+	}
 }
 
 // reviewProtection requests a review of the series that a backup may belong to.
@@ -106,15 +142,25 @@ func (s *state) endRemoval(j *job, complete bool) {
 // except for a new backup and for damage. The change precedes state.finish.
 func (r *runner) protectionChange(cause error) func(*state, *job) {
 	format, incarnation, exists := r.Format(), r.Life(), r.Storage().Volumes[r.current.Subject] != nil
+	target := r.Storage().Volumes[r.current.Target]
 	return func(s *state, j *job) {
 		if format < formatWithProtection {
 			return
+		}
+		if j.Replace != nil && target != nil && target.Identity.UUID == j.Replace.Identity.UUID {
+			s.inherit(j, incarnation)
 		}
 		if exists && (r.verified != "" || j.Kind == api.TaskBackup && cause == nil) {
 			s.protect(j, incarnation)
 		}
 		if exists && r.verified != "" {
 			s.seriesOf(j).Protection.recordVerified(r.verified)
+		}
+		for _, x := range s.Series {
+			inherited := x.Repository == j.Repository && slices.Contains(x.Earlier, j.Subject)
+			if p := x.Protection; inherited && p != nil && r.verified != "" && p.Good == r.verified {
+				p.recordVerified(r.verified)
+			}
 		}
 		if j.reads() && cause != nil && !errors.Is(cause, corejob.ErrStopped) {
 			s.reviewProtection(j.Repository, j.Backup) // another cluster may have removed the backup
@@ -146,11 +192,11 @@ func (p *protection) recordVerified(id string) {
 	p.Revision++
 }
 
-// review replaces the backups with those that the catalog confirms.
-func (p *protection) review(c repo.Catalog, volume string) {
+// review replaces the backups with those that c confirms. c has the backups of the series, oldest first.
+func (p *protection) review(c repo.Catalog) {
 	next := protection{Revision: p.Revision, Incarnation: p.Incarnation}
 	for _, e := range c {
-		if e.Volume.UUID == volume && !e.Incomplete && e.Damage == nil {
+		if !e.Incomplete && e.Damage == nil {
 			next.Good = e.ID
 			if e.ID == p.Verified {
 				next.Verified = e.ID
@@ -218,13 +264,27 @@ func (r reviewer) suspectOutdated(ctx context.Context) error {
 
 // reviewSeries reads the catalog, and commits the result unless the series has changed meanwhile.
 func (r reviewer) reviewSeries(ctx context.Context, seen *series) error {
-	c, err := r.query(ctx, seen.Repository, step{Kind: stepList, Backup: repo.NewID(time.Time{}, seen.Volume)})
-	if err != nil {
-		return err
+	v := r.Storage().Volumes[seen.Volume]
+	if v == nil {
+		return nil // tidy drops the series
+	}
+	var c repo.Catalog
+	for _, id := range seen.volumes() {
+		found, err := r.query(ctx, seen.Repository, step{Kind: stepList, Backup: repo.NewID(time.Time{}, id)})
+		if err != nil {
+			return err
+		}
+		// The later backups of a replaced volume have another identity.
+		c = append(c, slices.DeleteFunc(found, func(e repo.Entry) bool {
+			return e.Volume.UUID != id || id != seen.Volume && e.Volume.IdentityUUID() != v.IdentityUUID()
+		})...)
 	}
 	return r.update(ctx, func(s *state) error {
 		if x := s.findSeries(seen.Repository, seen.Volume); x != nil && x.Protection != nil && *x.Protection == *seen.Protection {
-			x.Protection.review(c, x.Volume)
+			x.Protection.review(c)
+			if e := c.Find(x.Protection.Good); e != nil && x.Time.IsZero() {
+				x.Time, x.Stored = e.Time, e.Stored
+			}
 		}
 		return nil
 	})

@@ -38,7 +38,7 @@ func TestOnlyRestorableBackupsCount(t *testing.T) {
 	s.recordDamage("r", &repo.Damage{Backup: second})
 	expect("after damage", "", "")
 	c.MarkDamaged(s.damageIn("r"))
-	x.Protection.review(c, "v")
+	x.Protection.review(c)
 	expect("after the review", first, first)
 
 	fourth := write("", -24*time.Hour)
@@ -49,7 +49,7 @@ func TestOnlyRestorableBackupsCount(t *testing.T) {
 	s.endRemoval(removal, false)
 	s.Jobs = nil
 	expect("after a failed removal", fourth, "")
-	x.Protection.review(c, "v")
+	x.Protection.review(c)
 	expect("if that removal has deleted nothing", fourth, first)
 
 	x.Protection = nil

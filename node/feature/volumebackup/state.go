@@ -100,6 +100,9 @@ type series struct {
 	Tracking tracking `json:"tracking,omitzero"`
 	// Protection is nil before formatWithProtection.
 	Protection *protection `json:"protection,omitempty"`
+	// Earlier lists the UUIDs of the volumes that had the identity of Volume before a restore in place, oldest
+	// first. Their backups count for Protection, but no retention removes them. Since formatWithProtection.
+	Earlier []string `json:"earlier,omitempty"`
 	// Time and Stored describe the newest successful backup.
 	Time   time.Time `json:"time,omitzero"`
 	Stored int64     `json:"stored,omitempty"`

@@ -64,7 +64,7 @@ func (b *Backups) problems(p status.View) (out []api.Problem) {
 		add(api.ProblemBackupFailed, "", "no backup job can run", err.Error(), "upgrade clusterd on every node", "clusteradm node list")
 	}
 	for _, x := range s.Series {
-		if v := p.Storage.Volumes[x.Volume]; v != nil && x.Failure != "" {
+		if v := p.Storage.Volumes[x.Volume]; v != nil && !v.IsReplaced() && x.Failure != "" {
 			add(api.ProblemBackupFailed, x.Repository+"/"+v.Name,
 				fmt.Sprintf("the last backup of volume %s to %s failed", v.Name, x.Repository), x.Failure,
 				"fix the cause, then repeat the backup", advice.Run("backup create %s %s", x.Repository, v.Name))
