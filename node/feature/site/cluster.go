@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // addPlacement comes before the volumes, because labels such as zone decide where their replicas go.
@@ -64,6 +65,11 @@ func (p *planner) addTenants() {
 		} else {
 			x.note("its tokens are no longer valid")
 			x.Next = advice.Run("tenant token create %s FILE", name)
+			// A quota may be set below the usage, but would then refuse the last volumes.
+			if used := p.lost.storage.UsageOf(name).Bytes; a.Quota > 0 && a.Quota < used {
+				x.note("its quota is " + status.Bytes(used) + " instead of " + status.Bytes(a.Quota) + ", so that its volumes fit")
+				a.Quota = used
+			}
 		}
 		p.add(x, action{Tenant: &a})
 	}

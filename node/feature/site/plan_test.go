@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -141,12 +142,107 @@ func TestVolumesOfAServiceShowOneMoment(t *testing.T) {
 	s.plan("volume a: pending a1", "volume b: pending b1")
 }
 
-func TestSequenceOutranksTheClock(t *testing.T) {
+// warns requires that the plan's warnings contain a text, or that there are none if the text is empty.
+func (s *scene) warns(p *planner, text string) {
+	s.t.Helper()
+	if all := strings.Join(p.Warnings, "\n"); !strings.Contains(all, text) || text == "" && all != "" {
+		s.t.Errorf("want the warning %q, got %q", text, all)
+	}
+}
+
+func TestOldDataIsNeverChosenSilently(t *testing.T) {
+	// written lists the backups in the order of writing, as the day and s for scheduled or m for manual.
+	for _, c := range []struct{ name, written, want, doubt string }{
+		{"in order", "1s 2m 3s 4m", "a4", ""},
+		{"the clock went back", "2s 1s", "a1", "a2"},
+		{"a manual backup from the future", "9m 1s", "a1", "a9"},
+		{"a manual backup after the clock went back", "9s 1s 2m", "a2", "a9"},
+		{"an old snapshot", "2s 3s 1m", "a3", "a1"},
+		{"an old snapshot without schedules", "2m 1m", "a2", "a1"},
+		{"an old snapshot before the next run", "2s 1m 3s", "a3", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := newScene(t, "a")
+			for i, word := range strings.Fields(c.written) {
+				s.backUp(int(word[0]-'0'), "a")
+				s.catalog[i].Sequence, s.catalog[i].Schedule = uint64(i+1), strings.TrimPrefix(word[1:], "m")
+			}
+			slices.SortFunc(s.catalog, func(a, b repo.Entry) int { return a.Time.Compare(b.Time) })
+			p := s.plan("volume a: pending " + c.want + " ~ " + c.doubt)
+			if c.doubt != "" {
+				c.doubt += " a --in-place"
+			}
+			s.warns(p, c.doubt)
+		})
+	}
+}
+
+func TestBackupFromBeforeARestoreInPlaceIsNotChosenSilently(t *testing.T) {
 	s := newScene(t, "a")
 	s.backUp(1, "a")
 	s.backUp(2, "a")
-	s.catalog[0].Sequence, s.catalog[1].Sequence = 2, 1
-	s.plan("volume a: pending a1")
+	s.catalog[1].Volume.UUID, s.catalog[1].Volume.Identity.UUID = "replaced", "id-a"
+	s.warns(s.plan("volume a: pending a2"), "a1 a --in-place")
+}
+
+func TestVolumesOfADrillAreNotKeptSilently(t *testing.T) {
+	s := newScene(t, "a", "b")
+	s.addService("db", "a", "b")
+	s.backUp(1, "a", "b")
+	s.backUp(2, "a")
+	drill := *s.plan("volume a: pending a1").byKey()["volume a"]
+	drill.State, drill.Volume = api.SiteDone, "id-a"
+	addVolume(s.here, "a", "id-a")
+	s.earlier.Items = []item{drill}
+	s.warns(s.plan("volume a: done a1", "volume b: pending b1"), "")
+	s.backUp(3, "a", "b")
+	s.warns(s.plan("volume a: done a1 ~ since received", "volume b: pending b1"), "volume a keeps")
+
+	// The drill's backups have expired.
+	s.catalog = s.catalog[3:]
+	s.warns(s.plan("volume a: done a1", "volume b: pending b3 ~ may not match"), "volume a keeps")
+
+	// The drill has ended with site forget.
+	s.earlier.Items = nil
+	s.plan("volume a: failed ~ --use-volume a", "service db: failed")
+	s.request.UseVolumes = []string{"a"}
+	s.warns(s.plan("volume a: done", "volume b: pending b3 ~ may not match", "service db: pending"), "")
+}
+
+func TestBackupOfAnotherClusterIsNamed(t *testing.T) {
+	s := newScene(t, "a")
+	for day := range 3 {
+		s.backUp(day, "a")
+		s.catalog[day].Cluster = "first"
+	}
+	s.damage("a2")
+	s.plan("volume a: no-backup ~ cluster first", "volume a: no-backup ~ a1 a --in-place")
+}
+
+func TestTenantGetsAQuotaThatFitsItsVolumes(t *testing.T) {
+	s := newScene(t, "a")
+	v := s.lost.storage.Volumes["id-a"]
+	v.Owner, v.Config.Size = "k8s", 2<<20
+	for saved, want := range map[int64]int64{0: 0, 1 << 20: 2 << 20, 3 << 20: 3 << 20} {
+		s.lost.access.Tenants = map[string]access.Tenant{"k8s": {Quota: saved}}
+		if got := s.plan().actions["tenant k8s"].Tenant.Quota; got != want {
+			t.Errorf("the quota %d becomes %d, want %d", saved, got, want)
+		}
+	}
+}
+
+func TestVolumeThatMissesItsScheduleIsNamed(t *testing.T) {
+	s := newScene(t, "a", "scratch")
+	s.backUp(1, "a")
+	s.set(schedulesSetting, `{"both": {"job": "snapshot", "params": {"volumes": ["id-a", "id-scratch"]}}}`)
+	s.earlier = s.plan().record
+	addVolume(s.here, "a", "id-a")
+	earlier := s.earlier.byKey()
+	earlier["volume a"].State, earlier["volume a"].Volume, earlier["schedule both"].State = api.SiteDone, "id-a", api.SiteDone
+	s.warns(s.plan(), "")
+	addVolume(s.here, "scratch", "new")
+	s.request.UseVolumes = []string{"scratch"}
+	s.warns(s.plan("schedule both: done"), "schedule both was recovered without volume scratch")
 }
 
 func TestVolumesWithoutACommonMomentAreNamed(t *testing.T) {

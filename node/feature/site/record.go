@@ -37,6 +37,8 @@ type item struct {
 	// Job is the ID of the job that restores a volume, and Volume is the UUID of the result.
 	Job    string `json:"job,omitempty"`
 	Volume string `json:"volume,omitempty"`
+	// Newest is the ID of the volume's newest usable backup at the time when its backup was chosen.
+	Newest string `json:"newest,omitempty"`
 }
 
 // These are the kinds of the items that other items need.

@@ -88,6 +88,17 @@ func (p *planner) addSchedules() {
 			x.Needs = append(x.Needs, keyOf(kindService, service))
 		}
 		p.add(x, action{Schedule: &a})
+		p.warnOfUnscheduled(name, a.VolumeKeys)
+	}
+}
+
+// warnOfUnscheduled reports the volumes that were recovered only after their schedule, which is the last item.
+func (p *planner) warnOfUnscheduled(schedule string, volumeKeys []string) {
+	x := &p.Items[len(p.Items)-1]
+	for _, key := range volumeKeys {
+		if x.State == api.SiteDone && p.states[key] == api.SiteDone && !slices.Contains(x.Needs, key) {
+			p.Warnings = append(p.Warnings, "schedule "+schedule+" was recovered without "+key+", so add a schedule for that volume")
+		}
 	}
 }
 

@@ -29,6 +29,8 @@ type lostVolume struct {
 	record *storage.Volume
 	// backups has all backups of the volume, and usable has those without known damage, newest first.
 	backups, usable []*repo.Entry
+	// foreign is the newest usable backup that another cluster has written of the volume, or nil.
+	foreign *repo.Entry
 	// chosen is the backup to restore, or the one that an earlier run has restored. It may be nil.
 	chosen *repo.Entry
 	// grouped is set once the volume belongs to a set that must show one moment.
@@ -65,24 +67,6 @@ func (p *planner) checkUsedVolumes() error {
 	return nil
 }
 
-// newestFirst returns the entries of a catalog in reverse order. The sequence numbers order the backups of one
-// volume, because the lost cluster's clock may have gone back. They restart with each new UUID.
-func newestFirst(c repo.Catalog) (out []*repo.Entry) {
-	byVolume := map[string][]*repo.Entry{}
-	for i := range slices.Backward(c) {
-		byVolume[c[i].Volume.UUID] = append(byVolume[c[i].Volume.UUID], &c[i])
-	}
-	for _, list := range byVolume {
-		slices.SortStableFunc(list, func(a, b *repo.Entry) int { return cmp.Compare(b.Sequence, a.Sequence) })
-	}
-	for i := range slices.Backward(c) {
-		id := c[i].Volume.UUID
-		out = append(out, byVolume[id][0])
-		byVolume[id] = byVolume[id][1:]
-	}
-	return out
-}
-
 func (p *planner) addVolumes() {
 	var all []*lostVolume
 	byIdentity := map[string]*lostVolume{}
@@ -94,10 +78,12 @@ func (p *planner) addVolumes() {
 	}
 	var later []*repo.Entry
 	for _, e := range newestFirst(p.catalog) {
-		switch {
+		switch v := byIdentity[e.Volume.IdentityUUID()]; {
 		case e.Cluster != p.ClusterUUID:
-		case byIdentity[e.Volume.IdentityUUID()] != nil:
-			v := byIdentity[e.Volume.IdentityUUID()]
+			if v != nil && e.Damage == nil {
+				v.foreign = cmp.Or(v.foreign, e)
+			}
+		case v != nil:
 			v.backups = append(v.backups, e)
 			if e.Damage == nil {
 				v.usable = append(v.usable, e)
@@ -108,6 +94,7 @@ func (p *planner) addVolumes() {
 	}
 	for _, v := range all {
 		p.findExisting(v)
+		p.warnOfNewerBackup(v)
 	}
 	p.chooseMoments(all)
 	// The volume with the most replicas comes first, so that its nodes suffice for the rest of its group.
@@ -144,6 +131,13 @@ func (p *planner) findExisting(v *lostVolume) {
 		if i := slices.IndexFunc(v.backups, func(e *repo.Entry) bool { return e.ID == old.Backup }); i >= 0 {
 			v.chosen = v.backups[i]
 		}
+	case isLive(same) && same.Loading == nil && len(v.usable) > 0:
+		keep := "add --use-volume " + v.Name
+		if same.Name != v.Name {
+			keep = "rename it to " + v.Name + " and " + keep
+		}
+		v.fail("volume "+same.Name+" already has its identity, but may have other data, such as that of a drill",
+			"delete that volume with --now to get the backup of "+when(v.usable[0].Time)+", or "+keep+" to keep it; then "+repeatCommand)
 	case isLive(same) && same.Loading == nil:
 		v.State, v.Volume, v.Detail = api.SiteDone, same.Config.UUID, "volume "+same.Name+" already has its identity"
 	case same != nil && same.Loading != nil:
@@ -165,7 +159,7 @@ func (p *planner) chooseMoments(all []*lostVolume) {
 			record := p.lost.storage.FindVolume(name)
 			for _, v := range all {
 				if record != nil && v.Name == record.Name && !v.grouped && !slices.Contains(set, v) &&
-					(v.chosen != nil || v.State == api.SitePending && len(v.usable) > 0) {
+					(v.State == api.SiteDone || v.State == api.SitePending && len(v.usable) > 0) {
 					set = append(set, v)
 				}
 			}
@@ -183,7 +177,7 @@ func (p *planner) chooseMoments(all []*lostVolume) {
 		newest := v.usable[0]
 		set := members(newest.Group.Volumes)
 		if !slices.ContainsFunc(set, func(o *lostVolume) bool {
-			return o.chosen == nil && o.usable[0].Time.After(newest.Time) && backupIn(o.usable[:1], newest.Group) == nil
+			return o.State == api.SitePending && o.usable[0].Time.After(newest.Time) && backupIn(o.usable[:1], newest.Group) == nil
 		}) {
 			alignMoments(set, "its snapshot group")
 		}
@@ -212,6 +206,19 @@ func commonMoment(lists [][]*repo.Entry) *repo.Group {
 
 // alignMoments chooses backups of one moment for the pending volumes of a set. The argument owner names the set.
 func alignMoments(set []*lostVolume, owner string) {
+	var unknown []string // these are done, but no backup in the repository shows their moment
+	set = slices.DeleteFunc(set, func(v *lostVolume) bool {
+		isUnknown := v.State == api.SiteDone && v.chosen == nil
+		if isUnknown {
+			unknown = append(unknown, v.Name)
+		}
+		return isUnknown
+	})
+	for _, v := range set {
+		if v.chosen == nil && len(unknown) > 0 {
+			v.note("it may not match these existing volumes of " + owner + ": " + abridge(unknown))
+		}
+	}
 	if len(set) < 2 {
 		return
 	}
@@ -254,11 +261,16 @@ func (p *planner) describe(v *lostVolume) *volumeAction {
 			v.Why = "all of its backups are damaged"
 		}
 		v.Next = "to recover what uses it, create or restore the volume and " + repeatCommand + " with --use-volume " + v.Name
+		if e := v.foreign; e != nil {
+			v.Why = fmt.Sprintf("it has no usable backup of the lost cluster, but cluster %s has written a backup of %s", e.Cluster, when(e.Time))
+			v.Next = "to use that backup, run " + p.restoreCommand(v, e) + ", and " + repeatCommand + " with --use-volume " + v.Name
+		}
 		return a
 	}
 	e := cmp.Or(v.chosen, v.usable[0])
-	v.Backup = e.ID
+	v.Backup, v.Newest = e.ID, v.usable[0].ID
 	v.note("backup of " + when(e.Time))
+	p.warnOfDoubt(v, e)
 	if newest := v.backups[0]; newest.Damage != nil {
 		v.note("the newer backup " + newest.ID + " is damaged")
 	}

@@ -1,0 +1,87 @@
+package site
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
+)
+
+// This file decides which backup has the newest data. The time of a backup is wrong if the lost cluster's
+// clock was wrong, and its sequence number shows only when it was written (SAFETY §13.3).
+
+// newestFirst returns the entries of a catalog, beginning with the newest data. The sequence numbers
+// restart with each new UUID of a volume, so only the times order the backups of different UUIDs.
+func newestFirst(c repo.Catalog) (out []*repo.Entry) {
+	byVolume := map[string][]*repo.Entry{}
+	for i := range c {
+		byVolume[c[i].Volume.UUID] = append(byVolume[c[i].Volume.UUID], &c[i])
+	}
+	for id, list := range byVolume {
+		byVolume[id] = orderByData(list)
+	}
+	for i := range slices.Backward(c) {
+		id := c[i].Volume.UUID
+		out = append(out, byVolume[id][0])
+		byVolume[id] = byVolume[id][1:]
+	}
+	return out
+}
+
+// orderByData is newestFirst for the backups of one UUID. A schedule takes a new snapshot, so its backup is
+// newer than all that were written before. A manual backup may be of any snapshot, so its time places it.
+func orderByData(list []*repo.Entry) (out []*repo.Entry) {
+	slices.SortStableFunc(list, func(a, b *repo.Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
+	for _, e := range list {
+		i := 0
+		for e.Schedule == "" && i < len(out) && out[i].Time.After(e.Time) {
+			i++
+		}
+		out = slices.Insert(out, i, e)
+	}
+	return out
+}
+
+// warnOfDoubt reports a usable backup that ranks below the chosen one, although some evidence suggests
+// that it is newer.
+func (p *planner) warnOfDoubt(v *lostVolume, chosen *repo.Entry) {
+	for _, e := range v.usable[slices.Index(v.usable, chosen)+1:] {
+		var why string
+		switch sameUUID := e.Volume.UUID == chosen.Volume.UUID; {
+		case e.Time.After(chosen.Time):
+			why = "has a later time but was written earlier"
+		case sameUUID && e.Sequence > chosen.Sequence:
+			why = "was written later, from an old snapshot or with a wrong clock"
+		case !sameUUID && e.Volume.UUID == v.record.Config.UUID:
+			why = "may be newer, because a restore in place separates the two"
+		default:
+			continue
+		}
+		v.note("backup " + e.ID + " " + why)
+		p.Warnings = append(p.Warnings, fmt.Sprintf("volume %s gets backup %s, but backup %s %s; if that backup has the newer data, run %s",
+			v.Name, chosen.ID, e.ID, why, p.restoreCommand(v, e)))
+		return
+	}
+}
+
+// warnOfNewerBackup reports that the original has written a backup since an earlier run restored a volume.
+// That run was a drill, so the volume's data is outdated.
+func (p *planner) warnOfNewerBackup(v *lostVolume) {
+	if v.State != api.SiteDone || v.Backup == "" || len(v.usable) == 0 {
+		return
+	}
+	newest := slices.IndexFunc(v.backups, func(e *repo.Entry) bool { return e.ID == v.Newest || e.ID == v.Backup })
+	if newest < 0 || slices.Index(v.backups, v.usable[0]) < newest {
+		v.note("the repository has since received a newer backup")
+		p.Warnings = append(p.Warnings, fmt.Sprintf("volume %s keeps the data that an earlier recovery restored from backup %s; "+
+			"to get the newer backup of %s, delete the volume with --now and %s", v.Name, v.Backup, when(v.usable[0].Time), repeatCommand))
+	}
+}
+
+// restoreCommand returns the command that gives a volume the data of a backup, before or after its recovery.
+func (p *planner) restoreCommand(v *lostVolume, e *repo.Entry) string {
+	return advice.Run("backup restore %s %s %s --in-place", p.Repository, e.ID, v.Name)
+}
