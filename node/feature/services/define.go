@@ -202,10 +202,16 @@ func (s *services) checkReferences(q *api.ServiceEdit) error {
 	return nil
 }
 
+// formatWithAcceptedOwners is the cluster format in which every node knows the parameter nas:accept_owners.
+const formatWithAcceptedOwners = 4
+
 // checkFormat returns an error if the command needs a newer cluster format.
 func (s *services) checkFormat(c *service.Define) error {
 	const upgrade = "upgrade every node, then run clusteradm upgrade run"
-	switch {
+	switch nas, _ := resource.NASOf(&c.Spec); {
+	case nas.AcceptsOwners && s.Format() < formatWithAcceptedOwners:
+		return api.Errorf(api.CodeRefused, upgrade, "service %s: accept_owners needs cluster format %d", c.Spec.Name,
+			formatWithAcceptedOwners)
 	case s.Format() >= service.FormatWithEdits:
 	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):
 		return api.Errorf(api.CodeRefused, upgrade,

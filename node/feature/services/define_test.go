@@ -37,6 +37,12 @@ func (loneLeader) Apply(context.Context, fsm.Command) (fsm.Result, error) {
 // newLoneLeader returns the feature on a loneLeader whose cluster has one service.
 func newLoneLeader(t *testing.T, existing *service.Service) *services {
 	t.Helper()
+	return newLoneLeaderAt(t, machines.Format, existing)
+}
+
+// newLoneLeaderAt is like newLoneLeader for a given cluster format.
+func newLoneLeaderAt(t *testing.T, format uint32, existing *service.Service) *services {
+	t.Helper()
 	cluster, err := machines.New(zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +52,7 @@ func newLoneLeader(t *testing.T, existing *service.Service) *services {
 	cluster.Read(func(v machines.View) {
 		for m, state := range map[fsm.Machine]any{
 			v.Members:  members.State{Name: "demo", Members: map[string]*members.Record{"n2": n2}},
-			v.Settings: settings.State{Format: machines.Format},
+			v.Settings: settings.State{Format: format},
 			v.Services: service.State{Services: map[string]*service.Service{existing.Name: existing}},
 		} {
 			b, err := json.Marshal(state)
@@ -77,6 +83,18 @@ func TestAnEditOfTheNodesIsRefusedIfTheyLackAScript(t *testing.T) {
 	_, err := s.define(t.Context(), c, &api.ServiceEdit{Nodes: &[]string{"n2"}}, old)
 	if err == nil || !strings.Contains(err.Error(), "script:init is missing") {
 		t.Errorf("service edit web --nodes n2: %v", err)
+	}
+}
+
+// A node of release 0.3.0 would reject the stored service.
+func TestAcceptedOwnersWaitForTheClusterFormat(t *testing.T) {
+	t.Parallel()
+	c := service.Define{Spec: service.Spec{Name: "files", Resources: []service.Resource{{Type: service.TypeNAS, Name: "nas",
+		Params: map[string]string{"directory": "/srv", "address": "192.0.2.60/24", "accept_owners": "token"}}}}}
+	for format, refused := range map[uint32]bool{3: true, 4: false} {
+		if err := newLoneLeaderAt(t, format, &service.Service{Spec: c.Spec}).checkFormat(&c); (err != nil) != refused {
+			t.Errorf("format %d: %v", format, err)
+		}
 	}
 }
 
