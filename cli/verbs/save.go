@@ -1,9 +1,12 @@
 package verbs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -42,6 +45,10 @@ in a restore, so save again after you change the configuration.`
 		if err != nil {
 			return err
 		}
+		// The cluster counts its keys as saved when it responds.
+		if err := checkWritable(args[0]); err != nil {
+			return fmt.Errorf("%s: write %s: %w", name, args[0], err)
+		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
 		s, err := post[api.Saved](ctx, a, api.PathSave, api.Save{Passphrase: phrase})
@@ -61,6 +68,19 @@ in a restore, so save again after you change the configuration.`
 	c.ValidArgsFunction = nil // complete file names
 	c.Flags().StringVar(&file, "passphrase-file", "", passphraseUsage)
 	return c
+}
+
+// checkWritable returns an error if path is a directory, or if no data can be written next to it.
+func checkWritable(path string) error {
+	if info, err := os.Lstat(path); err == nil && info.IsDir() {
+		return syscall.EISDIR
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".new*")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(make([]byte, os.Getpagesize()))
+	return cmp.Or(err, f.Close(), os.Remove(f.Name()))
 }
 
 func sameFile(a, b string) bool {

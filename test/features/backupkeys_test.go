@@ -91,6 +91,8 @@ func TestScheduledBackupStoresTheSavedCluster(t *testing.T) {
 	n = other.Leader()
 	cluster.NewCaller(t, n.API()).CreateVolume(api.VolumeCreate{Name: "db", Size: 1 << 20, Encrypted: true})
 	saves := t.TempDir()
+	refusal(t, n, "cluster save "+saves+"/not-mounted/cluster.bh"+passphrase)
+	refusal(t, n, "cluster save "+saves+passphrase)
 	awaitKeyProblems(t, other, api.ProblemClusterKeyNotSaved)
 	typeCommand(t, other, n, "cluster save "+saves+"/cluster.bh"+passphrase)
 	awaitKeyProblems(t, other)
