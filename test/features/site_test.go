@@ -153,7 +153,10 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 	if created, _ := os.ReadDir(empty); len(created) > 0 {
 		t.Errorf("a mistyped location now has %v", created)
 	}
-	refusal(t, m, "site recover "+dir+" --passphrase-file "+siteFile(t, "another passphrase"))
+	wrong := siteFile(t, "another passphrase")
+	if out := refusal(t, m, "site recover "+dir+" --passphrase-file "+wrong); strings.Contains(out, "empty location") {
+		t.Errorf("the advice cannot work: %s", out)
+	}
 	output := refusal(t, m, recoverSite) + runOnce(t, m, recoverSite+" --dry-run") + refusal(t, m, recoverSite+" --yes --map-node n1=m9")
 	refusal(t, m, "site show")
 
@@ -206,6 +209,32 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 	}
 	runOnce(t, m, "site forget --yes")
 	refusal(t, m, "site show")
+}
+
+func TestASecondRepositoryAddsVolumesButNoOlderConfiguration(t *testing.T) {
+	t.Parallel()
+	n := inprocess.New(t, 1).Up().Leader()
+	weekly, nightly, passphrase := t.TempDir(), t.TempDir(), " --passphrase-file "+siteFile(t, siteSecret)
+	for _, command := range []string{
+		"volume create archive --size 1M",
+		"volume create db --size 1M",
+		"backup repository add weekly " + weekly + passphrase,
+		"schedule add backup weekly --when monthly --repository weekly --volume archive",
+		"schedule run weekly --wait",
+		"backup repository add nightly " + nightly + passphrase,
+		"schedule add backup nightly --when monthly --repository nightly --volume db",
+		"schedule run nightly --wait",
+	} {
+		runOnce(t, n, command)
+	}
+	n.Kill()
+	c := newSite(t, 1)
+	if out := runOnce(t, c.Leader(), "site recover "+nightly+passphrase+" --yes"); !strings.Contains(out, "of the lost cluster: "+weekly) {
+		t.Errorf("the other repository is not named: %s", out)
+	}
+	runOnce(t, c.Leader(), "site recover "+weekly+passphrase+" --name second --yes")
+	awaitSite(t, c, map[string]api.SiteItemState{"volume db": api.SiteDone, "volume archive": api.SiteDone,
+		"schedule nightly": api.SiteWaiting})
 }
 
 func TestTheRecoveryOfASiteOutlastsItsLeaderAndDamage(t *testing.T) {

@@ -67,17 +67,31 @@ func (p *planner) warnOfDoubt(v *lostVolume, chosen *repo.Entry) {
 	}
 }
 
-// warnOfNewerBackup reports that the original has written a backup since an earlier run restored a volume.
-// That run was a drill, so the volume's data is outdated.
+// warnOfNewerBackup reports a backup that is newer than all that an earlier run has seen of a volume that it
+// restored. That run was a drill, or has used another repository.
 func (p *planner) warnOfNewerBackup(v *lostVolume) {
 	if v.State != api.SiteDone || v.Backup == "" || len(v.usable) == 0 {
 		return
 	}
-	newest := slices.IndexFunc(v.backups, func(e *repo.Entry) bool { return e.ID == v.Newest || e.ID == v.Backup })
-	if newest < 0 || slices.Index(v.backups, v.usable[0]) < newest {
-		v.note("the repository has since received a newer backup")
+	newest := v.usable[0]
+	outdated := repo.TimeOf(newest.ID).After(repo.TimeOf(v.Newest))
+	if v.Repository == p.Repository {
+		seen := slices.IndexFunc(v.backups, func(e *repo.Entry) bool { return e.ID == v.Newest || e.ID == v.Backup })
+		outdated = seen < 0 || slices.Index(v.backups, newest) < seen
+	}
+	if outdated {
+		v.note("repository " + p.Repository + " now has a newer backup")
 		p.Warnings = append(p.Warnings, fmt.Sprintf("volume %s keeps the data that an earlier recovery restored from backup %s; "+
-			"to get the newer backup of %s, delete the volume with --now and %s", v.Name, v.Backup, when(v.usable[0].Time), repeatCommand))
+			"to get the newer backup of %s, delete the volume with --now and %s", v.Name, v.Backup, when(newest.Time), repeatCommand))
+	}
+}
+
+// warnOfNamesake reports a backup of another volume that took the name of v after the configuration was saved.
+func (p *planner) warnOfNamesake(v *lostVolume, later []*repo.Entry) {
+	if i := slices.IndexFunc(later, func(e *repo.Entry) bool { return e.Volume.Name == v.Name }); i >= 0 {
+		v.note("the newer backup " + later[i].ID + " belongs to another volume with this name")
+		p.Warnings = append(p.Warnings, fmt.Sprintf("another volume took the name %s after the configuration was saved, and is not recovered; "+
+			"to get its data, run %s", v.Name, advice.Run("backup restore %s %s NEW", p.Repository, later[i].ID)))
 	}
 }
 

@@ -196,7 +196,7 @@ func TestVolumesOfADrillAreNotKeptSilently(t *testing.T) {
 	s.earlier.Items = []item{drill}
 	s.warns(s.plan("volume a: done a1", "volume b: pending b1"), "")
 	s.backUp(3, "a", "b")
-	s.warns(s.plan("volume a: done a1 ~ since received", "volume b: pending b1"), "volume a keeps")
+	s.warns(s.plan("volume a: done a1 ~ now has a newer backup", "volume b: pending b1"), "volume a keeps")
 
 	// The drill's backups have expired.
 	s.catalog = s.catalog[3:]
@@ -207,6 +207,51 @@ func TestVolumesOfADrillAreNotKeptSilently(t *testing.T) {
 	s.plan("volume a: failed ~ --use-volume a", "service db: failed")
 	s.request.UseVolumes = []string{"a"}
 	s.warns(s.plan("volume a: done", "volume b: pending b3 ~ may not match", "service db: pending"), "")
+}
+
+func TestOnlyANewerBackupInAnotherRepositoryIsReported(t *testing.T) {
+	s := newScene(t, "a")
+	s.backUp(1, "a")
+	addVolume(s.here, "a", "id-a")
+	restored := repo.NewID(firstDay, "id-a")
+	s.earlier.Items = []item{{SiteItem: api.SiteItem{Kind: kindVolume, Name: "a", State: api.SiteDone, Backup: restored},
+		Volume: "id-a", Newest: restored, Repository: "first"}}
+	for days, warning := range map[int]string{-1: "", 1: "volume a keeps"} {
+		s.catalog[0].ID = repo.NewID(firstDay.AddDate(0, 0, days), "id-a")
+		s.warns(s.plan(), warning)
+	}
+}
+
+func TestNewerVolumeWithTheSameNameIsNamed(t *testing.T) {
+	s := newScene(t, "a")
+	s.backUp(1, "a")
+	s.backUp(11, "a")
+	s.catalog[1].Volume.UUID = "imported"
+	s.warns(s.plan("volume a: pending a1 ~ a11 belongs to another volume"), "a11 NEW")
+}
+
+func TestReplacedVolumeNeedsNoBackup(t *testing.T) {
+	s := newScene(t, "kept")
+	s.lost.storage.Volumes["id-kept"].Replaced = &storage.Replacement{Name: "kept"}
+	s.plan("volume kept: left-out ~ restore in place")
+}
+
+func TestFloatingAddressFollowsWhatExists(t *testing.T) {
+	s := newScene(t, "a", "b")
+	s.backUp(1, "a")
+	s.lost.storage.Targets["t"] = &storage.Target{IQN: "t", LUNs: map[int]*storage.LUN{1: {Volume: "id-a"}, 2: {Volume: "id-b"}}}
+	bound := &storage.Address{Targets: []string{"t"}}
+	s.lost.storage.Addresses = map[string]*storage.Address{"192.0.2.8": bound, "192.0.2.9": bound}
+	addVolume(s.here, "b", "new-b")
+	s.request.UseVolumes = []string{"b"}
+	p := s.plan()
+	if near := p.actions["volume a"].Volume.Near; near != "volume b" {
+		t.Errorf("volume a is placed near %q", near)
+	}
+	s.here.storage.Addresses = map[string]*storage.Address{"192.0.2.8": bound, "198.51.100.9": bound}
+	if got := p.actions["address 192.0.2.9@t"].Address.replacements(s.here.storage); !slices.Equal(got, []string{"198.51.100.9"}) {
+		t.Errorf("the replacements are %v", got)
+	}
 }
 
 func TestBackupOfAnotherClusterIsNamed(t *testing.T) {

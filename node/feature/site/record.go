@@ -21,6 +21,8 @@ type record struct {
 	api.SiteRecovery
 	// Items replaces the items of the document. An item comes after all items that it needs.
 	Items []item `json:"items"`
+	// SavedIn is the repository that the saved configuration was read from.
+	SavedIn string `json:"saved_in,omitempty"`
 	// Run is the ID of the job, or empty if no job is running.
 	Run string `json:"run,omitempty"`
 	// Confirmed is set if a confirmation has started the last job.
@@ -37,8 +39,9 @@ type item struct {
 	// Job is the ID of the job that restores a volume, and Volume is the UUID of the result.
 	Job    string `json:"job,omitempty"`
 	Volume string `json:"volume,omitempty"`
-	// Newest is the ID of the volume's newest usable backup at the time when its backup was chosen.
-	Newest string `json:"newest,omitempty"`
+	// Newest is the ID of the volume's newest usable backup in Repository at the time when its backup was chosen.
+	Newest     string `json:"newest,omitempty"`
+	Repository string `json:"repository,omitempty"`
 }
 
 // These are the kinds of the items that other items need.

@@ -109,7 +109,7 @@ func (p *planner) scheduledVolumes(x *item, ids []string) (keys []string) {
 		v := p.lost.storage.VolumeByIdentity(id)
 		switch {
 		case !isLive(v):
-		case p.states[keyOf(kindVolume, v.Name)] == api.SiteNoBackup:
+		case slices.Contains([]api.SiteItemState{api.SiteNoBackup, api.SiteLeftOut}, p.states[keyOf(kindVolume, v.Name)]):
 			x.note("without volume " + v.Name)
 		default:
 			keys = append(keys, keyOf(kindVolume, v.Name))

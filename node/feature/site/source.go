@@ -46,14 +46,39 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 	if err != nil {
 		return record{}, nil, err
 	}
+	savedIn := q.Repository
+	if earlier.SavedIn != "" && earlier.SavedIn != savedIn && earlier.Saved.After(saved.Saved) {
+		switch newer, more, err := r.earlierSave(ctx, &earlier); {
+		case err == nil:
+			saved, savedIn = newer, earlier.SavedIn
+			warnings = append(more, "the plan keeps the newer configuration from repository "+savedIn)
+		case corejob.IsRefusal(err):
+			warnings = append(warnings, fmt.Sprintf("the plan replaces the configuration of %s with an older one: %s",
+				when(earlier.Saved), httpapi.Error(err).Message))
+		default:
+			return record{}, nil, err
+		}
+	}
 	catalog, err := r.backups.Catalog(ctx, q.Repository)
 	if err != nil {
 		return record{}, nil, err
 	}
 	p := newPlanner(q, readState(saved.State), readState(r.Cluster()), &earlier)
-	p.key, p.catalog, p.Saved, p.Warnings = saved.Sealing, catalog, saved.Saved, warnings
+	p.key, p.catalog, p.Saved, p.SavedIn, p.Warnings = saved.Sealing, catalog, saved.Saved, savedIn, warnings
 	err = p.build()
 	return p.record, p.actions, err
+}
+
+// earlierSave is like newestSave for the repository whose configuration an earlier run has used.
+func (r *recoverer) earlierSave(ctx context.Context, earlier *record) (*backup.Configuration, []string, error) {
+	saves, err := r.backups.ListSaves(ctx, earlier.SavedIn)
+	if err == nil {
+		saves, err = selectCluster(saves, api.SiteRecover{Repository: earlier.SavedIn}, earlier.ClusterUUID)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return r.newestSave(ctx, earlier.SavedIn, saves)
 }
 
 // selectCluster returns the saves of the cluster that a request means. earlier is the UUID of the cluster

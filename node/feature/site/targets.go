@@ -204,7 +204,8 @@ func (p *planner) addAddresses() {
 			text = fmt.Sprintf("%s/%d", ip, a.Bits)
 		}
 		for _, iqn := range a.Targets {
-			p.add(newOutwardItem("address", ip+"@"+iqn, keyOf(kindTarget, iqn)), action{Address: &addressAction{iqn, text}})
+			p.add(newOutwardItem("address", ip+"@"+iqn, keyOf(kindTarget, iqn)),
+				action{Address: &addressAction{iqn, text, p.lost.storage.AddressesOf(iqn)}})
 		}
 	}
 }
@@ -213,12 +214,23 @@ func (p *planner) addAddresses() {
 type addressAction struct {
 	Target  string `json:"target"`
 	Address string `json:"address"`
+	// Saved has all floating addresses that the target had in the lost cluster, without prefix lengths.
+	Saved []string `json:"saved,omitempty"`
+}
+
+// replacements returns the floating addresses that a user has given to the target since its recovery.
+func (a *addressAction) replacements(s *storage.State) []string {
+	return slices.DeleteFunc(s.AddressesOf(a.Target), func(ip string) bool { return slices.Contains(a.Saved, ip) })
 }
 
 func (a *addressAction) perform(ctx context.Context, r *run, x *item) error {
 	// A target that the user has deleted since the recovery must not be created again.
 	if r.Storage().Targets[a.Target] == nil {
 		return api.Errorf(api.CodeNotFound, "clusteradm target list", "target %q not found", a.Target)
+	}
+	if others := a.replacements(r.Storage()); len(others) > 0 {
+		x.note("the target keeps the address " + abridge(others) + " instead")
+		return nil
 	}
 	t, err := call(ctx, r, api.RouteCreateTarget, api.TargetCreate{Name: a.Target, IfNotExists: true, Address: a.Address})
 	x.note(t.Warning)

@@ -19,7 +19,7 @@ import (
 type volumeAction struct {
 	Record   storage.Volume `json:"record"`
 	Replicas int            `json:"replicas"`
-	// Near is the key of the first volume behind the same floating address, or is empty.
+	// Near is the key of the volume behind the same floating address whose nodes this one follows, or is empty.
 	Near string `json:"near,omitempty"`
 }
 
@@ -88,7 +88,7 @@ func (p *planner) addVolumes() {
 			if e.Damage == nil {
 				v.usable = append(v.usable, e)
 			}
-		case e.Damage == nil && e.Time.After(p.Saved) && p.lost.storage.VolumeByName(e.Volume.Name) == nil:
+		case e.Damage == nil && e.Time.After(p.Saved):
 			later = append(later, e)
 		}
 	}
@@ -100,10 +100,18 @@ func (p *planner) addVolumes() {
 	// The volume with the most replicas comes first, so that its nodes suffice for the rest of its group.
 	slices.SortStableFunc(all, func(a, b *lostVolume) int { return replicasOf(b.record) - replicasOf(a.record) })
 	groups, anchors := p.lost.storage.Groups(), map[int]string{}
+	groupOf := func(v *lostVolume) int {
+		return slices.IndexFunc(groups, func(g storage.Group) bool { return slices.Contains(g.Volumes, v.record.Config.UUID) })
+	}
+	for _, v := range all { // a volume that exists already has its nodes, so the others must follow it
+		if g := groupOf(v); g >= 0 && v.State == api.SiteDone {
+			anchors[g] = cmp.Or(anchors[g], v.key())
+		}
+	}
 	for _, v := range all {
 		a := p.describe(v)
-		g := slices.IndexFunc(groups, func(g storage.Group) bool { return slices.Contains(g.Volumes, v.record.Config.UUID) })
-		if g >= 0 && (v.State == api.SitePending || v.State == api.SiteDone) {
+		p.warnOfNamesake(v, later)
+		if g := groupOf(v); g >= 0 && v.State == api.SitePending {
 			a.Near, anchors[g] = anchors[g], cmp.Or(anchors[g], v.key())
 		}
 		p.add(v.item, action{Volume: a})
@@ -256,19 +264,11 @@ func (p *planner) describe(v *lostVolume) *volumeAction {
 		return a
 	}
 	if len(v.usable) == 0 {
-		v.State, v.Why = api.SiteNoBackup, "it has no backup in this repository"
-		if len(v.backups) > 0 {
-			v.Why = "all of its backups are damaged"
-		}
-		v.Next = "to recover what uses it, create or restore the volume and " + repeatCommand + " with --use-volume " + v.Name
-		if e := v.foreign; e != nil {
-			v.Why = fmt.Sprintf("it has no usable backup of the lost cluster, but cluster %s has written a backup of %s", e.Cluster, when(e.Time))
-			v.Next = "to use that backup, run " + p.restoreCommand(v, e) + ", and " + repeatCommand + " with --use-volume " + v.Name
-		}
+		p.explainNoBackup(v)
 		return a
 	}
 	e := cmp.Or(v.chosen, v.usable[0])
-	v.Backup, v.Newest = e.ID, v.usable[0].ID
+	v.Backup, v.Newest, v.Repository = e.ID, v.usable[0].ID, p.Repository
 	v.note("backup of " + when(e.Time))
 	p.warnOfDoubt(v, e)
 	if newest := v.backups[0]; newest.Damage != nil {
@@ -284,6 +284,34 @@ func (p *planner) describe(v *lostVolume) *volumeAction {
 		v.Needs = []string{keyOf(kindTenant, v.record.Owner)}
 	}
 	return a
+}
+
+// explainNoBackup completes the item of a volume that has no usable backup.
+func (p *planner) explainNoBackup(v *lostVolume) {
+	if v.record.IsReplaced() {
+		v.State, v.Why = api.SiteLeftOut, "it has the contents from before a restore in place, which schedules do not back up"
+		return
+	}
+	v.State, v.Why = api.SiteNoBackup, "it has no backup in this repository"
+	if len(v.backups) > 0 {
+		v.Why = "all of its backups are damaged"
+	}
+	use := repeatCommand + " with --use-volume " + v.Name
+	v.Next = "to recover what uses it, create or restore the volume and " + use
+	if e := v.foreign; e != nil {
+		v.Why = fmt.Sprintf("it has no usable backup of the lost cluster, but cluster %s has written a backup of %s", e.Cluster, when(e.Time))
+		v.Next = "to use that backup, run " + p.restoreCommand(v, e) + ", and " + use
+	}
+	var others []string
+	current := repositoriesIn(p.here.settings)[p.Repository]
+	for _, r := range sorted(repositoriesIn(p.lost.settings)) {
+		if r.UUID != current.UUID && r.Encrypted {
+			others = append(others, r.Location)
+		}
+	}
+	if len(others) > 0 {
+		v.Next += "; or " + repeatCommand + " with another repository of the lost cluster: " + abridge(others)
+	}
 }
 
 // restored returns the volume with the action's identity once it is complete, or nil.

@@ -166,7 +166,7 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 			return api.Repository{}, err
 		}
 	}
-	created, err := b.connect(ctx, r, q.Passphrase)
+	created, err := b.connect(ctx, r, q.Passphrase, q.Existing)
 	if err != nil {
 		return api.Repository{}, err
 	}
@@ -221,7 +221,8 @@ func (b *Backups) checkUnique(r *repository) error {
 }
 
 // connect unlocks or creates a repository unless its key is known, and checks that its nodes can open it.
-func (b *Backups) connect(ctx context.Context, r *repository, passphrase string) (created bool, err error) {
+// If existing is set, the caller does not accept a new repository.
+func (b *Backups) connect(ctx context.Context, r *repository, passphrase string, existing bool) (created bool, err error) {
 	nodes, err := b.onlineNodes(ctx, r)
 	if err != nil {
 		return false, err
@@ -229,8 +230,11 @@ func (b *Backups) connect(ctx context.Context, r *repository, passphrase string)
 	if r.version == 0 || passphrase != "" {
 		result, err := b.runStep(ctx, nodes[0], "", r, step{Kind: stepInit, Passphrase: passphrase}, nil)
 		if corejob.IsRefusal(err) {
-			return false, api.Errorf(api.CodeRefused, "use --passphrase-file as when the repository was created, "+
-				"or choose an empty location", "%v", err)
+			next := "use --passphrase-file as when the repository was created"
+			if !existing {
+				next += ", or choose an empty location"
+			}
+			return false, api.Errorf(api.CodeRefused, next, "%v", err)
 		} else if err != nil {
 			return false, err
 		}

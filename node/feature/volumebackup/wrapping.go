@@ -291,6 +291,10 @@ func (r *repository) keyProblems(nodes keyNodes) (out []api.Problem) {
 	if r.ExposedTo == r.sealed.Key {
 		exposed.Cause = "the Raft log may still have the keys as they were stored before a key command protected them"
 		exposed.Action, exposed.Command = "replace the cluster key that opens them", "clusteradm cluster rotate-keys"
+		if holders := slices.Collect(maps.Keys(r.SecretIDs)); len(holders) == 1 && len(nodes) > 1 {
+			exposed.Action += "; only " + holders[0] + " can unlock the repository now, so keep its passphrase and S3 keys at hand, " +
+				"or give another node a key command"
+		}
 		out = append(out, exposed)
 	}
 	return out

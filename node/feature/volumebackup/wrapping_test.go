@@ -2,8 +2,21 @@ package volumebackup
 
 import (
 	"maps"
+	"strings"
 	"testing"
 )
+
+func TestMigrationNamesTheOnlyNodeThatCanUnlock(t *testing.T) {
+	holder := keyNode{keyReport{Command: true, Secrets: []string{"a"}}, true, true}
+	nodes := keyNodes{"n1": holder, "n2": holder}
+	var r repository
+	for only, ids := range map[bool]map[string]string{true: {"n1": "a"}, false: {"n1": "a", "n2": "a"}} {
+		r.SecretIDs = ids
+		if got := r.keyProblems(nodes); len(got) != 1 || strings.Contains(got[0].Action, "only n1") != only {
+			t.Errorf("%v: got %+v", ids, got)
+		}
+	}
+}
 
 func TestWrappingFollowsTheKeyCommands(t *testing.T) {
 	type ids = map[string]string
