@@ -63,6 +63,9 @@ func newPlanner(q api.SiteRecover, lost, here state, earlier *record) *planner {
 	p := &planner{request: q, lost: lost, here: here, earlier: earlier.byKey(), actions: map[string]action{},
 		states: map[string]api.SiteItemState{}, nodes: map[string]string{}}
 	p.Cluster, p.ClusterUUID, p.Repository = lost.members.Name, lost.members.UUID, q.Repository
+	if earlier.list(api.SiteDone) != "" {
+		p.FirstSaved = cmp.Or(earlier.FirstSaved, earlier.Saved)
+	}
 	return p
 }
 
@@ -78,6 +81,10 @@ func (p *planner) build() error {
 		p.addLeftOut,
 	} {
 		add()
+	}
+	if !p.FirstSaved.IsZero() && !p.FirstSaved.Equal(p.Saved) {
+		p.Warnings = append(p.Warnings, "objects that an earlier run has recovered keep the configuration of "+when(p.FirstSaved)+
+			", including their access lists and secrets; to update them, recover into a new cluster")
 	}
 	if len(p.lost.storage.Targets) > 0 {
 		p.Warnings = append(p.Warnings, "the recovered LUNs have the WWIDs of the originals, so no host may log in to both sites")

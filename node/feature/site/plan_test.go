@@ -230,6 +230,36 @@ func TestNewerVolumeWithTheSameNameIsNamed(t *testing.T) {
 	s.warns(s.plan("volume a: pending a1 ~ a11 belongs to another volume"), "a11 NEW")
 }
 
+func TestOutdatedConfigurationIsNamed(t *testing.T) {
+	s := newScene(t)
+	s.addService("web")
+	s.earlier = s.plan().record
+	s.earlier.byKey()["service web"].State = api.SiteDone
+	s.warns(s.plan(), "")
+	s.earlier.Saved = firstDay
+	for range 2 {
+		p := s.plan("service web: done")
+		s.warns(p, "keep the configuration of "+when(firstDay))
+		s.earlier = p.record
+	}
+}
+
+func TestDeletedVolumeCanBeUndeletedInsteadOfRestored(t *testing.T) {
+	s := newScene(t, "a")
+	s.backUp(1, "a")
+	s.earlier = s.plan().record
+	x := s.earlier.byKey()["volume a"]
+	x.State, x.Volume = api.SiteDone, "new-a"
+	s.here.storage.Deleted = map[string]*storage.Volume{"new-a": {Name: "a"}}
+	for range 2 {
+		s.earlier = s.plan("volume a: left-out a1 ~ volume undelete new-a").record
+	}
+	s.here.storage.Deleted = nil
+	s.plan("volume a: pending a1")
+	addVolume(s.here, "a", "new-a")
+	s.plan("volume a: done a1")
+}
+
 func TestReplacedVolumeNeedsNoBackup(t *testing.T) {
 	s := newScene(t, "kept")
 	s.lost.storage.Volumes["id-kept"].Replaced = &storage.Replacement{Name: "kept"}

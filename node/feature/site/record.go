@@ -3,6 +3,7 @@ package site
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -23,6 +24,8 @@ type record struct {
 	Items []item `json:"items"`
 	// SavedIn is the repository that the saved configuration was read from.
 	SavedIn string `json:"saved_in,omitempty"`
+	// FirstSaved is the time of the configuration from which the first items were recovered, if an earlier run did that.
+	FirstSaved time.Time `json:"first_saved,omitzero"`
 	// Run is the ID of the job, or empty if no job is running.
 	Run string `json:"run,omitempty"`
 	// Confirmed is set if a confirmation has started the last job.

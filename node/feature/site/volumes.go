@@ -134,8 +134,14 @@ func (p *planner) findExisting(v *lostVolume) {
 	switch {
 	case slices.Contains(p.request.UseVolumes, v.Name):
 		v.State, v.Volume, v.Detail = api.SiteDone, named.Config.UUID, "the existing volume is used instead of a backup"
-	case old != nil && old.State == api.SiteDone && isLive(p.here.storage.Volumes[old.Volume]):
+	case old != nil && same == nil && p.here.storage.Deleted[old.Volume] != nil:
 		v.item = *old
+		v.State, v.Why = api.SiteLeftOut, "it was deleted after its recovery, and may have newer data than its backup"
+		v.Next = advice.Run("volume undelete %s", old.Volume) + "; or, to restore the backup again, run " +
+			advice.Run("volume delete --now %s", old.Volume) + " and " + repeatCommand
+	case old != nil && isLive(p.here.storage.Volumes[old.Volume]):
+		v.item = *old
+		v.State, v.Why, v.Next = api.SiteDone, "", ""
 		if i := slices.IndexFunc(v.backups, func(e *repo.Entry) bool { return e.ID == old.Backup }); i >= 0 {
 			v.chosen = v.backups[i]
 		}
