@@ -101,6 +101,9 @@ func TestRestoreGetsWhatADamagedRepositoryHas(t *testing.T) {
 	if j.State != api.TaskFailed || j.Loss == nil || j.Loss.Bytes != 2*part || !strings.HasSuffix(j.Next, inPlace) {
 		t.Fatalf("the restore must list its loss before it replaces the volume: %s", cluster.JSON(j))
 	}
+	if p := problem(api.ProblemVolumeIncomplete, "restore-"+j.ID, true); !strings.Contains(p.Action, "--in-place --skip-damaged") {
+		t.Errorf("status advises: %s", p.Action)
+	}
 	if out := runOnce(t, n, inPlace+" --yes"); !strings.Contains(out, "already filled") || !strings.Contains(out, "could not be read") {
 		t.Fatal(out)
 	}

@@ -78,7 +78,16 @@ func TestRestoreInPlaceOfAFaultedVolume(t *testing.T) {
 	w := newCluster(t, setup{nodes: 3})
 	n1, n3 := w.Nodes[0], w.Nodes[2]
 	w.addLUN("n3")
+	w.eventually("the host writes", func() error { _, err := w.sector(n3, "v", "outdated"); return err })
+	w.must(n3, "snapshot create v old")
 	restore, wwid, old := w.backUpV(n3), w.wwidOfLUN(n1), w.volume(n1, "v").UUID
+	w.must(n3, "backup create vault v@old") // this backup is written last, but has the older data
+	w.eventually("the leader has read the repository", func() error {
+		if b := w.volume(n3, "v").Backups; b == nil || b.LastGood == nil {
+			return fmt.Errorf("the backups are %+v", b)
+		}
+		return nil
+	})
 	w.powerOff(n3)
 	w.must(n1, "fence_manual n3 --yes-i-reset-it n3")
 	w.eventually("status advises the restore", func() error {

@@ -292,6 +292,9 @@ func downState(code api.ProblemCode) string {
 // degradedAdvice returns the problem code and the advice for a degraded volume.
 func degradedAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command string) {
 	code, action = api.ProblemVolumeDegraded, "wait for the operation to finish"
+	if x := p.Storage.Volumes[v.UUID]; x != nil && x.AwaitsIdentity() {
+		action = "if the job of its restore has ended, repeat the restore in place, or accept or delete the volume"
+	}
 	if a, c := missingReplicaAdvice(&p, v); a != "" {
 		code, action, command = api.ProblemVolumeReplicaMissing, a, c
 	} else if c := v.Checksums; c != nil && c.Damaged > 0 && len(v.ISR) == len(v.Replicas) {

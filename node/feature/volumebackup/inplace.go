@@ -266,12 +266,12 @@ func (b *Backups) checkInPlace(ctx context.Context, p *inPlace, original repo.Vo
 }
 
 // filledVolume returns the volume that an earlier job has filled for the same restore, or nil. Only such
-// a volume is named after its request.
+// a volume is named after its request. A volume with lost ranges does not count once the backup is repaired.
 func (b *Backups) filledVolume(p *inPlace, size int64) (found *storage.Volume) {
 	s, _ := b.state() // admitRestore has checked the error
 	for id, v := range b.Storage().Volumes {
 		if v.AwaitsIdentity() && v.Loading.Source == loadSource(p.job) && v.Config.Size == size && p.acceptsNodes(v) &&
-			v.Name == v.Request && (!v.Loading.Damaged || p.request.SkipDamaged) &&
+			v.Name == v.Request && (!v.Loading.Damaged || p.request.SkipDamaged && p.entry.Damage != nil) &&
 			(v.Encrypted || !p.request.Encrypted && !p.settings.Encrypted) &&
 			!slices.ContainsFunc(s.unfinished(), func(j *job) bool { return j.Target == id }) &&
 			(found == nil || v.Created > found.Created) {
@@ -372,21 +372,18 @@ func (r *runner) finishRestore(ctx context.Context, cause error) (recorded, err 
 
 // adviseRestores reports the faulted volumes that have a backup.
 func adviseRestores(p status.View, s *state) (out []api.Problem) {
-	newest := map[string]*api.BackupRef{}
 	for _, x := range s.Series {
-		good, _ := s.protectionOf(x)
-		newest[x.Volume] = later(newest[x.Volume], x.Repository, cmp.Or(good, x.Base.Backup))
-	}
-	for _, x := range s.Series {
-		v, backup := p.Storage.Volumes[x.Volume], newest[x.Volume]
-		if backup == nil || backup.Repository != x.Repository || v == nil || v.Replaced != nil || v.IsHidden() ||
-			p.Format < storage.FormatWithReplace {
+		v := p.Storage.Volumes[x.Volume]
+		if v == nil || v.Replaced != nil || v.IsHidden() || p.Format < storage.FormatWithReplace {
 			continue
 		}
-		if shown, err := status.Volume(p, x.Volume); err == nil && shown.Health == api.HealthFaulted {
+		if shown, err := status.Volume(p, x.Volume); err != nil || shown.Health != api.HealthFaulted {
+			continue
+		}
+		if backup := s.backupsOf(x.Volume).LastGood; backup != nil && backup.Repository == x.Repository {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
 				Name: x.Repository + "/" + v.Name, What: "the faulted volume " + v.Name + " has a backup in " + x.Repository,
-				Cause:   "its last backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
+				Cause:   "its last good backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
 				Action:  "only if its replicas are lost permanently, restore the backup; the volume keeps its WWID and its LUNs",
 				Command: advice.Run("backup restore %s %s %s --in-place", x.Repository, backup.ID, v.Name)})
 		}

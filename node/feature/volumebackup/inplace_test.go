@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
 func recordOf(name string) *storage.Volume {
@@ -35,7 +36,7 @@ func TestReplacedVolumeIsNotReported(t *testing.T) {
 	}
 }
 
-func TestFilledVolumeMustHaveTheDemandedNodes(t *testing.T) {
+func TestFilledVolumeMustFitTheRequest(t *testing.T) {
 	j, v := jobOf(api.TaskBackupRestore, "r", "v"), recordOf("restore-1")
 	v.Request, v.Loading = v.Name, &storage.Loading{Kind: storage.LoadRestore, State: storage.LoadFilled, Source: loadSource(j)}
 	b := backupsWith(t, map[string]*storage.Volume{v.Config.UUID: v})
@@ -50,5 +51,11 @@ func TestFilledVolumeMustHaveTheDemandedNodes(t *testing.T) {
 		if found := b.filledVolume(&inPlace{job: j, replicas: c.replicas, nodes: c.nodes}, v.Config.Size); (found != nil) != c.reused {
 			t.Errorf("%+v: found %+v", c, found)
 		}
+	}
+	b.Storage().Volumes[v.Config.UUID].Loading.Damaged = true
+	p := inPlace{job: j, entry: &repo.Entry{}}
+	p.request.SkipDamaged = true
+	if b.filledVolume(&p, v.Config.Size) != nil {
+		t.Error("the backup is intact again, but the volume with its lost ranges is used")
 	}
 }

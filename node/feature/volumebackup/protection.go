@@ -192,18 +192,28 @@ func (p *protection) recordVerified(id string) {
 	p.Revision++
 }
 
-// review replaces the backups with those that c confirms. c has the backups of the series, oldest first.
-func (p *protection) review(c repo.Catalog) {
+// review replaces the backups with those that the catalogs confirm, and returns the last good one, which may
+// be the zero value. Each catalog has the backups of one of series.volumes.
+func (p *protection) review(now time.Time, catalogs ...repo.Catalog) (good repo.Entry) {
 	next := protection{Revision: p.Revision, Incarnation: p.Incarnation}
-	for _, e := range c {
-		if !e.Incomplete && e.Damage == nil {
-			next.Good = e.ID
+	written := func(a, b repo.Entry) int { return cmp.Compare(a.Sequence, b.Sequence) }
+	for _, c := range catalogs {
+		for _, e := range slices.SortedStableFunc(slices.Values(c), written) {
+			if e.Incomplete || e.Damage != nil {
+				continue
+			}
+			// Only a manual backup can be of an old snapshot. Any other step back in time is that of a clock.
+			if e.Schedule != "" || !e.Time.Before(good.Time) || good.Time.After(now) {
+				good = e
+			}
 			if e.ID == p.Verified {
 				next.Verified = e.ID
 			}
 		}
 	}
+	next.Good = good.ID
 	*p = next
+	return good
 }
 
 // outdated reports whether the protection of the series is from an older cluster format or incarnation.
@@ -268,22 +278,21 @@ func (r reviewer) reviewSeries(ctx context.Context, seen *series) error {
 	if v == nil {
 		return nil // tidy drops the series
 	}
-	var c repo.Catalog
+	var catalogs []repo.Catalog
 	for _, id := range seen.volumes() {
 		found, err := r.query(ctx, seen.Repository, step{Kind: stepList, Backup: repo.NewID(time.Time{}, id)})
 		if err != nil {
 			return err
 		}
 		// The later backups of a replaced volume have another identity.
-		c = append(c, slices.DeleteFunc(found, func(e repo.Entry) bool {
+		catalogs = append(catalogs, slices.DeleteFunc(found, func(e repo.Entry) bool {
 			return e.Volume.UUID != id || id != seen.Volume && e.Volume.IdentityUUID() != v.IdentityUUID()
-		})...)
+		}))
 	}
 	return r.update(ctx, func(s *state) error {
 		if x := s.findSeries(seen.Repository, seen.Volume); x != nil && x.Protection != nil && *x.Protection == *seen.Protection {
-			x.Protection.review(c)
-			if e := c.Find(x.Protection.Good); e != nil && x.Time.IsZero() {
-				x.Time, x.Stored = e.Time, e.Stored
+			if good := x.Protection.review(r.Clock.Wall(), catalogs...); x.Time.IsZero() {
+				x.Time, x.Stored = good.Time, good.Stored
 			}
 		}
 		return nil
@@ -296,6 +305,10 @@ func (b *Backups) OfVolume(uuid string) *api.VolumeBackups {
 		return nil
 	}
 	s, _ := b.state() // problems reports the error
+	return s.backupsOf(uuid)
+}
+
+func (s *state) backupsOf(uuid string) *api.VolumeBackups {
 	out := &api.VolumeBackups{}
 	for _, x := range s.Series {
 		if x.Volume == uuid {

@@ -38,7 +38,7 @@ func TestOnlyRestorableBackupsCount(t *testing.T) {
 	s.recordDamage("r", &repo.Damage{Backup: second})
 	expect("after damage", "", "")
 	c.MarkDamaged(s.damageIn("r"))
-	x.Protection.review(c)
+	x.Protection.review(now, c)
 	expect("after the review", first, first)
 
 	fourth := write("", -24*time.Hour)
@@ -49,13 +49,34 @@ func TestOnlyRestorableBackupsCount(t *testing.T) {
 	s.endRemoval(removal, false)
 	s.Jobs = nil
 	expect("after a failed removal", fourth, "")
-	x.Protection.review(c)
+	x.Protection.review(now, c)
 	expect("if that removal has deleted nothing", fourth, first)
 
 	x.Protection = nil
 	expect("with damage in an older cluster format", "", "")
 	s.clearDamage("r", second)
 	expect("in an older cluster format", fourth, "")
+}
+
+func TestReviewFindsTheNewestData(t *testing.T) {
+	now := time.Now()
+	for name, c := range map[string]struct {
+		first    time.Duration // the second backup is a day old
+		schedule string        // of the second backup
+		want     string
+	}{
+		"an old snapshot":                    {-time.Hour, "", "first"},
+		"a clock that was ahead":             {-time.Hour, "nightly", "second"},
+		"a time that is still in the future": {time.Hour, "", "second"},
+	} {
+		var p protection
+		p.review(now, repo.Catalog{
+			{Manifest: repo.Manifest{ID: "second", Sequence: 2, Time: now.Add(-24 * time.Hour), Schedule: c.schedule}},
+			{Manifest: repo.Manifest{ID: "first", Sequence: 1, Time: now.Add(c.first)}}})
+		if p.Good != c.want {
+			t.Errorf("%s: the %s backup is good", name, p.Good)
+		}
+	}
 }
 
 func TestDoubtOutlivesItsReport(t *testing.T) {

@@ -178,6 +178,9 @@ func loadProblems(p status.View) (out []api.Problem) {
 			Action:  "delete the volume, and repeat the " + string(v.Loading.Kind),
 			Command: advice.Run("volume delete %s", v.Name)}
 		switch {
+		case v.AwaitsIdentity() && v.Loading.Damaged && v.Name == v.Request:
+			problem.Action = "to accept the lost ranges, repeat the restore with --in-place --skip-damaged; or run " +
+				advice.Run("volume accept %s", v.Name) + " to use the volume as a separate one; or delete it"
 		case v.Loading.State == storage.LoadFilled && v.Loading.Damaged:
 			problem.Action = "accept the volume and check its data, or run " + problem.Command
 			problem.Command = advice.Run("volume accept %s", v.Name)
