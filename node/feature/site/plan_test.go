@@ -445,3 +445,17 @@ func TestOneOfSeveralClustersMustBeChosen(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreWithoutAnOnlineReplicaNamesTheWayOut(t *testing.T) {
+	s := emptyState(t, "here")
+	addVolume(s, "a", "new-a")
+	v := s.storage.Volumes["new-a"]
+	v.Request, v.Config.ISR = storage.RestoreRequestPrefix+"job", []string{"m1"}
+	for _, online := range []bool{true, false} {
+		var x api.SiteItem
+		explainLostReplicas(&x, "job", s.storage, func(string) bool { return online })
+		if strings.Contains(x.Next, "backup job stop job") == online {
+			t.Errorf("online %v: got %+v", online, x)
+		}
+	}
+}

@@ -13,6 +13,7 @@ package site
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -74,20 +76,32 @@ func notStarted() error {
 	return api.Errorf(api.CodeNotFound, helpCommand, "this cluster has no record of the recovery of a site")
 }
 
-func (r *recoverer) show(context.Context, api.Principal, api.None) (api.SiteRecovery, error) {
+func (r *recoverer) show(ctx context.Context, _ api.Principal, _ api.None) (api.SiteRecovery, error) {
 	rec, err := stored.Get(r.Host)
 	if err == nil && !rec.exists() {
 		err = notStarted()
 	}
-	doc := rec.document()
+	doc, view := rec.document(), sync.OnceValue(func() status.View { return r.View(ctx) })
 	for i := range rec.Items {
 		if x := &rec.Items[i]; x.State == api.SitePending && x.Job != "" {
 			if j, err := r.backups.Job(x.Job); err == nil {
 				doc.Items[i].Why, doc.Items[i].Next = j.Why, advice.Run("backup job show %s", j.ID)
+				if j.Why != "" {
+					p := view()
+					explainLostReplicas(&doc.Items[i], j.ID, p.Storage, p.RunsStorage)
+				}
 			}
 		}
 	}
 	return doc, err
+}
+
+// explainLostReplicas replaces the cause of a stalled restore if no replica of its new volume is online.
+func explainLostReplicas(x *api.SiteItem, job string, s *storage.State, online func(node string) bool) {
+	if v := s.Volumes[s.MadeBy(storage.RestoreRequestPrefix+job)]; v != nil && !slices.ContainsFunc(v.Config.Members(), online) {
+		x.Why = "the volume is being restored on " + abridge(v.Config.Members()) + ", and no replica is online"
+		x.Next = "if no replica returns, run " + advice.Run("backup job stop %s", job) + " and repeat clusteradm site recover"
+	}
 }
 
 // preview returns the plan, or the recovery that is already running.
