@@ -2,6 +2,7 @@ package features
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -128,8 +129,8 @@ func TestRestoreInPlace(t *testing.T) {
 
 func TestEarlierBackupsCountAfterARestoreInPlace(t *testing.T) {
 	t.Parallel()
-	s := newTenantSite(t, inprocess.New(t, 1).Up())
-	s.admin("backup repository add r " + t.TempDir())
+	s, dir := newTenantSite(t, inprocess.New(t, 1).Up()), t.TempDir()
+	s.admin("backup repository add r " + dir)
 	s.admin("volume create db --size 1M")
 	backUp := func(options string) string {
 		s.admin("backup create r " + options)
@@ -164,7 +165,22 @@ func TestEarlierBackupsCountAfterARestoreInPlace(t *testing.T) {
 	s.admin("volume delete db --now")
 	s.eventually("backup restore r " + first + " db --in-place")
 	expect(first, "")
-	expect(backUp("db"), "")
+	third := backUp("db")
+	expect(third, "")
+
+	t.Log("the newest backup disappears")
+	if err := errors.Join(os.RemoveAll(filepath.Join(dir, "data", third)), os.Remove(filepath.Join(dir, "manifests", third))); err != nil {
+		t.Fatal(err)
+	}
+	s.run(false, "backup verify r "+third, "not found")
+	expect(first, "")
+
+	t.Log("another volume takes the name")
+	s.admin("volume rename db former")
+	s.admin("volume create db --size 1M")
+	s.run(false, "backup restore r "+first+" db --in-place", "belongs to another volume")
+	s.admin("volume delete former --now")
+	restore(first, "another volume that was named db")
 }
 
 // stalledSite has the LUN db with the value 2, and a backup with the value 1 whose data cannot be read yet.

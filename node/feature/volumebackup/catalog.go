@@ -54,6 +54,9 @@ func (b *Backups) named(ctx context.Context, name, id string) (*repo.Entry, erro
 		return nil, api.Errorf(api.CodeUsage, advice.Run("backup list %s", name), "%v", err)
 	}
 	c, err := b.query(ctx, name, step{Kind: stepLookup, Backup: id})
+	if err == nil {
+		b.checkProtection(ctx, name, c, id)
+	}
 	if e := c.Find(id); e != nil || err != nil {
 		return e, err
 	}
@@ -86,6 +89,7 @@ func (b *Backups) listBackups(ctx context.Context, _ api.Principal, req api.ByNa
 	if err != nil {
 		return api.List[api.Backup]{}, err
 	}
+	b.checkProtection(ctx, req.Name, c, "")
 	items := make([]api.Backup, len(c))
 	for i := range c {
 		items[i] = document(req.Name, &c[i])

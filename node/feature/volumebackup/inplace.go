@@ -142,12 +142,19 @@ func errIdentityInUse(j *job, holder *storage.Volume) error {
 		j.Backup, j.Volume, holder.Name)
 }
 
-// isBackupOf reports whether a backup of the volume recorded may replace v. A backup of the volume that v has
-// replaced undoes that replacement.
+// isBackupOf reports whether a backup of the volume recorded may replace v. The same name suffices only if the
+// volume recorded no longer exists.
 func isBackupOf(s *storage.State, recorded repo.Volume, v *storage.Volume) bool {
-	kept := s.Volumes[recorded.UUID]
-	return recorded.UUID == v.Config.UUID || recorded.IdentityUUID() == v.IdentityUUID() ||
-		recorded.Name == v.Name && recorded.AllSettings().Owner == v.Owner ||
+	holder := s.VolumeByIdentity(recorded.IdentityUUID())
+	return isRelated(s, recorded, v) ||
+		recorded.Name == v.Name && recorded.AllSettings().Owner == v.Owner && (holder == nil || holder.IsHidden())
+}
+
+// isRelated reports whether v is the volume recorded, or was restored from it. A backup of the volume that v has
+// replaced undoes that replacement.
+func isRelated(s *storage.State, recorded repo.Volume, v *storage.Volume) bool {
+	kept, identity := s.Volumes[recorded.UUID], recorded.IdentityUUID()
+	return recorded.UUID == v.Config.UUID || identity == v.IdentityUUID() || identity == v.RestoredFrom ||
 		kept != nil && kept.Replaced != nil && kept.Replaced.By == v.Config.UUID
 }
 
@@ -205,14 +212,14 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 	if err := b.checkInPlace(ctx, p, original); err != nil {
 		return api.BackupJob{}, err
 	}
-	pin := pinWarning(b.Storage().Volumes[p.old])
+	warnings := p.warnings(b.Storage())
 	if v := b.filledVolume(p, original.Size); v != nil {
 		j.Target, j.Filled, c.Kept.By = v.Config.UUID, true, v.Config.UUID
 		if err := b.refuseNodes(j); err != nil {
 			return api.BackupJob{}, err
 		}
 		doc, err := b.enqueue(ctx, j)
-		doc.Warning = joinWarnings("an earlier job has already filled volume "+v.Name+" from this backup, so that volume is used", pin)
+		doc.Warning = joinWarnings("an earlier job has already filled volume "+v.Name+" from this backup, so that volume is used", warnings)
 		return doc, err
 	}
 	settings := p.settings
@@ -228,17 +235,21 @@ func (b *Backups) startInPlace(ctx context.Context, who api.Principal, p *inPlac
 		doc.Warning = joinWarnings(doc.Warning, "the volume has grown since the backup, and keeps its size of "+
 			status.Bytes(original.Size)+"; the added part is zeroed")
 	}
-	doc.Warning = joinWarnings(doc.Warning, pin)
+	doc.Warning = joinWarnings(doc.Warning, warnings)
 	return doc, err
 }
 
-// pinWarning returns a warning if the original, which may be nil, is pinned to a node.
-func pinWarning(old *storage.Volume) string {
-	if old == nil || !old.Stay || old.Config.Preferred == "" {
-		return ""
+// warnings returns the warnings about the volume that the restore replaces.
+func (p *inPlace) warnings(s *storage.State) (text string) {
+	old := s.Volumes[p.old]
+	if old != nil && !isRelated(s, p.entry.Volume, old) {
+		text = "the backup is of another volume that was named " + old.Name + ", in this or another cluster"
 	}
-	return "the restored volume is not pinned to a node; after the restore, run " +
-		advice.Run("volume handover %s --to %s --stay", old.Name, old.Config.Preferred)
+	if old != nil && old.Stay && old.Config.Preferred != "" {
+		text = joinWarnings(text, "the restored volume is not pinned to a node; after the restore, run "+
+			advice.Run("volume handover %s --to %s --stay", old.Name, old.Config.Preferred))
+	}
+	return text
 }
 
 // checkInPlace returns an error if the restore could not end if its volume were filled now.
@@ -353,6 +364,10 @@ func (r *runner) explainRefusal(err error) error {
 	if e.Next != "" {
 		next = e.Next + "; then " + next
 	}
+	if old := r.Storage().Volumes[j.Replace.Old]; old != nil && max(old.Config.Size, old.Config.Want) > v.Config.Size {
+		return failure("run "+advice.Run("volume delete %s", v.Name)+"; then "+j.repetition(),
+			"%s; the restored data is kept as volume %s, which is too small for another attempt", e.Message, v.Name)
+	}
 	return failure(next, "%s; the restored data is kept as volume %s, which the next restore of this backup uses", e.Message, v.Name)
 }
 
@@ -381,11 +396,16 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 			continue
 		}
 		if backup := s.backupsOf(x.Volume).LastGood; backup != nil && backup.Repository == x.Repository {
+			command := advice.Run("backup restore %s %s %s --in-place", x.Repository, backup.ID, v.Name)
+			online := len(slices.DeleteFunc(p.Members.Storage(), func(node string) bool { return !p.CanTake(&storage.Volume{}, node) }))
+			if online > 0 && online < len(v.Config.Members())-len(v.Replacing)+v.Short {
+				command += fmt.Sprintf(" --replicas %d", online)
+			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
 				Name: x.Repository + "/" + v.Name, What: "the faulted volume " + v.Name + " has a backup in " + x.Repository,
 				Cause:   "its last good backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
 				Action:  "only if its replicas are lost permanently, restore the backup; the volume keeps its WWID and its LUNs",
-				Command: advice.Run("backup restore %s %s %s --in-place", x.Repository, backup.ID, v.Name)})
+				Command: command})
 		}
 	}
 	return out

@@ -119,6 +119,36 @@ func (s *state) reviewProtection(repository, backup string) {
 	}
 }
 
+// checkProtection requests a review if a backup that counts is missing or damaged in c. c is the catalog of the
+// backup with the ID only, or that of the whole repository if only is empty.
+func (b *Backups) checkProtection(ctx context.Context, repository string, c repo.Catalog, only string) {
+	s, _ := b.state() // problems reports the error
+	var lost []string
+	for _, x := range s.Series {
+		if x.Repository != repository || x.Protection == nil {
+			continue
+		}
+		good, verified := s.protectionOf(x)
+		for _, id := range []string{good, verified} {
+			if e := c.Find(id); id != "" && cmp.Or(only, id) == id && (e == nil || e.Incomplete || e.Damage != nil) {
+				lost = append(lost, id)
+			}
+		}
+	}
+	if len(lost) == 0 || b.View(ctx).Stale {
+		return
+	}
+	err := b.update(ctx, func(s *state) error {
+		for _, id := range lost {
+			s.reviewProtection(repository, id)
+		}
+		return nil
+	})
+	if err != nil {
+		b.Log.Warn("cannot record that a backup is missing or damaged", zap.String("repository", repository), zap.Error(err))
+	}
+}
+
 // endRemoval updates the protection at the end of a job that has selected backups for removal. A
 // removal that has failed may have deleted any of them.
 func (s *state) endRemoval(j *job, complete bool) {
