@@ -77,7 +77,7 @@ type Storage struct {
 	// ActivityLogGiB has the limits of core.MinLogSize and core.MaxLogSize.
 	ActivityLogGiB int `toml:"activity_log_gib" comment:"Most data, from 16 to 160 GiB, that a replica compares after a crash. Random writes are fastest over at most three quarters of this size. Use the same value on every node."`
 	// KeyCommand is run by the storage worker, and for backup repositories by the control process (internal/volumekey).
-	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. Empty: the keys in data_dir are sufficient."`
+	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. With cluster format 4, it also protects the keys of backup repositories. Empty: the keys in data_dir are sufficient."`
 }
 
 // ISCSI holds the defaults for iSCSI sessions.
