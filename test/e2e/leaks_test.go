@@ -213,9 +213,10 @@ func TestNoSecretLeaks(t *testing.T) {
 	s.plantServiceSecrets(agent)
 	s.plantImportedSecrets(agent)
 	s.plantReceiverSecrets()
-	s.accepted("backup repository add vault %s --passphrase-file %s", t.TempDir(), s.file("passphrase of a repository"))
+	repository := t.TempDir() + " --passphrase-file " + s.file("passphrase of a repository")
+	s.accepted("backup repository add vault %s", repository)
 	s.plantInEveryRequest()
-	s.searchFiles() // the rotation must not be what removes a value
+	s.searchFiles(".memory.json") // the rotation must not be what removes a value
 	s.accepted("cluster rotate-keys --yes")
 	saved := filepath.Join(c.Dir, "saved")
 	s.accepted("cluster save %s --passphrase-file %s", saved, s.file("backup passphrase"))
@@ -226,7 +227,8 @@ func TestNoSecretLeaks(t *testing.T) {
 	s.searchCommands()
 	s.accepted("support-bundle %s", filepath.Join(c.Dir, "bundle.tar.gz")) // searchFiles unpacks it
 	s.searchProcesses()
-	s.searchFiles()
+	s.searchRecoveredSite(repository)
+	s.searchFiles(".memory.json")
 
 	// The search would have found the values, and the cluster still has them.
 	found := s.find(admOn(t, s.node, "config", "export", "--secrets"))
@@ -454,9 +456,9 @@ func (s *leakSearch) searchRoutes() {
 	}
 	for _, route := range api.Routes {
 		// searchStream covers PathWatch. PathWebSession responds only to a browser's session, so
-		// the tests of package console search it.
+		// the tests of package console search it. searchRecoveredSite covers PathSiteRecovery.
 		if route.Method != http.MethodGet ||
-			slices.Contains([]string{api.PathNodeSecret, api.PathWatch, api.PathWebSession}, route.Path) {
+			slices.Contains([]string{api.PathNodeSecret, api.PathWatch, api.PathWebSession, api.PathSiteRecovery}, route.Path) {
 			continue
 		}
 		paths := map[string]bool{}
@@ -531,6 +533,23 @@ func (s *leakSearch) searchCommands() {
 	}
 }
 
+// searchRecoveredSite recovers the cluster from its repository on a new machine, and searches that one.
+func (s *leakSearch) searchRecoveredSite(repository string) {
+	s.accepted("schedule add backup nightly --when monthly --repository vault")
+	s.accepted("schedule run nightly --wait")
+	s.accepted("service stop app") // the agent of the new node would find it running on this machine
+	c := cluster.New(s.t, 1)
+	c.Start()
+	c.Nodes[0].Init()
+	site := &leakSearch{canaries: s.canaries, t: s.t, c: c, node: c.Nodes[0]}
+	site.accepted("site recover %s --yes", repository)
+	if status, answer := site.request(site.node, http.MethodGet, api.PathSiteRecovery, nil); !bytes.Contains(answer, []byte("alice")) {
+		s.t.Errorf("the recovery does not list the CHAP account: %d %s", status, answer)
+	}
+	site.accepted("audit -o json")
+	site.searchFiles()
+}
+
 // searchProcesses reads the arguments of all processes.
 func (s *leakSearch) searchProcesses() {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
@@ -541,7 +560,8 @@ func (s *leakSearch) searchProcesses() {
 }
 
 // searchFiles reads the logs, the data directories, the run directories and the saved cluster.
-func (s *leakSearch) searchFiles() {
+// The Raft log, the node's identity and the expected files must be among them.
+func (s *leakSearch) searchFiles(expected ...string) {
 	dirs, searched := []string{s.c.Dir}, map[string]bool{}
 	for _, n := range s.c.Nodes {
 		dirs = append(dirs, n.Run)
@@ -556,7 +576,7 @@ func (s *leakSearch) searchFiles() {
 			return nil
 		})
 	}
-	for _, name := range []string{"raft.db", "node.json", ".memory.json"} {
+	for _, name := range append(expected, "raft.db", "node.json") {
 		if !searched[name] {
 			s.t.Errorf("%s was not searched", name)
 		}
