@@ -123,7 +123,8 @@ func populate(v reflect.Value, path string, paths map[string]bool) {
 		v.Set(reflect.ValueOf(time.Unix(1e9, 0).UTC()))
 	case v.Kind() == reflect.Struct:
 		for _, f := range reflect.VisibleFields(v.Type()) {
-			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); f.IsExported() && !f.Anonymous {
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			if f.IsExported() && !f.Anonymous {
 				populate(v.FieldByIndex(f.Index), path+"/"+name, paths)
 			}
 		}
