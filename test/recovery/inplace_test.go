@@ -67,7 +67,18 @@ func TestSaveThatIsOlderThanARestoreInPlace(t *testing.T) {
 	if v := w.volume(n, old); !strings.HasPrefix(v.Name, "v-replaced-") || len(v.LUNs) > 0 {
 		t.Fatalf("the replaced data is back: %+v", v)
 	}
+	kept := w.volume(n, old).Name
+	w.eventually("status names the deleted LUN", func() error {
+		s, err := w.status()
+		if p := cluster.Problem(s, api.ProblemBackupRestoreUnrecorded, kept); p == nil || !strings.Contains(p.Action, "create LUN ") {
+			return fmt.Errorf("the problem is %+v: %w", p, err)
+		}
+		return nil
+	})
 	w.must(n, "volume adopt v")
+	if s, err := w.status(); err != nil || cluster.Problem(s, api.ProblemBackupRestoreUnrecorded, kept) != nil {
+		t.Errorf("the problem has outlasted the adoption: %v", err)
+	}
 	w.must(n, "lun create v --target disks")
 	w.expectRestored(n, wwid)
 }

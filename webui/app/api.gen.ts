@@ -2421,6 +2421,7 @@ export type ProblemCode =
   | "volume.removing"
   | "backup.failed"
   | "backup.restorable"
+  | "backup.restore-unrecorded"
   | "backup.stalled"
   | "backup.damaged"
   | "node.volume-disk-filling"

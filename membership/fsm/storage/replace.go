@@ -23,6 +23,10 @@ type Replacement struct {
 	// Name and Identity are what the replaced volume got instead.
 	Name     string   `json:"name"`
 	Identity Identity `json:"identity"`
+	// Unrecorded is set if a recovered state has learned of the replacement from a label, and had no record of
+	// By. DeletedLUNs then lists the LUNs that could not follow the identity.
+	Unrecorded  bool   `json:"unrecorded,omitempty"`
+	DeletedLUNs string `json:"deleted_luns,omitempty"`
 }
 
 // VolumeReplace gives an identity to a volume whose load is LoadFilled (SAFETY §10.4). If the volume Old
@@ -299,8 +303,15 @@ func (m *Machine) repeatReplacement(index uint64, v *Volume, r Replacement) *Vol
 	if v.IsHidden() || m.s.checkKept(&r) != nil || next != nil && (next.State != Ready || next.Identity.UUID != "" || next == v) {
 		return v
 	}
+	r.Unrecorded, r.DeletedLUNs = next == nil, ""
 	if next != nil {
 		m.inheritFromOriginal(index, m.s.renewVolume(next), v)
+	} else {
+		var luns []string
+		for _, l := range m.s.LUNsOf(v.Config.UUID) {
+			luns = append(luns, fmt.Sprintf("LUN %d of %s", l.Number, l.Target))
+		}
+		r.DeletedLUNs = strings.Join(slices.Sorted(slices.Values(luns)), ", ")
 	}
 	m.handOver(index, v.Config.UUID, r)
 	return m.s.Volumes[v.Config.UUID]

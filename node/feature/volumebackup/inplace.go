@@ -410,3 +410,24 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 	}
 	return out
 }
+
+// unrecordedRestores reports the volumes that were restored in place, but that a recovered state does not know.
+func unrecordedRestores(s *storage.State) (out []api.Problem) {
+	for _, v := range s.Volumes {
+		r := v.Replaced
+		if !v.IsReplaced() || !r.Unrecorded || s.Volumes[r.By] != nil || s.Deleted[r.By] != nil {
+			continue
+		}
+		action := "adopt the restored volume " + r.By
+		if r.DeletedLUNs != "" {
+			action += ", and create " + r.DeletedLUNs + " again"
+		}
+		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestoreUnrecorded, Kind: "backup",
+			Name: v.Name, What: "the volume that has replaced " + v.Name + " is not served",
+			Cause:   "the recovered cluster state is older than that restore in place",
+			Action:  action + "; if that volume is lost, rename or delete " + v.Name,
+			Command: "clusteradm volume adopt"})
+	}
+	slices.SortFunc(out, func(a, b api.Problem) int { return cmp.Compare(a.Name, b.Name) })
+	return out
+}

@@ -321,7 +321,8 @@ func (r reviewer) reviewSeries(ctx context.Context, seen *series) error {
 	}
 	return r.update(ctx, func(s *state) error {
 		if x := s.findSeries(seen.Repository, seen.Volume); x != nil && x.Protection != nil && *x.Protection == *seen.Protection {
-			if good := x.Protection.review(r.Clock.Wall(), catalogs...); x.Time.IsZero() {
+			good := x.Protection.review(r.Clock.Wall(), catalogs...)
+			if x.Time.IsZero() {
 				x.Time, x.Stored = good.Time, good.Stored
 			}
 		}

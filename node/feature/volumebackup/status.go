@@ -3,6 +3,7 @@ package volumebackup
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -81,5 +82,5 @@ func (b *Backups) problems(p status.View) (out []api.Problem) {
 				"fix the cause, and the job continues automatically; or stop the job", advice.Run("backup job stop %s", j.ID))
 		}
 	}
-	return append(out, adviseRestores(p, s)...)
+	return slices.Concat(out, adviseRestores(p, s), unrecordedRestores(p.Storage))
 }
