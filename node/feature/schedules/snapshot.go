@@ -166,6 +166,9 @@ func snapshotVolumes(s *storage.State, p api.SnapshotJob) (ids []string, err err
 		}
 	}
 	for id, v := range s.Volumes {
+		if p.Together && v.Loading != nil {
+			continue // a volume that is still being filled would make the snapshot of the whole group fail
+		}
 		if selector.Matches(v.Labels) && ownedAsSelected(v, p) && !v.IsView() && !v.IsHidden() && !v.IsReplaced() &&
 			(p.Selector != "" || !v.Reaches()) {
 			ids = append(ids, id)

@@ -32,3 +32,10 @@ func TestTenantsDoNotBlockAGroupOfTheCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupLeavesOutAVolumeThatIsBeingFilled(t *testing.T) {
+	s := &storage.State{Volumes: map[string]*storage.Volume{"live": {}, "restoring": {Loading: &storage.Loading{}}}}
+	if ids, err := snapshotVolumes(s, api.SnapshotJob{Together: true}); err != nil || !slices.Equal(ids, []string{"live"}) {
+		t.Errorf("the group has %v: %v", ids, err)
+	}
+}
