@@ -116,8 +116,8 @@ func TestRestoreInPlace(t *testing.T) {
 
 	t.Log("the original is erased, and the backup of a restored volume has its identity")
 	restore = s.backUp("k8s.db")
-	s.admin("lun delete disks 1")
-	s.admin("volume delete k8s.db --now")
+	s.eventually("lun delete disks 1")
+	s.eventually("volume delete k8s.db --now")
 	s.eventually(restore + "k8s.db --in-place")
 	s.admin("lun create k8s.db --target disks")
 	if first, now := s.inspect(0); first != 1 || now != identity {
