@@ -10,7 +10,7 @@ import (
 
 // A repair changes what the snapshots read, but Reader.Changed does not list its range. A copy of a
 // snapshot that was made earlier, such as a backup, may therefore be wrong outside the changed ranges.
-// Each snapshot durably records that a repair has happened during its lifetime (SAFETY §10.40).
+// Each snapshot durably records that a repair has happened during its lifetime (SAFETY §10.16).
 
 // MarkRepaired sets Snapshot.Repaired for all current snapshots. The device calls it before each of
 // its repairs. A repair matters more than its record, so MarkRepaired does not fail: if the list of

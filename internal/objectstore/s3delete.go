@@ -18,7 +18,7 @@ const (
 
 // KeepsVersions reports whether a deletion from s has only added a delete marker, as in a bucket with
 // versioning. A Store never deletes a version and never bypasses an object lock, because the bucket's
-// owner relies on them against ransomware (SAFETY §10.33).
+// owner relies on them against ransomware (SAFETY §10.14).
 func KeepsVersions(s Store) bool {
 	b, ok := s.(*bucket)
 	return ok && b.versioned.Load()

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
 
-// Volumes that belong together are backed up from one snapshot (SAFETY §10.42). Such a snapshot has the
+// Volumes that belong together are backed up from one snapshot (SAFETY §10.18). Such a snapshot has the
 // purpose storage.ForBackup, so package volumebackup removes it when neither a run, nor a job, nor the
 // next backup needs it.
 

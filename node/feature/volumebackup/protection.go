@@ -17,7 +17,7 @@ import (
 
 // The cluster state has the last good and the last verified backup of each series, so that showing them
 // needs no access to a repository. After an event that may have affected one of them, that backup does
-// not count until the leader has read the catalog again (SAFETY §10.41).
+// not count until the leader has read the catalog again (SAFETY §10.17).
 
 const (
 	// formatWithProtection is the cluster format that series.Protection requires.

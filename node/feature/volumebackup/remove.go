@@ -54,7 +54,7 @@ func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[
 }
 
 // checkOwner refuses to remove the backup on which another cluster builds its next backup, and returns a
-// warning for that cluster's other backups. A damaged backup is of no use to that cluster (SAFETY §10.34).
+// warning for that cluster's other backups. A damaged backup is of no use to that cluster (SAFETY §10.15).
 func (b *Backups) checkOwner(ctx context.Context, repository string, e *repo.Entry, q api.BackupRemove) (warning string, err error) {
 	if e.Cluster == "" || e.Cluster == b.Self().Cluster || e.Damage != nil || q.OtherCluster {
 		return "", nil

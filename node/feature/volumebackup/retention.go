@@ -63,7 +63,7 @@ func (s *state) expired(j *job, c repo.Catalog, clusterID string) ([]string, err
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	// A backup without a readable manifest may depend on an expired one (SAFETY §10.30).
+	// A backup without a readable manifest may depend on an expired one (SAFETY §10.11).
 	for _, e := range s.unreadable(j.Repository, c) {
 		if !e.Independent || len(c.WithDependents(e.ID)) > 1 {
 			return nil, failure("replace the manifest from a copy, or run "+
@@ -75,7 +75,7 @@ func (s *state) expired(j *job, c repo.Catalog, clusterID string) ([]string, err
 }
 
 // mustVerify reports whether the newest chain must be read before the given backups are removed. That is
-// unnecessary while several chains remain, and one of them was read earlier (SAFETY §10.32).
+// unnecessary while several chains remain, and one of them was read earlier (SAFETY §10.13).
 func (j *job) mustVerify(c repo.Catalog, clusterID string, remove []string, verified string) bool {
 	chains, anyVerified := 0, false
 	for _, e := range c {

@@ -15,7 +15,7 @@ import (
 )
 
 // An incremental backup assumes that its parent has the contents of the parent's snapshot, and that the
-// replicas have tracked every change since. This file decides when that is in doubt (SAFETY §10.40).
+// replicas have tracked every change since. This file decides when that is in doubt (SAFETY §10.16).
 
 const (
 	// formatWithTracking is the cluster format that job.Tracking and series.Tracking require.

@@ -76,7 +76,7 @@ func (r *Repository) Survey(ctx context.Context, m Manifest) (sequence uint64, u
 //
 // Backups are ordered by their sequence numbers. Those without a number come first, in the order of their
 // times. Neither a damaged backup nor one whose time is after that of latest displaces another backup
-// (SAFETY §10.31).
+// (SAFETY §10.12).
 func (c Catalog) Expired(selected func(Entry) bool, rules keeprule.Rules, zone *time.Location, latest string) []string {
 	x := c.index()
 	if x[latest] == nil {
