@@ -18,3 +18,6 @@ func (q SnapshotQuota) Overrides() bool { return q.Force }
 
 // Overrides implements Overrider.
 func (q SnapshotRollback) Overrides() bool { return q.Force }
+
+// Overrides implements Overrider.
+func (q BackupRestoreInPlace) Overrides() bool { return q.Force }
