@@ -146,7 +146,7 @@ func (p *planner) findExisting(v *lostVolume) {
 			v.chosen = v.backups[i]
 		}
 	case isLive(same) && same.Loading == nil && len(v.usable) > 0:
-		keep := "add --use-volume " + v.Name
+		keep := "add --use-volume " + advice.Quote(v.Name)
 		if same.Name != v.Name {
 			keep = "rename it to " + v.Name + " and " + keep
 		}
@@ -158,7 +158,7 @@ func (p *planner) findExisting(v *lostVolume) {
 		v.fail("another job is still restoring the volume", "wait until clusteradm backup job list shows its end, and "+repeatCommand)
 	case named != nil && len(v.usable) > 0:
 		v.fail("this cluster already has another volume with this name",
-			"rename that volume or add --use-volume "+v.Name+", and "+repeatCommand)
+			"rename that volume or add --use-volume "+advice.Quote(v.Name)+", and "+repeatCommand)
 	}
 }
 

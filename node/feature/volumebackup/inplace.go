@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -325,7 +326,8 @@ func (r *runner) takeIdentity(ctx context.Context, v *storage.Volume) (outcome, 
 			return outcome{}, err
 		}
 		if j.Loss != nil { // the user has allowed a loss, but has not seen its extent yet
-			return outcome{}, failure(advice.Run("backup job show %s -o wide", j.ID)+" lists the lost ranges; to accept them, run "+j.repetition(),
+			return outcome{}, failure("to list the lost ranges, run "+advice.Run("backup job show %s -o wide", j.ID)+
+				"; to accept them, run "+j.repetition(),
 				"volume %s was not replaced, because %s of the backup could not be read; the rest is kept as volume %s",
 				j.Volume, status.Bytes(j.Loss.Bytes), v.Name)
 		}
@@ -399,7 +401,7 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 			command := advice.Run("backup restore %s %s %s --in-place", x.Repository, backup.ID, v.Name)
 			online := len(slices.DeleteFunc(p.Members.Storage(), func(node string) bool { return !p.CanTake(&storage.Volume{}, node) }))
 			if online > 0 && online < len(v.Config.Members())-len(v.Replacing)+v.Short {
-				command += fmt.Sprintf(" --replicas %d", online)
+				command += " --replicas " + advice.Quote(strconv.Itoa(online))
 			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
 				Name: x.Repository + "/" + v.Name, What: "the faulted volume " + v.Name + " has a backup in " + x.Repository,
