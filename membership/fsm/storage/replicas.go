@@ -550,3 +550,7 @@ func NextReset(node string) string {
 	return "reset " + node + " and confirm the reset with " + advice.Run("fence_manual %s", node) +
 		", or fence the node with " + advice.Run("fence run %s", node)
 }
+
+// IntendedReplicas returns the number of replicas that the volume has once its replacements have finished and
+// its missing replicas are rebuilt.
+func (v *Volume) IntendedReplicas() int { return len(v.Config.Members()) - len(v.Replacing) + v.Short }

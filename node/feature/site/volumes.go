@@ -37,8 +37,6 @@ type lostVolume struct {
 	grouped bool
 }
 
-func replicasOf(v *storage.Volume) int { return len(v.Config.Members()) - len(v.Replacing) + v.Short }
-
 // isLive reports whether users of the lost cluster could use a volume. The previous version of a share
 // only presents a snapshot, and the cluster creates and deletes such volumes automatically.
 func isLive(v *storage.Volume) bool {
@@ -98,7 +96,7 @@ func (p *planner) addVolumes() {
 	}
 	p.chooseMoments(all)
 	// The volume with the most replicas comes first, so that its nodes suffice for the rest of its group.
-	slices.SortStableFunc(all, func(a, b *lostVolume) int { return replicasOf(b.record) - replicasOf(a.record) })
+	slices.SortStableFunc(all, func(a, b *lostVolume) int { return b.record.IntendedReplicas() - a.record.IntendedReplicas() })
 	groups, anchors := p.lost.storage.Groups(), map[int]string{}
 	groupOf := func(v *lostVolume) int {
 		return slices.IndexFunc(groups, func(g storage.Group) bool { return slices.Contains(g.Volumes, v.record.Config.UUID) })
@@ -264,7 +262,7 @@ func alignMoments(set []*lostVolume, owner string) {
 // describe completes the item of a volume, and returns its action. A volume without a backup is never
 // created, because a host would take an empty volume with the old WWID for its data (SAFETY §13.2).
 func (p *planner) describe(v *lostVolume) *volumeAction {
-	a := &volumeAction{Record: v.record.Clone(), Replicas: min(replicasOf(v.record), len(p.here.members.Storage()))}
+	a := &volumeAction{Record: v.record.Clone(), Replicas: min(v.record.IntendedReplicas(), len(p.here.members.Storage()))}
 	a.Record.Snapshots = nil
 	if v.State != api.SitePending {
 		return a
@@ -283,7 +281,7 @@ func (p *planner) describe(v *lostVolume) *volumeAction {
 	if e != v.usable[0] {
 		v.note("the newer backup of " + when(v.usable[0].Time) + " does not match the other volumes (see --newest)")
 	}
-	if had := replicasOf(v.record); a.Replicas < had {
+	if had := v.record.IntendedReplicas(); a.Replicas < had {
 		v.note(fmt.Sprintf("replicas: %d instead of %d", a.Replicas, had))
 	}
 	if v.record.Owner != "" {

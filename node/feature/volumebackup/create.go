@@ -191,7 +191,7 @@ const formatWithDescription = 4
 // writeStep returns the step that writes the job's backup.
 func (r *runner) writeStep(v *storage.Volume, snapshot *storage.Snapshot, useBase bool) step {
 	j, format := r.current, r.Format()
-	replicas := min(len(v.Config.Members())-len(v.Replacing)+v.Short, status.MaxReplicas)
+	replicas := min(v.IntendedReplicas(), status.MaxReplicas)
 	m := repo.Manifest{ID: j.Backup, Time: snapshot.Created, Cluster: r.Self().Cluster, Schedule: j.Policy.Schedule,
 		Volume: repo.Volume{Name: v.Name, UUID: v.Config.UUID, Replicas: replicas, Integrity: v.Integrity, Encrypted: v.Encrypted}}
 	if format >= formatWithDescription {

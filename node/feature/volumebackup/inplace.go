@@ -165,7 +165,7 @@ func (p *inPlace) placeLike(view status.View, v *storage.Volume) {
 	if q.Replicas != 0 || len(q.Nodes) > 0 {
 		return
 	}
-	q.Replicas = min(len(nodes)-len(v.Replacing)+v.Short, len(view.Members.Storage()))
+	q.Replicas = min(v.IntendedReplicas(), len(view.Members.Storage()))
 	unfit := func(node string) bool {
 		return !view.CanTake(&storage.Volume{}, node) || view.Leases[node].Space < p.size
 	}
@@ -400,7 +400,7 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 		if backup := s.backupsOf(x.Volume).LastGood; backup != nil && backup.Repository == x.Repository {
 			command := advice.Run("backup restore %s %s %s --in-place", x.Repository, backup.ID, v.Name)
 			online := len(slices.DeleteFunc(p.Members.Storage(), func(node string) bool { return !p.CanTake(&storage.Volume{}, node) }))
-			if online > 0 && online < len(v.Config.Members())-len(v.Replacing)+v.Short {
+			if online > 0 && online < v.IntendedReplicas() {
 				command += " --replicas " + advice.Quote(strconv.Itoa(online))
 			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
