@@ -61,20 +61,13 @@ state-directory-path=%s
 // applyNFS updates the exports, and starts nfsd when the first share needs it.
 func (s *server) applyNFS(ctx context.Context) error {
 	ready := s.readyShares()
-	exports := ready.Exports(s.config.Generation, s.status.Snapshots)
-	// An update of the exports also flushes the kernel's cache of each user's groups.
-	state := exports + ready.Passwd() + ready.GroupFile()
-	if exports == "" && !s.serves(nashost.PortNFS) || state == s.exported && !s.unsure {
+	if needed, _ := ready.Protocols(); !needed && !s.serves(nashost.PortNFS) {
 		return nil
 	}
 	if err := s.mountNFS(); err != nil {
 		return err
 	}
-	s.unsure = s.serves(nashost.PortNFS)
-	if err := nashost.Replace("/etc/exports", []byte(exports), 0o644); err != nil {
-		return err
-	}
-	if err := runTool(ctx, "exportfs", "-r"); err != nil {
+	if err := s.exports.update(ctx, &ready, s.config.Generation, s.status.Snapshots); err != nil {
 		return err
 	}
 	if !s.serves(nashost.PortNFS) {
@@ -83,7 +76,6 @@ func (s *server) applyNFS(ctx context.Context) error {
 		}
 		s.status.Ports = append(s.status.Ports, nashost.PortNFS)
 	}
-	s.exported, s.unsure = state, false
 	return nil
 }
 

@@ -40,8 +40,7 @@ type server struct {
 
 	projects map[string]uint32 // the XFS project of each share
 	bound    map[string]bool   // the directories on which a snapshot is mounted
-	exported string            // the exports and accounts that nfsd has
-	unsure   bool              // an update has failed, so nfsd may have other exports
+	exports  exportTable
 	smb      samba
 	peers    []connection // the connections that are recorded on the volume
 }
