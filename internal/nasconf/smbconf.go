@@ -2,12 +2,14 @@ package nasconf
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
-// sambaGlobal has the settings of all shares. An SMB client does not repeat its writes after a
-// failover as an NFS client does, so "sync always" makes each write durable.
-const sambaGlobal = `server role = standalone server
+// sambaServer has the settings of the server. Passwords come from the cluster state, so Samba must
+// refuse a client's change, which it does if its "passwd program" fails. Level 2 of the audit class
+// has only the failed logins.
+const sambaServer = `server role = standalone server
 server string = Blockhouse
 smb ports = 445
 disable netbios = yes
@@ -25,47 +27,108 @@ cache directory = /run/samba
 pid directory = /run/samba
 log file = /run/samba/log
 max log size = 256
+log level = 0 auth_json_audit:2
 enable core files = no
 passdb backend = smbpasswd:/etc/samba/smbpasswd
-strict sync = yes
+unix password sync = yes
+passwd program = /bin/false %u
+`
+
+// SambaModules lists the VFS modules of each share, in their order. They translate names, keep
+// Apple's metadata, store named streams, store Windows ACLs, and present previous versions.
+const SambaModules = "catia fruit streams_xattr acl_xattr shadow_copy2"
+
+// sambaShares has the settings of all shares.
+//
+// An SMB client does not repeat its writes after a failover as an NFS client does, so "sync always"
+// makes each write durable.
+//
+// acl_xattr also writes the nearest POSIX ACL, so that a private file is private over NFS too. It
+// sets "inherit acls" and the next two settings itself, but a reload would undo that.
+//
+// fruit reads the "._" files that Macs write where there are no streams. They stay visible, because
+// a directory with hidden files could not be deleted, and a Mac could not unpack its archives.
+// nfs_aces would let a Mac's chmod replace a file's ACL.
+const sambaShares = `strict sync = yes
 sync always = yes
 inherit acls = yes
+dos filemode = yes
+force unknown acl user = yes
 map archive = no
 create mask = 0666
 directory mask = 0777
+fruit:metadata = stream
+fruit:resource = file
+fruit:veto_appledouble = no
+fruit:nfs_aces = no
 shadow:format = %Y-%m-%d_%H.%M.%S
 shadow:sort = desc
 shadow:fixinodes = yes
 `
 
-// SambaConf renders smb.conf(5) for a server with the given NetBIOS name.
-func (c *Catalog) SambaConf(server string) string {
+// SambaConf renders smb.conf(5) for a server with the given NetBIOS name. legacy names the shares
+// that already had files before Samba translated names and stored ACLs for them.
+func (c *Catalog) SambaConf(server string, legacy ...string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "[global]\nnetbios name = %s\nmap to guest = %s\n%s", server, c.guestMapping(), sambaGlobal)
+	fmt.Fprintf(&b, "[global]\nnetbios name = %s\n%s%s%s", server, c.guestSettings(), sambaServer, sambaShares)
 	for _, s := range Sorted(c.Shares) {
-		if !s.SMB {
-			continue
-		}
-		valid, writers := c.smbUsers(s)
-		fmt.Fprintf(&b, "\n[%s]\ncomment = %s\npath = %s/%[1]s\n", s.Name, s.Comment, SharesDir)
-		fmt.Fprintf(&b, "guest ok = %t\nread only = yes\nvalid users = %s\nwrite list = %s\n", s.Guest != "",
-			strings.Join(valid, " "), strings.Join(writers, " "))
-		fmt.Fprintf(&b, "vfs objects = shadow_copy2\nshadow:mountpoint = %s/%s\nshadow:snapdir = %[1]s/%[3]s/%[2]s\n",
-			SharesDir, s.Name, SnapshotsName)
-		if len(s.NFS) > 0 { // nfsd cannot recall what an SMB client has cached
-			b.WriteString("oplocks = no\nlevel2 oplocks = no\n")
+		if s.SMB {
+			c.writeSambaShare(&b, s, slices.Contains(legacy, s.Name))
 		}
 	}
 	return b.String()
 }
 
-// guestMapping returns which failed logins become guests. Windows first tries the name of its own
-// user. If it becomes a guest, it may refuse the server instead of asking for a password.
-func (c *Catalog) guestMapping() string {
+func (c *Catalog) writeSambaShare(b *strings.Builder, s Share, legacy bool) {
+	valid, writers := c.smbUsers(s)
+	fmt.Fprintf(b, "\n[%s]\ncomment = %s\npath = %s/%[1]s\n", s.Name, s.Comment, SharesDir)
+	fmt.Fprintf(b, "guest ok = %t\nread only = yes\nvalid users = %s\nwrite list = %s\n", s.Guest != "",
+		strings.Join(valid, " "), strings.Join(writers, " "))
+	fmt.Fprintf(b, "vfs objects = %s\ncatia:mappings = %s\n", SambaModules, nameMappings(legacy))
+	fmt.Fprintf(b, "shadow:mountpoint = %s/%s\nshadow:snapdir = %[1]s/%[3]s/%[2]s\n", SharesDir, s.Name, SnapshotsName)
+	if legacy { // no file that release 0.3.0 has created over SMB has the right to execute
+		b.WriteString("acl allow execute always = yes\n")
+	}
+	if len(s.NFS) > 0 { // nfsd cannot recall what an SMB client has cached
+		b.WriteString("oplocks = no\nlevel2 oplocks = no\n")
+	}
+	b.WriteString(ClientIncludes)
+}
+
+// guestSettings returns what a client without an account may do.
+//
+// Windows first tries the name of its own user. If that login becomes a guest's, Windows may refuse
+// the server instead of asking for a password, so there are no guests unless a share admits them.
+// "restrict anonymous = 1" refuses the lists of users and shares, and 2 refuses all of IPC$, to which
+// a Windows guest connects first.
+func (c *Catalog) guestSettings() string {
 	for _, s := range c.Shares {
 		if s.Guest != "" {
-			return "Bad User"
+			return "map to guest = Bad User\nrestrict anonymous = 1\n"
 		}
 	}
-	return "Never"
+	return "map to guest = Never\nrestrict anonymous = 2\n"
+}
+
+// nameMappings returns the pairs of a character on the disk and the character that SMB clients see.
+//
+// SMB forbids control characters and "*:<>?\| in names. macOS and Linux send substitutes from U+F001
+// to U+F027 for them, which Samba translates back. A legacy share has the substitutes on the disk, and
+// they must keep their names. In both cases a name on the disk may have the other form. It appears with
+// spare characters from U+F101, because a client could list it but not open it otherwise.
+func nameMappings(legacy bool) string {
+	const punctuation, substitutes, spares = `"*:<>?\|`, 0xf000, 0xf100
+	var pairs []string
+	for i := 1; i < ' '+len(punctuation); i++ {
+		forbidden := i
+		if i >= ' ' {
+			forbidden = int(punctuation[i-' '])
+		}
+		if legacy {
+			pairs = append(pairs, fmt.Sprintf("%#x:%#x", forbidden, spares+i))
+		} else {
+			pairs = append(pairs, fmt.Sprintf("%#x:%#x,%#[2]x:%#x", forbidden, substitutes+i, spares+i))
+		}
+	}
+	return strings.Join(pairs, ",")
 }

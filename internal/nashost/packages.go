@@ -3,6 +3,9 @@ package nashost
 import (
 	"path/filepath"
 	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 // Needs describes the protocols that a NAS service serves.
@@ -14,16 +17,20 @@ type Needs struct {
 
 // Missing returns the Debian packages that are needed and are not installed on this node.
 func (n Needs) Missing() (packages []string) {
-	for _, p := range []struct {
+	type requirement struct {
 		needed     bool
 		name, file string
-	}{
+	}
+	all := []requirement{
 		{true, "acl", "bin/setfacl"},
 		{n.NFS, "nfs-kernel-server", "sbin/nfsdcld"},
 		{n.NFS && n.NFS3, "rpcbind", "sbin/rpcbind"},
 		{n.SMB, "samba", "sbin/smbd"},
-		{n.SMB, "samba-vfs-modules", "lib/*/samba/vfs/shadow_copy2.so"},
-	} {
+	}
+	for module := range strings.FieldsSeq(nasconf.SambaModules) {
+		all = append(all, requirement{n.SMB, "samba-vfs-modules", "lib/*/samba/vfs/" + module + ".so"})
+	}
+	for _, p := range all {
 		installedIn := func(prefix string) bool {
 			found, _ := filepath.Glob(prefix + p.file) // the patterns are valid
 			return len(found) > 0
@@ -32,5 +39,5 @@ func (n Needs) Missing() (packages []string) {
 			packages = append(packages, p.name)
 		}
 	}
-	return packages
+	return slices.Compact(packages)
 }

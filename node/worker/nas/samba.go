@@ -32,11 +32,12 @@ type session struct {
 // applySMB updates Samba's configuration, and starts smbd when the first share needs it.
 func (s *server) applySMB(ctx context.Context) error {
 	ready := s.readyShares()
+	legacy, namesErr := legacyShares(&ready) // also without SMB, while new shares are still empty
 	if _, needed := ready.Protocols(); !needed && !s.serves(nashost.PortSMB) {
-		return nil
+		return namesErr
 	}
-	text := ready.SambaConf(fmt.Sprintf("NAS-%X", s.Address.Addr().AsSlice()))
-	err := errors.Join(nashost.Replace("/etc/samba/smbpasswd", []byte(s.config.SambaPasswd()), 0o600),
+	text := ready.SambaConf(fmt.Sprintf("NAS-%X", s.Address.Addr().AsSlice()), legacy...)
+	err := errors.Join(nashost.Replace("/etc/samba/smbpasswd", []byte(s.config.SambaPasswd()+checkAccount()), 0o600),
 		nashost.Replace("/etc/samba/smb.conf", []byte(text), 0o644))
 	switch {
 	case err != nil:
@@ -48,7 +49,7 @@ func (s *server) applySMB(ctx context.Context) error {
 	if err == nil {
 		s.smb.config, s.smb.text = s.config, text
 	}
-	return err
+	return errors.Join(err, namesErr)
 }
 
 func (s *server) startSMB(ctx context.Context) error {
@@ -140,6 +141,7 @@ func listSessions(ctx context.Context) (out []session, err error) {
 	var status struct {
 		Sessions map[string]struct {
 			UID    int64
+			Client string               `json:"remote_machine"`
 			Server struct{ PID string } `json:"server_id"`
 		}
 		Tcons map[string]struct {
@@ -159,7 +161,9 @@ func listSessions(ctx context.Context) (out []session, err error) {
 		delete(status.Sessions, t.Session)
 	}
 	for _, login := range nasconf.Sorted(status.Sessions) {
-		out = append(out, session{pid: login.Server.PID, Client: nashost.Client{Protocol: "smb", User: fmt.Sprint(login.UID)}})
+		out = append(out, session{pid: login.Server.PID, Client: nashost.Client{Protocol: "smb", Address: login.Client,
+			User: fmt.Sprint(login.UID)}})
 	}
-	return out, nil
+	// The health check ends its own sessions at once.
+	return slices.DeleteFunc(out, func(x session) bool { return x.Address == nasconf.CheckAddress }), nil
 }
