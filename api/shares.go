@@ -17,6 +17,8 @@ var (
 		"returns when the share is recorded; GET reports when it is online")
 	RouteEditShare = declare[Named[ShareSettings], Share]("POST", pathShare, ForAdmins, privileged,
 		"returns when the change is recorded; GET reports when it is in effect")
+	RouteAdoptShare = declare[ByName, Share]("POST", pathShare+"/adopt", ForAdmins, privileged.since(4, "share adopt"),
+		"returns when the request is recorded; GET reports it as pending until all files are adopted")
 	RouteRemoveShare = declare[ByName, Done]("DELETE", pathShare, ForAdmins, destructive,
 		"the files of the share remain on its volume")
 	RouteListShareUsers   = declare[None, List[ShareUser]]("GET", PathShareUsers, ForReaders, watched, "")
@@ -56,6 +58,18 @@ type Share struct {
 	NFS     []ShareExport `json:"nfs,omitempty" yaml:"nfs,omitempty"`
 	NFS3    bool          `json:"nfs3,omitempty" yaml:"nfs3,omitempty"`
 	SMB     bool          `json:"smb" yaml:"smb"`
+	// ClientGroups reports whether the service uses the groups that NFS clients send.
+	ClientGroups bool `json:"client_groups,omitempty" yaml:"client_groups,omitempty"`
+	// SMBNetworks lists the IPv4 networks that may connect over SMB. It is empty if all may.
+	SMBNetworks []string `json:"smb_networks,omitempty" yaml:"smb_networks,omitempty"`
+	// SMBEncrypt reports whether SMB clients must encrypt.
+	SMBEncrypt bool `json:"smb_encrypt,omitempty" yaml:"smb_encrypt,omitempty"`
+	// Admins lists the users and "@groups" that may read and write, and may take over any file over SMB.
+	Admins []string `json:"admins,omitempty" yaml:"admins,omitempty"`
+	// Pending describes a change of the files' permissions that is still running.
+	Pending string `json:"pending,omitempty" yaml:"pending,omitempty"`
+	// Notices lists how the real access differs from the settings.
+	Notices []string `json:"notices,omitempty" yaml:"notices,omitempty"`
 	// Guest is the access of SMB guests: "ro", "rw" or "" for none.
 	Guest string `json:"guest,omitempty" yaml:"guest,omitempty"`
 	// Allow is empty if every user may read and write.
@@ -86,6 +100,10 @@ type ShareExport struct {
 	Access string `json:"access" yaml:"access" audit:"show"`
 	// NoRootSquash gives root on the clients the rights of root on the share.
 	NoRootSquash bool `json:"no_root_squash,omitempty" yaml:"no_root_squash,omitempty"`
+	// Insecure accepts requests from unprivileged ports.
+	Insecure bool `json:"insecure,omitempty" yaml:"insecure,omitempty"`
+	// AllSquash names the user, or "nobody", as whom all users of the clients act.
+	AllSquash string `json:"all_squash,omitempty" yaml:"all_squash,omitempty" audit:"show"`
 }
 
 // ShareGrant gives a user or a group access to a share.
@@ -112,6 +130,12 @@ type ShareSettings struct {
 	Guest   *string        `json:"guest,omitempty" audit:"show"`
 	Allow   *[]ShareGrant  `json:"allow,omitempty"`
 	Quota   *int64         `json:"quota,omitempty"`
+
+	SMBNetworks *[]string `json:"smb_networks,omitempty" audit:"show"`
+	SMBEncrypt  *bool     `json:"smb_encrypt,omitempty"`
+	Admins      *[]string `json:"admins,omitempty" audit:"show"`
+	// ReuseFiles lets the share serve the files that its directory had before the share was created.
+	ReuseFiles bool `json:"reuse_files,omitempty"`
 }
 
 // ShareCreate creates a share. Repeating the request continues an interrupted creation.
@@ -139,6 +163,8 @@ type ShareServer struct {
 	// Nodes restricts the service to these nodes, in the order of preference.
 	Nodes []string `json:"nodes,omitempty" audit:"show"`
 	NFS3  bool     `json:"nfs3,omitempty"`
+	// ClientGroups makes the service use the groups that NFS clients send.
+	ClientGroups bool `json:"client_groups,omitempty"`
 }
 
 // ShareUser is a user of shares.

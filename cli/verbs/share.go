@@ -24,19 +24,22 @@ func init() { noun((*app).shareCmd) }
 // sharePollInterval is how often a command checks whether its change is in effect.
 const sharePollInterval = 250 * time.Millisecond
 
+// shareFilesWait is how long a command waits for a file server to update the permissions of existing files.
+const shareFilesWait = 30 * time.Second
+
 func sharePath(name string) string { return api.PathShares + "/" + url.PathEscape(name) }
 
 func (a *app) shareCmd() *cobra.Command {
 	show := a.verb("show NAME", "Show a share and its connected clients", func(ctx context.Context, args []string) error {
 		return a.showShare(ctx, args[0])
 	})
-	edit := a.shareEditCmd()
+	edit, adopt := a.shareEditCmd(), a.shareAdoptCmd()
 	remove := a.shareRemoveVerb("share", api.PathShares, "Stop serving a share, and keep its files")
-	for _, c := range []*cobra.Command{show, edit, remove} {
+	for _, c := range []*cobra.Command{show, edit, adopt, remove} {
 		c.ValidArgsFunction = complete(a, api.PathShares, shareView().name)
 	}
 	return a.group(&cobra.Command{Use: "share", Short: "Manage NFS and SMB shares and their users"}, a.shareCreateCmd(),
-		shareListVerb(a, "List the shares", api.PathShares, shareView()), show, edit, remove, a.shareUserCmd(), a.shareGroupCmd())
+		shareListVerb(a, "List the shares", api.PathShares, shareView()), show, edit, adopt, remove, a.shareUserCmd(), a.shareGroupCmd())
 }
 
 func shareView() view[api.Share] {
@@ -78,6 +81,16 @@ func printShareDetails(w io.Writer, _ *app, s api.Share) {
 	if s.Why != "" {
 		fmt.Fprintln(w, "reason: "+clean(s.Why))
 	}
+	for _, line := range [][2]string{{"administrators", join(s.Admins)}, {"SMB networks", join(s.SMBNetworks)},
+		{"SMB encryption", either(s.SMBEncrypt, "required", "")}, {"NFS groups", either(s.ClientGroups, "those of the clients", "")},
+		{"pending", s.Pending}} {
+		if line[1] != "" {
+			fmt.Fprintln(w, line[0]+": "+clean(line[1]))
+		}
+	}
+	for _, notice := range s.Notices {
+		fmt.Fprintln(w, "notice: "+clean(notice))
+	}
 	for _, c := range s.Clients {
 		fmt.Fprintln(w, clean(strings.TrimSpace("client: "+c.Protocol+" "+c.Address+" "+c.User)))
 	}
@@ -95,9 +108,10 @@ func (a *app) showShare(ctx context.Context, name string) error {
 }
 
 // awaitShares waits until the running file servers have applied all changes. If service is not
-// empty, only its server counts.
+// empty, only its server counts. It waits only briefly for the permissions of existing files, and then warns.
 func (a *app) awaitShares(ctx context.Context, service string) error {
 	why := "the cluster does not respond"
+	var pendingSince time.Time
 	_, err := poll.Until(ctx, poll.Loop{Interval: sharePollInterval}, reader[api.List[api.Share]](a, api.PathShares),
 		func(l api.List[api.Share]) (bool, error) {
 			i := slices.IndexFunc(l.Items, func(s api.Share) bool {
@@ -105,7 +119,14 @@ func (a *app) awaitShares(ctx context.Context, service string) error {
 					slices.Contains([]api.ShareState{api.ShareUpdating, api.ShareDegraded, api.ShareUnknown}, s.State)
 			})
 			if i < 0 {
-				return true, nil
+				i = slices.IndexFunc(l.Items, func(s api.Share) bool { return cmp.Or(service, s.Service) == s.Service && s.Pending != "" })
+				if i < 0 {
+					return true, nil
+				}
+				why, pendingSince = "share "+l.Items[i].Name+": "+l.Items[i].Pending, cmp.Or(pendingSince, time.Now())
+				waited := time.Since(pendingSince) > min(shareFilesWait, a.timeout/2)
+				a.warn(either(waited, why, ""))
+				return waited, nil
 			}
 			s := l.Items[i]
 			why = s.Why
@@ -128,7 +149,8 @@ func (a *app) shareCreateCmd() *cobra.Command {
 	c = a.verb("create NAME", "Create a share, and its volume and NAS service if needed", func(ctx context.Context, args []string) error {
 		const help = "clusteradm share create --help"
 		changed := c.Flags().Changed
-		if slices.ContainsFunc([]string{"size", "volume", "ip", "replicas", "interface", "gateway", "nodes", "nfs3"}, changed) {
+		if slices.ContainsFunc([]string{"size", "volume", "ip", "replicas", "interface", "gateway", "nodes", "nfs3",
+			"client-groups"}, changed) {
 			q.Server = &server
 		}
 		switch q.Name = args[0]; {
@@ -156,7 +178,8 @@ With only --service, it adds the share to an existing NAS service without
 interrupting the clients of that service.
 
 With --volume, the command imports the users and groups that the volume has
-recorded. It refuses the volume if an account would get another's files.
+recorded. It refuses the volume if an account would get another's files. Any
+other share serves the files of a removed share only with --reuse-files.
 
 The command checks the packages and the network of each node before it creates
 anything, and it is safe to repeat after an interruption.`
@@ -172,6 +195,7 @@ anything, and it is safe to repeat after an interruption.`
 	f.StringVar(&server.Gateway, "gateway", "", "default gateway (default: the node's routes on the network of --ip)")
 	f.StringSliceVar(&server.Nodes, "nodes", nil, "run the new service only on these nodes, in this order of preference")
 	f.BoolVar(&server.NFS3, "nfs3", false, "let the new service also serve NFSv3")
+	f.BoolVar(&server.ClientGroups, "client-groups", false, "let the new service use the groups that NFS clients send")
 	addShareFlags(c, &q.Settings)
 	return a.withLongTimeout(c)
 }
@@ -201,10 +225,24 @@ func (a *app) shareEditCmd() *cobra.Command {
 		}
 		return a.changeShare(ctx, sharePath(args[0]), q, false)
 	})
-	c.Long = `Change a share. --nfs and --allow replace the whole list. Only the clients that
-lose a right are interrupted.`
+	c.Long = `Change a share. A flag that takes a list replaces the whole list. Only the
+clients that lose a right are interrupted.`
 	c.Example = "  clusteradm share edit office --allow @staff:rw,carol:ro --quota 100G"
 	addShareFlags(c, &q)
+	return a.withLongTimeout(c)
+}
+
+func (a *app) shareAdoptCmd() *cobra.Command {
+	c := a.verb("adopt NAME", "Let the writers of a share change the files that were copied in", func(ctx context.Context, args []string) error {
+		return a.changeShare(ctx, sharePath(args[0])+"/adopt", nil, false)
+	})
+	c.Long = `Give the share's permissions to its top directory, and to each file and directory
+that others may read. The share's writers can then do what the owner can. Owners
+do not change, and a file that others may not read stays as private as it is.
+
+The share stays online. On a large share, the work continues after the command
+has returned, and share show reports it as pending.`
+	c.Example = "  clusteradm share adopt office"
 	return a.withLongTimeout(c)
 }
 

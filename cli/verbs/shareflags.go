@@ -17,10 +17,16 @@ import (
 // addShareFlags adds the flags that set the fields of q. The cluster validates the values.
 func addShareFlags(c *cobra.Command, q *api.ShareSettings) {
 	f := c.Flags()
-	f.Func("nfs", "export over NFS to these `NETWORK:ro|rw[:no_root_squash]`, or none", setList(&q.NFS, "none", parseExport))
+	f.Func("nfs", "export over NFS to these `NETWORK:ro|rw[:OPTION]`, or none; the options are no_root_squash, insecure and all_squash[=USER]",
+		setList(&q.NFS, "none", parseExport))
 	f.BoolFunc("smb", "serve the share over SMB; --smb=false turns that off", setOnce(&q.SMB, strconv.ParseBool))
 	f.Func("allow", "admit only these `USER|@GROUP:ro|rw`, or everyone (the default)", setList(&q.Allow, "everyone", parseGrant))
 	f.Func("guest", "`ACCESS` of SMB clients without an account: ro, rw or none (the default)", setOnce(&q.Guest, parseGuest))
+	f.Func("admins", "let these `USER|@GROUP` take over any file over SMB, or none (the default)", setList(&q.Admins, "none", parseText))
+	f.Func("smb-networks", "accept SMB clients only from these `NETWORKS`, or all (the default)",
+		setList(&q.SMBNetworks, "all", func(text string) (string, error) { return asNetwork(text), nil }))
+	f.BoolFunc("smb-encrypt", "require SMB clients to encrypt; --smb-encrypt=false turns that off", setOnce(&q.SMBEncrypt, strconv.ParseBool))
+	f.BoolVar(&q.ReuseFiles, "reuse-files", false, "serve the files that the share's directory had before the share was created")
 	f.Func("quota", "limit the share to this `SIZE`, or none", setOnce(&q.Quota, parseShareQuota))
 	f.Func("comment", "`TEXT` that SMB clients show next to the share", setOnce(&q.Comment, parseText))
 }
@@ -62,13 +68,35 @@ func setList[T any](field **[]T, empty string, parse func(string) (T, error)) fu
 
 func parseText(text string) (string, error) { return text, nil }
 
+// asNetwork turns an address into the network of that one client, and returns other text unchanged.
+func asNetwork(text string) string {
+	if _, err := netip.ParseAddr(text); err == nil {
+		return text + "/32"
+	}
+	return text
+}
+
 func parseExport(text string) (e api.ShareExport, err error) {
-	text, e.NoRootSquash = strings.CutSuffix(text, ":no_root_squash")
-	if e.Network, e.Access, _ = strings.Cut(text, ":"); e.Access != "ro" && e.Access != "rw" {
+	parts := strings.Split(text, ":")
+	if len(parts) < 2 || parts[1] != "ro" && parts[1] != "rw" {
 		return e, errors.New("must be an IPv4 network or address with its access, such as 192.0.2.0/24:rw")
 	}
-	if _, err := netip.ParseAddr(e.Network); err == nil {
-		e.Network += "/32"
+	e.Network, e.Access = asNetwork(parts[0]), parts[1]
+	for _, option := range parts[2:] {
+		before := e
+		switch user, named := strings.CutPrefix(option, "all_squash="); {
+		case option == "no_root_squash":
+			e.NoRootSquash = true
+		case option == "insecure":
+			e.Insecure = true
+		case option == "all_squash":
+			e.AllSquash = cmp.Or(e.AllSquash, "nobody")
+		case named:
+			e.AllSquash = cmp.Or(e.AllSquash, user)
+		}
+		if e == before {
+			return e, fmt.Errorf("invalid or repeated option %q: must be no_root_squash, insecure, all_squash or all_squash=USER", option)
+		}
 	}
 	return e, nil
 }
@@ -112,7 +140,8 @@ func formatShareQuota(bytes int64) string { return either(bytes == 0, "none", si
 func formatExports(list []api.ShareExport) string {
 	var out []string
 	for _, e := range list {
-		out = append(out, e.Network+":"+e.Access+either(e.NoRootSquash, ":no_root_squash", ""))
+		out = append(out, e.Network+":"+e.Access+either(e.NoRootSquash, ":no_root_squash", "")+
+			either(e.Insecure, ":insecure", "")+either(e.AllSquash != "", ":all_squash="+e.AllSquash, ""))
 	}
 	return cmp.Or(strings.Join(out, ","), "none")
 }

@@ -2,44 +2,75 @@ package nasconf
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
 
-// smbUsers returns who may connect to the share and who may write, in Samba's notation.
-func (c *Catalog) smbUsers(s Share) (valid, writers []string) {
-	grants := slices.Clone(s.Allow)
-	if len(grants) == 0 {
-		grants = []Grant{{"@users", ReadWrite}}
+// Access returns the access of a user or of GuestName to a share. The levels are ordered:
+// "" < ReadOnly < ReadWrite.
+func (c *Catalog) Access(s Share, user string) (access string) {
+	u, known := c.Users[user]
+	switch {
+	case user == GuestName:
+		return s.Guest
+	case !known:
+		return ""
+	case len(s.Allow) == 0, slices.ContainsFunc(s.Admins, u.matches):
+		return ReadWrite
 	}
-	if s.Guest != "" {
-		grants = append(grants, Grant{"nobody", s.Guest})
-	}
-	for _, g := range grants {
-		name := strings.Replace(g.Name, "@", "+", 1) // "@" would search the netgroups first
-		valid = append(valid, name)
-		if g.Access == ReadWrite {
-			writers = append(writers, c.withoutReaders(s, name)...)
+	for _, g := range s.Allow {
+		if g.Name == user {
+			return g.Access // the entry of a user overrides those of groups
+		}
+		if u.matches(g.Name) {
+			access = max(access, g.Access)
 		}
 	}
-	slices.Sort(writers)
-	return valid, slices.Compact(writers)
+	return access
 }
 
-// withoutReaders replaces a "+group" with its other members if one of them has a read-only grant.
-// That grant overrides the group's, as in the ACL, but Samba's write list overrides its read list.
-func (c *Catalog) withoutReaders(s Share, name string) (names []string) {
-	group, isGroup := strings.CutPrefix(name, "+")
-	readingMember := func(g Grant) bool { return g.Access == ReadOnly && slices.Contains(c.Users[g.Name].Groups, group) }
-	if !isGroup || !slices.ContainsFunc(s.Allow, readingMember) {
-		return []string{name}
-	}
-	for _, u := range c.Users {
-		if slices.Contains(u.Groups, group) && !slices.Contains(s.Allow, Grant{u.Name, ReadOnly}) {
+// matches reports whether name is the user's name, or "@" and one of the user's groups.
+func (u User) matches(name string) bool {
+	group, isGroup := strings.CutPrefix(name, "@")
+	return name == u.Name || isGroup && slices.Contains(u.Groups, group)
+}
+
+// AdminsOf returns the names of the users who are administrators of a share.
+func (c *Catalog) AdminsOf(s Share) (names []string) {
+	for _, u := range Sorted(c.Users) {
+		if slices.ContainsFunc(s.Admins, u.matches) {
 			names = append(names, u.Name)
 		}
 	}
 	return names
+}
+
+// accountNames returns the names of all users, followed by GuestName.
+func (c *Catalog) accountNames() []string {
+	return append(slices.Sorted(maps.Keys(c.Users)), GuestName)
+}
+
+// smbUsers returns who may connect to the share and who may write, in Samba's notation. It resolves
+// the groups of the grants, because a session keeps the groups that it had at its login.
+func (c *Catalog) smbUsers(s Share) (valid, writers []string) {
+	names := c.accountNames()
+	if len(s.Allow) == 0 {
+		valid, writers, names = []string{"+users"}, []string{"+users"}, []string{GuestName}
+	}
+	for _, name := range names {
+		access := c.Access(s, name)
+		if access != "" {
+			valid = append(valid, name)
+		}
+		if access == ReadWrite {
+			writers = append(writers, name)
+		}
+	}
+	if len(valid) == 0 {
+		valid = []string{"root"} // root cannot log in, and an empty list would admit every user
+	}
+	return valid, writers
 }
 
 // SnapshotsACL returns the ACL of the directory that has a share's snapshots. Only root may write

@@ -28,6 +28,9 @@ func (c *Catalog) GroupFile() string {
 	for _, g := range append([]Group{{"root", 0}, {"users", UsersGID}, {"nogroup", GuestID}}, Sorted(c.Groups)...) {
 		fmt.Fprintf(&b, "%s:*:%d:%s\n", g.Name, g.GID, strings.Join(members[g.Name], ","))
 	}
+	for _, g := range append(c.hiddenGroups(), hiddenGroup{Group: Group{"nfs+callers", CallersGID}}) {
+		fmt.Fprintf(&b, "%s:*:%d:%s\n", g.Name, g.GID, strings.Join(g.members, ","))
+	}
 	return b.String()
 }
 

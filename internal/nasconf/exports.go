@@ -16,10 +16,22 @@ func (c *Catalog) Exports(generation string, labels map[string][]string) string 
 		if len(s.NFS) == 0 {
 			continue
 		}
+		s.NFS = c.withSquashedIDs(s.NFS)
 		writeExport(&b, generation, "/"+s.Name, s.NFS, "")
 		writeVersionExports(&b, generation, s, labels[s.Name])
 	}
 	return b.String()
+}
+
+// withSquashedIDs returns the exports with a user ID in place of each AllSquash that names a user.
+func (c *Catalog) withSquashedIDs(exports []Export) []Export {
+	exports = slices.Clone(exports)
+	for i, e := range exports {
+		if u, ok := c.Users[e.AllSquash]; ok {
+			exports[i].AllSquash = fmt.Sprint(u.UID)
+		}
+	}
+	return exports
 }
 
 // exportID returns the fsid of an export. File handles contain it, so it must not depend on the node.
@@ -28,7 +40,8 @@ func exportID(generation, dir string) []byte {
 	return sum[:16]
 }
 
-// writeExport writes one line. extra has further options, each with a leading comma.
+// writeExport writes one line. extra has further options, each with a leading comma. The exports
+// must come from withSquashedIDs.
 func writeExport(b *strings.Builder, generation, dir string, to []Export, extra string) {
 	b.WriteString(dir)
 	narrowFirst := func(x, y Export) int { // mountd uses the first network that matches
@@ -39,10 +52,22 @@ func writeExport(b *strings.Builder, generation, dir string, to []Export, extra 
 		if e.NoRootSquash {
 			options += ",no_root_squash"
 		}
+		if e.Insecure {
+			options += ",insecure"
+		}
+		if e.AllSquash == GuestName {
+			options += ",all_squash"
+		} else if e.AllSquash != "" {
+			options += fmt.Sprintf(",all_squash,anonuid=%s,anongid=%d", e.AllSquash, UsersGID)
+		}
+		options += ",sync"
+		if !strings.Contains(extra, ",subtree_check") {
+			options += ",no_subtree_check"
+		}
 		if e.Network == "0.0.0.0/0" { // nfs-utils computes a wrong mask for it, which matches no client
 			e.Network = "*"
 		}
-		fmt.Fprintf(b, " %s(%s,sync,no_subtree_check,fsid=%x)", e.Network, options, exportID(generation, dir))
+		fmt.Fprintf(b, " %s(%s,fsid=%x)", e.Network, options, exportID(generation, dir))
 	}
 	b.WriteByte('\n')
 }

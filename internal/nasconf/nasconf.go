@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"regexp"
+	"slices"
 	"time"
 	"unicode/utf16"
 
@@ -21,6 +22,8 @@ const (
 const (
 	// GuestID is the user and group ID of SMB guests and of a squashed NFS root.
 	GuestID = 65534
+	// GuestName is the name of the user with GuestID.
+	GuestName = "nobody"
 	// UsersGID is the primary group of every user.
 	UsersGID = 100
 )
@@ -44,6 +47,26 @@ type Share struct {
 	Allow []Grant `json:"allow,omitempty"`
 	// Quota is in bytes. 0 means no limit.
 	Quota int64 `json:"quota,omitempty"`
+
+	// The following fields need cluster format 4.
+
+	// SMBNetworks lists the networks that may connect over SMB. If it is empty, all may.
+	SMBNetworks []string `json:"smb_networks,omitempty"`
+	// SMBEncrypt refuses SMB clients that do not encrypt.
+	SMBEncrypt bool `json:"smb_encrypt,omitempty"`
+	// Admins lists the users and "@groups" that may take over any file over SMB.
+	Admins []string `json:"admins,omitempty"`
+	// FreshID identifies a share that must begin with an empty directory. Without it, the share serves
+	// the files that it finds.
+	FreshID string `json:"fresh_id,omitempty"`
+	// AdoptionID identifies the last request to adopt the share's files.
+	AdoptionID string `json:"adoption_id,omitempty"`
+}
+
+// HasFormat4Settings reports whether the share has a setting that release 0.3.0 would ignore.
+func (s Share) HasFormat4Settings() bool {
+	return len(s.SMBNetworks) > 0 || s.SMBEncrypt || len(s.Admins) > 0 ||
+		slices.ContainsFunc(s.NFS, func(e Export) bool { return e.Insecure || e.AllSquash != "" })
 }
 
 // Export gives a network access to a share over NFS.
@@ -51,6 +74,10 @@ type Export struct {
 	Network      string `json:"network"`
 	Access       string `json:"access"`
 	NoRootSquash bool   `json:"no_root_squash,omitempty"`
+	// Insecure accepts requests from unprivileged ports. It needs cluster format 4.
+	Insecure bool `json:"insecure,omitempty"`
+	// AllSquash names the user, or GuestName, as whom all users of the clients act. It needs cluster format 4.
+	AllSquash string `json:"all_squash,omitempty"`
 }
 
 // Grant gives a user or a group access to a share.
@@ -82,6 +109,21 @@ type Catalog struct {
 	Shares  map[string]Share `json:"shares,omitempty"`
 	Users   map[string]User  `json:"users,omitempty"`
 	Groups  map[string]Group `json:"groups,omitempty"`
+	// WholeTree lets file servers grant access through hidden groups. It is set in cluster format 4,
+	// because a file server of release 0.3.0 does not have these groups.
+	WholeTree bool `json:"whole_tree,omitempty"`
+}
+
+// FileStatus is what a file server reports about the files of its shares.
+type FileStatus struct {
+	// WholeTree is Catalog.WholeTree as the server has received it.
+	WholeTree bool `json:"whole_tree,omitempty"`
+	// Pending describes, by share, a change of the files' permissions that is still running.
+	Pending map[string]string `json:"pending,omitempty"`
+	// Notices lists, by share, how the real access differs from the settings.
+	Notices map[string][]string `json:"notices,omitempty"`
+	// Unserved lists the directories that have files but no share.
+	Unserved []string `json:"unserved,omitempty"`
 }
 
 // Config is the part of a file server's configuration that can change while the server runs.

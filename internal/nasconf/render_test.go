@@ -13,8 +13,11 @@ func TestReadOnlyUserIsNoWriterThroughAGroup(t *testing.T) {
 		t.Errorf("bob is not the only writer:\n%s", got)
 	}
 	c.Users["alice"] = User{Name: "alice", UID: 1001}
-	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nwrite list = +staff\n") {
-		t.Errorf("the group is not the writer:\n%s", got)
+	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nvalid users = alice bob nobody\nwrite list = bob\n") {
+		t.Errorf("the lists are wrong:\n%s", got)
+	}
+	if valid, _ := new(Catalog).smbUsers(Share{Allow: []Grant{{"@empty", ReadWrite}}}); len(valid) == 0 {
+		t.Error("a share that allows only an empty group has no list, so Samba admits every user")
 	}
 }
 

@@ -21,9 +21,11 @@ const (
 	maxComment  = 256  // bytes
 	minQuota    = 1 << 20
 	maxQuota    = 1 << 60
-	minID       = 1000
 	maxID       = 1<<30 - 1 // Samba derives a 32-bit RID from twice the ID
 )
+
+// FirstRegularID is the lowest user or group ID that cluster format 3 accepts.
+const FirstRegularID = 1000
 
 var (
 	shareName   = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,62}[A-Za-z0-9_])?$`)
@@ -53,8 +55,10 @@ func checkAccount(kind, name string, id uint32) error {
 			"and begin with a letter", kind, name)
 	case slices.Contains(reservedAccounts, name):
 		return fmt.Errorf("invalid %s name %q: it is reserved", kind, name)
-	case id < minID || id > maxID || id == GuestID || id == GuestID+1:
-		return fmt.Errorf("%s %s: invalid ID %d: must be %d to %d, and neither 65534 nor 65535", kind, name, id, minID, maxID)
+	case id == 0 || id > maxID || id == GuestID || id == GuestID+1:
+		return fmt.Errorf("%s %s: invalid ID %d: must be 1 to %d, and neither 65534 nor 65535", kind, name, id, maxID)
+	case kind == "group" && id == UsersGID:
+		return fmt.Errorf("group %s: invalid ID %d: it belongs to the group users, which has all users", name, id)
 	}
 	return nil
 }
@@ -87,13 +91,13 @@ func checkQuota(bytes int64) error {
 	return nil
 }
 
-func checkNetwork(text string) error {
+func checkNetwork(protocol, text string) error {
 	p, err := netip.ParsePrefix(text)
 	if err != nil || !p.Addr().Is4() {
-		return fmt.Errorf("invalid NFS network %.80q: must be an IPv4 network such as 192.0.2.0/24", text)
+		return fmt.Errorf("invalid %s network %.80q: must be an IPv4 network such as 192.0.2.0/24", protocol, text)
 	}
 	if p != p.Masked() {
-		return fmt.Errorf("invalid NFS network %s: use %s for the network or %s/32 for one client", p, p.Masked(), p.Addr())
+		return fmt.Errorf("invalid %s network %s: use %s for the network or %s/32 for one client", protocol, p, p.Masked(), p.Addr())
 	}
 	return nil
 }
@@ -110,12 +114,63 @@ func (c *Catalog) checkShare(s Share) error {
 	err := cmp.Or(checkComment(s.Comment), checkQuota(s.Quota), checkAccess("guests", cmp.Or(s.Guest, ReadOnly)))
 	var names []string
 	for _, e := range s.NFS {
-		err, names = cmp.Or(err, checkNetwork(e.Network), checkAccess(e.Network, e.Access)), append(names, e.Network)
+		err, names = cmp.Or(err, c.checkExport(s, e)), append(names, e.Network)
 	}
 	for _, g := range s.Allow {
 		err, names = cmp.Or(err, c.checkExists(g.Name), checkAccess(g.Name, g.Access)), append(names, g.Name)
 	}
-	return cmp.Or(err, checkDistinct(names))
+	return cmp.Or(err, checkDistinct(names), c.checkSMB(s))
+}
+
+func (c *Catalog) checkExport(s Share, e Export) error {
+	switch {
+	case e.AllSquash == "":
+	case len(s.Allow) > 0:
+		return errors.New("all_squash cannot be combined with an allow list, because all users of a client would get the same access")
+	case e.NoRootSquash:
+		return errors.New("all_squash cannot be combined with no_root_squash")
+	case e.AllSquash != GuestName && c.Users[e.AllSquash].Name == "":
+		return fmt.Errorf("all_squash: user %.80q not found", e.AllSquash)
+	}
+	if e.Insecure { // all shares of a service are on one filesystem, and a file handle can name any of its files
+		for _, other := range Sorted(c.Shares) {
+			if other.Service == s.Service && len(other.Allow) > 0 {
+				return fmt.Errorf("insecure cannot be combined with the allow list of share %s on the same service, "+
+					"because any program on a client could act as any user", other.Name)
+			}
+		}
+	}
+	return cmp.Or(checkNetwork("NFS", e.Network), checkAccess(e.Network, e.Access))
+}
+
+func (c *Catalog) checkSMB(s Share) (err error) {
+	switch {
+	case !s.SMB && (s.SMBEncrypt || len(s.SMBNetworks) > 0 || len(s.Admins) > 0):
+		return errors.New("SMB networks, SMB encryption and administrators need SMB")
+	case s.SMBEncrypt && s.Guest != "":
+		return errors.New("SMB encryption cannot be combined with guest access, because a guest has no key")
+	case len(s.SMBNetworks) > maxEntries || len(s.Admins) > maxEntries:
+		return fmt.Errorf("the limit is %d SMB networks and %[1]d administrators", maxEntries)
+	}
+	for _, network := range s.SMBNetworks {
+		err = cmp.Or(err, checkNetwork("SMB", network))
+	}
+	for _, name := range s.Admins {
+		err = cmp.Or(err, c.checkExists(name))
+	}
+	return cmp.Or(err, checkDistinct(s.SMBNetworks), checkDistinct(s.Admins))
+}
+
+// CheckClientGroups returns an error if a service could not enforce the grants of its shares with the
+// groups that NFS clients send.
+func (c *Catalog) CheckClientGroups(service string) error {
+	for _, s := range Sorted(c.Shares) {
+		if s.Service == service && len(s.NFS) > 0 && len(s.Allow) > 0 {
+			return fmt.Errorf("client_groups of service %s cannot be combined with the allow list of the NFS share %s, "+
+				"because the clients would decide who is in its groups", service, s.Name)
+		}
+	}
+	return nil
 }
 
 // checkExists returns an error unless the catalog has the user or "@group".

@@ -144,7 +144,7 @@ func (Lapse) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Service, kindLaps
 func (Release) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindRelease, 1 }
 func (Standby) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindStandby, 1 }
 
-// version returns the payload version of a command: 2 if it uses a field of FormatWithEdits.
+// version returns the payload version of a command: 2 if it uses a field of that version.
 func version(usesNewField bool) uint32 {
 	if usesNewField {
 		return 2
@@ -175,7 +175,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		{Number: kindSeal, Name: "service-seal",
 			Since: FormatWithSecrets, MaxVersion: 1, New: func() any { return new(Seal) }},
 		{Number: kindShareChange, Name: "share-change",
-			Since: FormatWithShares, MaxVersion: 1, New: func() any { return new(ShareChange) }},
+			Since: FormatWithShares, MaxVersion: 2, Later: []uint32{FormatWithShareAccess}, New: func() any { return new(ShareChange) }},
 		{Number: kindShareSnapshots, Name: "share-snapshots",
 			Since: FormatWithShares, MaxVersion: 1, New: func() any { return new(ShareSnapshots) }},
 		{Number: kindRecordDatabase, Name: "service-database",

@@ -41,7 +41,7 @@ func (m *Machine) StandbyNodes() map[string]bool { return maps.Clone(m.s.Standby
 func (*Machine) ID() fsm.ID { return fsm.Service }
 
 // Version implements fsm.Machine. Version 2 has the fields that FormatWithEdits added, and
-// version 3 those of FormatWithDatabases and FormatWithRevert.
+// version 3 those of FormatWithDatabases, FormatWithRevert and FormatWithShareAccess.
 func (*Machine) Version() uint32 { return 3 }
 
 // SectionVersion implements fsm.Sectioned. Cluster format 1 has no services.

@@ -14,6 +14,9 @@ import (
 // FormatWithShares is the first cluster format with NAS services.
 const FormatWithShares = 3
 
+// FormatWithShareAccess is the first cluster format with version 2 of ShareChange.
+const FormatWithShareAccess = 4
+
 // TypeNAS is the type of the resource that serves a service's shares.
 const TypeNAS = "nas"
 
@@ -52,10 +55,29 @@ type ShareChange struct {
 	Groups    map[string]*nasconf.Group `json:"groups,omitempty"`
 	Passwords map[string]*Sealed        `json:"passwords,omitempty"`
 	LastID    uint32                    `json:"last_id,omitempty"`
+	// WholeTree permanently sets nasconf.Catalog.WholeTree (version 2).
+	WholeTree bool `json:"whole_tree,omitempty"`
 }
 
 // FSMKind implements fsm.Command.
-func (ShareChange) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindShareChange, 1 }
+func (c ShareChange) FSMKind() (fsm.ID, uint16, uint32) {
+	later := c.WholeTree || c.HasLowID()
+	for _, s := range c.Shares {
+		later = later || s != nil && (s.HasFormat4Settings() || s.FreshID != "" || s.AdoptionID != "")
+	}
+	return fsm.Service, kindShareChange, version(later)
+}
+
+// HasLowID reports whether the change has a user or a group whose ID release 0.3.0 refuses.
+func (c ShareChange) HasLowID() (low bool) {
+	for _, u := range c.Users {
+		low = low || u != nil && u.UID < nasconf.FirstRegularID
+	}
+	for _, g := range c.Groups {
+		low = low || g != nil && g.GID < nasconf.FirstRegularID
+	}
+	return low
+}
 
 // ShareSnapshots replaces Sharing.Snapshots. Value: nil.
 type ShareSnapshots struct {
@@ -69,6 +91,7 @@ func (ShareSnapshots) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, k
 func (s Sharing) With(c *ShareChange) (Sharing, error) {
 	s.Shares, s.Users, s.Groups = patched(s.Shares, c.Shares), patched(s.Users, c.Users), patched(s.Groups, c.Groups)
 	s.Passwords, s.LastID = patched(s.Passwords, c.Passwords), max(s.LastID, c.LastID)
+	s.WholeTree = s.WholeTree || c.WholeTree
 	return s, s.Validate()
 }
 

@@ -3,6 +3,7 @@ package shares
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"reflect"
 	"strings"
 
@@ -17,6 +18,16 @@ func withSettings(s nasconf.Share, q api.ShareSettings) nasconf.Share {
 	set(&s.SMB, q.SMB)
 	set(&s.Guest, q.Guest)
 	set(&s.Quota, q.Quota)
+	set(&s.SMBEncrypt, q.SMBEncrypt)
+	if q.SMBNetworks != nil {
+		s.SMBNetworks = append([]string(nil), *q.SMBNetworks...) // an empty list is stored as nil
+	}
+	if q.Admins != nil {
+		s.Admins = append([]string(nil), *q.Admins...)
+	}
+	if q.ReuseFiles {
+		s.FreshID = ""
+	}
 	if q.NFS != nil {
 		s.NFS = convert(*q.NFS, func(e api.ShareExport) nasconf.Export { return nasconf.Export(e) })
 	}
@@ -33,15 +44,16 @@ func putShare(s nasconf.Share) service.ShareChange {
 func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreate, st *service.State) (api.Share, error) {
 	share := withSettings(nasconf.Share{Name: q.Name, Service: cmp.Or(q.Service, q.Name)}, q.Settings)
 	old, exists := st.Sharing.Shares[q.Name]
+	share.FreshID, share.AdoptionID = old.FreshID, old.AdoptionID
 	onVolume := q.Server != nil && q.Server.Volume != ""
 	adopting, known := onVolume && len(st.Sharing.SharesOf(share.Service)) == 0, share
 	if adopting {
-		known.Allow = nil // the list may name accounts that only the volume has
+		known.Allow, known.Admins = nil, nil // the lists may name accounts that only the volume has
 	} else if onVolume && exists {
 		share = withSettings(withRestrictions(share, old), q.Settings) // as in the request that this one repeats
 		known = share
 	}
-	if err := validate(st, putShare(known)); err != nil {
+	if err := f.validate(st, putShare(known)); err != nil {
 		return api.Share{}, err
 	}
 	if exists && !reflect.DeepEqual(old, share) {
@@ -103,6 +115,19 @@ func (f *shares) edit(ctx context.Context, _ api.Principal, req api.Named[api.Sh
 			return api.Share{}, err
 		}
 	}
+	if err := f.commit(ctx, st, putShare(share)); err != nil {
+		return api.Share{}, err
+	}
+	return f.show(share.Name)
+}
+
+// adoptFiles asks the file server to give the share's public files its permissions.
+func (f *shares) adoptFiles(ctx context.Context, _ api.Principal, req api.ByName, st *service.State) (api.Share, error) {
+	share, err := find(st.Sharing.Shares, "share", req.Name)
+	if err = cmp.Or(err, f.requireCurrentServers(st, share.Service, "share adopt")); err != nil {
+		return api.Share{}, err
+	}
+	share.AdoptionID = rand.Text()
 	if err := f.commit(ctx, st, putShare(share)); err != nil {
 		return api.Share{}, err
 	}

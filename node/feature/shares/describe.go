@@ -86,6 +86,7 @@ func describe(st *service.State, s nasconf.Share, servers statuses) api.Share {
 	n, _ := resource.NASOf(&x.Spec)
 	out := api.Share{Name: s.Name, State: api.ShareOnline, Comment: s.Comment, Service: s.Service, Volume: n.Volume,
 		Address: n.Address.Addr().String(), NFS3: n.NFS3, SMB: s.SMB, Guest: s.Guest, Quota: s.Quota,
+		SMBNetworks: s.SMBNetworks, SMBEncrypt: s.SMBEncrypt, Admins: s.Admins,
 		NFS:   convert(s.NFS, func(e nasconf.Export) api.ShareExport { return api.ShareExport(e) }),
 		Allow: convert(s.Allow, func(g nasconf.Grant) api.ShareGrant { return api.ShareGrant(g) })}
 	if !runs(x) {

@@ -47,13 +47,7 @@ func (f *shares) reserveIDs(ctx context.Context) {
 	st := f.state()
 	servers := f.queryServers(st)
 	if last := lastIDOf(servers); last > st.Sharing.LastID {
-		select {
-		case f.changing <- struct{}{}: // otherwise a request would fail with a version conflict
-			defer func() { <-f.changing }()
-		default:
-			return
-		}
-		if err := f.commit(ctx, st, service.ShareChange{LastID: last}); err != nil {
+		if err := f.commitUnlessBusy(ctx, st, service.ShareChange{LastID: last}); err != nil {
 			f.Log.Debug("cannot reserve the user IDs of a share's volume", zap.Error(err))
 			return
 		}

@@ -35,6 +35,9 @@ func serviceFor(name string, q *api.ShareServer) api.ServiceAdd {
 	if q.NFS3 {
 		params["nfs3"] = "true"
 	}
+	if q.ClientGroups {
+		params["client_groups"] = "true"
+	}
 	identity, _ := json.Marshal([]any{name, q}) // strings and numbers always marshal
 	return api.ServiceAdd{Name: name, Nodes: q.Nodes, RequestID: uuid.NewSHA1(uuid.Nil, identity).String(),
 		Resources: []api.ServiceResource{

@@ -4,6 +4,7 @@ package shares
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -43,6 +44,7 @@ func New(deps feature.Deps, admin *volumes.Admin, definer services.Definer) feat
 		LeaderTasks: []leader.Task{
 			{Name: "offer the previous versions of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.advanceVersions},
 			{Name: "reserve the user IDs of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.reserveIDs},
+			{Name: "start the conversion of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.startConversion},
 		},
 	}
 }
@@ -59,6 +61,7 @@ func (f *shares) routes(mux *httpapi.Router) {
 	})
 	httpapi.Change(mux, api.RouteCreateShare, exclusively(f, f.create))
 	httpapi.Change(mux, api.RouteEditShare, exclusively(f, f.edit))
+	httpapi.Change(mux, api.RouteAdoptShare, exclusively(f, f.adoptFiles))
 	httpapi.Change(mux, api.RouteRemoveShare, exclusively(f, f.remove))
 	httpapi.Change(mux, api.RouteCreateShareUser, exclusively(f, f.createUser))
 	httpapi.Change(mux, api.RouteEditShareUser, exclusively(f, f.editUser))
@@ -96,7 +99,8 @@ func exclusively[Q, R any](f *shares, h func(context.Context, api.Principal, Q, 
 	}
 }
 
-func validate(st *service.State, c service.ShareChange) error {
+// validate returns an error unless a change is valid, and all nodes and file servers would apply it.
+func (f *shares) validate(st *service.State, c service.ShareChange) error {
 	if _, err := st.Sharing.With(&c); err != nil {
 		noun := "share"
 		if len(c.Groups) > 0 {
@@ -106,20 +110,32 @@ func validate(st *service.State, c service.ShareChange) error {
 		}
 		return api.Errorf(api.CodeUsage, advice.Run("%s create --help", noun), "%v", err)
 	}
-	return nil
+	return f.checkFormat(st, c)
 }
 
 // commit validates and commits a change that was derived from st.
 func (f *shares) commit(ctx context.Context, st *service.State, c service.ShareChange) error {
-	if err := validate(st, c); err != nil {
+	if err := f.validate(st, c); err != nil {
 		return err
 	}
-	c.Version = st.Sharing.Version
+	c.Version, c.WholeTree = st.Sharing.Version, f.Format() >= service.FormatWithShareAccess
 	res, err := f.Apply(ctx, c)
 	if err != nil {
 		return err
 	}
 	return res.Err
+}
+
+// commitUnlessBusy commits the change of a leader task. It gives way to a running request, which would
+// otherwise fail with a version conflict.
+func (f *shares) commitUnlessBusy(ctx context.Context, st *service.State, c service.ShareChange) error {
+	select {
+	case f.changing <- struct{}{}:
+		defer func() { <-f.changing }()
+		return f.commit(ctx, st, c)
+	default:
+		return errors.New("another change of a share is running")
+	}
 }
 
 // find returns a record. noun is both its kind and the command that manages it.

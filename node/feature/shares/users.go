@@ -128,6 +128,10 @@ func refuseGranted(st *service.State, name string) error {
 				" --allow, or remove the share",
 				"cannot remove %s: it is in the allow list of share %s", name, s.Name)
 		}
+		if slices.Contains(s.Admins, name) || slices.ContainsFunc(s.NFS, func(e nasconf.Export) bool { return e.AllSquash == name }) {
+			return api.Errorf(api.CodeRefused, advice.Run("share edit %s --help", s.Name),
+				"cannot remove %s: share %s names it in --admins or as the user of all_squash", name, s.Name)
+		}
 	}
 	return nil
 }

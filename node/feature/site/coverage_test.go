@@ -48,8 +48,8 @@ func TestEveryPartOfTheStateHasAFate(t *testing.T) {
 		{service.State{}, "Services Sharing", "", "Last Standby"},
 		{service.Service{}, "Spec Disabled Databases", "Frozen", "Version Request To Asked Passed Seq Owner Last Failures Fallback Reverted"},
 		{service.Sharing{}, "Catalog Passwords LastID", "Snapshots", ""},
-		{nasconf.Catalog{}, "Shares Users Groups", "", "Version"},
-		{nasconf.Share{}, "Name Service Comment NFS SMB Guest Allow Quota", "", ""},
+		{nasconf.Catalog{}, "Shares Users Groups", "", "Version WholeTree"},
+		{nasconf.Share{}, "Name Service Comment NFS SMB Guest Allow Quota SMBNetworks SMBEncrypt Admins", "", "FreshID AdoptionID"},
 	} {
 		typ, listed := reflect.TypeOf(c.state), strings.Fields(c.recovered+" "+c.named+" "+c.dropped)
 		var fields []string

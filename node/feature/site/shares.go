@@ -92,8 +92,10 @@ func (a *shareAction) perform(ctx context.Context, r *run, x *item) error {
 	for _, g := range a.Allow {
 		grants = append(grants, api.ShareGrant(g))
 	}
+	networks, admins := append([]string{}, a.SMBNetworks...), append([]string{}, a.Admins...)
 	s, err := call(ctx, r, api.RouteCreateShare, api.ShareCreate{Name: a.Name, Service: a.Service, Settings: api.ShareSettings{
-		Comment: &a.Comment, NFS: &exports, SMB: &a.SMB, Guest: &a.Guest, Allow: &grants, Quota: &a.Quota}})
+		Comment: &a.Comment, NFS: &exports, SMB: &a.SMB, Guest: &a.Guest, Allow: &grants, Quota: &a.Quota,
+		SMBNetworks: &networks, SMBEncrypt: &a.SMBEncrypt, Admins: &admins, ReuseFiles: true}})
 	x.note(s.Warning)
 	return err
 }

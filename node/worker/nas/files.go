@@ -15,9 +15,9 @@ import (
 
 // applyFiles applies the part of the configuration that both protocols use.
 func (s *server) applyFiles(ctx context.Context) error {
-	const rpcbindUser = "_rpc:*:1:65534::/run/rpcbind:/bin/false\n"
+	const rpcbindUser = "_rpc:*:1073741824:65534::/run/rpcbind:/bin/false\n" // no user can have this ID
 	// The owners are recorded first, so that no snapshot has a file of an account that is not recorded.
-	err := errors.Join(s.owners.store(), nashost.Replace("/etc/passwd", []byte(s.config.Passwd()+rpcbindUser), 0o644),
+	err := errors.Join(s.owners.store(), nashost.Replace("/etc/passwd", []byte(s.config.Passwd()+rpcbindUser+nasconf.CheckPasswd), 0o644),
 		nashost.Replace("/etc/group", []byte(s.config.GroupFile()), 0o644), s.limitUsers())
 	for _, share := range nasconf.Sorted(s.config.Shares) {
 		if failed := s.prepareShare(ctx, share); failed != nil {

@@ -1,0 +1,57 @@
+package shares
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+)
+
+// This file keeps the settings of cluster format 4 from the nodes and file servers of release 0.3.0.
+
+// checkFormat returns an error if a node or a running file server would ignore or refuse a change.
+func (f *shares) checkFormat(st *service.State, c service.ShareChange) error {
+	if c.HasLowID() {
+		return f.requireCurrentServers(st, "", "an ID below 1000")
+	}
+	for _, s := range c.Shares {
+		if s != nil && s.HasFormat4Settings() {
+			return f.requireCurrentServers(st, s.Service, "each of --smb-networks, --smb-encrypt, --admins, insecure and all_squash")
+		}
+	}
+	return nil
+}
+
+// requireCurrentServers returns an error below cluster format 4, or if the file server of a service
+// was started by release 0.3.0. If name is empty, it checks all services.
+func (f *shares) requireCurrentServers(st *service.State, name, feature string) error {
+	if f.Format() < service.FormatWithShareAccess {
+		return api.Errorf(api.CodeRefused, "upgrade every node, then run clusteradm upgrade run",
+			"%s needs cluster format %d", feature, service.FormatWithShareAccess)
+	}
+	servers := f.queryServers(st)
+	for _, x := range slices.Sorted(maps.Keys(servers)) {
+		if cmp.Or(name, x) == x && servers[x].Owners == nil {
+			return api.Errorf(api.CodeRefused, advice.Run("service restart %s", x),
+				"%s needs a current file server, but that of service %s has been running since before the upgrade", feature, x)
+		}
+	}
+	return nil
+}
+
+// startConversion is the leader task that sets Catalog.WholeTree after an upgrade.
+func (f *shares) startConversion(ctx context.Context) {
+	st := f.state()
+	if st.Sharing.WholeTree || len(st.Sharing.Shares) == 0 || f.Format() < service.FormatWithShareAccess {
+		return
+	}
+	if err := f.commitUnlessBusy(ctx, st, service.ShareChange{}); err != nil {
+		f.Log.Debug("cannot start the conversion of the shares", zap.Error(err))
+	}
+}
