@@ -79,19 +79,26 @@ func (c *Catalog) SambaConf(server string, legacy ...string) string {
 	return b.String()
 }
 
+// writeSambaShare writes every setting even if it has its default, because a process of Samba that
+// serves the share keeps a value that a reloaded file omits.
 func (c *Catalog) writeSambaShare(b *strings.Builder, s Share, legacy bool) {
 	valid, writers := c.smbUsers(s)
 	fmt.Fprintf(b, "\n[%s]\ncomment = %s\npath = %s/%[1]s\n", s.Name, s.Comment, SharesDir)
 	fmt.Fprintf(b, "guest ok = %t\nread only = yes\nvalid users = %s\nwrite list = %s\n", s.Guest != "",
 		strings.Join(valid, " "), strings.Join(writers, " "))
+	fmt.Fprintf(b, "admin users = %s\nforce group = %s\nhosts allow = %s\n", strings.Join(c.AdminsOf(s), " "), s.SMBGroup(),
+		strings.Join(s.SMBNetworks, " "))
+	encryption := "if_required"
+	if s.SMBEncrypt {
+		encryption = "required"
+	}
+	fmt.Fprintf(b, "server smb encrypt = %s\n", encryption)
 	fmt.Fprintf(b, "vfs objects = %s\ncatia:mappings = %s\n", SambaModules, nameMappings(legacy))
 	fmt.Fprintf(b, "shadow:mountpoint = %s/%s\nshadow:snapdir = %[1]s/%[3]s/%[2]s\n", SharesDir, s.Name, SnapshotsName)
-	if legacy { // no file that release 0.3.0 has created over SMB has the right to execute
-		b.WriteString("acl allow execute always = yes\n")
-	}
-	if len(s.NFS) > 0 { // nfsd cannot recall what an SMB client has cached
-		b.WriteString("oplocks = no\nlevel2 oplocks = no\n")
-	}
+	// No file that release 0.3.0 has created over SMB has the right to execute.
+	fmt.Fprintf(b, "acl allow execute always = %t\n", legacy)
+	// nfsd cannot recall what an SMB client has cached.
+	fmt.Fprintf(b, "oplocks = %t\nlevel2 oplocks = %[1]t\n", len(s.NFS) == 0)
 	b.WriteString(ClientIncludes)
 }
 

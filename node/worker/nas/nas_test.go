@@ -7,8 +7,6 @@ import (
 
 	"github.com/gopacket/gopacket"
 	"github.com/gopacket/gopacket/layers"
-
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
 func TestEmptyACK(t *testing.T) {
@@ -20,26 +18,5 @@ func TestEmptyACK(t *testing.T) {
 	}
 	if got := emptyACK(from, to); err != nil || !bytes.Equal(got, want.Bytes()) {
 		t.Errorf("got %x, want %x: %v", got, want.Bytes(), err)
-	}
-}
-
-func TestOnlyLostRightsDisconnect(t *testing.T) {
-	config := func(hash, access string, groups ...string) *nasconf.Config {
-		return &nasconf.Config{Hashes: map[string]string{"alice": hash}, Catalog: nasconf.Catalog{
-			Users:  map[string]nasconf.User{"alice": {Groups: groups}},
-			Shares: map[string]nasconf.Share{"a": {SMB: true, Allow: []nasconf.Grant{{Name: "@staff", Access: access}}}}}}
-	}
-	before := config("1", "rw", "staff")
-	for now, want := range map[*nasconf.Config][2]bool{
-		config("1", "rw", "staff", "more"): {false, false},
-		config("2", "rw", "staff"):         {true, false},
-		config("1", "ro", "staff"):         {false, true},
-		config("1", "rw"):                  {true, true},
-		new(nasconf.Config):                {true, true},
-	} {
-		got := [2]bool{loginRevoked(before, now, "alice"), smbAccess(now, "a", "alice") < smbAccess(before, "a", "alice")}
-		if got != want {
-			t.Errorf("%+v: the login and the share are revoked: %v, want %v", now, got, want)
-		}
 	}
 }

@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
@@ -44,7 +44,7 @@ func (s *server) applySMB(ctx context.Context) error {
 	case !s.serves(nashost.PortSMB):
 		err = s.startSMB(ctx)
 	case text != s.smb.text || s.smb.config.Version != s.config.Version:
-		err = errors.Join(runTool(ctx, "smbcontrol", "all", "reload-config"), s.closeRevoked(ctx))
+		err = errors.Join(runTool(ctx, "smbcontrol", "all", "reload-config"), s.closeOutdated(ctx))
 	}
 	if err == nil {
 		s.smb.config, s.smb.text = s.config, text
@@ -72,9 +72,9 @@ func (s *server) startSMB(ctx context.Context) error {
 	return err
 }
 
-// closeRevoked disconnects the clients that have lost a right, because Samba checks rights only
+// closeOutdated disconnects the clients whose rights have changed, because Samba determines rights only
 // when a client connects.
-func (s *server) closeRevoked(ctx context.Context) error {
+func (s *server) closeOutdated(ctx context.Context) error {
 	sessions, err := listSessions(ctx)
 	ended := map[string]bool{}
 	for _, x := range sessions {
@@ -82,10 +82,10 @@ func (s *server) closeRevoked(ctx context.Context) error {
 		user := userWithID(before, x.User)
 		switch {
 		case ended[x.pid]: // smbcontrol fails for a process that has exited
-		case loginRevoked(before, now, user):
+		case loginOutdated(before, now, user):
 			ended[x.pid] = true
 			err = errors.Join(err, runTool(ctx, "smbcontrol", x.pid, "shutdown"))
-		case smbAccess(now, x.Share, user) < smbAccess(before, x.Share, user):
+		case connectionOutdated(before, now, user, x.Client):
 			err = errors.Join(err, runTool(ctx, "smbcontrol", x.pid, "close-share", x.Share))
 		}
 	}
@@ -104,32 +104,31 @@ func userWithID(c *nasconf.Config, uid string) string {
 	return guestName
 }
 
-// loginRevoked reports whether a user has been removed, has another password, or has left a group.
-func loginRevoked(before, now *nasconf.Config, user string) bool {
-	left := func(group string) bool { return !slices.Contains(now.Users[user].Groups, group) }
-	return before.Hashes[user] != now.Hashes[user] || slices.ContainsFunc(before.Users[user].Groups, left)
+// loginOutdated reports whether a user has been removed, or has another password or other groups.
+func loginOutdated(before, now *nasconf.Config, user string) bool {
+	groups := func(c *nasconf.Config) []string { return slices.Sorted(slices.Values(c.Users[user].Groups)) }
+	return before.Hashes[user] != now.Hashes[user] || !slices.Equal(groups(before), groups(now))
 }
 
-// smbAccess returns a user's access to a share. The levels are ordered: "" < "ro" < "rw".
-func smbAccess(c *nasconf.Config, share, user string) (access string) {
-	s := c.Shares[share]
-	switch {
-	case !s.SMB:
-		return ""
-	case user == guestName:
-		return s.Guest
-	case len(s.Allow) == 0:
-		return nasconf.ReadWrite
+// connectionOutdated reports whether a client's connection to a share would now be refused, or would
+// have other rights.
+func connectionOutdated(before, now *nasconf.Config, user string, client nashost.Client) bool {
+	if client.Share == "" || client.Share == "IPC$" {
+		return false
 	}
-	for _, g := range s.Allow {
-		if g.Name == user {
-			return g.Access // as in a POSIX ACL, the entry of a user overrides those of groups
-		}
-		if group, ok := strings.CutPrefix(g.Name, "@"); ok && slices.Contains(c.Users[user].Groups, group) {
-			access = max(access, g.Access)
-		}
+	if user == guestName {
+		user = nasconf.GuestName
 	}
-	return access
+	old, share := before.Shares[client.Share], now.Shares[client.Share]
+	return !share.SMB || !inNetworks(client.Address, share.SMBNetworks) || share.SMBEncrypt && !old.SMBEncrypt ||
+		now.Access(share, user) != before.Access(old, user) || share.SMBGroup() != old.SMBGroup() ||
+		slices.Contains(now.AdminsOf(share), user) != slices.Contains(before.AdminsOf(old), user)
+}
+
+// inNetworks reports whether an address is in one of the networks. An empty list admits every address.
+func inNetworks(address string, networks []string) bool {
+	a, _ := netip.ParseAddr(address) // no network contains an invalid address
+	return len(networks) == 0 || slices.ContainsFunc(networks, func(n string) bool { return netip.MustParsePrefix(n).Contains(a) })
 }
 
 // listSessions returns the sessions with numeric user IDs, because a removed user has no name.
