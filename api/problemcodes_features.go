@@ -119,6 +119,22 @@ const (
 	ProblemNodeEvacuated ProblemCode = "node.evacuated"
 )
 
+// These codes identify problems with NFS and SMB shares.
+const (
+	// ProblemShareFull means that less than 10% of a share's quota is free. The problem lasts until
+	// 15% is free.
+	ProblemShareFull ProblemCode = "share.full"
+	// ProblemServiceSharesUnhealthy means that the health check of a NAS service cannot open some
+	// of its shares.
+	ProblemServiceSharesUnhealthy ProblemCode = "service.shares-unhealthy"
+	// ProblemServiceSharePassword means that the node of a NAS service cannot decrypt the SMB
+	// passwords of some users.
+	ProblemServiceSharePassword ProblemCode = "service.share-password"
+	// ProblemServiceSMBReadOnly means that SMB clients may only read the shares of a NAS service,
+	// because they may have had files open when its volume was rolled back or replaced.
+	ProblemServiceSMBReadOnly ProblemCode = "service.smb-read-only"
+)
+
 // These codes identify problems with iSNS.
 const (
 	// ProblemISNSClientConflict means that an iSNS client has registered a target name or a portal

@@ -20,8 +20,12 @@ func writeVersionExports(b *strings.Builder, generation string, s Share, labels 
 		readers[i].Access = ReadOnly
 	}
 	writeExport(b, generation, VersionPath(s.Name, ""), readers, "")
+	extra := ",nohide"
+	if len(s.Allow) > 0 { // nfsd then checks the top directory for every file handle, which never changes in a snapshot
+		extra += ",subtree_check"
+	}
 	for _, label := range labels {
-		writeExport(b, generation, VersionPath(s.Name, label), readers, ",nohide")
+		writeExport(b, generation, VersionPath(s.Name, label), readers, extra)
 	}
 }
 

@@ -34,6 +34,10 @@ const (
 	NetnsFile    = "netns"         // keeps the network namespace alive
 	NfsdDir      = "nfsd"          // the control filesystem of the namespace's nfsd
 	SnapshotsDir = "snapshots"     // a mount point for each snapshot volume
+
+	LastServerFile    = "last-server.json"   // the LastServer that the cluster had when this server started
+	ThisServerFile    = "this-server.json"   // the LastServer that the cluster is to record for this server
+	UndecryptableFile = "undecryptable.json" // the users whose passwords the node cannot decrypt
 )
 
 // The ports of the protocols.
@@ -42,6 +46,14 @@ const (
 	PortSMB = 445
 )
 
+// ProtocolOf returns the name of the protocol on PortNFS or PortSMB.
+func ProtocolOf(port uint16) string {
+	if port == PortNFS {
+		return "NFS"
+	}
+	return "SMB"
+}
+
 // Settings is the part of a file server's configuration that is fixed while the server runs.
 type Settings struct {
 	// Directory is the mount point of the volume.
@@ -49,8 +61,12 @@ type Settings struct {
 	Address   netip.Prefix `json:"address"`
 	Routes    []Route      `json:"routes,omitempty"`
 	NFS3      bool         `json:"nfs3,omitempty"`
+	// ClientGroups makes nfsd use the groups that clients send.
+	ClientGroups bool `json:"client_groups,omitempty"`
 	// AcceptOwners is the token of the conflicts that an administrator has accepted.
 	AcceptOwners string `json:"accept_owners,omitempty"`
+	// AcceptRestore is the token of the ReadOnly that an administrator has lifted.
+	AcceptRestore string `json:"accept_restore,omitempty"`
 }
 
 // Status is what a file server reports. It exists once the server is ready.
@@ -61,6 +77,14 @@ type Status struct {
 	Error string `json:"error,omitempty"`
 	// Problem is the content of ProblemFile, which the control process adds.
 	Problem string `json:"problem,omitempty"`
+	// Undecryptable is the content of UndecryptableFile, which the control process adds.
+	Undecryptable []string `json:"undecryptable,omitempty"`
+	// Failure explains why the server has stopped serving all shares, so that the service needs recovery.
+	Failure string `json:"failure,omitempty"`
+	// Failures explains why the server's own client cannot open a share, by the name of the share.
+	Failures map[string]string `json:"failures,omitempty"`
+	// ReadOnly describes the SMB clients that may not write.
+	ReadOnly *ReadOnly `json:"read_only,omitempty"`
 	// Ports lists the ports that are being served.
 	Ports []uint16 `json:"ports,omitempty"`
 	// Daemons has the PID of each daemon.
@@ -70,12 +94,16 @@ type Status struct {
 	Free int64 `json:"free"`
 	// Filling is set when less than 10% of the filesystem is free, until 15% is free again.
 	Filling bool `json:"filling,omitempty"`
+	// Full lists the shares for whose quotas the same is true.
+	Full []string `json:"full,omitempty"`
 	// Shares and Users have the used bytes by name.
 	Shares map[string]int64 `json:"shares,omitempty"`
 	Users  map[string]int64 `json:"users,omitempty"`
 	// Snapshots has the labels of the snapshots of each share.
 	Snapshots map[string][]string `json:"snapshots,omitempty"`
 	Clients   []Client            `json:"clients,omitempty"`
+	// Files describes the permissions of the shares' files. A file server of release 0.3.0 reports none.
+	Files *nasconf.FileStatus `json:"files,omitempty"`
 	// Owners is the volume's record. A file server of release 0.3.0 reports none.
 	Owners *nasconf.Owners `json:"owners,omitempty"`
 	// Conflicts lists the accounts because of which the configuration is not in effect.
@@ -92,6 +120,9 @@ type Client struct {
 
 // At returns the instance of the service with the given address.
 func At(a netip.Addr) Instance { return Instance(filepath.Join(root, a.String())) }
+
+// Name returns the address of the instance's service.
+func (in Instance) Name() string { return filepath.Base(string(in)) }
 
 // Path returns the path of an entry.
 func (in Instance) Path(names ...string) string {

@@ -14,9 +14,9 @@ import (
 // Probe sends a request to the NFS or SMB server at an address in the namespace, and checks the
 // reply.
 func (in Instance) Probe(ctx context.Context, to netip.AddrPort) error {
-	protocol, exchange := "SMB", negotiateSMB
+	exchange := negotiateSMB
 	if to.Port() == PortNFS {
-		protocol, exchange = "NFS", pingNFS
+		exchange = pingNFS
 	}
 	var c net.Conn
 	err := in.within(func() (err error) {
@@ -31,7 +31,7 @@ func (in Instance) Probe(ctx context.Context, to netip.AddrPort) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("%s request to %s: %w", protocol, to, err)
+		return fmt.Errorf("%s request to %s: %w", ProtocolOf(to.Port()), to, err)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 var (
 	descShareUsed    = metricDesc("blockhouse_share_used_bytes", "Size of the files of the share.", "share")
 	descShareFree    = metricDesc("blockhouse_share_free_bytes", "Space that the share's quota and filesystem leave.", "share")
+	descShareQuota   = metricDesc("blockhouse_share_quota_bytes", "Quota of the share, if it has one.", "share")
 	descShareClients = metricDesc("blockhouse_share_clients", "Connected clients of the share.", "share", "protocol")
 )
 
@@ -33,7 +34,7 @@ type shareMetrics struct {
 
 // Describe implements prometheus.Collector.
 func (shareMetrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descShareUsed, descShareFree, descShareClients} {
+	for _, d := range []*prometheus.Desc{descShareUsed, descShareFree, descShareQuota, descShareClients} {
 		ch <- d
 	}
 }
@@ -43,6 +44,9 @@ func (c shareMetrics) Collect(ch chan<- prometheus.Metric) {
 	for _, s := range c.served() {
 		ch <- prometheus.MustNewConstMetric(descShareUsed, prometheus.GaugeValue, float64(s.Usage.Used), s.Name)
 		ch <- prometheus.MustNewConstMetric(descShareFree, prometheus.GaugeValue, float64(s.Usage.Free), s.Name)
+		if s.Quota > 0 {
+			ch <- prometheus.MustNewConstMetric(descShareQuota, prometheus.GaugeValue, float64(s.Quota), s.Name)
+		}
 		counts := map[string]float64{"nfs": 0, "smb": 0}
 		for _, client := range s.Clients {
 			counts[client.Protocol]++

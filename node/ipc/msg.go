@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 
@@ -101,6 +102,8 @@ type State struct {
 	Services json.RawMessage `json:"services,omitempty"`
 	// ShareGenerations has nasconf.Config.Generation of each NAS service.
 	ShareGenerations map[string]string `json:"share_generations,omitempty"`
+	// LastServers has the last file server of each address.
+	LastServers map[string]nashost.LastServer `json:"last_servers,omitempty"`
 	// SealingKey decrypts the secrets in Storage. It is empty if this node has no key yet.
 	SealingKey seal.Key `json:"sealing_key,omitempty"`
 }

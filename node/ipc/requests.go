@@ -42,6 +42,7 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: LocksLost, Worker: Locks, Evicted: true}, // the node requests its own eviction
 	{Kind: ServiceReport, Worker: Services},
 	{Kind: ServiceDatabase, Worker: Services},
+	{Kind: ShareLastServer, Worker: Services},
 }
 
 // FindRequest returns the entry for a request kind.

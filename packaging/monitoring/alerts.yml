@@ -107,6 +107,15 @@ groups:
           description: Run clusteradm service show {{ $labels.name }}.
           runbook_url: https://github.com/blockhouse-san/blockhouse/blob/main/docs/manual/troubleshooting.md#a-service-does-not-run
 
+      - alert: BlockhouseShareFull
+        expr: max by (cluster, name) (max_over_time(blockhouse_problems{code="share.full"}[1m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Share {{ $labels.name }} of cluster {{ $labels.cluster }} is full or almost full.
+          description: Writes fail when the share reaches its quota.
+          runbook_url: https://github.com/blockhouse-san/blockhouse/blob/main/docs/manual/troubleshooting.md#a-share-is-full
+
       - alert: BlockhouseCredentialExpiring
         expr: max by (cluster, kind, name) (max_over_time(blockhouse_problems{code=~"credential.(expiring|expired)|node.certificate-expiring"}[1m]))
         for: 15m
@@ -136,6 +145,7 @@ groups:
             code!~"cluster.(quorum-at-risk|running-alone|arbiter-unavailable)",
             code!~"node.(volume-disk|data-dir)-filling|node.(volume-disk|data-dir)-full",
             code!~"credential.(expiring|expired)|node.certificate-expiring",
+            code!="share.full",
           }[1m]))
           unless on (cluster, code, name) max_over_time(blockhouse_problems{kind="service", severity="faulted"}[1m])
         for: 15m

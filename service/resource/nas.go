@@ -20,9 +20,10 @@ import (
 
 // nas is the resource type for an NFS and SMB server (node/worker/nas) on the XFS filesystem that
 // the service mounts on `directory`. The server has the IPv4 `address`, with a prefix length, in
-// its own network namespace. `interface` and `gateway` are optional, and `nfs3` may be "true".
-// `versions` limits the number of snapshots that clients see. `accept_owners` is the
-// nasconf.Conflicts.Token of the conflicts that an administrator has accepted.
+// its own network namespace. `interface` and `gateway` are optional, and `nfs3` and `client_groups` may
+// be "true". `versions` limits the number of snapshots that clients see.
+// `accept_owners` is the nasconf.Conflicts.Token of the conflicts that an administrator has
+// accepted, and `accept_restore` is the token of the nashost.ReadOnly that an administrator has lifted.
 type nas struct{}
 
 // FileServers connects the file servers of NAS services with the cluster state.
@@ -43,7 +44,6 @@ const (
 	nasStopTime  = time.Minute
 	// nasClearTime is short, because only the forced detach that follows can free a blocked nfsd.
 	nasClearTime = 2 * time.Second
-	nasLogName   = "log"
 )
 
 func (nas) start(ctx context.Context, m *Machine, j job) error {
@@ -61,7 +61,7 @@ func (nas) start(ctx context.Context, m *Machine, j job) error {
 	if err != nil {
 		return err
 	}
-	err = j.supervisor.Serve(ctx, supervisor.Server{Name: j.Name, Log: in.Path(nasLogName),
+	err = j.supervisor.Serve(ctx, supervisor.Server{Name: j.Name, Log: in.Path(nashost.LogFile),
 		Env: []string{"PATH=" + m.path(), "LC_ALL=C.UTF-8"},
 		Args: append([]string{"nsenter", "--net=" + in.Path(nashost.NetnsFile),
 			"unshare", "--uts", "--mount", "--propagation", "slave"}, command...)})
@@ -116,7 +116,7 @@ func (m *Machine) fileServerRuns(ctx context.Context, j job, in nashost.Instance
 
 // logFileServer logs and returns the end of a server's output, because a stop deletes that file.
 func (m *Machine) logFileServer(j job, in nashost.Instance) string {
-	text := sysfs(in.Path(nasLogName))
+	text := sysfs(in.Path(nashost.LogFile))
 	text = text[max(0, len(text)-4096):]
 	m.log("output of a failed file server", zap.String("service", j.service), zap.String("output", text))
 	return text
@@ -128,6 +128,7 @@ func (nas) monitor(ctx context.Context, m *Machine, j job) error {
 		return err
 	}
 	in := nashost.At(a)
+	m.logFailedLogins(j, in)
 	err = m.checkFileServer(ctx, j, in, a)
 	var problem string
 	if found := cmp.Or(err, m.FileServers.Degraded(string(in))); found != nil {
@@ -143,6 +144,20 @@ func (m *Machine) checkFileServer(ctx context.Context, j job, in nashost.Instanc
 	var status nashost.Status
 	if err := cmp.Or(m.fileServerRuns(ctx, j, in, 0), in.Read(nashost.StatusFile, &status)); err != nil {
 		return err
+	}
+	err := m.checkDaemons(ctx, j, in, a, status)
+	var now nashost.Status
+	if err != nil && in.Read(nashost.StatusFile, &now) == nil && now.Daemons["smbd"] != status.Daemons["smbd"] {
+		return nil // the server has restarted Samba after an upgrade, so the next check decides
+	}
+	return err
+}
+
+// checkDaemons checks that the daemons in the status of a server run and respond.
+func (m *Machine) checkDaemons(ctx context.Context, j job, in nashost.Instance, a netip.Addr, status nashost.Status) error {
+	if status.Failure != "" {
+		m.logFileServer(j, in)
+		return errors.New(status.Failure)
 	}
 	for name, pid := range status.Daemons {
 		if stat := sysfs("/proc", fmt.Sprint(pid), "stat"); stat == "" || strings.Contains(stat, ") T ") {
@@ -180,12 +195,13 @@ func (nas) stop(ctx context.Context, m *Machine, j job) error {
 	if err := stopAnswering(ctx, in, limit); err != nil {
 		return err
 	}
-	if _, err := os.Stat(in.Path(nasLogName)); err == nil { // the server has been started
+	if _, err := os.Stat(in.Path(nashost.LogFile)); err == nil { // the server has been started
 		r, err := j.supervisor.Quit(ctx, j.Name, limit)
 		if err := outcome("the file server", r, err); err != nil {
 			return err
 		}
 	}
+	m.logFailedLogins(j, in)
 	return nas{}.clear(ctx, m, j.placed, false)
 }
 

@@ -23,6 +23,10 @@ type NAS struct {
 	Versions int
 	// AcceptsOwners reports whether the parameter accept_owners is set.
 	AcceptsOwners bool
+	// ClientGroups makes the NFS server use the groups that clients send.
+	ClientGroups bool
+	// NewParams lists the parameters that are set, and that release 0.3.0 does not know.
+	NewParams []string
 }
 
 // NASOf returns the file server of a service, if it has one.
@@ -38,6 +42,11 @@ func NASOf(s *service.Spec) (out NAS, ok bool) {
 			}
 		}
 		out.Address, out.NFS3, out.AcceptsOwners = settings.Address, settings.NFS3, settings.AcceptOwners != ""
+		out.ClientGroups = settings.ClientGroups
+		out.NewParams = slices.DeleteFunc([]string{"accept_owners", "accept_restore", "client_groups"}, func(name string) bool {
+			_, set := r.Params[name]
+			return !set
+		})
 		out.Versions, _ = nasVersions(r) // a stored service is valid
 		return out, err == nil
 	}
@@ -81,6 +90,7 @@ func checkNASOptions(r placed) error {
 func nasSettings(r placed) (s nashost.Settings, err error) {
 	p := r.Params
 	s.Directory, s.NFS3, s.AcceptOwners = p["directory"], p["nfs3"] == "true", p["accept_owners"]
+	s.AcceptRestore, s.ClientGroups = p["accept_restore"], p["client_groups"] == "true"
 	s.Address, err = netip.ParsePrefix(p["address"])
 	if a := s.Address.Addr(); err != nil || !a.Is4() || !a.IsGlobalUnicast() || s.Address.Bits() == 0 ||
 		s.Address == s.Address.Masked() || !s.Address.Contains(a.Next()) {
@@ -94,8 +104,10 @@ func nasSettings(r placed) (s nashost.Settings, err error) {
 		}
 		s.Routes = []nashost.Route{{To: nashost.Everywhere, Via: via}}
 	}
-	if !s.NFS3 && cmp.Or(p["nfs3"], "false") != "false" {
-		return s, fmt.Errorf("%s: invalid nfs3 %.80q: must be true or false", label(r), p["nfs3"])
+	for _, name := range []string{"nfs3", "client_groups"} {
+		if !slices.Contains([]string{"", "true", "false"}, p[name]) {
+			return s, fmt.Errorf("%s: invalid %s %.80q: must be true or false", label(r), name, p[name])
+		}
 	}
 	return s, absolute(r, "directory")
 }

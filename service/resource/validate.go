@@ -23,8 +23,9 @@ const (
 
 // nativeParams are the parameters of the types that accept a fixed set.
 var nativeParams = map[string][]string{
-	"ip":     {"address", "interface"},
-	"nas":    {"directory", "address", "interface", "gateway", "nfs3", "versions", "accept_owners"},
+	"ip": {"address", "interface"},
+	"nas": {"directory", "address", "interface", "gateway", "nfs3", "versions", "accept_owners", "accept_restore",
+		"client_groups"},
 	"script": {"path"},
 	"volume": {"volume", "mkfs", "shared", "directory", "options"},
 	"fs":     {"directory", "device", "volume", "fstype", "options", "mkfs", "shared"},

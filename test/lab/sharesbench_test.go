@@ -8,10 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
@@ -19,6 +22,8 @@ var (
 	benchLease  = flag.String("lease", "1s", "the node lease; the default needs an idle machine")
 	benchKills  = flag.Int("kills", 3, "the number of failovers of each cluster manager")
 	benchRounds = flag.Int("rounds", 21, "the number of alternating throughput measurements")
+
+	benchSnapshots = flag.Int("snapshots", 9, "the number of snapshots that are measured with previous versions")
 )
 
 // plainNFSD is an init script for the kernel's server with its defaults, in a guest without systemd.
@@ -53,6 +58,58 @@ func TestSharesBench(t *testing.T) {
 	theirs := n.medianFailover("10.99.0.70", "/mnt/theirs", p.servers, p.revive)
 	t.Logf("PROOF from the kill to the next write: %.1f s with a lease of %s, Pacemaker %.1f s, ratio %.2f (goal: at most 0.4)",
 		ours, *benchLease, theirs, ours/theirs)
+}
+
+// TestSharesBenchVersions is a part of `make bench-shares`. It compares the first write after a snapshot
+// on a service with 50 shares, without previous versions and with 16 of them.
+func TestSharesBenchVersions(t *testing.T) {
+	const shares, versions = 50, 16
+	n := newNASLab(t, "30s", 1)
+	n.admin(createOffice, "service edit office --set nas:versions=0 --timeout 4m")
+	for i := 1; i < shares; i++ {
+		if _, err := api.Post[api.Share](t.Context(), n.c.Leader().API(), api.PathShares, api.ShareCreate{Name: fmt.Sprint("s", i),
+			Service: "office", Settings: api.ShareSettings{NFS: &[]api.ShareExport{{Network: "10.99.0.0/24", Access: "rw"}}}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n.await("office", "has all its neighbors", func(api.Share) bool { return true })
+	n.clients[0].MustRun(mountNFS("office"))
+	plain := n.medianFirstWrite("plain", versions, func(string) { time.Sleep(time.Second) }) // a version needs its own second
+
+	n.admin(fmt.Sprintf("service edit office --set nas:versions=%d --timeout 4m", versions))
+	newest := slices.Max(n.awaitVersions(versions))
+	with := n.medianFirstWrite("versions", *benchSnapshots, func(snapshot string) {
+		// The write waits for the new version, because that is when the exports change.
+		newest = slices.Max(n.await("office", "shows "+snapshot, func(s api.Share) bool {
+			return len(s.Versions) == versions && slices.Max(s.Versions) > newest
+		}).Versions)
+	})
+	t.Logf("PROOF the first write after a snapshot: %.1f ms with %d shares of %d versions, %.1f ms without versions, ratio %.2f "+
+		"(goal: at most 2)", with, shares, versions, plain, with/plain)
+	if with > 2*plain {
+		t.Error("previous versions slow NFS down")
+	}
+}
+
+// medianFirstWrite takes snapshots, and calls settle after each. It returns the median number of
+// milliseconds in which an NFS client then creates, writes and closes a file.
+func (n *nasLab) medianFirstWrite(prefix string, snapshots int, settle func(snapshot string)) float64 {
+	n.clients[0].MustRun("touch /mnt/office/" + prefix) // this waits for the end of the grace period
+	var times []float64
+	for i := range snapshots {
+		name := fmt.Sprint(prefix, i)
+		n.admin("snapshot create office " + name)
+		settle(name)
+		out := n.clients[0].MustRun("began=${EPOCHREALTIME/.}; echo text >/mnt/office/" + name + "; echo $((${EPOCHREALTIME/.} - began))")
+		microseconds, err := strconv.ParseFloat(strings.TrimSpace(out), 64)
+		if err != nil {
+			n.t.Fatal(err)
+		}
+		times = append(times, microseconds/1000)
+	}
+	n.step("%s: the first writes take %.1f ms", prefix, times)
+	slices.Sort(times)
+	return times[len(times)/2]
 }
 
 func (n *nasLab) writeFile(name, text string) {

@@ -148,6 +148,9 @@ func TestEveryRuleFiresAndClears(t *testing.T) {
 	run(t, c, "backup create r on-n3")
 	p.clears("BackupMissing", "")
 
+	checkShareAlert(t)
+	p.fired["BlockhouseShareFull"] = true
+
 	for _, r := range shippedRules(t) {
 		if !p.fired[r.Alert] {
 			t.Errorf("the test has no fault for the rule %s", r.Alert)

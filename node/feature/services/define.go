@@ -157,7 +157,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 	if err != nil {
 		return api.Service{}, api.Errorf(api.CodeUsage, help, "%v", err)
 	}
-	if err := cmp.Or(s.checkFormat(&c), s.checkNodeConflicts(&c.Spec, before)); err != nil {
+	if err := cmp.Or(s.checkFormat(&c), s.checkClientGroups(&c.Spec), s.checkNodeConflicts(&c.Spec, before)); err != nil {
 		return api.Service{}, err
 	}
 	if changed {
@@ -202,16 +202,27 @@ func (s *services) checkReferences(q *api.ServiceEdit) error {
 	return nil
 }
 
-// formatWithAcceptedOwners is the cluster format in which every node knows the parameter nas:accept_owners.
-const formatWithAcceptedOwners = 4
+// formatWithNewNASParams is the cluster format in which every node knows resource.NAS.NewParams.
+const formatWithNewNASParams = 4
+
+// checkClientGroups returns an error if the NFS clients of a service could choose groups that a share allows.
+func (s *services) checkClientGroups(spec *service.Spec) error {
+	if nas, _ := resource.NASOf(spec); !nas.ClientGroups {
+		return nil
+	}
+	if err := s.state().Sharing.CheckClientGroups(spec.Name); err != nil {
+		return api.Errorf(api.CodeRefused, "clusteradm share edit --help", "%v", err)
+	}
+	return nil
+}
 
 // checkFormat returns an error if the command needs a newer cluster format.
 func (s *services) checkFormat(c *service.Define) error {
 	const upgrade = "upgrade every node, then run clusteradm upgrade run"
 	switch nas, _ := resource.NASOf(&c.Spec); {
-	case nas.AcceptsOwners && s.Format() < formatWithAcceptedOwners:
-		return api.Errorf(api.CodeRefused, upgrade, "service %s: accept_owners needs cluster format %d", c.Spec.Name,
-			formatWithAcceptedOwners)
+	case len(nas.NewParams) > 0 && s.Format() < formatWithNewNASParams:
+		return api.Errorf(api.CodeRefused, upgrade, "service %s: %s needs cluster format %d", c.Spec.Name, nas.NewParams[0],
+			formatWithNewNASParams)
 	case s.Format() >= service.FormatWithEdits:
 	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):
 		return api.Errorf(api.CodeRefused, upgrade,

@@ -87,13 +87,15 @@ func TestAnEditOfTheNodesIsRefusedIfTheyLackAScript(t *testing.T) {
 }
 
 // A node of release 0.3.0 would reject the stored service.
-func TestAcceptedOwnersWaitForTheClusterFormat(t *testing.T) {
+func TestNewNASParametersWaitForTheClusterFormat(t *testing.T) {
 	t.Parallel()
-	c := service.Define{Spec: service.Spec{Name: "files", Resources: []service.Resource{{Type: service.TypeNAS, Name: "nas",
-		Params: map[string]string{"directory": "/srv", "address": "192.0.2.60/24", "accept_owners": "token"}}}}}
-	for format, refused := range map[uint32]bool{3: true, 4: false} {
-		if err := newLoneLeaderAt(t, format, &service.Service{Spec: c.Spec}).checkFormat(&c); (err != nil) != refused {
-			t.Errorf("format %d: %v", format, err)
+	for _, param := range []string{"accept_owners", "accept_restore", "client_groups"} {
+		c := service.Define{Spec: service.Spec{Name: "files", Resources: []service.Resource{{Type: service.TypeNAS, Name: "nas",
+			Params: map[string]string{"directory": "/srv", "address": "192.0.2.60/24", param: "false"}}}}}
+		for format, refused := range map[uint32]bool{3: true, 4: false} {
+			if err := newLoneLeaderAt(t, format, &service.Service{Spec: c.Spec}).checkFormat(&c); (err != nil) != refused {
+				t.Errorf("%s in format %d: %v", param, format, err)
+			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package shares
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -31,7 +32,8 @@ func statusOn(st *service.State, node string) statuses {
 		}
 		var s nashost.Status
 		if in := nashost.At(n.Address.Addr()); in.Read(nashost.StatusFile, &s) == nil {
-			_ = in.Read(nashost.ProblemFile, &s.Problem) // the file is missing until the first check
+			_ = in.Read(nashost.ProblemFile, &s.Problem)             // the file is missing until the first check
+			_ = in.Read(nashost.UndecryptableFile, &s.Undecryptable) // a worker of release 0.3.0 writes none
 			out[name] = s
 		}
 	}
@@ -103,8 +105,11 @@ func describe(st *service.State, s nasconf.Share, servers statuses) api.Share {
 		out.State, out.Why = api.ShareUpdating, out.Node+" is applying a change"
 	case server.Error != "":
 		out.State, out.Why = api.ShareDegraded, server.Error
-	case server.Problem != "":
-		out.State, out.Why = api.ShareUnhealthy, server.Problem
+	case server.Problem != "" || server.Failures[s.Name] != "":
+		out.State, out.Why = api.ShareUnhealthy, cmp.Or(server.Failures[s.Name], server.Problem)
+	case server.ReadOnly != nil && s.SMB:
+		out.Why = readOnlyText(server.ReadOnly) + "; unmount the shares on them, and then run " +
+			acceptRestore(x.Name, server.ReadOnly.Token)
 	}
 	out.Usage, out.Versions = &api.ShareUsage{Used: server.Shares[s.Name], Free: server.Free}, server.Snapshots[s.Name]
 	if s.Quota > 0 {

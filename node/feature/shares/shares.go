@@ -39,14 +39,14 @@ type shares struct {
 // New returns the feature of the control process that manages shares.
 func New(deps feature.Deps, admin *volumes.Admin, definer services.Definer) feature.Feature {
 	f := &shares{Deps: deps, volumes: admin, services: definer, changing: make(chan struct{}, 1), reserved: map[string]uint64{}}
-	return feature.Feature{
+	return f.withHealth(feature.Feature{
 		Routes: f.routes,
 		LeaderTasks: []leader.Task{
 			{Name: "offer the previous versions of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.advanceVersions},
 			{Name: "reserve the user IDs of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.reserveIDs},
 			{Name: "start the conversion of shares", Every: leader.SlowInterval, Limit: time.Minute, Run: f.startConversion},
 		},
-	}
+	})
 }
 
 // routeStatus reports the status of the node's file servers.

@@ -53,6 +53,7 @@ var settingFates = map[string]string{
 	"volumes.unverified":           "describes the lost replicas",
 	"volumes.verifications":        "describes the lost replicas",
 	"aborted-rollbacks":            "describes the lost replicas",
+	"shares.last-servers":          "the restored volumes have their addresses, so all their SMB clients become read-only",
 	"erasure.pause":                "describes the lost replicas",
 	"services.lock":                "describes maintenance of the lost cluster",
 	"problems.acknowledged":        "describes problems of the lost cluster",

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 func (m manager) previewRollback(ctx context.Context, who api.Principal,
@@ -34,7 +35,7 @@ func (m manager) previewRollback(ctx context.Context, who api.Principal,
 		part := planRollback(&p, who, v, v.Snapshot(s.ID), m.usersOf(v))
 		if shares := m.sharesOn(v); len(shares) > 0 && who.Sees("") {
 			part.Warnings = append(part.Warnings, "the rollback reverts these shares: "+strings.Join(shares, ", ")+
-				"; unmount them on all clients before you start their service, because SMB clients would corrupt their open files")
+				"; "+smbClientsWarning(p.Format))
 		}
 		plan.Space, plan.Obstacles = plan.Space+part.Space, append(plan.Obstacles, part.Obstacles...)
 		for _, warning := range part.Warnings {
@@ -53,6 +54,15 @@ func (m manager) previewRollback(ctx context.Context, who api.Principal,
 		plan.Warnings = append(plan.Warnings, "the snapshot also covers "+strings.Join(others, ", ")+"; "+hint)
 	}
 	return plan, nil
+}
+
+// smbClientsWarning describes what a rollback means for the clients of shares.
+func smbClientsWarning(format uint32) string {
+	if format < ipc.FormatWithLastServers {
+		return "unmount them on all clients before you start their service, because SMB clients would corrupt their open files"
+	}
+	return "NFS clients must mount them again, and SMB clients that were connected when the service stopped " +
+		"may only read until you follow the advice of clusteradm status"
 }
 
 func usesVolume(s *service.Service, v *storage.Volume) bool {

@@ -34,12 +34,18 @@ type connection struct {
 	Client netip.AddrPort `json:"client"`
 }
 
-// connections returns the established connections, without those of health checks.
-func (s *server) connections() (out []connection, err error) {
+// connections returns the established connections to the ports that are being served.
+func (s *server) connections() ([]connection, error) {
+	all, err := established()
+	return slices.DeleteFunc(all, func(c connection) bool { return !s.serves(c.Port) }), err
+}
+
+// established returns the connections with other machines, which leaves out those of health checks.
+func established() (out []connection, err error) {
 	sockets, err := netlink.SocketDiagTCP(unix.AF_INET)
 	for _, x := range sockets {
 		a, _ := netip.AddrFromSlice(x.ID.Destination.To4())
-		if x.State == netlink.TCP_ESTABLISHED && s.serves(x.ID.SourcePort) && a != s.Address.Addr() {
+		if x.State == netlink.TCP_ESTABLISHED && !x.ID.Destination.Equal(x.ID.Source) {
 			out = append(out, connection{x.ID.SourcePort, netip.AddrPortFrom(a, x.ID.DestinationPort)})
 		}
 	}

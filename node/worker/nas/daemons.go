@@ -21,8 +21,8 @@ import (
 // commandTime limits a command, and the start of a daemon.
 const commandTime = 2 * time.Minute
 
-// daemons are the long-running children of the server. They are not restarted, because the health
-// check of the service notices their exit.
+// daemons are the long-running children of the server. They are not restarted after a crash, because
+// the health check of the service notices their exit.
 type daemons struct {
 	pids   map[string]int
 	exited sync.WaitGroup
@@ -60,17 +60,23 @@ func (d *daemons) start(ctx context.Context, ready func(pid int) bool, name stri
 // killAll kills all other processes of the mount namespace, which includes the helpers that smbd
 // has detached. The daemons need no orderly stop, because their state must survive a crash anyway.
 func (d *daemons) killAll() {
+	killMatching(context.Background(), func(int) bool { return true })
+	d.exited.Wait()
+}
+
+// killMatching kills the other processes of the mount namespace that match, until they have exited
+// or ctx is done.
+func killMatching(ctx context.Context, match func(pid int) bool) {
 	own := namespaceOf(os.Getpid(), "mnt")
-	for found := own != ""; found; time.Sleep(10 * time.Millisecond) {
+	for found := own != ""; found && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		found = false
 		entries, _ := os.ReadDir("/proc") // the supervisor kills what is left
 		for _, e := range entries {
-			if pid, err := strconv.Atoi(e.Name()); err == nil && pid != os.Getpid() && namespaceOf(pid, "mnt") == own {
+			if pid, err := strconv.Atoi(e.Name()); err == nil && pid != os.Getpid() && namespaceOf(pid, "mnt") == own && match(pid) {
 				found = syscall.Kill(pid, syscall.SIGKILL) == nil || found
 			}
 		}
 	}
-	d.exited.Wait()
 }
 
 // listens returns a readiness check for a daemon that accepts TCP connections.

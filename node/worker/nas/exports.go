@@ -30,8 +30,8 @@ type exportTable struct {
 
 // update exports the shares and the previous versions with the given labels, which are mounted.
 func (t *exportTable) update(ctx context.Context, c *nasconf.Catalog, generation string, labels map[string][]string) error {
-	users, usersErr := os.ReadFile("/etc/passwd")
-	groups, groupsErr := os.ReadFile("/etc/group")
+	users, _ := os.ReadFile("/etc/passwd") // the step that writes these files reports their errors
+	groups, _ := os.ReadFile("/etc/group")
 	before, now := *t, exportTable{c.Exports(generation, nil), map[string]bool{}, string(users) + string(groups)}
 	for share, list := range labels {
 		for _, label := range list {
@@ -40,7 +40,7 @@ func (t *exportTable) update(ctx context.Context, c *nasconf.Catalog, generation
 	}
 	*t = exportTable{}
 	text := c.Exports(generation, labels) + c.CheckExports(generation)
-	err := errors.Join(usersErr, groupsErr, nashost.Replace("/etc/exports", []byte(text), 0o644))
+	err := nashost.Replace("/etc/exports", []byte(text), 0o644)
 	switch {
 	case err != nil:
 	case before.versions == nil || now.shares != before.shares:

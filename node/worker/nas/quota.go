@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -96,15 +97,26 @@ func (s *server) measureUsage() (err error) {
 	s.status.Users, s.status.Shares = map[string]int64{}, map[string]int64{}
 	s.status.Owners = s.owners.report(users)
 	for name, u := range s.config.Users {
-		s.status.Users[name] = int64(users[u.UID].usedBytes)
+		s.status.Users[name] = int64(users[u.UID].usedBytes + users[nasconf.SuspendedID(u.UID)].usedBytes)
 	}
-	for name := range s.config.Shares {
-		s.status.Shares[name] = int64(projects[s.projects[name]].usedBytes)
+	var full []string
+	for _, share := range nasconf.Sorted(s.config.Shares) {
+		used := int64(projects[s.projects[share.Name]].usedBytes)
+		s.status.Shares[share.Name] = used
+		if share.Quota > 0 && almostFull(share.Quota, share.Quota-used, slices.Contains(s.status.Full, share.Name)) {
+			full = append(full, share.Name)
+		}
 	}
+	s.status.Full = full
 	s.status.Size, s.status.Free, err = space()
 	s.status.Free = max(0, s.status.Free-headroom)
-	s.status.Filling = s.status.Free < s.status.Size/10 || s.status.Filling && s.status.Free < s.status.Size/100*15
+	s.status.Filling = almostFull(s.status.Size, s.status.Free, s.status.Filling)
 	return errors.Join(err, userErr, projectErr)
+}
+
+// almostFull reports whether less than 10% is free, or less than 15% if the last result was true.
+func almostFull(size, free int64, last bool) bool {
+	return free < size/10 || last && free < size/100*15
 }
 
 // Constants of ioctl_xfs_fsgetxattr(2).

@@ -42,6 +42,7 @@ type server struct {
 	bound    map[string]bool   // the directories on which a snapshot is mounted
 	exports  exportTable
 	smb      samba
+	health   health
 	peers    []connection // the connections that are recorded on the volume
 }
 
@@ -67,6 +68,7 @@ func Run(ctx context.Context, in nashost.Instance) error {
 		if err := errors.Join(s.limitShares(), manageReserve()); err != nil {
 			fmt.Fprintln(os.Stderr, "keep space for the recovery state:", err)
 		}
+		s.health.poll(ctx, s)
 		if err := s.report(ctx); err != nil {
 			fmt.Fprintln(os.Stderr, "report the status:", err)
 		}
@@ -85,6 +87,9 @@ func Run(ctx context.Context, in nashost.Instance) error {
 // missing export as a permanent error. It does not wait for smbd first, whose clients retry.
 func (s *server) start(ctx context.Context) error {
 	if _, err := s.load(); err != nil {
+		return err
+	}
+	if err := s.health.start(ctx, s); err != nil {
 		return err
 	}
 	filesErr := s.applyFiles(ctx) // one share's fault must not keep the others down

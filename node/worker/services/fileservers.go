@@ -28,7 +28,10 @@ type fileServers struct {
 	exe   string // the clusterd binary
 	log   *zap.Logger
 	w     *worker
+	srv   *ipc.Server
 	disks *disks
+
+	recording sync.Mutex // keeps the reports of a file server in order
 
 	mu      sync.Mutex // serializes the writes of configurations, and guards servers
 	servers map[nashost.Instance]fileServer
@@ -53,7 +56,7 @@ func (f *fileServers) update(in nashost.Instance, change func(*fileServer)) {
 func (f *fileServers) Configure(name, dir string) ([]string, error) {
 	in := nashost.Instance(dir)
 	f.update(in, func(s *fileServer) { *s = fileServer{} })
-	return []string{f.exe, "worker", "nas", dir}, f.publish(name, in)
+	return []string{f.exe, "worker", "nas", dir}, errors.Join(f.passLastServer(in), f.publish(name, in))
 }
 
 // Degraded implements resource.FileServers.
@@ -73,6 +76,7 @@ func (f *fileServers) Release(ctx context.Context, dir string) error {
 			s.interrupt()
 		}
 	})
+	f.recordServer(ctx, in)
 	ctx, cancel := context.WithTimeout(ctx, versionDetachTime)
 	defer cancel()
 	mounted, err := in.MountedSnapshots()
@@ -102,10 +106,9 @@ func (f *fileServers) publish(name string, in nashost.Instance) error {
 	if err := json.Unmarshal(state.Services, &s); err != nil {
 		return fmt.Errorf("read the shares: %w", err)
 	}
-	c, err := configOf(s.Sharing, name, state.SealingKey)
-	if err != nil {
-		return err
-	}
+	var previous nasconf.Config
+	_ = in.Read(nashost.ConfigFile, &previous) // a server that is starting has none
+	c, undecryptable := configOf(s.Sharing, name, state.SealingKey, &previous)
 	if c.Generation = state.ShareGenerations[name]; c.Generation == "" {
 		return fmt.Errorf("the volume of service %s is unknown", name)
 	}
@@ -116,21 +119,28 @@ func (f *fileServers) publish(name string, in nashost.Instance) error {
 	c.Snapshots = slices.DeleteFunc(s.Sharing.Snapshots[name], func(x nasconf.Snapshot) bool {
 		return !slices.Contains(mounted, x.Volume)
 	})
-	return in.Write(nashost.ConfigFile, c)
+	return errors.Join(in.Write(nashost.ConfigFile, c), in.Write(nashost.UndecryptableFile, undecryptable))
 }
 
-// configOf returns the shares of one service, and all users with their passwords decrypted.
-func configOf(s service.Sharing, name string, key seal.Key) (nasconf.Config, error) {
-	c := nasconf.Config{Catalog: s.Catalog, LastID: s.LastID, Hashes: map[string]string{}}
+// configOf returns the shares of one service, and all users with their passwords decrypted. It also
+// returns the users whose passwords it cannot decrypt, who get no password. If the node merely lacks
+// the key, as it may during a key rotation, they keep the passwords of the previous configuration.
+func configOf(s service.Sharing, name string, key seal.Key, previous *nasconf.Config) (c nasconf.Config, undecryptable []string) {
+	c = nasconf.Config{Catalog: s.Catalog, LastID: s.LastID, Hashes: map[string]string{}}
 	c.Shares = s.SharesOf(name)
 	for user, sealed := range s.Passwords {
 		hash, err := key.Open(service.PasswordOwner(user), sealed.Data)
-		if err != nil {
-			return c, fmt.Errorf("decrypt the password of share user %s: %w", user, err)
+		if err == nil {
+			c.Hashes[user] = string(hash)
+			continue
 		}
-		c.Hashes[user] = string(hash)
+		undecryptable = append(undecryptable, user)
+		if old := previous.Hashes[user]; old != "" && sealed.Key != key.ID() && previous.Users[user].UID == s.Users[user].UID {
+			c.Hashes[user] = old
+		}
 	}
-	return c, nil
+	slices.Sort(undecryptable)
+	return c, undecryptable
 }
 
 // runningServers returns the instances of the NAS services that run on this node, by service.
@@ -151,13 +161,13 @@ func runningServers(state *ipc.State) (map[string]nashost.Instance, *service.Sta
 
 // follow passes each change on to the file servers, until ctx is done.
 func (f *fileServers) follow(ctx context.Context) {
-	var published []byte
+	var published, key []byte
 	for pause := publishInterval; f.w.clock.Sleep(ctx, pause) == nil; {
 		state := f.w.latest()
-		if bytes.Equal(state.Services, published) {
+		if bytes.Equal(state.Services, published) && bytes.Equal(state.SealingKey, key) {
 			continue
 		}
-		published, pause = state.Services, publishInterval
+		published, key, pause = state.Services, state.SealingKey, publishInterval
 		servers, _ := runningServers(&state)
 		for name, in := range servers {
 			if err := f.publish(name, in); err != nil {

@@ -237,7 +237,8 @@ func (r *runner) run(ctx context.Context) error {
 	defer cancel()
 	r.wg.Go(func() { r.thawOverdue(ctx) })
 	if f, ok := r.m.FileServers.(*fileServers); ok {
-		f.w = r.w
+		f.w, f.srv = r.w, r.srv
+		r.wg.Go(func() { f.recordServers(ctx) })
 		r.wg.Go(func() { f.follow(ctx) })
 		r.wg.Go(func() { f.followVersions(ctx) })
 	}
