@@ -330,6 +330,12 @@ bench-volumes: build ## volumes of a running cluster compared with tgtd and fio:
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench volumes $(BENCHARGS)
 
+# BENCHARGS: -rows REGEXP, -reps 9, -time 700ms, -beside DIR with the binaries of another baseline, -profile COMMAND; -help lists the other options.
+.PHONY: bench-commits
+bench-commits: build ## commits on three replicas compared with a minimal replicator and release 0.3.0; needs libiscsi-dev: make bench-commits [BENCHARGS='-rows qd16']
+	$(GO) build -o bin/tools/bench ./test/bench
+	bin/tools/bench commits $(BENCHARGS)
+
 # BENCHARGS: -rows REGEXP, -reps 15, -size 1024; -help lists the other options.
 .PHONY: bench-snapshots
 bench-snapshots: build ## the cost of snapshots and encryption, compared with a plain volume: make bench-snapshots
@@ -363,7 +369,7 @@ bench-dlm: build ## cluster locks compared with those of etcd, three members eac
 
 # BENCHARGS: -lease 1s, -rounds 9.
 .PHONY: bench-shares
-bench-shares: ## a share's failover compared with Pacemaker, and its throughput compared with a plain nfsd; needs root
+bench-shares: ## a share's failover compared with Pacemaker, and its throughput compared with a plain nfsd, and the cost of previous versions; needs root
 	BLOCKHOUSE_TIER=system $(GO) test -tags bench -count=1 -v -timeout 1h ./test/lab -run TestSharesBench $(BENCHARGS)
 
 # BENCHARGS: -reps 3, -many 50, -out bin/bench-services.md.

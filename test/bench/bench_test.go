@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -15,8 +16,8 @@ import (
 
 // In a child process that the harness starts, the test binary acts as the benchmark binary.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "serve" {
-		if err := serve(os.Args[2:]); err != nil {
+	if len(os.Args) > 1 && (os.Args[1] == "serve" || os.Args[1] == "floor") {
+		if err := run(os.Args[1:], nil, os.Stdout); err != nil {
 			_, _ = os.Stderr.WriteString(err.Error() + "\n")
 			os.Exit(1)
 		}
@@ -70,7 +71,8 @@ func TestSmoke(t *testing.T) {
 
 func TestBadArguments(t *testing.T) {
 	t.Parallel()
-	for _, a := range [][]string{{"-servers", "lio"}, {"-rows", "("}, {"-reps", "0"}, {"-size", "1"}, {"x"}} {
+	for _, a := range [][]string{{"-servers", "lio"}, {"-rows", "("}, {"-reps", "0"}, {"-size", "1"}, {"x"},
+		{"commits", "-rows", "none"}, {"commits", "-reps", "0"}, {"commits", "-beside", "missing"}} {
 		if err := run(a, nil, &strings.Builder{}); err == nil {
 			t.Errorf("%v is taken", a)
 		}
@@ -127,9 +129,12 @@ func TestVolumes(t *testing.T) {
 		t.Fatalf("%v\n%s", err, log.String())
 	}
 	for _, want := range []string{srvVolume + " : " + srvDefault, srvVolume + " : " + srvFio, srvThree + " : " + srvVolume,
-		srvSparse64G + " : " + srvSparse1G, srvEncrypted + " : " + srvVolume, "ms per GiB"} {
+		srvSparse64G + " : " + srvSparse1G, srvEncrypted + " : " + srvVolume, "ms per GiB", srvVolume + " : " + srvDirect} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("no line %q:\n%s", want, log.String())
 		}
+	}
+	if regexp.MustCompile("(?m)^commit.*" + srvAIO).MatchString(log.String()) {
+		t.Errorf("commits are compared with a backing store that ignores flushes:\n%s", log.String())
 	}
 }

@@ -3,17 +3,21 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
@@ -22,12 +26,13 @@ import (
 type cluster struct {
 	bin, dir, net string
 	profile       string // of the nodes' timeouts
+	config        string // further sections of the nodes' configuration files
 	cmds          []*exec.Cmd
 }
 
 // startCluster creates a cluster of n nodes on dedicated loopback addresses.
-func startCluster(dir, bin, profile string, k, n int) (_ *cluster, err error) {
-	c := &cluster{bin: bin, dir: dir, profile: profile, net: fmt.Sprintf("127.%d.%d", 100+k, 1+os.Getpid()%250)}
+func startCluster(dir, bin, profile, config string, k, n int) (_ *cluster, err error) {
+	c := &cluster{bin: bin, dir: dir, profile: profile, config: config, net: fmt.Sprintf("127.%d.%d", 100+k, 1+os.Getpid()%250)}
 	defer func() {
 		if err != nil {
 			c.stop()
@@ -71,7 +76,7 @@ func (c *cluster) start(i int) error {
 	for j, l := range []string{"api", "raft", "gossip"} {
 		conf += fmt.Sprintf("%s = \"%s.%d:%d\"\n", l, c.net, i, 7420+j)
 	}
-	conf += fmt.Sprintf("iscsi = [\"%s.%d:3260\"]\n", c.net, i)
+	conf += fmt.Sprintf("iscsi = [\"%s.%d:3260\"]\n%s", c.net, i, c.config)
 	if err := os.WriteFile(d+"/clusterd.toml", []byte(conf), 0o600); err != nil {
 		return err
 	}
@@ -93,10 +98,17 @@ func (c *cluster) start(i int) error {
 		if err == nil || errors.As(err, &x) && x.ExitCode() != 8 { // 8 means unreachable
 			return nil
 		}
-		if time.Now().After(end) {
-			return err
+		if exited(cmd.Process.Pid) || time.Now().After(end) {
+			text, _ := os.ReadFile(log.Name())
+			return fmt.Errorf("clusterd did not start: %s", text)
 		}
 	}
+}
+
+// exited reports whether a child process has exited. The child must still be waited for.
+func exited(pid int) bool {
+	var info unix.Siginfo
+	return unix.Waitid(unix.P_PID, pid, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil) == nil && info.Signo != 0
 }
 
 func (c *cluster) adm(i int, args ...string) (string, error) {
@@ -140,19 +152,70 @@ func (c *cluster) volume(lun int, v volumeKind, size int64) (load.Target, error)
 	return t, err
 }
 
-// workers returns the PIDs of the storage workers.
+// smallVolumes creates n volumes with three replicas and without LUNs.
+func (c *cluster) smallVolumes(n int) error {
+	const commands = 8
+	return concurrently(commands, func(first int) (err error) {
+		for i := first; i < n && err == nil; i += commands {
+			_, err = c.adm(1, "volume", "create", fmt.Sprint("v", i), "--size", "16M", "--replicas", "3")
+		}
+		return err
+	})
+}
+
+// volumes returns the current state of all volumes.
+func (c *cluster) volumes() ([]api.Volume, error) {
+	out, err := c.adm(1, "volume", "list", "-o", "json")
+	if err != nil {
+		return nil, err
+	}
+	var list api.List[api.Volume]
+	if err := json.Unmarshal([]byte(out), &list); err != nil {
+		return nil, fmt.Errorf("decode the list of volumes: %w", err)
+	}
+	if list.Stale {
+		return nil, errors.New("the list of volumes is stale")
+	}
+	return list.Items, nil
+}
+
+// eachImage calls f concurrently with the path of each replica's backing store.
+func (c *cluster) eachImage(f func(path string) error) error {
+	paths, _ := filepath.Glob(filepath.Join(c.dir, "n*/data/volumes/*.img"))
+	if len(paths) == 0 {
+		return fmt.Errorf("no backing store found below %s", c.dir)
+	}
+	return concurrently(len(paths), func(i int) error { return f(paths[i]) })
+}
+
+// concurrently calls f with the numbers below n, each in its own goroutine, and joins the errors.
+func concurrently(n int, f func(int) error) error {
+	errs := make([]error, n)
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() { errs[i] = f(i) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// workers returns the PIDs of the storage workers, in the order of their nodes.
 func (c *cluster) workers() (pids []int) {
 	all, _ := filepath.Glob("/proc/[0-9]*/stat")
+	byParent := map[string]int{}
 	for _, p := range all {
-		b, _ := os.ReadFile(p)
-		f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-		if len(f) < 2 || !slices.ContainsFunc(c.cmds, func(x *exec.Cmd) bool { return strconv.Itoa(x.Process.Pid) == f[1] }) {
+		line, _ := os.ReadFile(filepath.Join(filepath.Dir(p), "cmdline"))
+		if !bytes.Contains(line, []byte("worker\x00storage")) {
 			continue
 		}
-		line, _ := os.ReadFile(filepath.Join(filepath.Dir(p), "cmdline"))
-		if n, err := strconv.Atoi(filepath.Base(filepath.Dir(p))); err == nil &&
-			bytes.Contains(line, []byte("worker\x00storage")) {
-			pids = append(pids, n)
+		b, _ := os.ReadFile(p)
+		if f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:])); len(f) > 1 {
+			byParent[f[1]], _ = strconv.Atoi(filepath.Base(filepath.Dir(p)))
+		}
+	}
+	for _, cmd := range c.cmds {
+		if pid, ok := byParent[strconv.Itoa(cmd.Process.Pid)]; ok {
+			pids = append(pids, pid)
 		}
 	}
 	return pids

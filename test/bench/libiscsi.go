@@ -1,68 +1,111 @@
 package main
 
 import (
+	"bufio"
 	"context"
+	_ "embed"
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os/exec"
-	"regexp"
+	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 
-// Our own load generator uses one or two threads. libiscsi's single-threaded C client, driven by
-// qemu-img, confirms that the measured ratios come from the targets and not from the generator.
+//go:embed libiscsi/client.c
+var libiscsiSource string
 
-var qemuTook = regexp.MustCompile(`completed in ([0-9.]+) seconds`)
+// libiscsi is a single-threaded load generator in C. It needs less CPU time than our own, and it
+// confirms that the measured ratios come from the targets and not from our initiator.
+type libiscsi struct {
+	program func() (string, error) // program compiles the client on first use, and returns its path.
+}
 
-// libiscsi runs the pattern with qemu-img, for about the duration of one run. Widely spaced offsets
-// stand in for random ones.
-func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
-	prog, err := testproc.Find("qemu-img")
+// newLibiscsi returns a client that keeps its executable in dir.
+func newLibiscsi(dir string) *libiscsi {
+	return &libiscsi{program: sync.OnceValues(func() (string, error) {
+		path := filepath.Join(dir, "libiscsi-client")
+		cmd := exec.Command("cc", "-O2", "-o", path, "-x", "c", "-", "-liscsi")
+		cmd.Stdin = strings.NewReader(libiscsiSource)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return "", fmt.Errorf("compile the libiscsi client: %w\n%snext: sudo apt install gcc libiscsi-dev", err, out)
+		}
+		return path, nil
+	})}
+}
+
+// walk is a sequence of blocks that several runs share. Its element i is the block i*step, modulo
+// the number of blocks.
+type walk struct{ next, step int64 }
+
+// run does what load.Client.Run does, with one session. If w is not nil, the run uses the next blocks
+// of w, and advances it.
+func (l *libiscsi) run(ctx context.Context, t load.Target, p load.Pattern, w *walk, warm, measure time.Duration,
+	begin, end func()) (load.Result, error) {
+	program, err := l.program()
 	if err != nil {
-		return err
+		return load.Result{}, err
 	}
-	n := int(o.time/time.Millisecond) * 30 // commands; a deeper queue completes them faster
-	if s.Pattern.Depth == 1 {
-		n /= 6
-	}
-	step := s.Pattern.Size
-	if s.Pattern.Random {
-		step *= 7919 // a prime, so that no offset repeats
+	blocks := t.Size / int64(p.Size)
+	if w == nil {
+		w = &walk{next: rand.Int64N(blocks), step: 1}
 	} else {
-		n = max(1, n*4096/s.Pattern.Size*8)
+		p.Random = false
 	}
-	first := rand.Int64N(c.t.Size/int64(s.Pattern.Size)) * int64(s.Pattern.Size)
-	args := []string{"bench", "-f", "raw", "-t", "none", "-c", strconv.Itoa(n), "-d", strconv.Itoa(s.Pattern.Depth),
-		"-s", strconv.Itoa(s.Pattern.Size), "-S", strconv.Itoa(step), "-o", strconv.FormatInt(first, 10)}
-	if s.Pattern.Flush {
-		args = append(args, "--flush-interval=1")
+	bit := map[bool]int64{true: 1}
+	args := []string{fmt.Sprintf("iscsi://%s/%s/%d", t.Portal, t.IQN, t.LUN)}
+	for _, n := range []int64{bit[p.Write], bit[p.Random], bit[p.Flush], int64(p.Size), int64(p.Depth), blocks,
+		w.next, w.step, warm.Nanoseconds(), measure.Nanoseconds()} {
+		args = append(args, strconv.FormatInt(n, 10))
 	}
-	if s.Pattern.Write {
-		args = append(args, "-w")
-	}
-	before, err := cpuTimes(c.pids())
+	cmd := exec.CommandContext(ctx, program, args...)
+	var messages strings.Builder
+	cmd.Stderr = &messages
+	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return err
+		return load.Result{}, err
 	}
-	out, err := exec.CommandContext(ctx, prog,
-		append(args, fmt.Sprintf("iscsi://%s/%s/%d", c.t.Portal, c.t.IQN, c.t.LUN))...).CombinedOutput()
-	m := qemuTook.FindSubmatch(out)
-	if err != nil || m == nil {
-		return fmt.Errorf("qemu-img on %s printed no result: %w: %s", c.name, err, out)
+	if err := cmd.Start(); err != nil {
+		return load.Result{}, err
 	}
-	secs, err := strconv.ParseFloat(string(m[1]), 64)
-	if err != nil {
-		return err
+	r, err := readRun(out, w, begin, end)
+	if err := errors.Join(err, cmd.Wait()); err != nil {
+		return load.Result{}, fmt.Errorf("libiscsi client: %w: %s", err, strings.TrimSpace(messages.String()))
 	}
-	after, err := cpuTimes(c.pids())
-	if err != nil {
-		return err
+	r.Bytes = int64(r.IOs) * int64(p.Size)
+	return r, nil
+}
+
+// readRun reads the client's output to its end. It calls begin and end when the client reports the
+// start and the end of the measured interval.
+func readRun(out io.Reader, w *walk, begin, end func()) (r load.Result, err error) {
+	lines := bufio.NewScanner(out)
+	for lines.Scan() {
+		line := lines.Text()
+		if line == "begin" {
+			begin()
+			continue
+		}
+		n, invalid := strconv.ParseInt(line[strings.IndexByte(line, ' ')+1:], 10, 64)
+		err = errors.Join(err, invalid)
+		switch {
+		case strings.HasPrefix(line, "end "):
+			end()
+			r.Took = time.Duration(n)
+		case strings.HasPrefix(line, "next "):
+			w.next = n
+		default:
+			r.Latencies = append(r.Latencies, time.Duration(n))
+		}
 	}
-	iops := float64(n) / secs
-	s.Samples = append(s.Samples, sample{IOPS: iops, MBs: iops * float64(s.Pattern.Size) / 1e6,
-		CPU: float64((after - before).Microseconds()) / float64(n)})
-	return nil
+	slices.Sort(r.Latencies)
+	r.IOs = len(r.Latencies)
+	return r, errors.Join(err, lines.Err())
 }

@@ -5,6 +5,8 @@
 //
 // tgtd is measured twice, with Debian's defaults and tuned. CPU time is the user and system time of
 // the target's process.
+//
+// The subcommands volumes, snapshots and commits measure the volumes of running clusters.
 package main
 
 import (
@@ -80,14 +82,19 @@ type options struct {
 }
 
 func run(args, self []string, w io.Writer) error {
-	if len(args) > 0 && args[0] == "serve" {
-		return serve(args[1:])
-	}
-	if len(args) > 0 && args[0] == "volumes" {
-		return volumes(args[1:], w)
-	}
-	if len(args) > 0 && args[0] == "snapshots" {
-		return snapshots(args[1:], w)
+	if len(args) > 0 {
+		switch args[0] {
+		case "serve":
+			return serve(args[1:])
+		case "floor":
+			return serveFloor(args[1:])
+		case "volumes":
+			return volumes(args[1:], w)
+		case "snapshots":
+			return snapshots(args[1:], w)
+		case "commits":
+			return commits(args[1:], self, w)
+		}
 	}
 	fl := flag.NewFlagSet("bench", flag.ContinueOnError)
 	o := options{}
@@ -173,14 +180,14 @@ func measure(ctx context.Context, o *options, self []string, w io.Writer) (_ *re
 				continue
 			}
 			iqn, params := []string{iqnDefault, iqnTuned}[i], [][]string{nil, tuned}[i]
-			if err := g.target(i+1, iqn, file(s), params, "rdwr"); err != nil {
+			if err := g.target(i+1, iqn, file(s), params); err != nil {
 				return nil, err
 			}
 			targets[s], procs[s] = load.Target{Portal: g.portal, IQN: iqn, LUN: 1, Size: o.size}, &g.proc
 		}
 	}
 	if has(srvOurs) || has(srvIntegrity) {
-		var args []string
+		args := []string{"serve"}
 		if has(srvOurs) {
 			args = append(args, "-file", file(srvOurs))
 		}
@@ -195,7 +202,7 @@ func measure(ctx context.Context, o *options, self []string, w io.Writer) (_ *re
 		if addr != "" {
 			args = append(args, "-pprof", addr)
 		}
-		p, err := startOurs(self, args...)
+		p, err := startSelf(self, args...)
 		if err != nil {
 			return nil, err
 		}
@@ -269,25 +276,19 @@ func measureRow(ctx context.Context, o *options, rep *report, name string, p loa
 	for i := range o.reps {
 		for k := range cells {
 			c := cells[(k+i)%len(cells)] // rotate, so that no server is always first
-			var cpu0, cpu1 time.Duration
-			var e0, e1 error
 			done := func() error { return nil }
 			if o.profile != "" && i == o.reps-1 && strings.HasPrefix(c.Server, srvOurs) {
 				if done, err = profile(o, c.series); err != nil {
 					return err
 				}
 			}
-			r, err := c.client.Run(ctx, p, o.warm, o.time, func() {
-				cpu0, e0 = cpuTime(c.pid)
-			}, func() { cpu1, e1 = cpuTime(c.pid) })
-			if err := errors.Join(err, e0, e1, done()); err != nil {
+			r, cpu, err := withCPUTime([]int{c.pid}, func(begin, end func()) (load.Result, error) {
+				return c.client.Run(ctx, p, o.warm, o.time, begin, end)
+			})
+			if err := errors.Join(err, done()); err != nil {
 				return fmt.Errorf("%s, %d sessions, digests %v: %w", c.Server, c.Sessions, c.Digests, err)
 			}
-			if r.IOs == 0 {
-				return fmt.Errorf("%s, %d sessions, digests %v: no command completed in %v", c.Server, c.Sessions,
-					c.Digests, r.Took)
-			}
-			c.add(&r, cpu1-cpu0)
+			c.add(&r, cpu)
 		}
 	}
 	for _, c := range cells {

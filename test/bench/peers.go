@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 
 const (
@@ -60,10 +62,10 @@ func (p *proc) stop() error {
 	return nil
 }
 
-// startOurs starts this binary as the target process.
-func startOurs(self []string, args ...string) (*proc, error) {
+// startSelf starts this binary with a subcommand that serves a portal.
+func startSelf(self []string, args ...string) (*proc, error) {
 	p := &proc{}
-	p.cmd = exec.Command(self[0], append(append(self[1:len(self):len(self)], "serve"), args...)...)
+	p.cmd = exec.Command(self[0], slices.Concat(self[1:], args)...)
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	p.cmd.Stderr = &p.log
 	var err error
@@ -75,7 +77,7 @@ func startOurs(self []string, args ...string) (*proc, error) {
 		return nil, err
 	}
 	if err := p.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start our target: %w", err)
+		return nil, fmt.Errorf("start bench %s: %w", args[0], err)
 	}
 	line, err := bufio.NewReader(out).ReadBytes('\n')
 	var s served
@@ -83,7 +85,7 @@ func startOurs(self []string, args ...string) (*proc, error) {
 		err = json.Unmarshal(line, &s)
 	}
 	if err != nil {
-		err = errors.Join(fmt.Errorf("start our target: %w", err), p.stop())
+		err = errors.Join(fmt.Errorf("start bench %s: %w", args[0], err), p.stop())
 		return nil, fmt.Errorf("%w: %s", err, p.log.String())
 	}
 	p.portal = s.Portal
@@ -149,8 +151,9 @@ func (g *tgtd) adm(args ...string) (string, error) {
 	return string(out), nil
 }
 
-// target creates a target that is open to all initiators, with one LUN backed by path.
-func (g *tgtd) target(tid int, iqn, path string, params []string, store string) error {
+// target creates a target that is open to all initiators, with one LUN backed by path. store holds
+// tgtadm's options for the backing store.
+func (g *tgtd) target(tid int, iqn, path string, params []string, store ...string) error {
 	id := strconv.Itoa(tid)
 	steps := [][]string{{"--mode", "target", "--op", "new", "--tid", id, "-T", iqn}}
 	// tgtd offers digests only if they are configured. The client decides whether to use them.
@@ -158,8 +161,8 @@ func (g *tgtd) target(tid int, iqn, path string, params []string, store string) 
 		k, v, _ := strings.Cut(p, "=")
 		steps = append(steps, []string{"--mode", "target", "--op", "update", "--tid", id, "-n", k, "-v", v})
 	}
-	steps = append(steps, []string{"--mode", "logicalunit", "--op", "new", "--tid", id, "--lun", "1", "-b", path,
-		"--bstype", store},
+	steps = append(steps,
+		append([]string{"--mode", "logicalunit", "--op", "new", "--tid", id, "--lun", "1", "-b", path}, store...),
 		[]string{"--mode", "target", "--op", "bind", "--tid", id, "-I", "ALL"})
 	for _, s := range steps {
 		if _, err := g.adm(s...); err != nil {
@@ -178,6 +181,24 @@ func cpuTime(pid int) (time.Duration, error) {
 		return 0, fmt.Errorf("read the CPU time of pid %d: %w", pid, err)
 	}
 	return time.Duration(ts.Nano()), nil
+}
+
+// withCPUTime calls run, and also returns the CPU time that the processes used between run's calls
+// of begin and end. A run in which no command completed is an error.
+func withCPUTime(pids []int, run func(begin, end func()) (load.Result, error)) (load.Result, time.Duration, error) {
+	var used time.Duration
+	var failure error
+	add := func(sign time.Duration) {
+		for _, pid := range pids {
+			d, err := cpuTime(pid)
+			used, failure = used+sign*d, errors.Join(failure, err)
+		}
+	}
+	r, err := run(func() { add(-1) }, func() { add(1) })
+	if err == nil && r.IOs == 0 {
+		err = fmt.Errorf("no command completed in %v", r.Took)
+	}
+	return r, used, errors.Join(err, failure)
 }
 
 func loadAverage() string {

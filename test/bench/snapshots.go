@@ -56,7 +56,7 @@ func snapshots(args []string, w io.Writer) error {
 	}
 	defer os.RemoveAll(b.dir)
 	b.size = *size << 20
-	if b.c, err = startCluster(b.dir, *bin, "normal", 0, 3); err != nil {
+	if b.c, err = startCluster(b.dir, *bin, "normal", "", 0, 3); err != nil {
 		return err
 	}
 	defer b.c.stop()
@@ -160,9 +160,9 @@ func (b *snapshotBench) compare(row string, plain, other func() (float64, error)
 		}
 		ratios, base = append(ratios, iops[1]/iops[0]), append(base, iops[0])
 	}
-	slices.Sort(ratios)
-	fmt.Fprintf(b.w, "%-28s %.2f of a plain volume (quartiles %.2f to %.2f), which has %.0f IOPS\n", row, median(ratios),
-		ratios[len(ratios)/4], ratios[len(ratios)*3/4], median(base))
+	q := quartilesOf(ratios)
+	fmt.Fprintf(b.w, "%-28s %.2f of a plain volume (quartiles %.2f to %.2f), which has %.0f IOPS\n", row, q.median,
+		q.low, q.high, median(base))
 	return nil
 }
 

@@ -22,6 +22,9 @@ type sample struct {
 	P50  time.Duration `json:"p50_ns"`
 	P99  time.Duration `json:"p99_ns"`
 	CPU  float64       `json:"cpu_us_per_io"` // of the target's process
+	// PeakRSS and PSS are the memory of the target's processes in bytes. Only the commit benchmark sets them.
+	PeakRSS int64 `json:"-"`
+	PSS     int64 `json:"-"`
 }
 
 // series holds the samples of one row for one server in one variant.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -32,7 +31,8 @@ const (
 	srvSparse1G  = "sparse 1 GiB"
 	srvSparse64G = "sparse 64 GiB"
 	srvSparse1T  = "sparse 1 TiB"
-	srvAIO       = "tgtd aio" // this backing store of tgtd uses direct I/O
+	srvAIO       = "tgtd aio"    // uses direct I/O, but ignores flushes
+	srvDirect    = "tgtd direct" // uses direct I/O, and flushes
 	srvDRBDOne   = "DRBD, one"
 	srvDRBDTwo   = "DRBD, two"
 	srvFio       = "fio io_uring"
@@ -62,19 +62,23 @@ var volumeKinds = []volumeKind{
 }
 
 // ratios lists the pairs of columns that are compared, besides each volume and its earlier release.
-var ratios = [][2]string{{srvVolume, srvDefault}, {srvVolume, srvAIO}, {srvVolume, srvFio}, {srvTwo, srvVolume},
-	{srvThree, srvVolume}, {srvChecksums, srvVolume}, {srvSparse64G, srvSparse1G}, {srvSparse1T, srvSparse1G},
+var ratios = [][2]string{{srvVolume, srvDefault}, {srvVolume, srvAIO}, {srvVolume, srvDirect}, {srvVolume, srvFio},
+	{srvTwo, srvVolume}, {srvThree, srvVolume}, {srvChecksums, srvVolume}, {srvSparse64G, srvSparse1G}, {srvSparse1T, srvSparse1G},
 	{srvSparse64G + earlier, srvSparse1G + earlier}, {srvSparse1T + earlier, srvSparse1G + earlier},
 	{srvEncrypted, srvVolume}, {srvDRBDTwo, srvDRBDOne}}
 
+// A commit is a write and then a flush. Each of the concurrent committers flushes after its own write.
+var (
+	oneCommitter   = load.Pattern{Write: true, Random: true, Flush: true, Size: 4 << 10, Depth: 1}
+	manyCommitters = load.Pattern{Write: true, Random: true, Flush: true, Size: 4 << 10, Depth: 16}
+)
+
 // volumePatterns lists the additional rows of the volume benchmark.
-var volumePatterns = []pattern{
-	{"commit 4k qd1", load.Pattern{Write: true, Random: true, Flush: true, Size: 4 << 10, Depth: 1}},
-}
+var volumePatterns = []pattern{{"commit 4k qd1", oneCommitter}, {"commit 4k qd16", manyCommitters}}
 
 // volumes benchmarks what users get from `lun create` in a running cluster. It compares that with
-// tgtd (default and aio), with fio running directly on a file of the same filesystem, and with an
-// earlier release.
+// tgtd (default, aio and direct), with fio running directly on a file of the same filesystem, and
+// with an earlier release.
 func volumes(args []string, w io.Writer) error {
 	fl := flag.NewFlagSet("bench volumes", flag.ContinueOnError)
 	o := options{}
@@ -82,7 +86,7 @@ func volumes(args []string, w io.Writer) error {
 	fl.DurationVar(&o.warm, "warm", time.Second, "warm-up time before each run, which is not measured")
 	fl.IntVar(&o.reps, "reps", 5, "number of runs per row; the median is reported")
 	fl.StringVar(&o.dir, "dir", "", "directory for the nodes and backing files (default: a new directory in $TMPDIR)")
-	size := fl.Int64("size", 8192, "size of each filled volume in MiB; all columns together need eleven times as much space")
+	size := fl.Int64("size", 8192, "size of each filled volume in MiB; all columns together need twelve times as much space")
 	rows := fl.String("rows", "4k|1M|discard", "run only the rows that match this regular expression")
 	columns := fl.String("columns", ".", "measure only the targets that match this regular expression")
 	sessions := fl.Int("sessions", 1, "number of sessions of our own client, each with the row's queue depth")
@@ -122,7 +126,7 @@ func volumes(args []string, w io.Writer) error {
 		if d.path == "" {
 			continue
 		}
-		c, err := g.cell(10+i, d.name, d.path, "rdwr", o.size)
+		c, err := g.cell(10+i, d.name, d.path, o.size)
 		if err != nil {
 			return err
 		}
@@ -132,7 +136,7 @@ func volumes(args []string, w io.Writer) error {
 		if p.dir == "" {
 			continue
 		}
-		c, err := startCluster(filepath.Join(dir, fmt.Sprint("c", k)), p.dir, *profile, k, 3)
+		c, err := startCluster(filepath.Join(dir, fmt.Sprint("c", k)), p.dir, *profile, "", k, 3)
 		if err != nil {
 			return err
 		}
@@ -143,15 +147,17 @@ func volumes(args []string, w io.Writer) error {
 		}
 		cells = append(cells, own...)
 	}
+	client := newLibiscsi(dir)
 	for _, c := range cells {
-		c.t.Sessions = *sessions
+		c.t.Sessions, c.libiscsi = *sessions, client
 	}
 	return compare(context.Background(), &o, cells, w)
 }
 
 // peerCells returns the selected columns of tgtd and fio.
 func peerCells(g *tgtd, dir string, size int64, only *regexp.Regexp) (cells []*cell, err error) {
-	for i, name := range []string{srvDefault, srvAIO, srvFio} {
+	stores := map[string][]string{srvAIO: {"--bstype", "aio"}, srvDirect: {"--bsoflags", "direct"}}
+	for i, name := range []string{srvDefault, srvAIO, srvDirect, srvFio} {
 		if !only.MatchString(name) {
 			continue
 		}
@@ -163,7 +169,7 @@ func peerCells(g *tgtd, dir string, size int64, only *regexp.Regexp) (cells []*c
 			cells = append(cells, &cell{name: name, file: path})
 			continue
 		}
-		c, err := g.cell(i+1, name, path, []string{"rdwr", "aio"}[i], size)
+		c, err := g.cell(i+1, name, path, size, stores[name]...)
 		if err != nil {
 			return nil, err
 		}
@@ -172,11 +178,11 @@ func peerCells(g *tgtd, dir string, size int64, only *regexp.Regexp) (cells []*c
 	return cells, nil
 }
 
-// cell exports a file or a device with the given type of backing store, and returns its column.
-func (g *tgtd) cell(tid int, name, path, store string, size int64) (*cell, error) {
+// cell exports a file or a device with the given options for its backing store, and returns its column.
+func (g *tgtd) cell(tid int, name, path string, size int64, store ...string) (*cell, error) {
 	iqn := "iqn.2026-01.org.blockhouse:" + filepath.Base(path)
 	return &cell{name: name, pids: func() []int { return []int{g.pid()} },
-		t: load.Target{Portal: g.portal, IQN: iqn, LUN: 1, Size: size}}, g.target(tid, iqn, path, nil, store)
+		t: load.Target{Portal: g.portal, IQN: iqn, LUN: 1, Size: size}}, g.target(tid, iqn, path, nil, store...)
 }
 
 // volumeCells creates the selected volumes in a cluster.
@@ -199,13 +205,14 @@ func volumeCells(c *cluster, suffix string, size int64, only *regexp.Regexp) (ce
 
 // cell is one column: a target, or a file for fio.
 type cell struct {
-	name   string
-	t      load.Target
-	pids   func() []int
-	file   string
-	sparse bool
-	client *load.Client
-	others []string // portals of the nodes with the other replicas
+	name     string
+	t        load.Target
+	pids     func() []int
+	file     string
+	sparse   bool
+	client   *load.Client
+	libiscsi *libiscsi
+	others   []string // portals of the nodes with the other replicas
 }
 
 func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err error) {
@@ -238,7 +245,7 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 			for i := range o.reps {
 				for k := range cells {
 					c := cells[(k+i)%len(cells)] // rotate, so that no column is always first
-					if c.file != "" && by.name != "" || c.sparse && !row.p.Write {
+					if c.file != "" && by.name != "" || c.sparse && !row.p.Write || c.name == srvAIO && row.p.Flush {
 						continue
 					}
 					s := all[c.name]
@@ -280,11 +287,11 @@ func discardEmpty(ctx context.Context, o *options, cells []*cell, w io.Writer) e
 	return nil
 }
 
-// clients lists the load generators: ours and libiscsi's.
+// clients lists the load generators: ours and libiscsi.
 var clients = []struct {
 	name string // suffix of the row name
 	run  func(*cell, context.Context, *options, *series) error
-}{{"", (*cell).run}, {", libiscsi", (*cell).libiscsi}}
+}{{"", (*cell).run}, {", libiscsi", (*cell).runLibiscsi}}
 
 // patiently retries a pattern that fails, because on a busy machine a volume may temporarily move
 // to another node.
@@ -331,19 +338,24 @@ func (c *cell) run(ctx context.Context, o *options, s *series) error {
 	if c.file != "" {
 		return c.fio(ctx, o, s)
 	}
-	var before, after time.Duration
-	var errs [2]error
-	r, err := c.client.Run(ctx, s.Pattern, o.warm, o.time, func() {
-		before, errs[0] = cpuTimes(c.pids())
-	}, func() { after, errs[1] = cpuTimes(c.pids()) })
-	if err := errors.Join(err, errs[0], errs[1]); err != nil {
-		return err
+	return c.record(s, func(begin, end func()) (load.Result, error) {
+		return c.client.Run(ctx, s.Pattern, o.warm, o.time, begin, end)
+	})
+}
+
+func (c *cell) runLibiscsi(ctx context.Context, o *options, s *series) error {
+	return c.record(s, func(begin, end func()) (load.Result, error) {
+		return c.libiscsi.run(ctx, c.t, s.Pattern, nil, o.warm, o.time, begin, end)
+	})
+}
+
+// record adds the result of run to s.
+func (c *cell) record(s *series, run func(begin, end func()) (load.Result, error)) error {
+	r, cpu, err := withCPUTime(c.pids(), run)
+	if err == nil {
+		s.add(&r, cpu)
 	}
-	if r.IOs == 0 {
-		return fmt.Errorf("no command completed in %v", r.Took)
-	}
-	s.add(&r, after-before)
-	return nil
+	return err
 }
 
 // again opens a new session to the next node that has a replica.
@@ -360,14 +372,6 @@ func (c *cell) again(ctx context.Context) error {
 	return nil
 }
 
-func cpuTimes(pids []int) (sum time.Duration, err error) {
-	for _, p := range pids {
-		d, e := cpuTime(p)
-		sum, err = sum+d, errors.Join(err, e)
-	}
-	return sum, err
-}
-
 // fio runs the same pattern directly on the file, without a target.
 func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	prog, err := testproc.Find("fio")
@@ -376,10 +380,13 @@ func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	}
 	rw := map[[2]bool]string{{false, false}: "read", {true, false}: "write", {false, true}: "randread",
 		{true, true}: "randwrite"}[[2]bool{s.Pattern.Write, s.Pattern.Random}]
-	flushEvery := map[bool]string{false: "0", true: "1"}[s.Pattern.Flush]
+	flushEvery, jobs, depth := "0", 1, s.Pattern.Depth
+	if s.Pattern.Flush { // each committer is a job, so that it flushes after its own write
+		flushEvery, jobs, depth = "1", depth, 1
+	}
 	out, err := exec.CommandContext(ctx, prog, "--name=x", "--fdatasync="+flushEvery, "--norandommap", "--randrepeat=0",
-		"--filename="+c.file, "--direct=1", "--ioengine=io_uring",
-		"--rw="+rw, "--bs="+strconv.Itoa(s.Pattern.Size), "--iodepth="+strconv.Itoa(s.Pattern.Depth), "--time_based",
+		"--filename="+c.file, "--direct=1", "--ioengine=io_uring", "--numjobs="+strconv.Itoa(jobs), "--group_reporting",
+		"--rw="+rw, "--bs="+strconv.Itoa(s.Pattern.Size), "--iodepth="+strconv.Itoa(depth), "--time_based",
 		fmt.Sprintf("--runtime=%dms", o.time.Milliseconds()), "--output-format=json").Output()
 	if err != nil {
 		return fmt.Errorf("fio: %w", err)
@@ -406,6 +413,6 @@ func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	}
 	s.Samples = append(s.Samples, sample{IOPS: x.IOPS, MBs: x.IOPS * float64(s.Pattern.Size) / 1e6,
 		P50: time.Duration(x.Lat.P["50.000000"]), P99: time.Duration(x.Lat.P["99.000000"]),
-		CPU: (f.Jobs[0].Usr + f.Jobs[0].Sys) / 100 * 1e6 / x.IOPS})
+		CPU: (f.Jobs[0].Usr + f.Jobs[0].Sys) * float64(jobs) / 100 * 1e6 / x.IOPS})
 	return nil
 }

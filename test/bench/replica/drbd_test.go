@@ -61,7 +61,7 @@ func commits(r *report, l *lab.Lab, g *lab.Guest) {
 	r.Commits = g.MustRun(fmt.Sprintf(`set -e
 mkfs.ext4 -q -b 4096 /dev/ram2; mkdir /tmp/ram; mount /dev/ram2 /tmp/ram
 bench volumes -programs /lab/bin -dir /tmp/ram -size 8 -timeouts wan -reps %d -time 1s -warm 200ms \
-  -rows 'commit 4k qd1$' -columns '^volume|^two' -drbd-one /dev/drbd4 -drbd-two /dev/drbd1 2>&1`, r.reps))
+  -rows 'commit 4k qd(1|16)$' -columns '^volume|^two' -drbd-one /dev/drbd4 -drbd-two /dev/drbd1 2>&1`, r.reps))
 }
 
 // guestFio writes 4 KiB at random for two seconds.
