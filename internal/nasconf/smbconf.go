@@ -48,7 +48,8 @@ const SambaModules = "catia fruit streams_xattr acl_xattr shadow_copy2"
 //
 // fruit reads the "._" files that Macs write where there are no streams. They stay visible, because
 // a directory with hidden files could not be deleted, and a Mac could not unpack its archives.
-// nfs_aces would let a Mac's chmod replace a file's ACL.
+// nfs_aces would let a Mac's chmod replace a file's ACL. With "fruit:metadata = stream", smbd fails an
+// assertion when it syncs the Finder's information.
 const sambaShares = `strict sync = yes
 sync always = yes
 inherit acls = yes
@@ -57,7 +58,7 @@ force unknown acl user = yes
 map archive = no
 create mask = 0666
 directory mask = 0777
-fruit:metadata = stream
+fruit:metadata = netatalk
 fruit:resource = file
 fruit:veto_appledouble = no
 fruit:nfs_aces = no
