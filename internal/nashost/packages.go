@@ -26,6 +26,7 @@ func (n Needs) Missing() (packages []string) {
 		{n.NFS, "nfs-kernel-server", "sbin/nfsdcld"},
 		{n.NFS && n.NFS3, "rpcbind", "sbin/rpcbind"},
 		{n.SMB, "samba", "sbin/smbd"},
+		{n.SMB, "samba-common-bin", "bin/net"},
 	}
 	for module := range strings.FieldsSeq(nasconf.SambaModules) {
 		all = append(all, requirement{n.SMB, "samba-vfs-modules", "lib/*/samba/vfs/" + module + ".so"})

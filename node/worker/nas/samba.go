@@ -65,6 +65,9 @@ func (s *server) startSMB(ctx context.Context) error {
 		}
 		s.smb.prepared = true
 	}
+	if err := ensureServerSID(ctx); err != nil {
+		return err
+	}
 	err := s.daemons.start(ctx, listens(nashost.PortSMB), "smbd", "--foreground", "--no-process-group", "--debug-stdout")
 	if err == nil {
 		s.status.Ports = append(s.status.Ports, nashost.PortSMB)

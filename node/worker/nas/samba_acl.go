@@ -2,6 +2,7 @@ package nas
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -25,7 +26,21 @@ const (
 	hashKind          = "posix_acl\x00"
 	hashKindOffset    = 78
 	hashOffset        = 96
+	daclPointerOffset = 176
 )
+
+// serverSID is the prefix of the SIDs of users, which stored ACLs contain. It must be the same in all
+// releases. Samba would choose a random one for each name of the server, so a volume that is served at
+// another address would lock the owners out of their files.
+const serverSID = "S-1-5-21-1114402659-1802006389-1936019827"
+
+// ensureServerSID gives Samba the serverSID. It writes to the volume only if Samba has another SID.
+func ensureServerSID(ctx context.Context) error {
+	if current, err := output(ctx, "net", "getlocalsid"); err == nil && bytes.Contains(current, []byte(serverSID)) {
+		return nil
+	}
+	return runTool(ctx, "net", "setlocalsid", serverSID)
+}
 
 // windowsACLApplies reports whether a file has a Windows ACL that no chmod, chown or setfacl has outdated.
 func windowsACLApplies(path string) bool {
@@ -33,14 +48,15 @@ func windowsACLApplies(path string) bool {
 	return err == nil && stored != nil
 }
 
-// keepWindowsACL calls change, which changes a file's POSIX ACLs, mode or owner. The file's Windows
-// ACL still applies afterward, so an SMB client needs the rights of both.
+// keepWindowsACL calls change, which changes a file's POSIX ACLs, mode or owner. If the file's Windows
+// ACL forbids more than a POSIX ACL can, it still applies afterward, and an SMB client needs the rights
+// of both. Any other Windows ACL becomes outdated, so that new files inherit the changed POSIX ACL.
 func keepWindowsACL(path string, change func() error) error {
 	stored, err := currentWindowsACL(path)
 	if err != nil {
 		return err
 	}
-	if err := change(); err != nil || stored == nil {
+	if err := change(); err != nil || stored == nil || fitsPOSIX(stored) {
 		return err
 	}
 	hash, err := permissionsHash(path)
@@ -49,6 +65,32 @@ func keepWindowsACL(path string, change func() error) error {
 	}
 	copy(stored[hashOffset:], hash)
 	return os.NewSyscallError("setxattr", unix.Setxattr(path, windowsACLAttribute, stored, 0))
+}
+
+// fitsPOSIX reports whether the POSIX ACL that Samba derives from a stored Windows ACL gives no
+// further rights (MS-DTYP 2.4.3 to 2.4.6).
+func fitsPOSIX(stored []byte) bool {
+	const (
+		allow, bothKinds, noPropagate = 0, 0x3, 0x4 // an entry's type, and its flags for inheritance
+		readData, anyRead, anyWrite   = 0x1, 0x89, 0x156
+		changePermissions             = 0x40000
+	)
+	number := func(offset int) int { // 0 beyond the end
+		var b [4]byte
+		copy(b[:], stored[min(offset, len(stored)):])
+		return int(binary.LittleEndian.Uint32(b[:]))
+	}
+	acl := number(daclPointerOffset)
+	for i, entry := 0, acl+8; acl != 0 && i < number(acl+4)&0xffff; i++ {
+		header, rights := number(entry), number(entry+4)
+		kind, inheritance := header&0xff, header>>8&(bothKinds|noPropagate)
+		whole := rights&changePermissions != 0 || rights&anyWrite == 0 && (rights&readData != 0 || rights&anyRead == 0)
+		if kind != allow || inheritance != 0 && inheritance != bothKinds || !whole {
+			return false
+		}
+		entry += header >> 16
+	}
+	return true
 }
 
 // currentWindowsACL returns the windowsACLAttribute of a file, or nil if it is missing or outdated.
