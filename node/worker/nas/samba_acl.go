@@ -50,13 +50,17 @@ func windowsACLApplies(path string) bool {
 
 // keepWindowsACL calls change, which changes a file's POSIX ACLs, mode or owner. If the file's Windows
 // ACL forbids more than a POSIX ACL can, it still applies afterward, and an SMB client needs the rights
-// of both. Any other Windows ACL becomes outdated, so that new files inherit the changed POSIX ACL.
+// of both. Any other Windows ACL becomes outdated, so that new files inherit the changed POSIX ACL. The
+// directory of a share always keeps its Windows ACL, which shows that an administrator has set it.
 func keepWindowsACL(path string, change func() error) error {
 	stored, err := currentWindowsACL(path)
 	if err != nil {
 		return err
 	}
-	if err := change(); err != nil || stored == nil || fitsPOSIX(stored) {
+	if err := change(); err != nil || stored == nil {
+		return err
+	}
+	if ofShare, err := optionalAttribute(path, namesAttribute); err != nil || ofShare == nil && fitsPOSIX(stored) {
 		return err
 	}
 	hash, err := permissionsHash(path)
