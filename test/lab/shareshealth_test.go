@@ -78,17 +78,18 @@ sed -i "\#^/tiny #d" /etc/exports; exportfs -r'`)
 	n.awaitProblem(api.ProblemServiceSharesUnhealthy, false)
 }
 
-// checkSambaUpgrade replaces a module as a package manager does.
+// checkSambaUpgrade replaces smbd as a package manager does.
 func (n *nasLab) checkSambaUpgrade() {
 	const smbd = `grep -o '"smbd":[0-9]*' /run/blockhouse-nas/*/status.json`
 	server := n.servers[0]
 	old := server.MustRun(smbd)
-	server.MustRun("cd /usr/lib/*/samba/vfs; cp shadow_copy2.so new; mv new shadow_copy2.so")
+	server.MustRun("cd /usr/sbin; cp smbd smbd.new; mv smbd.new smbd")
 	n.l.Within(nasWait, "Samba restarts", func() bool {
 		time.Sleep(time.Second)
 		now, err := server.Run(smbd)
 		return err == nil && now != old
 	})
+	n.await("office", "is back", func(api.Share) bool { return true })
 	n.smb("alice", "office", "ls", "blocks available")
 	n.step("Samba has restarted")
 }

@@ -2,6 +2,7 @@ package nas
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,8 +20,11 @@ import (
 // replaces them one by one.
 const settleTime = 5 * time.Second
 
-// sambaFiles has a pattern for one file of each package that smbd consists of.
-var sambaFiles = []string{"/usr/sbin/smbd", "/usr/lib/*/samba/libsmbd-base*", "/usr/lib/*/samba/vfs/shadow_copy2.so"}
+// sambaFiles has a pattern for one file of each package that smbd loads when it starts. It loads the
+// modules for each connection, so those need no restart.
+var sambaFiles = []string{"/usr/sbin/smbd", "/usr/lib/*/samba/libsmbd-base*"}
+
+var errRestarting = errors.New("the server is restarting Samba after an upgrade")
 
 // sambaVersion returns a text that changes when one of Samba's packages is replaced.
 func sambaVersion() string {
@@ -66,6 +70,7 @@ func (u *sambaUpgrade) due(ctx context.Context, installed string, smbdRuns bool)
 // restartSamba ends all processes of Samba, and makes the server apply its configuration again.
 func (s *server) restartSamba(ctx context.Context) error {
 	fmt.Fprintln(os.Stderr, "restarting Samba, because its packages have changed")
+	s.health.checks.interrupt(s, nashost.PortSMB, errRestarting)
 	delete(s.daemons.pids, "smbd")
 	s.status.Ports = slices.DeleteFunc(s.status.Ports, func(port uint16) bool { return port == nashost.PortSMB })
 	s.configFile = nil

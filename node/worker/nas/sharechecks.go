@@ -50,24 +50,38 @@ func (c *shareChecks) poll(ctx context.Context, s *server) {
 		c.results, c.next = nil, time.Now().Add(c.record(results))
 	default:
 	}
-	if len(c.failures) > 0 {
-		maps.DeleteFunc(c.failures, func(e endpoint, _ error) bool { return !slices.Contains(endpoints, e) })
-	}
+	maps.DeleteFunc(c.failures, func(e endpoint, _ error) bool { return !slices.Contains(endpoints, e) })
 	s.status.Failures = c.report(endpoints)
 	if c.results == nil && time.Now().After(c.next) {
-		chosen, results := c.choose(endpoints), make(chan map[endpoint]error, 1)
+		// The status already has the reason why a daemon is not running.
+		chosen := slices.DeleteFunc(c.choose(endpoints), func(e endpoint) bool { return !s.serves(e.port) })
+		results := make(chan map[endpoint]error, 1)
 		c.results = results
 		s.background.Go(func() { results <- openEndpoints(ctx, chosen) })
 	}
 }
 
+// interrupt reports the endpoints of a port as failed until a check succeeds. It discards the round in
+// progress. The next round begins when the server has had the time to start its daemon again.
+func (c *shareChecks) interrupt(s *server, port uint16, why error) {
+	if c.failures == nil {
+		c.failures = map[endpoint]error{}
+	}
+	for _, e := range s.endpoints() {
+		if e.port == port {
+			c.failures[e] = why
+		}
+	}
+	c.results, c.next, s.status.Failures = nil, time.Now().Add(confirmDelay), c.report(s.endpoints())
+}
+
 // endpoints returns the endpoints that should work.
 func (s *server) endpoints() (out []endpoint) {
 	for _, share := range nasconf.Sorted(s.readyShares().Shares) {
-		if len(share.NFS) > 0 && s.serves(nashost.PortNFS) {
+		if len(share.NFS) > 0 {
 			out = append(out, endpoint{share.Name, nashost.PortNFS})
 		}
-		if share.SMB && s.serves(nashost.PortSMB) {
+		if share.SMB {
 			out = append(out, endpoint{share.Name, nashost.PortSMB})
 		}
 	}
