@@ -150,6 +150,14 @@ type ReadStarter interface {
 	StartRead(p []byte, off int64, end Ender)
 }
 
+// FlushStarter is a ReadStarter that also supports asynchronous flushes, which is worthwhile while Waits
+// reports true.
+type FlushStarter interface {
+	ReadStarter
+	// StartFlush is the asynchronous form of Flush, and works like StartWrite.
+	StartFlush(end Ender)
+}
+
 // Boot is a time measured from the kernel's boot.
 type Boot = env.Boot
 

@@ -173,6 +173,38 @@ func TestStartedWritesArePushed(t *testing.T) {
 	c.statuses(2)
 }
 
+// replicating is a starter that also starts flushes, like a volume with replicas.
+type replicating struct{ *starter }
+
+func (replicating) StartsReads() bool                    { return false }
+func (replicating) Waits() bool                          { return true }
+func (replicating) StartRead([]byte, int64, block.Ender) { panic("reads cannot be started") }
+func (r replicating) StartFlush(end block.Ender)         { r.StartWrite(nil, 0, 0, end) }
+
+// The flushes and writes of a replicated volume are pushed in large batches, and a flush reports its error.
+func TestStartedFlushes(t *testing.T) {
+	t.Parallel()
+	l, s := startLUN(t, 0)
+	l.Device = replicating{s}
+	b := newBench(t, Options{}, l)
+	c := b.ready(loginOpt{})
+	b.keepReader()
+	var begun, pushes atomic.Int64
+	s.set(starterHooks{begun: func() { begun.Add(1) }, local: func() { pushes.Add(1) }})
+	var flushes []*iscsi.ScsiCommand
+	for range 2 * mostStarted {
+		flushes = append(flushes, c.command(0, scsi.SynchronizeCache(0, 0), nil, 0))
+	}
+	c.batch(flushes, nil)
+	c.statuses(len(flushes))
+	if int(begun.Load()) != len(flushes) || pushes.Load() != 1 {
+		t.Errorf("%d of %d flushes were started, and pushed %d times", begun.Load(), len(flushes), pushes.Load())
+	}
+	s.set(starterHooks{err: block.ErrFlushFailed})
+	c.do(0, scsi.SynchronizeCache(0, 0), nil, 0).want(t, "a failed flush", scsi.StatusCheckCondition, scsi.MediumError,
+		scsi.ASCWriteError)
+}
+
 // Writes sent one by one are pushed together if they have already arrived, up to a limit.
 func TestStartedOneByOne(t *testing.T) {
 	t.Parallel()
@@ -236,10 +268,8 @@ func TestFormerReaderComesBack(t *testing.T) {
 			return nil
 		}
 		close(held)
-		for r, mine := &reader.Load().role, true; mine; runtime.Gosched() {
-			r.Lock()
-			mine = r.inline
-			r.Unlock()
+		for reader.Load().role.Busy() {
+			runtime.Gosched()
 		}
 		return ErrStandby
 	}}

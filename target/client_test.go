@@ -73,14 +73,7 @@ func (b *bench) addr() string {
 // goroutine. The target does that after inlineLimit, which any command can take on a busy machine.
 func (b *bench) keepReader() {
 	b.t.Helper()
-	r := &b.srv.list()[0].connections()[0].role
-	waitFor(b.t, func() bool {
-		r.Lock()
-		defer r.Unlock()
-		stopped := !r.watched
-		r.watched = true // inline starts no timer if one seems to run
-		return stopped
-	})
+	b.srv.list()[0].connections()[0].role.SetLimit(time.Hour)
 }
 
 // backdate makes the last read and the unanswered ping of the connection older by d.

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/takeover"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -94,15 +95,8 @@ type conn struct {
 	counted     int
 	countedFrom int64
 
-	// role is the state for handing off the reader role; see inline.
-	role struct {
-		sync.Mutex
-		inline  bool   // a command runs on the reader
-		turns   uint64 // number of commands run inline
-		seen    uint64 // value of turns at the last check
-		watched bool   // the timer is running
-		timer   *time.Timer
-	}
+	// role hands the reader's role to another goroutine; see inline.
+	role takeover.Guard
 
 	// out guards the queue of responses.
 	out struct {
@@ -135,6 +129,7 @@ func newConn(srv *Server, nc net.Conn) *conn {
 		srv: srv, nc: nc, tcp: tcp, closed: make(chan struct{}), wake: make(chan struct{}, 1),
 		src: iscsi.NewBuffer(nc), tombs: map[uint32]struct{}{},
 	}
+	c.role.Init(inlineLimit, c.newReader)
 	c.text.ttt = iscsi.ReservedTag
 	c.remote, c.local = addrPort(nc.RemoteAddr()), addrPort(nc.LocalAddr())
 	c.r = iscsi.NewReader(c.src, iscsi.DefaultMaxRecv)

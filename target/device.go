@@ -44,7 +44,7 @@ func init() {
 		handle(op, none, handler{check: checkProtect, run: runWrite, start: startWrite})
 	}
 	for _, op := range []scsi.Opcode{scsi.OpSynchronizeCache10, scsi.OpSynchronizeCache16} {
-		handle(op, none, handler{run: runFlush, slow: true, flush: true})
+		handle(op, none, handler{run: runFlush, start: startFlush, slow: true, flush: true})
 	}
 }
 
@@ -148,6 +148,8 @@ func runFlush(x *exec) error {
 	}
 	return nil
 }
+
+func startFlush(x *exec, d block.Starter) { d.(block.FlushStarter).StartFlush(x.task) }
 
 // background runs f outside of any command; the server's Close waits for it.
 func (u *logicalUnit) background(f func(context.Context)) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/latency"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
@@ -41,7 +42,7 @@ func TestHungFlushOnReader(t *testing.T) {
 type slowFlusher struct{ block.Device }
 
 func (slowFlusher) Flush(context.Context) error {
-	time.Sleep(20 * quickFlush)
+	time.Sleep(20 * latency.QuickSync)
 	return nil
 }
 
@@ -53,7 +54,7 @@ func TestSlowFlushesAreNotQuick(t *testing.T) {
 	for range 10 {
 		c.do(0, scsi.SynchronizeCache(0, 0), nil, 0).want(t, "a flush", scsi.StatusGood, 0, 0)
 	}
-	if mean := b.srv.list()[0].tgt.entry(0).lu.flushWait.Load(); mean < quickFlush {
-		t.Errorf("ten flushes of %v have a mean of %v, which counts as quick", 20*quickFlush, mean)
+	if mean := b.srv.list()[0].tgt.entry(0).lu.flushWait.Load(); mean < latency.QuickSync {
+		t.Errorf("ten flushes of %v have a mean of %v, which counts as quick", 20*latency.QuickSync, mean)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -34,7 +35,7 @@ func (c *conn) read() {
 			}
 		}
 		c.flush()
-		c.unwatch()
+		c.role.Stop()
 		c.s.detach(c, err, nil)
 		c.srv.dropConn(c)
 		return
@@ -102,11 +103,21 @@ func (c *conn) settleIfBusy() {
 // more CPU.
 const mostStarted = 8
 
+// mostReplicated replaces mostStarted for a volume with several replicas, on which each batch also costs
+// a message to every other node.
+const mostReplicated = 32
+
+// replicates reports whether the writes of a device wait for other nodes.
+func replicates(d block.Starter) bool {
+	r, ok := d.(block.ReadStarter)
+	return ok && r.Waits()
+}
+
 // nextPDUReady reports whether another PDU has arrived that can join the current batch. It polls
 // the socket for initiators that send each command separately, because starting commands one by one
 // costs more.
 func (c *conn) nextPDUReady() bool {
-	if c.inBatch >= mostStarted {
+	if c.inBatch >= mostReplicated || c.inBatch >= mostStarted && !replicates(c.started) {
 		return false
 	}
 	for !c.src.Whole(c.r.HeaderDigest, c.r.DataDigest) {
@@ -296,71 +307,18 @@ func (c *conn) carryOut(t *task) error {
 // stalled disk never delays a NOP response. The original goroutine then finishes its command and
 // exits.
 func (c *conn) inline(f func()) error {
-	r := &c.role
-	r.Lock()
-	r.inline = true
-	r.turns++
-	turn := r.turns
-	if !r.watched {
-		r.watched = true
-		c.watchAgain()
-	}
-	r.Unlock()
-
-	f()
-
-	r.Lock()
-	mine := r.inline && r.turns == turn // otherwise the flag belongs to the new reader
-	if mine {
-		r.inline = false
-	}
-	r.Unlock()
-	if mine {
+	if c.role.Run(f) {
 		return nil
 	}
 	c.kick()
 	return errReaderReplaced
 }
 
-// watchAgain schedules watch. One timer covers many commands, because setting a timer wakes a
-// thread, which would cost more than the command itself. The role mutex is held.
-func (c *conn) watchAgain() {
-	r := &c.role
-	r.seen = r.turns
-	if r.timer == nil {
-		r.timer = time.AfterFunc(inlineLimit, c.watch)
-	} else {
-		r.timer.Reset(inlineLimit)
-	}
-}
-
-// unwatch stops the timer when the reader exits.
-func (c *conn) unwatch() {
-	c.role.Lock()
-	defer c.role.Unlock()
-	if c.role.timer != nil {
-		c.role.timer.Stop()
-	}
-}
-
-// watch takes over reading if the reader is still in the same command as at the previous check. It
-// increments the WaitGroup while the blocked reader still holds its own count.
-func (c *conn) watch() {
-	r := &c.role
-	r.Lock()
-	take := r.inline && r.turns == r.seen
-	switch {
-	case take:
-		r.inline, r.watched = false, false
-		c.srv.wg.Add(1)
-	case r.turns == r.seen:
-		r.watched = false
-	default:
-		c.watchAgain()
-	}
-	r.Unlock()
-
-	if take {
+// newReader returns the function of a goroutine that takes over reading. It increments the WaitGroup
+// while the blocked reader still holds its own count.
+func (c *conn) newReader() func() {
+	c.srv.wg.Add(1)
+	return func() {
 		defer c.srv.wg.Done()
 		c.began = 0 // the cached time is stale
 		c.read()

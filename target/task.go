@@ -486,6 +486,12 @@ func (t *task) starter() block.Starter {
 	if t.lu == nil || t.h == nil || t.h.start == nil || t.alone {
 		return nil
 	}
+	if t.h.flush {
+		if d, ok := t.lu.dev.(block.FlushStarter); ok && d.Waits() && !t.cdb.Is(scsi.FImmed) {
+			return d
+		}
+		return nil
+	}
 	if t.cdb.Cmd.Effect == scsi.EffectRead {
 		if d, ok := t.lu.dev.(block.ReadStarter); ok && t.read && t.edtl > 0 && d.StartsReads() {
 			return d
@@ -512,15 +518,11 @@ func (t *task) runsOnReader() bool {
 		t.edtl <= maxOnReader && t.lu.begun.Load() == 0 && !t.c.src.Whole(t.c.r.HeaderDigest, t.c.r.DataDigest)
 }
 
-// quickFlush is the mean duration up to which a flush may run on the reader. Handing a flush to the
-// pool, and its response to the writer, takes as long as the flush of a disk with a protected cache.
-const quickFlush = 500 * time.Microsecond
-
 // flushesOnReader reports whether the reader should run a flush itself. That is the case if flushes
 // are quick and no other command is running or has arrived, as when a database commits.
 func (t *task) flushesOnReader() bool {
 	wait := t.lu.flushWait.Load()
-	return wait > 0 && wait < quickFlush && t.c.src.Buffered() == 0 && t.lu.begun.Load() == 0 && !t.lu.pool.busy()
+	return wait > 0 && wait < latency.QuickSync && t.c.src.Buffered() == 0 && t.lu.begun.Load() == 0 && !t.lu.pool.busy()
 }
 
 // Ended completes an asynchronous command (block.Ender). Work that may take long is left to another
@@ -531,6 +533,8 @@ func (t *task) Ended(err error, now env.Boot) {
 	if t.cdb.Cmd.Effect == scsi.EffectWrite {
 		t.lu.wrote(t.s)
 		op = "write"
+	} else if t.h.flush {
+		op = "flush"
 	}
 	if err != nil {
 		err = t.x.fail(op, err)

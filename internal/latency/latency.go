@@ -75,6 +75,9 @@ const (
 	Quick = 20 * time.Microsecond
 	// Up to Short, a call that arrives alone is also made inline.
 	Short = 200 * time.Microsecond
+	// QuickSync replaces Short for a flush or a durable write. Handing it to another goroutine takes as
+	// long as the flush of a disk with a protected cache.
+	QuickSync = 500 * time.Microsecond
 )
 
 // Observe records a call that took ns nanoseconds and transferred n bytes.
