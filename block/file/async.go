@@ -4,70 +4,13 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 
-	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/aio"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
-
-// underWay is the maximum number of kernel AIO requests in flight for all stores of a process.
-// Further requests run on threads. The system-wide limit is 65,536 (fs.aio-max-nr).
-const underWay = 1024
-
-// kernel is the AIO engine shared by all stores. It exists while at least one store uses it.
-var kernel struct {
-	sync.Mutex
-	e     *aio.Engine
-	users int
-}
-
-// engine is one store's reference to the shared AIO engine.
-type engine struct {
-	e     atomic.Pointer[aio.Engine] // nil if the kernel or a container forbids AIO
-	asked atomic.Bool                // guarded by kernel, like over
-	over  bool
-}
-
-func (g *engine) get(log *zap.Logger) *aio.Engine {
-	if g.asked.Load() {
-		return g.e.Load()
-	}
-	kernel.Lock()
-	defer kernel.Unlock()
-	if g.asked.Load() || g.over {
-		return g.e.Load()
-	}
-	if kernel.e == nil {
-		var err error
-		if kernel.e, err = aio.New(underWay); err != nil {
-			log.Warn("asynchronous I/O is not available; using blocking I/O instead", zap.Error(err))
-		}
-	}
-	if kernel.e != nil {
-		kernel.users++
-		g.e.Store(kernel.e)
-	}
-	g.asked.Store(true)
-	return kernel.e
-}
-
-// end releases the reference. The store must be closed and have no I/O in flight.
-func (g *engine) end() {
-	kernel.Lock()
-	defer kernel.Unlock()
-	g.over = true
-	if g.e.Swap(nil) == nil {
-		return
-	}
-	if kernel.users--; kernel.users == 0 {
-		_ = kernel.e.Close()
-		kernel.e = nil
-	}
-}
 
 // pendingBatch holds the requests that were started but not yet pushed. They do not hold the
 // store's lock, because the caller may wait for a lock between two requests.
@@ -148,7 +91,7 @@ func (s *File) Push() {
 		}
 	}
 	if len(rs) > 0 {
-		for _, r := range rs[s.engine.get(s.log).Submit(rs):] {
+		for _, r := range rs[s.engine.submit(rs):] {
 			f := r.End.(*asyncRequest)
 			f.runInGoroutine(f.do)
 		}

@@ -36,7 +36,7 @@ func direct(t *testing.T, size int64) *File {
 // If more requests are started than the kernel accepts, each still completes exactly once.
 func TestMoreRequestsThanTheKernelAccepts(t *testing.T) {
 	t.Parallel()
-	const n = 3 * underWay
+	const n = 3 * sharedSlots
 	d := direct(t, n*4096)
 	defer d.Close()
 	if !d.StartsReads() {
