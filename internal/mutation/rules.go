@@ -396,6 +396,12 @@ const (
 	// ReplicaRemembersLease makes a restarted replica wait for the long leases of its predecessor
 	// (SAFETY §1.65).
 	ReplicaRemembersLease Rule = "replica-remembers-lease"
+	// ReplicaFlushesLater lets a flush share only a flush that has not begun (SAFETY §1.67).
+	ReplicaFlushesLater Rule = "replica-flushes-later"
+	// ReplicaTracksCaches skips a flush only if no replica may have an unflushed write (SAFETY §1.68).
+	ReplicaTracksCaches Rule = "replica-tracks-caches"
+	// ReplicaConfirmsFlushes never skips a flush on a machine that can be paused (SAFETY §1.69).
+	ReplicaConfirmsFlushes Rule = "replica-confirms-flushes"
 )
 
 // The rules of the replacement of a node.

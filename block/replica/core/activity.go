@@ -33,9 +33,10 @@ type extent struct {
 }
 
 type activityLog struct {
+	shift   uint8 // an extent has ExtentSize<<shift bytes (logsize.go)
 	extents map[uint32]*extent
 	// lru and filled are the heads of two circular LRU lists, in which next is the most recently
-	// used. filled has the extents that have received at least ExtentSize bytes.
+	// used. filled has the extents that have received as many bytes as they hold.
 	lru, filled extent
 	pins        int      // number of pinned extents
 	adding      []uint32 // new extents not yet submitted in a Persist
@@ -48,32 +49,15 @@ type activityLog struct {
 	misses      missRate
 }
 
-// logLimits holds the sizes that control the activity log, in extents that are not pinned.
-type logLimits struct {
-	target  int // above this size, the least recently used extents are evicted
-	primary int // at this size, the primary delays writes to new extents
-	any     int // at this size, a secondary delays them too
-}
-
-// logLimits returns the limits for the active cluster format. An older secondary has a smaller log,
-// and relies on the primary to delay writes before that log is full.
-func (m *Member) logLimits() logLimits {
-	target, primary := m.opts.Extents, m.opts.MaxExtents
-	if m.format < FormatWithHoles {
-		target, primary = min(target, 1024), min(primary, 8192)
-	}
-	return logLimits{target: target, primary: primary, any: 2*primary - target}
-}
-
-func (a *activityLog) init() {
-	a.extents = map[uint32]*extent{}
+func (a *activityLog) init(shift uint8) {
+	a.shift, a.extents = shift, map[uint32]*extent{}
 	a.lru.next, a.lru.prev = &a.lru, &a.lru
 	a.filled.next, a.filled.prev = &a.filled, &a.filled
 }
 
 func (a *activityLog) moveToFront(e *extent) {
 	head := &a.lru
-	if e.written >= ExtentSize {
+	if e.written >= a.extentSize() {
 		head = &a.filled
 	}
 	if head.next == e {
@@ -98,7 +82,7 @@ func (a *activityLog) remove(e *extent) {
 
 // pin keeps the extents of a range in the log, regardless of writes elsewhere.
 func (a *activityLog) pin(off, end int64) {
-	first, last := extents(off, end)
+	first, last := a.span(off, end)
 	for id := first; id <= last; id++ {
 		if e := a.extents[id]; !e.pinned {
 			e.pinned = true
@@ -109,7 +93,7 @@ func (a *activityLog) pin(off, end int64) {
 }
 
 func (a *activityLog) unpin(off, end int64, now env.Boot) {
-	first, last := extents(off, end)
+	first, last := a.span(off, end)
 	for id := first; id <= last; id++ {
 		if e := a.extents[id]; e.pinned {
 			e.pinned, e.last = false, now
@@ -122,17 +106,15 @@ func (a *activityLog) unpin(off, end int64, now env.Boot) {
 // unpinned returns the number of extents in the log that are not pinned.
 func (a *activityLog) unpinned() int { return len(a.extents) - a.pins }
 
-func extents(off, end int64) (first, last uint32) {
-	return uint32(off / ExtentSize), uint32((end - 1) / ExtentSize)
-}
-
-// hold marks the extents of a range as in use. If t is not nil, it waits for the extents that are
-// not yet durable, which t.pendingExtents counts.
-func (a *activityLog) hold(off, end int64, t *task, now env.Boot) {
+// holdExtents marks the extents of a range as in use. If t is not nil, it waits for the extents that
+// are not yet durable, which t.pendingExtents counts.
+func (m *Member) holdExtents(off, end int64, t *task) {
 	if end <= off {
 		return
 	}
-	first, last := extents(off, end)
+	m.scaleExtents()
+	a, now := &m.writes.log, m.now
+	first, last := a.span(off, end)
 	for id := first; id <= last; id++ {
 		e := a.extents[id]
 		if e == nil {
@@ -146,7 +128,7 @@ func (a *activityLog) hold(off, end int64, t *task, now env.Boot) {
 		a.touches++
 		e.busy++
 		e.touched, e.last, a.touchedAt = a.touches, now, now
-		e.written += min(end, int64(id+1)*ExtentSize) - max(off, int64(id)*ExtentSize)
+		e.written += min(end, int64(id+1)*a.extentSize()) - max(off, int64(id)*a.extentSize())
 		if !e.pinned {
 			a.moveToFront(e)
 		}
@@ -157,12 +139,12 @@ func (a *activityLog) hold(off, end int64, t *task, now env.Boot) {
 	}
 }
 
-// release undoes one hold of a range.
+// release undoes one holdExtents.
 func (a *activityLog) release(off, end int64) {
 	if end <= off {
 		return
 	}
-	first, last := extents(off, end)
+	first, last := a.span(off, end)
 	for id := first; id <= last; id++ {
 		a.extents[id].busy--
 	}
@@ -175,7 +157,7 @@ func (m *Member) delayIfLogFull(t *task) bool {
 	if a.unpinned() < m.logLimits().primary || m.health.failure != "" || mutation.Off(mutation.ReplicaBoundsLog) {
 		return false // a failed store evicts nothing, so waiting is pointless
 	}
-	first, last := extents(t.off, t.end)
+	first, last := a.span(t.off, t.end)
 	for id := first; id <= last; id++ {
 		if e := a.extents[id]; e == nil || e.closing {
 			a.delayed = append(a.delayed, t)
@@ -222,7 +204,7 @@ func (m *Member) persistNewExtents() {
 	m.logAhead()
 	ids := a.adding
 	a.adding = nil
-	m.persist(&Persist{Add: ids, Sync: true}, func(r Result) {
+	m.persist(&Persist{Add: ids, ExtentShift: a.shift, Sync: true}, func(r Result) {
 		if r.Err != nil {
 			m.health.logErr = r.Err
 			m.fail("cannot write the activity log", r.Err)

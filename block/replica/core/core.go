@@ -69,6 +69,8 @@ type Op struct {
 	Len   int64
 	Flags uint8  // block.Flags
 	Data  []byte // source of a Write or destination of a Read; owned by core until the Answer
+	// Batched means that the runner will call Member.Push. A Flush begins only then.
+	Batched bool
 }
 
 // Answer completes an Op. A nil Err means that the guarantees of block.Device hold on every in-sync
@@ -288,6 +290,9 @@ type Options struct {
 	// Sync means that the backing store has no volatile cache, or that every write is FUA, so a
 	// power loss loses no data (SAFETY §1.20).
 	Sync bool
+	// SkipFlushes means that a write with FUA is as good as a write and a flush on every replica, so that
+	// the primary may replace one with the other (flush.go).
+	SkipFlushes bool
 	// Snapshots means that the runner performs Actions of kind DiscardSnaps.
 	Snapshots bool
 	// KeepLineage makes the replica ignore a primary of another lineage than its own or MayFollow, so
@@ -295,37 +300,22 @@ type Options struct {
 	KeepLineage bool
 	MayFollow   string
 	// ConfirmReads delays the completion of a read until every other in-sync replica has responded
-	// to a beacon sent after the read arrived (SAFETY §1.16). Otherwise clock rates are trusted.
+	// to a beacon sent after the read arrived (SAFETY §1.16), and sends every flush to them (§1.69).
+	// Otherwise clock rates are trusted.
 	ConfirmReads bool
 	TTL          time.Duration // lease duration, which must be the same on all replicas; default 2 s
 	MaxTTL       time.Duration // longest lease that is requested or granted; see WithLease
 	Beacon       time.Duration // interval between beacons; default 250 ms
 	Timeout      time.Duration // for a replica's next ack; default 1.5 s
 	FlushTimeout time.Duration // for a replica's flush; default 5 s
+	LogSize      int64         // bytes that the activity log may cover; see WithLogSize
+	ScaleAbove   int           // size of the log above which its extents grow; default MaxLogSize/ExtentSize
 	Extents      int           // target size of the activity log; see WithLogSize
 	MaxExtents   int           // log size at which writes to new extents wait on the primary; default 8 x Extents
 	IdleTime     time.Duration // how long the log of a busy volume keeps an extent without a write; default 1 min
 	ShortLog     int           // number of extents that can be compared without a noticeable pause; default 256
 	Copied       int           // ranges resynced before their dirty bits are cleared; default 64
 	AgeEvery     time.Duration // interval for increasing and recording the age during writes; default 10 s
-}
-
-// The sizes of the activity log that WithLogSize is meant for, in bytes of the volume. A smaller log
-// would make writes wait for every eviction. A larger one does not fit in the metadata file next to
-// the pinned log of a resync.
-const (
-	MinLogSize     = 16 << 30
-	DefaultLogSize = 128 << 30
-	MaxLogSize     = 160 << 30
-)
-
-// WithLogSize returns o with the limits that keep the activity log of every replica within size
-// bytes. The log normally covers three quarters of that. The rest takes the new extents that
-// arrive during an eviction.
-func (o Options) WithLogSize(size int64) Options {
-	n := int(size / ExtentSize)
-	o.Extents, o.MaxExtents = n*3/4, n*7/8
-	return o
 }
 
 // WithLease returns o with the timeouts for a slow network, on which a lease should last for ttl. Two
@@ -361,6 +351,7 @@ func (o Options) WithDefaults() Options {
 	}
 	count(&o.Extents, 1024)
 	count(&o.MaxExtents, 8*o.Extents)
+	count(&o.ScaleAbove, MaxLogSize/ExtentSize)
 	count(&o.Copied, 64)
 	count(&o.ShortLog, 256)
 
@@ -391,6 +382,15 @@ type State struct {
 	SlowDisks []SlowDisk
 	// LastPrimary is used only to measure failovers.
 	LastPrimary LastPrimary
+	// Comparison is set in role Promoting, while the replicas are reconciled.
+	Comparison Comparison
+}
+
+// Comparison is the progress of a new primary that compares the ranges in doubt with the other in-sync
+// replicas. A byte counts once for each of those replicas.
+type Comparison struct {
+	Done, Left int64
+	Holes      int64 // bytes of Done that were unallocated, and so took almost no time
 }
 
 // LastPrimary is the last other replica that this process has seen serving, or the zero value.

@@ -10,7 +10,7 @@ func (m *Member) Debug() string {
 	if tm := m.term; tm != nil {
 		s += fmt.Sprintf("\n  term phase %d eff %b installed %b win %d first %d n %d flushes %d reads %d asks %d "+
 			"beacon %d least %d lease %d", tm.phase, tm.effective, tm.installed, len(tm.window)-tm.head, tm.first,
-			tm.lastN, len(tm.flushes), len(tm.reads), len(tm.requests), tm.beacon, tm.ackedBeacon, tm.leaseEnd)
+			tm.lastN, len(tm.flushes.running), len(tm.reads), len(tm.requests), tm.beacon, tm.ackedBeacon, tm.leaseEnd)
 	}
 	for _, p := range m.peers {
 		s += fmt.Sprintf("\n  %s %s up %v hello %v mode %d since %d failed %v granted %d handed %v ready %v why "+

@@ -19,22 +19,26 @@ type dirtyMap struct {
 	parked []*task
 }
 
-func (d *dirtyMap) set(i int64) {
-	for int64(len(d.bits)) <= i/64 {
+// setWord sets the given bits of the word with index w.
+func (d *dirtyMap) setWord(w int64, mask uint64) {
+	if mask == 0 {
+		return
+	}
+	for int64(len(d.bits)) <= w {
 		d.bits = append(d.bits, 0)
 	}
-	if b := uint64(1) << (i % 64); d.bits[i/64]&b == 0 {
-		d.bits[i/64] |= b
-		d.n++
-	}
+	d.n += bits.OnesCount64(mask &^ d.bits[w])
+	d.bits[w] |= mask
 }
 
 func (d *dirtyMap) mark(off, end int64) {
 	if end <= off {
 		return
 	}
-	for i := off / ChunkSize; i <= (end-1)/ChunkSize; i++ {
-		d.set(i)
+	for i, last := off/ChunkSize, (end-1)/ChunkSize; i <= last; {
+		n := min(64-i%64, last-i+1)
+		d.setWord(i/64, ^uint64(0)>>(64-n)<<(i%64))
+		i += n
 	}
 	for _, t := range d.parked {
 		t.stale = t.stale || t.off < end && off < t.end
@@ -105,16 +109,15 @@ func extend(rs []Range, r Range, gap int64) []Range {
 	return append(rs, r)
 }
 
-// within returns the dirty ranges that lie in the given extents, which must be sorted.
-func (d *dirtyMap) within(ids []uint32) []Range {
-	const per = ExtentSize / ChunkSize
+// within returns the dirty ranges that lie in the given extents of size bytes, which must be sorted.
+func (d *dirtyMap) within(ids []uint32, size int64) []Range {
+	words := size / ChunkSize / 64
 	var out []Range
 	for _, id := range ids {
-		for i := int64(id) * per; i < int64(id+1)*per; i++ {
-			if !d.has(i) {
-				continue
+		for w := int64(id) * words; w < min(int64(id+1)*words, int64(len(d.bits))); w++ {
+			for v := d.bits[w]; v != 0; v &= v - 1 {
+				out = extend(out, Range{(w*64 + int64(bits.TrailingZeros64(v))) * ChunkSize, ChunkSize}, 0)
 			}
-			out = extend(out, Range{i * ChunkSize, ChunkSize}, 0)
 		}
 	}
 	return out

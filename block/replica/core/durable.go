@@ -8,8 +8,8 @@ import "time"
 
 // Granularity of the metadata, in bytes.
 const (
-	// ExtentSize is the size covered by one entry of the activity log. A write to an extent that is
-	// already in the log needs no metadata update.
+	// ExtentSize is the size covered by one entry of the activity log, unless the log is scaled (logsize.go).
+	// A write to an extent that is already in the log needs no metadata update.
 	ExtentSize = 4 << 20
 	// ChunkSize is the size covered by one bit of a dirty map. A resync compares checksums of 4 KiB
 	// blocks within a chunk, so the coarse granularity costs reads but no network traffic.
@@ -24,6 +24,8 @@ type Durable struct {
 	Commit   LSN
 	Active   []uint32 // activity log: extents in which the replicas may differ
 	Dirty    []Dirty
+	// ExtentShift scales the extents in Active, which have ExtentSize<<ExtentShift bytes.
+	ExtentShift uint8
 	// Unsure lists the ranges whose contents the backing store cannot verify. It is not part of the
 	// stored metadata. The runner obtains it from the backing store.
 	Unsure []Range
@@ -74,6 +76,8 @@ type Persist struct {
 	Ages     map[string]uint64 // replaces the peers' ages; must be durable before any bit of Clear
 	Boot     string            // boot ID under which the store is open; also sets Clean to false
 	Sync     bool
+	// ExtentShift replaces Durable.ExtentShift if Add is not empty. It changes only while the log is empty.
+	ExtentShift uint8
 	// GrantedTTL replaces Durable.GrantedTTL if Granted is not nil.
 	GrantedTTL time.Duration
 }

@@ -108,7 +108,7 @@ func (m *Member) completeDrop(p *Persist) {
 	slices.Sort(p.Drop)
 	p.Commit = m.writes.commit
 	for peer, d := range m.resync.dirtyMaps {
-		if rs := d.within(p.Drop); len(rs) > 0 {
+		if rs := d.within(p.Drop, m.writes.log.extentSize()); len(rs) > 0 {
 			p.Mark = append(p.Mark, Mark{Peer: peer, Since: d.since, Ranges: rs})
 		}
 	}

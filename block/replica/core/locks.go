@@ -19,9 +19,10 @@ type task struct {
 	kind           Kind
 	flags          uint8
 	data           []byte
-	op             uint64 // Op.ID, or 0 if no Answer is expected
-	seq            uint64 // of the request, or of the beacon that confirms a read
-	from           *peer  // sender, on a secondary
+	op             uint64   // Op.ID, or 0 if no Answer is expected
+	joined         []uint64 // further Ops that a flush completes
+	seq            uint64   // of the beacon that confirms a read; for a flush, see flushState.covered
+	from           *peer    // sender, on a secondary
 	lsn            LSN
 	at             env.Boot // when it was sent to the replicas
 	pendingExtents int32    // extents that are not in the activity log yet

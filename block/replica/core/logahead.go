@@ -41,7 +41,7 @@ func (m *Member) logAhead() {
 	room := m.logLimits().target*3/4 - a.unpinned()
 	for _, needed := range a.adding {
 		first := needed &^ (group - 1)
-		for id := first; id < first+group && room > 0 && int64(id)*ExtentSize < m.installedConfig.Size; id++ {
+		for id := first; id < first+group && room > 0 && int64(id)*a.extentSize() < m.installedConfig.Size; id++ {
 			if a.extents[id] == nil {
 				e := &extent{id: id, adding: true, touched: a.touches, last: m.now}
 				a.extents[id], a.adding = e, append(a.adding, id)

@@ -15,9 +15,9 @@ import (
 // go backwards.
 //
 // The implementation is divided as follows: record.go handles changes to the volume record,
-// promote.go promotion, write.go and read.go I/O on the primary, secondary.go the secondaries,
-// lease.go leases, resync.go resync, and verify.go verification. Each part of the state is declared
-// in the file that implements it.
+// promote.go promotion, write.go, flush.go and read.go I/O on the primary, secondary.go the
+// secondaries, lease.go leases, resync.go resync, and verify.go verification. Each part of the state is
+// declared in the file that implements it.
 type Member struct {
 	opts   Options // opts has the defaults applied
 	format uint32  // format is the active cluster format; see UseFormat
@@ -121,15 +121,16 @@ const (
 
 // job is an Action in progress.
 type job struct {
-	gen    uint32
-	used   bool
-	writes bool
-	kind   Kind
-	meta   bool     // it counts in actionTable.persisting
-	at     env.Boot // start time, or a later time for slow Actions (stall.go)
-	t      *task
-	done   func(*Member, *task, Result) // used for tasks, to avoid a closure per write
-	then   func(Result)
+	gen     uint32
+	used    bool
+	writes  bool
+	durable bool // see isDurable
+	kind    Kind
+	meta    bool     // it counts in actionTable.persisting
+	at      env.Boot // start time, or a later time for slow Actions (stall.go)
+	t       *task
+	done    func(*Member, *task, Result) // used for tasks, to avoid a closure per write
+	then    func(Result)
 }
 
 const self = 1 // this replica's bit in a set of replicas
@@ -150,7 +151,7 @@ func New(o Options, d Durable, now env.Boot) *Member {
 		promotion:       promotionState{primarySeenAt: now},
 		resync:          resyncState{dirtyMaps: map[string]*dirtyMap{}, window: 1 << 20},
 	}
-	m.writes.log.init()
+	m.writes.log.init(d.ExtentShift)
 	m.health.blank = d.Boot == "" && !o.New
 	m.ages.init(d, o.Node)
 	// The extents in the activity log may differ from the other replicas at unknown offsets. Each
@@ -161,16 +162,12 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	m.markLogInDoubt(d.Config.Size)
 	m.markInDoubt(d.Unsure)
 	m.writes.unsure = len(d.Unsure) > 0
-	m.promotion.yields = len(m.writes.log.extents) > m.opts.ShortLog && d.Config.Primary == o.Node &&
+	m.promotion.yields = len(m.writes.log.extents)<<m.writes.log.shift > m.opts.ShortLog && d.Config.Primary == o.Node &&
 		len(d.Config.ISR) > 1
 	for _, x := range d.Dirty {
 		t := &dirtyMap{since: x.Since}
 		for w, b := range x.Map {
-			for i := range 64 {
-				if b&(1<<i) != 0 {
-					t.set(int64(w*64 + i))
-				}
-			}
+			t.setWord(int64(w), b)
 		}
 		t.markAll(m.writes.doubts)
 		m.resync.dirtyMaps[x.Peer] = t
@@ -341,12 +338,15 @@ func (m *Member) Submit(op Op, now env.Boot) {
 			Answer{ID: op.ID, Err: fmt.Errorf("operation of %d bytes is too large: the limit is %d", op.Len, MaxLen)})
 		return
 	}
+	if op.Kind == Flush {
+		m.submitFlush(&op)
+		m.runPending()
+		return
+	}
 	t := m.newTask()
 	t.kind, t.flags, t.data, t.op = op.Kind, op.Flags, op.Data, op.ID
 	t.off, t.end = op.Off, op.Off+op.Len
 	switch {
-	case op.Kind == Flush:
-		m.flush(t)
 	case op.Kind == Snap:
 		m.startSnap(t)
 	case op.Len == 0:
@@ -381,6 +381,9 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	m.actions.progress.complete(j.at, m.now)
 	m.recordOwnLatency(&j, &r)
 	if j.writes {
+		if !j.durable || r.Err != nil {
+			m.markUnflushed()
+		}
 		if m.actions.writing--; m.actions.writing == 0 && m.pendingPromise != nil {
 			m.needControl = true
 		}
@@ -507,7 +510,7 @@ func (m *Member) startAction(a Action, j job) {
 	}
 	j.writes = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap || a.Kind == Snap || a.Kind == DiscardSnaps ||
 		a.Kind == Offer
-	j.kind = a.Kind
+	j.kind, j.durable = a.Kind, isDurable(a.Kind, a.Flags)
 	if j.writes {
 		m.actions.writing++
 	}
@@ -564,6 +567,10 @@ func (m *Member) answer(t *task, err error) {
 		m.ready().Answers = append(m.ready().Answers, Answer{ID: t.op, Err: err, Cut: t.cut})
 		t.op = 0
 	}
+	for _, id := range t.joined {
+		m.ready().Answers = append(m.ready().Answers, Answer{ID: id, Err: err})
+	}
+	t.joined = nil
 }
 
 // cancelTasks cancels all tasks. Actions that have already reached the store are awaited where it
@@ -585,8 +592,11 @@ func (m *Member) cancelTasks() {
 		for _, t := range tm.window[tm.head:] {
 			end(t)
 		}
-		for _, t := range tm.flushes {
+		for _, t := range tm.flushes.running {
 			end(t)
+		}
+		if tm.flushes.next != nil {
+			end(tm.flushes.next)
 		}
 		for _, t := range tm.reads {
 			end(t)

@@ -73,6 +73,7 @@ type term struct {
 	effective      uint64 // effective set: replicas whose acks are required (see updateEffectiveSet)
 	installed      uint64 // replicas that have promised the record's epoch
 	doubts         []Range
+	toCompare      int64 // bytes that reconcile has found in doubt, summed over the other replicas
 
 	// window holds the writes that some replica may be missing, in LSN order. The LSN.N of
 	// window[head] is first.
@@ -83,7 +84,7 @@ type term struct {
 
 	hasRefusedWrites bool // some replica has refused a write
 
-	flushes  []*task
+	flushes  flushState
 	snap     *task   // the snapshot that is being cut, or nil
 	reads    []*task // completed reads that await confirmation
 	requests []peerRequest
@@ -342,8 +343,23 @@ func (m *Member) reconcile() {
 		if p.mode == inSync && !mutation.Off(mutation.ReplicaReconciles) {
 			p.resync = &resyncAttempt{work: &dirtyMap{}}
 			p.resync.work.markAll(tm.doubts)
+			tm.toCompare += int64(p.resync.work.n) * ChunkSize
 		}
 	}
+}
+
+// comparison returns State.Comparison.
+func (m *Member) comparison() (c Comparison) {
+	if m.term.phase != reconciling {
+		return c
+	}
+	for _, p := range m.peers {
+		if p.mode == inSync && p.resync != nil {
+			c.Left, c.Holes = c.Left+int64(p.resync.work.n)*ChunkSize, c.Holes+p.resync.holes
+		}
+	}
+	c.Done = max(0, m.term.toCompare-c.Left)
+	return c
 }
 
 // maybeStartServing starts serving once reconciliation is complete and there is nothing left to
@@ -427,7 +443,7 @@ func (m *Member) handover() {
 		tm.handoverAt = m.now
 		m.sendBeacon()
 	}
-	if p := m.peer(to); tm.head == len(tm.window) && len(tm.flushes) == 0 && len(tm.reads) == 0 &&
+	if p := m.peer(to); tm.head == len(tm.window) && tm.flushes.idle() && len(tm.reads) == 0 &&
 		m.tasks.locks.n == 0 && p.mode == inSync {
 		m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visibleCommit()})
 		m.endTerm()
@@ -499,7 +515,7 @@ func (m *Member) State() State {
 		s.Commit = m.writes.commit
 	}
 	if m.term != nil {
-		s.LeaseEnd = m.term.leaseEnd
+		s.LeaseEnd, s.Comparison = m.term.leaseEnd, m.comparison()
 	}
 	for _, n := range m.record.Members() {
 		if n == m.opts.Node {

@@ -32,8 +32,19 @@ func (m *Member) confirmsReads() bool {
 }
 
 // Push reports that the runner has submitted all Ops that arrived together, so that one beacon can
-// confirm the reads among them. Without the call, the beacon is sent when a read has completed.
+// confirm the reads among them, and one flush can serve those that are Batched. Without the call, the
+// beacon is sent when a read has completed.
 func (m *Member) Push() {
+	m.requestConfirmation()
+	if tm := m.term; tm != nil && tm.flushes.batched {
+		tm.flushes.batched = false
+		m.beginNextFlush()
+		m.runPending()
+	}
+}
+
+// requestConfirmation sends a beacon if reads need one and none is outstanding.
+func (m *Member) requestConfirmation() {
 	if tm := m.term; tm != nil && tm.neededBeacon > tm.beacon && tm.ackedBeacon == tm.beacon {
 		m.sendBeacon()
 	}
@@ -65,7 +76,7 @@ func (m *Member) readDone(t *task, r Result) {
 		return
 	}
 	tm.reads, tm.neededBeacon = append(tm.reads, t), max(tm.neededBeacon, t.seq)
-	m.Push()
+	m.requestConfirmation()
 }
 
 // readRepairs is the maximum number of times that a read is retried after a repair.
@@ -107,7 +118,7 @@ func (m *Member) completeConfirmedReads() {
 	if waiting > 0 && len(tm.reads) == 0 && tm.phase == handingOver {
 		m.needControl = true
 	}
-	m.Push()
+	m.requestConfirmation()
 }
 
 // repair fetches the unreadable data from another in-sync replica, rewrites it (see localDigests),
@@ -174,7 +185,7 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 		}
 	}
 
-	m.writes.log.hold(x.Off, x.Off+x.Len, w, m.now)
+	m.holdExtents(x.Off, x.Off+x.Len, w)
 	if w.pendingExtents == 0 {
 		w.run(m, w)
 	}

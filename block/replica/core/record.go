@@ -180,6 +180,9 @@ func (m *Member) updateEffectiveSet() {
 			eff &^= p.bit
 		}
 	}
+	if tm.effective != eff|self {
+		m.markUnflushed()
+	}
 	tm.effective = eff | self
 	m.updateLease()
 	m.recheckWaiting()

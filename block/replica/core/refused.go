@@ -20,6 +20,7 @@ func refused(err error) bool { return noSpace(err) || partial(err) }
 
 // refusedBy records that a replica has refused a write.
 func (m *Member) refusedBy(member uint64, t *task, partial bool) {
+	m.markUnflushed() // it may have applied a part of the write without a sync
 	t.refusedBy |= member
 	if partial {
 		t.partial |= member

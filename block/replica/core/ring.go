@@ -26,7 +26,7 @@ type ring struct {
 // trackWrite records a write in the ring and the activity log before it goes to the store. t waits
 // until its extents are durable.
 func (m *Member) trackWrite(t *task) {
-	m.writes.log.hold(t.off, t.end, t, m.now)
+	m.holdExtents(t.off, t.end, t)
 	if l := m.logLimits(); !m.writes.log.evicting && m.writes.log.unpinned() > min(2*l.target, (l.target+l.primary)/2) {
 		m.needControl = true // some extents must be evicted
 	}
@@ -72,8 +72,8 @@ func (m *Member) moveRingToDoubts() {
 // markLogInDoubt marks every extent of the activity log as in doubt.
 func (m *Member) markLogInDoubt(size int64) {
 	for _, id := range slices.Sorted(maps.Keys(m.writes.log.extents)) {
-		off := int64(id) * ExtentSize
-		end := off + ExtentSize
+		off := int64(id) * m.writes.log.extentSize()
+		end := off + m.writes.log.extentSize()
 		if size > off {
 			end = min(end, size)
 		}

@@ -39,7 +39,7 @@ const (
 // SlowDisk describes a replica whose disk is much slower than those of the other replicas.
 type SlowDisk struct {
 	Node string `json:"node"`
-	// Flushes is set if the latencies are those of flushes. Otherwise they are those of writes.
+	// Flushes is set if the latencies are those of flushes and of writes with FUA. Otherwise they are those of writes.
 	Flushes bool          `json:"flushes,omitempty"`
 	Latency time.Duration `json:"latency"` // mean on this disk when it was found to be slow
 	Others  time.Duration `json:"others"`  // mean on the other disks at that time
@@ -74,7 +74,10 @@ type latencyRecord struct {
 }
 
 // record adds one operation. A latency of 0 is unknown.
-func (d *diskRecord) record(kind Kind, took time.Duration) {
+func (d *diskRecord) record(kind Kind, flags uint8, took time.Duration) {
+	if isDurable(kind, flags) {
+		kind = Flush // it may have replaced a flush, and takes as long
+	}
 	i := slices.Index(timedKinds[:], kind)
 	if i < 0 || took <= 0 {
 		return
@@ -156,7 +159,7 @@ func (m *Member) recordOwnLatency(j *job, r *Result) {
 	case j.kind == Read || j.kind == Sum:
 		m.disks.reading += r.Took
 	case j.t != nil: // not a flush for the activity log, which only this replica performs now
-		m.disks.own.record(j.kind, r.Took)
+		m.disks.own.record(j.kind, j.t.flags, r.Took)
 	}
 }
 

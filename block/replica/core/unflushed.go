@@ -52,10 +52,11 @@ func (m *Member) compareLogAgain() {
 		return
 	}
 	m.markLogInDoubt(m.record.Size) // for a replica whose removal from the in-sync set is not known here yet
+	size := m.writes.log.extentSize()
 	for id := range m.writes.log.extents {
-		off := int64(id) * ExtentSize
+		off := int64(id) * size
 		for _, d := range m.resync.dirtyMaps {
-			d.mark(off, min(off+ExtentSize, m.record.Size))
+			d.mark(off, min(off+size, m.record.Size))
 		}
 	}
 	// A comparison that is in progress has read the data before the loss, and must not clear the marks.

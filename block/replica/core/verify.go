@@ -452,7 +452,7 @@ func (m *Member) digestsAfterRepair(t *task, a Action, r Result, then func(sums 
 // extents may already have left the log.
 func (m *Member) markInDoubt(rs []Range) {
 	for _, r := range rs {
-		m.writes.log.hold(r.Off, r.Off+r.Len, nil, m.now)
+		m.holdExtents(r.Off, r.Off+r.Len, nil)
 		m.writes.ring.q = append(m.writes.ring.q, ringEntry{off: r.Off, end: r.Off + r.Len})
 	}
 	m.moveRingToDoubts()

@@ -1,11 +1,9 @@
 package core
 
 import (
-	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The primary sends each write to its local store and to all replicas in parallel, and acknowledges
@@ -44,6 +42,7 @@ func (m *Member) write(t *task) {
 	if m.delayIfLogFull(t) {
 		return
 	}
+	m.predictFlush(t)
 	t.locked, t.sent = true, self
 	m.assignLSN(t)
 	m.trackWrite(t)
@@ -147,7 +146,7 @@ func (m *Member) handleAck(p *peer, msg *Message) {
 	t := tm.window[i]
 	m.recordResponse(p, t.at)
 	if t.sent&self != 0 {
-		p.disk.record(t.kind, time.Duration(msg.Off))
+		p.disk.record(t.kind, t.flags, time.Duration(msg.Off))
 	}
 	if msg.Err != "" {
 		switch {
@@ -206,6 +205,9 @@ func (m *Member) advanceCommit() {
 	for tm.head < len(tm.window) && tm.window[tm.head].fullyAcked {
 		t := tm.window[tm.head]
 		tm.window[tm.head] = nil
+		if !isDurable(t.kind, t.flags) {
+			m.markUnflushed()
+		}
 		last = t.lsn
 		tm.head++
 		tm.first++
@@ -238,89 +240,6 @@ func (m *Member) recheckWaiting() {
 	}
 }
 
-// flush makes all acknowledged writes durable on every replica in the effective set.
-func (m *Member) flush(t *task) {
-	if m.health.flushErr != nil { // this is the last replica; see stepDown
-		m.answer(t, m.health.flushErr)
-		m.freeTask(t)
-		return
-	}
-	m.term.flushes = append(m.term.flushes, t)
-	m.mirrorFlush()
-	t.sent = self
-	m.runTaskAction(Action{Kind: Flush}, t, func(m *Member, t *task, r Result) {
-		switch {
-		case t.canceled:
-			if r.Err != nil && !mutation.Off(mutation.ReplicaCountsLateFlush) {
-				m.failFlush(r.Err)
-			}
-			m.answer(t, ErrNotServing)
-		case r.Err != nil:
-			m.failFlush(r.Err)
-			if mutation.Off(mutation.ReplicaAnswersFailures) {
-				t.acks |= self
-				m.advanceFlushes()
-				return
-			}
-			if m.isLastResort() {
-				t.canceled = true // ignore later responses from a joining replica
-				m.answer(t, r.Err)
-				m.term.flushes = slices.DeleteFunc(m.term.flushes, func(o *task) bool { return o == t })
-				return
-			}
-			m.term.mustStepDown = true
-		default:
-			t.acks |= self
-			m.advanceFlushes()
-		}
-	})
-	m.advanceFlushes()
-}
-
-// advanceFlushes sends pending flushes to the replicas that have not received them, and completes
-// the flushes that all replicas have acknowledged.
-func (m *Member) advanceFlushes() {
-	tm := m.term
-	if len(tm.flushes) == 0 {
-		return
-	}
-	for _, t := range tm.flushes {
-		for _, p := range m.peers {
-			if p.mode < following || tm.effective&^t.sent&p.bit == 0 {
-				continue
-			}
-			t.sent |= p.bit
-			m.sendRequest(p, Message{Type: MsgAsk, Kind: Flush}, func(a *Message) {
-				switch {
-				case t.canceled:
-				case a == nil:
-					t.sent &^= p.bit // resend if the replica returns before this flush completes
-				default:
-					t.acks |= p.bit
-					m.advanceFlushes()
-				}
-			})
-		}
-	}
-	n := 0
-	for _, t := range tm.flushes {
-		if t.acks&tm.effective == tm.effective && tm.installed&tm.effective == tm.effective {
-			if !m.hasLease() {
-				return
-			}
-			m.answer(t, m.checkMinimum(t.kind))
-		} else {
-			tm.flushes[n] = t
-			n++
-		}
-	}
-	clear(tm.flushes[n:])
-	tm.flushes = tm.flushes[:n]
-	if n == 0 && tm.phase == handingOver {
-		m.needControl = true
-	}
-}
-
 // sendRequest sends a request to a replica. It calls then exactly once, with the response or with
 // nil.
 func (m *Member) sendRequest(p *peer, msg Message, then func(*Message)) {
@@ -347,7 +266,7 @@ func (m *Member) handleTell(p *peer, msg *Message) {
 		tm.requests = append(tm.requests[:i], tm.requests[i+1:]...)
 		m.recordResponse(p, q.at)
 		if msg.Kind == Flush {
-			p.disk.record(Flush, time.Duration(msg.Off))
+			p.disk.record(Flush, 0, time.Duration(msg.Off))
 		}
 		if msg.Err != "" && msg.Kind != Read && msg.Kind != Sum && msg.Kind != Holes && msg.Kind != Snap {
 			q.then(nil)

@@ -31,6 +31,7 @@ type op struct {
 	done   bool
 	void   bool        // it arrived while too few replicas were in sync, so it must have no effect
 	then   func(error) // callback of a Verify or Snap, for which no client waits
+	next   func()      // called after a good status
 	cut    *core.Cut   // result of a Snap
 }
 
@@ -113,6 +114,7 @@ type opConstraints struct {
 	off, end int64 // byte range that must contain it
 	fua      bool
 	part     bool
+	next     func()
 }
 
 // issue sends an operation to p or, if p is nil, to any replica that considers itself the primary.
@@ -120,7 +122,7 @@ func (c *cluster) issue(i int, p *proc, w opConstraints) {
 	h := &c.hist
 	var serving []*proc
 	for _, n := range c.nodes {
-		if n.proc != nil && n.proc.m.State().Role == core.Serving {
+		if n.proc != nil && !n.proc.avoided && n.proc.m.State().Role == core.Serving {
 			serving = append(serving, n.proc)
 		}
 	}
@@ -131,7 +133,7 @@ func (c *cluster) issue(i int, p *proc, w opConstraints) {
 		p = serving[c.r.IntN(len(serving))]
 	}
 	h.next++
-	o := &op{id: h.next, client: i, call: c.now, era: h.era, lease: p.m.State().Lease}
+	o := &op{id: h.next, client: i, call: c.now, era: h.era, lease: p.m.State().Lease, next: w.next}
 	k := c.r.IntN(len(h.blocks))
 	if c.chance(0.5) {
 		k = c.r.IntN(3)
@@ -221,11 +223,16 @@ func (c *cluster) submit(o *op, p *proc) {
 				off = int64(o.id)
 			}
 			o.void = c.o.MinInSync > 0 && p.m.State().BelowMinimum
-			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: off, Len: n, Flags: fl, Data: o.data}, p.now())
-			if o.id%4 > 0 { // the runner may also submit several operations before it pushes them
+			late := c.o.Committers > 0 && o.id%4 == 1
+			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: off, Len: n, Flags: fl, Data: o.data, Batched: o.id%4 > 0}, p.now())
+			switch { // the runner may also submit several operations before it pushes them
+			case late:
+				c.after(c.between(0, 300*time.Microsecond), func() { p.handle("client", p.m.Push) })
+			case o.id%4 > 0:
 				p.m.Push()
 			}
 		})
+		c.countFlush(o)
 	})
 }
 
@@ -249,6 +256,9 @@ func (p *proc) status(a core.Answer) {
 	if a.Err != nil || !p.m.Valid(o.lease, p.now()) {
 		c.hist.unknown(o)
 		return
+	}
+	if o.next != nil && !o.done {
+		c.after(0, o.next)
 	}
 	c.hist.ok(o, p)
 }

@@ -82,6 +82,7 @@ type proc struct {
 	m        *core.Member
 	dead     bool
 	stopped  bool
+	avoided  bool       // the hosts have failed its path
 	backlog  [][]func() // pending events by source, each in order
 	from     []any
 	persists []core.Action
@@ -112,7 +113,8 @@ func (n *node) start() {
 	n.proc, n.failed = p, n.disk.dying != nil
 	o := core.Options{Node: n.name, Incarnation: p.inc, Boot: fmt.Sprintf("%s-boot%d", n.name, n.boots),
 		New: n.part.durable.Boot == "", ConfirmReads: c.o.Confirm, Extents: c.o.Active, Copied: c.o.Copied,
-		MaxExtents: c.o.MaxActive, IdleTime: 3 * time.Second, AgeEvery: time.Second, Snapshots: c.o.Snapshots}
+		MaxExtents: c.o.MaxActive, IdleTime: 3 * time.Second, AgeEvery: time.Second, Snapshots: c.o.Snapshots,
+		SkipFlushes: true}
 	if c.o.Stops {
 		o.ShortLog = 8
 	} else {
@@ -123,7 +125,7 @@ func (n *node) start() {
 		n.part.write(core.SyncInterrupted(&d))
 		n.marked = false
 	}
-	p.m = core.New(c.profile(o), n.part.read(), n.clock.now())
+	p.m = core.New(c.withLogSize(c.profile(o)), n.part.read(), n.clock.now())
 	p.m.UseFormat(c.o.Format)
 	c.logf("%s starts", p.inc)
 	n.seen = 0
@@ -450,6 +452,7 @@ func (p *proc) persist() {
 		}
 		c.check("I3 only committed epochs are promised", a.Persist.Promised <= c.log.rec.Epoch,
 			"%s promises epoch %d, the Raft log is at epoch %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
+		p.checkExtentSize(a.Persist)
 		p.n.part.write(a.Persist)
 		if p.m.State().Role == core.Serving && c.now-p.served > time.Second && !p.n.joins {
 			n := len(p.n.part.read().Active)

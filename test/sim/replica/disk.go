@@ -240,6 +240,7 @@ func apply(d *core.Durable, p *core.Persist) {
 		d.Boot, d.Clean = p.Boot, false
 	}
 	for _, id := range p.Add {
+		d.ExtentShift = p.ExtentShift
 		if !slices.Contains(d.Active, id) {
 			d.Active = append(d.Active, id)
 		}

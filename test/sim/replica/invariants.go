@@ -76,6 +76,9 @@ func (c *cluster) compareLoop() {
 func (c *cluster) checkDurable(p *proc, o *op, blocks []int64) {
 	r := &c.log.rec
 	if r.Primary != p.n.name || r.Incarnation != p.inc {
+		if o.kind == core.Flush {
+			c.checkDeposedFlush(p, o)
+		}
 		return
 	}
 	before := o.call

@@ -104,6 +104,26 @@ func TestMinimum(t *testing.T) {
 	})
 }
 
+// TestCommits adds clients that flush after each write, and power cuts right after a flush.
+func TestCommits(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n/2, func(seed uint64) Options {
+		o := Shape(seed)
+		o.commit()
+		return o
+	})
+}
+
+// TestScaledLog restarts the workers with activity logs whose extents have different sizes.
+func TestScaledLog(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n/10, func(seed uint64) Options {
+		o := Shape(seed)
+		o.scaleLog()
+		return o
+	})
+}
+
 // TestRefusedWriteStaysOutOfSnapshots runs seeds in which the primary refuses a partial write, and
 // then fetches the block from a replica that has applied that write.
 func TestRefusedWriteStaysOutOfSnapshots(t *testing.T) {

@@ -45,6 +45,8 @@ type Options struct {
 	Referee     bool          // the leader refuses the changes of a replica that is cut off
 	Unplug      bool          // the only fault is the loss of replication links
 	Slow        bool          // one disk stays slow, and workers have different leases
+	ScaledLog   bool          // workers have activity logs of different sizes, with scaled extents
+	Committers  int           // number of clients that follow each write with a flush
 	MinInSync   int           // the volume's minimum number of in-sync replicas
 	Breaks      float64       // probability of interrupting a resync, per range compared
 	Format      uint32        // the active cluster format
@@ -118,6 +120,12 @@ func Shape(seed uint64) Options {
 	if os.Getenv("SIM_WITH") == "minimum" {
 		o.requireMinimum()
 	}
+	if os.Getenv("SIM_WITH") == "commits" {
+		o.commit()
+	}
+	if os.Getenv("SIM_WITH") == "scaled" {
+		o.scaleLog()
+	}
 	return o
 }
 
@@ -159,6 +167,9 @@ func Run(o Options) Result {
 	}
 	for i := range 4 {
 		c.client(i)
+	}
+	if o.Committers > 0 {
+		c.commitLoop()
 	}
 	c.compareLoop()
 	if o.Unplug {
