@@ -34,7 +34,8 @@ import (
 //
 //	0      four slots of 256 KiB: copy 1 of the states a and b, then copy 2 of them;
 //	       the valid slot with the highest generation is current
-//	1 MiB  dirty maps, at the offsets given in the state
+//	1 MiB  dirty maps, and from cluster format 4 an area of records (records.go), at the offsets
+//	       given in the state
 //
 // A slot:
 //
@@ -84,6 +85,8 @@ type disk interface {
 	io.ReaderAt
 	io.WriterAt
 	Sync() error
+	// WriteDurably is like WriteAt followed by a sync of only that range.
+	WriteDurably(p []byte, off int64) error
 	Truncate(size int64) error
 	Close() error
 }
@@ -101,6 +104,24 @@ func (f dataSyncFile) Sync() error {
 	}
 }
 
+// WriteDurably writes p and syncs its range with one system call.
+func (f dataSyncFile) WriteDurably(p []byte, off int64) error {
+	for len(p) > 0 {
+		n, err := unix.Pwritev2(int(f.Fd()), [][]byte{p}, off, unix.RWF_DSYNC)
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP): // an old kernel
+			_, err = f.WriteAt(p, off)
+			return errors.Join(err, f.Sync())
+		case err != nil:
+			return os.NewSyscallError("pwritev2", err)
+		default:
+			p, off = p[n:], off+int64(n)
+		}
+	}
+	return nil
+}
+
 // state is the JSON of a slot.
 type state struct {
 	UUID     string            `json:"uuid"`
@@ -116,8 +137,10 @@ type state struct {
 	Clean    bool              `json:"clean,omitempty"`
 	Cached   bool              `json:"cached,omitempty"` // see SetCached
 	Maps     []*dirty          `json:"maps,omitempty"`
-	MapID    uint32            `json:"map_id,omitempty"` // last ID assigned
-	Length   int64             `json:"length"`           // of the file
+	MapID    uint32            `json:"map_id,omitempty"`       // last ID assigned
+	Length   int64             `json:"length"`                 // of the file
+	Shift    uint8             `json:"extent_shift,omitempty"` // core.Durable.ExtentShift
+	Records  int64             `json:"records,omitempty"`      // offset of the area of records, or 0
 }
 
 // dirty is a dirty map and its location in the file.
@@ -156,6 +179,14 @@ type File struct {
 	length int64   // of the file
 	slot   int     // maximum size of a state: slotSize, or less in tests
 	err    error   // sticky, because the file's contents are unknown after a failed write or fsync
+
+	appended int    // appended is the number of records that extend the state of gen
+	record   []byte // record is a buffer for both copies of a record
+	noSpace  bool   // noSpace is set if the area of records could not be allocated
+
+	// AllowRecords lets Apply append an addition to the activity log as a record. Versions before
+	// core.FormatWithLargeLogs would ignore the record.
+	AllowRecords bool
 
 	// Unreadable is the number of dirty map sectors that Open could not read and counted as dirty.
 	Unreadable int
@@ -254,9 +285,16 @@ func open(w disk, path, uuid string, size int64) (*File, error) {
 	if f.st.UUID != uuid {
 		return nil, fmt.Errorf("%w: %s", ErrForeign, f.st.UUID)
 	}
+	if size < f.st.Records+recordArea {
+		return nil, fmt.Errorf("%w: the file ends before the records of its activity log", ErrDamaged)
+	}
 	for _, m := range f.st.Maps {
 		f.load(m)
 	}
+	for _, e := range replayRecords(w, &f.st, f.gen) {
+		f.active[e] = true
+	}
+	f.appended = maxRecords // the next update writes a state, so that no damaged record precedes a new one
 	// The state just read may exist only in the page cache, and the older states are no safer.
 	f.synced = f.last
 	if err := w.Sync(); err != nil {
@@ -349,7 +387,8 @@ func (f *File) Durable() core.Durable {
 	s := &f.st
 	d := core.Durable{Lineage: s.Lineage, Promised: s.Promised, Config: s.Config.Clone(), Commit: s.Commit,
 		Granted: slices.Clone(s.Granted), GrantedTTL: s.GrantTTL,
-		Age: s.Age, Ages: maps.Clone(s.Ages), Boot: s.Boot, Clean: s.Clean, Active: slices.Sorted(maps.Keys(f.active))}
+		Age: s.Age, Ages: maps.Clone(s.Ages), Boot: s.Boot, Clean: s.Clean,
+		Active: slices.Sorted(maps.Keys(f.active)), ExtentShift: s.Shift}
 	words := (s.Config.Size + 64*core.ChunkSize - 1) / (64 * core.ChunkSize)
 	for _, m := range s.Maps {
 		bits := make([]uint64, words)
@@ -373,15 +412,21 @@ func (f *File) Apply(ps ...*core.Persist) error {
 		f.err = fmt.Errorf("write replica metadata %s: %w", f.path, err)
 		return f.err
 	}
-	changed, forgets, sync := false, false, false
+	changed, forgets, sync, asRecord := false, false, false, f.fitsRecord(ps)
 	for _, p := range ps {
 		c := f.change(p)
 		changed = changed || c
 		forgets = forgets || len(p.Drop) > 0 || len(p.Forget) > 0
 		sync = sync || p.Sync
 	}
-	var err error
-	if f.length < f.st.Length {
+	if asRecord {
+		if err := f.appendRecord(ps); err != nil {
+			f.err = fmt.Errorf("write replica metadata %s: %w", f.path, err)
+		}
+		return f.err
+	}
+	err := f.allocateRecords(ps)
+	if err == nil && f.length < f.st.Length {
 		// Extend the file, because unwritten map sectors read as zeroes but missing ones count as
 		// dirty.
 		if err = f.f.Truncate(f.st.Length); err == nil {
@@ -453,6 +498,9 @@ func (f *File) change(p *core.Persist) (changed bool) {
 	if p.Boot != "" {
 		s.Boot, s.Clean, changed = p.Boot, false, true
 	}
+	if len(p.Add) > 0 {
+		s.Shift = p.ExtentShift
+	}
 	for _, e := range p.Add {
 		if f.entries != nil && !f.active[e] {
 			f.entries = be.AppendUint32(f.entries, e)
@@ -499,7 +547,7 @@ func mapSectors(size int64) int64 { return (size/core.ChunkSize + 64*perSector) 
 // LargestSize returns the length to which the file of a volume of size bytes can grow.
 func LargestSize(size int64) int64 {
 	const maps = 9 // up to three peers, each with a map, a deleted map, and a gap that a growth has left
-	return mapsAt + maps*mapSectors(size)*sector
+	return mapsAt + recordArea + page + maps*mapSectors(size)*sector
 }
 
 func (f *File) mark(k core.Mark) (changed bool) {
@@ -540,6 +588,9 @@ func (f *File) findFreeOffset(n int64) int64 {
 		used = append(used, *m)
 	}
 	used = append(used, f.freed...)
+	if f.st.Records != 0 {
+		used = append(used, dirty{Off: f.st.Records, Sectors: recordArea / sector})
+	}
 	slices.SortFunc(used, func(a, b dirty) int { return int(a.Off/sector - b.Off/sector) })
 	at := int64(mapsAt)
 	for _, m := range used {

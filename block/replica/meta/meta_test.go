@@ -31,9 +31,10 @@ type recordingDisk struct {
 
 // event is a write, a sync (data is nil), or a change of length.
 type event struct {
-	off  int64
-	data []byte
-	trim int64
+	off     int64
+	data    []byte
+	trim    int64
+	durable bool
 }
 
 func (p *recordingDisk) ReadAt(b []byte, off int64) (int, error) {
@@ -54,6 +55,13 @@ func (p *recordingDisk) WriteAt(b []byte, off int64) (int, error) {
 	p.log = append(p.log, event{off: off, data: bytes.Clone(b)})
 	p.now = put(p.now, b, off)
 	return len(b), nil
+}
+
+// WriteDurably records a write that a power loss keeps, and syncs nothing else.
+func (p *recordingDisk) WriteDurably(b []byte, off int64) error {
+	_, err := p.WriteAt(b, off)
+	p.log[len(p.log)-1].durable = err == nil
+	return err
 }
 
 func put(d, b []byte, off int64) []byte {

@@ -3,6 +3,7 @@ package meta
 import (
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
@@ -44,7 +45,9 @@ func Look(path, uuid string) (core.Durable, error) {
 	if err != nil {
 		return core.Durable{}, fmt.Errorf("read replica metadata %s: %w", path, err)
 	}
+	active = append(active, replayRecords(f, &best, newest)...)
+	slices.Sort(active)
 	return core.Durable{Lineage: best.Lineage, Promised: best.Promised, Config: best.Config.Clone(), Commit: best.Commit,
-		Active: active, Granted: best.Granted, GrantedTTL: best.GrantTTL,
+		Active: slices.Compact(active), ExtentShift: best.Shift, Granted: best.Granted, GrantedTTL: best.GrantTTL,
 		Age: best.Age, Ages: best.Ages, Boot: best.Boot, Clean: best.Clean}, nil
 }

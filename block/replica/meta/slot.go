@@ -76,7 +76,7 @@ func (f *File) write(sync bool) error {
 	}
 	f.written[to], f.spare = b, f.written[to]
 	f.gen++
-	f.last = to
+	f.last, f.appended = to, 0
 	if sync {
 		return f.sync()
 	}
