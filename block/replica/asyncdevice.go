@@ -83,6 +83,19 @@ func (d *device) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender
 	d.begin(&directCommand{d: d, p: p, off: off, fl: fl, write: true, end: end})
 }
 
+// StartFlush is the asynchronous form of Flush (block.FlushStarter).
+func (d *device) StartFlush(end block.Ender) {
+	if d.direct.Load() {
+		go func() {
+			end.Ended(d.Flush(context.Background()), d.v.o.Clock.Now())
+			end.Told()
+		}()
+		return
+	}
+	d.v.start(core.Flush, nil, 0, 0, 0, end)
+	d.handed.Store(true)
+}
+
 func (d *device) begin(x *directCommand) {
 	if d.direct.Load() && d.StartsReads() {
 		d.local.Lock()

@@ -8,7 +8,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
 // completions collects the reads and writes that the backing store has completed but that have not
@@ -29,19 +28,11 @@ type asyncAction struct {
 }
 
 // startAsync starts reads and writes on a backing store that supports asynchronous I/O, and returns
-// the remaining actions. These are other kinds of action, reads with AsItIs or without a buffer,
-// and a lone write that is faster when done synchronously. A lone write that is started anyway
-// updates Volume.wait, because otherwise a store that was slow once would be considered slow permanently.
-func (v *Volume) startAsync(as []core.Action, wait time.Duration) []core.Action {
-	lone := len(as) == 1 && as[0].Kind == core.Write && as[0].Len <= joined && v.landed.under.Load() == 0
-	if lone && wait <= latency.Short {
-		return as
-	}
-	var begin time.Time
-	if len(as) > 0 {
-		begin = time.Now()
-	}
-	rest := as[:0]
+// the remaining actions. These are other kinds of action, and reads with AsItIs or without a buffer. A
+// lone write is timed, because otherwise a store that was slow once would be considered slow permanently.
+func (v *Volume) startAsync(as []core.Action) []core.Action {
+	lone := len(as) == 1 && isShortWrite(&as[0]) && v.landed.under.Load() == 0
+	begin, rest := time.Now(), as[:0]
 	for _, a := range as {
 		switch {
 		case a.Kind == core.Write:
@@ -64,7 +55,7 @@ func (l *asyncAction) Ended(err error, _ env.Boot) {
 	d.under.Add(-1)
 	l.r.Took = time.Since(l.begin)
 	if l.lone {
-		l.v.wait.Observe(int64(l.r.Took), l.a.Len)
+		l.v.latencyOf(&l.a).observe(l.r.Took, l.a.Len)
 	}
 	l.r.Err = withCoreError(err)
 	d.Lock()
@@ -72,9 +63,9 @@ func (l *asyncAction) Ended(err error, _ env.Boot) {
 	d.Unlock()
 }
 
-// Told implements block.Ender. It reports to core from a new goroutine, because core may respond
-// with a mode change, which waits for direct-mode commands. The caller completes those commands and
-// so must not block.
+// Told implements block.Ender. Its caller also completes the commands of direct mode, for which a mode
+// change waits with mu held. Told therefore reports to core itself only if mu is free and no such
+// command can exist, and starts a goroutine otherwise.
 func (l *asyncAction) Told() {
 	d := &l.v.landed
 	d.Lock()
@@ -84,12 +75,22 @@ func (l *asyncAction) Told() {
 	if len(ls) == 0 { // an earlier call has handled the whole batch
 		return
 	}
-	go l.v.reportCompletions(ls)
+	v := l.v
+	if v.mu.TryLock() {
+		if !v.dev.direct.Load() {
+			v.reportCompletions(ls)
+			return
+		}
+		v.mu.Unlock()
+	}
+	go func() {
+		v.mu.Lock()
+		v.reportCompletions(ls)
+	}()
 }
 
-// reportCompletions reports completed requests to core.
+// reportCompletions reports completed requests to core. The caller holds mu, which is then unlocked.
 func (v *Volume) reportCompletions(ls []*asyncAction) {
-	v.mu.Lock()
 	for _, x := range ls {
 		v.actionDone(&x.a, x.r)
 	}

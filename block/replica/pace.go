@@ -96,15 +96,22 @@ func (s *progress) sample(p *core.PeerState, dt time.Duration) {
 	s.rate, s.done = (3*cmp.Or(s.rate, r)+r)/4, done
 }
 
-// paceResync sets the resync window and measures the resync rate. It is called at every tick.
-func (v *Volume) paceResync(now env.Boot) {
+// sampleProgress measures the rate of a resync or a comparison. It is called at every tick.
+func (v *Volume) sampleProgress(now env.Boot) {
 	dt := now.Sub(v.mu.sampled)
 	if dt < paceInterval {
 		return
 	}
 	v.mu.sampled = now
+	st := v.mu.m.State()
+	v.mu.comparison.sample(st.Comparison, now)
+	v.paceResync(st.Peers, dt, now)
+}
+
+// paceResync sets the resync window after an interval of dt.
+func (v *Volume) paceResync(peers []core.PeerState, dt time.Duration, now env.Boot) {
 	syncing, rate := false, int64(0)
-	for _, p := range v.mu.m.State().Peers {
+	for _, p := range peers {
 		s := v.mu.peers[p.Node]
 		if !p.Syncing {
 			delete(v.mu.peers, p.Node)

@@ -69,8 +69,8 @@ type Options struct {
 	OnState func()
 	Clock   env.Clock   // nil = the system clock
 	Log     *zap.Logger // nil = none
-	// ConfirmReads makes the other in-sync replicas confirm every read before it completes.
-	// Otherwise clock rates are trusted (SAFETY §1.16).
+	// ConfirmReads makes the other in-sync replicas confirm every read before it completes,
+	// and take part in every flush. Otherwise clock rates are trusted (SAFETY §1.16).
 	ConfirmReads bool
 	// LogSize limits the activity log, in bytes of the volume. 0 = core.DefaultLogSize.
 	LogSize int64

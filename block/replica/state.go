@@ -36,7 +36,7 @@ func (v *Volume) LastPrimary() core.LastPrimary {
 func (v *Volume) updateState() {
 	c := v.mu.m.State()
 	old := &v.mu.st
-	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd,
+	st := State{Role: c.Role, Why: v.mu.comparison.describe(&c), Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd,
 		Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit,
 		Mended: blocks(c.Repaired), BelowMinimum: c.BelowMinimum, SlowDisks: c.SlowDisks,
 		PowerLost: old.PowerLost, LastFailover: old.LastFailover, Verify: v.mu.verify}

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/takeover"
 )
 
 const (
@@ -27,6 +28,9 @@ const (
 	// in one system call. Longer payloads are written from their own buffers.
 	joined = 32 << 10
 	outBuf = 64 << 10
+	// inlineLimit is how long the reader may wait for the backing store before another goroutine takes
+	// over reading. Beacons and reads on the primary wait meanwhile.
+	inlineLimit = 10 * time.Millisecond
 )
 
 // stream carries the messages of one volume to and from one worker process.
@@ -40,6 +44,9 @@ type stream struct {
 	kick chan struct{}
 	end  chan struct{} // closed by kill
 	once sync.Once
+
+	reader  takeover.Guard
+	readErr chan error // receives the result of the last reader
 
 	mu struct {
 		sync.Mutex
@@ -60,7 +67,8 @@ type item struct {
 
 func newStream(v *Volume, peer string, conn *tls.Conn, r *bufio.Reader) *stream {
 	s := &stream{v: v, peer: peer, conn: conn, tcp: conn.NetConn().(*batchConn), r: r, done: make(chan struct{}),
-		kick: make(chan struct{}, 1), end: make(chan struct{})}
+		kick: make(chan struct{}, 1), end: make(chan struct{}), readErr: make(chan error, 1)}
+	s.reader.Init(inlineLimit, func() func() { return s.runReader })
 	s.mu.nobody = sync.NewCond(&s.mu.Mutex)
 	return s
 }
@@ -213,6 +221,16 @@ func (s *stream) put(out []byte, m *core.Message) ([]byte, error) {
 	return out, err
 }
 
+var errReaderReplaced = errors.New("another goroutine has taken over reading")
+
+// runReader reads the stream, and passes the result to serve unless another goroutine has taken over.
+func (s *stream) runReader() {
+	if err := s.read(); !errors.Is(err, errReaderReplaced) {
+		s.reader.Stop()
+		s.readErr <- err
+	}
+}
+
 // read receives messages until the stream closes. Messages that arrive together are passed to core
 // as one event.
 func (s *stream) read() error {
@@ -250,7 +268,9 @@ func (s *stream) read() error {
 		own := v.pump(room[:0])
 		v.release()
 		clear(msgs)
-		v.runActionChain(own)
+		if len(own) > 0 && !s.reader.Run(func() { v.runActionChain(own) }) {
+			return errReaderReplaced
+		}
 		clear(own)
 	}
 }
@@ -276,7 +296,8 @@ func (s *stream) serve() {
 		defer close(written)
 		s.write()
 	}()
-	err := s.read()
+	go s.runReader()
+	err := <-s.readErr
 	s.kill()
 	<-written
 	s.mu.Lock()

@@ -18,7 +18,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
 // Volume is this node's replica of a volume.
@@ -41,8 +40,8 @@ type Volume struct {
 	news    chan struct{} // signals that inbox must be passed to core
 	changed chan struct{} // signals that OnState must be called
 
-	wait    latency.Wait // write latency of the local backing store
-	lagged  atomic.Bool  // the last synchronous write took at least laggingWrite
+	writes  storeLatency // of the writes without FUA to the local backing store
+	syncs   storeLatency // of its flushes and its writes with FUA
 	landed  completions
 	cutting atomic.Pointer[cutting] // the call of Snapshot in progress
 
@@ -83,6 +82,8 @@ type Volume struct {
 		verify   Verify
 		stopping context.CancelFunc // cancels the running verification
 		pacer    pacer
+
+		comparison comparisonProgress
 	}
 
 	metaWrites sync.Mutex // held while meta is written
@@ -153,7 +154,8 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	now := o.Clock.Now()
 	member := core.Options{Node: o.Node, Incarnation: o.Incarnation, Boot: o.Boot, New: o.New || fresh,
 		Sync: !o.Store.Info().Caps.WriteCache, ConfirmReads: o.ConfirmReads, Extents: o.extents,
-		Snapshots: o.Snapshots != nil, KeepLineage: o.KeepLineage, MayFollow: o.MayFollow}
+		Snapshots: o.Snapshots != nil, KeepLineage: o.KeepLineage, MayFollow: o.MayFollow,
+		SkipFlushes: o.Verifier == nil} // a flush also makes the checksums durable, and FUA does not
 	if o.LogSize > 0 {
 		member = member.WithLogSize(o.LogSize)
 	}
@@ -326,7 +328,7 @@ func (v *Volume) tick() {
 	v.event(func(now env.Boot) {
 		v.mu.wake = 0
 		v.mu.m.Tick(now)
-		v.paceResync(now)
+		v.sampleProgress(now)
 	})
 }
 
@@ -398,10 +400,23 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		v.updateState()
 	}
 	if r.Wake != 0 && (v.mu.wake == 0 || r.Wake < v.mu.wake) && !v.mu.closing && !v.mu.direct {
-		v.mu.wake = r.Wake
-		v.mu.timer.Reset(max(0, r.Wake.Sub(v.o.Clock.Now())))
+		now := v.o.Clock.Now()
+		v.mu.wake = alignTick(r.Wake, now)
+		v.mu.timer.Reset(max(0, v.mu.wake.Sub(now)))
 	}
 	return own
+}
+
+// tickGrid is the interval of the moments at which all volumes tick. It equals the interval of their
+// beacons, so that a worker with many idle volumes wakes up only once in that time.
+var tickGrid = env.Boot(core.Options{}.WithDefaults().Beacon)
+
+// alignTick returns the last moment of tickGrid up to due, or due if that moment has passed.
+func alignTick(due, now env.Boot) env.Boot {
+	if aligned := due / tickGrid * tickGrid; aligned > now {
+		return aligned
+	}
+	return due
 }
 
 // completeOp wakes the caller that waits for an operation, or queues an asynchronous operation for
@@ -498,7 +513,7 @@ func (v *Volume) begin(k core.Kind, p []byte, off, n int64, fl block.Flags, end 
 	}
 	// The time of the last event is sufficient, because no Answer depends on it. Reading the clock
 	// would cost a system call.
-	v.mu.m.Submit(core.Op{ID: uint64(id + 1), Kind: k, Off: off, Len: n, Flags: uint8(fl), Data: p}, 0)
+	v.mu.m.Submit(core.Op{ID: uint64(id + 1), Kind: k, Off: off, Len: n, Flags: uint8(fl), Data: p, Batched: true}, 0)
 	return o, nil
 }
 
@@ -566,7 +581,7 @@ func (v *Volume) start(k core.Kind, p []byte, off, n int64, fl block.Flags, end 
 func (v *Volume) push() {
 	v.mu.Lock()
 	v.mu.m.Push()
-	v.pump(nil)
+	v.mu.begun = v.pump(slices.Grow(v.mu.begun, 1))
 	var some [16]core.Action
 	own := append(some[:0], v.mu.begun...)
 	clear(v.mu.begun)
@@ -587,85 +602,6 @@ func (v *Volume) takeBack(p []byte) {
 	for _, s := range v.allStreams() {
 		s.takeBack(p)
 	}
-}
-
-// act runs an action on the backing store, and then any actions that its completion triggers.
-func (v *Volume) act(a core.Action) {
-	own := []core.Action{a}
-	for len(own) > 0 {
-		v.perform(own)
-		own = v.pump(own[:0])
-		v.release()
-	}
-}
-
-// laggingWrite is the latency from which a write may have a long queue behind it. Volume.wait rises too slowly
-// to show that. A stream's reader must not join such a queue, because it would respond to no beacon meanwhile.
-const laggingWrite = 2 * time.Millisecond
-
-// runActionChain runs actions on the backing store, and any that their completion triggers. Short
-// writes run in this goroutine if that is fastest, and everything else runs asynchronously.
-func (v *Volume) runActionChain(as []core.Action) {
-	wait := v.wait.Load()
-	if v.dev.starter != nil && v.dev.starter.StartsReads() {
-		if as = v.startAsync(as, wait); len(as) == 0 {
-			return
-		}
-	}
-	here, inline := as[:0], (wait <= latency.Quick || wait <= latency.Short && len(as) == 1) && !v.lagged.Load()
-	for _, a := range as {
-		if a.Kind == core.Write && a.Len <= joined && inline {
-			here = append(here, a)
-		} else {
-			go v.act(a)
-		}
-	}
-	if len(here) > 0 {
-		v.perform(here)
-		v.pump(nil)
-		v.release()
-	}
-}
-
-// perform runs actions on the backing store and reports their results to core. It returns with mu
-// held.
-func (v *Volume) perform(as []core.Action) {
-	var few [16]core.Result
-	rs := few[:0]
-	for i := range as {
-		begin := time.Now()
-		rs = append(rs, v.do(&as[i]))
-		took := time.Since(begin)
-		rs[i].Took = took
-		if as[i].Kind == core.Write {
-			v.wait.Observe(int64(took), as[i].Len)
-			v.lagged.Store(took >= laggingWrite)
-		}
-		if took > latency.Short { // the store is slow, so run the rest in parallel
-			for _, a := range as[i+1:] {
-				go v.act(a)
-			}
-			as = as[:i+1]
-			break
-		}
-	}
-	v.mu.Lock()
-	for i := range as {
-		v.actionDone(&as[i], rs[i])
-	}
-}
-
-// actionDone reports a completed action to core. The caller holds mu. As in begin, the time of the
-// last event is sufficient.
-func (v *Volume) actionDone(a *core.Action, r core.Result) {
-	if a.Kind == core.Write && len(v.mu.bufs) > 0 {
-		if b, ok := v.mu.bufs[&a.Data[0]]; ok {
-			delete(v.mu.bufs, &a.Data[0])
-			b.b.Free()
-		}
-	}
-	v.workDone()
-	v.mu.m.Done(a.ID, r, 0)
 }
 
 // persister writes metadata updates. Updates that are queued together share one fsync.
@@ -693,6 +629,7 @@ func (v *Volume) persister() {
 		}
 		if err == nil {
 			v.metaWrites.Lock()
+			v.meta.AllowRecords = v.o.ClusterFormat() >= core.FormatWithLargeLogs
 			err = v.meta.Apply(ps...)
 			v.metaWrites.Unlock()
 		}
