@@ -75,7 +75,7 @@ type Storage struct {
 	KeepDeleted Duration `toml:"keep_deleted" comment:"How long a deleted volume can be undeleted, unless its space is needed earlier. 0s disables undelete. Use the same value on every node."`
 	WarnPercent int      `toml:"warn_percent" comment:"Fill level, in percent, at which status warns about the filesystem of dir or of data_dir. 0 disables the warning."`
 	// ActivityLogGiB is at least core.MinLogSize.
-	ActivityLogGiB int `toml:"activity_log_gib" comment:"Most data, from 16 to 65536 GiB, that a replica compares after a crash. Random writes are fastest if this size covers the whole volume. Use the same value on every node."`
+	ActivityLogGiB int `toml:"activity_log_gib" comment:"Most data, from 16 to 16384 GiB, that a replica compares after a crash. Random writes are fastest if this size covers the whole volume. Use the same value on every node."`
 	// KeyCommand is run by the storage worker, and for backup repositories by the control process (internal/volumekey).
 	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. With cluster format 4, it also protects the keys of backup repositories. Empty: the keys in data_dir are sufficient."`
 }
@@ -515,8 +515,8 @@ func (c *Config) checkTimes(bad func(key, format string, a ...any)) {
 	if w := c.Storage.WarnPercent; w < 0 || w > 99 {
 		bad("storage.warn_percent", "invalid value %d: must be between 1 and 99, or 0 to disable the warning", w)
 	}
-	if n := c.Storage.ActivityLogGiB; n != 0 && (n < 16 || n > 65536) {
-		bad("storage.activity_log_gib", "invalid value %d: must be between 16 and 65536, or 0 for the default", n)
+	if n := c.Storage.ActivityLogGiB; n != 0 && (n < 16 || n > 16384) {
+		bad("storage.activity_log_gib", "invalid value %d: must be between 16 and 16384, or 0 for the default", n)
 	}
 	if k := c.Storage.KeepDeleted.D(); k < 0 || k > 366*24*time.Hour {
 		bad("storage.keep_deleted", "invalid value %v: must be between 0s and 8784h (one year)", k)

@@ -73,7 +73,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 			"name = \"n1\"\n[qdisk]\ndevice = \"/a\"\n[[qdisk.heuristic]]\nprogram = \"true\"\nsore = 1\n",
 			"f:6: qdisk.heuristic.sore: unknown key"},
 		{"activity log", "name = \"n1\"\n[storage]\nactivity_log_gib = 4\n",
-			"f:3: storage.activity_log_gib: invalid value 4: must be between 16 and 65536, or 0 for the default"},
+			"f:3: storage.activity_log_gib: invalid value 4: must be between 16 and 16384, or 0 for the default"},
 		{"warning level", "name = \"n1\"\n[storage]\nwarn_percent = 100\n",
 			"f:3: storage.warn_percent: invalid value 100: must be between 1 and 99, or 0 to disable the warning"},
 		{"deleted volumes", "name = \"n1\"\n[storage]\nkeep_deleted = \"-1s\"\n",

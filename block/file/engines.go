@@ -115,7 +115,7 @@ func spareEngine(now time.Time) *ownEngine {
 		if e.owner == nil {
 			return e
 		}
-		if now.Sub(e.busyAt) > quietTime {
+		if now.Sub(e.busyAt) > quietTime && e.Idle() { // a hung store keeps its engine
 			e.owner.own.Store(nil)
 			return e
 		}

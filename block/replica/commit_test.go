@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"bytes"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -92,6 +94,25 @@ func TestVolumesTickTogether(t *testing.T) {
 	} {
 		if got := alignTick(c.due, c.now); got != c.want {
 			t.Errorf("at %d, a tick that is due at %d comes at %d, want %d", c.now, c.due, got, c.want)
+		}
+	}
+}
+
+// A node of an older release would ignore the records.
+func TestRecordsWaitForTheClusterFormat(t *testing.T) {
+	t.Parallel()
+	for format, want := range map[uint32]bool{core.FormatWithHoles: false, core.FormatWithLargeLogs: true} {
+		l := newLab(t, 8<<20, "a", "b")
+		l.opts = func(o *Options) { o.ClusterFormat = func() uint32 { return format } }
+		l.start("b", true)
+		l.start("a", true)
+		v := l.serving().v
+		l.inSync(2)
+		if err := v.Device().WriteAt(t.Context(), block.Alloc(4096), 0, 0); err != nil {
+			t.Fatal(err)
+		}
+		if file, err := os.ReadFile(v.o.Path); err != nil || bytes.Contains(file, []byte(`"records"`)) != want {
+			t.Errorf("with cluster format %d, the metadata must have records: %v; error %v", format, want, err)
 		}
 	}
 }

@@ -511,8 +511,8 @@ func (v *Volume) begin(k core.Kind, p []byte, off, n int64, fl block.Flags, end 
 	} else {
 		v.mu.ops = append(v.mu.ops, o)
 	}
-	// The time of the last event is sufficient, because no Answer depends on it. Reading the clock
-	// would cost a system call.
+	// The time of the last event is sufficient, because the caller checks Valid afterward. Reading the
+	// clock would cost a system call.
 	v.mu.m.Submit(core.Op{ID: uint64(id + 1), Kind: k, Off: off, Len: n, Flags: uint8(fl), Data: p, Batched: true}, 0)
 	return o, nil
 }

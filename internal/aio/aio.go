@@ -131,6 +131,13 @@ func (e *Engine) Submit(rs []*Request) (n int) {
 	return n
 }
 
+// Idle reports whether no request is in flight.
+func (e *Engine) Idle() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.free) == len(e.slots)
+}
+
 // take assigns free slots to as many requests as possible and appends their control blocks to cbs.
 func (e *Engine) take(rs []*Request, cbs []*iocb) []*iocb {
 	e.mu.Lock()

@@ -47,12 +47,24 @@ type activityLog struct {
 	heldAt      env.Boot // since when adding has waited for that flush, or 0
 	delayed     []*task  // writes on the primary that wait for space in the log
 	misses      missRate
+	rescales    int // number of calls of rescaleLog that have changed shift
 }
 
 func (a *activityLog) init(shift uint8) {
 	a.shift, a.extents = shift, map[uint32]*extent{}
 	a.lru.next, a.lru.prev = &a.lru, &a.lru
 	a.filled.next, a.filled.prev = &a.filled, &a.filled
+}
+
+// add adds an extent without a write, and reports whether it was missing.
+func (a *activityLog) add(id uint32, now env.Boot) bool {
+	if a.extents[id] != nil {
+		return false
+	}
+	e := &extent{id: id, adding: true, touched: a.touches, last: now}
+	a.extents[id], a.adding = e, append(a.adding, id)
+	a.moveToFront(e)
+	return true
 }
 
 func (a *activityLog) moveToFront(e *extent) {
@@ -112,8 +124,10 @@ func (m *Member) holdExtents(off, end int64, t *task) {
 	if end <= off {
 		return
 	}
-	m.scaleExtents()
 	a, now := &m.writes.log, m.now
+	if len(a.extents) == 0 {
+		a.shift = m.wantedShift()
+	}
 	first, last := a.span(off, end)
 	for id := first; id <= last; id++ {
 		e := a.extents[id]
@@ -202,12 +216,21 @@ func (m *Member) persistNewExtents() {
 	}
 	a.heldAt = 0
 	m.logAhead()
-	ids := a.adding
+	m.persistAdded()
+}
+
+// persistAdded submits the extents in adding, and continues their writes when they are durable.
+func (m *Member) persistAdded() {
+	a := &m.writes.log
+	ids, rescales := a.adding, a.rescales
 	a.adding = nil
 	m.persist(&Persist{Add: ids, ExtentShift: a.shift, Sync: true}, func(r Result) {
 		if r.Err != nil {
 			m.health.logErr = r.Err
 			m.fail("cannot write the activity log", r.Err)
+		}
+		if a.rescales != rescales {
+			return // its writes now wait for other extents
 		}
 		for _, id := range ids {
 			e := a.extents[id]

@@ -102,7 +102,8 @@ func TestCommitsNeedNoFlush(t *testing.T) {
 		l := newLab(t, 8<<20, c.o, c.nodes...)
 		l.commits(10)
 		syncs := l.countSyncs("a")
-		if l.commits(20); *syncs != c.want {
+		l.commits(20)
+		if *syncs != c.want {
 			t.Errorf("%s: 20 commits have caused %+v, want %+v", name, *syncs, c.want)
 		}
 	}
@@ -124,7 +125,8 @@ func TestFlushAfterAnInterruption(t *testing.T) {
 		l.commits(10)
 		interrupt(l)
 		syncs := l.countSyncs("b")
-		if l.good(l.submit(l.node("a"), flushOp)); syncs.flushes != 1 {
+		l.good(l.submit(l.node("a"), flushOp))
+		if syncs.flushes != 1 {
 			t.Errorf("%s: the next flush has caused %d flushes of a secondary", name, syncs.flushes)
 		}
 	}
@@ -143,5 +145,19 @@ func TestSlowSyncsWithoutFlushes(t *testing.T) {
 	d.expect(2, "c")
 	if got := l.node("a").m.State().SlowDisks[0]; !got.Flushes {
 		t.Errorf("the slow disk is %+v", got)
+	}
+}
+
+// A write that replaces a flush may take as long as that flush.
+func TestOneSlowSyncDropsNoReplica(t *testing.T) {
+	for delay, inSync := range map[time.Duration]int{4 * time.Second: 2, 6 * time.Second: 1} {
+		l := newLab(t, 8<<20, core.Options{SkipFlushes: true}, "a", "b")
+		l.commits(10)
+		l.late = func(n *node, a *core.Action) bool { return n.name == "b" && a.Flags&core.FUA != 0 }
+		l.submit(l.node("a"), put(0, 1))
+		l.pass(delay)
+		if len(l.node("b").pending) != 1 || len(l.rec.ISR) != inSync {
+			t.Errorf("after a sync of %v, in sync are %v", delay, l.rec.ISR)
+		}
 	}
 }

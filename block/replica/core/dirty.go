@@ -19,14 +19,19 @@ type dirtyMap struct {
 	parked []*task
 }
 
+// grow makes sure that the word with index w exists.
+func (d *dirtyMap) grow(w int64) {
+	if missing := w + 1 - int64(len(d.bits)); missing > 0 {
+		d.bits = append(d.bits, make([]uint64, missing)...)
+	}
+}
+
 // setWord sets the given bits of the word with index w.
 func (d *dirtyMap) setWord(w int64, mask uint64) {
 	if mask == 0 {
 		return
 	}
-	for int64(len(d.bits)) <= w {
-		d.bits = append(d.bits, 0)
-	}
+	d.grow(w)
 	d.n += bits.OnesCount64(mask &^ d.bits[w])
 	d.bits[w] |= mask
 }
@@ -35,7 +40,9 @@ func (d *dirtyMap) mark(off, end int64) {
 	if end <= off {
 		return
 	}
-	for i, last := off/ChunkSize, (end-1)/ChunkSize; i <= last; {
+	last := (end - 1) / ChunkSize
+	d.grow(last / 64)
+	for i := off / ChunkSize; i <= last; {
 		n := min(64-i%64, last-i+1)
 		d.setWord(i/64, ^uint64(0)>>(64-n)<<(i%64))
 		i += n
@@ -74,9 +81,10 @@ func (d *dirtyMap) next(from int64, n int64) (first, count int64) {
 		}
 		first = w*64 + int64(bits.TrailingZeros64(v))
 		for count < n && d.has(first+count) {
-			count++
+			i := first + count
+			count += int64(bits.TrailingZeros64(^(d.bits[i/64] >> (i % 64))))
 		}
-		return first, count
+		return first, min(count, n)
 	}
 	return 0, 0
 }
@@ -115,8 +123,11 @@ func (d *dirtyMap) within(ids []uint32, size int64) []Range {
 	var out []Range
 	for _, id := range ids {
 		for w := int64(id) * words; w < min(int64(id+1)*words, int64(len(d.bits))); w++ {
-			for v := d.bits[w]; v != 0; v &= v - 1 {
-				out = extend(out, Range{(w*64 + int64(bits.TrailingZeros64(v))) * ChunkSize, ChunkSize}, 0)
+			for v := d.bits[w]; v != 0; {
+				from := bits.TrailingZeros64(v)
+				n := bits.TrailingZeros64(^(v >> from))
+				out = extend(out, Range{(w*64 + int64(from)) * ChunkSize, int64(n) * ChunkSize}, 0)
+				v &= ^uint64(0) << (from + n)
 			}
 		}
 	}

@@ -76,7 +76,8 @@ type Persist struct {
 	Ages     map[string]uint64 // replaces the peers' ages; must be durable before any bit of Clear
 	Boot     string            // boot ID under which the store is open; also sets Clean to false
 	Sync     bool
-	// ExtentShift replaces Durable.ExtentShift if Add is not empty. It changes only while the log is empty.
+	// ExtentShift replaces Durable.ExtentShift if Add is not empty. If it changes, Add replaces the
+	// whole log.
 	ExtentShift uint8
 	// GrantedTTL replaces Durable.GrantedTTL if Granted is not nil.
 	GrantedTTL time.Duration

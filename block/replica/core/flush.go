@@ -81,7 +81,7 @@ func (m *Member) predictFlush(t *task) {
 	}
 	f := &m.term.flushes
 	if f.writes++; f.writes == 1 && f.streak >= commitStreak && t.kind == Write && m.isQuiet() && m.maySkipFlushes() {
-		t.flags |= FUA
+		t.flags, t.predicted = t.flags|FUA, true
 	}
 }
 

@@ -123,6 +123,7 @@ func (l *lab) start(n *node) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
+	n.meta.AllowRecords = true
 	o := l.opts
 	o.Node, o.Incarnation, o.Boot, o.New = n.name, n.inc, n.boot, fresh && !n.forgot
 	n.m = core.New(o, d, l.now)

@@ -42,10 +42,7 @@ func (m *Member) logAhead() {
 	for _, needed := range a.adding {
 		first := needed &^ (group - 1)
 		for id := first; id < first+group && room > 0 && int64(id)*a.extentSize() < m.installedConfig.Size; id++ {
-			if a.extents[id] == nil {
-				e := &extent{id: id, adding: true, touched: a.touches, last: m.now}
-				a.extents[id], a.adding = e, append(a.adding, id)
-				a.moveToFront(e)
+			if a.add(id, m.now) {
 				room--
 			}
 		}

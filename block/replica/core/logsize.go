@@ -1,8 +1,13 @@
 package core
 
+import (
+	"maps"
+	"slices"
+)
+
 // This file decides the size of the activity log and of its extents. The metadata file has space for a
 // limited number of extents, so a log that covers more than MaxLogSize uses larger ones. The size of an
-// extent changes only while the log is empty, and is stored with the log.
+// extent is stored with the log.
 
 // FormatWithLargeLogs is the first cluster format with extents above ExtentSize, and with records that are
 // appended to the metadata file. Older versions would misread both.
@@ -53,21 +58,70 @@ func (m *Member) logLimits() logLimits {
 	return logLimits{target: target, primary: primary, any: 2*primary - target}
 }
 
-// scaleExtents chooses the size of the extents if the log is empty. Scaled extents leave the volume room
-// to double, and few enough of them that random writes return to each one before it is evicted.
-func (m *Member) scaleExtents() {
-	a := &m.writes.log
-	if len(a.extents) > 0 {
-		return
-	}
-	a.shift = 0
+// wantedShift returns the scale that suits the log. Scaled extents leave the volume room to double, and
+// are so few that random writes return to each one before it is evicted.
+func (m *Member) wantedShift() (shift uint8) {
 	size, most := min(m.opts.LogSize, m.installedConfig.Size), int64(m.opts.ScaleAbove)*ExtentSize
 	if m.format < FormatWithLargeLogs || size <= most {
+		return 0
+	}
+	for size>>shift > most/2 {
+		shift++
+	}
+	return shift
+}
+
+// rescaleLog changes the size of the extents in a log that is in use, because the log of a busy volume is
+// never empty. The new extents cover the old ones, and replace them in one update of the metadata. Until
+// then, the old extents cover the writes in the store, and all other writes wait.
+func (m *Member) rescaleLog() {
+	a, shift := &m.writes.log, m.wantedShift()
+	if shift == a.shift || !m.mayRescale(shift) {
 		return
 	}
-	for size>>a.shift > most/2 {
-		a.shift++
+	old, oldSize := a.extents, a.extentSize()
+	a.init(shift)
+	a.adding, a.rescales = nil, a.rescales+1
+	var waiting []*task
+	for _, id := range slices.Sorted(maps.Keys(old)) {
+		first, last := a.span(int64(id)*oldSize, int64(id+1)*oldSize)
+		for n := first; n <= last; n++ {
+			a.add(n, m.now)
+		}
+		for _, t := range old[id].wait {
+			if t.pendingExtents--; t.pendingExtents == 0 && !t.canceled {
+				waiting = append(waiting, t)
+			}
+		}
 	}
+	for _, w := range m.writes.ring.q[m.writes.ring.head:] {
+		m.holdExtents(w.off, w.end, nil)
+	}
+	for _, t := range waiting {
+		m.holdExtents(t.off, t.end, t)
+		a.release(t.off, t.end) // its entry in the ring holds them
+	}
+	m.persistAdded()
+	m.retryDelayedWrites()
+	m.needControl = true // runs the delayed writes
+}
+
+// mayRescale reports whether only uncommitted writes use the log, and the new extents fit the metadata.
+func (m *Member) mayRescale(shift uint8) bool {
+	a := &m.writes.log
+	if m.format < FormatWithLargeLogs || len(a.extents) == 0 || a.evicting || a.pins > 0 || m.health.failure != "" ||
+		len(a.extents)<<a.shift>>shift > m.opts.ScaleAbove {
+		return false
+	}
+	holds := 0
+	for _, e := range a.extents {
+		holds += int(e.busy)
+	}
+	for _, w := range m.writes.ring.q[m.writes.ring.head:] {
+		first, last := a.span(w.off, w.end)
+		holds -= int(last - first + 1)
+	}
+	return holds == 0
 }
 
 // extentSize returns the number of bytes in one extent.

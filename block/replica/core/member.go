@@ -321,7 +321,7 @@ func (m *Member) receive(p *peer, msg *Message) {
 }
 
 // Submit starts an operation. Its Answer appears in the next or a later Ready. The time now may be
-// that of an earlier event, or 0, because no Answer depends on it.
+// that of an earlier event, or 0. The caller must check Valid before it passes an Answer on.
 func (m *Member) Submit(op Op, now env.Boot) {
 	m.advanceClock(now)
 	if m.term == nil || m.term.phase != serving || !m.hasLease() {
@@ -457,6 +457,7 @@ func (m *Member) control() {
 	if m.term != nil {
 		m.advanceTerm()
 	}
+	m.rescaleLog()
 	m.evictExtents()
 	m.increaseAge()
 	m.persistAges()

@@ -75,3 +75,29 @@ func TestCrashWithScaledExtents(t *testing.T) {
 		t.Errorf("a serving primary reports the comparison %+v", c)
 	}
 }
+
+// The extents of a log that is in use grow too, also while a write waits for an addition to it.
+func TestBusyLogIsRescaled(t *testing.T) {
+	const size = 8 * core.ExtentSize
+	l := newLab(t, size, core.Options{ScaleAbove: 4}.WithLogSize(size), "a", "b")
+	a, b := l.node("a"), l.node("b")
+	l.write(0, 1)
+	l.late = func(_ *node, act *core.Action) bool { return act.Persist != nil }
+	waiting := l.submit(a, put(size-4096, 2))
+	l.useFormat(core.FormatWithLargeLogs)
+	l.pass(100 * time.Millisecond)
+	l.saw = func(n *node, act *core.Action) {
+		if d := n.meta.Durable(); act.Kind == core.Write && (d.ExtentShift != 2 || len(d.Active) != 2) {
+			t.Errorf("%s writes while its log is %v with the shift %d", n.name, d.Active, d.ExtentShift)
+		}
+	}
+	l.late = nil
+	l.finish(a)
+	l.finish(b)
+	l.good(waiting)
+	l.equal()
+	l.pass(11 * time.Second)
+	if n := a.logged() + b.logged(); n > 0 {
+		t.Errorf("%d extents stay in the logs of an idle volume", n)
+	}
+}

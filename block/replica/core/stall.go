@@ -131,12 +131,24 @@ func (m *Member) oldestAction() env.Boot {
 
 // oldestWrite returns when the oldest write without a response from p was sent, or never.
 func (m *Member) oldestWrite(p *peer) env.Boot {
+	plain, predicted := m.oldestWrites(p)
+	return min(plain, predicted)
+}
+
+// oldestWrites is like oldestWrite, but gives a write that includes the host's next flush separately,
+// because it has the timeout of a flush. Such a write is always the first in the window.
+func (m *Member) oldestWrites(p *peer) (plain, predicted env.Boot) {
+	predicted = never
 	for _, t := range m.term.window[m.term.head:] {
-		if t.sent&^(t.acks|t.refusedBy)&p.bit != 0 {
-			return t.at
+		switch {
+		case t.sent&^(t.acks|t.refusedBy)&p.bit == 0:
+		case t.predicted:
+			predicted = t.at
+		default:
+			return t.at, predicted
 		}
 	}
-	return never
+	return never, predicted
 }
 
 // oldestRequest returns when the oldest request without a response from p was sent, or never.
@@ -159,15 +171,16 @@ func (m *Member) watchPeer(p *peer) {
 		// Hosts do not wait for this replica, so only the age of its writes limits its backlog.
 		g = &progress{}
 	}
+	write, predicted := m.oldestWrites(p)
 	why := ""
 	switch {
 	case p.mode == installing && g.overdue(p.since, m.now, m.opts.Timeout+extra, slow):
 		why = "the replica did not accept the new epoch in time"
 	case p.mode >= following && m.now.Sub(max(p.since, env.Boot(p.granted))) > m.silenceLimit(p.ttl):
 		why = "the replica is not responding"
-	case g.overdue(m.oldestWrite(p), m.now, m.opts.Timeout+extra, slow):
+	case g.overdue(write, m.now, m.opts.Timeout+extra, slow):
 		why = "the replica did not acknowledge a write in time, so its disk may be slow or hung"
-	case g.overdue(m.oldestRequest(p), m.now, m.opts.FlushTimeout+extra, slow):
+	case g.overdue(min(m.oldestRequest(p), predicted), m.now, m.opts.FlushTimeout+extra, slow):
 		why = "the replica did not respond to a request in time, so its disk may be slow or hung"
 	default:
 		return

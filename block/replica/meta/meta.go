@@ -291,7 +291,11 @@ func open(w disk, path, uuid string, size int64) (*File, error) {
 	for _, m := range f.st.Maps {
 		f.load(m)
 	}
-	for _, e := range replayRecords(w, &f.st, f.gen) {
+	added, err := replayRecords(w, &f.st, f.gen)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range added {
 		f.active[e] = true
 	}
 	f.appended = maxRecords // the next update writes a state, so that no damaged record precedes a new one
@@ -498,8 +502,9 @@ func (f *File) change(p *core.Persist) (changed bool) {
 	if p.Boot != "" {
 		s.Boot, s.Clean, changed = p.Boot, false, true
 	}
-	if len(p.Add) > 0 {
-		s.Shift = p.ExtentShift
+	if len(p.Add) > 0 && p.ExtentShift != s.Shift {
+		s.Shift, f.entries = p.ExtentShift, nil
+		clear(f.active)
 	}
 	for _, e := range p.Add {
 		if f.entries != nil && !f.active[e] {

@@ -45,7 +45,8 @@ func Look(path, uuid string) (core.Durable, error) {
 	if err != nil {
 		return core.Durable{}, fmt.Errorf("read replica metadata %s: %w", path, err)
 	}
-	active = append(active, replayRecords(f, &best, newest)...)
+	added, _ := replayRecords(f, &best, newest) // a running writer may be replacing the first records
+	active = append(active, added...)
 	slices.Sort(active)
 	return core.Durable{Lineage: best.Lineage, Promised: best.Promised, Config: best.Config.Clone(), Commit: best.Commit,
 		Active: slices.Compact(active), ExtentShift: best.Shift, Granted: best.Granted, GrantedTTL: best.GrantTTL,

@@ -3,6 +3,7 @@ package meta
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 	"slices"
@@ -92,8 +93,9 @@ func (f *File) allocateRecords(ps []*core.Persist) error {
 	}
 	at := (max(f.length, f.st.Length) + page - 1) / page * page
 	_, err := f.f.WriteAt(make([]byte, recordArea), at)
-	if f.noSpace = errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT); f.noSpace {
-		return nil
+	f.noSpace = errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
+	if f.noSpace {
+		return f.f.Truncate(f.length)
 	}
 	if err == nil {
 		err = f.f.Sync() // a state must never refer to an area past the end of the file
@@ -105,9 +107,9 @@ func (f *File) allocateRecords(ps []*core.Persist) error {
 }
 
 // replayRecords applies the records that extend the generation gen to its state, and returns their
-// extents. A record without a valid copy was never complete.
-func replayRecords(r io.ReaderAt, st *state, gen uint64) (extents []uint32) {
-	b := make([]byte, page)
+// extents. A record without a valid copy was never complete, unless another record follows it.
+func replayRecords(r io.ReaderAt, st *state, gen uint64) (extents []uint32, err error) {
+	b, next := make([]byte, page), int64(0)
 	for at := st.Records; st.Records != 0 && at < st.Records+recordArea; at += page {
 		if readFull(r, b, at) != nil || be.Uint64(b[8:]) != gen {
 			continue
@@ -118,10 +120,15 @@ func replayRecords(r io.ReaderAt, st *state, gen uint64) (extents []uint32) {
 		if end > page || crc32.Checksum(b[4:end], castagnoli) != be.Uint32(b) || json.Unmarshal(b[recordHead:list], &rec) != nil {
 			continue
 		}
+		n := (at - st.Records) / recordSize
+		if n > next {
+			err = fmt.Errorf("%w: record %d of the activity log has no valid copy", ErrDamaged, next)
+		}
+		next = n + 1
 		st.Age, st.Ages = rec.Age, rec.Ages
 		for ; list < end; list += 4 {
 			extents = append(extents, be.Uint32(b[list:]))
 		}
 	}
-	return extents
+	return extents, err
 }

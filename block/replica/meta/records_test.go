@@ -115,6 +115,10 @@ func TestDamagedRecords(t *testing.T) {
 			t.Errorf("damage at %d: %s", at, diff)
 		}
 	}
+	lost := put(bytes.Clone(d.now), make([]byte, recordSize), f.st.Records+recordSize)
+	if _, err := open(&recordingDisk{now: lost}, "x", id, int64(len(lost))); !errors.Is(err, ErrDamaged) {
+		t.Errorf("a file without both copies of a record opens with the error %v", err)
+	}
 	short := d.now[:f.st.Records+page]
 	if _, err := open(&recordingDisk{now: short}, "x", id, int64(len(short))); !errors.Is(err, ErrDamaged) {
 		t.Errorf("a file without its last records opens with the error %v", err)
@@ -140,11 +144,15 @@ func TestRecordsInAFile(t *testing.T) {
 	}
 	defer f.Close(false)
 	f.AllowRecords = true
-	for _, p := range []*core.Persist{addition(1), addition(2), addition(3), {Drop: []uint32{2, 3}, Sync: true}, addition(4)} {
+	for _, p := range []*core.Persist{addition(1), addition(2), addition(3), {Drop: []uint32{2, 3}, Sync: true}, addition(4),
+		{Add: []uint32{0}, ExtentShift: 5, Sync: true}} {
 		mustApply(t, f, p)
 		got, err := Look(path, id)
 		if diff := cmp.Diff(f.Durable(), got); err != nil || diff != "" {
 			t.Fatal(err, diff)
 		}
+	}
+	if got := f.Durable(); got.ExtentShift != 5 || !slices.Equal(got.Active, []uint32{0}) {
+		t.Errorf("after a change of the scale, the log is %v with the shift %d", got.Active, got.ExtentShift)
 	}
 }

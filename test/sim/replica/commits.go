@@ -113,13 +113,20 @@ func (c *cluster) withLogSize(o core.Options) core.Options {
 	return o
 }
 
-// checkExtentSize checks that an update changes the size of the extents only if the log is empty.
+// checkExtentSize checks that an update that changes the size of the extents covers the old log.
 func (p *proc) checkExtentSize(update *core.Persist) {
 	c := p.n.c
 	if !c.o.ScaledLog || len(update.Add) == 0 {
 		return
 	}
-	if d := p.n.part.read(); d.ExtentShift != update.ExtentShift {
-		c.check("only an empty log changes its extents", len(d.Active) == 0, "%s has %d extents", p.inc, len(d.Active))
+	d := p.n.part.read()
+	if d.ExtentShift == update.ExtentShift {
+		return
+	}
+	for _, id := range d.Active {
+		for unit := id << d.ExtentShift; unit < (id+1)<<d.ExtentShift; unit++ {
+			c.check("scaled extents cover the old ones", slices.Contains(update.Add, unit>>update.ExtentShift),
+				"%s loses the extent %d", p.inc, id)
+		}
 	}
 }

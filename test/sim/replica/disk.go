@@ -239,8 +239,10 @@ func apply(d *core.Durable, p *core.Persist) {
 	if p.Boot != "" {
 		d.Boot, d.Clean = p.Boot, false
 	}
+	if len(p.Add) > 0 && p.ExtentShift != d.ExtentShift {
+		d.Active, d.ExtentShift = nil, p.ExtentShift
+	}
 	for _, id := range p.Add {
-		d.ExtentShift = p.ExtentShift
 		if !slices.Contains(d.Active, id) {
 			d.Active = append(d.Active, id)
 		}
