@@ -13,3 +13,9 @@ func (m *Member) Lease() (incarnation uint64, end env.Boot) {
 
 // Size returns the volume's size in the newest record, in bytes.
 func (m *Member) Size() int64 { return m.record.Size }
+
+// Role returns State.Role, at a lower cost than State.
+func (m *Member) Role() Role {
+	role, _ := m.role()
+	return role
+}

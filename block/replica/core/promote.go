@@ -2,7 +2,6 @@ package core
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
@@ -457,7 +456,7 @@ func (m *Member) role() (Role, string) {
 	switch tm := m.term; {
 	case m.record.UUID == "":
 		return Standby, "the volume's configuration has not been received yet"
-	case !slices.Contains(m.record.Members(), m.opts.Node):
+	case !m.record.InSync(m.opts.Node) && m.record.Other(m.opts.Node) == nil:
 		return Removed, "this node is not one of the volume's replicas"
 	case m.health.failure != "":
 		switch {
@@ -510,16 +509,20 @@ func (m *Member) State() State {
 		Failed:   m.health.failure != "" && !m.health.temporary,
 		Repaired: m.verification.repaired,
 	}
-	s.LastPrimary, s.BelowMinimum, s.SlowDisks = m.secondary.lastPrimary, m.checkMinimum(Write) != nil, m.slowDisks()
+	members := m.record.Members()
+	s.LastPrimary, s.BelowMinimum, s.SlowDisks = m.secondary.lastPrimary, m.checkMinimum(Write) != nil, m.slowDisks(members)
 	if s.Role, s.Why = m.role(); s.Role == Suspended {
 		s.Commit = m.writes.commit
 	}
 	if m.term != nil {
 		s.LeaseEnd, s.Comparison = m.term.leaseEnd, m.comparison()
 	}
-	for _, n := range m.record.Members() {
+	for _, n := range members {
 		if n == m.opts.Node {
 			continue
+		}
+		if s.Peers == nil {
+			s.Peers = make([]PeerState, 0, len(members)-1)
 		}
 		p := m.peer(n)
 		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up,

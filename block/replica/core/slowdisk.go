@@ -283,8 +283,8 @@ func (m *Member) mirrorFlush() {
 }
 
 // slowDisks returns State.SlowDisks.
-func (m *Member) slowDisks() (out []SlowDisk) {
-	for _, n := range m.record.Members() {
+func (m *Member) slowDisks(members []string) (out []SlowDisk) {
+	for _, n := range members {
 		d := &m.disks.own
 		if n != m.opts.Node {
 			d = &m.peer(n).disk

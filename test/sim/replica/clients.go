@@ -122,7 +122,7 @@ func (c *cluster) issue(i int, p *proc, w opConstraints) {
 	h := &c.hist
 	var serving []*proc
 	for _, n := range c.nodes {
-		if n.proc != nil && !n.proc.avoided && n.proc.m.State().Role == core.Serving {
+		if n.proc != nil && !n.proc.avoided && n.proc.m.Role() == core.Serving {
 			serving = append(serving, n.proc)
 		}
 	}
@@ -306,7 +306,7 @@ func (h *history) ok(o *op, p *proc) {
 	}
 	var serving []string
 	for _, n := range c.nodes {
-		if n.proc != nil && !n.proc.stopped && n.proc.m.State().Role == core.Serving &&
+		if n.proc != nil && !n.proc.stopped && n.proc.m.Role() == core.Serving &&
 			n.proc.now() < n.proc.m.State().LeaseEnd {
 			serving = append(serving, n.name)
 		}

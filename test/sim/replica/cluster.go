@@ -251,11 +251,11 @@ func (p *proc) pump() {
 		}
 	}
 	if r.Reset {
-		c.logf("%s resets its sessions: %s", p.inc, p.m.State().Role)
+		c.logf("%s resets its sessions: %s", p.inc, p.m.Role())
 		if r.PowerLost {
 			c.hist.powerLost(p)
 		}
-		if p.m.State().Role == core.Serving {
+		if p.m.Role() == core.Serving {
 			p.served = c.now
 			c.hist.begins(p)
 		}
@@ -326,7 +326,7 @@ func (p *proc) act(a core.Action) {
 		if a.Kind == core.Write {
 			v = decode(a.Data, i)
 		}
-		if a.Kind == core.Write && a.Len >= block && !c.o.Rot && p.m.State().Role == core.Standby &&
+		if a.Kind == core.Write && a.Len >= block && !c.o.Rot && p.m.Role() == core.Standby &&
 			c.log.rec.Primary != n.name && !n.joins {
 			_, lost := c.find(c.log.rec.Primary).forgot[b] // the block may have become a hole while it was read
 			c.check("holes are replicated as holes", v != 0 || lost, "%s writes zeroes to block %d", p.inc, b)
@@ -454,7 +454,7 @@ func (p *proc) persist() {
 			"%s promises epoch %d, the Raft log is at epoch %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
 		p.checkExtentSize(a.Persist)
 		p.n.part.write(a.Persist)
-		if p.m.State().Role == core.Serving && c.now-p.served > time.Second && !p.n.joins {
+		if p.m.Role() == core.Serving && c.now-p.served > time.Second && !p.n.joins {
 			n := len(p.n.part.read().Active)
 			c.check("the activity log is bounded", n <= c.o.Slot, "%s has %d extents in its activity log", p.inc, n)
 		}

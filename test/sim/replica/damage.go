@@ -61,7 +61,7 @@ func (n *node) readError(off, length int64) (err error) {
 func (c *cluster) injectReadErrors(n *node) {
 	n.disk.flaky, n.joins = 1+c.r.IntN(6), true
 	c.logf("the next %d reads of %s fail", n.disk.flaky, n.name)
-	if p := c.find(c.log.rec.Primary).proc; p != nil && p.m.State().Role == core.Serving {
+	if p := c.find(c.log.rec.Primary).proc; p != nil && p.m.Role() == core.Serving {
 		c.issue(extra, p, opConstraints{kind: core.Read})
 		c.issue(extra+1, p, opConstraints{kind: core.Write, part: true})
 	}
@@ -130,9 +130,9 @@ next:
 		c.rotten++
 		n.disk.was[b] = n.disk.now[b]
 		n.disk.now[b] = 1<<63 | 1<<30 | c.rotten // its checksum differs too
-		if p := n.proc; p != nil && p.m.State().Role == core.Serving && c.o.Sums && c.chance(0.5) {
+		if p := n.proc; p != nil && p.m.Role() == core.Serving && c.o.Sums && c.chance(0.5) {
 			c.issue(extra, p, opConstraints{kind: core.Read, off: b * block, end: (b + 1) * block})
-		} else if p := c.find(r.Primary).proc; p != nil && p.m.State().Role == core.Serving && c.chance(0.5) {
+		} else if p := c.find(r.Primary).proc; p != nil && p.m.Role() == core.Serving && c.chance(0.5) {
 			for i, kind := range []core.Kind{core.Write, core.Read, core.Write} {
 				c.issue(extra+i, p, opConstraints{kind: kind, off: b * block, end: (b + 1) * block, part: true})
 			}
@@ -153,7 +153,7 @@ func (c *cluster) failDisk(n *node, for_ time.Duration) {
 	c.logf("the disk of %s fails for %v: %+v", n.name, for_, *y)
 	n.disk.dying, n.failed, n.joins = y, true, true
 	d := n.disk
-	if p := n.proc; p != nil && p.m.State().Role == core.Serving {
+	if p := n.proc; p != nil && p.m.Role() == core.Serving {
 		for i := range 8 {
 			c.issue(extra+i, p, opConstraints{kind: core.Read, off: y.off, end: y.end}) // several reads hit the fault at once
 		}
@@ -211,7 +211,7 @@ func (c *cluster) rollBackDisk(n *node, for_ time.Duration) {
 	// If all replicas stopped before the record received the age of a replica that had just
 	// rejoined, a rollback of that replica is undetectable. DESIGN.md states this limit.
 	if p := c.find(c.log.rec.Primary).proc; c.log.rec.InSync(n.name) && c.log.ages[n.name] == 0 &&
-		(p == nil || p.m.State().Role != core.Serving) {
+		(p == nil || p.m.Role() != core.Serving) {
 		return
 	}
 	n.powerOff()
@@ -297,7 +297,7 @@ func (c *cluster) verify(from int64) {
 	const unit = 64
 	i, _ := slices.BinarySearch(c.hist.blocks, from)
 	p := c.find(c.log.rec.Primary).proc
-	if i == len(c.hist.blocks) || p == nil || p.m.State().Role != core.Serving {
+	if i == len(c.hist.blocks) || p == nil || p.m.Role() != core.Serving {
 		return
 	}
 	at := c.hist.blocks[i] / unit * unit

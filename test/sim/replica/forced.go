@@ -47,7 +47,7 @@ func (c *cluster) giveUp(away *node) {
 	for _, n := range c.nodes {
 		switch {
 		case !l.rec.InSync(n.name) || l.alive[n.name] == "":
-		case n.proc == nil || n.proc.inc != l.alive[n.name] || n.proc.m.State().Role != core.Suspended:
+		case n.proc == nil || n.proc.inc != l.alive[n.name] || n.proc.m.Role() != core.Suspended:
 			return
 		default:
 			waiting = append(waiting, n.name)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
@@ -38,7 +39,7 @@ func (c *cluster) equalReplicas(p *proc) []*node {
 func (c *cluster) compare() {
 	r := &c.log.rec
 	p := c.find(r.Primary).proc
-	if p == nil || p.inc != r.Incarnation || p.m.State().Role != core.Serving {
+	if p == nil || p.inc != r.Incarnation || p.m.Role() != core.Serving {
 		return
 	}
 	busy := map[int64]bool{}
@@ -47,7 +48,8 @@ func (c *cluster) compare() {
 			busy[b] = true
 		}
 	}
-	all := c.equalReplicas(p)
+	all, equal := c.equalReplicas(p), 0
+	defer func() { c.seen["in-sync replicas are equal"] += equal }()
 	for _, b := range c.hist.blocks {
 		var first *node
 		for _, n := range all {
@@ -56,8 +58,10 @@ func (c *cluster) compare() {
 			case n != p.n && n.knowsBlockLost(b, max(p.served, c.log.since[n.name])):
 			case first == nil:
 				first = n
+			case n.disk.now[b] == first.disk.now[b]:
+				equal++
 			default:
-				c.check("in-sync replicas are equal", n.disk.now[b] == first.disk.now[b],
+				c.check("in-sync replicas are equal", false,
 					"block %d: %s holds %d, %s %d", b, first.name, first.disk.now[b], n.name, n.disk.now[b])
 			}
 		}
@@ -87,11 +91,9 @@ func (c *cluster) checkDurable(p *proc, o *op, blocks []int64) {
 	}
 	for _, name := range r.ISR {
 		n := c.find(name)
-		for _, b := range blocks {
-			c.check("flushed writes are durable on every in-sync replica", n.lostPower > o.call ||
-				!n.disk.loose(b, before), "%s answers %s of %v; block %d of %s is still in a cache",
-				p.inc, kinds[o.kind], o.call, b, name)
-		}
+		cached := slices.IndexFunc(blocks, func(b int64) bool { return n.disk.loose(b, before) })
+		c.check("flushed writes are durable on every in-sync replica", n.lostPower > o.call || cached < 0,
+			"%s answers %s of %v; block %d of %s is still in a cache", p.inc, kinds[o.kind], o.call, blocks[max(cached, 0)], name)
 	}
 }
 

@@ -45,7 +45,7 @@ func (c *cluster) lateFlushes() {
 		}
 		p := c.find(c.log.rec.Primary).proc
 		busy := slices.ContainsFunc(c.nodes, func(n *node) bool { return n.disk.late != nil || n.failed || n.lacks })
-		if !busy && p != nil && p.m.State().Role == core.Serving {
+		if !busy && p != nil && p.m.Role() == core.Serving {
 			c.failsLate(p)
 		}
 		c.lateFlushes()
@@ -193,7 +193,7 @@ func (p *proc) dropCacheAfterError(err error) {
 func (c *cluster) dropUnflushed(n *node) {
 	n.disk.late = nil
 	only := func(r *core.Config) bool { return slices.Equal(r.ISR, []string{n.name}) }
-	if p := n.proc; p != nil && p.m.State().Role == core.Serving && only(&c.log.rec) && c.log.holdsForPending(only) {
+	if p := n.proc; p != nil && p.m.Role() == core.Serving && only(&c.log.rec) && c.log.holdsForPending(only) {
 		defer c.hist.powerLost(p)
 	}
 	had := maps.Clone(n.disk.now)

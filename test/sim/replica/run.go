@@ -252,7 +252,7 @@ func (c *cluster) fault() {
 		for_ = c.between(10*time.Millisecond, 300*time.Millisecond)
 	}
 	if p := c.find(c.log.rec.Primary).proc; c.o.Extents > int64(c.o.Slot) && p != nil &&
-		p.m.State().Role == core.Serving && c.chance(0.1) {
+		p.m.Role() == core.Serving && c.chance(0.1) {
 		c.writeAllExtents(p)
 	}
 	if c.chance(0.2) && c.damage(n, for_) {
@@ -454,7 +454,7 @@ func (c *cluster) pauseNode(n *node, for_ time.Duration, vm bool) {
 		if !p.dead {
 			c.logf("%s resumes", p.inc)
 			p.resume()
-			if p.m.State().Role == core.Serving {
+			if p.m.Role() == core.Serving {
 				for i := range 4 {
 					c.issue(i, p, opConstraints{}) // clients on this path are the first to notice that it is back
 				}

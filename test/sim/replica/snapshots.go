@@ -38,7 +38,7 @@ func (c *cluster) snapshotLoop() {
 	c.after(c.between(100*time.Millisecond, 2*time.Second), func() {
 		c.checkSnapshots()
 		for _, n := range c.nodes {
-			if p := n.proc; p != nil && p.m.State().Role == core.Serving {
+			if p := n.proc; p != nil && p.m.Role() == core.Serving {
 				c.requestSnapshot(p)
 			}
 		}
@@ -174,7 +174,7 @@ func (n *node) rollBackSnapshots() {
 // repairsItself reports whether a is a write with which a serving primary repairs its own replica,
 // while no client writes to the range.
 func (p *proc) repairsItself(a *core.Action) bool {
-	if len(p.n.disk.was) == 0 || a.Kind != core.Write || p.m.State().Role != core.Serving {
+	if len(p.n.disk.was) == 0 || a.Kind != core.Write || p.m.Role() != core.Serving {
 		return false
 	}
 	for _, o := range p.ops {
