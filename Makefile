@@ -360,6 +360,12 @@ bench-replica: build ## the cost of a second replica, compared with DRBD and qem
 	$(GO) test -c -tags bench -o bin/tools/bench-replica ./test/bench/replica
 	BLOCKHOUSE_TIER=system BENCH_ROOT=$(CURDIR) bin/tools/bench-replica -test.run '$(or $(filter-out .,$(RUN)),TestBench)' -test.timeout 1h $(BENCHARGS)
 
+# BENCHARGS: -reps 7, -time 10s.
+.PHONY: bench-database
+bench-database: ## MariaDB's write transactions on two replicas, compared with DRBD behind tgtd; needs root: make bench-database [BENCHARGS='-reps 3']
+	$(GO) test -c -tags bench -o bin/tools/bench-replica ./test/bench/replica
+	BLOCKHOUSE_TIER=system bin/tools/bench-replica -test.run TestDatabase -test.timeout 1h -reps 7 $(BENCHARGS)
+
 # BENCHARGS: -reps 5, -time 3s, -locks 10000000, -out bin/bench-dlm.md, -json FILE; -etcd-dir /dev/shm keeps etcd off the disk.
 .PHONY: bench-dlm
 bench-dlm: build ## cluster locks compared with those of etcd, three members each: make bench-dlm [BENCHARGS='-out bin/bench-dlm.md']

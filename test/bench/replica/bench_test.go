@@ -4,7 +4,7 @@
 // systems. Each system is compared with itself without the replica. The package also measures how
 // failover time grows with the number of LUNs, how much data a resync sends, and how much
 // foreground I/O is possible during a resync. It is a benchmark, not a test, and `make
-// bench-replica` runs it.
+// bench-replica` runs it. `make bench-database` compares a database on two replicas and on DRBD.
 package replica
 
 import (
@@ -86,7 +86,7 @@ func (r *report) dir(t *testing.T, copy string) string {
 	return d
 }
 
-func median(fs []figure, of func(figure) float64) float64 {
+func median[T any](fs []T, of func(T) float64) float64 {
 	var v []float64
 	for _, f := range fs {
 		v = append(v, of(f))
