@@ -87,8 +87,8 @@ func (c *Catalog) writeSambaShare(b *strings.Builder, s Share, legacy bool) {
 	fmt.Fprintf(b, "\n[%s]\ncomment = %s\npath = %s/%[1]s\n", s.Name, s.Comment, SharesDir)
 	fmt.Fprintf(b, "guest ok = %t\nread only = yes\nvalid users = %s\nwrite list = %s\n", s.Guest != "",
 		strings.Join(valid, " "), strings.Join(writers, " "))
-	fmt.Fprintf(b, "admin users = %s\nforce group = %s\nhosts allow = %s\n", strings.Join(c.AdminsOf(s), " "), s.SMBGroup(),
-		strings.Join(s.SMBNetworks, " "))
+	fmt.Fprintf(b, "admin users = %s\nforce group = %s\nhosts allow = %s\n", strings.Join(c.withSIDs(c.AdminsOf(s)), " "),
+		s.SMBGroup(), strings.Join(s.SMBNetworks, " "))
 	encryption := "if_required"
 	if s.SMBEncrypt {
 		encryption = "required"
@@ -101,6 +101,18 @@ func (c *Catalog) writeSambaShare(b *strings.Builder, s Share, legacy bool) {
 	// nfsd cannot recall what an SMB client has cached.
 	fmt.Fprintf(b, "oplocks = %t\nlevel2 oplocks = %[1]t\n", len(s.NFS) == 0)
 	b.WriteString(ClientIncludes)
+}
+
+// withSIDs returns a list of names in which each user is a SID. For each name, Samba would search
+// its password file whenever a client connects, which takes seconds with 1,000 users.
+func (c *Catalog) withSIDs(names []string) []string {
+	names = slices.Clone(names)
+	for i, name := range names {
+		if u, ok := c.Users[name]; ok {
+			names[i] = fmt.Sprint("S-1-22-1-", u.UID)
+		}
+	}
+	return names
 }
 
 // guestSettings returns what a client without an account may do.
