@@ -78,7 +78,7 @@ func (v *Volume) startOthers(as []core.Action) []core.Action {
 	}
 	here := as[:0]
 	for _, a := range as {
-		if isShortWrite(&a) && v.latencyOf(&a).within(latency.Quick) {
+		if isShortWrite(&a) && !isSync(&a) && v.writes.within(latency.Quick) {
 			here = append(here, a)
 		} else {
 			go v.act(a)

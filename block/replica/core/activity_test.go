@@ -178,3 +178,29 @@ func TestFullStoreLosesAFlush(t *testing.T) {
 	l.pass(15 * time.Second)
 	l.equal()
 }
+
+// A write whose extent could not be logged never reaches the store, even if it gets its range lock later.
+func TestUnloggedWriteStaysOutOfTheStore(t *testing.T) {
+	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
+	a, b := l.node("a"), l.node("b")
+	const last = core.ExtentSize - 4096
+	l.write(last, 1)
+	l.hold = func(from, _ string, _ *core.Message) bool { return from == "b" }
+	l.late = func(n *node, act *core.Action) bool { return n == b && act.Kind == core.Write }
+	l.fails = func(n *node, act *core.Action) error {
+		if n == b && act.Persist != nil {
+			return errStore
+		}
+		return nil
+	}
+	for i, length := range []int64{4096, 8192} {
+		b.m.Receive(a.name, &core.Message{Type: core.MsgWrite, Epoch: l.rec.Epoch, LSN: core.LSN{Epoch: l.rec.Epoch, N: uint64(2 + i)},
+			Kind: core.Write, Off: last, Len: length, Data: append(fill(2), fill(2)...)[:length]}, l.now)
+	}
+	l.settle()
+	l.late = nil
+	l.finish(b)
+	if b.data[last] != 2 || b.data[core.ExtentSize] != 0 {
+		t.Errorf("the logged block holds %d and the unlogged one %d, want 2 and 0", b.data[last], b.data[core.ExtentSize])
+	}
+}

@@ -80,7 +80,11 @@ func (m *Member) predictFlush(t *task) {
 		return
 	}
 	f := &m.term.flushes
-	if f.writes++; f.writes == 1 && f.streak >= commitStreak && t.kind == Write && m.isQuiet() && m.maySkipFlushes() {
+	f.writes++
+	// No host waits for a replica that is being resynced, so later writes would queue behind its sync.
+	resyncing := func(p *peer) bool { return p.mode == following }
+	if f.writes == 1 && f.streak >= commitStreak && t.kind == Write && m.isQuiet() && m.maySkipFlushes() &&
+		!slices.ContainsFunc(m.peers, resyncing) {
 		t.flags, t.predicted = t.flags|FUA, true
 	}
 }

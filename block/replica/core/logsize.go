@@ -73,7 +73,7 @@ func (m *Member) wantedShift() (shift uint8) {
 
 // rescaleLog changes the size of the extents in a log that is in use, because the log of a busy volume is
 // never empty. The new extents cover the old ones, and replace them in one update of the metadata. Until
-// then, the old extents cover the writes in the store, and all other writes wait.
+// then, the old extents cover the writes that were already logged, and new writes wait.
 func (m *Member) rescaleLog() {
 	a, shift := &m.writes.log, m.wantedShift()
 	if shift == a.shift || !m.mayRescale(shift) {

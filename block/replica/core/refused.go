@@ -143,6 +143,7 @@ func (m *Member) repairAndRetry(t *task) {
 		m.repairEnds(blocks, func() {
 			again := m.replaceTask(blocks, t.off, t.end)
 			again.kind, again.flags, again.data, again.tries = t.kind, t.flags, t.data, 1
+			again.predicted = t.predicted
 			again.run = func(m *Member, again *task) {
 				if m.write(again); again.sent != 0 { // otherwise it is waiting for the activity log
 					t.repeated, t.answered = false, true

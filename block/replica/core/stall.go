@@ -136,14 +136,14 @@ func (m *Member) oldestWrite(p *peer) env.Boot {
 }
 
 // oldestWrites is like oldestWrite, but gives a write that includes the host's next flush separately,
-// because it has the timeout of a flush. Such a write is always the first in the window.
+// because it has the timeout of a flush.
 func (m *Member) oldestWrites(p *peer) (plain, predicted env.Boot) {
 	predicted = never
 	for _, t := range m.term.window[m.term.head:] {
 		switch {
 		case t.sent&^(t.acks|t.refusedBy)&p.bit == 0:
 		case t.predicted:
-			predicted = t.at
+			predicted = min(predicted, t.at)
 		default:
 			return t.at, predicted
 		}

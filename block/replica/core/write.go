@@ -128,7 +128,7 @@ func (m *Member) failUnsubmitted(t *task, err error) {
 		m.primaryWriteDone(t, Result{Err: err})
 		return
 	}
-	// The primary closes the stream, which cancels the task.
+	t.canceled = true // it may still wait for its range lock, which it keeps until the primary closes the stream
 	m.send(t.from, Message{Type: MsgAck, Epoch: m.installedConfig.Epoch, LSN: t.lsn, Err: err.Error()})
 }
 
