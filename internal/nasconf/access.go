@@ -77,7 +77,7 @@ func (c *Catalog) smbUsers(s Share) (valid, writers []string) {
 // there, because the server mounts the snapshots on its entries.
 func (c *Catalog) SnapshotsACL(s Share) string { return strings.ReplaceAll(c.ACL(s), "rwx", "r-x") }
 
-// ACL returns the access ACL and the default ACL of a share's directory, for setfacl --set. The
+// ACL returns the ACLs of a share's directory without Catalog.WholeTree, for setfacl --set. The
 // directory keeps out those who have no grant. Files below it are readable for everyone who gets
 // that far, so that a user who is allowed later can read the existing files.
 func (c *Catalog) ACL(s Share) string {

@@ -91,7 +91,7 @@ func (c *Catalog) NFSGroups() (known map[uint32][]uint32, others []uint32) {
 		}
 	}
 	known[0], others = append([]uint32{0}, known[GuestID]...), []uint32{CallersGID}
-	for _, s := range c.Shares {
+	for _, s := range Sorted(c.Shares) {
 		if len(s.Allow) == 0 {
 			others = append(others, s.WritersGID())
 		}

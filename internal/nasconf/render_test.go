@@ -43,3 +43,16 @@ func TestNobodyCanWriteAmongTheSnapshots(t *testing.T) {
 		}
 	}
 }
+
+func TestExportOptions(t *testing.T) {
+	c := sample("", "")
+	c.Shares["office"] = Share{Name: "office", NFS: []Export{{Network: "192.0.2.0/24", Access: "rw", Insecure: true, AllSquash: "alice"}}}
+	const options = ",insecure,all_squash,anonuid=1001,anongid=100,"
+	if got := c.Exports("", nil); c.Validate() != nil || strings.Count(got, options) != strings.Count(got, "\n") {
+		t.Errorf("%v:\n%s", c.Validate(), got)
+	}
+	c.Shares["private"] = Share{Name: "private", SMB: true, Allow: []Grant{{"alice", ReadWrite}}}
+	if c.Validate() == nil {
+		t.Error("a service with grants accepts unprivileged ports")
+	}
+}

@@ -69,3 +69,23 @@ func TestARollbackSkipsTheIDsOfLostUsers(t *testing.T) {
 		t.Errorf("LastID is %d", m.s.Sharing.LastID)
 	}
 }
+
+// Release 0.3.0 stops at a field that it does not know, and rejects a low ID.
+func TestNewShareSettingsNeedVersion2(t *testing.T) {
+	t.Parallel()
+	later := []ShareChange{{WholeTree: true}, {Users: map[string]*nasconf.User{"www": {UID: 33}}},
+		{Groups: map[string]*nasconf.Group{"app": {GID: 999}}}}
+	for _, s := range []nasconf.Share{{SMBNetworks: []string{""}}, {SMBEncrypt: true}, {Admins: []string{""}}, {FreshID: "a"},
+		{AdoptionID: "a"}, {NFS: []nasconf.Export{{Insecure: true}}}, {NFS: []nasconf.Export{{AllSquash: "a"}}}} {
+		later = append(later, ShareChange{Shares: map[string]*nasconf.Share{"a": &s}})
+	}
+	for _, c := range later {
+		if _, _, v := c.FSMKind(); v != 2 {
+			t.Errorf("%+v has version %d", c, v)
+		}
+	}
+	_, released := withShare(t)
+	if _, _, v := released.FSMKind(); v != 1 {
+		t.Errorf("a released change has version %d", v)
+	}
+}

@@ -53,8 +53,11 @@ func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreat
 		share = withSettings(withRestrictions(share, old), q.Settings) // as in the request that this one repeats
 		known = share
 	}
-	if err := f.validate(st, putShare(known)); err != nil {
+	if err := cmp.Or(f.validate(st, putShare(known)), checkGroups(st, share, q.Server)); err != nil {
 		return api.Share{}, err
+	}
+	if q.Settings.ReuseFiles {
+		old.FreshID, share.FreshID = "", ""
 	}
 	if exists && !reflect.DeepEqual(old, share) {
 		return api.Share{}, api.Errorf(api.CodeExists, "clusteradm share edit --help",
@@ -62,6 +65,11 @@ func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreat
 	}
 	var warning string
 	var err error
+	if !exists && !adopting && !q.Settings.ReuseFiles {
+		if share.FreshID, err = f.freshID(st, share); err != nil {
+			return api.Share{}, err
+		}
+	}
 	if q.Server != nil {
 		warning, err = f.createServer(ctx, who, st, share, q.Server)
 	} else {
@@ -79,6 +87,9 @@ func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreat
 		if a, err = adopt(st.Sharing, servers, share, q.Settings); err != nil {
 			return api.Share{}, err
 		}
+	}
+	if err := checkGroups(st, *a.Shares[share.Name], q.Server); err != nil { // the volume may have added grants
+		return api.Share{}, err
 	}
 	if err := f.commit(ctx, st, a.ShareChange); err != nil {
 		return api.Share{}, err
@@ -110,6 +121,9 @@ func (f *shares) edit(ctx context.Context, _ api.Principal, req api.Named[api.Sh
 		return api.Share{}, err
 	}
 	share := withSettings(old, q)
+	if err := checkGroups(st, share, nil); err != nil {
+		return api.Share{}, err
+	}
 	if share.SMB && !old.SMB || len(share.NFS) > 0 && len(old.NFS) == 0 {
 		if err := f.checkService(ctx, st, share); err != nil {
 			return api.Share{}, err

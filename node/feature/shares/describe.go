@@ -88,7 +88,7 @@ func describe(st *service.State, s nasconf.Share, servers statuses) api.Share {
 	n, _ := resource.NASOf(&x.Spec)
 	out := api.Share{Name: s.Name, State: api.ShareOnline, Comment: s.Comment, Service: s.Service, Volume: n.Volume,
 		Address: n.Address.Addr().String(), NFS3: n.NFS3, SMB: s.SMB, Guest: s.Guest, Quota: s.Quota,
-		SMBNetworks: s.SMBNetworks, SMBEncrypt: s.SMBEncrypt, Admins: s.Admins,
+		SMBNetworks: s.SMBNetworks, SMBEncrypt: s.SMBEncrypt, Admins: s.Admins, ClientGroups: n.ClientGroups,
 		NFS:   convert(s.NFS, func(e nasconf.Export) api.ShareExport { return api.ShareExport(e) }),
 		Allow: convert(s.Allow, func(g nasconf.Grant) api.ShareGrant { return api.ShareGrant(g) })}
 	if !runs(x) {
@@ -111,6 +111,7 @@ func describe(st *service.State, s nasconf.Share, servers statuses) api.Share {
 		out.Why = readOnlyText(server.ReadOnly) + "; unmount the shares on them, and then run " +
 			acceptRestore(x.Name, server.ReadOnly.Token)
 	}
+	describeFiles(&out, st, s, server)
 	out.Usage, out.Versions = &api.ShareUsage{Used: server.Shares[s.Name], Free: server.Free}, server.Snapshots[s.Name]
 	if s.Quota > 0 {
 		out.Usage.Free = min(server.Free, max(0, s.Quota-out.Usage.Used))

@@ -37,7 +37,7 @@ func (f *shares) requireCurrentServers(st *service.State, name, feature string) 
 	}
 	servers := f.queryServers(st)
 	for _, x := range slices.Sorted(maps.Keys(servers)) {
-		if cmp.Or(name, x) == x && servers[x].Owners == nil {
+		if cmp.Or(name, x) == x && servers[x].Files == nil {
 			return api.Errorf(api.CodeRefused, advice.Run("service restart %s", x),
 				"%s needs a current file server, but that of service %s has been running since before the upgrade", feature, x)
 		}

@@ -128,6 +128,7 @@ func adopt(s service.Sharing, servers statuses, share nasconf.Share, q api.Share
 // protocols, networks and guests are left out, because they would widen the access.
 func withRestrictions(share, recorded nasconf.Share) nasconf.Share {
 	share.Allow, share.Quota, share.Comment = recorded.Allow, recorded.Quota, recorded.Comment
+	share.SMBEncrypt = recorded.SMBEncrypt && share.SMB && share.Guest == ""
 	return share
 }
 

@@ -33,8 +33,8 @@ const (
 )
 
 // nfsConf renders nfs.conf(5). NFSv4.0 is off, because its clients do not report the end of their
-// reclaims, so every grace period would last its full time. With manage-gids, the groups of a user
-// come from the catalog and not from the client.
+// reclaims, so every grace period would last its full time. manage-gids is off, because
+// groupResponder does that work.
 func (s *server) nfsConf() string {
 	return fmt.Sprintf(`[general]
 pipefs-directory=%s
@@ -50,7 +50,7 @@ vers4.1=y
 vers4.2=y
 lease-time=%d
 [mountd]
-manage-gids=y
+manage-gids=n
 port=%d
 [statd]
 port=%d
@@ -79,11 +79,18 @@ func (s *server) applyNFS(ctx context.Context) error {
 	return nil
 }
 
-// readyShares returns the catalog without the shares whose directories could not be created.
+// readyShares returns the catalog without the shares whose directories could not be created, and
+// without the exports whose grants nfsd could not enforce.
 func (s *server) readyShares() nasconf.Catalog {
 	c := s.config.Catalog
 	c.Shares = maps.Clone(c.Shares)
 	maps.DeleteFunc(c.Shares, func(name string, _ nasconf.Share) bool { return s.projects[name] == 0 })
+	for name, share := range c.Shares {
+		if s.ClientGroups && len(share.Allow) > 0 {
+			share.NFS = nil
+			c.Shares[name] = share
+		}
+	}
 	return c
 }
 
@@ -107,6 +114,11 @@ func (s *server) mountNFS() error {
 }
 
 func (s *server) startNFS(ctx context.Context) error {
+	if !s.ClientGroups {
+		if err := s.groups.start(ctx, &s.background); err != nil {
+			return err
+		}
+	}
 	if s.NFS3 {
 		if err := s.daemons.start(ctx, listens(portRPCBind), "rpcbind", "-f"); err != nil {
 			return err

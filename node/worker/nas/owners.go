@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/nasacl"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
@@ -22,8 +23,8 @@ import (
 
 const (
 	ownersFile = nasconf.StateDir + "/owners.json"
-	// maxOwnersFile limits what the server reads, because an operator can write the volume.
-	maxOwnersFile = 8 << 20
+	// maxStateFile limits what the server reads, because an operator can write the volume.
+	maxStateFile = 8 << 20
 )
 
 // ownerGuard compares each configuration with the volume's record.
@@ -85,7 +86,7 @@ func (s *server) admit(c nasconf.Config) (nasconf.Config, error) {
 // read reads the volume's record. Without a valid record, it collects the IDs that are in use. These
 // belong to the accounts of c only if the service already has shares, as after an upgrade.
 func (g *ownerGuard) read(c *nasconf.Config) error {
-	text, err := readOwnersFile()
+	text, err := readStateFile(ownersFile)
 	missing := errors.Is(err, os.ErrNotExist)
 	if err != nil && !missing {
 		return err
@@ -100,13 +101,13 @@ func (g *ownerGuard) read(c *nasconf.Config) error {
 	return err
 }
 
-func readOwnersFile() ([]byte, error) {
-	f, err := os.OpenFile(ownersFile, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+func readStateFile(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxOwnersFile))
+	return io.ReadAll(io.LimitReader(f, maxStateFile))
 }
 
 var aclEntry = regexp.MustCompile(`([ug]):([0-9]+):`)
@@ -122,12 +123,15 @@ func findOwners() (nasconf.Owners, error) {
 	}
 	users, err := quotas(userQuota)
 	for id := range users {
+		if owner, suspended := nasacl.SuspendedUser(id); suspended {
+			id = owner
+		}
 		add(o.UIDs, id)
 	}
 	dirs, _ := filepath.Glob(nasconf.SharesDir + "/*") // the pattern is valid
 	acl := make([]byte, 16<<10)
 	for _, dir := range dirs {
-		n, _ := unix.Lgetxattr(dir, aclAttribute, acl) // a directory that was never shared has no attribute
+		n, _ := unix.Lgetxattr(dir, legacyACLAttribute, acl) // a directory that was never shared has no attribute
 		for _, m := range aclEntry.FindAllStringSubmatch(string(acl[:max(0, n)]), -1) {
 			id, _ := strconv.ParseUint(m[2], 10, 32) // the result for a larger number is not in the range
 			if m[1] == "u" {

@@ -40,6 +40,8 @@ type server struct {
 
 	projects map[string]uint32 // the XFS project of each share
 	bound    map[string]bool   // the directories on which a snapshot is mounted
+	access   accessState
+	groups   groupResponder
 	exports  exportTable
 	smb      samba
 	health   health
@@ -64,6 +66,7 @@ func Run(ctx context.Context, in nashost.Instance) error {
 	} else if err != nil {
 		return err
 	}
+	s.background.Go(func() { s.access.scanner.run(ctx, nasconf.StateDir) })
 	for {
 		if err := errors.Join(s.limitShares(), manageReserve()); err != nil {
 			fmt.Fprintln(os.Stderr, "keep space for the recovery state:", err)
@@ -147,7 +150,7 @@ func (s *server) serves(port uint16) bool { return slices.Contains(s.status.Port
 // report writes the status, even if a part of it cannot be measured.
 func (s *server) report(ctx context.Context) error {
 	s.status.Daemons = s.daemons.pids
-	return errors.Join(limitLog(), s.measureUsage(), s.findClients(ctx), nashost.Inside.Write(nashost.StatusFile, s.status))
+	return errors.Join(limitLog(), s.pollAccess(), s.measureUsage(), s.findClients(ctx), nashost.Inside.Write(nashost.StatusFile, s.status))
 }
 
 // maxLog limits the output of the server and its daemons, which is appended to a file in /run.

@@ -22,6 +22,9 @@ func (s *server) bindSnapshots() (err error) {
 	labels, wanted := map[string][]string{}, map[string]bool{}
 	for _, snapshot := range s.config.Snapshots {
 		for share := range s.config.Shares {
+			if !s.mayOffer(nashost.Inside.Path(nashost.SnapshotsDir, snapshot.Volume), share) {
+				continue
+			}
 			from := nashost.Inside.Path(nashost.SnapshotsDir, snapshot.Volume, filepath.Base(nasconf.SharesDir), share)
 			to := filepath.Join(snapshotsOf(share), snapshot.Label())
 			if !s.bound[to] {

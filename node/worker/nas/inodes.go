@@ -1,0 +1,140 @@
+package nas
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/nasacl"
+)
+
+// This file lists and opens files by their inode numbers. No path is involved, so a client can neither
+// hide a file with a rename, nor lead root elsewhere with a symbolic link.
+
+// inode is struct xfs_bulkstat of ioctl_xfs_bulkstat(2).
+type inode struct {
+	number     uint64
+	_          [5]uint64
+	ctime      int64
+	_          int64
+	generation uint32
+	_          [2]uint32
+	project    uint32
+	_          [13]uint32
+	mode       uint16
+	_          [29]uint16
+}
+
+// inodesOf yields the regular files and the directories of an XFS filesystem.
+func inodesOf(volume *os.File) iter.Seq2[inode, error] {
+	const bulkstat, batch = 0x8040587f, 1024 // XFS_IOC_BULKSTAT
+	return func(yield func(inode, error) bool) {
+		request := new(struct { // struct xfs_bulkstat_req
+			next                uint64
+			_, wanted, count, _ uint32
+			_                   [5]uint64
+			inodes              [batch]inode
+		})
+		for request.wanted, request.count = batch, batch; request.count > 0; {
+			if _, _, errno := unix.Syscall(unix.SYS_IOCTL, volume.Fd(), bulkstat, uintptr(unsafe.Pointer(request))); errno != 0 {
+				yield(inode{}, fmt.Errorf("list the inodes: %w", errno))
+				return
+			}
+			for _, x := range request.inodes[:request.count] {
+				if kind := x.mode & unix.S_IFMT; (kind == unix.S_IFREG || kind == unix.S_IFDIR) && !yield(x, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// withInode calls use with a path of the inode. It does nothing if the inode has been deleted.
+func withInode(volume *os.File, x inode, use func(path string) error) error {
+	const handleType = 0x81 // a 64-bit inode number and its generation
+	handle := binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint64(nil, x.number), x.generation)
+	// O_PATH breaks neither the leases of SMB clients nor the delegations of NFS clients.
+	fd, err := unix.OpenByHandleAt(int(volume.Fd()), unix.NewFileHandle(handleType, handle), unix.O_PATH|unix.O_CLOEXEC)
+	if err == nil {
+		err = errors.Join(use(fmt.Sprint("/proc/self/fd/", fd)), unix.Close(fd))
+	}
+	if err == nil || errors.Is(err, unix.ESTALE) || errors.Is(err, unix.ENOENT) {
+		return nil
+	}
+	return fmt.Errorf("inode %d: %w", x.number, err)
+}
+
+const accessACLAttribute, defaultACLAttribute = "system.posix_acl_access", "system.posix_acl_default"
+
+// readPermissions returns the owner and the ACLs of a file.
+func readPermissions(path string) (f nasacl.File, err error) {
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); err != nil {
+		return f, os.NewSyscallError("stat", err)
+	}
+	f = nasacl.File{UID: st.Uid, GID: st.Gid, IsDir: st.Mode&unix.S_IFMT == unix.S_IFDIR, Access: nasacl.FromMode(st.Mode)}
+	access, err := readACL(path, accessACLAttribute)
+	if access != nil {
+		f.Access = *access
+	}
+	if err == nil && f.IsDir {
+		f.Default, err = readACL(path, defaultACLAttribute)
+	}
+	return f, err
+}
+
+func readACL(path, attribute string) (*nasacl.ACL, error) {
+	value, err := optionalAttribute(path, attribute)
+	if value == nil {
+		return nil, err
+	}
+	acl, err := nasacl.Decode(value)
+	return &acl, err
+}
+
+// writePermissions changes the permissions of a file from old to now.
+func writePermissions(path string, old, now nasacl.File) error {
+	if !now.Access.Equal(&old.Access) {
+		if err := unix.Setxattr(path, accessACLAttribute, now.Access.Encode(), 0); err != nil {
+			return fmt.Errorf("set the ACL: %w", err)
+		}
+	}
+	if now.Default != nil && !now.Default.Equal(old.Default) {
+		if err := unix.Setxattr(path, defaultACLAttribute, now.Default.Encode(), 0); err != nil {
+			return fmt.Errorf("set the default ACL: %w", err)
+		}
+	}
+	if now.UID == old.UID {
+		return nil
+	}
+	info, err := os.Stat(path)
+	if err == nil {
+		err = os.Chown(path, int(now.UID), -1)
+	}
+	if err == nil && info.Mode()&(os.ModeSetuid|os.ModeSetgid) != 0 { // chown clears these bits
+		err = os.Chmod(path, info.Mode())
+	}
+	return err
+}
+
+// applyPolicy gives a file the permissions that a policy requires, and returns the old and the new ones.
+func applyPolicy(path string, p nasacl.Policy) (old, now nasacl.File, err error) {
+	if old, err = readPermissions(path); err != nil {
+		return old, old, err
+	}
+	if now = p.Apply(old); now.Equal(old) {
+		return old, now, nil
+	}
+	write := func() error { return writePermissions(path, old, now) }
+	unadopted := p
+	unadopted.Adopt = false
+	if p.Adopt && !now.Equal(unadopted.Apply(old)) {
+		return old, now, write() // this outdates the Windows ACL, which would undo the adoption
+	}
+	return old, now, keepWindowsACL(path, write)
+}
