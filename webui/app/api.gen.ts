@@ -2467,6 +2467,10 @@ export type ProblemCode =
   | "cluster.services-locked"
   | "node.standby"
   | "node.evacuated"
+  | "share.full"
+  | "service.shares-unhealthy"
+  | "service.share-password"
+  | "service.smb-read-only"
   | "isns-client.conflict"
   | "node.isns-listen-failed"
   | "cluster.isns-registration-failed"
@@ -3521,6 +3525,18 @@ export interface Share {
   nfs?: ShareExport[];
   nfs3?: boolean;
   smb: boolean;
+  /** ClientGroups reports whether the service uses the groups that NFS clients send. */
+  client_groups?: boolean;
+  /** SMBNetworks lists the IPv4 networks that may connect over SMB. It is empty if all may. */
+  smb_networks?: string[];
+  /** SMBEncrypt reports whether SMB clients must encrypt. */
+  smb_encrypt?: boolean;
+  /** Admins lists the users and "@groups" that may read and write, and may take over any file over SMB. */
+  admins?: string[];
+  /** Pending describes a change of the files' permissions that is still running. */
+  pending?: string;
+  /** Notices lists how the real access differs from the settings. */
+  notices?: string[];
   /** Guest is the access of SMB guests: "ro", "rw" or "" for none. */
   guest?: string;
   /** Allow is empty if every user may read and write. */
@@ -3562,6 +3578,10 @@ export interface ShareExport {
   access: string;
   /** NoRootSquash gives root on the clients the rights of root on the share. */
   no_root_squash?: boolean;
+  /** Insecure accepts requests from unprivileged ports. */
+  insecure?: boolean;
+  /** AllSquash names the user, or "nobody", as whom all users of the clients act. */
+  all_squash?: string;
 }
 
 /** ShareExport gives an IPv4 network access to a share over NFS. */
@@ -3571,6 +3591,10 @@ export interface ShareExportInput {
   access?: string;
   /** NoRootSquash gives root on the clients the rights of root on the share. */
   no_root_squash?: boolean;
+  /** Insecure accepts requests from unprivileged ports. */
+  insecure?: boolean;
+  /** AllSquash names the user, or "nobody", as whom all users of the clients act. */
+  all_squash?: string;
 }
 
 /** ShareGrant gives a user or a group access to a share. */
@@ -3618,6 +3642,8 @@ export interface ShareServer {
   /** Nodes restricts the service to these nodes, in the order of preference. */
   nodes?: string[];
   nfs3?: boolean;
+  /** ClientGroups makes the service use the groups that NFS clients send. */
+  client_groups?: boolean;
 }
 
 /** ShareSettings changes the fields of Share that have the same names. Omitted fields are unchanged. */
@@ -3628,6 +3654,11 @@ export interface ShareSettings {
   guest?: string;
   allow?: ShareGrantInput[];
   quota?: number;
+  smb_networks?: string[];
+  smb_encrypt?: boolean;
+  admins?: string[];
+  /** ReuseFiles lets the share serve the files that its directory had before the share was created. */
+  reuse_files?: boolean;
 }
 
 /** ShareState is the state of a share. */
@@ -5332,6 +5363,8 @@ export interface Routes {
   "POST /v1/shares/{name}": { request: ShareSettings; response: Share };
   /** the files of the share remain on its volume */
   "DELETE /v1/shares/{name}": { request: undefined; response: Done };
+  /** returns when the request is recorded; GET reports it as pending until all files are adopted */
+  "POST /v1/shares/{name}/adopt": { request: undefined; response: Share };
   "GET /v1/site-recovery": { request: undefined; response: SiteRecovery };
   /** starts or resumes the recovery, and does not wait for it */
   "POST /v1/site-recovery": { request: SiteRecover; response: SiteRecovery };
@@ -5717,6 +5750,7 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/shares/{name}": "readers",
   "POST /v1/shares/{name}": "admins",
   "DELETE /v1/shares/{name}": "admins",
+  "POST /v1/shares/{name}/adopt": "admins",
   "GET /v1/site-recovery": "admins",
   "POST /v1/site-recovery": "admins",
   "DELETE /v1/site-recovery": "admins",

@@ -22,16 +22,50 @@ function quotaField(bytes?: number): Field {
   };
 }
 
+function exportText(e: api.ShareExport): string {
+  const options = [
+    e.no_root_squash && "no_root_squash",
+    e.insecure && "insecure",
+    e.all_squash && `all_squash=${e.all_squash}`,
+  ];
+  return [e.network, e.access, ...options].filter(Boolean).join(":");
+}
+
+function smbFields(s?: api.Share): Field[] {
+  const fields: Field[] = [
+    {
+      name: "admins",
+      label: "SMB administrators",
+      kind: "text",
+      initial: s?.admins?.join(", "),
+      placeholder: "alice, @it",
+      help: "These users and groups may read, write and take over every file.",
+    },
+    {
+      name: "smb_networks",
+      label: "SMB networks",
+      kind: "text",
+      initial: s?.smb_networks?.join(", "),
+      placeholder: "All networks",
+      check: eachMatches(/^[\d./]+$/, "192.0.2.0/24"),
+    },
+    { name: "smb_encrypt", label: "Require SMB encryption", kind: "checkbox", initial: s?.smb_encrypt ? "on" : "" },
+  ];
+  return fields.map((f) => ({ ...f, advanced: !f.initial, when: (v) => !!v.smb }));
+}
+
 function shareFields(s?: api.Share): Field[] {
   return [
     {
       name: "nfs",
       label: "NFS networks",
       kind: "text",
-      initial: s?.nfs?.map((e) => `${e.network}:${e.access}${e.no_root_squash ? ":no_root_squash" : ""}`).join(", "),
+      initial: s?.nfs?.map(exportText).join(", "),
       placeholder: "192.0.2.0/24:rw",
-      help: "Separate networks with commas, and add :ro or :rw to each. Without a network, NFS is off.",
-      check: eachMatches(/^[\d./]+:r[ow](:no_root_squash)?$/, "192.0.2.0/24:rw"),
+      help:
+        "Separate networks with commas, and add :ro or :rw to each. Without a network, NFS is off. " +
+        "You can also add :no_root_squash, :insecure and :all_squash=USER.",
+      check: eachMatches(/^[\d./]+:r[ow](:no_root_squash|:insecure|:all_squash(=[^:]+)?)*$/, "192.0.2.0/24:rw"),
     },
     { name: "smb", label: "Serve over SMB", kind: "checkbox", initial: !s || s.smb ? "on" : "" },
     {
@@ -57,12 +91,28 @@ function shareFields(s?: api.Share): Field[] {
     },
     quotaField(s?.quota),
     { name: "comment", label: "Comment", kind: "text", initial: s?.comment, advanced: !s },
+    ...smbFields(s),
+    {
+      name: "reuse_files",
+      label: "Serve the files of an earlier share with this name",
+      kind: "checkbox",
+      advanced: true,
+    },
   ];
 }
 
+const asNetwork = (text: string) => (text.includes("/") ? text : `${text}/32`);
+
 function parseExport(text: string): api.ShareExport {
-  const [network, access, root] = text.split(":");
-  return { network: network.includes("/") ? network : `${network}/32`, access, no_root_squash: !!root };
+  const [network, access, ...options] = text.split(":");
+  const squash = options.find((o) => o.startsWith("all_squash"));
+  return {
+    network: asNetwork(network),
+    access,
+    no_root_squash: options.includes("no_root_squash"),
+    insecure: options.includes("insecure") || undefined,
+    all_squash: squash && (cut(squash, "=")[1] || "nobody"),
+  };
 }
 
 /** shareChange returns the flags and the settings for the values that differ from the old ones. */
@@ -78,6 +128,10 @@ function shareChange(v: Values, differs: (name: string) => boolean) {
     ],
     ["quota", ["--quota", v.quota || "none"], v.quota ? parseSize(v.quota) : 0],
     ["comment", ["--comment", v.comment], v.comment],
+    ["admins", ["--admins", words(v.admins).join(",") || "none"], words(v.admins)],
+    ["smb_networks", ["--smb-networks", words(v.smb_networks).join(",") || "all"], words(v.smb_networks).map(asNetwork)],
+    ["smb_encrypt", [v.smb_encrypt ? "--smb-encrypt" : "--smb-encrypt=false"], !!v.smb_encrypt],
+    ["reuse_files", ["--reuse-files"], true],
   ];
   const changed = all.filter(([name]) => differs(name));
   return {
@@ -101,6 +155,7 @@ function serverFields(): Field[] {
     { ...replicas, advanced: true, initial: "", options: [automatic, ...(replicas.options ?? [])] },
     { name: "nodes", label: "Nodes", kind: "multi", advanced: true, source: nodesWith("host") },
     { name: "nfs3", label: "Also serve NFSv3", kind: "checkbox", advanced: true },
+    { name: "client_groups", label: "Use the groups that NFS clients send", kind: "checkbox", advanced: true },
   ];
   return fields.map((f) => ({ ...f, when: (v) => !v.service }));
 }
@@ -132,15 +187,16 @@ export function createShare(): Action {
       const { flags, settings } = shareChange(v, (name) => !!v[name]);
       const { service, size, ip, replicas, nodes } = v;
       const nfs3 = !!v.nfs3;
+      const groups = !!v.client_groups;
+      const serverFlags = { service, size, ip, replicas, nodes, nfs3, "client-groups": groups };
+      const server = { address: ip, replicas: Number(replicas), nodes: words(nodes), nfs3, client_groups: groups };
       return {
-        args: [...args("share create", [v.name], { service, size, ip, replicas, nodes, nfs3 }), ...flags],
+        args: [...args("share create", [v.name], serverFlags), ...flags],
         request: post<api.ShareCreate>("/v1/shares", {
           name: v.name,
           service,
           settings,
-          server: service
-            ? undefined
-            : { size: parseSize(size), address: ip, replicas: Number(replicas), nodes: words(nodes), nfs3 },
+          server: service ? undefined : { ...server, size: parseSize(size) },
         }),
       };
     },
@@ -169,6 +225,18 @@ export function editShare(s: api.Share): Action {
       };
     },
     outcome: () => `Share ${s.name} was changed.`,
+  });
+}
+
+/** adoptShare lets the writers of a share change the files that were copied in. */
+export function adoptShare(s: Named): Action {
+  return define({
+    title: `Adopt the files of share ${s.name}`,
+    label: "Adopt files",
+    description: "The share's writers get the owner's rights to each file that others may read. Owners do not change.",
+    role: "admin",
+    steps: () => ({ args: args("share adopt", [s.name]), request: post(route`/v1/shares/${s.name}/adopt`) }),
+    outcome: () => `The files of share ${s.name} are being adopted.`,
   });
 }
 
@@ -205,7 +273,7 @@ export function removeShareGroup(g: Named): Action {
 
 function idField(label: string): Field {
   const help = "Use the number that the NFS clients use.";
-  return { name: "id", label, kind: "text", placeholder: "Automatic", help, check: between(1000, 2 ** 30 - 1) };
+  return { name: "id", label, kind: "text", placeholder: "Automatic", help, check: between(1, 2 ** 30 - 1) };
 }
 
 function userFields(passwordHelp: string, u?: api.ShareUser): Field[] {

@@ -1,7 +1,7 @@
 // The NFS and SMB shares, and their users and groups.
 
 import * as act from "../actions";
-import type { Share, ShareGroup, ShareUser } from "../api.gen";
+import type { Share, ShareExport, ShareGroup, ShareUser } from "../api.gen";
 import { ActionButton, ActionMenu, type Done } from "../components/action";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
 import { Loaded } from "../components/result";
@@ -48,7 +48,7 @@ const shareColumns: Column<Share>[] = [
   { header: "Clients", kind: "numeric", optional: true, cell: (s) => (s.usage ? (s.clients?.length ?? 0) : <None />) },
   menuColumn(
     (s) => `share ${s.name}`,
-    (s) => [act.editShare(s), act.removeShare(s)],
+    (s) => [act.editShare(s), act.adoptShare(s), act.removeShare(s)],
   ),
 ];
 
@@ -74,18 +74,33 @@ const groupColumns: Column<ShareGroup>[] = [
   ),
 ];
 
+function networkText(e: ShareExport): string {
+  const options = [e.no_root_squash && "as root", e.all_squash && `as ${e.all_squash}`, e.insecure && "from any port"];
+  return `${e.network} (${[accessText(e.access), ...options].filter(Boolean).join(", ")})`;
+}
+
 function ShareDetails({ share: s }: { share: Share }) {
-  const networks = s.nfs?.map((e) => `${e.network} (${accessText(e.access)}${e.no_root_squash ? ", as root" : ""})`);
+  const networks = s.nfs?.map(networkText);
   return (
     <>
       {s.why && <Notice tone={tones[s.state]}>{sentence(s.why)}</Notice>}
+      {s.pending && <Notice tone="busy">{sentence(s.pending)}</Notice>}
+      {s.notices?.map((text) => (
+        <Notice key={text} tone="warn">
+          {sentence(text)}
+        </Notice>
+      ))}
       <div class="grid">
         <Card title="Access">
           <Facts
             items={[
               ["NFS path", nfsPath(s) || "Off"],
               ["NFS networks", networks?.join(", ")],
+              ["NFS groups", s.client_groups ? "Those of the clients" : undefined],
               ["SMB path", smbPath(s) || "Off"],
+              ["SMB networks", s.smb_networks?.join(", ")],
+              ["SMB encryption", s.smb_encrypt ? "Required" : undefined],
+              ["SMB administrators", s.admins?.join(", ")],
               ["SMB guests", s.guest ? `May ${accessText(s.guest)}` : "No access"],
               ["Allowed", s.allow?.map((g) => `${g.name} (${accessText(g.access)})`).join(", ") || "Every user"],
               ["Comment", s.comment],
@@ -131,7 +146,7 @@ function SharePage({ name }: { name: string }) {
       <ActionButton action={act.editShare(share)} />
       <ActionMenu
         of={`share ${name}`}
-        entries={() => [{ action: act.removeShare(share), onDone: () => navigate("/shares") }]}
+        entries={() => [act.adoptShare(share), { action: act.removeShare(share), onDone: () => navigate("/shares") }]}
       />
     </>
   );
