@@ -76,6 +76,16 @@ func (d *disk) start(batch []*request, complete func(*request)) error {
 			d.iocbs = append(d.iocbs, &q.iocb)
 		}
 	}
+	if len(d.iocbs) < len(batch) { // flush first, so that the new writes do not delay the flush
+		if _, err := raw(unix.SYS_FDATASYNC, uintptr(d.fd), 0, 0, 0); err != nil {
+			return fmt.Errorf("flush: %w", err)
+		}
+		for _, q := range batch {
+			if len(q.data) == 0 {
+				complete(q)
+			}
+		}
+	}
 	d.inFlight += len(d.iocbs)
 	for rest := d.iocbs; len(rest) > 0; {
 		n, err := raw(unix.SYS_IO_SUBMIT, d.context, uintptr(len(rest)), uintptr(unsafe.Pointer(&rest[0])), 0)
@@ -83,17 +93,6 @@ func (d *disk) start(batch []*request, complete func(*request)) error {
 			return fmt.Errorf("submit writes: %w", err)
 		}
 		rest = rest[n:]
-	}
-	if len(d.iocbs) == len(batch) {
-		return nil
-	}
-	if _, err := raw(unix.SYS_FDATASYNC, uintptr(d.fd), 0, 0, 0); err != nil {
-		return fmt.Errorf("flush: %w", err)
-	}
-	for _, q := range batch {
-		if len(q.data) == 0 {
-			complete(q)
-		}
 	}
 	return nil
 }
