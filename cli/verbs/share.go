@@ -81,7 +81,7 @@ func printShareDetails(w io.Writer, _ *app, s api.Share) {
 	if s.Why != "" {
 		fmt.Fprintln(w, "reason: "+clean(s.Why))
 	}
-	for _, line := range [][2]string{{"administrators", join(s.Admins)}, {"SMB networks", join(s.SMBNetworks)},
+	for _, line := range [][2]string{{"administrators", strings.Join(s.Admins, ",")}, {"SMB networks", strings.Join(s.SMBNetworks, ",")},
 		{"SMB encryption", either(s.SMBEncrypt, "required", "")}, {"NFS groups", either(s.ClientGroups, "those of the clients", "")},
 		{"pending", s.Pending}} {
 		if line[1] != "" {
