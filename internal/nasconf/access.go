@@ -70,7 +70,7 @@ func (c *Catalog) smbUsers(s Share) (valid, writers []string) {
 	if len(valid) == 0 {
 		valid = []string{"root"} // root cannot log in, and an empty list would admit every user
 	}
-	return valid, writers
+	return c.withSIDs(valid), c.withSIDs(writers)
 }
 
 // SnapshotsACL returns the ACL of the directory that has a share's snapshots. Only root may write

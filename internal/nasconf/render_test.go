@@ -9,11 +9,11 @@ func TestReadOnlyUserIsNoWriterThroughAGroup(t *testing.T) {
 	c := sample("", "") // alice has ro, and her group has rw
 	c.Users["bob"] = User{Name: "bob", UID: 1002, Groups: []string{"staff"}}
 	c.Users["carol"] = User{Name: "carol", UID: 1003}
-	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nwrite list = bob\n") {
+	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nwrite list = S-1-22-1-1002\n") {
 		t.Errorf("bob is not the only writer:\n%s", got)
 	}
 	c.Users["alice"] = User{Name: "alice", UID: 1001}
-	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nvalid users = alice bob nobody\nwrite list = bob\n") {
+	if got := c.SambaConf("NAS"); !strings.Contains(got, "\nvalid users = S-1-22-1-1001 S-1-22-1-1002 nobody\nwrite list = S-1-22-1-1002\n") {
 		t.Errorf("the lists are wrong:\n%s", got)
 	}
 	if valid, _ := new(Catalog).smbUsers(Share{Allow: []Grant{{"@empty", ReadWrite}}}); len(valid) == 0 {
