@@ -226,7 +226,7 @@ func (a *app) shareEditCmd() *cobra.Command {
 		return a.changeShare(ctx, sharePath(args[0]), q, false)
 	})
 	c.Long = `Change a share. A flag that takes a list replaces the whole list. Only the
-clients that lose a right are interrupted.`
+clients whose rights change are interrupted.`
 	c.Example = "  clusteradm share edit office --allow @staff:rw,carol:ro --quota 100G"
 	addShareFlags(c, &q)
 	return a.withLongTimeout(c)

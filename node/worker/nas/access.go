@@ -115,7 +115,7 @@ func (s *server) beginConversion(ctx context.Context, share nasconf.Share, recor
 	return nil
 }
 
-// hasCustomTop reports whether an administrator has deliberately set the ACL of a share's directory.
+// hasCustomTop reports whether an SMB client or an administrator has deliberately set the ACL of a share's directory.
 func (s *server) hasCustomTop(name string) bool {
 	return s.access.records[name].CustomTop || windowsACLApplies(shareDir(name))
 }
@@ -198,7 +198,7 @@ func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (
 			strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	if len(share.Allow) > 0 && s.hasCustomTop(share.Name) {
-		notices = append(notices, "an administrator has set the ACL of the top directory, which may exclude allowed users; to reset it, run "+
+		notices = append(notices, "the top directory has a custom ACL, which may exclude allowed users; to reset it, run "+
 			advice.Run("share adopt %s", share.Name))
 	}
 	delete(state.suspended, nasconf.GuestID)
