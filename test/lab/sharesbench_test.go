@@ -23,7 +23,7 @@ var (
 	benchKills  = flag.Int("kills", 3, "the number of failovers of each cluster manager")
 	benchRounds = flag.Int("rounds", 21, "the number of alternating throughput measurements")
 
-	benchSnapshots = flag.Int("snapshots", 9, "the number of snapshots that are measured with previous versions")
+	benchSnapshots = flag.Int("snapshots", 9, "the number of snapshots that are measured with and without previous versions")
 )
 
 // plainNFSD is an init script for the kernel's server with its defaults, in a guest without systemd.
@@ -61,29 +61,34 @@ func TestSharesBench(t *testing.T) {
 }
 
 // TestSharesBenchVersions is a part of `make bench-shares`. It compares the first write after a snapshot
-// on a service with 50 shares, without previous versions and with 16 of them.
+// on a service with 50 shares, with 16 previous versions and without any.
 func TestSharesBenchVersions(t *testing.T) {
 	const shares, versions = 50, 16
 	n := newNASLab(t, "30s", 1)
-	n.admin(createOffice, "service edit office --set nas:versions=0 --timeout 4m")
+	n.admin(createOffice)
 	for i := 1; i < shares; i++ {
 		if _, err := api.Post[api.Share](t.Context(), n.c.Leader().API(), api.PathShares, api.ShareCreate{Name: fmt.Sprint("s", i),
 			Service: "office", Settings: api.ShareSettings{NFS: &[]api.ShareExport{{Network: "10.99.0.0/24", Access: "rw"}}}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	n.await("office", "has all its neighbors", func(api.Share) bool { return true })
+	n.step("the shares exist")
+	for i := range versions {
+		n.admin(fmt.Sprint("snapshot create office old", i))
+		time.Sleep(time.Second) // each version needs its own second
+	}
 	n.clients[0].MustRun(mountNFS("office"))
-	plain := n.medianFirstWrite("plain", versions, func(string) { time.Sleep(time.Second) }) // a version needs its own second
-
-	n.admin(fmt.Sprintf("service edit office --set nas:versions=%d --timeout 4m", versions))
 	newest := slices.Max(n.awaitVersions(versions))
-	with := n.medianFirstWrite("versions", *benchSnapshots, func(snapshot string) {
+	n.step("the versions exist")
+	with := n.medianFirstWrite("versions", func(snapshot string) {
 		// The write waits for the new version, because that is when the exports change.
 		newest = slices.Max(n.await("office", "shows "+snapshot, func(s api.Share) bool {
 			return len(s.Versions) == versions && slices.Max(s.Versions) > newest
 		}).Versions)
 	})
+	n.admin("service edit office --set nas:versions=0 --timeout 4m")
+	n.awaitVolumes("office")
+	plain := n.medianFirstWrite("plain", func(string) { time.Sleep(time.Second) })
 	t.Logf("PROOF the first write after a snapshot: %.1f ms with %d shares of %d versions, %.1f ms without versions, ratio %.2f "+
 		"(goal: at most 2)", with, shares, versions, plain, with/plain)
 	if with > 2*plain {
@@ -93,10 +98,10 @@ func TestSharesBenchVersions(t *testing.T) {
 
 // medianFirstWrite takes snapshots, and calls settle after each. It returns the median number of
 // milliseconds in which an NFS client then creates, writes and closes a file.
-func (n *nasLab) medianFirstWrite(prefix string, snapshots int, settle func(snapshot string)) float64 {
+func (n *nasLab) medianFirstWrite(prefix string, settle func(snapshot string)) float64 {
 	n.clients[0].MustRun("touch /mnt/office/" + prefix) // this waits for the end of the grace period
 	var times []float64
-	for i := range snapshots {
+	for i := range *benchSnapshots {
 		name := fmt.Sprint(prefix, i)
 		n.admin("snapshot create office " + name)
 		settle(name)
