@@ -136,10 +136,6 @@ func inNetworks(address string, networks []string) bool {
 
 // listSessions returns the sessions with numeric user IDs, because a removed user has no name.
 func listSessions(ctx context.Context) (out []session, err error) {
-	text, err := output(ctx, "smbstatus", "--json", "--numeric")
-	if err != nil {
-		return nil, err
-	}
 	var status struct {
 		Sessions map[string]struct {
 			UID    int64
@@ -152,8 +148,15 @@ func listSessions(ctx context.Context) (out []session, err error) {
 			Server           struct{ PID string } `json:"server_id"`
 		}
 	}
-	if err := json.Unmarshal(text, &status); err != nil {
-		return nil, fmt.Errorf("read the output of smbstatus: %w", err)
+	// The full status also lists the open files, and smbstatus crashes on some of their access masks.
+	for _, part := range []string{"--shares", "--processes"} {
+		text, err := output(ctx, "smbstatus", "--json", "--numeric", part)
+		if err != nil {
+			return nil, err
+		}
+		if err := json.Unmarshal(text, &status); err != nil {
+			return nil, fmt.Errorf("read the output of smbstatus: %w", err)
+		}
 	}
 	for _, t := range nasconf.Sorted(status.Tcons) {
 		out = append(out, session{pid: t.Server.PID, Client: nashost.Client{Protocol: "smb", Address: t.Machine,
