@@ -78,7 +78,8 @@ func widenMask(a *ACL, added Rights) {
 // override sets the entry of a user. Under the user's nasconf.SuspendedID, a user entry keeps the
 // original rights, and a group entry has the new ones.
 func override(a *ACL, uid uint32, rights Rights) {
-	if marker := nasconf.SuspendedID(uid); canSuspend(uid) {
+	if canSuspend(uid) {
+		marker := nasconf.SuspendedID(uid)
 		if original, named := a.Users[uid]; named {
 			a.Users[marker] = original
 		}

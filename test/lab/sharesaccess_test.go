@@ -281,7 +281,8 @@ func (r *accessRun) compareSMB(s api.Share, u *accessUser) {
 		return f.path
 	}
 	for _, f := range r.files {
-		if commands += "; put line " + written(f); !f.isDir {
+		commands += "; put line " + written(f)
+		if !f.isDir {
 			commands += "; get " + f.path + " /dev/null"
 		}
 	}
