@@ -129,7 +129,11 @@ function shareChange(v: Values, differs: (name: string) => boolean) {
     ["quota", ["--quota", v.quota || "none"], v.quota ? parseSize(v.quota) : 0],
     ["comment", ["--comment", v.comment], v.comment],
     ["admins", ["--admins", words(v.admins).join(",") || "none"], words(v.admins)],
-    ["smb_networks", ["--smb-networks", words(v.smb_networks).join(",") || "all"], words(v.smb_networks).map(asNetwork)],
+    [
+      "smb_networks",
+      ["--smb-networks", words(v.smb_networks).join(",") || "all"],
+      words(v.smb_networks).map(asNetwork),
+    ],
     ["smb_encrypt", [v.smb_encrypt ? "--smb-encrypt" : "--smb-encrypt=false"], !!v.smb_encrypt],
     ["reuse_files", ["--reuse-files"], true],
   ];
