@@ -35,18 +35,21 @@ type refusal struct{ error }
 var errNoReply = errors.New("no reply in time")
 
 // Open opens shares, and returns the result for each of them. It uses one session, unless a share
-// breaks the connection.
+// breaks the connection. If two shares in a row hang, the server hangs, and the rest fail with them.
 func (c Client) Open(ctx context.Context, shares []string) map[string]error {
 	results := map[string]error{}
-	for len(shares) > 0 {
+	for hung := false; len(shares) > 0; {
 		errs, err := c.openInSession(ctx, shares)
+		if hung && err == nil && errors.Is(errs[0], errNoReply) {
+			err = errNoReply
+		}
 		if err != nil {
 			errs = slices.Repeat([]error{err}, len(shares))
 		}
 		for i, err := range errs {
 			results[shares[i]] = err
 		}
-		shares = shares[len(errs):]
+		shares, hung = shares[len(errs):], errors.Is(errs[len(errs)-1], errNoReply)
 	}
 	return results
 }

@@ -47,6 +47,9 @@ func TestBrokenShareDoesNotFailTheOthers(t *testing.T) {
 	if want := "map[a:<nil> b:<nil> c:<nil> hung:no reply in time refused:no]"; got != want || logins != 2 {
 		t.Errorf("got %s after %d logins, want %s after 2", got, logins, want)
 	}
+	if got := c.Open(t.Context(), []string{"hung", "hung", "a"}); !errors.Is(got["a"], errNoReply) || logins != 4 {
+		t.Errorf("a server that hangs: got %v after %d logins", got, logins)
+	}
 }
 
 func TestSilentServerFailsEveryShare(t *testing.T) {

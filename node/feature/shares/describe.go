@@ -110,6 +110,8 @@ func describe(st *service.State, s nasconf.Share, servers statuses) api.Share {
 	case server.ReadOnly != nil && s.SMB:
 		out.Why = readOnlyText(server.ReadOnly) + "; unmount the shares on them, and then run " +
 			acceptRestore(x.Name, server.ReadOnly.Token)
+	case len(server.Undecryptable) > 0 && s.SMB:
+		out.Why = out.Node + " cannot decrypt the SMB passwords of " + nameSome(server.Undecryptable)
 	}
 	describeFiles(&out, st, s, server)
 	out.Usage, out.Versions = &api.ShareUsage{Used: server.Shares[s.Name], Free: server.Free}, server.Snapshots[s.Name]

@@ -140,9 +140,10 @@ func problemsOf(st *service.State, x *service.Service, found findings) (out []ap
 	}
 	if found.Undecryptable != "" {
 		add(api.Problem{Code: api.ProblemServiceSharePassword, Kind: "service", Name: x.Name,
-			What:   "service " + x.Name + " cannot use the SMB passwords of these users: " + found.Undecryptable,
-			Cause:  x.Owner.Node + " cannot decrypt them",
-			Action: "set each of those passwords again", Command: "clusteradm share user edit USER --ask-password"})
+			What:    "service " + x.Name + " cannot use the SMB passwords of these users: " + found.Undecryptable,
+			Cause:   x.Owner.Node + " cannot decrypt them",
+			Action:  "if only that node lacks the key, move the service; otherwise set each of those passwords again",
+			Command: "clusteradm share user edit USER --ask-password"})
 	}
 	if found.ReadOnly != "" && slices.ContainsFunc(slices.Collect(maps.Values(st.Sharing.SharesOf(x.Name))), servesSMB) {
 		add(api.Problem{Code: api.ProblemServiceSMBReadOnly, Kind: "service", Name: x.Name,

@@ -61,7 +61,7 @@ func smbClientsWarning(format uint32) string {
 	if format < ipc.FormatWithLastServers {
 		return "unmount them on all clients before you start their service, because SMB clients would corrupt their open files"
 	}
-	return "NFS clients must mount them again, and SMB clients that were connected when the service stopped " +
+	return "unmount them on all clients; SMB clients that were connected when the service stopped " +
 		"may only read until you follow the advice of clusteradm status"
 }
 

@@ -42,7 +42,7 @@ func (h *health) poll(ctx context.Context, s *server) {
 	if _, needed := s.config.Protocols(); needed && h.upgrade.restarted && len(s.status.Ports) == 0 {
 		s.status.Failure = s.status.Error // the new smbd has not started, and NFS has no clients to protect
 	}
-	if h.upgrade.due(ctx, sambaVersion(), s.serves(nashost.PortSMB)) {
+	if h.upgrade.due(sambaVersion(), s.serves(nashost.PortSMB), func() error { return checkSambaInstalled(ctx) }) {
 		if err := s.restartSamba(ctx); err != nil {
 			fmt.Fprintln(os.Stderr, "restart Samba:", err)
 		}

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -49,19 +47,16 @@ func TestChecksAreFewUntilOneFails(t *testing.T) {
 }
 
 func TestSambaRestartsOnceAfterACompleteUpgrade(t *testing.T) {
-	dir := t.TempDir()
-	t.Setenv("PATH", dir)
+	incomplete := errors.New("a library is missing")
 	u := sambaUpgrade{running: "old"}
 	due := func(installed string) bool {
 		u.since = u.since.Add(-settleTime)
-		return u.due(t.Context(), installed, true)
+		return u.due(installed, true, func() error { return incomplete })
 	}
 	if due("old") || due("old") || due("new") || due("new") {
 		t.Fatal("Samba restarts without an upgrade, or although the new smbd cannot run")
 	}
-	if err := os.WriteFile(filepath.Join(dir, "smbd"), []byte("#!/bin/sh\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	incomplete = nil
 	if got := []bool{due("newer"), due("newer"), due("newer")}; !slices.Equal(got, []bool{false, true, false}) {
 		t.Errorf("the restarts are %v; want one, after the files have settled", got)
 	}

@@ -48,7 +48,7 @@ type sambaUpgrade struct {
 }
 
 // due reports whether smbd must be restarted now, in which case it counts as restarted.
-func (u *sambaUpgrade) due(ctx context.Context, installed string, smbdRuns bool) bool {
+func (u *sambaUpgrade) due(installed string, smbdRuns bool, canStart func() error) bool {
 	if !smbdRuns {
 		u.running = installed
 	}
@@ -58,13 +58,18 @@ func (u *sambaUpgrade) due(ctx context.Context, installed string, smbdRuns bool)
 	if installed == u.running || time.Since(u.since) < settleTime {
 		return false
 	}
-	// While the new smbd cannot load its libraries, the old one at least serves its present clients.
-	if err := runTool(ctx, "smbd", "--version"); err != nil {
+	// While the new smbd cannot start, the old one at least serves its present clients.
+	if canStart() != nil {
 		u.since = time.Now()
 		return false
 	}
 	u.running, u.restarted = installed, true
 	return true
+}
+
+// checkSambaInstalled returns an error while a program that the start of Samba needs cannot run.
+func checkSambaInstalled(ctx context.Context) error {
+	return errors.Join(require(nashost.Needs{SMB: true}), runTool(ctx, "smbd", "--version"), runTool(ctx, "net", "--version"))
 }
 
 // restartSamba ends all processes of Samba, and makes the server apply its configuration again.

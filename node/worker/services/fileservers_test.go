@@ -3,10 +3,12 @@ package services
 import (
 	"bytes"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
@@ -29,6 +31,19 @@ func TestUndecryptablePasswordAffectsOnlyItsUser(t *testing.T) {
 		c, undecryptable := configOf(s, "office", key, previous)
 		if got := fmt.Sprint(c.Hashes, undecryptable); got != want {
 			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+// A file server outlives an upgrade, and the first rollback afterward must still restrict its clients.
+func TestOldServerIsRecordedWithUnknownClients(t *testing.T) {
+	in, smb := nashost.Instance(t.TempDir()), []uint16{nashost.PortSMB}
+	for status, want := range map[*nashost.Status]string{{Ports: smb}: "g", {}: "", {Ports: smb, Owners: new(nasconf.Owners)}: ""} {
+		if err := errors.Join(in.Write(nashost.StatusFile, status), in.Write(nashost.ConfigFile, nasconf.Config{Generation: "g"})); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := describeOldServer(in); got.Generation != want || got.Complete || (err == nil) != (want != "") {
+			t.Errorf("%+v: got %+v: %v", status, got, err)
 		}
 	}
 }

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"os"
 	"reflect"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -51,6 +53,9 @@ func (f *fileServers) recordServer(ctx context.Context, in nashost.Instance) boo
 	defer f.recording.Unlock()
 	state, body := f.w.latest(), ipc.LastServerBody{Address: in.Name()}
 	err := in.Read(nashost.ThisServerFile, &body.Server)
+	if _, known := state.LastServers[body.Address]; !known && errors.Is(err, os.ErrNotExist) {
+		body.Server, err = describeOldServer(in)
+	}
 	if errors.Is(err, os.ErrNotExist) || state.Format < ipc.FormatWithLastServers ||
 		reflect.DeepEqual(body.Server, state.LastServers[body.Address]) {
 		return true
@@ -62,4 +67,16 @@ func (f *fileServers) recordServer(ctx context.Context, in nashost.Instance) boo
 		f.log.Warn("cannot record the SMB clients of a file server", zap.String("address", body.Address), zap.Error(err))
 	}
 	return err == nil
+}
+
+// describeOldServer returns the record of a file server of release 0.3.0 that serves SMB, and whose clients
+// are unknown. For any other server it returns os.ErrNotExist.
+func describeOldServer(in nashost.Instance) (nashost.LastServer, error) {
+	var status nashost.Status
+	if in.Read(nashost.StatusFile, &status) != nil || status.Owners != nil || !slices.Contains(status.Ports, nashost.PortSMB) {
+		return nashost.LastServer{}, os.ErrNotExist
+	}
+	var c nasconf.Config
+	err := in.Read(nashost.ConfigFile, &c)
+	return nashost.LastServer{Generation: c.Generation}, err
 }
