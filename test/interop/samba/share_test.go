@@ -197,6 +197,8 @@ func TestNamesAndStreams(t *testing.T) {
 		s.expect(s.smb("carol", "new", "get report:"+stream+" -"), "contents")
 		s.expect(s.smb("carol", "new", "put text report:"+stream), denied)
 	}
+	s.must(os.WriteFile(s.path("new", "._secret"), appleDouble("the fork"), 0o666)) // a reader cannot convert it
+	s.expect(s.smb("carol", "new", "get secret:AFP_Resource -"), "the fork")
 	finderInfo := slices.Concat([]byte("AFP\x00\x00\x00\x01\x00"), make([]byte, 8), []byte("TEXTttxt"), make([]byte, 36))
 	s.must(os.WriteFile(s.dir.Path("info"), finderInfo, 0o644))
 	s.expect(s.smb("bob", "new", "put info report:AFP_AfpInfo; get report:AFP_AfpInfo -"), "TEXTttxt")
