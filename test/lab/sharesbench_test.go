@@ -78,6 +78,9 @@ func TestSharesBenchVersions(t *testing.T) {
 		time.Sleep(time.Second) // each version needs its own second
 	}
 	n.clients[0].MustRun(mountNFS("office"))
+	for i := range versions { // a busy guest needs half a minute for each disk
+		n.await("office", "has another version", func(s api.Share) bool { return len(s.Versions) > i })
+	}
 	newest := slices.Max(n.awaitVersions(versions))
 	n.step("the versions exist")
 	with := n.medianFirstWrite("versions", func(snapshot string) {
