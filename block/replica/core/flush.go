@@ -35,7 +35,8 @@ type flushState struct {
 func (m *Member) submitFlush(op *Op) {
 	f := &m.term.flushes
 	quiet := m.isQuiet()
-	if f.streak++; f.writes != 1 || !quiet {
+	f.streak++
+	if f.writes != 1 || !quiet {
 		f.streak = 0
 	}
 	f.writes = 0
