@@ -485,7 +485,8 @@ func (s *File) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) er
 
 const opRead, opUnmap = "read", "unmap"
 
-var zeroes = block.Alloc(1 << 20)
+// zeroes is allocated on demand, because the garbage collector lets the heap grow by a multiple of it.
+var zeroes = sync.OnceValue(func() []byte { return block.Alloc(1 << 20) })
 
 func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags) error {
 	if err := s.enter(ctx); err != nil {
@@ -537,8 +538,8 @@ func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags
 // writeZeroes overwrites a range with zeroes.
 func (s *File) writeZeroes(ctx context.Context, off, n int64) error {
 	for end := off + n; ; {
-		c := min(end-off, int64(len(zeroes)))
-		err := s.write(zeroes[:c], off, false)
+		c := min(end-off, int64(len(zeroes())))
+		err := s.write(zeroes()[:c], off, false)
 		if off += c; err != nil || off == end {
 			return err
 		}

@@ -103,6 +103,9 @@ func (v *Volume) sampleProgress(now env.Boot) {
 		return
 	}
 	v.mu.sampled = now
+	if v.mu.m.Role() == core.Standby && len(v.mu.peers) == 0 && v.mu.comparison.sampled == 0 {
+		return // most replicas of an idle worker
+	}
 	st := v.mu.m.State()
 	v.mu.comparison.sample(st.Comparison, now)
 	v.paceResync(st.Peers, dt, now)

@@ -68,6 +68,7 @@ type Volume struct {
 		closing  bool
 		excluded string // see Exclude
 		timer    *time.Timer
+		now      env.Boot // time of the call of event in progress, or 0; reading the clock is a system call
 		wake     env.Boot // when timer fires, or 0 if it is not set
 
 		direct bool // operations bypass core, because there is no other replica
@@ -319,8 +320,10 @@ func (v *Volume) event(f func(now env.Boot)) {
 		return
 	}
 	v.mu.m.UseFormat(v.o.ClusterFormat())
+	v.mu.now = now
 	f(now)
 	v.pump(nil)
+	v.mu.now = 0
 	v.updateState()
 }
 
@@ -400,7 +403,10 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		v.updateState()
 	}
 	if r.Wake != 0 && (v.mu.wake == 0 || r.Wake < v.mu.wake) && !v.mu.closing && !v.mu.direct {
-		now := v.o.Clock.Now()
+		now := v.mu.now
+		if now == 0 {
+			now = v.o.Clock.Now()
+		}
 		v.mu.wake = alignTick(r.Wake, now)
 		v.mu.timer.Reset(max(0, v.mu.wake.Sub(now)))
 	}

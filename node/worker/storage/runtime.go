@@ -9,7 +9,7 @@ import (
 // gcPercent is the worker's GOGC value. The live heap is only a few MiB, and the data path takes
 // its buffers from pools. With the default of 100, the collector would run after every few MiB of
 // garbage. The higher value costs a few times the live heap.
-const gcPercent = 400
+const gcPercent = 300
 
 // minProcs is the minimum GOMAXPROCS. A system call that waits for a disk keeps its P until the
 // runtime retakes it, so with two Ps, two waiting disks would stall everything. Each extra P makes
