@@ -39,7 +39,13 @@ func (p Policy) grant(a *ACL, rights Rights) {
 
 // replaceLegacy replaces the entries that a file has inherited in release 0.3.0, if it has all of them.
 func (p Policy) replaceLegacy(a *ACL) {
-	if p.Legacy == "" || a.hasGroup(p.writers) {
+	// Samba adds the writers to a file before the conversion too, so only the callers show a converted ACL.
+	if p.Legacy == "" || a.hasGroup(nasconf.CallersGID) {
+		return
+	}
+	// An inherited ACL lets the owning group read, even after chmod. A Windows ACL that happens to name
+	// the allowed users does not, and must stay closed to the users who are allowed later.
+	if !p.ForTop && a.Other&Read == 0 && a.Group&^Execute != Read {
 		return
 	}
 	legacy, rights := ParseLegacy(p.Legacy), All

@@ -14,6 +14,8 @@ type Policy struct {
 	Adopt bool
 	// Legacy is the ACL that release 0.3.0 has set on the share's directory, until the files are converted.
 	Legacy string
+	// ForTop is set if the file is the share's directory, on which the entries of Legacy are not inherited.
+	ForTop bool
 
 	readers, writers uint32
 	open             bool // the share has no grants
@@ -59,7 +61,7 @@ func NewPolicy(c *nasconf.Catalog, s nasconf.Share) Policy {
 func (p Policy) Confines() bool { return p.confine }
 
 // Digest returns a text that differs for two policies if they could treat a file differently. It
-// leaves out Adopt and Legacy.
+// leaves out the exported fields.
 func (p Policy) Digest() string {
 	return fmt.Sprintf("%.12x", sha256.Sum256(fmt.Append(nil, p.writers, p.open, p.confine, p.limits, p.members))) // fmt sorts maps
 }

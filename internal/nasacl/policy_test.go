@@ -1,6 +1,7 @@
 package nasacl
 
 import (
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -32,11 +33,15 @@ func newOffice(allow ...nasconf.Grant) *office {
 
 func (o *office) policy() Policy { return NewPolicy(&o.Catalog, o.share) }
 
-// rights is the kernel's check for an NFS caller. The owner has all rights, because of chmod.
+// rights is the kernel's check for an NFS caller. The owner has all rights, because of chmod. The
+// primary group of a suspended owner is that of the file.
 func (o *office) rights(f File, uid uint32) (rights Rights) {
 	known, groups := o.NFSGroups()
 	if known[uid] != nil {
 		groups = known[uid]
+	}
+	if f.UID == nasconf.SuspendedID(uid) && !isHidden(f.GID) {
+		groups = append(groups, f.GID)
 	}
 	a, matched := &f.Access, false
 	if uid == f.UID {
@@ -132,6 +137,63 @@ func TestNobodyGainsAndSuspendedRightsReturn(t *testing.T) {
 	}
 }
 
+func TestNobodyGainsInTheConversion(t *testing.T) {
+	r, replaced := rand.New(rand.NewPCG(5, 6)), 0
+	for range 5000 {
+		f, o := randomFile(r, uids, plainGroups), randomOffice(r)
+		p := o.policy()
+		p.Legacy = o.ACL(o.share)
+		legacy := ParseLegacy(p.Legacy)
+		maps.Copy(f.Access.Users, legacy.Users)
+		maps.Copy(f.Access.Groups, legacy.Groups)
+		converted := p.Apply(f)
+		for _, uid := range uids {
+			if had, has := o.rights(f, uid), o.rights(converted, uid); has&^(had&o.limit(uid)) != 0 {
+				t.Fatalf("%+v: %d had %o and has %o:\n%+v\n%+v", o.share, uid, had, has, f, converted)
+			}
+		}
+		if again := p.Apply(converted); !again.Equal(converted) {
+			t.Fatalf("%+v: a repeated conversion changes the file:\n%+v\n%+v\n%+v", o.share, f, converted, again)
+		}
+		if !converted.Equal(o.policy().Apply(f)) {
+			replaced++
+		}
+	}
+	if replaced < 1000 {
+		t.Errorf("only %d files had inherited entries", replaced)
+	}
+}
+
+// In release 0.3.0, the share allowed only one grant. It is converted, and then also allows carol.
+func TestALaterWriterGetsOnlyInheritedFiles(t *testing.T) {
+	writers := newOffice().share.WritersGID()
+	for _, grant := range []string{"alice", "@staff"} {
+		old := newOffice(nasconf.Grant{Name: grant, Access: "rw"})
+		now := newOffice(old.share.Allow[0], nasconf.Grant{Name: "carol", Access: "rw"})
+		for name, c := range map[string]struct {
+			gid                 uint32
+			group, other, carol Rights
+			top                 bool
+		}{
+			"inherited":                      {nasconf.UsersGID, ReadOnly, ReadOnly, All, false},
+			"created after a node's upgrade": {writers, ReadOnly, ReadOnly, All, false},
+			"closed by a Windows ACL":        {nasconf.UsersGID, 0, 0, 0, false},
+			"closed to all but its group":    {staff, All, 0, 0, false},
+			"the top directory":              {0, 0, 0, All, true},
+		} {
+			p := old.policy()
+			p.Legacy, p.ForTop = old.ACL(old.share), c.top
+			f := File{UID: alice, GID: c.gid, IsDir: true, Access: ParseLegacy(p.Legacy)}
+			f.Access.Group, f.Access.Other = c.group, c.other
+			f.Access.Groups[c.gid] |= c.group // Samba repeats the owning group
+			f = now.policy().Apply(p.Apply(f))
+			if got := now.rights(f, carol); got != c.carol {
+				t.Errorf("%s, %s: carol has %o: %+v", grant, name, got, f)
+			}
+		}
+	}
+}
+
 func TestUsualFiles(t *testing.T) {
 	old := newOffice(nasconf.Grant{Name: "alice", Access: "rw"}, nasconf.Grant{Name: "carol", Access: "ro"})
 	legacy := old.ACL(old.share)
@@ -153,6 +215,7 @@ func TestUsualFiles(t *testing.T) {
 		"private in 0.3.0":       {inherited(0, 0), nasconf.UsersGID, true, 0, 0},
 		"read-only in 0.3.0":     {inherited(Read, Read), nasconf.UsersGID, false, Read, Read},
 		"copied":                 {FromMode(0o644), 0, false, Read, Read},
+		"closed to its group":    {FromMode(0o604), sales, true, 0, 0},
 		"copied and adopted":     {FromMode(0o644), 0, true, rw, Read},
 		"private and adopted":    {FromMode(0o600), nasconf.UsersGID, true, 0, 0},
 		"of a group and adopted": {FromMode(0o640), sales, true, Read, 0},

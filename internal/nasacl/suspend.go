@@ -27,9 +27,13 @@ func canSuspend(uid uint32) bool { return uid != 0 && uid < nasconf.CallersGID }
 func (p Policy) suspend(f *File) {
 	if owner, a := f.UID, &f.Access; canSuspend(owner) && p.limits[owner] != All {
 		f.UID = nasconf.SuspendedID(owner)
-		if keeps := a.Owner & p.limits[owner]; keeps&^(p.rightsOf(owner, a, f.GID)&a.Mask) != 0 {
+		keeps, has := a.Owner&p.limits[owner], p.rightsOf(owner, a, f.GID)
+		// The file's group is usually the primary group that its owner's client sends, and nfsd trusts that.
+		_, named := a.Users[owner]
+		exceeds := !named && !isHidden(f.GID) && groupEntries(a, f.GID)[f.GID]&^p.limits[owner] != 0
+		if exceeds || keeps&^(has&a.Mask) != 0 {
 			widenMask(a, keeps&^a.Mask)
-			override(a, owner, keeps)
+			override(a, owner, keeps|has&p.limits[owner])
 		}
 	}
 	f.eachACL(func(a *ACL, gid uint32) {
