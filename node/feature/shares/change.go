@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
@@ -66,7 +67,7 @@ func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreat
 	var warning string
 	var err error
 	if !exists && !adopting && !q.Settings.ReuseFiles {
-		if share.FreshID, err = f.freshID(st, share); err != nil {
+		if share.FreshID, err = freshID(st, share, f.queryServers(st), f.Format() >= service.FormatWithShareAccess); err != nil {
 			return api.Share{}, err
 		}
 	}
@@ -141,7 +142,9 @@ func (f *shares) adoptFiles(ctx context.Context, _ api.Principal, req api.ByName
 	if err = cmp.Or(err, f.requireCurrentServers(st, share.Service, "share adopt")); err != nil {
 		return api.Share{}, err
 	}
-	share.AdoptionID = rand.Text()
+	f.Cluster().Read(func(v machines.View) { // the server ignores a request for another generation of the data
+		share.AdoptionID = Generations(st, v)[share.Service] + "/" + rand.Text()
+	})
 	if err := f.commit(ctx, st, putShare(share)); err != nil {
 		return api.Share{}, err
 	}

@@ -3,6 +3,7 @@ package shares
 import (
 	"crypto/rand"
 	"slices"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -13,16 +14,18 @@ import (
 )
 
 // freshID returns nasconf.Share.FreshID for a new share that must not serve old files. It returns an
-// error if the share's server already knows of such files.
-func (f *shares) freshID(st *service.State, share nasconf.Share) (string, error) {
-	server, running := f.queryServers(st)[share.Service]
-	if server.Files != nil && slices.Contains(server.Files.Unserved, share.Name) {
+// error if the share's server already knows of such files. storable reports whether the cluster format has the ID.
+func freshID(st *service.State, share nasconf.Share, servers statuses, storable bool) (string, error) {
+	server, reported := servers[share.Service]
+	switch x := st.Services[share.Service]; {
+	case server.Files != nil && slices.Contains(server.Files.Unserved, share.Name):
 		return "", api.Errorf(api.CodeExists, "check --allow and add --reuse-files to serve those files, or choose another name",
 			"the volume of service %s has the files of an earlier share %s", share.Service, share.Name)
-	}
-	// A file server of release 0.3.0 would not record the ID, so its successor would refuse the share.
-	if f.Format() < service.FormatWithShareAccess || running && server.Files == nil {
-		return "", nil
+	case !storable, reported && server.Files == nil:
+		return "", nil // a file server of release 0.3.0 would not record the ID, so its successor would refuse the share
+	case !reported && x != nil && x.IsNAS() && runs(x): // the server may be of either release
+		return "", api.Errorf(api.CodeTimeout, "repeat the command",
+			"%s has not reported whether the volume of service %s has the files of an earlier share %s", x.Owner.Node, x.Name, share.Name)
 	}
 	return rand.Text(), nil
 }
@@ -54,10 +57,17 @@ func describeFiles(out *api.Share, st *service.State, s nasconf.Share, server na
 	case !st.Sharing.WholeTree && restricted:
 		out.Notices = []string{topOnly + " until you have upgraded every node and run " + advice.Run("upgrade run")}
 	case !st.Sharing.WholeTree, server.Version < st.Sharing.Version:
+		return
 	case server.Files != nil && server.Files.WholeTree:
 		out.Pending, out.Notices = server.Files.Pending[s.Name], server.Files.Notices[s.Name]
+		return
 	case restricted || s.HasFormat4Settings():
 		out.Notices = []string{"a process from before the upgrade serves the share, so the newer settings are ignored and " + topOnly +
-			"; run " + advice.Run("upgrade restart-workers") + ", and then " + advice.Run("service restart %s", s.Service)}
+			"; run " + advice.Run("service restart %s", s.Service)}
+	}
+	if i := slices.IndexFunc(s.Allow, func(g nasconf.Grant) bool { return strings.HasPrefix(g.Name, "@") }); restricted && i >= 0 {
+		out.Notices = append(out.Notices, "after the upgrade of the share, an NFS user needs an account even if the user's primary group "+
+			"is allowed; create each missing one first, with "+
+			advice.Run("share user create NAME --uid ID --groups %s --no-password", s.Allow[i].Name[1:]))
 	}
 }

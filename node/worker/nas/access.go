@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/nasacl"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
@@ -28,8 +27,12 @@ type accessState struct {
 	records, stored map[string]shareRecord // stored is the content of recordsFile
 	policies        map[string]nasacl.Policy
 	jobs            map[string]*shareJob
+	sameProject     map[string]string     // for a share, another share with its XFS project
 	snapshots       map[string]*oldVolume // by mount point
 	scanner         scanner
+	// generation is the last Config.Generation that was received. It differs from that of the server's
+	// configuration after a forced promotion.
+	generation string
 }
 
 // shareJob is a scanJob, and the record that its completion justifies.
@@ -42,7 +45,8 @@ func shareDir(name string) string { return filepath.Join(nasconf.SharesDir, name
 
 // usesGroups reports whether a share's files get the hidden groups, instead of the ACL of release 0.3.0.
 func (s *server) usesGroups(share nasconf.Share) bool {
-	return s.config.WholeTree && s.config.SameGroups(share) == ""
+	needsConversion := !s.access.records[share.Name].WholeTree
+	return s.config.WholeTree && s.config.SameGroups(share) == "" && (!needsConversion || s.access.sameProject[share.Name] == "")
 }
 
 // applyAccess sets the permissions of a share's directories, and prepares the scan of its files.
@@ -50,7 +54,7 @@ func (s *server) applyAccess(ctx context.Context, share nasconf.Share) error {
 	a, dir := &s.access, shareDir(share.Name)
 	record, policy := a.records[share.Name], a.policies[share.Name]
 	if !s.usesGroups(share) {
-		a.records[share.Name] = shareRecord{FreshID: record.FreshID, AdoptionID: record.AdoptionID}
+		a.records[share.Name] = shareRecord{FreshID: record.FreshID, Adoptions: record.Adoptions}
 		delete(a.jobs, share.Name)
 		// A snapshot has the permissions of its time, so the directory above it enforces the present ones.
 		return errors.Join(setLegacyACL(ctx, dir, s.config.ACL(share)), setLegacyACL(ctx, snapshotsOf(share.Name), s.config.SnapshotsACL(share)))
@@ -66,14 +70,14 @@ func (s *server) applyAccess(ctx context.Context, share nasconf.Share) error {
 	}
 	digest, job := policy.Digest(), a.jobs[share.Name]
 	if job == nil || job.digest != digest || job.adoptionID != share.AdoptionID {
-		policy.Legacy, policy.Adopt = record.Legacy, adopting(share, record)
+		policy.Legacy, policy.Adopt = record.Legacy, a.adopting(share)
 		if record.Applied != digest || policy.Adopt {
 			record.Applied = "" // a return to the earlier policy must repeat its scan
 		}
 		a.jobs[share.Name] = &shareJob{digest: digest, adoptionID: share.AdoptionID, scanJob: &scanJob{project: s.projects[share.Name],
-			top: top.Ino, policy: policy, state: scanState{done: record.Applied != "", suspended: map[uint32]bool{}}}}
+			top: top.Ino, policy: policy, state: scanState{done: record.Applied != "", suspended: map[uint32]bool{}, verified: time.Now()}}}
 	}
-	record.CustomTop = record.CustomTop && !adopting(share, record)
+	record.CustomTop = record.CustomTop && !a.adopting(share)
 	a.records[share.Name] = record
 	versions, err := readPermissions(snapshotsOf(share.Name))
 	if err == nil {
@@ -83,9 +87,10 @@ func (s *server) applyAccess(ctx context.Context, share nasconf.Share) error {
 	return errors.Join(err, s.keepTop(share, false))
 }
 
-// adopting reports whether an adoption of the share's files has been requested and is not complete.
-func adopting(share nasconf.Share, record shareRecord) bool {
-	return share.AdoptionID != "" && share.AdoptionID != record.AdoptionID
+// adopting reports whether an adoption of the share's files has been requested and is not complete. The
+// ID of a request begins with the generation of the data, so a rollback or a restore does not repeat it.
+func (a *accessState) adopting(share nasconf.Share) bool {
+	return strings.HasPrefix(share.AdoptionID, a.generation+"/") && !slices.Contains(a.records[share.Name].Adoptions, share.AdoptionID)
 }
 
 // beginConversion completes the record of a directory that is new, or was maintained as in release 0.3.0.
@@ -131,18 +136,22 @@ func (s *server) keepTop(share nasconf.Share, polling bool) error {
 	if err != nil || policy.Top(old).Equal(old) {
 		return err
 	}
+	if record.CustomTop && old.Access.Other != 0 { // the restriction has been lifted
+		record.CustomTop = false
+		s.access.records[share.Name] = record
+	}
 	open := len(share.Allow) == 0
 	if polling && !open && !s.hasCustomTop(share.Name) {
 		time.Sleep(windowsACLDelay)
 	}
 	switch {
-	case adopting(share, record), open && policy.IsClosedTop(old), !open && !s.hasCustomTop(share.Name):
+	case s.access.adopting(share), open && policy.IsClosedTop(old), !open && !s.hasCustomTop(share.Name):
 		return writePermissions(dir, old, policy.Top(old))
 	case open && record.Applied != "":
 		return nil
 	}
-	policy.Legacy = record.Legacy
-	_, _, err = applyPolicy(dir, policy)
+	policy.Legacy, policy.ForTop = record.Legacy, true
+	_, _, err = applyPolicy(dir, policy, false)
 	return err
 }
 
@@ -153,8 +162,10 @@ func (s *server) startScans() {
 		return !served || s.projects[name] == 0
 	})
 	var jobs []*scanJob
-	for _, j := range nasconf.Sorted(s.access.jobs) {
-		jobs = append(jobs, j.scanJob)
+	for _, name := range slices.Sorted(maps.Keys(s.access.jobs)) {
+		if s.access.sameProject[name] == "" {
+			jobs = append(jobs, s.access.jobs[name].scanJob)
+		}
 	}
 	s.access.scanner.set(jobs)
 }
@@ -164,24 +175,24 @@ func (s *server) pollAccess() error {
 	files := &nasconf.FileStatus{WholeTree: s.config.WholeTree, Pending: map[string]string{}, Notices: map[string][]string{},
 		Unserved: s.unserved()}
 	for name, share := range s.config.Shares {
-		job := s.access.jobs[name]
-		if job == nil {
-			if s.config.WholeTree && s.projects[name] != 0 && len(share.Allow) > 0 && !s.usesGroups(share) {
-				files.Notices[name] = []string{"its allow list guards only its top directory, because its name gives it the hidden groups of share " +
-					s.config.SameGroups(share) + "; move the files to a share with another name"}
+		var state scanState
+		var topErr error
+		if job := s.access.jobs[name]; job != nil {
+			topErr, state = s.keepTop(share, true), job.progress()
+			switch record := s.access.records[name]; {
+			case s.access.sameProject[name] != "": // no scan is running
+			case state.done:
+				record.finishAdoption(job.adoptionID)
+				if state.lastErr == nil { // otherwise the next server must find the remaining files
+					record.Applied, record.Legacy = job.digest, ""
+				}
+				s.access.records[name] = record
+			case s.access.adopting(share):
+				files.Pending[name] = fmt.Sprintf("the files are being adopted (%d checked)", state.checked)
+			default:
+				files.Pending[name] = fmt.Sprintf("the permissions of the files are being updated (%d checked); until then, "+
+					"a file may keep its earlier access over NFS", state.checked)
 			}
-			continue
-		}
-		topErr, state, record := s.keepTop(share, true), job.progress(), s.access.records[name]
-		switch {
-		case state.done:
-			record.Applied, record.AdoptionID, record.Legacy = job.digest, job.adoptionID, ""
-			s.access.records[name] = record
-		case adopting(share, record):
-			files.Pending[name] = fmt.Sprintf("the files are being adopted (%d checked)", state.checked)
-		default:
-			files.Pending[name] = fmt.Sprintf("the permissions of the files are being updated (%d checked); until then, "+
-				"a file may keep its earlier access over NFS", state.checked)
 		}
 		if notices := s.noticesOf(share, state, topErr); len(notices) > 0 {
 			files.Notices[name] = notices
@@ -189,26 +200,4 @@ func (s *server) pollAccess() error {
 	}
 	s.status.Files = files
 	return s.access.store()
-}
-
-// noticesOf returns how the real access to a share differs from its settings.
-func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (notices []string) {
-	if err := errors.Join(topErr, state.lastErr); err != nil {
-		notices = append(notices, "the permissions of a file cannot be updated, so it may give more access than the share: "+
-			strings.ReplaceAll(err.Error(), "\n", "; "))
-	}
-	if len(share.Allow) > 0 && s.hasCustomTop(share.Name) {
-		notices = append(notices, "the top directory has a custom ACL, which may exclude allowed users; to reset it, run "+
-			advice.Run("share adopt %s", share.Name))
-	}
-	delete(state.suspended, nasconf.GuestID)
-	for _, u := range s.config.Users {
-		delete(state.suspended, u.UID)
-	}
-	if ids := slices.Sorted(maps.Keys(state.suspended)); len(ids) > 0 {
-		const shown = 10
-		notices = append(notices, fmt.Sprintf("%d user IDs own files, but have no account and so no access: %s",
-			len(ids), strings.Trim(fmt.Sprint(ids[:min(shown, len(ids))]), "[]")))
-	}
-	return notices
 }

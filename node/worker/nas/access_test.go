@@ -6,8 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -26,7 +28,7 @@ func volumeServer(t *testing.T, allow ...nasconf.Grant) *server {
 mkdir -p %s %s %s; xfs_io -c 'chproj 1' -c 'chattr +P' %[4]s`, image, nasconf.StateDir, snapshotsOf("office"), shareDir("office")))
 	t.Cleanup(func() { must(t, unix.Unmount("/run/volume", 0)) })
 	s.config.Users = map[string]nasconf.User{"alice": {Name: "alice", UID: 1001}, "bob": {Name: "bob", UID: 1002}}
-	s.projects["office"] = 1
+	s.Directory = "/run/volume"
 	s.allow(t, allow...)
 	return s
 }
@@ -45,23 +47,45 @@ func (s *server) allow(t *testing.T, grants ...nasconf.Grant) {
 	share := s.config.Shares["office"]
 	share.NFS, share.Allow = []nasconf.Export{{}}, grants
 	s.config.Shares["office"] = share
-	s.access.policies = map[string]nasacl.Policy{"office": nasacl.NewPolicy(&s.config.Catalog, share)}
-	if s.access.jobs == nil {
-		s.access.jobs = map[string]*shareJob{}
-	}
-	must(t, s.access.claim(share, shareDir("office")), s.applyAccess(t.Context(), share), s.pollAccess())
+	must(t, s.applyShares(t.Context()), s.pollAccess())
 }
 
 // scan scans until nothing is pending.
 func (s *server) scan(t *testing.T) {
 	t.Helper()
 	for range maxRounds {
-		scanOnce(t.Context(), nasconf.StateDir, []*scanJob{s.access.jobs["office"].scanJob})
+		scanOnce(t.Context(), nasconf.StateDir, s.access.scanner.jobs)
 	}
 	must(t, s.pollAccess())
 	if len(s.status.Files.Pending) > 0 {
 		t.Fatalf("after the scan: %+v", s.status.Files)
 	}
+}
+
+// restart forgets what the server has not stored, as a failover does, and applies the configuration.
+func (s *server) restart(t *testing.T) {
+	t.Helper()
+	s.access = accessState{generation: s.access.generation}
+	must(t, s.applyShares(t.Context()), s.pollAccess())
+}
+
+// requestAdoption gives the share office an AdoptionID without scanning the files.
+func (s *server) requestAdoption(t *testing.T, id string) {
+	t.Helper()
+	share := s.config.Shares["office"]
+	share.AdoptionID = id
+	s.config.Shares["office"] = share
+	must(t, s.applyShares(t.Context()), s.pollAccess())
+}
+
+// notice returns the notice of a share that contains a text, or "".
+func (s *server) notice(share, text string) string {
+	for _, notice := range s.status.Files.Notices[share] {
+		if strings.Contains(notice, text) {
+			return notice
+		}
+	}
+	return ""
 }
 
 // expect checks what a user can do with files, with the groups that nfsd gets.
@@ -80,22 +104,43 @@ func (s *server) expect(t *testing.T, uid uint32, want map[string]string) {
 
 var aliceWrites, bobWrites = nasconf.Grant{Name: "alice", Access: "rw"}, nasconf.Grant{Name: "bob", Access: "rw"}
 
+// expiringContext is a context whose Err reports a cancellation as soon as a condition holds.
+type expiringContext struct {
+	context.Context
+	expired func() bool
+}
+
+func (c *expiringContext) Err() error {
+	if c.expired() {
+		return context.Canceled
+	}
+	return nil
+}
+
 func TestConversionSurvivesAnInterruption(t *testing.T) {
+	const many = 5 * scanWorkers
 	s := volumeServer(t, aliceWrites)
 	shell(t, "cd "+shareDir("office")+`; mkdir dir; touch dir/public dir/private /run/volume/outside; ln -s /run/volume/outside link
-chown -R 1001 dir; chmod 600 dir/private; chmod 666 /run/volume/outside`)
+(cd dir; touch $(seq `+fmt.Sprint(many)+`)); chown -R 1001 dir; chmod 600 dir/private; chmod 666 /run/volume/outside`)
 	s.config.WholeTree = true
 	s.allow(t, aliceWrites, bobWrites)
 	if s.status.Files.Pending["office"] == "" {
 		t.Error("the conversion is not reported")
 	}
-	stopped, cancel := context.WithCancel(t.Context())
-	cancel()
-	scanOnce(stopped, nasconf.StateDir, []*scanJob{s.access.jobs["office"].scanJob})
+	scanOnce(&expiringContext{Context: t.Context(), expired: func() bool {
+		return s.access.jobs["office"].progress().changed > 0
+	}}, nasconf.StateDir, s.access.scanner.jobs)
 	must(t, s.pollAccess())
-	s.access = accessState{} // as on the next node
-	s.allow(t, aliceWrites, bobWrites)
+	if changed := s.access.jobs["office"].progress().changed; changed == 0 || changed >= many {
+		t.Fatalf("the interrupted scan has converted %d files", changed)
+	}
+	s.restart(t)
 	s.scan(t)
+	for i := range many {
+		if f, err := readPermissions(fmt.Sprint(shareDir("office"), "/dir/", i+1)); err != nil || len(f.Access.Users) > 0 {
+			t.Fatalf("file %d is not converted: %+v, %v", i+1, f, err)
+		}
+	}
 	s.expect(t, 1002, map[string]string{".": "rw", "dir": "rw", "dir/public": "rw", "dir/private": ""})
 	if f, err := readPermissions("/run/volume/outside"); err != nil || !f.Access.Equal(new(nasacl.FromMode(0o666))) {
 		t.Errorf("the target of a link has changed: %+v, %v", f, err)
@@ -113,27 +158,223 @@ chown -R 1001 dir; chmod 600 dir/private; chmod 666 /run/volume/outside`)
 	}
 }
 
-func TestARestrictedTopDirectoryIsOpenedOnlyByAnAdoption(t *testing.T) {
+func TestARestrictedTopDirectoryIsOpenedOnlyOnRequest(t *testing.T) {
+	for _, adopt := range []bool{false, true} {
+		t.Run(fmt.Sprint("adopt=", adopt), func(t *testing.T) {
+			s := volumeServer(t, aliceWrites)
+			shell(t, "cd "+shareDir("office")+"; touch file; chmod 644 file; chmod 700 .")
+			s.config.WholeTree = true
+			s.allow(t, aliceWrites)
+			s.scan(t)
+			s.expect(t, 1001, map[string]string{".": ""})
+			_, command, _ := strings.Cut(s.notice("office", "custom ACL"), ", run ")
+			file := "r"
+			if adopt {
+				s.requestAdoption(t, "/1")
+				file = "rw"
+			} else {
+				shell(t, strings.TrimSuffix(command, " on the service's node"))
+			}
+			s.scan(t)
+			s.expect(t, 1001, map[string]string{".": "rw", "file": file})
+
+			shell(t, "cd "+shareDir("office")+"; chmod 644 file; chown 1002 .; setfacl -b .; chmod 755 .")
+			s.restart(t)
+			s.scan(t)
+			s.expect(t, 1001, map[string]string{".": "rw", "file": "r"}) // an adoption happens only once
+			s.expect(t, 1002, map[string]string{".": ""})
+			if notice := s.notice("office", "custom ACL"); notice != "" {
+				t.Errorf("the notice remains: %s", notice)
+			}
+		})
+	}
+}
+
+// convertedServer returns a volumeServer with hidden groups on which alice may write, after a script has
+// run in the share's directory.
+func convertedServer(t *testing.T, script string) *server {
+	t.Helper()
 	s := volumeServer(t, aliceWrites)
-	shell(t, "cd "+shareDir("office")+"; touch file; chmod 644 file; chmod 700 .")
 	s.config.WholeTree = true
 	s.allow(t, aliceWrites)
+	shell(t, "cd "+shareDir("office")+"; "+script)
 	s.scan(t)
-	s.expect(t, 1001, map[string]string{".": ""})
-	if len(s.status.Files.Notices["office"]) != 1 {
+	return s
+}
+
+func TestARestoreDoesNotRepeatAnAdoption(t *testing.T) {
+	s := convertedServer(t, "touch file; chmod 644 file; cp "+recordsFile+" /run/snapshot")
+	s.access.generation = "uuid.0.0"
+	for _, id := range []string{"uuid.0.0/a", "uuid.0.0/b"} {
+		s.requestAdoption(t, id)
+		s.scan(t)
+		s.expect(t, 1001, map[string]string{"file": "rw"})
+		shell(t, "chmod 644 "+shareDir("office")+"/file")
+	}
+	t.Log("an older cluster state")
+	s.requestAdoption(t, "uuid.0.0/a")
+	s.scan(t)
+	s.expect(t, 1001, map[string]string{"file": "r"})
+
+	t.Log("a rollback, and then a cluster state from before it")
+	shell(t, "cp /run/snapshot "+recordsFile)
+	for _, s.access.generation = range []string{"uuid.5.0", "uuid.0.0"} {
+		s.restart(t)
+		s.scan(t)
+		s.expect(t, 1001, map[string]string{"file": "r"})
+	}
+}
+
+func TestSharesWithOneProjectKeepTheirFiles(t *testing.T) {
+	for _, converted := range []bool{false, true} {
+		t.Run(fmt.Sprint("converted=", converted), func(t *testing.T) {
+			s := volumeServer(t, aliceWrites)
+			s.config.WholeTree = converted
+			s.allow(t, aliceWrites)
+			shell(t, "cd "+shareDir("office")+"; mkdir hr; touch file hr/file; chown 1002 hr/file; chmod 600 hr/file; mv hr ..")
+			s.config.Shares["hr"] = nasconf.Share{Name: "hr", NFS: []nasconf.Export{{}}, Allow: []nasconf.Grant{bobWrites}}
+			s.config.WholeTree = true
+			s.allow(t, aliceWrites)
+			check := func(wantNotice bool) {
+				t.Helper()
+				s.scan(t)
+				s.expect(t, 1001, map[string]string{"file": "rw"})
+				s.expect(t, 1001, map[string]string{"../hr": ""})
+				s.expect(t, 1002, map[string]string{"../hr": "rw", "../hr/file": "rw", "file": ""})
+				for name := range s.config.Shares {
+					if (s.notice(name, "same XFS project") != "") != wantNotice {
+						t.Errorf("the notices are %v", s.status.Files.Notices)
+					}
+				}
+			}
+			check(true)
+			shell(t, "xfs_io -c 'chproj -R 2' "+shareDir("hr"))
+			s.restart(t)
+			check(false)
+		})
+	}
+}
+
+func TestAFileThatCannotBeUpdatedDelaysNoOther(t *testing.T) {
+	s := convertedServer(t, "touch stuck other; chmod 644 stuck other; xfs_io -c 'chattr +i' stuck")
+	s.requestAdoption(t, "/1")
+	s.scan(t)
+	if s.notice("office", "operation not permitted") == "" {
 		t.Errorf("the notices are %v", s.status.Files.Notices)
 	}
-	s.config.Shares["office"] = nasconf.Share{Name: "office", AdoptionID: "1"}
-	s.allow(t, aliceWrites)
+	s.expect(t, 1001, map[string]string{"other": "rw"})
+	shell(t, "cd "+shareDir("office")+"; chmod 644 other; xfs_io -r -c 'chattr -i' stuck")
+	job := s.access.jobs["office"]
+	job.since = time.Now().Add(time.Hour) // no file counts as changed
+	scanOnce(t.Context(), nasconf.StateDir, s.access.scanner.jobs)
+	if state := job.progress(); state.checked != 1 || state.lastErr != nil {
+		t.Errorf("the retry has checked %d files: %v", state.checked, state.lastErr)
+	}
 	s.scan(t)
-	s.expect(t, 1001, map[string]string{".": "rw", "file": "rw"})
+	s.expect(t, 1001, map[string]string{"stuck": "rw", "other": "r"})
+}
 
-	shell(t, "cd "+shareDir("office")+"; chmod 644 file; chown 1002 .; setfacl -b .; chmod 755 .")
-	s.access = accessState{}
+func TestThePauseIsBoundedAndReported(t *testing.T) {
+	for scan, want := range map[time.Duration]time.Duration{0: 2 * time.Second, time.Second: 20 * time.Second, time.Hour: 2 * time.Minute} {
+		if got := pauseAfter(scan); got != want {
+			t.Errorf("a scan of %v is followed by a pause of %v", scan, got)
+		}
+	}
+	s := convertedServer(t, "touch file")
+	job := s.access.jobs["office"]
+	if state := job.progress(); state.period < minScanPause || !state.verified.Equal(job.since) {
+		t.Errorf("the scan is not recorded: %+v", state)
+	}
+	job.update(func(state *scanState) { state.verified = time.Now().Add(-time.Hour) }) // as during a long scan of another share
+	must(t, s.pollAccess())
+	if s.notice("office", "for about 1h0m") == "" {
+		t.Errorf("the notices are %v", s.status.Files.Notices)
+	}
+	s.allow(t)
+	if notices := s.status.Files.Notices["office"]; len(notices) > 0 {
+		t.Errorf("without grants, the notices are %v", notices)
+	}
+}
+
+func TestAScanLeavesSpaceForTheServer(t *testing.T) {
+	s := convertedServer(t, "true")
+	s.config.Groups = map[string]nasconf.Group{"staff": {Name: "staff", GID: 3000}}
+	for i := range uint32(200) { // each file then needs two blocks for its ACL
+		name := fmt.Sprint("user", i)
+		s.config.Users[name] = nasconf.User{Name: name, UID: 2000 + i, Groups: []string{"staff"}}
+	}
 	s.allow(t, aliceWrites)
+	shell(t, "cd "+shareDir("office")+"; touch $(seq 300); setfacl -m g:3000:rw *")
+	_, free, err := space()
+	must(t, err)
+	shell(t, fmt.Sprint("fallocate -l ", free-minScanSpace-256<<10, " /run/volume/filler"))
 	s.scan(t)
-	s.expect(t, 1001, map[string]string{".": "rw", "file": "r"}) // an adoption happens only once
-	s.expect(t, 1002, map[string]string{".": ""})
+	if _, free, err = space(); err != nil || free < minScanSpace-1<<20 || s.notice("office", "filesystem is full") == "" {
+		t.Errorf("%d bytes are free, and the notices are %v: %v", free, s.status.Files.Notices, err)
+	}
+	shell(t, "truncate -s 0 /run/volume/filler")
+	s.scan(t)
+	if notice := s.notice("office", "cannot be updated"); notice != "" {
+		t.Errorf("with free space: %s", notice)
+	}
+}
+
+func TestAWindowsACLSurvivesAFailedUpdate(t *testing.T) {
+	s := convertedServer(t, "true")
+	policy := s.access.policies["office"]
+	for name, interrupt := range map[string]func(path string){
+		"crash": func(path string) {
+			old, err := readPermissions(path)
+			must(t, err)
+			_, err = prepareWindowsACL(path, old, policy.Apply(old))
+			must(t, err)
+		},
+		"quota": func(path string) { // without CAP_SYS_ADMIN, only the write of the Windows ACL fails
+			header, all := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
+			must(t, unix.Capget(&header, &all[0]))
+			fewer := all
+			fewer[0].Effective &^= 1 << unix.CAP_SYS_ADMIN
+			must(t, unix.Capset(&header, &fewer[0]))
+			_, _, err := applyPolicy(path, policy, false)
+			must(t, unix.Capset(&header, &all[0]))
+			if err == nil || !windowsACLApplies(path) {
+				t.Errorf("the failed update has outdated the Windows ACL: %v", err)
+			}
+		},
+	} {
+		path := filepath.Join(shareDir("office"), name)
+		shell(t, fmt.Sprintf("mkdir %s; chown 1002 %[1]s; setfacl -m u:1002:rwx,d:u:1002:rwx %[1]s", path))
+		const dacl, deny = daclPointerOffset + 4, 1 // a POSIX ACL cannot express an entry that denies
+		stored := make([]byte, dacl+16)
+		copy(stored, windowsACLVersion)
+		copy(stored[hashKindOffset:], hashKind)
+		stored[daclPointerOffset], stored[dacl+4], stored[dacl+8] = dacl, 1, deny
+		permissions, err := readRawPermissions(path)
+		must(t, err, storeHash(path, stored, permissions))
+		interrupt(path)
+		s.scan(t)
+		if f, err := readPermissions(path); err != nil || f.UID == 1002 || !windowsACLApplies(path) {
+			t.Errorf("%s: the file is not updated, or its Windows ACL is outdated: %+v, %v", name, f, err)
+		}
+	}
+}
+
+func TestCallersWithoutAnAccountAreReported(t *testing.T) {
+	s := convertedServer(t, "true")
+	s.config.Groups = map[string]nasconf.Group{"staff": {Name: "staff", GID: 3000}}
+	must(t, s.groups.set(&s.config.Catalog))
+	for _, uid := range []uint32{0, 1001, 1500, 1501, nasconf.GuestID} {
+		s.groups.groupsOf(uid)
+	}
+	s.allow(t, nasconf.Grant{Name: "@staff", Access: "rw"})
+	if !strings.Contains(s.notice("office", "is allowed: 1500 1501;"), "--groups staff") {
+		t.Errorf("the notices are %v", s.status.Files.Notices)
+	}
+	s.config.Users["dave"] = nasconf.User{Name: "dave", UID: 1500}
+	must(t, s.groups.set(&s.config.Catalog))
+	if ids := s.groups.unknownCallers(); !slices.Equal(ids, []uint32{1501}) {
+		t.Errorf("the callers without an account are %v", ids)
+	}
 }
 
 func TestANewShareGetsNoOldFiles(t *testing.T) {

@@ -19,27 +19,44 @@ func (s *server) applyFiles(ctx context.Context) error {
 	// The owners are recorded first, so that no snapshot has a file of an account that is not recorded.
 	err := errors.Join(s.owners.store(), nashost.Replace("/etc/passwd", []byte(s.config.Passwd()+rpcbindUser+nasconf.CheckPasswd), 0o644),
 		nashost.Replace("/etc/group", []byte(s.config.GroupFile()), 0o644), s.limitUsers(), s.groups.set(&s.config.Catalog))
-	s.access.policies = map[string]nasacl.Policy{}
-	if s.access.jobs == nil {
-		s.access.jobs = map[string]*shareJob{}
-	}
-	for _, share := range nasconf.Sorted(s.config.Shares) {
-		s.access.policies[share.Name] = nasacl.NewPolicy(&s.config.Catalog, share)
-		if failed := s.prepareShare(ctx, share); failed != nil {
-			err = errors.Join(err, fmt.Errorf("share %s: %w", share.Name, failed))
-		}
-	}
+	err = errors.Join(err, s.applyShares(ctx))
 	if s.ClientGroups && len(s.config.Shares) > 0 {
 		err = errors.Join(err, s.config.CheckClientGroups(nasconf.Sorted(s.config.Shares)[0].Service))
 	}
-	err = errors.Join(err, s.access.store())
-	s.startScans()
 	s.forgetSnapshots()
 	return errors.Join(err, s.limitShares(), s.bindSnapshots())
 }
 
-// prepareShare creates the directory of a share, and sets its permissions.
-func (s *server) prepareShare(ctx context.Context, share nasconf.Share) error {
+// applyShares creates the directories of the shares, sets their permissions, and starts the scans.
+func (s *server) applyShares(ctx context.Context) (err error) {
+	succeeds := func(share nasconf.Share, failed error) bool {
+		if failed != nil {
+			err = errors.Join(err, fmt.Errorf("share %s: %w", share.Name, failed))
+		}
+		return failed == nil
+	}
+	s.access.policies = map[string]nasacl.Policy{}
+	if s.access.jobs == nil {
+		s.access.jobs = map[string]*shareJob{}
+	}
+	var prepared []nasconf.Share
+	for _, share := range nasconf.Sorted(s.config.Shares) {
+		s.access.policies[share.Name] = nasacl.NewPolicy(&s.config.Catalog, share)
+		if succeeds(share, s.prepareShare(share)) {
+			prepared = append(prepared, share)
+		}
+	}
+	s.findSameProjects()
+	for _, share := range prepared {
+		succeeds(share, s.applyAccess(ctx, share))
+	}
+	err = errors.Join(err, s.access.store())
+	s.startScans()
+	return err
+}
+
+// prepareShare creates the directory of a share, and finds its XFS project.
+func (s *server) prepareShare(share nasconf.Share) error {
 	dir := shareDir(share.Name)
 	err := refuseLinks(dir, snapshotsOf(share.Name))
 	if err == nil {
@@ -53,11 +70,25 @@ func (s *server) prepareShare(ctx context.Context, share nasconf.Share) error {
 		return err
 	}
 	project, err := s.ensureProject(dir)
-	if err != nil {
-		return err
+	if err == nil {
+		s.projects[share.Name] = project
 	}
-	s.projects[share.Name] = project
-	return s.applyAccess(ctx, share)
+	return err
+}
+
+// findSameProjects finds the shares whose files a scan cannot tell apart. That happens if an
+// administrator moves a directory out of a share, and creates a share for it.
+func (s *server) findSameProjects() {
+	s.access.sameProject = map[string]string{}
+	first := map[uint32]string{}
+	for _, share := range nasconf.Sorted(s.config.Shares) {
+		project := s.projects[share.Name]
+		if other, ok := first[project]; ok {
+			s.access.sameProject[share.Name], s.access.sameProject[other] = other, share.Name
+		} else if project != 0 {
+			first[project] = share.Name
+		}
+	}
 }
 
 // legacyACLAttribute records the ACL that setLegacyACL has last set on a directory.

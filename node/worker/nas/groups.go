@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"reflect"
 	"slices"
@@ -20,12 +21,16 @@ import (
 // groupLifetime is how long the kernel may cache the groups of a user. Each change flushes the cache.
 const groupLifetime = 30 * time.Minute
 
+// maxUnknownCallers limits groupResponder.unknown.
+const maxUnknownCallers = 1000
+
 // groupResponder tells nfsd the supplementary groups of each caller, which replace those that the
 // client has sent. mountd could do that too, but gives no group to a user without an account.
 type groupResponder struct {
 	mu      sync.Mutex // a reply from the old groups must not follow the flush
 	known   map[uint32][]uint32
 	others  []uint32
+	unknown map[uint32]bool // the callers that had no account
 	started bool
 }
 
@@ -36,6 +41,7 @@ func (r *groupResponder) set(c *nasconf.Catalog) error {
 	defer r.mu.Unlock()
 	changed := !reflect.DeepEqual(known, r.known) || !slices.Equal(others, r.others)
 	r.known, r.others = known, others
+	maps.DeleteFunc(r.unknown, func(uid uint32, _ bool) bool { return known[uid] != nil })
 	if !r.started || !changed {
 		return nil
 	}
@@ -80,14 +86,32 @@ func (r *groupResponder) answer(channel int) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	gids, ok := r.known[uint32(uid)]
-	if !ok {
-		gids = r.others
-	}
+	gids := r.groupsOf(uint32(uid))
 	reply := fmt.Appendf(nil, "%d %d %d", uid, time.Now().Add(groupLifetime).Unix(), len(gids))
 	for _, gid := range gids {
 		reply = fmt.Appendf(reply, " %d", gid)
 	}
 	_, err = unix.Write(channel, append(reply, '\n'))
 	return err
+}
+
+// groupsOf returns the groups of a caller, and remembers a caller without an account. It needs r.mu.
+func (r *groupResponder) groupsOf(uid uint32) []uint32 {
+	if gids, ok := r.known[uid]; ok {
+		return gids
+	}
+	if r.unknown == nil {
+		r.unknown = map[uint32]bool{}
+	}
+	if len(r.unknown) < maxUnknownCallers {
+		r.unknown[uid] = true
+	}
+	return r.others
+}
+
+// unknownCallers returns the user IDs that have used NFS since the server's start, and have no account.
+func (r *groupResponder) unknownCallers() []uint32 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Sorted(maps.Keys(r.unknown))
 }

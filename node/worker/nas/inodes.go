@@ -122,19 +122,34 @@ func writePermissions(path string, old, now nasacl.File) error {
 	return err
 }
 
+// errNoSpace is the error for an ACL that must not grow.
+var errNoSpace = errors.New("the filesystem is full; delete files or resize the volume")
+
 // applyPolicy gives a file the permissions that a policy requires, and returns the old and the new ones.
-func applyPolicy(path string, p nasacl.Policy) (old, now nasacl.File, err error) {
+// If full is set, it refuses to enlarge an ACL, because XFS would ignore the quotas for that, and take the
+// space that the server needs for its own state.
+func applyPolicy(path string, p nasacl.Policy, full bool) (old, now nasacl.File, err error) {
 	if old, err = readPermissions(path); err != nil {
 		return old, old, err
 	}
 	if now = p.Apply(old); now.Equal(old) {
 		return old, now, nil
 	}
-	write := func() error { return writePermissions(path, old, now) }
+	if full && aclSize(now) > aclSize(old) {
+		return old, old, errNoSpace
+	}
 	unadopted := p
 	unadopted.Adopt = false
 	if p.Adopt && !now.Equal(unadopted.Apply(old)) {
-		return old, now, write() // this outdates the Windows ACL, which would undo the adoption
+		return old, now, writePermissions(path, old, now) // this outdates the Windows ACL, which would undo the adoption
 	}
-	return old, now, keepWindowsACL(path, write)
+	return old, now, writeKeepingWindowsACL(path, old, now)
+}
+
+func aclSize(f nasacl.File) int {
+	size := len(f.Access.Encode())
+	if f.Default != nil {
+		size += len(f.Default.Encode())
+	}
+	return size
 }

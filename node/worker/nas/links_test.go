@@ -39,7 +39,7 @@ func TestLinksOnTheVolumeAreNotFollowed(t *testing.T) {
 	snapshot := nasconf.Snapshot{Volume: "v"}
 	source := nashost.Inside.Path(nashost.SnapshotsDir, "v/shares/office")
 	target := filepath.Join(snapshotsOf("office"), snapshot.Label())
-	prepare := func(s *server) error { return s.prepareShare(t.Context(), s.config.Shares["office"]) }
+	prepare := func(s *server) error { return s.prepareShare(s.config.Shares["office"]) }
 	start := func(*server) error { return prepareVolume() }
 	for link, step := range map[string]func(*server) error{
 		source:                              (*server).bindSnapshots,

@@ -8,6 +8,8 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
@@ -32,8 +34,17 @@ type shareRecord struct {
 	CustomTop bool `json:"custom_top,omitempty"`
 	// Applied is the digest of the policy that has been applied to all files.
 	Applied string `json:"applied,omitempty"`
-	// AdoptionID identifies the last adoption that was completed.
-	AdoptionID string `json:"adoption_id,omitempty"`
+	// Adoptions has the last adoption IDs that need no more work, oldest first. The earlier ones are
+	// kept, because a restored cluster state has one of them.
+	Adoptions []string `json:"adoptions,omitempty"`
+}
+
+// finishAdoption adds an ID to Adoptions, without changing the copies of the record.
+func (r *shareRecord) finishAdoption(id string) {
+	const kept = 64
+	if id != "" && !slices.Contains(r.Adoptions, id) {
+		r.Adoptions = slices.Concat(r.Adoptions[max(0, len(r.Adoptions)+1-kept):], []string{id})
+	}
 }
 
 // readRecords returns the records in a file. A missing or damaged file has none.
@@ -59,7 +70,7 @@ func (a *accessState) load() (err error) {
 
 // store writes the records if they have changed.
 func (a *accessState) store() error {
-	if maps.Equal(a.records, a.stored) {
+	if reflect.DeepEqual(a.records, a.stored) {
 		return nil
 	}
 	text, _ := json.Marshal(a.records) // strings always marshal

@@ -6,9 +6,12 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/nasacl"
 )
 
 // Samba stores a Windows ACL together with a hash of the file's owner, mode and POSIX ACLs. If those
@@ -48,27 +51,62 @@ func windowsACLApplies(path string) bool {
 	return err == nil && stored != nil
 }
 
-// keepWindowsACL calls change, which changes a file's POSIX ACLs, mode or owner. If the file's Windows
-// ACL forbids more than a POSIX ACL can, it still applies afterward, and an SMB client needs the rights
-// of both. Any other Windows ACL becomes outdated, so that new files inherit the changed POSIX ACL. The
-// directory of a share always keeps its Windows ACL, which shows that an administrator has set it.
-func keepWindowsACL(path string, change func() error) error {
-	stored, err := currentWindowsACL(path)
+// writeKeepingWindowsACL is writePermissions for a file that may have a Windows ACL. If that ACL forbids
+// more than a POSIX ACL can, it still applies afterward, and an SMB client needs the rights of both. Any
+// other Windows ACL becomes outdated, so that new files inherit the changed POSIX ACL. The directory of a
+// share always keeps its Windows ACL, which shows that a client has set it.
+func writeKeepingWindowsACL(path string, old, now nasacl.File) error {
+	stored, err := prepareWindowsACL(path, old, now)
 	if err != nil {
 		return err
 	}
-	if err := change(); err != nil || stored == nil {
+	err = writePermissions(path, old, now)
+	if stored == nil {
 		return err
+	}
+	actual, readErr := readRawPermissions(path) // a write may have failed
+	if readErr != nil {
+		return errors.Join(err, readErr)
+	}
+	return errors.Join(err, storeHash(path, stored, actual))
+}
+
+// prepareWindowsACL gives a Windows ACL that must be kept the hash of the file's next permissions, and
+// returns that ACL, or nil. The hash is written first, because a quota can refuse only that write, and
+// because the scan after a crash repeats only the write of the permissions.
+func prepareWindowsACL(path string, old, now nasacl.File) ([]byte, error) {
+	stored, err := currentWindowsACL(path)
+	if stored == nil {
+		return nil, err
 	}
 	if ofShare, err := optionalAttribute(path, namesAttribute); err != nil || ofShare == nil && fitsPOSIX(stored) {
-		return err
+		return nil, err
 	}
-	hash, err := permissionsHash(path)
+	next, err := readRawPermissions(path)
 	if err != nil {
-		return err
+		return nil, err
+	}
+	next.uid = now.UID
+	if a := &now.Access; !a.Equal(&old.Access) {
+		next.access, next.mode = a.Encode(), next.mode&^0o777|uint32(a.Owner<<6|a.Mask<<3|a.Other)
+	}
+	if now.Default != nil && !now.Default.Equal(old.Default) {
+		next.inherited = now.Default.Encode()
+	}
+	return stored, storeHash(path, stored, next)
+}
+
+// storeHash puts the hash of permissions into stored, and writes it to the file if it has changed.
+func storeHash(path string, stored []byte, permissions rawPermissions) error {
+	hash := permissions.hash()
+	if bytes.HasPrefix(stored[hashOffset:], hash) {
+		return nil
 	}
 	copy(stored[hashOffset:], hash)
-	return os.NewSyscallError("setxattr", unix.Setxattr(path, windowsACLAttribute, stored, 0))
+	if err := unix.Setxattr(path, windowsACLAttribute, stored, 0); err != nil {
+		return fmt.Errorf("keep the Windows ACL: %w", err)
+	}
+	return nil
 }
 
 // fitsPOSIX reports whether the POSIX ACL that Samba derives from a stored Windows ACL gives no
@@ -104,8 +142,8 @@ func currentWindowsACL(path string) ([]byte, error) {
 		!bytes.HasPrefix(stored[hashKindOffset:], []byte(hashKind)) {
 		return nil, err
 	}
-	hash, err := permissionsHash(path)
-	if err != nil || !bytes.HasPrefix(stored[hashOffset:], hash) {
+	permissions, err := readRawPermissions(path)
+	if err != nil || !bytes.HasPrefix(stored[hashOffset:], permissions.hash()) {
 		return nil, err
 	}
 	return stored, nil
@@ -126,32 +164,45 @@ func optionalAttribute(path, name string) ([]byte, error) {
 	}
 }
 
-// permissionsHash returns the hash of a file's smb_acl_wrapper (Samba's smb_acl.idl).
-func permissionsHash(path string) ([]byte, error) {
+// rawPermissions is what Samba hashes. access and inherited are the attributes of the POSIX ACLs, or nil.
+type rawPermissions struct {
+	uid, gid, mode    uint32
+	access, inherited []byte
+}
+
+func readRawPermissions(path string) (p rawPermissions, err error) {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
-		return nil, os.NewSyscallError("stat", err)
+		return p, os.NewSyscallError("stat", err)
 	}
+	p = rawPermissions{uid: st.Uid, gid: st.Gid, mode: st.Mode}
+	if p.access, err = optionalAttribute(path, accessACLAttribute); err == nil && p.isDir() {
+		p.inherited, err = optionalAttribute(path, defaultACLAttribute)
+	}
+	return p, err
+}
+
+func (p rawPermissions) isDir() bool { return p.mode&unix.S_IFMT == unix.S_IFDIR }
+
+// hash returns the hash of the file's smb_acl_wrapper (Samba's smb_acl.idl).
+func (p rawPermissions) hash() []byte {
 	const accessPointer, defaultPointer = 0x20000, 0x20004
-	isDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
 	b := ndr(nil).put(4, accessPointer).put(4, 0)
-	if isDir {
+	if p.isDir() {
 		b = b[:4].put(4, defaultPointer)
 	}
-	b = b.put(8, st.Uid).put(8, st.Gid).put(4, st.Mode)
-	access, err := sambaEntries(path, "system.posix_acl_access")
+	b = b.put(8, p.uid).put(8, p.gid).put(4, p.mode)
+	access := sambaEntries(p.access)
 	if access == nil {
-		access = []sambaEntry{{tag: sambaOwner, rights: st.Mode >> 6 & 7}, {tag: sambaOwningGroup, rights: st.Mode >> 3 & 7},
-			{tag: sambaOther, rights: st.Mode & 7}}
+		access = []sambaEntry{{tag: sambaOwner, rights: p.mode >> 6 & 7}, {tag: sambaOwningGroup, rights: p.mode >> 3 & 7},
+			{tag: sambaOther, rights: p.mode & 7}}
 	}
 	b = b.putACL(access)
-	if isDir && err == nil {
-		var inherited []sambaEntry
-		inherited, err = sambaEntries(path, "system.posix_acl_default")
-		b = b.putACL(inherited)
+	if p.isDir() {
+		b = b.putACL(sambaEntries(p.inherited))
 	}
 	hash := sha256.Sum256(b)
-	return hash[:], err
+	return hash[:]
 }
 
 // Samba's tags for the entries of a POSIX ACL.
@@ -172,14 +223,13 @@ var sambaTags = map[uint16]uint32{0x01: sambaOwner, 0x02: sambaUser, 0x04: samba
 type sambaEntry struct{ tag, id, rights uint32 }
 
 // sambaEntries returns the entries of the POSIX ACL in an extended attribute.
-func sambaEntries(path, name string) (entries []sambaEntry, err error) {
+func sambaEntries(value []byte) (entries []sambaEntry) {
 	const header, size = 4, 8
-	value, err := optionalAttribute(path, name)
 	for le, i := binary.LittleEndian, header; i+size <= len(value); i += size {
 		entries = append(entries, sambaEntry{tag: sambaTags[le.Uint16(value[i:])], rights: uint32(le.Uint16(value[i+2:])),
 			id: le.Uint32(value[i+4:])})
 	}
-	return entries, err
+	return entries
 }
 
 // ndr is data in the Network Data Representation of DCE RPC.

@@ -9,12 +9,14 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/blockhouse-san/blockhouse/internal/nasacl"
 )
 
 const (
-	// minScanPause is the shortest pause between two scans for changed files.
-	minScanPause = 2 * time.Second
+	// minScanPause and maxScanPause limit the pause between two scans for changed files.
+	minScanPause, maxScanPause = 2 * time.Second, 2 * time.Minute
 	// scanPauseFactor is the ratio of that pause to the time of a scan.
 	scanPauseFactor = 20
 	// scanWorkers is the number of files that are changed at once. Each change waits for the log of XFS.
@@ -23,6 +25,10 @@ const (
 	maxRounds = 3
 	// maxSuspended limits scanState.suspended.
 	maxSuspended = 1000
+	// maxRetries limits scanJob.retries. A scan with that many failures is repeated as a whole.
+	maxRetries = 10000
+	// minScanSpace is the free space below which a scan enlarges no ACL. Clients cannot reach it.
+	minScanSpace = headroom / 2
 )
 
 // scanJob is the policy of one share, and the progress of applying it to the share's files.
@@ -32,19 +38,41 @@ type scanJob struct {
 	policy  nasacl.Policy
 
 	// Only the scanner uses these fields.
-	since  time.Time // the files that have not changed since this time conform
-	rounds int
+	since   time.Time // the files that have not changed since this time conform, except for retries
+	retries failures  // those of the last complete scan
+	rounds  int
 
-	mu    sync.Mutex
-	state scanState
+	mu       sync.Mutex
+	failures failures // those of the current scan
+	state    scanState
 }
+
+// inodeID is the number and the generation of an inode.
+type inodeID struct {
+	number     uint64
+	generation uint32
+}
+
+func (x inode) id() inodeID { return inodeID{x.number, x.generation} }
+
+// failures has the files that could not be updated, each with the policy that it still needs.
+type failures map[inodeID]nasacl.Policy
 
 // scanState is the progress of a scanJob.
 type scanState struct {
-	done             bool // the policy has been applied to all files
+	done             bool // the policy has been applied to all files, except for those that lastErr stands for
 	checked, changed int  // the files of the current scan
 	failed, lastErr  error
 	suspended        map[uint32]bool // the owners who may not write
+	// verified is the start of the last complete scan, or of the job.
+	verified time.Time
+	// period is the duration of the last complete scan and of the pause after it.
+	period time.Duration
+}
+
+// delay returns how long a changed file may currently wait for its check, rounded up to seconds.
+func (s scanState) delay() time.Duration {
+	return max(minScanPause, s.period, time.Since(s.verified)).Truncate(time.Second) + time.Second
 }
 
 func (j *scanJob) update(change func(*scanState)) {
@@ -92,16 +120,17 @@ func (sc *scanner) run(ctx context.Context, dir string) {
 	}
 }
 
-// scanOnce checks the files that may not conform, and returns the pause until the next scan.
+// scanOnce checks the files that may not conform, and returns the pause until the next scan. The jobs
+// must have different projects.
 func scanOnce(ctx context.Context, dir string, jobs []*scanJob) time.Duration {
-	began, active, full := time.Now(), map[uint32]*scanJob{}, false
+	began, active := time.Now(), map[uint32]*scanJob{}
 	for _, j := range jobs {
-		if j.policy.Confines() || !j.progress().done {
+		if state := j.progress(); j.policy.Confines() || !state.done || state.lastErr != nil {
 			if (began.Round(0).Sub(j.since.Round(0)) - began.Sub(j.since)).Abs() > time.Second {
 				j.since = time.Time{} // the clock has been set, so the times of the files prove nothing
 			}
-			j.update(func(s *scanState) { s.checked, s.changed, s.failed = 0, 0, nil })
-			active[j.project], full = j, full || j.since.IsZero()
+			j.update(func(s *scanState) { s.checked, s.changed, s.failed, j.failures = 0, 0, nil, failures{} })
+			active[j.project] = j
 		}
 	}
 	if len(active) == 0 {
@@ -111,26 +140,39 @@ func scanOnce(ctx context.Context, dir string, jobs []*scanJob) time.Duration {
 	if ctx.Err() != nil {
 		return 0
 	}
-	pause, proportional := minScanPause, scanPauseFactor*time.Since(began)
-	if !full { // the time of a full scan says nothing about that of the next scan
-		pause = max(pause, proportional)
-	}
+	took := time.Since(began)
+	var anyFull, anyIncomplete, again bool
 	for _, j := range active {
 		j.update(func(s *scanState) {
-			if s.lastErr = cmp.Or(err, s.failed); s.lastErr != nil {
-				pause = max(retryInterval, proportional)
+			s.lastErr = cmp.Or(err, s.failed)
+			if err != nil || len(j.failures) >= maxRetries {
+				anyIncomplete = true
 				return
 			}
-			j.since, j.rounds, j.policy.Adopt = began, j.rounds+1, false
+			anyFull = anyFull || j.since.IsZero()
+			j.since, j.retries, j.rounds, j.policy.Adopt = began, j.failures, j.rounds+1, false
 			if s.done = s.done || s.changed == 0 || j.rounds >= maxRounds; s.done {
 				j.policy.Legacy = ""
 			}
+			again = again || !s.done
 		})
 	}
-	if slices.ContainsFunc(jobs, func(j *scanJob) bool { s := j.progress(); return !s.done && s.lastErr == nil }) {
-		return 0
+	pause := pauseAfter(took)
+	if again {
+		pause = 0
+	} else if anyFull && !anyIncomplete { // the time of a full scan says nothing about that of the next scan
+		pause = minScanPause
+	}
+	for _, j := range active {
+		if j.since.Equal(began) {
+			j.update(func(s *scanState) { s.verified, s.period = began, took+pause })
+		}
 	}
 	return pause
+}
+
+func pauseAfter(scan time.Duration) time.Duration {
+	return min(max(minScanPause, scanPauseFactor*scan), maxScanPause)
 }
 
 func scanInodes(ctx context.Context, dir string, jobs map[uint32]*scanJob) error {
@@ -154,22 +196,37 @@ func scanInodes(ctx context.Context, dir string, jobs map[uint32]*scanJob) error
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		if j := jobs[x.project]; j != nil && x.number != j.top && x.ctime >= j.since.Unix()-1 { // the kernel's clock is coarse
+		if j := jobs[x.project]; j != nil && j.needsCheck(x) {
 			queue <- x
 		}
 	}
 	return nil
 }
 
+func (j *scanJob) needsCheck(x inode) bool {
+	_, retry := j.retries[x.id()]
+	return retry || x.number != j.top && x.ctime >= j.since.Unix()-1 // the kernel's clock is coarse
+}
+
 func (j *scanJob) check(volume *os.File, x inode) {
+	policy, retry := j.retries[x.id()]
+	if !retry {
+		policy = j.policy
+	}
 	var old, now nasacl.File
 	err := withInode(volume, x, func(path string) (err error) {
-		old, now, err = applyPolicy(path, j.policy)
+		var fs unix.Statfs_t
+		if err := unix.Fstatfs(int(volume.Fd()), &fs); err != nil {
+			return os.NewSyscallError("statfs", err)
+		}
+		old, now, err = applyPolicy(path, policy, int64(fs.Bavail)*fs.Bsize < minScanSpace)
 		return err
 	})
 	j.update(func(s *scanState) {
 		s.checked, s.failed = s.checked+1, cmp.Or(s.failed, err)
-		if !now.Equal(old) {
+		if err != nil && len(j.failures) < maxRetries {
+			j.failures[x.id()] = policy
+		} else if err == nil && !now.Equal(old) {
 			s.changed++
 		}
 		if owner, ok := nasacl.SuspendedUser(now.UID); ok && len(s.suspended) < maxSuspended {

@@ -129,6 +129,7 @@ func (s *server) load() (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("read the configuration: %w", err)
 	}
+	s.access.generation = c.Generation
 	c.Generation = cmp.Or(s.config.Generation, c.Generation) // a later one describes the volume of the next start
 	if c, err = s.admit(c); err != nil {
 		return false, err
