@@ -108,8 +108,9 @@ func (a *app) showShare(ctx context.Context, name string) error {
 }
 
 // awaitShares waits until the running file servers have applied all changes. If service is not
-// empty, only its server counts. It waits only briefly for the permissions of existing files, and then warns.
-func (a *app) awaitShares(ctx context.Context, service string) error {
+// empty, only its server counts. If files is set, it also waits briefly for the permissions of existing
+// files, and then warns.
+func (a *app) awaitShares(ctx context.Context, service string, files bool) error {
 	why := "the cluster does not respond"
 	var pendingSince time.Time
 	_, err := poll.Until(ctx, poll.Loop{Interval: sharePollInterval}, reader[api.List[api.Share]](a, api.PathShares),
@@ -120,7 +121,7 @@ func (a *app) awaitShares(ctx context.Context, service string) error {
 			})
 			if i < 0 {
 				i = slices.IndexFunc(l.Items, func(s api.Share) bool { return cmp.Or(service, s.Service) == s.Service && s.Pending != "" })
-				if i < 0 {
+				if i < 0 || !files {
 					return true, nil
 				}
 				why, pendingSince = "share "+l.Items[i].Name+": "+l.Items[i].Pending, cmp.Or(pendingSince, time.Now())
@@ -211,7 +212,7 @@ func (a *app) changeShare(ctx context.Context, path string, request any, awaitSe
 			return err
 		}
 	}
-	if err := a.awaitShares(ctx, s.Service); err != nil {
+	if err := a.awaitShares(ctx, s.Service, true); err != nil {
 		return err
 	}
 	return a.showShare(ctx, s.Name)
@@ -269,7 +270,7 @@ func (a *app) shareRemoveVerb(kind, path, short string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := a.awaitShares(ctx, share.Service); err != nil {
+		if err := a.awaitShares(ctx, share.Service, true); err != nil {
 			return err
 		}
 		return a.printDone(done, "")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -60,15 +61,24 @@ func (u *shareUserFlags) readPassword(ctx context.Context, a *app, command strin
 	return nil
 }
 
-func (a *app) changeShareUser(ctx context.Context, path string, request any) error {
+// changeShareUser posts a request, and waits until it is in effect. It waits for the permissions of
+// existing files only if the user may have lost a right, so that a script can add many users quickly.
+func (a *app) changeShareUser(ctx context.Context, path string, request any, revokes bool) error {
 	u, err := post[api.ShareUser](ctx, a, path, request)
 	if err != nil {
 		return err
 	}
-	if err := a.awaitShares(ctx, ""); err != nil {
+	if err := a.awaitShares(ctx, "", revokes); err != nil {
 		return err
 	}
 	return printOne(a, u, shareUserView())
+}
+
+// mayLeaveGroup reports whether a user is in a group that is not among groups, or whether that is unknown.
+func (a *app) mayLeaveGroup(ctx context.Context, name string, groups []string) bool {
+	l, err := get[api.List[api.ShareUser]](ctx, a, api.PathShareUsers)
+	i := slices.IndexFunc(l.Items, func(u api.ShareUser) bool { return u.Name == name })
+	return err != nil || i < 0 || slices.ContainsFunc(l.Items[i].Groups, func(g string) bool { return !slices.Contains(groups, g) })
 }
 
 func (a *app) shareUserCreateCmd() *cobra.Command {
@@ -79,7 +89,7 @@ func (a *app) shareUserCreateCmd() *cobra.Command {
 		if err := flags.readPassword(ctx, a, "share user create"); err != nil {
 			return err
 		}
-		return a.changeShareUser(ctx, api.PathShareUsers, api.ShareUserCreate{Name: args[0], UID: uid, Settings: flags.settings})
+		return a.changeShareUser(ctx, api.PathShareUsers, api.ShareUserCreate{Name: args[0], UID: uid, Settings: flags.settings}, false)
 	})
 	c.Long = `Create a user whom all NAS services know, and prompt for the SMB password. NFS
 identifies users by number, so set --uid to the user's ID on the NFS clients.`
@@ -98,7 +108,8 @@ func (a *app) shareUserEditCmd() *cobra.Command {
 		if flags.settings == (api.ShareUserSettings{}) {
 			return usagef("clusteradm share user edit --help", "share user edit: no setting was given")
 		}
-		return a.changeShareUser(ctx, api.PathShareUsers+"/"+url.PathEscape(args[0]), flags.settings)
+		return a.changeShareUser(ctx, api.PathShareUsers+"/"+url.PathEscape(args[0]), flags.settings,
+			flags.settings.Groups != nil && a.mayLeaveGroup(ctx, args[0], *flags.settings.Groups))
 	})
 	c.ValidArgsFunction = complete(a, api.PathShareUsers, shareUserView().name)
 	flags.add(c)
