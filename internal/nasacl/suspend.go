@@ -2,7 +2,6 @@ package nasacl
 
 import (
 	"maps"
-	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
@@ -37,31 +36,38 @@ func (p Policy) suspend(f *File) {
 		}
 	}
 	f.eachACL(func(a *ACL, gid uint32) {
-		users := slices.Collect(maps.Keys(a.Users))
-		for id, rights := range groupEntries(a, gid) {
-			if rights != 0 {
-				users = append(users, p.members[id]...)
-			}
-		}
-		for _, uid := range users {
-			_, marker := SuspendedUser(uid)
-			if rights := p.rightsOf(uid, a, gid); uid != 0 && !marker && rights&^p.limits[uid] != 0 {
+		for uid, rights := range p.namedUsers(a, gid) {
+			if _, marker := SuspendedUser(uid); uid != 0 && !marker && rights&^p.limits[uid] != 0 {
 				override(a, uid, rights&p.limits[uid])
 			}
 		}
 	})
 }
 
+// namedUsers returns the rights, without the mask, of the users whom an ACL names, and of the members of
+// its groups who are not writers. It takes linear time, because a group can have 1,000 members.
+func (p Policy) namedUsers(a *ACL, gid uint32) map[uint32]Rights {
+	users, groups := map[uint32]Rights{}, groupEntries(a, gid)
+	for id, rights := range groups {
+		if rights == 0 {
+			continue
+		}
+		for _, uid := range p.members[id] {
+			users[uid] |= rights
+			if p.limits[uid] != 0 {
+				users[uid] |= groups[p.readers]
+			}
+		}
+	}
+	maps.Copy(users, a.Users)
+	return users
+}
+
 // rightsOf returns the rights, without the mask, of a user who is neither a writer nor the owner.
 func (p Policy) rightsOf(uid uint32, a *ACL, gid uint32) Rights {
-	rights, named := a.Users[uid]
-	if named {
-		return rights
-	}
-	for id, r := range groupEntries(a, gid) {
-		if id == p.readers && p.limits[uid] != 0 || r != 0 && slices.Contains(p.members[id], uid) {
-			rights |= r
-		}
+	rights, named := p.namedUsers(a, gid)[uid]
+	if !named && p.limits[uid] != 0 {
+		return groupEntries(a, gid)[p.readers]
 	}
 	return rights
 }

@@ -304,12 +304,12 @@ func TestAScanLeavesSpaceForTheServer(t *testing.T) {
 		s.config.Users[name] = nasconf.User{Name: name, UID: 2000 + i, Groups: []string{"staff"}}
 	}
 	s.allow(t, aliceWrites)
-	shell(t, "cd "+shareDir("office")+"; touch $(seq 300); setfacl -m g:3000:rw *")
+	shell(t, "cd "+shareDir("office")+"; touch $(seq 64); setfacl -m g:3000:rw *")
 	_, free, err := space()
 	must(t, err)
-	shell(t, fmt.Sprint("fallocate -l ", free-minScanSpace-256<<10, " /run/volume/filler"))
+	shell(t, fmt.Sprint("fallocate -l ", free-minScanSpace-64<<10, " /run/volume/filler"))
 	s.scan(t)
-	if _, free, err = space(); err != nil || free < minScanSpace-1<<20 || s.notice("office", "filesystem is full") == "" {
+	if _, free, err = space(); err != nil || free < minScanSpace-256<<10 || s.notice("office", "filesystem is full") == "" {
 		t.Errorf("%d bytes are free, and the notices are %v: %v", free, s.status.Files.Notices, err)
 	}
 	shell(t, "truncate -s 0 /run/volume/filler")
