@@ -35,7 +35,8 @@ func writeVersionExports(b *strings.Builder, generation string, s Share, labels 
 func (c *Catalog) CheckExports(generation string) string {
 	var b strings.Builder
 	for _, s := range Sorted(c.Shares) {
-		if dir := "/" + s.Name; len(s.NFS) > 0 {
+		if len(s.NFS) > 0 {
+			dir := "/" + s.Name
 			fmt.Fprintf(&b, "%s %s/255.255.255.255(ro,all_squash,insecure,sync,no_subtree_check,fsid=%x)\n",
 				dir, CheckAddress, exportID(generation, dir))
 		}

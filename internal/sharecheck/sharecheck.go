@@ -85,7 +85,8 @@ func (c Client) inTime(ctx context.Context, conn net.Conn, f func(context.Contex
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	if err := f(ctx); stop() {
+	err := f(ctx)
+	if stop() {
 		return err
 	}
 	return errNoReply
