@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -114,9 +116,15 @@ func (m *Machine) fileServerRuns(ctx context.Context, j job, in nashost.Instance
 	return fmt.Errorf("the file server has exited (exit %d)%s", r.Exit, reasonSuffix(m.logFileServer(j, in)))
 }
 
-// logFileServer logs and returns the end of a server's output, because a stop deletes that file.
+// clientRecord matches Samba's record of a failed login, which may continue after " +>", and mountd's
+// records of the health check's sessions.
+var clientRecord = regexp.MustCompile(`(?m)^(?:.*"type": "Authentication"(?:.* \+>\n)*|rpc\.mountd: .* client \w+: \w+ from "` +
+	regexp.QuoteMeta(nasconf.CheckAddress) + `:).*\n?`)
+
+// logFileServer logs and returns the end of a server's output, because a stop deletes that file. It
+// omits the records of clients, which would hide the reason for a failure or put a user name in its place.
 func (m *Machine) logFileServer(j job, in nashost.Instance) string {
-	text := sysfs(in.Path(nashost.LogFile))
+	text := clientRecord.ReplaceAllString(sysfs(in.Path(nashost.LogFile)), "")
 	text = text[max(0, len(text)-4096):]
 	m.log("output of a failed file server", zap.String("service", j.service), zap.String("output", text))
 	return text
