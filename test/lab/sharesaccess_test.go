@@ -254,7 +254,7 @@ func (r *accessRun) compare(s api.Share) {
 			tries += fmt.Sprintf("compgen -G \"$m/%s/*\" >/dev/null && echo $m $UID read %[1]s; : >$m/%[1]s/new.$UID.%d.${m##*/} && echo $m $UID write %[1]s\n",
 				f.path, r.serial)
 		} else { // the owner of a file can change its mode, and so can write it
-			tries += fmt.Sprintf("read <$m/%s && echo $m $UID read %[1]s; { echo a >>$m/%[1]s || test -O $m/%[1]s; } && echo $m $UID write %[1]s\n", f.path)
+			tries += fmt.Sprintf("read -n 1 <$m/%s && echo $m $UID read %[1]s; { echo a >>$m/%[1]s || test -O $m/%[1]s; } && echo $m $UID write %[1]s\n", f.path)
 		}
 	}
 	for _, u := range r.users {
@@ -290,6 +290,9 @@ func (r *accessRun) compareSMB(s api.Share, u *accessUser) {
 	out, _ := r.onHub("sh", "-c", `echo a >"$0/line"; exec "$@"`, r.l.Share, "smbclient", "-s", "/dev/null", "-t", "120",
 		"//"+nasAddress+"/office", "-U", u.name+"%"+sharePassword, "-c", commands)
 	text := strings.ReplaceAll(string(out), `\`, "/")
+	if strings.Contains(strings.ReplaceAll(text, "NT_STATUS_ACCESS_DENIED", ""), "NT_STATUS_") {
+		r.t.Fatalf("smbclient as %s has failed for another reason than a refusal:\n%s", u.name, out)
+	}
 	r.expect(s, u, "SMB", func(f *accessFile, op string) bool {
 		switch {
 		case op == "write":
