@@ -64,8 +64,8 @@ func TestSharesBench(t *testing.T) {
 // on a service with 50 shares, with 16 previous versions and without any.
 func TestSharesBenchVersions(t *testing.T) {
 	const shares, versions = 50, 16
-	n := newNASLab(t, "30s", 1)
-	n.admin(createOffice)
+	n := newNASLabWithServers(t, "30s", 1, 1)
+	n.admin(strings.Replace(createOffice, "host1,host2", "host1", 1))
 	for i := 1; i < shares; i++ {
 		if _, err := api.Post[api.Share](t.Context(), n.c.Leader().API(), api.PathShares, api.ShareCreate{Name: fmt.Sprint("s", i),
 			Service: "office", Settings: api.ShareSettings{NFS: &[]api.ShareExport{{Network: "10.99.0.0/24", Access: "rw"}}}}); err != nil {

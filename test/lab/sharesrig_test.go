@@ -37,7 +37,7 @@ fails() { local out; if out=$("${@:2}" 2>&1) || [[ $out != *$1* ]]; then echo "$
 trap 'echo "failed: $BASH_COMMAND"' ERR
 `
 
-// nasLab is a storage node, two guests that run NAS services, and guests that use the shares.
+// nasLab is a storage node, guests that run NAS services, and guests that use the shares.
 type nasLab struct {
 	t       *testing.T
 	l       *Lab
@@ -49,13 +49,19 @@ type nasLab struct {
 
 func newNASLab(t *testing.T, lease string, clients int) *nasLab {
 	t.Helper()
+	return newNASLabWithServers(t, lease, 2, clients)
+}
+
+// newNASLabWithServers is for a test without a failover, because even an idle server needs much CPU time.
+func newNASLabWithServers(t *testing.T, lease string, servers, clients int) *nasLab {
+	t.Helper()
 	testproc.Need(t, "iscsid", "multipathd", "udevadm", "mkfs.xfs", "rpc.nfsd", "smbd", "smbclient", "mount.cifs", "setfacl", "setfattr")
 	n := &nasLab{t: t, l: New(t)}
 	br := n.l.Bridge("10.99.0.254/24")
 	n.l.Build("./test/lab/cmd/labnfs")
 	n.c = cluster.New(t, 1, n.l.apart(br, 1), slow(lease)).Up()
 	n.began = time.Now()
-	n.servers = n.l.hosts(t, n.c, br, 1, 2, Config{Modules: nasServerModules, MemMB: 1024, Nice: -5, Lifetime: 2 * time.Hour})
+	n.servers = n.l.hosts(t, n.c, br, 1, servers, Config{Modules: nasServerModules, MemMB: 1024, Nice: -5, Lifetime: 2 * time.Hour})
 	for _, h := range n.servers {
 		prepareNASServer(h)
 	}
