@@ -165,7 +165,7 @@ func (c *cluster) issue(i int, p *proc, w opConstraints) {
 	switch {
 	case x < 9:
 		o.kind, o.val, o.fua = core.Write, o.id, x == 0 || w.fua
-		if o.part = w.part || c.chance(0.1); o.part {
+		if o.part = (w.part || c.chance(0.1)) && !c.costsReplicaLate(o.off); o.part {
 			o.n = 1
 		}
 		for range o.n {

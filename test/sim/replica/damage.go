@@ -57,6 +57,13 @@ func (n *node) readError(off, length int64) (err error) {
 	return err
 }
 
+// costsReplicaLate reports whether a partial write to block b would be a new fault after all faults have
+// ended. Before FormatWithHoles, a secondary cannot report that it needs a repair first, and is dropped.
+func (c *cluster) costsReplicaLate(b int64) bool {
+	return c.now >= c.o.Faults && c.o.Format < core.FormatWithHoles &&
+		slices.ContainsFunc(c.nodes, func(n *node) bool { return n.disk.damaged(b) })
+}
+
 // injectReadErrors makes the next few reads of a disk fail with an error that is unknown to core.
 func (c *cluster) injectReadErrors(n *node) {
 	n.disk.flaky, n.joins = 1+c.r.IntN(6), true
