@@ -76,7 +76,7 @@ func TestAllocatedFile(t *testing.T) {
 			}
 			must(s.WriteAt(ctx, data, 1<<20, 0))
 			must(s.Unmap(ctx, 1<<20, size-1<<20))
-			expect(1<<20, zeroes)
+			expect(1<<20, zeroes())
 			expectMissing("after a discard", size, 0)
 
 			must(testproc.Fill(ballast))
@@ -86,7 +86,7 @@ func TestAllocatedFile(t *testing.T) {
 				must(s.WriteAt(ctx, data[:4096], off, 0))
 			}
 			must(s.WriteZeroes(ctx, 1<<20, size/2, block.MayUnmap|block.FUA))
-			expect(1<<20, zeroes)
+			expect(1<<20, zeroes())
 			expectMissing("after a discard on the full filesystem", size, 0)
 			must(s.WriteAt(ctx, data, 2<<20, block.FUA))
 
