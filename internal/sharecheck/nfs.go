@@ -54,7 +54,7 @@ type nfsSession struct {
 
 // NFS creates an NFSv4.1 session, and opens the server's root directory. The client never completes
 // its reclaims, so the server does not record it, and no grace period waits for it.
-func NFS(ctx context.Context, conn net.Conn) (session, error) {
+func NFS(ctx context.Context, conn net.Conn) (Session, error) {
 	s := &nfsSession{conn: conn}
 	const owner, verifierSize, clientSize, sessionSize = "blockhouse health check", 8, 8, 16
 	// The new verifier makes the server discard an abandoned session of the same owner.

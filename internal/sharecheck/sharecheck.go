@@ -20,10 +20,10 @@ type Client struct {
 }
 
 // Login starts a session of one protocol on a connection. NFS is a Login, and SMB returns one.
-type Login func(context.Context, net.Conn) (session, error)
+type Login func(context.Context, net.Conn) (Session, error)
 
-// session is a login on a server.
-type session interface {
+// Session is a login on a server.
+type Session interface {
 	// open opens and closes the top directory of a share.
 	open(ctx context.Context, share string) error
 	logout() error
@@ -61,7 +61,7 @@ func (c Client) openInSession(ctx context.Context, shares []string) (results []e
 		return nil, err
 	}
 	defer conn.Close()
-	var s session
+	var s Session
 	err = c.inTime(ctx, conn, func(ctx context.Context) (err error) {
 		s, err = c.Login(ctx, conn)
 		return err

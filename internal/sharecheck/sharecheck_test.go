@@ -39,7 +39,7 @@ func silentServer(t *testing.T) string {
 
 func TestBrokenShareDoesNotFailTheOthers(t *testing.T) {
 	logins := 0
-	c := Client{Address: silentServer(t), Timeout: time.Second, Login: func(_ context.Context, conn net.Conn) (session, error) {
+	c := Client{Address: silentServer(t), Timeout: time.Second, Login: func(_ context.Context, conn net.Conn) (Session, error) {
 		logins++
 		return fakeSession{conn}, nil
 	}}

@@ -12,7 +12,7 @@ import (
 
 // SMB returns the login of a user with a password.
 func SMB(user, password string) Login {
-	return func(ctx context.Context, conn net.Conn) (session, error) {
+	return func(ctx context.Context, conn net.Conn) (Session, error) {
 		d := smb2.Dialer{Initiator: &smb2.NTLMInitiator{User: user, Password: password}}
 		s, err := d.DialConn(ctx, conn, "localhost")
 		if err != nil {

@@ -57,8 +57,8 @@ func (t *exportTable) update(ctx context.Context, c *nasconf.Catalog, generation
 	return err
 }
 
-// exportVersions applies a change of /etc/exports that affects only previous versions. exportfs always
-// flushes the caches of its network namespace, so it runs in an empty one.
+// exportVersions applies a change of /etc/exports that affects only previous versions. The tool that
+// applies it always flushes the caches of its network namespace, so it runs in an empty one.
 func exportVersions(ctx context.Context, before, now map[string]bool) error {
 	if err := runTool(ctx, "unshare", "--net", "exportfs", "-r"); err != nil {
 		return err

@@ -53,7 +53,7 @@ func TestSambaRestartsOnceAfterACompleteUpgrade(t *testing.T) {
 		u.since = u.since.Add(-settleTime)
 		return u.due(installed, true, func() error { return incomplete })
 	}
-	if due("old") || due("old") || due("new") || due("new") {
+	if slices.ContainsFunc([]string{"old", "old", "new", "new"}, due) {
 		t.Fatal("Samba restarts without an upgrade, or although the new smbd cannot run")
 	}
 	incomplete = nil
