@@ -25,8 +25,8 @@ type NAS struct {
 	AcceptsOwners bool
 	// ClientGroups makes the NFS server use the groups that clients send.
 	ClientGroups bool
-	// NewParams lists the parameters that are set, and that release 0.3.0 does not know.
-	NewParams []string
+	// NewParam names a parameter that is set and that release 0.3.0 does not know, or is empty.
+	NewParam string
 }
 
 // NASOf returns the file server of a service, if it has one.
@@ -43,10 +43,11 @@ func NASOf(s *service.Spec) (out NAS, ok bool) {
 		}
 		out.Address, out.NFS3, out.AcceptsOwners = settings.Address, settings.NFS3, settings.AcceptOwners != ""
 		out.ClientGroups = settings.ClientGroups
-		out.NewParams = slices.DeleteFunc([]string{"accept_owners", "accept_restore", "client_groups"}, func(name string) bool {
-			_, set := r.Params[name]
-			return !set
-		})
+		for _, name := range []string{"client_groups", "accept_restore", "accept_owners"} {
+			if _, set := r.Params[name]; set {
+				out.NewParam = name
+			}
+		}
 		out.Versions, _ = nasVersions(r) // a stored service is valid
 		return out, err == nil
 	}

@@ -202,7 +202,7 @@ func (s *services) checkReferences(q *api.ServiceEdit) error {
 	return nil
 }
 
-// formatWithNewNASParams is the cluster format in which every node knows resource.NAS.NewParams.
+// formatWithNewNASParams is the cluster format in which every node knows resource.NAS.NewParam.
 const formatWithNewNASParams = 4
 
 // checkClientGroups returns an error if the NFS clients of a service could choose groups that a share allows.
@@ -220,8 +220,8 @@ func (s *services) checkClientGroups(spec *service.Spec) error {
 func (s *services) checkFormat(c *service.Define) error {
 	const upgrade = "upgrade every node, then run clusteradm upgrade run"
 	switch nas, _ := resource.NASOf(&c.Spec); {
-	case len(nas.NewParams) > 0 && s.Format() < formatWithNewNASParams:
-		return api.Errorf(api.CodeRefused, upgrade, "service %s: %s needs cluster format %d", c.Spec.Name, nas.NewParams[0],
+	case nas.NewParam != "" && s.Format() < formatWithNewNASParams:
+		return api.Errorf(api.CodeRefused, upgrade, "service %s: %s needs cluster format %d", c.Spec.Name, nas.NewParam,
 			formatWithNewNASParams)
 	case s.Format() >= service.FormatWithEdits:
 	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):

@@ -68,6 +68,6 @@ func describeFiles(out *api.Share, st *service.State, s nasconf.Share, server na
 	if i := slices.IndexFunc(s.Allow, func(g nasconf.Grant) bool { return strings.HasPrefix(g.Name, "@") }); restricted && i >= 0 {
 		out.Notices = append(out.Notices, "after the upgrade of the share, an NFS user needs an account even if the user's primary group "+
 			"is allowed; create each missing one first, with "+
-			advice.Run("share user create NAME --uid ID --groups %s --no-password", s.Allow[i].Name[1:]))
+			advice.Run("share user create NAME --uid VALUE --groups %s --no-password", s.Allow[i].Name[1:]))
 	}
 }

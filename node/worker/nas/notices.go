@@ -53,7 +53,7 @@ func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (
 	if ids := s.groups.unknownCallers(); confines && group >= 0 && len(ids) > 0 {
 		add("these user IDs have used the service over NFS without an account, so the share refuses them even if their primary group "+
 			"is allowed: %s; to admit one, run %s", listIDs(ids),
-			advice.Run("share user create NAME --uid ID --groups %s --no-password", share.Allow[group].Name[1:]))
+			advice.Run("share user create NAME --uid VALUE --groups %s --no-password", share.Allow[group].Name[1:]))
 	}
 	if confines && s.access.sameProject[share.Name] == "" {
 		add("over NFS, a file can give more access than the allow list for about %v after it gets a new owner or ACL, "+
