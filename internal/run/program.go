@@ -74,6 +74,9 @@ func (p Program) Command() *exec.Cmd {
 	}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: p.Group == NewGroup, Setsid: p.Group == NewSession,
 		Pdeathsig: p.DeathSignal}
+	if cgroup := childCgroup.Load(); cgroup != nil {
+		c.SysProcAttr.UseCgroupFD, c.SysProcAttr.CgroupFD = true, int(cgroup.Fd())
+	}
 	return c
 }
 

@@ -61,6 +61,9 @@ func (p Program) Run(ctx context.Context) (r Result, err error) {
 	if ctx.Err() != nil {
 		return r, context.Cause(ctx)
 	}
+	if childCgroup.Load() != nil { // the end of this process's cgroup no longer kills the program
+		p.DeathSignal = cmp.Or(p.DeathSignal, syscall.SIGKILL)
+	}
 	if p.DeathSignal != 0 {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
