@@ -76,8 +76,9 @@ func (fs Filesystem) Sync(ctx context.Context) error {
 	return nil
 }
 
-// thaw thaws the filesystem, and reports whether it was frozen.
-func (fs Filesystem) thaw(ctx context.Context) bool {
+// Thaw thaws the filesystem, and reports whether it was frozen. It returns false when ctx ends, even
+// if the disk hangs.
+func (fs Filesystem) Thaw(ctx context.Context) bool {
 	return fs.run(ctx, "exec fsfreeze --unfreeze /proc/self/fd/3") == nil
 }
 
@@ -114,7 +115,7 @@ func startGuard(ctx context.Context, fs Filesystem) (*guard, error) {
 		g.err = scriptError(messages.Bytes(), err)
 		if cmd.ProcessState.ExitCode() < 0 {
 			g.err = errors.New("the process that guards the freeze was killed")
-			fs.thaw(context.Background())
+			fs.Thaw(context.Background())
 		}
 	}()
 	return g, nil

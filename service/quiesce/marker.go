@@ -67,7 +67,7 @@ func (m Marker) Thaw(ctx context.Context) (thawed []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
 	for _, fs := range slices.Backward(r.Frozen) {
-		if fs.thaw(ctx) {
+		if fs.Thaw(ctx) {
 			thawed = append(thawed, fs.Dir)
 		}
 	}

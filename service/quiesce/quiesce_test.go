@@ -54,7 +54,7 @@ func newRig(t *testing.T) *rig {
 	r.must(scriptError(exec.Command("mkfs.ext4", "-q", image, "16M").CombinedOutput()))
 	r.must(scriptError(exec.Command("mount", "-o", "loop", image, r.fs.Dir).CombinedOutput()))
 	t.Cleanup(func() {
-		r.fs.thaw(context.Background())
+		r.fs.Thaw(context.Background())
 		r.must(syscall.Unmount(r.fs.Dir, syscall.MNT_DETACH))
 	})
 	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(r.fs.Dir))
@@ -125,7 +125,7 @@ func TestInterruptedHoldFails(t *testing.T) {
 	r := newRig(t)
 	h, err := r.begin(time.Hour)
 	r.must(err)
-	if r.expectThawedBy(func() { r.fs.thaw(t.Context()) }); h.End() == nil {
+	if r.expectThawedBy(func() { r.fs.Thaw(t.Context()) }); h.End() == nil {
 		t.Error("an early thaw was not noticed")
 	}
 
@@ -157,7 +157,7 @@ func TestOtherMountsAndFreezesAreLeftAlone(t *testing.T) {
 	}
 	_, err := r.marker.Thaw(t.Context())
 	r.must(err)
-	r.expectThawedBy(func() { r.fs.thaw(t.Context()) })
+	r.expectThawedBy(func() { r.fs.Thaw(t.Context()) })
 }
 
 func TestHolderIsKilled(t *testing.T) {

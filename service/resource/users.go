@@ -47,6 +47,7 @@ func (m *Machine) vacate(ctx context.Context, r placed, hurry bool) (users []pro
 	if r.onVolume() && !strings.HasPrefix(sysfs("/sys/dev/block", top.device, "dm/uuid"), "mpath-") {
 		return nil, nil // an operator has mounted something else there, which the detach leaves alone
 	}
+	m.thaw(ctx, top.dir)
 	users = usersOf(top)
 	if len(users) > 0 {
 		m.log("terminating the processes that use the mount of a service", zap.String("directory", dir),

@@ -245,6 +245,7 @@ func (h loggingSupervisor) Run(ctx context.Context, timeout time.Duration, env [
 // unrun is the list that resource.Machine.Try returned with f.
 func (r *runner) stop(ctx context.Context, h supervisor.Holder, l *reconcile.Local, f *service.Failure,
 	unrun []string) *reconcile.Local {
+	r.m.Thaw(ctx, &l.Spec)
 	err := r.m.Stop(ctx, r.logged(h, &l.Spec), &l.Spec)
 	next := r.end(ctx, h, l, f, false)
 	if err == nil {
@@ -274,6 +275,7 @@ func (r *runner) stop(ctx context.Context, h supervisor.Holder, l *reconcile.Loc
 // kill stops a service immediately. It runs the service's agents afterward, because whatever they
 // set up in the kernel or in another daemon survives the service's processes.
 func (r *runner) kill(ctx context.Context, h supervisor.Holder, l *reconcile.Local) *reconcile.Local {
+	r.m.Thaw(ctx, &l.Spec)
 	next := r.end(ctx, h, l, nil, true)
 	if next == nil || resource.Contained(&l.Spec) {
 		return next
