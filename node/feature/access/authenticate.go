@@ -143,6 +143,11 @@ func (a *Access) Authenticate(ctx context.Context, c httpapi.Certificate) (api.P
 		ctx, cancel := context.WithTimeout(ctx, a.Config.Times().TTL)
 		defer cancel()
 		refresh := a.refreshes.Allow()
+		if !refresh && c.Role == pki.Host && c.Authority == "" {
+			// A managed host discards its queued writes after a denial (SAFETY §4.12).
+			return api.Principal{}, api.Errorf(api.CodeNoQuorum, "repeat the request later",
+				"%s is too busy to confirm with the leader that this credential is invalid", a.Self().Node)
+		}
 		if refresh && a.Current(ctx) != nil || !refresh && !a.CaughtUp() {
 			return api.Principal{}, api.Errorf(api.CodeNoQuorum, "clusteradm status, on a node",
 				"%s has no quorum, and its last known state does not accept this credential", a.Self().Node)
