@@ -135,9 +135,9 @@ func checkEmpty(ctx context.Context, r io.ReaderAt, parts []span, like io.Reader
 }
 
 // mayFormat returns nil if a disk is empty or contains only the remains of an interrupted mkfs of
-// the given kind. Data counts as such remains if it occurs only where a new filesystem of the same
+// the given layout. Data counts as such remains if it occurs only where a new filesystem of the same
 // size also has data.
-func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
+func (h *Host) mayFormat(ctx context.Context, l layout, dev string) error {
 	f, err := os.OpenFile(dev, os.O_RDONLY|unix.O_EXCL, 0)
 	for end := time.Now().Add(dying); errors.Is(err, unix.EBUSY) && time.Now().Before(end); {
 		if sleep(ctx, dying/50) != nil {
@@ -165,14 +165,14 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 	if err != nil {
 		return fmt.Errorf("get the sector size of %s: %w", dev, err)
 	}
-	model, err := blankImage(ctx, kind, size, sector)
+	model, err := blankImage(ctx, l, size, sector)
 	if err != nil {
 		return err
 	}
 	defer model.Close()
 	err = checkEmpty(ctx, f, parts, model)
 	if err == nil {
-		h.log("restarting an interrupted mkfs.%s", kind)
+		h.log("restarting an interrupted mkfs.%s", l.kind)
 	}
 	return err
 }
@@ -180,45 +180,36 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 // dying is how long a killed mkfs may keep the disk open while its writes are flushed.
 const dying = 20 * time.Second
 
-// blankImage returns an in-memory image of a new filesystem of the given kind and size. The image
+// blankImage returns an in-memory image of a new filesystem of the given layout and size. The image
 // is sparse, so it needs only a few MB.
-func blankImage(ctx context.Context, kind string, size int64, sector int) (*os.File, error) {
-	fd, err := unix.MemfdCreate("blank "+kind, unix.MFD_CLOEXEC)
+func blankImage(ctx context.Context, l layout, size int64, sector int) (*os.File, error) {
+	fd, err := unix.MemfdCreate("blank "+l.kind, unix.MFD_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("create an empty %s image for comparison: %w", kind, err)
+		return nil, fmt.Errorf("create an empty %s image for comparison: %w", l.kind, err)
 	}
-	f := os.NewFile(uintptr(fd), "blank "+kind)
+	f := os.NewFile(uintptr(fd), "blank "+l.kind)
 	if err = f.Truncate(size); err == nil {
-		err = format(ctx, kind, "/proc/self/fd/3", sector, f)
+		err = format(ctx, l, "/proc/self/fd/3", sector, f)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("create an empty %s image for comparison: %w", kind, errors.Join(err, f.Close()))
+		return nil, fmt.Errorf("create an empty %s image for comparison: %w", l.kind, errors.Join(err, f.Close()))
 	}
 	return f, nil
 }
 
-func mkfsArgs(kind, dev string, sector int) []string {
-	// The disk is not striped, whatever it reports, and stripe alignment would change the layout of
-	// the filesystem.
-	if kind == "xfs" {
-		return []string{"-q", "-f", "-K", "-d", "noalign", "-s", fmt.Sprint("size=", sector), dev}
-	}
-	return []string{"-q", "-F", "-E", "nodiscard,lazy_itable_init=1", dev}
-}
-
 // format runs mkfs. mkfs is killed when this process exits, so that it does not keep the disk busy
 // for other processes. The files in more are passed to mkfs as descriptors 3 and up.
-func format(ctx context.Context, kind, dev string, sector int, more ...*os.File) error {
-	c := run.Program{Args: append([]string{"mkfs." + kind}, mkfsArgs(kind, dev, sector)...), Files: more,
+func format(ctx context.Context, l layout, dev string, sector int, more ...*os.File) error {
+	c := run.Program{Args: append([]string{"mkfs." + l.kind}, l.mkfsArgs(ctx, dev, sector)...), Files: more,
 		DeathSignal: syscall.SIGKILL}
 	if _, err := runProgram(ctx, c); err != nil {
-		return fmt.Errorf("create %s filesystem on %s: %w", kind, dev, err)
+		return fmt.Errorf("create %s filesystem on %s: %w", l.kind, dev, err)
 	}
 	return nil
 }
 
 // mkfs creates a filesystem on a disk. It refuses a disk that contains data.
-func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
+func (h *Host) mkfs(ctx context.Context, l layout, dev string) error {
 	is, err := filesystemOf(ctx, dev)
 	if err != nil {
 		return err
@@ -227,7 +218,7 @@ func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
 		return api.Errorf(api.CodeRefused, advice.Shell("wipefs %s", dev),
 			"refusing to create a filesystem: %s already contains %s", dev, is)
 	}
-	if err := h.mayFormat(ctx, kind, dev); errors.Is(err, errHasData) {
+	if err := h.mayFormat(ctx, l, dev); errors.Is(err, errHasData) {
 		next := "if the data is no longer needed: blkdiscard " + dev
 		return api.Errorf(api.CodeRefused, next, "refusing to create a filesystem on %s: %v", dev, err)
 	} else if err != nil {
@@ -241,5 +232,5 @@ func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("get the sector size of %s: %w", dev, err)
 	}
-	return format(ctx, kind, dev, sector)
+	return format(ctx, l, dev, sector)
 }

@@ -60,16 +60,17 @@ func TestKilledMkfs(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "strace")
 	for _, x := range []struct {
-		kind string
+		layout
 		size int64
-	}{{"ext4", 64 << 20}, {"xfs", 320 << 20}, {"ext4", 3 << 30}} {
+	}{{layout{"ext4", false}, 64 << 20}, {layout{"ext4", true}, 32 << 20}, {layout{"xfs", false}, 320 << 20},
+		{layout{"ext4", false}, 3 << 30}} {
 		if x.size > readMost/8 && os.Getenv(testproc.ProveEnv) == "" {
 			continue // the same test, but it takes minutes
 		}
 		t.Run(fmt.Sprint(x.kind, x.size>>20), func(t *testing.T) {
 			t.Parallel()
 			testproc.Need(t, "mkfs."+x.kind)
-			model, err := blankImage(t.Context(), x.kind, x.size, 512)
+			model, err := blankImage(t.Context(), x.layout, x.size, 512)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -87,7 +88,7 @@ func TestKilledMkfs(t *testing.T) {
 				}
 				args := []string{"-f", "-qq", "-o", "/dev/null", "-e", "trace=pwrite64,write",
 					"-e", fmt.Sprintf("inject=pwrite64:signal=KILL:when=%d", n), "mkfs." + x.kind}
-				err = exec.Command("strace", append(args, mkfsArgs(x.kind, path, 512)...)...).Run()
+				err = exec.Command("strace", append(args, x.mkfsArgs(t.Context(), path, 512)...)...).Run()
 				ended := err == nil
 				if err := checkEmpty(t.Context(), f, parts, model); err != nil {
 					t.Errorf("killed at write %d: %v", n, err)
@@ -154,10 +155,10 @@ func TestMkfsOnADisk(t *testing.T) {
 	if err != nil {
 		t.Fatalf("no loop device: %v", err)
 	}
-	dev := string(bytes.TrimSpace(out))
+	dev, ext4 := string(bytes.TrimSpace(out)), layout{kind: "ext4"}
 	t.Cleanup(func() { _ = exec.Command("losetup", "-d", dev).Run() })
 	err = exec.Command("strace", append([]string{"-f", "-qq", "-o", "/dev/null", "-e", "trace=pwrite64",
-		"-e", "inject=pwrite64:signal=KILL:when=20", "mkfs.ext4"}, mkfsArgs("ext4", dev, 512)...)...).Run()
+		"-e", "inject=pwrite64:signal=KILL:when=20", "mkfs.ext4"}, ext4.mkfsArgs(t.Context(), dev, 512)...)...).Run()
 	if err == nil {
 		t.Fatal("mkfs was not killed")
 	}
@@ -177,17 +178,17 @@ func TestMkfsOnADisk(t *testing.T) {
 		}
 	}
 	write("precious")
-	if err := h.mkfs(t.Context(), "ext4", dev); err == nil || api.AsError(err).Code != api.CodeRefused {
+	if err := h.mkfs(t.Context(), ext4, dev); err == nil || api.AsError(err).Code != api.CodeRefused {
 		t.Errorf("over data: %v", err)
 	}
 	write("\x00\x00\x00\x00\x00\x00\x00\x00")
-	if err := h.mkfs(t.Context(), "ext4", dev); err != nil {
+	if err := h.mkfs(t.Context(), ext4, dev); err != nil {
 		t.Errorf("after a kill: %v", err)
 	}
 	if out, err := exec.Command("e2fsck", "-fn", dev).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
-	if err := h.mkfs(t.Context(), "ext4", dev); err == nil || api.AsError(err).Code != api.CodeRefused {
+	if err := h.mkfs(t.Context(), ext4, dev); err == nil || api.AsError(err).Code != api.CodeRefused {
 		t.Errorf("over a filesystem: %v", err)
 	}
 }

@@ -163,6 +163,8 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 	switch on := deviceMountedOn(w.Mount); {
 	case on != "" && on == deviceNumber(filepath.Base(to)):
 		return ensurePanic(ctx, d.Device, mountOn(filepath.Base(to), w.Mount), w.Options)
+	case on != "" && on == deviceNumber(overlayOf(wwidOfMap(filepath.Base(to)))):
+		return nil
 	case on != "":
 		return api.Errorf(api.CodeConflict, "findmnt "+w.Mount, "another filesystem is already mounted on %s", w.Mount)
 	}
@@ -176,6 +178,9 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 	h.protect(w)
 	if !d.Made && needsFsck(w, d) && len(mountsOf(deviceNumber(filepath.Base(to)))) == 0 {
 		return h.checkAndMount(ctx, w, d)
+	}
+	if w.PrivateReplay && d.ReadOnly && (isExt(d.Filesystem) || d.Filesystem == "xfs") {
+		return h.mountWithReplay(ctx, w, d, filepath.Base(to))
 	}
 	return h.mountDevice(ctx, w, d, patient)
 }
@@ -205,8 +210,14 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force b
 	if dir == "" {
 		dir = w.Mount
 	}
-	dm := mapOf(was.WWID)
-	if dir == "" || dm == "" || deviceMountedOn(dir) != deviceNumber(dm) {
+	dm := filesystemDevice(was.WWID)
+	if dm == "" {
+		return nil
+	}
+	if dir == "" || deviceMountedOn(dir) != deviceNumber(dm) {
+		if loggedIn(was.Target) {
+			h.thawUnmounted(ctx, dm, was.Options)
+		}
 		return nil
 	}
 	if force {
@@ -215,6 +226,12 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force b
 		return api.Errorf(api.CodeUnreachable,
 			"clusteradm disk check; or discard the unwritten data with clusteradm disk detach --force",
 			"unmount %s: no path to the disk is up, and recent writes may not have reached it yet", dir)
+	}
+	// A refused detach must not end the freeze of a backup.
+	if m := mountOn(dm, dir); m != nil && !shareable(m.kind) && (force || checkUnused(dir) == nil) {
+		if err := h.thaw(ctx, dm, dir); err != nil && !force {
+			return err
+		}
 	}
 	if _, err := runTool(ctx, "umount", dir); err != nil {
 		if !force {

@@ -247,6 +247,11 @@ func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant,
 	if command == nil {
 		return nil
 	}
+	if h.BeforeGrow != nil {
+		if err := h.BeforeGrow(ctx, volume); err != nil {
+			return err
+		}
+	}
 	if _, err := runTool(ctx, command[0], command[1:]...); err != nil {
 		if exitCode(err) > 0 {
 			return fmt.Errorf("grow %s: %w: %w", volume, ErrFilesystemNotGrown, err)

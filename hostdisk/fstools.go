@@ -2,8 +2,10 @@ package hostdisk
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -13,8 +15,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
-// fsckRepaired are the bits in the exit status of e2fsck that mean "errors were corrected".
-const fsckRepaired = 1 | 2
+// Bits in the exit status of e2fsck.
+const (
+	fsckRepaired    = 1 | 2 // errors were corrected
+	fsckUncorrected = 4     // also set if e2fsck has not reached the end of its check
+	fsckOperational = 8     // e2fsck could not check the filesystem, for example because of an unknown feature
+)
 
 func isExt(kind string) bool { return kind == "ext2" || kind == "ext3" || kind == "ext4" }
 
@@ -53,6 +59,9 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 		h.warn("the filesystem of %s is mounted without a check; install e2fsprogs", w.Volume)
 	case code > 0 && code&^fsckRepaired == 0:
 		h.warn("e2fsck has repaired the filesystem of %s: %s", w.Volume, strings.Join(strings.Fields(out), " "))
+	case code&^fsckUncorrected == fsckOperational && markedClean(d.Device):
+		h.warn("the filesystem of %s is marked as clean, and is mounted although e2fsck cannot check it: %s", w.Volume,
+			strings.Join(strings.Fields(err.Error()), " "))
 	case code != 0:
 		return api.Errorf(api.CodeRefused, fmt.Sprintf("%s, then %s", advice.Run("disk attach %s", w.Volume),
 			advice.Shell("e2fsck -f %s", d.Device)),
@@ -62,6 +71,20 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 		return fmt.Errorf("check the filesystem of %s: %w", w.Volume, err)
 	}
 	return nil
+}
+
+// markedClean reports whether dev has an ext superblock in which neither the kernel nor e2fsck has
+// recorded an error.
+func markedClean(dev string) bool {
+	const magicOffset, magic, stateValid = 1024 + 0x38, 0xef53, 1 // s_state follows s_magic
+	f, err := os.Open(dev)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	b := make([]byte, 4)
+	_, err = f.ReadAt(b, magicOffset)
+	return err == nil && binary.LittleEndian.Uint16(b) == magic && binary.LittleEndian.Uint16(b[2:]) == stateValid
 }
 
 // growCommand returns the command that grows a mounted filesystem to the size of its device, or nil

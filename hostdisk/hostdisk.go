@@ -69,6 +69,12 @@ type Wish struct {
 	Protect bool `json:"protect,omitempty"`
 	// NoMount leaves the filesystem unmounted for now, even if a mount point is recorded for boot.
 	NoMount bool `json:"-"`
+	// Portable makes Mkfs create a filesystem for a user who is not root and who moves it between
+	// hosts. Its features do not depend on this host's tools, and it reserves no blocks for root.
+	Portable bool `json:"-"`
+	// PrivateReplay lets this host mount a ReadOnly disk whose journal needs recovery, by replaying the
+	// journal into a temporary overlay. The disk may be shared, so no host may have write access.
+	PrivateReplay bool `json:"-"`
 }
 
 // Disk describes a volume that is attached to this host.
@@ -108,6 +114,9 @@ type Host struct {
 	// NoPartitions keeps the host from creating devices for the partitions of its disks, which may
 	// belong to virtual machines.
 	NoPartitions bool
+	// BeforeGrow is called before the mounted filesystem of a volume grows, and an error prevents that
+	// step. It may be nil.
+	BeforeGrow func(ctx context.Context, volume string) error
 }
 
 // The state directories of this package. The contents of runDir are lost at reboot, as are the
@@ -458,7 +467,7 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecor
 
 	if w.Mkfs != "" && d.Filesystem != w.Mkfs {
 		h.log("creating %s filesystem on %s", w.Mkfs, w.Volume)
-		if err := h.mkfs(ctx, w.Mkfs, d.Device); err != nil {
+		if err := h.mkfs(ctx, layout{w.Mkfs, w.Portable}, d.Device); err != nil {
 			return d, g, err
 		}
 		d.Filesystem, d.Made = w.Mkfs, true
@@ -524,7 +533,7 @@ func checkSharing(w *Wish, d *Disk, g *api.DiskGrant) (gfs2 bool, err error) {
 			kind = "gfs2 with lock_nolock"
 		}
 	}
-	if g.Shared && w.Mount != "" && kind != "" && !shareable(kind) && (!w.View || !g.ReadOnly) {
+	if g.Shared && w.Mount != "" && kind != "" && !shareable(kind) && (!w.View && !w.PrivateReplay || !g.ReadOnly) {
 		return false, notShared(w.Volume, kind)
 	}
 	if kind == "gfs2" && d.Size < g.Size { // another host may have grown the filesystem past the device's end

@@ -26,6 +26,11 @@ type State struct {
 	ReadOnly bool
 	// Connected is set if the kernel has a working path to the disk.
 	Connected bool
+	// Mount is the directory on which Attach was asked to mount the filesystem, or "".
+	Mount string
+	// Overlay is the number of the device from which the filesystem is mounted because of
+	// Wish.PrivateReplay, or "".
+	Overlay string
 }
 
 // State returns the state of a disk. It never blocks on the disk.
@@ -37,7 +42,10 @@ func (h *Host) State(volume string) (State, error) {
 	if err := readRecord(runDir, volume, &was); err != nil || was.WWID == "" {
 		return State{}, err
 	}
-	s := State{Grant: was.Grant, Map: mapOf(was.WWID), ReadOnly: was.ReadOnly}
+	s := State{Grant: was.Grant, Map: mapOf(was.WWID), ReadOnly: was.ReadOnly, Mount: was.Mount}
+	if dm := overlayOf(was.WWID); dm != "" {
+		s.Overlay = deviceNumber(dm)
+	}
 	if s.Map != "" {
 		s.Number, s.Size = deviceNumber(s.Map), sizeOf(s.Map)
 		s.Connected = slices.ContainsFunc(pathsOf(s.Map), func(sd string) bool {

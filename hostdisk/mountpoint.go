@@ -56,6 +56,14 @@ func CheckIdle(volume, wwid string) error {
 			return api.Errorf(api.CodeConflict, advice.Shell("umount %s", m.dir), "the filesystem is also mounted on %s", m.dir)
 		}
 	}
+	if err := checkUnused(dir); err != nil {
+		return err
+	}
+	return procfs("/proc").checkOtherNamespaces(dev, dir)
+}
+
+// checkUnused returns an error if a process or a nested mount uses the mount on dir.
+func checkUnused(dir string) error {
 	// MNT_EXPIRE only marks an idle mount, unless the mount is already marked. Any access removes the
 	// mark.
 	removeMark := func() { _, _ = os.Readlink(dir) }
@@ -67,5 +75,5 @@ func CheckIdle(volume, wwid string) error {
 	case err != nil && !errors.Is(err, unix.EAGAIN):
 		return fmt.Errorf("check whether %s is in use: %w", dir, err)
 	}
-	return procfs("/proc").checkOtherNamespaces(dev, dir)
+	return nil
 }

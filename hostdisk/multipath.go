@@ -11,18 +11,23 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 // mapOf returns the kernel name (dm-N) of a LUN's multipath device, or "" if there is none.
-func mapOf(wwid string) string {
+func mapOf(wwid string) string { return deviceWithUUID("mpath-" + wwid) }
+
+// deviceWithUUID returns the kernel name of a device-mapper device, or "" if there is none.
+func deviceWithUUID(uuid string) string {
 	found, err := filepath.Glob("/sys/block/dm-*/dm/uuid")
 	if err != nil {
 		return ""
 	}
 	for _, f := range found {
-		if readTrimmed(f) == "mpath-"+wwid {
+		if readTrimmed(f) == uuid {
 			return filepath.Base(filepath.Dir(filepath.Dir(f)))
 		}
 	}
@@ -255,6 +260,9 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 	if force {
 		failWithoutPath(ctx, wwid)
 	}
+	if err := dropOverlay(ctx, wwid); err != nil {
+		return err
+	}
 	// Remove the WWID from the wwids file, or multipathd would recreate the map. It is harmless if
 	// the WWID is not listed.
 	_, _ = runTool(ctx, "multipath", "-w", wwid)
@@ -268,6 +276,10 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 			if !force {
 				_, _ = runTool(ctx, "multipath", "-a", dev) // the map stays, so restore its WWID
 			}
+			if holders := holdersOf("/sys/block", filepath.Base(dev)); len(holders) > 0 {
+				return api.Errorf(api.CodeConflict, "deactivate or remove those devices", "%s is in use by %s: %v", dev,
+					strings.Join(holders, ", "), err)
+			}
 			return api.Errorf(api.CodeConflict, advice.Shell("fuser -v %s", dev), "%s is in use: %v", dev, err)
 		}
 		if force { // Attaching another disk may have reconfigured multipathd, which restores queueing.
@@ -275,6 +287,28 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 		}
 	}
 	return nil
+}
+
+// holdersOf returns the paths of the devices that are stacked on the device dm, such as logical volumes,
+// RAID arrays and loop devices. fuser does not show them. sys is the directory of block devices in sysfs.
+func holdersOf(sys, dm string) (out []string) {
+	for _, dir := range glob(sys, dm, "holders/*") {
+		if name := readTrimmed(sys, filepath.Base(dir), "dm/name"); name != "" {
+			out = append(out, "/dev/mapper/"+name)
+		} else {
+			out = append(out, "/dev/"+filepath.Base(dir))
+		}
+	}
+	for _, dir := range glob(sys, "loop*") {
+		// The kubelet's loop devices use a bind mount of the device file.
+		file := readTrimmed(dir, "loop/backing_file")
+		if filepath.Base(file) == dm || slices.ContainsFunc(allMounts(), func(m *mountinfo.Info) bool {
+			return m.Mountpoint == file && m.Root == "/"+dm
+		}) {
+			out = append(out, "/dev/"+filepath.Base(dir))
+		}
+	}
+	return out
 }
 
 // dropSetup removes the setup that all disks share.

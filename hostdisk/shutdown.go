@@ -5,7 +5,9 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"strings"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
@@ -55,4 +57,31 @@ func (h *Host) PrepareShutdown(ctx context.Context, slice string) error {
 		return fmt.Errorf("set up %s: %w", shutdownUnit, err)
 	}
 	return nil
+}
+
+// CheckShutdown returns an error if a shutdown would leave the containers running after PrepareShutdown,
+// so that their last writes would be lost.
+func (h *Host) CheckShutdown(ctx context.Context, slice string) error {
+	if !hasSystemd() {
+		return unsafeShutdown("this host does not run systemd")
+	}
+	return checkSlice(ctx, slice)
+}
+
+func checkSlice(ctx context.Context, slice string) error {
+	stops, err := runTool(ctx, "systemctl", "show", "--property", "PropagatesStopTo", shutdownUnit)
+	if err != nil {
+		return fmt.Errorf("check %s: %w", shutdownUnit, err)
+	}
+	if !strings.Contains(stops, slice) {
+		return unsafeShutdown("systemd is older than version 249")
+	}
+	if _, err := runTool(ctx, "systemctl", "is-active", slice); err != nil {
+		return unsafeShutdown(slice + " is not active, so the containers do not use the cgroup driver systemd")
+	}
+	return nil
+}
+
+func unsafeShutdown(why string) error {
+	return api.Errorf(api.CodeRefused, "stop all containers before a shutdown", "a shutdown can lose unsynced writes: %s", why)
 }

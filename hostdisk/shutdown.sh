@@ -13,7 +13,10 @@ each_disk() {
 }
 
 flush() {
-	findmnt --source "/dev/$1" >/dev/null && umount --all-targets "/dev/$1"
+	if dir=$(findmnt --first-only --noheadings --output TARGET --source "/dev/$1"); then
+		fsfreeze --unfreeze "$dir" 2>/dev/null # an unmount does not release a frozen filesystem
+		umount --all-targets "/dev/$1"
+	fi
 	# The device may still be open. For example, the kubelet keeps a loop device on each block volume.
 	blockdev --flushbufs "/dev/$1"
 	sync "/dev/$1" # the write cache of the target

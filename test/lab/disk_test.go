@@ -115,9 +115,11 @@ func TestDiskAttach(t *testing.T) {
 		t.Errorf("attached without the portal:\n%s", out)
 	}
 	secondPortal(t, c, br)
+	one.MustRun("fsfreeze --freeze /srv/db; cd /srv/db; ! clusteradm disk detach db")
+	one.MustRun("fsfreeze --unfreeze /srv/db; fsfreeze --freeze /srv/db") // the refused detach has not thawed it
 	one.MustRun("clusteradm disk detach db")
 	one.awaitNoTraces(before)
-	step("detached")
+	step("detached while frozen")
 
 	races := testproc.Count(t, 1)
 	for n := range races {
