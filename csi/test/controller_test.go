@@ -22,7 +22,7 @@ func TestController(t *testing.T) {
 	c := cluster.New(t, 1, longLeases).Up()
 	s := startController(t, c, nil)
 	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens,
-		wrongOwner, reinstalledNode, orphanedAttachment, replacedClaim} {
+		wrongOwner, reinstalledNode, orphanedAttachment, replacedClaim, bareHandle, removedNodes} {
 		scenario(t, c, s)
 		must(t, count(t, c, api.PathVolumes, 0))
 	}
@@ -42,6 +42,9 @@ func refusedClaims(t *testing.T, _ *cluster.Cluster, s *sidecar) {
 	try(codes.InvalidArgument, func(v *claim) { v.capability.GetMount().FsType = "btrfs" })
 	try(codes.InvalidArgument, func(v *claim) {
 		v.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER
+	})
+	try(codes.InvalidArgument, func(v *claim) { // no node could create the filesystem
+		v.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
 	})
 }
 
@@ -163,4 +166,24 @@ func replacedClaim(t *testing.T, c *cluster.Cluster, s *sidecar) {
 	}
 	must(t, errors.Join(s.deleteSnapshot(snapshot), s.delete(restored)))
 	eventually(t, func() error { return count(t, c, api.PathVolumes, 0) })
+}
+
+// bareHandle deletes a PersistentVolume whose handle has no owner.
+func bareHandle(t *testing.T, _ *cluster.Cluster, s *sidecar) {
+	v, bare := newClaim("bare", "block"), new(claim)
+	must(t, s.create(v))
+	bare.id, _, _ = strings.Cut(v.id, "@")
+	refused(t, s.delete(bare), codes.FailedPrecondition)
+	must(t, errors.Join(s.delete(v), s.delete(bare)))
+}
+
+// removedNodes lets the records of the earlier scenarios' nodes expire, and then uses one of those nodes again.
+func removedNodes(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	const hosts = api.PathHosts + "?q=tenant=k8s"
+	v := newClaim("kept", "block")
+	must(t, errors.Join(s.create(v), errOf(s.attach(v, absentNode("current")))))
+	s.restart("--host-retention=1s")
+	eventually(t, func() error { return count(t, c, hosts, 1) })
+	s.expectNodes(v, absentNode("current"))
+	must(t, errors.Join(s.detach(v, ""), errOf(s.attach(v, absentNode("former"))), s.detach(v, ""), s.delete(v)))
 }

@@ -76,13 +76,9 @@ func (s *site) growAndClone(kind string) {
 
 func (k *kubelet) checkReadOnlyPod(v *claim) {
 	const path = "/run/kubelet/reader"
-	err := k.publish(v, path, true)
-	if v.capability.GetBlock() != nil {
-		refused(k.t, err, codes.FailedPrecondition)
-		return
-	}
-	must(k.t, err)
-	k.MustRun("test -s " + path + "/device; ! touch " + path + "/new")
+	must(k.t, k.publish(v, path, true))
+	file := path + strings.TrimPrefix(v.file(), v.target())
+	k.MustRun("labcsi read " + file + " | grep after; ! dd if=/dev/zero of=" + file + " count=8 conv=notrunc,fsync")
 	refused(k.t, k.publish(v, path, false), codes.AlreadyExists)
 	must(k.t, k.unpublish(v, path))
 }

@@ -20,20 +20,28 @@ import (
 )
 
 // runPlugin runs the node plugin as its pod does: in a mount namespace whose root has only the
-// binary, and the host's root with bidirectional propagation. It restarts a plugin that is killed.
+// binary, and the host's root with bidirectional propagation. Without systemd, the plugin also gets a
+// cgroup. The script restarts a plugin that is killed.
 const runPlugin = `mount --make-rshared /
 mkdir -p /pod /tmp/wrappers /run/kubelet
 mount -t tmpfs pod /pod; mount --make-unbindable /pod
 mkdir /pod/host /pod/csi; cp /lab/bin/blockhouse-csi /pod/
+if ! test -d /run/systemd/system; then
+	mountpoint -q /sys/fs/cgroup || mount -t cgroup2 cgroup2 /sys/fs/cgroup
+	mkdir /sys/fs/cgroup/pod
+fi
+touch /run/plugin.flags
 while :; do
 	unshare -m --propagation unchanged sh -c 'mount --make-unbindable /pod; mount --rbind / /pod/host; echo $$ >/run/plugin.pid
-		PATH=/tmp/wrappers:$PATH exec chroot /pod /blockhouse-csi node --name $(hostname)' || test $? = 137 || break
+		test -d /sys/fs/cgroup/pod && echo $$ >/sys/fs/cgroup/pod/cgroup.procs
+		PATH=/tmp/wrappers:$PATH exec chroot /pod /blockhouse-csi node --name $(hostname) $(cat /run/plugin.flags)' ||
+		test $? = 137 || break
 done >/lab/$(hostname).log 2>&1 &
 until test -S /pod/csi/csi.sock; do kill -0 $!; sleep 0.2; done`
 
 // traces lists everything that a staged volume creates on a node.
 const traces = `set +e
-ls -d /sys/class/iscsi_session/* /sys/block/dm-* /run/blockhouse-disks/* 2>/dev/null
+ls -d /sys/class/iscsi_session/* /sys/block/dm-* /sys/block/loop*/loop /run/blockhouse-disks/* 2>/dev/null
 find /etc/iscsi/nodes /etc/iscsi/ifaces /var/lib/iscsi/{nodes,ifaces} /etc/multipath/conf.d /run/kubelet -type f 2>/dev/null
 grep /run/kubelet /proc/mounts; true`
 
@@ -86,7 +94,7 @@ func newSiteWithStorage(t *testing.T, n, storageNodes int, off mutation.Rule) *s
 	for i := range n {
 		configs = append(configs, lab.Config{Name: fmt.Sprint("worker", i+1), Lifetime: 12 * time.Hour,
 			Links:   []lab.Link{{Bridge: s.bridge, CIDR: guestAddress(i) + "/24"}},
-			Modules: []string{"dm_multipath", "dm_service_time"}})
+			Modules: []string{"dm_multipath", "dm_service_time", "loop"}})
 	}
 	for i, g := range s.Boot(configs...) {
 		g.StartInitiator("iqn.1993-08.org.debian:01:" + g.Name())

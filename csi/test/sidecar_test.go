@@ -37,9 +37,16 @@ func startController(t testing.TB, c *cluster.Cluster, hub *testnet.Node) *sidec
 	return s
 }
 
-func (s *sidecar) start() {
+// restart replaces the controller with one that has additional flags.
+func (s *sidecar) restart(flags ...string) {
+	s.proc.Kill()
+	<-s.proc.Done()
+	s.start(flags...)
+}
+
+func (s *sidecar) start(flags ...string) {
 	spec := testproc.Spec{Name: "controller",
-		Args: []string{driver(s.t), "controller", "--endpoint", "unix://" + s.socket, "--token", s.token}}
+		Args: append([]string{driver(s.t), "controller", "--endpoint", "unix://" + s.socket, "--token", s.token}, flags...)}
 	if s.hub != nil {
 		spec.Args = s.hub.Command(spec.Args...)
 	}

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
@@ -41,7 +42,7 @@ func rootCommand() *cobra.Command {
 		SilenceErrors: true, SilenceUsage: true, CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true}}
 	c.PersistentFlags().StringVar(&o.endpoint, "endpoint", "unix:///csi/csi.sock", "listen on this Unix `socket`")
 	c.PersistentFlags().StringVar(&o.logLevel, "log-level", "info", "log messages from this `level` up: info, warn or error")
-	c.AddCommand(controllerCommand(&o), nodeCommand(&o))
+	c.AddCommand(controllerCommand(&o), nodeCommand(&o), accessCommand())
 	return c
 }
 
@@ -57,12 +58,17 @@ func (o *options) open() (*zap.Logger, net.Listener, error) {
 func controllerCommand(o *options) *cobra.Command {
 	c := &cobra.Command{Use: "controller", Short: "Create, attach and delete the volumes of a tenant", Args: cobra.NoArgs}
 	file := c.Flags().String("token", "/etc/blockhouse-csi/token", "read the tenant's token from this `file`")
+	retention := c.Flags().Duration("host-retention", 6*time.Hour,
+		"remove the host record of a node that has had no volume for this long")
 	c.RunE = func(c *cobra.Command, _ []string) error {
+		if *retention < time.Second {
+			return fmt.Errorf("invalid --host-retention %v: must be at least 1s", *retention)
+		}
 		log, l, err := o.open()
 		if err != nil {
 			return err
 		}
-		s, err := controller.New(*file, log)
+		s, err := controller.New(*file, *retention, log)
 		if err != nil {
 			return err
 		}
@@ -78,6 +84,7 @@ func nodeCommand(o *options) *cobra.Command {
 	f.StringVar(&config.Name, "name", "", "identify the node by this `name`, which is its name in Kubernetes")
 	f.StringVar(&config.StateDir, "state-dir", "/var/lib/blockhouse-csi", "keep the node's key in this `directory` of the host")
 	f.Int64Var(&config.MaxVolumes, "max-volumes", 0, "let the scheduler assign at most this many volumes (default no limit)")
+	f.DurationVar(&config.TrimInterval, "trim-interval", 24*time.Hour, "trim each filesystem this often; 0 turns trimming off")
 	root := f.String("host-root", "/host", "find the host's root filesystem in this `directory`")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		switch {
@@ -85,6 +92,8 @@ func nodeCommand(o *options) *cobra.Command {
 			return errors.New("--name is missing: give the name of this node in Kubernetes")
 		case config.MaxVolumes < 0:
 			return fmt.Errorf("invalid --max-volumes %d: must not be negative", config.MaxVolumes)
+		case config.TrimInterval != 0 && config.TrimInterval < time.Second:
+			return fmt.Errorf("invalid --trim-interval %v: must be 0, or at least 1s", config.TrimInterval)
 		case !filepath.IsAbs(config.StateDir):
 			return fmt.Errorf("invalid --state-dir %q: must be an absolute path", config.StateDir)
 		}
@@ -107,4 +116,10 @@ func nodeCommand(o *options) *cobra.Command {
 		return s.Serve(c.Context(), l)
 	}
 	return c
+}
+
+func accessCommand() *cobra.Command {
+	return &cobra.Command{Use: node.AccessCommand + " ACTION DIRECTORY DEVICE", Hidden: true, Args: cobra.ExactArgs(3),
+		Short: "Access a filesystem on behalf of the node plugin",
+		RunE:  func(c *cobra.Command, a []string) error { return node.Access(c.OutOrStdout(), a[0], a[1], a[2]) }}
 }

@@ -1,10 +1,11 @@
 // Package controller is the controller of the CSI driver. It translates each call into requests of
-// one tenant, and keeps no state.
+// one tenant, and stores no state.
 package controller
 
 import (
 	"context"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -23,11 +24,14 @@ type Server struct {
 	tokens tokenFile
 	log    *zap.Logger
 	ops    *plugin.Operations
+	idle   idleHosts
 }
 
-// New returns a controller for the tenant whose token is in a file. It does not connect yet.
-func New(file string, log *zap.Logger) (*Server, error) {
-	s := &Server{tokens: tokenFile{path: file}, log: log, ops: plugin.NewOperations(operationTime, log)}
+// New returns a controller for the tenant whose token is in a file. It does not connect yet. The
+// controller removes the host record of a node that has had no volume for hostRetention.
+func New(file string, hostRetention time.Duration, log *zap.Logger) (*Server, error) {
+	s := &Server{tokens: tokenFile{path: file}, log: log, ops: plugin.NewOperations(operationTime, log),
+		idle: idleHosts{retention: hostRetention}}
 	if _, err := s.tokens.tenant(); err != nil {
 		return nil, err
 	}
@@ -37,6 +41,11 @@ func New(file string, log *zap.Logger) (*Server, error) {
 // Serve serves requests until ctx is done.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	defer s.ops.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() { s.expireHosts(ctx) })
 	return plugin.Serve(ctx, l, s.log, &csi.Controller_ServiceDesc, s)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -43,11 +44,20 @@ func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
 	if err = c.parseSource(q.GetVolumeContentSource()); err != nil {
 		return nil, err
 	}
+	if c.source == nil && !slices.ContainsFunc(q.GetVolumeCapabilities(), usableWhenEmpty) {
+		return nil, plugin.Invalid("a new ReadOnlyMany volume would have no filesystem; next: give the claim a dataSource, " +
+			"or create it with ReadWriteOnce")
+	}
 	if r := q.GetCapacityRange(); c.source != nil && r.GetRequiredBytes() == 0 && r.GetLimitBytes() == 0 {
 		return c, nil // the size 0 selects the size of the source
 	}
 	c.size, err = chooseSize(q.GetCapacityRange(), least)
 	return c, err
+}
+
+// usableWhenEmpty reports whether a capability suits a volume that has no filesystem yet.
+func usableWhenEmpty(c *csi.VolumeCapability) bool {
+	return c.GetMount() == nil || c.GetAccessMode().GetMode() != csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
 }
 
 func (c *creation) parseSource(from *csi.VolumeContentSource) (err error) {

@@ -33,6 +33,7 @@ func (s *Server) ControllerPublishVolume(ctx context.Context, q *csi.ControllerP
 	return change(ctx, s, "attach to "+host, id,
 		func(ctx context.Context, t *tenant) (*csi.ControllerPublishVolumeResponse, error) {
 			attach.Volume, attach.Host = id.UUID, t.owned(host)
+			s.idle.reset(attach.Host)
 			return t.attach(ctx, attach, key)
 		})
 }
@@ -88,7 +89,7 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 }
 
 // ControllerUnpublishVolume fences a node from a volume, and needs nothing from that node. The node
-// stays registered, so that it can learn of the loss when it returns.
+// stays registered until expireHosts removes its record.
 func (s *Server) ControllerUnpublishVolume(ctx context.Context, q *csi.ControllerUnpublishVolumeRequest) (
 	*csi.ControllerUnpublishVolumeResponse, error) {
 	done := &csi.ControllerUnpublishVolumeResponse{}

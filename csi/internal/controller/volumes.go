@@ -20,6 +20,9 @@ import (
 // deletion if its format is too old for that.
 func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	id, err := plugin.ParseVolumeID(q.GetVolumeId())
+	if plugin.IsUUID(q.GetVolumeId()) { // a handwritten PersistentVolume, whose volume would be left behind
+		return &csi.DeleteVolumeResponse{}, s.refuseBareUUID(ctx, q.GetVolumeId())
+	}
 	if err != nil { // no such volume can exist
 		return &csi.DeleteVolumeResponse{}, plugin.Required("volume_id", q.GetVolumeId())
 	}
@@ -31,6 +34,22 @@ func (s *Server) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (
 		}
 		return &csi.DeleteVolumeResponse{}, err
 	})
+}
+
+// refuseBareUUID returns an error if the tenant has a volume with this UUID.
+func (s *Server) refuseBareUUID(ctx context.Context, uuid string) error {
+	t, err := s.tokens.tenant()
+	if err == nil {
+		_, err = t.volume(ctx, uuid)
+	}
+	switch {
+	case isNotFound(err):
+		return nil
+	case err != nil:
+		return err
+	}
+	return api.Errorf(api.CodeRefused, advice.Run("volume delete %s", uuid)+", if its data is no longer needed",
+		"volume %s was not deleted: the volumeHandle must be %s", uuid, t.volumeID(uuid))
 }
 
 // ControllerModifyVolume changes the I/O limits that the request names, and keeps the others.

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
@@ -10,30 +9,48 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// absentAttribute is an extended attribute that is never set.
-const absentAttribute = "trusted.blockhouse.absent"
-
 // failed reports whether the kernel has shut down the disk's filesystem in a staging directory, or has
-// made it read-only after an error. It can block while no path is up or the filesystem is frozen.
-func (d *disk) failed(staging string) bool {
+// made it read-only after an error. It thaws a filesystem that no pod uses.
+func (s *Server) failed(ctx context.Context, d *disk, staging string) (bool, error) {
 	m := d.find(staging)
-	if m == nil || isDevice(m) {
-		return false
+	switch {
+	case m == nil || isDevice(m):
+		return false, nil
+	case !isReadOnly(m) && hasSuperblockOption(m, "ro", "emergency_ro"):
+		return true, nil
+	case !d.Connected:
+		return false, s.noPath(d)
 	}
-	if isReadOnly(m) {
-		_, err := unix.Getxattr(m.Mountpoint, absentAttribute, nil)
-		return errors.Is(err, unix.EIO)
+	// On some kernels, only a write reveals that ext4 has aborted its journal. A write waits for a thaw,
+	// though, and the freeze of a running pod must stay.
+	action := actionRead
+	if !isReadOnly(m) && d.publishedAt(staging) == "" {
+		action = actionWrite
+		if err := s.host.Thaw(ctx, d.uuid); err != nil {
+			return false, err
+		}
 	}
-	// On some kernels, only a write reveals that ext4 has aborted its journal. This write changes nothing.
-	err := unix.Removexattr(m.Mountpoint, absentAttribute)
-	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EROFS)
+	r, err := s.probe(ctx, d, action)
+	return err == nil && (r.Errno == unix.EIO || r.Errno == unix.EROFS), err
+}
+
+// checkThawed returns an error if a write to the staged filesystem of a volume does not return in time.
+func (s *Server) checkThawed(ctx context.Context, volume string) error {
+	d, err := s.inspect(volume)
+	if err == nil {
+		_, err = s.probe(ctx, d, actionWrite)
+	}
+	return err
 }
 
 // unstageFailed unstages a filesystem that has failed, so that the next mount replays its journal. The
 // kubelet does not unstage a volume while a new pod is waiting for it.
 func (s *Server) unstageFailed(ctx context.Context, w *staging) error {
 	d, err := s.inspect(w.volume)
-	if err != nil || !d.failed(w.dir) {
+	if err != nil {
+		return err
+	}
+	if failed, err := s.failed(ctx, d, w.dir); !failed {
 		return err
 	}
 	s.log.Warn("staged filesystem has failed", zap.String("volume", w.volume))
@@ -45,9 +62,12 @@ func (s *Server) unstageFailed(ctx context.Context, w *staging) error {
 
 // checkStaged returns an error if the staged filesystem has failed. A new mount shares the failed
 // state while any process still has the old filesystem open.
-func (s *Server) checkStaged(w *staging) error {
+func (s *Server) checkStaged(ctx context.Context, w *staging) error {
 	d, err := s.inspect(w.volume)
-	if err != nil || !d.failed(w.dir) {
+	if err != nil {
+		return err
+	}
+	if failed, err := s.failed(ctx, d, w.dir); !failed {
 		return err
 	}
 	return s.failedError(w, "mounting it again has not helped")

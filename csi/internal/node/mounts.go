@@ -27,6 +27,7 @@ type disk struct {
 	hostdisk.State
 	table []*mountinfo.Info // all mounts of the host
 	uuid  string
+	loops []string // the read-only loop devices on the disk, such as loop3
 }
 
 func (s *Server) inspect(volume string) (*disk, error) {
@@ -35,17 +36,25 @@ func (s *Server) inspect(volume string) (*disk, error) {
 		return nil, err
 	}
 	text, err := os.ReadFile("/proc/self/mountinfo")
-	return &disk{state, mounttable.Parse(string(text), nil), volume}, err
+	return &disk{state, mounttable.Parse(string(text), nil), volume, readOnlyLoops(state.Map)}, err
 }
 
 func isDevice(m *mountinfo.Info) bool { return m.FSType == "devtmpfs" }
 
 func isReadOnly(m *mountinfo.Info) bool { return slices.Contains(strings.Split(m.Options, ","), "ro") }
 
+// hasSuperblockOption reports whether the filesystem of m has one of the options, on all its mounts.
+func hasSuperblockOption(m *mountinfo.Info, options ...string) bool {
+	return slices.ContainsFunc(strings.Split(m.VFSOptions, ","), func(o string) bool { return slices.Contains(options, o) })
+}
+
 // owns reports whether m, which may be nil, is a mount of the disk's filesystem or device file.
 func (d *disk) owns(m *mountinfo.Info) bool {
-	return m != nil && d.Map != "" &&
-		(fmt.Sprintf("%d:%d", m.Major, m.Minor) == d.Number || isDevice(m) && m.Root == "/"+d.Map)
+	if m == nil || d.Map == "" {
+		return false
+	}
+	number, file := fmt.Sprintf("%d:%d", m.Major, m.Minor), strings.TrimPrefix(m.Root, "/")
+	return number == d.Number || number == d.Overlay || isDevice(m) && (file == d.Map || slices.Contains(d.loops, file))
 }
 
 // at returns the topmost mount of any device on a path, or nil.
@@ -77,6 +86,13 @@ func (d *disk) publishedAt(staging string) string {
 		}
 	}
 	return ""
+}
+
+// isOnlyPublication reports whether the disk's filesystem is mounted on target and for no other pod.
+func (d *disk) isOnlyPublication(target string) bool {
+	return d.Mount != "" && d.owns(d.at(target)) && !slices.ContainsFunc(d.table, func(m *mountinfo.Info) bool {
+		return d.owns(m) && !samePlace(m.Mountpoint, target) && !samePlace(m.Mountpoint, d.Mount)
+	})
 }
 
 // samePlace reports whether two paths name the same directory entry. If the kubelet's directory is

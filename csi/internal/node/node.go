@@ -1,5 +1,5 @@
 // Package node is the node plugin of the CSI driver. It runs in the root directory of the host, and
-// attaches disks with package hostdisk. It keeps nothing about volumes in memory, so a restart
+// attaches disks with package hostdisk. It reads the state of its volumes from the host, so a restart
 // interrupts no I/O.
 package node
 
@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // operationTime limits an operation, except for a filesystem check.
@@ -25,6 +26,10 @@ const operationTime = 10 * time.Minute
 
 // podSlice contains all pods if the kubelet uses the cgroup driver systemd.
 const podSlice = "kubepods.slice"
+
+// toolCgroup contains the plugin's child processes. One that waits for a disk would otherwise keep the
+// plugin's pod from terminating, and Kubernetes from starting the next one.
+const toolCgroup = "/sys/fs/cgroup/blockhouse-csi"
 
 // Config configures the node plugin.
 type Config struct {
@@ -34,6 +39,8 @@ type Config struct {
 	StateDir string
 	// MaxVolumes is how many volumes the scheduler may assign to the node, or 0 for no limit.
 	MaxVolumes int64
+	// TrimInterval is how often each filesystem is trimmed, or 0 for never.
+	TrimInterval time.Duration
 }
 
 // diskHost is the part of hostdisk.Host that the plugin uses.
@@ -43,6 +50,7 @@ type diskHost interface {
 	Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error)
 	Grow(ctx context.Context, c hostdisk.Cluster, volume string) (int64, error)
 	Follow(ctx context.Context, c hostdisk.Cluster, volume string) error
+	Thaw(ctx context.Context, volume string) error
 	Abandon(ctx context.Context, volume string, grant uint64) error
 	Detach(ctx context.Context, c hostdisk.Cluster, volume string, force bool) error
 }
@@ -55,15 +63,16 @@ type Server struct {
 	host    diskHost
 	cluster *connection
 	ops     *plugin.Operations
-	polls   *plugin.Operations // statistics, which neither wait for ops nor are logged
+	polls   *plugin.Operations // probes, which neither wait for ops nor are logged
+	trims   sync.Map           // a function that ends the running trim of a volume, by its UUID
 }
 
-// New checks the host's tools, creates the node's key if there is none, cleans up after the previous
-// boot, and prepares the next shutdown.
+// New creates the node's key if there is none, cleans up after the previous boot, and prepares the
+// host for claims and for its next shutdown. Missing packages are only logged, because the pod of
+// such a node would otherwise block every upgrade of the DaemonSet.
 func New(ctx context.Context, c Config, log *zap.Logger) (*Server, error) {
 	if missing := hostdisk.Lacks(""); len(missing) > 0 {
-		return nil, api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " ")+", on "+c.Name,
-			"required packages are not installed on node %s: %s", c.Name, strings.Join(missing, " and "))
+		log.Warn("required packages are not installed, so this node cannot use volumes", zap.Strings("packages", missing))
 	}
 	conn, err := openConnection(c.StateDir, log)
 	if err != nil {
@@ -71,6 +80,9 @@ func New(ctx context.Context, c Config, log *zap.Logger) (*Server, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTime)
 	defer cancel()
+	if err := run.UseCgroup(ctx, toolCgroup); err != nil {
+		log.Warn("tools run in the pod's cgroup, so a disk that hangs can keep the pod from terminating", zap.Error(err))
+	}
 	host := &hostdisk.Host{Log: log.Sugar().Infof, Warn: log.Sugar().Warnf, External: true, NoPartitions: true}
 	if err := host.RemoveLeftovers(ctx); err != nil {
 		log.Warn("records of the previous boot not removed", zap.Error(err))
@@ -78,8 +90,16 @@ func New(ctx context.Context, c Config, log *zap.Logger) (*Server, error) {
 	if err := host.PrepareShutdown(ctx, podSlice); err != nil {
 		return nil, err
 	}
-	return &Server{config: c, log: log, cluster: conn, ops: plugin.NewOperations(operationTime, log),
-		polls: plugin.NewOperations(operationTime, zap.NewNop()), host: host}, nil
+	if err := host.CheckShutdown(ctx, podSlice); err != nil {
+		log.Warn("this node must be drained before every reboot", zap.Error(err))
+	}
+	if err := host.HideContents(ctx); err != nil {
+		return nil, err
+	}
+	s := &Server{config: c, log: log, cluster: conn, ops: plugin.NewOperations(operationTime, log),
+		polls: plugin.NewOperations(operationTime, zap.NewNop()), host: host}
+	host.BeforeGrow = s.checkThawed
+	return s, nil
 }
 
 // Serve serves requests and watches the staged volumes until ctx is done.
@@ -91,6 +111,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() { s.watch(ctx) })
+	wg.Go(func() { s.trimRegularly(ctx) })
 	return plugin.Serve(ctx, l, s.log, &csi.Node_ServiceDesc, s)
 }
 

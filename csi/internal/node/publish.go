@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
@@ -25,7 +26,7 @@ func (s *Server) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolume
 		}
 		// The attachment reflects all access modes of the claim, but the kubelet sends only the first.
 		readOnly := q.GetReadonly() || w.attachment.ReadOnly
-		return &csi.NodePublishVolumeResponse{}, d.publish(w, resolve(q.GetTargetPath()), readOnly)
+		return &csi.NodePublishVolumeResponse{}, s.publish(ctx, d, w, resolve(q.GetTargetPath()), readOnly)
 	})
 }
 
@@ -33,8 +34,14 @@ func (s *Server) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolume
 // left and returned while the node was cut off, or whose filesystem has failed.
 func (s *Server) ensureStaged(ctx context.Context, w *staging) (*disk, error) {
 	d, err := s.inspect(w.volume)
-	if err != nil || d.find(w.dir) != nil && d.Grant == w.attachment.Grant && !d.failed(w.dir) {
-		return d, err
+	if err != nil {
+		return nil, err
+	}
+	if d.find(w.dir) != nil && d.Grant == w.attachment.Grant {
+		// A disk without a path may have been taken from this node, which only stage can find out.
+		if failed, err := s.failed(ctx, d, w.dir); !failed && (err == nil || d.Connected) {
+			return d, err
+		}
 	}
 	if err := s.stage(ctx, w); err != nil {
 		return nil, err
@@ -42,7 +49,7 @@ func (s *Server) ensureStaged(ctx context.Context, w *staging) (*disk, error) {
 	return s.inspect(w.volume)
 }
 
-func (d *disk) publish(w *staging, target string, readOnly bool) error {
+func (s *Server) publish(ctx context.Context, d *disk, w *staging, target string, readOnly bool) error {
 	source := d.find(w.dir)
 	if source == nil || !w.matches(source) {
 		return api.Errorf(api.CodeRefused, advice.Shell("findmnt -R %s", w.dir)+", on the node",
@@ -60,8 +67,14 @@ func (d *disk) publish(w *staging, target string, readOnly bool) error {
 			"volume %s is ReadWriteOncePod, and is already mounted on %s", w.volume, other)
 	}
 	if isDevice(source) && readOnly && !d.ReadOnly { // a read-only mount does not protect a device
-		return api.Errorf(api.CodeRefused, "use a ReadOnlyMany claim, or remove readOnly from the pod's volume",
-			"block volume %s is attached with write access, so it cannot be read-only for one pod", w.volume)
+		if !d.Connected {
+			return s.noPath(d)
+		}
+		loop, err := d.addReadOnlyLoop(ctx)
+		if err != nil {
+			return err
+		}
+		return bind(loop, target, true, true)
 	}
 	return bind(source.Mountpoint, target, isDevice(source), readOnly)
 }
@@ -73,11 +86,32 @@ func (s *Server) NodeUnpublishVolume(ctx context.Context, q *csi.NodeUnpublishVo
 	if err := cmp.Or(checkPath("target_path", q.GetTargetPath()), err); err != nil {
 		return nil, err
 	}
-	return plugin.Run(ctx, s.ops, "unpublish", id.UUID, func(context.Context) (*csi.NodeUnpublishVolumeResponse, error) {
+	target := resolve(q.GetTargetPath())
+	s.thawForLastPod(ctx, id.UUID, target)
+	return plugin.Run(ctx, s.ops, "unpublish", id.UUID, func(ctx context.Context) (*csi.NodeUnpublishVolumeResponse, error) {
 		d, err := s.inspect(id.UUID)
+		if err == nil {
+			err = d.unbind(target)
+		}
+		if err == nil {
+			d, err = s.inspect(id.UUID)
+		}
 		if err != nil {
 			return nil, err
 		}
-		return &csi.NodeUnpublishVolumeResponse{}, d.unbind(resolve(q.GetTargetPath()))
+		return &csi.NodeUnpublishVolumeResponse{}, d.dropUnusedLoops(ctx)
 	})
+}
+
+// thawForLastPod ends a freeze when the last pod leaves, because nothing else would. It runs outside the
+// volume's operations, one of which may be waiting for the thaw. After a failure, the next publish or
+// unstage thaws the filesystem.
+func (s *Server) thawForLastPod(ctx context.Context, volume, target string) {
+	d, err := s.inspect(volume)
+	if err == nil && d.Connected && d.isOnlyPublication(target) {
+		err = s.host.Thaw(ctx, volume)
+	}
+	if err != nil {
+		s.log.Warn("filesystem not thawed", zap.String("volume", volume), zap.Error(err))
+	}
 }

@@ -5,12 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/moby/sys/mountinfo"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
@@ -47,7 +44,7 @@ func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRe
 	}
 	id := d.uuid
 	// The options of the superblock count, because a read-only pod does not keep the filesystem from growing.
-	if !isDevice(m) && slices.Contains(strings.Split(m.VFSOptions, ","), "ro") {
+	if !isDevice(m) && hasSuperblockOption(m, "ro") {
 		return nil, api.Errorf(api.CodeRefused,
 			"mount the volume with write access; if it should have that, see dmesg on "+s.config.Name,
 			"the filesystem of volume %s is read-only, so it cannot grow", id)
@@ -61,6 +58,9 @@ func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRe
 		if want := q.GetCapacityRange().GetRequiredBytes(); err == nil && has < want {
 			err = api.Errorf(api.CodeUnreachable, advice.Run("volume status %s", id),
 				"volume %s has %d bytes, and has not grown to %d yet", id, has, want)
+		}
+		if err == nil {
+			err = d.growLoops(ctx)
 		}
 		return &csi.NodeExpandVolumeResponse{CapacityBytes: has}, s.advise(id, err)
 	})
@@ -76,17 +76,18 @@ func (s *Server) NodeGetVolumeStats(ctx context.Context, q *csi.NodeGetVolumeSta
 	if isDevice(m) {
 		return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES, Total: d.Size}}}, nil
 	}
-	// statfs can block while no path is up. As an operation, it occupies at most one thread.
-	return plugin.Run(ctx, s.polls, "statfs", d.uuid, func(context.Context) (*csi.NodeGetVolumeStatsResponse, error) {
-		var st unix.Statfs_t
-		if err := unix.Statfs(m.Mountpoint, &st); err != nil {
-			return nil, fmt.Errorf("read the usage of %s: %w", m.Mountpoint, err)
-		}
-		inBytes := func(blocks uint64) int64 { return int64(blocks * uint64(st.Bsize)) }
-		return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{
-			{Unit: csi.VolumeUsage_BYTES, Total: inBytes(st.Blocks), Used: inBytes(st.Blocks - st.Bfree),
-				Available: inBytes(st.Bavail)},
-			{Unit: csi.VolumeUsage_INODES, Total: int64(st.Files), Used: int64(st.Files - st.Ffree), Available: int64(st.Ffree)},
-		}}, nil
-	})
+	r, err := s.probe(ctx, d, actionUsage)
+	if err != nil {
+		return nil, err
+	}
+	if r.Errno != 0 {
+		return nil, fmt.Errorf("read the usage of %s: %w", m.Mountpoint, r.Errno)
+	}
+	st := &r.Usage
+	inBytes := func(blocks uint64) int64 { return int64(blocks * uint64(st.Bsize)) }
+	return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{
+		{Unit: csi.VolumeUsage_BYTES, Total: inBytes(st.Blocks), Used: inBytes(st.Blocks - st.Bfree),
+			Available: inBytes(st.Bavail)},
+		{Unit: csi.VolumeUsage_INODES, Total: int64(st.Files), Used: int64(st.Files - st.Ffree), Available: int64(st.Ffree)},
+	}}, nil
 }

@@ -53,7 +53,7 @@ func (w *staging) matches(m *mountinfo.Info) bool {
 }
 
 func (w *staging) wish() hostdisk.Wish {
-	wish := hostdisk.Wish{Volume: w.volume, ReadOnly: w.attachment.ReadOnly}
+	wish := hostdisk.Wish{Volume: w.volume, ReadOnly: w.attachment.ReadOnly, Portable: true, PrivateReplay: true}
 	if w.Filesystem == "" {
 		return wish
 	}
@@ -124,7 +124,7 @@ func (s *Server) stage(ctx context.Context, w *staging) error {
 	} else if err != nil {
 		return err
 	}
-	return s.checkStaged(w)
+	return s.checkStaged(ctx, w)
 }
 
 // connect prepares the connection to the cluster of an attachment.
@@ -202,6 +202,15 @@ func (s *Server) unstage(ctx context.Context, volume, dir string, force bool) er
 	}
 	if path := d.publishedAt(dir); path != "" {
 		return api.Errorf(api.CodeRefused, "delete the pod that uses that path", "volume %s is still mounted on %s", volume, path)
+	}
+	defer s.pauseTrims(volume)()
+	if d.Connected && !force { // a probe that waits for the thaw keeps the mount busy
+		if err := s.host.Thaw(ctx, volume); err != nil {
+			return err
+		}
+	}
+	if err := d.dropUnusedLoops(ctx); err != nil {
+		return err
 	}
 	if d.at(dir) == nil { // in a mounted filesystem, a file of this name is the user's
 		if err := d.unbind(filepath.Join(dir, deviceFile)); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 )
@@ -52,7 +53,13 @@ func (s *Server) abandonIfLost(ctx context.Context, volume string) (lost bool, e
 	if err != nil {
 		return false, err
 	}
-	if lost, err = s.cluster.ended(ctx, volume, state.Grant); !lost {
+	lost, err = s.cluster.ended(ctx, volume, state.Grant)
+	// The controller removes the record of a host that has had no disks for a while. A host whose key was
+	// only replaced gets the same error, but keeps its sessions.
+	if err != nil && api.AsError(err).Reason == api.ReasonRevoked && !state.Connected {
+		lost = true
+	}
+	if !lost {
 		return false, err
 	}
 	return true, s.host.Abandon(ctx, volume, state.Grant)

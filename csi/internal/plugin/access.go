@@ -45,9 +45,9 @@ func ParseAccess(c *csi.VolumeCapability) (a Access, err error) {
 	switch {
 	case a.Filesystem != "ext4" && a.Filesystem != "xfs":
 		return a, Invalid("unsupported filesystem %.40q; next: set csi.storage.k8s.io/fstype to ext4 or xfs", a.Filesystem)
-	case a.Shared:
-		return a, Invalid("%s cannot be mounted on several nodes; next: create the claim with ReadWriteOnce, "+
-			"or with volumeMode: Block", a.Filesystem)
+	case a.Shared && !a.ReadOnly:
+		return a, Invalid("%s cannot be mounted on several nodes with write access; next: create the claim with "+
+			"ReadWriteOnce or ReadOnlyMany, or with volumeMode: Block", a.Filesystem)
 	}
 	return a, nil
 }

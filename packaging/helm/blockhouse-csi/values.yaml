@@ -15,6 +15,8 @@ storageClass:
   reclaimPolicy: Delete
   parameters:
     replicas: "3"
+  # mountOptions are options of mount(8) for the filesystems, such as noatime.
+  mountOptions: []
 
 # snapshots adds the snapshotter and a VolumeSnapshotClass with the name of the StorageClass. The
 # cluster must already have the snapshot CRDs and the snapshot controller.
@@ -31,10 +33,12 @@ node:
   kubeletDir: /var/lib/kubelet
   # maxVolumes limits the volumes that the scheduler assigns to a node. 0 means no limit.
   maxVolumes: 0
+  # trimInterval is how often the space of deleted files is returned. 0s turns that off.
+  trimInterval: 24h
   nodeSelector:
     kubernetes.io/os: linux
 
-# resources applies to each container. A memory limit would also apply to mkfs and e2fsck.
+# resources applies to each container. With cgroup v2, mkfs and e2fsck run outside those limits.
 resources:
   requests:
     cpu: 10m

@@ -19,6 +19,9 @@ metadata:
 provisioner: csi.blockhouse.io
 allowVolumeExpansion: true
 reclaimPolicy: {{ .reclaimPolicy }}
+{{- with .mountOptions }}
+mountOptions: {{ toJson . }}
+{{- end }}
 parameters:
   {{- range $key, $value := .parameters }}
   {{ $key }}: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}

@@ -27,6 +27,9 @@ spec:
             - node
             - --name=$(NODE_NAME)
             - --max-volumes={{ int .Values.node.maxVolumes }}
+            {{- with .Values.node.trimInterval }}
+            - {{ print "--trim-interval=" . | quote }}
+            {{- end }}
           env:
             - name: NODE_NAME
               valueFrom:

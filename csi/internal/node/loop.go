@@ -1,0 +1,73 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+
+	"github.com/blockhouse-san/blockhouse/internal/run"
+)
+
+// A read-only mount does not protect a device, so each read-only pod of a writable block volume gets a
+// read-only loop device. A device-mapper device would pass the pod's SCSI commands on to the disk.
+
+// blockAttribute returns an attribute of a block device in sysfs, or "".
+func blockAttribute(device, name string) string {
+	text, _ := os.ReadFile(filepath.Join("/sys/block", device, name)) // the device may have disappeared
+	return strings.TrimSpace(string(text))
+}
+
+// readOnlyLoops returns the read-only loop devices on the device dm.
+func readOnlyLoops(dm string) (loops []string) {
+	dirs, _ := filepath.Glob("/sys/block/loop*") // the pattern is valid
+	for _, dir := range dirs {
+		// The path depends on the mount namespace that has opened the file, which may be gone.
+		loop := filepath.Base(dir)
+		file := blockAttribute(loop, "loop/backing_file")
+		if dm != "" && (file == "/"+dm || strings.HasSuffix(file, "/dev/"+dm)) && blockAttribute(loop, "ro") == "1" {
+			loops = append(loops, loop)
+		}
+	}
+	return loops
+}
+
+// addReadOnlyLoop creates a read-only loop device on the disk, and returns its path. Direct I/O keeps the
+// disk's page cache from hiding the writes of other nodes.
+func (d *disk) addReadOnlyLoop(ctx context.Context) (string, error) {
+	out, err := run.Output(ctx, "losetup", "--find", "--show", "--read-only", "--direct-io=on",
+		"--sector-size", blockAttribute(d.Map, "queue/logical_block_size"), "/dev/"+d.Map)
+	if err != nil {
+		return "", fmt.Errorf("create a read-only device for volume %s: %w", d.uuid, err)
+	}
+	return strings.TrimSpace(out), nil
+}
+
+// dropUnusedLoops removes the disk's loop devices that no pod has. The kernel removes one that is still
+// open when it is closed.
+func (d *disk) dropUnusedLoops(ctx context.Context) error {
+	for _, loop := range d.loops {
+		if slices.ContainsFunc(d.table, func(m *mountinfo.Info) bool { return isDevice(m) && m.Root == "/"+loop }) ||
+			blockAttribute(loop, "loop/autoclear") != "0" { // its number may be reused at any moment
+			continue
+		}
+		if _, err := run.Output(ctx, "losetup", "--detach", "/dev/"+loop); err != nil {
+			return fmt.Errorf("remove a read-only device of volume %s: %w", d.uuid, err)
+		}
+	}
+	return nil
+}
+
+// growLoops gives the disk's loop devices the current size of the disk.
+func (d *disk) growLoops(ctx context.Context) error {
+	for _, loop := range readOnlyLoops(d.Map) {
+		if _, err := run.Output(ctx, "losetup", "--set-capacity", "/dev/"+loop); err != nil {
+			return fmt.Errorf("grow a read-only device of volume %s: %w", d.uuid, err)
+		}
+	}
+	return nil
+}

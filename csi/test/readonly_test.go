@@ -1,0 +1,74 @@
+package test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
+
+// TestReadOnlyClaims uses write-protected filesystems, and read-only pods of a writable block volume.
+func TestReadOnlyClaims(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	testproc.Need(t, "losetup", "sg_dd")
+	s := newSite(t, 2, "")
+	for _, v := range s.filesystems() {
+		s.restoreForReaders(v)
+	}
+	s.readOnlyBlockPod()
+	for _, k := range s.nodes {
+		k.awaitClean(t)
+	}
+}
+
+// restoreForReaders restores a snapshot whose only file is in the journal, and reads it on two nodes at once.
+func (s *site) restoreForReaders(v *claim) {
+	t, one := s.t, s.nodes[0]
+	restored := newClaim(v.name+"-restored", v.name)
+	restored.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+	var err error
+	restored.source, err = s.controller.snapshot(v, v.name)
+	must(t, errors.Join(err, s.controller.create(restored)))
+	one.release(v)
+	for _, k := range s.nodes {
+		k.use(restored)
+		k.MustRun("grep kept " + restored.file() + "; dmsetup ls | grep replay; ! touch " + restored.target() + "/new")
+		k.MustRun("udevadm settle; ! ls -l /dev/disk/by-uuid | grep -E 'dm-|loop|sd'")
+	}
+	one.replacePlugin()
+	one.everyCall(map[string]codes.Code{"expand": codes.FailedPrecondition}, restored)
+	for _, k := range s.nodes {
+		k.release(restored)
+	}
+
+	v.capability = restored.capability // its journal is empty now
+	one.use(v)
+	one.MustRun("grep kept " + v.file() + "; ! dmsetup ls | grep replay")
+	one.release(v)
+}
+
+func (s *site) readOnlyBlockPod() {
+	const reader = "/run/kubelet/reader"
+	t, k := s.t, s.nodes[0]
+	v := newClaim("block", "block")
+	must(t, s.controller.create(v))
+	k.use(v)
+	k.MustRun("echo kept | dd of=" + v.file() + " conv=fsync")
+	must(t, errors.Join(k.publish(v, reader, true), k.publish(v, reader, true)))
+	k.replacePlugin()
+	refused(t, k.publish(v, reader, false), codes.AlreadyExists)
+	k.MustRun("! dd if=/dev/zero of=" + reader + " count=8 conv=fsync")
+	k.MustRun("! sg_dd if=/dev/zero of=" + reader + " bs=512 count=8 blk_sgio=1")
+	k.MustRun("test $(head -n 1 " + reader + ") = kept; test $(losetup | grep -c dm-) = 1")
+
+	must(t, errors.Join(s.controller.expand(v, 2*v.size), k.expand(v)))
+	k.MustRun(fmt.Sprintf("test $(blockdev --getsize64 %s) = %d", reader, 2*v.size))
+	must(t, k.unpublish(v, v.target()))
+	refused(t, k.unstage(v), codes.FailedPrecondition)
+	must(t, k.unpublish(v, reader))
+	k.release(v)
+}
