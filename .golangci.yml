@@ -5,7 +5,7 @@ run:
   # No test of `make check` has the tags bench and s3, so only the linter compiles those files.
   build-tags: [invariants, bench, s3]
   allow-parallel-runners: true
-  timeout: 15m
+  # There is no timeout, because it would include the compilation of every package and its tests.
 
 linters:
   default: none
