@@ -124,6 +124,9 @@ const (
 	// ProblemShareFull means that less than 10% of a share's quota is free. The problem lasts until
 	// 15% is free.
 	ProblemShareFull ProblemCode = "share.full"
+	// ProblemShareAllowNotEnforced means that NFS clients can exceed the allow list of a share below its
+	// top directory, because the share is from release 0.3.0 or a file's permissions cannot be updated.
+	ProblemShareAllowNotEnforced ProblemCode = "share.allow-not-enforced"
 	// ProblemServiceSharesUnhealthy means that the health check of a NAS service cannot open some
 	// of its shares.
 	ProblemServiceSharesUnhealthy ProblemCode = "service.shares-unhealthy"

@@ -136,6 +136,9 @@ type ShareSettings struct {
 	Admins      *[]string `json:"admins,omitempty" audit:"show"`
 	// ReuseFiles lets the share serve the files that its directory had before the share was created.
 	ReuseFiles bool `json:"reuse_files,omitempty"`
+	// Convert confirms that each NFS user of a share from release 0.3.0 has an account with the right
+	// groups. The allow list then applies to all files, and no longer admits a user by the primary group.
+	Convert bool `json:"convert,omitempty"`
 }
 
 // ShareCreate creates a share. Repeating the request continues an interrupted creation.

@@ -235,11 +235,15 @@ clients whose rights change are interrupted.`
 
 func (a *app) shareAdoptCmd() *cobra.Command {
 	c := a.verb("adopt NAME", "Let the writers of a share change the files that were copied in", func(ctx context.Context, args []string) error {
+		if err := a.confirm(ctx, "let all writers of share "+clean(args[0])+" change every file that others may read"); err != nil {
+			return err
+		}
 		return a.changeShare(ctx, sharePath(args[0])+"/adopt", nil, false)
 	})
 	c.Long = `Give the share's permissions to its top directory, and to each file and directory
 that others may read. The share's writers can then do what the owner can. Owners
-do not change, and a file that others may not read stays as private as it is.
+do not change, and neither does a file that has a Windows ACL or that others may
+not read. Only a rollback to a snapshot undoes the command.
 
 The share stays online. On a large share, the work continues after the command
 has returned, and share show reports it as pending.`

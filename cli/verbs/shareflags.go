@@ -27,6 +27,7 @@ func addShareFlags(c *cobra.Command, q *api.ShareSettings) {
 		setList(&q.SMBNetworks, "all", func(text string) (string, error) { return asNetwork(text), nil }))
 	f.BoolFunc("smb-encrypt", "require SMB clients to encrypt; --smb-encrypt=false turns that off", setOnce(&q.SMBEncrypt, strconv.ParseBool))
 	f.BoolVar(&q.ReuseFiles, "reuse-files", false, "serve the files that the share's directory had before the share was created")
+	f.BoolVar(&q.Convert, "convert", false, "apply --allow to all files of a share from release 0.3.0; each NFS user then needs an account")
 	f.Func("quota", "limit the share to this `SIZE`, or none", setOnce(&q.Quota, parseShareQuota))
 	f.Func("comment", "`TEXT` that SMB clients show next to the share", setOnce(&q.Comment, parseText))
 }

@@ -160,6 +160,17 @@ func ParseLegacy(text string) ACL {
 	return a
 }
 
+// ParseLegacyDefault returns the default ACL in the same text.
+func ParseLegacyDefault(text string) ACL {
+	var entries []string
+	for entry := range strings.SplitSeq(text, ",") {
+		if inherited, ok := strings.CutPrefix(entry, "d:"); ok {
+			entries = append(entries, inherited)
+		}
+	}
+	return ParseLegacy(strings.Join(entries, ","))
+}
+
 // File is the permissions of a file or a directory.
 type File struct {
 	UID, GID uint32

@@ -73,7 +73,7 @@ func (p Policy) Apply(f File) File {
 	switch converted := p.converted(f); {
 	case p.Adopt && p.isPublic(converted):
 		f = p.adopted(converted)
-	case !p.open:
+	case !p.open || p.HasForeignGroups(f):
 		f = converted
 	}
 	if p.open {
@@ -114,6 +114,16 @@ func (p Policy) IsClosedTop(f File) bool {
 	return f.UID == 0 && a.Equal(p.standard())
 }
 
+// HasForeignGroups reports whether a file has the hidden groups of a share with another name.
+func (p Policy) HasForeignGroups(f File) bool {
+	for gid := range f.Access.Groups {
+		if isHidden(gid) && gid != nasconf.CallersGID && gid != p.readers && gid != p.writers {
+			return true
+		}
+	}
+	return false
+}
+
 // Versions returns the ACL of the directory that has the share's previous versions. Only root may
 // write there, because the server mounts the versions on its entries.
 func (p Policy) Versions() ACL {
@@ -132,7 +142,8 @@ func (p Policy) KeepsOut(dir File) bool {
 	}
 	a := &dir.Access
 	outside := func(uid uint32) bool { return uid != 0 && p.limits[uid] == 0 }
-	passes := a.Other&Execute != 0 || outside(dir.UID)
+	othersApply := a.Mask == 0 || !a.hasGroup(nasconf.CallersGID)
+	passes := othersApply && a.Other&Execute != 0 || outside(dir.UID)
 	for uid, rights := range a.Users {
 		passes = passes || rights&Execute != 0 && outside(uid)
 	}

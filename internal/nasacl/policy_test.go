@@ -236,12 +236,26 @@ func TestUsualFiles(t *testing.T) {
 	}
 }
 
+func TestChmodForAGroupLetsNoOtherUserWrite(t *testing.T) {
+	o := newOffice(nasconf.Grant{Name: "@staff", Access: "rw"}, nasconf.Grant{Name: "carol", Access: "rw"})
+	for gid, want := range map[uint32]Rights{staff: ReadOnly, nasconf.UsersGID: All} {
+		f := o.policy().Apply(File{UID: alice, GID: gid, IsDir: true, Access: FromMode(0o755)})
+		f.Access.Mask, f.Access.Other = All, 0 // chmod 770
+		if got := o.rights(o.policy().Apply(f), carol); got != want {
+			t.Errorf("with the group %d, carol has %o, want %o", gid, got, want)
+		}
+	}
+}
+
 func TestOnlyClosedVersionsKeepOutsidersOut(t *testing.T) {
 	old := newOffice(nasconf.Grant{Name: "@staff", Access: "rw"})
 	legacy := File{Access: ParseLegacy(old.ACL(old.share))}
 	now := newOffice(nasconf.Grant{Name: "alice", Access: "rw"}).policy()
 	if !old.policy().KeepsOut(legacy) || !now.KeepsOut(old.policy().Top(File{})) {
 		t.Error("a closed directory is taken for an open one")
+	}
+	if !now.KeepsOut(now.Apply(File{IsDir: true, Access: FromMode(0o755)})) {
+		t.Error("the rights of others count, although they apply to no NFS caller")
 	}
 	if now.KeepsOut(legacy) || now.KeepsOut(newOffice().policy().Top(File{})) {
 		t.Error("a directory that bob can pass is taken for a closed one")

@@ -36,6 +36,16 @@ func (u User) matches(name string) bool {
 	return name == u.Name || isGroup && slices.Contains(u.Groups, group)
 }
 
+// AllowedGroups returns the names of the groups in the share's grants.
+func (s Share) AllowedGroups() (names []string) {
+	for _, g := range s.Allow {
+		if group, ok := strings.CutPrefix(g.Name, "@"); ok {
+			names = append(names, group)
+		}
+	}
+	return names
+}
+
 // AdminsOf returns the names of the users who are administrators of a share.
 func (c *Catalog) AdminsOf(s Share) (names []string) {
 	for _, u := range Sorted(c.Users) {

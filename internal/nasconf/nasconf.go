@@ -61,11 +61,13 @@ type Share struct {
 	FreshID string `json:"fresh_id,omitempty"`
 	// AdoptionID identifies the last request to adopt the share's files.
 	AdoptionID string `json:"adoption_id,omitempty"`
+	// Convert allows a conversion to hidden groups that ends the access through a primary group.
+	Convert bool `json:"convert,omitempty"`
 }
 
 // HasFormat4Settings reports whether the share has a setting that release 0.3.0 would ignore.
 func (s Share) HasFormat4Settings() bool {
-	return len(s.SMBNetworks) > 0 || s.SMBEncrypt || len(s.Admins) > 0 ||
+	return len(s.SMBNetworks) > 0 || s.SMBEncrypt || len(s.Admins) > 0 || s.Convert ||
 		slices.ContainsFunc(s.NFS, func(e Export) bool { return e.Insecure || e.AllSquash != "" })
 }
 
@@ -124,6 +126,10 @@ type FileStatus struct {
 	Notices map[string][]string `json:"notices,omitempty"`
 	// Unserved lists the directories that have files but no share.
 	Unserved []string `json:"unserved,omitempty"`
+	// Unconverted lists the shares whose conversion waits for Share.Convert.
+	Unconverted []string `json:"unconverted,omitempty"`
+	// Unenforced lists the other shares whose grants the server cannot apply to all files.
+	Unenforced []string `json:"unenforced,omitempty"`
 }
 
 // Config is the part of a file server's configuration that can change while the server runs.

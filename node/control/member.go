@@ -459,7 +459,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *ipc.Sta
 		s.Lockspaces, e4 = json.Marshal(v.Locks.State())
 		if sv := v.Services.State(); sv.Used() {
 			s.Services, e5 = json.Marshal(sv)
-			s.ShareGenerations, s.LastServers = shares.Generations(sv, v), shares.LastServers(sv, v)
+			s.ShareGenerations, s.LastServers = shares.Generations(sv, v), shares.LastServers(v)
 		}
 		err = errors.Join(e1, e3, e4, e5)
 		s.Nouns = map[string]json.RawMessage{}

@@ -219,7 +219,7 @@ for i in 1 2 3; do chown 1999 probe; eventually suspended; done; rm probe`)
 }
 
 func (r *accessRun) adopt() string {
-	r.admin("share adopt office")
+	r.admin("share adopt office --yes")
 	for _, f := range r.files {
 		if f.read == "all" {
 			f.write = "all"

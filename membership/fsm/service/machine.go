@@ -374,7 +374,7 @@ func (m *Machine) NodeChanged(_ uint64, e fsm.NodeEvent) {
 // RollBack also skips the IDs that the lost entries may have given to users of shares.
 func (m *Machine) RollBack(raise func(uint64) uint64) {
 	if slices.ContainsFunc(m.s.List(), func(s *Service) bool { return s.IsNAS() }) {
-		m.s.Sharing.LastID = m.s.Sharing.LastIDAfterLoss()
+		m.s.Sharing.LastID, m.s.Sharing.RolledBack = m.s.Sharing.LastIDAfterLoss(), m.s.Sharing.WholeTree
 	}
 	if m.s.Used() {
 		m.s.Last = raise(m.s.Last)

@@ -31,6 +31,9 @@ type Sharing struct {
 	// LastID is the user or group ID above which the cluster chooses. IDs are not reused, because
 	// files may still have them.
 	LastID uint32 `json:"last_id,omitempty"`
+	// RolledBack is set by the first rollback of the cluster state in cluster format 4. From then on, a
+	// forced quorum changes the NFS file handles, which it did not do in release 0.3.0.
+	RolledBack bool `json:"rolled_back,omitempty"`
 }
 
 // LastIDAfterLoss returns LastID for a cluster that continues from s although s may be outdated. The

@@ -68,6 +68,11 @@ func TestARollbackSkipsTheIDsOfLostUsers(t *testing.T) {
 	if m.RollBack(func(n uint64) uint64 { return n }); m.s.Sharing.LastID != 22001 {
 		t.Errorf("LastID is %d", m.s.Sharing.LastID)
 	}
+	for _, m.s.Sharing.WholeTree = range []bool{false, true} { // release 0.3.0 must be able to read the state
+		if m.RollBack(func(n uint64) uint64 { return n }); m.s.Sharing.RolledBack != m.s.Sharing.WholeTree {
+			t.Errorf("after a rollback: %+v", m.s.Sharing)
+		}
+	}
 }
 
 // Release 0.3.0 stops at a field that it does not know, and rejects a low ID.
@@ -76,7 +81,7 @@ func TestNewShareSettingsNeedVersion2(t *testing.T) {
 	later := []ShareChange{{WholeTree: true}, {Users: map[string]*nasconf.User{"www": {UID: 33}}},
 		{Groups: map[string]*nasconf.Group{"app": {GID: 999}}}}
 	for _, s := range []nasconf.Share{{SMBNetworks: []string{""}}, {SMBEncrypt: true}, {Admins: []string{""}}, {FreshID: "a"},
-		{AdoptionID: "a"}, {NFS: []nasconf.Export{{Insecure: true}}}, {NFS: []nasconf.Export{{AllSquash: "a"}}}} {
+		{AdoptionID: "a"}, {Convert: true}, {NFS: []nasconf.Export{{Insecure: true}}}, {NFS: []nasconf.Export{{AllSquash: "a"}}}} {
 		later = append(later, ShareChange{Shares: map[string]*nasconf.Share{"a": &s}})
 	}
 	for _, c := range later {

@@ -5,9 +5,11 @@ import (
 	"context"
 	"crypto/rand"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -29,6 +31,7 @@ func withSettings(s nasconf.Share, q api.ShareSettings) nasconf.Share {
 	if q.ReuseFiles {
 		s.FreshID = ""
 	}
+	s.Convert = s.Convert || q.Convert
 	if q.NFS != nil {
 		s.NFS = convert(*q.NFS, func(e api.ShareExport) nasconf.Export { return nasconf.Export(e) })
 	}
@@ -43,8 +46,8 @@ func putShare(s nasconf.Share) service.ShareChange {
 }
 
 func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreate, st *service.State) (api.Share, error) {
-	share := withSettings(nasconf.Share{Name: q.Name, Service: cmp.Or(q.Service, q.Name)}, q.Settings)
 	old, exists := st.Sharing.Shares[q.Name]
+	share := withSettings(nasconf.Share{Name: q.Name, Service: cmp.Or(q.Service, q.Name), Convert: old.Convert}, q.Settings)
 	share.FreshID, share.AdoptionID = old.FreshID, old.AdoptionID
 	onVolume := q.Server != nil && q.Server.Volume != ""
 	adopting, known := onVolume && len(st.Sharing.SharesOf(share.Service)) == 0, share
@@ -141,6 +144,10 @@ func (f *shares) adoptFiles(ctx context.Context, _ api.Principal, req api.ByName
 	share, err := find(st.Sharing.Shares, "share", req.Name)
 	if err = cmp.Or(err, f.requireCurrentServers(st, share.Service, "share adopt")); err != nil {
 		return api.Share{}, err
+	}
+	if files := f.queryServers(st)[share.Service].Files; files != nil && !share.Convert && slices.Contains(files.Unconverted, share.Name) {
+		return api.Share{}, api.Errorf(api.CodeRefused, advice.Run("share show %s", share.Name),
+			"share %s still has the permissions of release 0.3.0, and must be converted first", share.Name)
 	}
 	f.Cluster().Read(func(v machines.View) { // the server ignores a request for another generation of the data
 		share.AdoptionID = Generations(st, v)[share.Service] + "/" + rand.Text()

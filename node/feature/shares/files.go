@@ -3,7 +3,6 @@ package shares
 import (
 	"crypto/rand"
 	"slices"
-	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -57,17 +56,10 @@ func describeFiles(out *api.Share, st *service.State, s nasconf.Share, server na
 	case !st.Sharing.WholeTree && restricted:
 		out.Notices = []string{topOnly + " until you have upgraded every node and run " + advice.Run("upgrade run")}
 	case !st.Sharing.WholeTree, server.Version < st.Sharing.Version:
-		return
 	case server.Files != nil && server.Files.WholeTree:
 		out.Pending, out.Notices = server.Files.Pending[s.Name], server.Files.Notices[s.Name]
-		return
 	case restricted || s.HasFormat4Settings():
 		out.Notices = []string{"a process from before the upgrade serves the share, so the newer settings are ignored and " + topOnly +
 			"; run " + advice.Run("service restart %s", s.Service)}
-	}
-	if i := slices.IndexFunc(s.Allow, func(g nasconf.Grant) bool { return strings.HasPrefix(g.Name, "@") }); restricted && i >= 0 {
-		out.Notices = append(out.Notices, "after the upgrade of the share, an NFS user needs an account even if the user's primary group "+
-			"is allowed; create each missing one first, with "+
-			advice.Run("share user create NAME --uid VALUE --groups %s --no-password", s.Allow[i].Name[1:]))
 	}
 }

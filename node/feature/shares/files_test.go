@@ -1,10 +1,8 @@
 package shares
 
 import (
-	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -30,18 +28,20 @@ func TestAFreshIDNeedsAServerThatRecordsIt(t *testing.T) {
 	}
 }
 
-func TestUsersWithoutAnAccountAreWarnedBeforeTheConversion(t *testing.T) {
-	for _, c := range []struct {
-		grant                     string
-		format4, converts, warned bool
-	}{{"@staff", false, false, true}, {"@staff", true, false, true}, {"@staff", true, true, false}, {"alice", false, false, false}} {
-		var st service.State
-		var out api.Share
-		st.Sharing.WholeTree = c.format4
-		share := nasconf.Share{Name: "office", Service: "office", NFS: []nasconf.Export{{}}, Allow: []nasconf.Grant{{Name: c.grant}}}
-		describeFiles(&out, &st, share, nashost.Status{Files: &nasconf.FileStatus{WholeTree: c.converts}})
-		if strings.Contains(strings.Join(out.Notices, " "), "--groups staff") != c.warned {
-			t.Errorf("%+v: the notices are %q", c, out.Notices)
+func TestNewSettingsNeedAServerThatIsKnownToBeCurrent(t *testing.T) {
+	st := &service.State{Services: map[string]*service.Service{"office": runningOffice()}}
+	for name, c := range map[string]struct {
+		servers statuses
+		service string
+		refused bool
+	}{
+		"a current server": {statuses{"office": {Files: &nasconf.FileStatus{}}}, "", false},
+		"an old server":    {statuses{"office": {}}, "office", true},
+		"a silent server":  {nil, "", true},
+		"another service":  {nil, "other", false},
+	} {
+		if err := checkCurrentServers(st, c.servers, c.service, "the setting"); (err != nil) != c.refused {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"slices"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -17,12 +17,16 @@ import (
 
 // checkFormat returns an error if a node or a running file server would ignore or refuse a change.
 func (f *shares) checkFormat(st *service.State, c service.ShareChange) error {
+	// A change that adds nothing new must not depend on the reply of a node, because it may revoke access.
+	c.Users, c.Groups = maps.Clone(c.Users), maps.Clone(c.Groups)
+	maps.DeleteFunc(c.Users, func(name string, u *nasconf.User) bool { return u != nil && u.UID == st.Sharing.Users[name].UID })
+	maps.DeleteFunc(c.Groups, func(name string, g *nasconf.Group) bool { return g != nil && g.GID == st.Sharing.Groups[name].GID })
 	if c.HasLowID() {
 		return f.requireCurrentServers(st, "", "an ID below 1000")
 	}
 	for _, s := range c.Shares {
-		if s != nil && s.HasFormat4Settings() {
-			return f.requireCurrentServers(st, s.Service, "each of --smb-networks, --smb-encrypt, --admins, insecure and all_squash")
+		if s != nil && s.HasFormat4Settings() && !st.Sharing.Shares[s.Name].HasFormat4Settings() {
+			return f.requireCurrentServers(st, s.Service, "each of --smb-networks, --smb-encrypt, --admins, --convert, insecure and all_squash")
 		}
 	}
 	return nil
@@ -35,11 +39,19 @@ func (f *shares) requireCurrentServers(st *service.State, name, feature string) 
 		return api.Errorf(api.CodeRefused, "upgrade every node, then run clusteradm upgrade run",
 			"%s needs cluster format %d", feature, service.FormatWithShareAccess)
 	}
-	servers := f.queryServers(st)
-	for _, x := range slices.Sorted(maps.Keys(servers)) {
-		if cmp.Or(name, x) == x && servers[x].Files == nil {
-			return api.Errorf(api.CodeRefused, advice.Run("service restart %s", x),
-				"%s needs a current file server, but that of service %s has been running since before the upgrade", feature, x)
+	return checkCurrentServers(st, f.queryServers(st), name, feature)
+}
+
+func checkCurrentServers(st *service.State, servers statuses, name, feature string) error {
+	for _, x := range st.List() {
+		switch server, reported := servers[x.Name]; {
+		case cmp.Or(name, x.Name) != x.Name:
+		case !reported && x.IsNAS() && runs(x):
+			return api.Errorf(api.CodeTimeout, "repeat the command",
+				"%s needs a current file server, but %s has not reported that of service %s", feature, x.Owner.Node, x.Name)
+		case reported && server.Files == nil:
+			return api.Errorf(api.CodeRefused, advice.Run("service restart %s", x.Name),
+				"%s needs a current file server, but that of service %s has been running since before the upgrade", feature, x.Name)
 		}
 	}
 	return nil

@@ -15,7 +15,7 @@ func Generations(st *service.State, view machines.View) map[string]string {
 	for name, x := range st.Services {
 		if n, ok := resource.NASOf(&x.Spec); ok {
 			if v := view.Storage.Shared().FindVolume(n.Volume); v != nil {
-				out[name] = generationOf(v)
+				out[name] = generationOf(v, st.Sharing)
 			}
 		}
 	}
@@ -23,10 +23,14 @@ func Generations(st *service.State, view machines.View) map[string]string {
 }
 
 // generationOf identifies a volume and the last events that took its data back in time.
-func generationOf(v *storage.Volume) string {
+func generationOf(v *storage.Volume, s service.Sharing) string {
 	var forced uint64
 	if v.Forced != nil {
 		forced = v.Forced.Epoch
 	}
-	return fmt.Sprintf("%s.%d.%d", v.Config.UUID, v.LastRollback, forced)
+	generation := fmt.Sprintf("%s.%d.%d", v.Config.UUID, v.LastRollback, forced)
+	if s.RolledBack && v.Config.RolledBack() { // clients may have used another replica in the discarded history
+		generation += "." + v.Config.Lineage
+	}
+	return generation
 }

@@ -125,10 +125,13 @@ func adopt(s service.Sharing, servers statuses, share nasconf.Share, q api.Share
 }
 
 // withRestrictions returns a share with the comment and the limits of its recorded settings. The
-// protocols, networks and guests are left out, because they would widen the access.
+// protocols, NFS networks and guests are left out, because they would widen the access.
 func withRestrictions(share, recorded nasconf.Share) nasconf.Share {
 	share.Allow, share.Quota, share.Comment = recorded.Allow, recorded.Quota, recorded.Comment
 	share.SMBEncrypt = recorded.SMBEncrypt && share.SMB && share.Guest == ""
+	if share.SMB {
+		share.SMBNetworks = recorded.SMBNetworks
+	}
 	return share
 }
 

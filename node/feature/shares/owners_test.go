@@ -45,6 +45,16 @@ func TestAVolumeBringsItsOwners(t *testing.T) {
 	}
 }
 
+func TestARestoredShareKeepsItsSMBLimits(t *testing.T) {
+	recorded := nasconf.Share{SMB: true, SMBEncrypt: true, SMBNetworks: []string{"192.0.2.0/24"}}
+	if got := withRestrictions(nasconf.Share{SMB: true}, recorded); !reflect.DeepEqual(got, recorded) {
+		t.Errorf("got %+v, want %+v", got, recorded)
+	}
+	if got := withRestrictions(nasconf.Share{}, recorded); !reflect.DeepEqual(got, nasconf.Share{}) {
+		t.Errorf("a share without SMB has %+v", got)
+	}
+}
+
 func TestSwappedIDsAreRefused(t *testing.T) {
 	s := service.Sharing{Catalog: nasconf.Catalog{
 		Users: map[string]nasconf.User{"intern": {Name: "intern", UID: 20000}, "boss": {Name: "boss", UID: 20001}}}}

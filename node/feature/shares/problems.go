@@ -37,6 +37,11 @@ type nodeReport map[string]findings
 type findings struct {
 	// Full lists the shares that have almost reached their quotas.
 	Full []string `json:"full,omitempty"`
+	// Unconverted and Unenforced are the fields of nasconf.FileStatus.
+	Unconverted []string `json:"unconverted,omitempty"`
+	Unenforced  []string `json:"unenforced,omitempty"`
+	// Outdated is set if the file server, or the worker that configures it, is from release 0.3.0.
+	Outdated bool `json:"outdated,omitempty"`
 	// Unhealthy names the shares whose checks fail, and Failure describes the first failure.
 	Unhealthy string `json:"unhealthy,omitempty"`
 	Failure   string `json:"failure,omitempty"`
@@ -75,10 +80,15 @@ func reportOf(servers statuses) nodeReport {
 		if failing := slices.Sorted(maps.Keys(s.Failures)); len(failing) > 0 {
 			found.Unhealthy, found.Failure = nameSome(failing), service.Short(s.Failures[failing[0]])
 		}
+		// The catalog of a server without shares may not have WholeTree yet.
+		if found.Outdated = s.Files == nil || len(s.Shares) > 0 && !s.Files.WholeTree; !found.Outdated {
+			found.Unconverted, found.Unenforced = s.Files.Unconverted, s.Files.Unenforced
+		}
 		if s.ReadOnly != nil {
 			found.ReadOnly, found.Token = readOnlyText(s.ReadOnly), s.ReadOnly.Token
 		}
-		if len(found.Full) > 0 || found.Unhealthy+found.Undecryptable+found.ReadOnly != "" {
+		if found.Outdated || len(found.Full)+len(found.Unconverted)+len(found.Unenforced) > 0 ||
+			found.Unhealthy+found.Undecryptable+found.ReadOnly != "" {
 			out[name] = found
 		}
 	}
@@ -131,6 +141,11 @@ func problemsOf(st *service.State, x *service.Service, found findings) (out []ap
 				Action: "delete files, or raise the quota", Command: advice.Run("share edit %s --quota SIZE", name)})
 		}
 	}
+	for _, s := range nasconf.Sorted(st.Sharing.SharesOf(x.Name)) {
+		if p, ok := allowProblem(s, found); ok && st.Sharing.WholeTree {
+			add(p)
+		}
+	}
 	if found.Unhealthy != "" {
 		add(api.Problem{Code: api.ProblemServiceSharesUnhealthy, Kind: "service", Name: x.Name,
 			What:    "new clients cannot open these shares of service " + x.Name + ": " + found.Unhealthy,
@@ -152,6 +167,26 @@ func problemsOf(st *service.State, x *service.Service, found findings) (out []ap
 			Command: acceptRestore(x.Name, found.Token)})
 	}
 	return out
+}
+
+// allowProblem returns the problem of a share whose grants do not hold for all files over NFS.
+func allowProblem(s nasconf.Share, found findings) (p api.Problem, ok bool) {
+	p = api.Problem{Code: api.ProblemShareAllowNotEnforced, Kind: "share", Name: s.Name,
+		What: "over NFS, the allow list of share " + s.Name + " does not apply to all of its files"}
+	switch {
+	case len(s.Allow) == 0 || len(s.NFS) == 0:
+	case found.Outdated:
+		p.Cause, p.Action = "a process from before the upgrade serves the share", "restart the service, which pauses its clients"
+		p.Command = advice.Run("service restart %s", s.Service)
+	case slices.Contains(found.Unconverted, s.Name) && !s.Convert:
+		p.Cause = "the share is from release 0.3.0, and its conversion would cut off NFS users who get in only through their primary group"
+		p.Action = "give each NFS user an account with the allowed groups, and then convert the share"
+		p.Command = advice.Run("share edit %s --convert", s.Name)
+	case slices.Contains(found.Unenforced, s.Name):
+		p.Cause, p.Action = "the file server cannot update the permissions of some files", "follow the notices of the share"
+		p.Command = advice.Run("share show %s", s.Name)
+	}
+	return p, p.Cause != ""
 }
 
 func servesSMB(s nasconf.Share) bool { return s.SMB }

@@ -9,11 +9,9 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -30,7 +28,7 @@ func TestFindingsNameOnlyWhatTheyAffect(t *testing.T) {
 		"tiny":   {Name: "tiny", Service: "office", SMB: true, Quota: 2 << 20},
 		"broken": {Name: "broken", Service: "office", SMB: true},
 	}
-	if r := reportOf(statuses{"office": {}}); len(r) > 0 {
+	if r := reportOf(statuses{"office": {Files: &nasconf.FileStatus{WholeTree: true}}}); len(r) > 0 {
 		t.Errorf("a healthy server reports %+v", r)
 	}
 	servers := statuses{"office": {Full: []string{"tiny", "removed"}, Failures: map[string]string{"broken": "refused"},
@@ -51,42 +49,38 @@ func TestFindingsNameOnlyWhatTheyAffect(t *testing.T) {
 	}
 }
 
-func TestOnlyTheOwnerRecordsAServer(t *testing.T) {
-	all := map[string]lastServer{"192.0.2.7": {LastServer: nashost.LastServer{Complete: true}},
-		"192.0.2.8": {LastServer: nashost.LastServer{Generation: "crashed"}}}
-	services := []*service.Service{runningOffice()}
-	for _, c := range [][2]string{{"n2", "192.0.2.60"}, {"n1", "192.0.2.8"}} {
-		if putLastServer(&all, services, new(storage.State), c[0], ipc.LastServerBody{Address: c[1]}) == nil {
-			t.Errorf("%s may record %s", c[0], c[1])
-		}
+func TestAnAllowListThatDoesNotHoldIsAProblem(t *testing.T) {
+	x := runningOffice()
+	st := &service.State{Services: map[string]*service.Service{"office": x}}
+	st.Sharing.WholeTree, st.Sharing.Shares = true, map[string]nasconf.Share{
+		"hr":   {Name: "hr", Service: "office", NFS: []nasconf.Export{{}}, Allow: []nasconf.Grant{{Name: "@hr"}}},
+		"open": {Name: "open", Service: "office", NFS: []nasconf.Export{{}}},
 	}
-	err := putLastServer(&all, services, new(storage.State), "n1",
-		ipc.LastServerBody{Address: "192.0.2.60", Server: nashost.LastServer{Complete: true}})
-	if got := fmt.Sprint(slices.Sorted(maps.Keys(all))); err != nil || got != "[192.0.2.60 192.0.2.8]" {
-		t.Errorf("the recorded addresses are %s: %v", got, err)
+	for files, want := range map[*nasconf.FileStatus]string{
+		nil:               "clusteradm service restart office",
+		{}:                "clusteradm service restart office",
+		{WholeTree: true}: "",
+		{WholeTree: true, Unconverted: []string{"hr"}}: "clusteradm share edit hr --convert",
+		{WholeTree: true, Unenforced: []string{"hr"}}:  "clusteradm share show hr",
+	} {
+		problems := problemsOf(st, x, reportOf(statuses{"office": {Files: files, Shares: map[string]int64{"hr": 0}}})["office"])
+		if got := strings.Join(convert(problems, func(p api.Problem) string { return p.Command }), "; "); got != want {
+			t.Errorf("%+v: the advice is %q, want %q", files, got, want)
+		}
 	}
 }
 
-func TestAForcedQuorumOutdatesTheLastServer(t *testing.T) {
-	const address = "192.0.2.60"
-	x, v := runningOffice(), new(storage.Volume)
-	x.Resources = append(x.Resources, service.Resource{Type: "fs", Name: "fs", Params: map[string]string{"volume": "id", "directory": "/srv"}})
-	services, volumes := []*service.Service{x}, &storage.State{Volumes: map[string]*storage.Volume{"id": v}}
-	var all map[string]lastServer
-	for i, step := range []struct {
-		lineage            string
-		recorded, outdated bool
-	}{{"first", true, false}, {core.RollbackLineage(7), false, true}, {core.RollbackLineage(7), true, false},
-		{core.RollbackLineage(9), false, true}} {
-		v.Config.Lineage = step.lineage
-		if step.recorded {
-			report := ipc.LastServerBody{Address: address, Server: nashost.LastServer{Generation: "g"}}
-			if err := putLastServer(&all, services, volumes, "n1", report); err != nil {
-				t.Fatal(err)
-			}
+func TestOnlyTheOwnerRecordsAServer(t *testing.T) {
+	all := map[string]nashost.LastServer{"192.0.2.7": {Complete: true}, "192.0.2.8": {Generation: "crashed"}}
+	services := []*service.Service{runningOffice()}
+	for _, c := range [][2]string{{"n2", "192.0.2.60"}, {"n1", "192.0.2.8"}} {
+		if putLastServer(&all, services, c[0], ipc.LastServerBody{Address: c[1]}) == nil {
+			t.Errorf("%s may record %s", c[0], c[1])
 		}
-		if got := afterForcedQuorum(all, services, volumes)[address]; (got.Generation != "g") != step.outdated {
-			t.Errorf("step %d: the last server is %+v", i, got)
-		}
+	}
+	err := putLastServer(&all, services, "n1",
+		ipc.LastServerBody{Address: "192.0.2.60", Server: nashost.LastServer{Complete: true}})
+	if got := fmt.Sprint(slices.Sorted(maps.Keys(all))); err != nil || got != "[192.0.2.60 192.0.2.8]" {
+		t.Errorf("the recorded addresses are %s: %v", got, err)
 	}
 }

@@ -47,9 +47,9 @@ func TestEveryPartOfTheStateHasAFate(t *testing.T) {
 		{storage.Address{}, "Bits Targets", "Portal", "Port NodePorts"},
 		{service.State{}, "Services Sharing", "", "Last Standby"},
 		{service.Service{}, "Spec Disabled Databases", "Frozen", "Version Request To Asked Passed Seq Owner Last Failures Fallback Reverted"},
-		{service.Sharing{}, "Catalog Passwords LastID", "Snapshots", ""},
+		{service.Sharing{}, "Catalog Passwords LastID", "Snapshots", "RolledBack"},
 		{nasconf.Catalog{}, "Shares Users Groups", "", "Version WholeTree"},
-		{nasconf.Share{}, "Name Service Comment NFS SMB Guest Allow Quota SMBNetworks SMBEncrypt Admins", "", "FreshID AdoptionID"},
+		{nasconf.Share{}, "Name Service Comment NFS SMB Guest Allow Quota SMBNetworks SMBEncrypt Admins", "", "FreshID AdoptionID Convert"},
 	} {
 		typ, listed := reflect.TypeOf(c.state), strings.Fields(c.recovered+" "+c.named+" "+c.dropped)
 		var fields []string

@@ -27,6 +27,7 @@ type accessState struct {
 	records, stored map[string]shareRecord // stored is the content of recordsFile
 	policies        map[string]nasacl.Policy
 	jobs            map[string]*shareJob
+	unconverted     map[string]bool       // the shares whose conversion waits for nasconf.Share.Convert
 	sameProject     map[string]string     // for a share, another share with its XFS project
 	snapshots       map[string]*oldVolume // by mount point
 	scanner         scanner
@@ -49,12 +50,27 @@ func (s *server) usesGroups(share nasconf.Share) bool {
 	return s.config.WholeTree && s.config.SameGroups(share) == "" && (!needsConversion || s.access.sameProject[share.Name] == "")
 }
 
+// admitsPrimaryGroups reports whether a share still has an ACL of release 0.3.0 that names a group. Such
+// an ACL admits NFS users without an account by their primary group, which hidden groups cannot do.
+func (s *server) admitsPrimaryGroups(share nasconf.Share) (bool, error) {
+	if s.access.records[share.Name].WholeTree || len(share.NFS) == 0 || len(share.AllowedGroups()) == 0 {
+		return false, nil
+	}
+	note, err := optionalAttribute(shareDir(share.Name), legacyACLAttribute)
+	return len(nasacl.ParseLegacy(string(note)).Groups) > 0, err
+}
+
 // applyAccess sets the permissions of a share's directories, and prepares the scan of its files.
 func (s *server) applyAccess(ctx context.Context, share nasconf.Share) error {
 	a, dir := &s.access, shareDir(share.Name)
 	record, policy := a.records[share.Name], a.policies[share.Name]
-	if !s.usesGroups(share) {
-		a.records[share.Name] = shareRecord{FreshID: record.FreshID, Adoptions: record.Adoptions}
+	byPrimaryGroup, err := s.admitsPrimaryGroups(share)
+	if err != nil {
+		return err
+	}
+	a.unconverted[share.Name] = s.usesGroups(share) && byPrimaryGroup && !share.Convert
+	if !s.usesGroups(share) || a.unconverted[share.Name] {
+		a.records[share.Name] = shareRecord{FreshID: record.FreshID, Adoptions: record.Adoptions, Names: record.Names}
 		delete(a.jobs, share.Name)
 		// A snapshot has the permissions of its time, so the directory above it enforces the present ones.
 		return errors.Join(setLegacyACL(ctx, dir, s.config.ACL(share)), setLegacyACL(ctx, snapshotsOf(share.Name), s.config.SnapshotsACL(share)))
@@ -69,6 +85,9 @@ func (s *server) applyAccess(ctx context.Context, share nasconf.Share) error {
 		}
 	}
 	digest, job := policy.Digest(), a.jobs[share.Name]
+	if job != nil && (job.project != s.projects[share.Name] || job.top != top.Ino) { // the directory has been replaced
+		job, record.Applied = nil, ""
+	}
 	if job == nil || job.digest != digest || job.adoptionID != share.AdoptionID {
 		policy.Legacy, policy.Adopt = record.Legacy, a.adopting(share)
 		if record.Applied != digest || policy.Adopt {
@@ -104,9 +123,9 @@ func (s *server) beginConversion(ctx context.Context, share nasconf.Share, recor
 	if err != nil {
 		return err
 	}
-	legacy, closed := nasacl.ParseLegacy(string(note)), policy.IsClosedTop(top)
+	legacy, inherited, closed := nasacl.ParseLegacy(string(note)), nasacl.ParseLegacyDefault(string(note)), policy.IsClosedTop(top)
 	switch {
-	case len(share.Allow) == 0 && !closed: // the files stay as they are
+	case len(share.Allow) == 0 && !closed && !policy.HasForeignGroups(top): // the files stay as they are
 		if err := setLegacyACL(ctx, dir, s.config.ACL(share)); err != nil {
 			return err
 		}
@@ -114,7 +133,8 @@ func (s *server) beginConversion(ctx context.Context, share nasconf.Share, recor
 	case !hasFiles(dir):
 		record.Applied = policy.Digest()
 	case note != nil && legacy.Other == 0:
-		record.Legacy, record.CustomTop = string(note), !closed && top.Access.Other == 0 && !top.Access.Equal(&legacy)
+		changed := !top.Access.Equal(&legacy) || !top.Default.Equal(&inherited)
+		record.Legacy, record.CustomTop = string(note), !closed && top.Access.Other == 0 && changed
 	}
 	record.WholeTree = true
 	return nil
@@ -145,8 +165,11 @@ func (s *server) keepTop(share nasconf.Share, polling bool) error {
 		time.Sleep(windowsACLDelay)
 	}
 	switch {
-	case s.access.adopting(share), open && policy.IsClosedTop(old), !open && !s.hasCustomTop(share.Name):
-		return writePermissions(dir, old, policy.Top(old))
+	case s.access.adopting(share), open && (policy.IsClosedTop(old) || policy.HasForeignGroups(old)), !open && !s.hasCustomTop(share.Name):
+		if err := writePermissions(dir, old, policy.Top(old)); !errors.Is(err, errChanged) {
+			return err
+		}
+		return nil // the next poll examines the change
 	case open && record.Applied != "":
 		return nil
 	}
@@ -197,7 +220,16 @@ func (s *server) pollAccess() error {
 		if notices := s.noticesOf(share, state, topErr); len(notices) > 0 {
 			files.Notices[name] = notices
 		}
+		failing := s.access.jobs[name] == nil || s.access.sameProject[name] != "" || topErr != nil || state.lastErr != nil
+		switch {
+		case s.access.unconverted[name]:
+			files.Unconverted = append(files.Unconverted, name)
+		case failing && s.config.WholeTree && s.projects[name] != 0 && s.access.policies[name].Confines():
+			files.Unenforced = append(files.Unenforced, name)
+		}
 	}
+	slices.Sort(files.Unconverted)
+	slices.Sort(files.Unenforced)
 	s.status.Files = files
 	return s.access.store()
 }

@@ -2,6 +2,7 @@ package nas
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -202,6 +203,78 @@ func convertedServer(t *testing.T, script string) *server {
 	return s
 }
 
+func TestAPrivateDefaultACLOfTheTopSurvivesTheConversion(t *testing.T) {
+	s := volumeServer(t, aliceWrites, bobWrites)
+	shell(t, "cd "+shareDir("office")+"; touch old; setfacl -d --set u::rwx,g::-,o::- .")
+	s.config.WholeTree = true
+	s.restart(t)
+	s.scan(t)
+	shell(t, "cd "+shareDir("office")+"; touch new")
+	s.expect(t, 1002, map[string]string{".": "rw", "old": "rw", "new": ""})
+}
+
+func TestAReplacedDirectoryIsScanned(t *testing.T) {
+	s := convertedServer(t, "true")
+	shell(t, fmt.Sprintf("mv %s /run/volume/old; mkdir %[1]s; touch %[1]s/file; chown 1002 %[1]s/file; xfs_io -c 'chproj -R 2' %[1]s", shareDir("office")))
+	s.allow(t, aliceWrites)
+	s.scan(t)
+	s.expect(t, 1001, map[string]string{"file": "r"})
+	if f, err := readPermissions(shareDir("office") + "/file"); err != nil || f.UID != nasconf.SuspendedID(1002) {
+		t.Errorf("the owner is not suspended: %+v, %v", f, err)
+	}
+}
+
+func TestARenamedShareCanBeOpened(t *testing.T) {
+	s := convertedServer(t, "mkdir dir; touch dir/public dir/private; chmod 600 dir/private")
+	shell(t, "mv "+shareDir("office")+" "+shareDir("hr"))
+	s.config.Shares = map[string]nasconf.Share{"hr": {Name: "hr", NFS: []nasconf.Export{{}}}}
+	s.restart(t)
+	s.scan(t)
+	shell(t, "ln -s hr "+shareDir("office")) // expect uses this name
+	s.expect(t, 1002, map[string]string{".": "rw", "dir": "rw", "dir/public": "rw", "dir/private": ""})
+}
+
+func TestAScanKeepsTheChangeOfAClient(t *testing.T) {
+	s := convertedServer(t, "true")
+	path := shareDir("office") + "/file"
+	for change, kept := range map[string]func(nasacl.File) bool{
+		"chmod 600":  func(f nasacl.File) bool { return f.Access.Mask == 0 },
+		"chown 1001": func(f nasacl.File) bool { return f.UID == 1001 },
+	} {
+		shell(t, fmt.Sprintf("rm -f %s; touch %[1]s; setfacl -b %[1]s; chmod 644 %[1]s; chown 1002 %[1]s", path))
+		old, err := readPermissions(path)
+		must(t, err)
+		shell(t, change+" "+path)
+		err = writePermissions(path, old, s.access.policies["office"].Apply(old))
+		if f, _ := readPermissions(path); !errors.Is(err, errChanged) || !kept(f) {
+			t.Errorf("after %s, the file has %+v: %v", change, f, err)
+		}
+	}
+}
+
+func TestNamesStayAfterACopyRemovesTheAttribute(t *testing.T) {
+	s := convertedServer(t, "true")
+	for range 2 {
+		if legacy, err := s.access.legacyShares(&s.config.Catalog); err != nil || len(legacy) > 0 {
+			t.Errorf("the legacy shares are %v: %v", legacy, err)
+		}
+		must(t, os.WriteFile(shareDir("office")+"/file", nil, 0o600), unix.Removexattr(shareDir("office"), namesAttribute), s.pollAccess())
+		s.restart(t)
+	}
+}
+
+func TestSuspendedOwnersAreReservedAndReported(t *testing.T) {
+	s := convertedServer(t, "touch file; chown 20007 file")
+	for _, owners := range []map[uint32]quota{{nasconf.SuspendedID(20007): {}}, {}} {
+		s.userQuotas = owners
+		must(t, s.pollAccess())
+		reserved, reported := s.owners.report(owners).LastID == 20007, s.notice("office", "own files") != ""
+		if want := len(owners) > 0; reserved != want || reported != want {
+			t.Errorf("with the owners %v, the ID is reserved: %t, and reported: %t", owners, reserved, reported)
+		}
+	}
+}
+
 func TestARestoreDoesNotRepeatAnAdoption(t *testing.T) {
 	s := convertedServer(t, "touch file; chmod 644 file; cp "+recordsFile+" /run/snapshot")
 	s.access.generation = "uuid.0.0"
@@ -259,8 +332,8 @@ func TestAFileThatCannotBeUpdatedDelaysNoOther(t *testing.T) {
 	s := convertedServer(t, "touch stuck other; chmod 644 stuck other; xfs_io -c 'chattr +i' stuck")
 	s.requestAdoption(t, "/1")
 	s.scan(t)
-	if s.notice("office", "operation not permitted") == "" {
-		t.Errorf("the notices are %v", s.status.Files.Notices)
+	if s.notice("office", "operation not permitted") == "" || len(s.status.Files.Unenforced) != 1 {
+		t.Errorf("the status is %+v", s.status.Files)
 	}
 	s.expect(t, 1001, map[string]string{"other": "rw"})
 	shell(t, "cd "+shareDir("office")+"; chmod 644 other; xfs_io -r -c 'chattr -i' stuck")
@@ -319,6 +392,26 @@ func TestAScanLeavesSpaceForTheServer(t *testing.T) {
 	}
 }
 
+// setWindowsACL stores a current Windows ACL with an entry that denies, which a POSIX ACL cannot express.
+func setWindowsACL(t *testing.T, path string) {
+	t.Helper()
+	const dacl, deny = daclPointerOffset + 4, 1
+	stored := make([]byte, dacl+16)
+	copy(stored, windowsACLVersion)
+	copy(stored[hashKindOffset:], hashKind)
+	stored[daclPointerOffset], stored[dacl+4], stored[dacl+8] = dacl, 1, deny
+	permissions, err := readRawPermissions(path)
+	must(t, err, storeHash(path, stored, permissions))
+}
+
+func TestAnAdoptionSparesWindowsACLs(t *testing.T) {
+	s := convertedServer(t, "touch copied policy; chmod 644 copied policy")
+	setWindowsACL(t, shareDir("office")+"/policy")
+	s.requestAdoption(t, "/1")
+	s.scan(t)
+	s.expect(t, 1001, map[string]string{"copied": "rw", "policy": "r"})
+}
+
 func TestAWindowsACLSurvivesAFailedUpdate(t *testing.T) {
 	s := convertedServer(t, "true")
 	policy := s.access.policies["office"]
@@ -344,18 +437,36 @@ func TestAWindowsACLSurvivesAFailedUpdate(t *testing.T) {
 	} {
 		path := filepath.Join(shareDir("office"), name)
 		shell(t, fmt.Sprintf("mkdir %s; chown 1002 %[1]s; setfacl -m u:1002:rwx,d:u:1002:rwx %[1]s", path))
-		const dacl, deny = daclPointerOffset + 4, 1 // a POSIX ACL cannot express an entry that denies
-		stored := make([]byte, dacl+16)
-		copy(stored, windowsACLVersion)
-		copy(stored[hashKindOffset:], hashKind)
-		stored[daclPointerOffset], stored[dacl+4], stored[dacl+8] = dacl, 1, deny
-		permissions, err := readRawPermissions(path)
-		must(t, err, storeHash(path, stored, permissions))
+		setWindowsACL(t, path)
 		interrupt(path)
 		s.scan(t)
 		if f, err := readPermissions(path); err != nil || f.UID == 1002 || !windowsACLApplies(path) {
 			t.Errorf("%s: the file is not updated, or its Windows ACL is outdated: %+v, %v", name, f, err)
 		}
+	}
+}
+
+// In release 0.3.0, an NFS user without an account gets in through the primary group that the client sends.
+func TestAConversionThatEndsAccessByPrimaryGroupWaits(t *testing.T) {
+	s, staffWrites := volumeServer(t), nasconf.Grant{Name: "@staff", Access: "rw"}
+	s.config.Groups = map[string]nasconf.Group{"staff": {Name: "staff", GID: 3000}}
+	s.allow(t, staffWrites)
+	s.config.WholeTree = true
+	check := func(waits bool) {
+		t.Helper()
+		s.restart(t)
+		s.scan(t)
+		admitted := exec.Command("setpriv", "--reuid", "1500", "--regid", "3000", "--groups", fmt.Sprint(nasconf.CallersGID),
+			"touch", shareDir("office")+"/file").Run() == nil
+		if files := s.status.Files; admitted != waits || (len(files.Unconverted) > 0) != waits || (s.notice("office", "--convert") != "") != waits {
+			t.Errorf("the user is admitted: %t, want %t; the status is %+v", admitted, waits, files)
+		}
+	}
+	check(true)
+	share := s.config.Shares["office"]
+	for _, share.Convert = range []bool{true, false} { // an older cluster state does not undo the conversion
+		s.config.Shares["office"] = share
+		check(false)
 	}
 }
 
@@ -367,8 +478,13 @@ func TestCallersWithoutAnAccountAreReported(t *testing.T) {
 		s.groups.groupsOf(uid)
 	}
 	s.allow(t, nasconf.Grant{Name: "@staff", Access: "rw"})
-	if !strings.Contains(s.notice("office", "is allowed: 1500 1501;"), "--groups staff") {
+	if !strings.Contains(s.notice("office", ": 1500 1501;"), "--groups staff") {
 		t.Errorf("the notices are %v", s.status.Files.Notices)
+	}
+	s.config.Groups["hr"] = nasconf.Group{Name: "hr", GID: 3001}
+	s.allow(t, nasconf.Grant{Name: "@hr", Access: "rw"}, nasconf.Grant{Name: "@staff", Access: "ro"})
+	if s.notice("office", "--groups GROUP") == "" {
+		t.Errorf("with two groups, the notices are %v", s.status.Files.Notices)
 	}
 	s.config.Users["dave"] = nasconf.User{Name: "dave", UID: 1500}
 	must(t, s.groups.set(&s.config.Catalog))

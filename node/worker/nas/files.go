@@ -35,7 +35,7 @@ func (s *server) applyShares(ctx context.Context) (err error) {
 		}
 		return failed == nil
 	}
-	s.access.policies = map[string]nasacl.Policy{}
+	s.access.policies, s.access.unconverted = map[string]nasacl.Policy{}, map[string]bool{}
 	if s.access.jobs == nil {
 		s.access.jobs = map[string]*shareJob{}
 	}
@@ -97,9 +97,8 @@ const legacyACLAttribute = "trusted.blockhouse.acl"
 // setLegacyACL sets an ACL as release 0.3.0 does: only if the share's definition has changed, so that
 // a failover keeps the changes that an administrator has made with chmod or setfacl.
 func setLegacyACL(ctx context.Context, dir, acl string) error {
-	last := make([]byte, len(acl))
-	if n, err := unix.Getxattr(dir, legacyACLAttribute, last); err == nil && string(last[:n]) == acl {
-		return nil
+	if last, err := optionalAttribute(dir, legacyACLAttribute); err != nil || string(last) == acl {
+		return err
 	}
 	if err := runTool(ctx, "setfacl", "--set", acl, dir); err != nil {
 		return err

@@ -97,24 +97,44 @@ func readACL(path, attribute string) (*nasacl.ACL, error) {
 	return &acl, err
 }
 
-// writePermissions changes the permissions of a file from old to now.
+// errChanged is the error for a file whose permissions a client has changed since they were read.
+var errChanged = errors.New("a client keeps changing the permissions")
+
+// writePermissions changes the permissions of a file from old to now. Each write waits for the log of XFS,
+// so it first checks that it would not undo the change of a client. Linux cannot do both in one call.
 func writePermissions(path string, old, now nasacl.File) error {
+	write := func(unchanged func(nasacl.File) bool, change func() error) error {
+		f, err := readPermissions(path)
+		if err != nil {
+			return err
+		}
+		if !unchanged(f) {
+			return errChanged
+		}
+		return change()
+	}
 	if !now.Access.Equal(&old.Access) {
-		if err := unix.Setxattr(path, accessACLAttribute, now.Access.Encode(), 0); err != nil {
+		if err := write(old.Equal, func() error { return unix.Setxattr(path, accessACLAttribute, now.Access.Encode(), 0) }); err != nil {
 			return fmt.Errorf("set the ACL: %w", err)
 		}
 	}
 	if now.Default != nil && !now.Default.Equal(old.Default) {
-		if err := unix.Setxattr(path, defaultACLAttribute, now.Default.Encode(), 0); err != nil {
+		err := write(func(f nasacl.File) bool { return f.Default.Equal(old.Default) },
+			func() error { return unix.Setxattr(path, defaultACLAttribute, now.Default.Encode(), 0) })
+		if err != nil {
 			return fmt.Errorf("set the default ACL: %w", err)
 		}
 	}
 	if now.UID == old.UID {
 		return nil
 	}
+	return write(func(f nasacl.File) bool { return f.UID == old.UID }, func() error { return setOwner(path, now.UID) })
+}
+
+func setOwner(path string, uid uint32) error {
 	info, err := os.Stat(path)
 	if err == nil {
-		err = os.Chown(path, int(now.UID), -1)
+		err = os.Chown(path, int(uid), -1)
 	}
 	if err == nil && info.Mode()&(os.ModeSetuid|os.ModeSetgid) != 0 { // chown clears these bits
 		err = os.Chmod(path, info.Mode())
@@ -129,6 +149,17 @@ var errNoSpace = errors.New("the filesystem is full; delete files or resize the 
 // If full is set, it refuses to enlarge an ACL, because XFS would ignore the quotas for that, and take the
 // space that the server needs for its own state.
 func applyPolicy(path string, p nasacl.Policy, full bool) (old, now nasacl.File, err error) {
+	const attempts = 5 // a copy sets the owner, the mode and both ACLs
+	for range attempts {
+		if old, now, err = tryPolicy(path, p, full); !errors.Is(err, errChanged) {
+			break
+		}
+	}
+	return old, now, err
+}
+
+func tryPolicy(path string, p nasacl.Policy, full bool) (old, now nasacl.File, err error) {
+	p.Adopt = p.Adopt && !windowsACLApplies(path) // a user has chosen that ACL
 	if old, err = readPermissions(path); err != nil {
 		return old, old, err
 	}
@@ -137,11 +168,6 @@ func applyPolicy(path string, p nasacl.Policy, full bool) (old, now nasacl.File,
 	}
 	if full && aclSize(now) > aclSize(old) {
 		return old, old, errNoSpace
-	}
-	unadopted := p
-	unadopted.Adopt = false
-	if p.Adopt && !now.Equal(unadopted.Apply(old)) {
-		return old, now, writePermissions(path, old, now) // this outdates the Windows ACL, which would undo the adoption
 	}
 	return old, now, writeKeepingWindowsACL(path, old, now)
 }

@@ -26,6 +26,19 @@ func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (
 			advice.Shell("xfs_quota -x -c %s %s", fmt.Sprint("project -s -p ", onNode, " ", adoptedProject(shareDir(share.Name))), s.Directory),
 			advice.Run("service restart %s", share.Service))
 	}
+	if s.access.unconverted[share.Name] {
+		add("over NFS, the allow list guards only the top directory; give each NFS user an account with the allowed groups, and then run %s",
+			advice.Run("share edit %s --convert", share.Name))
+	}
+	if ids, groups := s.groups.unknownCallers(), share.AllowedGroups(); confines && len(groups) > 0 && len(ids) > 0 {
+		group := "GROUP" // the server does not know the caller's primary group
+		if len(groups) == 1 {
+			group = groups[0]
+		}
+		add("these user IDs have used the service over NFS without an account, and their primary group does not count for the "+
+			"allow list of a converted or new share: %s; to admit one, run %s", listIDs(ids),
+			advice.Run("share user create NAME --uid VALUE --groups %s --no-password", group))
+	}
 	if s.access.jobs[share.Name] == nil {
 		if other := s.config.SameGroups(share); restricted && other != "" {
 			add("its allow list guards only its top directory, because its name gives it the hidden groups of share %s; "+
@@ -46,14 +59,12 @@ func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (
 	for _, u := range s.config.Users {
 		delete(state.suspended, u.UID)
 	}
+	maps.DeleteFunc(state.suspended, func(uid uint32, _ bool) bool { // the files may have a new owner since the scan
+		_, ownsFiles := s.userQuotas[nasconf.SuspendedID(uid)]
+		return s.userQuotas != nil && !ownsFiles
+	})
 	if len(state.suspended) > 0 {
 		add("these user IDs own files, but have no account and so no access: %s", listIDs(slices.Sorted(maps.Keys(state.suspended))))
-	}
-	group := slices.IndexFunc(share.Allow, func(g nasconf.Grant) bool { return strings.HasPrefix(g.Name, "@") })
-	if ids := s.groups.unknownCallers(); confines && group >= 0 && len(ids) > 0 {
-		add("these user IDs have used the service over NFS without an account, so the share refuses them even if their primary group "+
-			"is allowed: %s; to admit one, run %s", listIDs(ids),
-			advice.Run("share user create NAME --uid VALUE --groups %s --no-password", share.Allow[group].Name[1:]))
 	}
 	if confines && s.access.sameProject[share.Name] == "" {
 		add("over NFS, a file can give more access than the allow list for about %v after it gets a new owner or ACL, "+

@@ -123,10 +123,7 @@ func findOwners() (nasconf.Owners, error) {
 	}
 	users, err := quotas(userQuota)
 	for id := range users {
-		if owner, suspended := nasacl.SuspendedUser(id); suspended {
-			id = owner
-		}
-		add(o.UIDs, id)
+		add(o.UIDs, realOwner(id))
 	}
 	dirs, _ := filepath.Glob(nasconf.SharesDir + "/*") // the pattern is valid
 	acl := make([]byte, 16<<10)
@@ -162,9 +159,17 @@ func (g *ownerGuard) store() error {
 func (g *ownerGuard) report(users map[uint32]quota) *nasconf.Owners {
 	o := g.record
 	for id := range users {
-		if nasconf.UsuallyChosen(id) {
-			o.LastID = max(o.LastID, id)
+		if uid := realOwner(id); nasconf.UsuallyChosen(uid) {
+			o.LastID = max(o.LastID, uid)
 		}
 	}
 	return &o
+}
+
+// realOwner returns the user to whom the files of an ID belong, even while that user is suspended.
+func realOwner(id uint32) uint32 {
+	if uid, suspended := nasacl.SuspendedUser(id); suspended {
+		return uid
+	}
+	return id
 }

@@ -95,7 +95,7 @@ func (s *server) measureUsage() (err error) {
 	users, userErr := quotas(userQuota)
 	projects, projectErr := quotas(projectQuota)
 	s.status.Users, s.status.Shares = map[string]int64{}, map[string]int64{}
-	s.status.Owners = s.owners.report(users)
+	s.status.Owners, s.userQuotas = s.owners.report(users), users
 	for name, u := range s.config.Users {
 		s.status.Users[name] = int64(users[u.UID].usedBytes + users[nasconf.SuspendedID(u.UID)].usedBytes)
 	}

@@ -32,6 +32,8 @@ type shareRecord struct {
 	Legacy string `json:"legacy,omitempty"`
 	// CustomTop is set if an administrator had restricted the directory in release 0.3.0.
 	CustomTop bool `json:"custom_top,omitempty"`
+	// Names is a copy of the directory's namesAttribute, which rsync -X removes.
+	Names string `json:"names,omitempty"`
 	// Applied is the digest of the policy that has been applied to all files.
 	Applied string `json:"applied,omitempty"`
 	// Adoptions has the last adoption IDs that need no more work, oldest first. The earlier ones are

@@ -5,15 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
@@ -23,11 +20,7 @@ import (
 // An SMB client that has lost its connection reopens its files by name, and continues to write where it
 // was. This file keeps it from doing that to data that has gone back in time (SAFETY §8.21).
 
-const (
-	servedFile = nasconf.StateDir + "/served.json"
-	// maxServedFile limits what the server reads, because an operator can write the volume.
-	maxServedFile = 1 << 20
-)
+const servedFile = nasconf.StateDir + "/served.json"
 
 // served is the content of servedFile. A rollback reverts it with the other files, so the clients of the
 // time after the snapshot come from the cluster state.
@@ -120,18 +113,14 @@ func (g *restoreGuard) start(s *server) error {
 
 // readServed returns the zero value for a volume without a valid record.
 func readServed() (v served, err error) {
-	f, err := os.OpenFile(servedFile, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-	if errors.Is(err, os.ErrNotExist) {
-		return v, nil
-	} else if err != nil {
+	text, err := readStateFile(servedFile)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return v, err
 	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxServedFile))
 	if json.Unmarshal(text, &v) != nil {
-		return served{}, err
+		return served{}, nil
 	}
-	return v, err
+	return v, nil
 }
 
 // observe updates the clients from the server's sockets.

@@ -32,7 +32,7 @@ type session struct {
 // applySMB updates Samba's configuration, and starts smbd when the first share needs it.
 func (s *server) applySMB(ctx context.Context) error {
 	ready := s.readyShares()
-	legacy, namesErr := legacyShares(&ready) // also without SMB, while new shares are still empty
+	legacy, namesErr := s.access.legacyShares(&ready) // also without SMB, while new shares are still empty
 	if _, needed := ready.Protocols(); !needed && !s.serves(nashost.PortSMB) {
 		return namesErr
 	}

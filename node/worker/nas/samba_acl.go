@@ -61,8 +61,11 @@ func writeKeepingWindowsACL(path string, old, now nasacl.File) error {
 		return err
 	}
 	err = writePermissions(path, old, now)
-	if stored == nil {
+	if stored == nil || errors.Is(err, errChanged) { // the client's change outdates or replaces the Windows ACL
 		return err
+	}
+	if current, readErr := optionalAttribute(path, windowsACLAttribute); !bytes.Equal(current, stored) {
+		return errors.Join(err, readErr)
 	}
 	actual, readErr := readRawPermissions(path) // a write may have failed
 	if readErr != nil {

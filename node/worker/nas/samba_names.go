@@ -1,11 +1,9 @@
 package nas
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
@@ -22,11 +20,15 @@ const (
 
 // legacyShares returns the shares that had files when a server of this release first saw them. A share
 // for which that cannot be recorded is among them, because Samba then changes no name that it stores.
-func legacyShares(c *nasconf.Catalog) (names []string, err error) {
+func (a *accessState) legacyShares(c *nasconf.Catalog) (names []string, err error) {
 	for _, share := range nasconf.Sorted(c.Shares) {
-		kind, failed := namesOf(filepath.Join(nasconf.SharesDir, share.Name))
+		record := a.records[share.Name]
+		kind, failed := namesOf(shareDir(share.Name), record.Names)
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("share %s: record how it stores names: %w", share.Name, failed))
+		} else {
+			record.Names = kind
+			a.records[share.Name] = record
 		}
 		if failed != nil || kind != nativeNames {
 			names = append(names, share.Name)
@@ -35,20 +37,15 @@ func legacyShares(c *nasconf.Catalog) (names []string, err error) {
 	return names, err
 }
 
-// namesOf returns the namesAttribute of a directory, and sets it if it is missing.
-func namesOf(dir string) (string, error) {
-	value := make([]byte, 64)
-	if n, err := unix.Lgetxattr(dir, namesAttribute, value); !errors.Is(err, unix.ENODATA) {
-		return string(value[:max(0, n)]), err
+// namesOf returns the namesAttribute of a directory. If that is missing, it sets it to recorded, or to
+// the value for a directory that it sees for the first time.
+func namesOf(dir, recorded string) (string, error) {
+	if value, err := optionalAttribute(dir, namesAttribute); value != nil || err != nil {
+		return string(value), err
 	}
-	f, err := os.Open(dir)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	kind := legacyNames
-	if _, err := f.Readdirnames(1); errors.Is(err, io.EOF) {
-		kind = nativeNames
+	kind := cmp.Or(recorded, nativeNames)
+	if recorded == "" && hasFiles(dir) {
+		kind = legacyNames
 	}
 	return kind, unix.Lsetxattr(dir, namesAttribute, []byte(kind), 0)
 }

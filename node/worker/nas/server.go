@@ -40,12 +40,15 @@ type server struct {
 
 	projects map[string]uint32 // the XFS project of each share
 	bound    map[string]bool   // the directories on which a snapshot is mounted
-	access   accessState
-	groups   groupResponder
-	exports  exportTable
-	smb      samba
-	health   health
-	peers    []connection // the connections that are recorded on the volume
+	// userQuotas has the IDs that own files on the volume. It is nil if they are unknown.
+	userQuotas map[uint32]quota
+
+	access  accessState
+	groups  groupResponder
+	exports exportTable
+	smb     samba
+	health  health
+	peers   []connection // the connections that are recorded on the volume
 }
 
 // Run is the main function of the file server. It returns when ctx is done, or if the start fails.

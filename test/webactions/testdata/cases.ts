@@ -184,7 +184,7 @@ export const cases = [
   of(a.createShare, [], { name: "scans", service: "office", guest: "ro", allow: "@staff:rw carol:ro", quota: "1G", comment: text }),
   of(a.editShare, [{ name: "scans", smb: true, guest: "ro", quota: 2 ** 30, comment: "x", allow: [{ name: "carol", access: "ro" }] }], { smb: "", quota: "", allow: "", comment: "", nfs: "192.0.2.9:ro" }),
   of(a.createShare, [], { name: "apps", size: "1G", ip: "192.0.2.60/24", client_groups: "on", nfs: "192.0.2.0/24:rw:insecure:all_squash, 192.0.2.9:ro:all_squash=www", reuse_files: "on" }),
-  of(a.editShare, [{ name: "scans", smb: true, admins: ["ann"] }], { admins: "", smb_networks: "192.0.2.9, 10.0.0.0/8", smb_encrypt: "on" }),
+  of(a.editShare, [{ name: "scans", smb: true, admins: ["ann"] }], { admins: "", smb_networks: "192.0.2.9, 10.0.0.0/8", smb_encrypt: "on", convert: "on" }),
   of(a.adoptShare, [{ name }]),
   of(a.removeShare, [{ name }]),
   of(a.createShareUser, [], { name, id: "1001", password: " pass'word ", groups: "a,b", quota: "1G" }, { typed: twice(" pass'word ") }),

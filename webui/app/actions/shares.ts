@@ -98,6 +98,13 @@ function shareFields(s?: api.Share): Field[] {
       kind: "checkbox",
       advanced: true,
     },
+    {
+      name: "convert",
+      label: "Apply the allow list to all files of a share from release 0.3.0",
+      kind: "checkbox",
+      help: "Each NFS user then needs an account with the allowed groups.",
+      advanced: true,
+    },
   ];
 }
 
@@ -136,6 +143,7 @@ function shareChange(v: Values, differs: (name: string) => boolean) {
     ],
     ["smb_encrypt", [v.smb_encrypt ? "--smb-encrypt" : "--smb-encrypt=false"], !!v.smb_encrypt],
     ["reuse_files", ["--reuse-files"], true],
+    ["convert", ["--convert"], true],
   ];
   const changed = all.filter(([name]) => differs(name));
   return {
@@ -239,6 +247,7 @@ export function adoptShare(s: Named): Action {
     label: "Adopt files",
     description: "The share's writers get the owner's rights to each file that others may read. Owners do not change.",
     role: "admin",
+    confirm: { word: s.name, warning: "This applies to the whole share, and only a rollback to a snapshot undoes it." },
     steps: () => ({ args: args("share adopt", [s.name]), request: post(route`/v1/shares/${s.name}/adopt`) }),
     outcome: () => `The files of share ${s.name} are being adopted.`,
   });
