@@ -53,12 +53,15 @@ type Disk struct {
 	Access *DiskAccess `json:"access,omitempty" yaml:"access,omitempty"`
 }
 
-// DiskAccess is what a host compares with an attached disk to detect a change. The fields have the
-// same meaning as in DiskGrant.
+// DiskAccess is what a host compares with an attached disk to detect a change. Grant, WWID and Portals
+// have the same meaning as in DiskGrant.
 type DiskAccess struct {
 	Grant   uint64       `json:"grant" yaml:"grant"`
 	WWID    string       `json:"wwid" yaml:"wwid"`
 	Portals []DiskPortal `json:"portals" yaml:"portals"`
+	// SafeToTrim is set if the host can discard any number of blocks without causing the eviction of
+	// a snapshot. It is never set below cluster format 4.
+	SafeToTrim bool `json:"safe_to_trim,omitempty" yaml:"safe_to_trim,omitempty"`
 }
 
 // DiskAttach is a request to attach a volume to a host. Unless Shared is set, it is refused while

@@ -26,6 +26,9 @@ type Host struct {
 	Volumes    Words `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 	// Tenant is the tenant that manages the host, if any.
 	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
+	// ReportsRemoval is set for a managed host from cluster format 4. Every node then sets
+	// Error.NoDisks in its responses to the host after the host's record was removed.
+	ReportsRemoval bool `json:"reports_removal,omitempty" yaml:"reports_removal,omitempty"`
 	// Credential is the host's token.
 	Credential Credential `json:"credential,omitzero" yaml:"credential,omitempty"`
 }

@@ -96,12 +96,19 @@ func resolveTenant(v machines.View, c httpapi.Certificate, now time.Time) verdic
 	return verdict{principal: p}
 }
 
+// isManagedHost reports whether c is the self-signed certificate of a managed host. Authenticate
+// confirms every denial of such a certificate with the leader.
+func isManagedHost(c httpapi.Certificate) bool { return c.Role == pki.Host && c.Authority == "" }
+
 func resolveHost(v machines.View, c httpapi.Certificate, now time.Time) verdict {
 	p := api.Principal{Kind: api.KindHost, Name: c.Name, Key: c.Key}
 	another := advice.Run("host token create %s FILE", c.Name) + ", on a node"
 	h := v.Storage.Host(c.Name)
 	if h == nil || h.Key != c.Key {
-		return deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)
+		out := deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)
+		// A host whose key was only replaced keeps its disks.
+		out.denial.NoDisks = isManagedHost(c) && (h == nil || h.RevokedKey == c.Key)
+		return out
 	}
 	p.Tenant = h.Tenant
 	if h.Tenant != "" {
@@ -143,8 +150,8 @@ func (a *Access) Authenticate(ctx context.Context, c httpapi.Certificate) (api.P
 		ctx, cancel := context.WithTimeout(ctx, a.Config.Times().TTL)
 		defer cancel()
 		refresh := a.refreshes.Allow()
-		if !refresh && c.Role == pki.Host && c.Authority == "" {
-			// A managed host discards its queued writes after a denial (SAFETY §4.12).
+		if !refresh && isManagedHost(c) {
+			// A managed host discards its queued writes after a denial with NoDisks (SAFETY §4.12).
 			return api.Principal{}, api.Errorf(api.CodeNoQuorum, "repeat the request later",
 				"%s is too busy to confirm with the leader that this credential is invalid", a.Self().Node)
 		}

@@ -13,6 +13,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
+// formatWithNoDisks is the first cluster format in which every node sets api.Error.NoDisks.
+const formatWithNoDisks = 4
+
 func (a *Access) hostRoutes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteListHosts, a.hostList)
 	httpapi.Change(mux, api.RouteCreateHost, a.hostCreate)
@@ -30,7 +33,7 @@ func (in *inventory) host(h *storage.Host) api.Host {
 	}
 	slices.Sort(names)
 	return api.Host{Name: h.Name, Created: h.Created, Restricted: h.Volumes != "", Volumes: api.WordsOf(names...),
-		Tenant: h.Tenant, Credential: in.hostCredential(h)}
+		Tenant: h.Tenant, ReportsRemoval: h.Tenant != "" && in.format >= formatWithNoDisks, Credential: in.hostCredential(h)}
 }
 
 func (a *Access) hostList(ctx context.Context, who api.Principal, _ api.None) (api.List[api.Host], error) {
@@ -158,6 +161,10 @@ func (a *Access) hostRemove(ctx context.Context, who api.Principal, req api.ByNa
 	h, err := findHost(a.inventory(), who, req.Name)
 	if err != nil {
 		return api.Done{}, err
+	}
+	if who.Kind == api.KindTenant && h.RevokedKey != "" { // the record keeps that key from being registered again
+		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("host remove %s", h.Name)+", as an administrator",
+			"remove host %s: its record holds a key that an administrator has revoked", h.Name).WithReason(api.ReasonRevoked)
 	}
 	res, err := a.Apply(ctx, storage.HostRemove{Name: h.Name})
 	return httpapi.Done(res, err, "host "+h.Name+" was removed and can no longer attach disks")

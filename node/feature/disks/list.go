@@ -52,6 +52,7 @@ func (d *disks) listFor(ctx context.Context, by storage.DiskCaller) (api.List[ap
 	}
 	var items []api.Disk
 	var index uint64
+	format, leases := d.Format(), d.Table.Leases()
 	d.Cluster().Read(func(view machines.View) {
 		if err = view.Storage.CheckCaller(by); err != nil {
 			return
@@ -68,6 +69,7 @@ func (d *disks) listFor(ctx context.Context, by storage.DiskCaller) (api.List[ap
 			switch {
 			case by.Kind == storage.ByHost:
 				x.Access = accessOf(view, v, h)
+				x.Access.SafeToTrim = safeToTrim(v, format, leases)
 			case own:
 				x.HostKey = view.Storage.Host(h.Name).Key
 			default: // an operator has attached the tenant's volume elsewhere
