@@ -22,12 +22,28 @@ const thawTime = 2 * time.Second
 // stops, because a process that waits for a frozen filesystem cannot be killed.
 func (m *Machine) Thaw(ctx context.Context, s *service.Spec) {
 	var dirs []string
-	for _, r := range ordered(s.Resources, "") {
-		if dir := mountPointOf(r); dir != "" && !leavesService(s, r) {
-			dirs = append(dirs, resolved(dir))
+	for _, r := range outermostMounts(s) {
+		on, _ := mountsOn(mountPointOf(r)) // without the list, the unmount reports the problem
+		if len(on) == 0 {
+			continue
+		}
+		// As in vacate, a filesystem that an operator has mounted over a volume is left alone.
+		if top := on[len(on)-1]; !r.onVolume() || strings.HasPrefix(sysfs("/sys/dev/block", top.device, "dm/uuid"), "mpath-") {
+			dirs = append(dirs, top.dir)
 		}
 	}
 	m.thaw(ctx, dirs...)
+}
+
+// outermostMounts returns the resources whose mount point is not inside another one of the service. To
+// resolve the path of an inner mount point, the kernel would read the outer filesystem, which may hang.
+func outermostMounts(s *service.Spec) []placed {
+	return slices.DeleteFunc(ordered(s.Resources, ""), func(r placed) bool {
+		dir := mountPointOf(r)
+		return dir == "" || slices.ContainsFunc(mountPoints(s), func(outer string) bool {
+			return outer != dir && isUnder(dir, outer)
+		})
+	})
 }
 
 // thaw thaws the filesystems that are mounted on or below the directories. The kernel would keep a

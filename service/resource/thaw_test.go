@@ -43,6 +43,11 @@ func TestAStopThawsTheFilesystem(t *testing.T) {
 	if err := r.Stop(t.Context(), r, borrower); err != nil || wasThawed() {
 		t.Errorf("the stop of a bind mount has failed or thawed its source: %v", err)
 	}
+	r.Thaw(t.Context(), spec(service.Resource{Type: "fs", Name: "data",
+		Params: map[string]string{"volume": "db", "directory": dir}}))
+	if wasThawed() {
+		t.Error("the filesystem was thawed for a volume that it only covers")
+	}
 	if r.Thaw(t.Context(), owner); !wasThawed() {
 		t.Error("the filesystem is still frozen")
 	}
@@ -56,5 +61,17 @@ func TestAStopThawsTheFilesystem(t *testing.T) {
 	}
 	if _, err := kernelEntry.Read(make([]byte, 1)); err == nil {
 		t.Error("the kernel still has the filesystem")
+	}
+}
+
+// A thaw resolves no path inside the service's filesystems, because that could delay a kill indefinitely.
+func TestAThawResolvesOnlyOutermostMounts(t *testing.T) {
+	t.Parallel()
+	on := func(dir string, inner ...service.Resource) service.Resource {
+		return service.Resource{Type: "fs", Name: dir, Params: map[string]string{"directory": dir}, Children: inner}
+	}
+	got := outermostMounts(spec(on("/srv/db", on("/srv/db/a/log")), on("/srv/db2"), address()))
+	if len(got) != 2 || got[0].Name != "/srv/db" || got[1].Name != "/srv/db2" {
+		t.Errorf("got %+v", got)
 	}
 }
