@@ -153,6 +153,15 @@ func mountOn(dm, dir string) *mountpoint {
 	return nil
 }
 
+// checkFilesystem returns an error if the disk contains something other than w.Filesystem.
+func (w *Wish) checkFilesystem(d *Disk) error {
+	if w.Filesystem == "" || d.Filesystem == "" || d.Filesystem == w.Filesystem {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, advice.Shell("blkid -p %s", d.Device),
+		"refusing to mount %s as %s: it contains %s", w.Volume, w.Filesystem, d.Filesystem)
+}
+
 // mount mounts the filesystem of a disk unless it is already mounted. If patient is set, it waits
 // for the cluster to admit a GFS2 mount.
 func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error {
@@ -214,22 +223,25 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force b
 	if dm == "" {
 		return nil
 	}
+	thawCtx, cancel := thawContext(ctx, force)
+	defer cancel()
+	if force {
+		failWithoutPath(ctx, was.WWID)
+	}
 	if dir == "" || deviceMountedOn(dir) != deviceNumber(dm) {
 		if loggedIn(was.Target) {
-			h.thawUnmounted(ctx, dm, was.Options)
+			h.thawUnmounted(thawCtx, dm, was.Options, force)
 		}
 		return nil
 	}
-	if force {
-		failWithoutPath(ctx, was.WWID)
-	} else if !loggedIn(was.Target) { // umount would wait uninterruptibly for a path
+	if !force && !loggedIn(was.Target) { // umount would wait uninterruptibly for a path
 		return api.Errorf(api.CodeUnreachable,
 			"clusteradm disk check; or discard the unwritten data with clusteradm disk detach --force",
 			"unmount %s: no path to the disk is up, and recent writes may not have reached it yet", dir)
 	}
 	// A refused detach must not end the freeze of a backup.
-	if m := mountOn(dm, dir); m != nil && !shareable(m.kind) && (force || checkUnused(dir) == nil) {
-		if err := h.thaw(ctx, dm, dir); err != nil && !force {
+	if m := mountOn(dm, dir); m != nil && !shareable(m.kind) && (force || checkIdle(deviceNumber(dm), dir) == nil) {
+		if err := h.thaw(thawCtx, dm, dir); err != nil && !force {
 			return err
 		}
 	}

@@ -22,6 +22,10 @@ const (
 	fsckOperational = 8     // e2fsck could not check the filesystem, for example because of an unknown feature
 )
 
+// fsckTooOld is what e2fsck prints if it does not know a feature. It has the same exit status for a
+// damaged superblock or journal.
+const fsckTooOld = "has unsupported feature(s):"
+
 func isExt(kind string) bool { return kind == "ext2" || kind == "ext3" || kind == "ext4" }
 
 // mountTime limits the mount that follows a check.
@@ -59,7 +63,7 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 		h.warn("the filesystem of %s is mounted without a check; install e2fsprogs", w.Volume)
 	case code > 0 && code&^fsckRepaired == 0:
 		h.warn("e2fsck has repaired the filesystem of %s: %s", w.Volume, strings.Join(strings.Fields(out), " "))
-	case code&^fsckUncorrected == fsckOperational && markedClean(d.Device):
+	case code&^fsckUncorrected == fsckOperational && strings.Contains(out+err.Error(), fsckTooOld) && markedClean(d.Device):
 		h.warn("the filesystem of %s is marked as clean, and is mounted although e2fsck cannot check it: %s", w.Volume,
 			strings.Join(strings.Fields(err.Error()), " "))
 	case code != 0:

@@ -7,7 +7,13 @@ attached() {
 
 dir=/sys$DEVPATH
 case $DEVNAME in
-/dev/sd*) attached "$ID_SERIAL"; exit ;;
+/dev/sd*)
+	test -n "$ID_SERIAL" && attached "$ID_SERIAL" && exit
+	# udev may have failed to read the identifier of the path.
+	session=${DEVPATH#*/session}
+	read -r target <"/sys/class/iscsi_session/session${session%%/*}/targetname" && attached "$target"
+	exit
+	;;
 /dev/loop*p[0-9]*) dir=${dir%/*} ;;
 esac
 

@@ -51,6 +51,8 @@ type Wish struct {
 	// Mkfs is the filesystem to create on an empty disk: ext4, xfs, or "" for none. An existing
 	// filesystem is kept.
 	Mkfs string `json:"-"`
+	// Filesystem is the only type of filesystem that the disk may contain, or "" for any type.
+	Filesystem string `json:"-"`
 	// Boot requests that the disk be attached again after a reboot. Services do not set it, because
 	// their placement is decided again. A volume that belongs to a service is attached, but never
 	// recorded for boot.
@@ -452,6 +454,9 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecor
 	h.restoreQueueing(ctx, g.WWID)
 	h.raiseRecoveryTimeouts(&g)
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
+		return d, g, err
+	}
+	if err := w.checkFilesystem(&d); err != nil {
 		return d, g, err
 	}
 	if ask.GFS2, err = checkSharing(w, &d, &g); err != nil {

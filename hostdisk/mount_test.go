@@ -44,6 +44,21 @@ func TestFsckResults(t *testing.T) {
 	}
 }
 
+// e2fsck has the same exit status for an unknown feature and for damage that the kernel has not recorded.
+func TestFsckOfACleanFilesystem(t *testing.T) {
+	image := filepath.Join(t.TempDir(), "image")
+	if err := os.WriteFile(image, append(make([]byte, 1024+0x38), 0x53, 0xef, 1, 0), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for message, mounts := range map[string]bool{"x has unsupported feature(s): FEATURE_C12": true,
+		"Superblock checksum does not match superblock": false} {
+		fakeProgram(t, "e2fsck", "echo '"+message+"' >&2; exit 12")
+		if err := new(Host).fsck(t.Context(), &Wish{}, &Disk{Device: image, Filesystem: "ext4"}); (err == nil) != mounts {
+			t.Errorf("%s: got %v", message, err)
+		}
+	}
+}
+
 func TestFsckOutlastsTheDeadline(t *testing.T) {
 	fakeProgram(t, "e2fsck", "exit 0")
 	fakeProgram(t, "mount", "exit 0")

@@ -50,7 +50,11 @@ func CheckIdle(volume, wwid string) error {
 	if dir == "" {
 		return nil
 	}
-	dev := deviceNumber(mapOf(wwid))
+	return checkIdle(deviceNumber(mapOf(wwid)), dir)
+}
+
+// checkIdle is CheckIdle for the device MAJOR:MINOR that is mounted on dir.
+func checkIdle(dev, dir string) error {
 	for _, m := range mountsOf(dev) {
 		if m.dir != dir {
 			return api.Errorf(api.CodeConflict, advice.Shell("umount %s", m.dir), "the filesystem is also mounted on %s", m.dir)

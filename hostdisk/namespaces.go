@@ -68,6 +68,13 @@ func (p procfs) checkOtherNamespaces(dev, dir string) error {
 	return nil
 }
 
+// mountedInOtherNamespace reports whether a process in another mount namespace has a mount of the device dev.
+func (p procfs) mountedInOtherNamespace(dev string) bool {
+	return slices.ContainsFunc(p.otherViews(p.processes()), func(v mountView) bool {
+		return slices.ContainsFunc(v.mounts, func(m *mountinfo.Info) bool { return mountedNumber(m) == dev })
+	})
+}
+
 func (p procfs) path(pid, name string) string { return filepath.Join(string(p), pid, name) }
 
 func (p procfs) describe(pid string) string {

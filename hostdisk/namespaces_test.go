@@ -51,5 +51,8 @@ func TestOtherNamespacesKeepAFilesystemBusy(t *testing.T) {
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
+		if got := procfs(dir).mountedInOtherNamespace("253:0"); got != (name != "no copy") {
+			t.Errorf("%s: mounted in another namespace: %v", name, got)
+		}
 	}
 }

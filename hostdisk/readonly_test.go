@@ -16,3 +16,15 @@ func TestMountOptionsOfAReadOnlyDisk(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheExpectedFilesystemIsMounted(t *testing.T) {
+	t.Parallel()
+	for found, accepted := range map[string]bool{"ext4": true, "xfs": false, "gfs2": false} {
+		if err := (&Wish{Filesystem: "ext4"}).checkFilesystem(&Disk{Filesystem: found}); (err == nil) != accepted {
+			t.Errorf("%s: got %v", found, err)
+		}
+		if err := new(Wish).checkFilesystem(&Disk{Filesystem: found}); err != nil {
+			t.Errorf("%s without an expected type: %v", found, err)
+		}
+	}
+}

@@ -12,11 +12,24 @@ each_disk() {
 	wait
 }
 
-flush() {
+unmount() {
 	if dir=$(findmnt --first-only --noheadings --output TARGET --source "/dev/$1"); then
 		fsfreeze --unfreeze "$dir" 2>/dev/null # an unmount does not release a frozen filesystem
 		umount --all-targets "/dev/$1"
 	fi
+}
+
+flush() {
+	for holder in "/sys/block/$1"/holders/*; do
+		name=$(cat "$holder/dm/name" 2>/dev/null)
+		case $name in
+		blockhouse-replay-*)
+			unmount "${holder##*/}"
+			dmsetup remove --noudevsync "$name"
+			;;
+		esac
+	done
+	unmount "$1"
 	# The device may still be open. For example, the kubelet keeps a loop device on each block volume.
 	blockdev --flushbufs "/dev/$1"
 	sync "/dev/$1" # the write cache of the target

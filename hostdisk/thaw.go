@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
 )
 
@@ -52,19 +53,38 @@ func (h *Host) thaw(ctx context.Context, dm, dir string) error {
 	return nil
 }
 
-// thawUnmounted releases a filesystem that another program has unmounted while it was frozen. It
-// mounts the filesystem in a temporary mount namespace. A failure shows when the device is removed.
-func (h *Host) thawUnmounted(ctx context.Context, dm, options string) {
+// thawContext returns the context for the thaw in a detach. A forced detach must have time left to log
+// out, because only that ends the I/O of a disk that hangs.
+func thawContext(ctx context.Context, force bool) (context.Context, context.CancelFunc) {
+	if end, limited := ctx.Deadline(); limited && force {
+		return context.WithTimeout(ctx, time.Until(end)/4)
+	}
+	return context.WithCancel(ctx)
+}
+
+// thawUnmounted releases a filesystem that another program has unmounted while it was frozen. Without
+// force, it keeps the freeze of a filesystem that a container has mounted. A failure shows when the
+// device is removed.
+func (h *Host) thawUnmounted(ctx context.Context, dm, options string, force bool) {
+	dev := deviceNumber(dm)
 	for _, kind := range []string{"ext4", "xfs"} {
-		if !exists("/sys/fs/"+kind+"/"+dm) || len(mountsOf(deviceNumber(dm))) > 0 {
+		if !exists("/sys/fs/"+kind+"/"+dm) || len(mountsOf(dev)) > 0 || !force && procfs("/proc").mountedInOtherNamespace(dev) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, thawTime)
-		_, err := runTool(ctx, "unshare", "--mount", "sh", "-c", `mount -n -t "$0" -o "$1" "$2" /run && fsfreeze -u /run`,
-			kind, mountOptions(&Wish{Options: options}), "/dev/"+dm)
-		cancel()
-		if err == nil {
+		if mountAndThaw(ctx, "/sys/block/"+dm+"/dev", "/dev/"+dm, kind, options) == nil {
 			h.warn("thawed the filesystem on /dev/%s, which was unmounted while it was frozen", dm)
 		}
 	}
+}
+
+// mountAndThaw thaws a filesystem through a mount in a temporary mount namespace. An unmount that waits
+// for its disk looks like a frozen filesystem, and makes this mount wait uninterruptibly. The namespace
+// therefore receives the host's unmounts, and the lock on lockFile lets only one such process wait.
+func mountAndThaw(ctx context.Context, lockFile, device, kind, options string) error {
+	ctx, cancel := context.WithTimeout(ctx, thawTime)
+	defer cancel()
+	_, err := runProgram(ctx, run.Program{Group: run.NewGroup, Args: []string{"flock", "-n", lockFile,
+		"unshare", "--mount", "--propagation", "slave", "sh", "-c", `mount -n -t "$0" -o "$1" "$2" /run && fsfreeze -u /run`,
+		kind, mountOptions(&Wish{Options: options}), device}})
+	return err
 }
