@@ -19,6 +19,9 @@ udevadm settle; udevadm info $l | grep LVM2_member; vgchange -an vm; losetup -d 
 	s.hiddenContents("label", "mkfs.ext4 -q -L boot /run/image")
 	s.hiddenContents("partitions", `printf 'label: gpt\nstart=2048, name=boot\n' | sfdisk -q /run/image
 mkfs.ext4 -q -F -L boot -E offset=1048576 /run/image 8M`)
+	// The plugin must be able to start its tools after another program has removed their cgroup.
+	s.nodes[0].MustRun(`cd /sys/fs/cgroup; until rmdir blockhouse-csi; do sleep 0.2; done
+until test -d blockhouse-csi; do sleep 0.2; done`)
 	s.namedHolder()
 	s.wholeFilesystem()
 	s.nodes[0].awaitClean(t)
@@ -28,8 +31,12 @@ mkfs.ext4 -q -F -L boot -E offset=1048576 /run/image 8M`)
 // interpreted lists what udev and LVM have derived from the contents of the claims' devices.
 const interpreted = `udevadm settle; set +e
 for device in /dev/sd* /dev/dm-* $(losetup -nO NAME); do udevadm info $device; done |
-	grep -E 'ID_FS_(TYPE|LABEL)=.|by-(label|uuid|partlabel|partuuid)/|lvm-pv'
+	grep -E 'ID_FS_(TYPE|LABEL)=.|by-(label|uuid|partlabel|partuuid)/|lvm-pv' | grep -v ID_FS_TYPE=blockhouse_claim
 ls /run/lvm/pvs_online 2>/dev/null; true`
+
+// removeHideRule leaves a claim with the label boot as release 0.3.0 has staged it.
+const removeHideRule = `rm /run/udev/rules.d/61-blockhouse-hide.rules; SYSTEMD_IGNORE_CHROOT=1 udevadm control --reload
+until test -e /dev/disk/by-label/boot; do echo change | tee /sys/block/dm-*/uevent; sleep 1; done`
 
 // hiddenContents copies the result of a script onto a block claim, and attaches the claim again with the
 // loop devices that the kubelet creates for a writing and a reading pod.
@@ -47,6 +54,12 @@ func (s *site) hiddenContents(name, script string) {
 	k.MustRun("losetup -f " + v.file() + "; losetup -f " + reader + "; blkid -p " + reader + " | grep TYPE")
 	if out := k.MustRun(interpreted); out != "" {
 		t.Errorf("%s: the node has interpreted the claim:\n%s", name, out)
+	}
+	k.MustRun("udevadm info /dev/dm-* | grep ID_FS_TYPE=blockhouse_claim") // bcache probes a device without a type
+	if name == "label" {
+		k.MustRun(removeHideRule)
+		k.replacePlugin()
+		k.MustRun("while test -e /dev/disk/by-label/boot; do sleep 0.2; done")
 	}
 	k.MustRun("losetup -d $(losetup | awk '/kubelet/ {print $1}')")
 	must(t, k.unpublish(v, reader))

@@ -4,16 +4,20 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -22,7 +26,7 @@ func TestController(t *testing.T) {
 	c := cluster.New(t, 1, longLeases).Up()
 	s := startController(t, c, nil)
 	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens,
-		wrongOwner, reinstalledNode, orphanedAttachment, replacedClaim, bareHandle, removedNodes} {
+		wrongOwner, reinstalledNode, orphanedAttachment, replacedClaim, bareHandle, readersAndWriter, deniedNode, removedNodes} {
 		scenario(t, c, s)
 		must(t, count(t, c, api.PathVolumes, 0))
 	}
@@ -175,6 +179,66 @@ func bareHandle(t *testing.T, _ *cluster.Cluster, s *sidecar) {
 	bare.id, _, _ = strings.Cut(v.id, "@")
 	refused(t, s.delete(bare), codes.FailedPrecondition)
 	must(t, errors.Join(s.delete(v), s.delete(bare)))
+}
+
+// readersAndWriter attaches one volume as a ReadOnlyMany filesystem and as a ReadWriteMany device, in both orders.
+func readersAndWriter(t *testing.T, _ *cluster.Cluster, s *sidecar) {
+	device, filesystem := newClaim("device", "block"), newClaim("filesystem", "ext4")
+	device.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER
+	filesystem.capability.AccessMode.Mode = csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+	must(t, s.create(device))
+	filesystem.id = device.id
+	for _, order := range [][2]*claim{{device, filesystem}, {filesystem, device}} {
+		for _, node := range []string{"worker0", "worker1"} {
+			eventually(t, func() error { return errOf(s.attach(order[0], absentNode(node))) })
+			refused(t, errOf(s.attach(order[1], absentNode("extra"))), codes.AlreadyExists)
+		}
+		eventually(t, func() error { return s.detach(device, "") })
+	}
+	must(t, s.delete(device))
+}
+
+// deniedNode checks which denials let a node discard its writes (SAFETY §4.12), and that the tenant cannot
+// remove the record of a revocation.
+func deniedNode(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	keyPEM, err := pki.NewHostKey()
+	must(t, err)
+	key, err := pki.ParseHostKey(keyPEM)
+	v := newClaim("denied", "block")
+	must(t, errors.Join(err, s.create(v)))
+	published, err := s.attach(v, plugin.NodeID("denied", key.ID))
+	must(t, err)
+	a, err := plugin.ParseAttachment(published)
+	must(t, err)
+	cert, err := key.SelfSign(a.Cluster, a.Host, time.Now())
+	must(t, err)
+	node := api.HostToken{Name: a.Host, Addresses: a.Addresses, CAs: a.CAs, Cert: string(cert), Key: string(keyPEM)}
+	tenant, err := token.Read(s.token)
+	must(t, err)
+	expectRevoked := func(caller api.HostToken, method, path string, noDisks bool) {
+		t.Helper()
+		client, err := token.Dial(caller, nil)
+		must(t, err)
+		defer client.Close()
+		err = client.Do(t.Context(), method, path, nil, nil)
+		if err == nil || api.AsError(err).Reason != api.ReasonRevoked || api.AsError(err).NoDisks != noDisks {
+			t.Errorf("%s %s: got %#v, want the reason revoked and NoDisks %v", method, path, err, noDisks)
+		}
+	}
+
+	must(t, errOf(s.attach(v, absentNode("denied")))) // replaces the key
+	expectRevoked(node, http.MethodGet, api.PathDisks, false)
+	must(t, errOf(s.attach(v, plugin.NodeID("denied", key.ID))))
+	for _, h := range items[api.Host](t, c, api.PathHosts) {
+		if h.Name == a.Host {
+			must(t, errOf(api.Delete(t.Context(), c.Leader().API(), api.PathCredentials+"/"+h.Credential.ID)))
+		}
+	}
+	expectRevoked(node, http.MethodGet, api.PathDisks, true)
+	expectRevoked(tenant, http.MethodDelete, api.PathHosts+"/"+a.Host, false)
+	must(t, errOf(api.Delete(t.Context(), c.Leader().API(), api.PathHosts+"/"+a.Host)))
+	expectRevoked(node, http.MethodGet, api.PathDisks, true)
+	eventually(t, func() error { return s.delete(v) })
 }
 
 // removedNodes lets the records of the earlier scenarios' nodes expire, and then uses one of those nodes again.

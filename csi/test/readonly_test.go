@@ -34,6 +34,12 @@ func (s *site) restoreForReaders(v *claim) {
 	restored.source, err = s.controller.snapshot(v, v.name)
 	must(t, errors.Join(err, s.controller.create(restored)))
 	one.release(v)
+	if v.name == "xfs" {
+		wrong := newClaim("wrong-type", "ext4")
+		wrong.id, wrong.capability.AccessMode = restored.id, restored.capability.AccessMode
+		must(t, one.attach(wrong))
+		refused(t, one.stage(wrong), codes.FailedPrecondition)
+	}
 	for _, k := range s.nodes {
 		k.use(restored)
 		k.MustRun("grep kept " + restored.file() + "; dmsetup ls | grep replay; ! touch " + restored.target() + "/new")
@@ -64,10 +70,15 @@ func (s *site) readOnlyBlockPod() {
 	k.MustRun("! dd if=/dev/zero of=" + reader + " count=8 conv=fsync")
 	k.MustRun("! sg_dd if=/dev/zero of=" + reader + " bs=512 count=8 blk_sgio=1")
 	k.MustRun("test $(head -n 1 " + reader + ") = kept; test $(losetup | grep -c dm-) = 1")
+	// The kubelet keeps the reader's device open, so the kernel keeps its cache.
+	k.MustRun("exec 3<" + reader + "; head -n 1 " + reader + "; echo new | dd of=" + v.file() + " conv=fsync\n" +
+		"until test $(head -n 1 " + reader + ") = new; do sleep 0.5; done")
 
 	must(t, errors.Join(s.controller.expand(v, 2*v.size), k.expand(v)))
 	k.MustRun(fmt.Sprintf("test $(blockdev --getsize64 %s) = %d", reader, 2*v.size))
+	k.MustRun("losetup --find --show --read-only /dev/dm-* >/run/foreign-loop")
 	must(t, k.unpublish(v, v.target()))
+	k.MustRun("losetup --detach $(cat /run/foreign-loop)") // the plugin has left an administrator's device alone
 	refused(t, k.unstage(v), codes.FailedPrecondition)
 	must(t, k.unpublish(v, reader))
 	k.release(v)

@@ -99,7 +99,6 @@ spec:
             - node
             - --name=$(NODE_NAME)
             - --max-volumes=0
-            - "--trim-interval=24h"
           env:
             - name: NODE_NAME
               valueFrom:

@@ -59,10 +59,10 @@ func controllerCommand(o *options) *cobra.Command {
 	c := &cobra.Command{Use: "controller", Short: "Create, attach and delete the volumes of a tenant", Args: cobra.NoArgs}
 	file := c.Flags().String("token", "/etc/blockhouse-csi/token", "read the tenant's token from this `file`")
 	retention := c.Flags().Duration("host-retention", 6*time.Hour,
-		"remove the host record of a node that has had no volume for this long")
+		"remove the host record of a node that has had no volume for this long; 0 keeps the records")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if *retention < time.Second {
-			return fmt.Errorf("invalid --host-retention %v: must be at least 1s", *retention)
+		if *retention != 0 && *retention < time.Second {
+			return fmt.Errorf("invalid --host-retention %v: must be 0, or at least 1s", *retention)
 		}
 		log, l, err := o.open()
 		if err != nil {

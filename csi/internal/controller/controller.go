@@ -28,7 +28,7 @@ type Server struct {
 }
 
 // New returns a controller for the tenant whose token is in a file. It does not connect yet. The
-// controller removes the host record of a node that has had no volume for hostRetention.
+// controller removes the host record of a node that has had no volume for hostRetention, unless that is 0.
 func New(file string, hostRetention time.Duration, log *zap.Logger) (*Server, error) {
 	s := &Server{tokens: tokenFile{path: file}, log: log, ops: plugin.NewOperations(operationTime, log),
 		idle: idleHosts{retention: hostRetention}}

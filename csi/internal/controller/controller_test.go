@@ -79,3 +79,37 @@ func TestUnknownOutcomeIsNotFinal(t *testing.T) {
 		}
 	}
 }
+
+func TestReadOnlyManyWithReadWriteOnce(t *testing.T) {
+	const (
+		once    = csi.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER
+		readers = csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+		writers = csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER
+	)
+	type modes = []csi.VolumeCapability_AccessMode_Mode
+	for _, c := range []struct {
+		modes        modes
+		block        bool
+		unattachable bool
+		code         codes.Code
+	}{
+		{modes: modes{once}},
+		{modes: modes{once, readers}, unattachable: true, code: codes.InvalidArgument},
+		{modes: modes{readers, once}, block: true, unattachable: true},
+		{modes: modes{once, readers, writers}, block: true},
+		{modes: modes{readers}, block: true},
+	} {
+		q := &csi.CreateVolumeRequest{Name: "claim"}
+		for _, mode := range c.modes {
+			capability := &csi.VolumeCapability{AccessMode: &csi.VolumeCapability_AccessMode{Mode: mode},
+				AccessType: &csi.VolumeCapability_Mount{Mount: &csi.VolumeCapability_MountVolume{}}}
+			if c.block {
+				capability.AccessType = &csi.VolumeCapability_Block{Block: &csi.VolumeCapability_BlockVolume{}}
+			}
+			q.VolumeCapabilities = append(q.VolumeCapabilities, capability)
+		}
+		if _, err := parseCreation(q); status.Code(err) != c.code || unattachable(q.VolumeCapabilities) != c.unattachable {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}

@@ -34,6 +34,10 @@ func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
 	if err = cmp.Or(plugin.Required("name", q.GetName()), err); err != nil {
 		return nil, err
 	}
+	// A block volume only gets a warning, because release 0.3.0 has created it.
+	if all := q.GetVolumeCapabilities(); unattachable(all) && all[0].GetBlock() == nil {
+		return nil, plugin.Invalid("%s", unattachableMessage)
+	}
 	c := &creation{request: q, name: plugin.SafeName(q.GetName())}
 	if c.class, err = parseClass(q.GetParameters()); err != nil {
 		return nil, err
@@ -53,6 +57,19 @@ func parseCreation(q *csi.CreateVolumeRequest) (*creation, error) {
 	}
 	c.size, err = chooseSize(q.GetCapacityRange(), least)
 	return c, err
+}
+
+const unattachableMessage = "Kubernetes cannot attach a claim that has both ReadOnlyMany and ReadWriteOnce; " +
+	"next: fill a ReadWriteOnce claim, and use it as the dataSource of a ReadOnlyMany claim"
+
+// unattachable reports whether the attacher of Kubernetes refuses a volume with these valid capabilities.
+func unattachable(all []*csi.VolumeCapability) bool {
+	var oneNode, readers, writers bool
+	for _, c := range all {
+		a, _ := plugin.ParseAccess(c) // the caller has validated c
+		oneNode, readers, writers = oneNode || !a.Shared, readers || a.Shared && a.ReadOnly, writers || a.Shared && !a.ReadOnly
+	}
+	return oneNode && readers && !writers
 }
 
 // usableWhenEmpty reports whether a capability suits a volume that has no filesystem yet.
@@ -94,8 +111,14 @@ func (s *Server) CreateVolume(ctx context.Context, q *csi.CreateVolumeRequest) (
 		if err != nil {
 			return nil, err
 		}
+		warn := func(warning string) {
+			s.log.Warn("volume created with a warning", zap.String("volume", v.Name), zap.String("warning", warning))
+		}
 		if v.Warning != "" {
-			s.log.Warn("volume created with a warning", zap.String("volume", v.Name), zap.String("warning", v.Warning))
+			warn(v.Warning)
+		}
+		if unattachable(q.GetVolumeCapabilities()) {
+			warn(unattachableMessage)
 		}
 		if err := t.setLimits(ctx, &v, c.limits); err != nil {
 			return nil, unfinished(err)

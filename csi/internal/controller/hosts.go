@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 // CSI does not report that a node was removed, and a tenant may have only a limited number of hosts.
@@ -18,6 +20,14 @@ import (
 
 // checksPerRetention is how often the hosts are listed within the retention time.
 const checksPerRetention = 12
+
+// manyHosts is the number of hosts from which idle hosts expire at once. The retention time restarts with
+// each controller, so a tenant whose controllers are replaced often would otherwise reach its limit.
+const manyHosts = storage.MaxTenantHosts / 2
+
+// errOldCluster means that a node which returns after the removal of its record might never learn that
+// it has lost its volumes, so that the I/O of its old pods would wait indefinitely (SAFETY §4.12).
+var errOldCluster = errors.New("the removal requires cluster format 4, which is not active yet")
 
 // idleHosts tracks since when the tenant's hosts have had no disk.
 type idleHosts struct {
@@ -34,9 +44,12 @@ func (h *idleHosts) reset(name string) {
 	delete(h.since, name)
 }
 
-// observe records the current hosts and disks, and returns the hosts whose retention time has passed.
+// observe records the current hosts and disks, and returns the hosts whose records can be removed.
 // It never returns a revoked host, whose record keeps its key from being registered again.
-func (h *idleHosts) observe(now time.Time, hosts []api.Host, disks []api.Disk) (expired []string) {
+func (h *idleHosts) observe(now time.Time, hosts []api.Host, disks []api.Disk) (expired []string, err error) {
+	if slices.ContainsFunc(hosts, func(host api.Host) bool { return !host.ReportsRemoval }) {
+		return nil, errOldCluster
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	idle := map[string]time.Time{}
@@ -50,20 +63,21 @@ func (h *idleHosts) observe(now time.Time, hosts []api.Host, disks []api.Disk) (
 			since = now
 		}
 		idle[host.Name] = since
-		if now.Sub(since) >= h.retention {
+		if now.Sub(since) >= h.retention || len(hosts) >= manyHosts {
 			expired = append(expired, host.Name)
 		}
 	}
 	h.since = idle
-	return expired
+	return expired, nil
 }
 
 // expireHosts removes the records of idle hosts until ctx is done.
 func (s *Server) expireHosts(ctx context.Context) {
-	for (env.Real{}).Sleep(ctx, s.idle.retention/checksPerRetention) == nil {
+	for running := s.idle.retention > 0; running; {
 		if err := s.removeIdleHosts(ctx); err != nil && ctx.Err() == nil {
 			s.log.Warn("records of idle hosts not removed", zap.Error(err))
 		}
+		running = env.Real{}.Sleep(ctx, s.idle.retention/checksPerRetention) == nil
 	}
 }
 
@@ -82,11 +96,15 @@ func (s *Server) removeIdleHosts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range s.idle.observe(time.Now(), hosts.Items, disks.Items) {
+	expired, err := s.idle.observe(time.Now(), hosts.Items, disks.Items)
+	if err != nil {
+		return err
+	}
+	for _, name := range expired {
 		switch err := t.remove(ctx, api.PathHosts+"/"+name); {
 		case err == nil:
 			s.log.Info("record of an idle host removed", zap.String("host", name))
-		case api.AsError(err).Reason != api.ReasonAttached: // otherwise the host has just received a disk
+		case api.AsError(err).Code != api.CodeRefused: // otherwise the host has just received a disk, or was revoked
 			return err
 		}
 	}

@@ -47,6 +47,10 @@ func parseAttach(q *csi.ControllerPublishVolumeRequest) (*api.DiskAttach, error)
 	attach := &api.DiskAttach{Shared: access.Shared, ReadOnly: access.ReadOnly || q.GetReadonly()}
 	switch limit, set := q.GetVolumeContext()[keyMaxNodes]; {
 	case !access.Shared:
+	case access.Filesystem != "":
+		// No node may write under a mounted filesystem. The cluster refuses an attachment whose limit differs
+		// from that of the disk's hosts, which keeps the writers of a second PersistentVolume apart.
+		attach.MaxHosts = storage.MaxDiskHosts
 	case set:
 		if attach.MaxHosts, err = parseNumber(limit, 1, storage.MaxDiskHosts); err != nil {
 			return nil, plugin.Invalid("invalid volume attribute %s: %v; next: correct the PersistentVolume", keyMaxNodes, err)
@@ -80,6 +84,10 @@ func (t *tenant) attach(ctx context.Context, q *api.DiskAttach, key string) (*cs
 			return nil, api.Errorf(api.CodeRefused, "delete the pod on the other node; if that node is down, run "+
 				"kubectl taint node NODE node.kubernetes.io/out-of-service=:NoExecute; if that node has no VolumeAttachment "+
 				"for the volume, run "+advice.Run("disk detach %s --host %s", q.Volume, t.owned("NODE")), "%v", err)
+		}
+		if api.AsError(err).Reason == api.ReasonMismatch {
+			return nil, api.Errorf(api.CodeExists, "delete the pods that use the same volumeHandle with another access mode, "+
+				"volumeMode or maxNodes", "%v", err).WithReason(api.ReasonMismatch)
 		}
 		return nil, err
 	}

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -26,6 +25,12 @@ import (
 // requestTime limits one request to the cluster.
 const requestTime = 20 * time.Second
 
+// apiClient is the part of token.Client that a connection uses.
+type apiClient interface {
+	Do(ctx context.Context, method, path string, in, out any) error
+	Close()
+}
+
 // connection is the node's access to the cluster, as a managed host. It implements
 // hostdisk.Cluster.
 type connection struct {
@@ -36,7 +41,7 @@ type connection struct {
 
 	mu     sync.Mutex
 	known  plugin.Attachment // the newest attachment, with later updates from the cluster
-	client *token.Client     // nil before the first attachment
+	client apiClient         // nil before the first attachment
 }
 
 func openConnection(dir string, log *zap.Logger) (c *connection, err error) {
@@ -173,11 +178,22 @@ func (c *connection) ended(ctx context.Context, volume string, grant uint64) (bo
 	if grant == 0 || mutation.Off(mutation.CSIChecksGrant) {
 		return false, nil
 	}
+	access, err := c.accessTo(ctx, volume, grant)
+	return err == nil && access == nil, err
+}
+
+// accessTo returns this node's access to a volume, or nil if a quorum confirms that grant has ended.
+func (c *connection) accessTo(ctx context.Context, volume string, grant uint64) (*api.DiskAccess, error) {
 	var disks api.List[api.Disk]
-	if err := c.request(ctx, http.MethodGet, nil, &disks); err != nil {
-		return false, err
+	// Any other denial proves nothing. A host whose key was replaced keeps its disks, and release 0.3.0
+	// also denies without a quorum.
+	if err := c.request(ctx, http.MethodGet, nil, &disks); err != nil && !api.AsError(err).NoDisks {
+		return nil, err
 	}
-	return !slices.ContainsFunc(disks.Items, func(d api.Disk) bool {
-		return d.UUID == volume && d.Access != nil && d.Access.Grant == grant
-	}), nil
+	for _, d := range disks.Items {
+		if d.UUID == volume && d.Access != nil && d.Access.Grant == grant {
+			return d.Access, nil
+		}
+	}
+	return nil, nil
 }

@@ -2,12 +2,16 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
 )
+
+// frozenTime is how long a write may take before a filesystem that a pod uses counts as frozen.
+const frozenTime = 3 * time.Second
 
 // failed reports whether the kernel has shut down the disk's filesystem in a staging directory, or has
 // made it read-only after an error. It thaws a filesystem that no pod uses.
@@ -21,15 +25,27 @@ func (s *Server) failed(ctx context.Context, d *disk, staging string) (bool, err
 	case !d.Connected:
 		return false, s.noPath(d)
 	}
-	// On some kernels, only a write reveals that ext4 has aborted its journal. A write waits for a thaw,
-	// though, and the freeze of a running pod must stay.
-	action := actionRead
+	// On some kernels, only a write reveals that ext4 has aborted its journal. A write waits for a thaw.
 	if !isReadOnly(m) && d.publishedAt(staging) == "" {
-		action = actionWrite
 		if err := s.host.Thaw(ctx, d.uuid); err != nil {
 			return false, err
 		}
+		return s.accessFails(ctx, d, actionWrite)
 	}
+	if failed, err := s.accessFails(ctx, d, actionRead); failed || err != nil || isReadOnly(m) {
+		return failed, err
+	}
+	// The freeze of a running pod must stay, so a write that does not return counts as success.
+	ctx, cancel := context.WithTimeout(ctx, frozenTime)
+	defer cancel()
+	if failed, err := s.accessFails(ctx, d, actionWrite); failed || ctx.Err() == nil {
+		return failed, err
+	}
+	return false, nil
+}
+
+// accessFails reports whether an action gets the error of a failed filesystem.
+func (s *Server) accessFails(ctx context.Context, d *disk, action string) (bool, error) {
 	r, err := s.probe(ctx, d, action)
 	return err == nil && (r.Errno == unix.EIO || r.Errno == unix.EROFS), err
 }

@@ -18,18 +18,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
 // operationTime limits an operation, except for a filesystem check.
 const operationTime = 10 * time.Minute
-
-// podSlice contains all pods if the kubelet uses the cgroup driver systemd.
-const podSlice = "kubepods.slice"
-
-// toolCgroup contains the plugin's child processes. One that waits for a disk would otherwise keep the
-// plugin's pod from terminating, and Kubernetes from starting the next one.
-const toolCgroup = "/sys/fs/cgroup/blockhouse-csi"
 
 // Config configures the node plugin.
 type Config struct {
@@ -45,6 +37,9 @@ type Config struct {
 
 // diskHost is the part of hostdisk.Host that the plugin uses.
 type diskHost interface {
+	PrepareShutdown(ctx context.Context, slice string) error
+	CheckShutdown(ctx context.Context, slice string) error
+	HideContents(ctx context.Context) error
 	Volumes() ([]string, error)
 	State(volume string) (hostdisk.State, error)
 	Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error)
@@ -65,11 +60,17 @@ type Server struct {
 	ops     *plugin.Operations
 	polls   *plugin.Operations // probes, which neither wait for ops nor are logged
 	trims   sync.Map           // a function that ends the running trim of a volume, by its UUID
+	// access is accessInChild, except in tests.
+	access    func(ctx context.Context, d *disk, action string, awaitExit bool) (*accessResult, error)
+	hasCgroup bool // toolCgroup was usable at the start
+
+	preparing sync.Mutex
+	prepared  bool // prepareHost has succeeded
 }
 
 // New creates the node's key if there is none, cleans up after the previous boot, and prepares the
-// host for claims and for its next shutdown. Missing packages are only logged, because the pod of
-// such a node would otherwise block every upgrade of the DaemonSet.
+// host for claims and for its next shutdown. Missing packages and a failed preparation are only logged,
+// because the pod of such a node would otherwise block every upgrade of the DaemonSet.
 func New(ctx context.Context, c Config, log *zap.Logger) (*Server, error) {
 	if missing := hostdisk.Lacks(""); len(missing) > 0 {
 		log.Warn("required packages are not installed, so this node cannot use volumes", zap.Strings("packages", missing))
@@ -80,32 +81,24 @@ func New(ctx context.Context, c Config, log *zap.Logger) (*Server, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTime)
 	defer cancel()
-	if err := run.UseCgroup(ctx, toolCgroup); err != nil {
-		log.Warn("tools run in the pod's cgroup, so a disk that hangs can keep the pod from terminating", zap.Error(err))
-	}
 	host := &hostdisk.Host{Log: log.Sugar().Infof, Warn: log.Sugar().Warnf, External: true, NoPartitions: true}
+	s := &Server{config: c, log: log, cluster: conn, ops: plugin.NewOperations(operationTime, log),
+		polls: plugin.NewOperations(operationTime, zap.NewNop()), host: host, access: accessInChild}
+	host.BeforeGrow = s.checkThawed
+	s.hasCgroup = s.useCgroup(ctx)
 	if err := host.RemoveLeftovers(ctx); err != nil {
 		log.Warn("records of the previous boot not removed", zap.Error(err))
 	}
-	if err := host.PrepareShutdown(ctx, podSlice); err != nil {
-		return nil, err
+	if err := s.prepareHost(ctx); err != nil {
+		log.Warn("this node cannot stage volumes", zap.Error(err))
 	}
-	if err := host.CheckShutdown(ctx, podSlice); err != nil {
-		log.Warn("this node must be drained before every reboot", zap.Error(err))
-	}
-	if err := host.HideContents(ctx); err != nil {
-		return nil, err
-	}
-	s := &Server{config: c, log: log, cluster: conn, ops: plugin.NewOperations(operationTime, log),
-		polls: plugin.NewOperations(operationTime, zap.NewNop()), host: host}
-	host.BeforeGrow = s.checkThawed
 	return s, nil
 }
 
-// Serve serves requests and watches the staged volumes until ctx is done.
+// Serve serves requests and watches the staged volumes until ctx is done. It does not wait for probes,
+// which change nothing and can be blocked indefinitely.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	defer s.ops.Wait()
-	defer s.polls.Wait()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)

@@ -89,9 +89,9 @@ func (r *accessResult) perform(action, dir, device string) error {
 	return fmt.Errorf("unknown action %q", action)
 }
 
-// access runs Access in a child process on the disk's staging mount. If awaitExit is set, it returns
+// accessInChild runs Access in a child process on the disk's staging mount. If awaitExit is set, it returns
 // only when that process is gone.
-func (d *disk) access(ctx context.Context, action string, awaitExit bool) (*accessResult, error) {
+func accessInChild(ctx context.Context, d *disk, action string, awaitExit bool) (*accessResult, error) {
 	out, err := run.Program{Args: []string{"/proc/self/exe", AccessCommand, action, d.Mount, cmp.Or(d.Overlay, d.Number)},
 		AwaitExit: awaitExit}.Run(ctx)
 	r := new(accessResult)
@@ -104,13 +104,13 @@ func (d *disk) access(ctx context.Context, action string, awaitExit bool) (*acce
 	return r, nil
 }
 
-// probe is like access, but fails after probeTime. At most one process for each volume and action
+// probe is like accessInChild, but fails after probeTime. At most one process for each volume and action
 // stays blocked, and that process never keeps a pod's mount busy, because it uses the staging mount.
 func (s *Server) probe(ctx context.Context, d *disk, action string) (*accessResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	r, err := plugin.Run(ctx, s.polls, action, d.uuid+"/"+action, func(ctx context.Context) (*accessResult, error) {
-		return d.access(ctx, action, true)
+		return s.access(ctx, d, action, true)
 	})
 	if code := status.Code(err); code != codes.DeadlineExceeded && code != codes.Aborted {
 		return r, err

@@ -62,7 +62,9 @@ func (w *staging) wish() hostdisk.Wish {
 		options = append(options, "nouuid") // a clone has the UUID of its source
 	}
 	wish.Mount, wish.Options = w.dir, strings.Join(options, ",")
-	if !wish.ReadOnly {
+	if wish.ReadOnly {
+		wish.Filesystem = w.Filesystem
+	} else {
 		wish.Mkfs = w.Filesystem
 	}
 	return wish
@@ -157,6 +159,9 @@ func (s *Server) discardStale(ctx context.Context, w *staging) error {
 }
 
 func (s *Server) attach(ctx context.Context, w *staging) error {
+	if err := s.prepareHost(ctx); err != nil {
+		return err
+	}
 	if err := createMountPoint(w.dir, false); err != nil {
 		return err
 	}

@@ -27,14 +27,24 @@ var testAttachment = plugin.Attachment{Cluster: "c", Host: "k8s.n1", Addresses: 
 // fakeHost has no devices. Its Attach leaves the disk attached unless undone is set.
 type fakeHost struct {
 	diskHost
-	state              hostdisk.State
-	attachErr, growErr error
-	undone             bool
-	detach             func() error
+	state                 hostdisk.State
+	attachErr, growErr    error
+	setupErr, shutdownErr error
+	undone, abandoned     bool
+	detach                func() error
 }
 
 func (*fakeHost) Volumes() ([]string, error)             { return nil, nil }
 func (h *fakeHost) State(string) (hostdisk.State, error) { return h.state, nil }
+
+func (h *fakeHost) PrepareShutdown(context.Context, string) error { return h.setupErr }
+func (h *fakeHost) CheckShutdown(context.Context, string) error   { return h.shutdownErr }
+func (*fakeHost) HideContents(context.Context) error              { return nil }
+
+func (h *fakeHost) Abandon(context.Context, string, uint64) error {
+	h.abandoned = true
+	return nil
+}
 
 func (h *fakeHost) Attach(context.Context, hostdisk.Cluster, hostdisk.Wish) (hostdisk.Disk, error) {
 	if !h.undone {
@@ -51,7 +61,8 @@ func (h *fakeHost) Detach(context.Context, hostdisk.Cluster, string, bool) error
 
 func (h *fakeHost) server() *Server {
 	log := zap.NewNop()
-	return &Server{host: h, log: log, cluster: &connection{known: testAttachment}, ops: plugin.NewOperations(operationTime, log)}
+	return &Server{host: h, log: log, cluster: &connection{known: testAttachment}, ops: plugin.NewOperations(operationTime, log),
+		polls: plugin.NewOperations(operationTime, log)}
 }
 
 func TestStageErrorIsFinalOnlyIfNothingIsLeft(t *testing.T) {

@@ -30,8 +30,9 @@ func (s *Server) trimRegularly(ctx context.Context) {
 	}
 }
 
-// trim trims the filesystem of a volume, and reports whether it has tried to. Its time is limited, so
-// that a disk that hangs does not exclude the others.
+// trim trims the filesystem of a volume, if the cluster confirms that this is safe (SAFETY §9.28). It
+// returns false if the next check should try again. Its time is limited, so that a disk that hangs does not
+// exclude the others.
 func (s *Server) trim(ctx context.Context, volume string) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(operationTime, s.config.TrimInterval/checksPerTrim))
 	defer cancel()
@@ -46,7 +47,15 @@ func (s *Server) trim(ctx context.Context, volume string) bool {
 	if err != nil || !d.Connected || !d.owns(d.at(d.Mount)) || hasSuperblockOption(d.at(d.Mount), "ro") {
 		return false
 	}
-	r, err := d.access(ctx, actionTrim, false)
+	switch access, err := s.cluster.accessTo(ctx, volume, d.Grant); {
+	case err != nil || access == nil: // watch reports that
+		return false
+	case !access.SafeToTrim:
+		s.log.Warn("filesystem not trimmed, because that could evict snapshots", zap.String("volume", volume),
+			zap.String("requires", "cluster format 4, no snapshot quota, and either no snapshots or enough free space"))
+		return true
+	}
+	r, err := s.access(ctx, d, actionTrim, false)
 	if err == nil && r.Errno != 0 {
 		err = r.Errno
 	}

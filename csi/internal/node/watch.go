@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 )
@@ -19,7 +18,11 @@ const watchInterval = 10 * time.Second
 
 // watch follows replicas that move, and fails the I/O of volumes that were taken from this node.
 func (s *Server) watch(ctx context.Context) {
-	hostdisk.Watch(ctx, watchInterval, s.volumes, s.follow, func(volume string, err error) {
+	list := func() ([]string, error) {
+		s.restoreCgroup(ctx)
+		return s.volumes()
+	}
+	hostdisk.Watch(ctx, watchInterval, list, s.follow, func(volume string, err error) {
 		s.log.Warn("volume check failed", zap.String("volume", volume), zap.Error(err))
 	})
 }
@@ -34,6 +37,9 @@ func (s *Server) volumes() ([]string, error) {
 func isForeign(volume string) bool { return !plugin.IsUUID(volume) }
 
 func (s *Server) follow(ctx context.Context, volume string) error {
+	if err := s.dropLoopCaches(ctx, volume); err != nil {
+		s.log.Warn("cache of a read-only device not dropped", zap.String("volume", volume), zap.Error(err))
+	}
 	failure := s.host.Follow(ctx, s.cluster, volume)
 	if failure == nil {
 		return nil
@@ -53,13 +59,7 @@ func (s *Server) abandonIfLost(ctx context.Context, volume string) (lost bool, e
 	if err != nil {
 		return false, err
 	}
-	lost, err = s.cluster.ended(ctx, volume, state.Grant)
-	// The controller removes the record of a host that has had no disks for a while. A host whose key was
-	// only replaced gets the same error, but keeps its sessions.
-	if err != nil && api.AsError(err).Reason == api.ReasonRevoked && !state.Connected {
-		lost = true
-	}
-	if !lost {
+	if lost, err = s.cluster.ended(ctx, volume, state.Grant); !lost {
 		return false, err
 	}
 	return true, s.host.Abandon(ctx, volume, state.Grant)

@@ -24,6 +24,9 @@ snapshots: false
 
 controller:
   replicas: 2
+  # hostRetention is how long the storage cluster keeps the record of a node without volumes. The
+  # default is 6h, and 0s keeps the records.
+  hostRetention: ""
   nodeSelector:
     kubernetes.io/os: linux
   tolerations: []
@@ -33,8 +36,9 @@ node:
   kubeletDir: /var/lib/kubelet
   # maxVolumes limits the volumes that the scheduler assigns to a node. 0 means no limit.
   maxVolumes: 0
-  # trimInterval is how often the space of deleted files is returned. 0s turns that off.
-  trimInterval: 24h
+  # trimInterval is how often the space of deleted files is returned. The default is 24h, and 0s
+  # turns that off.
+  trimInterval: ""
   nodeSelector:
     kubernetes.io/os: linux
 

@@ -40,7 +40,7 @@ spec:
       containers:
         - name: driver
           image: {{ include "blockhouse.image" . }}
-          args: [controller]
+          args: [controller{{ with .Values.controller.hostRetention }}, {{ print "--host-retention=" . | quote }}{{ end }}]
           securityContext: {{ include "blockhouse.unprivileged" . }}
           resources: {{ toJson .Values.resources }}
           terminationMessagePolicy: FallbackToLogsOnError
