@@ -117,6 +117,8 @@ func TestDiskAttach(t *testing.T) {
 	secondPortal(t, c, br)
 	one.MustRun("fsfreeze --freeze /srv/db; cd /srv/db; ! clusteradm disk detach db")
 	one.MustRun("fsfreeze --unfreeze /srv/db; fsfreeze --freeze /srv/db") // the refused detach has not thawed it
+	one.MustRun("mkdir /run/b; mount --bind /srv/db /run/b; if clusteradm disk detach db; then exit 1; fi; " +
+		"fsfreeze --unfreeze /run/b; fsfreeze --freeze /run/b; umount /run/b")
 	one.MustRun("clusteradm disk detach db")
 	one.awaitNoTraces(before)
 	step("detached while frozen")

@@ -702,13 +702,18 @@ export interface Disk {
 }
 
 /**
- * DiskAccess is what a host compares with an attached disk to detect a change. The fields have the
- * same meaning as in DiskGrant.
+ * DiskAccess is what a host compares with an attached disk to detect a change. Grant, WWID and Portals
+ * have the same meaning as in DiskGrant.
  */
 export interface DiskAccess {
   grant: number;
   wwid: string;
   portals: DiskPortal[] | null;
+  /**
+   * SafeToTrim is set if the host can discard any number of blocks without causing the eviction of
+   * a snapshot. It is never set below cluster format 4.
+   */
+  safe_to_trim?: boolean;
 }
 
 /**
@@ -939,6 +944,11 @@ export interface Error {
   reason?: Reason;
   /** NextAction is the command with which Next begins, as data. Release 0.3.0 and older omit it. */
   next_action?: Action;
+  /**
+   * NoDisks is set in the denial of a managed host if a quorum has confirmed that the host was
+   * removed or its key was revoked, so that all its grants have ended. Release 0.3.0 omits it.
+   */
+  no_disks?: boolean;
 }
 
 /** ErrorBody is the response body of a failed request. */
@@ -1442,6 +1452,11 @@ export interface Host {
   volumes?: string[];
   /** Tenant is the tenant that manages the host, if any. */
   tenant?: string;
+  /**
+   * ReportsRemoval is set for a managed host from cluster format 4. Every node then sets
+   * Error.NoDisks in its responses to the host after the host's record was removed.
+   */
+  reports_removal?: boolean;
   /** Credential is the host's token. */
   credential?: Credential;
 }
@@ -2468,6 +2483,7 @@ export type ProblemCode =
   | "node.standby"
   | "node.evacuated"
   | "share.full"
+  | "share.allow-not-enforced"
   | "service.shares-unhealthy"
   | "service.share-password"
   | "service.smb-read-only"
@@ -3659,6 +3675,11 @@ export interface ShareSettings {
   admins?: string[];
   /** ReuseFiles lets the share serve the files that its directory had before the share was created. */
   reuse_files?: boolean;
+  /**
+   * Convert confirms that each NFS user of a share from release 0.3.0 has an account with the right
+   * groups. The allow list then applies to all files, and no longer admits a user by the primary group.
+   */
+  convert?: boolean;
 }
 
 /** ShareState is the state of a share. */

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
-	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
