@@ -226,6 +226,17 @@ func deniedNode(t *testing.T, c *cluster.Cluster, s *sidecar) {
 		}
 	}
 
+	strangerPEM, err := pki.NewHostKey()
+	must(t, err)
+	stranger, err := pki.ParseHostKey(strangerPEM)
+	must(t, err)
+	for _, name := range []string{a.Host, a.Host + "-absent"} { // an unknown key does not learn which hosts exist
+		cert, err := stranger.SelfSign(a.Cluster, name, time.Now())
+		must(t, err)
+		expectRevoked(api.HostToken{Name: name, Addresses: a.Addresses, CAs: a.CAs, Cert: string(cert), Key: string(strangerPEM)},
+			http.MethodGet, api.PathDisks, true)
+	}
+
 	must(t, errOf(s.attach(v, absentNode("denied")))) // replaces the key
 	expectRevoked(node, http.MethodGet, api.PathDisks, false)
 	must(t, errOf(s.attach(v, plugin.NodeID("denied", key.ID))))

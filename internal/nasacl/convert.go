@@ -85,12 +85,7 @@ func (p Policy) replaceOthers(a *ACL, gid uint32) {
 	if a.Group&a.Mask == public {
 		a.Group = 0
 	}
-	// chmod changes the mask. It must not let all users write if its caller means the file's own group.
-	dormant := Execute
-	if gid == noID || gid == nasconf.UsersGID || isHidden(gid) {
-		dormant = All
-	}
-	p.grant(a, public|dormant&^a.Mask)
+	p.grant(a, public|All&^a.Mask) // chmod changes the mask, so it works as for a new file
 	if gid == noID {
 		a.Other = 0
 	}

@@ -236,14 +236,12 @@ func TestUsualFiles(t *testing.T) {
 	}
 }
 
-func TestChmodForAGroupLetsNoOtherUserWrite(t *testing.T) {
-	o := newOffice(nasconf.Grant{Name: "@staff", Access: "rw"}, nasconf.Grant{Name: "carol", Access: "rw"})
-	for gid, want := range map[uint32]Rights{staff: ReadOnly, nasconf.UsersGID: All} {
-		f := o.policy().Apply(File{UID: alice, GID: gid, IsDir: true, Access: FromMode(0o755)})
-		f.Access.Mask, f.Access.Other = All, 0 // chmod 770
-		if got := o.rights(o.policy().Apply(f), carol); got != want {
-			t.Errorf("with the group %d, carol has %o, want %o", gid, got, want)
-		}
+func TestChmodOpensACopiedFile(t *testing.T) {
+	o := newOffice(nasconf.Grant{Name: "@staff", Access: "rw"}, nasconf.Grant{Name: "carol", Access: "ro"})
+	f := o.policy().Apply(File{UID: alice, GID: sales, IsDir: true, Access: FromMode(0o755)})
+	f.Access.Mask = All // chmod g+w
+	if f = o.policy().Apply(f); o.rights(f, bob) != All || o.rights(f, carol) != ReadOnly {
+		t.Errorf("bob has %o, and carol has %o", o.rights(f, bob), o.rights(f, carol))
 	}
 }
 

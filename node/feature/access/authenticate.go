@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -100,14 +101,22 @@ func resolveTenant(v machines.View, c httpapi.Certificate, now time.Time) verdic
 // confirms every denial of such a certificate with the leader.
 func isManagedHost(c httpapi.Certificate) bool { return c.Role == pki.Host && c.Authority == "" }
 
+// hasDisksOfEarlierKey reports whether a host has a grant that began before its key was replaced.
+func hasDisksOfEarlierKey(v machines.View, h *storage.Host) bool {
+	return slices.ContainsFunc(v.Storage.Shared().DisksOfHost(h.Name), func(x *storage.Volume) bool {
+		on := x.Disk.Host(h.Name)
+		return on.SecretReplaced || on.Token != h.Key
+	})
+}
+
 func resolveHost(v machines.View, c httpapi.Certificate, now time.Time) verdict {
 	p := api.Principal{Kind: api.KindHost, Name: c.Name, Key: c.Key}
 	another := advice.Run("host token create %s FILE", c.Name) + ", on a node"
 	h := v.Storage.Host(c.Name)
 	if h == nil || h.Key != c.Key {
 		out := deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)
-		// A host whose key was only replaced keeps its disks.
-		out.denial.NoDisks = isManagedHost(c) && (h == nil || h.RevokedKey == c.Key)
+		// Any caller can make such a certificate, so an unknown key must not learn whether the host exists.
+		out.denial.NoDisks = isManagedHost(c) && (h == nil || h.RevokedKey == c.Key || !hasDisksOfEarlierKey(v, h))
 		return out
 	}
 	p.Tenant = h.Tenant
