@@ -126,7 +126,7 @@ func (s *Space) applyLookup(ri uint32, r *resource, master uint32, given uint64)
 		s.restate(ri, r, master)
 		return
 	}
-	if !r.known() { // a reply from a master takes precedence over the lookup result
+	if !r.known() || r.master == 0 { // a reply from a master takes precedence over the lookup result
 		r.master = master
 	}
 	if r.master == s.node && !mutation.Off(mutation.LockTokensRise) {

@@ -187,3 +187,33 @@ func TestReceiveAnything(t *testing.T) {
 		}
 	})
 }
+
+// A node that has granted a lock is the master, so it cannot also refer a request elsewhere.
+func TestAMasterThatDeniesItsRoleIsAskedAgain(t *testing.T) {
+	s, name := New(Config{Node: 1}), []byte{1} // node 1 is the directory of this name
+	receive := func(m Message) {
+		t.Helper()
+		m.From, m.To, m.Gen = 2, 1, 1
+		if err := s.Receive(m); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.Start(1, []Member{{ID: 1}, {ID: 2}}); err != nil {
+		t.Fatal(err)
+	}
+	receive(Message{Type: MsgNamed})
+	receive(Message{Type: MsgDone})
+	receive(Message{Type: MsgLookup, Name: name})
+	for _, status := range []Status{Granted, elsewhere} {
+		s.Clear()
+		if _, err := s.Lock(Request{Name: name, Mode: PR}); err != nil || len(s.Messages()) != 1 {
+			t.Fatalf("the request has sent %+v: %v", s.Messages(), err)
+		}
+		request := s.Messages()[0]
+		s.Clear()
+		receive(Message{Type: MsgReply, Lock: request.Own, Own: 1, Op: request.Op, Status: status, Mode: PR})
+	}
+	if sent := s.Messages(); len(sent) != 1 || sent[0].Type != MsgRequest || sent[0].To != 2 {
+		t.Errorf("the node has sent %+v", sent)
+	}
+}
