@@ -92,7 +92,7 @@ func writeTemp(t *testing.T, text string) string {
 func TestServiceSecretsSurvive(t *testing.T) {
 	t.Parallel()
 	agent := installTalkativeAgent(t)
-	c := cluster.New(t, 1).Up()
+	c := cluster.New(t, 1, cluster.Profile("wan")).Up() // a lease that expires on a busy machine would add calls
 	n := c.Nodes[0]
 	admOn(t, n, "service", "add", "db", "--ocf", agent.name+",passwd=first", "--secret-file",
 		"talk:license="+writeTemp(t, "ABC-1"))
