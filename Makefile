@@ -72,9 +72,9 @@ check: ## everything that a change must pass; installs the external tools (Debia
 # Most of these steps use only one processor. The packages are compiled first, because with an empty
 # build cache each step would compile them at the same time.
 .PHONY: static
-static: ## run lint, api, vet, ui-check, vuln and fuzz, three at a time
+static: ## run lint, api, vet, ui-check and vuln, three at a time
 	$(GO) build -tags $(TAGS) ./cmd/...
-	@$(MAKE) -j3 --output-sync api fuzz vuln lint vet ui-check
+	@$(MAKE) -j3 --output-sync lint api vuln vet ui-check
 
 .PHONY: deps
 deps: ## install the external tools that the system tier needs (Debian, as root)

@@ -36,7 +36,7 @@ storage = false
 // process that waits for a POSIX lock, restarts of clusterd while a filesystem is mounted and
 // concurrently with a mount, a filesystem that withdraws, and the report of a GFS2 panic.
 func TestNewerKernel(t *testing.T) {
-	testproc.Tier(t, testproc.System)
+	testproc.Tier(t, testproc.Soak)
 	images, err := filepath.Glob(filepath.Join(newerKernel, "boot/vmlinuz-*"))
 	if err != nil || len(images) == 0 {
 		t.Fatal("a newer kernel is not installed (make deps)")
