@@ -405,11 +405,13 @@ func setWindowsACL(t *testing.T, path string) {
 }
 
 func TestAnAdoptionSparesWindowsACLs(t *testing.T) {
-	s := convertedServer(t, "touch copied policy; chmod 644 copied policy")
+	s := convertedServer(t, "touch copied policy outdated; chmod 644 copied policy")
 	setWindowsACL(t, shareDir("office")+"/policy")
+	setWindowsACL(t, shareDir("office")+"/outdated")
+	shell(t, "chmod 644 "+shareDir("office")+"/outdated")
 	s.requestAdoption(t, "/1")
 	s.scan(t)
-	s.expect(t, 1001, map[string]string{"copied": "rw", "policy": "r"})
+	s.expect(t, 1001, map[string]string{"copied": "rw", "policy": "r", "outdated": "r"})
 }
 
 func TestAWindowsACLSurvivesAFailedUpdate(t *testing.T) {

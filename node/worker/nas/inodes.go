@@ -159,7 +159,13 @@ func applyPolicy(path string, p nasacl.Policy, full bool) (old, now nasacl.File,
 }
 
 func tryPolicy(path string, p nasacl.Policy, full bool) (old, now nasacl.File, err error) {
-	p.Adopt = p.Adopt && !windowsACLApplies(path) // a user has chosen that ACL
+	if p.Adopt { // a user has chosen a Windows ACL, even if a scan has since replaced it with an equal POSIX ACL
+		windowsACL, err := optionalAttribute(path, windowsACLAttribute)
+		if err != nil {
+			return old, old, err
+		}
+		p.Adopt = windowsACL == nil
+	}
 	if old, err = readPermissions(path); err != nil {
 		return old, old, err
 	}

@@ -106,7 +106,10 @@ func storeHash(path string, stored []byte, permissions rawPermissions) error {
 		return nil
 	}
 	copy(stored[hashOffset:], hash)
-	if err := unix.Setxattr(path, windowsACLAttribute, stored, 0); err != nil {
+	switch err := unix.Setxattr(path, windowsACLAttribute, stored, 0); {
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
+		return fmt.Errorf("keep the Windows ACL: %w; raise the quota of the share or of the file's owner, or delete files", err)
+	case err != nil:
 		return fmt.Errorf("keep the Windows ACL: %w", err)
 	}
 	return nil
