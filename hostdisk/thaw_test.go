@@ -42,7 +42,9 @@ func TestHangingMountOfAThaw(t *testing.T) {
 		t.Error("a second mount has started")
 	}
 	cancel()
-	<-first
+	if <-first == nil {
+		t.Error("the canceled mount has succeeded")
+	}
 	await("the end of the first mount", func() bool { return thaw(t.Context()) == nil })
 	if args, err := os.ReadFile(dir + "/started"); err != nil || !strings.Contains(string(args), "--propagation slave") {
 		t.Errorf("got the arguments %q, %v", args, err)
