@@ -120,8 +120,9 @@ func TestPathlessFilesystems(t *testing.T) {
 	s.controller.restart("--host-retention=1s")
 	k, claims := s.nodes[0], s.filesystems()
 	k.startWriter(claims[0], "pod")
-	cut := s.Net.Drop(k.Port(0), nil)
-	t.Cleanup(cut.Heal)
+	// The node loses the storage cluster, but the test must still reach its plugin.
+	must(t, errOf(s.Net.Hub().Run("nft", "add table ip cut; add chain ip cut input { type filter hook input priority 0; }; "+
+		"add rule ip cut input ip saddr "+guestAddress(0)+" tcp sport != "+pluginPort+" drop")))
 	k.MustRun("while grep -q running /sys/block/sd*/device/state; do sleep 0.5; done")
 	k.everyCall(map[string]codes.Code{"stage": codes.Unavailable, "publish": codes.Unavailable, "expand": codes.Unavailable},
 		claims...)
@@ -135,7 +136,7 @@ func TestPathlessFilesystems(t *testing.T) {
 		must(t, s.controller.detach(v, k.id))
 	}
 	eventually(t, func() error { return count(t, s.cluster, api.PathHosts, 0) })
-	cut.Heal()
+	must(t, errOf(s.Net.Hub().Run("nft", "delete table ip cut")))
 	k.awaitWriter("failed")
 	k.stopWriter()
 	for _, v := range slices.Backward(claims) {

@@ -94,7 +94,7 @@ func newSiteWithStorage(t *testing.T, n, storageNodes int, off mutation.Rule) *s
 	for i := range n {
 		configs = append(configs, lab.Config{Name: fmt.Sprint("worker", i+1), Lifetime: 12 * time.Hour,
 			Links:   []lab.Link{{Bridge: s.bridge, CIDR: guestAddress(i) + "/24"}},
-			Modules: []string{"dm_multipath", "dm_service_time", "loop"}})
+			Modules: []string{"dm_multipath", "dm_service_time", "dm_snapshot", "loop"}})
 	}
 	for i, g := range s.Boot(configs...) {
 		g.StartInitiator("iqn.1993-08.org.debian:01:" + g.Name())
@@ -103,6 +103,9 @@ func newSiteWithStorage(t *testing.T, n, storageNodes int, off mutation.Rule) *s
 	}
 	return s
 }
+
+// pluginPort is the TCP port through which a test calls the node plugin of a guest.
+const pluginPort = "7000"
 
 func guestAddress(i int) string { return fmt.Sprint("10.99.0.", 11+i) }
 
@@ -116,7 +119,7 @@ func (s *site) startPlugin(g *lab.Guest, i int, off mutation.Rule) *kubelet {
 		log, err := os.ReadFile(filepath.Join(s.Share, g.Name()+".log"))
 		must(s.t, errors.Join(err, os.WriteFile(filepath.Join(s.Artefacts, g.Name()+"-plugin.log"), log, 0o644)))
 	})
-	address := guestAddress(i) + ":7000"
+	address := guestAddress(i) + ":" + pluginPort
 	g.MustRun(fmt.Sprintf("export %s=%s\n%s\nlabcsi forward %s /pod/csi/csi.sock >/dev/null 2>&1 &",
 		testproc.MutationEnv, off, runPlugin, address))
 	k := &kubelet{Guest: g, t: s.t, controller: s.controller, clean: g.MustRun(traces),
