@@ -14,14 +14,14 @@ func TestClaimContents(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "lvm", "losetup", "sfdisk", "debugfs")
 	s := newSite(t, 1, "")
-	s.hiddenContents("lvm", `l=$(losetup -f --show /run/image); vgcreate -q vm $l; lvcreate -q -an -Zn -L 8M -n root vm
-udevadm settle; udevadm info $l | grep LVM2_member; vgchange -an vm; losetup -d $l; rm -f /run/lvm/*_online/*`)
-	s.hiddenContents("label", "mkfs.ext4 -q -L boot /run/image")
-	s.hiddenContents("partitions", `printf 'label: gpt\nstart=2048, name=boot\n' | sfdisk -q /run/image
-mkfs.ext4 -q -F -L boot -E offset=1048576 /run/image 8M`)
 	// The plugin must be able to start its tools after another program has removed their cgroup.
 	s.nodes[0].MustRun(`cd /sys/fs/cgroup; until rmdir blockhouse-csi; do sleep 0.2; done
 until test -d blockhouse-csi; do sleep 0.2; done`)
+	s.hiddenContents("lvm", `l=$(losetup -f --show /run/image); vgcreate -q vm $l; lvcreate -q -an -Zn -L 8M -n root vm
+SYSTEMD_IGNORE_CHROOT=1 udevadm settle; udevadm info $l | grep LVM2_member; vgchange -an vm; losetup -d $l; rm -f /run/lvm/*_online/*`)
+	s.hiddenContents("label", "mkfs.ext4 -q -L boot /run/image")
+	s.hiddenContents("partitions", `printf 'label: gpt\nstart=2048, name=boot\n' | sfdisk -q /run/image
+mkfs.ext4 -q -F -L boot -E offset=1048576 /run/image 8M`)
 	s.namedHolder()
 	s.wholeFilesystem()
 	s.nodes[0].awaitClean(t)
@@ -29,7 +29,7 @@ until test -d blockhouse-csi; do sleep 0.2; done`)
 }
 
 // interpreted lists what udev and LVM have derived from the contents of the claims' devices.
-const interpreted = `udevadm settle; set +e
+const interpreted = `SYSTEMD_IGNORE_CHROOT=1 udevadm settle; set +e
 for device in /dev/sd* /dev/dm-* $(losetup -nO NAME); do udevadm info $device; done |
 	grep -E 'ID_FS_(TYPE|LABEL)=.|by-(label|uuid|partlabel|partuuid)/|lvm-pv' | grep -v ID_FS_TYPE=blockhouse_claim
 ls /run/lvm/pvs_online 2>/dev/null; true`
@@ -59,7 +59,10 @@ func (s *site) hiddenContents(name, script string) {
 	if name == "label" {
 		k.MustRun(removeHideRule)
 		k.replacePlugin()
-		k.MustRun("while test -e /dev/disk/by-label/boot; do sleep 0.2; done")
+		if out, err := k.Run(`timeout 30 sh -c 'while test -e /dev/disk/by-label/boot; do sleep 0.2; done' ||
+{ udevadm info /dev/disk/by-label/boot; losetup; false; }`); err != nil {
+			t.Errorf("the new plugin has not removed the link of a staged claim: %v\n%s", err, out)
+		}
 	}
 	k.MustRun("losetup -d $(losetup | awk '/kubelet/ {print $1}')")
 	must(t, k.unpublish(v, reader))
