@@ -98,6 +98,9 @@ const (
 	ReasonRevoked    Reason = "revoked"     // the credential was revoked or replaced
 	ReasonExpired    Reason = "expired"     // the credential has expired
 	ReasonRateLimit  Reason = "rate_limit"  // the credential makes too many changes; repeat the request later
+	// ReasonIdentical means that the object exists with exactly the requested parameters and secrets.
+	// Release 0.3.0 and older give no reason in that case.
+	ReasonIdentical Reason = "identical"
 )
 
 // WithReason sets the reason of e and returns e.

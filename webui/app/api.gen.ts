@@ -2634,6 +2634,7 @@ export type Reason =
   | "revoked"
   | "expired"
   | "rate_limit"
+  | "identical"
   | "has_snapshots"
   | "no_space"
   | "no_session"
