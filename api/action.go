@@ -16,6 +16,9 @@ type Action struct {
 	Flags map[string]string `json:"flags,omitempty" yaml:"flags,omitempty"`
 	// Placeholders lists the operands and values that the user must replace, such as "NODE".
 	Placeholders []string `json:"placeholders,omitempty" yaml:"placeholders,omitempty"`
+	// LastResort is set if the command deletes or overwrites data, gives up a node, cuts off a host or
+	// overrides a safety rule. A client should not highlight such a command, and never run it unasked.
+	LastResort bool `json:"last_resort,omitempty" yaml:"last_resort,omitempty"`
 }
 
 // PackedAction is an Action that is stored as a string, so that the containing struct can be

@@ -75,8 +75,8 @@ type Error struct {
 	Reason Reason `json:"reason,omitempty" yaml:"reason,omitempty"`
 	// NextAction is the command with which Next begins, as data. Release 0.3.0 and older omit it.
 	NextAction PackedAction `json:"next_action,omitempty" yaml:"next_action,omitempty"`
-	// NoDisks is set in the denial of a managed host if a quorum has confirmed that the host was
-	// removed or its key was revoked, so that all its grants have ended. Release 0.3.0 omits it.
+	// NoDisks is set in the denial of a managed host if a quorum has confirmed that the host's key
+	// has no grant, for example because the host was removed. Release 0.3.0 omits it.
 	NoDisks bool `json:"no_disks,omitempty" yaml:"no_disks,omitempty"`
 }
 

@@ -39,6 +39,7 @@ const (
 	ShareUpdating  ShareState = "updating"  // its server has not applied the last change yet
 	ShareDegraded  ShareState = "degraded"  // its server could not apply a change
 	ShareUnhealthy ShareState = "unhealthy" // a health check has failed, or a previous version is missing
+	ShareStarting  ShareState = "starting"  // its service is starting; release 0.3.0 reports offline
 	ShareOffline   ShareState = "offline"   // its service is not running
 	ShareUnknown   ShareState = "unknown"   // its node does not respond
 )

@@ -248,6 +248,13 @@ type Volume struct {
 	// Settings is set only by GET /v1/volumes/{name} and by a change of settings, and only if one of them
 	// differs from its default.
 	Settings *VolumeSettings `json:"settings,omitempty" yaml:"settings,omitempty"`
+	// Internal is set for a volume that the cluster deletes automatically and that users should not
+	// use. It presents a previous version of shares, or remains only for the snapshots of a tenant.
+	Internal bool `json:"internal,omitempty" yaml:"internal,omitempty"`
+	// Services names the services that use the volume, and Shares the shares whose files it holds.
+	// Both are set only by GET /v1/volumes and GET /v1/volumes/{name}, and never for a tenant.
+	Services []string `json:"services,omitempty" yaml:"services,omitempty"`
+	Shares   []string `json:"shares,omitempty" yaml:"shares,omitempty"`
 	// UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}.
 	UsedBy []VolumeUse `json:"used_by,omitempty" yaml:"used_by,omitempty"`
 	// Backups is set only by GET /v1/volumes/{name}, and only if the cluster has a backup repository.

@@ -15,6 +15,7 @@ type Action struct {
 	Args         []string
 	Flags        map[string]string
 	Placeholders []string
+	LastResort   bool
 }
 
 // Parse returns the action with which advice begins. The command must be written as Run writes it,
@@ -22,6 +23,16 @@ type Action struct {
 // because a missing action is harmless and a wrong one is not. It ignores commands later in the
 // text, where a name could imitate one.
 func Parse(text string) (Action, bool) {
+	a, ok := parse(text)
+	if !ok {
+		return Action{}, false
+	}
+	a.LastResort = a.isLastResort()
+	return a, true
+}
+
+// parse is like Parse, but returns the arguments up to a repeated flag.
+func parse(text string) (Action, bool) {
 	rest, ok := strings.CutPrefix(strings.TrimPrefix(text, "run "), program)
 	if !ok || len(text) > maxText {
 		return Action{}, false
@@ -42,10 +53,11 @@ func Parse(text string) (Action, bool) {
 		}
 	}
 	complete := rest == "" || strings.HasPrefix(rest, ", ") || strings.HasPrefix(rest, "; ")
-	if !complete || a.Name == "" || !a.setArguments(words) {
+	if !complete || a.Name == "" {
 		return Action{}, false
 	}
-	return a, true
+	ok = a.setArguments(words)
+	return a, ok
 }
 
 // setArguments sorts the words after the name into operands and flags. It reports false if a flag

@@ -111,6 +111,11 @@ export interface Action {
   flags?: Record<string, string>;
   /** Placeholders lists the operands and values that the user must replace, such as "NODE". */
   placeholders?: string[];
+  /**
+   * LastResort is set if the command deletes or overwrites data, gives up a node, cuts off a host or
+   * overrides a safety rule. A client should not highlight such a command, and never run it unasked.
+   */
+  last_resort?: boolean;
 }
 
 /** Arbiter is the tiebreaker that decides which of two voters continues when they lose contact. */
@@ -945,8 +950,8 @@ export interface Error {
   /** NextAction is the command with which Next begins, as data. Release 0.3.0 and older omit it. */
   next_action?: Action;
   /**
-   * NoDisks is set in the denial of a managed host if a quorum has confirmed that the host was
-   * removed or its key was revoked, so that all its grants have ended. Release 0.3.0 omits it.
+   * NoDisks is set in the denial of a managed host if a quorum has confirmed that the host's key
+   * has no grant, for example because the host was removed. Release 0.3.0 omits it.
    */
   no_disks?: boolean;
 }
@@ -3689,6 +3694,7 @@ export type ShareState =
   | "updating"
   | "degraded"
   | "unhealthy"
+  | "starting"
   | "offline"
   | "unknown";
 
@@ -4480,6 +4486,17 @@ export interface Volume {
    * differs from its default.
    */
   settings?: VolumeSettings;
+  /**
+   * Internal is set for a volume that the cluster deletes automatically and that users should not
+   * use. It presents a previous version of shares, or remains only for the snapshots of a tenant.
+   */
+  internal?: boolean;
+  /**
+   * Services names the services that use the volume, and Shares the shares whose files it holds.
+   * Both are set only by GET /v1/volumes and GET /v1/volumes/{name}, and never for a tenant.
+   */
+  services?: string[];
+  shares?: string[];
   /** UsedBy lists the users of the volume. It is set only by GET /v1/volumes/{name}. */
   used_by?: VolumeUse[];
   /** Backups is set only by GET /v1/volumes/{name}, and only if the cluster has a backup repository. */

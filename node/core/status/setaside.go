@@ -86,6 +86,6 @@ func setAsideProblem(node string, s *ipc.SetAside) api.Problem {
 	}
 	return api.Problem{Severity: api.HealthDegraded, Code: api.ProblemReplicaSetAside, Kind: "replica", Name: s.ID,
 		What: fmt.Sprintf("the replica of volume %s on %s was set aside", s.Name, node), Cause: cause,
-		Action:  "erase it with " + advice.Run("volume discard %s", s.ID) + ", or adopt it as a new volume to read its data",
+		Action:  "adopt it as a new volume to read its data, or erase it with " + advice.Run("volume discard %s", s.ID),
 		Command: AdoptSetAsideCommand(s.ID, s.Name)}
 }

@@ -51,7 +51,7 @@ func diskSpaceProblems(r lease.DiskSpace, node string) (out problems) {
 		out.add(api.ProblemNodeDataDirFull, node, api.Problem{Severity: api.HealthDegraded,
 			What:    "data_dir on node " + node + " is full",
 			Cause:   why,
-			Action:  "free up space on " + node + " by deleting unused volumes or files, or grow the filesystem",
+			Action:  "grow the filesystem, or free up space on " + node + " by deleting unused volumes or files",
 			Command: "clusteradm volume list"})
 	} else if v := r.Volumes; v.Size > 0 && v.Free < file.Kept(v.Size)/16 && v.Size != r.Data.Size {
 		out.add(api.ProblemNodeVolumeDiskFull, node, api.Problem{Severity: api.HealthDegraded,

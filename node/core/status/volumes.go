@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -48,6 +49,11 @@ const stateHidden = "hidden"
 // that is hidden.
 func SeesVolume(who api.Principal, v *storage.Volume) bool {
 	return who.Sees(v.Owner) && (who.Tenant == "" || !v.IsHidden())
+}
+
+// IsInternal reports whether the cluster keeps a volume only for its own purposes (api.Volume.Internal).
+func IsInternal(v *storage.Volume) bool {
+	return v.IsHidden() || v.IsView() && nasconf.IsSnapshotVolume(v.Name)
 }
 
 // VolumesOf returns the API documents of the given volumes, in order, limited to what the principal
@@ -88,7 +94,7 @@ func storedVolumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{},
 		Store: v.Store, LV: v.LV, Integrity: v.Integrity, Encrypted: v.Encrypted,
 		Limits: api.VolumeLimits(v.Limits), WriteThrough: v.WriteThrough, Tenant: v.Owner, Labels: v.Labels,
-		DeletedName: v.DeletedName}
+		DeletedName: v.DeletedName, Internal: IsInternal(v)}
 	for _, l := range luns {
 		a.LUNs = append(a.LUNs, fmt.Sprintf("%s/%d", l.Target, l.Number))
 	}

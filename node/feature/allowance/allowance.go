@@ -48,7 +48,7 @@ func problems(deps *feature.Deps, p *status.View) (out []api.Problem) {
 		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemTenantOverAllowance, Kind: "tenant", Name: a.tenant,
 			What:    "the snapshots and deleted volumes of tenant " + a.tenant + " exceed their allowance of " + status.Bytes(a.quota),
 			Cause:   "they occupy " + largestParts(a.retained),
-			Action:  "remove snapshots, erase deleted volumes or raise the quota, because the excess counts against the quota",
+			Action:  "raise the quota, remove snapshots or erase deleted volumes, because the excess counts against the quota",
 			Command: advice.Run("tenant set %s --quota SIZE", a.tenant)})
 	}
 	return out

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
@@ -59,7 +60,11 @@ func body(x *api.Notification) string {
 			field("since", timeText(p.Since))
 			field("cause", p.Cause)
 			field("action", p.Action)
-			field("command", p.Command)
+			if advice.IsLastResort(p.Command) {
+				field("last resort", p.Command)
+			} else {
+				field("command", p.Command)
+			}
 			if p.Recurrences > 0 {
 				field("recurrences", fmt.Sprint(p.Recurrences))
 			}

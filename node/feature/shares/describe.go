@@ -91,6 +91,10 @@ func describe(st *service.State, s nasconf.Share, servers statuses) api.Share {
 		SMBNetworks: s.SMBNetworks, SMBEncrypt: s.SMBEncrypt, Admins: s.Admins, ClientGroups: n.ClientGroups,
 		NFS:   convert(s.NFS, func(e nasconf.Export) api.ShareExport { return api.ShareExport(e) }),
 		Allow: convert(s.Allow, func(g nasconf.Grant) api.ShareGrant { return api.ShareGrant(g) })}
+	if o := x.Owner; o != nil && o.Phase == service.Starting && o.Stop == "" && !o.Fenced {
+		out.State, out.Why, out.Node = api.ShareStarting, "service "+x.Name+" is starting on "+o.Node, o.Node
+		return out
+	}
 	if !runs(x) {
 		out.State, out.Why = api.ShareOffline, "service "+x.Name+" is not running"
 		return out

@@ -138,7 +138,7 @@ func problemsOf(st *service.State, x *service.Service, found findings) (out []ap
 		if s := st.Sharing.Shares[name]; s.Service == x.Name && s.Quota > 0 {
 			add(api.Problem{Code: api.ProblemShareFull, Kind: "share", Name: name, What: "share " + name + " is full or almost full",
 				Cause:  "it has used more than 85% of its quota of " + status.Bytes(s.Quota) + ", at which writes fail",
-				Action: "delete files, or raise the quota", Command: advice.Run("share edit %s --quota SIZE", name)})
+				Action: "raise the quota, or delete files", Command: advice.Run("share edit %s --quota SIZE", name)})
 		}
 	}
 	for _, s := range nasconf.Sorted(st.Sharing.SharesOf(x.Name)) {

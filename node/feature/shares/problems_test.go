@@ -84,3 +84,19 @@ func TestOnlyTheOwnerRecordsAServer(t *testing.T) {
 		t.Errorf("the recorded addresses are %s: %v", got, err)
 	}
 }
+
+func TestAShareIsStartingUntilItsServiceHasStarted(t *testing.T) {
+	for owner, want := range map[*service.Owner]api.ShareState{
+		nil:                                   api.ShareOffline,
+		{Node: "n1", Phase: service.Starting}: api.ShareStarting,
+		{Node: "n1", Phase: service.Starting, Stop: "moves"}: api.ShareOffline,
+		{Node: "n1", Phase: service.Starting, Fenced: true}:  api.ShareOffline,
+	} {
+		x := runningOffice()
+		x.Owner = owner
+		st := &service.State{Services: map[string]*service.Service{"office": x}}
+		if got := describe(st, nasconf.Share{Name: "hr", Service: "office"}, nil); got.State != want || got.Usage != nil {
+			t.Errorf("with the owner %+v, the share is %+v, want the state %s and no usage", owner, got, want)
+		}
+	}
+}

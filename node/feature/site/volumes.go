@@ -8,7 +8,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
@@ -40,7 +39,7 @@ type lostVolume struct {
 // isLive reports whether users of the lost cluster could use a volume. The previous version of a share
 // only presents a snapshot, and the cluster creates and deletes such volumes automatically.
 func isLive(v *storage.Volume) bool {
-	return v != nil && v.State != storage.Removing && !v.IsHidden() && (!v.IsView() || !nasconf.IsSnapshotVolume(v.Name))
+	return v != nil && v.State != storage.Removing && !status.IsInternal(v)
 }
 
 // volumeKey returns the key of the item of a lost volume that is given by name or UUID.

@@ -154,7 +154,7 @@ func quotaProblem(p *status.View, v *storage.Volume) *api.Problem {
 		Cause: fmt.Sprintf("they use %s of %s, and snapshots are evicted when every replica exceeds the quota; "+
 			"held snapshots, the sources of clones and the undo snapshots of the last week are exempt",
 			status.Bytes(u.Used), status.Bytes(u.Quota)),
-		Action:  "remove snapshots that you no longer need, or raise the quota",
+		Action:  "raise the quota, or remove snapshots that you no longer need",
 		Command: raiseQuotaCommand(v, u)}
 }
 

@@ -405,8 +405,9 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
 				Name: x.Repository + "/" + v.Name, What: "the faulted volume " + v.Name + " has a backup in " + x.Repository,
-				Cause:   "its last good backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
-				Action:  "only if its replicas are lost permanently, restore the backup; the volume keeps its WWID and its LUNs",
+				Cause: "its last good backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
+				Action: "bring a node with a replica back online; only if its replicas are lost permanently, restore the backup; " +
+					"the volume keeps its WWID and its LUNs",
 				Command: command})
 		}
 	}

@@ -20,6 +20,7 @@ func (m *Admin) getVolume(ctx context.Context, who api.Principal, req api.ByName
 	record := p.Storage.FindVolumeFor(who.Tenant, v.UUID)
 	v.UsedBy = status.UsedBy(&p, who, m.Uses(record.Config.UUID))
 	v.Settings = describeSettings(record.Settings())
+	m.servicesByVolume(who).describe(&v, p.Storage)
 	if m.Backups != nil {
 		v.Backups = m.Backups(record.Config.UUID)
 	}
@@ -57,6 +58,10 @@ func (m *Admin) listVolumes(ctx context.Context, who api.Principal, req api.Volu
 		page, next = page[:limit], page[limit-1].Name
 	}
 	list := httpapi.List("VolumeList", api.Status{Stale: p.Stale, Index: p.Index}, status.VolumesOf(p, who, page...))
+	users := m.servicesByVolume(who)
+	for i := range list.Items {
+		users.describe(&list.Items[i], p.Storage)
+	}
 	if limit > 0 || after != "" {
 		list.Total, list.Next = total, next
 	}

@@ -1,0 +1,38 @@
+package advice
+
+import "slices"
+
+// A last resort deletes or overwrites data, gives up a node, cuts off a host or overrides a safety
+// rule. The rule depends only on the command, so it also holds for problems that are added later.
+var (
+	// lastResorts has the commands that are always a last resort.
+	lastResorts = []string{"backup remove", "cluster force-quorum", "fence run", "fence_manual", "fs remove",
+		"isns disable", "lun delete", "node remove", "node replace", "portal rm", "portal takeover", "service release",
+		"snapshot remove", "volume delete", "volume discard", "volume force-promote", "volume min-in-sync",
+		"volume replica remove"}
+
+	// overrides has the flags that make any command a last resort.
+	overrides = []string{"abort", "force", "give-up", "in-place", "without"}
+
+	// lastResortFlags has the flags that make one command a last resort.
+	lastResortFlags = map[string][]string{
+		"disk detach":   {"host"},
+		"lun create":    {"shared"},
+		"volume verify": {"from", "accept"},
+	}
+)
+
+func (a *Action) isLastResort() bool {
+	return slices.Contains(lastResorts, a.Name) ||
+		slices.ContainsFunc(slices.Concat(overrides, lastResortFlags[a.Name]), func(flag string) bool {
+			_, given := a.Flags[flag]
+			return given
+		})
+}
+
+// IsLastResort reports whether advice begins with a command that is a last resort. Unlike
+// Action.LastResort, it also works for a command that repeats a flag.
+func IsLastResort(text string) bool {
+	a, _ := parse(text)
+	return a.isLastResort()
+}
