@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 )
 
 // The location of this package's systemd units, and the name of the boot unit. The boot unit
@@ -194,9 +195,13 @@ func (h *Host) mountUnitText(w *Wish, clustered bool) string {
 // unitValue escapes the specifiers that systemd would expand in the value of a setting.
 func unitValue(s string) string { return strings.ReplaceAll(s, "%", "%%") }
 
-// checkUnitValues refuses a mount point or mount options that a unit file cannot express. It
-// accepts the values that are stored in before, so that a disk which is attached stays usable.
+// checkUnitValues refuses a mount point or mount options that a unit file cannot express, or that
+// mount(8) would split wrongly. It accepts the values that are stored in before, so that a disk which
+// is attached stays usable.
 func checkUnitValues(w, before *Wish) error {
+	if err := mountopt.CheckContexts(w.Options); err != nil && w.Options != before.Options {
+		return api.Errorf(api.CodeUsage, "clusteradm disk attach --help", "%v", err)
+	}
 	for _, v := range []struct{ what, value, stored string }{
 		{"mount point", w.Mount, before.Mount}, {"mount options", w.Options, before.Options},
 	} {

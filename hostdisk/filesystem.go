@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
@@ -66,7 +67,7 @@ func incompleteXFS(dev string) bool {
 // lockProto returns the lock protocol that a GFS2 filesystem uses when it is mounted with options.
 // The lockproto= option takes precedence over the superblock.
 func lockProto(dev, options string) (string, error) {
-	for _, o := range slices.Backward(strings.Split(options, ",")) {
+	for _, o := range slices.Backward(mountopt.Split(options)) {
 		if proto, _ := strings.CutPrefix(o, "lockproto="); proto != o && proto != "" {
 			return proto, nil
 		}
@@ -113,7 +114,7 @@ type mountpoint struct {
 func mountsOf(dev string) (out []mountpoint) {
 	for _, m := range allMounts() {
 		if mountedNumber(m) == dev {
-			out = append(out, mountpoint{m.Mountpoint, m.FSType, strings.Split(m.Options+","+m.VFSOptions, ",")})
+			out = append(out, mountpoint{m.Mountpoint, m.FSType, mountopt.Split(m.Options + "," + m.VFSOptions)})
 		}
 	}
 	return out

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 )
 
 // Bits in the exit status of e2fsck.
@@ -32,7 +33,7 @@ func isExt(kind string) bool { return kind == "ext2" || kind == "ext3" || kind =
 const mountTime = 10 * time.Minute
 
 func needsFsck(w *Wish, d *Disk) bool {
-	return isExt(d.Filesystem) && !slices.Contains(strings.Split(w.Options, ","), "ro")
+	return isExt(d.Filesystem) && !slices.Contains(mountopt.Split(w.Options), "ro")
 }
 
 // checkAndMount checks and mounts an ext filesystem. It ignores the deadline of ctx, because an

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 )
 
 // admissionTime is how long a service or a booting host waits for the cluster to admit a GFS2
@@ -33,7 +34,7 @@ func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bo
 		return mountExternalGFS2(ctx, w, device)
 	}
 	for end := time.Now().Add(admissionTime); ; {
-		c, err := h.compat("mount.gfs2", device, w.Mount, "-o", mountOptions(w))
+		c, err := h.compat("mount.gfs2", device, w.Mount, "-o", helperOptions(w, exists("/sys/fs/selinux/enforce")))
 		if err != nil {
 			return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
 		}
@@ -52,6 +53,15 @@ func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bo
 			return api.Errorf(code, next, "mount %s on %s: %s", w.Volume, w.Mount, strings.ReplaceAll(why, "\n", "; "))
 		}
 	}
+}
+
+// helperOptions returns the options for the mount helper. Like mount(8), it leaves out SELinux
+// contexts on a host without SELinux, whose kernel would refuse them.
+func helperOptions(w *Wish, selinux bool) string {
+	if selinux {
+		return mountOptions(w)
+	}
+	return mountopt.WithoutContexts(mountOptions(w))
 }
 
 // mountExternalGFS2 mounts a GFS2 filesystem on a host that is not a node. Other cluster software,
@@ -81,7 +91,7 @@ func panicOptions(w *Wish) string {
 
 // choosesErrors reports whether the mount options already specify how GFS2 handles errors.
 func choosesErrors(options string) bool {
-	return slices.ContainsFunc(strings.Split(options, ","), func(o string) bool {
+	return slices.ContainsFunc(mountopt.Split(options), func(o string) bool {
 		return strings.HasPrefix(o, "errors=") || o == "debug" || o == "oopses_ok"
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 )
 
 // Presence describes a disk as this host's kernel has it.
@@ -71,7 +72,10 @@ func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
 	}
 	if missing := Lacks(""); len(missing) > 0 {
 		faults = append(faults, Fault{"missing packages: " + strings.Join(missing, ", "),
-			"apt install " + strings.Join(missing, " ")})
+			distro.Local().Install(missing...)})
+	}
+	if f := multipathSetupFault(distro.Local(), multipathMainFile); f != nil {
+		faults = append(faults, *f)
 	}
 	if _, err := clusteradm(); err != nil {
 		faults = append(faults, Fault{"the binary \"clusteradm\" is missing", "install it in the directory of clusterd"})
@@ -87,7 +91,7 @@ func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
 	}
 	if len(modules) > 0 {
 		faults = append(faults, Fault{"missing kernel modules: " + strings.Join(modules, ", "),
-			"boot a kernel that has these modules, such as Debian's standard kernel"})
+			"boot a kernel that has these modules, such as the distribution's standard kernel"})
 	}
 	if err := checkMountPoint(wwid, dir); err != nil {
 		next := "make " + dir + " an empty directory that nothing else mounts"

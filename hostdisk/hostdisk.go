@@ -26,6 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 )
 
 // Cluster is the interface through which a host requests its disks. Through implements it with an
@@ -333,7 +334,7 @@ func (keepsVolume) Detach(context.Context, string) error { return nil }
 // applyReadOnly adds the ro mount option for a read-only disk, and rejects settings that would
 // write to such a disk.
 func (w *Wish) applyReadOnly() error {
-	options := strings.Split(w.Options, ",")
+	options := mountopt.Split(w.Options)
 	switch {
 	case !w.ReadOnly:
 	case w.Mkfs != "", slices.Contains(options, "rw"):

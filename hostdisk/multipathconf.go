@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
@@ -34,6 +35,28 @@ const MultipathDevices = `devices {
 
 // multipathFile is the drop-in for all disks. The host's other files are never changed.
 const multipathFile = "/etc/multipath/conf.d/blockhouse-disks.conf"
+
+// multipathMainFile belongs to the administrator. This package does not create it, because its
+// settings decide whether multipathd also claims the host's other disks.
+const multipathMainFile = "/etc/multipath.conf"
+
+// multipathSetupFault returns a fault if the multipathd of a family needs its main file, and the file
+// is missing. Otherwise it returns nil.
+func multipathSetupFault(family distro.Family, mainFile string) *Fault {
+	setup := family.Layout().MultipathSetup
+	if setup == "" || exists(mainFile) {
+		return nil
+	}
+	return &Fault{"multipathd does not start without " + mainFile, setup}
+}
+
+// CheckSetup returns an error if this host cannot attach disks although it has the packages.
+func CheckSetup() error {
+	if f := multipathSetupFault(distro.Local(), multipathMainFile); f != nil {
+		return fmt.Errorf("%s: run %s", f.What, f.Next)
+	}
+	return nil
+}
 
 // multipathFileOf returns the path of the drop-in for one disk.
 func multipathFileOf(wwid string) string {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
 
@@ -17,8 +18,8 @@ import (
 var packages = map[string]string{"iscsiadm": "open-iscsi", "multipathd": "multipath-tools", "mkfs.ext4": "e2fsprogs",
 	"mkfs.xfs": "xfsprogs"}
 
-// Lacks returns the missing Debian packages that this host needs to attach disks and, if mkfs is
-// not empty, to create that type of filesystem.
+// Lacks returns the missing packages that this host needs to attach disks and, if mkfs is not empty,
+// to create that type of filesystem. The names are those of the host's distribution.
 func Lacks(mkfs string) (missing []string) {
 	need := []string{"iscsiadm", "multipathd"}
 	if mkfs != "" {
@@ -29,15 +30,19 @@ func Lacks(mkfs string) (missing []string) {
 			missing = append(missing, packages[p])
 		}
 	}
-	return missing
+	return distro.Local().Packages(missing...)
 }
 
-// requireTools returns an error if a command that is needed for a disk is not installed.
+// requireTools returns an error if a command that is needed for a disk is not installed, or if
+// multipathd cannot run.
 func requireTools(mkfs string) error {
 	missing := Lacks(mkfs)
 	if len(missing) > 0 {
-		return api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " "),
+		return api.Errorf(api.CodeRefused, distro.Local().Install(missing...),
 			"required packages are not installed on this host: %s", strings.Join(missing, " and "))
+	}
+	if f := multipathSetupFault(distro.Local(), multipathMainFile); f != nil {
+		return api.Errorf(api.CodeRefused, f.Next, "%s", f.What)
 	}
 	return nil
 }

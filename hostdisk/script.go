@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
@@ -42,6 +43,14 @@ trap - EXIT
 [ -n "$found" ] || { echo "open-iscsi has no record of %[4]s in %[2]s or %[3]s" >&2; exit 1; }
 `
 
+// setupCheck stops the script before it changes anything if multipathd could not start. The script
+// may run on any distribution, and only RHEL's multipath package has the program mpathconf.
+var setupCheck = fmt.Sprintf(`if [ ! -e %[1]s ] && command -v mpathconf >/dev/null; then
+	echo "multipathd does not start without %[1]s: run %[2]s" >&2
+	exit 1
+fi
+`, multipathMainFile, distro.RHEL.Layout().MultipathSetup)
+
 // Script returns a shell script that attaches a disk on a host without clusteradm. The script
 // contains the CHAP secret of the disk.
 func Script(g *api.DiskGrant) string {
@@ -50,9 +59,9 @@ func Script(g *api.DiskGrant) string {
 # Attaches disk %s to host %s. Run it on that host as root. Requires open-iscsi and multipath-tools.
 set -e
 umask 077
-mkdir -p /etc/multipath/conf.d /etc/udev/rules.d
-cat >%s <<'END'
-%sEND
+%[11]smkdir -p /etc/multipath/conf.d /etc/udev/rules.d
+cat >%[3]s <<'END'
+%[4]sEND
 cat >%[7]s <<'END'
 %[8]sEND
 cat >%[9]s <<'END'
@@ -61,7 +70,7 @@ udevadm control --reload || true
 iscsiadm -m iface -I %[5]s -o new >/dev/null 2>&1 || true
 iscsiadm -m iface -I %[5]s -o update -n iface.initiatorname -v %[6]s
 `, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Initiator,
-		multipathFileOf(g.WWID), multipathDisk(g.WWID), flushRuleFile, flushRule)
+		multipathFileOf(g.WWID), multipathDisk(g.WWID), flushRuleFile, flushRule, setupCheck)
 	loop := "for portal in"
 	for _, p := range g.Portals {
 		loop += fmt.Sprintf(" %s,%d", p.Address, p.Group)

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -94,7 +95,8 @@ func (a *app) lvmChange(path string, f func(string) string, try bool) (changed b
 func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 	dir := filepath.Dir(path)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.CodeNotFound, "apt install lvm2", "lvm enable: %s does not exist, so LVM2 is not installed", dir)
+		return api.Errorf(api.CodeNotFound, distro.Local().Install("lvm2"),
+			"lvm enable: %s does not exist, so LVM2 is not installed", dir)
 	}
 	if was := lockd.Local(dir); was != "" {
 		return api.Errorf(api.CodeRefused, "remove that line", "lvm enable: %s contains %q, which overrides lvm.conf",

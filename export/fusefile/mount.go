@@ -35,6 +35,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/bytewise"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
@@ -175,7 +176,7 @@ func (f *File) primePoll() error {
 func check() (string, error) {
 	bin, err := exec.LookPath("fusermount3")
 	if err != nil {
-		return "", fmt.Errorf("%w: fusermount3 is not installed (Debian: apt install fuse3)", ErrNoFUSE)
+		return "", fmt.Errorf("%w: fusermount3 is not installed (run %s)", ErrNoFUSE, distro.Local().Install("fuse3"))
 	}
 	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {

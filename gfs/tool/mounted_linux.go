@@ -11,6 +11,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
@@ -43,7 +44,7 @@ func FindMount(path string, table io.Reader, sysfs string) (Mount, error) {
 		if m.Point != real && m.Source != real {
 			continue
 		}
-		for _, o := range strings.Split(info.Options+","+info.VFSOptions, ",") {
+		for _, o := range mountopt.Split(info.Options + "," + info.VFSOptions) {
 			k, v, _ := strings.Cut(o, "=")
 			m.Options[k] = v
 		}

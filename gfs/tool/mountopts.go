@@ -71,6 +71,9 @@ var gone = map[string]string{
 // note if sloppy is set.
 func ParseMountArgs(text string, sloppy bool) (MountArgs, error) {
 	m := MountArgs{Opts: map[string]string{}}
+	if err := mountopt.CheckContexts(text); err != nil { // even a sloppy mount must not get another label
+		return m, contextError{err}
+	}
 	for _, o := range mountopt.Split(text) {
 		k, v, has := strings.Cut(strings.TrimSpace(o), "=")
 		if k == "" || userland[k] || strings.HasPrefix(k, "x-") || strings.HasPrefix(k, "X-") {
@@ -112,6 +115,11 @@ func ParseMountArgs(text string, sloppy bool) (MountArgs, error) {
 	}
 	return m, nil
 }
+
+// contextError is an ErrOption that has the complete text of its cause.
+type contextError struct{ error }
+
+func (contextError) Is(target error) bool { return target == ErrOption }
 
 func checkOption(k, v string, has bool) error {
 	takes, ok := kernel[k]

@@ -1,10 +1,12 @@
 package nashost
 
 import (
-	"path/filepath"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 )
 
@@ -15,30 +17,28 @@ type Needs struct {
 	SMB  bool `json:"smb,omitempty"`
 }
 
-// Missing returns the Debian packages that are needed and are not installed on this node.
-func (n Needs) Missing() (packages []string) {
-	type requirement struct {
-		needed     bool
-		name, file string
+// Missing returns the packages that are needed and are not installed on this node. The names are those
+// of the node's distribution.
+func (n Needs) Missing() []string { return n.missing(os.DirFS("/"), distro.Local()) }
+
+func (n Needs) missing(root fs.FS, family distro.Family) (packages []string) {
+	require := func(needed bool, name string, patterns ...string) {
+		installed := func(pattern string) bool {
+			inUsr, _ := fs.Glob(root, "usr/"+pattern) // the patterns are valid
+			inRoot, _ := fs.Glob(root, pattern)
+			return len(inUsr)+len(inRoot) > 0
+		}
+		if needed && !slices.ContainsFunc(patterns, installed) {
+			packages = append(packages, name)
+		}
 	}
-	all := []requirement{
-		{true, "acl", "bin/setfacl"},
-		{n.NFS, "nfs-kernel-server", "sbin/nfsdcld"},
-		{n.NFS && n.NFS3, "rpcbind", "sbin/rpcbind"},
-		{n.SMB, "samba", "sbin/smbd"},
-		{n.SMB, "samba-common-bin", "bin/net"},
-	}
+	require(true, "acl", "bin/setfacl")
+	require(n.NFS, "nfs-kernel-server", "sbin/nfsdcld")
+	require(n.NFS && n.NFS3, "rpcbind", "sbin/rpcbind")
+	require(n.SMB, "samba", "sbin/smbd")
+	require(n.SMB, "samba-common-bin", "bin/net")
 	for module := range strings.FieldsSeq(nasconf.SambaModules) {
-		all = append(all, requirement{n.SMB, "samba-vfs-modules", "lib/*/samba/vfs/" + module + ".so"})
+		require(n.SMB, "samba-vfs-modules", distro.LibraryPatterns("samba/vfs/"+module+".so")...)
 	}
-	for _, p := range all {
-		installedIn := func(prefix string) bool {
-			found, _ := filepath.Glob(prefix + p.file) // the patterns are valid
-			return len(found) > 0
-		}
-		if p.needed && !slices.ContainsFunc([]string{"/usr/", "/"}, installedIn) {
-			packages = append(packages, p.name)
-		}
-	}
-	return slices.Compact(packages)
+	return family.Packages(packages...)
 }

@@ -1,5 +1,4 @@
-// Package openiscsi reads and edits the files of open-iscsi, the kernel initiator's tools on
-// Debian.
+// Package openiscsi reads and edits the files of open-iscsi, the kernel initiator's tools.
 package openiscsi
 
 import (

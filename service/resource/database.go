@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -29,7 +30,7 @@ import (
 // that.
 type database struct {
 	name  string
-	needs string // needs is the package that contains the server.
+	needs string // needs is the package that contains the server, in Debian and in RHEL.
 }
 
 var (
@@ -84,7 +85,7 @@ func (x database) program(m *Machine) (string, error) {
 			return filepath.Join(dir, "mysqld"), nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed on this node: run apt install %s", x.name, x.needs)
+	return "", fmt.Errorf("%s is not installed on this node: run %s", x.name, distro.Local().Install(x.needs))
 }
 
 func (x database) lacks(m *Machine, _ placed) []string {

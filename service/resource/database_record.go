@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -162,7 +163,8 @@ func (l *launch) unknownOptionError(output string) error {
 		return nil
 	}
 	return fmt.Errorf("the server would upgrade the data and then exit with %s: remove that option from the service or from "+
-		"/etc/mysql, or give it the prefix loose- if a plugin provides it", l.mask(strings.TrimSpace(output)))
+		"%s, or give it the prefix loose- if a plugin provides it", l.mask(strings.TrimSpace(output)),
+		distro.Local().Layout().MySQLConfigDir)
 }
 
 // checkUpgradeOptions returns an error if MySQL is about to upgrade the data and does not know an

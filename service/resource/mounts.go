@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
@@ -107,7 +108,7 @@ func checkWrite(ctx context.Context, j job) error {
 
 // hasReadOnlyOption reports whether the mount options of a resource include "ro".
 func (r placed) hasReadOnlyOption() bool {
-	return slices.Contains(strings.Split(r.Params["options"], ","), "ro")
+	return slices.Contains(mountopt.Split(r.Params["options"]), "ro")
 }
 
 // readOnly reports whether the filesystem of a resource is meant to refuse writes.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -74,7 +75,7 @@ func checkNAS(s *service.Spec) error {
 
 // checkNASOptions returns an error unless the mount options of r put nasconf.MountOptions into effect.
 func checkNASOptions(r placed) error {
-	options := strings.Split(r.Params["options"], ",")
+	options := mountopt.Split(r.Params["options"])
 	for required := range strings.SplitSeq(nasconf.MountOptions, ",") {
 		if !slices.Contains(options, required) {
 			return fmt.Errorf("%s: the options of a NAS service's filesystem must include %s", label(r), nasconf.MountOptions)

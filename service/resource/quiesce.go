@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
@@ -132,7 +133,7 @@ func (t volumeMounts) addFilesystems(p *SnapshotPlan, s *service.Spec, own []str
 				p.Volumes = append(p.Volumes, id)
 			}
 		}
-		if !slices.Contains(strings.Split(m.VFSOptions, ","), "ro") {
+		if !slices.Contains(mountopt.Split(m.VFSOptions), "ro") {
 			p.Filesystems = append(p.Filesystems, quiesce.Filesystem{Dir: m.Mountpoint, MountID: m.ID})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -24,7 +25,10 @@ import (
 // may come from an earlier script, agent or attached volume, or from the service that s runs with.
 func (m *Machine) Ready(ctx context.Context, s *service.Spec, databases map[string]service.Database) error {
 	if missing := m.Lacks(s); len(missing) > 0 {
-		return fmt.Errorf("required packages are not installed: run apt install %s", strings.Join(missing, " "))
+		return fmt.Errorf("required packages are not installed: run %s", distro.Local().Install(missing...))
+	}
+	if err := m.CheckDiskSetup(s); err != nil {
+		return err
 	}
 	own := nodeView{mounts: mountPoints(s), incomplete: s.With != ""}
 	for _, r := range ordered(s.Resources, "") {

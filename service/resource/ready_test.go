@@ -35,6 +35,8 @@ func TestReady(t *testing.T) {
 	expectReady(t, m, spec(good, of("ocf:test:none", "agent")), "ocf:test:none:agent")
 	expectReady(t, m, spec(of("ip", "a", "address", "192.0.2.50", "interface", "no-such-link")), "no-such-link")
 	expectReady(t, m, spec(of("mariadb", "sql", "datadir", dir)), "apt install mariadb-server")
+	m.DiskSetup = func() error { return os.ErrInvalid }
+	expectReady(t, m, spec(of("fs", "fs", "volume", "v", "directory", dir+"/mnt")), os.ErrInvalid.Error())
 	// The service may provide what is missing.
 	for _, s := range []*service.Spec{spec(good), spec(disk("/dev/null"), missing), spec(good, missing), follower,
 		spec(disk("server:/export"))} {

@@ -64,10 +64,13 @@ type Machine struct {
 	OCF       string // OCF root directory: /usr/lib/ocf
 	Addresses Addresses
 	Disks     Disks  // nil if this node does not support volume resources
-	Path      string // search path for programs; "" for Debian's default
+	Path      string // search path for programs; "" for the system's directories
 	// DiskLacks returns the missing packages that are needed to attach volumes and to create a
 	// filesystem of type mkfs. If it is nil, no package counts as missing.
 	DiskLacks func(mkfs string) []string
+	// DiskSetup returns an error if the node cannot attach volumes although it has the packages. It
+	// may be nil.
+	DiskSetup func() error
 
 	// MountGFS2 mounts a GFS2 filesystem on a disk that is not a volume, with the admission checks
 	// and errors=panic. If it is nil, mount(8) mounts the filesystem like any other.
@@ -141,6 +144,15 @@ func (m *Machine) Lacks(s *service.Spec) (packages []string) {
 	}
 	slices.Sort(packages)
 	return slices.Compact(packages)
+}
+
+// CheckDiskSetup returns the error of DiskSetup if a service attaches a volume.
+func (m *Machine) CheckDiskSetup(s *service.Spec) error {
+	attaches := func(r placed) bool { return (r.Type == "fs" || r.Type == "volume") && diskOf(r).Volume != "" }
+	if m.DiskSetup == nil || !slices.ContainsFunc(ordered(s.Resources, ""), attaches) {
+		return nil
+	}
+	return m.DiskSetup()
 }
 
 // job is a resource of a running service, with the context for its actions.

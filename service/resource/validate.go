@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -64,6 +65,9 @@ func checkParams(r placed) error {
 		if known := nativeParams[r.Type]; known != nil && !slices.Contains(known, key) {
 			return fmt.Errorf("unknown parameter %q: must be one of %s", key, strings.Join(known, ", "))
 		}
+	}
+	if err := mountopt.CheckContexts(r.Params["options"]); err != nil && (r.Type == "fs" || r.Type == "volume") {
+		return err
 	}
 	if address := r.Params["address"]; r.Type == "ip" && strings.Contains(address, "/") {
 		if _, err := netip.ParsePrefix(address); err != nil {

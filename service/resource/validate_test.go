@@ -34,8 +34,9 @@ func TestStricterRulesForNewServices(t *testing.T) {
 		"the same address":  spec(of("ip", "a", "address", "2001:db8::1"), of("ip", "b", "address", "2001:DB8:0::1/64")),
 		"would hide /srv/log": spec(of("fs", "a", "volume", "a", "directory", "/srv/log"),
 			of("fs", "b", "volume", "b", "directory", "/srv")),
-		"bytes in total": spec(of("ocf:a:b", "a", large...)),
-		"is longer than": spec(of("ocf:a:b", "a", "x", strings.Repeat("x", maxValue))),
+		"needs double quotes": spec(of("fs", "a", "volume", "a", "directory", "/srv", "options", "context=u:r:t:s0:c1,c2")),
+		"bytes in total":      spec(of("ocf:a:b", "a", large...)),
+		"is longer than":      spec(of("ocf:a:b", "a", "x", strings.Repeat("x", maxValue))),
 	} {
 		if stored, added := Check(s), CheckNew(s); stored != nil || !strings.Contains(fmt.Sprint(added), want) {
 			t.Errorf("%s: as a stored service: %v; as a new one: %v", want, stored, added)

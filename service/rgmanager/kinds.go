@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
@@ -54,13 +55,10 @@ var kinds = map[string]kind{
 		silent: "listen_address mysqld_options", more: mysql},
 	"apache": {to: "ocf:heartbeat:apache", params: map[string]string{"httpd": "httpd", "httpd_options": "options"},
 		silent: "server_root config_file", more: apache},
-	"samba": {to: unit, silent: "config_file smbd_options nmbd_options",
-		fixed: map[string]string{"unit": "smbd.service"}, text: samba},
-	"smb": {to: unit, silent: "workgroup", fixed: map[string]string{"unit": "smbd.service"}, text: samba},
-	"tomcat-5": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base",
-		fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
-	"tomcat-6": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base",
-		fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
+	"samba":    {to: unit, silent: "config_file smbd_options nmbd_options", more: samba},
+	"smb":      {to: unit, silent: "workgroup", more: samba},
+	"tomcat-5": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base", more: tomcat},
+	"tomcat-6": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base", more: tomcat},
 	"named": {to: "ocf:heartbeat:named", params: map[string]string{"config_file": "named_config",
 		"named_options": "named_options"}, silent: "named_sdb named_working_dir"},
 	"vm": {to: "ocf:heartbeat:VirtualDomain",
@@ -77,14 +75,12 @@ var mount = map[string]string{"mountpoint": "directory", "device": "device", "fs
 
 const (
 	// unit is Blockhouse's agent for systemd units (packaging/ocf/systemd).
-	unit    = "ocf:blockhouse:systemd"
-	samba   = "runs Debian's smbd with /etc/samba/smb.conf"
-	tomcats = "runs Debian's Tomcat 10 with /var/lib/tomcat10"
+	unit = "ocf:blockhouse:systemd"
 	// placement lists the attributes of a virtual machine that apply to it as a service.
 	placement = "domain autostart exclusive recovery depend depend_mode max_restarts restart_expire_time priority"
 )
 
-// agents maps rgmanager types to Debian's equivalent agents, whose parameters differ from
+// agents maps rgmanager types to the equivalent OCF agents, whose parameters differ from
 // rgmanager's.
 var agents = map[string]string{"openldap": "slapd", "postgres-8": "pgsql", "oracledb": "oracle",
 	"orainstance": "oracle", "oralistener": "oralsnr",
@@ -107,7 +103,7 @@ func Becomes(kind string) string {
 
 func cannotText(kind string) string {
 	if a := agents[kind]; a != "" {
-		return "Debian's agent has different parameters: " +
+		return "the OCF agent has different parameters: " +
 			"add the service with " + advice.Run("service add NAME --ocf heartbeat:%s,KEY=VALUE", a)
 	}
 	if text := kinds[kind].text; text != "" {
@@ -264,11 +260,33 @@ func nfsState(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	return true
 }
 
-func mysql(m *maker, r *clusterconf.Resource, p map[string]string) bool {
-	if c := p["config"]; c == "" || c == "/etc/my.cnf" {
-		p["config"] = "/etc/mysql/my.cnf"
-		m.say(r.Line, clusterconf.Changed, r.ID(), "reads Debian's /etc/mysql/my.cnf")
+// original has the default paths of the systems that ran rgmanager.
+var original = distro.RHEL.Layout()
+
+// localFile returns the configuration file that a resource uses on this distribution. If the resource
+// names the original default and the local default differs, it returns the local one and adds a note.
+func (m *maker) localFile(r *clusterconf.Resource, file, originalDefault, localDefault string) string {
+	if file != originalDefault || file == localDefault {
+		return file
 	}
+	m.say(r.Line, clusterconf.Changed, r.ID(), "reads "+m.layout.Name+"'s "+localDefault)
+	return localDefault
+}
+
+func samba(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	p["unit"] = m.layout.SambaUnit
+	m.say(r.Line, clusterconf.Changed, r.ID(), "runs "+m.layout.Name+"'s smbd with /etc/samba/smb.conf")
+	return true
+}
+
+func tomcat(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	p["unit"] = m.layout.TomcatUnit
+	m.say(r.Line, clusterconf.Changed, r.ID(), "runs "+m.layout.Name+"'s Tomcat with "+m.layout.TomcatBase)
+	return true
+}
+
+func mysql(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	p["config"] = m.localFile(r, cmp.Or(p["config"], original.MySQLConfig), original.MySQLConfig, m.layout.MySQLConfig)
 	var more []string
 	if a := r.Get("listen_address"); a != "" {
 		more = append(more, "--bind-address="+a)
@@ -293,11 +311,7 @@ func apache(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	if !path.IsAbs(file) {
 		file = path.Join(root, file)
 	}
-	if file == "/etc/httpd/conf/httpd.conf" {
-		file = "/etc/apache2/apache2.conf"
-		m.say(r.Line, clusterconf.Changed, r.ID(), "reads Debian's "+file)
-	}
-	p["configfile"] = file
+	p["configfile"] = m.localFile(r, file, original.ApacheConfig, m.layout.ApacheConfig)
 	return true
 }
 

@@ -2,8 +2,7 @@
 // Blockhouse services. It determines their resources and failover domains, and adds a note for
 // everything that behaves differently.
 //
-// The package is pure. node/feature/cmanconf imports the result into the cluster, and cli/cman and
-// cli/verbs display it.
+// node/feature/cmanconf imports the result into the cluster, and cli/cman and cli/verbs display it.
 package rgmanager
 
 import (
@@ -15,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
@@ -36,12 +36,17 @@ func (s *Service) Taken() clusterconf.Note {
 }
 
 // Read returns the services of a file, and unordered notes on the differences from rgmanager. A
-// service that cannot be imported completely is refused, or is left out if lenient is true.
+// service that cannot be imported completely is refused, or is left out if lenient is true. Default
+// paths and unit names are those of this machine's distribution.
 func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
+	return readFor(distro.Local(), c, lenient)
+}
+
+func readFor(family distro.Family, c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 	if c.RM == nil {
 		return nil, nil
 	}
-	m := &maker{lenient: lenient}
+	m := &maker{lenient: lenient, layout: family.Layout()}
 	for _, a := range c.RM.Attrs {
 		switch a.Name {
 		case "status_poll_interval":
@@ -154,6 +159,7 @@ func (m *maker) sorted(in []Service) (out []Service) {
 type maker struct {
 	domains map[string]*clusterconf.Domain // by name in lower case
 	lenient bool
+	layout  distro.Layout
 	notes   []clusterconf.Note
 
 	ok   bool // the current service can be imported

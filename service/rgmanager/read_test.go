@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
@@ -31,7 +32,7 @@ func parse(t *testing.T, file string, b []byte) *clusterconf.Config {
 
 // text renders the conversion of a file for comparison with a golden file.
 func text(c *clusterconf.Config, lenient bool) string {
-	list, notes := Read(c, lenient)
+	list, notes := readFor(distro.Debian, c, lenient)
 	for i := range list {
 		notes = append(notes, list[i].Taken())
 	}

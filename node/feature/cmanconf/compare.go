@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
 	"github.com/blockhouse-san/blockhouse/fence/plan"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -129,8 +130,8 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	program := path.Base(d.Agent)
 	md, err := c.metadata(program)
 	if err != nil {
-		return refuse("cannot read the metadata of fence agent %s: %v. Install the agent on every node (Debian "+
-			"package: fence-agents)", program, err)
+		return refuse("cannot read the metadata of fence agent %s: %v. Install the agent on every node (%s)",
+			program, err, distro.Local().Install("fence-agents"))
 	}
 	old, secrets := fencing.Device{}, map[string]string(nil)
 	if i := slices.IndexFunc(c.devices, func(x fencing.Device) bool { return x.Name == d.Name }); i >= 0 {

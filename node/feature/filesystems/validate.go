@@ -78,6 +78,9 @@ func validateMount(q *api.FilesystemCreate, verb string) error {
 	case unitName > maxUnitName:
 		return invalid("invalid mount point %.100q: too long for the name of a systemd mount unit", typed)
 	}
+	if err := mountopt.CheckContexts(q.Options); err != nil {
+		return invalid("%v", err)
+	}
 	for _, option := range mountopt.Split(q.Options) {
 		if q.Options != "" && !safeOption.MatchString(option) {
 			return invalid("unsupported mount option %.40q: must be noatime, relatime, nodiratime, nosuid, nodev, noexec, "+

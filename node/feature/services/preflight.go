@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -24,10 +25,12 @@ const (
 )
 
 // preflightReport is what one node reports about a service. Only a probe fills in more than
-// Packages.
+// Packages and Family.
 type preflightReport struct {
-	// Packages are the Debian packages that are missing.
+	// Packages are the missing packages, with the names that they have in Family.
 	Packages []string `json:"packages"`
+	// Family is the node's distribution. Older nodes neither send nor read it.
+	Family distro.Family `json:"family,omitempty"`
 	// Invalid explains why a resource would not start on the node with its parameters.
 	Invalid string `json:"invalid,omitempty"`
 	// Running names the resources that already run on the node.
@@ -58,10 +61,10 @@ func (s *services) probeHere(ctx context.Context, _ api.Principal, q service.Spe
 
 func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe bool) (n preflightReport) {
 	m, node := resource.Here(), s.Self().Node
-	m.DiskLacks = hostdisk.Lacks
+	m.DiskLacks, m.DiskSetup = hostdisk.Lacks, hostdisk.CheckSetup
 	eligible := spec.Domain.Allows(node)
 	if eligible {
-		n.Packages = m.Lacks(spec)
+		n.Packages, n.Family = m.Lacks(spec), distro.Local()
 	}
 	if !probe {
 		return n
@@ -86,6 +89,9 @@ func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe
 	}
 	if old == nil || !service.SameResources(old.Resources, spec.Resources) {
 		err = m.CheckAgents(ctx, spec)
+	}
+	if err == nil && len(n.Packages) == 0 {
+		err = m.CheckDiskSetup(spec)
 	}
 	if err == nil && old != nil && old.Owner != nil { // a mistake would stop a running service
 		_, part := resource.Changed(&old.Spec, spec)
@@ -141,7 +147,7 @@ func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) 
 
 // firstPreflightError returns the first problem in the reports of the nodes, or nil.
 func firstPreflightError(name string, reports map[string]preflightReport) error {
-	missing, disks := map[string][]string{}, map[string][]resource.DiskUse{}
+	missing, disks := map[string]distro.Missing{}, map[string][]resource.DiskUse{}
 	var running []string
 	for _, node := range slices.Sorted(maps.Keys(reports)) {
 		n := reports[node]
@@ -150,7 +156,7 @@ func firstPreflightError(name string, reports map[string]preflightReport) error 
 				"service %s: on %s: %s", name, node, n.Invalid)
 		}
 		if len(n.Packages) > 0 {
-			missing[node] = n.Packages
+			missing[node] = distro.Missing{Family: n.Family, Packages: n.Packages}
 		}
 		if len(n.Running) > 0 {
 			running = append(running, strings.Join(n.Running, " and ")+" on "+node)
@@ -178,19 +184,14 @@ func firstPreflightError(name string, reports map[string]preflightReport) error 
 
 // missingPackagesError returns an error that lists the missing packages of each node, or nil if
 // none are missing.
-func missingPackagesError(name string, missing map[string][]string) error {
+func missingPackagesError(name string, missing map[string]distro.Missing) error {
 	if len(missing) == 0 {
 		return nil
 	}
 	var where []string
-	all := map[string]bool{}
 	for _, n := range slices.Sorted(maps.Keys(missing)) {
-		where = append(where, fmt.Sprintf("%s is missing %s", n, strings.Join(missing[n], " and ")))
-		for _, p := range missing[n] {
-			all[p] = true
-		}
+		where = append(where, fmt.Sprintf("%s is missing %s", n, strings.Join(missing[n].Packages, " and ")))
 	}
-	return api.Errorf(api.CodeRefused, fmt.Sprintf("apt install %s, on %s; or restrict the service to other nodes with --nodes",
-		strings.Join(slices.Sorted(maps.Keys(all)), " "), strings.Join(slices.Sorted(maps.Keys(missing)), " and ")),
+	return api.Errorf(api.CodeRefused, distro.InstallOn(missing)+"; or restrict the service to other nodes with --nodes",
 		"service %s: %s", name, strings.Join(where, ", "))
 }

@@ -104,7 +104,7 @@ func (r *readiness) report(now env.Boot) map[string]unready {
 // runs one check at a time.
 func (s *services) checkReadiness(ctx context.Context) {
 	m := resource.Here()
-	m.DiskLacks = hostdisk.Lacks
+	m.DiskLacks, m.DiskSetup = hostdisk.Lacks, hostdisk.CheckSetup
 	for pause := time.Second; s.Config.Roles.Host && s.Clock.Sleep(ctx, pause) == nil; {
 		pause = time.Second
 		if !s.CaughtUp() || s.Format() < formatWithReadiness {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
@@ -31,6 +32,8 @@ type checkRequest struct {
 
 type checkResult struct {
 	Packages []string `json:"packages,omitempty"`
+	// Family is the node's distribution, whose names Packages has.
+	Family distro.Family `json:"family,omitempty"`
 	// Network explains why the node could not take the address.
 	Network string `json:"network,omitempty"`
 }
@@ -47,7 +50,7 @@ func checkHandler(ctx context.Context, _ api.Principal, q checkRequest) (checkRe
 }
 
 func (q checkRequest) run(ctx context.Context) checkResult {
-	out := checkResult{Packages: q.Needs.Missing()}
+	out := checkResult{Packages: q.Needs.Missing(), Family: distro.Local()}
 	if q.Address.IsValid() {
 		if err := (floatingip.Link{Name: q.Interface}).Taken(ctx, q.Address); err != nil {
 			out.Network = err.Error()
@@ -84,11 +87,12 @@ func (f *shares) checkNodes(ctx context.Context, allowed func(node string) bool,
 
 // refusal returns an error that names the obstacles of each node, or nil if there are none.
 func refusal(results map[string]checkResult) error {
-	var obstacles, packages []string
+	var obstacles []string
+	missing := map[string]distro.Missing{}
 	for _, node := range slices.Sorted(maps.Keys(results)) {
 		r := results[node]
-		packages = append(packages, r.Packages...)
 		if len(r.Packages) > 0 {
+			missing[node] = distro.Missing{Family: r.Family, Packages: r.Packages}
 			obstacles = append(obstacles, node+" is missing "+strings.Join(r.Packages, " and "))
 		}
 		if r.Network != "" {
@@ -99,8 +103,8 @@ func refusal(results map[string]checkResult) error {
 		return nil
 	}
 	next := "choose another --ip or --interface"
-	if slices.Sort(packages); len(packages) > 0 {
-		next = "apt install " + strings.Join(slices.Compact(packages), " ") + ", on those nodes"
+	if len(missing) > 0 {
+		next = distro.InstallOn(missing)
 	}
 	return api.Errorf(api.CodeRefused, next+"; or restrict the service to other nodes with --nodes",
 		"cannot serve the share: %s", strings.Join(obstacles, "; "))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 )
@@ -116,7 +117,7 @@ func runTool(ctx context.Context, name string, args ...string) error {
 // require returns an error that names the missing packages.
 func require(n nashost.Needs) error {
 	if missing := n.Missing(); len(missing) > 0 {
-		return fmt.Errorf("packages are missing on this node: run apt install %s", strings.Join(missing, " "))
+		return fmt.Errorf("packages are missing on this node: run %s", distro.Local().Install(missing...))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/nasacl"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
@@ -15,7 +16,7 @@ import (
 
 // applyFiles applies the part of the configuration that both protocols use.
 func (s *server) applyFiles(ctx context.Context) error {
-	const rpcbindUser = "_rpc:*:1073741824:65534::/run/rpcbind:/bin/false\n" // no user can have this ID
+	rpcbindUser := distro.Local().Layout().RPCBindUser + ":*:1073741824:65534::/run/rpcbind:/bin/false\n" // no user can have this ID
 	// The owners are recorded first, so that no snapshot has a file of an account that is not recorded.
 	err := errors.Join(s.owners.store(), nashost.Replace("/etc/passwd", []byte(s.config.Passwd()+rpcbindUser+nasconf.CheckPasswd), 0o644),
 		nashost.Replace("/etc/group", []byte(s.config.GroupFile()), 0o644), s.limitUsers(), s.groups.set(&s.config.Catalog))

@@ -15,7 +15,7 @@ import (
 
 // inheritedFiles are the only files of the node's /etc that the daemons see. The node's own
 // exports, nfs.conf, smb.conf and users therefore have no effect on a NAS service.
-var inheritedFiles = []string{"ld.so.cache", "localtime", "netconfig", "protocols", "rpc", "services"}
+var inheritedFiles = []string{"ld.so.cache", "localtime", "netconfig", "os-release", "protocols", "rpc", "services"}
 
 // hostname returns the name from which nfsd derives its server owner and scope. Clients reclaim
 // their state only from the same owner, and treat two servers with one owner as one server.

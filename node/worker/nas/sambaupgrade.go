@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/distro"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 )
 
@@ -20,9 +21,9 @@ import (
 // replaces them one by one.
 const settleTime = 5 * time.Second
 
-// sambaFiles has a pattern for one file of each package that smbd loads when it starts. It loads the
-// modules for each connection, so those need no restart.
-var sambaFiles = []string{"/usr/sbin/smbd", "/usr/lib/*/samba/libsmbd-base*"}
+// sambaFiles has patterns below /usr for one file of each package that smbd loads when it starts. It
+// loads the modules for each connection, so those need no restart.
+var sambaFiles = append([]string{"sbin/smbd"}, distro.LibraryPatterns("samba/libsmbd-base*")...)
 
 var errRestarting = errors.New("the server is restarting Samba after an upgrade")
 
@@ -30,7 +31,7 @@ var errRestarting = errors.New("the server is restarting Samba after an upgrade"
 func sambaVersion() string {
 	var b strings.Builder
 	for _, pattern := range sambaFiles {
-		files, _ := filepath.Glob(pattern) // the patterns are valid
+		files, _ := filepath.Glob("/usr/" + pattern) // the patterns are valid
 		for _, file := range files {
 			if info, err := os.Stat(file); err == nil {
 				fmt.Fprintln(&b, file, info.Size(), info.ModTime().Unix())
