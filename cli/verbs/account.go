@@ -183,5 +183,5 @@ discovery sessions.`
 		return printList(a, l, accountView())
 	})
 	return a.group(&cobra.Command{Use: "account", Short: "Manage CHAP accounts"}, create, bind, unbind,
-		alias(del, "rm"), alias(list, "ls"))
+		del, list)
 }

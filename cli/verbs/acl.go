@@ -203,5 +203,5 @@ must be bound to the target.`,
 	open.Flags().BoolVar(&off, "off", false, "allow only the initiators in the ACL again")
 	open.ValidArgsFunction = a.targets()
 	return a.group(&cobra.Command{Use: "acl", Short: "Manage the access control lists (ACLs) of targets"},
-		alias(list, "ls"), add, alias(remove, "rm"), open)
+		list, add, remove, open)
 }

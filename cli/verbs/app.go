@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -70,6 +69,8 @@ type app struct {
 	anyNode             bool // addr comes from the token in certs, and the client may use any of its nodes
 	timeout             time.Duration
 	list                api.ListQuery // the flags of listVerb
+
+	flagWarnings []string // about the values of flags; checkFlags prints them
 
 	cl *api.Client
 	// answered is set once a request has succeeded, so that clusterd is known to be at the address.
@@ -283,11 +284,11 @@ To create a cluster on this host:
 	}
 	for _, parent := range root.Commands() {
 		for _, command := range subcommands[parent.Name()] {
-			c := command(a)
-			addRemovalAliases(c)
-			parent.AddCommand(c)
+			parent.AddCommand(command(a))
 		}
 	}
+	a.addVersionFlag(root)
+	a.applyConventions(root, "")
 	return root
 }
 
@@ -317,6 +318,12 @@ func (a *app) checkFlags(c *cobra.Command) error {
 	if a.timeout <= 0 {
 		return usagef("", "invalid --timeout %s: must be greater than 0", a.timeout)
 	}
+	for _, text := range a.flagWarnings {
+		fmt.Fprintln(a.Err, "warning: "+clean(text))
+	}
+	if err := reconcileWaitFlags(c); err != nil {
+		return err
+	}
 	if err := a.checkRemote(c); err != nil {
 		return err
 	}
@@ -341,9 +348,6 @@ func contains(s []string, v string) bool {
 // group makes c a noun with the given verbs. The noun without a verb is a usage error, and an
 // unknown verb produces a suggestion.
 func (a *app) group(c *cobra.Command, verbs ...*cobra.Command) *cobra.Command {
-	for _, v := range verbs {
-		addRemovalAliases(v)
-	}
 	c.AddCommand(verbs...)
 	c.Args = cobra.ArbitraryArgs
 	c.SuggestionsMinimumDistance = 2
@@ -365,20 +369,6 @@ func unknownVerb(c *cobra.Command, word string) error {
 		next = c.CommandPath() + " " + s[0]
 	}
 	return usagef(next, "%sunknown command %q", groupPrefix(c), word)
-}
-
-// removals lists synonymous verbs. A noun that has one of them also accepts the others.
-var removals = []string{"remove", "delete", "rm"}
-
-func addRemovalAliases(c *cobra.Command) {
-	if !slices.Contains(removals, c.Name()) {
-		return
-	}
-	for _, w := range removals {
-		if w != c.Name() && !c.HasAlias(w) {
-			c.Aliases = append(c.Aliases, w)
-		}
-	}
 }
 
 // commandName returns the name of a command for a message that already begins with the binary's

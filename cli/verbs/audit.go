@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/quantity"
 )
 
 func init() { noun((*app).auditCmd) }
@@ -71,6 +72,9 @@ func (a *app) auditCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if quantity.MayMeanMonths(since) {
+				a.warn("--since " + since + " is read as minutes; write months as days, such as 90d")
+			}
 			q.Set("since", t.Format(time.RFC3339))
 		}
 		l, err := get[api.List[api.AuditEntry]](ctx, a, api.PathAudit+"?"+q.Encode())
@@ -100,7 +104,7 @@ message "audit".`
 
 // parseSince parses a point in time, or a duration before now.
 func parseSince(text string, now time.Time) (time.Time, error) {
-	if d, err := parseLongDuration(text); err == nil {
+	if d, err := quantity.Duration(text); err == nil && d > 0 {
 		return now.Add(-d), nil
 	}
 	for _, layout := range []string{time.RFC3339, time.DateTime + "Z07:00", time.DateTime, "2006-01-02 15:04", time.DateOnly} {

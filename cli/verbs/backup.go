@@ -79,13 +79,28 @@ func (a *app) backupCmd() *cobra.Command {
 	list := a.listVerb("list REPOSITORY", "List the backups in a repository, oldest first",
 		listAt(a, func(args []string) string { return backupsPath(args[0]) }, backupView()))
 	show := a.verb("show REPOSITORY BACKUP", "Show a backup", showAt(a, backupPath, backupView()))
-	verbs := []*cobra.Command{a.backupCreateCmd(), alias(list, "ls"), show, a.backupVerifyCmd(), a.backupRestoreCmd(),
+	verbs := []*cobra.Command{a.backupCreateCmd(), list, show, a.backupVerifyCmd(), a.backupRestoreCmd(),
 		a.backupRemoveCmd()}
-	a.completeRepositories(verbs...)
+	for _, c := range verbs {
+		c.ValidArgsFunction = a.completeBackup
+	}
 	return a.group(&cobra.Command{Use: "backup", Short: "Manage backups of volumes",
 		Long: `Manage backups of volumes. Start with "clusteradm backup repository add".
 To back up the cluster's configuration, use "clusteradm cluster save".`},
 		append(verbs, a.repositoryCmd(), a.backupJobCmd())...)
+}
+
+// completeBackup completes a repository, and then one of its backups or the volume to back up.
+func (a *app) completeBackup(c *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	switch {
+	case len(args) == 0:
+		return complete(a, api.PathRepositories, repositoryView().name)(c, nil, prefix)
+	case len(args) == 1 && c.Name() == "create":
+		return complete(a, api.PathVolumes, volumeView().name)(c, nil, prefix)
+	case len(args) == 1 && c.Name() != "list":
+		return complete(a, backupsPath(args[0]), backupView().name)(c, nil, prefix)
+	}
+	return nil, cobra.ShellCompDirectiveNoFileComp
 }
 
 const backupRateUsage = "maximum bytes per second to or from the repository, such as 50M (default: no limit)"

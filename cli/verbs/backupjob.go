@@ -66,7 +66,7 @@ func (a *app) backupJobCmd() *cobra.Command {
 		c.ValidArgsFunction = complete(a, api.PathBackupJobs, func(j api.BackupJob) string { return j.ID })
 	}
 	return a.group(&cobra.Command{Use: "job", Short: "Manage running backups, verifications, restores and removals"},
-		alias(list, "ls"), show, wait, stop)
+		list, show, wait, stop)
 }
 
 // backupJobVerb returns a command that starts a job with the result of request, and waits for it.

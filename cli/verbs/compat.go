@@ -41,7 +41,7 @@ this host. "clusteradm compat NAME" always runs the Blockhouse version.`
 		})
 	})
 	c := a.group(&cobra.Command{Use: "compat",
-		Short: "Run or install the commands that are compatible with tgt, cman, lvm2 and others"}, alias(list, "ls"), install)
+		Short: "Run or install the commands that are compatible with tgt, cman, lvm2 and others"}, list, install)
 	for _, f := range a.CompatCommands {
 		if f.Main == nil {
 			continue

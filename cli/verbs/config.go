@@ -110,9 +110,7 @@ every option that Blockhouse ignores or interprets differently.
 
 If any part of the file is refused, nothing is changed. Objects that exist in
 the cluster but not in the file are kept. You can repeat the import after more
-nodes have joined, or with a newer file.
-
-  clusteradm config import /etc/cluster/cluster.conf --dry-run`
+nodes have joined, or with a newer file.`
 	imp.Flags().BoolVar(&dry, "dry-run", false, "show the changes without applying them")
 	check := a.verb("check FILE", "Validate a cluster.conf without connecting to a cluster",
 		func(_ context.Context, args []string) error {

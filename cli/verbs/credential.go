@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/quantity"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -36,7 +36,8 @@ func (f *lifetimeFlag) String() string {
 }
 
 func (f *lifetimeFlag) Set(text string) (err error) {
-	if f.Duration, err = parseLongDuration(text); err == nil && (f.Duration < time.Hour || f.Duration > pki.LeafLifetime) {
+	f.Duration, err = quantity.Duration(text)
+	if err == nil && (f.Duration < time.Hour || f.Duration > pki.LeafLifetime) {
 		return errors.New("must be between 1h and 5y; write months as days, such as 180d")
 	}
 	return err
@@ -61,26 +62,6 @@ func (v *singleValue) Set(text string) error {
 	}
 	v.set = true
 	return v.Value.Set(text)
-}
-
-// parseLongDuration parses a positive duration in Go's format, or a number of days or years.
-func parseLongDuration(text string) (time.Duration, error) {
-	const day = 24 * time.Hour
-	text = strings.ToLower(strings.Join(strings.Fields(text), ""))
-	d, err := time.ParseDuration(text)
-	for suffix, unit := range map[string]time.Duration{"d": day, "y": 365 * day} {
-		if number, ok := strings.CutSuffix(text, suffix); ok {
-			var n uint64
-			if n, err = strconv.ParseUint(number, 10, 32); n > uint64(200*365*day/unit) {
-				err = strconv.ErrRange
-			}
-			d = time.Duration(n) * unit
-		}
-	}
-	if err != nil || d <= 0 {
-		return 0, errors.New("must be a positive duration such as 12h, 90d or 1y")
-	}
-	return d, nil
 }
 
 func credentialView() view[api.Credential] {
@@ -151,7 +132,7 @@ which invalidates their CHAP secrets.`
 	for _, c := range []*cobra.Command{renew, revoke} {
 		c.ValidArgsFunction = complete(a, api.PathCredentials, func(c api.Credential) string { return c.ID })
 	}
-	return a.group(&cobra.Command{Use: "credential", Short: "Manage certificates and tokens"}, alias(list, "ls"), renew, revoke)
+	return a.group(&cobra.Command{Use: "credential", Short: "Manage certificates and tokens"}, list, renew, revoke)
 }
 
 // revokeCredential revokes c. It prompts for confirmation first if the revocation detaches a host's

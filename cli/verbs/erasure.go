@@ -22,7 +22,7 @@ replicas of its volume differ, and while the clocks of the nodes disagree.`
 follows a restore or a forced quorum. First repeat the changes to quotas and
 schedules that the recovery has undone, and hold the snapshots that must stay.`
 	resume.Example = "  clusteradm erasure list\n  clusteradm erasure resume"
-	return a.group(&cobra.Command{Use: "erasure", Short: "Manage the automatic erasure of data"}, alias(list, "ls"), resume)
+	return a.group(&cobra.Command{Use: "erasure", Short: "Manage the automatic erasure of data"}, list, resume)
 }
 
 func (a *app) listErasures(ctx context.Context, _ []string) error {

@@ -70,6 +70,6 @@ func (a *app) fenceCmd() *cobra.Command {
 		return printList(a, l, fenceEventView())
 	})
 	return a.group(&cobra.Command{Use: "fence", Short: "Manage fencing"},
-		alias(list, "ls"), history, a.ackCmd("ack"), a.fenceRunCmd(), a.fenceTestCmd(), a.fenceUnfenceCmd(),
+		list, history, a.ackCmd("ack"), a.fenceRunCmd(), a.fenceTestCmd(), a.fenceUnfenceCmd(),
 		a.fenceDeviceCmd(), a.fenceMethodCmd())
 }

@@ -296,6 +296,7 @@ func runFenceAckMain(ctx context.Context, argv0 string, args []string, o IO) int
 	}
 	f.StringVar(&a.socket, "socket", def, "connect to clusterd through this Unix socket")
 	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "time limit for each request")
+	a.useSharedParsers(f)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if err := k.setNode(args); err != nil {
 			return err

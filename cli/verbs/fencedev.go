@@ -174,8 +174,8 @@ fence method set".`
 		return a.printDone(d, "fence device "+args[0]+" is deleted")
 	})
 	rm.ValidArgsFunction = devices
-	return a.group(&cobra.Command{Use: "device", Short: "Manage fence devices"}, add, alias(list, "ls"),
-		alias(rm, "delete", "remove"))
+	return a.group(&cobra.Command{Use: "device", Short: "Manage fence devices"}, add, list,
+		rm)
 }
 
 func (a *app) fenceMethodCmd() *cobra.Command {
@@ -204,9 +204,7 @@ tried first. Manual confirmation is always accepted. Each METHOD has this form:
 
 PLUG identifies the node on the device, for example by its outlet number. All
 devices of a method must succeed. For a node with two power supplies, use
-pdu=pdu1:4,pdu2:4. Both outlets are turned off before either is turned on again.
-
-  clusteradm fence method set n2 ipmi=bmc2 pdu=pdu1:4,pdu2:4`
+pdu=pdu1:4,pdu2:4. Both outlets are turned off before either is turned on again.`
 	set.Args = cobra.MinimumNArgs(2)
 	set.Flags().BoolVar(&off, "off", false, "leave the node powered off after fencing instead of restarting it")
 	list := a.listVerb("list", "List the fence methods of each node", func(ctx context.Context, _ []string) error {
@@ -224,7 +222,7 @@ pdu=pdu1:4,pdu2:4. Both outlets are turned off before either is turned on again.
 		return printOne(a, m, fenceMethodsView())
 	})
 	set.ValidArgsFunction, wipe.ValidArgsFunction = nodes, nodes
-	return a.group(&cobra.Command{Use: "method", Short: "Manage the fence methods of nodes"}, set, alias(list, "ls"), wipe)
+	return a.group(&cobra.Command{Use: "method", Short: "Manage the fence methods of nodes"}, set, list, wipe)
 }
 
 // parseMethod parses NAME=DEVICE[:PLUG],….

@@ -113,10 +113,7 @@ are updated, unless you set them yourself.
 
 BLOCK is a block number or a view of "fs dump". FIELD is a name that "fs dump
 DEVICE BLOCK -o json" shows. The command does not update other structures that
-depend on the field. Use fsck-gfs to repair those.
-
-  clusteradm fs edit /dev/vg/lv 4657 di_nlink=1
-  clusteradm fs edit /dev/vg/lv sb sb_locktable=cluster:fs`
+depend on the field. Use fsck-gfs to repair those.`
 	c.RunE = func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
@@ -185,9 +182,7 @@ recreates a filesystem from FILE, in which fsck-gfs finds the same errors.
 
 FILE does not include the contents of files, symbolic links or extended
 attributes, even those stored in dinodes or journals. It does include their
-names, unless you use --no-names.
-
-  clusteradm fs savemeta /dev/vg/lv /tmp/lv.meta --no-names`
+names, unless you use --no-names.`
 	c.RunE = func(c *cobra.Command, args []string) error { // no deadline, because reading can take a long time
 		d, err := gfs.Open(c.Context(), args[0], false)
 		if err != nil {
@@ -247,9 +242,7 @@ their original sizes but no contents.
 If DEVICE is a new or empty file, it becomes a sparse image as large as the
 original filesystem. If DEVICE is a block device, all data on it is lost.
 
-The command verifies all of FILE before it writes, and reads back what it wrote.
-
-  clusteradm fs restoremeta /tmp/lv.meta /tmp/lv.img`
+The command verifies all of FILE before it writes, and reads back what it wrote.`
 	var confirmed bool
 	addEvenIfMounted(c, &confirmed)
 	c.RunE = func(c *cobra.Command, args []string) error {

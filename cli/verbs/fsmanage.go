@@ -286,7 +286,6 @@ func (a *app) fsRemoveCmd() *cobra.Command {
 does. Nothing is deleted while a host still uses the filesystem. To cancel a
 removal that has not finished, add the hosts again with "fs host add".`
 	c.Flags().BoolVar(&q.KeepVolume, "keep-volume", false, "keep the volume and its data")
-	addRemovalAliases(c)
 	return a.withLongTimeout(c)
 }
 

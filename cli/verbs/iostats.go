@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/url"
 	"slices"
 	"strconv"
@@ -137,8 +138,8 @@ func (a *app) sessionShowCmd(v view[api.Session]) *cobra.Command {
 }
 
 func parseTSIH(verb, s string) (uint16, error) {
-	n, err := strconv.ParseUint(s, 10, 16)
-	if err != nil || n == 0 {
+	n, err := parseNumber(s, 1, math.MaxUint16)
+	if err != nil {
 		return 0, usagef("clusteradm session list -o wide", "%s: invalid TSIH %q: must be between 1 and 65535", verb, s)
 	}
 	return uint16(n), nil

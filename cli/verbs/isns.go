@@ -2,6 +2,7 @@ package verbs
 
 import (
 	"context"
+	"math"
 	"net"
 	"net/url"
 	"strconv"
@@ -160,7 +161,7 @@ status" prints for an identifier with special characters.`
 				host, port := args[0], wire.Port
 				if h, p, err := net.SplitHostPort(args[0]); err == nil {
 					host = h
-					if port, err = strconv.Atoi(p); err != nil {
+					if port, err = parseNumber(p, math.MinInt, math.MaxInt); err != nil {
 						return usagef("clusteradm isns register --help", "isns register: invalid port %q: must be a number", p)
 					}
 				}
@@ -205,7 +206,7 @@ identified by both its NAME and the ADDRESS or network that it connects from.`
 		return a.isnsSet(ctx, api.ISNSSet{Deny: &api.ISNSControl{Name: args[0], From: args[1]}},
 			args[0]+" is no longer a control node")
 	})
-	return a.group(&cobra.Command{Use: "control", Short: "Manage iSNS control nodes"}, alias(list, "ls"), add, remove)
+	return a.group(&cobra.Command{Use: "control", Short: "Manage iSNS control nodes"}, list, add, remove)
 }
 
 func (a *app) isnsDomainCmd() *cobra.Command {
@@ -249,7 +250,7 @@ in to.`
 	names := complete(a, api.PathISNSDomains, func(d api.ISNSDomain) string { return d.Name })
 	add.ValidArgsFunction, remove.ValidArgsFunction = names, names
 	return a.group(&cobra.Command{Use: "domain", Short: "Manage iSNS discovery domains", Aliases: []string{"domains"}},
-		alias(list, "ls"), add, remove)
+		list, add, remove)
 }
 
 // atLeast returns a validator that requires one argument for each word and allows more.

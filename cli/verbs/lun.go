@@ -50,9 +50,9 @@ func lunName(l api.LUN) string { return l.Target + "/" + strconv.Itoa(l.LUN) }
 func splitLUN(s string) (iqn string, n int, err error) {
 	i := strings.LastIndexByte(s, '/')
 	if i > 0 {
-		n, err = strconv.Atoi(s[i+1:])
+		n, err = parseNumber(s[i+1:], 0, 16383)
 	}
-	if i <= 0 || err != nil || n < 0 || n > 16383 {
+	if i <= 0 || err != nil {
 		return "", 0, usagef("clusteradm lun list -o name",
 			"invalid LUN %q: must be IQN/NUMBER, with a number from 0 to 16383", s)
 	}
@@ -214,5 +214,5 @@ Specify a size as ` + size.Help + `.`
 	_ = del.RegisterFlagCompletionFunc("target", a.targets())
 	del.ValidArgsFunction = complete(a, api.PathLUNs, lunName)
 	return a.group(&cobra.Command{Use: "lun", Short: "Manage the LUNs that export volumes over iSCSI"}, create,
-		alias(list, "ls"), a.lunShowCmd(), a.lunTopCmd(), alias(del, "rm"))
+		list, a.lunShowCmd(), a.lunTopCmd(), del)
 }

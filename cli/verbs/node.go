@@ -151,8 +151,8 @@ exchange the remaining addresses automatically.`
 	address.Example = "  clusteradm node address n2 10.1.0.2"
 	names := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	show.ValidArgsFunction, remove.ValidArgsFunction, address.ValidArgsFunction = names, names, names
-	return a.group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"}, alias(list, "ls"), show,
-		alias(remove, "rm"), address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())
+	return a.group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"}, list, show,
+		remove, address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())
 }
 
 // space formats the free space of a filesystem.

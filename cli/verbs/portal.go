@@ -121,5 +121,5 @@ suspended for a period that grows each time.`
 	nodes := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	list.ValidArgsFunction, add.ValidArgsFunction, rm.ValidArgsFunction, over.ValidArgsFunction = nodes, nodes, nodes, nodes
 	return a.group(&cobra.Command{Use: "portal", Short: "Manage the iSCSI portals of the nodes",
-		Aliases: []string{"portals"}}, alias(list, "ls"), add, alias(rm, "remove"), over)
+		Aliases: []string{"portals"}}, list, add, rm, over)
 }

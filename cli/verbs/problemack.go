@@ -50,7 +50,7 @@ func (a *app) problemCmd() *cobra.Command {
 		return printList(a, l, problemView())
 	})
 	return a.group(&cobra.Command{Use: "problem", Short: "Manage the acknowledgments of known problems"},
-		alias(list, "ls"), a.problemAckCmd(), a.problemUnackCmd())
+		list, a.problemAckCmd(), a.problemUnackCmd())
 }
 
 // problemArgs returns the code and the object's name from the arguments CODE [NAME].
@@ -62,18 +62,9 @@ func problemArgs(args []string) (code api.ProblemCode, name string) {
 }
 
 func (a *app) problemAckCmd() *cobra.Command {
-	var (
-		q        api.ProblemAck
-		duration string
-		c        *cobra.Command
-	)
-	c = a.verb("ack CODE [NAME]", "Acknowledge a known problem", func(ctx context.Context, args []string) (err error) {
+	var q api.ProblemAck
+	c := a.verb("ack CODE [NAME]", "Acknowledge a known problem", func(ctx context.Context, args []string) error {
 		q.Code, q.Name = problemArgs(args)
-		if c.Flags().Changed("for") {
-			if q.For, err = parseLongDuration(duration); err != nil {
-				return usagef("", "problem ack: invalid --for %q: %v", duration, err)
-			}
-		}
 		d, err := post[api.Done](ctx, a, api.PathProblemsAck, q)
 		if err != nil {
 			return err
@@ -90,7 +81,7 @@ name. A loss of quorum and a split brain cannot be acknowledged.`
 	c.Example = `  clusteradm problem ack volume.single-replica scratch --comment "holds only caches"
   clusteradm problem ack node.stopped n3 --for 2d`
 	c.Flags().StringVar(&q.Comment, "comment", "", "record why the problem is accepted")
-	c.Flags().StringVar(&duration, "for", "", "end the acknowledgment after this time, such as 4h or 7d")
+	c.Flags().Var((*periodFlag)(&q.For), "for", "end the acknowledgment after this time, such as 4h or 7d")
 	c.Flags().BoolVar(&q.All, "all", false, "acknowledge the problem for every object that has it now")
 	onlyOnce(c, "comment", "for")
 	c.ValidArgsFunction = a.completeProblems(false)

@@ -125,17 +125,17 @@ func codeSuffix(p api.Problem) string {
 const statusRows = 20
 
 // statusPart returns the rows that status shows. It returns all rows if there are few or with -o
-// wide, and otherwise the least healthy rows. left is the number of omitted rows.
-func statusPart[T any](a *app, rows []T, health func(T) api.Health) (show []T, left int) {
+// wide, and otherwise the least healthy rows.
+func statusPart[T any](a *app, rows []T, health func(T) api.Health) []T {
 	if len(rows) <= statusRows || a.format == "wide" {
-		return rows, 0
+		return rows
 	}
 	rank := []api.Health{api.HealthFaulted, api.HealthNoQuorum, api.HealthDegraded}
 	sorted := slices.Clone(rows)
 	slices.SortStableFunc(sorted, func(a, b T) int {
 		return rankOf(rank, health(a)) - rankOf(rank, health(b))
 	})
-	return sorted[:statusRows], len(rows) - statusRows
+	return sorted[:statusRows]
 }
 
 // printOmitted prints the number of omitted rows and the command that lists them.

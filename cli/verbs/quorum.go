@@ -3,6 +3,7 @@ package verbs
 import (
 	"context"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 
@@ -110,7 +111,7 @@ because it would fail together with a node.`
 
 func (a *app) expectedCmd() *cobra.Command {
 	c := a.verb("expected-votes N", "Set the number of voters: 1, 3 or 5", func(ctx context.Context, args []string) error {
-		n, err := strconv.Atoi(args[0])
+		n, err := parseNumber(args[0], math.MinInt, math.MaxInt)
 		if err != nil {
 			return usagef("clusteradm quorum expected-votes 3",
 				"quorum expected-votes: invalid number %q: must be 1, 3 or 5", args[0])

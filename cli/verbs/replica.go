@@ -297,9 +297,9 @@ func (a *app) replicaCmd() *cobra.Command {
 		}
 		return a.printDone(d, "adding a replica to volume "+args[0])
 	})
-	add.Long = `Add a replica to a volume, on NODE or on the storage node with the most free
-space. The volume stays available. "volume status" shows when the new replica is
-in sync.`
+	add.Long = `Add a replica to a volume, on NODE or on a storage node that the cluster chooses
+as it does for a new volume. The volume stays available. "volume status" shows
+when the new replica is in sync.`
 	var discardSnapshots bool
 	remove := a.verb("remove NAME NODE", "Remove the replica of a volume from a node",
 		func(ctx context.Context, args []string) error {
@@ -338,7 +338,7 @@ If the disk of a replica has failed and was replaced, and no other node is
 available, the replica is rebuilt on OLD.`
 	a.addWaitFlag(add, "all replicas are in sync", (*app).waitForResync)
 	a.addWaitFlag(replace, "all replicas are in sync", (*app).waitForResync)
-	return a.group(&cobra.Command{Use: "replica", Short: "Manage the replicas of a volume"}, add, alias(remove, "rm"), replace)
+	return a.group(&cobra.Command{Use: "replica", Short: "Manage the replicas of a volume"}, add, remove, replace)
 }
 
 func (a *app) forcePromoteCmd() *cobra.Command {

@@ -85,5 +85,5 @@ func (a *app) reservationCmd() *cobra.Command {
 initiators, the holder and type of a persistent reservation, and the holder of a
 RESERVE. Reservations are stored in the cluster state, so they survive restarts
 and are the same on every node.`
-	return a.group(&cobra.Command{Use: "reservation", Short: "Show the SCSI reservations of volumes"}, alias(list, "ls"))
+	return a.group(&cobra.Command{Use: "reservation", Short: "Show the SCSI reservations of volumes"}, list)
 }

@@ -2,9 +2,9 @@ package verbs
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,7 +15,7 @@ func init() { subcommand("cluster", (*app).selfHealCmd) }
 
 func (a *app) selfHealCmd() *cobra.Command {
 	var (
-		delay    delayFlag
+		delay    periodFlag
 		parallel int
 		c        *cobra.Command
 	)
@@ -33,7 +33,7 @@ func (a *app) selfHealCmd() *cobra.Command {
 				req.Enabled = new(args[0] == "on")
 			}
 			if c.Flags().Changed("delay") {
-				req.Delay = &delay.Duration
+				req.Delay = (*time.Duration)(&delay)
 			}
 			if c.Flags().Changed("parallel") {
 				req.Parallel = &parallel
@@ -75,17 +75,6 @@ func (a *app) printSelfHealing(s api.SelfHealing) error {
 	if len(s.Rebuilds) > 0 {
 		fmt.Fprintln(a.Out)
 		a.printMoves(s.Rebuilds)
-	}
-	return nil
-}
-
-// delayFlag is the flag --delay. It shares its type name and its text form with lifetimeFlag.
-type delayFlag struct{ lifetimeFlag }
-
-// Set implements pflag.Value.
-func (f *delayFlag) Set(text string) (err error) {
-	if f.Duration, err = parseLongDuration(text); err != nil {
-		return errors.New("must be a positive duration with a unit, such as 20s, 30m or 2d")
 	}
 	return nil
 }

@@ -196,9 +196,9 @@ Use --off to unfreeze the service.`
 	for _, c := range []*cobra.Command{show, edit, start, stop, move, restart, freeze, rm} {
 		c.ValidArgsFunction = names
 	}
-	all := []*cobra.Command{alias(list, "ls"), show, a.withLongTimeout(a.serviceAddCmd()), edit, alias(start, "enable"),
+	all := []*cobra.Command{list, show, a.withLongTimeout(a.serviceAddCmd()), edit, alias(start, "enable"),
 		alias(stop, "disable"), move, restart, freeze,
-		alias(rm, "rm", "delete"), a.servicePlanCmd()}
+		rm, a.servicePlanCmd()}
 	all = append(all, a.serviceSnapshotCmd())
 	return a.group(&cobra.Command{Use: "service", Short: "Manage highly available services",
 		Aliases: []string{"services"}}, append(all, a.serviceControlCmds()...)...)

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/quantity"
 	"github.com/blockhouse-san/blockhouse/internal/redact"
 )
 
@@ -379,7 +380,7 @@ func (s *serviceFlags) setTimeouts(b *editBuilder) error {
 				t.Resource, limit = name, rest
 			}
 			var err error
-			if t.Limit, err = time.ParseDuration(limit); err != nil {
+			if t.Limit, err = quantity.Duration(limit); err != nil || quantity.MayMeanMonths(limit) {
 				return fmt.Errorf("invalid --%s-timeout %q: must be a duration such as 90s or 10m, "+
 					"or RESOURCE=DURATION", action, text)
 			}

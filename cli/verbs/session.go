@@ -79,7 +79,7 @@ TSIH of each session.
 Initiators log in again automatically. To keep an initiator out, first remove it
 from the target's ACL with "clusteradm acl remove".`
 	kill.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
-	return a.group(&cobra.Command{Use: "session", Short: "Manage iSCSI sessions"}, alias(list, "ls"), a.sessionShowCmd(v), kill)
+	return a.group(&cobra.Command{Use: "session", Short: "Manage iSCSI sessions"}, list, a.sessionShowCmd(v), kill)
 }
 
 // ofIO formats an I/O counter, which only the session's own node knows. It returns "-" if the

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/quantity"
 )
 
 // addShareFlags adds the flags that set the fields of q. The cluster validates the values.
@@ -129,7 +131,7 @@ func parseShareQuota(text string) (int64, error) {
 }
 
 func parseAccountID(text string) (uint32, error) {
-	id, err := strconv.ParseUint(text, 10, 32)
+	id, err := quantity.Integer(text, 0, math.MaxUint32)
 	if err != nil {
 		return 0, errors.New("must be a numeric ID")
 	}

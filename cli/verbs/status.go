@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/cli/size"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
 func (a *app) statusCmd() *cobra.Command {
@@ -24,7 +24,8 @@ func (a *app) statusCmd() *cobra.Command {
 	c := a.verb("status", "Show the health of the cluster, its problems and how to fix them", nil)
 	c.Long = `Show the state of the whole cluster. Each problem is listed with its cause and
 the action that fixes it. The code in brackets identifies the problem in the
-troubleshooting page of the manual.
+troubleshooting page of the manual. The status of a healthy cluster is shortened
+to one screen, unless you pass -o wide.
 
 With --check, the exit status is 0 if the cluster is healthy, 1 if something
 needs attention, and 5 if there is no quorum.`
@@ -136,8 +137,31 @@ func (a *app) printStatus(ctx context.Context, w io.Writer, st api.Status) error
 // statusText prints the status in the style of zpool status: each problem with its cause and
 // remedy, followed by the components. The argument console is the result of consoleHint.
 func (a *app) statusText(w io.Writer, st api.Status, console string) {
+	oneScreen := st.Health == api.HealthOK && len(st.Problems) == 0 && a.format != "wide"
+	var head, tail bytes.Buffer
+	a.statusHead(&head, st, console, oneScreen)
+	a.statusTail(&tail, st)
+	if len(st.Nodes) > 0 {
+		head.WriteString("\nconfig:\n")
+	}
+	fmt.Fprint(w, &head)
+	if sections := a.statusSections(st); oneScreen {
+		// However much advice there is, a small cluster keeps the table of its nodes.
+		const leastLines = 9
+		writeSectionsWithin(w, sections, max(leastLines, screenLines-lineCount(&head)-lineCount(&tail)))
+	} else {
+		writeSections(w, sections, len(sections))
+	}
+	fmt.Fprint(w, &tail)
+}
+
+// statusHead prints the state of the cluster, its problems and the advice. With narrow, it breaks long lines.
+func (a *app) statusHead(w io.Writer, st api.Status, console string, narrow bool) {
 	c := a.colors(a.Out)
 	line := func(label, text string) {
+		if narrow {
+			text = breakClauses(text, screenColumns-len("cluster: "))
+		}
 		for i, l := range strings.Split(text, "\n") {
 			if i > 0 {
 				label = ""
@@ -171,71 +195,52 @@ func (a *app) statusText(w io.Writer, st api.Status, console string) {
 		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+
 			"\n  clusteradm upgrade restart-workers")
 	}
-	problems := mergeProblems(st.Problems)
-	for _, p := range problems {
+	narrow = false // a problem keeps its code on its line, and a command must stay whole
+	for _, p := range mergeProblems(st.Problems) {
 		fmt.Fprintln(w)
 		line("status", c.paint(toneOf(string(p.Severity)), clean(p.What))+codeSuffix(p))
 		if p.Cause != "" {
 			line("cause", clean(p.Cause))
 		}
 		if p.Action != "" || p.Command != "" {
-			line("action", strings.Trim(clean(p.Action)+"\n  "+clean(p.Command), "\n "))
+			line("action", actionText(p))
 		}
 	}
 	for _, p := range st.Advice {
 		fmt.Fprintln(w)
 		line("advice", clean(p.What)+codeSuffix(p))
-		line("action", strings.Trim(clean(p.Action)+"\n  "+clean(p.Command), "\n "))
+		line("action", actionText(p))
 	}
 	if len(st.Acknowledged) > 0 {
 		fmt.Fprintln(w)
 		line("acked", strings.Join(acknowledgedLines(st.Acknowledged), "\n"))
 	}
-	if len(st.Nodes) > 0 {
-		fmt.Fprint(w, "\nconfig:\n\n")
-		a.statusNodes(st.Nodes).write(w, "  ")
-		if l := nodesWithoutCHAP(st.Nodes); len(l) > 0 {
-			fmt.Fprintf(w, "\n  nodes that log in to targets without CHAP: %s (to enable it: "+
-				"clusteradm node chap on --all)\n", clean(strings.Join(l, ", ")))
+}
+
+// actionText returns the remedy of a problem, with its command on a line of its own.
+func actionText(p api.Problem) string {
+	label := either(advice.IsLastResort(p.Command), "\nas a last resort:", "")
+	return strings.Trim(clean(p.Action)+label+"\n  "+clean(p.Command), "\n ")
+}
+
+// statusTail prints the notes about nodes, the open fences and the number of problems.
+func (a *app) statusTail(w io.Writer, st api.Status) {
+	note := func(what string, nodes []string, remedy string) {
+		if len(nodes) == 0 {
+			return
 		}
-		if l := nodesWithoutCgroups(st.Nodes); len(l) > 0 {
-			fmt.Fprintf(w, "\n  nodes that run services without cgroups: %s (set Delegate=yes in clusterd.service)\n",
-				clean(strings.Join(l, ", ")))
+		names := clean(either(a.format == "wide", strings.Join(nodes, ", "), listNames(nodes)))
+		text := fmt.Sprintf("  nodes that %s: %s (%s)", what, names, remedy)
+		if len(text) > screenColumns {
+			text = fmt.Sprintf("  nodes that %s (%s):\n    %s", what, remedy, names)
 		}
+		fmt.Fprintf(w, "\n%s\n", text)
 	}
-	if len(st.Volumes) > 0 {
-		fmt.Fprintln(w)
-		t := &table{colors: c}
-		t.head("VOLUME", false, false)
-		t.head("STATE", false, true)
-		t.head("SIZE", true, false)
-		t.head("PRIMARY", false, false)
-		t.head("REPLICAS", false, false)
-		t.head("NOTE", false, false)
-		vols, left := statusPart(a, st.Volumes, func(v api.Volume) api.Health { return v.Health })
-		for _, v := range vols {
-			t.row(v.Name, string(v.Health), size.Format(v.Size), dash(v.Primary), join(v.Replicas), dash(v.Cause))
-		}
-		t.write(w, "  ")
-		printOmitted(w, left, "clusteradm volume list")
-	}
-	if luns := statusLUNs(st); len(luns) > 0 {
-		fmt.Fprintln(w)
-		t := &table{colors: c}
-		t.head("LUN", false, false)
-		t.head("STATE", false, true)
-		t.head("VOLUME", false, false)
-		t.head("URL", false, false)
-		shown, left := statusPart(a, luns, func(l api.LUN) api.Health { return l.State })
-		for _, l := range shown {
-			t.row(lunName(l), dash(string(l.State)), l.Volume, join(l.URLs))
-		}
-		t.write(w, "  ")
-		printOmitted(w, left, "clusteradm lun list")
-	}
+	note("log in to targets without CHAP", nodesWithoutCHAP(st.Nodes), "to enable it: clusteradm node chap on --all")
+	note("run services without cgroups", nodesWithoutCgroups(st.Nodes), "set Delegate=yes in clusterd.service")
 	if len(st.Fences) > 0 {
 		fmt.Fprintln(w)
-		t := &table{colors: c}
+		t := &table{colors: a.colors(a.Out)}
 		t.head("OPEN FENCE", false, false)
 		t.head("SINCE", true, false)
 		t.head("WAITING FOR", false, false)
@@ -244,6 +249,7 @@ func (a *app) statusText(w io.Writer, st api.Status, console string) {
 		}
 		t.write(w, "  ")
 	}
+	problems := mergeProblems(st.Problems)
 	count := problemCount(problems)
 	if n := len(st.AllProblems()) - len(st.Problems); n > 0 {
 		count = fmt.Sprintf("%s, apart from %d acknowledged %s", either(len(problems) == 0, "none", count), n,

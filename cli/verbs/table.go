@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -35,8 +36,8 @@ func (t *table) row(cells ...string) {
 	t.rows = append(t.rows, cells)
 }
 
-// write prints the table with two spaces between columns and no trailing spaces.
-func (t *table) write(w io.Writer, indent string) {
+// widths returns the width of each column.
+func (t *table) widths() []int {
 	width := make([]int, len(t.heads))
 	for i, h := range t.heads {
 		width[i] = utf8.RuneCountInString(h)
@@ -46,6 +47,35 @@ func (t *table) write(w io.Writer, indent string) {
 			width[i] = max(width[i], utf8.RuneCountInString(c))
 		}
 	}
+	return width
+}
+
+// narrow removes the optional columns, in their order, until the table is at most limit columns wide.
+// It reports whether that was enough.
+func (t *table) narrow(limit int, optional []string) bool {
+	fits := func() bool {
+		total := -2
+		for _, width := range t.widths() {
+			total += width + 2
+		}
+		return total <= limit
+	}
+	for _, head := range optional {
+		i := slices.Index(t.heads, head)
+		if i < 0 || fits() {
+			continue
+		}
+		t.heads, t.right, t.state = slices.Delete(t.heads, i, i+1), slices.Delete(t.right, i, i+1), slices.Delete(t.state, i, i+1)
+		for n, row := range t.rows {
+			t.rows[n] = slices.Delete(row, i, i+1)
+		}
+	}
+	return fits()
+}
+
+// write prints the table with two spaces between columns and no trailing spaces.
+func (t *table) write(w io.Writer, indent string) {
+	width := t.widths()
 	line := func(cells []string, head bool) {
 		var b strings.Builder
 		b.WriteString(indent)

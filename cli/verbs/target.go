@@ -141,7 +141,7 @@ sessions to that node. Existing sessions are not affected.`
 	show.ValidArgsFunction = a.targets()
 	del.ValidArgsFunction = a.targets()
 	return a.group(&cobra.Command{Use: "target", Short: "Manage iSCSI targets", Aliases: []string{"tgt"}}, create,
-		alias(list, "ls"), show, a.targetAddressCmd(), redirect, alias(del, "rm"))
+		list, show, a.targetAddressCmd(), redirect, del)
 }
 
 func redirectText(t api.Target) string {

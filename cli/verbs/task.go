@@ -90,7 +90,7 @@ volume, the latest rebalance and the latest key rotation stay in the list.
 		c.ValidArgsFunction = complete(a, api.PathTasks, func(t api.Task) string { return t.ID })
 	}
 	return a.group(&cobra.Command{Use: "task", Short: "Manage long-running operations",
-		Long: "Manage long-running operations.\n\n" + taskKindsHelp}, alias(list, "ls"), show, wait, stop)
+		Long: "Manage long-running operations.\n\n" + taskKindsHelp}, list, show, wait, stop)
 }
 
 // stopWarnings has the consequence of a stop for the kinds whose own stop command needs a confirmation.

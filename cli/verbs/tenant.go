@@ -97,7 +97,7 @@ func (a *app) tenantCmd() *cobra.Command {
 	tokens := a.group(&cobra.Command{Use: "token", Short: "Manage the tokens of tenants"}, another)
 	return a.group(&cobra.Command{Use: "tenant",
 		Short: "Manage tenants, which are applications that own volumes within a quota"},
-		a.tenantCreateCmd(), tokens, alias(list, "ls"), set, remove)
+		a.tenantCreateCmd(), tokens, list, set, remove)
 }
 
 func (a *app) tenantCreateCmd() *cobra.Command {

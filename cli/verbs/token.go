@@ -97,5 +97,5 @@ Keep the token secret. Anyone who has it can join a node, with the roles in
 	})
 	revoke.ValidArgsFunction = complete(a, api.PathTokens, func(t api.Token) string { return t.ID })
 	return a.group(&cobra.Command{Use: "token", Short: "Manage the tokens that nodes use to join the cluster"}, create,
-		alias(list, "ls"), revoke)
+		list, revoke)
 }

@@ -95,7 +95,7 @@ func (a *app) userCmd() *cobra.Command {
 		c.ValidArgsFunction = complete(a, api.PathUsers, func(u api.User) string { return u.Name })
 	}
 	return a.group(&cobra.Command{Use: "user", Short: "Manage the users of the API"},
-		a.userCreateCmd(), certificate, alias(list, "ls"), set, remove)
+		a.userCreateCmd(), certificate, list, set, remove)
 }
 
 func (a *app) userCreateCmd() *cobra.Command {

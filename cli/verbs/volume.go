@@ -78,7 +78,7 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Clone != nil }) {
 		more = append(more, col[api.Volume]{head: "SOURCE", cell: sourceCell})
 	}
-	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return len(v.UsedBy) > 0 }) {
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return len(v.UsedBy)+len(v.Shares) > 0 }) {
 		more = append(more, col[api.Volume]{head: "USED-BY", cell: usedByCell})
 	}
 	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Backups != nil }) {
@@ -93,6 +93,9 @@ func usedByCell(v api.Volume) string {
 	var users []string
 	for _, u := range v.UsedBy {
 		users = append(users, u.Kind+" "+u.Name)
+	}
+	for _, name := range v.Shares {
+		users = append(users, "share "+name)
 	}
 	return dash(strings.Join(users, ", "))
 }
@@ -330,7 +333,7 @@ repairs, as a comparison of the replicas.`
 	cache.ValidArgsFunction, label.ValidArgsFunction, reserve.ValidArgsFunction = volumes, volumes, volumes
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes,
 		volumes, volumes
-	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"),
+	cmds := append([]*cobra.Command{create, a.volumeListCmd(), show, scrub, del,
 		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), a.volumeDiscardCmd(), a.volumeKeyCmd(), a.volumeCloneCmd(),
 		limit, cache, label, reserve, minimum, set},
 		a.replicaCmds()...)

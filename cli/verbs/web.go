@@ -36,20 +36,15 @@ console again.`
 
 func (a *app) webLinkCmd() *cobra.Command {
 	var q api.WebLinkCreate
-	var role, valid string
+	var role string
 	c := a.verb("link", "Create a one-time link that opens the web console", nil)
-	c.RunE = func(c *cobra.Command, _ []string) (err error) {
+	c.RunE = func(c *cobra.Command, _ []string) error {
 		help := c.CommandPath() + " --help"
 		if q.Role = api.Role(strings.ToLower(role)); c.Flags().Changed("role") && !q.Role.Includes(api.RoleViewer) {
 			return usagef(help, "web link: --role must be viewer, operator or admin")
 		}
 		if c.Flags().Changed("user") && q.User == "" {
 			return usagef(help, "web link: --user must not be empty")
-		}
-		if c.Flags().Changed("valid") {
-			if q.ValidFor, err = parseLongDuration(valid); err != nil {
-				return usagef(help, "web link: invalid --valid %q: must be a duration such as 30m, 12h or 7d", valid)
-			}
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
@@ -68,7 +63,7 @@ for a user invalidates the previous link for that user.`
 	f := c.Flags()
 	f.StringVar(&q.User, "user", "", "set the password of this user, and create the user if it does not exist")
 	f.StringVar(&role, "role", "", "role of the new user: viewer, operator or admin")
-	f.StringVar(&valid, "valid", "", "how long the link is valid, at most 7d (default 10m)")
+	f.Var((*periodFlag)(&q.ValidFor), "valid", "how long the link is valid, at most 7d (default 10m)")
 	onlyOnce(c, "user", "role", "valid")
 	_ = c.RegisterFlagCompletionFunc("role", // fails only for an unknown flag
 		cobra.FixedCompletions([]string{"viewer", "operator", "admin"}, cobra.ShellCompDirectiveNoFileComp))
@@ -303,5 +298,5 @@ A node with a self-signed certificate generates a new one that has the name.`
 				}})
 	})
 	return a.group(&cobra.Command{Use: "name", Short: "Manage the host names of the web console"},
-		add, alias(list, "ls"), a.deleteVerb("remove NAME", "Stop accepting a host name", api.PathWebNames, ""))
+		add, list, a.deleteVerb("remove NAME", "Stop accepting a host name", api.PathWebNames, ""))
 }

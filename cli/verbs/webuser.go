@@ -56,5 +56,5 @@ certificates. "user remove" deletes those too.`
 	group := &cobra.Command{Use: "user", Short: "Manage the logins and sessions of the web console",
 		Long: `Manage the logins and sessions of the web console. "web link" creates a user or
 sets a new password, and "user set" changes a role.`}
-	return a.group(group, alias(list, "ls"), sessions, closeSession, logout, resetTOTP, remove)
+	return a.group(group, list, sessions, closeSession, logout, resetTOTP, remove)
 }
