@@ -10,6 +10,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf16"
@@ -141,8 +142,8 @@ func stripCodeFence(text string) string {
 }
 
 // Line returns the single line of a file that holds one value, such as a secret or a token. It
-// removes trailing line endings, and undoes any byte-order mark and encoding that an editor or a
-// Windows shell added. It does not inspect the value.
+// removes the line ending and any blank lines around the value, and undoes any byte-order mark and
+// encoding that an editor or a Windows shell added. Spaces in the value's own line are kept.
 func Line(b []byte) ([]byte, error) {
 	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
 		if !bytes.HasPrefix(b, []byte(mark)) {
@@ -156,13 +157,20 @@ func Line(b []byte) ([]byte, error) {
 		break
 	}
 	b = bytes.TrimRight(b, "\r\n")
-	if bytes.ContainsRune(b, '\n') {
-		return nil, ErrLines
+	if !bytes.ContainsRune(b, '\n') {
+		return b, nil
 	}
-	return b, nil
+	lines := slices.DeleteFunc(bytes.Split(b, []byte("\n")), func(line []byte) bool { return len(bytes.TrimSpace(line)) == 0 })
+	switch len(lines) {
+	case 0:
+		return nil, nil
+	case 1:
+		return bytes.TrimRight(lines[0], "\r"), nil
+	}
+	return nil, ErrLines
 }
 
-// ErrLines is returned by Line for a file with more than one line.
+// ErrLines is returned by Line for a file with more than one line that is not blank.
 var ErrLines = errors.New("the file has more than one line")
 
 // Cause describes a problem in a line that is hard to see on a screen, such as a non-breaking

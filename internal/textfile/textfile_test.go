@@ -63,13 +63,14 @@ func TestLine(t *testing.T) {
 	for in, want := range map[string]string{
 		"s3cret": "s3cret", "s3cret\n": "s3cret", "s3cret\r\n": "s3cret", "s3cret\n\n": "s3cret",
 		" s\xfc \n": " s\xfc ", "": "",
+		"s3cret\n  \n": "s3cret", "\n\t\r\n s3cret \r\n \r\n": " s3cret ", " \n \n": "", "\xff\xfea\x00\n\x00 \x00": "a",
 		"\ufeffs3cret\r\n": "s3cret", "\xff\xfes\x003\x00\r\x00\n\x00": "s3", "\xfe\xff\x00s\x003": "s3", "a\x00b": "a\x00b",
 	} {
 		if got, err := textfile.Line([]byte(in)); err != nil || string(got) != want {
 			t.Errorf("%q: %q, %v, want %q", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"a\nb", "\na", "\xff\xfea\x00\n\x00b\x00"} {
+	for _, in := range []string{"a\nb", "a\n \nb", "\xff\xfea\x00\n\x00b\x00"} {
 		if _, err := textfile.Line([]byte(in)); !errors.Is(err, textfile.ErrLines) {
 			t.Errorf("%q: %v", in, err)
 		}
