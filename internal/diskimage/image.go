@@ -63,10 +63,13 @@ type Image struct {
 	Format Format
 	// Size is the size of the disk in bytes.
 	Size int64
-	// Warnings describes the data in the file that is not a part of the disk.
+	// SectorSize is the logical sector size that the disk's partition table or boot sector was written for, or
+	// else that of the block device. It is 0 if it is unknown.
+	SectorSize int
+	// Warnings describes the data in the file that is not a part of the disk, and doubts about the disk.
 	Warnings []string
 
-	file    *os.File
+	file    *os.File // nil for a stream
 	opened  fs.FileInfo
 	decoder decoder
 }
@@ -102,8 +105,10 @@ func (m *Image) open() error {
 		return err
 	}
 	length, err := m.file.Seek(0, io.SeekEnd)
+	device := m.opened.Mode().Type() == fs.ModeDevice
+	guessed := m.Format == "" && !device && !namedLikeRaw(m.file.Name())
 	if err == nil && m.Format == "" {
-		m.Format, err = detect(m.file, length)
+		m.Format, err = detect(&prober{r: m.file, length: length}, m.file.Name())
 	}
 	switch {
 	case err != nil:
@@ -111,12 +116,26 @@ func (m *Image) open() error {
 	case length == 0:
 		return refuse(ErrTruncated, "the file is empty")
 	case m.Format == Qcow2:
-		return m.openQcow2(m.file, length)
+		guessed, err = false, m.openQcow2(m.file, length)
 	case length%sectorSize != 0:
 		return refuse(ErrTruncated, "its size of %d bytes is not a multiple of %d", length, sectorSize)
+	default:
+		m.Size, m.decoder = length, rawDecoder{m.file}
+		if device {
+			m.SectorSize, err = unix.IoctlGetInt(int(m.file.Fd()), unix.BLKSSZGET)
+		}
 	}
-	m.Size, m.decoder = length, rawDecoder{m.file}
-	return nil
+	if err != nil {
+		return err
+	}
+	disk := &prober{r: diskReader{m.decoder}, length: m.Size}
+	m.inspect(disk, guessed)
+	return disk.err
+}
+
+// namedLikeRaw reports whether a file has the name of a raw image, or of a flat extent of VMware.
+func namedLikeRaw(path string) bool {
+	return FormatOfName(path) == Raw || strings.HasSuffix(strings.ToLower(path), "-flat.vmdk")
 }
 
 // qemuWriteLock is the byte that QEMU locks while it may write to an image.
@@ -124,6 +143,9 @@ const qemuWriteLock = 101
 
 // CheckUnchanged returns ErrInUse if the file was modified after Open, or if QEMU may write to it.
 func (m *Image) CheckUnchanged() error {
+	if m.file == nil {
+		return nil
+	}
 	if locked, _ := (filelock.Range{Start: qemuWriteLock, Len: 1}).Conflicts(m.file, filelock.Exclusive); locked {
 		return refuse(ErrInUse, "another process has locked it for writing")
 	}
@@ -145,5 +167,10 @@ func (m *Image) Chunk(off int64) ([]byte, error) {
 	return p, m.decoder.read(p, off)
 }
 
-// Close closes the file.
-func (m *Image) Close() error { return m.file.Close() }
+// Close closes the file. It does not close the source of a stream.
+func (m *Image) Close() error {
+	if m.file == nil {
+		return nil
+	}
+	return m.file.Close()
+}
