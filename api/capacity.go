@@ -5,11 +5,11 @@ const PathCapacity = "/v1/capacity"
 
 // RouteGetCapacity returns the space for new volumes.
 var RouteGetCapacity = declare[CapacityQuery, Capacity]("GET", PathCapacity, ForReadersAndTenants, watched,
-	"?replicas=N: for volumes with N replicas (default 1); ?tenant=NAME: for that tenant")
+	"?replicas=N: for volumes with N replicas (default: the cluster's, or 1); ?tenant=NAME: for that tenant")
 
 // CapacityQuery describes the volumes for which the capacity is computed.
 type CapacityQuery struct {
-	// Replicas is the number of replicas of each volume. The default is 1.
+	// Replicas is the number of replicas of each volume. The default is Defaults.Replicas, or else 1.
 	Replicas int `query:"replicas,positive"`
 	// Tenant applies the quota of that tenant.
 	Tenant string `query:"tenant"`

@@ -91,7 +91,7 @@ type FilesystemCreate struct {
 	Options string `json:"mount_options" audit:"show"` // separated by commas
 	// Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role.
 	Hosts []string `json:"hosts,omitempty" audit:"show"`
-	// Replicas defaults to 2, or to 1 in a cluster with one storage node.
+	// Replicas defaults to Defaults.Replicas, or else to 2, or to 1 in a cluster with one storage node.
 	Replicas int `json:"replicas,omitempty"`
 	// Reserved selects whether the volume reserves its disk space. If it is nil, the volume does so
 	// where the space exists, and the response has a warning otherwise.

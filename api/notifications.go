@@ -24,6 +24,15 @@ const (
 	ReceiverEmail   = "email"
 )
 
+// The formats in which a webhook receives notifications. All but WebhookJSON need cluster format 4.
+const (
+	WebhookJSON    = "json"    // the document Notification
+	WebhookSlack   = "slack"   // a message for Slack, Mattermost or Google Chat
+	WebhookTeams   = "teams"   // an Adaptive Card for a workflow of Microsoft Teams
+	WebhookDiscord = "discord" // a message for Discord
+	WebhookText    = "text"    // plain text, for example for ntfy
+)
+
 // The ways to protect the connection to a mail server.
 const (
 	MailStartTLS = "starttls" // STARTTLS is required (RFC 3207)
@@ -57,6 +66,8 @@ type ReceiverAdd struct {
 
 	URL   string `json:"url,omitempty"`   // of a webhook; it is a secret
 	Token string `json:"token,omitempty"` // bearer token of a webhook
+	// Format is the format of a webhook: json (the default), slack, teams, discord or text.
+	Format string `json:"format,omitempty" audit:"show"`
 
 	Mail     *MailSettings `json:"mail,omitempty"`
 	Password string        `json:"password,omitempty"` // of Mail.User
@@ -70,6 +81,8 @@ type Receiver struct {
 	Delay       time.Duration `json:"delay_ns" yaml:"delay_ns"`
 	CustomCA    bool          `json:"custom_ca" yaml:"custom_ca"`
 	Mail        *MailSettings `json:"mail,omitempty" yaml:"mail,omitempty"`
+	// Format is the format of a webhook.
+	Format string `json:"format,omitempty" yaml:"format,omitempty"`
 
 	// Open counts the problems that were reported to the receiver and have not been resolved.
 	Open int `json:"open" yaml:"open"`
@@ -78,6 +91,10 @@ type Receiver struct {
 	LastDelivered time.Time `json:"last_delivered,omitzero" yaml:"last_delivered,omitempty"`
 	// Error is set while deliveries fail.
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
+
+	// Warning is set only in the response to a change, and Changed only in the response to an edit.
+	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
+	Changed *bool  `json:"changed,omitempty" yaml:"changed,omitempty"`
 }
 
 // The values of Notification.Status.
@@ -87,7 +104,7 @@ const (
 	NotificationTest     = "test"
 )
 
-// Notification is the document that a webhook receives.
+// Notification is the document that a webhook with the format json receives.
 type Notification struct {
 	APIVersion string `json:"apiVersion"`
 	// ID is the same in every attempt to deliver this notification.

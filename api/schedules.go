@@ -72,12 +72,17 @@ type Schedule struct {
 	Job      string `json:"job"` // JobSnapshot, JobBackup, JobScrub or JobSave
 	When     string `json:"when"`
 	TimeZone string `json:"time_zone"`
+	// RunsAs is set if release 0.3.0 has stored When with a meaning that it no longer has. It is the
+	// expression that describes the times of the runs today.
+	RunsAs string `json:"runs_as,omitempty"`
 	ScheduleJob
 	// Next is the time at which the next run is due.
 	Next time.Time `json:"next"`
 	// Runs has the most recent runs, newest first. Only the first run can be in progress.
 	Runs    []ScheduleRun `json:"runs"`
 	Warning string        `json:"warning,omitempty"` // only in the response to a change
+	// Changed is set only in the response to a creation or an edit.
+	Changed *bool `json:"changed,omitempty"`
 }
 
 // RunState is the state of a run, or the result for one of its volumes or nodes.

@@ -158,7 +158,7 @@ type ShareServer struct {
 	Volume string `json:"volume,omitempty" audit:"show"`
 	// Size is the size in bytes of a new volume, which gets the name of the service.
 	Size int64 `json:"size,omitempty"`
-	// Replicas is 2 by default, or 1 in a cluster with one storage node.
+	// Replicas defaults to Defaults.Replicas, or else to 2, or to 1 in a cluster with one storage node.
 	Replicas int `json:"replicas,omitempty"`
 	// Address is an IPv4 address with its prefix length.
 	Address   string `json:"address" audit:"address"`

@@ -231,4 +231,7 @@ type SnapshotJob struct {
 	KeepDaily   int `json:"keep_daily,omitempty"`
 	KeepWeekly  int `json:"keep_weekly,omitempty"`
 	KeepMonthly int `json:"keep_monthly,omitempty"`
+	// KeepHourly and KeepYearly do the same for hours and years. They need cluster format 4.
+	KeepHourly int `json:"keep_hourly,omitempty"`
+	KeepYearly int `json:"keep_yearly,omitempty"`
 }

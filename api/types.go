@@ -305,7 +305,7 @@ type VolumeCreate struct {
 	Name      string `json:"name" audit:"show"`
 	Size      int64  `json:"size"`       // bytes, rounded up to the block size
 	BlockSize int    `json:"block_size"` // 512 (default) or 4096
-	Replicas  int    `json:"replicas"`   // 1 (default) to 3
+	Replicas  int    `json:"replicas"`   // 1 to 3; the default is Defaults.Replicas, or else 1
 	// Node is the node of the first replica, or a comma-separated list of the nodes of all
 	// replicas. If it is empty, the cluster chooses.
 	Node        string `json:"node" audit:"show"`

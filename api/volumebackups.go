@@ -82,6 +82,8 @@ type Repository struct {
 	VirtualHosted bool   `json:"virtual_hosted,omitempty"`
 	// Created is set in the response to RepositoryAdd if the location had no repository before.
 	Created bool `json:"created,omitempty"`
+	// Changed is set only in the response to an edit.
+	Changed *bool `json:"changed,omitempty"`
 }
 
 // BackupState is the state of a Backup.
@@ -230,6 +232,9 @@ type BackupSchedule struct {
 	KeepDaily   int `json:"keep_daily,omitempty"`
 	KeepWeekly  int `json:"keep_weekly,omitempty"`
 	KeepMonthly int `json:"keep_monthly,omitempty"`
+	// KeepHourly and KeepYearly do the same for hours and years.
+	KeepHourly int `json:"keep_hourly,omitempty"`
+	KeepYearly int `json:"keep_yearly,omitempty"`
 	// FullEvery is the number of backups after which the next is a full backup. 0 selects the default.
 	FullEvery int `json:"full_every,omitempty"`
 	// Verify reads each new backup back before older backups are deleted.

@@ -11,9 +11,23 @@ import (
 type Rules struct {
 	// Newest selects the most recent items.
 	Newest int
-	// Daily, Weekly and Monthly select the last item of that many days, ISO weeks and months. A period
+	// The other rules select the last item of that many hours, days, ISO weeks, months and years. A period
 	// without an item does not count.
-	Daily, Weekly, Monthly int
+	Hourly, Daily, Weekly, Monthly, Yearly int
+}
+
+// Counts returns the number of each rule.
+func (r Rules) Counts() []int {
+	return []int{r.Newest, r.Hourly, r.Daily, r.Weekly, r.Monthly, r.Yearly}
+}
+
+// Total returns the largest number of items that the rules can select.
+func (r Rules) Total() int { return r.Newest + r.Hourly + r.Daily + r.Weekly + r.Monthly + r.Yearly }
+
+// Covers reports whether no rule of r has a lower number than that of other, so that r selects every item that
+// other selects.
+func (r Rules) Covers(other Rules) bool {
+	return slices.EqualFunc(r.Counts(), other.Counts(), func(a, b int) bool { return a >= b })
 }
 
 // Kept returns the items that the rules select. The list is in the order in which the items were
@@ -31,8 +45,10 @@ func Kept[T comparable](list []T, r Rules, zone *time.Location, timeOf func(T) t
 			}
 		}
 	}
+	keepLast(r.Hourly, func(t time.Time) string { return t.Format("2006-01-02 15 -0700") })
 	keepLast(r.Daily, func(t time.Time) string { return t.Format(time.DateOnly) })
 	keepLast(r.Weekly, func(t time.Time) string { return fmt.Sprint(t.ISOWeek()) })
 	keepLast(r.Monthly, func(t time.Time) string { return t.Format("2006-01") })
+	keepLast(r.Yearly, func(t time.Time) string { return t.Format("2006") })
 	return kept
 }

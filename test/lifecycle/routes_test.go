@@ -26,6 +26,9 @@ var exemptions = map[string][]string{
 	"it makes writes wait, but the model expects every write to complete; test/features covers it": {
 		"POST /v1/volumes/{name}/min-in-sync",
 	},
+	"it changes only settings of later operations; test/features covers it": {
+		"POST /v1/defaults", "POST /v1/schedules/{name}", "POST /v1/backup-repositories/{name}",
+	},
 	"it needs the repository of another cluster; test/features covers it": {"/v1/site-recovery"},
 	"the routes for single settings call the same code":                   {"POST /v1/volumes/{name}/settings"},
 	"it needs a cluster without volumes":                                  {"POST /v1/init", "POST /v1/volume-keys"},

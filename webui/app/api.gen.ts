@@ -355,6 +355,9 @@ export interface BackupSchedule {
   keep_daily?: number;
   keep_weekly?: number;
   keep_monthly?: number;
+  /** KeepHourly and KeepYearly do the same for hours and years. */
+  keep_hourly?: number;
+  keep_yearly?: number;
   /** FullEvery is the number of backups after which the next is a full backup. 0 selects the default. */
   full_every?: number;
   /** Verify reads each new backup back before older backups are deleted. */
@@ -389,6 +392,9 @@ export interface BackupScheduleInput {
   keep_daily?: number;
   keep_weekly?: number;
   keep_monthly?: number;
+  /** KeepHourly and KeepYearly do the same for hours and years. */
+  keep_hourly?: number;
+  keep_yearly?: number;
   /** FullEvery is the number of backups after which the next is a full backup. 0 selects the default. */
   full_every?: number;
   /** Verify reads each new backup back before older backups are deleted. */
@@ -646,6 +652,26 @@ export type CredentialState =
   | "expired"
   | "revoked"
   | "rotated";
+
+/** Defaults holds the values that a new volume gets if its request omits them. */
+export interface Defaults {
+  apiVersion: string;
+  /**
+   * Replicas is the number of replicas of a new or imported volume, and of the volume of a new filesystem or
+   * share. It does not apply to clones, restored volumes and existing backing stores. 0 means that it is not
+   * set, so each request has the default that its type describes.
+   */
+  replicas: number;
+  /** Changed and Warning are set only in the response to a change. */
+  changed?: boolean;
+  warning?: string;
+}
+
+/** DefaultsSet changes the defaults for new volumes. */
+export interface DefaultsSet {
+  /** Replicas is 1 to 3, or 0 to remove the setting. */
+  replicas?: number;
+}
 
 /** DeletedVolume is a deleted volume that is retained so that it can be undeleted. */
 export interface DeletedVolume {
@@ -1236,7 +1262,7 @@ export interface FilesystemCreate {
   mount_options?: string;
   /** Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role. */
   hosts?: string[];
-  /** Replicas defaults to 2, or to 1 in a cluster with one storage node. */
+  /** Replicas defaults to Defaults.Replicas, or else to 2, or to 1 in a cluster with one storage node. */
   replicas?: number;
   /**
    * Reserved selects whether the volume reserves its disk space. If it is nil, the volume does so
@@ -2664,6 +2690,8 @@ export interface Receiver {
   delay_ns: number;
   custom_ca: boolean;
   mail?: MailSettings;
+  /** Format is the format of a webhook. */
+  format?: string;
   /** Open counts the problems that were reported to the receiver and have not been resolved. */
   open: number;
   /** Queued counts the notifications that the receiver has not accepted yet. */
@@ -2671,6 +2699,9 @@ export interface Receiver {
   last_delivered?: string;
   /** Error is set while deliveries fail. */
   error?: string;
+  /** Warning is set only in the response to a change, and Changed only in the response to an edit. */
+  warning?: string;
+  changed?: boolean;
 }
 
 /** ReceiverAdd adds a receiver of notifications. */
@@ -2696,9 +2727,35 @@ export interface ReceiverAdd {
   url?: string;
   /** bearer token of a webhook */
   token?: string;
+  /** Format is the format of a webhook: json (the default), slack, teams, discord or text. */
+  format?: string;
   mail?: MailSettingsInput;
   /** of Mail.User */
   password?: string;
+}
+
+/**
+ * ReceiverEdit changes a receiver. Each field has the meaning that it has in ReceiverAdd or MailSettings,
+ * and an empty value removes the setting or selects its default. The type cannot change.
+ */
+export interface ReceiverEdit {
+  min_severity?: Health;
+  delay_ns?: number;
+  ca?: string;
+  /** URL requires Token, which may be empty, if the URL changes and a token is stored. */
+  url?: string;
+  token?: string;
+  format?: string;
+  /**
+   * Address and User require Password if they change and a password is stored. An empty User also
+   * removes the password.
+   */
+  address?: string;
+  user?: string;
+  password?: string;
+  tls?: string;
+  from?: string;
+  to?: string[];
 }
 
 /**
@@ -2826,6 +2883,8 @@ export interface Repository {
   virtual_hosted?: boolean;
   /** Created is set in the response to RepositoryAdd if the location had no repository before. */
   created?: boolean;
+  /** Changed is set only in the response to an edit. */
+  changed?: boolean;
 }
 
 /** RepositoryAdd makes a backup repository known to the cluster. */
@@ -2854,6 +2913,28 @@ export interface RepositoryAdd {
   existing?: boolean;
   /** Replace changes the settings of a known repository. It needs no passphrase. */
   replace?: boolean;
+}
+
+/**
+ * RepositoryEdit changes how the cluster reaches a repository. Each field has the meaning that it has in
+ * RepositoryAdd, and an empty value removes the setting.
+ */
+export interface RepositoryEdit {
+  /**
+   * Location requires AccessKey and SecretKey if it names another server. A directory removes the
+   * settings for S3.
+   */
+  location?: string;
+  nodes?: string[];
+  /** AccessKey and SecretKey must be given together. They replace the session token too. */
+  access_key?: string;
+  secret_key?: string;
+  session_token?: string;
+  region?: string;
+  ca?: string;
+  /** Proxy requires AccessKey and SecretKey if it names another proxy. */
+  proxy?: string;
+  virtual_hosted?: boolean;
 }
 
 /**
@@ -3030,6 +3111,11 @@ export interface Schedule {
   job: string;
   when: string;
   time_zone: string;
+  /**
+   * RunsAs is set if release 0.3.0 has stored When with a meaning that it no longer has. It is the
+   * expression that describes the times of the runs today.
+   */
+  runs_as?: string;
   snapshot?: SnapshotJob;
   backup?: BackupSchedule;
   scrub?: ScrubJob;
@@ -3040,6 +3126,8 @@ export interface Schedule {
   runs: ScheduleRun[] | null;
   /** only in the response to a change */
   warning?: string;
+  /** Changed is set only in the response to a creation or an edit. */
+  changed?: boolean;
 }
 
 /** ScheduleCreate adds a schedule. Repeating the request with the same values has no effect. */
@@ -3053,6 +3141,32 @@ export interface ScheduleCreate {
   backup?: BackupScheduleInput;
   scrub?: ScrubJobInput;
   save?: SaveJobInput;
+}
+
+/** ScheduleEdit changes a schedule. The kind of its job cannot change. */
+export interface ScheduleEdit {
+  when?: string;
+  time_zone?: string;
+  volumes?: string[];
+  selector?: string;
+  tenant?: string;
+  service?: string;
+  max_freeze_ns?: number;
+  together?: boolean;
+  keep?: number;
+  keep_hourly?: number;
+  keep_daily?: number;
+  keep_weekly?: number;
+  keep_monthly?: number;
+  keep_yearly?: number;
+  repository?: string;
+  full_every?: number;
+  verify?: boolean;
+  rate?: number;
+  parallel?: number;
+  directory?: string;
+  passphrase_file?: string;
+  nodes?: string[];
 }
 
 /** ScheduleRun is one run of a schedule. */
@@ -3655,7 +3769,7 @@ export interface ShareServer {
   volume?: string;
   /** Size is the size in bytes of a new volume, which gets the name of the service. */
   size?: number;
-  /** Replicas is 2 by default, or 1 in a cluster with one storage node. */
+  /** Replicas defaults to Defaults.Replicas, or else to 2, or to 1 in a cluster with one storage node. */
   replicas?: number;
   /** Address is an IPv4 address with its prefix length. */
   address?: string;
@@ -3901,6 +4015,9 @@ export interface SnapshotJob {
   keep_daily?: number;
   keep_weekly?: number;
   keep_monthly?: number;
+  /** KeepHourly and KeepYearly do the same for hours and years. They need cluster format 4. */
+  keep_hourly?: number;
+  keep_yearly?: number;
 }
 
 /** SnapshotJob takes snapshots of volumes, and removes its own older snapshots. */
@@ -3934,6 +4051,9 @@ export interface SnapshotJobInput {
   keep_daily?: number;
   keep_weekly?: number;
   keep_monthly?: number;
+  /** KeepHourly and KeepYearly do the same for hours and years. They need cluster format 4. */
+  keep_hourly?: number;
+  keep_yearly?: number;
 }
 
 /** SnapshotQuota limits the disk space of a volume's snapshots on each replica. */
@@ -4537,7 +4657,7 @@ export interface VolumeCreate {
   size?: number;
   /** 512 (default) or 4096 */
   block_size?: number;
-  /** 1 (default) to 3 */
+  /** 1 to 3; the default is Defaults.Replicas, or else 1 */
   replicas?: number;
   /**
    * Node is the node of the first replica, or a comma-separated list of the nodes of all
@@ -5122,6 +5242,8 @@ export interface Routes {
   "GET /v1/backup-repositories": { request: undefined; response: List<Repository> };
   /** opens the repository at the location, or creates one if there is none */
   "POST /v1/backup-repositories": { request: RepositoryAdd; response: Repository };
+  /** fields that are left out are kept; the location must hold the same repository */
+  "POST /v1/backup-repositories/{name}": { request: RepositoryEdit; response: Repository };
   "GET /v1/backup-repositories/{name}": { request: undefined; response: Repository };
   /** the backups stay at the location */
   "DELETE /v1/backup-repositories/{name}": { request: undefined; response: Done };
@@ -5139,7 +5261,7 @@ export interface Routes {
   /** starts a job, and does not wait for it */
   "POST /v1/backup-repositories/{name}/backups/{id}/verify": { request: BackupVerify; response: BackupJob };
   "POST /v1/bindings": { request: AccountBind; response: Account };
-  /** ?replicas=N: for volumes with N replicas (default 1); ?tenant=NAME: for that tenant */
+  /** ?replicas=N: for volumes with N replicas (default: the cluster's, or 1); ?tenant=NAME: for that tenant */
   "GET /v1/capacity": { request: undefined; response: Capacity };
   "GET /v1/capacity/nodes": { request: undefined; response: List<NodeCapacity> };
   "POST /v1/cluster-conf": { request: ClusterConfImport; response: ClusterConfImported };
@@ -5163,6 +5285,9 @@ export interface Routes {
   "DELETE /v1/credentials/{id}": { request: undefined; response: Done };
   /** extends the validity; the existing credential file keeps working */
   "POST /v1/credentials/{id}/renew": { request: CredentialRenew; response: Credential };
+  /** fields that are left out are kept; existing volumes do not change */
+  "POST /v1/defaults": { request: DefaultsSet; response: Defaults };
+  "GET /v1/defaults": { request: undefined; response: Defaults };
   /** lists the volumes that can be undeleted */
   "GET /v1/deleted-volumes": { request: undefined; response: List<DeletedVolume> };
   /** erases the replicas; accepts a name or a UUID */
@@ -5334,6 +5459,8 @@ export interface Routes {
   "POST /v1/receivers": { request: ReceiverAdd; response: Receiver };
   /** lists the receivers of notifications; omits the secrets */
   "GET /v1/receivers": { request: undefined; response: List<Receiver> };
+  /** fields that are left out are kept */
+  "POST /v1/receivers/{name}": { request: ReceiverEdit; response: Receiver };
   /** discards the queued notifications */
   "DELETE /v1/receivers/{name}": { request: undefined; response: Done };
   /** omits the secrets */
@@ -5346,6 +5473,8 @@ export interface Routes {
   "GET /v1/schedules": { request: undefined; response: List<Schedule> };
   /** a schedule of saves or backups requires an administrator */
   "POST /v1/schedules": { request: ScheduleCreate; response: Schedule };
+  /** fields that are left out are kept; a schedule of saves or backups requires an administrator */
+  "POST /v1/schedules/{name}": { request: ScheduleEdit; response: Schedule };
   "GET /v1/schedules/{name}": { request: undefined; response: Schedule };
   /** a schedule of saves or backups requires an administrator */
   "DELETE /v1/schedules/{name}": { request: undefined; response: Done };
@@ -5555,6 +5684,7 @@ export type WatchableRoute =
   | "GET /v1/capacity/nodes"
   | "GET /v1/cluster/keys"
   | "GET /v1/credentials"
+  | "GET /v1/defaults"
   | "GET /v1/deleted-volumes"
   | "GET /v1/disks"
   | "GET /v1/fence"
@@ -5621,6 +5751,7 @@ export const callers: Record<keyof Routes, Who> = {
   "POST /v1/backup-jobs/{id}/stop": "operators",
   "GET /v1/backup-repositories": "readers",
   "POST /v1/backup-repositories": "admins",
+  "POST /v1/backup-repositories/{name}": "admins",
   "GET /v1/backup-repositories/{name}": "readers",
   "DELETE /v1/backup-repositories/{name}": "admins",
   "GET /v1/backup-repositories/{name}/backups": "readers",
@@ -5644,6 +5775,8 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/credentials": "readers",
   "DELETE /v1/credentials/{id}": "admins",
   "POST /v1/credentials/{id}/renew": "admins",
+  "POST /v1/defaults": "admins",
+  "GET /v1/defaults": "readers",
   "GET /v1/deleted-volumes": "readers",
   "DELETE /v1/deleted-volumes/{name}": "admins",
   "POST /v1/deleted-volumes/{name}/undelete": "operators",
@@ -5746,6 +5879,7 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/rebalance/plan": "readers",
   "POST /v1/receivers": "admins",
   "GET /v1/receivers": "readers",
+  "POST /v1/receivers/{name}": "admins",
   "DELETE /v1/receivers/{name}": "admins",
   "GET /v1/receivers/{name}": "readers",
   "POST /v1/receivers/{name}/test": "admins",
@@ -5753,6 +5887,7 @@ export const callers: Record<keyof Routes, Who> = {
   "GET /v1/reservations": "readers",
   "GET /v1/schedules": "readers",
   "POST /v1/schedules": "operators",
+  "POST /v1/schedules/{name}": "operators",
   "GET /v1/schedules/{name}": "readers",
   "DELETE /v1/schedules/{name}": "operators",
   "POST /v1/schedules/{name}/run": "operators",
@@ -5935,6 +6070,9 @@ export const ActionChange = "change";
 /** already up to date */
 export const ActionNone = "none";
 
+/** PathDefaults is the path of the cluster's defaults for new volumes. */
+export const PathDefaults = "/v1/defaults";
+
 /** Paths for the claims of GFS2 disks, and for filesystems that are out of service. */
 export const PathDiskClaims = "/v1/disk-claims";
 
@@ -6015,6 +6153,21 @@ export const ReceiverWebhook = "webhook";
 
 /** The types of receivers. */
 export const ReceiverEmail = "email";
+
+/** the document Notification */
+export const WebhookJSON = "json";
+
+/** a message for Slack, Mattermost or Google Chat */
+export const WebhookSlack = "slack";
+
+/** an Adaptive Card for a workflow of Microsoft Teams */
+export const WebhookTeams = "teams";
+
+/** a message for Discord */
+export const WebhookDiscord = "discord";
+
+/** plain text, for example for ntfy */
+export const WebhookText = "text";
 
 /** STARTTLS is required (RFC 3207) */
 export const MailStartTLS = "starttls";

@@ -21,6 +21,8 @@ var (
 	Labels = setting.Key[map[string]api.Labels]{Name: "nodes.labels", Purpose: "node labels"}
 	// Healing holds the configuration of self-healing.
 	Healing = setting.Key[SelfHealing]{Name: "placement.self-healing", Purpose: "self-healing"}
+	// Defaults holds the defaults for new volumes.
+	Defaults = setting.Key[VolumeDefaults]{Name: "volumes.defaults", Purpose: "defaults for new volumes"}
 	// Evacuations holds the evacuations, by node name.
 	Evacuations = setting.Key[map[string]Evacuation]{Name: "nodes.evacuating", Purpose: "evacuating a node"}
 	// Rebalancing holds the latest rebalance.
@@ -29,6 +31,11 @@ var (
 	// because it changes often and is much smaller.
 	FinishedMoves = setting.Key[Finished]{Name: "placement.rebalance-finished", Purpose: "rebalancing"}
 )
+
+// VolumeDefaults is the stored form of api.Defaults.
+type VolumeDefaults struct {
+	Replicas int `json:"replicas,omitempty"`
+}
 
 // The defaults of SelfHealing.
 const (

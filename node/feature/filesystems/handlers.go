@@ -21,10 +21,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
-// defaultReplicas is the lowest number of replicas with which a filesystem survives the loss of a
-// node.
-const defaultReplicas = 2
-
 // A new filesystem gets one spare journal for each bytesPerSpareJournal of its size, up to
 // maxSpareJournals. Only a journal that exists at the mount lets a host join without a remount of
 // the other hosts (SAFETY §5.19).
@@ -233,7 +229,7 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	}
 
 	hosts := r.hostNames()
-	r.Replicas = cmp.Or(q.Replicas, min(defaultReplicas, len(c.members.Storage())))
+	r.Replicas = cmp.Or(q.Replicas, f.volumes.FilesystemReplicas(len(c.members.Storage())))
 	r.Format.Size, r.Format.Journals, r.Format.Time = q.Size, len(hosts), f.Clock.Wall().Unix()
 	err = r.Format.planJournals(r.ID)
 	if errors.Is(err, mkfs.ErrNoFit) {

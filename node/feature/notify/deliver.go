@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -233,6 +234,9 @@ func (n *notifier) describe(r *receiver) api.Receiver {
 	rec, err := recordOf(r.ID).Get(n.Host)
 	out := api.Receiver{Name: r.Name, Type: r.Type, MinSeverity: r.MinSeverity, Delay: r.Delay, CustomCA: r.CA != "",
 		Mail: r.Mail, Open: len(rec.Open), Queued: len(rec.Queue), LastDelivered: rec.LastDelivered, Error: rec.Error}
+	if r.Type == api.ReceiverWebhook {
+		out.Format = cmp.Or(r.Format, api.WebhookJSON)
+	}
 	if err != nil {
 		out.Error = err.Error()
 	}

@@ -38,6 +38,7 @@ type receiver struct {
 	Delay       time.Duration     `json:"delay_ns"`
 	CA          string            `json:"ca,omitempty"`
 	Mail        *api.MailSettings `json:"mail,omitempty"`
+	Format      string            `json:"format,omitempty"` // empty for api.WebhookJSON
 
 	sealed  settings.Sealed
 	version uint64 // of the setting
@@ -92,6 +93,9 @@ func newReceiver(q *api.ReceiverAdd) (r receiver, s secrets, err error) {
 	r = receiver{ID: rand.Text(), Name: q.Name, Type: q.Type, MinSeverity: cmp.Or(q.MinSeverity, api.HealthDegraded),
 		Delay: cmp.Or(q.Delay, defaultDelay)}
 	s = secrets{URL: strings.TrimSpace(q.URL), Token: strings.TrimSpace(q.Token), Password: q.Password}
+	if q.Format != api.WebhookJSON {
+		r.Format = q.Format
+	}
 	switch {
 	case !validName.MatchString(q.Name):
 		err = errors.New("invalid name: must be 1 to 63 letters, digits, dots, hyphens or underscores, " +
@@ -102,10 +106,12 @@ func newReceiver(q *api.ReceiverAdd) (r receiver, s secrets, err error) {
 		err = fmt.Errorf("invalid delay %v: must be between 1s and 1h", r.Delay)
 	case q.Type == api.ReceiverWebhook && (q.Mail != nil || q.Password != ""):
 		err = errors.New("a webhook has no mail settings and no password")
+	case q.Type == api.ReceiverWebhook && r.Format != "" && encoders[r.Format] == nil:
+		err = fmt.Errorf("invalid format %.80q: must be json, slack, teams, discord or text", r.Format)
 	case q.Type == api.ReceiverWebhook:
 		err = checkWebhook(s, q.CA != "")
-	case q.Type == api.ReceiverEmail && (q.URL != "" || q.Token != ""):
-		err = errors.New("an e-mail receiver has no URL and no token")
+	case q.Type == api.ReceiverEmail && (q.URL != "" || q.Token != "" || q.Format != ""):
+		err = errors.New("an e-mail receiver has no URL, no token and no format")
 	case q.Type == api.ReceiverEmail:
 		r.Mail, err = checkMail(q.Mail, q.Password, q.CA != "")
 	default:

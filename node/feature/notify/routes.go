@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
@@ -32,6 +33,7 @@ func (n *notifier) routes(mux *httpapi.Router) {
 		return n.describe(&r), nil
 	})
 	httpapi.Change(mux, api.RouteAddReceiver, n.add)
+	httpapi.Change(mux, api.RouteEditReceiver, n.edit)
 	httpapi.Change(mux, api.RouteRemoveReceiver, n.remove)
 	httpapi.Change(mux, api.RouteTestReceiver, n.test)
 
@@ -57,6 +59,11 @@ func (n *notifier) add(ctx context.Context, _ api.Principal, q api.ReceiverAdd) 
 	if err != nil {
 		return api.Receiver{}, api.Errorf(api.CodeUsage, "clusteradm notify add --help", "add receiver: %v", err)
 	}
+	if r.Format != "" {
+		if err := localnode.RequireFormat(n.Format(), formatWithChats, "the webhook format "+r.Format); err != nil {
+			return api.Receiver{}, err
+		}
+	}
 	n.configuring.Lock()
 	defer n.configuring.Unlock()
 	all := n.receivers()
@@ -75,7 +82,9 @@ func (n *notifier) add(ctx context.Context, _ api.Principal, q api.ReceiverAdd) 
 	}
 	n.retryNow(&r)
 	n.Event("receiver.added", "receiver "+r.Name+" was configured", map[string]any{"receiver": r.Name, "type": r.Type})
-	return n.describe(&r), nil
+	doc := n.describe(&r)
+	doc.Warning = formatWarning(&r, s)
+	return doc, nil
 }
 
 // retryNow ends the wait for the next attempt, because the receiver probably works now.
@@ -116,8 +125,11 @@ func (n *notifier) test(ctx context.Context, _ api.Principal, req api.ByName) (a
 	if n.describe(&r).Queued == 0 { // otherwise, only the delivery of the queue ends the problem
 		n.setError(ctx, &r, "")
 	}
-	return api.Done{APIVersion: api.Version, Index: n.Cluster().Index(),
-		Message: "receiver " + r.Name + " has accepted a test notification from " + x.Node}, nil
+	message := "receiver " + r.Name + " has accepted a test notification from " + x.Node
+	if s, err := n.openSecrets(ctx, &r); err == nil && formatWarning(&r, s) != "" {
+		message += ", but " + formatWarning(&r, s)
+	}
+	return api.Done{APIVersion: api.Version, Index: n.Cluster().Index(), Message: message}, nil
 }
 
 // testFailure returns the cause for which a test notification from a node has failed, and the error

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -35,15 +34,10 @@ func checkWebhook(s secrets, hasCA bool) error {
 	return nil
 }
 
-// slackEscaper keeps Slack from interpreting a text as a link or a mention.
-var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
-
 // postWebhook delivers a notification by HTTP. Its errors contain no part of the URL or of the
 // response, because even the host name can be a secret and a server can echo the request.
 func postWebhook(ctx context.Context, r *receiver, s secrets, x api.Notification) error {
-	x.Title = title(&x)
-	x.Text = slackEscaper.Replace(x.Title + "\n\n" + body(&x))
-	document, err := json.Marshal(x)
+	document, contentType, err := encodeWebhook(r.Format, x)
 	if err != nil {
 		return fmt.Errorf("encode the notification: %w", err)
 	}
@@ -51,7 +45,7 @@ func postWebhook(ctx context.Context, r *receiver, s secrets, x api.Notification
 	if err != nil {
 		return errors.New("the URL is invalid")
 	}
-	q.Header.Set("Content-Type", "application/json")
+	q.Header.Set("Content-Type", contentType)
 	q.Header.Set("User-Agent", "Blockhouse/"+version.String())
 	q.Header.Set("Idempotency-Key", x.ID)
 	if s.Token != "" {

@@ -2,6 +2,7 @@ package schedules
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -10,23 +11,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 )
 
-// checkPeriods validates the daily, weekly and monthly rules of a schedule of backups.
+// checkPeriods validates the hourly to yearly rules of a schedule of backups.
 func (j *backupJob) checkPeriods(p api.BackupSchedule) error {
-	switch {
-	case min(p.KeepDaily, p.KeepWeekly, p.KeepMonthly) < 0 || max(p.KeepDaily, p.KeepWeekly, p.KeepMonthly) > maxKeptBackups:
-		return usage("invalid number of days, weeks or months: must be 0 to %d", maxKeptBackups)
+	switch counts := periodsOf(p); {
+	case slices.Min(counts) < 0 || slices.Max(counts) > maxKeptBackups:
+		return usage("invalid number of hours, days, weeks, months or years: must be 0 to %d", maxKeptBackups)
 	case !hasPeriods(p):
 		return nil
 	}
-	return localnode.RequireFormat(j.Format(), volumebackup.FormatWithRetention, "daily, weekly and monthly backups")
+	return localnode.RequireFormat(j.Format(), volumebackup.FormatWithRetention, "the retention of backups by period")
 }
 
-func hasPeriods(p api.BackupSchedule) bool { return p.KeepDaily+p.KeepWeekly+p.KeepMonthly > 0 }
+func periodsOf(p api.BackupSchedule) []int {
+	return []int{p.KeepHourly, p.KeepDaily, p.KeepWeekly, p.KeepMonthly, p.KeepYearly}
+}
+
+func hasPeriods(p api.BackupSchedule) bool { return slices.Max(periodsOf(p)) > 0 }
 
 // policyOf returns the settings that the backups of a schedule in the given time zone carry.
 func policyOf(schedule, zone string, p api.BackupSchedule) volumebackup.Policy {
 	policy := volumebackup.Policy{Schedule: schedule, Keep: p.Keep, FullEvery: p.FullEvery,
-		KeepDaily: p.KeepDaily, KeepWeekly: p.KeepWeekly, KeepMonthly: p.KeepMonthly}
+		KeepDaily: p.KeepDaily, KeepWeekly: p.KeepWeekly, KeepMonthly: p.KeepMonthly,
+		KeepHourly: p.KeepHourly, KeepYearly: p.KeepYearly}
 	if hasPeriods(p) {
 		policy.TimeZone = zone
 	}

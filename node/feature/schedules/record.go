@@ -34,6 +34,8 @@ type record struct {
 	Params   json.RawMessage `json:"params"`
 	When     string          `json:"when"`
 	TimeZone string          `json:"time_zone"`
+	// AsCron is set if When has its meaning in cron, and release 0.3.0 would give it another.
+	AsCron bool `json:"as_cron,omitempty"`
 	// Series is set if the schedule must not expire the snapshots of earlier schedules with its name. It
 	// is a tag in the ID of each run.
 	Series string `json:"series,omitempty"`
@@ -55,7 +57,7 @@ type record struct {
 // plan sets the next run to the first scheduled time after now. However many runs were missed, only
 // the one that is starting makes up for them.
 func (r *record) plan(now time.Time) error {
-	times, err := parseWhen(r.When, r.TimeZone)
+	times, err := parseWhen(r.expression(), r.TimeZone)
 	if err != nil {
 		return err
 	}

@@ -29,11 +29,15 @@ func takenBy(s *storage.Snapshot, schedule string) bool {
 	return s.Purpose == storage.ForSchedule && s.By == schedule && s.Listed()
 }
 
+func snapshotRules(p api.SnapshotJob) keeprule.Rules {
+	return keeprule.Rules{Newest: p.Keep, Hourly: p.KeepHourly, Daily: p.KeepDaily, Weekly: p.KeepWeekly,
+		Monthly: p.KeepMonthly, Yearly: p.KeepYearly}
+}
+
 // retained returns the IDs of the snapshots that p keeps. The list is sorted, oldest first.
 func retained(list []*storage.Snapshot, p api.SnapshotJob, zone *time.Location) map[uint64]bool {
 	kept := map[uint64]bool{}
-	rules := keeprule.Rules{Newest: p.Keep, Daily: p.KeepDaily, Weekly: p.KeepWeekly, Monthly: p.KeepMonthly}
-	for s := range keeprule.Kept(list, rules, zone, func(s *storage.Snapshot) time.Time { return s.Created }) {
+	for s := range keeprule.Kept(list, snapshotRules(p), zone, func(s *storage.Snapshot) time.Time { return s.Created }) {
 		kept[s.ID] = true
 	}
 	return kept

@@ -28,6 +28,9 @@ const (
 // formatWithOwners is the first cluster format with record.Series and api.SnapshotJob.Tenant.
 const formatWithOwners = 4
 
+// newSeries returns a new value for record.Series.
+func newSeries() string { return seriesTag + rand.Text() }
+
 // tagsOf returns the tags of a run's ID.
 func tagsOf(run string) string {
 	if i := strings.IndexByte(run, '#'); i >= 0 {
@@ -73,7 +76,7 @@ func (s *scheduler) takeOver(who api.Principal, name string, rec *record) (warni
 	if s.Format() < formatWithOwners || !fitsNewSeries(state, name, rec) {
 		return "", who.Require(api.RoleAdmin, "reuse the name of a schedule that has left snapshots ("+abridge(earlier)+")")
 	}
-	rec.Series = seriesTag + rand.Text()
+	rec.Series = newSeries()
 	return "these snapshots of an earlier schedule with this name stay until an administrator removes them, " +
 		"or adds the schedule again: " + abridge(earlier), nil
 }
@@ -86,7 +89,7 @@ func fitsNewSeries(state *storage.State, schedule string, rec *record) bool {
 	if p.Service != "" {
 		ids = slices.Collect(maps.Keys(state.Volumes))
 	}
-	room := maxKeptSnapshots - p.Keep - p.KeepDaily - p.KeepWeekly - p.KeepMonthly
+	room := maxKeptSnapshots - snapshotRules(p.SnapshotJob).Total()
 	return !slices.ContainsFunc(ids, func(id string) bool {
 		v := liveVolume(state, id)
 		return v != nil && len(status.SnapshotsWhere(v, func(x *storage.Snapshot) bool { return takenBy(x, schedule) })) > room
@@ -118,7 +121,7 @@ func expiredByNextRun(state *storage.State, schedule string, rec *record) (names
 			continue
 		}
 		next := storage.Snapshot{ID: v.LastSnapshot + 1, State: storage.SnapshotReady, Purpose: storage.ForSchedule, By: schedule,
-			Created: rec.Next}
+			Created: rec.Next, Request: rec.Series}
 		after := &storage.Volume{Snapshots: append(slices.Clone(v.Snapshots), next)}
 		for _, expired := range expiredSnapshots(after, schedule, p, zone) {
 			names = append(names, v.Name+"@"+after.Snapshot(expired).Name)

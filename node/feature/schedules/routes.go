@@ -1,7 +1,6 @@
 package schedules
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -20,6 +19,7 @@ func (s *scheduler) routes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteListSchedules, s.list)
 	httpapi.Read(mux, api.RouteGetSchedule, s.show)
 	httpapi.Change(mux, api.RouteCreateSchedule, s.add)
+	httpapi.Change(mux, api.RouteEditSchedule, s.edit)
 	httpapi.Change(mux, api.RouteRemoveSchedule, named(s.remove))
 	httpapi.Change(mux, api.RouteRunSchedule, named(s.runNow))
 	httpapi.Change(mux, api.RouteStopSchedule, named(s.stop))
@@ -34,6 +34,9 @@ func named[R any](h httpapi.Func[string, R]) httpapi.Func[api.ByName, R] {
 func (s *scheduler) document(name string, rec *record, warning string) (doc api.Schedule, err error) {
 	doc = api.Schedule{Name: name, Job: rec.Job, When: rec.When, TimeZone: rec.TimeZone, Next: rec.Next,
 		Runs: append([]api.ScheduleRun{}, rec.Runs...), Warning: warning}
+	if rec.expression() != rec.When {
+		doc.RunsAs = rec.expression()
+	}
 	if j := s.jobs[rec.Job]; j != nil {
 		if doc.ScheduleJob, err = j.describe(rec.Params); err != nil {
 			return doc, fmt.Errorf("read the parameters of schedule %s: %w", name, err)
@@ -80,8 +83,13 @@ func (s *scheduler) authorize(who api.Principal, kind string) error {
 	return who.Require(role, "manage a "+kind+" schedule")
 }
 
+const (
+	addHelp  = "clusteradm schedule add --help"
+	editHelp = "clusteradm schedule edit --help"
+)
+
 func usage(format string, a ...any) error {
-	return api.Errorf(api.CodeUsage, "clusteradm schedule add --help", format, a...)
+	return api.Errorf(api.CodeUsage, addHelp, format, a...)
 }
 
 func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCreate) (api.Schedule, error) {
@@ -90,7 +98,7 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 	if len(kinds) != 1 {
 		return api.Schedule{}, usage("a schedule needs exactly one of these jobs: %s", strings.Join(known, ", "))
 	}
-	rec := &record{Job: kinds[0], When: strings.Join(strings.Fields(q.When), " "), TimeZone: cmp.Or(q.TimeZone, "UTC")}
+	rec := &record{Job: kinds[0], TimeZone: cmp.Or(q.TimeZone, "UTC")}
 	if err := s.authorize(who, rec.Job); err != nil {
 		return api.Schedule{}, err
 	}
@@ -98,8 +106,10 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 		return api.Schedule{}, usage("invalid schedule name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
 			"start with a letter or digit, and not end with '-'", q.Name)
 	}
-	if err := rec.plan(s.Clock.Wall()); err != nil {
-		return api.Schedule{}, usage("%v", err)
+	existing, _ := stored.Get(s.Host) // the update reports the error
+	meaning, err := s.setWhen(rec, q.When, existing[q.Name])
+	if err != nil {
+		return api.Schedule{}, err
 	}
 	params, warning, err := s.jobs[rec.Job].prepare(ctx, s.confine(q))
 	if err != nil {
@@ -117,10 +127,14 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 			if err != nil {
 				return err
 			}
-		case old.Job == rec.Job && old.When == rec.When && old.TimeZone == rec.TimeZone && bytes.Equal(old.Params, rec.Params):
+		case old.sameSettings(rec):
 			return nil
 		default:
-			return api.Errorf(api.CodeExists, advice.Run("schedule remove %s", q.Name)+", then repeat the command",
+			next := advice.Run("schedule remove %s", q.Name) + ", then repeat the command"
+			if old.Job == rec.Job && s.Format() >= api.RouteEditSchedule.Format {
+				next = editHelp
+			}
+			return api.Errorf(api.CodeExists, next,
 				"schedule %s already exists with other settings", q.Name).WithReason(api.ReasonMismatch)
 		}
 		if len(*all) >= maxSchedules {
@@ -136,7 +150,9 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 	if err != nil {
 		return api.Schedule{}, err
 	}
-	return s.document(q.Name, all[q.Name], joinWarnings(warning, earlier))
+	doc, err := s.document(q.Name, all[q.Name], joinWarnings(meaning, warning, earlier))
+	doc.Changed = new(all[q.Name] == rec)
+	return doc, err
 }
 
 func (s *scheduler) remove(ctx context.Context, who api.Principal, name string) (api.Done, error) {

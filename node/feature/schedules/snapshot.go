@@ -27,6 +27,8 @@ const (
 	// maxKeptSnapshots leaves room below storage.MaxSnapshots for a new snapshot and for rollbacks.
 	maxKeptSnapshots  = storage.MaxSnapshots - 6
 	parallelSnapshots = 4
+	// formatWithHourly is the cluster format in which every leader knows KeepHourly and KeepYearly.
+	formatWithHourly = 4
 )
 
 // snapshotJob takes snapshots and removes those that have expired. Its parameters are an
@@ -41,10 +43,9 @@ func (snapshotJob) role() api.Role { return api.RoleOperator }
 func (snapshotJob) requested(q api.ScheduleJob) bool { return q.Snapshot != nil }
 
 func checkSnapshotJob(p api.SnapshotJob) error {
-	counts := []int{p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly}
+	counts := snapshotRules(p).Counts()
 	switch {
-	case slices.Min(counts) < 0 || slices.Max(counts) > maxKeptSnapshots ||
-		p.Keep+p.KeepDaily+p.KeepWeekly+p.KeepMonthly > maxKeptSnapshots:
+	case slices.Min(counts) < 0 || slices.Max(counts) > maxKeptSnapshots || snapshotRules(p).Total() > maxKeptSnapshots:
 		return usage("invalid numbers of snapshots to keep: must not be negative, and at most %d in total", maxKeptSnapshots)
 	case len(p.Volumes) > 0 && p.Selector != "":
 		return usage("a schedule selects its volumes either by name or by a selector")
@@ -61,6 +62,11 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 	p.Keep = cmp.Or(p.Keep, defaultKeptSnapshots)
 	if err := cmp.Or(checkSnapshotJob(p), j.services.check(p.ScheduledService, len(p.Volumes) > 0 || p.Selector != "")); err != nil {
 		return nil, "", err
+	}
+	if p.KeepHourly+p.KeepYearly > 0 {
+		if err := localnode.RequireFormat(j.Format(), formatWithHourly, "hourly and yearly retention"); err != nil {
+			return nil, "", err
+		}
 	}
 	if p.Service != "" {
 		p.Together = false // the snapshot of a service always covers all of its volumes
@@ -151,7 +157,7 @@ func deletedItem(schedule, id string, named bool) api.RunItem {
 		return api.RunItem{Name: id, State: api.RunSkipped, Detail: "the volume was deleted"}
 	}
 	return api.RunItem{Name: id, State: api.RunFailed, Next: advice.Run("schedule show %s", schedule),
-		Detail: "the volume was deleted; undelete it, or remove the schedule and add it again with the current volumes"}
+		Detail: "the volume was deleted; undelete it, or edit the schedule to name the current volumes"}
 }
 
 // snapshotVolumes returns the sorted UUIDs of the volumes that a run covers.

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 	_ "time/tzdata" // any node can become the leader, even one without the tzdata package
+	"unicode"
 
 	cron "github.com/netresearch/go-cron"
 )
@@ -16,12 +18,12 @@ const (
 	// minInterval is the shortest interval of the form "every DURATION".
 	minInterval = 10 * time.Second
 	maxWhen     = 256 // bytes
-	whenForms   = `hourly, daily, weekly, monthly, "daily 02:30", "sunday 03:00", "every 6h", ` +
+	whenForms   = `hourly, daily, weekly, monthly, yearly, "daily 02:30", "sunday 03:00", "every 6h", ` +
 		`or a cron expression such as "30 2 * * 1-5"`
 )
 
-// crontab parses the five fields of crontab(5). As in cron, a day matches if either its day of the
-// month or its day of the week does.
+// crontab parses the five fields of crontab(5). A day matches if either its day of the month or its day of
+// the week does, unless one of these fields is *.
 var crontab = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom)
 
 // parseWhen returns the function that yields the first scheduled time after its argument, or the
@@ -31,11 +33,11 @@ func parseWhen(when, zone string) (func(time.Time) time.Time, error) {
 	if err != nil || zone == "Local" || zone == "localtime" { // the local zone can differ between nodes
 		return nil, fmt.Errorf("invalid time zone %.80q: must be UTC or an IANA name such as Europe/Berlin", zone)
 	}
-	words := strings.Fields(strings.ToLower(when))
-	if len(words) == 0 || len(when) > maxWhen || strings.Contains(when, "=") { // TZ= would override the zone
+	words := wordsOf(when)
+	if len(words) == 0 || strings.Contains(when, "=") { // TZ= would override the zone
 		return nil, fmt.Errorf("invalid schedule %.80q: must be %s", when, whenForms)
 	}
-	if words[0] = strings.TrimPrefix(words[0], "@"); words[0] == "every" {
+	if words[0] == "every" {
 		interval, ok := parseInterval(strings.Join(words[1:], ""))
 		if !ok {
 			return nil, fmt.Errorf(`invalid schedule %.80q: "every" needs a number with the unit s, m, h or d, such as 6h`, when)
@@ -54,6 +56,9 @@ func parseWhen(when, zone string) (func(time.Time) time.Time, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid schedule %.80q (%w): must be %s", when, err, whenForms)
 	}
+	if spec, ok := schedule.(*cron.SpecSchedule); ok && needsBothDays(fields) {
+		spec.DowOrDom = false
+	}
 	everyHour := strings.HasPrefix(fields[1], "*")
 	return func(t time.Time) time.Time {
 		t = schedule.Next(t.In(location))
@@ -62,6 +67,37 @@ func parseWhen(when, zone string) (func(time.Time) time.Time, error) {
 		}
 		return t
 	}, nil
+}
+
+// wordsOf splits an expression into lower-case words, and removes the @ of a form such as @daily.
+func wordsOf(when string) []string {
+	words := strings.Fields(strings.ToLower(when))
+	if len(words) > 0 {
+		words[0] = strings.TrimPrefix(words[0], "@")
+	}
+	return words
+}
+
+// isCron reports whether the words are the fields of a cron expression. Each plain form begins with a letter.
+func isCron(words []string) bool {
+	return len(words) == 5 && strings.IndexFunc(words[0], unicode.IsLetter) != 0
+}
+
+// needsBothDays reports whether cron requires a day to match both day fields, as in "0 3 1-7 * */7".
+func needsBothDays(fields []string) bool {
+	return strings.HasPrefix(fields[2], "*") || strings.HasPrefix(fields[4], "*")
+}
+
+// withoutFullSteps replaces a step that spans its whole field, such as */24 for the hours, with the one value
+// that it matches. The cron library refuses such a step, and also a longer one, which never means what it says.
+func withoutFullSteps(fields []string) []string {
+	fields = slices.Clone(fields)
+	for i, full := range map[int][2]string{0: {"*/60", "0"}, 1: {"*/24", "0"}, 3: {"*/12", "1"}} {
+		if fields[i] == full[0] {
+			fields[i] = full[1]
+		}
+	}
+	return fields
 }
 
 // parseInterval parses a duration in Go's format, which may start with a number of days.
@@ -88,12 +124,13 @@ func parseTimeOfDay(text string) (time.Time, error) {
 }
 
 // cronFields converts a plain form such as "daily at 02:30" to the fields of a cron expression. It
-// returns other words unchanged.
+// takes other words for such fields.
 func cronFields(words []string) ([]string, error) {
-	if len(words) == 1 && words[0] == "hourly" {
-		return strings.Fields("0 * * * *"), nil
+	if fields := map[string]string{"hourly": "0 * * * *", "midnight": "0 0 * * *"}[words[0]]; fields != "" && len(words) == 1 {
+		return strings.Fields(fields), nil
 	}
-	days := map[string]string{"daily": "* * *", "weekly": "* * 0", "monthly": "1 * *"}[words[0]]
+	days := map[string]string{"daily": "* * *", "weekly": "* * 0", "monthly": "1 * *", "yearly": "1 1 *",
+		"annually": "1 1 *"}[words[0]]
 	for day := time.Sunday; day <= time.Saturday; day++ {
 		if name := strings.ToLower(day.String()); words[0] == name || words[0] == name[:3] {
 			days = fmt.Sprintf("* * %d", int(day))
@@ -103,7 +140,7 @@ func cronFields(words []string) ([]string, error) {
 		if len(words) != 5 {
 			return nil, errors.New("it is neither a plain form nor five cron fields")
 		}
-		return words, nil
+		return withoutFullSteps(words), nil
 	}
 	var at time.Time
 	if len(words) > 1 {

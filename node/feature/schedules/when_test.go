@@ -1,7 +1,6 @@
 package schedules
 
 import (
-	"strings"
 	"testing"
 	"time"
 )
@@ -23,7 +22,13 @@ func TestScheduledTimes(t *testing.T) {
 		{"daily at 12:30 AM", "UTC", monday, "03-03T00:30 03-04T00:30"},
 		{"daily 2pm", "UTC", monday, "03-02T14:00 03-03T14:00"},
 		{"0 1 * * 7", "UTC", monday, "03-08T01:00 03-15T01:00"},
-		{"0 0 4 * fri", "UTC", monday, "03-04T00:00 03-06T00:00"}, // either day matches, as in cron
+		{"0 0 4 * fri", "UTC", monday, "03-04T00:00 03-06T00:00"},   // either day matches, as in cron
+		{"0 3 1-7 * */7", "UTC", monday, "04-05T03:00 05-03T03:00"}, // both days match after a *, as in cron
+		{"0 3 */2 * mon", "UTC", monday, "03-09T03:00 03-23T03:00"},
+		{"@midnight", "UTC", monday, "03-03T00:00 03-04T00:00"},
+		{"@yearly", "UTC", monday, "01-01T00:00 01-01T00:00"},
+		{"annually 3am", "UTC", monday, "01-01T03:00 01-01T03:00"},
+		{"*/60 */24 * * *", "UTC", monday, "03-03T00:00 03-04T00:00"},
 		// Berlin skips 02:30 on March 29, and has it twice on October 25.
 		{"daily 02:30", "Europe/Berlin", "2026-03-28T12:00:00Z", "03-29T01:30 03-30T00:30"},
 		{"daily 02:30", "Europe/Berlin", "2026-10-24T12:00:00Z", "10-25T00:30 10-26T01:30"},
@@ -46,8 +51,7 @@ func TestInvalidTimesAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"", "@", "nightly", "daily 24:00", "daily 14pm", "hourly 02:00", "every", "every 1s",
 		"every 0d", "every d", "every 1d-1h", "every 213504d", "daily 3",
-		"every -1h", "* * * *", "* * * * * *", "60 * * * *", "*/0 * * * *", "0 0 30 2 *", "TZ=UTC 0 0 * *",
-		strings.Repeat("1,", 200) + "1 * * * *"} {
+		"every -1h", "* * * *", "* * * * * *", "60 * * * *", "*/0 * * * *", "0 0 30 2 *", "TZ=UTC 0 0 * *", "midnight 3am", "0 */25 * * *"} {
 		if err := (&record{When: when, TimeZone: "UTC"}).plan(time.Unix(0, 0)); err == nil {
 			t.Errorf("%q was accepted", when)
 		}

@@ -20,11 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-const (
-	// minSize is above the smallest filesystem that mkfs.xfs creates.
-	minSize         = 512 << 20
-	defaultReplicas = 2
-)
+// minSize is above the smallest filesystem that mkfs.xfs creates.
+const minSize = 512 << 20
 
 // serviceFor returns the request for a NAS service. Its ID depends only on its parameters, so a
 // repeated creation recognizes its own volume and service, and adopts no others.
@@ -78,7 +75,7 @@ func (f *shares) createServer(ctx context.Context, who api.Principal, st *servic
 		return redundancyWarning(f.Storage().FindVolume(q.Volume)), f.services.Add(ctx, add)
 	}
 	warning, err := f.volumes.CreateVolume(ctx, who, api.VolumeCreate{Name: add.Name, Size: q.Size, RequestID: add.RequestID,
-		Replicas: cmp.Or(q.Replicas, min(defaultReplicas, len(f.View(ctx).Members.Storage())))})
+		Replicas: cmp.Or(q.Replicas, f.volumes.FilesystemReplicas(len(f.View(ctx).Members.Storage())))})
 	if err != nil {
 		return "", err
 	}

@@ -25,6 +25,9 @@ type version struct {
 	replicas int
 }
 
+// versionReplicas is the largest number of replicas of a previous version.
+const versionReplicas = 2
+
 // versionsOf returns up to limit of the newest snapshots of a volume, oldest first. It leaves out
 // internal snapshots, and takes one of each second, because SMB identifies a version by its time.
 func versionsOf(v *storage.Volume, limit int) (out []version) {
@@ -32,7 +35,7 @@ func versionsOf(v *storage.Volume, limit int) (out []version) {
 	for _, s := range slices.Backward(v.Snapshots) {
 		x := version{nasconf.Snapshot{Volume: nasconf.SnapshotVolume(v.Config.UUID, s.ID), Time: s.Created.UTC()},
 			api.VolumeSource{Volume: v.Config.UUID, Snapshot: s.Name, ReadOnly: true},
-			min(defaultReplicas, len(v.Config.Members()))}
+			min(versionReplicas, len(v.Config.Members()))}
 		if len(out) < limit && s.Usable() && slices.Contains(shown, s.Purpose) &&
 			!slices.ContainsFunc(out, func(other version) bool { return other.Label() == x.Label() }) {
 			out = append(out, x)

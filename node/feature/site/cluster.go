@@ -31,6 +31,10 @@ func (p *planner) addPlacement() {
 	if p.decode(policy.Healing.Name, &healing) {
 		p.add(newItem("self-healing", "settings"), action{Healing: &healingAction{healing.WithDefaults()}})
 	}
+	var defaults policy.VolumeDefaults
+	if p.decode(policy.Defaults.Name, &defaults) && defaults != (policy.VolumeDefaults{}) {
+		p.add(newItem("defaults", "settings"), action{Defaults: &defaultsAction{defaults}})
+	}
 }
 
 // nodeLabelsAction gives a node the labels of the node that it replaces.
@@ -49,6 +53,15 @@ type healingAction struct{ policy.SelfHealing }
 
 func (a *healingAction) perform(ctx context.Context, r *run, _ *item) error {
 	_, err := call(ctx, r, api.RouteSetSelfHealing, api.SelfHealingSet{Enabled: a.Enabled, Delay: &a.Delay, Parallel: &a.Parallel})
+	return err
+}
+
+// defaultsAction sets the defaults for new volumes.
+type defaultsAction struct{ policy.VolumeDefaults }
+
+func (a *defaultsAction) perform(ctx context.Context, r *run, x *item) error {
+	d, err := call(ctx, r, api.RouteSetDefaults, api.DefaultsSet{Replicas: &a.Replicas})
+	x.note(d.Warning)
 	return err
 }
 

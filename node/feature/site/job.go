@@ -34,6 +34,7 @@ type action struct {
 
 	NodeLabels *nodeLabelsAction `json:"node_labels,omitempty"`
 	Healing    *healingAction    `json:"healing,omitempty"`
+	Defaults   *defaultsAction   `json:"defaults,omitempty"`
 	Tenant     *tenantAction     `json:"tenant,omitempty"`
 	Account    *accountAction    `json:"account,omitempty"`
 	Discovery  *discoveryAction  `json:"discovery,omitempty"`
@@ -66,7 +67,7 @@ func (a *action) work() performFunc {
 		{a.Filesystem != nil, a.Filesystem.perform}, {a.Service != nil, a.Service.perform},
 		{a.ShareUsers != nil, a.ShareUsers.perform}, {a.Share != nil, a.Share.perform}, {a.Address != nil, a.Address.perform},
 		{a.Start != nil, a.Start.perform}, {a.Schedule != nil, a.Schedule.perform}, {a.Receiver != nil, a.Receiver.perform},
-		{a.ISNS != nil, a.ISNS.perform},
+		{a.ISNS != nil, a.ISNS.perform}, {a.Defaults != nil, a.Defaults.perform},
 	} {
 		if c.set {
 			return c.perform

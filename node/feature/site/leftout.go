@@ -19,14 +19,15 @@ const webNamesSetting = "web.names"
 // settingFates gives each setting's fate. A key that ends with a dot stands for all keys that it starts. A
 // plan names a setting that is missing here, and a test requires an entry for each setting of this release.
 var settingFates = map[string]string{
-	policy.Labels.Name:  "recovered",
-	policy.Healing.Name: "recovered",
-	filesystemsSetting:  "recovered",
-	schedulesSetting:    "recovered",
-	receiverPrefix:      "recovered",
-	isnsSetting:         "recovered",
-	isnsExternalSetting: "recovered",
-	isnsDomainPrefix:    "recovered",
+	policy.Labels.Name:   "recovered",
+	policy.Healing.Name:  "recovered",
+	policy.Defaults.Name: "recovered",
+	filesystemsSetting:   "recovered",
+	schedulesSetting:     "recovered",
+	receiverPrefix:       "recovered",
+	isnsSetting:          "recovered",
+	isnsExternalSetting:  "recovered",
+	isnsDomainPrefix:     "recovered",
 
 	voters.ArbiterSetting:           "named in the plan",
 	repositoryPrefix:                "named in the plan",

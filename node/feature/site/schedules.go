@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 )
 
 const (
@@ -21,6 +22,7 @@ type savedSchedule struct {
 	Params   json.RawMessage `json:"params"`
 	When     string          `json:"when"`
 	TimeZone string          `json:"time_zone"`
+	AsCron   bool            `json:"as_cron"`
 }
 
 // job returns the parameters in the form of a request.
@@ -66,9 +68,10 @@ func (p *planner) addSchedules() {
 	p.decode(schedulesSetting, &all)
 	for name, s := range sorted(all) {
 		x := newOutwardItem("schedule", name)
-		x.note(s.Job + ", " + s.When)
+		when := schedules.Expression(s.When, s.AsCron)
+		x.note(s.Job + ", " + when)
 		j, err := s.job()
-		a := scheduleAction{Create: api.ScheduleCreate{Name: name, When: s.When, TimeZone: s.TimeZone, ScheduleJob: j}}
+		a := scheduleAction{Create: api.ScheduleCreate{Name: name, When: when, TimeZone: s.TimeZone, ScheduleJob: j}}
 		var service string
 		switch {
 		case err != nil:

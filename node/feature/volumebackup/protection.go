@@ -119,6 +119,15 @@ func (s *state) reviewProtection(repository, backup string) {
 	}
 }
 
+// reviewRepository requests a review of all series in a repository.
+func (s *state) reviewRepository(repository string) {
+	for _, x := range s.Series {
+		if x.Protection != nil && x.Repository == repository {
+			x.Protection.suspect()
+		}
+	}
+}
+
 // checkProtection requests a review if a backup that counts is missing or damaged in c. c is the catalog of the
 // backup with the ID only, or that of the whole repository if only is empty.
 func (b *Backups) checkProtection(ctx context.Context, repository string, c repo.Catalog, only string) {

@@ -58,7 +58,8 @@ func (s *state) expired(j *job, c repo.Catalog, clusterID string) ([]string, err
 	if err != nil {
 		return nil, failure(advice.Run("schedule show %s", p.Schedule), "load the time zone of the schedule: %v", err)
 	}
-	rules := keeprule.Rules{Newest: p.Keep, Daily: p.KeepDaily, Weekly: p.KeepWeekly, Monthly: p.KeepMonthly}
+	rules := keeprule.Rules{Newest: p.Keep, Hourly: p.KeepHourly, Daily: p.KeepDaily, Weekly: p.KeepWeekly,
+		Monthly: p.KeepMonthly, Yearly: p.KeepYearly}
 	ids := c.Expired(func(e repo.Entry) bool { return j.owns(e, clusterID) && readers[e.ID] == nil }, rules, zone, j.Backup)
 	if len(ids) == 0 {
 		return nil, nil

@@ -77,10 +77,12 @@ type Policy struct {
 	Schedule  string `json:"schedule"`
 	Keep      int    `json:"keep"`
 	FullEvery int    `json:"full_every"`
-	// KeepDaily, KeepWeekly and KeepMonthly count periods in TimeZone, which is UTC if it is empty.
+	// The following fields count periods in TimeZone, which is UTC if it is empty.
+	KeepHourly  int    `json:"keep_hourly,omitempty"`
 	KeepDaily   int    `json:"keep_daily,omitempty"`
 	KeepWeekly  int    `json:"keep_weekly,omitempty"`
 	KeepMonthly int    `json:"keep_monthly,omitempty"`
+	KeepYearly  int    `json:"keep_yearly,omitempty"`
 	TimeZone    string `json:"time_zone,omitempty"`
 }
 
@@ -196,13 +198,21 @@ func (s *state) trim() {
 	s.Jobs = slices.DeleteFunc(s.Jobs, func(j *job) bool { return slices.Contains(ended, j) })
 }
 
-// forget drops what is known about a repository, unless a job still uses it.
-func (s *state) forget(repository string) error {
+// checkUnused returns an error if a job uses a repository.
+func (s *state) checkUnused(repository string) error {
 	for _, j := range s.unfinished() {
 		if j.Repository == repository {
 			return api.Errorf(api.CodeConflict, "wait for the job, or run "+advice.Run("backup job stop %s", j.ID),
 				"backup repository %s is in use by job %s", repository, j.ID)
 		}
+	}
+	return nil
+}
+
+// forget drops what is known about a repository, unless a job still uses it.
+func (s *state) forget(repository string) error {
+	if err := s.checkUnused(repository); err != nil {
+		return err
 	}
 	s.Series = slices.DeleteFunc(s.Series, func(x *series) bool { return x.Repository == repository })
 	s.Damaged = slices.DeleteFunc(s.Damaged, func(d knownDamage) bool { return d.Repository == repository })

@@ -86,6 +86,7 @@ func (b *Backups) routes(mux *httpapi.Router) {
 	feature.ReadList(b.View, mux, api.RouteListRepositories, "RepositoryList", b.listRepositories)
 	httpapi.Read(mux, api.RouteGetRepository, b.showRepository)
 	httpapi.Change(mux, api.RouteAddRepository, b.addRepository)
+	httpapi.Change(mux, api.RouteEditRepository, b.editRepository)
 	httpapi.Change(mux, api.RouteRemoveRepository, b.removeRepository)
 
 	httpapi.Read(mux, api.RouteListBackups, b.listBackups)

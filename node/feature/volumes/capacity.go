@@ -7,11 +7,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
 )
 
 func (m *Admin) capacity(ctx context.Context, who api.Principal, req api.CapacityQuery) (api.Capacity, error) {
-	out := api.Capacity{APIVersion: api.Version, Replicas: cmp.Or(req.Replicas, 1)}
+	defaults, _ := policy.Defaults.Get(m.Host) // cluster defaults reports a malformed value
+	out := api.Capacity{APIVersion: api.Version, Replicas: cmp.Or(req.Replicas, defaults.Replicas, 1)}
 	if out.Replicas > maxReplicas {
 		return api.Capacity{}, api.Errorf(api.CodeUsage, "", "invalid replicas %d: must be 1 to %d", out.Replicas, maxReplicas)
 	}

@@ -34,6 +34,8 @@ type creation struct {
 	labels api.Labels // Labels, or nil
 	lv     string     // storage.NewVolume.LV
 	naa    string     // WWID as in storage.Identity
+	// defaultReplicas is set if Replicas is the cluster's default, which matches any existing volume.
+	defaultReplicas bool
 	// noMinReplicas is set for the commands that have no --min-replicas.
 	noMinReplicas bool
 	// reserveLater is set if the caller tries to reserve the space once the volume exists.
@@ -92,7 +94,7 @@ func (m *Admin) create(ctx context.Context, who api.Principal, c *creation,
 }
 
 // prepare checks that the caller may make the request, validates it and fills in its defaults.
-// Replicas stays 0 if the request leaves it out, because it then matches any existing volume.
+// Replicas stays 0 if neither the request nor the cluster has a number, and then matches any existing volume.
 func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (err error) {
 	c.who = who
 	switch {
@@ -105,6 +107,9 @@ func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (er
 		}
 	}
 	if c.Tenant, err = tenantFor(c.who, c.Tenant); err != nil {
+		return err
+	}
+	if err := m.applyDefaults(c); err != nil {
 		return err
 	}
 	if err := cmp.Or(checkEncryption(&c.VolumeCreate), m.checkReserve(c), c.parseIdentity(), c.checkMinInSync()); err != nil {
@@ -230,7 +235,7 @@ func (c *creation) differences(v *storage.Volume) (out []string) {
 	}
 	compare("the backing store", v.Store, c.Store)
 	compare("the tenant", v.Owner, c.Tenant)
-	if has := len(v.Config.Members()) - len(v.Replacing); c.Replicas > 0 && c.Replicas != has+v.Short {
+	if has := len(v.Config.Members()) - len(v.Replacing); c.Replicas > 0 && !c.defaultReplicas && c.Replicas != has+v.Short {
 		compare("the number of replicas", has, c.Replicas)
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.labels)) {
@@ -373,6 +378,9 @@ func (c *creation) explainNoNodes(err error) error {
 	refusal := *api.AsError(err)
 	if c.who.Tenant != "" {
 		refusal.Next = "clusteradm capacity, which shows how many nodes are online"
+	}
+	if c.defaultReplicas {
+		refusal.Message += fmt.Sprintf("; the cluster's default is --replicas %d", c.Replicas)
 	}
 	switch {
 	case c.Replicas <= 1 || c.MinReplicas > 0 || c.Store != "":

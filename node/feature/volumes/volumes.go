@@ -268,6 +268,8 @@ func (m *Admin) volumeDelete(ctx context.Context, who api.Principal, req api.Vol
 func (m *Admin) volumeRoutes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteListVolumes, m.listVolumes)
 	httpapi.Read(mux, api.RouteGetCapacity, m.capacity)
+	httpapi.Read(mux, api.RouteGetDefaults, m.showDefaults)
+	httpapi.Change(mux, api.RouteSetDefaults, m.setDefaults)
 	httpapi.Change(mux, api.RouteLabelVolume, Queued(m, ofVolume(m, m.volumeLabels)))
 	httpapi.Change(mux, api.RouteRenameVolume, Queued(m, ofVolume(m, m.volumeRename)))
 	httpapi.Read(mux, api.RouteGetVolume, m.getVolume)
