@@ -44,9 +44,10 @@ func (a *app) repositoryCmd() *cobra.Command {
 		showAt(a, func(args []string) string { return repositoryPath(args[0]) }, repositoryView()))
 	remove := a.deleteVerb("remove NAME", "Remove a repository and its key from the cluster; its backups are kept",
 		api.PathRepositories, "")
-	a.completeRepositories(show, remove)
+	edit := a.repositoryEditCmd()
+	a.completeRepositories(show, edit, remove)
 	return alias(a.group(&cobra.Command{Use: "repository", Short: "Manage the places where backups are stored"},
-		a.repositoryAddCmd(), alias(list, "ls"), show, remove), "repo")
+		a.repositoryAddCmd(), alias(list, "ls"), show, edit, remove), "repo")
 }
 
 func (a *app) repositoryAddCmd() *cobra.Command {
@@ -90,6 +91,13 @@ be restored on another cluster without it.`
 
 // repositoryFlags adds the flags that give access to a repository.
 func (a *app) repositoryFlags(c *cobra.Command, q *api.RepositoryAdd) {
+	a.repositoryAccessFlags(c, q)
+	c.Flags().String("passphrase-file", "", passphraseUsage)
+	onlyOnce(c, "passphrase-file")
+}
+
+// repositoryAccessFlags adds the flags of repositoryFlags whose values can be edited.
+func (a *app) repositoryAccessFlags(c *cobra.Command, q *api.RepositoryAdd) {
 	f := c.Flags()
 	f.StringSliceVar(&q.Nodes, "node", nil, "access the repository from this node; can be repeated (default: all storage nodes)")
 	f.StringVar(&q.AccessKey, "access-key", "", "access key ID for S3")
@@ -99,9 +107,7 @@ func (a *app) repositoryFlags(c *cobra.Command, q *api.RepositoryAdd) {
 	f.String("session-token-file", "", "read the session token of temporary keys for S3 from this file")
 	f.StringVar(&q.Proxy, "proxy", "", "reach the S3 server through the HTTP proxy at this `URL`")
 	f.BoolVar(&q.VirtualHosted, "virtual-hosted", false, "send the requests for S3 to BUCKET.HOST")
-	onlyOnce(c, "session-token-file", "proxy")
-	f.String("passphrase-file", "", passphraseUsage)
-	onlyOnce(c, "access-key", "secret-key-file", "region", "ca-file", "passphrase-file")
+	onlyOnce(c, "session-token-file", "proxy", "access-key", "secret-key-file", "region", "ca-file")
 	a.completeNodes(c, "node")
 }
 
@@ -122,9 +128,9 @@ func (a *app) readRepositoryFiles(c *cobra.Command, q *api.RepositoryAdd) error 
 		to   *string
 	}{{"secret-key-file", secret, &q.SecretKey}, {"passphrase-file", secret, &q.Passphrase}, {"ca-file", certificates, &q.CA},
 		{"session-token-file", secret, &q.SessionToken}} {
-		if file := c.Flag(x.flag).Value.String(); file != "" {
+		if f := c.Flag(x.flag); f != nil && f.Value.String() != "" {
 			var err error
-			if *x.to, err = x.read(file); err != nil {
+			if *x.to, err = x.read(f.Value.String()); err != nil {
 				return err
 			}
 		}

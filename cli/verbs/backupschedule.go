@@ -13,6 +13,7 @@ import (
 
 func (a *app) scheduleAddBackupCmd() *cobra.Command {
 	var p api.BackupSchedule
+	keep := keepCounts{newest: 14}
 	c := a.scheduleAddJobCmd(api.JobBackup, "Back up volumes regularly",
 		`Back up all volumes, or those named with --volume, one after another. After each
 successful backup, the schedule deletes its own older backups of that volume. It
@@ -25,6 +26,8 @@ all named volumes, or else all volumes of each owner.
 With --service, each run backs up the volumes of that service from one consistent
 snapshot, which it takes as "service snapshot" does.`,
 		func(c *cobra.Command) (api.ScheduleJob, error) {
+			p.Keep, p.KeepHourly, p.KeepDaily = keep.newest, keep.hourly, keep.daily
+			p.KeepWeekly, p.KeepMonthly, p.KeepYearly = keep.weekly, keep.monthly, keep.yearly
 			switch {
 			case p.Repository == "":
 				return api.ScheduleJob{}, flagUsage(c, "--repository is required")
@@ -41,14 +44,13 @@ snapshot, which it takes as "service snapshot" does.`,
 	f := c.Flags()
 	f.StringVar(&p.Repository, "repository", "", "write the backups to this repository (required)")
 	f.StringSliceVar(&p.Volumes, "volume", nil, "back up this volume; can be repeated (default: all volumes)")
-	f.IntVar(&p.Keep, "keep", 14, "number of backups to keep for each volume")
-	keepPeriodFlags(c, "backup", &p.KeepDaily, &p.KeepWeekly, &p.KeepMonthly)
+	keepFlags(c, "backup", &keep, "number of backups to keep for each volume")
 	f.IntVar(&p.FullEvery, "full-every", 14, "write a full backup when a chain has this many backups")
 	f.BoolVar(&p.Verify, "verify", false, "read each new backup back before older backups are deleted")
 	f.Var((*sizeFlag)(&p.Rate), "rate", backupRateUsage)
 	f.BoolVar(&p.Together, "together", false, "back up all volumes from one snapshot")
 	scheduledServiceFlags(c, &p.ScheduledService)
-	onlyOnce(c, "repository", "keep", "full-every", "rate")
+	onlyOnce(c, "repository", "full-every", "rate")
 	return c
 }
 
@@ -56,7 +58,7 @@ snapshot, which it takes as "service snapshot" does.`,
 func backupScheduleSummary(p *api.BackupSchedule) string {
 	text := fmt.Sprintf("%s to %s, %s, full every %d",
 		cmp.Or(suffix("service ", p.Service), strings.Join(p.Volumes, ","), "all volumes"), p.Repository,
-		keepSummary(p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly), p.FullEvery)
+		keepCounts{p.Keep, p.KeepHourly, p.KeepDaily, p.KeepWeekly, p.KeepMonthly, p.KeepYearly}, p.FullEvery)
 	if p.Together {
 		text += ", together"
 	}

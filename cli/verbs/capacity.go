@@ -23,7 +23,10 @@ func (a *app) capacityCmd() *cobra.Command {
 		if err := refuseEmptyFlags(c, "tenant"); err != nil {
 			return err
 		}
-		query := url.Values{"replicas": {strconv.Itoa(replicas)}}
+		query := url.Values{}
+		if c.Flags().Changed("replicas") {
+			query.Set("replicas", strconv.Itoa(replicas))
+		}
 		if tenant != "" {
 			query.Set("tenant", tenant)
 		}
@@ -42,7 +45,8 @@ replicas.
 
 Volumes are thin-provisioned, so "provisioned" and "largest" can exceed "free".`
 	c.Example = "  clusteradm capacity --replicas 3\n  clusteradm capacity --replicas 3 --tenant k8s"
-	c.Flags().IntVar(&replicas, "replicas", 1, "calculate for volumes with this many replicas: 1 to 3")
+	c.Flags().IntVar(&replicas, "replicas", 0,
+		"calculate for volumes with this many replicas: 1 to 3 (default: see cluster defaults, or else 1)")
 	c.Flags().StringVar(&tenant, "tenant", "", "show this tenant's volumes and quota")
 	return c
 }

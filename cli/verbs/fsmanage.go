@@ -200,7 +200,7 @@ existing volume, and it is safe to repeat after an interruption.`
 	f.StringSliceVar(&q.Hosts, "hosts", nil, "mount the filesystem on these nodes (default: all nodes with the host role)")
 	f.BoolVar(&reserve, "reserve", false,
 		"fail unless the disk space can be reserved; --reserve=false reserves none (default: reserve it if possible)")
-	f.IntVar(&q.Replicas, "replicas", 0, "number of replicas: 1 to 3 (default: 2, or 1 with one storage node)")
+	f.IntVar(&q.Replicas, "replicas", 0, filesystemReplicasHelp)
 	f.StringVar(&q.Options, "options", "noatime", "mount options, such as noatime,acl,quota=on")
 	return a.withLongTimeout(c)
 }

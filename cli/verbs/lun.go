@@ -122,7 +122,7 @@ func (a *app) lunCmd() *cobra.Command {
 				return usagef("", "lun create: --node and --integrity apply only to a new volume, "+
 					"which requires --size or --store")
 			}
-			if err := checkReplicas(create, &req.Replicas, req.MinReplicas, req.IfNotExists); err != nil {
+			if err := checkReplicas(create, req.Replicas, req.MinReplicas); err != nil {
 				return err
 			}
 			if err := storeSize("lun create", args[0], req.Store, int64(sz), false); err != nil {
@@ -155,7 +155,7 @@ Specify a size as ` + size.Help + `.`
 	f.StringVar(&req.Target, "target", "", "add the LUN to this target (required)")
 	f.Var(&sz, "size", "create the volume with this size: "+size.Help)
 	f.IntVar(&req.BlockSize, "block-size", 512, "logical block size of a new volume in bytes: 512 or 4096")
-	f.IntVar(&req.Replicas, "replicas", 1, "number of replicas of a new volume, each on a different node: 1 to 3")
+	f.IntVar(&req.Replicas, "replicas", 0, "for a new volume, "+replicasHelp)
 	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
 	f.IntVar(&req.MinInSync, "min-in-sync", 0, "for a new volume, "+minInSyncHelp)
 	f.StringVar(&req.Node, "node", "",

@@ -35,6 +35,7 @@ func receiverView() view[api.Receiver] {
 		cols: []col[api.Receiver]{
 			{head: "NAME", cell: func(r api.Receiver) string { return r.Name }},
 			{head: "TYPE", cell: func(r api.Receiver) string { return r.Type }},
+			{head: "FORMAT", wide: true, cell: func(r api.Receiver) string { return dash(r.Format) }},
 			{head: "STATE", state: true, cell: func(r api.Receiver) string { return either(r.Error == "", "ok", "failing") }},
 			{head: "MIN SEVERITY", cell: func(r api.Receiver) string { return string(r.MinSeverity) }},
 			{head: "DELAY", wide: true, cell: func(r api.Receiver) string { return r.Delay.String() }},
@@ -77,7 +78,8 @@ func (a *app) notifyCmd() *cobra.Command {
 		}
 		return a.printDone(d, "")
 	})
-	for _, c := range []*cobra.Command{show, remove, test} {
+	edit := a.notifyEditCmd()
+	for _, c := range []*cobra.Command{show, edit, remove, test} {
 		c.ValidArgsFunction = complete(a, api.PathReceivers, func(r api.Receiver) string { return r.Name })
 	}
 	add := a.group(&cobra.Command{Use: "add", Short: "Add a receiver of notifications"},
@@ -85,7 +87,39 @@ func (a *app) notifyCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "notify", Short: "Manage notifications by webhook and e-mail",
 		Long: `Manage the receivers of notifications. The cluster notifies each receiver once of
 every problem that status shows, and again when the problem has cleared.`},
-		add, alias(list, "ls"), show, remove, test)
+		add, alias(list, "ls"), show, edit, remove, test)
+}
+
+// refuseURLArguments makes a command refuse a URL among its arguments without quoting it, as an ordinary error would.
+func refuseURLArguments(c *cobra.Command) {
+	checkArgs := c.Args
+	c.Args = func(c *cobra.Command, args []string) error {
+		if strings.Contains(strings.Join(args, " "), "://") {
+			return flagUsage(c, "a URL is not accepted as an argument, because it may be a secret")
+		}
+		return checkArgs(c, args)
+	}
+}
+
+// readCAFile returns the text of a receiver's --ca-file.
+func readCAFile(c *cobra.Command, path string) (string, error) {
+	pem, err := textfile.ReadFile(path, maxCAFile)
+	if err != nil {
+		return "", fileError(commandName(c), err)
+	}
+	if len(pem) == 0 {
+		return "", usagef("", "%s: %s is empty", commandName(c), path)
+	}
+	return string(pem), nil
+}
+
+// webhookFormatFlag adds the flag --format. The note follows its description.
+func webhookFormatFlag(c *cobra.Command, note string) *string {
+	format := c.Flags().String("format", "", "format of the webhook's messages: json, slack, teams, discord or text"+note)
+	onlyOnce(c, "format")
+	formats := []string{api.WebhookJSON, api.WebhookSlack, api.WebhookTeams, api.WebhookDiscord, api.WebhookText}
+	_ = c.RegisterFlagCompletionFunc("format", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	return format
 }
 
 // receiverAddCmd returns the command that adds one type of receiver. The function prepare completes
@@ -94,17 +128,10 @@ func (a *app) receiverAddCmd(kind, short string, prepare func(context.Context, *
 	q := api.ReceiverAdd{Type: kind}
 	var caFile string
 	c := a.verb(kind+" NAME", short, nil)
-	checkArgs := c.Args
-	c.Args = func(c *cobra.Command, args []string) error {
-		if strings.Contains(strings.Join(args, " "), "://") { // an ordinary error would quote the URL
-			return usagef(c.CommandPath()+" --help", "%s: a URL is not accepted as an argument, because it may be a secret",
-				commandName(c))
-		}
-		return checkArgs(c, args)
-	}
+	refuseURLArguments(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		q.Name = args[0]
-		for _, name := range []string{"ca-file", "min-severity", "url-file", "token-file", "password-file", "user", "tls"} {
+		for _, name := range []string{"ca-file", "min-severity", "url-file", "token-file", "password-file", "user", "tls", "format"} {
 			if f := c.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
 				return usagef(c.CommandPath()+" --help", "%s: --%s is empty", commandName(c), name)
 			}
@@ -113,12 +140,9 @@ func (a *app) receiverAddCmd(kind, short string, prepare func(context.Context, *
 			return usagef("", "%s: invalid --delay %v: must be between 1s and 1h", commandName(c), q.Delay)
 		}
 		if caFile != "" {
-			pem, err := textfile.ReadFile(caFile, maxCAFile)
-			if err != nil {
-				return fileError(commandName(c), err)
-			}
-			if q.CA = string(pem); q.CA == "" {
-				return usagef("", "%s: %s is empty", commandName(c), caFile)
+			var err error
+			if q.CA, err = readCAFile(c, caFile); err != nil {
+				return err
 			}
 		}
 		if err := prepare(c.Context(), &q); err != nil {
@@ -130,6 +154,7 @@ func (a *app) receiverAddCmd(kind, short string, prepare func(context.Context, *
 		if err != nil {
 			return err
 		}
+		a.warn(r.Warning)
 		if a.format == "table" {
 			fmt.Fprintf(a.Err, "receiver %s is configured\nnext: %s\n", clean(r.Name), advice.Run("notify test %s", r.Name))
 			return nil
@@ -149,8 +174,10 @@ func (a *app) receiverAddCmd(kind, short string, prepare func(context.Context, *
 func (a *app) notifyAddWebhookCmd() *cobra.Command {
 	const name = "notify add webhook"
 	var urlFile, tokenFile string
-	c := a.receiverAddCmd(api.ReceiverWebhook, "Add a webhook that receives notifications as JSON",
+	var format *string
+	c := a.receiverAddCmd(api.ReceiverWebhook, "Add a webhook that receives notifications",
 		func(ctx context.Context, q *api.ReceiverAdd) (err error) {
+			q.Format = *format
 			if strings.Contains(urlFile, "://") {
 				return usagef("", "%s: --url-file must name a file that contains the URL", name)
 			}
@@ -167,12 +194,18 @@ func (a *app) notifyAddWebhookCmd() *cobra.Command {
 			}
 			return err
 		})
-	c.Long = `Add a webhook. The cluster posts each notification to its URL as a JSON document,
-whose field "text" also suits the incoming webhooks of Slack and Mattermost.
+	c.Long = `Add a webhook. The cluster posts each notification to its URL in one of these formats:
+
+  json      a document with all details, for programs
+  slack     a message for Slack, Mattermost or Google Chat
+  teams     a card for a workflow of Microsoft Teams
+  discord   a message for Discord
+  text      plain text, for example for ntfy
 
 The URL is a secret, so it is read from a file, from the standard input or from
 a prompt, and is never shown again.`
-	c.Example = "  clusteradm notify add webhook chat --url-file /root/chat.url"
+	c.Example = "  clusteradm notify add webhook chat --url-file /root/chat.url --format slack"
+	format = webhookFormatFlag(c, " (default: json)")
 	c.Flags().StringVar(&urlFile, "url-file", "", "read the URL from this file (- for the standard input)")
 	c.Flags().StringVar(&tokenFile, "token-file", "", "send the token in this file as a bearer token")
 	onlyOnce(c, "url-file", "token-file")

@@ -1,6 +1,7 @@
 package verbs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -76,7 +77,7 @@ func scheduleView() view[api.Schedule] {
 		cols: []col[api.Schedule]{
 			{head: "NAME", cell: func(s api.Schedule) string { return s.Name }},
 			{head: "JOB", cell: func(s api.Schedule) string { return s.Job }},
-			{head: "WHEN", cell: func(s api.Schedule) string { return s.When + " (" + s.TimeZone + ")" }},
+			{head: "WHEN", cell: func(s api.Schedule) string { return cmp.Or(s.RunsAs, s.When) + " (" + s.TimeZone + ")" }},
 			{head: "NEXT-RUN", cell: func(s api.Schedule) string { return when(s.Next) }},
 			{head: "LAST-RUN", cell: last(func(r api.ScheduleRun) string { return when(r.Began) })},
 			{head: "STATE", state: true, cell: last(func(r api.ScheduleRun) string { return string(r.State) })},
@@ -139,12 +140,12 @@ func (a *app) scheduleCmd() *cobra.Command {
 		return a.printDone(d, "")
 	})
 	remove := a.deleteVerb("remove NAME", "Remove a schedule and stop its run; saved files are kept", api.PathSchedules, "")
-	run := a.scheduleRunCmd()
-	for _, c := range []*cobra.Command{show, run, stop, remove} {
+	run, edit := a.scheduleRunCmd(), a.scheduleEditCmd()
+	for _, c := range []*cobra.Command{show, edit, run, stop, remove} {
 		c.ValidArgsFunction = complete(a, api.PathSchedules, func(s api.Schedule) string { return s.Name })
 	}
 	return a.group(&cobra.Command{Use: "schedule", Short: "Manage regular snapshots, backups, scrubs and saves of the cluster"},
-		a.scheduleAddCmd(), alias(list, "ls"), show, run, stop, remove)
+		a.scheduleAddCmd(), alias(list, "ls"), show, edit, run, stop, remove)
 }
 
 func (a *app) scheduleRunCmd() *cobra.Command {

@@ -12,7 +12,8 @@ import (
 
 const whenHelp = `--when accepts these forms, in the time zone of --time-zone:
   hourly, daily, weekly, monthly   at minute 0, at midnight, on Sunday, on day 1
-  "daily 02:30", "sunday 03:00"    at that time; also with weekly and monthly
+  yearly, midnight                 on January 1, at midnight; each may begin with @
+  "daily 02:30", "sunday 03:00"    at that time; also with weekly, monthly, yearly
   "every 6h"                       at a fixed interval, whatever the time zone
   "30 2 * * 1-5"                   a cron expression with five fields
 
@@ -88,7 +89,7 @@ checksums are compared as by "volume verify". Other volumes are skipped, and
 }
 
 func (a *app) scheduleAddSaveCmd() *cobra.Command {
-	var p api.SaveJob
+	p := api.SaveJob{Keep: 14}
 	c := a.scheduleAddJobCmd(api.JobSave, "Back up the cluster configuration regularly",
 		`Back up the cluster configuration regularly, as "cluster save" does. Every voter,
 except a witness, writes its own file to --dir and keeps its newest files. Only
@@ -112,9 +113,9 @@ Keep the passphrase outside the cluster too, because a restore needs it.`,
 	f := c.Flags()
 	f.StringVar(&p.Directory, "dir", "", "write the files to this directory on each node (required)")
 	f.StringVar(&p.PassphraseFile, "passphrase-file", "", "read the passphrase from this file on each node (required)")
-	f.IntVar(&p.Keep, "keep", 14, "number of files that each node keeps")
+	keepNewestFlag(c, &p.Keep, "number of files that each node keeps")
 	f.StringSliceVar(&p.Nodes, "node", nil, "save on this node; can be repeated (default: all voters)")
-	onlyOnce(c, "dir", "passphrase-file", "keep")
+	onlyOnce(c, "dir", "passphrase-file")
 	a.completeNodes(c, "node")
 	return c
 }

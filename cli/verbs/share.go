@@ -191,7 +191,7 @@ anything, and it is safe to repeat after an interruption.`
 	f.Var((*sizeFlag)(&server.Size), "size", "size of the new volume: "+size.Help)
 	f.StringVar(&server.Volume, "volume", "", "use this volume, which must be empty or contain XFS, instead of a new one")
 	f.StringVar(&server.Address, "ip", "", "IPv4 `ADDRESS/PREFIX` of the new service")
-	f.IntVar(&server.Replicas, "replicas", 0, "number of replicas: 1 to 3 (default: 2, or 1 with one storage node)")
+	f.IntVar(&server.Replicas, "replicas", 0, filesystemReplicasHelp)
 	f.StringVar(&server.Interface, "interface", "", "network interface (default: the one on the network of --ip)")
 	f.StringVar(&server.Gateway, "gateway", "", "default gateway (default: the node's routes on the network of --ip)")
 	f.StringSliceVar(&server.Nodes, "nodes", nil, "run the new service only on these nodes, in this order of preference")

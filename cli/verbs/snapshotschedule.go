@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,6 +11,7 @@ import (
 
 func (a *app) scheduleAddSnapshotCmd() *cobra.Command {
 	var p api.SnapshotJob
+	keep := keepCounts{newest: 24}
 	c := a.scheduleAddJobCmd(api.JobSnapshot, "Take snapshots regularly",
 		`Take snapshots of all volumes, or of those chosen with --volume or --selector.
 Each snapshot is named after the schedule and the time in UTC. After a successful
@@ -23,6 +23,8 @@ A selector matches only the volumes without a tenant, or those of --tenant.
 With --service, each run takes a consistent snapshot of that service's volumes,
 as "service snapshot" does.`,
 		func(c *cobra.Command) (api.ScheduleJob, error) {
+			p.Keep, p.KeepHourly, p.KeepDaily = keep.newest, keep.hourly, keep.daily
+			p.KeepWeekly, p.KeepMonthly, p.KeepYearly = keep.weekly, keep.monthly, keep.yearly
 			switch {
 			case emptyName(c, "volume", p.Volumes), emptyName(c, "selector", []string{p.Selector}):
 				return api.ScheduleJob{}, flagUsage(c, "--volume and --selector must not be empty")
@@ -41,19 +43,10 @@ as "service snapshot" does.`,
 	f.StringVar(&p.Selector, "selector", "", "take snapshots of the volumes whose labels match these `TERMS`")
 	f.StringVar(&p.Tenant, "tenant", "", "cover only the volumes of this tenant, or with - only those without a tenant")
 	f.BoolVar(&p.Together, "together", false, "take the snapshots of all volumes at the same point")
-	f.IntVar(&p.Keep, "keep", 24, "number of most recent snapshots to keep")
-	keepPeriodFlags(c, "snapshot", &p.KeepDaily, &p.KeepWeekly, &p.KeepMonthly)
+	keepFlags(c, "snapshot", &keep, "number of most recent snapshots to keep")
 	scheduledServiceFlags(c, &p.ScheduledService)
-	onlyOnce(c, "selector", "tenant", "keep")
+	onlyOnce(c, "selector", "tenant")
 	return c
-}
-
-// keepPeriodFlags adds the flags with which a schedule keeps the last snapshot or backup of each period.
-func keepPeriodFlags(c *cobra.Command, noun string, daily, weekly, monthly *int) {
-	c.Flags().IntVar(daily, "keep-daily", 0, "also keep the last "+noun+" of this many days")
-	c.Flags().IntVar(weekly, "keep-weekly", 0, "also keep the last "+noun+" of this many weeks")
-	c.Flags().IntVar(monthly, "keep-monthly", 0, "also keep the last "+noun+" of this many months")
-	onlyOnce(c, "keep-daily", "keep-weekly", "keep-monthly")
 }
 
 // scheduledServiceFlags adds the flags with which a schedule covers a service.
@@ -74,16 +67,5 @@ func snapshotJobSummary(p *api.SnapshotJob) string {
 	if p.Together {
 		text += " together"
 	}
-	return text + ", " + keepSummary(p.Keep, p.KeepDaily, p.KeepWeekly, p.KeepMonthly)
-}
-
-// keepSummary formats the numbers of snapshots or backups that a schedule keeps.
-func keepSummary(newest, daily, weekly, monthly int) string {
-	text := fmt.Sprintf("newest %d", newest)
-	for i, n := range []int{daily, weekly, monthly} {
-		if n > 0 {
-			text += fmt.Sprintf(", %d %s", n, []string{"daily", "weekly", "monthly"}[i])
-		}
-	}
-	return text
+	return text + ", " + keepCounts{p.Keep, p.KeepHourly, p.KeepDaily, p.KeepWeekly, p.KeepMonthly, p.KeepYearly}.String()
 }

@@ -184,7 +184,7 @@ func TestChanges(t *testing.T) {
 	who := map[string]any{"open": false, "initiators": []any{"iqn.1993-08.org.debian:01:abc"},
 		"addresses": []any{"192.0.2.7/32", "10.0.0.0/8", "2001:db8::1/128"}}
 	lun := map[string]any{"target": iqnPath, "volume": "v1", "size": 64.0 * (1 << 20), "block_size": 4096.0,
-		"replicas": 1.0, "node": "n3", "lun": -1.0, "read_only": false, "if_not_exists": false}
+		"replicas": 0.0, "node": "n3", "lun": -1.0, "read_only": false, "if_not_exists": false}
 	vol := map[string]any{"name": "v1", "size": 1.5 * (1 << 30), "block_size": 512.0, "replicas": 0.0, "node": "",
 		"if_not_exists": true}
 	for _, c := range []struct {
@@ -256,7 +256,7 @@ func TestChanges(t *testing.T) {
 		{"account delete clyde --yes", "DELETE /v1/accounts/clyde", nil},
 		{"account delete clyde --yes --force", "DELETE /v1/accounts/clyde?force=1", nil},
 		{"volume create v1 --store file:/srv/a.img", "POST /v1/volumes", map[string]any{"name": "v1", "size": 0.0,
-			"block_size": 512.0, "replicas": 1.0, "node": "", "if_not_exists": false, "store": "file:/srv/a.img"}},
+			"block_size": 512.0, "replicas": 0.0, "node": "", "if_not_exists": false, "store": "file:/srv/a.img"}},
 		{"acl open " + iqnPath + " --off", "POST /v1/acls", acl(false, empty, empty)},
 	} {
 		t.Run(c.args, func(t *testing.T) {

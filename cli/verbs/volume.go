@@ -204,17 +204,16 @@ func checkBlockSize(cmd string, n int) error {
 const minReplicasHelp = "create the volume as long as this many of its nodes are online; " +
 	"the other replicas are synchronized when their nodes return (default: all)"
 
-// checkReplicas checks --replicas and --min-replicas. With --if-not-exists it clears a number of
-// replicas that the user did not give, so that a volume that has gained replicas still matches.
-func checkReplicas(c *cobra.Command, replicas *int, least int, ifNotExists bool) error {
-	switch {
-	case *replicas < 1:
-		return usagef("", "%s: invalid --replicas %d: must be at least 1", commandName(c), *replicas)
-	case c.Flags().Changed("min-replicas") && (least < 1 || least > *replicas):
+// checkReplicas checks --replicas and --min-replicas. Without --replicas, only the server knows the number.
+func checkReplicas(c *cobra.Command, replicas, least int) error {
+	switch given := c.Flags().Changed("replicas"); {
+	case given && replicas < 1:
+		return usagef("", "%s: invalid --replicas %d: must be at least 1", commandName(c), replicas)
+	case c.Flags().Changed("min-replicas") && least < 1:
+		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas", commandName(c), least)
+	case given && least > replicas:
 		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas, which is %d",
-			commandName(c), least, *replicas)
-	case ifNotExists && !c.Flags().Changed("replicas"):
-		*replicas = 0
+			commandName(c), least, replicas)
 	}
 	return nil
 }
@@ -245,7 +244,7 @@ func (a *app) volumeCmd() *cobra.Command {
 		if err := checkBlockSize("volume create", req.BlockSize); err != nil {
 			return err
 		}
-		if err := checkReplicas(create, &req.Replicas, req.MinReplicas, req.IfNotExists); err != nil {
+		if err := checkReplicas(create, req.Replicas, req.MinReplicas); err != nil {
 			return err
 		}
 		if err := refuseEmptyFlags(create, "tenant"); err != nil {
@@ -279,7 +278,7 @@ every 4 KiB and verified on each read.`
 	f := create.Flags()
 	f.Var(&sz, "size", "size of the volume: "+size.Help)
 	f.IntVar(&req.BlockSize, "block-size", 512, "logical block size in bytes: 512 or 4096")
-	f.IntVar(&req.Replicas, "replicas", 1, "number of replicas, each on a different node: 1 to 3")
+	f.IntVar(&req.Replicas, "replicas", 0, replicasHelp)
 	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
 	f.IntVar(&req.MinInSync, "min-in-sync", 0, minInSyncHelp)
 	f.StringVar(&req.Tenant, "tenant", "", "create the volume for this tenant; its name must be TENANT.NAME")
