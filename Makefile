@@ -392,9 +392,19 @@ bench-backup: ## incremental backups compared with a full backup, and a backup a
 bench-web: ## the web console with 500 volumes, and its effect on failover, about 35 minutes: make bench-web [WEB_MINUTES=10] [WEB_RUNS=11]
 	$(GO) test -run '^$$' -bench '$(RUN)' -benchtime 1x -timeout 4h ./test/web
 
-.PHONY: deb
-deb: build ## build the Debian package in dist/; RELEASE=1 refuses a Go with known vulnerabilities
-	VERSION=$(VERSION) RELEASE=$(RELEASE) packaging/build-deb
+# ARCH is the architecture of the packages, and is empty for that of this machine. Only the command
+# line sets it, because other build systems export a variable of that name.
+ARCH :=
+
+.PHONY: deb rpm cross-build
+deb: ## build the Debian package in dist/; RELEASE=1 refuses a Go with known vulnerabilities: make deb [ARCH=arm64]
+rpm: ## build the RPM for RHEL 9 and its rebuilds in dist/, like make deb: make rpm [ARCH=arm64]
+deb rpm: $(if $(ARCH),cross-build) build
+	VERSION=$(VERSION) RELEASE=$(RELEASE) ARCH=$(ARCH) BIN=bin$(ARCH:%=/%) HOST_BIN=bin DIST=dist packaging/build-package $@
+
+cross-build:
+	@case '$(ARCH)' in amd64 | arm64) ;; *) echo 'make: invalid ARCH "$(ARCH)": must be amd64 or arm64' >&2; exit 2 ;; esac
+	CGO_ENABLED=0 GOOS=linux GOARCH=$(ARCH) $(GO) build -ldflags '$(LDFLAGS)' -o bin/$(ARCH)/ ./cmd/...
 
 ARCHS ?= amd64 arm64
 

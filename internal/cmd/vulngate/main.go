@@ -5,7 +5,7 @@
 // A known vulnerability in a required module is a failure even if the vulnerable function is not
 // called, because the project can require another version. A vulnerability in the Go standard
 // library is printed but is not a failure, because the build machine determines the Go version.
-// FILE contains the oldest Go version with which packages may be released (packaging/build-deb).
+// FILE contains the oldest Go version with which packages may be released (packaging/build-package).
 // The command fails if that version has a vulnerability that our code reaches.
 //
 // The exit status is 0 if no module has a finding, 1 if a module has one or govulncheck failed, and
