@@ -1,0 +1,18 @@
+// Command agnhost has the two commands of Kubernetes' test image agnhost that the storage suite uses.
+package main
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+	"k8s.io/kubernetes/test/images/agnhost/mounttest"
+	"k8s.io/kubernetes/test/images/agnhost/pause"
+)
+
+func main() {
+	root := &cobra.Command{Use: "agnhost"}
+	root.AddCommand(mounttest.CmdMounttest, pause.CmdPause)
+	if root.Execute() != nil { // Execute has printed the error
+		os.Exit(1)
+	}
+}
