@@ -3,88 +3,147 @@
 package test
 
 import (
-	"regexp"
+	"fmt"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestKubernetes installs the chart in a real control plane, and manages claims through the real
-// provisioner, resizer and snapshotter. No kubelet and no attacher run. "make csi-kubernetes" provides
-// the binaries.
-func TestKubernetes(t *testing.T) {
-	testproc.Need(t, "etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm", "openssl",
-		"csi-provisioner", "csi-resizer", "csi-snapshotter", "snapshot-controller")
-	hub := testnet.New(t).Hub()
-	c := cluster.New(t, 3, cluster.Within(hub, "127.0.0.11", "127.0.0.12", "127.0.0.13"), longLeases).Up()
-	s := startController(t, c, hub)
-	p := startControlPlane(t, hub)
-	p.installChart(s.token)
-	var sidecars []*testproc.Proc
-	for _, name := range []string{"provisioner", "resizer", "snapshotter"} {
-		sidecars = append(sidecars, p.startSidecar(name, s.socket))
-	}
-
-	p.sh("kubectl apply -f packaging/kubernetes/example.yaml")
-	p.awaitField("pvc/example", ".status.phase", "Bound")
-	p.snapshotAndClone()
-	must(t, count(t, c, api.PathVolumes+"?selector=k8s/namespace=default", 3))
-	p.growAndLimit()
-	must(t, count(t, c, api.PathVolumes+"?selector=k8s/claim=example&q=size=2G+limits.iops=2000", 1))
-	t.Log("\n" + administer(t, c, "volume list"))
-	p.claim("huge", "1Ti", "")
-	t.Log(p.await("kubectl describe pvc huge | grep 'quota.*next: '"))
-
-	p.sh("kubectl delete pod,pvc --all --timeout 3m")
-	t.Log(p.await("kubectl describe pv | grep 'next: kubectl delete volumesnapshot -n default nightly'"))
-	p.claim("late", "1Gi", fromSnapshot) // the snapshot outlives its claim
-	p.awaitField("pvc/late", ".status.phase", "Bound")
-	p.sh("kubectl delete pvc,volumesnapshot --all --timeout 3m")
-	p.await(`left=$(kubectl get pv,volumesnapshotcontent -o name); echo $left; test -z "$left"`)
-	must(t, count(t, c, api.PathVolumes, 0))
-	for _, proc := range sidecars {
-		if line := regexp.MustCompile(`.*is forbidden.*`).FindString(proc.Output()); line != "" {
-			t.Errorf("the chart lacks a permission: %s", line)
-		}
-	}
-	p.sh("helm uninstall -n kube-system blockhouse-csi")
+// TestKubernetesManual checks with real pods what the manual promises, as far as Kubernetes' storage
+// suite does not cover it.
+func TestKubernetesManual(t *testing.T) {
+	testproc.Need(t, "lvm", "losetup", "fsfreeze")
+	k := newKubeCluster(t)
+	k.checkManifests()
+	k.startExample()
+	k.exceedQuota()
+	k.upgradeWhileFrozen()
+	k.replaceFromSnapshot()
+	k.moveVolumeGroup()
+	k.expectClean()
+	k.sh("helm uninstall --wait -n kube-system blockhouse-csi")
 }
 
-func (p *controlPlane) installChart(tokenFile string) {
-	p.sh(`packaging/kubernetes/render | diff - packaging/kubernetes/blockhouse-csi.yaml
+const (
+	fromSnapshot = "dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: nightly}"
+	asFilesystem = "volumeMounts: [{name: data, mountPath: /data}]"
+	asDevice     = "volumeDevices: [{name: data, devicePath: /dev/data}]"
+)
+
+// claim creates a ReadWriteOnce claim with additional fields.
+func (k *kubeCluster) claim(name, capacity, fields string) {
+	k.t.Helper()
+	k.create("v1", "PersistentVolumeClaim", name, "spec: {storageClassName: blockhouse, accessModes: [ReadWriteOnce], "+
+		"resources: {requests: {storage: "+capacity+"}}, "+fields+"}")
+}
+
+func (k *kubeCluster) resize(claim, capacity string) {
+	k.t.Helper()
+	k.sh(fmt.Sprintf(`kubectl patch pvc %s -p '{"spec": {"resources": {"requests": {"storage": %q}}}}'`, claim, capacity))
+}
+
+// startPod starts an idle pod that uses a claim on a node, either asFilesystem or asDevice.
+func (k *kubeCluster) startPod(name, node, claim, use string) {
+	k.t.Helper()
+	k.create("v1", "Pod", name, fmt.Sprintf(`spec:
+  nodeSelector: {kubernetes.io/hostname: %s}
+  terminationGracePeriodSeconds: 1
+  containers: [{name: idle, image: %s/pause:lab, %s}]
+  volumes: [{name: data, persistentVolumeClaim: {claimName: %s}}]`, node, localRepository, use, claim))
+	k.awaitCondition("pod/"+name, "condition=Ready")
+}
+
+func otherNode(name string) string {
+	if name == nodeNames[0] {
+		return nodeNames[1]
+	}
+	return nodeNames[0]
+}
+
+func (k *kubeCluster) checkManifests() {
+	k.sh(`packaging/kubernetes/render | diff - packaging/kubernetes/blockhouse-csi.yaml
 kubectl apply --dry-run=server -f packaging/kubernetes/blockhouse-csi.yaml
-helm lint --strict packaging/helm/blockhouse-csi --set image=test,sidecarRepository=test
-kubectl -n kube-system create secret generic blockhouse-csi --from-file token=` + tokenFile + `
-helm install -n kube-system blockhouse-csi packaging/helm/blockhouse-csi --set image=test,sidecarRepository=test --set snapshots=true`)
-	p.awaitField("-n kube-system deployment/blockhouse-csi-controller", ".status.replicas", "2")
+helm lint --strict ` + chartDir + ` --set image=test,sidecarRepository=test`)
 }
 
-func (p *controlPlane) claim(name, capacity, source string) {
-	p.create("v1", "PersistentVolumeClaim", name, "spec: {storageClassName: blockhouse, accessModes: [ReadWriteOnce], "+
-		"resources: {requests: {storage: "+capacity+"}}, "+source+"}")
+// startExample starts the example of the manual.
+func (k *kubeCluster) startExample() {
+	k.sh("sed 's|image: .*|image: " + localRepository + "/" + busyboxImage + "|' packaging/kubernetes/example.yaml | kubectl apply -f -")
+	k.awaitCondition("pod/example", "condition=Ready")
+	k.await("kubectl exec example -- test -s /data/log")
+	must(k.t, count(k.t, k.storage, api.PathVolumes+"?selector=k8s/namespace=default,k8s/claim=example", 1))
 }
 
-const fromSnapshot = "dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: nightly}"
+// exceedQuota checks that Kubernetes shows the refusals, and that a refused expansion can be corrected.
+// It then limits the volume.
+func (k *kubeCluster) exceedQuota() {
+	k.claim("huge", "1Ti", "")
+	k.t.Log(k.await("kubectl describe pvc huge | grep 'quota.*next: '"))
+	k.remove("pvc/huge")
+	k.resize("example", "200Gi")
+	k.awaitField("pvc/example", ".status.allocatedResourceStatuses.storage", "ControllerResizeInfeasible")
+	k.resize("example", "2Gi")
+	k.awaitField("pvc/example", ".status.capacity.storage", "2Gi")
 
-func (p *controlPlane) snapshotAndClone() {
-	p.create("snapshot.storage.k8s.io/v1", "VolumeSnapshot", "nightly",
+	k.create("storage.k8s.io/v1", "VolumeAttributesClass", "slow", "driverName: csi.blockhouse.io\nparameters: {iops: '2000'}")
+	k.sh(`kubectl patch pvc example -p '{"spec": {"volumeAttributesClassName": "slow"}}'`)
+	k.awaitField("pvc/example", ".status.currentVolumeAttributesClassName", "slow")
+	must(k.t, count(k.t, k.storage, api.PathVolumes+"?selector=k8s/claim=example&q=size=2G+limits.iops=2000", 1))
+}
+
+// upgradeWhileFrozen leaves a filesystem frozen, as a backup hook can. Another pod must still start, and
+// the node plugin must be replaceable, although an expansion waits for the thaw. The claim must leave
+// its node when its pods are deleted, even if the kubelet is down at that moment.
+func (k *kubeCluster) upgradeWhileFrozen() {
+	node := k.field("pod/example", ".spec.nodeName")
+	k.startPod("first", node, "example", asFilesystem)
+	k.remove("pod/example --grace-period 1") // a process that writes to a frozen filesystem cannot be killed
+	k.sh("kubectl exec first -- sh -c 'echo before the freeze >/data/mark'")
+	k.onNode(node, "fsfreeze -f /var/lib/kubelet/plugins/kubernetes.io/csi/*/*/globalmount")
+	k.startPod("second", node, "example", asFilesystem)
+	k.resize("example", "3Gi")
+	k.t.Log(k.await("kubectl describe pvc example | grep 'fsfreeze -u'"))
+	k.sh("helm upgrade -n kube-system blockhouse-csi " + chartDir + " --set node.maxVolumes=50 --reset-then-reuse-values")
+	k.awaitDriver()
+	k.awaitField("csinode --all", ".spec.drivers[0].allocatable.count", "50")
+
+	k.onNode(node, "systemctl stop kubelet; systemctl daemon-reexec")
+	k.remove("pod --all --wait=false")
+	k.onNode(node, "systemctl start kubelet")
+	k.startPod("moved", otherNode(node), "example", asFilesystem)
+	k.sh("kubectl exec moved -- grep 'before the freeze' /data/mark")
+	k.awaitField("pvc/example", ".status.capacity.storage", "3Gi")
+}
+
+// replaceFromSnapshot deletes a claim, and creates it again from its snapshot.
+func (k *kubeCluster) replaceFromSnapshot() {
+	k.create("snapshot.storage.k8s.io/v1", "VolumeSnapshot", "nightly",
 		"spec: {volumeSnapshotClassName: blockhouse, source: {persistentVolumeClaimName: example}}")
-	p.awaitField("volumesnapshot/nightly", ".status.readyToUse", "true")
-	p.claim("restored", "1Gi", fromSnapshot)
-	p.claim("copied", "3Gi", "dataSource: {kind: PersistentVolumeClaim, name: example}")
-	p.awaitField("pvc/restored pvc/copied", ".status.phase", "Bound")
+	k.awaitField("volumesnapshot/nightly", ".status.readyToUse", "true")
+	k.sh("kubectl exec moved -- rm /data/mark")
+	k.remove("pod,pvc --all")
+	k.awaitNone("pv")
+	k.claim("example", "3Gi", fromSnapshot)
+	k.startPod("restored", nodeNames[0], "example", asFilesystem)
+	k.sh("kubectl exec restored -- grep 'before the freeze' /data/mark")
+	k.remove("pod,pvc,volumesnapshot --all")
 }
 
-func (p *controlPlane) growAndLimit() {
-	p.create("storage.k8s.io/v1", "VolumeAttributesClass", "slow", "driverName: csi.blockhouse.io\nparameters: {iops: '2000'}")
-	p.sh(`kubectl patch pvc example -p '{"spec": {"volumeAttributesClassName": "slow"}}'`)
-	p.awaitField("pvc/example", ".status.currentVolumeAttributesClassName", "slow")
-	// A request above the quota must be correctable.
-	p.sh(`kubectl patch pvc example -p '{"spec": {"resources": {"requests": {"storage": "200Gi"}}}}'`)
-	p.awaitField("pvc/example", ".status.allocatedResourceStatuses.storage", "ControllerResizeInfeasible")
-	p.sh(`kubectl patch pvc example -p '{"spec": {"resources": {"requests": {"storage": "2Gi"}}}}'`)
-	p.awaitField("pvc/example", ".status.allocatedResourceStatuses.storage", "NodeResizePending")
+// moveVolumeGroup writes an LVM volume group onto a block claim, as a virtual machine does. The next
+// node must not activate it, so that the claim can leave that node again.
+func (k *kubeCluster) moveVolumeGroup() {
+	k.onNode(nodeNames[0], `truncate -s 16M /run/image; l=$(losetup -f --show /run/image)
+vgcreate -q vm $l; lvcreate -q -an -Zn -L 8M -n root vm; udevadm settle; vgchange -an vm; losetup -d $l
+head -c 1M /run/image >/lab/lvm.image`)
+	k.claim("disk", "16Mi", "volumeMode: Block")
+	k.startPod("installer", nodeNames[0], "disk", asDevice)
+	k.sh("kubectl exec -i installer -- dd of=/dev/data bs=64k conv=fsync <'" + k.lab.Share + "/lvm.image'")
+	k.remove("pod/installer")
+	k.startPod("machine", nodeNames[1], "disk", asDevice)
+	k.onNode(nodeNames[1], "blkid -p /dev/dm-* | grep LVM2_member")
+	if out := k.onNode(nodeNames[1], interpreted); out != "" {
+		k.t.Errorf("the node has interpreted the claim:\n%s", out)
+	}
+	k.remove("pod,pvc --all")
 }

@@ -3,6 +3,8 @@
 //	labcsi forward ADDRESS SOCKET   forwards TCP connections to a Unix socket
 //	labcsi write FILE OWNER         writes numbered blocks until it is killed, even after errors
 //	labcsi read FILE                prints the owner and the number of each block
+//	labcsi append NOTES FILE...     appends records until it is killed, and notes the durable ones
+//	labcsi records FILE...          prints those records
 package main
 
 import (
@@ -23,7 +25,7 @@ const (
 )
 
 func main() {
-	err := errors.New("usage: labcsi forward ADDRESS SOCKET | write FILE OWNER | read FILE")
+	err := errors.New("usage: labcsi forward ADDRESS SOCKET | write FILE OWNER | read FILE | append NOTES FILE [FILE...] | records FILE [FILE...]")
 	switch a := os.Args[1:]; {
 	case len(a) == 3 && a[0] == "forward":
 		err = forward(a[1], a[2])
@@ -31,6 +33,10 @@ func main() {
 		err = write(a[1], a[2])
 	case len(a) == 2 && a[0] == "read":
 		err = read(a[1])
+	case len(a) > 2 && a[0] == "append":
+		err = appendRecords(a[1], a[2:])
+	case len(a) > 1 && a[0] == "records":
+		err = printRecords(a[1:])
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
