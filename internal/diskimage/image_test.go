@@ -87,7 +87,8 @@ func TestWrittenImagesAreSparseAndReadBack(t *testing.T) {
 		"qcow2":      writeImage(t, Qcow2, false, size, disk, 0),
 		"compressed": writeImage(t, Qcow2, true, size, disk, 0),
 	} {
-		if got, warnings, err := readDisk(path); err != nil || warnings != nil || !bytes.Equal(got, disk) {
+		unrecognized := name == "raw" // the disk has no partition table, and the file has no header
+		if got, warnings, err := readDisk(path); err != nil || (warnings != nil) != unrecognized || !bytes.Equal(got, disk) {
 			t.Errorf("%s: error %v, warnings %q, equal %t", name, err, warnings, bytes.Equal(got, disk))
 		}
 		var st syscall.Stat_t
