@@ -7,9 +7,9 @@ import "slices"
 var (
 	// lastResorts has the commands that are always a last resort.
 	lastResorts = []string{"backup remove", "cluster force-quorum", "fence run", "fence_manual", "fs remove",
-		"isns disable", "lun delete", "node remove", "node replace", "portal rm", "portal takeover", "service release",
-		"snapshot remove", "volume delete", "volume discard", "volume force-promote", "volume min-in-sync",
-		"volume replica remove"}
+		"fs resume", "isns disable", "lun delete", "node remove", "node replace", "portal rm", "portal takeover",
+		"service release", "snapshot remove", "volume accept", "volume delete", "volume discard", "volume force-promote",
+		"volume min-in-sync", "volume replica remove"}
 
 	// overrides has the flags that make any command a last resort.
 	overrides = []string{"abort", "force", "give-up", "in-place", "without"}
