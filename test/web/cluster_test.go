@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -69,6 +70,8 @@ func (s *site) handle(t testing.TB, r request) (any, error) {
 	case "start":
 		s.Node(r.Node).Start()
 		return nil, nil
+	case "join":
+		return s.join(ctx, t, r)
 	case "attach":
 		return nil, s.attach(ctx, r)
 	case "login":
@@ -81,6 +84,21 @@ func (s *site) handle(t testing.TB, r request) (any, error) {
 		return time.Duration(s.longestCommand.Swap(0)).Seconds() * 1000, nil
 	}
 	return nil, fmt.Errorf("unknown request %q", r.Kind)
+}
+
+// join starts a new machine with the name of a lost node, and runs the console's command on it.
+func (s *site) join(ctx context.Context, t testing.TB, r request) (string, error) {
+	file := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(file, []byte(r.Token), 0o600); err != nil {
+		return "", err
+	}
+	machine := s.Node(r.Node).Replacement()
+	machine.Start()
+	out, err := machine.Command(ctx, r.Lines+" --token-file "+file)
+	if err != nil {
+		return "", fmt.Errorf("%w: %s", err, out)
+	}
+	return out, nil
 }
 
 // attach does what "clusteradm disk attach" does on a host, with an initiator in this process

@@ -21,11 +21,19 @@ func TestMain(m *testing.M) {
 const tolerant = "wan"
 
 // TestConsole follows the main paths through the console, from the first link to the loss of quorum.
-func TestConsole(t *testing.T) { startSuite(t, setup{Suite: "console"}, tolerant).runTests(t) }
+func TestConsole(t *testing.T) {
+	startSuite(t, setup{Suite: "console", Output: os.Getenv("BLOCKHOUSE_SCREENSHOTS")}, tolerant).runTests(t)
+}
 
 // TestSnapshotsAndBackups takes a snapshot, clones it, rolls back, and restores a backup.
 func TestSnapshotsAndBackups(t *testing.T) {
 	startSuite(t, setup{Suite: "snapshots", Output: os.Getenv("BLOCKHOUSE_SCREENSHOTS")}, tolerant).runTests(t)
+}
+
+// TestLostNode replaces a lost node, and restores the volume that only that node had.
+func TestLostNode(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	startSuite(t, setup{Suite: "lostNode", Output: os.Getenv("BLOCKHOUSE_SCREENSHOTS")}, tolerant).runTests(t)
 }
 
 // TestEveryPage checks every page and every dialog with each display setting.

@@ -87,7 +87,21 @@ func TestVolumesAreSharedOnlyOnPurpose(t *testing.T) { runScript(t, "sharing.ts"
 
 func TestProblemsAreMergedAsInStatus(t *testing.T) { runScript(t, "problems.ts") }
 
-func TestAdviceOpensItsForm(t *testing.T) { runScript(t, "advice.ts") }
+func TestSeveralObjectsAreRemovedTogether(t *testing.T) { runScript(t, "batch.ts") }
+
+// TestAdviceOpensItsForm also checks that the console highlights no button whose form is dangerous enough
+// for a typed confirmation.
+func TestAdviceOpensItsForm(t *testing.T) {
+	var confirmed []string
+	if err := json.Unmarshal(runScript(t, "advice.ts"), &confirmed); err != nil || len(confirmed) == 0 {
+		t.Fatalf("read the commands: %d commands, %v", len(confirmed), err)
+	}
+	for _, command := range confirmed {
+		if a, _ := api.ActionOf(command).Unpack(); !a.LastResort {
+			t.Errorf("%s must be a last resort in internal/advice/lastresort.go", command)
+		}
+	}
+}
 
 func TestCommandsSendTheSameRequests(t *testing.T) {
 	var actions []action
@@ -139,6 +153,7 @@ func runCommand(t *testing.T, a *action) ([]request, string) {
 	env := map[string]string{verbs.EnvSocket: socket}
 	streams := verbs.IO{In: terminal(t, a.Typed), Out: &output, Err: &output, Env: func(k string) string { return env[k] }}
 	for _, args := range shellArguments(t, a.Command) {
+		server.nextCommand()
 		if status := verbs.Run(t.Context(), "clusteradm", args, streams); status == api.CodeUsage.Exit() {
 			t.Errorf("clusteradm rejects the arguments %q: %s", args, &output)
 		}
@@ -191,6 +206,14 @@ type recorder struct {
 	replies map[string]json.RawMessage
 	mu      sync.Mutex
 	changes []request
+	earlier int // the number of changes that earlier commands have made
+}
+
+// nextCommand makes the replies available again, which the first change of a command hides.
+func (s *recorder) nextCommand() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.earlier = len(s.changes)
 }
 
 func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -199,7 +222,7 @@ func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	reply, known := s.replies[r.Method+" "+r.URL.Path]
 	reads := r.Method == http.MethodGet
-	if string(reply) == "null" || reads && (!known || len(s.changes) > 0) {
+	if string(reply) == "null" || reads && (!known || len(s.changes) > s.earlier) {
 		w.WriteHeader(http.StatusNotFound)
 		_ = json.NewEncoder(w).Encode(api.ErrorBody{Error: api.Errorf(api.CodeNotFound, "", "%s not found", r.URL.Path)})
 		return

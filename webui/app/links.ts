@@ -1,5 +1,6 @@
 // The pages of the objects that problems, tasks and events name.
 
+import type { Action } from "./api.gen";
 import { href } from "./router";
 
 /** objectPage returns the page that shows an object, by its kind in the API, or undefined if there is none. */
@@ -29,4 +30,43 @@ export function objectPage(kind: string | undefined, name: string | undefined): 
     default:
       return undefined;
   }
+}
+
+/** commandPages has the label and the page for commands that only show something, or that a page offers. */
+const commandPages: Record<string, ((args: string[]) => [label: string, page: string | undefined]) | undefined> = {
+  "backup job show": () => ["Show the jobs", "/backups"],
+  "backup list": ([repository]) => ["Show the backups", href("backups", repository)],
+  "cluster self-heal": () => ["Open self-healing", "/settings/self-healing"],
+  "erasure list": () => ["Review the erasures", "/tasks"],
+  "erasure resume": () => ["Review the erasures", "/tasks"],
+  "fence device add": () => ["Open the fence devices", "/fencing/devices"],
+  "fence history": () => ["Show the fences", "/fencing/history"],
+  "fence list": () => ["Show the fences", "/fencing"],
+  "host set": ([host]) => ["Open the host", objectPage("host", host)],
+  "node capacity": () => ["Show the nodes", "/nodes"],
+  "node list": () => ["Show the nodes", "/nodes"],
+  "node show": ([node]) => ["Open the node", objectPage("node", node)],
+  "schedule show": () => ["Show the schedules", "/settings/schedules"],
+  "service show": ([service]) => ["Open the service", objectPage("service", service)],
+  "session list": () => ["Show the sessions", "/hosts/sessions"],
+  "share show": ([share]) => ["Open the share", objectPage("share", share)],
+  "site show": () => ["Show the recovery", "/backups"],
+  "snapshot list": ([volume]) => ["Open the volume", objectPage("volume", volume)],
+  "snapshot show": ([volume, name]) => ["Open the snapshot", href("snapshots", volume, name)],
+  "target show": ([target]) => ["Open the target", objectPage("target", target)],
+  "task list": () => ["Show the tasks", "/tasks"],
+  "upgrade run": () => ["Open the upgrade", "/settings/upgrade"],
+  "upgrade status": () => ["Open the upgrade", "/settings/upgrade"],
+  "volume adopt": () => ["Show what can be adopted", "/volumes?view=lost"],
+  "volume list": () => ["Show the volumes", "/volumes"],
+  "volume show": ([volume]) => ["Open the volume", objectPage("volume", volume)],
+  "volume status": ([volume]) => ["Open the volume", objectPage("volume", volume)],
+  "volume wait": ([volume]) => ["Open the volume", objectPage("volume", volume)],
+  "web status": () => ["Show the consoles", "/settings/certificate"],
+};
+
+/** commandLink returns the link that takes the place of a suggested command, or undefined if there is none. */
+export function commandLink(advice: Action | undefined): { label: string; href: string } | undefined {
+  const [label, page] = (advice && commandPages[advice.name]?.(advice.args ?? [])) ?? [];
+  return label && page ? { label, href: page } : undefined;
 }

@@ -12,6 +12,7 @@ import type { AuditEntry, Fence, List, Volume, WebLink, WebSession } from "../..
 import * as ui from "./browser";
 import { adm, originOf, request, type Suite, setup, shell, until } from "./harness";
 import { allInSync, refuseLogin } from "./sample";
+import { checkDialog } from "./steps";
 
 const html = "<img src=x onerror=alert(1)>";
 const htmlInitiator = `iqn.2026-11.test:${html}`;
@@ -246,6 +247,9 @@ const dailyWork: Suite = {
     await ui.field(dialog, "Name").fill(html);
     await ui.field(dialog, "Size").fill("1G");
     await ui.field(dialog, "Address").fill("192.0.2.60/24");
+    await dialog.getByRole("combobox", { name: "alice" }).selectOption("ro");
+    await dialog.getByRole("code").filter({ hasText: "--allow alice:ro" }).waitFor();
+    await checkDialog(page, "create-share");
     await ui.press(ui.button(dialog, "Create share"));
     await ui.errorOf(dialog).filter({ hasText: html }).waitFor();
     await page.keyboard.press("Escape");
@@ -337,11 +341,16 @@ const lostNode: Suite = {
     await ui.heading(page, "n2").waitFor();
   },
 
-  async "the overview names the lost node, the cause and the command"() {
+  async "the overview names the lost node, the cause and the last resort"() {
     await pendingFence();
     const page = await admin("/");
-    const problem = page.getByRole("listitem").filter({ hasText: "clusteradm fence_manual n3" }).first();
-    assert.match(await problem.innerText(), /n3.*Cause.*Action/s);
+    const problem = page.locator("li[data-code='node.lost']");
+    assert.match(await problem.innerText(), /n3.*Cause.*Action\s+Power the node on.*Last resort/s);
+    assert.equal(await problem.locator(".primary, .command").count(), 0);
+    await problem.getByText("Last resort").click();
+    await ui.button(problem, "Confirm the reset").click();
+    await page.getByRole("dialog").getByText("clusteradm fence_manual n3").waitFor();
+    await page.keyboard.press("Escape");
     await ui.checkBothThemes(page, "the overview with problems");
 
     // A window of 1280 by 900 pixels with a zoom of 200% has the second size.

@@ -65,7 +65,8 @@ export const everyPage: Suite = {
       for (const label of labels) {
         const trigger = page.getByRole("main").getByRole("button", { name: label, exact: true }).first();
         if (!label.startsWith("Actions for")) {
-          const opensNothing = /^(Copy|Download|Export|Next|Previous|All|Unhealthy|Deleted)\b|^\d/.test(label);
+          const opensNothing =
+            /^(Copy|Download|Export|Next|Previous|All|Unhealthy|Internal|Deleted|Adoptable)\b|^\d/.test(label);
           if (!opensNothing && isNew(`${section} ${label}`) && (await trigger.count()) > 0)
             dialogs += Number(await checkDialog(trigger, trigger));
         } else if (isNew(`${path} ${label.split(" ", 3)}`)) {

@@ -60,7 +60,7 @@ export const lostNodeSpeed: Suite = {
     const link = ui.banner(victim).getByRole("link", { name: "Open this page on n1" });
     const problem = survivor
       .locator("li[data-code^='node.']")
-      .filter({ hasText: /n3.*Cause.*Action/s, has: survivor.getByRole("code") })
+      .filter({ hasText: /n3.*Cause.*Action/s, has: survivor.getByText("Last resort") })
       .first();
     const slowest = [0, 0];
     for (let run = 0; run < 3; run++) {

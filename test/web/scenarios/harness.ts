@@ -24,6 +24,8 @@ export type Suite = Record<string, () => Promise<void>>;
 export type Request =
   // These cut a node's power, and start the node again.
   | { kind: "kill" | "start"; node: string }
+  // A new machine with the name of a lost node runs the lines with the token.
+  | { kind: "join"; node: string; lines: string; token: string }
   // A host uses its token to attach a volume through all paths, and then sends iops commands a second.
   | { kind: "attach"; token: string; volume: string; iops?: number; uneven?: boolean }
   // The guest of TestRealHost runs the lines in a shell. The result is their output.

@@ -8,12 +8,14 @@ import { metrics, receive, type Setup, type Suite, send, setup } from "./harness
 import { binaryAlone, realHost } from "./installed";
 import { large, largeSpeed } from "./large";
 import { loading } from "./loading";
+import { lostNode } from "./lost-node";
 import { screenshots } from "./screenshots";
 import { snapshots } from "./snapshots";
 
 const suites: Record<string, Suite> = {
   console: mainPaths,
   snapshots,
+  lostNode,
   everyPage,
   large,
   loading,

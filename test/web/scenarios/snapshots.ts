@@ -4,38 +4,13 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import type { Locator, Page } from "playwright-core";
-import type { Schedule, Volume } from "../../../webui/app/api.gen";
+import type { Page } from "playwright-core";
+import type { Backup, List, Repository, Schedule, Volume } from "../../../webui/app/api.gen";
 import * as ui from "./browser";
-import { adm, type Suite, setup, shell, until } from "./harness";
+import { adm, type Suite, setup, shell } from "./harness";
+import { check, checkDialog, choose, row, submit } from "./steps";
 
-/** submit fills in the open dialog, presses its button, and waits for the success. */
-async function submit(page: Page, button: string, texts: Record<string, string> = {}): Promise<void> {
-  const dialog = page.getByRole("dialog");
-  for (const [label, text] of Object.entries(texts)) await ui.field(dialog, label).fill(text);
-  await ui.button(dialog, button).click();
-  await until(
-    `"${button}" has a result`,
-    async () => (await dialog.locator("form").count()) === 0 || (await ui.errorOf(dialog).count()) > 0,
-  );
-  assert.deepEqual(await ui.errorOf(dialog).allTextContents(), []);
-  if (await dialog.count()) await ui.button(dialog, "Done").click();
-}
-
-function row(page: Page, table: string, text: string | RegExp): Locator {
-  return page.getByRole("table", { name: table, exact: true }).getByRole("row").filter({ hasText: text });
-}
-
-async function choose(within: Locator, entry: string): Promise<void> {
-  await within.getByRole("button", { name: /^Actions for/ }).click();
-  await within.page().locator(":popover-open").getByText(entry, { exact: true }).click();
-}
-
-async function check(page: Page, name: string): Promise<void> {
-  await ui.checkNoError(page, name);
-  await ui.checkAccessible(page, name);
-  if (setup.output) await page.screenshot({ path: join(setup.output, `${name}.png`), fullPage: true });
-}
+let page: Page;
 
 /** snapshots is the suite for snapshots, clones, backups and encryption. */
 export const snapshots: Suite = {
@@ -43,7 +18,7 @@ export const snapshots: Suite = {
     const data = randomBytes(1 << 20);
     await writeFile(join(setup.artifacts, "db.raw"), data);
     await shell("clusteradm volume import db db.raw --replicas 2");
-    const page = await ui.newUser("admin", "admin");
+    page = await ui.newUser("admin", "admin");
 
     await ui.open(page, "/volumes/db");
     await ui.button(page, "Take snapshot").click();
@@ -96,5 +71,49 @@ export const snapshots: Suite = {
     assert.equal((await adm<Volume>("volume show restored")).encrypted, true);
     await shell("clusteradm volume export restored restored.raw");
     assert.ok(data.equals(await readFile(join(setup.artifacts, "restored.raw"))), "the restored data differs");
+  },
+
+  async "a schedule and a repository are edited"() {
+    await ui.open(page, "/snapshots");
+    await choose(row(page, "Schedules", "regular"), "Edit");
+    await ui.field(page, "Covers").selectOption("volumes");
+    await page.getByRole("dialog").getByRole("checkbox", { name: "db", exact: true }).check();
+    await checkDialog(page, "edit-schedule");
+    await submit(page, "Save", { "Newest snapshots to keep": "48", "Type regular to confirm": "regular" });
+    await row(page, "Schedules", "Take snapshots of db, and keep 48 newest").waitFor();
+
+    await ui.open(page, "/backups");
+    await choose(row(page, "Repositories", "nas"), "Edit");
+    await page.getByText("More options").click();
+    await page.getByRole("dialog").getByRole("checkbox", { name: "n2" }).check();
+    await submit(page, "Save");
+    assert.deepEqual((await adm<Repository>("backup repository show nas")).nodes, ["n2"]);
+  },
+
+  async "several objects go after one confirmation, and the result names the one that stays"() {
+    await shell(
+      "clusteradm backup create nas secret --wait; clusteradm target create t; clusteradm lun create db --target t",
+    );
+    await ui.open(page, "/backups/nas");
+    await row(page, "Backups", "incremental").waitFor();
+    await ui.field(page, "Select all on this page").check();
+    await ui.button(page, "Delete 2 backups").click();
+    await submit(page, "Delete 2 backups", { "Type 2 backups to confirm": "2 backups" });
+    assert.deepEqual((await adm<List<Backup>>("backup list nas")).items, []);
+
+    await ui.open(page, "/volumes");
+    for (const name of ["db", "restored"]) await ui.field(page, `Select volume ${name}`).check();
+    await check(page, "selection");
+    await ui.button(page, "Delete 2 volumes").click();
+    const dialog = page.getByRole("dialog");
+    assert.deepEqual(await dialog.getByRole("listitem").allInnerTexts(), ["db", "restored"]);
+    await ui.field(dialog, "Type 2 volumes to confirm").fill("2 volumes");
+    await checkDialog(page, "delete-volumes");
+    await ui.button(dialog, "Delete 2 volumes").click();
+    await dialog.getByText("1 of 2 volumes was deleted.").waitFor();
+    assert.match(await dialog.getByRole("listitem").innerText(), /^db: .*LUN/);
+    await checkDialog(page, "partial-result");
+    await ui.button(dialog, "Done").click();
+    await row(page, "Volumes", "restored").waitFor({ state: "detached" });
   },
 };

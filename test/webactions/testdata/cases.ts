@@ -35,11 +35,16 @@ const service = { name: "web", node: "n1", nodes: ["n1", "n2"] };
 const fs = { name: "shared", volume_size: 2 ** 30 };
 const credential = { id: "3f9a61c20b7d48e5", kind: "host", name: "web1" };
 const problem = { code: "volume.single-replica", name };
-const disks = (hosts: unknown[] = []) => ({ hosts, storageNodes: 3 });
+const disks = (hosts: unknown[] = []) => ({ hosts, replicas: 2 });
 const host = (state: string, restricted: boolean) => disks([{ name: "web1", restricted, credential: { state } }]);
 const twice = (secret: string) => `${secret}\n${secret}\n`;
 const snapshot = { volume: "db", name: "good", id: "1798527600000000001" };
 const getSnapshot = { replies: { "GET /v1/snapshots/db/good": snapshot, "GET /v1/snapshots/db/good/rollback": { snapshot } } };
+const older = { ...snapshot, name: "older", id: "1798527500000000001" };
+const s3 = { name: "s3", location: "https://s3.example/b", region: "r", proxy: "http://proxy.example", virtual_hosted: true, nodes: ["n1"] };
+const webhook = { name: "chat", type: "webhook", min_severity: "faulted", delay_ns: 30e9 };
+const email = { ...webhook, type: "email", mail: { address: "smtp.example:587", from: "a@example.com", to: ["b@example.com"], user: "san", tls: "starttls" } };
+const schedule = (job: string, params: object) => ({ name: "s", when: "daily", time_zone: "UTC", job, [job]: params });
 const backup = { repository: "nas", id: "20260131-020000-9f0e1a2b3c4d" };
 const webStatus = { replies: { "GET /v1/web/status": {} } };
 const getService = { replies: { "GET /v1/services/web": service } };
@@ -47,7 +52,7 @@ const getService = { replies: { "GET /v1/services/web": service } };
 /** cases has at least one case for each action, and one for each branch of its command. */
 export const cases = [
   of(a.createVolume, [], { name: "db", size: "100G" }),
-  of(a.createVolume, [3], { name, size: "1.5 tib", integrity: "on", encrypt: "on", block_size: "4096", nodes: "n1,n2,n3" }),
+  of(a.createVolume, [3], { name, size: "1.5 tib", integrity: "on", encrypt: "on", reserve: "on", block_size: "4096", nodes: "n1,n2,n3" }),
   of(a.resizeVolume, [volume], { size: "2G" }),
   of(a.renameVolume, [db], { name }),
   of(a.labelVolume, [volume], { labels: `app=${text}\n\n tier=a=b,c ` }),
@@ -65,6 +70,18 @@ export const cases = [
   of(a.forcePromote, [db], { node: "n1", reason: text, force: "on" }, { replies: { "GET /v1/volumes/db": db } }),
   of(a.forcePromote, [db], { node: "n1", reason: text, give_up: "n2,n3" }, { replies: { "GET /v1/volumes/db": db } }),
   of(a.deleteVolume, [volume]),
+  of(a.deleteVolumes, [[volume, db]], {}, { typed: twice("y") }),
+  of(a.reserveVolume, [volume]),
+  of(a.reserveVolume, [{ ...volume, reserved: true }]),
+  of(a.setMinInSync, [volume], { replicas: "2" }),
+  of(a.setDefaults, [{ replicas: 0 }], { replicas: "3" }),
+  of(a.setDefaults, [{ replicas: 3 }], { replicas: "" }),
+  of(a.adoptVolume, [volume], { as: "db2" }),
+  of(a.discardReplica, [volume]),
+  of(a.acceptVolume, [volume]),
+  of(a.chooseReplica, [volume], { from: "n2" }, { adminOnly: true }),
+  of(a.acceptBlocks, [volume], { accept: "kept" }, { adminOnly: true }),
+  of(a.resumeErasure, [{ plan: "p1" }], {}, { replies: { "GET /v1/erasures": { paused: true, plan: "p1" } } }),
   of(a.undeleteVolume, [volume], { as: "db2" }),
   of(a.eraseVolume, [volume], {}, { replies: { "DELETE /v1/volumes/0b5e": null } }),
   of(a.addReplica, [volume]),
@@ -72,12 +89,14 @@ export const cases = [
   of(a.replaceReplica, [volume, "n1"], { node: "n3" }),
   of(a.removeReplica, [volume, "n1"]),
 
-  of(a.createSnapshot, [db], { name, others: "logs\nwww" }),
+  of(a.createSnapshot, [db], { name, others: "logs,www" }),
   of(a.createSnapshot, [], { volume: "db", name: "good" }),
   of(a.snapshotService, [service]),
   of(a.snapshotService, [service], { name, freeze: "30s" }),
   of(a.removeSnapshot, [snapshot], {}, getSnapshot),
+  of(a.removeSnapshots, [[snapshot, older]], {}, { typed: twice("y"), replies: { ...getSnapshot.replies, "GET /v1/snapshots/db/older": older } }),
   of(a.rollBack, [snapshot], {}, getSnapshot),
+  of(a.rollBack, [{ ...snapshot, group: ["db", "logs"] }], { together: "on" }, getSnapshot),
   of(a.rollBack, [snapshot], { force: "on" }, getSnapshot),
   of(a.abortRollback, [db], {}, { replies: { "GET /v1/volumes/db": { ...db, rollback: {} } } }),
   of(a.holdSnapshot, [snapshot]),
@@ -91,14 +110,17 @@ export const cases = [
   of(a.addRepository, [], { name: "nas", location: "/mnt/my backups", nodes: "n1,n2" }),
   of(a.addRepository, [], { name: "s3", location: "https://s3.example/b", access_key: "id", secret_key: "s3cret", passphrase: text, again: text, region: "r", ca: "PEM" }, { files: { "secret-key.txt": "s3cret\n", "passphrase.txt": text, "ca.pem": "PEM" } }),
   of(a.addRepository, [], { name: "s3", location: "https://s3.example/b", access_key: "id", secret_key: "s3cret", session_token: "t0ken", proxy: "http://proxy.example:3128", virtual_hosted: "on" }, { files: { "secret-key.txt": "s3cret\n", "session-token.txt": "t0ken\n" } }),
+  of(a.editRepository, [s3], { access_key: "id", secret_key: "s3cret", region: "", proxy: "", virtual_hosted: "", nodes: "" }, { files: { "secret-key.txt": "s3cret\n" } }),
+  of(a.editRepository, [s3], { location: "/mnt/my backups", nodes: "n1,n2" }),
   of(a.removeRepository, [{ name }]),
   of(a.createBackup, [{ repository: "nas" }], { volume: "db" }),
   of(a.createBackup, [{ volume: "db", snapshot: "good" }], { repository: "nas", full: "on", verify: "on", rate: "50M" }),
   of(a.verifyBackup, [backup], { rate: "50M" }),
   of(a.restoreBackup, [backup], { name, replicas: "2", encrypt: "on" }),
   of(a.restoreBackup, [backup], { name: "k8s.db", tenant: "k8s" }),
-  of(a.restoreBackupInPlace, [backup], { volume: "db", force: "on" }),
+  of(a.restoreBackupInPlace, [backup], { volume: "db", replicas: "2", force: "on" }),
   of(a.removeBackup, [backup], { dependents: "on", other: "on" }),
+  of(a.removeBackups, [[backup, { ...backup, id: "20260201-020000-9f0e1a2b3c4d", parent: backup.id }]], {}, { typed: twice("y") }),
   of(a.stopBackupJob, [{ id: "1a2b" }]),
 
   of(a.addNode, []),
@@ -122,6 +144,8 @@ export const cases = [
   of(a.restartWorkers, [node], { pause: "on" }, { replies: { "GET /v1/upgrade/workers": { nodes: ["n2"] } } }),
 
   of(a.createTarget, [], { name: "disks", alias: text }),
+  of(a.setTargetAddress, [{ iqn }], { address: "192.0.2.50/24, 192.0.2.51/24" }),
+  of(a.setTargetAddress, [{ iqn, addresses: ["192.0.2.50/24"] }], { address: "" }),
   of(a.deleteTarget, [{ iqn }]),
   of(a.deleteTarget, [{ iqn, luns: [{}] }], { force: "on" }),
   of(a.createLUN, [{ target: iqn }], { volume: "db" }),
@@ -175,13 +199,15 @@ export const cases = [
 
   of(a.createFilesystem, [], { name: "shared", size: "100G", mount: "/srv/shared" }),
   of(a.createFilesystem, [], { name: "shared", size: "1T", mount: "/a b", hosts: "n1,n2", replicas: "3", options: "" }),
+  of(a.adoptFilesystem, [], { name: "copy", mount: "/srv/copy", hosts: "n1" }),
+  of(a.resumeFilesystem, [fs]),
   of(a.growFilesystem, [fs], { size: "2G" }),
   of(a.mountFilesystem, [fs], { node: "n3" }),
   of(a.unmountFilesystem, [fs, "n3"]),
   of(a.removeFilesystem, [fs], { keep: "on" }, { replies: { "GET /v1/managed-filesystems/shared": fs } }),
 
   of(a.createShare, [], { name: "office", size: "1G", ip: "192.0.2.60/24", nodes: "n1,n2", nfs3: "on", nfs: "192.0.2.0/24:rw, 192.0.2.9:ro:no_root_squash" }),
-  of(a.createShare, [], { name: "scans", service: "office", guest: "ro", allow: "@staff:rw carol:ro", quota: "1G", comment: text }),
+  of(a.createShare, [], { name: "scans", service: "office", guest: "ro", allow: "@staff:rw,carol:ro", quota: "1G", comment: text }),
   of(a.editShare, [{ name: "scans", smb: true, guest: "ro", quota: 2 ** 30, comment: "x", allow: [{ name: "carol", access: "ro" }] }], { smb: "", quota: "", allow: "", comment: "", nfs: "192.0.2.9:ro" }),
   of(a.createShare, [], { name: "apps", size: "1G", ip: "192.0.2.60/24", client_groups: "on", nfs: "192.0.2.0/24:rw:insecure:all_squash, 192.0.2.9:ro:all_squash=www", reuse_files: "on" }),
   of(a.editShare, [{ name: "scans", smb: true, admins: ["ann"] }], { admins: "", smb_networks: "192.0.2.9, 10.0.0.0/8", smb_encrypt: "on", convert: "on" }),
@@ -210,18 +236,28 @@ export const cases = [
   of(a.unacknowledgeProblem, [problem]),
 
   of(a.addWebhook, [], { name: "chat", url: "https://chat.example/hook?a=b" }, { typed: "https://chat.example/hook?a=b\n" }),
-  of(a.addWebhook, [], { name: "chat", url: "https://chat.example", token: "t0ken", severity: "faulted", delay: "2m", replace: "on" }, { typed: "https://chat.example\n", files: { "token.txt": "t0ken" } }),
-  of(a.addEmail, [], { name: "ops", server: "smtp.example", from: "SAN <san@example.com>", to: "a@example.com\nb@example.com", tls: "none" }),
-  of(a.addEmail, [], { name: "ops", server: "smtp.example", from: "san@example.com", to: "a@example.com", user: "san", password: "s3cret" }, { typed: twice("s3cret") }),
+  of(a.addWebhook, [], { name: "chat", url: "https://chat.example", token: "t0ken", min_severity: "faulted", delay_ns: "2m", format: "teams" }, { typed: "https://chat.example\n", files: { "token.txt": "t0ken" } }),
+  of(a.addEmail, [], { name: "ops", address: "smtp.example", from: "SAN <san@example.com>", to: "a@example.com\nb@example.com", tls: "none" }),
+  of(a.addEmail, [], { name: "ops", address: "smtp.example", from: "san@example.com", to: "a@example.com", user: "san", password: "s3cret" }, { typed: twice("s3cret") }),
+  of(a.editReceiver, [webhook], { format: "slack", min_severity: "degraded", delay_ns: "2m" }),
+  of(a.editReceiver, [webhook], { url: "https://chat.example/new", no_token: "on" }, { files: { "url.txt": "https://chat.example/new\n" } }),
+  of(a.editReceiver, [email], { address: "mx.example", password: "s3cret", to: "b@example.com\nC, D <c@example.com>" }, { files: { "password.txt": "s3cret\n" } }),
+  of(a.editReceiver, [email], { user: "", tls: "none" }),
   of(a.testReceiver, [{ name: "chat" }]),
   of(a.removeReceiver, [{ name: "chat" }]),
 
-  of(a.scheduleScrub, [], { name: "scrub", when: "30 2 * * 1-5", zone: "Europe/Berlin", rate: "50M", volumes: "db\nlogs" }),
-  of(a.scheduleSnapshots, [], { name: "hourly", volumes: "db\nlogs", together: "on", weekly: "4", monthly: "6" }),
-  of(a.scheduleSnapshots, [], { name: "hourly", selector: "app=db,!test" }),
-  of(a.scheduleBackups, [], { name: "nightly", repository: "nas", volumes: "db", daily: "7", weekly: "4", monthly: "12", verify: "on", rate: "50M" }, { adminOnly: true }),
+  of(a.scheduleScrub, [], { name: "scrub", when: "30 2 * * 1-5", time_zone: "Europe/Berlin", rate: "50M", covers: "volumes", volumes: "db,logs" }),
+  of(a.scheduleSnapshots, [{ volumes: ["db", "logs"] }], { name: "hourly", together: "on", keep_weekly: "4", keep_monthly: "6" }),
+  of(a.scheduleSnapshots, [], { name: "hourly", covers: "selector", selector: "app=db,!test", tenant: "-" }),
+  of(a.scheduleSnapshots, [], { name, covers: "service", service: "db", max_freeze_ns: "20s", keep_hourly: "6", keep_yearly: "2" }),
+  of(a.scheduleBackups, [{ volumes: ["db"] }], { name: "nightly", repository: "nas", keep_daily: "7", verify: "on", rate: "50M" }, { adminOnly: true }),
+  of(a.editSchedule, [schedule("snapshot", { volumes: ["db"], keep: 24, keep_daily: 7, together: true })], { when: "hourly", keep: "48", keep_daily: "", together: "", volumes: "db,logs" }),
+  of(a.editSchedule, [schedule("snapshot", { selector: "app=db", tenant: "-", keep: 24 })], { covers: "service", service: "db" }),
+  of(a.editSchedule, [schedule("backup", { repository: "nas", service: "db", max_freeze_ns: 20e9, rate: 1024 })], { covers: "all", repository: "s3", rate: "", verify: "on" }, { adminOnly: true }),
+  of(a.editSchedule, [schedule("scrub", { volumes: ["db"] })], { covers: "all", parallel: "4", time_zone: "Europe/Berlin" }),
+  of(a.editSchedule, [schedule("save", { directory: "/a", passphrase_file: "/p", nodes: ["n1"] })], { directory: "/b c", nodes: "" }, { adminOnly: true }),
   of(a.runSchedule, [{ name: "nightly", job: "backup" }], {}, { adminOnly: true }),
-  of(a.scheduleSave, [], { name: "save", dir: "/backup", file: "/root/pass phrase" }, { adminOnly: true }),
+  of(a.scheduleSave, [], { name: "save", directory: "/backup", passphrase_file: "/root/pass phrase" }, { adminOnly: true }),
   of(a.runSchedule, [{ name: "scrub", job: "scrub" }]),
   of(a.runSchedule, [{ name: "save", job: "save" }], {}, { adminOnly: true }),
   of(a.stopSchedule, [{ name: "scrub", job: "scrub" }]),

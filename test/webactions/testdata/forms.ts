@@ -60,7 +60,7 @@ assert.match(fenceWarning(), /is stopped\.$/);
 
 // The token that the user downloads has the key of the request, and a host keeps a valid token.
 const wizard = async (hosts: a.DiskContext["hosts"]) => {
-  const action = a.giveDisk("token", { hosts, storageNodes: 3 });
+  const action = a.giveDisk("token", { hosts, replicas: 2 });
   const requests: a.Request[] = [];
   const record: a.Send = async (request) => ({ number: requests.push(request) }) as never;
   return { requests, ...(await a.perform(action, { ...a.initialValues(action), host: "web1", size: "1G" }, record)) };
@@ -80,7 +80,7 @@ assert.deepEqual(
 // The wizard refuses a volume that others use, and a node as the host of a token, before it changes anything.
 const inUse: a.DiskContext = {
   hosts: [],
-  storageNodes: 3,
+  replicas: 2,
   nodes: ["n2"],
   volumes: [{ name: "gfs", luns: ["iqn.x:demo.disks/1"] }, { name: "own", luns: ["iqn.x:disk.own/1"] }, { name: "free", luns: [] }],
   disks: [{ volume: "own", host: "web1", target: "iqn.x:disk.own" }],
@@ -130,3 +130,14 @@ assert.deepEqual(a.visibleFields(handover, { to: "n2" }), [handover.fields[0], h
 
 // An unmount is permanent, and its dialog says so.
 assert.match(a.unmountFilesystem({ name: "shared" }, "n1").description, /n1 leaves .* host list.* after a reboot/);
+
+// An edit sends only what the user has changed, and nothing at all without a change.
+const edit = a.editReceiver({ name: "chat", type: "webhook", format: "slack", min_severity: "degraded", delay_ns: 30e9 } as never);
+const edits: unknown[] = [];
+const recordEdit: a.Send = async ({ body }) => (edits.push(body), { changed: true }) as never;
+assert.match((await a.perform(edit, a.initialValues(edit), recordEdit)).message, /is unchanged/);
+assert.match((await a.perform(edit, { ...a.initialValues(edit), format: "text" }, recordEdit)).message, /was changed/);
+assert.deepEqual(edits, [{ format: "text" }]);
+
+// A schedule that is meant for some volumes never covers all of them because none is selected.
+assert.deepEqual(invalidFields(a.scheduleSnapshots(), { name: "s", covers: "volumes" }), ["volumes"]);

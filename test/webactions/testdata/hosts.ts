@@ -1,6 +1,7 @@
 // Checks how the Hosts page finds missing paths. An assertion ends the script with an error.
 
 import assert from "node:assert/strict";
+import { loginCommands } from "../../../webui/app/pages/hosts/login";
 import { hostRecords, stateOf } from "../../../webui/app/pages/hosts/model";
 
 const disk = (host: string, lost = false) => ({ host, lost, initiator: `iqn.${host}`, target: "iqn.db", volume: "db" });
@@ -64,3 +65,11 @@ const [shared] = hostRecords(
   [{ name: "n1", roles: ["storage"] }, { name: "n2", roles: ["storage"] }, { name: "n3", roles: ["voter"] }],
 );
 assert.deepEqual(stateOf(shared.connections, false).missing, ["n2"]);
+
+// The commands for a login set up CHAP if the target requires it.
+const login = (target: object) => loginCommands({ iqn: "iqn.x", ...target } as never, "192.0.2.1:3260");
+const auth = (target: object) => [...login(target).matchAll(/auth\.(\w+) -v (.*)/g)].map((m) => `${m[1]}=${m[2]}`).join(" ");
+assert.equal(auth({ incoming: null }), "");
+assert.equal(auth({ incoming: ["a;b"] }), "authmethod=CHAP username='a;b' password=SECRET");
+assert.match(auth({ incoming: ["a", "b"], outgoing: "san" }), /username=ACCOUNT .* username_in=san password_in=TARGET_SECRET$/);
+assert.match(login({ incoming: ["a"] }), /--login$/);

@@ -4,7 +4,7 @@ import { check, replies, requests } from "./node";
 
 import assert from "node:assert/strict";
 import * as a from "../../../webui/app/actions";
-import { countStorageNodes } from "../../../webui/app/actions/fields";
+import { defaultReplicas } from "../../../webui/app/actions/fields";
 import { send } from "../../../webui/app/data/client";
 
 const filled = (action: a.Action, values: a.Values) => ({ ...a.initialValues(action), ...values });
@@ -35,7 +35,7 @@ await check("the wizard refuses the volume of a stopped service", () => {
   for (const volume of ["db", "0b5e"]) {
     const context = {
       hosts: [],
-      storageNodes: 3,
+      replicas: 2,
       volumes: [{ name: "db", uuid: "0b5e", luns: [] }, { name: "free", uuid: "77aa", luns: [] }],
       services: [{ name: "sql", resources: [{ type: "ip" }, { type: "fs", params: { volume } }] }],
     };
@@ -48,14 +48,14 @@ await check("the wizard refuses the volume of a stopped service", () => {
 
 await check("the wizard does not take a target with a similar name for its own", () => {
   for (const lun of ["iqn.x:demo.db/1", "iqn.x:demo.prod.db/1"]) {
-    const action = a.giveDisk("target", { hosts: [], storageNodes: 3, volumes: [{ name: "db", uuid: "1", luns: [lun] }] });
+    const action = a.giveDisk("target", { hosts: [], replicas: 2, volumes: [{ name: "db", uuid: "1", luns: [lun] }] });
     assert.deepEqual(invalid(action, existing), ["volume"], lun);
   }
 });
 
 await check("the wizard names its new target by the IQN, and continues with it after a failure", async () => {
   const [iqn, luns, targets] = ["iqn.x:demo.db", [] as string[], [] as unknown[]];
-  const action = a.giveDisk("target", { hosts: [], storageNodes: 3, volumes: [{ name: "db", uuid: "1", luns }] });
+  const action = a.giveDisk("target", { hosts: [], replicas: 2, volumes: [{ name: "db", uuid: "1", luns }] });
   const run = () =>
     a.perform(action, filled(action, existing), async ({ path, body }) => {
       if (path === "/v1/luns") luns.push(`${iqn}/1`);
@@ -70,7 +70,7 @@ await check("the wizard names its new target by the IQN, and continues with it a
 
 await check("a volume that is left from an earlier attempt leads to the checkbox for it", async () => {
   replies.set("POST /v1/volumes", () => [409, { error: { code: "exists", message: "", next: "clusteradm volume show db" } }]);
-  for (const action of [a.createDatabase(3), a.giveDisk("script", { hosts: [], storageNodes: 3 })]) {
+  for (const action of [a.createDatabase(3), a.giveDisk("script", { hosts: [], replicas: 2 })]) {
     const label = action.fields.find((f) => f.name === "existing")?.label ?? "a checkbox";
     await assert.rejects(submit(action, { name: "db", host: "h", size: "1G", ip: "192.0.2.5/24" }), {
       code: "exists",
@@ -80,28 +80,30 @@ await check("a volume that is left from an earlier attempt leads to the checkbox
 });
 
 await check("a default without redundancy is never hidden", () => {
-  for (const storageNodes of [0, 1, 2, 3]) {
-    for (const action of [a.createDatabase(storageNodes), a.giveDisk("token", { hosts: [], storageNodes })]) {
+  for (const initial of [1, 2, 3]) {
+    for (const action of [a.createDatabase(initial), a.giveDisk("token", { hosts: [], replicas: initial })]) {
       const replicas = action.fields.find((f) => f.name === "replicas");
-      assert.equal(replicas?.advanced, replicas?.initial !== "1", `${action.title} with ${storageNodes} nodes`);
+      assert.equal(replicas?.advanced, replicas?.initial !== "1", `${action.title} with ${initial} replicas`);
     }
   }
 });
 
 await check("every form has the same default number of replicas, even while a node is away", () => {
-  const defaults = (...states: string[]) => {
-    const storageNodes = countStorageNodes(states.map((state) => ({ state, roles: ["storage"] })) as never);
-    const forms = [a.createVolume(storageNodes), a.createDatabase(storageNodes), a.giveDisk("token", { hosts: [], storageNodes })];
+  const defaults = (configured: number, ...states: string[]) => {
+    const replicas = defaultReplicas(configured, states.map((state) => ({ state, roles: ["storage"] })) as never);
+    const forms = [a.createVolume(replicas), a.createDatabase(replicas), a.giveDisk("token", { hosts: [], replicas })];
     return forms.map((form) => /--replicas (\d)/.exec(a.commandLine(form, a.initialValues(form)))?.[1]).join();
   };
-  assert.equal(defaults("online", "online", "online"), "2,2,2");
-  assert.equal(defaults("online", "online", "joining"), "2,2,2");
-  assert.equal(defaults("online", "fenced"), "2,2,2");
-  assert.equal(defaults("online", "left"), "1,1,1");
+  assert.equal(defaults(0, "online", "online", "online"), "2,2,2");
+  assert.equal(defaults(0, "online", "online", "joining"), "2,2,2");
+  assert.equal(defaults(0, "online", "fenced"), "2,2,2");
+  assert.equal(defaults(0, "online", "left"), "1,1,1");
+  assert.equal(defaults(3, "online", "online", "online"), "3,3,3");
+  assert.equal(defaults(1, "online", "online", "online"), "1,1,1");
 });
 
 await check("the wizard leaves a volume to the host whose token names it", () => {
-  const context = { hosts: [{ name: "pve1", restricted: true, volumes: ["db"] }], storageNodes: 3 } as never;
+  const context = { hosts: [{ name: "pve1", restricted: true, volumes: ["db"] }], replicas: 2 } as never;
   for (const method of ["token", "script", "target"] as const) {
     assert.deepEqual(invalid(a.giveDisk(method, context), existing), ["volume"], method);
     assert.deepEqual(invalid(a.giveDisk(method, context), { ...existing, host: "pve1" }), [], method);

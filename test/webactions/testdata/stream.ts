@@ -3,7 +3,7 @@
 import { check, emit, pass, streams } from "./node";
 
 import assert from "node:assert/strict";
-import { mergeEvents } from "../../../webui/app/data/events";
+import { distinctEvents, mergeEvents } from "../../../webui/app/data/events";
 import * as stream from "../../../webui/app/data/stream";
 import { anyOf, fitting, withQuery } from "../../../webui/app/data/topic";
 
@@ -114,4 +114,10 @@ await check("polled events are merged without duplicates or gaps", () => {
   assert.equal(mergeEvents(known, [event("n2", 5), event("n2", 6)], 2), undefined);
   const flood = Array.from({ length: 1500 }, (_, i) => event("n1", 10 + i));
   assert.deepEqual(mergeEvents(known, flood), [known[1], ...flood.slice(500)]);
+});
+
+await check("a fence that every node records is one event, and a later fence is another", () => {
+  const fence = (node: string, second: number) => ({ node, time: new Date(second * 1000).toISOString(), index: 0, kind: "node.fenced", text: "node n3 is fenced" });
+  const events = [fence("n1", 1), fence("n2", 2), fence("n1", 600), fence("n2", 600)];
+  assert.deepEqual(distinctEvents(events), [events[0], events[2]]);
 });

@@ -6,7 +6,7 @@ export type Role = "viewer" | "operator" | "admin";
 
 /**
  * Values holds the text of each field by its name. A checkbox is "on" or "", and the choices of a
- * "multi" field are separated by commas.
+ * "multi" field are separated by commas. So are those of a "grants" field, each as NAME:ro or NAME:rw.
  */
 export type Values = Record<string, string>;
 
@@ -20,6 +20,8 @@ export interface Option {
 export interface Source {
   /** path is the route of the list, with its query. */
   path: string;
+  /** watch reads the list from the stream, which also accepts fields that a leader of an older release lacks. */
+  watch?: boolean;
   /** option returns the choice for an item of the list, or undefined to leave the item out. */
   option(item: never): Option | undefined;
 }
@@ -28,7 +30,7 @@ export interface Source {
 export interface Field {
   name: string;
   label: string;
-  kind: "text" | "password" | "lines" | "select" | "multi" | "checkbox";
+  kind: "text" | "password" | "lines" | "select" | "multi" | "grants" | "checkbox";
   help?: string;
   placeholder?: string;
   initial?: string;
@@ -39,6 +41,8 @@ export interface Field {
   options?: Option[];
   /** source provides the choices of a "select" or "multi" field, and suggestions for a "text" field. */
   source?: Source;
+  /** otherSource provides choices that are listed after those from source. */
+  otherSource?: Source;
   /** when reports whether the field applies. Other fields are hidden and count as empty. */
   when?(values: Values): boolean;
   /** check returns what is wrong with a text that is not empty, or undefined. */
@@ -50,6 +54,8 @@ export interface Request {
   method: "GET" | "POST" | "DELETE";
   path: string;
   body?: unknown;
+  /** confirm replaces the text that the user has typed, if that text confirms several objects at once. */
+  confirm?: string;
 }
 
 /** Send makes a request and returns the response's document. It rejects with the API's error. */
@@ -76,6 +82,8 @@ export interface Outcome {
   warning?: string;
   /** outputs are texts that the user must see, so the dialog stays open to show them. */
   outputs?: Output[];
+  /** failures lists the objects that an action on several objects has left unchanged, each with the cause. */
+  failures?: { name: string; cause: string }[];
 }
 
 /** Output is a text to copy, such as a token. If it has a filename, it is offered as a download. */
@@ -92,6 +100,8 @@ export interface Confirmation {
   word: string;
   /** warning states what is lost. */
   warning: string;
+  /** items names the objects, if there are several. */
+  items?: string[];
 }
 
 /** Action is something that a user can do to one object or to the cluster. */
@@ -100,6 +110,8 @@ export interface Action {
   title: string;
   /** label is the text of the button that opens the dialog and of the one that submits it. */
   label: string;
+  /** submit replaces the label on the button that submits the form. */
+  submit?: string;
   description: string;
   role: Role;
   /** danger marks an action that destroys data or interrupts I/O. */
@@ -176,10 +188,10 @@ export function commandLine(action: Action, values: Values): string {
 /** perform runs an action whose values validate has accepted. */
 export function perform(action: Action, values: Values, send: Send): Promise<Outcome> {
   let unverified = action.subject;
-  return action.run(effectiveValues(action, values), (request) => {
+  return action.run(effectiveValues(action, values), (request, verify) => {
     const subject = unverified;
     unverified = undefined;
-    if (!subject) return send(request);
+    if (!subject) return send(request, verify);
     return send(request, async () =>
       subject.same(await send<never>({ method: "GET", path: subject.path }))
         ? undefined

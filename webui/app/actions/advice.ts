@@ -1,99 +1,217 @@
-// The forms for the actions that the server suggests in errors and problems.
+// The buttons for the actions that the server suggests in errors and problems. The first screen needs
+// this file, so it does not import the actions themselves.
 
 import type * as api from "../api.gen";
 import type { Action } from "./action";
 import { route } from "./define";
-import { unfenceNode } from "./fencing";
-import { growFilesystem, mountFilesystem } from "./filesystems";
-import { detachDisk } from "./hosts";
-import { evacuateNode, replaceNode, standbyNode, undrainNode } from "./nodes";
+import type * as actions from "./index";
 import { sizeText } from "./parse";
-import { freezeService, lockServices, startService, stopService } from "./services";
-import { disallowInitiator } from "./targets";
-import {
-  addReplica,
-  deleteVolume,
-  forcePromote,
-  handoverVolume,
-  removeReplica,
-  replaceReplica,
-  resizeVolume,
-} from "./volumes";
 
-/** Get reads a document from the API. */
-type Get = <T>(path: string) => Promise<T>;
+/** Context is what a form needs in order to open. */
+export interface Context {
+  act: typeof actions;
+  /** get reads a document from the API. */
+  get<T>(path: string): Promise<T>;
+}
+
+type Flags = Record<string, string>;
 
 interface Form {
+  /** label is the text of the button. */
+  label: string;
   /** operands is the number of leading operands that select the object. */
   operands: number;
   /** field is the field for one more operand. */
   field?: string;
   /** needs is a flag without which the form would do something else than the command. */
   needs?: string;
+  /** choose is set if the user chooses the value of that flag in the form. */
+  choose?: boolean;
   /** flags are the other flags that the form has. The field for --give-up is give_up. */
   flags?: string[];
-  open(args: string[], get: Get, flags: Record<string, string>): Action | Promise<Action>;
+  open(context: Context & { args: string[]; flags: Flags }): Action | Promise<Action>;
 }
 
-const named = (form: (object: { name: string }) => Action, rest?: Partial<Form>): Form => ({
-  operands: 1,
-  open: ([name]) => form({ name }),
-  ...rest,
-});
+type Make<T> = (act: Context["act"], object: T, second: string) => Action;
 
-const onVolume = (form: (volume: api.Volume, node: string) => Action, rest?: Partial<Form>): Form => ({
-  operands: 1,
-  open: async ([name, node], get) => form(await get(route`/v1/volumes/${name}`), node),
-  ...rest,
-});
+/** named returns the form for an action that needs only the name of its object. */
+function named(label: string, make: Make<{ name: string }>, rest?: Partial<Form>): Form {
+  return { label, operands: 1, open: ({ act, args: [name, second] }) => make(act, { name }, second), ...rest };
+}
 
-const onFilesystem = (form: (fs: api.ManagedFilesystem) => Action, rest: Partial<Form>): Form => ({
-  operands: 1,
-  open: async ([name], get) => form(await get(route`/v1/managed-filesystems/${name}`)),
-  ...rest,
-});
+/** reading returns a function like named for actions that need the document of their object. */
+function reading<T>(list: string) {
+  return (label: string, make: Make<T>, rest?: Partial<Form>): Form => ({
+    label,
+    operands: 1,
+    open: async ({ act, get, args: [name, second] }) => make(act, await get(list + route`/${name}`), second),
+    ...rest,
+  });
+}
 
-/** forms has the form for each action, by the action's name. */
-export const forms: Record<string, Form | undefined> = {
-  "acl remove": { operands: 2, open: ([target, entry]) => disallowInitiator(target, entry) },
-  "disk detach": { operands: 1, needs: "host", open: ([volume], _, { host }) => detachDisk({ volume, host }) },
-  "fence unfence": named(unfenceNode),
-  "fs grow": onFilesystem(growFilesystem, { flags: ["size"] }),
-  "fs host add": onFilesystem(mountFilesystem, { field: "node" }),
-  "node evacuate": named(evacuateNode),
-  "node replace": named(replaceNode, { flags: ["give-up"] }),
-  "node standby": named((node) => standbyNode({ ...node, standby: true }), { needs: "off" }),
-  "node undrain": named(undrainNode),
-  "service freeze": named((service) => freezeService({ ...service, frozen: true }), { needs: "off" }),
-  "service start": named(startService),
-  "service stop": named(stopService),
-  "service unlock": { operands: 0, open: () => lockServices(false) },
-  "volume delete": onVolume(deleteVolume),
-  "volume force-promote": onVolume(forcePromote, { flags: ["node"] }),
-  "volume handover": onVolume(handoverVolume, { flags: ["to", "stay", "force"] }),
-  "volume replica add": onVolume(addReplica, { field: "node" }),
-  "volume replica remove": onVolume(removeReplica, { operands: 2 }),
-  "volume replica replace": onVolume(replaceReplica, { operands: 2, field: "node" }),
-  "volume resize": onVolume(resizeVolume, { flags: ["size"] }),
+const onVolume = reading<api.Volume>("/v1/volumes");
+const onFilesystem = reading<api.ManagedFilesystem>("/v1/managed-filesystems");
+const onSchedule = reading<api.Schedule>("/v1/schedules");
+
+/** find returns the first item of a list that passes the test. */
+async function find<T>({ get }: Context, path: string, test: (item: T) => boolean): Promise<T | undefined> {
+  return (await get<api.List<T>>(path)).items?.find(test);
+}
+
+function found<T>(item: T | undefined): T {
+  if (!item) throw new Error("the object of this remedy no longer exists");
+  return item;
+}
+
+/** fenceOf returns the pending fence of a node, or else its last fence, whose reset can still be confirmed. */
+async function fenceOf(context: Context, node: string): Promise<Pick<api.Fence, "node" | "epoch">> {
+  const own = (fence: Pick<api.Fence, "node" | "epoch">) => fence.node === node;
+  const history = "/v1/fence/history?q=event%3Dfenced&sort=-index";
+  return found((await find(context, "/v1/fence", own)) ?? (await find(context, history, own)));
+}
+
+/** forms has the forms for each action, by the action's name. The first form that fits the arguments is used. */
+export const forms: Record<string, Form | Form[] | undefined> = {
+  "acl remove": named("Remove from the ACL", (a, { name }, entry) => a.disallowInitiator(name, entry), { operands: 2 }),
+  "backup create": named("Back up", (a, { name }, volume) => a.createBackup({ repository: name, volume }), {
+    operands: 2,
+  }),
+  "backup restore": [
+    {
+      label: "Restore in place",
+      operands: 3,
+      needs: "in-place",
+      flags: ["replicas", "skip-damaged"],
+      open: ({ act, args: [repository, id, volume] }) => act.restoreBackupInPlace({ repository, id, volume }),
+    },
+    named("Restore into a new volume", (a, { name }, id) => a.restoreBackup({ repository: name, id }), {
+      operands: 2,
+      field: "name",
+      flags: ["replicas", "skip-damaged"],
+    }),
+  ],
+  "cluster rebalance": {
+    label: "Rebalance",
+    operands: 0,
+    open: async ({ act, get }) => act.rebalance(await get("/v1/rebalance/plan")),
+  },
+  "credential renew": {
+    label: "Renew",
+    operands: 1,
+    open: async (c) =>
+      c.act.renewCredential(found(await find<api.Credential>(c, "/v1/credentials", ({ id }) => id === c.args[0]))),
+  },
+  "disk detach": {
+    label: "Detach the disk",
+    operands: 1,
+    needs: "host",
+    open: ({ act, args: [volume], flags: { host } }) => act.detachDisk({ volume, host }),
+  },
+  "fence unfence": named("Unfence", (a, node) => a.unfenceNode(node)),
+  fence_manual: {
+    label: "Confirm the reset",
+    operands: 1,
+    open: async (c) => c.act.confirmFence(await fenceOf(c, c.args[0])),
+  },
+  "fs grow": onFilesystem("Grow", (a, fs) => a.growFilesystem(fs), { flags: ["size"] }),
+  "fs host add": onFilesystem("Mount", (a, fs) => a.mountFilesystem(fs), { field: "node" }),
+  "fs host remove": named("Unmount", (a, fs, node) => a.unmountFilesystem(fs, node), { operands: 2 }),
+  "fs remove": onFilesystem("Remove the filesystem", (a, fs) => a.removeFilesystem(fs)),
+  "fs resume": named("Resume without a check", (a, fs) => a.resumeFilesystem(fs)),
+  "node evacuate": named("Evacuate", (a, node) => a.evacuateNode(node)),
+  "node remove": named("Remove the node", (a, node) => a.removeNode(node)),
+  "node replace": named("Replace the node", (a, node) => a.replaceNode(node), { flags: ["give-up"] }),
+  "node standby": named("End the standby", (a, node) => a.standbyNode({ ...node, standby: true }), { needs: "off" }),
+  "node undrain": named("Undrain", (a, node) => a.undrainNode(node)),
+  "notify test": named("Send a test", (a, receiver) => a.testReceiver(receiver)),
+  "portal rm": named("Remove the portal", (a, { name }, address) => a.removePortal({ node: name, address }), {
+    operands: 2,
+  }),
+  "schedule add backup": {
+    label: "Add a schedule",
+    operands: 0,
+    field: "name",
+    needs: "volume",
+    flags: ["when", "repository"],
+    open: ({ act, flags }) => act.scheduleBackups({ volumes: [flags.volume] }),
+  },
+  "schedule add snapshot": {
+    label: "Add a schedule",
+    operands: 0,
+    field: "name",
+    needs: "volume",
+    flags: ["when"],
+    open: ({ act, flags }) => act.scheduleSnapshots({ volumes: [flags.volume] }),
+  },
+  "schedule run": onSchedule("Run now", (a, schedule) => a.runSchedule(schedule)),
+  "schedule stop": onSchedule("Stop the run", (a, schedule) => a.stopSchedule(schedule)),
+  "service freeze": named("Unfreeze", (a, service) => a.freezeService({ ...service, frozen: true }), { needs: "off" }),
+  "service move": reading<api.Service>("/v1/services")("Move the service", (a, s) => a.moveService(s), {
+    field: "node",
+  }),
+  "service restart": named("Restart the service", (a, service) => a.restartService(service)),
+  "service start": named("Start the service", (a, service) => a.startService(service)),
+  "service stop": named("Stop the service", (a, service) => a.stopService(service)),
+  "service unlock": { label: "Unlock services", operands: 0, open: ({ act }) => act.lockServices(false) },
+  "share edit": reading<api.Share>("/v1/shares")("Edit the share", (a, share) => a.editShare(share), {
+    flags: ["quota", "convert"],
+  }),
+  "snapshot quota": onVolume("Set the quota", (a, volume) => a.setSnapshotQuota(volume, { quota: 0 }), {
+    field: "size",
+  }),
+  "snapshot remove": {
+    label: "Remove the snapshot",
+    operands: 2,
+    open: async ({ act, get, args }) => act.removeSnapshot(await get(route`/v1/snapshots/${args[0]}/${args[1]}`)),
+  },
+  "token create": { label: "Add a node", operands: 0, flags: ["roles"], open: ({ act }) => act.addNode() },
+  "volume accept": onVolume("Accept the volume", (a, volume) => a.acceptVolume(volume)),
+  "volume adopt": named("Adopt as a volume", (a, { name }) => a.adoptVolume({ name: "", uuid: name }), {
+    flags: ["as"],
+  }),
+  "volume delete": onVolume("Delete the volume", (a, volume) => a.deleteVolume(volume)),
+  "volume force-promote": onVolume("Force-promote", (a, volume) => a.forcePromote(volume), { flags: ["node"] }),
+  "volume handover": onVolume("Hand over", (a, volume) => a.handoverVolume(volume), { flags: ["to", "stay", "force"] }),
+  "volume min-in-sync": onVolume("Lower the minimum", (a, volume) => a.setMinInSync(volume), { needs: "replicas" }),
+  "volume replica add": onVolume("Add a replica", (a, volume) => a.addReplica(volume), { field: "node" }),
+  "volume replica remove": onVolume("Remove the replica", (a, volume, node) => a.removeReplica(volume, node), {
+    operands: 2,
+  }),
+  "volume replica replace": onVolume("Move the replica", (a, volume, node) => a.replaceReplica(volume, node), {
+    operands: 2,
+    field: "node",
+  }),
+  "volume resize": onVolume("Resize", (a, volume) => a.resizeVolume(volume), { flags: ["size"] }),
+  "volume verify": [
+    onVolume("Choose the correct replica", (a, volume) => a.chooseReplica(volume), { needs: "from", choose: true }),
+    onVolume("Accept the blocks", (a, volume) => a.acceptBlocks(volume), { needs: "accept" }),
+  ],
 };
 
-/**
- * formFor returns a function that builds the form for a suggested action, with its arguments filled
- * in. It returns undefined if no form can take all of the arguments.
- */
-export function formFor(advice: api.Action | undefined): ((get: Get) => Promise<Action>) | undefined {
-  const form = advice && forms[advice.name];
-  if (!form) return undefined;
+/** Remedy is the button for a suggested action. */
+export interface Remedy {
+  label: string;
+  /** build returns the form, with the suggested arguments filled in. */
+  build(context: Context): Promise<Action>;
+}
+
+/** remedyFor returns the button for a suggested action, or undefined if no form can take all of its arguments. */
+export function remedyFor(advice: api.Action | undefined): Remedy | undefined {
+  if (!advice) return undefined;
   const { args = [], flags = {}, placeholders = [] } = advice;
   const given = (text: string | undefined) => text !== undefined && !placeholders.includes(text);
-  const fits =
-    args.slice(0, form.operands).filter(given).length === form.operands &&
-    args.length <= form.operands + (form.field ? 1 : 0) &&
-    (!form.needs || given(flags[form.needs])) &&
-    Object.keys(flags).every((flag) => flag === form.needs || form.flags?.includes(flag));
-  if (!fits) return undefined;
-  return async (get) => {
-    const action = await form.open(args, get, flags);
+  const form = [forms[advice.name] ?? []]
+    .flat()
+    .find(
+      ({ operands, field, needs, choose, flags: others }) =>
+        args.slice(0, operands).filter(given).length === operands &&
+        args.length <= operands + (field ? 1 : 0) &&
+        (!needs || (choose ? needs in flags : given(flags[needs]))) &&
+        Object.keys(flags).every((flag) => flag === needs || others?.includes(flag)),
+    );
+  if (!form) return undefined;
+  const build = async (context: Context) => {
+    const action = await form.open({ ...context, args, flags });
     const fields = action.fields.map((field) => {
       const text = field.name === form.field ? args[form.operands] : flags[field.name.replaceAll("_", "-")];
       if (!given(text)) return field;
@@ -103,4 +221,18 @@ export function formFor(advice: api.Action | undefined): ((get: Get) => Promise<
     });
     return { ...action, fields };
   };
+  return { label: form.label, build };
+}
+
+/** further has an action for the problems whose advice names it only in words. */
+const further: Partial<Record<api.ProblemCode, api.Action>> = {
+  "cluster.no-arbiter": { name: "token create" },
+  "volume.single-replica": { name: "volume replica add" },
+  "filesystem.out-of-service": { name: "fs resume", last_resort: true },
+};
+
+/** actionsOf returns the actions that remedy a problem. */
+export function actionsOf({ code, name, command_action: suggested }: api.Problem): api.Action[] {
+  const other = code && further[code];
+  return [...(suggested ? [suggested] : []), ...(other ? [{ ...other, args: name ? [name] : [] }] : [])];
 }

@@ -1,115 +1,167 @@
 // The actions on backups of volumes and on their repositories.
 
 import type * as api from "../api.gen";
-import type { Action, Values } from "./action";
+import { APIError } from "../data/client";
+import type { Action, Field, Values } from "./action";
+import { batch } from "./batch";
 import { args, define, del, post, route } from "./define";
 import {
   encryptField,
   type Named,
   nameField,
-  namesOf,
   nodesWith,
   rateField,
   repositoryField,
   sameReplicasField,
+  volumesExcept,
 } from "./fields";
-import { parseSize, words } from "./parse";
+import { parseSize } from "./parse";
+import { editSettings, givenSettings, type Setting, withFlags } from "./settings";
 
 type Backup = Pick<api.Backup, "id" | "repository" | "volume">;
 
 const isS3 = (v: Values) => /^\s*https?:/i.test(v.location ?? "");
 const optionalRate = { ...rateField, advanced: true };
 
+function locationField(initial?: string): Field {
+  return {
+    name: "location",
+    label: "Location",
+    kind: "text",
+    required: true,
+    initial,
+    placeholder: "/mnt/backup",
+    help: "Enter a directory that the storage nodes share, or https://HOST/BUCKET for S3.",
+  };
+}
+
+/** accessSettings returns the settings with which the nodes reach a new or an existing repository. */
+function accessSettings(old?: api.Repository): Setting[] {
+  const kept = old && "Unchanged";
+  const forS3: Setting[] = [
+    { name: "access_key", flag: "access-key", label: "Access key", kind: "text", required: !old, placeholder: kept },
+    {
+      name: "secret_key",
+      flag: "secret-key-file",
+      file: "secret-key.txt",
+      label: "Secret key",
+      kind: "password",
+      required: true,
+      when: (v) => isS3(v) && (!old || !!v.access_key.trim()),
+    },
+    {
+      name: "region",
+      flag: "region",
+      label: "Region",
+      kind: "text",
+      advanced: true,
+      initial: old?.region,
+      placeholder: "As the server reports",
+    },
+    {
+      name: "ca",
+      flag: "ca-file",
+      file: "ca.pem",
+      label: "Trusted certificates (PEM)",
+      kind: "lines",
+      advanced: true,
+      placeholder: kept ?? "Those of the system",
+    },
+    {
+      name: "session_token",
+      flag: "session-token-file",
+      file: "session-token.txt",
+      label: "Session token",
+      kind: "password",
+      advanced: true,
+      placeholder: kept,
+    },
+    {
+      name: "proxy",
+      flag: "proxy",
+      label: "HTTP proxy",
+      kind: "text",
+      advanced: true,
+      initial: old?.proxy,
+      placeholder: "None",
+    },
+    {
+      name: "virtual_hosted",
+      flag: "virtual-hosted",
+      label: "Use virtual-hosted addressing",
+      kind: "checkbox",
+      advanced: true,
+      initial: old?.virtual_hosted ? "on" : "",
+    },
+  ];
+  return [
+    ...forS3.map((setting) => ({ when: isS3, ...setting })),
+    {
+      name: "nodes",
+      flag: "node",
+      label: "Nodes",
+      kind: "multi",
+      advanced: !old?.nodes,
+      initial: old?.nodes?.join(","),
+      source: nodesWith("storage"),
+      help: "All storage nodes access the repository unless you select some.",
+    },
+  ];
+}
+
 /** addRepository adds a directory or an S3 bucket as a place for backups. */
 export function addRepository(): Action {
+  const fields: (Field | Setting)[] = [
+    nameField("offsite"),
+    locationField(),
+    ...accessSettings(),
+    {
+      name: "passphrase",
+      flag: "passphrase-file",
+      file: "passphrase.txt",
+      label: "Passphrase",
+      kind: "password",
+      placeholder: "No encryption",
+      help: "Encrypted volumes need a passphrase. Keep it outside the cluster, because a restore elsewhere needs it.",
+    },
+    {
+      name: "again",
+      label: "Repeat the passphrase",
+      kind: "password",
+      required: true,
+      when: (v) => !!v.passphrase,
+      check: (text, v) => (text === v.passphrase ? undefined : "The passphrases differ."),
+    },
+  ];
   return define<api.Repository>({
     title: "Add a backup repository",
     label: "Add repository",
     description:
       "The directory or bucket must exist. If it holds backups, even those of another cluster, you can restore them.",
     role: "admin",
-    fields: [
-      nameField("offsite"),
-      {
-        name: "location",
-        label: "Location",
-        kind: "text",
-        required: true,
-        placeholder: "/mnt/backup",
-        help: "Enter a directory that the storage nodes share, or https://HOST/BUCKET for S3.",
-      },
-      { name: "access_key", label: "Access key", kind: "text", required: true, when: isS3 },
-      { name: "secret_key", label: "Secret key", kind: "password", required: true, when: isS3 },
-      {
-        name: "passphrase",
-        label: "Passphrase",
-        kind: "password",
-        placeholder: "No encryption",
-        help: "Encrypted volumes need a passphrase. Keep it outside the cluster, because a restore elsewhere needs it.",
-      },
-      {
-        name: "again",
-        label: "Repeat the passphrase",
-        kind: "password",
-        required: true,
-        when: (v) => !!v.passphrase,
-        check: (text, v) => (text === v.passphrase ? undefined : "The passphrases differ."),
-      },
-      {
-        name: "region",
-        label: "Region",
-        kind: "text",
-        advanced: true,
-        placeholder: "As the server reports",
-        when: isS3,
-      },
-      {
-        name: "ca",
-        label: "Trusted certificates (PEM)",
-        kind: "lines",
-        advanced: true,
-        placeholder: "Those of the system",
-        when: isS3,
-      },
-      { name: "session_token", label: "Session token", kind: "password", advanced: true, when: isS3 },
-      { name: "proxy", label: "HTTP proxy", kind: "text", advanced: true, placeholder: "None", when: isS3 },
-      { name: "virtual_hosted", label: "Use virtual-hosted addressing", kind: "checkbox", advanced: true, when: isS3 },
-      {
-        name: "nodes",
-        label: "Nodes",
-        kind: "multi",
-        advanced: true,
-        source: nodesWith("storage"),
-        help: "All storage nodes access the repository unless you select some.",
-      },
-    ],
-    steps: (v) => ({
-      args: args("backup repository add", [v.name, v.location], {
-        "access-key": v.access_key,
-        "secret-key-file": v.secret_key && "secret-key.txt",
-        "passphrase-file": v.passphrase && "passphrase.txt",
-        region: v.region,
-        "ca-file": v.ca && "ca.pem",
-        "session-token-file": v.session_token && "session-token.txt",
-        proxy: v.proxy,
-        "virtual-hosted": !!v.virtual_hosted,
-        node: words(v.nodes),
-      }),
-      request: post<api.RepositoryAdd>("/v1/backup-repositories", {
-        name: v.name,
-        location: v.location,
-        access_key: v.access_key,
-        secret_key: v.secret_key,
-        passphrase: v.passphrase,
-        region: v.region,
-        ca: v.ca,
-        session_token: v.session_token,
-        proxy: v.proxy,
-        virtual_hosted: !!v.virtual_hosted,
-        nodes: words(v.nodes),
-      }),
-    }),
+    fields,
+    steps(v) {
+      const { flags, body } = givenSettings(fields, v);
+      return {
+        args: withFlags("backup repository add", [v.name, v.location], flags),
+        request: post<api.RepositoryAdd>("/v1/backup-repositories", { name: v.name, location: v.location, ...body }),
+      };
+    },
     outcome: (v, { created }) => `${created ? "The new, empty" : "The existing"} repository ${v.name} was added.`,
+  });
+}
+
+/** editRepository changes how the cluster reaches a repository. */
+export function editRepository(old: api.Repository): Action {
+  return editSettings({
+    noun: "repository",
+    name: old.name,
+    command: "backup repository edit",
+    path: route`/v1/backup-repositories/${old.name}`,
+    description:
+      "Move the backups before you change the location. Another S3 server or proxy needs the keys again. The passphrase cannot change.",
+    role: "admin",
+    fields: [{ ...locationField(old.location), flag: "location" }, ...accessSettings(old)],
   });
 }
 
@@ -152,7 +204,7 @@ export function createBackup({
         label: "Volume",
         kind: "select",
         required: true,
-        source: namesOf("/v1/volumes"),
+        source: volumesExcept(),
         when: () => !volume,
       },
       { ...repositoryField, initial: repository },
@@ -265,8 +317,9 @@ export function restoreBackupInPlace(b: Backup): Action {
         kind: "text",
         required: true,
         initial: b.volume,
-        source: namesOf("/v1/volumes"),
+        source: volumesExcept(),
       },
+      { ...sameReplicasField, help: "Choose fewer replicas if too few storage nodes are online." },
       {
         name: "force",
         label: "Replace the volume even if it is in use",
@@ -287,13 +340,21 @@ export function restoreBackupInPlace(b: Backup): Action {
     steps: (v) => ({
       args: args("backup restore", [b.repository, b.id, v.volume], {
         "in-place": true,
+        replicas: v.replicas,
         force: !!v.force,
         "skip-damaged": !!v.skip_damaged,
         rate: v.rate,
       }),
       request: post<api.BackupRestoreInPlace>(
         route`/v1/backup-repositories/${b.repository}/backups/${b.id}/restore-in-place`,
-        { volume: v.volume, force: !!v.force, skip_damaged: !!v.skip_damaged, rate: parseSize(v.rate), request_id: "" },
+        {
+          volume: v.volume,
+          replicas: Number(v.replicas),
+          force: !!v.force,
+          skip_damaged: !!v.skip_damaged,
+          rate: parseSize(v.rate),
+          request_id: "",
+        },
       ),
     }),
     outcome: (v) => `The restore of volume ${v.volume} has started.`,
@@ -321,6 +382,56 @@ export function removeBackup(b: Backup): Action {
       }),
     }),
     outcome: () => "The deletion has started.",
+  });
+}
+
+/** deletionPolls is how often untilDeleted reads a job, with pauses of 250 ms. */
+const deletionPolls = 480;
+
+/** untilDeleted returns a removeBackup that ends with its job, and fails if the job does. */
+function untilDeleted(b: Backup): Action {
+  const action = removeBackup(b);
+  return {
+    ...action,
+    run: (values, send) =>
+      action.run(values, async (request) => {
+        let job = await send<api.BackupJob>(request);
+        const { warning } = job;
+        for (let i = 0; job.state === "running" || job.state === "waiting"; i++) {
+          if (i === deletionPolls) {
+            throw new APIError({
+              code: "timeout",
+              message: `job ${job.id} is still deleting it; see the list of jobs`,
+            });
+          }
+          await new Promise((resolve) => setTimeout(resolve, 250));
+          job = await send<api.BackupJob>({ method: "GET", path: route`/v1/backup-jobs/${job.id}` });
+        }
+        if (job.state === "failed" || job.state === "stopped") throw new Error(job.why || "its job was stopped");
+        return { warning } as never;
+      }),
+  };
+}
+
+/** removeBackups deletes several backups. An incremental backup goes before the backup that it depends on. */
+export function removeBackups(backups: (Backup & Pick<api.Backup, "parent">)[]): Action {
+  const depth = (b: (typeof backups)[number] | undefined, limit = backups.length): number =>
+    b && limit > 0
+      ? 1 +
+        depth(
+          backups.find(({ id }) => id === b.parent),
+          limit - 1,
+        )
+      : 0;
+  return batch({
+    noun: "backup",
+    verb: "Delete",
+    done: "deleted",
+    description: "A backup stays if an incremental backup that you have not selected depends on it.",
+    warning: "The backups are deleted permanently.",
+    parts: [...backups]
+      .sort((a, b) => depth(b) - depth(a))
+      .map((b) => [b.volume ? `${b.id} of ${b.volume}` : b.id, untilDeleted(b)]),
   });
 }
 

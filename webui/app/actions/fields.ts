@@ -20,6 +20,15 @@ export function namesOf(path: string): Source {
   return { path: `${path}?fields=name`, option: (item: Named) => ({ value: item.name, label: item.name }) };
 }
 
+/** volumesExcept returns the source for the volumes that are neither internal nor excluded. */
+export function volumesExcept(...excluded: string[]): Source {
+  return {
+    path: "/v1/volumes?q=internal%3Dfalse&fields=name",
+    watch: true,
+    option: ({ name }: Named) => (excluded.includes(name) ? undefined : { value: name, label: name }),
+  };
+}
+
 /** targetNames is the source for the IQNs of all targets. */
 export const targetNames: Source = {
   path: "/v1/targets?fields=iqn",
@@ -56,21 +65,25 @@ export const sizeField: Field = {
   check: checkSize,
 };
 
-/** defaultReplicas is the default of every form, and of clusteradm fs create, unless there are fewer storage nodes. */
-export const defaultReplicas = 2;
+/** usualReplicas is the default of every form if the cluster has no default, and enough storage nodes. */
+export const usualReplicas = 2;
 
-/** countStorageNodes counts the members with the storage role, including those that are away or drained. */
-export function countStorageNodes(nodes: Pick<Node, "roles" | "state">[]): number {
-  return nodes.filter((n) => n.roles?.includes("storage") && n.state !== "left").length;
+/**
+ * defaultReplicas returns the number of replicas that the forms preselect. configured is the cluster's
+ * default, or 0. Storage nodes count even if they are away or drained.
+ */
+export function defaultReplicas(configured: number, nodes: Pick<Node, "roles" | "state">[]): number {
+  const storageNodes = nodes.filter((n) => n.roles?.includes("storage") && n.state !== "left").length;
+  return configured || Math.max(1, Math.min(usualReplicas, storageNodes));
 }
 
-/** replicasField returns the field for the replicas of a new volume, for this many storage nodes. */
-export function replicasField(storageNodes = defaultReplicas): Field {
+/** replicasField returns the field for the replicas of a new volume. */
+export function replicasField(initial = usualReplicas): Field {
   return {
     name: "replicas",
     label: "Replicas",
     kind: "select",
-    initial: String(Math.max(1, Math.min(defaultReplicas, storageNodes))),
+    initial: String(initial),
     options: [
       { value: "1", label: "1 (no redundancy)" },
       { value: "2", label: "2 (survives the loss of one replica)" },
@@ -81,9 +94,14 @@ export function replicasField(storageNodes = defaultReplicas): Field {
 }
 
 /** optionalReplicasField is a replicasField that is collapsed, unless its default has no redundancy. */
-export function optionalReplicasField(storageNodes?: number): Field {
-  const field = replicasField(storageNodes);
-  return { ...field, advanced: field.initial !== "1" };
+export function optionalReplicasField(initial?: number): Field {
+  return { ...replicasField(initial), advanced: initial !== 1 };
+}
+
+/** replicasOr returns a collapsed replicasField whose first choice, with this label, leaves the number to the cluster. */
+export function replicasOr(label: string): Field {
+  const field = replicasField();
+  return { ...field, initial: "", advanced: true, options: [{ value: "", label }, ...(field.options ?? [])] };
 }
 
 /** reasonField returns the required field for a reason that the cluster records. */
@@ -151,12 +169,7 @@ export const encryptField: Field = {
 };
 
 /** sameReplicasField is the field for the replicas of a volume that is created from another one. */
-export const sameReplicasField: Field = {
-  ...replicasField(),
-  initial: "",
-  advanced: true,
-  options: [{ value: "", label: "As many as the original volume" }, ...(replicasField().options ?? [])],
-};
+export const sameReplicasField = replicasOr("As many as the original volume");
 
 /** repositoryField is the field that selects a backup repository. */
 export const repositoryField: Field = {

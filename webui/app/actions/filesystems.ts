@@ -1,10 +1,11 @@
 // The actions on shared GFS2 filesystems.
 
 import type * as api from "../api.gen";
-import type { Action, Subject } from "./action";
+import type { Action, Field, Subject } from "./action";
 import { args, define, del, post, route } from "./define";
-import { automatic, type Named, nameField, nodesWith, replicasField, sizeField } from "./fields";
+import { type Named, nameField, nodesWith, replicasOr, sizeField } from "./fields";
 import { checkPath, parseSize, sizeText, words } from "./parse";
+import { volumesWithUse } from "./usage";
 
 /** sameFilesystem compares the device, whose path has the WWID of the volume. It is empty without a volume. */
 function sameFilesystem({ name, device }: api.ManagedFilesystem): Subject {
@@ -15,9 +16,28 @@ function sameFilesystem({ name, device }: api.ManagedFilesystem): Subject {
   };
 }
 
+const mountFields: Field[] = [
+  {
+    name: "mount",
+    label: "Mount on",
+    kind: "text",
+    required: true,
+    placeholder: "/srv/shared",
+    help: "The directory must be empty or missing.",
+    check: checkPath,
+  },
+  {
+    name: "hosts",
+    label: "Nodes",
+    kind: "multi",
+    source: nodesWith("host"),
+    help: "All of these nodes mount the filesystem unless you select some.",
+  },
+  { name: "options", label: "Mount options", kind: "text", advanced: true, initial: "noatime" },
+];
+
 /** createFilesystem creates a GFS2 filesystem and mounts it on the hosts. */
 export function createFilesystem(): Action {
-  const replicas = replicasField();
   return define({
     title: "Create a shared filesystem",
     label: "Create filesystem",
@@ -25,33 +45,7 @@ export function createFilesystem(): Action {
       "The cluster creates a volume, formats it as GFS2, and keeps it mounted on the nodes. " +
       "Each node needs open-iscsi, multipath-tools and the gfs2 kernel module.",
     role: "admin",
-    fields: [
-      nameField("shared"),
-      sizeField,
-      {
-        name: "mount",
-        label: "Mount on",
-        kind: "text",
-        required: true,
-        placeholder: "/srv/shared",
-        help: "The directory must be empty or missing.",
-        check: checkPath,
-      },
-      {
-        name: "hosts",
-        label: "Nodes",
-        kind: "multi",
-        source: nodesWith("host"),
-        help: "All of these nodes mount the filesystem unless you select some.",
-      },
-      {
-        ...replicas,
-        advanced: true,
-        initial: "",
-        options: [{ ...automatic, label: "Automatic (2, or 1 with one storage node)" }, ...(replicas.options ?? [])],
-      },
-      { name: "options", label: "Mount options", kind: "text", advanced: true, initial: "noatime" },
-    ],
+    fields: [nameField("shared"), sizeField, ...mountFields, replicasOr("The cluster's default")],
     steps: (v) => ({
       args: args("fs create", [v.name], {
         size: v.size,
@@ -70,6 +64,48 @@ export function createFilesystem(): Action {
       }),
     }),
     outcome: (v) => `Filesystem ${v.name} is being formatted and mounted.`,
+  });
+}
+
+/** adoptFilesystem turns the GFS2 filesystem on a clone, a restored backup or another volume into a managed one. */
+export function adoptFilesystem(): Action {
+  return define({
+    title: "Adopt an existing filesystem",
+    label: "Adopt filesystem",
+    description:
+      "The cluster gives the GFS2 filesystem on the volume its own lock table, and keeps it mounted. The files stay.",
+    role: "admin",
+    fields: [{ name: "name", label: "Volume", kind: "select", required: true, source: volumesWithUse }, ...mountFields],
+    steps: (v) => ({
+      args: args("fs adopt", [v.name], {
+        mount: v.mount,
+        hosts: v.hosts,
+        options: v.options !== "noatime" && [v.options],
+      }),
+      request: post<api.FilesystemAdopt>(route`/v1/managed-filesystems/${v.name}/adopt`, {
+        mount: v.mount,
+        mount_options: v.options,
+        hosts: words(v.hosts),
+      }),
+    }),
+    outcome: (v) => `Filesystem ${v.name} is being adopted and mounted.`,
+  });
+}
+
+/** resumeFilesystem puts a filesystem back into service without a check. */
+export function resumeFilesystem({ name }: Named): Action {
+  return define({
+    title: `Put filesystem ${name} back into service`,
+    label: "Resume",
+    description: "Use this only if you have fixed the cause without fsck-gfs.",
+    role: "admin",
+    danger: true,
+    confirm: { word: name, warning: "If the error is still there, it crashes the hosts that mount the filesystem." },
+    steps: () => ({
+      args: args("fs resume", [name]),
+      request: post<api.FilesystemResume>("/v1/filesystem-resume", { name }),
+    }),
+    outcome: () => `Filesystem ${name} is in service again.`,
   });
 }
 

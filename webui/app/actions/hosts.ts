@@ -4,7 +4,7 @@ import type * as api from "../api.gen";
 import { type Action, type Field, type Output, quote, type Values } from "./action";
 import { newKeyRequest } from "./csr";
 import { args, type Definition, define, del, post, route, type Step } from "./define";
-import { choices, encryptField, type Named, namesOf, optionalReplicasField, sizeField } from "./fields";
+import { choices, encryptField, type Named, namesOf, optionalReplicasField, sizeField, volumesExcept } from "./fields";
 import { checkLongDuration, checkPath, isInitiatorName, parseDuration, words } from "./parse";
 import { allowStep, createLUNStep, createTargetStep } from "./targets";
 import { volumesWithUse } from "./usage";
@@ -61,7 +61,8 @@ export type DiskMethod = "token" | "script" | "target";
 /** DiskContext is what giveDisk needs to know about the cluster, and what the user has already chosen. */
 export interface DiskContext {
   hosts: api.Host[];
-  storageNodes: number;
+  /** replicas is the number that the form preselects. */
+  replicas: number;
   nodes?: string[];
   volumes?: Pick<api.Volume, "name" | "uuid" | "luns">[];
   services?: Pick<api.Service, "name" | "resources">[];
@@ -132,7 +133,7 @@ function diskFields(context: DiskContext, method: DiskMethod, created?: Map<stri
     },
     { ...sizeField, when: isNew },
     { name: "name", label: "Volume name", kind: "text", placeholder: "HOST-data", when: isNew },
-    { ...optionalReplicasField(context.storageNodes), when: isNew },
+    { ...optionalReplicasField(context.replicas), when: isNew },
     { ...integrityField, when: isNew },
     { ...encryptField, when: isNew },
   ];
@@ -144,7 +145,8 @@ function volumeSteps(v: Values): Step[] {
 }
 
 const diskTexts = { title: "Give a host a disk", label: "Create disk" };
-const installLine = "apt-get install -y open-iscsi multipath-tools";
+const installLine = `# On RHEL: dnf install -y iscsi-initiator-utils device-mapper-multipath && mpathconf --enable --with_multipathd y
+apt-get install -y open-iscsi multipath-tools`;
 
 function diskByToken(context: DiskContext): Action {
   // A new token would invalidate the one that the host uses.
@@ -327,10 +329,10 @@ export function setHostVolumes(host: api.Host): Action {
       {
         name: "volumes",
         label: "Volumes",
-        kind: "lines",
+        kind: "multi",
         required: true,
-        initial: (host.volumes ?? []).join("\n"),
-        help: "Enter one name on each line.",
+        initial: host.volumes?.join(","),
+        source: volumesExcept(),
         when: (v) => !v.any,
       },
     ],

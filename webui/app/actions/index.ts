@@ -8,6 +8,7 @@ export * from "./hosts";
 export * from "./nodes";
 export * from "./notifications";
 export * from "./problems";
+export * from "./recovery";
 export * from "./schedules";
 export * from "./services";
 export * from "./shares";

@@ -292,7 +292,7 @@ export function addPortal(node: Named): Action {
 }
 
 /** removePortal removes a portal that addPortal has added. */
-export function removePortal(portal: api.Portal): Action {
+export function removePortal(portal: Pick<api.Portal, "node" | "address">): Action {
   return define({
     title: `Remove portal ${portal.address} from node ${portal.node}`,
     label: "Remove portal",

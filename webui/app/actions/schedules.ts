@@ -1,275 +1,299 @@
 // The actions on schedules.
 
 import type * as api from "../api.gen";
-import type { Action, Field, Role } from "./action";
+import type { Action, Field, Role, Values } from "./action";
 import { args, define, del, post, route } from "./define";
-import { choices, nameField, rateField, repositoryField } from "./fields";
-import { between, checkPath, checkSize, parseSize, words } from "./parse";
+import { choices, nameField, namesOf, nodesWith, rateField, repositoryField, volumesExcept } from "./fields";
+import { between, checkDuration, checkPath, durationText, parseDuration, parseSize, sizeText } from "./parse";
+import { editSettings, givenSettings, type Setting, withFlags } from "./settings";
 
-function whenFields(initial: string): Field[] {
+type Fields = (Field | Setting)[];
+
+function timeSettings(when: string, zone = Intl.DateTimeFormat().resolvedOptions().timeZone): Setting[] {
   return [
     {
       name: "when",
+      flag: "when",
       label: "When",
       kind: "text",
       required: true,
-      initial,
+      initial: when,
       options: choices(["hourly", "daily 02:30", "sunday 03:00", "monthly 03:00", "every 6h"]),
       help: 'Enter "daily 02:30", "sunday 03:00", "monthly", "every 6h" or a cron expression.',
     },
+    { name: "time_zone", flag: "time-zone", label: "Time zone", kind: "text", required: true, initial: zone },
+  ];
+}
+
+/** required returns the setting for a number that must be at least 1. */
+function required(name: string, label: string, max: number, initial: number): Setting {
+  const flag = name.replace("_", "-");
+  return {
+    name,
+    flag,
+    parse: Number,
+    label,
+    kind: "text",
+    required: true,
+    initial: String(initial),
+    check: between(1, max),
+  };
+}
+
+function checkbox(name: string, label: string, checked: boolean | undefined): Setting {
+  return { name, flag: name, label, kind: "checkbox", advanced: !checked, initial: checked ? "on" : "" };
+}
+
+function rateSetting(rate: number | undefined): Setting {
+  return { ...rateField, flag: "rate", parse: parseSize, initial: sizeText(rate) };
+}
+
+const periods = { hourly: "Hours", daily: "Days", weekly: "Weeks", monthly: "Months", yearly: "Years" } as const;
+
+function periodSettings(noun: string, max: number, job: api.SnapshotJob): Setting[] {
+  return Object.entries(periods).map(([period, units]) => {
+    const kept = job[`keep_${period as keyof typeof periods}`];
+    return {
+      name: `keep_${period}`,
+      flag: `keep-${period}`,
+      parse: Number,
+      zero: "0",
+      label: `${units} for which to keep the last ${noun}`,
+      kind: "text",
+      advanced: !kept,
+      initial: kept ? String(kept) : "",
+      check: between(0, max),
+    };
+  });
+}
+
+/** selectionFields returns the fields that select the volumes of a job in one of the given ways. */
+function selectionFields(job: api.SnapshotJob, ...ways: ("service" | "selector")[]): Fields {
+  const labels = { service: "The volumes of a service", selector: "The volumes with certain labels" };
+  const covers = (way: string) => (v: Values) => v.covers === way;
+  return [
     {
-      name: "zone",
-      label: "Time zone",
+      name: "covers",
+      label: "Covers",
+      kind: "select",
+      initial: job.volumes?.length ? "volumes" : job.service ? "service" : job.selector ? "selector" : "all",
+      options: [
+        { value: "all", label: "All volumes, including future ones" },
+        { value: "volumes", label: "Selected volumes" },
+        ...ways.map((value) => ({ value, label: labels[value] })),
+      ],
+    },
+    {
+      name: "volumes",
+      flag: "volume",
+      label: "Volumes",
+      kind: "multi",
+      required: true,
+      initial: job.volumes?.join(","),
+      source: volumesExcept(),
+      when: covers("volumes"),
+    },
+    {
+      name: "service",
+      flag: "service",
+      label: "Service",
+      kind: "select",
+      required: true,
+      initial: job.service,
+      source: namesOf("/v1/services"),
+      help: "The service is paused briefly, so that its snapshots are consistent.",
+      when: covers("service"),
+    },
+    {
+      name: "max_freeze_ns",
+      flag: "max-freeze",
+      parse: parseDuration,
+      zero: "0s",
+      label: "Longest pause",
+      kind: "text",
+      advanced: true,
+      initial: durationText(job.max_freeze_ns),
+      placeholder: "10s",
+      check: checkDuration,
+      when: covers("service"),
+    },
+    {
+      name: "selector",
+      flag: "selector",
+      label: "Labels",
       kind: "text",
       required: true,
-      initial: Intl.DateTimeFormat().resolvedOptions().timeZone,
+      initial: job.selector,
+      placeholder: "app=shop",
+      when: covers("selector"),
     },
   ];
 }
 
-const volumesField: Field = {
-  name: "volumes",
-  label: "Volumes",
-  kind: "lines",
-  placeholder: "All volumes",
-  help: "Enter one name on each line.",
-};
+const withoutService = (v: Values) => v.covers !== "service";
 
-function countField(name: string, label: string, max: number, initial?: string): Field {
-  return {
-    name,
-    label,
-    kind: "text",
-    initial,
-    required: !!initial,
-    advanced: !initial,
-    check: between(initial ? 1 : 0, max),
-  };
+function snapshotFields(job: api.SnapshotJob): Fields {
+  return [
+    ...selectionFields(job, "service", "selector"),
+    required("keep", "Newest snapshots to keep", 250, job.keep || 24),
+    ...periodSettings("snapshot", 250, job),
+    {
+      name: "tenant",
+      flag: "tenant",
+      label: "Only the volumes of this tenant",
+      kind: "text",
+      advanced: true,
+      initial: job.tenant,
+      help: "Enter - for the volumes without a tenant, which is the default with labels.",
+      when: (v) => v.covers === "all" || v.covers === "selector",
+    },
+    { ...checkbox("together", "Take all snapshots at the same point", job.together), when: withoutService },
+  ];
 }
 
-/** scheduleSnapshots adds a schedule that takes snapshots. */
-export function scheduleSnapshots(): Action {
+function backupFields(job: Partial<api.BackupSchedule>): Fields {
+  return [
+    { ...repositoryField, flag: "repository", initial: job.repository },
+    ...selectionFields(job, "service"),
+    required("keep", "Backups to keep for each volume", 100000, job.keep || 14),
+    ...periodSettings("backup", 1000, job),
+    {
+      ...required("full_every", "Backups from one full backup to the next", 100000, job.full_every || 14),
+      advanced: true,
+    },
+    { ...checkbox("together", "Back up all volumes from one snapshot", job.together), when: withoutService },
+    checkbox("verify", "Read each backup back and check it", job.verify),
+    { ...rateSetting(job.rate), advanced: !job.rate },
+  ];
+}
+
+function scrubFields(job: api.ScrubJob): Fields {
+  return [
+    ...selectionFields(job),
+    { ...rateSetting(job.rate), label: "Rate limit per second and volume" },
+    { ...required("parallel", "Volumes at a time", 1000, job.parallel || 2), advanced: true },
+  ];
+}
+
+function saveFields(job: Partial<api.SaveJob>): Fields {
+  const path = { kind: "text", required: true, check: checkPath } as const;
+  return [
+    {
+      ...path,
+      name: "directory",
+      flag: "dir",
+      label: "Directory on each node",
+      initial: job.directory,
+      placeholder: "/backup",
+    },
+    {
+      ...path,
+      name: "passphrase_file",
+      flag: "passphrase-file",
+      label: "Passphrase file on each node",
+      initial: job.passphrase_file,
+      placeholder: "/root/passphrase",
+      help: "Keep the passphrase outside the cluster too, because a restore needs it.",
+    },
+    { ...required("keep", "Files to keep", 100000, job.keep || 14), advanced: true },
+    {
+      name: "nodes",
+      flag: "node",
+      label: "Nodes",
+      kind: "multi",
+      advanced: true,
+      initial: job.nodes?.join(","),
+      source: nodesWith("voter"),
+      help: "All voters except witnesses write a file unless you select some nodes.",
+    },
+  ];
+}
+
+type Texts = Pick<Action, "title" | "label" | "description">;
+
+function addSchedule(job: string, [name, when]: [string, string], jobFields: Fields, texts: Texts): Action {
+  const times = timeSettings(when);
   return define({
-    title: "Schedule snapshots",
-    label: "Schedule snapshots",
-    description: "Each run takes a snapshot of the volumes, and removes the schedule's expired snapshots.",
-    role: "operator",
-    fields: [
-      nameField("hourly"),
-      ...whenFields("hourly"),
-      volumesField,
-      countField("keep", "Newest snapshots to keep", 250, "24"),
-      countField("daily", "Days for which to keep the last snapshot", 250),
-      countField("weekly", "Weeks for which to keep the last snapshot", 250),
-      countField("monthly", "Months for which to keep the last snapshot", 250),
-      {
-        name: "selector",
-        label: "Only volumes with these labels",
-        kind: "text",
-        advanced: true,
-        placeholder: "app=shop",
-        when: (v) => !v.volumes?.trim(),
-      },
-      { name: "together", label: "Take all snapshots at the same point", kind: "checkbox", advanced: true },
-    ],
-    steps: (v) => ({
-      args: args("schedule add snapshot", [v.name], {
-        when: v.when,
-        "time-zone": v.zone,
-        volume: words(v.volumes),
-        selector: v.selector,
-        together: !!v.together,
-        keep: v.keep,
-        "keep-daily": v.daily,
-        "keep-weekly": v.weekly,
-        "keep-monthly": v.monthly,
-      }),
-      request: post<api.ScheduleCreate>("/v1/schedules", {
-        name: v.name,
-        when: v.when,
-        time_zone: v.zone,
-        snapshot: {
-          volumes: words(v.volumes),
-          selector: v.selector,
-          together: !!v.together,
-          keep: Number(v.keep),
-          keep_daily: Number(v.daily),
-          keep_weekly: Number(v.weekly),
-          keep_monthly: Number(v.monthly),
-        },
-      }),
-    }),
+    ...texts,
+    role: roleFor({ job }),
+    fields: [nameField(name), ...times, ...jobFields],
+    steps(v) {
+      const [time, params] = [givenSettings(times, v), givenSettings(jobFields, v)];
+      return {
+        args: withFlags(`schedule add ${job}`, [v.name], [...time.flags, ...params.flags]),
+        request: post<api.ScheduleCreate>("/v1/schedules", { name: v.name, ...time.body, [job]: params.body }),
+      };
+    },
     outcome: (v) => `Schedule ${v.name} was added.`,
   });
 }
 
-/** scheduleBackups adds a schedule that backs up volumes. */
-export function scheduleBackups(): Action {
-  return define({
+/** scheduleSnapshots adds a schedule that takes snapshots. The form starts with the given settings. */
+export function scheduleSnapshots(job: api.SnapshotJob = {}): Action {
+  return addSchedule("snapshot", ["hourly", "hourly"], snapshotFields(job), {
+    title: "Schedule snapshots",
+    label: "Schedule snapshots",
+    description: "Each run takes a snapshot of the volumes, and removes the schedule's expired snapshots.",
+  });
+}
+
+/** scheduleBackups adds a schedule that backs up volumes. The form starts with the given settings. */
+export function scheduleBackups(job: Partial<api.BackupSchedule> = {}): Action {
+  return addSchedule("backup", ["nightly", "daily 02:00"], backupFields(job), {
     title: "Schedule backups of volumes",
     label: "Schedule volume backups",
     description: "Each run backs up the volumes one after another, and deletes the schedule's expired backups.",
-    role: "admin",
-    fields: [
-      nameField("nightly"),
-      repositoryField,
-      ...whenFields("daily 02:00"),
-      volumesField,
-      countField("keep", "Backups to keep for each volume", 100000, "14"),
-      { ...countField("daily", "Days for which to keep the last backup", 1000), advanced: true },
-      { ...countField("weekly", "Weeks for which to keep the last backup", 1000), advanced: true },
-      { ...countField("monthly", "Months for which to keep the last backup", 1000), advanced: true },
-      { ...countField("full", "Backups from one full backup to the next", 100000, "14"), advanced: true },
-      { name: "together", label: "Back up all volumes from one snapshot", kind: "checkbox", advanced: true },
-      { name: "verify", label: "Read each backup back and check it", kind: "checkbox", advanced: true },
-      { ...rateField, advanced: true },
-    ],
-    steps: (v) => ({
-      args: args("schedule add backup", [v.name], {
-        when: v.when,
-        "time-zone": v.zone,
-        repository: v.repository,
-        volume: words(v.volumes),
-        keep: v.keep,
-        "keep-daily": v.daily,
-        "keep-weekly": v.weekly,
-        "keep-monthly": v.monthly,
-        "full-every": v.full,
-        together: !!v.together,
-        verify: !!v.verify,
-        rate: v.rate,
-      }),
-      request: post<api.ScheduleCreate>("/v1/schedules", {
-        name: v.name,
-        when: v.when,
-        time_zone: v.zone,
-        backup: {
-          repository: v.repository,
-          volumes: words(v.volumes),
-          keep: Number(v.keep),
-          keep_daily: Number(v.daily),
-          keep_weekly: Number(v.weekly),
-          keep_monthly: Number(v.monthly),
-          full_every: Number(v.full),
-          together: !!v.together,
-          verify: !!v.verify,
-          rate: parseSize(v.rate),
-        },
-      }),
-    }),
-    outcome: (v) => `Schedule ${v.name} was added.`,
   });
 }
 
 /** scheduleScrub adds a schedule that scrubs volumes. */
 export function scheduleScrub(): Action {
-  return define({
+  return addSchedule("scrub", ["monthly-scrub", "monthly 03:00"], scrubFields({}), {
     title: "Schedule scrubs",
     label: "Schedule scrubs",
     description:
       "Each run verifies the checksums of the volumes, or compares their replicas, and repairs damaged blocks.",
-    role: "operator",
-    fields: [
-      nameField("monthly-scrub"),
-      ...whenFields("monthly 03:00"),
-      {
-        name: "rate",
-        label: "Rate limit per second and volume",
-        kind: "text",
-        placeholder: "No limit",
-        help: "Enter a size such as 50M.",
-        check: checkSize,
-      },
-      { ...volumesField, advanced: true },
-      {
-        name: "parallel",
-        label: "Volumes at a time",
-        kind: "text",
-        advanced: true,
-        required: true,
-        initial: "2",
-        check: between(1, 1000),
-      },
-    ],
-    steps: (v) => ({
-      args: args("schedule add scrub", [v.name], {
-        when: v.when,
-        "time-zone": v.zone,
-        rate: v.rate,
-        volume: words(v.volumes),
-        parallel: v.parallel,
-      }),
-      request: post<api.ScheduleCreate>("/v1/schedules", {
-        name: v.name,
-        when: v.when,
-        time_zone: v.zone,
-        scrub: { volumes: words(v.volumes), parallel: Number(v.parallel), rate: parseSize(v.rate) },
-      }),
-    }),
-    outcome: (v) => `Schedule ${v.name} was added.`,
   });
 }
 
 /** scheduleSave adds a schedule that backs up the cluster's configuration. */
 export function scheduleSave(): Action {
-  return define({
+  return addSchedule("save", ["nightly-backup", "daily 02:30"], saveFields({}), {
     title: "Schedule backups of the configuration",
     label: "Schedule configuration backups",
     description:
       "Each voter writes an encrypted file with the cluster's configuration and keys. The file does not contain the data of volumes.",
-    role: "admin",
-    fields: [
-      nameField("nightly-backup"),
-      ...whenFields("daily 02:30"),
-      {
-        name: "dir",
-        label: "Directory on each node",
-        kind: "text",
-        required: true,
-        placeholder: "/backup",
-        check: checkPath,
-      },
-      {
-        name: "file",
-        label: "Passphrase file on each node",
-        kind: "text",
-        required: true,
-        placeholder: "/root/passphrase",
-        help: "Keep the passphrase outside the cluster too, because a restore needs it.",
-        check: checkPath,
-      },
-      {
-        name: "keep",
-        label: "Files to keep",
-        kind: "text",
-        advanced: true,
-        required: true,
-        initial: "14",
-        check: between(1, 100000),
-      },
-    ],
-    steps: (v) => ({
-      args: args("schedule add save", [v.name], {
-        when: v.when,
-        "time-zone": v.zone,
-        dir: v.dir,
-        "passphrase-file": v.file,
-        keep: v.keep,
-      }),
-      request: post<api.ScheduleCreate>("/v1/schedules", {
-        name: v.name,
-        when: v.when,
-        time_zone: v.zone,
-        save: { directory: v.dir, passphrase_file: v.file, keep: Number(v.keep) },
-      }),
-    }),
-    outcome: (v) => `Schedule ${v.name} was added.`,
+  });
+}
+
+/** editSchedule changes the times and the settings of a schedule. */
+export function editSchedule(old: api.Schedule): Action {
+  const { name, snapshot, backup, scrub, save } = old;
+  const jobFields =
+    (snapshot && snapshotFields(snapshot)) ||
+    (backup && backupFields(backup)) ||
+    (scrub && scrubFields(scrub)) ||
+    (save && saveFields(save));
+  return editSettings({
+    noun: "schedule",
+    name,
+    command: "schedule edit",
+    path: route`/v1/schedules/${name}`,
+    description: "The schedule keeps its runs. While a run is in progress, only the time can change.",
+    role: roleFor(old),
+    fields: [...timeSettings(old.runs_as ?? old.when, old.time_zone), ...(jobFields ?? [])],
+    confirm: {
+      word: name,
+      warning: scrub
+        ? "Volumes that the schedule no longer covers are not scrubbed."
+        : "If the schedule keeps less than before, its next run deletes the rest.",
+    },
   });
 }
 
 type Schedule = Pick<api.Schedule, "name" | "job">;
 
-function roleFor(schedule: Schedule): Role {
+function roleFor(schedule: Pick<Schedule, "job">): Role {
   return schedule.job === "save" || schedule.job === "backup" ? "admin" : "operator";
 }
 

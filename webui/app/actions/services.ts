@@ -67,7 +67,7 @@ function addServiceStep(
 }
 
 /** createDatabase creates a volume and a service that runs MariaDB or MySQL on it. */
-export function createDatabase(storageNodes?: number): Action {
+export function createDatabase(replicas?: number): Action {
   const action = define({
     title: "Create a highly available database",
     label: "Create database",
@@ -89,7 +89,7 @@ export function createDatabase(storageNodes?: number): Action {
       },
       { ...sizeField, placeholder: "20G", when: (v) => !v.existing },
       { ...addressField, required: true },
-      { ...optionalReplicasField(storageNodes), when: (v) => !v.existing },
+      { ...optionalReplicasField(replicas), when: (v) => !v.existing },
       { ...encryptField, when: (v) => !v.existing },
       {
         name: "existing",

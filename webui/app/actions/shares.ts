@@ -3,7 +3,7 @@
 import type * as api from "../api.gen";
 import type { Action, Field, Values } from "./action";
 import { args, define, del, post, route } from "./define";
-import { automatic, type Named, nameField, namesOf, nodesWith, replicasField, sizeField } from "./fields";
+import { type Named, nameField, namesOf, nodesWith, replicasOr, sizeField } from "./fields";
 import { between, checkSize, cut, parseSize, sizeText, words } from "./parse";
 
 function eachMatches(pattern: RegExp, example: string): Field["check"] {
@@ -31,14 +31,23 @@ function exportText(e: api.ShareExport): string {
   return [e.network, e.access, ...options].filter(Boolean).join(":");
 }
 
+/** principals are the choices of a field that selects groups and users. */
+const principals: Pick<Field, "source" | "otherSource"> = {
+  source: {
+    path: "/v1/share-groups?fields=name",
+    option: ({ name }: Named) => ({ value: `@${name}`, label: `Group ${name}` }),
+  },
+  otherSource: namesOf("/v1/share-users"),
+};
+
 function smbFields(s?: api.Share): Field[] {
   const fields: Field[] = [
     {
       name: "admins",
       label: "SMB administrators",
-      kind: "text",
-      initial: s?.admins?.join(", "),
-      placeholder: "alice, @it",
+      kind: "multi",
+      initial: s?.admins?.join(","),
+      ...principals,
       help: "These users and groups may read, write and take over every file.",
     },
     {
@@ -83,11 +92,10 @@ function shareFields(s?: api.Share): Field[] {
     {
       name: "allow",
       label: "Allowed users and groups",
-      kind: "text",
-      initial: s?.allow?.map((g) => `${g.name}:${g.access}`).join(", "),
-      placeholder: "@staff:rw, carol:ro",
-      help: "If this is empty, every user may read and write.",
-      check: eachMatches(/^[^:]+:r[ow]$/, "@staff:rw, carol:ro"),
+      kind: "grants",
+      initial: s?.allow?.map((g) => `${g.name}:${g.access}`).join(","),
+      ...principals,
+      help: "If you list no user and no group, every user may read and write.",
     },
     quotaField(s?.quota),
     { name: "comment", label: "Comment", kind: "text", initial: s?.comment, advanced: !s },
@@ -153,7 +161,6 @@ function shareChange(v: Values, differs: (name: string) => boolean) {
 }
 
 function serverFields(): Field[] {
-  const replicas = replicasField();
   const fields: Field[] = [
     sizeField,
     {
@@ -164,7 +171,7 @@ function serverFields(): Field[] {
       placeholder: "192.0.2.60/24",
       help: "Clients connect to this unused IPv4 address, which moves with the service.",
     },
-    { ...replicas, advanced: true, initial: "", options: [automatic, ...(replicas.options ?? [])] },
+    replicasOr("The cluster's default"),
     { name: "nodes", label: "Nodes", kind: "multi", advanced: true, source: nodesWith("host") },
     { name: "nfs3", label: "Also serve NFSv3", kind: "checkbox", advanced: true },
     { name: "client_groups", label: "Use the groups that NFS clients send", kind: "checkbox", advanced: true },
@@ -226,6 +233,7 @@ export function editShare(s: api.Share): Action {
   return define({
     title: `Edit share ${s.name}`,
     label: "Edit",
+    submit: "Save",
     description: "Only the clients that lose a right are interrupted.",
     role: "admin",
     fields,
@@ -338,6 +346,7 @@ export function editShareUser(u: api.ShareUser): Action {
   return define({
     title: `Edit share user ${u.name}`,
     label: "Edit",
+    submit: "Save",
     description: "A new password, or leaving a group, closes the user's SMB sessions.",
     role: "admin",
     fields,

@@ -2,16 +2,17 @@
 
 import type * as api from "../api.gen";
 import type { Action, Field, Values } from "./action";
+import { batch } from "./batch";
 import { args, define, del, post, route, type Step } from "./define";
-import { encryptField, type Named, nameField, namesOf, sameReplicasField, sameVolume } from "./fields";
+import { encryptField, type Named, nameField, sameReplicasField, sameVolume, volumesExcept } from "./fields";
 import { checkDuration, checkSize, parseDuration, parseSize, sizeText, words } from "./parse";
 
 type Volume = Pick<api.Volume, "name" | "uuid">;
-type Snapshot = Pick<api.Snapshot, "id" | "name" | "volume">;
+type Snapshot = Pick<api.Snapshot, "id" | "name" | "volume" | "group">;
 
 /** createSnapshot takes a snapshot. Without a volume, the form asks for one. */
 export function createSnapshot(volume?: Volume): Action {
-  const volumesOf = (v: Values) => [volume?.name ?? v.volume, ...words(v.others)];
+  const volumesOf = (v: Values) => [...new Set([volume?.name ?? v.volume, ...words(v.others)])];
   return define({
     title: volume ? `Take a snapshot of volume ${volume.name}` : "Take a snapshot",
     label: "Take snapshot",
@@ -24,16 +25,17 @@ export function createSnapshot(volume?: Volume): Action {
         label: "Volume",
         kind: "select",
         required: true,
-        source: namesOf("/v1/volumes"),
+        source: volumesExcept(),
         when: () => !volume,
       },
       nameField("before-upgrade"),
       {
         name: "others",
         label: "Other volumes",
-        kind: "lines",
+        kind: "multi",
         advanced: true,
-        help: "These volumes get the snapshot at the same point. Enter one name on each line.",
+        source: volumesExcept(volume?.name ?? ""),
+        help: "These volumes get the snapshot at the same point.",
       },
     ],
     steps: (v) => ({
@@ -94,6 +96,18 @@ export function removeSnapshot(s: Snapshot): Action {
   });
 }
 
+/** removeSnapshots removes several snapshots. */
+export function removeSnapshots(snapshots: Snapshot[]): Action {
+  return batch({
+    noun: "snapshot",
+    verb: "Remove",
+    done: "removed",
+    description: "The volumes and their other snapshots do not change.",
+    warning: "Removed snapshots cannot be brought back.",
+    parts: snapshots.map((s) => [`${s.volume}@${s.name}`, removeSnapshot(s)]),
+  });
+}
+
 /** holdSnapshot protects a snapshot from eviction and removal. */
 export function holdSnapshot(s: Snapshot): Action {
   return define({
@@ -135,6 +149,13 @@ export function rollBack(s: Snapshot): Action {
     danger: true,
     fields: [
       {
+        name: "together",
+        label: `Roll back all volumes of the snapshot: ${s.group?.join(", ")}`,
+        kind: "checkbox",
+        help: "An application that uses several of them would otherwise find a mixture of old and new data.",
+        when: () => !!s.group,
+      },
+      {
         name: "force",
         label: "Roll back even if the volume is in use or space is short",
         kind: "checkbox",
@@ -147,8 +168,9 @@ export function rollBack(s: Snapshot): Action {
       warning: "All changes since the snapshot are reverted. Hosts cannot access the volume until that is complete.",
     },
     steps: (v) => ({
-      args: args("snapshot rollback", [s.volume, s.name], { force: !!v.force }),
+      args: args("snapshot rollback", [s.volume, s.name], { together: !!v.together, force: !!v.force }),
       request: post<api.SnapshotRollback>(route`/v1/snapshots/${s.volume}/${s.id}/rollback`, {
+        together: !!v.together,
         force: !!v.force,
         request_id: "",
       }),

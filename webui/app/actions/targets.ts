@@ -38,6 +38,31 @@ export function createTarget(): Action {
   });
 }
 
+/** setTargetAddress sets or removes the floating addresses of a target. */
+export function setTargetAddress({ iqn, addresses }: Pick<api.Target, "iqn" | "addresses">): Action {
+  return define({
+    title: `Floating address of ${iqn}`,
+    label: "Set floating address",
+    description: "The address moves with the target's volumes, so that a host with a single path follows a failover.",
+    role: "operator",
+    fields: [
+      {
+        name: "address",
+        label: "Address",
+        kind: "text",
+        initial: addresses?.join(", "),
+        placeholder: "192.0.2.50/24",
+        help: "Leave the field empty to remove the address, which cuts off the hosts that use it.",
+      },
+    ],
+    steps: (v) => ({
+      args: args("target address", [iqn, words(v.address).join(",") || "none"]),
+      request: post<api.TargetSet>(route`/v1/targets/${iqn}`, { addresses: words(v.address) }),
+    }),
+    outcome: () => "The floating address was saved.",
+  });
+}
+
 /** deleteTarget deletes a target and keeps its volumes. */
 export function deleteTarget(target: api.Target): Action {
   const hasLUNs = (target.luns?.length ?? 0) > 0;
@@ -77,7 +102,6 @@ export function createLUNStep(volume: string, target: string, lun = "", readOnly
       read_only: readOnly,
       shared,
       block_size: 512,
-      replicas: 1,
       request_id: "",
     }),
     done: "the LUN was created",

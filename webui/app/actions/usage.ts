@@ -5,9 +5,10 @@ import { APIError } from "../data/client";
 import type { Action, Source, Values } from "./action";
 import { route } from "./define";
 
-/** volumesWithUse is the source for all volumes. It marks those that are a LUN or the disk of a host. */
+/** volumesWithUse is the source for the volumes that are not internal. It marks those that are a LUN or the disk of a host. */
 export const volumesWithUse: Source = {
-  path: "/v1/volumes?fields=luns",
+  path: "/v1/volumes?q=internal%3Dfalse&fields=luns",
+  watch: true,
   option: ({ name, luns }: Volume) => ({ value: name, label: luns?.length ? `${name} (in use)` : name }),
 };
 

@@ -2,6 +2,7 @@
 
 import type * as api from "../api.gen";
 import type { Action, Field, Values } from "./action";
+import { batch } from "./batch";
 import { args, define, del, post, route, type Step } from "./define";
 import {
   automatic,
@@ -14,6 +15,7 @@ import {
   rateField,
   reasonField,
   replicasField,
+  replicasOr,
   sameVolume,
   sizeField,
 } from "./fields";
@@ -39,6 +41,7 @@ export function createVolumeStep(name: string, v: Values): Step {
       replicas: v.replicas,
       integrity: !!v.integrity,
       encrypt: !!v.encrypt,
+      reserve: !!v.reserve,
       "block-size": v.block_size,
       node,
     }),
@@ -48,6 +51,7 @@ export function createVolumeStep(name: string, v: Values): Step {
       replicas: Number(v.replicas),
       integrity: !!v.integrity,
       encrypted: !!v.encrypt,
+      reserved: !!v.reserve,
       block_size: Number(v.block_size || 512),
       node,
       request_id: "",
@@ -56,8 +60,8 @@ export function createVolumeStep(name: string, v: Values): Step {
   };
 }
 
-/** createVolume creates a volume. The number of storage nodes selects the default number of replicas. */
-export function createVolume(storageNodes?: number): Action {
+/** createVolume creates a volume. The form preselects this number of replicas. */
+export function createVolume(replicas?: number): Action {
   return define({
     title: "Create a volume",
     label: "Create volume",
@@ -66,9 +70,16 @@ export function createVolume(storageNodes?: number): Action {
     fields: [
       nameField("data"),
       sizeField,
-      replicasField(storageNodes),
+      replicasField(replicas),
       integrityField,
       encryptField,
+      {
+        name: "reserve",
+        label: "Reserve the disk space",
+        kind: "checkbox",
+        advanced: true,
+        help: "Each replica allocates the whole size, so a full disk cannot make writes fail.",
+      },
       {
         name: "block_size",
         label: "Block size",
@@ -225,6 +236,70 @@ export function setVolumeCache(volume: api.Volume): Action {
       }),
     }),
     outcome: (v) => `Volume ${volume.name} is now ${v.mode}.`,
+  });
+}
+
+/** reserveVolume reserves the disk space of a volume, or makes a reserved volume thin-provisioned. */
+export function reserveVolume(volume: Identity & Pick<api.Volume, "reserved">): Action {
+  const { name, reserved: off = false } = volume;
+  return define({
+    title: off ? `Make volume ${name} thin-provisioned` : `Reserve the disk space of volume ${name}`,
+    label: off ? "Make thin-provisioned" : "Reserve space",
+    description: off
+      ? "The replicas free the space that holds no data. Writes can then fail if a disk is full."
+      : "Each replica allocates the whole size, so a full disk cannot make writes fail.",
+    role: "operator",
+    subject: sameVolume(volume),
+    steps: () => ({
+      args: args("volume reserve", [name], { off }),
+      request: post<api.VolumeReserve>(route`/v1/volumes/${name}/reserve`, { reserved: !off }),
+    }),
+    outcome: () => `Volume ${name} is ${off ? "thin-provisioned" : "reserved"}.`,
+  });
+}
+
+/** setMinInSync sets how many replicas every write must reach. */
+export function setMinInSync(volume: Identity & Pick<api.Volume, "min_in_sync">): Action {
+  return define({
+    title: `Minimum of in-sync replicas of volume ${volume.name}`,
+    label: "Set minimum in sync",
+    description: "Writes wait while fewer replicas are in sync. With 1, a write may exist on only one disk.",
+    role: "operator",
+    subject: sameVolume(volume),
+    fields: [
+      {
+        name: "replicas",
+        label: "Replicas that must be in sync",
+        kind: "select",
+        initial: String(volume.min_in_sync ?? 1),
+        options: choices(["1", "2", "3"]),
+      },
+    ],
+    steps: (v) => ({
+      args: args("volume min-in-sync", [volume.name], { replicas: v.replicas }),
+      request: post<api.VolumeMinInSync>(route`/v1/volumes/${volume.name}/min-in-sync`, {
+        replicas: Number(v.replicas),
+      }),
+    }),
+    outcome: () => `The minimum of volume ${volume.name} was saved.`,
+  });
+}
+
+/** setDefaults sets or removes the cluster's default number of replicas. */
+export function setDefaults(now: Pick<api.Defaults, "replicas">): Action {
+  const initial = now.replicas ? String(now.replicas) : "";
+  return define({
+    title: "Default number of replicas",
+    label: "Set default",
+    description:
+      "New volumes, disks, databases, filesystems and shares get this number, here and in clusteradm. Existing volumes do not change.",
+    role: "admin",
+    fields: [{ ...replicasOr("Not set"), advanced: false, initial }],
+    steps: (v) => ({
+      args: args("cluster defaults", [], { replicas: v.replicas, unset: !v.replicas && "replicas" }),
+      request: post<api.DefaultsSet>("/v1/defaults", { replicas: Number(v.replicas) }),
+    }),
+    outcome: () => "The default was saved.",
   });
 }
 
@@ -395,6 +470,9 @@ export function forcePromote(volume: api.Volume): Action {
   });
 }
 
+const retentionWarning =
+  "The data is erased after the retention time, which is one day by default, or sooner if a node needs the space.";
+
 /** deleteVolume deletes a volume, which can be undeleted for a while. */
 export function deleteVolume(volume: Identity): Action {
   return define({
@@ -404,13 +482,23 @@ export function deleteVolume(volume: Identity): Action {
     role: "admin",
     subject: sameVolume(volume),
     danger: true,
-    confirm: {
-      word: volume.name,
-      warning:
-        "The data is erased after the retention time, which is one day by default, or sooner if a node needs the space.",
-    },
+    confirm: { word: volume.name, warning: retentionWarning },
     steps: () => ({ args: args("volume delete", [volume.name]), request: del(route`/v1/volumes/${volume.name}`) }),
     outcome: () => `Volume ${volume.name} was deleted.`,
+  });
+}
+
+/** deleteVolumes deletes several volumes. A clone goes before its source, which it would keep from being deleted. */
+export function deleteVolumes(volumes: (Identity & Pick<api.Volume, "clone">)[]): Action {
+  const clonesFirst = [...volumes].sort((a, b) => Number(!a.clone) - Number(!b.clone));
+  return batch({
+    noun: "volume",
+    verb: "Delete",
+    done: "deleted",
+    description:
+      "A volume that has a LUN or is attached to a host stays. The snapshots of a volume are deleted with it.",
+    warning: retentionWarning,
+    parts: clonesFirst.map((v) => [v.name, deleteVolume(v)]),
   });
 }
 

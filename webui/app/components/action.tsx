@@ -13,7 +13,7 @@ import {
   validate,
   visibleFields,
 } from "../actions/action";
-import { formFor } from "../actions/advice";
+import { remedyFor } from "../actions/advice";
 import type * as api from "../api.gen";
 import { type APIError, get, send, toAPIError } from "../data/client";
 import { useBlocked } from "../data/session";
@@ -34,8 +34,26 @@ export type Done = (outcome: Outcome, values: Values) => void;
 export function OutcomeView({ outcome }: { outcome: Outcome }) {
   return (
     <>
-      <Notice tone="ok">{sentence(outcome.message)}</Notice>
-      {outcome.warning && <Notice tone="warn">{sentence(outcome.warning)}</Notice>}
+      {outcome.failures ? (
+        <Notice tone="bad" title={outcome.message}>
+          <ul class="object-list" aria-label="Failures">
+            {outcome.failures.map(({ name, cause }) => (
+              <li key={name}>
+                <strong>{name}:</strong> {sentence(cause)}
+              </li>
+            ))}
+          </ul>
+        </Notice>
+      ) : (
+        <Notice tone="ok">{sentence(outcome.message)}</Notice>
+      )}
+      {outcome.warning && (
+        <Notice tone="warn">
+          {outcome.warning.split("\n").map((line) => (
+            <p key={line}>{sentence(line)}</p>
+          ))}
+        </Notice>
+      )}
       {outcome.outputs?.map((output) => (
         <Command key={output.label} {...output} />
       ))}
@@ -105,7 +123,18 @@ export function ActionForm({ action, onDone, onCancel }: { action: Action; onDon
           <div class="stack">{advanced.map(input)}</div>
         </details>
       )}
-      {action.confirm && <Notice tone="warn">{action.confirm.warning}</Notice>}
+      {action.confirm && (
+        <Notice tone="warn">
+          {action.confirm.warning}
+          {action.confirm.items && (
+            <ul class="object-list" aria-label="Selected objects">
+              {action.confirm.items.map((item) => (
+                <li key={item}>{item}</li>
+              ))}
+            </ul>
+          )}
+        </Notice>
+      )}
       {action.confirm &&
         input({ name: "confirm", label: `Type ${action.confirm.word} to confirm`, kind: "text", required: true })}
       {command && <Command label="Same as" text={command} />}
@@ -123,7 +152,7 @@ export function ActionForm({ action, onDone, onCancel }: { action: Action; onDon
           aria-disabled={busy || !!blocked}
           title={blocked}
         >
-          {busy ? "Working…" : action.label}
+          {busy ? "Working…" : (action.submit ?? action.label)}
         </button>
       </div>
     </form>
@@ -146,13 +175,19 @@ export function openAction(action: Action, onDone?: Done): void {
   opened.set([...opened.value, { id: ++lastID, action, onDone }]);
 }
 
+/** openInstead opens the dialog of an action in place of the open form that it repeats with other arguments. */
+function openInstead(action: Action): void {
+  opened.set(opened.value.filter((other) => other.outcome || other.action.title !== action.title));
+  openAction(action);
+}
+
 function ActionDialog({ entry }: { entry: Opened }) {
   const { action, outcome } = entry;
   const close = () => opened.set(opened.value.filter((other) => other !== entry));
   const done: Done = (result, values) => {
     close();
     // An output can be a secret that is shown only once, so it opens a dialog even if this one was closed.
-    if (result.outputs?.length || result.warning)
+    if (result.outputs?.length || result.warning || result.failures)
       opened.set([...opened.value, { id: ++lastID, action, outcome: result }]);
     else toast(sentence(result.message));
     entry.onDone?.(result, values);
@@ -212,14 +247,24 @@ export function ActionButton({ action, disabled, primary, small, icon, onDone, c
   );
 }
 
-/** AdviceButton opens the form for an action that the server suggests. It is absent if there is no such form. */
-export function AdviceButton({ advice }: { advice: api.Action | undefined }) {
-  const build = formFor(advice);
-  if (!build) return null;
-  const open = () => build(get).then(openAction, (error) => toast(sentence(toAPIError(error).message), "bad"));
+/**
+ * AdviceButton opens the form for an action that the server suggests. It is absent if there is no such
+ * form. A last resort is never highlighted, even with primary.
+ */
+export function AdviceButton({ advice, primary }: { advice: api.Action | undefined; primary?: boolean }) {
+  const remedy = remedyFor(advice);
+  if (!remedy) return null;
+  const open = () =>
+    import("../parts/pages")
+      .then((act) => remedy.build({ act, get }))
+      .then(openInstead, (error) => toast(`The form cannot be opened. ${sentence(toAPIError(error).message)}`, "bad"));
   return (
-    <button type="button" class="button small" onClick={open}>
-      Show the form<span class="visually-hidden">{` for ${advice?.name}`}</span>
+    <button
+      type="button"
+      class={primary && !advice?.last_resort ? "button small primary" : "button small"}
+      onClick={open}
+    >
+      {remedy.label}
     </button>
   );
 }

@@ -1,10 +1,10 @@
 // The inputs of a form.
 
-import { useId } from "preact/hooks";
-import type { Field, Option } from "../actions/action";
-import type { List } from "../api.gen";
-import { useGet } from "../data/hooks";
-import { sentence } from "../format";
+import { useId, useState } from "preact/hooks";
+import type { Field, Option, Source } from "../actions/action";
+import { cut, words } from "../actions/parse";
+import { useGet, useLive } from "../data/hooks";
+import { count, sentence } from "../format";
 
 interface FieldProps {
   field: Field;
@@ -16,15 +16,103 @@ interface FieldProps {
   onChange(value: string): void;
 }
 
+/** useChoices reads the choices of a source. */
+function useChoices(source: Source | undefined) {
+  const read = useGet<{ items: never[] | null }>(source?.watch ? undefined : source?.path);
+  const watched = useLive<{ items: never[] }>(source?.watch ? source.path : undefined);
+  const { data, error } = source?.watch ? watched : read;
+  const options = (data?.items ?? []).flatMap((item) => source?.option(item) ?? []);
+  return { options, error, loading: !!source && !data && !error };
+}
+
+/** A picker has a filter if it has more choices than fewChoices, and shows at most maxChoices unselected ones. */
+const fewChoices = 10;
+const maxChoices = 50;
+
+interface PickerProps extends Pick<FieldProps, "field" | "value" | "onChange"> {
+  options: Option[];
+  loading: boolean;
+  /** attributes are those of each input. */
+  attributes: object;
+}
+
+/** Picker is the list of a "multi" or "grants" field. */
+function Picker({ field, value, options, loading, attributes, onChange }: PickerProps) {
+  const [filter, setFilter] = useState("");
+  const grants = field.kind === "grants";
+  const entries = (text = "") => new Map(words(text).map((word) => (grants ? cut(word, ":") : [word, "on"])));
+  const chosen = entries(value);
+  const set = (name: string, state: string) => {
+    if (state) chosen.set(name, state);
+    else chosen.delete(name);
+    onChange([...chosen].map(([key, access]) => (grants ? `${key}:${access}` : key)).join(","));
+  };
+  // A stored name may no longer be a choice, and the user must still be able to see and remove it.
+  const unknown = [...entries(field.initial).keys()].filter((name) => !options.some((o) => o.value === name));
+  const all = [...unknown.map((name) => ({ value: name, label: name })), ...options];
+  const matching = all.filter((o) => o.label.toLowerCase().includes(filter.trim().toLowerCase()));
+  const shown = matching.filter((o, i) => i < maxChoices || chosen.has(o.value));
+  return (
+    <>
+      {all.length > fewChoices && (
+        <input
+          type="search"
+          aria-label={`Filter ${field.label}`}
+          placeholder="Filter"
+          value={filter}
+          onInput={(event) => setFilter(event.currentTarget.value)}
+          onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
+        />
+      )}
+      <div class={grants ? "choices grants" : "choices"}>
+        {shown.map((o) =>
+          grants ? (
+            <label key={o.value} class="check">
+              <span>{o.label}</span>
+              <select
+                {...attributes}
+                value={chosen.get(o.value) ?? ""}
+                onInput={(event) => set(o.value, event.currentTarget.value)}
+              >
+                <option value="">Not listed</option>
+                <option value="ro">Read</option>
+                <option value="rw">Read and write</option>
+              </select>
+            </label>
+          ) : (
+            <label key={o.value} class="check">
+              <input
+                {...attributes}
+                type="checkbox"
+                checked={chosen.has(o.value)}
+                onChange={(event) => set(o.value, event.currentTarget.checked ? "on" : "")}
+              />
+              {o.label}
+            </label>
+          ),
+        )}
+        {shown.length === 0 && <span class="muted">{loading ? "Loading…" : "There is nothing to choose."}</span>}
+      </div>
+      {all.length > fewChoices && (
+        <p class="field-help" role="status">
+          {count(chosen.size)} of {count(all.length)} selected.
+          {shown.length < matching.length && " Use the filter to find those that are not shown."}
+        </p>
+      )}
+    </>
+  );
+}
+
 /** FieldInput is one labeled input, with its help and its error. */
 export function FieldInput({ field, value, error, autocomplete, onChange }: FieldProps) {
   const id = useId();
-  const { kind, source } = field;
-  const list = useGet<List<never>>(source?.path);
-  const fetched = (list.data?.items ?? []).flatMap((item) => source?.option(item) ?? []);
-  const options: Option[] = [...new Map([...(field.options ?? []), ...fetched].map((o) => [o.value, o])).values()];
-  const problem = error ?? (list.error && `The choices cannot be read. ${sentence(list.error.message)}`);
-  const loading = !!source && !list.data && !list.error;
+  const { kind } = field;
+  const lists = [useChoices(field.source), useChoices(field.otherSource)];
+  const offered = [...(field.options ?? []), ...lists.flatMap((list) => list.options)];
+  const options: Option[] = [...new Map(offered.map((o) => [o.value, o])).values()];
+  const failure = lists.find((list) => list.error)?.error;
+  const problem = error ?? (failure && `The choices cannot be read. ${sentence(failure.message)}`);
+  const loading = lists.some((list) => list.loading);
 
   const notes = (
     <div id={`${id}-notes`}>
@@ -33,33 +121,28 @@ export function FieldInput({ field, value, error, autocomplete, onChange }: Fiel
     </div>
   );
   const common = { name: field.name, "aria-invalid": error ? true : undefined, "aria-describedby": `${id}-notes` };
-  const checkbox = (label: string, checked: boolean, set: (checked: boolean) => void) => (
-    <label key={label} class="check">
-      <input {...common} type="checkbox" checked={checked} onChange={(event) => set(event.currentTarget.checked)} />
-      {label}
-    </label>
-  );
 
   if (kind === "checkbox") {
     return (
       <div class="field">
-        {checkbox(field.label, value === "on", (checked) => onChange(checked ? "on" : ""))}
+        <label class="check">
+          <input
+            {...common}
+            type="checkbox"
+            checked={value === "on"}
+            onChange={(event) => onChange(event.currentTarget.checked ? "on" : "")}
+          />
+          {field.label}
+        </label>
         {notes}
       </div>
     );
   }
-  if (kind === "multi") {
-    const chosen = value.split(",").filter(Boolean);
-    const toggle = (choice: string, on: boolean) => (on ? [...chosen, choice] : chosen.filter((c) => c !== choice));
+  if (kind === "multi" || kind === "grants") {
     return (
       <fieldset class="field">
         <legend class="label">{field.label}</legend>
-        <div class="choices">
-          {options.map((o) =>
-            checkbox(o.label, chosen.includes(o.value), (on) => onChange(toggle(o.value, on).join(","))),
-          )}
-          {options.length === 0 && <span class="muted">{loading ? "Loading…" : "There is nothing to choose."}</span>}
-        </div>
+        <Picker {...{ field, value, options, loading, onChange }} attributes={common} />
         {notes}
       </fieldset>
     );

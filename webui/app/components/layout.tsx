@@ -151,6 +151,16 @@ export function Notice({ tone, title, children }: { tone: Tone; title?: string; 
   );
 }
 
+/** LastResort hides a dangerous remedy until the user asks for it. */
+export function LastResort({ children }: { children: ComponentChildren }) {
+  return (
+    <details class="last-resort">
+      <summary>Last resort</summary>
+      <div class="row">{children}</div>
+    </details>
+  );
+}
+
 interface EmptyProps {
   icon?: IconName;
   title: string;

@@ -1,6 +1,7 @@
 // The display of errors, and of data that is still loading.
 
 import type { ComponentChildren } from "preact";
+import { remedyFor } from "../actions/advice";
 import type { ErrorBody } from "../api.gen";
 import { outage } from "../data/stream";
 import type { Result } from "../data/topic";
@@ -8,9 +9,9 @@ import { dateTime, sentence } from "../format";
 import { useStore } from "../store";
 import { AdviceButton } from "./action";
 import { Command } from "./command";
-import { Notice } from "./layout";
+import { LastResort, Notice } from "./layout";
 
-const command = /^(apt|clusteradm|clusterd|systemctl|journalctl) /;
+const command = /^(apt|dnf|mpathconf|clusteradm|clusterd|systemctl|journalctl) /;
 
 /** NextStep shows the server's advice, which is either a command or a sentence. */
 export function NextStep({ text, label }: { text: string | undefined; label?: string }) {
@@ -23,6 +24,21 @@ export function NextStep({ text, label }: { text: string | undefined; label?: st
   );
 }
 
+/** NextAction shows the advice of an error, with the button that follows it. */
+export function NextAction({ error: { next, next_action: advice } }: { error: ErrorBody["error"] }) {
+  const step = (
+    <>
+      <NextStep label={advice?.last_resort ? undefined : "Next step"} text={next} />
+      {remedyFor(advice) && (
+        <div>
+          <AdviceButton advice={advice} />
+        </div>
+      )}
+    </>
+  );
+  return advice?.last_resort ? <LastResort>{step}</LastResort> : step;
+}
+
 /** ErrorNotice shows what has failed, why, and what to do next. */
 export function ErrorNotice({ error, children }: { error: ErrorBody["error"]; children?: ComponentChildren }) {
   return (
@@ -30,8 +46,7 @@ export function ErrorNotice({ error, children }: { error: ErrorBody["error"]; ch
       <p role="alert" data-code={error.code} data-reason={error.reason}>
         {sentence(error.message)}
       </p>
-      <NextStep label="Next step" text={error.next} />
-      <AdviceButton advice={error.next_action} />
+      <NextAction error={error} />
       {children}
     </Notice>
   );

@@ -2,10 +2,12 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import type { Action } from "../actions/action";
 import { useList } from "../data/hooks";
 import type { Rows } from "../data/topic";
 import { count } from "../format";
 import { useParam } from "../router";
+import { ActionButton } from "./action";
 import { Icon } from "./icon";
 import { Empty } from "./layout";
 import { Loaded } from "./result";
@@ -22,6 +24,13 @@ export interface Column<T> {
   optional?: boolean;
 }
 
+/** Selection lets the user apply one action to several rows. Only rows on the screen can be selected. */
+export interface Selection<T> {
+  /** name returns the name of a row's object, or false if the action does not apply to it. */
+  name(row: T): string | false;
+  action(rows: T[]): Action;
+}
+
 interface CommonProps<T> {
   /** label is the accessible name of the table, such as "Volumes". */
   label: string;
@@ -34,6 +43,7 @@ interface CommonProps<T> {
   /** tools are shown next to the filter. */
   tools?: ComponentChildren;
   pageSize?: number;
+  selection?: Selection<NoInfer<T>>;
 }
 
 interface FrameProps<T> extends CommonProps<T> {
@@ -66,7 +76,23 @@ function Header<T>({ column, sort, onSort }: { column: Column<T>; sort?: string;
   );
 }
 
-function Frame<T>({ label, columns, rowKey, sort, rows, page, pageSize, onPage, onSort }: FrameProps<T>) {
+function Frame<T>({ label, columns, rowKey, sort, rows, page, pageSize, selection, onPage, onSort }: FrameProps<T>) {
+  const [keys, setKeys] = useState<string[]>([]);
+  const selectable = rows.items.filter((row) => selection?.name(row));
+  const selected = selectable.filter((row) => keys.includes(rowKey(row)));
+  const select = (chosen: T[]) => setKeys(chosen.map(rowKey));
+  // A row that has left the screen must not be selected when it returns.
+  useEffect(() => void (selected.length < keys.length && select(selected)));
+  const checkbox = (name: string, own: T[]) => (
+    <input
+      type="checkbox"
+      aria-label={`Select ${name}`}
+      checked={own.every((row) => selected.includes(row))}
+      onChange={(event) =>
+        select(selectable.filter((row) => (own.includes(row) ? event.currentTarget.checked : selected.includes(row))))
+      }
+    />
+  );
   const first = page * pageSize;
   const pageButton = (text: string, step: 1 | -1, enabled: boolean) => (
     <button type="button" class="button small" aria-disabled={!enabled} onClick={() => enabled && onPage(step)}>
@@ -80,6 +106,7 @@ function Frame<T>({ label, columns, rowKey, sort, rows, page, pageSize, onPage, 
         <table class="table" aria-label={label}>
           <thead>
             <tr>
+              {selection && <td class="select">{selectable.length > 0 && checkbox("all on this page", selectable)}</td>}
               {columns.map((column) => (
                 <Header key={column.header} column={column} sort={sort} onSort={onSort} />
               ))}
@@ -88,6 +115,9 @@ function Frame<T>({ label, columns, rowKey, sort, rows, page, pageSize, onPage, 
           <tbody>
             {rows.items.map((row) => (
               <tr key={rowKey(row)}>
+                {selection && (
+                  <td class="select">{selectable.includes(row) && checkbox(selection.name(row) || "", [row])}</td>
+                )}
                 {columns.map((column, i) => {
                   const Cell = i === 0 ? "th" : "td";
                   return (
@@ -101,6 +131,15 @@ function Frame<T>({ label, columns, rowKey, sort, rows, page, pageSize, onPage, 
           </tbody>
         </table>
       </div>
+      {selection && selected.length > 0 && (
+        <div class="pager selection">
+          <p role="status">{count(selected.length)} selected</p>
+          <button type="button" class="button small" onClick={() => select([])}>
+            Clear selection
+          </button>
+          <ActionButton small action={selection.action(selected)} onDone={() => select([])} />
+        </div>
+      )}
       {(page > 0 || rows.next) && (
         <div class="pager">
           <p role="status">{`${count(first + 1)}–${count(first + rows.items.length)} of ${count(rows.total)}`}</p>

@@ -92,7 +92,7 @@ export async function send<T>(request: Request, confirm?: string, verify?: Verif
   const attempt = async () => {
     const message = await verify?.();
     if (message) throw new APIError({ code: "conflict", message, next: "close this dialog, and check the page" });
-    return sendOnce<T>(request, confirm);
+    return sendOnce<T>(request, request.confirm ?? confirm);
   };
   try {
     return await attempt();

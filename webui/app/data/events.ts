@@ -26,3 +26,16 @@ export function mergeEvents(known: Event[], fresh: Event[], last = Number.POSITI
   }
   return kept.sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
 }
+
+/** Events with the same text on different nodes count as one if they are at most this many ms apart. */
+const sameEventWithin = 30_000;
+
+/** distinctEvents keeps only the first record of an event that several nodes have recorded, such as a fence. */
+export function distinctEvents(events: Event[]): Event[] {
+  const same = (a: Event, b: Event) =>
+    a.node !== b.node &&
+    a.kind === b.kind &&
+    a.text === b.text &&
+    Math.abs(Date.parse(a.time) - Date.parse(b.time)) <= sameEventWithin;
+  return events.filter((e, i) => !events.slice(0, i).some((earlier) => same(earlier, e)));
+}

@@ -12,6 +12,8 @@ import { anyOf, type Result, withQuery } from "../data/topic";
 import { bytes, isSet, sentence } from "../format";
 import { href } from "../router";
 import { Detail, LinkTo, menuColumn, Progress, ResultTable, taskTones } from "./parts";
+import { ScheduleCard } from "./schedules";
+import { SiteRecoveryCard } from "./site-recovery";
 
 const tones: Record<BackupState, Tone> = { complete: "ok", incomplete: "warn", damaged: "bad" };
 
@@ -106,9 +108,9 @@ const backupColumns: Column<Backup>[] = [
   menuColumn(
     (b) => `backup ${b.id}`,
     (b) => [
-      b.state === "complete" && act.restoreBackup(b),
-      b.state === "complete" && act.restoreBackupInPlace(b),
+      b.state !== "incomplete" && act.restoreBackup(b),
       b.state !== "incomplete" && act.verifyBackup(b),
+      b.state !== "incomplete" && act.restoreBackupInPlace(b),
       act.removeBackup(b),
     ],
   ),
@@ -132,6 +134,7 @@ function RepositoryPage({ name }: { name: string }) {
           result={backups}
           columns={backupColumns}
           rowKey={(b) => b.id}
+          selection={{ name: (b) => `backup ${b.id}`, action: act.removeBackups }}
           sort="-id"
           pageSize={25}
           searchText={(b) => [b.id, b.volume, b.state, b.schedule].join(" ")}
@@ -157,7 +160,7 @@ const repositoryColumns: Column<Repository>[] = [
   { header: "Nodes", optional: true, cell: (r) => r.nodes?.join(", ") ?? "all storage nodes" },
   menuColumn(
     (r) => `repository ${r.name}`,
-    (r) => [act.createBackup({ repository: r.name }), act.removeRepository(r)],
+    (r) => [act.createBackup({ repository: r.name }), act.editRepository(r), act.removeRepository(r)],
   ),
 ];
 
@@ -178,6 +181,7 @@ function Repositories() {
       description="Copies of volumes outside the cluster. Open a repository to restore one."
       actions={actions}
     >
+      <SiteRecoveryCard />
       <Card flush title="Repositories">
         <ResultTable
           label="Repositories"
@@ -191,6 +195,7 @@ function Repositories() {
           }
         />
       </Card>
+      <ScheduleCard jobs={["backup", "save"]} empty="No schedule writes backups" />
       <Jobs result={useJobs()} />
     </Page>
   );

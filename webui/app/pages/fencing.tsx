@@ -35,11 +35,10 @@ function PendingFence({ fence }: { fence: Fence }) {
     <Notice tone="bad" title={`Node ${fence.node} is lost, and its fence is not confirmed`}>
       <p>
         Its locks, journals and services are not recovered until the cluster knows that the node can no longer write.
+        Power the node on, or wait for its fence methods. Confirm a reset only if you have seen that the node is off.
       </p>
       <div>
-        <ActionButton primary action={act.confirmFence(fence)}>
-          Confirm that {fence.node} was reset…
-        </ActionButton>
+        <ActionButton action={act.confirmFence(fence)}>Confirm that {fence.node} was reset…</ActionButton>
       </div>
       <Facts
         items={[
@@ -137,11 +136,11 @@ function NodeMethods({ fences }: { fences: Fence[] }) {
         const fence = fences.find((f) => f.node === n.name);
         const impact = impactOf(n);
         return [
-          fence && act.confirmFence(fence),
           act.setFenceMethods(n.name, methodsOf(n)),
           act.testFence(n),
           act.unfenceNode(n),
           act.fenceNode(n, impact && costOf(impact).text),
+          fence && act.confirmFence(fence),
         ];
       },
     ),

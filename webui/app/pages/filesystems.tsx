@@ -4,7 +4,7 @@ import * as act from "../actions";
 import type { Filesystem, FilesystemHost, JournalReplay, Lockspace, ManagedFilesystem } from "../api.gen";
 import { ActionButton, ActionMenu, type Done } from "../components/action";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
-import { Loaded, NextStep } from "../components/result";
+import { Loaded, NextAction, NextStep } from "../components/result";
 import { Badge, None, Time, type Tone } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
@@ -109,7 +109,7 @@ function FilesystemDetails({ fs, mounted }: { fs: ManagedFilesystem; mounted?: F
       {failing?.error && (
         <Notice tone="bad" title={`A step has failed on ${failing.node}, which keeps retrying`}>
           <p>{sentence(failing.error.message)}</p>
-          <NextStep text={failing.error.next} />
+          <NextAction error={failing.error} />
         </Notice>
       )}
       <div class="grid">
@@ -229,7 +229,12 @@ function FilesystemList({ mounted }: { mounted: Filesystem[] }) {
     <Page
       title="Filesystems"
       description="GFS2 filesystems that several nodes read and write at the same time."
-      actions={<ActionButton primary icon="plus" action={act.createFilesystem()} onDone={open} />}
+      actions={
+        <>
+          <ActionButton action={act.adoptFilesystem()} onDone={open} />
+          <ActionButton primary icon="plus" action={act.createFilesystem()} onDone={open} />
+        </>
+      }
     >
       <Blocked mounted={mounted} />
       <Card flush>

@@ -203,6 +203,7 @@ function Details({ node: n, impact }: { node: Node; impact: NodeImpact | undefin
           ["Mounts", n.mounts?.join(", ")],
           ["Labels", <Tags key="labels" items={Object.entries(n.labels ?? {}).map((label) => label.join("="))} />],
           ["API address", n.api],
+          ["Second address", n.alt_address],
           ["Initiator", n.initiator],
           ["Incarnation", n.incarnation],
         ]}
@@ -260,7 +261,7 @@ function Content({ node: n }: { node: Node }) {
         <>
           <Card title="Volumes with a replica on this node" flush>
             <VolumeTable
-              where={anyOf("replicas", [n.name])}
+              where={`${anyOf("replicas", [n.name])} internal=false`}
               pageSize={10}
               empty={<Empty title="The node has no replicas" />}
             />

@@ -1,13 +1,13 @@
 // Small parts that the pages share.
 
 import type { ComponentChildren } from "preact";
-import { countStorageNodes, defaultReplicas } from "../actions/fields";
-import type { Node, Task } from "../api.gen";
+import { defaultReplicas, usualReplicas } from "../actions/fields";
+import type { Defaults, Node, Task } from "../api.gen";
 import { ActionMenu, type MenuEntry } from "../components/action";
 import { Loaded } from "../components/result";
 import { Meter, None, type Tone } from "../components/status";
 import { type Column, Table } from "../components/table";
-import { useList } from "../data/hooks";
+import { useGet, useList } from "../data/hooks";
 import type { Result } from "../data/topic";
 import { byteRate, bytes, duration } from "../format";
 import { href } from "../router";
@@ -18,10 +18,11 @@ export function LinkTo({ page, name }: { page: string; name: string | undefined 
 }
 
 /** Links links to the pages of the first few objects, and counts the others. */
-export function Links({ page, names }: { page: string; names: string[] | null | undefined }) {
+export function Links({ page, names, prefix }: { page: string; names: string[] | null | undefined; prefix?: string }) {
   if (!names?.length) return <None />;
   return (
     <span class="links">
+      {prefix && <span class="muted">{prefix}</span>}
       {names.slice(0, 5).map((name) => (
         <LinkTo key={name} page={page} name={name} />
       ))}
@@ -65,12 +66,15 @@ export function combine<T extends unknown[]>(...results: { [K in keyof T]: Resul
 }
 
 /**
- * useStorageNodes returns the number of storage nodes for the default of a form, or undefined while
- * the nodes are loading. If the nodes cannot be read, the number selects the usual default.
+ * useDefaultReplicas returns the number of replicas that a form preselects, or undefined while it is
+ * loading. A leader of release 0.3.0 has no default, so a failed read selects the usual number.
  */
-export function useStorageNodes(): number | undefined {
-  const { data, error } = useList<Node>("/v1/nodes", { fields: "name,roles,state" });
-  return data ? countStorageNodes(data.items) : error && defaultReplicas;
+export function useDefaultReplicas(): number | undefined {
+  const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state" });
+  const { data, error } = useGet<Defaults>("/v1/defaults", 30);
+  if (!data && !error) return undefined;
+  const configured = data?.replicas ?? 0;
+  return nodes.data ? defaultReplicas(configured, nodes.data.items) : nodes.error && (configured || usualReplicas);
 }
 
 /** taskTones has the tones of the task states that differ from those of other objects. */

@@ -1,30 +1,61 @@
 // Problems, with their cause and their remedy, on their own page and on the pages of objects.
 
-import { acknowledgeProblem, confirmFence, unacknowledgeProblem } from "../actions";
-import type { Fence, Problem } from "../api.gen";
+import { actionsOf, remedyFor } from "../actions/advice";
+import { acknowledgeProblem, unacknowledgeProblem } from "../actions/problems";
+import type { Problem } from "../api.gen";
 import { ActionButton, AdviceButton } from "../components/action";
 import { Command } from "../components/command";
 import { Icon } from "../components/icon";
-import { Card, Empty, Facts, Page } from "../components/layout";
+import { Card, Empty, Facts, LastResort, Page } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Badge, Time, toneOf } from "../components/status";
 import { type Column, ListTable } from "../components/table";
 import { useList } from "../data/hooks";
 import { literal } from "../data/topic";
 import { sentence } from "../format";
-import { objectPage } from "../links";
+import { commandLink, objectPage } from "../links";
 import { useLocation } from "../router";
 
 const problemKey = (p: Problem) => `${p.code} ${p.name} ${p.what}`;
 const isAdvice = (p: Problem) => p.severity === "ok";
 
-function Buttons({ problem, fence }: { problem: Problem; fence?: Fence }) {
-  const page = objectPage(problem.kind === "disk" ? "host" : problem.kind, problem.name);
+const pageOf = ({ kind, name }: Problem) => objectPage(kind === "disk" ? "host" : kind, name);
+
+/** Remedies has the buttons for a problem. The command is shown only if the console cannot run it. */
+function Remedies({ problem }: { problem: Problem }) {
+  const { command, command_action: suggested } = problem;
+  const { pathname, search } = useLocation();
+  const hasForm = !!remedyFor(suggested);
+  const link = hasForm ? undefined : commandLink(suggested);
+  const buttons = (lastResort: boolean) => [
+    ...actionsOf(problem)
+      .filter((advice) => !!advice.last_resort === lastResort && remedyFor(advice))
+      .map((advice) => <AdviceButton key={advice.name} primary advice={advice} />),
+    ...(command && !hasForm && !link && !!suggested?.last_resort === lastResort
+      ? [<Command key={command} text={command} />]
+      : []),
+  ];
+  const [safe, dangerous] = [buttons(false), buttons(true)];
+  if (link && link.href !== pageOf(problem) && link.href !== pathname + search) {
+    safe.push(
+      <a key={link.href} class="button small" href={link.href}>
+        {link.label}
+      </a>,
+    );
+  }
+  return (
+    <>
+      {safe.length > 0 && <div class="row remedies">{safe}</div>}
+      {dangerous.length > 0 && <LastResort>{dangerous}</LastResort>}
+    </>
+  );
+}
+
+function Buttons({ problem }: { problem: Problem }) {
+  const page = pageOf(problem);
   const here = useLocation().pathname;
   return (
     <div class="row">
-      {fence && <ActionButton small action={confirmFence(fence)} />}
-      <AdviceButton advice={problem.command_action} />
       {page && page !== here && (
         <a class="button small" href={page}>
           Open<span class="visually-hidden">{` ${problem.kind} ${problem.name ?? ""}`}</span>
@@ -49,7 +80,7 @@ function Explanation({ problem, similar = [] }: { problem: Problem; similar?: Pr
             (problem.action || problem.command) && (
               <>
                 {sentence(problem.action)}
-                {problem.command && <Command text={problem.command} />}
+                <Remedies problem={problem} />
               </>
             ),
           ],
@@ -75,8 +106,6 @@ function Explanation({ problem, similar = [] }: { problem: Problem; similar?: Pr
 
 /** ProblemList shows problems with their buttons. similar returns the problems that one entry also stands for. */
 export function ProblemList({ problems, similar }: { problems: Problem[]; similar?(problem: Problem): Problem[] }) {
-  const needsFence = (p: Problem) => p.kind === "node" && !!p.command?.includes("fence_manual");
-  const fences = useList<Fence>(problems.some(needsFence) ? "/v1/fence" : undefined).data?.items;
   return (
     <ul class="items">
       {problems.map((problem) => {
@@ -88,7 +117,7 @@ export function ProblemList({ problems, similar }: { problems: Problem[]; simila
               <span class="visually-hidden">{isAdvice(problem) ? "advice" : problem.severity}: </span>
               <Explanation problem={problem} similar={similar?.(problem)} />
             </div>
-            <Buttons problem={problem} fence={fences?.find((f) => needsFence(problem) && f.node === problem.name)} />
+            <Buttons problem={problem} />
           </li>
         );
       })}

@@ -4,7 +4,7 @@ import type { EventHistory } from "../api.gen";
 import { Card } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Time } from "../components/status";
-import { eventKey } from "../data/events";
+import { distinctEvents, eventKey } from "../data/events";
 import { useGet } from "../data/hooks";
 import { sentence } from "../format";
 
@@ -24,7 +24,7 @@ export function RecentEvents() {
           <>
             {events?.length ? (
               <ul class="items">
-                {events
+                {distinctEvents(events)
                   .slice(-shown)
                   .reverse()
                   .map((event) => (

@@ -5,14 +5,14 @@ import * as act from "../actions";
 import type { Node, Service, ServiceLock, ServicePlan, ServiceResource } from "../api.gen";
 import { ActionButton, ActionMenu, type Done, type MenuEntry } from "../components/action";
 import { Command } from "../components/command";
-import { Card, Empty, Facts, Notice, Page } from "../components/layout";
+import { Card, Empty, Facts, LastResort, Notice, Page } from "../components/layout";
 import { Loaded, NextStep } from "../components/result";
 import { Badge, None, Tags, Time, type Tone } from "../components/status";
 import { type Column, ListTable, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { sentence } from "../format";
 import { href, navigate } from "../router";
-import { Detail, Links, LinkTo, menuColumn, ResultTable, useStorageNodes } from "./parts";
+import { Detail, Links, LinkTo, menuColumn, ResultTable, useDefaultReplicas } from "./parts";
 
 const tones: Record<string, Tone> = { started: "ok", starting: "busy", stopping: "busy", disabled: "off" };
 
@@ -45,7 +45,6 @@ function volumesOf(s: Service): string[] {
 function entries(s: Service, onRemoved: Done = () => undefined): MenuEntry[] {
   const active = !!s.node && s.state !== "lost";
   return [
-    s.waits_for === "person" && act.releaseService(s),
     s.state !== "started" && act.startService(s),
     active && act.moveService(s),
     active && act.restartService(s),
@@ -53,6 +52,7 @@ function entries(s: Service, onRemoved: Done = () => undefined): MenuEntry[] {
     s.state === "started" && volumesOf(s).length > 0 && act.snapshotService(s),
     act.freezeService(s),
     act.editService(s),
+    s.waits_for === "person" && act.releaseService(s),
     { action: act.removeService(s), onDone: onRemoved },
   ];
 }
@@ -121,7 +121,6 @@ const resourceColumns: Column<ServiceResource>[] = [
 
 /** remedies has the action that ends the wait of a service, by Service.waits_for. */
 const remedies: Record<string, ((s: Service) => act.Action) | undefined> = {
-  person: act.releaseService,
   start: act.startService,
   unfreeze: act.freezeService,
   unlock: () => act.lockServices(false),
@@ -163,7 +162,13 @@ function ServiceDetails({ service: s }: { service: Service }) {
             </div>
           )}
           {(s.waits_for === "fence" || s.waits_for === "person") && <a href="/fencing">Open Fencing</a>}
-          <NextStep text={s.next} />
+          {s.waits_for === "person" ? (
+            <LastResort>
+              <ActionButton small action={act.releaseService(s)} />
+            </LastResort>
+          ) : (
+            !remedy && <NextStep text={s.next} />
+          )}
         </Notice>
       )}
       {s.warnings?.map((text) => (
@@ -180,6 +185,7 @@ function ServiceDetails({ service: s }: { service: Service }) {
               ["Since", s.since && <Time value={s.since} />],
               ["Address", addressesOf(s).join(", ")],
               ["Volumes", <Links key="" page="volumes" names={volumesOf(s)} />],
+              ["Release series", s.databases?.flatMap((d) => d.series ?? []).join(", ")],
             ]}
           />
         </Card>
@@ -240,8 +246,8 @@ function ServiceList() {
   const hosts = nodes.filter((n) => n.state === "online" && n.roles?.includes("host")).map((n) => n.name);
   const total = useSummary().data?.services.total;
   const open: Done = (_, values) => navigate(href("services", values.name.trim()));
-  const storageNodes = useStorageNodes();
-  const database = storageNodes === undefined ? undefined : act.createDatabase(storageNodes);
+  const replicas = useDefaultReplicas();
+  const database = replicas === undefined ? undefined : act.createDatabase(replicas);
   const actions = (
     <>
       {database && <ActionButton primary icon="plus" action={database} onDone={open} />}

@@ -5,15 +5,17 @@ import type { Share, ShareExport, ShareGroup, ShareUser } from "../api.gen";
 import { ActionButton, ActionMenu, type Done } from "../components/action";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
 import { Loaded } from "../components/result";
-import { Badge, None, type Tone } from "../components/status";
+import { Badge, None, type Tone, Unknown } from "../components/status";
 import { type Column, Table } from "../components/table";
 import { useList, useLive, useSummary } from "../data/hooks";
 import { bytes, sentence } from "../format";
 import { href, navigate } from "../router";
 import { Detail, LinkTo, menuColumn, ResultTable } from "./parts";
+import { ObjectProblems } from "./problems";
 
 const tones: Record<string, Tone> = {
   online: "ok",
+  starting: "busy",
   updating: "busy",
   degraded: "warn",
   unhealthy: "warn",
@@ -30,6 +32,8 @@ const smbPath = (s: Share) => (s.smb ? `\\\\${s.address}\\${s.name}` : "");
 const quotaText = (quota: number) => (quota ? bytes(quota) : "No limit");
 const accessText = (access: string) => (access === "rw" ? "read and write" : "read");
 
+const unmeasured = <Unknown reason="The file server of the share is not running, or has not reported yet." />;
+
 const shareColumns: Column<Share>[] = [
   {
     header: "Share",
@@ -43,9 +47,14 @@ const shareColumns: Column<Share>[] = [
   { header: "State", sort: "state", cell: (s) => <State share={s} /> },
   { header: "NFS", optional: true, cell: (s) => nfsPath(s) || <None /> },
   { header: "SMB", optional: true, cell: (s) => smbPath(s) || <None /> },
-  { header: "Used", kind: "numeric", optional: true, cell: (s) => (s.usage ? bytes(s.usage.used) : <None />) },
-  { header: "Free", kind: "numeric", cell: (s) => (s.usage ? bytes(s.usage.free) : <None />) },
-  { header: "Clients", kind: "numeric", optional: true, cell: (s) => (s.usage ? (s.clients?.length ?? 0) : <None />) },
+  { header: "Used", kind: "numeric", optional: true, cell: (s) => (s.usage ? bytes(s.usage.used) : unmeasured) },
+  { header: "Free", kind: "numeric", cell: (s) => (s.usage ? bytes(s.usage.free) : unmeasured) },
+  {
+    header: "Clients",
+    kind: "numeric",
+    optional: true,
+    cell: (s) => (s.usage ? (s.clients?.length ?? 0) : unmeasured),
+  },
   menuColumn(
     (s) => `share ${s.name}`,
     (s) => [act.editShare(s), act.adoptShare(s), act.removeShare(s)],
@@ -83,6 +92,7 @@ function ShareDetails({ share: s }: { share: Share }) {
   const networks = s.nfs?.map(networkText);
   return (
     <>
+      <ObjectProblems kind="share" name={s.name} />
       {s.why && <Notice tone={tones[s.state]}>{sentence(s.why)}</Notice>}
       {s.pending && <Notice tone="busy">{sentence(s.pending)}</Notice>}
       {s.notices?.map((text) => (

@@ -4,7 +4,7 @@ import * as act from "../actions";
 import type { Snapshot, SnapshotRollbackPlan, SnapshotUsage, Volume, VolumeRollback } from "../api.gen";
 import { ActionButton, ActionMenu, type Done, type MenuEntry } from "../components/action";
 import { Card, Empty, Facts, Notice, Page } from "../components/layout";
-import { Loaded, NextStep } from "../components/result";
+import { Loaded, NextAction } from "../components/result";
 import { Badge, None, Tags, Time, Unknown } from "../components/status";
 import { type Column, ListTable } from "../components/table";
 import { useCurrent, useGet, useLive, useSummary } from "../data/hooks";
@@ -12,6 +12,7 @@ import { anyOf } from "../data/topic";
 import { bytes, latency, sentence } from "../format";
 import { href, navigate } from "../router";
 import { Detail, Links, LinkTo, menuColumn, Progress } from "./parts";
+import { ScheduleCard } from "./schedules";
 
 const purposes: Record<string, string | undefined> = {
   rollback: "before a rollback",
@@ -82,6 +83,7 @@ function SnapshotTable({ volume }: { volume?: Volume }) {
       where={volume && anyOf("volume_uuid", [volume.uuid])}
       columns={columns.filter((c) => !volume || c.sort !== "volume")}
       rowKey={(s) => `${s.volume_uuid}/${s.id}`}
+      selection={{ name: (s) => !s.held && `snapshot ${s.volume}@${s.name}`, action: act.removeSnapshots }}
       sort="-created"
       pageSize={volume ? 10 : 50}
       empty={
@@ -153,7 +155,7 @@ function RollbackPlan({ snapshot: s }: { snapshot: Snapshot }) {
             {obstacles?.map((o) => (
               <Notice key={o.message} tone="warn">
                 <p>{sentence(o.message)}</p>
-                <NextStep label="Next step" text={o.next} />
+                <NextAction error={o} />
               </Notice>
             )) ?? <Notice tone="ok">No host or service is using the volume.</Notice>}
             {warnings?.map((text) => (
@@ -223,16 +225,13 @@ export function SnapshotsPage({ path: [volume, name] }: { path: string[] }) {
       <ActionButton primary icon="plus" action={act.createSnapshot()} />
     </>
   );
-  const description = (
-    <>
-      Earlier contents of volumes, on the same disks. <a href="/settings/schedules">Schedules</a> take them regularly.
-    </>
-  );
+
   return (
-    <Page title="Snapshots" description={description} actions={actions}>
+    <Page title="Snapshots" description="Earlier contents of volumes, on the same disks." actions={actions}>
       <Card flush>
         <SnapshotTable />
       </Card>
+      <ScheduleCard jobs={["snapshot"]} empty="No schedule takes snapshots" />
     </Page>
   );
 }

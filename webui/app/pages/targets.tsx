@@ -13,6 +13,7 @@ import { hasRole, useSession } from "../data/session";
 import { literal } from "../data/topic";
 import { plural } from "../format";
 import { href, navigate } from "../router";
+import { loginCommands } from "./hosts/login";
 import { SessionTable } from "./hosts/sessions";
 import { Detail, Links, LinkTo, menuColumn, ResultTable } from "./parts";
 
@@ -89,7 +90,9 @@ function LUNTable({ target }: { target?: string }) {
     {
       header: "Access",
       optional: true,
-      cell: (l) => <span class="nowrap">{l.read_only ? "read-only" : "read-write"}</span>,
+      cell: (l) => (
+        <span class="nowrap">{l.read_only ? "read-only" : l.shared ? "read-write, shared" : "read-write"}</span>
+      ),
     },
     { header: "WWID", optional: true, cell: (l) => <code>{l.wwid}</code> },
     menuColumn(
@@ -102,7 +105,7 @@ function LUNTable({ target }: { target?: string }) {
       label="LUNs"
       path="/v1/luns"
       where={target && `target=${literal(target)}`}
-      fields="target,lun,volume,state,read_only,wwid"
+      fields="target,lun,volume,state,read_only,shared,wwid"
       sort={target ? "lun" : "target,lun"}
       columns={columns}
       rowKey={(l) => `${l.target}/${l.lun}`}
@@ -237,6 +240,7 @@ function TargetPage({ iqn }: { iqn: string }) {
       <ActionMenu
         of={`target ${t.iqn}`}
         entries={() => [
+          act.setTargetAddress(t),
           act.openTarget(t.iqn, !t.acl.open),
           { action: act.deleteTarget(t), onDone: () => navigate("/targets") },
         ]}
@@ -276,8 +280,8 @@ function TargetPage({ iqn }: { iqn: string }) {
                 />
                 {portals.length > 0 && (
                   <Command
-                    label="Log in from Linux"
-                    text={`iscsiadm -m discovery -t sendtargets -p ${act.quote(portals[0])}\niscsiadm -m node -T ${act.quote(t.iqn)} --login`}
+                    label={`Log in from Linux${t.incoming?.length ? ", with your values for the words in capitals" : ""}`}
+                    text={loginCommands(t, portals[0])}
                   />
                 )}
               </Card>

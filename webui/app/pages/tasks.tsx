@@ -9,6 +9,7 @@ import { type Column, ListTable } from "../components/table";
 import { useSummary } from "../data/hooks";
 import { bytes, sentence } from "../format";
 import { objectPage } from "../links";
+import { WaitingErasures } from "./erasures";
 import { Detail, Progress, taskTones } from "./parts";
 
 const finished = "done|stopped|failed";
@@ -72,6 +73,7 @@ export function TasksPage() {
   );
   return (
     <Page title="Tasks" description={description}>
+      <WaitingErasures />
       <Card flush title="In progress">
         <ListTable
           label="Tasks in progress"

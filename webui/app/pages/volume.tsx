@@ -23,6 +23,13 @@ export function VolumeBadge({ volume }: { volume: Volume }) {
   return <Badge state={volume.state === "ready" ? volume.health : volume.state} />;
 }
 
+/** internalPurpose says why the cluster keeps an internal volume. */
+export function internalPurpose({ clone, deleted_name: deleted, state }: Volume): string {
+  return state === "hidden" || !clone
+    ? `Internal: keeps the snapshots of the deleted volume ${deleted ?? "of a tenant"}`
+    : `Internal: previous version ${clone.volume}@${clone.snapshot}`;
+}
+
 /** volumeActions returns the less common actions of a volume. */
 export function volumeActions(v: Volume): MenuEntry[] {
   const page = href("volumes", v.name);
@@ -36,8 +43,11 @@ export function volumeActions(v: Volume): MenuEntry[] {
     actions.labelVolume(v),
     actions.limitVolume(v),
     actions.setVolumeCache(v),
+    !v.store && actions.reserveVolume(v),
+    (replicas > 1 || !!v.min_in_sync) && actions.setMinInSync(v),
     v.integrity && (v.checksums?.scrub?.state === "running" ? actions.stopScrub(v) : actions.scrubVolume(v)),
     replicas > 1 && (v.compared?.state === "running" ? actions.stopVerify(v) : actions.verifyVolume(v)),
+    v.state === "loading" && actions.acceptVolume(v),
     v.health === "faulted" && (!v.rollback || !!v.rollback.why) && actions.forcePromote(v),
     { action: actions.deleteVolume(v), onDone: () => leave("/volumes") },
   ];
@@ -109,6 +119,7 @@ function Replicas({ volume: v }: { volume: Volume }) {
 
 /** userKinds holds the label of each kind of user, and the page that shows such a user. */
 const userKinds: Record<string, { label: string; page: (use: VolumeUse) => string }> = {
+  share: { label: "Share", page: (use) => href("shares", use.name) },
   filesystem: { label: "Filesystem", page: (use) => href("filesystems", use.name) },
   service: { label: "Service", page: (use) => href("services", use.name) },
   host: { label: "Host", page: () => "/hosts" },
@@ -123,6 +134,7 @@ function UsedBy({ volume }: { volume: Volume }) {
     { header: "Name", cell: (use) => <a href={userKinds[use.kind]?.page(use)}>{use.name}</a> },
     { header: "Access", cell: (use) => (use.read_only || use.kind === "clone" ? "read-only" : "read-write") },
   ];
+  const shares = (volume.shares ?? []).map((name): VolumeUse => ({ kind: "share", name, read_only: volume.internal }));
   const attach = (
     <a class="button" href={`/hosts/new-disk?volume=${encodeURIComponent(volume.name)}`}>
       Attach to a host
@@ -133,7 +145,7 @@ function UsedBy({ volume }: { volume: Volume }) {
       <Table
         label="Users of the volume"
         columns={columns}
-        rows={volume.used_by ?? []}
+        rows={[...shares, ...(volume.used_by ?? [])]}
         rowKey={(use) => `${use.kind} ${use.name} ${use.target}`}
         pageSize={10}
         empty={<Empty title="No host can use this volume yet" action={attach} />}
@@ -182,6 +194,45 @@ function LastBackup({ backup: b }: { backup: BackupRef | undefined }) {
   );
 }
 
+function Backups({ volume: v }: { volume: Volume }) {
+  if (!v.backups) {
+    return (
+      <Card title="Backups">
+        <p>
+          The cluster has no backup repository. <a href="/backups">Add one</a> to back up the volume.
+        </p>
+      </Card>
+    );
+  }
+  const { last_good: good, last_verified: verified } = v.backups;
+  const last = good && { ...good, volume: v.name };
+  const buttons = (
+    <>
+      <ActionButton small action={actions.createBackup({ volume: v.name, repository: good?.repository })} />
+      <ActionMenu
+        small
+        of={`the backups of ${v.name}`}
+        entries={() => [
+          actions.scheduleBackups({ volumes: [v.name], repository: good?.repository }),
+          last && actions.verifyBackup(last),
+          last && actions.restoreBackup(last),
+          last && actions.restoreBackupInPlace(last),
+        ]}
+      />
+    </>
+  );
+  return (
+    <Card title="Backups" actions={buttons}>
+      <Facts
+        items={[
+          ["Last good backup", <LastBackup key="good" backup={good} />],
+          ["Last verified backup", <LastBackup key="verified" backup={verified} />],
+        ]}
+      />
+    </Card>
+  );
+}
+
 function Details({ volume: v }: { volume: Volume }) {
   const limits = [v.limits?.iops && `${count(v.limits.iops)} IOPS`, v.limits?.bytes && byteRate(v.limits.bytes)].filter(
     Boolean,
@@ -200,14 +251,18 @@ function Details({ volume: v }: { volume: Volume }) {
           ],
           ["Last scrub", v.integrity && <Check label="Scrub" scrub={v.checksums?.scrub} />],
           ["Last verify", (v.replicas?.length ?? 0) > 1 && <Check label="Verification" scrub={v.compared} />],
-          ["Last good backup", v.backups && <LastBackup backup={v.backups.last_good} />],
-          ["Last verified backup", v.backups && <LastBackup backup={v.backups.last_verified} />],
+          [
+            "Disk space",
+            !v.store && <Detail note={v.reserve_error}>{v.reserved ? "reserved" : "thin-provisioned"}</Detail>,
+          ],
+          ["Minimum in sync", v.min_in_sync],
           ["Encryption", v.encrypted ? "on" : "off"],
           ["Cloned from", v.clone && <Source clone={v.clone} />],
           ["Backing store", v.store],
           ["Page cache", v.page_cache],
           ["Tenant", v.tenant],
           ["Labels", <Tags key="labels" items={Object.entries(v.labels ?? {}).map((label) => label.join("="))} />],
+          ["WWID", v.wwid],
           ["Epoch", v.epoch],
           ["UUID", <code key="uuid">{v.uuid}</code>],
         ]}
@@ -262,6 +317,7 @@ function Content({ volume: v }: { volume: Volume }) {
         <div class="stack">
           <Topology volume={v} />
           <Replicas volume={v} />
+          {!v.lv && !v.internal && <Backups volume={v} />}
         </div>
         <Details volume={v} />
       </div>
@@ -281,6 +337,7 @@ export function VolumePage({ name }: { name: string }) {
       title={v?.name ?? name}
       parent={{ href: "/volumes", label: "Volumes" }}
       status={v && <VolumeBadge volume={v} />}
+      description={v?.internal && internalPurpose(v)}
       actions={
         v && (
           <>

@@ -16,8 +16,9 @@ import { anyOf, fitting, withQuery } from "../data/topic";
 import { bytes, compact, latency, plural, sentence } from "../format";
 import { href, navigate, useParam } from "../router";
 import { replicaState } from "../topology/diagram";
-import { useStorageNodes } from "./parts";
-import { VolumeBadge, VolumePage, volumeActions } from "./volume";
+import { LostVolumes } from "./lost-volumes";
+import { Links, useDefaultReplicas } from "./parts";
+import { internalPurpose, VolumeBadge, VolumePage, volumeActions } from "./volume";
 
 function Replicas({ volume }: { volume: Volume }) {
   return (
@@ -49,6 +50,8 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
     ?.items;
   const rate = (v: Volume) => rates?.find((r) => r.uuid === v.uuid);
   const usedBy = (v: Volume) => {
+    if (v.shares) return <Links page="shares" names={v.shares} prefix={v.shares.length > 1 ? "shares" : "share"} />;
+    if (v.services) return <Links page="services" names={v.services} prefix="service" />;
     const hosts = disks?.filter((d) => d.volume === v.name).map((d) => d.host) ?? [];
     if (hosts.length > 0) return hosts.length > 3 ? plural(hosts.length, "host") : hosts.join(", ");
     return v.luns?.length ? plural(v.luns.length, "LUN") : <None text="not exported" />;
@@ -60,6 +63,7 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
       cell: (v) => (
         <>
           <a href={href("volumes", v.name)}>{v.name}</a>
+          {v.internal && <div class="muted">{internalPurpose(v)}</div>}
           {v.labels?.["k8s/claim"] && (
             <div class="muted">
               Claim {v.labels["k8s/namespace"]}/{v.labels["k8s/claim"]}
@@ -118,6 +122,7 @@ export function VolumeTable(props: Pick<Parameters<typeof ListTable>[0], "where"
       sort="-health,name"
       columns={columns}
       rowKey={(v) => v.uuid}
+      selection={{ name: (v) => !v.internal && `volume ${v.name}`, action: actions.deleteVolumes }}
       onRows={(rows) => setNames(rows.map((v) => v.name).sort())}
     />
   );
@@ -144,26 +149,37 @@ const deletedColumns: Column<DeletedVolume>[] = [
 const views: [string, string][] = [
   ["all", "All"],
   ["unhealthy", "Unhealthy"],
+  ["internal", "Internal"],
   ["deleted", "Deleted"],
+  ["lost", "Adoptable"],
 ];
+
+/** filters has the filter of each view of the volumes. An unhealthy volume is shown even if it is internal. */
+const filters: Record<string, string | undefined> = { unhealthy: "health!=ok", internal: "internal=true" };
 
 function VolumeList() {
   const [view] = useParam("view", "all");
   const none = useSummary().data?.volumes.total === 0;
-  const nodes = useStorageNodes();
-  const create = actions.createVolume(nodes);
+  const replicas = useDefaultReplicas();
+  const create = actions.createVolume(replicas);
   // The two lists have different fields, so the filter and the order do not carry over.
   const tools = (
     <Segments label="Show" options={views} value={view} onChange={(next) => navigate(`/volumes?view=${next}`, true)} />
   );
 
   let empty = <Empty icon="ok" title="All volumes are healthy" />;
-  if (view !== "unhealthy") {
+  if (view === "internal") {
+    empty = (
+      <Empty icon="volume" title="There are no internal volumes">
+        The cluster creates and deletes them automatically, for example for the previous versions of shares.
+      </Empty>
+    );
+  } else if (view !== "unhealthy") {
     empty = (
       <>
         <Empty icon="volume" title="Create the first volume" />
         <div class="narrow-form">
-          {nodes !== undefined && (
+          {replicas !== undefined && (
             <ActionForm
               action={create}
               onDone={({ message, warning }) => {
@@ -186,7 +202,7 @@ function VolumeList() {
             <Icon name="host" />
             Disk for a host
           </a>
-          {!none && nodes !== undefined && <ActionButton primary icon="plus" action={create} />}
+          {!none && replicas !== undefined && <ActionButton primary icon="plus" action={create} />}
         </>
       }
     >
@@ -205,8 +221,10 @@ function VolumeList() {
               </Empty>
             }
           />
+        ) : view === "lost" ? (
+          <LostVolumes tools={tools} />
         ) : (
-          <VolumeTable where={view === "unhealthy" ? "health!=ok" : undefined} tools={tools} empty={empty} />
+          <VolumeTable where={filters[view] ?? "internal=false"} tools={tools} empty={empty} />
         )}
       </Card>
     </Page>

@@ -1,8 +1,9 @@
-// The part with the pages that the first screen does not need.
+// The part with the pages and the forms that the first screen does not need.
 
 // This import keeps all code of the first screen in one file. See tools/ui/build.
 import "../main";
 
+export * from "../actions";
 export { BackupsPage } from "../pages/backups";
 export { EventsPage } from "../pages/events";
 export { FencingPage } from "../pages/fencing";

@@ -14,6 +14,8 @@ import { type HostPaths, hostPaths, pathNodes, slotLinks, targetOf } from "./mod
 
 const maxHosts = 6;
 const maxVolumes = 6;
+/** worstFirst puts a volume with one in-sync replica before a volume with two, although both are degraded. */
+const worstFirst = "-health,isr,-luns,name";
 
 /** NodeBadge shows the state of a node. A node that was shut down cleanly is stopped, not fenced. */
 export function NodeBadge({ node }: { node: Pick<Node, "state" | "stopped" | "drained"> }) {
@@ -185,7 +187,8 @@ export function Topology({ volume }: { volume?: Volume }) {
   const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state,vote,stopped,drained", sort: "name" });
   const volumes = useList<Volume>(volume ? undefined : "/v1/volumes", {
     fields: "name,health,primary,replicas,isr,luns,lv,members",
-    sort: "-health,-luns,name",
+    q: "internal=false",
+    sort: worstFirst,
     limit: maxVolumes,
   });
   return (

@@ -2,7 +2,6 @@
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { type DiskContext, type DiskMethod, diskVolume, giveDisk, type Outcome, type Values } from "../../actions";
-import { countStorageNodes } from "../../actions/fields";
 import type { Disk, Host, Node, RefusedLogin, Service, Session, Volume } from "../../api.gen";
 import { ActionForm } from "../../components/action";
 import { Command } from "../../components/command";
@@ -14,7 +13,7 @@ import { literal } from "../../data/topic";
 import { plural, sentence } from "../../format";
 import { href, useLocation } from "../../router";
 import { pathNodes, targetOf } from "../../topology/model";
-import { combine } from "../parts";
+import { combine, useDefaultReplicas } from "../parts";
 import { missingPaths } from "./model";
 import { Paths } from "./paths";
 import { refusalCause } from "./sessions";
@@ -111,6 +110,7 @@ export function DiskWizard() {
     useList<Volume>("/v1/volumes", { fields: "uuid,luns" }),
     useList<Disk>("/v1/disks", { fields: "target" }),
     useList<Service>("/v1/services", { fields: "resources" }),
+    { data: useDefaultReplicas() },
   );
   const [done, setDone] = useState<{ outcome: Outcome; values: Values }>();
   useEffect(() => {
@@ -138,7 +138,7 @@ export function DiskWizard() {
           </>
         ) : (
           <Loaded result={lists}>
-            {([hosts, nodes, volumes, disks, services]) => (
+            {([hosts, nodes, volumes, disks, services, replicas]) => (
               <Choose
                 context={{
                   hosts: hosts.items,
@@ -146,7 +146,7 @@ export function DiskWizard() {
                   volumes: volumes.items,
                   disks: disks.items,
                   services: services.items,
-                  storageNodes: countStorageNodes(nodes.items),
+                  replicas,
                   volume: params.get("volume") ?? undefined,
                   host: params.get("host") ?? undefined,
                   initiator: params.get("initiator") ?? undefined,

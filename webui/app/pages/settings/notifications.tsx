@@ -11,7 +11,13 @@ import { duration } from "../../format";
 import { Detail, menuColumn, ResultTable } from "../parts";
 
 const columns: Column<Receiver>[] = [
-  { header: "Receiver", sort: "name", cell: (r) => <Detail note={r.mail?.to?.join(", ") ?? r.type}>{r.name}</Detail> },
+  {
+    header: "Receiver",
+    sort: "name",
+    cell: (r) => (
+      <Detail note={r.mail?.to?.join(", ") ?? [r.type, r.format].filter(Boolean).join(", ")}>{r.name}</Detail>
+    ),
+  },
   {
     header: "State",
     cell: (r) => (
@@ -35,7 +41,7 @@ const columns: Column<Receiver>[] = [
   { header: "Last delivered", optional: true, cell: (r) => <Time value={r.last_delivered} /> },
   menuColumn(
     (r) => `receiver ${r.name}`,
-    (r) => [act.testReceiver(r), act.removeReceiver(r)],
+    (r) => [act.testReceiver(r), act.editReceiver(r), act.removeReceiver(r)],
   ),
 ];
 
