@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/existing"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/selffence"
 )
@@ -43,8 +44,7 @@ func (fe *Fences) getDevices(ctx context.Context, _ api.Principal, _ api.None) (
 func (fe *Fences) deviceSet(ctx context.Context, _ api.Principal, q api.FenceDeviceSet) (api.FenceDevice, error) {
 	old, exists := fe.Fencer.Device(q.Name)
 	if exists && !q.Replace {
-		return api.FenceDevice{}, api.Errorf(api.CodeExists, "clusteradm fence device list",
-			"fence device %s already exists; use --replace to change it", q.Name)
+		return api.FenceDevice{}, fe.compareDevice(ctx, &old, &q)
 	}
 	for _, k := range q.Secret {
 		if _, given := q.Params[k]; !given {
@@ -144,4 +144,35 @@ func (fe *Fences) deviceDelete(ctx context.Context, _ api.Principal, req api.ByN
 	name := req.Name
 	res, err := fe.Apply(ctx, fencing.DeviceDelete{Name: name})
 	return httpapi.Done(res, err, "fence device "+name+" deleted")
+}
+
+// compareDevice returns the error for a request that would add the device old again. The error says whether
+// the request is identical, unless the agent's metadata or the device's secrets cannot be read.
+func (fe *Fences) compareDevice(ctx context.Context, old *fencing.Device, q *api.FenceDeviceSet) error {
+	exists := api.Errorf(api.CodeExists, "clusteradm fence device list",
+		"fence device %s already exists; use --replace to change it", q.Name)
+	var d existing.Differences
+	d.Compare("agent", old.Agent, q.Agent)
+	d.CompareSets("nodes", old.Executors, q.Executors)
+	if q.TimeoutNS != 0 || q.Agent != selffence.SBDName { // the default for SBD is computed and stored
+		d.Compare("timeout", old.Timeout, q.TimeoutNS)
+	}
+	if len(d) > 0 {
+		return d.Explain(exists)
+	}
+	md, err := fe.Fencer.Agents.Metadata(ctx, q.Agent)
+	if err != nil {
+		return exists
+	}
+	secrets, err := fe.Fencer.Secrets(ctx, []fencing.Device{*old})
+	if err != nil {
+		return exists
+	}
+	wanted, wantedSecrets, err := NewDevice(md, q.Name, q.Agent, q.Params, q.Secret)
+	if err != nil {
+		return existing.Differences{"options"}.Explain(exists)
+	}
+	d.Compare("options", old.Params, wanted.Params)
+	d.Compare("secret options", secrets[old.Name], wantedSecrets)
+	return d.Explain(exists)
 }

@@ -69,8 +69,7 @@ func (n *notifier) add(ctx context.Context, _ api.Principal, q api.ReceiverAdd) 
 	all := n.receivers()
 	switch i := slices.IndexFunc(all, func(x receiver) bool { return x.Name == r.Name }); {
 	case i >= 0 && !q.Replace:
-		return api.Receiver{}, api.Errorf(api.CodeExists, "to change its settings, repeat the command with --replace",
-			"receiver %s already exists", r.Name)
+		return api.Receiver{}, n.compare(ctx, &all[i], r, s)
 	case i >= 0:
 		r.ID, r.version = all[i].ID, all[i].version
 	case len(all) >= maxReceivers:

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/existing"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 	"github.com/blockhouse-san/blockhouse/service/secret"
@@ -60,9 +61,31 @@ func (s *services) add(ctx context.Context, _ api.Principal, q api.ServiceAdd) (
 			return s.show(old.Name)
 		}
 		// The command is not proposed, because the Raft log would keep its unsealed secrets.
-		return api.Service{}, service.NameTaken(old.Name)
+		return api.Service{}, s.compare(ctx, old, c.Spec, settings)
 	}
 	return s.define(ctx, c, settings, nil)
+}
+
+// compare returns the error for a request that would add the service old again. The error says whether the
+// request is identical, unless the service's secrets cannot be read. A release series is not compared,
+// because it describes the data at the first start.
+func (s *services) compare(ctx context.Context, old *service.Service, wanted service.Spec, settings *api.ServiceEdit) error {
+	exists := httpapi.Error(service.NameTaken(old.Name))
+	has, err := s.Keys.OpenService(ctx, &old.Spec)
+	if err != nil {
+		return exists
+	}
+	if wanted, err = edited(wanted, settings); err == nil {
+		wanted, err = secret.Inherit(&wanted, &has)
+	}
+	if err != nil {
+		return existing.Differences{"settings"}.Explain(exists)
+	}
+	var d existing.Differences
+	d.Compare("resources", has.Resources, wanted.Resources)
+	has.Resources, wanted.Resources, has.Sealed = nil, nil, nil
+	d.Compare("settings", has, wanted)
+	return d.Explain(exists)
 }
 
 // check makes those checks of add that need neither the service's volumes nor its agents, so that a

@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/existing"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -65,12 +66,39 @@ func describeUser(st *service.State, u nasconf.User, servers statuses) api.Share
 
 func (f *shares) createUser(ctx context.Context, _ api.Principal, q api.ShareUserCreate,
 	st *service.State) (api.ShareUser, error) {
-	if _, exists := st.Sharing.Users[q.Name]; exists {
-		return api.ShareUser{}, api.Errorf(api.CodeExists, "clusteradm share user edit --help", "share user %s already exists", q.Name)
+	if old, exists := st.Sharing.Users[q.Name]; exists {
+		return api.ShareUser{}, f.compareUser(ctx, st, old, q)
 	}
 	var c service.ShareChange
 	u := nasconf.User{Name: q.Name, UID: chooseID(st.Sharing, f.queryServers(st), q.UID, &c)}
 	return f.putUser(ctx, st, c, u, q.Settings)
+}
+
+// compareUser returns the error for a request that would create the user old again. The error says whether
+// the given settings are identical, unless the stored password cannot be read.
+func (f *shares) compareUser(ctx context.Context, st *service.State, old nasconf.User, q api.ShareUserCreate) error {
+	exists := api.Errorf(api.CodeExists, "clusteradm share user edit --help", "share user %s already exists", q.Name)
+	var d existing.Differences
+	d.Compare("UID", old.UID, cmp.Or(q.UID, &old.UID))
+	d.Compare("quota", old.Quota, cmp.Or(q.Settings.Quota, &old.Quota))
+	d.CompareSets("groups", old.Groups, *cmp.Or(q.Settings.Groups, &old.Groups))
+	password := q.Settings.Password
+	switch sealed, hasPassword := st.Sharing.Passwords[old.Name]; {
+	case password == nil || len(d) > 0:
+	case !hasPassword || *password == "":
+		d.Compare("password", hasPassword, *password != "")
+	default:
+		key, err := f.Keys.SealingKey(ctx, sealed.Key)
+		if err != nil {
+			return exists
+		}
+		hash, err := key.Open(service.PasswordOwner(old.Name), sealed.Data)
+		if err != nil {
+			return exists
+		}
+		d.Compare("password", hash, []byte(nasconf.NTHash(*password)))
+	}
+	return d.Explain(exists)
 }
 
 func (f *shares) editUser(ctx context.Context, _ api.Principal, req api.Named[api.ShareUserSettings],
@@ -159,8 +187,10 @@ func (f *shares) listGroups(status.View) []api.ShareGroup {
 
 func (f *shares) createGroup(ctx context.Context, _ api.Principal, q api.ShareGroupCreate,
 	st *service.State) (api.ShareGroup, error) {
-	if _, exists := st.Sharing.Groups[q.Name]; exists {
-		return api.ShareGroup{}, api.Errorf(api.CodeExists, "clusteradm share group list", "share group %s already exists", q.Name)
+	if old, exists := st.Sharing.Groups[q.Name]; exists {
+		var d existing.Differences
+		d.Compare("GID", old.GID, cmp.Or(q.GID, &old.GID))
+		return api.ShareGroup{}, d.Explain(api.Errorf(api.CodeExists, "clusteradm share group list", "share group %s already exists", q.Name))
 	}
 	var c service.ShareChange
 	g := nasconf.Group{Name: q.Name, GID: chooseID(st.Sharing, f.queryServers(st), q.GID, &c)}

@@ -3,6 +3,7 @@ package targets
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/existing"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
@@ -115,6 +117,9 @@ func (ac *Accounts) accountCreate(ctx context.Context, _ api.Principal, q api.Ac
 	}
 	res, err := ac.Apply(ctx,
 		storage.AccountCreate{Request: q.RequestID, Name: q.Name, Sealed: sealed, Key: key.ID(), Replace: replace})
+	if errors.Is(err, fsm.ErrExists) {
+		return api.Account{}, ac.compareAccount(ctx, &q, httpapi.Error(err))
+	}
 	if err != nil {
 		return api.Account{}, err
 	}
@@ -125,6 +130,25 @@ func (ac *Accounts) accountCreate(ctx context.Context, _ api.Principal, q api.Ac
 			"because a short secret can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))
 	}
 	return ac.findAccount(q.Name, warning)
+}
+
+// compareAccount adds to exists whether the account has the requested secret, if that can be determined.
+func (ac *Accounts) compareAccount(ctx context.Context, q *api.AccountCreate, exists *api.Error) error {
+	a := ac.Storage().Accounts[q.Name]
+	if a == nil {
+		return exists
+	}
+	key, err := ac.Keys.SealingKey(ctx, a.Key)
+	if err != nil {
+		return exists
+	}
+	secret, err := key.Open(a.Name, a.Sealed)
+	if err != nil {
+		return exists
+	}
+	var d existing.Differences
+	d.Compare("secret", secret, []byte(q.Secret))
+	return d.Explain(exists)
 }
 
 // toReplace returns the account that a request would change, or nil if there is none, and reports

@@ -159,7 +159,7 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 		}
 	}
 	if err := b.checkUnique(r); err != nil {
-		return api.Repository{}, err
+		return api.Repository{}, b.compareRepository(ctx, r, q.Passphrase, api.AsError(err))
 	}
 	if q.Existing {
 		if err := b.requireExisting(ctx, r); err != nil {
