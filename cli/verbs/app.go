@@ -71,6 +71,7 @@ type app struct {
 	list                api.ListQuery // the flags of listVerb
 
 	flagWarnings []string // about the values of flags; checkFlags prints them
+	outcome      *outcome // nil unless a command is creating or removing an object
 
 	cl *api.Client
 	// answered is set once a request has succeeded, so that clusterd is known to be at the address.

@@ -47,7 +47,7 @@ func (a *app) repositoryCmd() *cobra.Command {
 	edit := a.repositoryEditCmd()
 	a.completeRepositories(show, edit, remove)
 	return alias(a.group(&cobra.Command{Use: "repository", Short: "Manage the places where backups are stored"},
-		a.repositoryAddCmd(), alias(list, "ls"), show, edit, remove), "repo")
+		a.repositoryAddCmd(), list, show, edit, remove), "repo")
 }
 
 func (a *app) repositoryAddCmd() *cobra.Command {

@@ -15,10 +15,10 @@ func (a *app) scheduleAddBackupCmd() *cobra.Command {
 	var p api.BackupSchedule
 	keep := keepCounts{newest: 14}
 	c := a.scheduleAddJobCmd(api.JobBackup, "Back up volumes regularly",
-		`Back up all volumes, or those named with --volume, one after another. After each
-successful backup, the schedule deletes its own older backups of that volume. It
-keeps the backups that a --keep flag covers, and every backup that another backup
-depends on.
+		`Back up all volumes, or those named with --volume, one or two at a time. After
+each successful backup, the schedule deletes its own older backups of that
+volume. It keeps the backups that a --keep flag covers, and every backup that
+another backup depends on.
 
 The volumes of one service are backed up from one snapshot. With --together, so are
 all named volumes, or else all volumes of each owner.

@@ -18,6 +18,7 @@ func (a *app) applyConventions(c *cobra.Command, path string) {
 		addWaitOpposite(c.Flags())
 		addFlagSynonyms(c.Flags())
 	}
+	a.makeRepeatable(c, path)
 	if lines := examples[path]; lines != "" {
 		c.Example = "  clusteradm " + strings.ReplaceAll(lines, "\n", "\n  clusteradm ")
 	}
@@ -72,7 +73,7 @@ var flagSynonyms = []struct {
 }{
 	{"node", "nodes", takesList}, {"nodes", "node", nil},
 	{"volume", "volumes", takesList}, {"hosts", "host", nil}, {"roles", "role", nil},
-	{"ttl", "valid", nil}, {"valid", "ttl", nil},
+	{"ttl", "valid", nil}, {"valid", "ttl", nil}, {"keep", "keep-last", nil},
 	{"token", "token-file", nil}, // not the reverse, which would invite a secret on the command line
 	{"wait", "max-wait", func(f *pflag.Flag) bool { return f.Value.Type() == "duration" }},
 }

@@ -98,11 +98,16 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 		c       *cobra.Command
 		volumes []string
 		valid   lifetimeFlag
+		replace bool
 	)
 	c = a.verb("create NAME FILE", "Create a token that allows a host to attach disks",
 		func(ctx context.Context, args []string) error {
 			name, file := args[0], args[1]
 			words, err := volumeWords(c, "volume", volumes)
+			if err != nil {
+				return err
+			}
+			warning, err := a.confirmReplacement(c.Context(), name, file, replace)
 			if err != nil {
 				return err
 			}
@@ -135,7 +140,8 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			text := fmt.Sprintf("%s allows %s to attach %s. Copy the file to that host, and run there: "+
 				"%s",
 				file, name, allowed, advice.Run("disk attach %s --token %s", first, filepath.Base(file)))
-			return a.printDone(api.Done{Message: text + a.oldSecretsNote(ctx, name)}, "")
+			a.warn(warning)
+			return a.printDone(api.Done{Message: text + a.oldSecretsNote(ctx, name), Warning: warning}, "")
 		})
 	c.Long = `Create a token that allows a host outside the cluster to attach disks, and write
 it to FILE. The token allows nothing else. Keep FILE secret. The host needs
@@ -145,14 +151,40 @@ on port 7420.
 Use --volume to restrict the token to specific volumes. Without that flag, a new
 host may attach any free volume, and an existing host keeps its restriction.
 
-A new token immediately replaces the host's previous token. The disks stay
-attached, and each disk gets a new CHAP secret when the host attaches it with
-the new token.`
+A host has one token, so a new token immediately invalidates the previous one.
+Without --replace, the command asks first on a terminal, and warns in a script.
+--if-not-exists keeps the previous token. The disks stay attached, and each disk
+gets a new CHAP secret when the host attaches it with the new token.`
 	c.Example = "  clusteradm host token create web1 web1.token --volume www"
 	c.ValidArgsFunction = nil
 	c.Flags().StringSliceVar(&volumes, "volume", nil, "allow only this volume; repeat the flag for several")
+	c.Flags().BoolVar(&replace, "replace", false, "invalidate the host's previous token without a prompt or a warning")
 	valid.addTo(c)
 	return c
+}
+
+// confirmReplacement asks on a terminal before a new token invalidates the working token of a host. It
+// returns the warning to print after the replacement. A script is not refused, because that is how
+// releases have replaced a token.
+func (a *app) confirmReplacement(ctx context.Context, host, file string, intended bool) (warning string, err error) {
+	if _, err := os.Lstat(file); intended || err == nil { // createToken refuses an existing file
+		return "", nil
+	}
+	lookupCtx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	h, err := a.findHost(lookupCtx, host)
+	switch {
+	case err != nil && api.AsError(err).Code != api.CodeNotFound: // the request reports a lasting error
+		return "if host " + host + " had a token, that token is no longer valid", nil
+	case err != nil || !works(h.Credential):
+		return "", nil
+	case isTerminal(a.In):
+		if err := a.confirm(ctx, "invalidate the working token of host "+clean(host)+", and create a new one"); err != nil {
+			return "", err
+		}
+	}
+	return "the previous token of host " + host + " is no longer valid, so the host needs the new one; " +
+		"--if-not-exists keeps a token, and --replace omits this warning", nil
 }
 
 // oldSecretsNote returns a note that lists the disks of a host whose CHAP secrets were fetched with
@@ -191,8 +223,8 @@ func (a *app) hostTokenRevokeCmd() *cobra.Command {
 invalidates their CHAP secrets and closes their sessions, so I/O on the host
 stops.
 
-To replace the token of a host that must keep running, use "host token create"
-instead.`
+To replace the token of a host that must keep running, use "host token create
+--replace" instead.`
 	c.Example = "  clusteradm host token revoke web1"
 	return c
 }

@@ -24,9 +24,12 @@ func (a *app) joinCmd() *cobra.Command {
 		return a.printDone(d, "this host has joined the cluster; see clusteradm status")
 	})
 	// Read the token before the verb runs, so that typing does not count against the timeout.
-	c.PreRunE = func(c *cobra.Command, args []string) (err error) {
-		q.Token, q.Address, err = a.joinInput(c.Context(), args[0], file)
-		return err
+	send := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) (err error) {
+		if q.Token, q.Address, err = a.joinInput(c.Context(), args[0], file); err != nil {
+			return err
+		}
+		return send(c, args)
 	}
 	c.Long = `Join this host to an existing cluster. HOST:PORT is the API address of any
 member, and the default port is 7420.

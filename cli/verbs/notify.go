@@ -87,7 +87,7 @@ func (a *app) notifyCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "notify", Short: "Manage notifications by webhook and e-mail",
 		Long: `Manage the receivers of notifications. The cluster notifies each receiver once of
 every problem that status shows, and again when the problem has cleared.`},
-		add, alias(list, "ls"), show, edit, remove, test)
+		add, list, show, edit, remove, test)
 }
 
 // refuseURLArguments makes a command refuse a URL among its arguments without quoting it, as an ordinary error would.

@@ -191,6 +191,12 @@ func (a *app) writeObject(w io.Writer, kind string, v any) error {
 }
 
 func (a *app) writeJSON(w io.Writer, b []byte) error {
+	if a.outcome != nil {
+		var err error
+		if b, err = a.outcome.addTo(b); err != nil {
+			return err
+		}
+	}
 	if a.format == "yaml" {
 		y, err := jsonToYAML(b)
 		if err != nil {

@@ -330,8 +330,8 @@ when the new replica is in sync.`
 			}
 			return a.printDone(d, "the replica on "+args[1]+" is being replaced")
 		})
-	replace.Long = `Move the replica on node OLD to node NEW, or to the storage node with the most
-free space. The old replica is removed only after the new one is in sync, so
+	replace.Long = `Move the replica on node OLD to node NEW, or to a storage node that the cluster
+chooses. The old replica is removed only after the new one is in sync, so
 redundancy is never reduced.
 
 If the disk of a replica has failed and was replaced, and no other node is

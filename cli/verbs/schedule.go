@@ -145,7 +145,7 @@ func (a *app) scheduleCmd() *cobra.Command {
 		c.ValidArgsFunction = complete(a, api.PathSchedules, func(s api.Schedule) string { return s.Name })
 	}
 	return a.group(&cobra.Command{Use: "schedule", Short: "Manage regular snapshots, backups, scrubs and saves of the cluster"},
-		a.scheduleAddCmd(), alias(list, "ls"), show, edit, run, stop, remove)
+		a.scheduleAddCmd(), list, show, edit, run, stop, remove)
 }
 
 func (a *app) scheduleRunCmd() *cobra.Command {

@@ -117,16 +117,20 @@ func (a *app) shareUserEditCmd() *cobra.Command {
 	return a.withLongTimeout(c)
 }
 
-func (a *app) shareGroupCmd() *cobra.Command {
+func shareGroupView() view[api.ShareGroup] {
 	type group = api.ShareGroup
-	v := view[group]{kind: "ShareGroup", name: func(g group) string { return g.Name }, cols: []col[group]{
+	return view[group]{kind: "ShareGroup", name: func(g group) string { return g.Name }, cols: []col[group]{
 		{head: "NAME", cell: func(g group) string { return g.Name }},
 		{head: "GID", cell: func(g group) string { return fmt.Sprint(g.GID) }},
 		{head: "MEMBERS", cell: func(g group) string { return dash(join(g.Members)) }},
 	}}
+}
+
+func (a *app) shareGroupCmd() *cobra.Command {
+	v := shareGroupView()
 	var gid *uint32
 	create := a.verb("create NAME", "Create a group of users of shares", func(ctx context.Context, args []string) error {
-		g, err := post[group](ctx, a, api.PathShareGroups, api.ShareGroupCreate{Name: args[0], GID: gid})
+		g, err := post[api.ShareGroup](ctx, a, api.PathShareGroups, api.ShareGroupCreate{Name: args[0], GID: gid})
 		if err != nil {
 			return err
 		}

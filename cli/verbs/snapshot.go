@@ -139,7 +139,7 @@ func (a *app) snapshotListCmd() (c *cobra.Command) {
 		return printList(a, l, snapshotView())
 	})
 	c.Flags().StringArrayVarP(&selectors, "selector", "l", nil, "list only snapshots whose labels match these `TERMS`")
-	return alias(c, "ls")
+	return c
 }
 
 func (a *app) snapshotShowCmd() *cobra.Command {

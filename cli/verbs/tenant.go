@@ -40,23 +40,25 @@ func tenantView() view[api.Tenant] {
 func quotaFlag(c *cobra.Command) func() (int64, error) {
 	text := c.Flags().String("quota", "", `limit for the sum of the tenant's volume sizes, such as 10T, or "none" (required)`)
 	onlyOnce(c, "quota")
-	return func() (int64, error) {
-		if strings.EqualFold(*text, "none") {
-			return 0, nil
-		}
-		const want = "must be a size above 0 such as 10T, or none"
-		if *text == "" {
-			return 0, usagef(c.CommandPath()+" --help", "%s: --quota %s", commandName(c), want)
-		}
-		n, err := size.Parse(*text)
-		if err != nil {
-			return 0, usagef("", "%s: --quota: %v", commandName(c), err)
-		}
-		if n <= 0 {
-			return 0, usagef("", "%s: --quota %s", commandName(c), want)
-		}
-		return n, nil
+	return func() (int64, error) { return parseTenantQuota(c, *text) }
+}
+
+func parseTenantQuota(c *cobra.Command, text string) (int64, error) {
+	if strings.EqualFold(text, "none") {
+		return 0, nil
 	}
+	const want = "must be a size above 0 such as 10T, or none"
+	if text == "" {
+		return 0, usagef(c.CommandPath()+" --help", "%s: --quota %s", commandName(c), want)
+	}
+	n, err := size.Parse(text)
+	if err != nil {
+		return 0, usagef("", "%s: --quota: %v", commandName(c), err)
+	}
+	if n <= 0 {
+		return 0, usagef("", "%s: --quota %s", commandName(c), want)
+	}
+	return n, nil
 }
 
 func tenantPath(name string) string { return api.PathTenants + "/" + url.PathEscape(name) }

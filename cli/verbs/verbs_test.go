@@ -267,6 +267,9 @@ func TestChanges(t *testing.T) {
 				t.Fatalf("exit %d: %s", got.code, got.err)
 			}
 			reqs := f.requests()
+			if len(reqs) == 2 && strings.HasPrefix(reqs[0].Line, "GET ") { // finds out whether the command changes anything
+				reqs = reqs[1:]
+			}
 			if len(reqs) != 1 || reqs[0].Line != c.line {
 				t.Fatalf("asked %+v, want %s", reqs, c.line)
 			}

@@ -46,13 +46,17 @@ func TestScripts(t *testing.T) {
 
 // TestSystemScripts runs the scripts that need external tools.
 func TestSystemScripts(t *testing.T) {
-	testproc.Need(t, "fence_apc", "iscsiadm", "multipathd", "mkfs.xfs")
+	testproc.Need(t, "fence_apc", "iscsiadm", "multipathd", "mkfs.xfs", "ansible-playbook")
 	runScripts(t, "testdata/system")
 }
 
 func runScripts(t *testing.T, dir string) {
 	t.Helper()
 	bin = cluster.Bin(t)
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
 	testscript.Run(t, testscript.Params{
 		Dir:                 dir,
 		RequireExplicitExec: true,
@@ -72,6 +76,7 @@ func runScripts(t *testing.T, dir string) {
 			e.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 			e.Setenv("SHORT", short)
 			e.Setenv("BIN", bin)
+			e.Setenv("ROOT", root)
 			e.Setenv("CSI", "a\u009b2Jb") // clears the screen
 			return nil
 		},
@@ -83,6 +88,8 @@ func runScripts(t *testing.T, dir string) {
 			"exits":    exits,
 			"pty":      pty,
 			"until":    until,
+			"twice":    twice,
+			"webhook":  webhook,
 		},
 	})
 }

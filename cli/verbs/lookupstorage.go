@@ -1,0 +1,106 @@
+package verbs
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// This file has the lookups of volumes, snapshots, filesystems and services.
+
+func findCreatedVolume(q query) (found, error) {
+	v, err := fetch[api.Volume](q, volumePath(q.args[len(q.args)-1]))
+	if v == nil {
+		return found{}, err
+	}
+	return found{exists: true, warning: placementWarning(q, v)}, nil
+}
+
+// placementWarning returns a warning if v has no replica on a node of --node. The cluster does not count
+// that as a difference, because replicas move.
+func placementWarning(q query, v *api.Volume) string {
+	for node := range strings.FieldsSeq(strings.ReplaceAll(q.text("node"), ",", " ")) {
+		if !slices.Contains(v.Replicas, node) {
+			return fmt.Sprintf("volume %s has no replica on %s, but on %s", v.Name, node, strings.Join(v.Replicas, ", "))
+		}
+	}
+	return ""
+}
+
+func findReplica(q query) (found, error) {
+	if len(q.args) < 2 {
+		return found{}, flagUsage(q.cmd, "--if-not-exists needs the NODE of the replica")
+	}
+	v, err := get[api.Volume](q.ctx, q.app, volumePath(q.args[0]))
+	if err == nil {
+		_, err = get[api.Node](q.ctx, q.app, api.PathNodes+"/"+url.PathEscape(q.args[1]))
+	}
+	f := found{exists: slices.Contains(v.Replicas, q.args[1])}
+	if isOn(q.cmd, "wait") {
+		f.print = func() error {
+			if err := q.runWaiter(q.cmd, q.args[0], (*app).waitForResync); err != nil {
+				return err
+			}
+			return q.printDone(api.Done{Message: "volume " + v.Name + " has a replica on " + q.args[1]}, "")
+		}
+	}
+	return f, err
+}
+
+func findLostVolume(q query) (found, error) {
+	return existence(search(q, api.PathLost, func(v api.LostVolume) bool { return v.Name == q.args[0] || v.UUID == q.args[0] }))
+}
+
+func findSnapshot(q query) (found, error) {
+	words := snapshotWords(q.args)
+	volume, _, _ := strings.Cut(words[0], ",") // the cluster compares the other volumes
+	if _, err := get[api.Volume](q.ctx, q.app, volumePath(volume)); err != nil {
+		return found{}, err
+	}
+	s, err := fetch[api.Snapshot](q, api.SnapshotPath(volume, words[1]))
+	if s == nil {
+		return found{}, err
+	}
+	f := found{exists: true}
+	labels, _ := q.cmd.Flags().GetStringArray("label") // a removal has no labels
+	for _, label := range labels {
+		if key, value, _ := strings.Cut(label, "="); s.Labels[key] != value {
+			f.warning = "snapshot " + s.Name + " does not have the label " + label
+		}
+	}
+	return f, nil
+}
+
+func findBackup(q query) (found, error) {
+	return existence(search(q, backupsPath(q.args[0]), func(b api.Backup) bool { return b.ID == q.args[1] }))
+}
+
+// findMountedFS finds a filesystem only if its creation has finished, because a repeated command
+// continues the creation and mounts the filesystem again.
+func findMountedFS(q query) (found, error) {
+	f, err := fetch[api.ManagedFilesystem](q, fsPath(q.args[0]))
+	return found{exists: f != nil && f.State == api.FilesystemReady && !slices.ContainsFunc(f.Hosts, notMountedYet)}, err
+}
+
+// findFSHost returns the lookup of a host of a filesystem. With mounted, a host that has yet to mount
+// the filesystem does not count.
+func findFSHost(mounted bool) lookup {
+	return func(q query) (found, error) {
+		f, err := get[api.ManagedFilesystem](q.ctx, q.app, fsPath(q.args[0]))
+		return found{exists: slices.ContainsFunc(f.Hosts, func(h api.FilesystemHost) bool {
+			return h.Node == q.args[1] && (!mounted || !notMountedYet(h) && h.State != api.MountUnmounting)
+		})}, err
+	}
+}
+
+func findAddedService(q query) (found, error) {
+	s, err := fetch[api.Service](q, servicePath(q.args[0]))
+	f := shown(q, s, serviceView())
+	if s != nil && !isRunning(*s) && !isOn(q.cmd, "no-start") {
+		f.warning = fmt.Sprintf("service %s is not running, but %s", s.Name, s.State)
+	}
+	return f, err
+}
