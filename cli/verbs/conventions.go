@@ -20,7 +20,8 @@ func (a *app) applyConventions(c *cobra.Command, path string) {
 	}
 	a.makeRepeatable(c, path)
 	if lines := examples[path]; lines != "" {
-		c.Example = "  clusteradm " + strings.ReplaceAll(lines, "\n", "\n  clusteradm ")
+		prefix := "  " + c.Root().Name() + " "
+		c.Example = prefix + strings.ReplaceAll(lines, "\n", "\n"+prefix)
 	}
 	arrangeHelp(c, path)
 	for _, sub := range c.Commands() {

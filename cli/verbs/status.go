@@ -145,7 +145,8 @@ func (a *app) statusText(w io.Writer, st api.Status, console string) {
 		head.WriteString("\nconfig:\n")
 	}
 	fmt.Fprint(w, &head)
-	if sections := a.statusSections(st); oneScreen {
+	sections := a.statusSections(st)
+	if oneScreen {
 		// However much advice there is, a small cluster keeps the table of its nodes.
 		const leastLines = 9
 		writeSectionsWithin(w, sections, max(leastLines, screenLines-lineCount(&head)-lineCount(&tail)))

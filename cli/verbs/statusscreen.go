@@ -24,16 +24,15 @@ type statusSection struct {
 	table *table
 	// optional lists the columns that a narrow table omits, the least important first.
 	optional []string
-	noun     string   // of the command that lists the objects
+	noun     string   // names one object
+	command  string   // lists the objects
 	states   []string // of all objects, including those that are not in the table
 }
 
 func (s statusSection) write(w io.Writer) {
 	s.table.write(w, "  ")
-	printOmitted(w, len(s.states)-len(s.table.rows), s.command())
+	printOmitted(w, len(s.states)-len(s.table.rows), s.command)
 }
-
-func (s statusSection) command() string { return "clusteradm " + strings.ToLower(s.noun) + " list" }
 
 // summary returns the line that replaces the table.
 func (s statusSection) summary() string {
@@ -45,7 +44,7 @@ func (s statusSection) summary() string {
 	for _, state := range slices.Sorted(maps.Keys(counts)) {
 		parts = append(parts, either(len(counts) == 1, "", fmt.Sprintf("%d ", counts[state]))+clean(state))
 	}
-	return fmt.Sprintf("  %d %s (%s): %s", len(s.states), plural(len(s.states), s.noun), strings.Join(parts, ", "), s.command())
+	return fmt.Sprintf("  %d %s (%s): %s", len(s.states), plural(len(s.states), s.noun), strings.Join(parts, ", "), s.command)
 }
 
 // writeSections prints each section after an empty line. The sections from the index summarized on
@@ -104,12 +103,14 @@ func breakClauses(text string, width int) string {
 
 // statusSections returns the tables of the nodes, the volumes and the LUNs, if there are any.
 func (a *app) statusSections(st api.Status) []statusSection {
-	nodes := statusSection{table: a.statusNodes(st.Nodes), noun: "node", optional: []string{"LEASE", "CONTROL", "WORKERS"}}
+	nodes := statusSection{table: a.statusNodes(st.Nodes), noun: "node", command: "clusteradm node list",
+		optional: []string{"LEASE", "CONTROL", "WORKERS"}}
 	for _, n := range st.Nodes {
 		nodes.states = append(nodes.states, nodeState(n))
 	}
 
-	volumes := statusSection{table: &table{colors: a.colors(a.Out)}, noun: "volume", optional: []string{"NOTE", "REPLICAS"}}
+	volumes := statusSection{table: &table{colors: a.colors(a.Out)}, noun: "volume", command: "clusteradm volume list",
+		optional: []string{"NOTE", "REPLICAS"}}
 	for _, head := range []string{"VOLUME", "STATE", "SIZE", "PRIMARY", "REPLICAS", "NOTE"} {
 		volumes.table.head(head, head == "SIZE", head == "STATE")
 	}
@@ -120,7 +121,8 @@ func (a *app) statusSections(st api.Status) []statusSection {
 		volumes.table.row(v.Name, string(v.Health), size.Format(v.Size), dash(v.Primary), join(v.Replicas), dash(v.Cause))
 	}
 
-	luns := statusSection{table: &table{colors: a.colors(a.Out)}, noun: "LUN", optional: []string{"URL"}}
+	luns := statusSection{table: &table{colors: a.colors(a.Out)}, noun: "LUN", command: "clusteradm lun list",
+		optional: []string{"URL"}}
 	for _, head := range []string{"LUN", "STATE", "VOLUME", "URL"} {
 		luns.table.head(head, false, head == "STATE")
 	}
