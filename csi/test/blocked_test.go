@@ -85,11 +85,13 @@ func TestFrozenFilesystems(t *testing.T) {
 	for _, v := range claims {
 		k.MustRun("fsfreeze -f " + v.target())
 	}
-	k.everyCall(nil, claims...)
+	k.everyCall(map[string]codes.Code{"publish": codes.Unavailable}, claims...)
 	for _, v := range claims {
+		must(t, errors.Join(k.publish(v, v.target()+".reader", true), k.unpublish(v, v.target()+".reader")))
 		must(t, s.controller.expand(v, 2*v.size))
 	}
-	k.everyCall(map[string]codes.Code{"stage": codes.Unavailable, "expand": codes.Unavailable}, claims...)
+	k.everyCall(map[string]codes.Code{"stage": codes.Unavailable, "publish": codes.Unavailable, "expand": codes.Unavailable},
+		claims...)
 	k.replacePlugin()
 
 	for _, v := range claims {

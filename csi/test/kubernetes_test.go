@@ -43,14 +43,22 @@ func (k *kubeCluster) resize(claim, capacity string) {
 	k.sh(fmt.Sprintf(`kubectl patch pvc %s -p '{"spec": {"resources": {"requests": {"storage": %q}}}}'`, claim, capacity))
 }
 
-// startPod starts an idle pod that uses a claim on a node, either asFilesystem or asDevice.
-func (k *kubeCluster) startPod(name, node, claim, use string) {
+// createPod creates an idle pod that uses a claim on a node, either asFilesystem or asDevice. Its fsGroup
+// makes the kubelet write to a filesystem.
+func (k *kubeCluster) createPod(name, node, claim, use string) {
 	k.t.Helper()
 	k.create("v1", "Pod", name, fmt.Sprintf(`spec:
   nodeSelector: {kubernetes.io/hostname: %s}
+  securityContext: {fsGroup: 2000}
   terminationGracePeriodSeconds: 1
   containers: [{name: idle, image: %s/pause:lab, %s}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: %s}}]`, node, localRepository, use, claim))
+}
+
+// startPod is like createPod, but waits until the pod runs.
+func (k *kubeCluster) startPod(name, node, claim, use string) {
+	k.t.Helper()
+	k.createPod(name, node, claim, use)
 	k.awaitCondition("pod/"+name, "condition=Ready")
 }
 
@@ -92,16 +100,17 @@ func (k *kubeCluster) exceedQuota() {
 	must(k.t, count(k.t, k.storage, api.PathVolumes+"?selector=k8s/claim=example&q=size=2G+limits.iops=2000", 1))
 }
 
-// upgradeWhileFrozen leaves a filesystem frozen, as a backup hook can. Another pod must still start, and
-// the node plugin must be replaceable, although an expansion waits for the thaw. The claim must leave
-// its node when its pods are deleted, even if the kubelet is down at that moment.
+// upgradeWhileFrozen leaves a filesystem frozen, as a backup hook can. Another pod must show why it waits,
+// and the node plugin must be replaceable, although an expansion waits for the thaw. The claim must
+// leave its node when its pods are deleted, even if the kubelet is down at that moment.
 func (k *kubeCluster) upgradeWhileFrozen() {
 	node := k.field("pod/example", ".spec.nodeName")
 	k.startPod("first", node, "example", asFilesystem)
 	k.remove("pod/example --grace-period 1") // a process that writes to a frozen filesystem cannot be killed
 	k.sh("kubectl exec first -- sh -c 'echo before the freeze >/data/mark'")
 	k.onNode(node, "fsfreeze -f /var/lib/kubelet/plugins/kubernetes.io/csi/*/*/globalmount")
-	k.startPod("second", node, "example", asFilesystem)
+	k.createPod("second", node, "example", asFilesystem)
+	k.await("kubectl describe pod second | grep 'fsfreeze -u'")
 	k.resize("example", "3Gi")
 	k.t.Log(k.await("kubectl describe pvc example | grep 'fsfreeze -u'"))
 	k.sh("helm upgrade -n kube-system blockhouse-csi " + chartDir + " --set node.maxVolumes=50 --reset-then-reuse-values")

@@ -59,6 +59,17 @@ func (s *Server) checkThawed(ctx context.Context, volume string) error {
 	return err
 }
 
+// checkNotFrozen returns an error while a pod has a filesystem that does not respond to a write. The kubelet
+// writes to each new mount to apply fsGroup or to create a subPath. While that write waits, the kubelet
+// removes no mount of the volume, so the last pod could not leave and end the freeze.
+func (s *Server) checkNotFrozen(ctx context.Context, d *disk, w *staging) error {
+	if w.Filesystem == "" || d.publishedAt(w.dir) == "" { // failed has thawed a filesystem without pods
+		return nil
+	}
+	_, err := s.probe(ctx, d, actionWrite)
+	return err
+}
+
 // unstageFailed unstages a filesystem that has failed, so that the next mount replays its journal. The
 // kubelet does not unstage a volume while a new pod is waiting for it.
 func (s *Server) unstageFailed(ctx context.Context, w *staging) error {

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 )
@@ -50,6 +52,24 @@ func TestFailureNextToAnotherPod(t *testing.T) {
 			}
 			s.polls.Wait()
 		}
+	})
+}
+
+func TestNoWritableMountWhileFrozen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &disk{State: hostdisk.State{Map: "dm-1", Number: "254:1", Mount: "/staging"}, table: []*mountinfo.Info{
+			{Major: 254, Minor: 1, Mountpoint: "/staging"}, {Major: 254, Minor: 1, Mountpoint: "/pod"}}}
+		w, thawed := &staging{Access: plugin.Access{Filesystem: "ext4"}, dir: "/staging"}, make(chan struct{})
+		s := serverWithWrites(func() unix.Errno { <-thawed; return unix.ENODATA })
+		if err := s.checkNotFrozen(t.Context(), d, w); err == nil || !strings.Contains(api.AsError(err).Next, "fsfreeze -u /staging") {
+			t.Errorf("frozen: got %v, want an error that advises a thaw", err)
+		}
+		close(thawed)
+		s.polls.Wait()
+		if err := s.checkNotFrozen(t.Context(), d, w); err != nil {
+			t.Errorf("thawed: %v", err)
+		}
+		s.polls.Wait()
 	})
 }
 

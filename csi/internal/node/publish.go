@@ -26,6 +26,11 @@ func (s *Server) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolume
 		}
 		// The attachment reflects all access modes of the claim, but the kubelet sends only the first.
 		readOnly := q.GetReadonly() || w.attachment.ReadOnly
+		if !readOnly {
+			if err := s.checkNotFrozen(ctx, d, w); err != nil {
+				return nil, err
+			}
+		}
 		return &csi.NodePublishVolumeResponse{}, s.publish(ctx, d, w, resolve(q.GetTargetPath()), readOnly)
 	})
 }
