@@ -3,6 +3,7 @@ package test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -47,6 +48,9 @@ func (s *site) restoreForReaders(v *claim) {
 	}
 	one.replacePlugin()
 	one.everyCall(map[string]codes.Code{"expand": codes.FailedPrecondition}, restored)
+	if err := one.expand(restored); !strings.Contains(fmt.Sprint(err), "larger ReadWriteOnce claim") {
+		t.Errorf("the expansion of a ReadOnlyMany claim has returned %v", err)
+	}
 	for _, k := range s.nodes {
 		k.release(restored)
 	}
@@ -76,6 +80,8 @@ func (s *site) readOnlyBlockPod() {
 
 	must(t, errors.Join(s.controller.expand(v, 2*v.size), k.expand(v)))
 	k.MustRun(fmt.Sprintf("test $(blockdev --getsize64 %s) = %d", reader, 2*v.size))
+	must(t, s.controller.expand(v, 3*v.size)) // the kubelet expands nothing on a node with only read-only pods
+	k.MustRun(fmt.Sprintf("until test $(blockdev --getsize64 %s) = %d; do sleep 0.5; done", reader, 3*v.size))
 	k.MustRun("losetup --find --show --read-only /dev/dm-* >/run/foreign-loop")
 	must(t, k.unpublish(v, v.target()))
 	k.MustRun("losetup --detach $(cat /run/foreign-loop)") // the plugin has left an administrator's device alone

@@ -83,11 +83,20 @@ func (s *Server) dropLoopCaches(ctx context.Context, volume string) error {
 	return nil
 }
 
-// growLoops gives the disk's loop devices the current size of the disk.
-func (d *disk) growLoops(ctx context.Context) error {
-	for _, loop := range readOnlyLoops(d.Map) {
+// growLoops gives a volume's loop devices the current size of its disk.
+func (s *Server) growLoops(ctx context.Context, volume string) error {
+	state, err := s.host.State(volume)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	for _, loop := range readOnlyLoops(state.Map) {
+		if blockAttribute(loop, "size") == blockAttribute(state.Map, "size") {
+			continue
+		}
 		if _, err := run.Output(ctx, "losetup", "--set-capacity", "/dev/"+loop); err != nil {
-			return fmt.Errorf("grow a read-only device of volume %s: %w", d.uuid, err)
+			return fmt.Errorf("grow a read-only device of volume %s: %w", volume, err)
 		}
 	}
 	return nil

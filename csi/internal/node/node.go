@@ -139,6 +139,8 @@ func (s *Server) advise(volume string, err error) error {
 	e := api.AsError(err)
 	next := e.Next
 	switch {
+	case e.Code == api.CodeRefused && strings.Contains(next, "e2fsck"):
+		next = "take a snapshot, and repair the volume as Troubleshooting in the manual's page on Kubernetes describes"
 	case e.Code == api.CodeRefused && strings.Contains(next, "/dev/disk/"): // the failed attach has removed that device
 		next = "check the claim's fsType and volumeMode, and see Troubleshooting in the manual's page on Kubernetes"
 	case next == "" || strings.Contains(next, "clusteradm disk"):

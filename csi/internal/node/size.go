@@ -45,9 +45,11 @@ func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRe
 	id := d.uuid
 	// The options of the superblock count, because a read-only pod does not keep the filesystem from growing.
 	if !isDevice(m) && hasSuperblockOption(m, "ro") {
-		return nil, api.Errorf(api.CodeRefused,
-			"mount the volume with write access; if it should have that, see dmesg on "+s.config.Name,
-			"the filesystem of volume %s is read-only, so it cannot grow", id)
+		next := "mount the volume with write access; if it should have that, see dmesg on " + s.config.Name
+		if d.ReadOnly {
+			next = "use the claim as the dataSource of a larger ReadWriteOnce claim, because it is attached read-only"
+		}
+		return nil, api.Errorf(api.CodeRefused, next, "the filesystem of volume %s is read-only, so it cannot grow", id)
 	}
 	return plugin.Run(ctx, s.ops, "expand", id, func(ctx context.Context) (*csi.NodeExpandVolumeResponse, error) {
 		has, err := s.host.Grow(ctx, s.cluster, id)
@@ -60,7 +62,7 @@ func (s *Server) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRe
 				"volume %s has %d bytes, and has not grown to %d yet", id, has, want)
 		}
 		if err == nil {
-			err = d.growLoops(ctx)
+			err = s.growLoops(ctx, id)
 		}
 		return &csi.NodeExpandVolumeResponse{CapacityBytes: has}, s.advise(id, err)
 	})

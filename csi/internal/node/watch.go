@@ -41,8 +41,8 @@ func (s *Server) follow(ctx context.Context, volume string) error {
 		s.log.Warn("cache of a read-only device not dropped", zap.String("volume", volume), zap.Error(err))
 	}
 	failure := s.host.Follow(ctx, s.cluster, volume)
-	if failure == nil {
-		return nil
+	if failure == nil { // the kubelet does not call NodeExpandVolume for read-only pods
+		return s.growLoops(ctx, volume)
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTime)
 	defer cancel()
