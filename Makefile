@@ -424,14 +424,14 @@ MOVES ?= 30
 csi-prove: testsum ## all tiers of the CSI driver, with lost nodes and kills: make csi-prove [MOVES=30] [RUN=TestX]
 	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(MOVES) $(TESTSUM) -- $(CSITEST) -timeout 12h -run '$(RUN)' -race ./...
 
-# SPECS selects specs of Kubernetes' storage suite, whose results accumulate for each version.
+# SPECS selects specs of Kubernetes' storage suite, whose results accumulate until the product changes.
 SPECS   ?= .
 WORKERS ?= 4
 
 .PHONY: csi-kubernetes
 csi-kubernetes: export SUITE_SPECS = $(value SPECS)
 csi-kubernetes: testsum ## test the CSI driver under real kubelets; as root, needs micromamba: make csi-kubernetes [RUN=Suite] [SPECS=regexp] [WORKERS=4]
-	$(SLACK) BLOCKHOUSE_TIER=system SUITE_WORKERS='$(WORKERS)' SUITE_RESULTS='$(CURDIR)/.cache/storage-suite/$(VERSION)' \
+	$(SLACK) BLOCKHOUSE_TIER=system SUITE_WORKERS='$(WORKERS)' SUITE_RESULTS='$(CURDIR)/.cache/storage-suite' \
 	  csi/test/with-kubernetes $(TESTSUM) -v -- $(CSITEST) -tags $(TAGS),kubernetes -timeout 12h -run 'TestKubernetes.*($(RUN))' ./test
 
 .PHONY: clean

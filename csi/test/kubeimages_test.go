@@ -42,10 +42,24 @@ func sidecarImage(t *testing.T, sidecar, program string) image {
 	return image{names: []string{string(match[1])}, programs: map[string]string{sidecar: program}, entrypoint: []string{sidecar}}
 }
 
+// checkSidecarVersions fails the test unless the sidecars are built from the versions that the chart names.
+// The attacher is a stand-in, and the registrar is a development commit.
+func checkSidecarVersions(t *testing.T) {
+	modules, err := os.ReadFile("csi/test/sidecars/go.mod")
+	must(t, err)
+	for _, sidecar := range []string{"provisioner", "resizer", "snapshotter"} {
+		_, version, _ := strings.Cut(sidecarImage(t, sidecar, "").names[0], ":")
+		if !regexp.MustCompile(`/external-` + sidecar + `/v\d+ ` + regexp.QuoteMeta(version) + `\s`).Match(modules) {
+			t.Fatalf("the chart has the %s %s, but csi/test/sidecars/go.mod does not", sidecar, version)
+		}
+	}
+}
+
 // writeImages writes two OCI archives into dir: driver.tar is the driver's image as "make csi-image"
 // builds it, and images.tar has all other images.
 func writeImages(t *testing.T, dir string) {
 	testproc.Need(t, "umoci", "tar", "busybox", "dash", "ldd")
+	checkSidecarVersions(t)
 	output(t, build(t, "ociimage", "./internal/cmd/ociimage"), filepath.Join(dir, "driver.tar"), "test", driver(t))
 	layout := filepath.Join(t.TempDir(), "layout")
 	output(t, "umoci", "init", "--layout", layout)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
 // These environment variables control TestKubernetesSuite. "make csi-kubernetes" sets them.
@@ -41,6 +42,19 @@ var exclusions = []struct {
 		"The driver supports ReadWriteMany only for block volumes, which the suite cannot express."},
 }
 
+// expectedSkips matches the reasons for which the suite may skip a spec. Any other skip counts as a failure.
+var expectedSkips = regexp.MustCompile(strings.Join([]string{
+	// The suite combines each spec with all kinds of volumes, and skips the combinations that make no sense.
+	`^volume type "\w+" is (not )?ephemeral$`,
+	`^Filesystem volume case should be covered by block volume case`,
+	`^Block volumes do not support mount options`,
+	`^Test is not valid for Block volume mode`,
+	`^raw block volumes cannot be read-only$`,
+	`^skipping multiple PV mount test for block mode$`,
+	// The speed of the lab says nothing about the driver.
+	`doesn't specify performance test options`,
+}, "|"))
+
 // specOrder puts the most informative specs first. The specs that match nothing come last.
 var specOrder = []*regexp.Regexp{
 	regexp.MustCompile(`Dynamic PV.*(\] volumes |\] volumeMode |single read-only volume|while pod is using it)`),
@@ -51,18 +65,19 @@ var specOrder = []*regexp.Regexp{
 }
 
 // TestKubernetesSuite runs the selected specs of Kubernetes' external-storage suite that have neither
-// passed nor been skipped in an earlier run.
+// passed nor been skipped in an earlier run with the same inputs.
 func TestKubernetesSuite(t *testing.T) {
 	s := newStorageSuite(t)
 	if pending := s.pending(); len(pending) > 0 {
 		k := newKubeCluster(t)
 		s.run(k.kubeAdmin, pending)
 		k.expectClean()
+		must(t, s.results.markClean(pending))
 	}
 	t.Logf("PROOF %s", s.results.summary())
 }
 
-// storageSuite runs each spec in a process of its own, so that an interrupted run loses little.
+// storageSuite runs each spec in a process of its own, and keeps its log and its result.
 type storageSuite struct {
 	t       *testing.T
 	results *suiteResults
@@ -82,7 +97,7 @@ func newStorageSuite(t *testing.T) *storageSuite {
 			specs = append(specs, name)
 		}
 	}
-	s.results = openSuiteResults(t, cmp.Or(os.Getenv(resultsEnv), t.TempDir()), specs)
+	s.results = openSuiteResults(t, filepath.Join(cmp.Or(os.Getenv(resultsEnv), t.TempDir()), suiteInputs(t)), specs)
 	for _, name := range specs {
 		for _, x := range exclusions {
 			if x.specs.MatchString(name) {
@@ -91,6 +106,13 @@ func newStorageSuite(t *testing.T) *storageSuite {
 		}
 	}
 	return s
+}
+
+// suiteInputs returns a hash of the programs and files on which the results depend.
+func suiteInputs(t *testing.T) string {
+	const script = `find "$@" -type f | xargs -d '\n' sha256sum | cut -c-64 | sort | sha256sum`
+	return output(t, "bash", "-o", "pipefail", "-c", script, "-", driver(t), filepath.Join(cluster.Bin(t), "clusterd"),
+		chartDir, kubeData, "csi/test/sidecars")[:12]
 }
 
 // pending returns the selected specs that must run, in the order of specOrder.
@@ -185,7 +207,8 @@ func readSpecReport(path string) (r specResult, err error) {
 	if ran != 1 {
 		return r, fmt.Errorf("%d specs have run instead of one", ran)
 	}
-	if r.State != specPassed && r.State != specSkipped { // Ginkgo has more states, such as panicked and timedout
+	// Ginkgo has more states, such as panicked and timedout.
+	if r.State != specPassed && (r.State != specSkipped || !expectedSkips.MatchString(r.Reason)) {
 		r.State = specFailed
 	}
 	return r, nil

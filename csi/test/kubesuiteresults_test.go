@@ -33,6 +33,7 @@ type specResult struct {
 	Name   string
 	State  specState
 	Reason string // why the spec did not pass
+	Clean  bool   // the run that included the spec has left no volume, mount or session behind
 }
 
 // suiteResults keeps the results of the storage suite in a directory, across runs.
@@ -69,7 +70,20 @@ func (s *suiteResults) reportFile() string { return filepath.Join(s.dir, "report
 func (s *suiteResults) settled(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.of[name].State != specNotRun && s.of[name].State != specFailed
+	r := s.of[name]
+	return r.State == specExcluded || r.State == specSkipped || r.State == specPassed && r.Clean
+}
+
+// markClean records that a run of the specs has left nothing behind. No spec may be running.
+func (s *suiteResults) markClean(specs []string) error {
+	for _, name := range specs {
+		r := s.of[name]
+		r.Clean = true
+		if err := s.add(r); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // add records a result, and rewrites the report, which lists the specs by their state and reason.

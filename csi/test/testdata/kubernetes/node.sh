@@ -6,14 +6,18 @@ cp -d /lab/lib/*.so.* /usr/lib/
 mkdir -p /var/lib/{containerd,kubelet,cni} /etc/{containerd,dropbear,cni/net.d,modules-load.d}
 printf '%s\n' loop veth sd_mod iscsi_tcp dm_multipath dm_service_time >/etc/modules-load.d/kubernetes.conf
 
-# Starting a process is slow here. The kernel would start one for each event, and these rules
+# Starting a process is slow here. The kernel would start one for each event, and the rules of sg3-utils
 # would start eight for each event of a path. Without them, udev identifies the paths with scsi_id.
 echo 'kernel.hotplug =' >/etc/sysctl.d/lab.conf
 echo >/proc/sys/kernel/hotplug
-for rules in 55-scsi-sg3_id 58-scsi-sg3_symlink 70-iscsi-network-interface 75-net-description 80-net-setup-link; do
-	ln -s /dev/null /etc/udev/rules.d/$rules.rules
+echo children_max=2 >/etc/udev/udev.conf
+rm -f /lib/udev/rules.d/{5?-scsi-sg3_*,[78]?-*}
+udevadm control --reload --children-max=2
+
+# These programs start often, and hostfs would read them again each time.
+for name in containerd-shim-runc-v2 crun ptp host-local loopback; do
+	install /lab/bin/$name /usr/local/bin/
 done
-udevadm control --reload
 
 # The root is an overlay, on which containerd cannot build its own. cAdvisor needs a clock speed,
 # which user-mode Linux does not report. The addresses of the pods must not survive a power loss.
@@ -31,10 +35,10 @@ version = 2
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "localhost/pause:lab"
 disable_apparmor = true
-cni = {bin_dir = "/lab/bin", conf_dir = "/etc/cni/net.d"}
+cni = {bin_dir = "/usr/local/bin", conf_dir = "/etc/cni/net.d"}
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
-options = {BinaryName = "/lab/bin/crun", SystemdCgroup = true}
+options = {BinaryName = "/usr/local/bin/crun", SystemdCgroup = true}
 END
 cat >/etc/cni/net.d/lab.conflist <<END
 {"cniVersion": "1.0.0", "name": "lab", "plugins": [{"type": "ptp",
@@ -61,7 +65,7 @@ Wants=dbus.service
 [Service]
 Type=notify
 TimeoutStartSec=10min
-Environment=PATH=$PATH GOGC=400
+Environment=PATH=/usr/local/bin:$PATH GOGC=400
 ExecStart=/lab/bin/containerd --log-level warn
 Delegate=yes
 KillMode=process
