@@ -71,7 +71,7 @@ func keyProblems(p View) (out problems) {
 			What:    "the key rotation is waiting for " + names,
 			Cause:   "a node that is down cannot receive the new keys; the old keys remain valid until the rotation is complete",
 			Action:  "start clusterd on " + names + "; alternatively, exclude a node from the rotation and join it again later",
-			Command: advice.Run("cluster rotate-keys --without %s", advice.Each(away))})
+			Command: advice.Run("cluster rotate-keys --without %s", strings.Join(away, ","))})
 	}
 	return out
 }

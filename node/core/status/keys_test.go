@@ -37,6 +37,16 @@ func TestKeyProblems(t *testing.T) {
 	checkProblems(t, "during the rotation", keyProblems(p),
 		degraded(api.ProblemNodeKeysOutdated, "n3", "clusteradm node replace n3"),
 		degraded(api.ProblemClusterKeyRotationWaiting, wholeCluster, "clusteradm cluster rotate-keys --without n2"))
+	// A command that repeats a flag has no action, so clients would not know that it is a last resort.
+	both := p
+	both.Keys.Change.Without = nil
+	waiting := keyProblems(both)
+	if len(waiting) != 1 {
+		t.Fatalf("two nodes are away: got %+v, want one problem", waiting)
+	}
+	if a, _ := api.ActionOf(waiting[0].Command).Unpack(); !a.LastResort || a.Flags["without"] != "n2,n3" {
+		t.Errorf("%s has the action %+v, want a last resort without n2,n3", waiting[0].Command, a)
+	}
 	p.Keys.Change.Phase, p.Members.Members["n3"].Index = identity.Done, 4
 	checkProblems(t, "n3 has rejoined and is merely down", keyProblems(p))
 
