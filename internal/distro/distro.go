@@ -23,6 +23,18 @@ const (
 	RHEL   Family = "rhel"
 )
 
+// formatWithFamily is the first cluster format in which nodes send their family to each other.
+const formatWithFamily = 4
+
+// InFormat returns the value that a node sends for its family in a cluster format. That value is
+// empty in the formats that have no such field.
+func (f Family) InFormat(format uint32) Family {
+	if format < formatWithFamily {
+		return ""
+	}
+	return f
+}
+
 // Local returns the family of this machine. It returns Debian if os-release(5) names no other family.
 func Local() Family { return detect(os.DirFS("/")) }
 

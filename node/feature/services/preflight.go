@@ -29,7 +29,7 @@ const (
 type preflightReport struct {
 	// Packages are the missing packages, with the names that they have in Family.
 	Packages []string `json:"packages"`
-	// Family is the node's distribution. Older nodes neither send nor read it.
+	// Family is the node's distribution. Nodes send it since cluster format 4.
 	Family distro.Family `json:"family,omitempty"`
 	// Invalid explains why a resource would not start on the node with its parameters.
 	Invalid string `json:"invalid,omitempty"`
@@ -43,7 +43,7 @@ var routeNeeds = httpapi.NodeRoute[service.Spec, preflightReport]("POST", pathNe
 
 // listNeeds lists the packages that a service needs and that are not installed on this node.
 func (s *services) listNeeds(ctx context.Context, _ api.Principal, q service.Spec) (preflightReport, error) {
-	return s.localPreflight(ctx, &q, false), nil
+	return s.preflightForPeer(ctx, &q, false), nil
 }
 
 var routeProbe = httpapi.NodeRoute[service.Spec, preflightReport]("POST", pathProbe, api.ForMembers)
@@ -56,7 +56,14 @@ func (s *services) probeHere(ctx context.Context, _ api.Principal, q service.Spe
 	if err := httpapi.AsItself(ctx, leader.Name); err != nil {
 		return preflightReport{}, err
 	}
-	return s.localPreflight(ctx, &q, true), nil
+	return s.preflightForPeer(ctx, &q, true), nil
+}
+
+// preflightForPeer returns this node's report with only the fields that the cluster format has.
+func (s *services) preflightForPeer(ctx context.Context, spec *service.Spec, probe bool) preflightReport {
+	n := s.localPreflight(ctx, spec, probe)
+	n.Family = n.Family.InFormat(s.Format())
+	return n
 }
 
 func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe bool) (n preflightReport) {

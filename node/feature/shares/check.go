@@ -32,7 +32,7 @@ type checkRequest struct {
 
 type checkResult struct {
 	Packages []string `json:"packages,omitempty"`
-	// Family is the node's distribution, whose names Packages has.
+	// Family is the node's distribution, whose names Packages has. Nodes send it since cluster format 4.
 	Family distro.Family `json:"family,omitempty"`
 	// Network explains why the node could not take the address.
 	Network string `json:"network,omitempty"`
@@ -45,8 +45,10 @@ func needsOf(s nasconf.Share, nfs3 bool) nashost.Needs {
 // routeCheck lists what keeps the node from serving a share.
 var routeCheck = httpapi.NodeRoute[checkRequest, checkResult]("POST", pathCheck, api.ForMembers)
 
-func checkHandler(ctx context.Context, _ api.Principal, q checkRequest) (checkResult, error) {
-	return q.run(ctx), nil
+func (f *shares) checkHandler(ctx context.Context, _ api.Principal, q checkRequest) (checkResult, error) {
+	out := q.run(ctx)
+	out.Family = out.Family.InFormat(f.Format())
+	return out, nil
 }
 
 func (q checkRequest) run(ctx context.Context) checkResult {
