@@ -78,8 +78,8 @@ restart_control() {
 # stop_workers stops the workers that have outlived the service (KillMode=process). SIGTERM drains them.
 stop_workers() {
 	for file in /run/blockhouse/*.pid; do
-		[ -e "$file" ] || continue
-		pid=$(sed -n 's/.*"pid": *\([0-9][0-9]*\).*/\1/p' "$file")
+		# There may be no file, and a worker that is exiting may remove its own at any time.
+		pid=$(sed -n 's/.*"pid": *\([0-9][0-9]*\).*/\1/p' "$file" 2>/dev/null) || continue
 		case "$pid/$(readlink "/proc/$pid/exe" || true)" in
 		[0-9]*//usr/sbin/clusterd | [0-9]*"//usr/sbin/clusterd (deleted)") ;; # an upgrade deletes the old binary
 		*) continue ;;                                                         # the process has exited, or its PID was reused
