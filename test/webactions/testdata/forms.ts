@@ -141,3 +141,13 @@ assert.deepEqual(edits, [{ format: "text" }]);
 
 // A schedule that is meant for some volumes never covers all of them because none is selected.
 assert.deepEqual(invalidFields(a.scheduleSnapshots(), { name: "s", covers: "volumes" }), ["volumes"]);
+
+// An edit shows the settings that limit or block the change, instead of collapsing them.
+const collapsed = (action: a.Action) => action.fields.filter((f) => f.advanced).map((f) => f.name);
+const ofTenant = { name: "s", job: "snapshot", when: "daily", time_zone: "UTC", snapshot: { selector: "a=b", tenant: "-" } };
+assert.ok(!collapsed(a.editSchedule(ofTenant as never)).includes("tenant"));
+assert.deepEqual(collapsed(edit), []);
+
+// The server refuses to adopt a set-aside replica under the name of its volume.
+const setAside = a.adoptVolume({ name: "db", uuid: "164fb6f2-ca40", set_aside: {} as never });
+assert.deepEqual([a.initialValues(setAside).as, invalidFields(setAside, { as: "" })], ["db-164fb6f2", ["as"]]);

@@ -21,6 +21,7 @@ ofVolumes.push(a.handoverVolume, a.forcePromote, a.deleteVolume, a.addReplica, a
 
 const cases: [make: (...args: never[]) => a.Action, path: string, seen: object, change: object][] = [
   ...ofVolumes.map((make): (typeof cases)[0] => [make, "/v1/volumes/db", volume, { uuid: "new" }]),
+  [a.removeSnapshot, "/v1/snapshots/db/1", { volume: "db", name: "old", id: "1" }, { id: "2" }],
   [a.closeSession, "/v1/sessions", session, { since: "2027-01-01T00:05:00Z" }],
   [a.deleteTarget, "/v1/targets/t", target, { tid: 2 }],
   [a.deleteTarget, "/v1/targets/t", target, { luns: [{ lun: 1, volume: "other" }] }],

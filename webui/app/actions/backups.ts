@@ -75,6 +75,7 @@ function accessSettings(old?: api.Repository): Setting[] {
       kind: "password",
       advanced: true,
       placeholder: kept,
+      help: old && "New keys replace the stored session token, so enter the token that belongs to them.",
     },
     {
       name: "proxy",

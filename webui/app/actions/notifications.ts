@@ -77,7 +77,7 @@ function webhookSettings(old?: api.Receiver): Setting[] {
       file: "token.txt",
       label: "Bearer token",
       kind: "password",
-      advanced: true,
+      advanced: !old,
       placeholder: kept,
       help: old && "A stored token is never sent to a new URL, so enter it again or remove it.",
       when: (v) => !v.no_token,
@@ -92,7 +92,6 @@ const removeToken: Setting = {
   parse: () => "",
   label: "Remove the bearer token",
   kind: "checkbox",
-  advanced: true,
 };
 
 /** addWebhook adds a webhook as a receiver. */

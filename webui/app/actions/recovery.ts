@@ -6,18 +6,19 @@ import { args, define, del, post, route } from "./define";
 import { choices, sameVolume } from "./fields";
 
 type Identity = Pick<api.Volume, "name" | "uuid">;
-type Lost = Pick<api.LostVolume, "name" | "uuid">;
+type Lost = Pick<api.LostVolume, "name" | "uuid" | "set_aside">;
 
 /** adoptVolume turns replica files that the cluster state does not have into a volume. */
-export function adoptVolume({ name, uuid }: Lost): Action {
+export function adoptVolume({ name, uuid, set_aside: aside }: Lost): Action {
+  const naming = aside
+    ? { required: true, initial: `${name.slice(0, 40)}-${uuid.slice(0, 8)}`, help: "The replica needs a new name." }
+    : { placeholder: name, help: "Leave the field empty to keep the name." };
   return define<api.Volume>({
     title: `Adopt ${name || uuid} as a volume`,
     label: "Adopt",
     description: "The data becomes a volume, which you can then attach or export. Nothing is overwritten.",
     role: "admin",
-    fields: [
-      { name: "as", label: "Name", kind: "text", placeholder: name, help: "Leave the field empty to keep the name." },
-    ],
+    fields: [{ name: "as", label: "Name", kind: "text", ...naming }],
     steps: (v) => ({
       args: args("volume adopt", [uuid], { as: v.as }),
       request: post<api.VolumeAdopt>(route`/v1/lost-volumes/${uuid}/adopt`, { as: v.as, request_id: "" }),

@@ -142,7 +142,7 @@ function snapshotFields(job: api.SnapshotJob): Fields {
       flag: "tenant",
       label: "Only the volumes of this tenant",
       kind: "text",
-      advanced: true,
+      advanced: !job.tenant,
       initial: job.tenant,
       help: "Enter - for the volumes without a tenant, which is the default with labels.",
       when: (v) => v.covers === "all" || v.covers === "selector",

@@ -86,6 +86,12 @@ export function removeSnapshot(s: Snapshot): Action {
     label: "Remove",
     description: "The volume and its other snapshots do not change.",
     role: "admin",
+    // If the snapshot is gone, this read says so. The removal would only demand another confirmation.
+    subject: {
+      path: route`/v1/snapshots/${s.volume}/${s.id}`,
+      same: (now: Snapshot) => now.id === s.id,
+      change: `snapshot ${s.volume}@${s.name} was replaced`,
+    },
     danger: true,
     confirm: { word: s.name, warning: "A removed snapshot cannot be brought back." },
     steps: () => ({
