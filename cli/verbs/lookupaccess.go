@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -72,7 +73,16 @@ func resolve(q query, address string) []string {
 	return all
 }
 
+// The forms of IDs. Other text, such as a holder's name or a whole token, may stand for a credential that still works.
+var (
+	joinTokenID  = regexp.MustCompile(`^[a-z2-7]{8}$`)
+	credentialID = regexp.MustCompile(`^[0-9a-fA-F]{16}$`)
+)
+
 func findJoinToken(q query) (found, error) {
+	if !joinTokenID.MatchString(q.args[0]) { // the error does not quote it, because it may be the secret
+		return found{}, usagef("clusteradm token list", "token revoke: invalid ID: must be the 8 characters that token list shows")
+	}
 	return existence(search(q, api.PathTokens, func(t api.Token) bool { return t.ID == q.args[0] }))
 }
 
@@ -194,6 +204,10 @@ func findCredential(q query, kind api.PrincipalKind, id string) (*api.Credential
 }
 
 func findUnrevokedCredential(q query) (found, error) {
+	if !credentialID.MatchString(q.args[0]) {
+		return found{}, usagef("clusteradm credential list",
+			"credential revoke: invalid ID %.80q: must be 16 hexadecimal digits", q.args[0])
+	}
 	c, err := findCredential(q, "", q.args[0])
 	return found{exists: c != nil && c.State != api.CredentialRevoked}, err
 }

@@ -122,8 +122,17 @@ func findAddedACL(q query) (found, error) {
 
 func findRemovedACL(q query) (found, error) {
 	present, err := entriesInACL(q)
-	if len(present) == 0 {
+	if err != nil {
 		return found{}, err
+	}
+	for _, entry := range q.args[1:] {
+		if _, err := parseACL("acl add", []string{entry}); err != nil && !slices.Contains(present, entry) {
+			return found{}, usagef("clusteradm acl list",
+				"acl remove: invalid entry %q: must be an initiator name (iqn., eui. or naa.), an IP address or a CIDR network", entry)
+		}
+	}
+	if len(present) == 0 {
+		return found{}, nil
 	}
 	return found{exists: true, remaining: append([]string{q.args[0]}, present...)}, nil
 }

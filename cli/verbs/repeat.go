@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -81,12 +82,14 @@ type repeatable struct {
 	removes bool
 	// strict is set if the command's own request has the flag, and refuses a repetition without it.
 	strict bool
-	run    func(*cobra.Command, []string) error
+	// anyName is set if other products choose the names of the objects, which can then have any character.
+	anyName bool
+	run     func(*cobra.Command, []string) error
 }
 
 // makeRepeatable adds the flag and the report of changes to c, if it creates or removes an object.
 func (a *app) makeRepeatable(c *cobra.Command, path string) {
-	r := &repeatable{app: a, run: c.RunE}
+	r := &repeatable{app: a, anyName: strings.HasPrefix(path, "isns "), run: c.RunE}
 	var creates bool
 	if r.objectCommand, creates = creatingCommands[path]; !creates {
 		if r.objectCommand, r.removes = removingCommands[path]; !r.removes {
@@ -174,6 +177,9 @@ func (r *repeatable) explain(c *cobra.Command, args []string, failure error) err
 	if e.Code != expected || e.Reason == api.ReasonMismatch {
 		return failure
 	}
+	if r.removes && !r.anyName && slices.ContainsFunc(args, namesSeveral) {
+		return failure // the objects that the caller means may still exist
+	}
 	f, err := r.look(c, args, r.app.timeout)
 	switch {
 	case err != nil:
@@ -188,6 +194,9 @@ func (r *repeatable) explain(c *cobra.Command, args []string, failure error) err
 	}
 	return r.printUnchanged(args, f)
 }
+
+// namesSeveral reports whether an argument is a list or a pattern, which no removal expands.
+func namesSeveral(arg string) bool { return strings.ContainsAny(arg, ",*? \t\r\n") }
 
 func (r *repeatable) name(args []string) string {
 	name := r.object
