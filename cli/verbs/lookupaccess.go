@@ -98,6 +98,19 @@ func findUser(q query) (found, error) {
 	return findHolderFile(q, api.KindUser, advice.Run("user certificate %s %s", name, q.args[1]))
 }
 
+// findAdminCertificate does not accept the certificate of a user with another role.
+func findAdminCertificate(q query) (found, error) {
+	u, err := search(q, api.PathUsers, func(u api.User) bool { return u.Name == q.args[0] })
+	switch {
+	case err != nil:
+		return found{}, err
+	case u != nil && u.Role != api.RoleAdmin:
+		return found{}, mismatch(advice.Run("user certificate %s DIR", u.Name),
+			"user %s has the role %s, so it cannot get an administrator's certificate", u.Name, u.Role)
+	}
+	return findCredentialFile(api.KindUser)(q)
+}
+
 func findTenant(q query) (found, error) {
 	name := q.args[0]
 	t, err := search(q, api.PathTenants, func(t api.Tenant) bool { return t.Name == name })

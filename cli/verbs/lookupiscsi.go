@@ -53,10 +53,27 @@ func findCreatedLUN(q query) (found, error) {
 	if v == nil {
 		return found{}, err
 	}
-	return found{warning: placementWarning(q, v), exists: slices.ContainsFunc(t.LUNs, func(l api.LUN) bool {
+	warning := placementWarning(q, v)
+	if q.text("size") == "" && q.text("store") == "" { // the cluster then does not compare the volume
+		warning = ignoredFlagsWarning(q, v)
+	}
+	return found{warning: warning, exists: slices.ContainsFunc(t.LUNs, func(l api.LUN) bool {
 		return l.Volume == v.Name && slices.Contains([]string{"", "-1", strconv.Itoa(l.LUN)}, q.text("lun")) &&
 			(l.Shared || !isOn(q.cmd, "shared"))
 	})}, nil
+}
+
+// ignoredFlagsWarning returns a warning if a flag for a new volume differs from the existing volume v.
+func ignoredFlagsWarning(q query, v *api.Volume) string {
+	var differences []string
+	for flag, has := range map[string]int{"replicas": len(v.Replicas), "block-size": v.BlockSize} {
+		if wanted := q.text(flag); wanted != "" && wanted != strconv.Itoa(has) {
+			differences = append(differences, fmt.Sprintf("--%s applies only to a new volume, so volume %s keeps %d instead of %s",
+				flag, v.Name, has, wanted))
+		}
+	}
+	slices.Sort(differences)
+	return strings.Join(differences, "; ")
 }
 
 func findDeletedLUN(q query) (found, error) {

@@ -15,7 +15,7 @@ var creatingCommands = map[string]objectCommand{
 	"backup create":         {repeat: never},
 	"backup repository add": {"repository {0}", refused, listed(api.PathRepositories, repositoryView())},
 	"backup restore":        {repeat: never},
-	"cluster certificate":   {"the certificate in {1}", withheld, findCredentialFile(api.KindUser)},
+	"cluster certificate":   {"the certificate in {1}", withheld, findAdminCertificate},
 	"fence device add":      {"fence device {0}", refused, listed(api.PathFenceDevices, fenceDeviceView())},
 	"fs adopt":              {"filesystem {0}", accepted, findMountedFS},
 	"fs create":             {"filesystem {0}", accepted, findMountedFS},
