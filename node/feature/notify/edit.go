@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"reflect"
 	"strings"
 
@@ -50,6 +51,9 @@ func edited(old *receiver, stored secrets, e api.ReceiverEdit) (r receiver, s se
 	if old.Mail != nil || cmp.Or(e.Address, e.TLS, e.From, e.User) != nil || e.To != nil {
 		q.Mail = &api.MailSettings{Address: *cmp.Or(e.Address, &was.Address), TLS: *cmp.Or(e.TLS, &was.TLS),
 			From: *cmp.Or(e.From, &was.From), To: *cmp.Or(e.To, &was.To), User: *cmp.Or(e.User, &was.User)}
+		if e.TLS == nil {
+			q.Mail.TLS = tlsModeAt(q.Mail.Address, was)
+		}
 		if q.Mail.User == "" && e.Password == nil {
 			q.Password = ""
 		}
@@ -64,4 +68,15 @@ func edited(old *receiver, stored secrets, e api.ReceiverEdit) (r receiver, s se
 	}
 	r.ID, r.version, r.sealed = old.ID, old.version, old.sealed
 	return r, s, err
+}
+
+// tlsModeAt returns the TLS mode of a receiver whose server is now at address. An encrypted connection that
+// moves to another standard port gets the mode of that port, because the other mode cannot work there.
+func tlsModeAt(address string, was *api.MailSettings) string {
+	_, oldPort, _ := net.SplitHostPort(was.Address)
+	_, port, _ := net.SplitHostPort(address) // without a port, the mode selects one
+	if port == oldPort || was.TLS == api.MailNoTLS {
+		return was.TLS
+	}
+	return cmp.Or(map[string]string{"25": api.MailStartTLS, "465": api.MailTLS, "587": api.MailStartTLS}[port], was.TLS)
 }

@@ -45,3 +45,21 @@ func TestAnEditKeepsSecretsOnlyForTheirDestination(t *testing.T) {
 		t.Errorf("without a user: got %+v, %+v and %v", r.Mail, got, err)
 	}
 }
+
+func TestAnEditSelectsTheTLSModeOfAStandardPort(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ oldAddress, oldMode, address, want string }{
+		{"a.example:587", api.MailStartTLS, "a.example:465", api.MailTLS},
+		{"a.example:465", api.MailTLS, "a.example:587", api.MailStartTLS},
+		{"a.example:465", api.MailTLS, "a.example:2465", api.MailTLS},
+		{"a.example:465", api.MailTLS, "b.example", api.MailTLS},
+		{"a.example:587", api.MailTLS, "b.example:587", api.MailTLS},
+		{"a.example:25", api.MailNoTLS, "a.example:587", api.MailNoTLS},
+	} {
+		old, stored := configure(t, api.ReceiverAdd{Type: api.ReceiverEmail,
+			Mail: &api.MailSettings{Address: c.oldAddress, TLS: c.oldMode, From: "a@a.example", To: []string{"b@a.example"}}})
+		if r, _, err := edited(old, stored, api.ReceiverEdit{Address: &c.address}); err != nil || r.Mail.TLS != c.want {
+			t.Errorf("%+v: got %+v and %v", c, r.Mail, err)
+		}
+	}
+}
