@@ -113,6 +113,8 @@ func (e editor) schedules() {
 	if !reflect.DeepEqual(*s.Snapshot, want) || s.Next.Weekday() != time.Sunday || s.Next.Day() > 7 || s.RunsAs != "" {
 		e.t.Errorf("with a selector, the schedule is %+v with %+v", s, s.Snapshot)
 	}
+	e.run("schedule edit s --unset selector", "only the volumes without a tenant")
+	e.run("schedule edit s --unset tenant -o json", `"changed": true`)
 	e.run("schedule remove s --yes")
 }
 

@@ -90,6 +90,11 @@ func (s *scheduler) edited(ctx context.Context, old *record, q api.ScheduleEdit)
 	if err != nil {
 		return nil, "", err
 	}
+	// A selector has implied this tenant, so the user may not know about it.
+	if p := job.Snapshot; p != nil && q.Selector != nil && q.Tenant == nil && p.Selector == "" && p.Tenant == api.NoTenant {
+		warning = joinWarnings(warning, "the schedule still covers only the volumes without a tenant; "+
+			"to cover all volumes, also pass --unset tenant")
+	}
 	params, jobWarning, err := j.prepare(ctx, job)
 	if err == nil {
 		next.Params, err = json.Marshal(params)
