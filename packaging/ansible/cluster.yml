@@ -12,12 +12,21 @@
     lun_size: 100G
     initiator: iqn.1993-08.org.debian:01:abc
     certificate_dir: /root/monitoring
-    first_node: "{{ groups.blockhouse[0] }}"
+    health: "{{ groups.blockhouse | map('extract', hostvars, ['status', 'stdout']) | map('from_json') | map(attribute='health') | list }}"
+    members: "{{ groups.blockhouse | zip(health) | rejectattr('1', 'eq', 'uninitialised') | map('first') | list }}"
+    # A member comes first, so that a new or reinstalled machine never creates a second cluster.
+    first_node: "{{ (members + groups.blockhouse) | first }}"
+    joining: "{{ groups.blockhouse | difference(members + [first_node]) }}"
     first_address: "{{ hostvars[first_node].blockhouse_api | default(first_node) }}"
   environment:
     BLOCKHOUSE_SOCKET: "{{ blockhouse_socket | default('/run/blockhouse/clusterd.sock') }}"
 
   tasks:
+    - name: Find the machines that have not joined
+      ansible.builtin.command: clusteradm status -o json
+      register: status
+      changed_when: false
+
     - name: Create the cluster
       when: inventory_hostname == first_node
       ansible.builtin.command:
@@ -25,17 +34,10 @@
       register: result
       changed_when: result.rc == 0 and (result.stdout | from_json).changed
 
-    - name: Find the machines that have not joined
-      ansible.builtin.command: clusteradm status -o json
-      register: status
-      changed_when: false
-
     # Each token is new, so it is created only if a machine needs it.
     - name: Create a join token
-      vars:
-        health: "{{ groups.blockhouse | map('extract', hostvars, ['status', 'stdout']) | map('from_json') | map(attribute='health') }}"
-      when: inventory_hostname == first_node and 'uninitialised' in health
-      ansible.builtin.command: clusteradm token create --quiet --ttl 10m --uses {{ health | select('eq', 'uninitialised') | list | length }}
+      when: inventory_hostname == first_node and joining | length > 0
+      ansible.builtin.command: clusteradm token create --quiet --ttl 10m --uses {{ joining | length }}
       register: token
       no_log: true
 
@@ -60,6 +62,13 @@
       delay: 1
       changed_when: false
 
+    # Unlike --replicas of a volume, the default can change when the inventory grows.
+    - name: Set the number of replicas for new volumes
+      run_once: true
+      ansible.builtin.command: clusteradm cluster defaults --replicas {{ [groups.blockhouse | length, 3] | min }} -o json
+      register: result
+      changed_when: result.rc == 0 and (result.stdout | from_json).changed
+
     - name: Create the objects
       run_once: true
       ansible.builtin.command:
@@ -67,7 +76,7 @@
       loop:
         - [target, create, disks]
         - [acl, add, disks, "{{ initiator }}"]
-        - [lun, create, db, --target, disks, --size, "{{ lun_size }}", --replicas, "{{ [groups.blockhouse | length, 3] | min }}"]
+        - [lun, create, db, --target, disks, --size, "{{ lun_size }}"]
         - [schedule, add, snapshot, hourly, --when, hourly, --volume, db, --keep, "24"]
         - [user, create, monitoring, "{{ certificate_dir }}", --role, viewer]
       register: result
