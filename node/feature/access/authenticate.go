@@ -101,11 +101,17 @@ func resolveTenant(v machines.View, c httpapi.Certificate, now time.Time) verdic
 // confirms every denial of such a certificate with the leader.
 func isManagedHost(c httpapi.Certificate) bool { return c.Role == pki.Host && c.Authority == "" }
 
-// hasDisksOfEarlierKey reports whether a host has a grant that began before its key was replaced.
-func hasDisksOfEarlierKey(v machines.View, h *storage.Host) bool {
-	return slices.ContainsFunc(v.Storage.Shared().DisksOfHost(h.Name), func(x *storage.Volume) bool {
+// hasNoDisks reports whether a managed host's denied key has lost all its grants. Any caller can
+// make such a certificate, so the result for an unknown key does not show whether the host exists.
+// The function reads every volume, so only a request that has passed the rate limit may call it.
+func hasNoDisks(v machines.View, c httpapi.Certificate) bool {
+	h := v.Storage.Host(c.Name)
+	if h == nil || h.RevokedKey == c.Key {
+		return true
+	}
+	return h.Key != c.Key && !slices.ContainsFunc(v.Storage.Shared().DisksOfHost(h.Name), func(x *storage.Volume) bool {
 		on := x.Disk.Host(h.Name)
-		return on.SecretReplaced || on.Token != h.Key
+		return on.SecretReplaced || on.Token != h.Key // the grant began before the key was replaced
 	})
 }
 
@@ -114,10 +120,7 @@ func resolveHost(v machines.View, c httpapi.Certificate, now time.Time) verdict 
 	another := advice.Run("host token create %s FILE", c.Name) + ", on a node"
 	h := v.Storage.Host(c.Name)
 	if h == nil || h.Key != c.Key {
-		out := deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)
-		// Any caller can make such a certificate, so an unknown key must not learn whether the host exists.
-		out.denial.NoDisks = isManagedHost(c) && (h == nil || h.RevokedKey == c.Key || !hasDisksOfEarlierKey(v, h))
-		return out
+		return deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)
 	}
 	p.Tenant = h.Tenant
 	if h.Tenant != "" {
@@ -147,6 +150,22 @@ func (a *Access) resolve(c httpapi.Certificate) (out verdict) {
 	return out
 }
 
+// resolveConfirmed is resolve for a state that the leader has just confirmed. It also sets NoDisks
+// in the denial of a managed host.
+func (a *Access) resolveConfirmed(c httpapi.Certificate) (out verdict) {
+	if !isManagedHost(c) {
+		return a.resolve(c)
+	}
+	now := a.Clock.Wall()
+	a.Cluster().Read(func(v machines.View) {
+		out = resolve(v, c, now)
+		if out.denial != nil {
+			out.denial.NoDisks = hasNoDisks(v, c)
+		}
+	})
+	return out
+}
+
 // Accepts reports whether the local cluster state accepts the certificate. It does not wait.
 func (a *Access) Accepts(c httpapi.Certificate) bool { return a.resolve(c).denial == nil }
 
@@ -168,7 +187,7 @@ func (a *Access) Authenticate(ctx context.Context, c httpapi.Certificate) (api.P
 			return api.Principal{}, api.Errorf(api.CodeNoQuorum, "clusteradm status, on a node",
 				"%s has no quorum, and its last known state does not accept this credential", a.Self().Node)
 		}
-		if v = a.resolve(c); v.denial != nil {
+		if v = a.resolveConfirmed(c); v.denial != nil {
 			return api.Principal{}, v.denial
 		}
 	}
