@@ -29,7 +29,7 @@ network until the rotation is complete.
 Both the old and the new keys are valid until every node has its new
 certificate. The command shows which nodes it is waiting for. A node that is
 offline gets the new keys when it returns. Use --without NODE to exclude a node
-that will not return. To add an excluded node again, run "clusteradm node remove
+that will not return. To add an excluded node again, run "clusteradm node replace
 NODE" on a member, and then "clusteradm leave --force" and "clusteradm join" on
 the node.
 
@@ -72,7 +72,7 @@ invalidates the tokens of hosts.`
 		return nil
 	}
 	c.Flags().StringSliceVar(&without, "without", nil,
-		"exclude this offline node from the rotation; it must then be removed and joined again")
+		"exclude this offline node from the rotation; it must then be replaced and joined again")
 	c.Flags().StringSliceVar(&giveUp, "give-up", nil,
 		"accept the loss of this volume, whose in-sync replicas are all on excluded nodes")
 	return c
