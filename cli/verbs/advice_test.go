@@ -196,7 +196,7 @@ func TestAdviceSurvivesTheShell(t *testing.T) {
 				t.Errorf("%s: %q is not printable", where, lines[i])
 			}
 			if got, want := understood(tree, all[i], name, words); !reflect.DeepEqual(got, want) {
-				t.Errorf("%s: %s is read as %q, want %q", where, lines[i], got, want)
+				t.Errorf("%s: %s is read as %+v, want %+v", where, lines[i], got, want)
 			} else if all[i].ours && want.Name != "" {
 				checkParsed(t, where, lines[i], want)
 			}

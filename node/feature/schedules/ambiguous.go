@@ -34,7 +34,7 @@ func checkUnambiguous(when string) error {
 	switch {
 	case len(words) == 0:
 	case words[0] == "every" && upperCaseM.MatchString(when):
-		return errors.New("M can mean months or minutes, so write monthly, or m for minutes")
+		return errors.New("the unit M can mean months or minutes, so write monthly, or m for minutes")
 	case !isCron(words) && splitNumber.MatchString(strings.Join(words, " ")):
 		return errors.New("two numbers are separated only by a space")
 	case !isCron(words):
