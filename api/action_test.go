@@ -10,7 +10,7 @@ func TestErrorKeepsItsActionInJSON(t *testing.T) {
 	sent := Error{Code: CodeRefused, Next: next, NextAction: ActionOf(next)}
 	b, err := json.Marshal(sent)
 	const want = `{"code":"refused","message":"","next":"` + next + `",` +
-		`"next_action":{"name":"disk detach","args":["a;b"],"flags":{"host":"HOST"},"placeholders":["HOST"]}}`
+		`"next_action":{"name":"disk detach","args":["a;b"],"flags":{"host":"HOST"},"placeholders":["HOST"],"last_resort":true}}`
 	if err != nil || string(b) != want {
 		t.Fatalf("got %s, want %s: %v", b, want, err)
 	}
