@@ -78,7 +78,7 @@ func (e editor) defaults() {
 	e.run("volume create two --size 1M --min-in-sync 2")
 	e.run("volume create chosen --size 1M --replicas 1")
 	e.run("volume import imported "+image+" -o json", "no known partition table")
-	e.run("volume create adopted --store " + e.file("store", strings.Repeat("x", 1<<20)))
+	e.run("volume create adopted --store file:" + e.file("store", strings.Repeat("x", 1<<20)))
 	e.run("volume clone one clone")
 	e.run("capacity -o json", `"replicas": 2`)
 	e.run("cluster defaults --unset replicas", "not set")
