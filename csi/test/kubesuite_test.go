@@ -51,6 +51,9 @@ var expectedSkips = regexp.MustCompile(strings.Join([]string{
 	`^Test is not valid for Block volume mode`,
 	`^raw block volumes cannot be read-only$`,
 	`^skipping multiple PV mount test for block mode$`,
+	`^Multiple generic ephemeral volumes with immediate binding `,
+	// Despite its text, this reason means that the pattern "filesystem volmode" has no type of snapshot.
+	`^Driver "csi\.blockhouse\.io" does not support snapshots - skipping$`,
 	// The speed of the lab says nothing about the driver.
 	`doesn't specify performance test options`,
 }, "|"))
