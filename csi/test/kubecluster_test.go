@@ -155,6 +155,6 @@ func (k *kubeCluster) expectClean() {
 	logs, err := k.driverLogs()
 	must(k.t, err)
 	if line := regexp.MustCompile(`.*is forbidden: User .*`).FindString(logs); line != "" {
-		k.t.Errorf("the chart lacks a permission: %s", line)
+		k.t.Fatalf("the chart lacks a permission: %s", line)
 	}
 }
