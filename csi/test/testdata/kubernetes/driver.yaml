@@ -2,6 +2,9 @@
 StorageClass: {FromExistingClassName: single}
 SnapshotClass: {FromExistingClassName: blockhouse}
 VolumeAttributesClass: {FromExistingClassName: limited}
+# The nodes are slow guests, so the suite waits as long as the other tests do. The provisioner doubles
+# its pause while a deleted volume is still attached.
+Timeouts: {PodStart: 10m, PodDelete: 10m, PVDelete: 10m, DataSourceProvision: 10m, SnapshotDelete: 10m}
 DriverInfo:
   Name: csi.blockhouse.io
   SupportedSizeRange: {Min: 512Mi}
