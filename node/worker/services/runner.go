@@ -160,6 +160,19 @@ func (w *worker) OnLease(l ipc.Lease, ready bool) {
 	w.lease.Set(w.state.Incarnation, w.end)
 }
 
+// watchLease returns a function that reports whether the supervisors of an incarnation have been without
+// a lease at any time since the call of watchLease.
+func (w *worker) watchLease(incarnation uint64) (lapsed func() bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	opens := w.opens
+	return func() bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return w.opens != opens || w.clock.Now() >= w.lease.End(incarnation)
+	}
+}
+
 // OnShutdown implements ipc.Handler.
 func (w *worker) OnShutdown() {
 	w.mu.Lock()

@@ -256,6 +256,19 @@ func (r *runner) stop(ctx context.Context, h supervisor.Holder, l *reconcile.Loc
 		return next
 	}
 
+	lapsed := r.w.watchLease(l.Incarnation)
+	next = r.retryStop(ctx, h, l, f, unrun)
+	if next != nil && next.Phase == service.Stuck && lapsed() {
+		// A supervisor without a lease kills its agents, so their failure does not show that anything is left.
+		return r.kill(ctx, h, l)
+	}
+	return next
+}
+
+// retryStop runs the agents of a service again after its stop has failed and all its processes have
+// exited. The arguments are those of stop.
+func (r *runner) retryStop(ctx context.Context, h supervisor.Holder, l *reconcile.Local, f *service.Failure,
+	unrun []string) *reconcile.Local {
 	hctx, cancel := context.WithTimeout(ctx, holderTime)
 	defer cancel()
 	if err := h.Begin(hctx, r.supervisorCommand(h.Dir, l.Incarnation), nil); err != nil {
@@ -263,10 +276,11 @@ func (r *runner) stop(ctx context.Context, h supervisor.Holder, l *reconcile.Loc
 			return l.Left(&service.Failure{During: service.Stuck,
 				Why: "a resource did not stop, and the stop cannot be retried: " + err.Error()})
 		}
-		return next
+		return l.Ended(f)
 	}
 	remains := r.m.RemainsBut(ctx, h, &l.Spec, f == nil, unrun)
-	if next = r.end(ctx, h, l, f, false); remains != nil && next != nil {
+	next := r.end(ctx, h, l, f, false)
+	if remains != nil && next != nil {
 		return l.Left(remains)
 	}
 	return next
