@@ -35,6 +35,19 @@ type Host struct {
 	RevokedKey string `json:"revoked_key,omitempty"`
 	// Issued is the time of the token's creation or last renewal, if Expires is set.
 	Issued time.Time `json:"issued,omitzero"`
+
+	// EarlierRevokedKeys has the revoked keys of a managed host that has registered another key since,
+	// with commas between them. Since formatWithLastingRevocations.
+	EarlierRevokedKeys string `json:"earlier_revoked_keys,omitempty"`
+}
+
+// formatWithLastingRevocations is the first cluster format in which the key of a managed host stays
+// revoked for all hosts of its tenant until the host's record is removed.
+const formatWithLastingRevocations = 4
+
+// RevokedKeys returns all revoked keys that the record holds.
+func (h *Host) RevokedKeys() []string {
+	return strings.FieldsFunc(h.EarlierRevokedKeys+","+h.RevokedKey, func(r rune) bool { return r == ',' })
 }
 
 // VolumeIDs returns the UUIDs in Volumes.
@@ -166,6 +179,16 @@ func (c *HostSet) apply(m *Machine, index uint64) (any, error) {
 	if c.Tenant != "" && old != nil && old.Key == c.Key {
 		return *old, nil
 	}
+	if c.Tenant != "" && m.format() >= formatWithLastingRevocations {
+		for _, other := range m.s.Hosts {
+			if other.Tenant == c.Tenant && slices.Contains(other.RevokedKeys(), c.Key) {
+				return nil, keyRevoked(c.Name)
+			}
+		}
+		if old != nil {
+			h.EarlierRevokedKeys = strings.Join(old.RevokedKeys(), ",")
+		}
+	}
 	if c.Volumes != "" {
 		if err := m.restrictHost(op, h, strings.Split(c.Volumes, ",")); err != nil {
 			return nil, err
@@ -186,8 +209,7 @@ func (m *Machine) checkHostOwner(c *HostSet, old *Host) error {
 	case old.Tenant != c.Tenant:
 		return refuse(fsm.KindExists, "a host with this name belongs to another owner", "run clusteradm host list")
 	case old.RevokedKey == c.Key:
-		return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonRevoked, Op: "register host", Object: c.Name,
-			Why: "this key was revoked", Next: "repeat the request with a new key"}
+		return keyRevoked(c.Name)
 	default:
 		return nil
 	}
@@ -290,6 +312,11 @@ func (c *HostRemove) apply(m *Machine, _ uint64) (any, error) {
 		m.s.Hosts = nil
 	}
 	return nil, nil
+}
+
+func keyRevoked(host string) error {
+	return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonRevoked, Op: "register host", Object: host,
+		Why: "this key was revoked", Next: "repeat the request with a new key"}
 }
 
 func hostNotFound(op, name string) error {

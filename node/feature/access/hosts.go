@@ -162,7 +162,7 @@ func (a *Access) hostRemove(ctx context.Context, who api.Principal, req api.ByNa
 	if err != nil {
 		return api.Done{}, err
 	}
-	if who.Kind == api.KindTenant && h.RevokedKey != "" { // the record keeps that key from being registered again
+	if who.Kind == api.KindTenant && len(h.RevokedKeys()) > 0 { // the record keeps those keys from being registered again
 		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("host remove %s", h.Name)+", as an administrator",
 			"remove host %s: its record holds a key that an administrator has revoked", h.Name).WithReason(api.ReasonRevoked)
 	}

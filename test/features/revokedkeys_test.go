@@ -1,0 +1,36 @@
+package features
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
+)
+
+func TestATenantCannotEndARevocation(t *testing.T) {
+	t.Parallel()
+	n := inprocess.New(t, 1).Up().Leader()
+	admin, tenant := cluster.NewCaller(t, n.API()), newCaller(t, n, "k8s", "")
+	const hosts = api.PathTenants + "/k8s/hosts"
+	host := func(name, key string) api.ManagedHost {
+		return api.ManagedHost{Name: name, Key: strings.Repeat(key, 64)}
+	}
+	revoked := []string{"a", "b"}
+	for _, key := range revoked {
+		var h api.Host
+		tenant.OK("POST", hosts, host("k8s.one", key), &h)
+		admin.OK("DELETE", api.PathCredentials+"/"+h.Credential.ID, nil, nil)
+	}
+	for _, replacement := range []string{"c", "d", "c"} {
+		tenant.OK("POST", hosts, host("k8s.one", replacement), nil)
+		for _, key := range revoked {
+			tenant.Fails("refused revoked", "POST", hosts, host("k8s.one", key))
+			tenant.Fails("refused revoked", "POST", hosts, host("k8s.two", key))
+		}
+		tenant.Fails("refused revoked", "DELETE", api.PathHosts+"/k8s.one", nil)
+	}
+	admin.OK("DELETE", api.PathHosts+"/k8s.one", nil, nil)
+	tenant.OK("POST", hosts, host("k8s.one", "a"), nil)
+}
