@@ -406,6 +406,9 @@ func (m *mkfsRun) run() (err error) {
 		}
 		m.line("Done\n")
 	}
+	if err := wipeSignatures(dev, int64(m.cfg.Blocks)<<l.Geom.Shift); err != nil {
+		return exitError{mkfsFailed, fmt.Errorf("erase the old signatures on %s: %w", m.target, err)}
+	}
 	bar := &progressBar{w: m.Out, silent: m.quiet || m.jsonText || m.gfs1, draw: isTerminal(m.Out)}
 	if m.gfs1 && !m.quiet && !m.jsonText {
 		m.printGFS1Summary(l, m.target)
@@ -426,6 +429,25 @@ func (m *mkfsRun) run() (err error) {
 		fmt.Fprintln(m.Out, "All Done")
 	default:
 		m.printGFS2Summary(res, dev.Size())
+	}
+	return nil
+}
+
+// wipeSignatures erases the magic bytes of earlier content in the first limit bytes of a device, or in all of it
+// if limit is 0. Otherwise a RAID resync, or the repair of a GPT from its backup, could overwrite the filesystem.
+func wipeSignatures(dev disk.Device, limit int64) error {
+	found, err := disk.Signatures(dev, dev.Size())
+	if err != nil {
+		return err
+	}
+	sector := make([]byte, max(512, dev.Topology().Logical))
+	for _, s := range found {
+		if limit > 0 && s.Offset >= limit {
+			continue
+		}
+		if _, err := dev.WriteAt(sector, s.Offset-s.Offset%int64(len(sector))); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -388,3 +388,27 @@ func TestUnknownCommandName(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestMkfsErasesOldSignatures(t *testing.T) {
+	t.Parallel()
+	const size = 64 << 20
+	old := map[int64]string{size - 512: "EFI PART", size - 8192: "\xfc\x4e\x2b\xa9", size - 64<<10: "\x0c\xb1\xba\x00"}
+	// A filesystem with a given number of blocks does not own the end of the device.
+	for blocks, want := range map[string]int{"": 1, "12000": 1 + len(old)} {
+		img := image(t, size)
+		f, err := os.OpenFile(img, os.O_RDWR, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = f.Close() })
+		for at, magic := range old {
+			if _, err := f.WriteAt([]byte(magic), at); err != nil {
+				t.Fatal(err)
+			}
+		}
+		got := ours(t, "", "mkfs-gfs", append([]string{"-O", "-p", "lock_nolock", img}, strings.Fields(blocks)...)...)
+		if found, err := disk.Signatures(f, size); got.rc != 0 || err != nil || len(found) != want {
+			t.Errorf("with the size %q: %+v left the signatures %v: %v", blocks, got, found, err)
+		}
+	}
+}

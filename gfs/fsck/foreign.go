@@ -42,7 +42,7 @@ func CheckSignatures(dev fs.Reader) error {
 		found = append(found, disk.Signature{Content: disk.Content{Type: kind}})
 	}
 	for _, s := range found {
-		// mkfs leaves the backup of an earlier partition table at the end of the device.
+		// mkfs.gfs2 leaves the backup of an earlier partition table at the end of the device.
 		backup := s.Table && s.Offset >= ondisk.SBOffset
 		if s.Type != "gfs2" && s.Type != "gfs" && s.Offset < limit && !backup {
 			return fmt.Errorf("%w: it has a signature of type %s at byte %d", ErrForeign, s.Type, s.Offset)
