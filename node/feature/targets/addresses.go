@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -85,6 +86,9 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 	if err == nil {
 		err = placement.RefuseAddresses(view.Storage, iqn, ips)
 	}
+	if err == nil {
+		err = change.keepRegistrations(&view)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -98,29 +102,88 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 	return change, nil
 }
 
+// has reports whether the target has an address after the change.
+func (change *addressChange) has(ip string) bool {
+	return slices.ContainsFunc(change.binds, func(c storage.AddressBind) bool { return c.Address == ip })
+}
+
+// keepRegistrations gives the new addresses the ports that the change frees, beginning with the ports through
+// which hosts have registered. It refuses a replacement that loses such a port, because those hosts would get
+// reservation conflicts at the new address. A mere removal is allowed, because it is meant to cut hosts off.
+func (change *addressChange) keepRegistrations(p *status.View) error {
+	s, iqn := p.Storage, change.iqn
+	current := s.AddressesOf(iqn)
+	var added, registered, unused []string
+	var heirs []*storage.AddressBind
+	for i, c := range change.binds {
+		if !slices.Contains(current, c.Address) {
+			added = append(added, c.Address)
+		}
+		if s.Addresses[c.Address] == nil {
+			heirs = append(heirs, &change.binds[i])
+		}
+	}
+	for _, ip := range current {
+		switch {
+		case change.has(ip):
+		case registrantAt(p, iqn, ip) != "":
+			registered = append(registered, ip)
+		default:
+			unused = append(unused, ip)
+		}
+	}
+	for _, ip := range slices.Concat(registered, unused) {
+		switch a := s.Addresses[ip]; {
+		case !a.Portal && len(a.Targets) == 1 && len(heirs) > 0:
+			heirs[0].Port = a.Port
+			heirs = heirs[1:]
+		case len(added) > 0 && slices.Contains(registered, ip):
+			return api.Errorf(api.CodeRefused, advice.Run("target address %s %s", iqn, strings.Join(slices.Concat(current, added), ","))+
+				"; then let the hosts register and reserve through the new address, and repeat this command",
+				"replace the address %s of target %s: %s has a persistent registration there, which would not apply at the new address",
+				ip, iqn, registrantAt(p, iqn, ip))
+		}
+	}
+	return nil
+}
+
+// registrantAt returns an initiator whose registration for a volume of a target applies only at the given
+// floating address, or "".
+func registrantAt(p *status.View, iqn, ip string) string {
+	t, port := p.Storage.Targets[iqn], p.Storage.Addresses[ip].PortOf(iqn)
+	for _, n := range t.Numbers() {
+		v := p.Reserved.Volumes[t.LUNs[n].Volume]
+		if v == nil {
+			continue
+		}
+		for _, r := range v.Registrations {
+			if r.Port == port && !r.AllPorts {
+				return r.ID.Name
+			}
+		}
+	}
+	return ""
+}
+
 // applyAddresses commits a change, and returns the target once its addresses work or cannot work soon.
 func (ex *exports) applyAddresses(ctx context.Context, change *addressChange) (api.Target, error) {
 	var index uint64
 	before := ex.Storage()
 	// Removing the old addresses first lets a new address inherit their port, and so the reservations.
-	var freed []uint16
 	for _, ip := range before.AddressesOf(change.iqn) {
-		if slices.ContainsFunc(change.binds, func(c storage.AddressBind) bool { return c.Address == ip }) {
+		if change.has(ip) {
 			continue
 		}
 		res, err := ex.Apply(ctx, storage.AddressUnbind{Target: change.iqn, Address: ip})
 		if err != nil {
 			return api.Target{}, err
 		}
-		index, freed = res.Index, append(freed, before.Addresses[ip].Port)
+		index = res.Index
 	}
 	ex.recordPortals(ctx)
 	portals := floatingPortals(ex.View(ctx).Members)
 	for _, c := range change.binds {
 		c.IfPortal = portals[c.Address]
-		if before.Addresses[c.Address] == nil && len(freed) > 0 {
-			c.Port, freed = freed[0], freed[1:]
-		}
 		res, err := ex.Apply(ctx, c)
 		if err != nil {
 			return api.Target{}, err

@@ -6,9 +6,12 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
 func TestParseAddress(t *testing.T) {
@@ -85,5 +88,42 @@ func TestProbesOfSomeNodes(t *testing.T) {
 	warning, err := judgeProbes("192.0.2.50", map[string]addressProbe{"n1": {}, "n2": {Obstacle: "no network"}})
 	if err != nil || !strings.Contains(warning, "n2: no network") {
 		t.Errorf("warning %q, error %v", warning, err)
+	}
+}
+
+func TestReplacedAddressKeepsItsRegistrations(t *testing.T) {
+	t.Parallel()
+	s := &storage.State{Targets: map[string]*storage.Target{"t": {LUNs: map[int]*storage.LUN{1: {Volume: "v"}}}},
+		Addresses: map[string]*storage.Address{
+			"own1":    {Port: 20001, Targets: []string{"t"}},
+			"own2":    {Port: 20002, Targets: []string{"t"}},
+			"shared":  {Port: 20003, Targets: []string{"t", "u"}},
+			"portal":  {Port: 20004, Targets: []string{"t"}, Portal: true},
+			"foreign": {Port: 20005, Targets: []string{"u"}}}}
+	for _, c := range []struct {
+		registeredAt, addresses string
+		allPorts, refused       bool
+		inherited               uint16 // by the first address
+	}{
+		{registeredAt: "own1", addresses: "new", inherited: 20001},
+		{registeredAt: "own2", addresses: "new", inherited: 20002},
+		{registeredAt: "own1", addresses: "foreign", refused: true},
+		{registeredAt: "shared", addresses: "new", refused: true},
+		{registeredAt: "portal", addresses: "new", refused: true},
+		{registeredAt: "shared", addresses: "new", allPorts: true, inherited: 20001},
+		{registeredAt: "shared", addresses: "new own1 own2 shared portal"},
+		{registeredAt: "shared", addresses: "own1"},
+	} {
+		r := pr.Registration{AllPorts: c.allPorts}
+		r.ID.Name, r.Port = "host", s.Addresses[c.registeredAt].Port
+		reserved := &fsmpr.State{Volumes: map[string]*fsmpr.Volume{"v": {State: pr.State{Registrations: []pr.Registration{r}}}}}
+		change := addressChange{iqn: "t"}
+		for ip := range strings.FieldsSeq(c.addresses) {
+			change.binds = append(change.binds, storage.AddressBind{Address: ip})
+		}
+		err := change.keepRegistrations(&status.View{Storage: s, Reserved: reserved})
+		if (err != nil) != c.refused || change.binds[0].Port != c.inherited {
+			t.Errorf("%+v: got port %d and the error %v", c, change.binds[0].Port, err)
+		}
 	}
 }
