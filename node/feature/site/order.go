@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -15,13 +16,13 @@ import (
 
 // newestFirst returns the entries of a catalog, beginning with the newest data. The sequence numbers
 // restart with each new UUID of a volume, so only the times order the backups of different UUIDs.
-func newestFirst(c repo.Catalog) (out []*repo.Entry) {
+func newestFirst(c repo.Catalog, now time.Time) (out []*repo.Entry) {
 	byVolume := map[string][]*repo.Entry{}
 	for i := range c {
 		byVolume[c[i].Volume.UUID] = append(byVolume[c[i].Volume.UUID], &c[i])
 	}
 	for id, list := range byVolume {
-		byVolume[id] = orderByData(list)
+		byVolume[id] = orderByData(list, now)
 	}
 	for i := range slices.Backward(c) {
 		id := c[i].Volume.UUID
@@ -31,13 +32,12 @@ func newestFirst(c repo.Catalog) (out []*repo.Entry) {
 	return out
 }
 
-// orderByData is newestFirst for the backups of one UUID. A schedule takes a new snapshot, so its backup is
-// newer than all that were written before. A manual backup may be of any snapshot, so its time places it.
-func orderByData(list []*repo.Entry) (out []*repo.Entry) {
+// orderByData is newestFirst for the backups of one UUID.
+func orderByData(list []*repo.Entry, now time.Time) (out []*repo.Entry) {
 	slices.SortStableFunc(list, func(a, b *repo.Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
 	for _, e := range list {
 		i := 0
-		for e.Schedule == "" && i < len(out) && out[i].Time.After(e.Time) {
+		for i < len(out) && !e.Supersedes(out[i], now) {
 			i++
 		}
 		out = slices.Insert(out, i, e)

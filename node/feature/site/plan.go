@@ -51,6 +51,7 @@ type planner struct {
 	lost, here state
 	key        seal.Key // opens the secrets of the lost cluster
 	catalog    repo.Catalog
+	now        time.Time
 	earlier    map[string]*item // the items of the last recovery, by key
 
 	states map[string]api.SiteItemState // of the items so far, by key

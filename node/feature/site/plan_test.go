@@ -104,6 +104,7 @@ func (s *scene) plan(want ...string) *planner {
 	s.t.Helper()
 	p := newPlanner(s.request, s.lost, s.here, &s.earlier)
 	p.key, p.catalog, p.Saved = testKey, s.catalog, firstDay.AddDate(0, 0, 10)
+	p.now = firstDay.AddDate(0, 0, 7)
 	if err := p.build(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -157,6 +158,8 @@ func TestOldDataIsNeverChosenSilently(t *testing.T) {
 		{"the clock went back", "2s 1s", "a1", "a2"},
 		{"a manual backup from the future", "9m 1s", "a1", "a9"},
 		{"a manual backup after the clock went back", "9s 1s 2m", "a2", "a9"},
+		{"only a manual backup since the clock was corrected", "9s 1m", "a1", "a9"},
+		{"an old snapshot, and this cluster's clock is behind", "9s 8m", "a9", "a8"},
 		{"an old snapshot", "2s 3s 1m", "a3", "a1"},
 		{"an old snapshot without schedules", "2m 1m", "a2", "a1"},
 		{"an old snapshot before the next run", "2s 1m 3s", "a3", ""},

@@ -65,6 +65,7 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 	}
 	p := newPlanner(q, readState(saved.State), readState(r.Cluster()), &earlier)
 	p.key, p.catalog, p.Saved, p.SavedIn, p.Warnings = saved.Sealing, catalog, saved.Saved, savedIn, warnings
+	p.now = r.Clock.Wall()
 	err = p.build()
 	return p.record, p.actions, err
 }

@@ -74,7 +74,7 @@ func (p *planner) addVolumes() {
 		}
 	}
 	var later []*repo.Entry
-	for _, e := range newestFirst(p.catalog) {
+	for _, e := range newestFirst(p.catalog, p.now) {
 		switch v := byIdentity[e.Volume.IdentityUUID()]; {
 		case e.Cluster != p.ClusterUUID:
 			if v != nil && e.Damage == nil {

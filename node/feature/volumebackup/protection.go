@@ -241,8 +241,7 @@ func (p *protection) review(now time.Time, catalogs ...repo.Catalog) (good repo.
 			if e.Incomplete || e.Damage != nil {
 				continue
 			}
-			// Only a manual backup can be of an old snapshot. Any other step back in time is that of a clock.
-			if e.Schedule != "" || !e.Time.Before(good.Time) || good.Time.After(now) {
+			if e.Supersedes(&good, now) {
 				good = e
 			}
 			if e.ID == p.Verified {

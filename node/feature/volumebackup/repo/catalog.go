@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -23,6 +24,13 @@ type Entry struct {
 	Damage     *Damage `json:"damage,omitempty"` // of this backup, or of a backup that it depends on
 	// Independent is set for an incomplete backup whose parts show that it has no parent.
 	Independent bool `json:"independent,omitempty"`
+}
+
+// Supersedes reports whether e has newer data than a backup of the same volume that was written before e.
+// A schedule takes a new snapshot, so its backup always has. A manual backup may be of any snapshot, so the
+// times decide, unless only the earlier backup is dated after now. If both are, now itself may be wrong.
+func (e *Entry) Supersedes(earlier *Entry, now time.Time) bool {
+	return e.Schedule != "" || !e.Time.Before(earlier.Time) || earlier.Time.After(now) && !e.Time.After(now)
 }
 
 // Catalog lists backups, oldest first.
