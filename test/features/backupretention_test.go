@@ -2,6 +2,7 @@ package features
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -181,6 +182,41 @@ func TestRetentionGivesUpAndTheNextRunContinues(t *testing.T) {
 	if out := s.run("schedule run nightly --wait -o json"); !strings.Contains(out, "the bucket keeps versions") {
 		t.Errorf("the run does not report the versions: %s", out)
 	}
+	await(t, s.c, api.PathRepositories+"/r/backups", "only the new chain is left",
+		func(l api.List[api.Backup]) bool { return len(l.Items) == 2 })
+}
+
+func TestStoppedRemovalDoesNotBlockTheRetention(t *testing.T) {
+	t.Parallel()
+	var bucket s3test.Bucket
+	var hangs, deleting atomic.Bool
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		deletesParts := r.Method == http.MethodPost || r.Method == http.MethodDelete && strings.Contains(r.URL.Path, "/data/")
+		if !hangs.Load() || !deletesParts {
+			bucket.ServeHTTP(w, r)
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body) // the server notices a closed connection only after the body
+		deleting.Store(true)
+		<-r.Context().Done()
+	}))
+	t.Cleanup(server.Close)
+	secret := replaceFile(t, filepath.Join(t.TempDir(), "secret"), "secret")
+	s := newRetentionSite(t, 1, server.URL+"/bucket --region r1 --access-key key --secret-key-file "+secret, "--keep 1 --full-every 2")
+	s.run("schedule run nightly --wait")
+	s.run("schedule run nightly --wait")
+	hangs.Store(true)
+	s.run("schedule run nightly")
+	var removal api.BackupJob
+	await(t, s.c, api.PathBackupJobs, "the retention has deleted a manifest", func(l api.List[api.BackupJob]) bool {
+		removal = l.Items[len(l.Items)-1]
+		return deleting.Load() && removal.Kind == api.TaskBackupRemove && !removal.State.Finished()
+	})
+	s.run("backup job stop " + removal.ID)
+	await(t, s.c, api.PathSchedules+"/nightly", "the run ends", func(x api.Schedule) bool { return x.Runs[0].State != api.RunRunning })
+
+	hangs.Store(false)
+	s.run("schedule run nightly --wait")
 	await(t, s.c, api.PathRepositories+"/r/backups", "only the new chain is left",
 		func(l api.List[api.Backup]) bool { return len(l.Items) == 2 })
 }

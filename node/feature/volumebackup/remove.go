@@ -85,6 +85,8 @@ type removalProgress struct {
 	checked bool
 	// interrupted is the backup at which the attempt that came furthest has failed.
 	interrupted string
+	// complete is set when an attempt has left no backup partly deleted.
+	complete bool
 }
 
 // noteFailure records that an attempt to remove the backups in selected has failed at the backup id. Each
@@ -141,7 +143,7 @@ func (r *runner) removeSelected(ctx context.Context) (out outcome, removed []str
 		r.removal.noteFailure(j.Remove, result.Removing)
 		return outcome{}, nil, err
 	}
-	r.removal.interrupted = ""
+	r.removal.interrupted, r.removal.complete = "", true
 	removed = slices.DeleteFunc(slices.Clone(j.Remove), func(id string) bool {
 		return result.InUse != nil && slices.Contains(result.InUse.Left, id)
 	})
@@ -188,6 +190,35 @@ func (s *state) trackInterrupted(j *job, id string) {
 	if x := s.seriesOf(j); len(x.Abandoned) < maxAbandoned && !slices.Contains(x.Abandoned, id) {
 		x.Abandoned = append(x.Abandoned, id)
 	}
+}
+
+// trackSelected remembers the selection of a removal that ends early. After a stop or a change of the leader,
+// only the repository shows which of those backups is partly deleted, and it may be unavailable now.
+func (s *state) trackSelected(j *job) {
+	if len(j.Remove) == 0 || j.Subject == "" {
+		return
+	}
+	x := s.seriesOf(j)
+	for _, id := range j.Remove {
+		if len(x.Selected) < maxSelected && !slices.Contains(x.Selected, id) {
+			x.Selected = append(x.Selected, id)
+		}
+	}
+}
+
+// resolveSelected passes the partly deleted backups among series.Selected on to a cleanup, and forgets the
+// others. The catalog must have all incomplete backups of the job's volume.
+func (s *state) resolveSelected(j *job, c repo.Catalog) {
+	x := s.findSeries(j.Repository, j.Subject)
+	if x == nil {
+		return
+	}
+	for _, e := range c {
+		if e.Incomplete && slices.Contains(x.Selected, e.ID) {
+			s.trackInterrupted(j, e.ID)
+		}
+	}
+	x.Selected = nil
 }
 
 // selectBackups commits the backups that the job removes, unless an earlier attempt has done so. A backup

@@ -111,3 +111,17 @@ func TestAbsentManifestDoesNotHideDamagedData(t *testing.T) {
 		t.Errorf("after the manifest has returned, the known damage is %v", got)
 	}
 }
+
+func TestUnfinishedRemovalExplainsOnlyWhatItHasDeleted(t *testing.T) {
+	var s state
+	j := retentionJob("new", 1)
+	j.Remove = []string{"gone", "half", "intact"}
+	s.trackSelected(j)
+	incomplete := func(id string) repo.Entry { return repo.Entry{Manifest: repo.Manifest{ID: id}, Incomplete: true} }
+	s.recordUnreadable(j, repo.Catalog{incomplete("half"), incomplete("unrelated"), scheduled("intact", "")})
+	s.recordUnreadable(j, repo.Catalog{incomplete("half"), incomplete("unrelated"), incomplete("intact")})
+	damage := s.damageIn("r")
+	if got := s.seriesOf(j).Abandoned; !slices.Equal(got, []string{"half"}) || len(damage) != 2 || damage["half"] != nil {
+		t.Errorf("the cleanup gets %v, and status reports %v", got, s.Damaged)
+	}
+}

@@ -195,6 +195,9 @@ func (r *runner) Finish(ctx context.Context, cause error) error {
 	err := r.commit(ctx, func(s *state, j *job) {
 		fillProgress(&j.BackupJob, last)
 		protect(s, j)
+		if format >= formatWithAbandoned && !r.removal.complete {
+			s.trackSelected(j)
+		}
 		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
 		if format >= formatWithAbandoned {
 			s.trackAbandoned(j)

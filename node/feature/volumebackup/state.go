@@ -23,7 +23,9 @@ const (
 	maxShared = 16
 	// maxAbandoned bounds series.Abandoned.
 	maxAbandoned = 4
-	// formatWithAbandoned is the cluster format that series.Abandoned requires.
+	// maxSelected bounds series.Selected.
+	maxSelected = 256
+	// formatWithAbandoned is the cluster format that series.Abandoned and series.Selected require.
 	formatWithAbandoned = 4
 	// commitTime limits one change of the cluster state.
 	commitTime = 30 * time.Second
@@ -112,6 +114,8 @@ type series struct {
 	Failure string `json:"failure,omitempty"`
 	// Abandoned lists the backups that a failed removal may have left incomplete.
 	Abandoned []string `json:"abandoned,omitempty"`
+	// Selected lists the backups of the removals that have ended early since the volume's last backup.
+	Selected []string `json:"selected,omitempty"`
 	// Waiting has an element for each schedule whose last retention the erasure gate has withheld.
 	Waiting []expiry `json:"waiting,omitempty"`
 }

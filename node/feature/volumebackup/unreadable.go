@@ -31,6 +31,7 @@ func (s *state) explainsIncomplete(repository, id string) bool {
 // recordUnreadable makes status report the unreadable manifests of a job's volume, and forgets those that
 // have returned. The catalog must have all backups of that volume whose manifests are unreadable.
 func (s *state) recordUnreadable(j *job, c repo.Catalog) {
+	s.resolveSelected(j, c)
 	var absent []string
 	for id, d := range s.damageIn(j.Repository) {
 		if d.IsAbsentManifest() && repo.MayBelongTo(id, j.Subject) {
