@@ -45,21 +45,28 @@ in a restore, so save again after you change the configuration.`
 		if err != nil {
 			return err
 		}
-		// The cluster counts its keys as saved when it responds.
+		// The cluster publishes the event cluster.saved when it responds.
 		if err := checkWritable(args[0]); err != nil {
 			return fmt.Errorf("%s: write %s: %w", name, args[0], err)
 		}
-		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
-		defer cancel()
-		s, err := post[api.Saved](ctx, a, api.PathSave, api.Save{Passphrase: phrase})
+		s, err := a.postSave(c.Context(), api.Save{Passphrase: phrase, WillConfirm: true})
+		if err != nil && api.AsError(err).Code == api.CodeUsage { // an older leader rejects the field, and records no saves
+			s, err = a.postSave(c.Context(), api.Save{Passphrase: phrase})
+		}
 		if err != nil {
 			return err
 		}
 		if err := durable.WriteFile(args[0], s.File, 0o600); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
+		if len(s.UnconfirmedKeys) > 0 {
+			if _, err := a.postSave(c.Context(), api.Save{StoredKeys: s.UnconfirmedKeys}); err != nil {
+				a.warn("the file is complete, but status may advise another save, because the cluster did not record this one: " +
+					api.AsError(err).Message)
+			}
+		}
 		if a.format == "json" || a.format == "yaml" {
-			s.File = nil
+			s.File, s.UnconfirmedKeys = nil, nil
 			return a.writeDoc(a.Out, s)
 		}
 		fmt.Fprintf(a.Out, "saved the configuration of cluster %s to %s\n", clean(s.Cluster), args[0])
@@ -68,6 +75,13 @@ in a restore, so save again after you change the configuration.`
 	c.ValidArgsFunction = nil // complete file names
 	c.Flags().StringVar(&file, "passphrase-file", "", passphraseUsage)
 	return c
+}
+
+// postSave sends one request of cluster save. Each has its own timeout, because the write between them may be slow.
+func (a *app) postSave(ctx context.Context, q api.Save) (api.Saved, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	return post[api.Saved](ctx, a, api.PathSave, q)
 }
 
 // checkWritable returns an error if path is a directory, or if no data can be written next to it.

@@ -93,6 +93,11 @@ func TestScheduledBackupStoresTheSavedCluster(t *testing.T) {
 	saves := t.TempDir()
 	refusal(t, n, "cluster save "+saves+"/not-mounted/cluster.bh"+passphrase)
 	refusal(t, n, "cluster save "+saves+passphrase)
+	for _, q := range []api.Save{{Passphrase: keysPassphrase, WillConfirm: true}, {StoredKeys: []string{"another key"}}} {
+		if _, err := api.Post[api.Saved](t.Context(), n.API(), api.PathSave, q); err != nil {
+			t.Fatal(err)
+		}
+	}
 	awaitKeyProblems(t, other, api.ProblemClusterKeyNotSaved)
 	typeCommand(t, other, n, "cluster save "+saves+"/cluster.bh"+passphrase)
 	awaitKeyProblems(t, other)

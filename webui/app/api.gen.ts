@@ -3070,6 +3070,16 @@ export type RunState =
 /** Save requests the configuration of the whole cluster, encrypted with the passphrase. */
 export interface Save {
   passphrase?: string;
+  /**
+   * WillConfirm makes the master keys count as saved only after a second request with StoredKeys.
+   * Otherwise they count as saved when the cluster responds.
+   */
+  will_confirm?: boolean;
+  /**
+   * StoredKeys confirms that the file with these Saved.UnconfirmedKeys was stored. Such a request needs
+   * no passphrase, and its response has no file.
+   */
+  stored_keys?: string[];
 }
 
 /** SaveJob makes nodes save the cluster's configuration, each to a directory of its own machine. */
@@ -3102,6 +3112,11 @@ export interface Saved {
   index: number;
   time: string;
   file?: string;
+  /**
+   * UnconfirmedKeys has the IDs of the master keys in File that do not count as saved yet. It is set
+   * only for a request with WillConfirm.
+   */
+  unconfirmed_keys?: string[];
 }
 
 /** Schedule is a job that the cluster runs regularly. */

@@ -16,6 +16,9 @@ import (
 
 // save returns the cluster's state and keys as one backup file (see package backup).
 func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (saved api.Saved, err error) {
+	if len(q.StoredKeys) > 0 {
+		return api.Saved{APIVersion: api.Version, Cluster: b.Identity.Get().Cluster}, b.recordSaved(ctx, q.StoredKeys)
+	}
 	if len(q.Passphrase) < backup.MinPassphrase {
 		return api.Saved{}, api.Errorf(api.CodeUsage, "",
 			"the passphrase is too short (%d bytes): it must have at least %d bytes, because it protects the cluster's keys",
@@ -23,6 +26,12 @@ func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (saved 
 	}
 	if err := b.Raft.Settle(ctx); err != nil {
 		return api.Saved{}, localnode.NoLeader(err)
+	}
+	if q.WillConfirm {
+		ids := b.unsavedKeyIDs()
+		saved, err = b.Encode(q.Passphrase)
+		saved.UnconfirmedKeys = ids
+		return saved, err
 	}
 	b.Saving(ctx, func() bool {
 		saved, err = b.Encode(q.Passphrase)

@@ -35,25 +35,44 @@ func masterKeyIDs(v machines.View, key seal.Key) (ids []string) {
 // Saving calls save, which reports whether it has saved the current cluster, and then records that a save
 // contains the master keys. It works only on the leader.
 func (b *Backups) Saving(ctx context.Context, save func() bool) {
-	var ids []string // a key that is imported during the save may be missing from it
+	ids := b.unsavedKeyIDs() // a key that is imported during the save may be missing from it
+	if !save() {
+		return
+	}
+	if err := b.recordSaved(ctx, ids); err != nil { // the save is valid, and status keeps advising another one
+		b.Log.Warn("cannot record that the cluster was saved", zap.Error(err))
+	}
+}
+
+// unsavedKeyIDs returns the IDs of the master keys that a save would contain now, and that savedKeys is
+// missing. It returns none before formatWithSavedKeys.
+func (b *Backups) unsavedKeyIDs() (ids []string) {
+	if b.Format() < formatWithSavedKeys {
+		return nil
+	}
 	id := b.Identity.Get()
 	b.Cluster().Read(func(v machines.View) {
 		key := id.ClusterKey
 		if wanted := keyring.Wanted(v); wanted != "" {
 			key = id.Sealing(wanted)
 		}
-		ids = masterKeyIDs(v, key)
+		saved, _ := savedKeys.In(v) // an unreadable record proves no save
+		ids = slices.DeleteFunc(masterKeyIDs(v, key), func(k string) bool { return slices.Contains(saved, k) })
 	})
-	if !save() || b.Format() < formatWithSavedKeys {
-		return
+	return ids
+}
+
+// recordSaved records that a save contains the given master keys. It ignores the IDs of unknown keys.
+func (b *Backups) recordSaved(ctx context.Context, stored []string) error {
+	ids := slices.DeleteFunc(b.unsavedKeyIDs(), func(id string) bool { return !slices.Contains(stored, id) })
+	if len(ids) == 0 {
+		return nil
 	}
 	_, err := savedKeys.Update(ctx, b.Host, func(saved *[]string) error {
 		*saved = slices.Compact(slices.Sorted(slices.Values(append(*saved, ids...))))
 		return nil
 	})
-	if err != nil { // the save is valid, and status keeps advising another one
-		b.Log.Warn("cannot record that the cluster was saved", zap.Error(err))
-	}
+	return err
 }
 
 // recordOwnKeys adds the master keys in the file to the saved state, which was encoded before the cluster
