@@ -300,10 +300,10 @@ func (v *NewVolume) extended() bool {
 
 // version returns the payload version of a command that creates the volume. Version 2 added
 // logical volumes of LVM2, version 3 the fields that extended checks, and version 4 Reserved,
-// RestoredFrom, Identity.Imported, Identity.UUID, Loading.Damaged and Config.MinInSync.
+// RestoredFrom, Identity.Imported, Identity.UUID, Loading.Damaged, Loading.By and Config.MinInSync.
 func (v *NewVolume) version() uint32 {
 	if v.Reserved || v.RestoredFrom != "" || v.Identity.Imported || v.Identity.UUID != "" || v.Config.MinInSync != 0 ||
-		v.Loading != nil && v.Loading.Damaged {
+		v.Loading != nil && (v.Loading.Damaged || v.Loading.By != "") {
 		return 4
 	}
 	if v.extended() {

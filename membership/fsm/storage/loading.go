@@ -50,7 +50,12 @@ type Loading struct {
 	Position int64 `json:"position,omitempty"`
 	// Damaged is set in the state LoadFilled if the restore has skipped damaged parts of its backup.
 	Damaged bool `json:"damaged,omitempty"`
+	// By names the principal that began an import. Since FormatWithImportOwners.
+	By string `json:"by,omitempty"`
 }
+
+// FormatWithImportOwners is the first cluster format that records who began an import.
+const FormatWithImportOwners = 4
 
 // LoadStep is the change that a LoadChange makes.
 type LoadStep string

@@ -55,7 +55,7 @@ func (m *images) routes(mux *httpapi.Router) {
 	httpapi.Raw(mux, api.RouteListExportChanged, m.relayRead(jsonType, m.readChanged))
 
 	httpapi.Change(mux, api.RouteBeginImport, volumes.Queued(m.admin, m.beginImport))
-	httpapi.Raw(mux, api.RouteWriteImport, relay(m, jsonType, m.writeData))
+	httpapi.Raw(mux, api.RouteWriteImport, m.relayWrite)
 	httpapi.Change(mux, api.RouteFinishImport, m.finishImport)
 	httpapi.Change(mux, api.RouteAbortImport, m.abortImport)
 }

@@ -17,9 +17,10 @@ func (m *images) beginImport(ctx context.Context, who api.Principal, q api.Impor
 	return m.admin.BeginLoad(ctx, who, q.Volume, storage.LoadImport, q.File)
 }
 
-// importedVolume returns the volume of the import in the path, which may have finished.
-func (m *images) importedVolume(ctx context.Context, id string) (*storage.Volume, error) {
-	return m.lookUp(ctx, func(s *storage.State) (*storage.Volume, error) {
+// importedVolume returns the volume of the import in the path, which may have finished. Only the
+// principal that began an unfinished import and administrators may use the import.
+func (m *images) importedVolume(ctx context.Context, who api.Principal, id string) (*storage.Volume, error) {
+	v, err := m.lookUp(ctx, func(s *storage.State) (*storage.Volume, error) {
 		v := s.Volumes[id]
 		if v == nil || v.Loading != nil && v.Loading.Kind != storage.LoadImport {
 			return nil, api.Errorf(api.CodeNotFound, "clusteradm task list",
@@ -27,10 +28,14 @@ func (m *images) importedVolume(ctx context.Context, id string) (*storage.Volume
 		}
 		return v, nil
 	})
+	if err == nil && v.Loading != nil && v.Loading.By != "" && v.Loading.By != who.String() {
+		err = who.Require(api.RoleAdmin, "change an import that "+v.Loading.By+" has begun")
+	}
+	return v, err
 }
 
-func (m *images) writeData(ctx context.Context, _ api.Principal, req api.ImportWrite, data []byte) ([]byte, error) {
-	v, err := m.importedVolume(ctx, req.ID)
+func (m *images) writeData(ctx context.Context, who api.Principal, req api.ImportWrite, data []byte) ([]byte, error) {
+	v, err := m.importedVolume(ctx, who, req.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -52,12 +57,12 @@ func (m *images) writeData(ctx context.Context, _ api.Principal, req api.ImportW
 }
 
 func (m *images) finishImport(ctx context.Context, who api.Principal, req api.ByID) (api.Volume, error) {
-	v, err := m.importedVolume(ctx, req.ID)
+	v, err := m.importedVolume(ctx, who, req.ID)
 	if err == nil {
 		err = m.admin.FinishLoad(ctx, v.Config.UUID)
 	}
 	if err == nil {
-		v, err = m.importedVolume(ctx, req.ID)
+		v, err = m.importedVolume(ctx, who, req.ID)
 	}
 	if err != nil {
 		return api.Volume{}, err
@@ -66,8 +71,8 @@ func (m *images) finishImport(ctx context.Context, who api.Principal, req api.By
 }
 
 // abortImport returns when the volume's name is free for another attempt.
-func (m *images) abortImport(ctx context.Context, _ api.Principal, req api.ByID) (api.Done, error) {
-	v, err := m.importedVolume(ctx, req.ID)
+func (m *images) abortImport(ctx context.Context, who api.Principal, req api.ByID) (api.Done, error) {
+	v, err := m.importedVolume(ctx, who, req.ID)
 	if err == nil {
 		err = m.admin.AbortLoad(ctx, v.Config.UUID)
 	}

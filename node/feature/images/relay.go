@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"strconv"
 	"time"
@@ -57,6 +58,21 @@ func relay[Q any](m *images, contentType string, h relayed[Q]) httpapi.RawFunc[Q
 		w.Header().Set("Content-Length", strconv.Itoa(len(response)))
 		_, _ = w.Write(response) // the client detects an incomplete response
 	}
+}
+
+// relayWrite is relay for a write of an import. It checks the caller on the node that has received the
+// request, because a node without storage relays the request as root.
+func (m *images) relayWrite(w http.ResponseWriter, r *http.Request, q api.ImportWrite) {
+	ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r.Context()))
+	defer cancel()
+	if _, err := m.importedVolume(ctx, httpapi.CallerOf(ctx).Principal, q.ID); err != nil {
+		// A client that is still sending could see a closed connection instead of the error.
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(httpapi.TimeoutOf(ctx)))
+		_, _ = io.CopyN(io.Discard, r.Body, api.MaxTransfer)
+		httpapi.WriteError(w, err)
+		return
+	}
+	relay(m, jsonType, m.writeData)(w, r, q)
 }
 
 func (m *images) dispatch(r *http.Request, h func(body []byte) ([]byte, error)) ([]byte, error) {

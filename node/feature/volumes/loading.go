@@ -65,6 +65,9 @@ func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, ki
 	c.loaded = true
 	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		nv.Loading = &storage.Loading{Kind: kind, State: storage.LoadFilling, Source: source, Began: now, Active: now}
+		if kind == storage.LoadImport && m.Format() >= storage.FormatWithImportOwners {
+			nv.Loading.By = who.String()
+		}
 		nv.RestoredFrom = c.restoredFrom
 		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
 	})
