@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -65,4 +66,23 @@ func (m *Machine) volumeLimit(index uint64, c *VolumeLimit) (any, error) {
 		m.revise(index, v)
 	}
 	return v.Clone(), nil
+}
+
+// checkLimitCeiling returns an error if l allows more I/O than the volume's LimitCeiling.
+func (v *Volume) checkLimitCeiling(l Limits) error {
+	exceeds := func(limit, ceiling int64) bool { return ceiling != 0 && (limit == 0 || limit > ceiling) }
+	var most string
+	switch c := v.LimitCeiling; {
+	case exceeds(l.IOPS, c.IOPS):
+		most = fmt.Sprintf("%d IOPS", c.IOPS)
+	case exceeds(l.Bytes, c.Bytes):
+		most = fmt.Sprintf("%d bytes/s", c.Bytes)
+	case c != Limits{} && l.Burst > c.Burst:
+		most = fmt.Sprintf("a burst of %v", c.Burst)
+	default:
+		return nil
+	}
+	return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonQuota, Op: "set I/O limits of volume", Object: v.Name,
+		Why:  "an operator has limited the volume to " + most,
+		Next: "stay within that limit, or ask an operator to run " + advice.Run("volume limit %s --none", v.Name)}
 }

@@ -24,6 +24,8 @@ type Settings struct {
 	// WWID and Serial are set only for an imported identity (Identity.Imported).
 	WWID   string `json:"wwid,omitempty"`
 	Serial string `json:"serial,omitempty"`
+	// LimitCeiling is Volume.LimitCeiling. It changes only together with Limits.
+	LimitCeiling Limits `json:"limit_ceiling,omitzero"`
 }
 
 // Derivation is a way in which a volume gets its settings from a stored value.
@@ -59,6 +61,7 @@ var settingRules = map[string][derivations]inheritance{
 	"SnapshotQuota": {copied, copied, notCopied, copied},
 	"Reserved":      {copied, copied, notCopied, copied},
 	"MinInSync":     {copied, copied, notCopied, copied},
+	"LimitCeiling":  {copied, copied, notCopied, copied},
 	// A restored record has the identity already, unless the volume was replaced (see repeatReplacement).
 	"WWID":   {copied, notCopied, notCopied, copied},
 	"Serial": {copied, notCopied, notCopied, copied},
@@ -112,7 +115,7 @@ func (s Settings) Validate() error {
 func (v *Volume) Settings() Settings {
 	s := Settings{Integrity: v.Integrity, Encrypted: v.Encrypted, Owner: v.Owner, Labels: v.Labels, Limits: v.Limits,
 		WriteThrough: v.WriteThrough, SnapshotQuota: v.SnapshotQuota, Reserved: v.IsReserved(),
-		MinInSync: v.Config.MinInSync}
+		MinInSync: v.Config.MinInSync, LimitCeiling: v.LimitCeiling}
 	if v.Identity.Imported {
 		s.WWID, s.Serial = v.Identity.WWID(), v.Identity.Serial
 	}
@@ -122,6 +125,7 @@ func (v *Volume) Settings() Settings {
 // setSettings stores those settings that can change after the creation of a volume.
 func (v *Volume) setSettings(index uint64, s Settings) {
 	v.Labels, v.Limits, v.WriteThrough, v.SnapshotQuota = nil, s.Limits, s.WriteThrough, s.SnapshotQuota
+	v.LimitCeiling = s.LimitCeiling
 	if len(s.Labels) > 0 {
 		v.Labels = maps.Clone(s.Labels)
 	}

@@ -11,7 +11,7 @@ import (
 func allSettings(t *testing.T) Settings {
 	s := Settings{Integrity: true, Encrypted: true, Owner: "t", Labels: map[string]string{"app": "db"},
 		Limits: Limits{IOPS: 500}, WriteThrough: true, SnapshotQuota: 1 << 30, Reserved: true, MinInSync: 2,
-		WWID: "3" + lioNAA, Serial: "beaf11"}
+		WWID: "3" + lioNAA, Serial: "beaf11", LimitCeiling: Limits{IOPS: 900}}
 	for field, value := range reflect.ValueOf(s).Fields() {
 		if value.IsZero() {
 			t.Fatalf("set %s in allSettings", field.Name)

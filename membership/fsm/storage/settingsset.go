@@ -21,6 +21,9 @@ type VolumeSet struct {
 	// Names lists fields of Settings. All other fields of Settings must be zero.
 	Names    []string `json:"names"`
 	Settings Settings `json:"settings"`
+	// LimitCeiling replaces Volume.LimitCeiling if Names lists Limits. If LimitCeiling is nil, the new
+	// limits must be within the volume's ceiling.
+	LimitCeiling *Limits `json:"limit_ceiling,omitempty"`
 }
 
 // FSMKind implements fsm.Command.
@@ -53,6 +56,13 @@ func (c *VolumeSet) apply(m *Machine, index uint64) (any, error) {
 	next.MinInSync = StoredMinInSync(next.MinInSync)
 	if err := v.checkMinInSync(next.MinInSync); err != nil {
 		return nil, err
+	}
+	if slices.Contains(c.Names, "Limits") {
+		if c.LimitCeiling != nil {
+			next.LimitCeiling = *c.LimitCeiling
+		} else if err := v.checkLimitCeiling(next.Limits); err != nil {
+			return nil, err
+		}
 	}
 	if !next.Equal(v.Settings()) {
 		v.setSettings(index, next)

@@ -151,6 +151,10 @@ type Volume struct {
 	RestoredFrom string `json:"restored_from,omitempty"`
 	// FormerName is the name that the volume had before its last rename.
 	FormerName string `json:"former_name,omitempty"`
+
+	// LimitCeiling holds the I/O limits that an operator has set for a tenant's volume. The tenant may
+	// only choose Limits within them. Since FormatWithVolumeSet.
+	LimitCeiling Limits `json:"limit_ceiling,omitzero"`
 }
 
 // Clone returns a deep copy.

@@ -108,7 +108,7 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 	}
 	want.WriteThrough, want.MinInSync = want.WriteThrough || v.WriteThrough, max(want.MinInSync, v.Config.MinInSync)
 	for _, name := range v.Settings().Differences(want) {
-		_, err := m.changeSettings(ctx, v, want, name)
+		_, err := m.changeSettings(ctx, v, want, &want.LimitCeiling, name)
 		note("setting "+settingKey(name), "volume set", err)
 	}
 	if !maps.Equal(want.Labels, v.Labels) {

@@ -58,7 +58,7 @@ func (m *Admin) setSettings(ctx context.Context, who api.Principal, v *storage.V
 	if err := (&storage.VolumeSet{Names: names, Settings: want}).Validate(); err != nil {
 		return api.Volume{}, api.Errorf(api.CodeUsage, help, "%v", err)
 	}
-	index, err := m.changeSettings(ctx, v, want, names...)
+	index, err := m.changeSettings(ctx, v, want, limitCeiling(who, v, want.Limits), names...)
 	if err != nil {
 		return api.Volume{}, err
 	}
@@ -76,15 +76,28 @@ func (m *Admin) setSettings(ctx context.Context, who api.Principal, v *storage.V
 	return a, nil
 }
 
+// limitCeiling returns storage.VolumeSet.LimitCeiling for the limits that who requests for v.
+func limitCeiling(who api.Principal, v *storage.Volume, limits storage.Limits) *storage.Limits {
+	switch {
+	case who.Tenant != "":
+		return nil
+	case v.Owner == "":
+		return &storage.Limits{}
+	}
+	return &limits
+}
+
 // changeSettings gives v the named settings of want, and returns the Raft log index of the change.
-func (m *Admin) changeSettings(ctx context.Context, v *storage.Volume, want storage.Settings, names ...string) (index uint64, err error) {
+// ceiling is storage.VolumeSet.LimitCeiling.
+func (m *Admin) changeSettings(ctx context.Context, v *storage.Volume, want storage.Settings, ceiling *storage.Limits,
+	names ...string) (index uint64, err error) {
 	want.MinInSync = storage.StoredMinInSync(want.MinInSync)
 	for _, name := range names {
 		if err := m.checkSetting(ctx, v, want, name); err != nil {
 			return 0, err
 		}
 	}
-	for _, c := range settingCommands(m.Format(), v.Config.UUID, want, names) {
+	for _, c := range settingCommands(m.Format(), v.Config.UUID, want, ceiling, names) {
 		res, err := m.Apply(ctx, c)
 		if err != nil {
 			return 0, err
@@ -118,13 +131,15 @@ func (m *Admin) checkSetting(ctx context.Context, v *storage.Volume, want storag
 
 // settingCommands returns the commands that store the named settings in a cluster format. A setting that
 // the format does not have keeps its default, which checkSetting has ensured.
-func settingCommands(format uint32, id string, want storage.Settings, names []string) (out []fsm.Command) {
+func settingCommands(format uint32, id string, want storage.Settings, ceiling *storage.Limits,
+	names []string) (out []fsm.Command) {
 	if format >= storage.FormatWithVolumeSet {
 		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return storage.FormatOfSettings(name) > format })
 		if len(names) == 0 {
 			return nil
 		}
-		return []fsm.Command{storage.VolumeSet{UUID: id, Names: names, Settings: storage.Settings{}.With(want, names...)}}
+		return []fsm.Command{storage.VolumeSet{UUID: id, Names: names, Settings: storage.Settings{}.With(want, names...),
+			LimitCeiling: ceiling}}
 	}
 	if slices.Contains(names, "WriteThrough") {
 		out = append(out, storage.VolumeCache{UUID: id, WriteThrough: want.WriteThrough})

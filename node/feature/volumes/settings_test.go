@@ -30,7 +30,7 @@ func TestAPIHasExactlyTheChangeableSettings(t *testing.T) {
 func TestOldFormatsGetTheirOwnCommands(t *testing.T) {
 	t.Parallel()
 	want := storage.Settings{WriteThrough: true, Limits: storage.Limits{IOPS: 500}}
-	got := settingCommands(3, "u", want, storage.ChangeableSettings())
+	got := settingCommands(3, "u", want, &want.Limits, storage.ChangeableSettings())
 	if !reflect.DeepEqual(got, []fsm.Command{storage.VolumeCache{UUID: "u", WriteThrough: true},
 		storage.VolumeLimit{UUID: "u", Limits: want.Limits}}) {
 		t.Errorf("got %+v", got)
