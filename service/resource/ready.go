@@ -164,6 +164,45 @@ func (x database) seriesProblem(j job, server string, record service.Database) e
 		advice.Run("service edit %s --series %s", j.service, server))
 }
 
+// InstalledSeries returns the release series of this node's server for each database of s, by the name of
+// the resource. It leaves out the servers that are not installed.
+func (m *Machine) InstalledSeries(ctx context.Context, s *service.Spec) map[string]string {
+	installed := map[string]string{}
+	for _, r := range ordered(s.Resources, "") {
+		if x, isDatabase := databaseOf(r); isDatabase {
+			if series := x.seriesOn(ctx, m); series != "" {
+				installed[r.Name] = series
+			}
+		}
+	}
+	return installed
+}
+
+// CheckSeries returns an error if the records of the databases of s do not allow one of the servers that
+// InstalledSeries has returned.
+func CheckSeries(s *service.Spec, installed map[string]string, databases map[string]service.Database) error {
+	for _, r := range ordered(s.Resources, "") {
+		if x, isDatabase := databaseOf(r); isDatabase {
+			if err := x.seriesProblem(job{placed: r, service: s.Name}, installed[r.Name], databases[r.Name]); err != nil {
+				return fmt.Errorf("%s: %w", label(r), err)
+			}
+		}
+	}
+	return nil
+}
+
+// seriesOn returns the release series of the node's server, or "" if it is unknown.
+func (x database) seriesOn(ctx context.Context, m *Machine) string {
+	program, err := x.program(m)
+	if err != nil {
+		return ""
+	}
+	return m.installedSeries(program, func() string {
+		version, _ := m.ask(ctx, program, "--version")
+		return seriesIn(version)
+	})
+}
+
 // installedServer is the binary of a server and its release series.
 type installedServer struct {
 	file   os.FileInfo
@@ -193,15 +232,10 @@ func (m *Machine) installedSeries(program string, find func() string) string {
 // that may not start on the data.
 func (x database) checkInstalledServer(ctx context.Context, m *Machine, j job) {
 	record := m.databaseRecord(j)
-	program, err := x.program(m)
-	if err != nil || record.Series == "" {
+	if record.Series == "" {
 		return
 	}
-	series := m.installedSeries(program, func() string {
-		version, _ := m.ask(ctx, program, "--version")
-		return seriesIn(version)
-	})
-	if err := x.seriesProblem(j, series, record); err != nil {
+	if err := x.seriesProblem(j, x.seriesOn(ctx, m), record); err != nil {
 		j.degrade("the next start on this node will fail, because %v", err)
 	}
 }

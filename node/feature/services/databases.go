@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
 // commitDatabase commits the facts that a node has determined about a database.
@@ -48,6 +49,28 @@ func (s *services) setDatabases(c *service.Define, wanted []api.ServiceSeries) e
 			return invalidService(c.Spec.Name, "clusteradm service edit --help",
 				fmt.Errorf("a release series without a resource needs exactly one database, but there are %d", len(names)))
 		}
+	}
+	return nil
+}
+
+// checkRestartedServers returns an error if an edit would stop a database whose package has been replaced
+// by one that may not start on the data. Undoing the edit would not start that database again.
+func (s *services) checkRestartedServers(c *service.Define, reports map[string]preflightReport) error {
+	old := s.state().Services[c.Spec.Name]
+	if old == nil || old.Owner == nil {
+		return nil
+	}
+	records := map[string]service.Database{}
+	for _, name := range old.DatabaseNames() {
+		d := old.Databases[name]
+		if series, set := c.Series[name]; set {
+			d.Pinned, d.Upgrade = true, series
+		}
+		records[name] = d
+	}
+	if err := resource.CheckSeries(&c.Spec, reports[old.Owner.Node].Series, records); err != nil {
+		return api.Errorf(api.CodeRefused, "correct that or move the service first, or skip this check with --no-probe",
+			"service %s: the edit would stop a database that cannot start again on %s: %v", old.Name, old.Owner.Node, err)
 	}
 	return nil
 }

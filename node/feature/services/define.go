@@ -109,7 +109,7 @@ func (s *services) check(ctx context.Context, _ api.Principal, q api.ServiceAdd)
 		s.checkNodeConflicts(&c.Spec, nil)); err != nil {
 		return api.Done{}, err
 	}
-	if err := s.inspect(ctx, &c.Spec, false); err != nil {
+	if err := s.inspect(ctx, &c, false); err != nil {
 		return api.Done{}, err
 	}
 	return api.Done{APIVersion: api.Version, Message: "the checks of service " + name + " have passed"}, nil
@@ -189,7 +189,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		}
 	}
 	if changed || !maps.Equal(old.Domain.Nodes, c.Spec.Domain.Nodes) || old.Domain.Restricted != c.Spec.Domain.Restricted {
-		if err := s.inspect(ctx, &c.Spec, (changed || old.Owner != nil) && !c.Spec.NoProbe); err != nil {
+		if err := s.inspect(ctx, &c, (changed || old.Owner != nil) && !c.Spec.NoProbe); err != nil {
 			return api.Service{}, err
 		}
 	}

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -37,6 +38,9 @@ type preflightReport struct {
 	Running []string `json:"running,omitempty"`
 	// Disks has, by service, the disks of all services that may run on the node.
 	Disks map[string][]resource.DiskUse `json:"disks,omitempty"`
+	// Series has the installed release series of each database that the edit would restart on the node.
+	// Nodes send it since service.FormatWithDatabases.
+	Series map[string]string `json:"series,omitempty"`
 }
 
 var routeNeeds = httpapi.NodeRoute[service.Spec, preflightReport]("POST", pathNeeds, api.ForMembers)
@@ -106,6 +110,9 @@ func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe
 			part = spec
 		}
 		err = m.Startable(ctx, spec, part)
+		if old.Owner.Node == node && old.Owner.Phase == service.Started && s.Format() >= service.FormatWithDatabases {
+			n.Series = m.InstalledSeries(ctx, part)
+		}
 	}
 	if err != nil {
 		n.Invalid = err.Error()
@@ -131,7 +138,8 @@ const preflightTimeout = 20 * time.Second
 
 // inspect queries the nodes about a service, and returns an error for a problem that would
 // otherwise appear only in a failover. With probe, the nodes also run the service's agents.
-func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) error {
+func (s *services) inspect(ctx context.Context, c *service.Define, probe bool) error {
+	spec := &c.Spec
 	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
 	path := pathNeeds
@@ -144,12 +152,13 @@ func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) 
 			rec, known := s.Record(p.Name)
 			return !known || !rec.Active() || !rec.Roles.Host || !probe && !spec.Domain.Allows(p.Name)
 		})
-	return firstPreflightError(spec.Name, localnode.AskAll(nodes, func(p localnode.Peer) (preflightReport, error) {
+	reports := localnode.AskAll(nodes, func(p localnode.Peer) (preflightReport, error) {
 		if p.Name == self {
 			return s.localPreflight(ctx, spec, probe), nil
 		}
 		return api.Post[preflightReport](ctx, s.Client(p), path, spec)
-	}))
+	})
+	return cmp.Or(firstPreflightError(spec.Name, reports), s.checkRestartedServers(c, reports))
 }
 
 // firstPreflightError returns the first problem in the reports of the nodes, or nil.
