@@ -240,7 +240,18 @@ func (p *View) creationProgress(v *storage.Volume) string {
 			return n + " cannot create the backing store: " + why
 		}
 	}
-	return "the backing store is being created on " + v.Config.Primary
+	return "the backing store is being created on " + AwaitedCreator(v)
+}
+
+// AwaitedCreator returns the node for which the creation of a volume waits. That is the primary, unless
+// only other nodes have yet to create their replicas.
+func AwaitedCreator(v *storage.Volume) string {
+	for _, node := range slices.Concat([]string{v.Config.Primary}, v.Config.ISR, v.Config.Members()) {
+		if !v.Made(node) {
+			return node
+		}
+	}
+	return v.Config.Primary
 }
 
 // redundancyAdvice returns the problem code and the advice for a replicated volume that has lost

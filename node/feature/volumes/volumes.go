@@ -212,7 +212,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		case <-ctx.Done():
 			return api.Errorf(api.CodeTimeout, advice.Run("volume show %s", v.Name),
 				"volume %s was added to the cluster state, but node %s has not created its backing store yet", v.Name,
-				v.Config.Primary)
+				status.AwaitedCreator(&v))
 		}
 	}
 }
