@@ -2,9 +2,12 @@ package access
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -97,9 +100,9 @@ func (a *Access) userSet(ctx context.Context, _ api.Principal, req api.Named[api
 func (a *Access) userRemove(ctx context.Context, _ api.Principal, req api.UserRemove) (api.Done, error) {
 	name := req.Name
 	if _, ok := a.user(name); !ok && !req.Unrecorded {
-		return api.Done{}, api.Errorf(api.CodeNotFound,
+		return a.RevokeLink(ctx, name, api.Errorf(api.CodeNotFound,
 			"clusteradm user list; add --unrecorded for an administrator whose certificate was not used since the upgrade",
-			"user %q not found", name)
+			"user %q not found", name))
 	}
 	res, err := a.Apply(ctx, records.UserRemove{Name: name})
 	if existed, _ := res.Value.(bool); !existed {
@@ -107,4 +110,24 @@ func (a *Access) userRemove(ctx context.Context, _ api.Principal, req api.UserRe
 			fmt.Sprintf("the cluster has no record of user %s, and now refuses any earlier certificate with that name", name))
 	}
 	return httpapi.Done(res, err, fmt.Sprintf("user %s is removed, and all its certificates are revoked", name))
+}
+
+// RevokeLink invalidates the unused link to the web console for a user, who may not exist yet. It returns
+// the error notFound if there is no such link.
+func (a *Access) RevokeLink(ctx context.Context, name string, notFound error) (api.Done, error) {
+	var links []records.Link
+	a.Cluster().Read(func(v machines.View) { links = slices.Collect(maps.Values(v.Access.Console().Links)) })
+	now := a.Clock.Wall()
+	if !slices.ContainsFunc(links, func(l records.Link) bool { return l.User == name && now.Before(l.Expires) }) {
+		return api.Done{}, notFound
+	}
+	// In every cluster format, a link replaces the user's previous link. This one has expired, and its
+	// secret is discarded.
+	add := records.LinkAdd{ID: fmt.Sprintf("%x", sha256.Sum256([]byte(rand.Text()))),
+		Link: records.Link{User: name, Expires: now}, Now: now.Add(-time.Second)}
+	if _, exists := a.user(name); !exists {
+		add.Link.Role = string(api.RoleViewer)
+	}
+	res, err := a.Apply(ctx, add)
+	return httpapi.Done(res, err, "the unused link of user "+name+" to the web console is no longer valid")
 }

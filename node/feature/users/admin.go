@@ -131,7 +131,7 @@ func (u *Users) loginDelete(ctx context.Context, _ api.Principal, req api.ByName
 	name := req.Name
 	login, err := u.namedLogin(name)
 	if err != nil {
-		return api.Done{}, err
+		return u.access.RevokeLink(ctx, name, err)
 	}
 	res, err := u.Apply(ctx, records.LoginSet{User: name, Stamp: login.Stamp(), Delete: true})
 	return httpapi.Done(res, err, "user "+name+" can no longer log in to the web console")
