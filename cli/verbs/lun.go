@@ -62,6 +62,7 @@ func splitLUN(s string) (iqn string, n int, err error) {
 // matchesTarget reports whether name refers to the target iqn, either in full or as a short name
 // that the API accepts.
 func matchesTarget(name, iqn string) bool {
+	name, iqn = strings.ToLower(name), strings.ToLower(iqn)
 	return iqn == name || strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name)
 }
 

@@ -57,12 +57,13 @@ func lunsOf(targets []api.Target) []api.LUN {
 }
 
 func findTarget(p View, name string) (*storage.Target, error) {
-	if t := p.Storage.Targets[name]; t != nil {
+	stored := strings.ToLower(name)
+	if t := p.Storage.Targets[stored]; t != nil {
 		return t, nil
 	}
 	var hit *storage.Target
 	for iqn, t := range p.Storage.Targets {
-		if (strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name)) && (hit == nil || t.TID < hit.TID) {
+		if (strings.HasSuffix(iqn, ":"+stored) || strings.HasSuffix(iqn, "."+stored)) && (hit == nil || t.TID < hit.TID) {
 			hit = t
 		}
 	}

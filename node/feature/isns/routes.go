@@ -290,9 +290,10 @@ func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
 	for _, n := range names {
 		if iscsi.CheckName(n) != nil {
 			var hits []string
+			short := strings.ToLower(n)
 			for _, t := range s.own().Nodes {
 				iqn := t.Object.Get(wire.NodeName).Str()
-				if strings.HasSuffix(iqn, ":"+n) || strings.HasSuffix(iqn, "."+n) {
+				if strings.HasSuffix(iqn, ":"+short) || strings.HasSuffix(iqn, "."+short) {
 					hits = append(hits, iqn)
 				}
 			}

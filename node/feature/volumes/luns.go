@@ -156,13 +156,14 @@ func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, w
 // suffix that follows a dot or colon.
 func (m *Admin) TargetIQN(name string) (string, error) {
 	var hits []string
+	short := strings.ToLower(name) // like the stored names
 	m.Cluster().Read(func(v machines.View) {
 		for iqn := range v.Storage.Shared().Targets {
 			if strings.EqualFold(iqn, name) {
 				hits = []string{iqn}
 				return
 			}
-			if strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name) {
+			if strings.HasSuffix(iqn, ":"+short) || strings.HasSuffix(iqn, "."+short) {
 				hits = append(hits, iqn)
 			}
 		}
