@@ -1,6 +1,7 @@
 package diskimage
 
 import (
+	"errors"
 	"fmt"
 	"io"
 
@@ -76,6 +77,7 @@ var containers = []struct {
 	{0, "\x1f\x8b\x08", archive("gzip")},
 	{0, "\xfd7zXZ\x00", archive("xz")},
 	{0, "\x28\xb5\x2f\xfd", archive("zstd")},
+	{0, "\x50\x2a\x4d\x18", archive("zstd")}, // pzstd begins with a skippable frame
 	{4, "1AY&SY", archive("bzip2")},
 	{0, "\x04\x22\x4d\x18", archive("lz4")},
 	{0, "\x89LZO\x00", archive("lzop")},
@@ -122,6 +124,20 @@ func (p *prober) container(selected func(off int64) bool) error {
 func fromStart(off int64) bool { return off >= 0 }
 
 func fromEnd(off int64) bool { return off < 0 }
+
+// warnOfContainer adds a warning if a file that the user has declared raw has the signature of another format. In
+// some other products, the same option selects the format of the result.
+func (m *Image) warnOfContainer(file *prober) {
+	format, err := detect(file, "")
+	name := string(format)
+	if container, ok := errors.AsType[*ContainerError](err); ok {
+		name = container.Name
+	} else if format != Qcow2 {
+		return
+	}
+	m.Warnings = append(m.Warnings, "the image has the signature of the format "+name+", but --format raw imports its bytes "+
+		"without a conversion; unless it really is a raw disk, delete the volume, and import the image without --format")
+}
 
 // detect returns the format of a file. The name must not contradict the contents, because a guest can
 // write any signature to a raw disk, and damage can destroy one.

@@ -65,6 +65,13 @@ func TestTheLayoutOfADiskIsRecognized(t *testing.T) {
 		"mbr":           {map[int]string{510: boot, 450: linux, 64 * 512: "XFSB"}, 512, ""},
 		"mbr-4k":        {map[int]string{510: boot, 450: linux, 64 * 4096: "XFSB"}, 4096, ""},
 		"mbr-empty":     {map[int]string{510: boot, 450: linux}, 0, ""},
+		"mbr-whole":     {map[int]string{510: boot, 450: linux, 458: "\xc0\x0f"}, 0, ""},
+		"mbr-short":     {map[int]string{510: boot, 450: linux, 458: "\xc1\x0f"}, 0, "truncated"},
+		"boot-code":     {map[int]string{510: boot, 446: "BOOTMGR is compressed"}, 0, ""},
+		"ext4-whole":    {map[int]string{1080: "\x53\xef", 1028: "\x00\x02", 1048: "\x02"}, 0, ""},
+		"ext4-short":    {map[int]string{1080: "\x53\xef", 1028: "\x01\x02", 1048: "\x02"}, 0, "truncated"},
+		"xfs-whole":     {map[int]string{0: "XFSB\x00\x00\x10", 14: "\x02\x00"}, 0, ""},
+		"xfs-short":     {map[int]string{0: "XFSB\x00\x00\x10", 14: "\x02\x01"}, 0, "truncated"},
 		"ntfs-4k":       {map[int]string{510: boot, 3: "NTFS    \x00\x10"}, 4096, ""},
 	} {
 		disk := diskWith(c.texts)
@@ -78,6 +85,23 @@ func TestTheLayoutOfADiskIsRecognized(t *testing.T) {
 			must(t, m.Close())
 			if got := strings.Join(m.Warnings, ""); m.SectorSize != c.sector || !strings.Contains(got, c.warning) || (got == "") != (c.warning == "") {
 				t.Errorf("%s as %s: sectors of %d bytes and the warning %q, want %d and %q", name, m.Format, m.SectorSize, got, c.sector, c.warning)
+			}
+		}
+	}
+}
+
+func TestAContainerThatIsDeclaredRawCausesAWarning(t *testing.T) {
+	t.Parallel()
+	for magic, want := range map[string]string{"QFI\xfb\x00\x00\x00\x03": "qcow2", "KDMV": "VMDK", "\x50\x2a\x4d\x18": "zstd", "data": ""} {
+		disk := diskWith(map[int]string{0: magic})
+		file, err := Open(fileWith(t, "disk", disk), Raw)
+		must(t, err)
+		must(t, file.Close())
+		stream, err := OpenStream(t.Context(), bytes.NewReader(disk), int64(len(disk)), Raw)
+		must(t, err)
+		for _, m := range []*Image{file, stream} {
+			if got := strings.Join(m.Warnings, ""); !strings.Contains(got, want) || (got == "") != (want == "") {
+				t.Errorf("%q: got the warning %q, want one about %q", magic, got, want)
 			}
 		}
 	}

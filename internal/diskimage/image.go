@@ -109,6 +109,8 @@ func (m *Image) open() error {
 	guessed := m.Format == "" && !device && !namedLikeRaw(m.file.Name())
 	if err == nil && m.Format == "" {
 		m.Format, err = detect(&prober{r: m.file, length: length}, m.file.Name())
+	} else if err == nil && m.Format == Raw {
+		m.warnOfContainer(&prober{r: m.file, length: length})
 	}
 	switch {
 	case err != nil:

@@ -73,6 +73,34 @@ func (p *prober) bootSectorFits(sector int64) bool {
 	return false
 }
 
+// declaredSize returns the number of bytes that the MBR of a disk needs, or the ext4 or XFS filesystem at its
+// start. The result is 0 for other contents.
+func (p *prober) declaredSize(sector int64) (size uint64) {
+	le, be, first := binary.LittleEndian, binary.BigEndian, p.read(0, sectorSize)
+	if p.has(signature{0, "XFSB"}) {
+		return uint64(be.Uint32(first[4:])) * be.Uint64(first[8:]) // sb_blocksize and sb_dblocks
+	}
+	const protective = 0xee // such a partition may exceed the disk
+	for entry := range slices.Chunk(first[446:510], 16) {
+		if entry[0]&0x7f != 0 || !p.has(signature{510, "\x55\xaa"}) { // these bytes are not a partition table
+			size = 0
+			break
+		}
+		if entry[4] != 0 && entry[4] != protective {
+			size = max(size, (uint64(le.Uint32(entry[8:]))+uint64(le.Uint32(entry[12:])))*uint64(sector))
+		}
+	}
+	if size > 0 || !p.has(signature{1080, "\x53\xef"}) {
+		return size
+	}
+	super := p.read(1024, 1024)
+	blocks := uint64(le.Uint32(super[4:])) // s_blocks_count_lo
+	if super[0x60]&0x80 != 0 {             // INCOMPAT_64BIT
+		blocks |= uint64(le.Uint32(super[0x150:])) << 32
+	}
+	return blocks * 1024 << le.Uint32(super[24:]) // s_log_block_size
+}
+
 // inspect sets m.SectorSize from the contents of the disk, if they show it, and adds warnings about the contents.
 // If guessed is set, nothing but the absence of other signatures has identified the file as a raw image.
 func (m *Image) inspect(disk *prober, guessed bool) {
@@ -87,6 +115,9 @@ func (m *Image) inspect(disk *prober, guessed bool) {
 			m.Warnings = append(m.Warnings, fmt.Sprintf("the image may be truncated: it has %d sectors, "+
 				"but its partition table ends at sector %d", m.Size/sector, last))
 		}
+	} else if end := disk.declaredSize(max(sector, sectorSize)); end > uint64(m.Size) {
+		m.Warnings = append(m.Warnings, fmt.Sprintf("the image may be truncated: it has %d bytes, "+
+			"but its partition table or filesystem needs %d", m.Size, end))
 	}
 	if guessed && !hasGPT && !disk.hasVolume(0) {
 		m.Warnings = append(m.Warnings, "the image has no known partition table or filesystem, and is imported as a raw disk; "+

@@ -36,6 +36,9 @@ func OpenStream(ctx context.Context, r io.Reader, size int64, format Format) (*I
 		return nil, err
 	}
 	m := &Image{Format: Raw, Size: size, decoder: d}
+	if !d.detecting {
+		m.warnOfContainer(head)
+	}
 	m.inspect(head, d.detecting)
 	return m, nil
 }
