@@ -190,6 +190,8 @@ func (e editor) repositories() {
 	}
 	e.run("schedule run b --wait")
 	e.run("backup repository add other " + other)
+	e.run("schedule edit b --when monthly --repository other", "cover only about", "backups in r no longer expire")
+	e.run("schedule edit b --when yearly --repository r")
 	e.refused("backup repository edit r --location "+other, "instead of "+r.UUID)
 	e.refused("backup repository edit r --location " + empty)
 	if entries, err := os.ReadDir(empty); err != nil || len(entries) > 0 {

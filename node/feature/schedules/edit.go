@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -60,6 +61,7 @@ func (s *scheduler) edit(ctx context.Context, who api.Principal, req api.Named[a
 			rec.Next, rec.Planned = next.Next, next.Planned
 		}
 		expiry, err = s.guardRetention(who, name, &before, rec)
+		expiry = joinWarnings(expiry, historyWarning(&before, rec, s.Clock.Wall()), destinationWarning(&before, rec))
 		return err
 	})
 	if err != nil {
@@ -166,8 +168,12 @@ func currentVolumes(s *storage.State, identities []string) (json.RawMessage, err
 	ids := namedVolumes(s, identities)
 	for _, id := range ids {
 		if liveVolume(s, id) == nil {
+			name := nameOf(s, id)
+			if v := s.Deleted[id]; v != nil {
+				name = v.Name
+			}
 			return nil, api.Errorf(api.CodeNotFound, "undelete the volume, or name the remaining volumes with --volume",
-				"the schedule names the deleted volume %s", nameOf(s, id))
+				"the schedule names the deleted volume %s", name)
 		}
 	}
 	return json.Marshal(ids)
@@ -202,6 +208,58 @@ func (s *scheduler) guardRetention(who api.Principal, name string, before, after
 	after.Series = newSeries()
 	return "only an administrator can make snapshots expire sooner, so these snapshots stay until an administrator " +
 		"removes them: " + abridge(existing), nil
+}
+
+// historyWarning returns a warning if more frequent runs shorten the time that the newest snapshots, backups or
+// saves of a schedule cover. A difference of up to a quarter can come from the calendar alone.
+func historyWarning(before, after *record, now time.Time) string {
+	if after.sameTimes(before) {
+		return ""
+	}
+	was, is := historyOf(before, now), historyOf(after, now)
+	if is >= was-was/4 {
+		return ""
+	}
+	return fmt.Sprintf("the %ss that --keep retains will cover only about %s instead of %s; to keep older ones, raise --keep",
+		after.Job, roughly(is), roughly(was))
+}
+
+// historyOf returns the time after which the next run of a schedule is no longer among the newest that it keeps.
+func historyOf(rec *record, now time.Time) time.Duration {
+	next, err := parseWhen(rec.expression(), rec.TimeZone)
+	if err != nil {
+		return 0
+	}
+	first := next(now)
+	last := first
+	for range keepRulesOf(rec).Newest {
+		last = cmp.Or(next(last), last)
+	}
+	return last.Sub(first)
+}
+
+// roughly formats a duration in whole days, hours or minutes.
+func roughly(d time.Duration) string {
+	switch {
+	case d >= 48*time.Hour:
+		return fmt.Sprintf("%.0fd", d.Hours()/24)
+	case d >= time.Hour:
+		return fmt.Sprintf("%.0fh", d.Hours())
+	}
+	return fmt.Sprintf("%.0fm", max(d.Minutes(), 1))
+}
+
+// destinationWarning returns a warning if an edit leaves backups or saves where the schedule no longer expires them.
+func destinationWarning(before, after *record) string {
+	destination := func(rec *record) string {
+		var p api.JobEdit
+		_ = json.Unmarshal(rec.Params, &p) // a job with other parameters has no destination
+		return *cmp.Or(p.Repository, p.Directory, new(""))
+	}
+	if len(before.Runs) == 0 || destination(before) == destination(after) {
+		return ""
+	}
+	return "the earlier " + after.Job + "s in " + destination(before) + " no longer expire, so they stay until you remove them"
 }
 
 // keepRulesOf returns the numbers of snapshots, backups or saves that a schedule keeps.
