@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	cron "github.com/netresearch/go-cron"
 
@@ -17,7 +18,8 @@ import (
 // Release 0.3.0 has misread some expressions. A new schedule gets the meaning that such an expression has in
 // cron, or is refused. A stored schedule keeps its times, because it is translated before it is parsed.
 
-// formatWithCron is the cluster format in which every leader knows record.AsCron, midnight, yearly and */24.
+// formatWithCron is the cluster format in which every leader knows record.AsCron, midnight, yearly, */24
+// and intervals such as 2w.
 const formatWithCron = 4
 
 var (
@@ -33,6 +35,7 @@ func checkUnambiguous(when string) error {
 	words := wordsOf(when)
 	switch {
 	case len(words) == 0:
+	case !isCron(words) && strings.IndexFunc(words[0], unicode.IsLetter) != 0: // parseWhen asks for five fields
 	case words[0] == "every" && upperCaseM.MatchString(when):
 		return errors.New("the unit M can mean months or minutes, so write monthly, or m for minutes")
 	case !isCron(words) && splitNumber.MatchString(strings.Join(words, " ")):
@@ -150,6 +153,10 @@ func (s *scheduler) setWhen(rec *record, when string, old *record) (warning stri
 // usesLaterForm reports whether a valid expression has a form that release 0.3.0 cannot parse.
 func usesLaterForm(when string) bool {
 	words := wordsOf(when)
+	if words[0] == "every" {
+		_, released := parseReleasedInterval(strings.Join(words[1:], ""))
+		return !released
+	}
 	return slices.Contains([]string{"midnight", "yearly", "annually"}, words[0]) ||
 		isCron(words) && !slices.Equal(words, withoutFullSteps(words))
 }

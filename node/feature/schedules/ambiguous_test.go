@@ -48,13 +48,17 @@ func TestAmbiguousTimesDuringAnUpgrade(t *testing.T) {
 	for code, list := range map[api.Code][]string{
 		api.CodeUsage: {"every 1M", "every 1h 30 M", "every 1 2h", "daily 1 2:30", "*-5 3 * * *", "0 3 1,* * mon", "0 3 * * fri-tue/2",
 			"*/100 * * * *", strings.Repeat("1,", 200) + "1 * * * *"},
-		api.CodeRefused: {"0 3 1-7 * */7", "@midnight", "yearly", "0 */24 * * *"},
+		api.CodeRefused: {"0 3 1-7 * */7", "@midnight", "yearly", "0 */24 * * *", "every 2w", "every 1.5d"},
 	} {
 		for _, when := range list {
 			if _, err := r.add(ctx, admin, api.ScheduleCreate{Name: "new", When: when}); err == nil || api.AsError(err).Code != code {
 				t.Errorf("%q: got %v, want the code %s", when, err, code)
 			}
 		}
+	}
+	_, err := r.add(ctx, admin, api.ScheduleCreate{Name: "new", When: "0 0 3 * * *"})
+	if err == nil || !strings.Contains(err.Error(), "five") {
+		t.Errorf("a cron expression with seconds: got %v, want an error about the number of fields", err)
 	}
 	// A script that has added such a schedule to release 0.3.0 can still be repeated.
 	for when, runsAs := range map[string]string{"every 1M": "every 1m", "0 3 1-7 * */7": "0 3 1-7 * 0"} {

@@ -12,6 +12,8 @@ import (
 	"unicode"
 
 	cron "github.com/netresearch/go-cron"
+
+	"github.com/blockhouse-san/blockhouse/internal/quantity"
 )
 
 const (
@@ -38,9 +40,13 @@ func parseWhen(when, zone string) (func(time.Time) time.Time, error) {
 		return nil, fmt.Errorf("invalid schedule %.80q: must be %s", when, whenForms)
 	}
 	if words[0] == "every" {
-		interval, ok := parseInterval(strings.Join(words[1:], ""))
+		text := strings.Join(words[1:], "")
+		interval, ok := parseReleasedInterval(text)
 		if !ok {
-			return nil, fmt.Errorf(`invalid schedule %.80q: "every" needs a number with the unit s, m, h or d, such as 6h`, when)
+			interval, err = quantity.Duration(text)
+		}
+		if err != nil {
+			return nil, fmt.Errorf(`invalid schedule %.80q: "every" needs a number with the unit s, m, h, d or w, such as 6h`, when)
 		}
 		if interval < minInterval {
 			return nil, fmt.Errorf("invalid schedule %.80q: the interval must be at least %v", when, minInterval)
@@ -100,8 +106,9 @@ func withoutFullSteps(fields []string) []string {
 	return fields
 }
 
-// parseInterval parses a duration in Go's format, which may start with a number of days.
-func parseInterval(text string) (interval time.Duration, ok bool) {
+// parseReleasedInterval parses the intervals that release 0.3.0 accepts: a duration in Go's format, which
+// may start with a number of days.
+func parseReleasedInterval(text string) (interval time.Duration, ok bool) {
 	number, rest, hasDays := strings.Cut(text, "d")
 	if !hasDays {
 		interval, err := time.ParseDuration(text)

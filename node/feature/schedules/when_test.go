@@ -16,6 +16,7 @@ func TestScheduledTimes(t *testing.T) {
 		{"sat 22:00", "UTC", monday, "03-07T22:00 03-14T22:00"},
 		{"monthly 03:00", "UTC", monday, "04-01T03:00 05-01T03:00"},
 		{"every 6h", "Europe/Berlin", monday, "03-02T12:00 03-02T18:00"},
+		{"every 1w", "UTC", monday, "03-09T00:00 03-16T00:00"},
 		{"every 1d", "UTC", monday, "03-03T00:00 03-04T00:00"},
 		{"every 1d 12h", "UTC", "2026-03-02T00:00:00Z", "03-03T00:00 03-04T12:00"},
 		{"Sun 3am", "UTC", monday, "03-08T03:00 03-15T03:00"},
