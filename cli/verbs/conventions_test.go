@@ -309,3 +309,12 @@ func TestBackupsAreCompleted(t *testing.T) {
 		}
 	}
 }
+
+func TestKeepFlagsExplainThatTheyTakeNoAge(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"schedule add backup b --keep 30d", "schedule edit b --keep-weekly 4w"} {
+		if got := newFake(t, nil).run(t, "", strings.Fields(line)...); got.code != 2 || !strings.Contains(got.err, "not an age") {
+			t.Errorf("%s: %+v", line, got)
+		}
+	}
+}

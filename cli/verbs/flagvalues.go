@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -39,6 +40,8 @@ func (a *app) useSharedParsers(flags *pflag.FlagSet) {
 		switch kind := f.Value.Type(); {
 		case kind == "duration":
 			v.rewrite = rewriteDuration
+		case kind == "int" && strings.HasPrefix(f.Name, "keep"):
+			v.rewrite = rewriteKeep
 		case kind == "int", kind == "int64":
 			v.rewrite = rewriteInteger
 		case kind == "string" && takesList(f):

@@ -3,8 +3,6 @@ package verbs
 import (
 	"errors"
 	"fmt"
-	"math"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -40,25 +38,15 @@ func keepFlags(c *cobra.Command, noun string, k *keepCounts, usage string) {
 
 // keepNewestFlag adds --keep. The current value of count is its default.
 func keepNewestFlag(c *cobra.Command, count *int, usage string) {
-	c.Flags().Var((*keepFlag)(count), "keep", usage)
+	c.Flags().IntVar(count, "keep", *count, usage)
 	onlyOnce(c, "keep")
 }
 
-// keepFlag is the value of --keep.
-type keepFlag int
-
-// String implements pflag.Value.
-func (f *keepFlag) String() string { return strconv.Itoa(int(*f)) }
-
-// Type implements pflag.Value.
-func (*keepFlag) Type() string { return "int" }
-
-// Set implements pflag.Value.
-func (f *keepFlag) Set(text string) error {
-	n, err := quantity.Integer(text, math.MinInt32, math.MaxInt32)
-	if err != nil {
-		return errors.New("must be a count, not an age; for example, --keep-daily 30 keeps one for each of 30 days")
+// rewriteKeep is rewriteInteger for the --keep flags, whose counterparts in other products often take an age.
+func rewriteKeep(text string) (canonical, warning string, err error) {
+	canonical, warning, err = rewriteInteger(text)
+	if _, notAnAge := quantity.Duration(text); err != nil && notAnAge == nil {
+		err = errors.New("must be a count, not an age; for example, 30 keeps a month of daily runs")
 	}
-	*f = keepFlag(n)
-	return nil
+	return canonical, warning, err
 }
