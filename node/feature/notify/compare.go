@@ -14,6 +14,11 @@ func (n *notifier) compare(ctx context.Context, old *receiver, wanted receiver, 
 		"receiver %s already exists", old.Name)
 	var d existing.Differences
 	wanted.ID = old.ID
+	if old.Mail != nil && wanted.Mail != nil { // the order of the recipients does not matter
+		mail := *wanted.Mail
+		d.CompareSets("recipients", old.Mail.To, mail.To)
+		mail.To, wanted.Mail = old.Mail.To, &mail
+	}
 	d.Compare("settings", old, wanted)
 	stored, err := n.openSecrets(ctx, old)
 	switch {
