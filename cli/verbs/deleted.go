@@ -34,7 +34,8 @@ func deletedView() view[api.DeletedVolume] {
 
 func (a *app) volumeDeleteCmd() *cobra.Command {
 	var now bool
-	c := a.verb("delete NAME", "Delete a volume and its data", func(ctx context.Context, args []string) error {
+	var c *cobra.Command
+	c = a.verb("delete NAME", "Delete a volume and its data", func(ctx context.Context, args []string) error {
 		ask := "delete volume " + args[0] + " and all of its data"
 		if now {
 			ask = "erase volume " + args[0] + " and all of its data permanently"
@@ -47,7 +48,9 @@ func (a *app) volumeDeleteCmd() *cobra.Command {
 			path += "?now=1"
 		}
 		d, err := a.delete(ctx, path)
-		if now && err != nil && api.AsError(err).Code == api.CodeNotFound {
+		// A repeated command must not continue with an earlier volume of the same name.
+		erasesDeleted := now && (!isOn(c, ifExists) || uuid.Validate(args[0]) == nil)
+		if erasesDeleted && err != nil && api.AsError(err).Code == api.CodeNotFound {
 			d, err = a.delete(ctx, deletedPath(args[0]))
 		}
 		if err != nil {
@@ -60,7 +63,8 @@ undelete" for one day (keep_deleted in clusterd.toml), unless its nodes need the
 space sooner.
 
 With --now, the replicas are erased immediately. This also works for a volume
-that is already deleted.`
+that is already deleted. With --if-exists, such a volume must be given by its
+UUID, so that a repetition never erases an earlier volume of the same name.`
 	c.Flags().BoolVar(&now, "now", false, "erase the replicas immediately, so that the volume cannot be undeleted")
 	return c
 }

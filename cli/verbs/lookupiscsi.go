@@ -2,12 +2,15 @@ package verbs
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
 )
@@ -17,6 +20,36 @@ import (
 // target returns the target with a full or a short name.
 func (q query) target(name string) (api.Target, error) {
 	return get[api.Target](q.ctx, q.app, api.PathTargets+"/"+url.PathEscape(name))
+}
+
+// refusePartialTargetName returns an error if a removal names a target only by the end of its short name. The
+// cluster accepts db for prod.db, but with --if-exists the caller may mean a target db that is already gone.
+func (a *app) refusePartialTargetName(c *cobra.Command, args []string) error {
+	ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
+	defer cancel()
+	q, command := query{a, ctx, c, args}, commandName(c)
+	i, namesTarget := targetArguments[command]
+	if !namesTarget {
+		return nil
+	}
+	name, _, hasNumber := strings.Cut(args[i], "/")
+	if command == "lun delete" && len(args) == 1 && !hasNumber { // the argument is a volume
+		name = q.text("target")
+	}
+	if name == "" || command == "account unbind" && name == "discovery" {
+		return nil
+	}
+	name = strings.ToLower(name)
+	t, err := fetch[api.Target](q, api.PathTargets+"/"+url.PathEscape(name))
+	if t == nil || !strings.HasSuffix(t.IQN, "."+name) {
+		return err
+	}
+	st, err := get[api.Status](ctx, a, api.PathStatus)
+	if err != nil || strings.HasSuffix(t.IQN, ":"+st.Cluster+"."+name) {
+		return err
+	}
+	return api.Errorf(api.CodeConflict, "repeat the command with the full name of the target that you mean",
+		"%s: nothing was changed, because %s is only a part of the name of target %s", command, name, t.IQN)
 }
 
 func findCreatedTarget(q query) (found, error) {
@@ -207,7 +240,7 @@ func findISNSMembers(all bool) lookup {
 			return found{}, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", q.args[0])
 		}
 		members := slices.DeleteFunc(slices.Clone(q.args[1:]), func(name string) bool {
-			return !slices.ContainsFunc(d.Members, func(member string) bool { return matchesTarget(strings.ToLower(name), member) })
+			return !slices.ContainsFunc(d.Members, func(member string) bool { return matchesTarget(name, member) })
 		})
 		return found{exists: len(members) == len(q.args)-1 || !all && len(members) > 0}, nil
 	}

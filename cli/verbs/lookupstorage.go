@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 // This file has the lookups of volumes, snapshots, filesystems and services.
@@ -19,10 +22,79 @@ func findCreatedVolume(q query) (found, error) {
 	return found{exists: true, warning: placementWarning(q, v)}, nil
 }
 
+// findFilledVolume returns the lookup of the volume that an import or a restore creates. The argument with
+// the given index is its name.
+func findFilledVolume(index int) lookup {
+	return func(q query) (found, error) {
+		v, err := fetch[api.Volume](q, volumePath(q.args[index]))
+		if v == nil {
+			return found{}, err
+		}
+		show := advice.Run("volume show %s", v.Name)
+		if v.State != "ready" {
+			return found{}, mismatch(show, "volume %s already exists, but is not ready (state: %s)", v.Name, v.State)
+		}
+		if flags := differingFlags(q, v); len(flags) > 0 {
+			return found{}, mismatch(show, "volume %s already exists (the request differs in: %s)", v.Name, strings.Join(flags, ", "))
+		}
+		f := shown(q, v, volumeView(*v))
+		warnings := []string{"the contents of volume " + v.Name + " were not compared", ignoredFlagsWarning(q, v), placementWarning(q, v)}
+		f.warning = strings.Join(slices.DeleteFunc(warnings, func(text string) bool { return text == "" }), "; ")
+		return f, nil
+	}
+}
+
+// differingFlags returns the given flags of an import or a restore that the volume v does not satisfy.
+func differingFlags(q query, v *api.Volume) (flags []string) {
+	var least int64
+	if f := q.cmd.Flag("size"); f != nil {
+		if given, ok := f.Value.(*sizeFlag); ok {
+			least = int64(*given)
+		}
+	}
+	naa, _ := storage.ParseWWID(q.text("wwid"))        // an invalid value matches no volume
+	serial, _ := storage.ParseSerial(q.text("serial")) // likewise
+	labels, _ := q.cmd.Flags().GetStringArray("label") // a restore has no labels
+	for flag, satisfied := range map[string]bool{
+		"size":       v.Size >= least,
+		"block-size": strconv.Itoa(v.BlockSize) == q.text("block-size"),
+		"encrypt":    v.Encrypted || !isOn(q.cmd, "encrypt"),
+		"integrity":  v.Integrity || !isOn(q.cmd, "integrity"),
+		"tenant":     v.Tenant == q.text("tenant"),
+		"wwid":       v.WWID == "3"+naa,
+		"serial":     serial != "" && v.Serial == serial,
+		"label": !slices.ContainsFunc(labels, func(label string) bool {
+			key, value, _ := strings.Cut(label, "=")
+			return v.Labels[key] != value
+		}),
+	} {
+		if q.cmd.Flags().Changed(flag) && !satisfied {
+			flags = append(flags, "--"+flag)
+		}
+	}
+	slices.Sort(flags)
+	return flags
+}
+
+// findDeletedVolume is the lookup of volume delete. It warns if --now has left a deleted volume of that name.
+func findDeletedVolume(q query) (found, error) {
+	f, err := fetched(api.PathVolumes)(q)
+	if err != nil || f.exists || !isOn(q.cmd, "now") {
+		return f, err
+	}
+	named := func(v api.DeletedVolume) bool { return v.Name == q.args[0] }
+	if v, _ := search(q, api.PathDeleted, named); v != nil { // an error only costs the warning
+		f.warning = "an earlier volume " + v.Name + " can still be undeleted; to erase it, run " +
+			advice.Run("volume delete %s --now", v.UUID)
+	}
+	return f, nil
+}
+
 // placementWarning returns a warning if v has no replica on a node of --node. The cluster does not count
 // that as a difference, because replicas move.
 func placementWarning(q query, v *api.Volume) string {
-	for node := range strings.FieldsSeq(strings.ReplaceAll(q.text("node"), ",", " ")) {
+	nodes := strings.Trim(q.text("node"), "[]") // a flag that can be repeated prints brackets
+	for node := range strings.FieldsSeq(strings.ReplaceAll(nodes, ",", " ")) {
 		if !slices.Contains(v.Replicas, node) {
 			return fmt.Sprintf("volume %s has no replica on %s, but on %s", v.Name, node, strings.Join(v.Replicas, ", "))
 		}

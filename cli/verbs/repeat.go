@@ -110,7 +110,14 @@ func (r *repeatable) execute(c *cobra.Command, args []string) error {
 	a.outcome = &outcome{changed: true}
 	defer func() { a.outcome = nil }() // an error is a document too
 	wanted := isOn(c, either(r.removes, ifExists, ifNotExists))
+	if wanted {
+		if err := a.refusePartialTargetName(c, args); err != nil {
+			return err
+		}
+	}
 	switch {
+	case wanted && isOn(c, "in-place"):
+		return flagUsage(c, "--in-place and --if-not-exists cannot be used together")
 	case wanted && isOn(c, "replace"):
 		return flagUsage(c, "--replace and --if-not-exists cannot be used together")
 	case r.repeat == accepted && (wanted || !r.strict):
@@ -174,6 +181,9 @@ func (r *repeatable) explain(c *cobra.Command, args []string, failure error) err
 	if r.removes {
 		expected = api.CodeNotFound
 	}
+	if e.Reason == api.ReasonMismatch && c.Flags().Lookup("replace") != nil {
+		return mismatch("to change the settings, repeat the command with --replace instead of --if-not-exists", "%s", e.Message)
+	}
 	if e.Code != expected || e.Reason == api.ReasonMismatch {
 		return failure
 	}
@@ -195,8 +205,9 @@ func (r *repeatable) explain(c *cobra.Command, args []string, failure error) err
 	return r.printUnchanged(args, f)
 }
 
-// namesSeveral reports whether an argument is a list or a pattern, which no removal expands.
-func namesSeveral(arg string) bool { return strings.ContainsAny(arg, ",*? \t\r\n") }
+// namesSeveral reports whether an argument is a list, a pattern or a template, which no removal expands.
+// Ansible writes a list with one item as ['name'].
+func namesSeveral(arg string) bool { return strings.ContainsAny(arg, ",*?{}'\" \t\r\n") }
 
 func (r *repeatable) name(args []string) string {
 	name := r.object

@@ -16,8 +16,6 @@ var withoutRepeatFlag = map[string]string{
 	"token create":      "a token is shown only once, so each call needs a new one",
 	"backup create":     "each call backs up the current data",
 	"service snapshot":  "each call freezes the service for a snapshot of the current data",
-	"backup restore":    "only reading all data could show that an existing volume equals the backup",
-	"volume import":     "only reading all data could show that an existing volume equals the image",
 	"sbd create":        "it formats a device, which is not an object of the cluster",
 	"qdisk create":      "it formats a device, which is not an object of the cluster",
 	"config import":     "it merges a file into the cluster, and lists its changes",
@@ -33,6 +31,7 @@ func TestCreationsAndRemovalsCanBeRepeated(t *testing.T) {
 	checkExemptions(t, withoutRepeatFlag)
 	checkExemptions(t, creatingCommands)
 	checkExemptions(t, removingCommands)
+	checkExemptions(t, targetArguments)
 	verbs := map[string][]string{
 		ifNotExists: strings.Fields("create add clone bind init join certificate import restore attach"),
 		ifExists:    strings.Fields("remove delete rm unbind revoke discard leave detach"),
@@ -111,6 +110,18 @@ func TestOutcomeKeepsWhatTheClusterSent(t *testing.T) {
 		got, err := (&outcome{changed: true, warning: "b"}).addTo([]byte(document))
 		if err != nil || strings.Join(strings.Fields(string(got)), "") != want {
 			t.Errorf("%s becomes %s, %v", document, got, err)
+		}
+	}
+}
+
+func TestAnIncompleteVolumeIsNotARepeatedImport(t *testing.T) {
+	t.Parallel()
+	for state, exit := range map[string]int{"ready": 0, "creating": 4, "loading": 4, "removing": 4} {
+		f := newFake(t, map[string]any{"GET " + volumePath("db"): api.Volume{Name: "db", State: state}})
+		for _, line := range []string{"volume import db db.raw", "backup restore nas ID db"} {
+			if got := f.run(t, "", strings.Fields(line+" --if-not-exists")...); got.code != exit {
+				t.Errorf("%s, while the volume is %s: %+v", line, state, got)
+			}
 		}
 	}
 }

@@ -14,7 +14,7 @@ var creatingCommands = map[string]objectCommand{
 	"acl add":               {"the ACL entry of target {0}", accepted, findAddedACL},
 	"backup create":         {repeat: never},
 	"backup repository add": {"repository {0}", refused, listed(api.PathRepositories, repositoryView())},
-	"backup restore":        {repeat: never},
+	"backup restore":        {"volume {2}", withheld, findFilledVolume(2)},
 	"cluster certificate":   {"the certificate in {1}", withheld, findAdminCertificate},
 	"fence device add":      {"fence device {0}", refused, listed(api.PathFenceDevices, fenceDeviceView())},
 	"fs adopt":              {"filesystem {0}", accepted, findMountedFS},
@@ -48,7 +48,7 @@ var creatingCommands = map[string]objectCommand{
 	"user create":           {"user {0}", withheld, findUser},
 	"volume clone":          {"volume {last}", accepted, findCreatedVolume},
 	"volume create":         {"volume {0}", accepted, findCreatedVolume},
-	"volume import":         {repeat: never},
+	"volume import":         {"volume {0}", withheld, findFilledVolume(0)},
 	"volume replica add":    {"the replica of volume {0} on {1}", withheld, findReplica},
 	"web name add":          {"host name {0}", accepted, findWebName},
 }
@@ -85,12 +85,15 @@ var removingCommands = map[string]objectCommand{
 	"tenant remove":            {"tenant {0}", refused, listed(api.PathTenants, tenantView())},
 	"token revoke":             {"token {0}", refused, findJoinToken},
 	"user remove":              {"user {0}", refused, listed(api.PathUsers, userView())},
-	"volume delete":            {"volume {0}", refused, fetched(api.PathVolumes)},
+	"volume delete":            {"volume {0}", refused, findDeletedVolume},
 	"volume discard":           {"set-aside replica {0}", refused, findLostVolume},
 	"volume replica remove":    {"the replica of volume {0} on {1}", refused, findReplica},
 	"web name remove":          {"host name {0}", refused, findWebName},
-	"web user remove":          {"the login of user {0}", accepted, findWebUser},
+	"web user remove":          {"the login of user {0}", refused, findWebUser},
 }
+
+// targetArguments has the index of the argument with which a removal names a target.
+var targetArguments = map[string]int{"account unbind": 1, "acl remove": 0, "lun delete": 0, "target delete": 0}
 
 // errStale is the error of a lookup that has only got a node's last known state.
 func errStale() error {
