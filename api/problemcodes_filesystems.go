@@ -12,7 +12,7 @@ const (
 	// journals than hosts.
 	ProblemFilesystemNotGrown ProblemCode = "filesystem.not-grown"
 	// ProblemFilesystemIncomplete means that the creation or the removal of a filesystem has not
-	// finished, or that its volume was deleted.
+	// finished, or its volume was deleted.
 	ProblemFilesystemIncomplete ProblemCode = "filesystem.incomplete"
 	// ProblemFilesystemOutOfService means that an error in a GFS2 filesystem has crashed a host, so
 	// all hosts keep the filesystem unmounted until it has been checked.

@@ -8,6 +8,6 @@ const (
 	// because the previous run is still in progress.
 	ProblemScheduleOverdue ProblemCode = "schedule.overdue"
 	// ProblemScheduleGap means that a restored or cloned volume has taken the name of its original, or its place
-	// in a service, but that only the original has scheduled snapshots or backups.
+	// in a service, but only the original has scheduled snapshots or backups.
 	ProblemScheduleGap ProblemCode = "schedule.gap"
 )

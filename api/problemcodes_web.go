@@ -6,6 +6,6 @@ const (
 	// another process uses its port. It is advice.
 	ProblemWebUnavailable ProblemCode = "web.unavailable"
 	// ProblemWebCertificate means that the certificate files of a node's web console cannot be
-	// loaded, or that the certificate expires within two weeks. It is advice.
+	// loaded, or the certificate expires within two weeks. It is advice.
 	ProblemWebCertificate ProblemCode = "web.certificate"
 )

@@ -112,6 +112,9 @@ The daemon cannot be reached.
 .B 9
 The operation was refused because data could be lost.
 .TP
+.B 10
+\fBnode drain\fR found that the node cannot be stopped safely.
+.TP
 .B 130
 The command was interrupted.
 .SH ENVIRONMENT
