@@ -188,6 +188,7 @@ func (a *app) statusHead(w io.Writer, st api.Status, console string, narrow bool
 	if st.Stale {
 		line("note", staleNote("node "+clean(st.Node), st.Index))
 	}
+	narrow = false // a problem keeps its code on its line, and a command must stay whole
 	if f := st.Format; f.Possible > f.InForce && !st.Stale {
 		line("upgrade", fmt.Sprintf("all nodes support cluster format %d, but format %d is still active; "+
 			"to switch, run: clusteradm upgrade run", f.Possible, f.InForce))
@@ -196,7 +197,6 @@ func (a *app) statusHead(w io.Writer, st api.Status, console string, narrow bool
 		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+
 			"\n  clusteradm upgrade restart-workers")
 	}
-	narrow = false // a problem keeps its code on its line, and a command must stay whole
 	for _, p := range mergeProblems(st.Problems) {
 		fmt.Fprintln(w)
 		line("status", c.paint(toneOf(string(p.Severity)), clean(p.What))+codeSuffix(p))

@@ -2,6 +2,7 @@ package verbs
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -45,6 +46,18 @@ func TestHealthyStatusFitsOnOneScreen(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Scripts take the command from the line that begins with "upgrade:".
+func TestAdviceToUpgradeStaysOnItsLine(t *testing.T) {
+	t.Parallel()
+	st := healthyStatus(3, 1, "db")
+	st.Format.InForce, st.Format.Possible = 3, 4
+	var out strings.Builder
+	newApp("clusteradm", IO{Out: &out}).statusText(&out, st, "")
+	if !regexp.MustCompile(`(?m)^ *upgrade: .*clusteradm upgrade run$`).MatchString(out.String()) {
+		t.Errorf("the command is not on the line of the upgrade:\n%s", &out)
 	}
 }
 
