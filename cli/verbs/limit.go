@@ -33,7 +33,10 @@ fail. The command replaces all previous limits, so a limit that you omit is
 removed.
 
 With --burst, an idle volume saves its unused allowance for up to that duration,
-and can then exceed the limits until the allowance is used.`
+and can then exceed the limits until the allowance is used.
+
+A tenant can only choose limits within those that an operator has set for the
+volume.`
 	c.Example = "  clusteradm volume limit v1 --iops 2000 --rate 50M --burst 10s\n  clusteradm volume limit v1 --none"
 	f := c.Flags()
 	f.Int64Var(&req.IOPS, "iops", 0, "maximum number of reads and writes per second")
