@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 )
 
 // staging describes how a volume is to be staged.
@@ -58,6 +59,9 @@ func (w *staging) wish() hostdisk.Wish {
 		return wish
 	}
 	options := slices.Clone(w.Options)
+	if wish.ReadOnly && len(options) > 0 { // the claim has the mount options of a StorageClass that also serves writers
+		options = slices.DeleteFunc(mountopt.Split(strings.Join(options, ",")), func(o string) bool { return o == "rw" })
+	}
 	if w.Filesystem == "xfs" {
 		options = append(options, "nouuid") // a clone has the UUID of its source
 	}

@@ -89,6 +89,24 @@ func TestStageErrorIsFinalOnlyIfNothingIsLeft(t *testing.T) {
 	}
 }
 
+func TestReadOnlyClaimIgnoresOptionRW(t *testing.T) {
+	for _, c := range []struct {
+		options  []string
+		readOnly bool
+		want     string
+	}{
+		{nil, true, "nouuid"},
+		{[]string{"rw", "noatime"}, true, "noatime,nouuid"},
+		{[]string{"noatime,rw", `context="a,rw,b"`}, true, `noatime,context="a,rw,b",nouuid`},
+		{[]string{"rw"}, false, "rw,nouuid"},
+	} {
+		w := &staging{Access: plugin.Access{Filesystem: "xfs", Options: c.options}, attachment: &plugin.Attachment{ReadOnly: c.readOnly}}
+		if got := w.wish().Options; got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
 // mountPrivately mounts a filesystem on dir in a new mount namespace, and returns the path of that
 // namespace's mount table.
 func mountPrivately(t *testing.T, dir string) string {
