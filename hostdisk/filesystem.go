@@ -195,6 +195,15 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 	return h.mountDevice(ctx, w, d, patient)
 }
 
+// ErrMountRefused matches the error of a mount command that has exited with a failure, as it does for an
+// invalid option or a damaged filesystem. GFS2 has errors of its own.
+var ErrMountRefused = errors.New("the mount was refused")
+
+// refusedMountError makes an error match ErrMountRefused, and keeps its message.
+type refusedMountError struct{ error }
+
+func (e refusedMountError) Unwrap() []error { return []error{ErrMountRefused, e.error} }
+
 // mountDevice mounts a filesystem on a directory that exists.
 func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) error {
 	h.log("mounting the disk on %s", w.Mount)
@@ -202,6 +211,9 @@ func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) 
 		return h.mountGFS2(ctx, w, d.Device, patient)
 	}
 	if _, err := runTool(ctx, "mount", "-t", d.Filesystem, "-o", mountOptions(w), d.Device, w.Mount); err != nil {
+		if exitCode(err) > 0 {
+			err = refusedMountError{err}
+		}
 		return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
 	}
 	return nil

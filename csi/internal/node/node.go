@@ -5,6 +5,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"net"
 	"strings"
 	"sync"
@@ -139,6 +140,11 @@ func (s *Server) advise(volume string, err error) error {
 	e := api.AsError(err)
 	next := e.Next
 	switch {
+	case errors.Is(err, hostdisk.ErrMountRefused):
+		next = "see dmesg on " + s.config.Name + "; then correct the mountOptions of the PersistentVolume, or repair the " +
+			"volume as Troubleshooting in the manual's page on Kubernetes describes"
+	case e.Code == api.CodeRefused && strings.Contains(next, "--mkfs"): // only a read-only volume is not formatted
+		next = "fill a ReadWriteOnce claim from a pod, and then use it as the dataSource of a new read-only claim"
 	case e.Code == api.CodeRefused && strings.Contains(next, "e2fsck"):
 		next = "take a snapshot, and repair the volume as Troubleshooting in the manual's page on Kubernetes describes"
 	case e.Code == api.CodeRefused && strings.Contains(next, "/dev/disk/"): // the failed attach has removed that device
