@@ -49,7 +49,7 @@ func chooseSize(r *csi.CapacityRange, least int64) (int64, error) {
 	n := max(cmp.Or(required, min(defaultSize, limit)), least, sizeUnit)
 	if n > limit {
 		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, rounded up to whole MiB, which exceeds the "+
-			"limit of %d; next: correct the resources of the claim", n, limit)
+			"limit of %d; next: correct the resources of the claim%s", n, limit, plugin.RecreateClaim)
 	}
 	return (n + sizeUnit - 1) / sizeUnit * sizeUnit, nil
 }

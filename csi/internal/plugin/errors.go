@@ -9,6 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
+// RecreateClaim follows the advice to correct a claim, because Kubernetes refuses changes to a claim that is not bound.
+const RecreateClaim = "; to change a Pending claim, delete it and create it again"
+
 var (
 	byCode = map[api.Code]codes.Code{
 		api.CodeUsage:       codes.InvalidArgument,
@@ -32,8 +35,8 @@ var (
 	}
 	// defaultNext has the next step for errors that name none.
 	defaultNext = map[codes.Code]string{
-		codes.InvalidArgument:  "correct the claim or its StorageClass",
-		codes.OutOfRange:       "correct the size of the claim",
+		codes.InvalidArgument:  "correct the claim or its StorageClass" + RecreateClaim,
+		codes.OutOfRange:       "correct the size of the claim" + RecreateClaim,
 		codes.PermissionDenied: "clusteradm credential list, on a storage node",
 		codes.Unavailable:      "clusteradm status, on a storage node",
 		codes.DeadlineExceeded: "clusteradm status, on a storage node",
