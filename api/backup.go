@@ -20,7 +20,7 @@ type Save struct {
 	WillConfirm bool `json:"will_confirm,omitempty"`
 	// StoredKeys confirms that the file with these Saved.UnconfirmedKeys was stored. Such a request needs
 	// no passphrase, and its response has no file.
-	StoredKeys []string `json:"stored_keys,omitempty" audit:"show"`
+	StoredKeys string `json:"stored_keys,omitempty" audit:"show"`
 }
 
 // Saved is the response to Save. File is the input of Restore (docs/formats/backup.md).
@@ -30,9 +30,9 @@ type Saved struct {
 	Index      uint64    `json:"index"` // Raft log index
 	Time       time.Time `json:"time"`
 	File       []byte    `json:"file,omitempty"`
-	// UnconfirmedKeys has the IDs of the master keys in File that do not count as saved yet. It is set
-	// only for a request with WillConfirm.
-	UnconfirmedKeys []string `json:"unconfirmed_keys,omitempty"`
+	// UnconfirmedKeys has the IDs of the master keys in File that do not count as saved yet, with
+	// commas between them. It is set only for a request with WillConfirm.
+	UnconfirmedKeys string `json:"unconfirmed_keys,omitempty"`
 }
 
 // Restore recreates the cluster saved in File on the receiving node, which must have no Raft log.

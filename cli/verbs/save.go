@@ -59,14 +59,14 @@ in a restore, so save again after you change the configuration.`
 		if err := durable.WriteFile(args[0], s.File, 0o600); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		if len(s.UnconfirmedKeys) > 0 {
+		if s.UnconfirmedKeys != "" {
 			if _, err := a.postSave(c.Context(), api.Save{StoredKeys: s.UnconfirmedKeys}); err != nil {
 				a.warn("the file is complete, but status may advise another save, because the cluster did not record this one: " +
 					api.AsError(err).Message)
 			}
 		}
 		if a.format == "json" || a.format == "yaml" {
-			s.File, s.UnconfirmedKeys = nil, nil
+			s.File, s.UnconfirmedKeys = nil, ""
 			return a.writeDoc(a.Out, s)
 		}
 		fmt.Fprintf(a.Out, "saved the configuration of cluster %s to %s\n", clean(s.Cluster), args[0])

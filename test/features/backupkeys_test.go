@@ -93,7 +93,7 @@ func TestScheduledBackupStoresTheSavedCluster(t *testing.T) {
 	saves := t.TempDir()
 	refusal(t, n, "cluster save "+saves+"/not-mounted/cluster.bh"+passphrase)
 	refusal(t, n, "cluster save "+saves+passphrase)
-	for _, q := range []api.Save{{Passphrase: keysPassphrase, WillConfirm: true}, {StoredKeys: []string{"another key"}}} {
+	for _, q := range []api.Save{{Passphrase: keysPassphrase, WillConfirm: true}, {StoredKeys: "another key"}} {
 		if _, err := api.Post[api.Saved](t.Context(), n.API(), api.PathSave, q); err != nil {
 			t.Fatal(err)
 		}

@@ -3079,7 +3079,7 @@ export interface Save {
    * StoredKeys confirms that the file with these Saved.UnconfirmedKeys was stored. Such a request needs
    * no passphrase, and its response has no file.
    */
-  stored_keys?: string[];
+  stored_keys?: string;
 }
 
 /** SaveJob makes nodes save the cluster's configuration, each to a directory of its own machine. */
@@ -3113,10 +3113,10 @@ export interface Saved {
   time: string;
   file?: string;
   /**
-   * UnconfirmedKeys has the IDs of the master keys in File that do not count as saved yet. It is set
-   * only for a request with WillConfirm.
+   * UnconfirmedKeys has the IDs of the master keys in File that do not count as saved yet, with
+   * commas between them. It is set only for a request with WillConfirm.
    */
-  unconfirmed_keys?: string[];
+  unconfirmed_keys?: string;
 }
 
 /** Schedule is a job that the cluster runs regularly. */

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/version"
@@ -16,8 +17,9 @@ import (
 
 // save returns the cluster's state and keys as one backup file (see package backup).
 func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (saved api.Saved, err error) {
-	if len(q.StoredKeys) > 0 {
-		return api.Saved{APIVersion: api.Version, Cluster: b.Identity.Get().Cluster}, b.recordSaved(ctx, q.StoredKeys)
+	if q.StoredKeys != "" {
+		err = b.recordSaved(ctx, strings.Split(q.StoredKeys, ","))
+		return api.Saved{APIVersion: api.Version, Cluster: b.Identity.Get().Cluster}, err
 	}
 	if len(q.Passphrase) < backup.MinPassphrase {
 		return api.Saved{}, api.Errorf(api.CodeUsage, "",
@@ -30,7 +32,7 @@ func (b *Backups) save(ctx context.Context, _ api.Principal, q api.Save) (saved 
 	if q.WillConfirm {
 		ids := b.unsavedKeyIDs()
 		saved, err = b.Encode(q.Passphrase)
-		saved.UnconfirmedKeys = ids
+		saved.UnconfirmedKeys = strings.Join(ids, ",")
 		return saved, err
 	}
 	b.Saving(ctx, func() bool {
