@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/targetname"
 )
 
 // This file has the lookups of targets, LUNs, access rights, portals and iSNS objects.
@@ -45,7 +46,7 @@ func (a *app) refusePartialTargetName(c *cobra.Command, args []string) error {
 		return err
 	}
 	st, err := get[api.Status](ctx, a, api.PathStatus)
-	if err != nil || strings.HasSuffix(t.IQN, ":"+st.Cluster+"."+name) {
+	if err != nil || targetname.CreatedAs(name, st.Cluster, t.IQN) {
 		return err
 	}
 	return api.Errorf(api.CodeConflict, "repeat the command with the full name of the target that you mean",
@@ -58,10 +59,7 @@ func findCreatedTarget(q query) (found, error) {
 	if err != nil {
 		return found{}, err
 	}
-	name := strings.ToLower(q.args[0])
-	t, err := search(q, api.PathTargets, func(t api.Target) bool {
-		return t.IQN == name || strings.HasSuffix(t.IQN, ":"+strings.ToLower(st.Cluster)+"."+name)
-	})
+	t, err := search(q, api.PathTargets, func(t api.Target) bool { return targetname.CreatedAs(q.args[0], st.Cluster, t.IQN) })
 	if t == nil {
 		return found{}, err
 	}
@@ -240,7 +238,7 @@ func findISNSMembers(all bool) lookup {
 			return found{}, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", q.args[0])
 		}
 		members := slices.DeleteFunc(slices.Clone(q.args[1:]), func(name string) bool {
-			return !slices.ContainsFunc(d.Members, func(member string) bool { return matchesTarget(name, member) })
+			return !slices.ContainsFunc(d.Members, func(member string) bool { return targetname.Matches(name, member) })
 		})
 		return found{exists: len(members) == len(q.args)-1 || !all && len(members) > 0}, nil
 	}

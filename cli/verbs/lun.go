@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/targetname"
 )
 
 func lunView() view[api.LUN] {
@@ -59,13 +60,6 @@ func splitLUN(s string) (iqn string, n int, err error) {
 	return s[:i], n, nil
 }
 
-// matchesTarget reports whether name refers to the target iqn, either in full or as a short name
-// that the API accepts.
-func matchesTarget(name, iqn string) bool {
-	name, iqn = strings.ToLower(name), strings.ToLower(iqn)
-	return iqn == name || strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name)
-}
-
 // pickLUN returns the LUN that a user named, as TARGET/NUMBER or as a volume with exactly one LUN.
 // If target is set, only the volume's LUNs under that target are considered.
 func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
@@ -77,7 +71,7 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 		}
 		i := slices.IndexFunc(all, func(l api.LUN) bool { return l.Target == iqn && l.LUN == n })
 		if i < 0 {
-			i = slices.IndexFunc(all, func(l api.LUN) bool { return matchesTarget(iqn, l.Target) && l.LUN == n })
+			i = slices.IndexFunc(all, func(l api.LUN) bool { return targetname.Matches(iqn, l.Target) && l.LUN == n })
 		}
 		if i < 0 {
 			return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: %s has no LUN %d", verb, iqn, n)
@@ -88,7 +82,7 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 	var hits []api.LUN
 	var names []string
 	for _, l := range all {
-		if l.Volume == name && (target == "" || matchesTarget(target, l.Target)) {
+		if l.Volume == name && (target == "" || targetname.Matches(target, l.Target)) {
 			hits, names = append(hits, l), append(names, lunName(l))
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/targetname"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -56,15 +57,20 @@ func lunsOf(targets []api.Target) []api.LUN {
 	return out
 }
 
+// findTarget prefers the target that was created under the name, and then the oldest that matches it.
 func findTarget(p View, name string) (*storage.Target, error) {
-	stored := strings.ToLower(name)
-	if t := p.Storage.Targets[stored]; t != nil {
+	if t := p.Storage.Targets[strings.ToLower(name)]; t != nil {
 		return t, nil
 	}
 	var hit *storage.Target
+	exact := false
 	for iqn, t := range p.Storage.Targets {
-		if (strings.HasSuffix(iqn, ":"+stored) || strings.HasSuffix(iqn, "."+stored)) && (hit == nil || t.TID < hit.TID) {
-			hit = t
+		if !targetname.Matches(name, iqn) {
+			continue
+		}
+		created := targetname.CreatedAs(name, p.Members.Name, iqn)
+		if hit == nil || created && !exact || created == exact && t.TID < hit.TID {
+			hit, exact = t, created
 		}
 	}
 	if hit == nil {

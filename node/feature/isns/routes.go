@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/targetname"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
@@ -290,10 +291,9 @@ func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
 	for _, n := range names {
 		if iscsi.CheckName(n) != nil {
 			var hits []string
-			short := strings.ToLower(n)
 			for _, t := range s.own().Nodes {
 				iqn := t.Object.Get(wire.NodeName).Str()
-				if strings.HasSuffix(iqn, ":"+short) || strings.HasSuffix(iqn, "."+short) {
+				if targetname.Matches(n, iqn) {
 					hits = append(hits, iqn)
 				}
 			}

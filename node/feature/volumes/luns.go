@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/targetname"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -156,14 +157,13 @@ func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, w
 // suffix that follows a dot or colon.
 func (m *Admin) TargetIQN(name string) (string, error) {
 	var hits []string
-	short := strings.ToLower(name) // like the stored names
 	m.Cluster().Read(func(v machines.View) {
 		for iqn := range v.Storage.Shared().Targets {
 			if strings.EqualFold(iqn, name) {
 				hits = []string{iqn}
 				return
 			}
-			if strings.HasSuffix(iqn, ":"+short) || strings.HasSuffix(iqn, "."+short) {
+			if targetname.Matches(name, iqn) {
 				hits = append(hits, iqn)
 			}
 		}
