@@ -64,7 +64,9 @@ space sooner.
 
 With --now, the replicas are erased immediately. This also works for a volume
 that is already deleted. With --if-exists, such a volume must be given by its
-UUID, so that a repetition never erases an earlier volume of the same name.`
+UUID, so that a repetition never erases an earlier volume of the same name.
+
+A file or device that you provided with --store is never erased.`
 	c.Flags().BoolVar(&now, "now", false, "erase the replicas immediately, so that the volume cannot be undeleted")
 	return c
 }

@@ -127,8 +127,8 @@ admits the node.
 
 A node that was stolen, sold or simply turned off still has the cluster's keys
 on its disk. Anyone who reads these keys can decrypt the CHAP secrets in a copy
-of the Raft log. Every node except a witness also has the CA key, which allows
-issuing certificates and therefore doing everything that root on a node can do.
+of the Raft log. A node with the voter role, except a witness, also has the CA
+key, which grants everything that root on a node can do.
 Unless the disk has been destroyed, run "clusteradm cluster rotate-keys". A node
 that leaves with "clusteradm leave" erases its keys.`
 	address := a.verb("address NAME HOST[:PORT]", "Set the new address of a node that has moved",
