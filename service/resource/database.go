@@ -173,6 +173,7 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err := l.prepare(ctx, s, fixes); err != nil {
 		return err
 	}
+	fixes = append(fixes, l.separateTmpdir(s)...)
 	if err := l.apply(ctx, fixes); err != nil {
 		return err
 	}

@@ -60,6 +60,7 @@ func serves(t *testing.T, x database, programs string) {
 	s.unsafeConfigurationFile()
 	s.secretOption()
 	s.quietCheck()
+	s.removedTmpdir()
 	s.reportedConditions()
 	s.persistedReadOnly()
 	s.snapshotLock()

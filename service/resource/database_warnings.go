@@ -44,6 +44,7 @@ func (x database) inspect(ctx context.Context, m *Machine, j job) {
 		}
 		i.conn = c
 		i.readValues(bounded)
+		i.keepTmpdir()
 		isReplica := i.checkReplication(bounded)
 		i.checkCommits(bounded, isReplica)
 		i.checkDurability()
@@ -95,7 +96,7 @@ var readOnlySettings = []string{"super-read-only", "read-only", "transaction-rea
 
 func (i *inspection) readValues(ctx context.Context) {
 	names := append([]string{"version", "log-bin", "max-connections", "skip-name-resolve", "relay-log-basename",
-		"log-bin-basename", "threads-connected", "innodb-redo-log-enabled"}, readOnlySettings...)
+		"log-bin-basename", "threads-connected", "innodb-redo-log-enabled", tmpdirSetting}, readOnlySettings...)
 	for _, f := range flushSettings {
 		names = append(names, f.name)
 	}
