@@ -72,6 +72,14 @@ if [ -n "$(ls -A "$data/" 2>/dev/null)" ]; then # The slash follows a link.
 	find "$data/" -maxdepth 1 -name '*_upgrade_info' ! -uid "$uid" -execdir chown -h "$user:" {} + # Debian writes it as root.
 	exit 0
 fi
+# Only a new database gets its other directories. For an existing one, a missing directory means lost files.
+printf '%s\n' "$others" | while IFS= read -r dir; do
+	[ -n "$dir" ] && [ -n "$mounts" ] && inside "$dir" || continue
+	dir=$(realpath -m -- "$dir")
+	case $(realpath -m -- "$data")/ in "$dir"/*) continue ;; esac
+	mkdir -p "$dir"
+	[ -n "$(ls -A -I lost+found -I '.blockhouse-*' "$dir")" ] || chown -h "$user:" "$dir"
+done
 new=$data.blockhouse-new
 rm -rf "$new" "$new.sql" "$new.err"
 mkdir -p "$new"

@@ -65,6 +65,29 @@ chmod +x bin/*
 	}
 }
 
+// A new database gets its directories on the service's filesystems, and an existing one does not.
+func TestOtherDirectoriesOfANewServer(t *testing.T) {
+	t.Parallel()
+	testproc.NeedRoot(t, "to change the owner of files")
+	for before, want := range map[string]string{":": "fs/data fs/undo logs/a/redo top", "mkdir -p fs/data/mysql": "fs/data"} {
+		dir := t.TempDir()
+		const setUp = `mkdir -p bin fs/lost+found logs/used top/lost+found; touch logs/used/file
+ln -s /bin/true bin/mariadb-install-db; `
+		if out, err := shell(t, dir, setUp+before); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		list := func(names ...string) string { return dir + "/" + strings.Join(names, "\n"+dir+"/") }
+		if out, err := shell(t, dir, prepare, list("fs", "logs", "top"), "/usr/sbin/mariadbd", "nobody", dir+"/fs/data", dir,
+			dir+"/db.log", "", list("fs", "logs/a/redo", "logs/used", "top", "node", "fs/data/../undo")); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		out, err := shell(t, dir, "find * -type d -user nobody -prune | sort")
+		if err != nil || strings.Join(strings.Fields(out), " ") != want {
+			t.Errorf("%s: the server's user owns %q: %v", before, out, err)
+		}
+	}
+}
+
 // The server's files outside the data directory follow its user to another ID, and no other files do.
 func TestFilesOfAnotherUserID(t *testing.T) {
 	t.Parallel()

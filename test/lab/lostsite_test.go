@@ -122,8 +122,6 @@ func (d *drill) createObjects() {
 		"acl add disks "+initiatorOf("client")+" --account app", "lun create disk --target disks --size 16M --replicas 2",
 		"fs create shared --size 100M --mount /srv/shared --hosts n3 --options noatime,acl",
 		"volume create db --size 256M --replicas 2", "volume create db-log --size 128M --replicas 2")
-	d.guest.MustRun(`clusteradm disk attach db-log --mkfs ext4 --mount /mnt/log --timeout 5m
-mkdir /mnt/log/redo; clusteradm disk detach db-log --timeout 5m`)
 	d.mustRun("service add db --nodes n3 --mount db=/srv/db --mount db-log=/srv/db-log --mkfs ext4 --ip "+dbAddress+"/24 "+
 		"--mariadb=datadir=/srv/db/mysql --mariadb=innodb_log_group_home_dir=/srv/db-log/redo",
 		"share user create intern --password-file password", "share user create boss --password-file password",
