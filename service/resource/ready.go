@@ -100,8 +100,8 @@ func (x database) readyOn(ctx context.Context, m *Machine, j job, own nodeView, 
 		return err
 	}
 	version, _ := m.ask(ctx, l.program, "--version")
-	err = cmp.Or(x.seriesProblem(j, seriesIn(version), record), own.missing(j.Params["config"]),
-		l.unreadable(ctx, m, own, x.given(j.placed)["init-file"]))
+	err = cmp.Or(x.seriesProblem(j, seriesIn(version), record), unapprovedUpgrade(j, seriesIn(version), record),
+		own.missing(j.Params["config"]), l.unreadable(ctx, m, own, x.given(j.placed)["init-file"]))
 	if err != nil {
 		return err
 	}
@@ -162,6 +162,16 @@ func (x database) seriesProblem(j job, server string, record service.Database) e
 	return fmt.Errorf("the node's server would irreversibly upgrade the database from release series %s to %s: "+
 		"to allow that, make a backup and run %s", recorded, server,
 		advice.Run("service edit %s --series %s", j.service, server))
+}
+
+// unapprovedUpgrade returns an error if a server of the given series would upgrade a database of an
+// earlier release. The start is not refused, because "service move" was how that release upgraded it.
+func unapprovedUpgrade(j job, server string, record service.Database) error {
+	if record.Pinned || record.Series == "" || service.CompareSeries(server, record.Series) <= 0 {
+		return nil
+	}
+	return fmt.Errorf("a start on this node would irreversibly upgrade the database: to prevent that, run %s; "+
+		"to allow it, make a backup and use --series %s", advice.Run("service edit %s --series %s", j.service, record.Series), server)
 }
 
 // InstalledSeries returns the release series of this node's server for each database of s, by the name of
@@ -229,13 +239,17 @@ func (m *Machine) installedSeries(program string, find func() string) string {
 }
 
 // checkInstalledServer reports a running database as degraded if its package has been replaced by one
-// that may not start on the data.
+// that may not start on the data, or that would upgrade it without approval.
 func (x database) checkInstalledServer(ctx context.Context, m *Machine, j job) {
 	record := m.databaseRecord(j)
 	if record.Series == "" {
 		return
 	}
-	if err := x.seriesProblem(j, x.seriesOn(ctx, m), record); err != nil {
+	server := x.seriesOn(ctx, m)
+	if err := x.seriesProblem(j, server, record); err != nil {
 		j.degrade("the next start on this node will fail, because %v", err)
+	}
+	if err := unapprovedUpgrade(j, server, record); err != nil {
+		j.degrade("%v", err)
 	}
 }

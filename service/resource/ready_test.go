@@ -67,7 +67,7 @@ func TestReadyForADatabase(t *testing.T) {
 	for record, want := range map[service.Database]string{
 		{DatabaseFacts: service.DatabaseFacts{Series: "99.1"}}:              "upgrade mariadb-server",
 		{DatabaseFacts: service.DatabaseFacts{Series: "5.5"}, Pinned: true}: "--series",
-		{DatabaseFacts: service.DatabaseFacts{Series: "5.5"}}:               "<nil>",
+		{DatabaseFacts: service.DatabaseFacts{Series: "5.5"}}:               "to prevent that",
 	} {
 		err := new(Machine).Ready(t.Context(), spec(of("mariadb", "sql", "datadir", dir+"/mysql")),
 			map[string]service.Database{"sql": record})
@@ -98,9 +98,13 @@ func TestReadyNeedsFilesThatTheServerCanRead(t *testing.T) {
 func TestAReplacedPackageOfARunningDatabase(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	m := &Machine{Path: dir,
-		Databases: &oneRecord{Database: service.Database{DatabaseFacts: service.DatabaseFacts{Series: "10.11"}, Pinned: true}}}
-	for _, c := range []struct{ version, want string }{{"10.11.3", ""}, {"11.8.3", "--series 11.8"}} {
+	record := &oneRecord{Database: service.Database{DatabaseFacts: service.DatabaseFacts{Series: "10.11"}}}
+	m := &Machine{Path: dir, Databases: record}
+	for _, c := range []struct {
+		version, want string
+		pinned        bool
+	}{{"10.11.3", "", true}, {"11.8.3", "--series 11.8", true}, {"10.11.3", "", false}, {"11.8.3", "--series 10.11", false}} {
+		record.Pinned = c.pinned
 		err := writeScript(dir+"/new", []byte("#!/bin/sh\necho 'mariadbd  Ver "+c.version+"-MariaDB'\n"))
 		if err := errors.Join(err, os.Rename(dir+"/new", dir+"/mariadbd")); err != nil {
 			t.Fatal(err)
