@@ -79,7 +79,7 @@ func repeat(ctx context.Context, interval time.Duration, f func() error, report 
 }
 
 // Follow brings an attached disk up to date with its volume. It logs in at new portals, logs out of
-// former ones, logs in again after a new token has replaced the secret, and grows the device. If a
+// former ones, logs in again after the CHAP secret was replaced, and grows the device. If a
 // service has the disk mounted, it also grows ext4 or XFS. For a detached disk it repeats a logout
 // that has failed. It never attaches or mounts a disk, and takes no lock if nothing has changed.
 func (h *Host) Follow(ctx context.Context, c Cluster, volume string) error {

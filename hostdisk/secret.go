@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -13,21 +14,33 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
-// replacedPortals returns the portals whose open-iscsi record has a secret that a new token of this
-// host has replaced.
+// replacedPortals returns the portals at which this host must log in again with the secret of g.
 func replacedPortals(g *api.DiskGrant) (out []api.DiskPortal) {
-	if !g.SecretReplaced {
-		return nil
-	}
-	all := records(g.Target)
+	all, open := records(g.Target), sessions(g.Target)
 	for _, p := range g.Portals {
 		addr, port, _ := net.SplitHostPort(p.Address)
-		b, err := os.ReadFile(all[addr+","+port])
-		if err == nil && openiscsi.Value(b, "node.session.auth.password") != g.Secret {
+		user := ""
+		if s := open[p.Address]; s != nil {
+			user = readTrimmed(s.dir, "username")
+		}
+		if b, err := os.ReadFile(all[addr+","+port]); err == nil && loginReplaced(g, b, user) {
 			out = append(out, p)
 		}
 	}
 	return out
+}
+
+// loginReplaced reports whether a new token of this host, or turning per-node CHAP on or off, has
+// replaced the login in an open-iscsi record. The user of the session counts too, because "node secret
+// --write" changes only the record. The secret of a node's next incarnation is no replacement, because
+// it must keep the previous incarnation out.
+func loginReplaced(g *api.DiskGrant, record []byte, sessionUser string) bool {
+	switched := func(user string) bool {
+		return user != "" && user != "(null)" && // The kernel has no user before the first login.
+			strings.EqualFold(user, g.Initiator) != strings.EqualFold(g.User, g.Initiator)
+	}
+	return g.SecretReplaced && openiscsi.Value(record, "node.session.auth.password") != g.Secret ||
+		switched(openiscsi.Value(record, "node.session.auth.username")) || switched(sessionUser)
 }
 
 // renewSessions replaces the sessions that were opened with a replaced secret, one path after the
@@ -42,7 +55,7 @@ func (h *Host) renewSessions(ctx context.Context, g *api.DiskGrant) error {
 	defer logins.Wait()
 	var errs []error
 	for _, p := range replacedPortals(g) {
-		h.log("logging in to %s at %s with the secret of the new token", g.Volume, p.Address)
+		h.log("logging in to %s at %s with the new secret", g.Volume, p.Address)
 		if _, err := runTool(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
 			errs = append(errs, fmt.Errorf("close the session of %s at %s: %w", g.Volume, p.Address, err))
 			if exitCode(err) != notConnected { // a restarted iscsid recovers such a session from its record
@@ -58,7 +71,7 @@ func (h *Host) renewSessions(ctx context.Context, g *api.DiskGrant) error {
 	return errors.Join(errs...)
 }
 
-// followSecret returns the function that switches an attached disk to the secret of a new token.
+// followSecret returns the function that switches an attached disk to its new secret.
 // The cluster must first confirm that this host has had the disk without interruption, because
 // otherwise the new sessions would deliver stale writes (SAFETY §4.8).
 func (h *Host) followSecret(c Cluster, volume string, was *runtimeRecord) func(context.Context) error {

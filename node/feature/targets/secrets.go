@@ -100,8 +100,8 @@ func (ac *Accounts) nodeSecretSet(ctx context.Context, _ api.Principal, q api.No
 			"; logins now use only the initiator name and the CHAP accounts of the targets"
 		if q.On {
 			msg = "per-node CHAP is on for " + names +
-				"; open sessions continue, but the next login needs the node's secret. Before a session is " +
-				"interrupted, run clusteradm node secret --write on each node, then log out and log in again"
+				"; open sessions continue, but the next login needs the node's secret. Attached disks log in again " +
+				"automatically. For other LUNs, run clusteradm node secret --write on each node, then log out and log in again"
 		}
 	}
 	return httpapi.Done(fsm.Result{Index: max(last.Index, ac.Cluster().Index())}, nil, msg)
