@@ -26,6 +26,8 @@ type Site struct {
 type Volume struct {
 	Name, UUID string
 	InSync     []string
+	// MinInSync is the number of in-sync replicas below which writes wait.
+	MinInSync int
 }
 
 // running counts the nodes that are up and not among lost.
@@ -59,8 +61,12 @@ func (p *picker) lossByFence(s *service.Service, node string) string {
 		return "the cluster would lose its quorum"
 	}
 	for _, v := range site.Volumes {
-		if slices.Contains(v.InSync, node) && site.running(v.InSync, lost) == 0 {
+		switch left := site.running(v.InSync, lost); {
+		case !slices.Contains(v.InSync, node):
+		case left == 0:
 			return "the node has the last in-sync replica of volume " + v.Name
+		case left < v.MinInSync:
+			return "volume " + v.Name + " would have too few in-sync replicas to accept writes"
 		}
 	}
 	if why := p.waitsForVolume(s).Why; why != "" || !p.c.Rechecking[s.Name] {
@@ -69,7 +75,7 @@ func (p *picker) lossByFence(s *service.Service, node string) string {
 	return "the service's volume has only just returned"
 }
 
-// WithoutVolume returns the services that have an owner, and a volume that no running node can serve.
+// WithoutVolume returns the services that have an owner, and a volume that is down or whose writes wait.
 func WithoutVolume(c Cluster) (names []string) {
 	p := &picker{c: c}
 	for name, s := range c.Services.Services {
@@ -81,13 +87,21 @@ func WithoutVolume(c Cluster) (names []string) {
 	return names
 }
 
-// waitsForVolume returns the wait for a volume of the service that no running node can serve.
+// waitsForVolume returns the wait for a volume of the service that no running node can serve. A volume
+// whose writes wait counts too, but does not prevent a start, because the service may only read.
 func (p *picker) waitsForVolume(s *service.Service) Wait {
 	for _, name := range append(s.Volumes(), p.c.VolumesBelow[s.Name]...) {
 		for _, v := range p.c.Site.Volumes {
-			if (v.Name == name || v.UUID == name) && len(v.InSync) > 0 && p.c.Site.running(v.InSync, nil) == 0 {
+			if v.Name != name && v.UUID != name || len(v.InSync) == 0 {
+				continue
+			}
+			switch running := p.c.Site.running(v.InSync, nil); {
+			case running == 0:
 				return Wait{"every node with an in-sync replica of volume " + v.Name + " is down: " +
 					strings.Join(v.InSync, ", "),
+					ForVolume, advice.Run("volume show %s", v.Name)}
+			case running < v.MinInSync && s.Owner != nil:
+				return Wait{"volume " + v.Name + " has too few in-sync replicas to accept writes",
 					ForVolume, advice.Run("volume show %s", v.Name)}
 			}
 		}

@@ -26,6 +26,28 @@ func onVolume(s *service.Service) {
 	s.Resources = []service.Resource{{Type: "fs", Name: "fs", Params: map[string]string{"volume": "db", "directory": "/srv"}}}
 }
 
+// A service hangs while the writes of its volume wait, and neither a restart nor a fence ends that.
+func TestAVolumeBelowItsMinimum(t *testing.T) {
+	t.Parallel()
+	for name, x := range map[string]struct {
+		inSync string
+		s      *service.Service
+		steps  int
+	}{
+		"failed":          {"n2", one("a", onVolume, on("n1", phase(service.Failed))), 0},
+		"stuck":           {"n2", one("a", onVolume, on("n1", phase(service.Stuck))), 0},
+		"needed replica":  {"n1 n2", one("a", on("n1", phase(service.Stuck))), 0},
+		"spare replica":   {"n1 n2 n3", one("a", on("n1", phase(service.Stuck))), 1},
+		"enough replicas": {"n2 n3", one("a", onVolume, on("n1", phase(service.Failed))), 1},
+	} {
+		c := threeVoters(nodes("n1", "n2", "n3"), x.inSync, x.s)
+		c.Site.Volumes[0].MinInSync = 2
+		if p := Next(c); len(p.Steps) != x.steps {
+			t.Errorf("%s: got %+v", name, p)
+		}
+	}
+}
+
 func TestAStuckServiceGetsNoVitalNodeFenced(t *testing.T) {
 	t.Parallel()
 	stuck := func(name, node string) *service.Service { return one(name, on(node, phase(service.Stuck))) }

@@ -122,7 +122,7 @@ func volumesFor(v machines.View, st *service.State, below map[string][]string) (
 	}
 	for id, x := range v.Storage.Shared().Volumes {
 		if !x.Reaches() && (stuck || used[id] || used[x.Name]) {
-			out = append(out, plan.Volume{Name: x.Name, UUID: id, InSync: x.Config.ISR})
+			out = append(out, plan.Volume{Name: x.Name, UUID: id, InSync: x.Config.ISR, MinInSync: x.Config.MinInSync})
 		}
 	}
 	slices.SortFunc(out, func(a, b plan.Volume) int { return cmp.Compare(a.Name, b.Name) })
