@@ -91,7 +91,7 @@ func (r *runner) monitor(ctx context.Context, h supervisor.Holder, x *work) *rec
 	return nil
 }
 
-// ignores reports whether the result of a check is discarded. A resource that fails while its
+// ignores reports whether a failed check is only a warning. A resource that fails while its
 // service is frozen is under maintenance. The loss of the supervisor still counts, because nothing
 // would then stop the service when the lease expires.
 func (x *work) ignores() bool {
@@ -102,6 +102,11 @@ func (x *work) ignores() bool {
 func (r *runner) recordCondition(x *work) {
 	if delete(r.degraded, x.name); x.degraded != "" {
 		r.degraded[x.name] = x.degraded
+	}
+	if x.next != nil && x.ignores() {
+		f := x.next.Failure
+		r.degraded[x.name] = service.Short("the service is frozen, so it is not recovered from the failed check of " +
+			f.Resource + ": " + f.Why)
 	}
 	var space []ipc.FilesystemSpace
 	for _, s := range x.filesystems {

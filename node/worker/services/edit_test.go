@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/reconcile"
 )
 
 // change modifies the cluster state under the rig's lock, and sends it to the worker.
@@ -124,6 +125,18 @@ func TestAFrozenServiceMayBeRepaired(t *testing.T) {
 	r.says("1 started", "1 failed", "1 started")
 	r.change(func() { r.s.Frozen = false })
 	r.says("1 started", "1 failed", "1 started", "1 failed")
+}
+
+func TestTheFailureOfAFrozenServiceIsReported(t *testing.T) {
+	t.Parallel()
+	r := &runner{w: &worker{}, degraded: map[string]string{}}
+	failed := reconcile.Local{}.Unwell(&service.Failure{Resource: "mariadb:sql", Why: "the server exited"})
+	for _, next := range []*reconcile.Local{failed, nil} {
+		r.recordCondition(&work{name: "db", do: check, frozen: true, next: next})
+		if got := r.degraded["db"]; (got != "") != (next != nil) {
+			t.Errorf("after the result %+v, the warning is %q", next, got)
+		}
+	}
 }
 
 // The leader may leave a failure alone for a long time, for example while a volume is down.
