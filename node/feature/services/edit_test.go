@@ -68,6 +68,19 @@ func TestReportsOfDifferentNodesAreCompared(t *testing.T) {
 	}
 }
 
+func TestAServiceWhoseStandbysWereRemoved(t *testing.T) {
+	t.Parallel()
+	for allowed, want := range map[string]bool{"": false, "n1": false, "n1 n2 gone": false, "n1 gone": true} {
+		s := &service.Service{Spec: service.Spec{Name: "a", Domain: domainOf(strings.Fields(allowed), true, false)},
+			Owner: &service.Owner{Node: "n1", Phase: service.Started}}
+		got := warningsOf(plan.Cluster{Nodes: []plan.Node{{Name: "n1", Up: true}, {Name: "n2", Up: true}},
+			Services: &service.State{Services: map[string]*service.Service{"a": s}}})["a"]
+		if (len(got) > 0) != want || want && got[0].code != api.ProblemServiceNoFailover {
+			t.Errorf("nodes %q: got %+v", allowed, got)
+		}
+	}
+}
+
 func TestWarningsAboutServicesThatRun(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)

@@ -46,6 +46,9 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 		}
 		const noFailover = "the service cannot fail over to any other node: "
 		switch why, unready := lostStandby[x.Name], c.Unready[x.Name]; {
+		case standbysWereRemoved(c, x):
+			add(api.ProblemServiceNoFailover, noFailover+"its other allowed nodes are not hosts of this cluster",
+				"name the nodes that may run the service with --nodes", edit)
 		case why != "" && len(unready) > 0 && len(x.Failures) == 0:
 			add(api.ProblemServiceNoFailover, noFailover+why, "fix the other nodes, which repeat their check automatically",
 				advice.Run("service show %s", x.Name))
@@ -66,6 +69,13 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 		}
 	}
 	return out
+}
+
+// standbysWereRemoved reports whether a running service is restricted to several nodes, of which only its
+// owner is still in the cluster.
+func standbysWereRemoved(c plan.Cluster, x *service.Service) bool {
+	return x.Owner != nil && x.Domain.Restricted && len(x.Domain.Nodes) > 1 &&
+		!slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name != x.Owner.Node && x.Domain.Allows(n.Name) })
 }
 
 // revertedText explains why the last edit of a service was undone, or returns "".
