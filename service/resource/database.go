@@ -173,6 +173,9 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err := l.prepare(ctx, s, fixes); err != nil {
 		return err
 	}
+	if err := l.checkGenerations(ctx, s); err != nil {
+		return err
+	}
 	fixes = append(fixes, l.separateTmpdir(s)...)
 	if err := l.apply(ctx, fixes); err != nil {
 		return err
@@ -198,6 +201,7 @@ func (l *launch) serveAndRecord(ctx context.Context, m *Machine, s settings, arg
 	if err := l.serveWithAccount(ctx, s, args); err != nil {
 		return l.undoUpgrade(ctx, m, s, before, err)
 	}
+	l.beginGeneration(ctx, m, s)
 	if facts != before {
 		if err := m.recordDatabase(ctx, l.job, facts); err != nil {
 			return err

@@ -88,13 +88,14 @@ const (
 	binlogIndexSetting = "log-bin-index"
 	dataHomeSetting    = "innodb-data-home-dir"
 	dataFilesSetting   = "innodb-data-file-path"
+	redoSetting        = "innodb-log-group-home-dir"
 	undoSetting        = "innodb-undo-directory"
 )
 
 var pathSettings = []pathSetting{
 	{name: dataFilesSetting, contents: "the system tablespace"},
 	{name: dataHomeSetting, contents: "the system tablespace", files: "ibdata1"},
-	{name: "innodb-log-group-home-dir", contents: "the redo log", files: "ib_logfile0 #innodb_redo"},
+	{name: redoSetting, contents: "the redo log", files: "ib_logfile0 #innodb_redo"},
 	{name: undoSetting, contents: "the undo tablespaces", files: "undo001 undo_001"},
 	{name: "innodb-doublewrite-dir", contents: "the doublewrite files", files: "*.dblwr", optional: true},
 	{name: "aria-log-dir-path", contents: "the Aria log", files: "aria_log_control"},

@@ -17,8 +17,13 @@ import (
 // more time. A hung server that only logs its state stays below that.
 const progressBytes = 1 << 20
 
-func (x database) stop(ctx context.Context, _ *Machine, j job) error {
-	return x.quit(ctx, j, loginTime, quitTime, hungQuitTime)
+func (x database) stop(ctx context.Context, m *Machine, j job) error {
+	err := x.quit(ctx, j, loginTime, quitTime, hungQuitTime)
+	if err == nil {
+		x.renewGeneration(ctx, m, j)
+	}
+	_ = os.Remove(x.runFile(j, innodbDirsFile)) // The file is usually missing.
+	return err
 }
 
 // quit shuts the server down. It waits up to the resource's stop timeout. Without one, it waits until
