@@ -1,13 +1,16 @@
 package disks
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -25,7 +28,7 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 	d.Cluster().Read(func(view machines.View) {
 		if v, err = view.Storage.FindVolume(c.By, c.Host, volume); err == nil {
 			c.Volume = v.Config.UUID
-			err = view.Storage.CheckDetach(&c)
+			err = cmp.Or(view.Storage.CheckDetach(&c), refuseMounted(view, v, &c))
 		}
 	})
 	if v != nil && v.Disk != nil && len(v.Disk.Hosts) > 0 && errors.Is(err, fsm.ErrNotFound) {
@@ -54,6 +57,22 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 	}
 	d.Settle(ctx, res.Index)
 	return httpapi.Done(res, nil, "disk "+volume+" was detached from "+c.Host)
+}
+
+// refuseMounted returns an error if an operator would take the disk of a shared filesystem from a node that
+// is still a member. The node would keep its locks, so the filesystem would hang on all hosts.
+func refuseMounted(view machines.View, v *storage.Volume, c *storage.DiskDetach) error {
+	if rec, known := view.Members.Get(c.Host); c.By.Kind != storage.ByOperator || !known || !rec.Active() {
+		return nil
+	}
+	for _, claim := range view.Locks.ClaimsOf(c.Host) {
+		if claim.Kind == lockspace.SharedMount && slices.Contains(claim.Disk.WWIDs, "naa."+v.Identity.NAA) {
+			return api.Errorf(api.CodeRefused, "unmount it on "+c.Host+"; if that node hangs, run "+advice.Run("fence run %s", c.Host),
+				"detach disk %s: %s is online and has mounted filesystem %s, which would hang on all hosts",
+				v.Name, c.Host, claim.Table).WithReason(api.ReasonAttached)
+		}
+	}
+	return nil
 }
 
 // awaitDrain waits until no command of a host that lost its access at index can reach the volume
