@@ -17,6 +17,11 @@ const (
 	// ProblemFilesystemOutOfService means that an error in a GFS2 filesystem has crashed a host, so
 	// all hosts keep the filesystem unmounted until it has been checked.
 	ProblemFilesystemOutOfService ProblemCode = "filesystem.out-of-service"
+	// ProblemFilesystemBlocked means that access to a mounted GFS2 filesystem hangs.
+	ProblemFilesystemBlocked ProblemCode = "filesystem.blocked"
+	// ProblemFilesystemUnsafeMount means that a host has mounted a shared GFS2 filesystem without
+	// errors=panic.
+	ProblemFilesystemUnsafeMount ProblemCode = "filesystem.unsafe-mount"
 	// ProblemNodeNoCrashReports means that the kernel of a GFS2 host cannot tell other nodes about a
 	// filesystem error that crashes it.
 	ProblemNodeNoCrashReports ProblemCode = "node.no-crash-reports"

@@ -438,6 +438,8 @@ type Filesystem struct {
 	Hosts   []string        `json:"hosts" yaml:"hosts"`                         // that have it mounted, or are about to
 	Waits   []string        `json:"waits,omitempty" yaml:"waits,omitempty"`     // why no lock is granted
 	Replays []JournalReplay `json:"replays,omitempty" yaml:"replays,omitempty"` // the newest first
+	// DeviceSizes has the size of the filesystem's device in bytes, for each host that has reported it.
+	DeviceSizes map[string]int64 `json:"device_sizes,omitempty" yaml:"device_sizes,omitempty"`
 }
 
 // JournalReplay records that a host replayed the journal of a failed host.

@@ -29,13 +29,17 @@ import (
 type lockspaces struct {
 	feature.Deps
 	replaying sync.Mutex // held from the check of a replay until it is committed
+	mounts    mountWatch
 }
 
 // New returns the lockspace feature for the control process.
 func New(n feature.Deps) feature.Feature {
-	lo := &lockspaces{Deps: n}
+	lo := &lockspaces{Deps: n, mounts: mountWatch{root: "/"}}
 	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.handleRequest, kinds()...),
-		LeaderTasks: []leader.Task{n.InfrequentTask("record the initiator names of nodes with old workers", lo.observeInitiators)}}
+		Name: reportKey, NodeReport: lo.mounts.report, Loops: feature.Loops(lo.watchMounts), Problems: mountProblems,
+		LeaderTasks: []leader.Task{
+			n.InfrequentTask("record the initiator names of nodes with old workers", lo.observeInitiators),
+		}}
 }
 
 // handleRequest handles a request from a locks worker by committing it to the Raft log.
@@ -156,7 +160,7 @@ func (lo *lockspaces) list(p status.View) []api.Lockspace {
 // routes registers the API handlers for lockspaces and filesystems.
 func (lo *lockspaces) routes(mux *httpapi.Router) {
 	feature.ReadList(lo.View, mux, api.RouteListLockspaces, "LockspaceList", lo.list)
-	feature.ReadList(lo.View, mux, api.RouteListFilesystems, "FilesystemList", status.Filesystems)
+	feature.ReadList(lo.View, mux, api.RouteListFilesystems, "FilesystemList", listFilesystems)
 }
 
 // kinds returns the request kinds of the locks worker that concern lockspaces.

@@ -1,0 +1,182 @@
+package lockspaces
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+)
+
+// A filesystem can hang although its lockspace runs, so each host reports the state of its kernel.
+
+// reportKey is the key of a nodeReport in a lease renewal.
+const reportKey = "mounts"
+
+// blockedAfter is how long a blockage must last before it is reported. It exceeds a failover and the
+// freeze for a snapshot.
+const blockedAfter = 40 * time.Second
+
+// nodeReport describes a node's shared GFS2 mounts, by lock table.
+type nodeReport map[string]mountReport
+
+type mountReport struct {
+	Dir        string               `json:"dir,omitempty"`
+	DeviceSize int64                `json:"device_size,omitempty"`
+	Withdraws  bool                 `json:"withdraws,omitempty"` // Withdraws is set without errors=panic.
+	Blocked    kernelstate.Blockage `json:"blocked,omitempty"`
+}
+
+// mountWatch keeps the report of this node up to date. It reads only /sys and /proc below root.
+type mountWatch struct {
+	root    string
+	blocked status.FailureTracker
+	latest  atomic.Pointer[nodeReport]
+}
+
+func (lo *lockspaces) watchMounts(ctx context.Context) {
+	for lo.Clock.Sleep(ctx, time.Second) == nil {
+		lo.mounts.update(lo.Clock.Now())
+	}
+}
+
+func (w *mountWatch) update(now env.Boot) {
+	mounts, _ := kernelstate.ListGFS2(w.root) // the keeper of the claims logs this error
+	report := nodeReport{}
+	var blocked []string
+	for _, m := range mounts {
+		if !m.HasLockspace() {
+			continue
+		}
+		r := mountReport{DeviceSize: m.DeviceSize()}
+		r.Dir, r.Withdraws = m.MountPoint()
+		report[m.Name] = r
+		if why := m.Blockage(); why != "" {
+			w.blocked.Fail(m.Name, string(why), now)
+			blocked = append(blocked, m.Name)
+		}
+	}
+	w.blocked.Retain(blocked)
+	for _, f := range w.blocked.List(now, blockedAfter) {
+		r := report[f.Name]
+		r.Blocked = kernelstate.Blockage(f.Why)
+		report[f.Name] = r
+	}
+	w.latest.Store(&report)
+}
+
+func (w *mountWatch) report() any {
+	if r := w.latest.Load(); r != nil && len(*r) > 0 {
+		return *r
+	}
+	return nil
+}
+
+// reportedMounts returns the mounts of the running members, by lock table and node.
+func reportedMounts(p *status.View) map[string]map[string]mountReport {
+	out := map[string]map[string]mountReport{}
+	for node, l := range p.Leases {
+		if !running(p, node) {
+			continue
+		}
+		report, _ := lease.FeatureReport[nodeReport](l, reportKey)
+		for table, r := range report {
+			if out[table] == nil {
+				out[table] = map[string]mountReport{}
+			}
+			out[table][node] = r
+		}
+	}
+	return out
+}
+
+// running reports whether a node is an active member and has its lease.
+func running(p *status.View, node string) bool {
+	m := p.Members.Members[node]
+	return m != nil && m.Active() && p.Leases[node].Left > 0
+}
+
+// blockageOf returns the most basic blockage of a filesystem and the hosts that report it, or no hosts.
+func blockageOf(mounts map[string]mountReport) (why kernelstate.Blockage, nodes []string) {
+	for _, why := range []kernelstate.Blockage{kernelstate.NoPath, kernelstate.Frozen, kernelstate.Recovering} {
+		nodes = slices.DeleteFunc(slices.Sorted(maps.Keys(mounts)), func(n string) bool { return mounts[n].Blocked != why })
+		if len(nodes) > 0 {
+			return why, nodes
+		}
+	}
+	return "", nil
+}
+
+// awaited describes what ends each blockage. The names of the hosts follow.
+var awaited = map[kernelstate.Blockage]string{kernelstate.NoPath: "a path to the disk on ",
+	kernelstate.Frozen: "the end of a freeze on ", kernelstate.Recovering: "the recovery of locks and journals on "}
+
+// listFilesystems returns the shared filesystems with the reports of their hosts.
+func listFilesystems(p status.View) []api.Filesystem {
+	out, mounts := status.Filesystems(p), reportedMounts(&p)
+	for i := range out {
+		f := &out[i]
+		f.DeviceSizes = map[string]int64{}
+		for node, r := range mounts[f.Table] {
+			if r.DeviceSize > 0 {
+				f.DeviceSizes[node] = r.DeviceSize
+			}
+		}
+		if why, nodes := blockageOf(mounts[f.Table]); nodes != nil && len(f.Waits) == 0 {
+			f.Waits = []string{awaited[why] + strings.Join(nodes, ", ")}
+		}
+	}
+	return out
+}
+
+func mountProblems(p status.View) (out []api.Problem) {
+	all := reportedMounts(&p)
+	for _, table := range slices.Sorted(maps.Keys(all)) {
+		_, name, _ := strings.Cut(table, ":")
+		// A pending fence stops every recovery, and has its own problem.
+		if why, nodes := blockageOf(all[table]); nodes != nil && (why != kernelstate.Recovering || len(p.Fences) == 0) {
+			out = append(out, blockedProblem(name, why, nodes, all[table]))
+		}
+		for _, node := range slices.Sorted(maps.Keys(all[table])) {
+			if r := all[table][node]; r.Withdraws {
+				out = append(out, api.Problem{Code: api.ProblemFilesystemUnsafeMount, Severity: api.HealthOK,
+					Kind: "filesystem", Name: name, What: node + " has mounted filesystem " + name + " without errors=panic",
+					Cause:   "after a filesystem error, the other hosts would replay the host's journal while it can still write",
+					Action:  "add errors=panic to the configured mount options, and run this command on " + node,
+					Command: advice.Shell("mount -i -o remount,errors=panic %s", r.Dir)})
+			}
+		}
+	}
+	return out
+}
+
+func blockedProblem(name string, why kernelstate.Blockage, nodes []string, mounts map[string]mountReport) api.Problem {
+	p := api.Problem{Code: api.ProblemFilesystemBlocked, Severity: api.HealthFaulted, Kind: "filesystem", Name: name,
+		What: "access to filesystem " + name + " hangs", Cause: "it is waiting for " + awaited[why] + strings.Join(nodes, ", ")}
+	switch {
+	case why == kernelstate.Frozen:
+		p.Severity, p.What = api.HealthDegraded, "writes to filesystem "+name+" wait"
+		p.Action = "thaw the filesystem on the host that has frozen it"
+		p.Command = advice.Shell("fsfreeze --unfreeze %s", cmp.Or(mounts[nodes[0]].Dir, "DIRECTORY"))
+	case why == kernelstate.Recovering:
+		p.Action = "read the kernel log of those hosts; if the recovery makes no progress, reset them, " +
+			"and run fsck-gfs if the next mount fails"
+		p.Command = "clusteradm lock spaces"
+	case len(nodes) < len(mounts):
+		p.Action = "restore the path; if that is not possible, fence and reboot " + nodes[0] + ", which releases its locks"
+		p.Command = advice.Run("fence run %s", nodes[0])
+	default:
+		p.Action = "restore the paths; reset a host that is no longer allowed to log in"
+		p.Command = "clusteradm session list"
+	}
+	return p
+}
