@@ -12,7 +12,6 @@ import (
 	gfsfs "github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/grow"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
-	"github.com/blockhouse-san/blockhouse/internal/filelock"
 )
 
 // ExtendGFS2 grows the mounted GFS2 filesystem of a disk to size bytes, and then adds journals of
@@ -30,16 +29,14 @@ func ExtendGFS2(volume, wwid string, size int64, journals, journalMB int) (err e
 	}
 	defer func() { err = errors.Join(err, closeMeta()) }()
 
-	// This lock is cluster-wide. Without it, a second host could overwrite resource groups that the
-	// first host has just added.
-	lock, err := os.Open(filepath.Join(meta, "rindex"))
+	unlock, err := grow.Lock(meta)
+	if errors.Is(err, grow.ErrConcurrent) {
+		return api.Errorf(api.CodeTimeout, "", "extend %s: %v", point, err)
+	}
 	if err != nil {
 		return fmt.Errorf("extend %s: %w", point, err)
 	}
-	defer lock.Close()
-	if err := filelock.Try(lock, filelock.Exclusive); err != nil {
-		return api.Errorf(api.CodeTimeout, "", "another host is extending %s: %v", point, err)
-	}
+	defer unlock()
 
 	d, err := disk.OpenMounted(byID(wwid), point, true)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -161,6 +162,13 @@ func (a *App) growOne(ctx context.Context, name, target string, quiet, test bool
 		return err
 	}
 	defer func() { err = errors.Join(err, done()) }()
+	if isMounted && !test {
+		unlock, err := grow.Lock(meta)
+		if err != nil {
+			return fmt.Errorf("%s: %w", target, err)
+		}
+		defer unlock()
+	}
 	t := d.Topology()
 	align := mkfs.Align{}
 	if bs := f.Geometry().BlockSize; t.MinIO > t.Physical && t.OptIO > t.Physical && t.OptIO%t.MinIO == 0 && t.MinIO%bs == 0 {
@@ -188,7 +196,9 @@ func (a *App) growOne(ctx context.Context, name, target string, quiet, test bool
 		return nil
 	}
 	if isMounted {
-		err = grow.Online(meta, d, f, p)
+		if err = a.awaitDeviceSize(ctx, filepath.Base(m.Sysfs), d.Size(), sizeWait); err == nil {
+			err = grow.Online(meta, d, f, p)
+		}
 	} else {
 		err = grow.Grow(d, f, p)
 	}

@@ -52,24 +52,58 @@ func OpenMeta(point string) (dir string, done func() error, err error) {
 // Never look up an existing file in per_node. This node's kernel holds the locks of those files
 // while the filesystem is mounted, so the caller would block indefinitely.
 
+// ErrConcurrent means that another process, on any host, is growing the filesystem.
+var ErrConcurrent = errors.New("another process is growing the filesystem")
+
+// Lock takes the cluster-wide lock that a caller must hold from PlanOnline until Online returns. Without
+// it, two processes would add the same resource groups. It does not wait.
+func Lock(meta string) (unlock func(), err error) {
+	ri, err := os.Open(filepath.Join(meta, "rindex"))
+	if err != nil {
+		return nil, err
+	}
+	unlock = func() { _ = ri.Close() } // nothing was written
+	if err := filelock.Try(ri, filelock.Exclusive); err != nil {
+		unlock()
+		return nil, fmt.Errorf("%w: %w", ErrConcurrent, err)
+	}
+	return unlock, nil
+}
+
 // PlanOnline is like Plan for a mounted filesystem whose system files are at meta. It uses f only
 // for the geometry and the device size.
 func PlanOnline(meta string, f *fs.FS, align mkfs.Align) (Room, error) {
-	b, err := os.ReadFile(filepath.Join(meta, "rindex"))
+	rgs, err := readRindex(meta)
 	if err != nil {
-		return Room{}, fmt.Errorf("read rindex: %w", err)
-	}
-	rgs := make([]ondisk.Rindex, len(b)/ondisk.RindexSize)
-	for i := range rgs {
-		if err := rgs[i].Decode(b[i*ondisk.RindexSize:]); err != nil {
-			return Room{}, err
-		}
+		return Room{}, err
 	}
 	return plan(f, rgs, align)
 }
 
-// Online adds the resource groups of p to a mounted filesystem.
+func readRindex(meta string) ([]ondisk.Rindex, error) {
+	b, err := os.ReadFile(filepath.Join(meta, "rindex"))
+	if err != nil {
+		return nil, fmt.Errorf("read rindex: %w", err)
+	}
+	rgs := make([]ondisk.Rindex, len(b)/ondisk.RindexSize)
+	for i := range rgs {
+		if err := rgs[i].Decode(b[i*ondisk.RindexSize:]); err != nil {
+			return nil, err
+		}
+	}
+	return rgs, nil
+}
+
+// Online adds the resource groups of p to a mounted filesystem. It returns ErrConcurrent if the
+// filesystem has grown since p was planned.
 func Online(meta string, dev journal.Device, f *fs.FS, p Room) (err error) {
+	rgs, err := readRindex(meta)
+	if err != nil {
+		return err
+	}
+	if len(rgs) > 0 && rgs[len(rgs)-1].Addr >= p.RGs[0].Addr {
+		return ErrConcurrent
+	}
 	if err := writeRGs(dev, f, p.RGs); err != nil {
 		return err
 	}
