@@ -30,6 +30,7 @@ type lockspaces struct {
 	feature.Deps
 	replaying sync.Mutex // held from the check of a replay until it is committed
 	mounts    mountWatch
+	stranded  status.FailureTracker // the hosts that the leader is about to evict
 }
 
 // New returns the lockspace feature for the control process.
@@ -39,6 +40,7 @@ func New(n feature.Deps) feature.Feature {
 		Name: reportKey, NodeReport: lo.mounts.report, Loops: feature.Loops(lo.watchMounts), Problems: mountProblems,
 		LeaderTasks: []leader.Task{
 			n.InfrequentTask("record the initiator names of nodes with old workers", lo.observeInitiators),
+			n.InfrequentTask("evict hosts that have lost the disk of a shared filesystem", lo.evictStranded),
 		}}
 }
 

@@ -1,0 +1,133 @@
+package lockspaces
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// A host that loses only its storage network keeps its lease. It cannot write its journal, so it
+// cannot release its GFS2 locks, and the filesystem hangs on all hosts. The leader evicts such a
+// stranded host (SAFETY §5.25).
+
+// strandedTimeout is how long a host may be stranded. The volume may move to the host in that time.
+const strandedTimeout = time.Minute
+
+// strandedHosts returns the stranded hosts, each with one of the volumes that it cannot reach.
+func strandedHosts(p *status.View) map[string]*storage.Volume {
+	hosts := map[string][]lockspace.Claim{} // by WWID
+	for _, c := range p.Locks.Claims {
+		if c.Kind == lockspace.SharedMount && running(p, c.Node) {
+			for _, id := range c.Disk.WWIDs {
+				hosts[id] = append(hosts[id], c)
+			}
+		}
+	}
+	out := map[string]*storage.Volume{}
+	for _, v := range p.Storage.Volumes {
+		if node := strandedHost(p, v, hosts["naa."+v.Identity.NAA]); node != "" && (out[node] == nil || v.Name < out[node].Name) {
+			out[node] = v
+		}
+	}
+	return out
+}
+
+// strandedHost returns the only host that has mounted a filesystem on v and has no session with its
+// primary, or "". Another host of that filesystem must reach the primary over the network, because the
+// fault could otherwise be the primary's.
+func strandedHost(p *status.View, v *storage.Volume, mounts []lockspace.Claim) (node string) {
+	primary := v.Config.Primary
+	if len(mounts) < 2 || !running(p, primary) {
+		return ""
+	}
+	var reached, missed []string // lock tables
+	for _, c := range mounts {
+		h := v.Disk.Host(c.Node)
+		switch {
+		case h == nil || !h.Member || h.Process != "": // the initiator name of the mount is unknown
+		case slices.ContainsFunc(p.Leases[primary].Sessions, func(s api.Session) bool {
+			return s.Target == v.Disk.Target && strings.EqualFold(s.Initiator, h.Initiator)
+		}):
+			if c.Node != primary {
+				reached = append(reached, c.Table)
+			}
+		case node != "" && node != c.Node:
+			return ""
+		default:
+			node, missed = c.Node, append(missed, c.Table)
+		}
+	}
+	if !slices.ContainsFunc(missed, func(table string) bool { return slices.Contains(reached, table) }) {
+		return ""
+	}
+	return node
+}
+
+// dispensable reports whether the cluster keeps its quorum and its volumes writable without a node.
+func dispensable(p *status.View, node string) bool {
+	others := func(nodes []string) int {
+		return len(slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == node || !running(p, n) }))
+	}
+	for _, v := range p.Storage.Volumes {
+		if slices.Contains(v.Config.ISR, node) && others(v.Config.ISR) < max(1, v.Config.MinInSync) {
+			return false
+		}
+	}
+	return len(p.Fences) == 0 && 2*others(p.Raft.Voters) > len(p.Raft.Voters)
+}
+
+// targetsCanFence reports whether a node has neither services nor shared data on foreign disks. The
+// eviction of such a node could stop more than the filesystem.
+func targetsCanFence(v machines.View, node string) bool {
+	rec, _ := v.Members.Get(node)
+	foreign, _ := v.Settings.Get(fencing.BeyondKey(node))
+	services, _ := v.Services.NodeUse(node, fsm.NodeLeaves)
+	return services == "" && fencing.Beyond(foreign.Value, rec.Incarnation) == ""
+}
+
+// evictStranded is the leader task. It evicts at most one node in a round.
+func (lo *lockspaces) evictStranded(ctx context.Context) {
+	term, now := lo.Raft.Term(), lo.Clock.Now()
+	p := &status.View{Leases: lo.Table.Leases(), Raft: status.Raft{Voters: lo.Raft.Configuration().Voters()}}
+	var stranded map[string]*storage.Volume
+	lo.Cluster().Read(func(v machines.View) {
+		if p.Locks = v.Locks.State(); len(p.Locks.Claims) > 1 {
+			p.Members, p.Storage, p.Fences = v.Members.State(), v.Storage.Shared(), v.Fencing.OpenFences()
+			stranded = strandedHosts(p)
+			maps.DeleteFunc(stranded, func(n string, _ *storage.Volume) bool { return !dispensable(p, n) || !targetsCanFence(v, n) })
+		}
+	})
+	var keys []string
+	for node, v := range stranded {
+		key := fmt.Sprintln(node, v.Config.Primary, term) // the time starts again with a new primary or leader
+		lo.stranded.Fail(key, node, now)
+		keys = append(keys, key)
+	}
+	lo.stranded.Retain(keys)
+	overdue := lo.stranded.List(now, strandedTimeout)
+	if len(overdue) == 0 || lo.Raft.VerifyTerm(ctx, term) != nil {
+		return
+	}
+	node := overdue[0].Why
+	why := fmt.Sprintf("the node has had no path to volume %s for %v, which blocks the other hosts of its filesystem",
+		stranded[node].Name, strandedTimeout)
+	if node == lo.Self().Node {
+		lo.Lead.TransferLeadership("", why)
+	} else if _, err := lo.Lead.Evict(ctx, localnode.MemberOf(p.Members.Members[node]), why); err != nil && ctx.Err() == nil {
+		lo.Log.Warn("cannot evict a node", zap.String("victim", node), zap.Error(err))
+	}
+}

@@ -1,0 +1,66 @@
+package lockspaces
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// mountedView returns three voters with a volume on n1 and n2, whose primary is n1.
+func mountedView(mounted, loggedIn string) *status.View {
+	p := viewOf("n1", "n2", "n3", "n4")
+	v := &storage.Volume{Name: "fs", Disk: &storage.Disk{Target: "disk"}}
+	v.Identity.NAA, v.Config.Primary, v.Config.ISR = "60", "n1", []string{"n1", "n2"}
+	p.Storage, p.Raft.Voters = &storage.State{Volumes: map[string]*storage.Volume{"v": v}}, []string{"n1", "n2", "n3"}
+	for n := range strings.FieldsSeq(mounted) {
+		v.Disk.Hosts = append(v.Disk.Hosts, storage.DiskHost{Name: n, Member: true, Initiator: n})
+		p.Locks.Claims = append(p.Locks.Claims, lockspace.Claim{Node: n, Kind: lockspace.SharedMount, Table: "demo:fs",
+			Disk: lockspace.Disk{WWIDs: []string{"naa.60"}}})
+	}
+	l := p.Leases["n1"]
+	for n := range strings.FieldsSeq(loggedIn) {
+		l.Sessions = append(l.Sessions, api.Session{Target: "disk", Initiator: n})
+	}
+	p.Leases["n1"] = l
+	return p
+}
+
+func TestAHostIsStrandedOnlyByItsOwnFault(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ mounted, loggedIn, want string }{
+		"no fault":               {"n1 n2 n3", "n1 n2 n3", ""},
+		"the link of one host":   {"n1 n2 n3", "n1 n3", "n2"},
+		"the link of either end": {"n1 n2", "n1", ""},
+		"a switch":               {"n2 n3 n4", "n4", ""},
+		"the target":             {"n2 n3", "", ""},
+		"the only host":          {"n2", "n3", ""},
+	} {
+		got := slices.Sorted(maps.Keys(strandedHosts(mountedView(c.mounted, c.loggedIn))))
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%s: the stranded hosts are %v, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestAnEvictionCostsNoQuorumAndNoVolume(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*status.View){
+		"a voter is down":       func(p *status.View) { delete(p.Leases, "n3") },
+		"the last replica":      func(p *status.View) { p.Storage.Volumes["v"].Config.ISR = []string{"n2"} },
+		"a replica is required": func(p *status.View) { p.Storage.Volumes["v"].Config.MinInSync = 2 },
+	} {
+		p := mountedView("", "")
+		if !dispensable(p, "n2") {
+			t.Fatal("a healthy cluster needs n2")
+		}
+		if change(p); dispensable(p, "n2") || !dispensable(p, "n4") {
+			t.Errorf("%s: the cluster needs n2, and does not need n4", name)
+		}
+	}
+}
