@@ -87,6 +87,7 @@ type Options struct {
 	Marker *file.SyncMarker
 	// KeepLineage makes the replica ignore a primary of another lineage than its own or MayFollow, so
 	// that no resync overwrites a replica that has diverged. See Volume.Rejects.
+	// A replica without metadata follows any primary if MayFollow is empty.
 	KeepLineage bool
 	MayFollow   string
 

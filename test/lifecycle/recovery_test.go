@@ -288,6 +288,12 @@ func (w *world) forcePromote() {
 		w.write(v)
 	})
 	w.powerOff(ahead)
+	if w.rnd.IntN(2) == 0 {
+		w.logf("the replica of %s on %s loses its metadata", v.name, ahead.Name)
+		if err := os.Remove(filepath.Join(disk(ahead), v.uuid+".rep")); err != nil {
+			w.t.Fatal(err)
+		}
+	}
 	w.powerOn(behind)
 	w.awaitMembers()
 	before := w.show(v)

@@ -297,6 +297,7 @@ type Options struct {
 	Snapshots bool
 	// KeepLineage makes the replica ignore a primary of another lineage than its own or MayFollow, so
 	// that no resync overwrites a replica that has diverged.
+	// A replica without metadata follows any primary if MayFollow is empty.
 	KeepLineage bool
 	MayFollow   string
 	// ConfirmReads delays the completion of a read until every other in-sync replica has responded

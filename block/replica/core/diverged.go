@@ -90,6 +90,6 @@ func (d *Durable) wroteWithout(node, peer string) bool {
 // Rejects reports whether Options.KeepLineage forbids this replica to follow a primary of the lineage.
 func (m *Member) Rejects(lineage string) bool {
 	own := &m.installedConfig
-	return m.opts.KeepLineage && own.Lineage != "" && lineage != own.Lineage && lineage != m.opts.MayFollow &&
-		!mutation.Off(mutation.ReplicaBeginsLineage)
+	return m.opts.KeepLineage && (own.Lineage != "" || m.opts.MayFollow != "") &&
+		lineage != own.Lineage && lineage != m.opts.MayFollow && !mutation.Off(mutation.ReplicaBeginsLineage)
 }

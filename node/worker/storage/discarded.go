@@ -87,11 +87,12 @@ func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string) error {
 	switch reason, err := w.divergence(v, node); {
 	case err != nil:
 		return fmt.Errorf("examine the replica of volume %s: %w", v.Name, err)
-	case reason != "" && compared && !v.Config.InSync(node):
+	case reason != "" && (compared || known.UUID == "") && !v.Config.InSync(node):
 		return nil // keepBeforeOpen needs the metadata, and so may force-promote
 	case reason != "":
 		return w.setAside(v, node, reason)
 	}
+	w.markExamined(v)
 	err = os.Remove(w.files().replicaPath(v.Config.UUID))
 	switch {
 	case err == nil:

@@ -37,8 +37,8 @@ func (w *worker) divergence(rec *fsmstorage.Volume, node string) (string, error)
 	}
 	known, err := meta.Look(files.replicaPath(c.UUID), c.UUID)
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, meta.ErrDamaged):
-		return "", nil // the replica counts as empty
+	case lacksMetadata(&known.Config, err):
+		return w.divergenceWithoutMetadata(rec, node), nil
 	case err != nil:
 		return "", err
 	case known.Config.Lineage == c.Lineage:

@@ -64,7 +64,8 @@ func (f volumeFiles) layerFiles(uuid string) []string {
 // metadataFiles lists the files that describe the replica's place in its volume.
 func (f volumeFiles) metadataFiles(uuid string) []string {
 	rep := f.replicaPath(uuid)
-	return []string{rep, rep + ".new", rep + ".damaged", f.labelPath(uuid), f.discardedMarkPath(uuid), f.rebuildMarkPath(uuid)}
+	return []string{rep, rep + ".new", rep + ".damaged", f.labelPath(uuid), f.discardedMarkPath(uuid), f.rebuildMarkPath(uuid),
+		f.examinedMarkPath(uuid)}
 }
 
 // replicaFiles lists everything that a replica may have in the volume directory.

@@ -361,10 +361,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 		snapshots = layer
 		setWritePriority(layer, want.node, rec)
 	}
-	id, mayFollow := rec.Config.UUID, ""
-	if continuedWithout(rec, want.node) {
-		mayFollow = rec.Config.Lineage // keepBeforeOpen has examined the replica
-	}
+	id, mayFollow := rec.Config.UUID, w.permitLineage(rec, want.node)
 	v, err := replica.Open(ctx, replica.Options{
 		Node: want.node, Incarnation: w.link.Incarnation(), Boot: boot, Config: rec.Config,
 		New: !rec.Made(want.node), Store: store, Path: w.files().replicaPath(id), Mesh: w.openMesh(ctx, want),

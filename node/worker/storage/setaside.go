@@ -43,16 +43,16 @@ func (f volumeFiles) rebuildMarkPath(uuid string) string { return f.path(uuid, "
 // setAside moves the closed replica on node out of its volume.
 func (w *worker) setAside(rec *fsmstorage.Volume, node, reason string) error {
 	id, files := rec.Config.UUID, w.files()
-	s := ipc.SetAside{ID: uuid.NewString(), Volume: id, Name: rec.Name, Size: rec.Config.Size, BlockSize: rec.Config.BlockSize,
+	s := ipc.SetAside{ID: uuid.NewString(), Volume: id, Name: rec.Name, BlockSize: rec.Config.BlockSize,
 		Time: w.clock.Wall().UTC(), Reason: reason, Rebuild: slices.Contains(rec.Config.Members(), node)}
-	if known, err := meta.Peek(files.replicaPath(id), id); err == nil && known.UUID != "" {
-		s.Size, s.Partial = known.Size, !known.InSync(node)
-	}
 	var st unix.Stat_t
 	if err := unix.Stat(files.storePath(id), &st); err != nil {
 		return fmt.Errorf("set aside %s: %w", files.storePath(id), err)
 	}
-	s.Used = st.Blocks * 512
+	s.Size, s.Used = st.Size-st.Size%int64(s.BlockSize), st.Blocks*512 // the volume may have another size by now
+	if known, err := meta.Peek(files.replicaPath(id), id); err == nil && known.UUID != "" {
+		s.Size, s.Partial = known.Size, !known.InSync(node)
+	}
 	if _, err := files.readLabel(id); err != nil {
 		w.writeLabel(node, rec)
 	}
