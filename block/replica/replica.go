@@ -90,6 +90,9 @@ type Options struct {
 	// A replica without metadata follows any primary if MayFollow is empty.
 	KeepLineage bool
 	MayFollow   string
+	// KeepDisputed makes VerifyFrom report the readable blocks that only the choice of its node would
+	// overwrite, so that the caller can set those replicas aside. It applies from cluster format 4.
+	KeepDisputed bool
 
 	forget  func() error // for tests: injects a metadata write error
 	extents int          // for tests: core.Options.Extents

@@ -43,6 +43,7 @@ func (v *Volume) VerifyFrom(rate int64, node string) error {
 	ctx, stop := context.WithCancel(v.run)
 	v.mu.stopping = stop
 	v.mu.verify = Verify{State: "running", Began: v.o.Clock.Wall(), Size: v.dev.size.Load(), Rate: rate, From: node}
+	v.mu.m.KeepDisputed(v.o.KeepDisputed)
 	v.mu.m.Compare(node)
 	v.wg.Go(func() {
 		defer stop()

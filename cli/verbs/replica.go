@@ -261,7 +261,8 @@ data.
 Without a majority, nothing is changed, and "volume status" shows how much data
 differs. Use --from NODE to choose the correct replica. If a verification has
 reported a difference, the other replicas are set aside (see "volume adopt") and
-rebuilt from it. Otherwise its data overwrites the blocks that differ.
+rebuilt from it. Otherwise the command looks for differences, and you repeat it
+if it finds one. Before cluster format 4, it overwrites the blocks that differ.
 The snapshots are compared too, which may take longer than --wait waits.
 
 With --accept, nothing is compared. It resolves the blocks that "status" reports

@@ -191,9 +191,12 @@ func TestVerifyComparesSnapshots(t *testing.T) {
 	t.Run("no majority", func(t *testing.T) {
 		t.Parallel()
 		d := zeroMap(t, 2, "n1,n2", false)
-		d.run("volume verify v --wait")
+		d.run("volume verify v --from n2 --wait") // the first run only finds the difference
 		d.awaitProblem(api.ProblemSnapshotReplicasDiffer, true)
+		d.run("volume verify v --wait") // n2 then reports the difference too
 		d.run("volume verify v --from n2 --wait")
-		repaired(d)
+		d.awaitProblem(api.ProblemReplicaSetAside, true)
+		d.awaitProblem(api.ProblemSnapshotReplicasDiffer, false)
+		d.checkRollback()
 	})
 }

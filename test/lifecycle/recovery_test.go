@@ -313,7 +313,8 @@ func (w *world) forcePromote() {
 }
 
 // dispute damages one of two replicas that have no checksums, and tries to move the correct replica
-// away before the operator has chosen. The operator then chooses the correct replica.
+// away before the operator has chosen. The operator then chooses either replica. Sometimes the operator
+// has already chosen the damaged one before the difference was known.
 func (w *world) dispute() {
 	v := w.use(w.volumeThat(func(r api.Volume) bool { return len(r.Replicas) == 2 && !r.Integrity && !r.Encrypted },
 		func(q *api.VolumeCreate) { q.Replicas, q.Integrity, q.Encrypted = 2, false, false }))
@@ -325,6 +326,7 @@ func (w *world) dispute() {
 	good, bad := w.Node(replicas[i]), w.Node(replicas[1-i])
 	damaged := slices.Clone(v.data)
 	copy(damaged, "rot-rot-")
+	chosen, hasty := pick(w.rnd, []*cluster.Node{good, bad}), pick(w.rnd, []string{"", bad.Name})
 	w.eventually("a verification finds the difference", func() error {
 		f, err := os.OpenFile(replicaFile(bad, v.uuid), os.O_WRONLY, 0)
 		if err != nil {
@@ -334,7 +336,7 @@ func (w *world) dispute() {
 		if err := errors.Join(err, f.Close()); err != nil {
 			w.t.Fatal(err)
 		}
-		if result := w.verify(v); result.Differ == 0 {
+		if result := w.verifyFrom(v, hasty); result.Differ == 0 {
 			return errors.New(cluster.JSON(result))
 		}
 		return nil
@@ -348,10 +350,10 @@ func (w *world) dispute() {
 		})
 	}
 	awaitDispute(true)
-	w.logf("the replica of %s on %s is damaged", v.name, bad.Name)
+	w.logf("the replica of %s on %s is damaged; the operator chooses %q and then %s", v.name, bad.Name, hasty, chosen.Name)
 	w.logf("the evacuation returned %v", w.evacuate(good)) // the cluster may refuse it
 	if slices.Contains(w.show(v).ISR, good.Name) {
-		w.post(v.path("verify"), api.VolumeScrub{From: good.Name})
+		w.post(v.path("verify"), api.VolumeScrub{From: chosen.Name})
 		awaitDispute(false)
 	}
 	w.reconcile(history{v.uuid: {data: damaged, snapshots: v.snapshots}})

@@ -351,13 +351,21 @@ func (w *world) move(v *modelVolume) {
 }
 
 // verify compares the replicas of a volume and returns the result.
-func (w *world) verify(v *modelVolume) (result api.Scrub) {
+func (w *world) verify(v *modelVolume) api.Scrub {
+	w.t.Helper()
+	return w.verifyFrom(v, "")
+}
+
+// verifyFrom is like verify, but its first attempt declares the replica on node correct.
+func (w *world) verifyFrom(v *modelVolume, node string) (result api.Scrub) {
 	w.t.Helper()
 	w.eventually("a verification completes", func() error {
 		before := w.await(v, "is steady", func(r api.Volume) bool {
 			return steady(r) && (r.Compared == nil || r.Compared.State != "running")
 		})
-		if err := w.try("POST", v.path("verify"), api.VolumeScrub{}, nil); err != nil {
+		q := api.VolumeScrub{From: node}
+		node = ""
+		if err := w.try("POST", v.path("verify"), q, nil); err != nil {
 			return err
 		}
 		after := w.await(v, "has been verified", func(r api.Volume) bool {

@@ -207,7 +207,7 @@ func TestDisputeSetsLoserAside(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.must(n1, "volume verify v")
+	w.must(n1, "volume verify v --from n2") // the first run only finds the difference
 	w.awaitSuggestion(n1, "volume verify v --from")
 	w.must(n1, "volume verify v --from n2")
 

@@ -26,6 +26,8 @@ const FUA uint8 = 1
 type verificationState struct {
 	// authority is the node whose replica an operator has declared correct, or "".
 	authority string
+	// keepDisputed is the value of KeepDisputed.
+	keepDisputed bool
 	// unresolved is the number of differing bytes that the running verification left unchanged.
 	unresolved int64
 	// repaired is the number of local bytes that this process has replaced with data from another
@@ -38,6 +40,10 @@ type verificationState struct {
 func (m *Member) Compare(from string) {
 	m.verification.authority, m.verification.unresolved = from, 0
 }
+
+// KeepDisputed sets whether a verification only reports the readable blocks that the choice in Compare
+// alone would overwrite, so that the caller can set those replicas aside. It applies from cluster format 4.
+func (m *Member) KeepDisputed(keep bool) { m.verification.keepDisputed = keep }
 
 // Differing returns the number of differing bytes that the verification left unchanged because it
 // could not determine which replica is correct.
@@ -126,6 +132,19 @@ func correctReplica(copies []replicaDigests, i, word int) int {
 	return -1
 }
 
+// formatWithSetAside is the first cluster format in which every node can set a replica aside.
+const formatWithSetAside = 4
+
+// keepsOtherVersions reports whether KeepDisputed leaves block i unchanged, because no majority
+// confirms the version of the chosen replica.
+func (m *Member) keepsOtherVersions(copies []replicaDigests, i, chosen int) bool {
+	if !m.verification.keepDisputed || m.format < formatWithSetAside {
+		return false
+	}
+	majority := correctReplica(copies, i, -1)
+	return majority < 0 || !copies[majority].sums[i].is(copies[chosen].sums[i])
+}
+
 // repairPlan lists the transfers that make the replicas of a range equal.
 type repairPlan struct {
 	pull               [][]Range // by replica: ranges to copy from it to the local replica
@@ -144,7 +163,7 @@ func (m *Member) planRepair(t *task, copies []replicaDigests, units, word int) r
 		off := t.off + int64(i)*SumSize
 		r := Range{off, min(SumSize, t.end-off)}
 		good := correctReplica(copies, i, word)
-		if good < 0 {
+		if good < 0 || good == word && m.keepsOtherVersions(copies, i, word) {
 			p.differ, p.unresolved = p.differ+r.Len, p.unresolved+r.Len
 			continue
 		}

@@ -76,10 +76,14 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 	}
 	// After the losers have left, the comparison only ends the recorded difference.
 	done, err := m.controlScrub(ctx, v, s, "replica comparison", show)
-	if err == nil && len(losers) > 0 {
+	switch {
+	case err != nil:
+	case len(losers) > 0:
 		done.Message += fmt.Sprintf("; the replica on %s was set aside and is being rebuilt from %s; "+
 			"to list it, run clusteradm volume adopt",
 			strings.Join(losers, " and on "), q.From)
+	case q.From != "" && m.Format() >= formatWithSetAside:
+		done.Message += "; if it reports a difference, repeat this command to set the other replicas aside"
 	}
 	return done, err
 }

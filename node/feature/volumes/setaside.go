@@ -168,19 +168,22 @@ func (m *Admin) ForcedLineage(ctx context.Context, v *storage.Volume, node strin
 // loserTimeout is how long the loser of a dispute may take to leave its volume.
 const loserTimeout = 20 * time.Second
 
-// setLosersAside sets all in-sync replicas but the one on winner aside, if the replicas are known to
-// differ. It returns the current record and the nodes of those replicas.
+// setLosersAside sets all in-sync replicas but the one on winner aside, if the replicas or their
+// snapshots are known to differ. It returns the current record and the nodes of those replicas.
 func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storage.Volume,
 	winner string) (*storage.Volume, []string, error) {
 	p, id, show := m.View(ctx), v.Config.UUID, advice.Run("volume status %s", v.Name)
-	if m.Format() < formatWithSetAside || status.DifferenceOf(&p, v).Bytes == 0 {
+	if m.Format() < formatWithSetAside {
+		return v, nil, nil
+	}
+	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", formatWithSetAside); err != nil {
+		return nil, nil, err
+	}
+	if !status.ErasureGate(&p).Differ(v) {
 		return v, nil, nil
 	}
 	if x := p.Leases[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
 		return nil, nil, api.Errorf(api.CodeConflict, show, "a replica comparison of volume %s is already running", v.Name)
-	}
-	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", formatWithSetAside); err != nil {
-		return nil, nil, err
 	}
 	if v.Config.Primary != winner || v.Config.Preferred != "" && v.Config.Preferred != winner {
 		if err := cmp.Or(m.refuseStuck(ctx, v), m.refuseDrained(v, winner)); err != nil {

@@ -371,7 +371,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
 		Ages: func(a core.Ages) { w.generations.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
 		LogSize: int64(w.cfg.Storage.ActivityLogGiB) << 30, Snapshots: snapshots, KeepLineage: true, MayFollow: mayFollow,
-		Verifier: verifierOf(store), Lease: replicaLease(w.cfg.Profile),
+		Verifier: verifierOf(store), Lease: replicaLease(w.cfg.Profile), KeepDisputed: true,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open this node's replica: %w", err)

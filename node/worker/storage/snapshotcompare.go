@@ -16,7 +16,7 @@ import (
 
 // A verification of a volume makes each replica compare its snapshots with those of the other replicas
 // (SAFETY §9.24). A replica changes only its own snapshots, by the rule for the current data: it follows
-// an operator's choice or a majority, and otherwise reports the difference.
+// a majority that does not contradict an operator's choice, and otherwise reports the difference.
 
 // snapshotComparison compares one snapshot of the local replica with the same snapshot on other nodes.
 type snapshotComparison struct {
@@ -158,10 +158,10 @@ func (c *snapshotComparison) compare(ctx context.Context, off, n int64) error {
 
 // correctSource returns the index of a source that has the correct version of a block, or -1.
 func (c *snapshotComparison) correctSource(versions [][]byte, same func(a, b int) bool) int {
-	if c.chosen >= 0 && versions[c.chosen] != nil {
-		return c.chosen
-	}
 	for a := range versions {
+		if c.chosen >= 0 && versions[c.chosen] != nil && a != c.chosen {
+			continue
+		}
 		votes, readable := 0, 0
 		for b := 0; b < len(versions) && versions[a] != nil; b++ {
 			if versions[b] != nil {
