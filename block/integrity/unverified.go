@@ -108,6 +108,14 @@ func (l *unverifiedList) load() error {
 	return err
 }
 
+// HasKeptVersions reports whether a kept version can be read from the file at path, which is the
+// Options.UnverifiedPath of a closed device.
+func HasKeptVersions(path string) bool {
+	l := unverifiedList{path: path}
+	_ = l.load() // the records before an error count
+	return l.summarize().Kept > 0
+}
+
 // insert adds a unit to the list in memory, and reports whether it has done so. It never replaces a
 // kept version.
 func (l *unverifiedList) insert(a acceptedUnit) bool {

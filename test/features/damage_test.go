@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
@@ -132,6 +133,28 @@ func TestRotThatAHostHasReadKeepsBothVersions(t *testing.T) {
 		t.Error("the kept block was not restored")
 	}
 	d.awaitProblem(api.ProblemVolumeBlocksDisputed, false)
+}
+
+func TestKeptVersionsOutlastTheirReplica(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	t.Parallel()
+	d := rotAndCutPower(t, "--encrypt")
+	if d.holds(1, 4096) {
+		t.Fatal("the block is not damaged")
+	}
+	d.Node("n2").Start()
+	d.Node("n3").WaitInSync("v", 2)
+	d.awaitProblem(api.ProblemVolumeBlocksDisputed, true)
+	d.run("volume handover v --to n2 --stay")
+	d.run("volume replica remove v n1 --yes")
+	d.awaitProblem(api.ProblemReplicaSetAside, true)
+	d.run("volume adopt v --as old")
+	d.run("volume verify old --accept kept")
+	d.iqn = d.Leader().OpenTarget(t.Context(), "other")
+	d.run("lun create old --target " + d.iqn)
+	if !d.holds(1, 4096) {
+		t.Error("the kept block was not restored")
+	}
 }
 
 // zeroMap takes two snapshots, and then zeroes a sector in the map of the first one on n1.

@@ -109,7 +109,10 @@ func (m *Admin) unverifiedProblems(p status.View) (out []api.Problem) {
 	for id, v := range p.Storage.Volumes {
 		if u := recorded[id].with(reportedUnverified(&p, v)); len(u) > 0 {
 			x := unverifiedProblem(v.Name, u)
-			if others := v.Config.Others; len(others) > 0 {
+			if node := u.keeper(); node != "" && !slices.Contains(v.Config.Members(), node) {
+				x.Action = "check the filesystem or database on the volume, and accept the current blocks; the kept ones have left " +
+					"with the replica on " + node + ", so to read them, adopt that set-aside replica and restore them there"
+			} else if others := v.Config.Others; len(others) > 0 {
 				x.Action = "if possible, let the replica on " + others[0].Node + " resync first, because it may have the intact blocks; " +
 					"then " + x.Action
 			}

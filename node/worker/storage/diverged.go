@@ -20,6 +20,7 @@ const (
 	lostForcedQuorum = "a forced quorum"
 	lostPromotion    = "a forced promotion"
 	lostDispute      = "a choice between differing replicas"
+	removedWithKept  = "the removal of a replica with the other version of disputed blocks"
 )
 
 // continuedWithout reports whether a primary has taken over the volume in its current lineage, and

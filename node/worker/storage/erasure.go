@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -39,11 +40,16 @@ func (w *worker) newerThanOrder(node, uuid string, epoch uint64) (stored uint64,
 	return known.Epoch, err == nil && slices.Contains(known.Members(), node) && erasure.Outdated(epoch, known.Epoch)
 }
 
-// eraseRemovedReplica is eraseReplica for a volume that continues. It sets a diverged replica aside
-// instead of erasing it.
+// eraseRemovedReplica is eraseReplica for a volume that continues. It sets a replica aside instead of
+// erasing it if the replica has diverged, or keeps the other version of disputed blocks.
 func (w *worker) eraseRemovedReplica(node string, rec *fsmstorage.Volume, epoch uint64) error {
 	if _, newer := w.newerThanOrder(node, rec.Config.UUID, epoch); !newer {
-		if err := w.keepDiverged(rec, node); err != nil {
+		id, files := rec.Config.UUID, w.files()
+		err := w.keepDiverged(rec, node)
+		if err == nil && integrity.HasKeptVersions(files.unverifiedPath(id)) && !isMissing(files.storePath(id)) {
+			err = w.setAside(rec, node, removedWithKept)
+		}
+		if err != nil {
 			return err
 		}
 	}
