@@ -140,7 +140,7 @@ func unverifiedProblem(volume string, all unverifiedByNode) api.Problem {
 		x.What = "volume " + volume + " has two versions of some blocks"
 		x.Cause = fmt.Sprintf("%d blocks of 4 KiB on %s did not match their checksums after a crash, for example at the "+
 			"offsets %v; hosts read those blocks, and %s has kept the matching versions of another replica, "+
-			"which may be older", u.Kept, node, u.Offsets, node)
+			"which may be older; an interrupted write causes that, but so does damage", u.Kept, node, u.Offsets, node)
 		x.Action = "check the filesystem or database on the volume; if it is intact, accept the current blocks, " +
 			"which erases the kept ones, and otherwise restore those with " + accept(ipc.AcceptKept) +
 			"; until then, the cluster erases no snapshot or replica of the volume"
