@@ -9,10 +9,12 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
@@ -67,6 +69,8 @@ type Mesh struct {
 	events *connlimit.Log
 	gate   *connlimit.Gate
 
+	readLoad atomic.Pointer[core.ReadLoad]
+
 	mu struct {
 		sync.Mutex
 		volumes map[string]*Volume
@@ -109,6 +113,10 @@ func NewMesh(o MeshOptions) *Mesh {
 	m.wg.Go(m.accept)
 	return m
 }
+
+// SetReadLoad reports the reads of the disk that holds the replicas of this process. Each replica applies
+// the value when it next receives a message. SetReadLoad does not block.
+func (m *Mesh) SetReadLoad(l core.ReadLoad) { m.readLoad.Store(&l) }
 
 // wholeRecords returns a copy of c that sends a write of up to 16 KiB as one TLS record from the
 // start of a connection. The library's short initial records are an optimization for browsers.

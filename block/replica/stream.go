@@ -262,6 +262,9 @@ func (s *stream) read() error {
 		for _, b := range bufs {
 			v.mu.bufs[unsafe.SliceData(b.B)] = buffer{b, s}
 		}
+		if load := v.o.Mesh.readLoad.Load(); load != nil {
+			v.mu.m.SetReadLoad(*load)
+		}
 		for i := range msgs {
 			v.mu.m.Receive(s.peer, &msgs[i], now)
 		}

@@ -203,7 +203,7 @@ const (
 	MsgTell
 	// MsgMap → MsgTell: Seq; Ranges are what Peer has missed since epoch LSN.Epoch.
 	MsgMap
-	// MsgBeacon → MsgGrant: Seq, Commit, Lineage.
+	// MsgBeacon → MsgGrant: Seq, Commit, Lineage. The Ranges of a grant may hold a ReadLoad.
 	MsgBeacon
 	MsgGrant
 	// MsgRefuse reports that the sender follows Epoch, which is newer than the receiver's.

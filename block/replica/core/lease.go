@@ -120,7 +120,8 @@ func (m *Member) grant(p *peer, msg *Message) {
 		// It has therefore waited for all earlier leases, and a handover to this replica need not wait again.
 		m.secondary.grants = m.secondary.grants[i : i+1]
 	}
-	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own), Off: long})
+	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own), Off: long,
+		Ranges: m.reportedLoad()})
 }
 
 func (m *Member) handleGrant(p *peer, msg *Message) {
@@ -128,7 +129,7 @@ func (m *Member) handleGrant(p *peer, msg *Message) {
 		msg.Seq > m.term.beacon {
 		return
 	}
-	p.granted, p.age = msg.Seq, uint64(msg.Len)
+	p.granted, p.age, p.disk.load = msg.Seq, uint64(msg.Len), loadInGrant(msg)
 	p.ttl = max(m.opts.TTL, time.Duration(msg.Off))
 	if mutation.Off(mutation.ReplicaAgreesLease) {
 		p.ttl = m.opts.MaxTTL

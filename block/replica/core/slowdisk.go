@@ -61,6 +61,7 @@ type diskRecord struct {
 	kinds       [len(timedKinds)]latencyRecord
 	relapses    int
 	recoveredAt env.Boot
+	load        ReadLoad
 }
 
 // latencyRecord holds the measurements of one kind of operation on one disk.
@@ -111,7 +112,7 @@ func (d *diskRecord) judge(i int, others, reading time.Duration, now env.Boot) {
 	// Hosts wait for all replicas, so their whole queue builds up on the disk that is slightly slower than
 	// the rest. The comparison therefore uses the time for one operation, without the queue.
 	service := time.Duration(float64(r.mean) / max(1, inFlight(d.kinds[0].total+d.kinds[1].total+reading)))
-	// Only the primary reads, so the reads that are ahead of a write do not count against its disk, unless
+	// The disks have different reads, so those that are ahead of a write do not count against a disk, unless
 	// each operation takes longer than on a hard disk.
 	mean := r.mean
 	if service <= hardDiskService {
@@ -206,13 +207,13 @@ func (m *Member) compareDisks() {
 func (m *Member) judgeDisks(i int) {
 	own := &m.disks.own
 	if others := m.referenceLatency(own, i); own.kinds[i].count > 0 && others > 0 {
-		own.judge(i, others, m.disks.reading, m.now)
+		own.judge(i, others, max(m.disks.reading, m.readLoad(nil).perRound()), m.now)
 	}
 	for _, p := range m.peers {
 		// A resync is also a load that the other disks do not have.
 		sameLoad := p.mode == inSync || p.mode == following && p.resync.done()
 		if others := m.referenceLatency(&p.disk, i); sameLoad && p.disk.kinds[i].count > 0 && others > 0 {
-			p.disk.judge(i, others, 0, m.now)
+			p.disk.judge(i, others, m.readLoad(p).perRound(), m.now)
 		}
 	}
 }

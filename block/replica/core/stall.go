@@ -83,7 +83,8 @@ func (g *progress) overdue(began, now env.Boot, limit, slow time.Duration) bool 
 }
 
 // allowance returns the time that is added to the timeouts of the replica except, which is nil for the
-// local one. It is twice the latency of the fastest other in-sync replica.
+// local one. It is twice the latency of the fastest other in-sync replica, or of the reads on the
+// replica's own disk.
 func (m *Member) allowance(except *peer) time.Duration {
 	fastest, found := time.Duration(0), except != nil
 	if found {
@@ -100,7 +101,7 @@ func (m *Member) allowance(except *peer) time.Duration {
 	if mutation.Off(mutation.ReplicaTimesProgress) {
 		return 0
 	}
-	return 2 * fastest
+	return max(2*fastest, min(2*m.readLoad(except).Latency, maxOwnQueue))
 }
 
 // slowService returns the time per operation above which the replica except, which is nil for the local

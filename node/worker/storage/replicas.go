@@ -45,7 +45,8 @@ type replicas struct {
 	read     *recordRead        // next read, not yet started; nil: no caller is waiting
 	reading  chan struct{}      // holds a token while read is set
 
-	link linkCheck // has its own lock
+	link linkCheck     // has its own lock
+	disk atomic.Uint64 // disk is the device number of the volume directory, or 0
 }
 
 // recordRead is a query for the Raft log index that covers every change committed so far.
@@ -131,7 +132,9 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 		Protocols: map[string]func(net.Conn){snapshotALPN: w.acceptSnapshotPeer},
 		Answer:    w.handleForwarded, Log: w.log.Named("mesh"), Lease: replicaLease(w.cfg.Profile),
 	})
-	return w.reps.mesh
+	mesh := w.reps.mesh
+	w.wg.Go(func() { w.watchReadLoad(ctx, mesh) })
+	return mesh
 }
 
 // addr returns the replication address of an active storage node.
@@ -353,6 +356,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 	if err != nil {
 		return nil, errors.Join(err, store.Close(), marker.Close())
 	}
+	w.noteVolumeDisk(rec)
 	if f := fileOf(store); f != nil && f.Mount() != "" {
 		boot += "/" + f.Mount() // a new mount may have lost as much as a new boot
 	}
