@@ -21,6 +21,7 @@ var recoveryKinds = []kind{
 		routes: []string{"POST " + api.PathForce, "POST " + api.PathErasures + "/resume"}},
 	{name: "forced promotion", weight: 1, needs: control, do: always((*world).forcePromote),
 		routes: []string{"POST " + volumeRoute + "/force"}},
+	{name: "moved replica", weight: 1, needs: control, format: 4, do: always((*world).promoteMoved)},
 	{name: "dispute", weight: 1, needs: control, do: always((*world).dispute),
 		routes: []string{"POST " + volumeRoute + "/verify", "DELETE " + api.PathLost + "/{name}"}},
 }
@@ -204,15 +205,7 @@ func (w *world) forceQuorum() {
 			w.write(diverging)
 		})
 	}
-	w.powerOff(w.Nodes...)
-	w.powerOn(n)
-	w.recoverOn(n, func() error {
-		var plan api.ForcePlan
-		if err := w.send(n, "GET", api.PathForce, nil, &plan); err != nil {
-			return err
-		}
-		return w.send(n, "POST", api.PathForce, api.Force{Lost: plan.Lost, Confirm: confirmed, Operator: operator, Reason: reason}, nil)
-	})
+	w.forceQuorumOn(n)
 	if diverging != nil {
 		// A replica that has lost power waits for the other replicas until it is promoted.
 		w.eventually("the outdated replica serves", func() error {
@@ -225,6 +218,51 @@ func (w *world) forceQuorum() {
 		w.diverge(diverging, old[diverging.uuid])
 	}
 	w.powerOn(w.Nodes...)
+	w.reconcile(old)
+}
+
+// forceQuorumOn cuts the power of all machines, and then forces quorum on n alone.
+func (w *world) forceQuorumOn(n *cluster.Node) {
+	w.t.Helper()
+	w.powerOff(w.Nodes...)
+	w.powerOn(n)
+	w.recoverOn(n, func() error {
+		var plan api.ForcePlan
+		if err := w.send(n, "GET", api.PathForce, nil, &plan); err != nil {
+			return err
+		}
+		return w.send(n, "POST", api.PathForce, api.Force{Lost: plan.Lost, Confirm: confirmed, Operator: operator, Reason: reason}, nil)
+	})
+}
+
+// promoteMoved forces quorum on a machine that has missed the move of the other replica. If its own
+// replica then waits, the operator promotes the moved one.
+func (w *world) promoteMoved() {
+	n := w.some()
+	from, to := w.others(n)[0], w.others(n)[1]
+	q := w.randomVolume()
+	q.Replicas, q.Node = 2, from.Name+","+n.Name
+	v := w.use(w.create(q))
+	w.settle()
+	w.write(v)
+	old := w.now()
+	w.awaitApplied(n)
+	w.powerOff(n)
+	w.without(n, func() {
+		w.addReplica(v, to.Name, "")
+		w.removeReplica(v, from.Name)
+		w.write(v)
+	})
+	w.forceQuorumOn(n)
+	w.powerOn(w.Nodes...)
+	w.awaitMembers()
+	w.eventually("a replica serves", func() error {
+		if record := w.show(v); !served(record) {
+			return errors.Join(errors.New(record.Cause), w.promoteIfSuspended(record, to))
+		}
+		return nil
+	})
+	w.logf("%s serves %s, which has moved to %s", w.show(v).Primary, v.name, to.Name)
 	w.reconcile(old)
 }
 

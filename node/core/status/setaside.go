@@ -45,7 +45,7 @@ func (p *View) unlistedReplicaNote(uuid string) string {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
 		if slices.Contains(SetAsideReportOf(p.Leases[node]).Unlisted, uuid) {
 			return "; " + node + " also has a replica, which the cluster state does not list and which may be the newest; " +
-				"if you promote another one, it is set aside, and you can then adopt it as a new volume"
+				"you can force-promote that replica, and it is set aside if you promote another one"
 		}
 	}
 	return ""

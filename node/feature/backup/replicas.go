@@ -62,7 +62,7 @@ func (v *verdicts) get() map[string]backup.Verdict {
 
 // promoteNewestReplicas determines the newest replica of each restored volume and promotes it.
 // After a forced quorum it also searches for replicas of volumes whose recorded replicas are all
-// missing.
+// missing or waiting.
 func (b *Backups) promoteNewestReplicas(ctx context.Context) {
 	records, missing := b.Records(), b.withoutReplica()
 	if records == b.restored.none && len(missing) == 0 {
@@ -122,7 +122,7 @@ func (b *Backups) absentStorageNodes() (out []string) {
 }
 
 // withoutReplica returns the UUIDs of the volumes for which a node cannot open its in-sync replica
-// and no other node has one. It returns nil in a cluster that was never rolled back.
+// and no other node can serve. It returns nil in a cluster that was never rolled back.
 func (b *Backups) withoutReplica() (out []string) {
 	if b.Life() == 0 {
 		return nil
@@ -136,7 +136,8 @@ func (b *Backups) withoutReplica() (out []string) {
 				if !l.Volumes[i].Shut() || x == nil || x.Store != "" {
 					continue
 				}
-				if plight := status.ReplicaStatesOf(&p, &x.Config); len(plight.Able)+len(plight.Waiting) == 0 {
+				states := status.ReplicaStatesOf(&p, &x.Config)
+				if len(states.Able) == 0 && (len(states.Waiting) == 0 || x.Config.RolledBack()) {
 					out = append(out, x.Config.UUID)
 				}
 			}

@@ -48,9 +48,7 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 	case !slices.Contains(p.Waiting, node) || len(p.Able) > 0 || unnamed || v.Unproven():
 		return v, "", nil
 	case len(p.Silent) > 0:
-		return v, "", api.Errorf(api.CodeRefused, storage.NextReset(p.Silent[0]),
-			"node %s has an in-sync replica and is not confirmed to be off, so it may still be serving volume %s",
-			p.Silent[0], v.Name)
+		return v, "", mayStillServeError(v, p.Silent[0])
 	case len(p.Waiting) == 1:
 		return v, "", nil
 	}
@@ -80,6 +78,11 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 		return &nv, done, nil
 	}
 	return &nv, "", nil
+}
+
+func mayStillServeError(v *storage.Volume, node string) error {
+	return api.Errorf(api.CodeRefused, storage.NextReset(node),
+		"node %s has an in-sync replica and is not confirmed to be off, so it may still be serving volume %s", node, v.Name)
 }
 
 // IsolateReplica removes all other members from a volume's in-sync set, so that the replica on node can

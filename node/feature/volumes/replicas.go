@@ -259,7 +259,7 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 		if err != nil {
 			return api.Done{}, err
 		}
-		if found != nil { // no recorded replica runs, so there is none to wait for or to compare with
+		if found != nil { // the recorded replicas belong to another history, so they cannot be compared with it
 			q.Epoch, asSeen = m.IsolateReplica(ctx, found, q.Node).Config.Epoch, false
 		}
 	}

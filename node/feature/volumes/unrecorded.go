@@ -89,7 +89,7 @@ func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []s
 func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
 	p := m.replicaStatesOf(v)
 	other := v.Config.Other(node)
-	if v.Config.InSync(node) || other != nil && !v.Config.RolledBack() || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
+	if v.Config.InSync(node) || (other != nil || len(p.Waiting) > 0) && !v.Config.RolledBack() || len(p.Able) > 0 {
 		return nil, nil
 	}
 	seen, _ := m.QueryReplicas(ctx, []storage.Volume{*v})
@@ -97,15 +97,18 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	if !ok || slices.Contains(backup.Recorded(&v.Config, seen[v.Config.UUID]), node) {
 		return nil, nil
 	}
+	if len(p.Silent) > 0 {
+		return nil, mayStillServeError(v, p.Silent[0])
+	}
 	if m.Format() < fsm.FormatWithRollbacks {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"the replica of %s on %s is not in the cluster state, and recording it needs cluster format %d", v.Name,
 			node, fsm.FormatWithRollbacks)
 	}
 	// A recorded replica that is not in the metadata of the found replica was removed in the
-	// discarded history.
+	// discarded history. If it is running, it stays a member, so that it is set aside or resynchronized.
 	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool {
-		return n == node || !slices.Contains(found.Config.Members(), n)
+		return n == node || !slices.Contains(found.Config.Members(), n) && !slices.Contains(p.Waiting, n)
 	})
 	return m.RecordReplicas(ctx, v, append(nodes, node), found.Config.Epoch)
 }
