@@ -332,9 +332,10 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 			lost = placement.StorageNodes(m.lostStorageNodes(), vols)
 		}
 		nodes, absent, err = c.choose(spots, lost)
-		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.StorageNode) bool {
-			return s.Starting
-		}) ||
+		if err == nil && len(absent) == 0 {
+			return c.avoidSilent(spots, nodes, func(node string) bool { return m.responds(ctx, node) }), nil, nil
+		}
+		if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Starting }) ||
 			m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
 			return nodes, absent, c.explainNoNodes(err)
 		}
