@@ -43,6 +43,9 @@ func newTracker() *tracker {
 // of it.
 func reportable(r *receiver, rec *record, sn *problems.Snapshot, key string) (p api.Problem, ok bool) {
 	for _, x := range sn.Get(key) {
+		if x.Code == api.ProblemVolumeBlocksUnverified { // this advice may mean that hosts read damaged data
+			x.Severity = api.HealthDegraded
+		}
 		if x.Acknowledgment == nil && status.Worse(x.Severity, p.Severity) {
 			p = x
 		}

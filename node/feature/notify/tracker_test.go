@@ -97,6 +97,11 @@ func TestWhenAReceiverIsNotified(t *testing.T) {
 			l.receiver.MinSeverity = api.HealthFaulted
 			l.run(100, b, down)
 		}, "+a"},
+		"advice": {func(l *timeline) {
+			l.run(100, api.Problem{Severity: api.HealthOK, Code: api.ProblemVolumeBlocksUnverified, Kind: "volume", Name: "a"},
+				api.Problem{Severity: api.HealthOK, Code: api.ProblemVolumeSingleReplica, Kind: "volume", Name: "b"})
+			l.run(100)
+		}, "+a | -a"},
 		"new leaders": {func(l *timeline) {
 			for _, present := range [][]api.Problem{{a}, {a}, nil, nil} {
 				l.tracker = newTracker()
