@@ -96,6 +96,10 @@ type VolumeForce struct {
 	Now      time.Time `json:"now"`
 	// IfUnused lets the volume's users refuse a replica that is out of sync. Since FormatWithUses.
 	IfUnused bool `json:"if_unused,omitempty"`
+	// Lossless states that the replica has every flushed write. Since FormatWithUses.
+	Lossless bool `json:"lossless,omitempty"`
+	// Detach takes the disk from its hosts, so that none continues with its cached data. Since FormatWithUses.
+	Detach bool `json:"detach,omitempty"`
 }
 
 // WorkerSet records which storage worker process is running on a node, and that every other worker
@@ -122,7 +126,7 @@ func (VolumeResize) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Storage, ki
 func (ReplicaAdd) FSMKind() (fsm.ID, uint16, uint32)    { return fsm.Storage, kindReplicaAdd, 1 }
 func (ReplicaErased) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindReplicaErased, 1 }
 func (c VolumeForce) FSMKind() (fsm.ID, uint16, uint32) {
-	if c.IfUnused {
+	if c.IfUnused || c.Lossless || c.Detach {
 		return fsm.Storage, kindVolumeForce, 2
 	}
 	return fsm.Storage, kindVolumeForce, 1
@@ -214,7 +218,7 @@ func (s *State) Alive() map[string]string {
 	return out
 }
 
-// Forced describes the last forced promotion of a volume, for display to operators.
+// Forced describes the last forced promotion of a volume.
 type Forced struct {
 	Node     string    `json:"node"`
 	Operator string    `json:"operator"`
@@ -222,6 +226,23 @@ type Forced struct {
 	At       time.Time `json:"at"`
 	Lineage  string    `json:"lineage"` // the abandoned lineage
 	Epoch    uint64    `json:"epoch"`   // first epoch of the new lineage
+
+	// Lossless is VolumeForce.Lossless.
+	Lossless bool `json:"lossless,omitempty"`
+	// EarlierLoss is the result of LastLoss before this promotion, if Lossless is set.
+	EarlierLoss uint64 `json:"earlier_loss,omitempty"`
+}
+
+// LastLoss returns the Epoch of the last forced promotion that may have lost flushed writes, or 0.
+// f may be nil.
+func (f *Forced) LastLoss() uint64 {
+	switch {
+	case f == nil:
+		return 0
+	case f.Lossless:
+		return f.EarlierLoss
+	}
+	return f.Epoch
 }
 
 // LastChange returns the Raft log index of the latest change to any existing volume. Call it inside
@@ -504,10 +525,17 @@ func (m *Machine) volumeForce(index uint64, c *VolumeForce) (any, error) {
 		}
 	}
 	v.Stay = false
-	v.Forced = &Forced{Node: c.Node, Operator: c.Operator, Reason: c.Reason, At: c.Now.UTC(), Lineage: v.Config.Lineage,
+	forced := &Forced{Node: c.Node, Operator: c.Operator, Reason: c.Reason, At: c.Now.UTC(), Lineage: v.Config.Lineage,
 		Epoch: v.Config.Epoch + 1}
+	if c.Lossless {
+		forced.Lossless, forced.EarlierLoss = true, v.Forced.LastLoss()
+	}
+	v.Forced = forced
 	v.changeTo(index, c.Request, n)
-	return v.Clone(), nil
+	if c.Detach && v.Disk != nil {
+		m.detachHostsOf(index, v, func(DiskHost) bool { return true })
+	}
+	return m.s.Volumes[c.UUID].Clone(), nil
 }
 
 func (m *Machine) workerSet(c *WorkerSet) (any, error) {

@@ -24,11 +24,7 @@ func Generations(st *service.State, view machines.View) map[string]string {
 
 // generationOf identifies a volume and the last events that took its data back in time.
 func generationOf(v *storage.Volume, s service.Sharing) string {
-	var forced uint64
-	if v.Forced != nil {
-		forced = v.Forced.Epoch
-	}
-	generation := fmt.Sprintf("%s.%d.%d", v.Config.UUID, v.LastRollback, forced)
+	generation := fmt.Sprintf("%s.%d.%d", v.Config.UUID, v.LastRollback, v.Forced.LastLoss())
 	if s.RolledBack && v.Config.RolledBack() { // clients may have used another replica in the discarded history
 		generation += "." + v.Config.Lineage
 	}

@@ -14,6 +14,7 @@ func TestGeneration(t *testing.T) {
 		"uuid.0.0": {},
 		"uuid.5.0": {LastRollback: 5},
 		"uuid.0.7": {Forced: &storage.Forced{Epoch: 7}},
+		"uuid.0.3": {Forced: &storage.Forced{Epoch: 7, Lossless: true, EarlierLoss: 3}},
 	} {
 		v.Config.UUID, v.Config.Epoch = "uuid", 9
 		if got := generationOf(v, service.Sharing{RolledBack: true}); got != want {

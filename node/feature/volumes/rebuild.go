@@ -139,8 +139,8 @@ func (m *Admin) rebuildFromReport(ctx context.Context, v *storage.Volume, node s
 	return m.Cluster().Index(), err
 }
 
-// rebuildForPromotion rebuilds the record from the replica that c is about to promote, and updates
-// the epoch in c. A node that does not respond reports a newer replica when it opens that replica.
+// rebuildForPromotion rebuilds the record from the replica that c is about to promote, and completes
+// c. A node that does not respond reports a newer replica when it opens that replica.
 func (m *Admin) rebuildForPromotion(ctx context.Context, c *storage.VolumeForce) error {
 	var v storage.Volume
 	var possible bool
@@ -150,6 +150,9 @@ func (m *Admin) rebuildForPromotion(ctx context.Context, c *storage.VolumeForce)
 	})
 	if !possible || v.Reaches() {
 		return nil // Apply reports the obstacle
+	}
+	if m.Format() >= storage.FormatWithUses {
+		c.Lossless, c.Detach = m.hasFlushedWrites(&v, c.Node), !v.Config.InSync(c.Node)
 	}
 	query, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

@@ -57,6 +57,17 @@ func (m *Admin) guardPromotion(ctx context.Context, c *storage.VolumeForce) erro
 	return m.refuseUsers(ctx, &v)
 }
 
+// hasFlushedWrites reports whether the replica on node is known to have every write that a host has flushed.
+func (m *Admin) hasFlushedWrites(v *storage.Volume, node string) bool {
+	// After a restore or a forced quorum, the record may list an outdated replica as in sync.
+	if _, partial := v.PartialRollbacks[node]; partial || v.Unproven() || v.Config.RolledBack() {
+		return false
+	}
+	inSync, r := m.replicaStatesOf(v), m.Table.Leases()[node].Report(v.Config.UUID)
+	return slices.Contains(slices.Concat(inSync.Waiting, inSync.Able), node) && r != nil && r.Replica != nil &&
+		!r.Replica.Blank && !r.Replica.Partial && !r.Replica.Failed
+}
+
 // refuseUsers returns an error if a user of v, including a session, refuses an outdated replica.
 func (m *Admin) refuseUsers(ctx context.Context, v *storage.Volume) error {
 	uses := m.Uses(v.Config.UUID)

@@ -29,6 +29,9 @@ func (h *health) start(ctx context.Context, s *server) error {
 	}
 	s.background.Go(func() {
 		<-ctx.Done()
+		if errors.Is(context.Cause(ctx), errOlderData) {
+			return // the clients stay unknown, because their connections may have timed out while the volume was down
+		}
 		if err := h.restore.finish(); err != nil {
 			fmt.Fprintln(os.Stderr, "report the last SMB clients:", err)
 		}

@@ -51,7 +51,8 @@ type server struct {
 	peers   []connection // the connections that are recorded on the volume
 }
 
-// Run is the main function of the file server. It returns when ctx is done, or if the start fails.
+// Run is the main function of the file server. It returns when ctx is done, if the start fails, or if
+// the data of the volume goes back in time.
 func Run(ctx context.Context, in nashost.Instance) error {
 	s := &server{projects: map[string]uint32{}, bound: map[string]bool{}}
 	if err := in.Read(nashost.SettingsFile, &s.Settings); err != nil {
@@ -60,10 +61,24 @@ func Run(ctx context.Context, in nashost.Instance) error {
 	if err := s.isolate(in); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	if _, err := s.load(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
 	defer s.daemons.killAll()
 	defer s.background.Wait()
-	defer cancel()
+	defer cancel(nil)
+	generation := s.config.Generation
+	s.background.Go(func() { watchGeneration(ctx, generation, cancel) })
+	err := s.serve(ctx)
+	if errors.Is(context.Cause(ctx), errOlderData) {
+		return errOlderData
+	}
+	return err
+}
+
+// serve starts the daemons, and applies each new configuration until ctx is done.
+func (s *server) serve(ctx context.Context) error {
 	if err := s.start(ctx); ctx.Err() != nil {
 		return nil // a stop that interrupts the start has not failed
 	} else if err != nil {
@@ -92,9 +107,6 @@ func Run(ctx context.Context, in nashost.Instance) error {
 // start takes the address only when the exports are complete, because an NFS client treats a
 // missing export as a permanent error. It does not wait for smbd first, whose clients retry.
 func (s *server) start(ctx context.Context) error {
-	if _, err := s.load(); err != nil {
-		return err
-	}
 	if err := s.health.start(ctx, s); err != nil {
 		return err
 	}
@@ -122,7 +134,7 @@ func (s *server) start(ctx context.Context) error {
 // load reads the configuration if its file has been replaced.
 func (s *server) load() (changed bool, err error) {
 	now, err := os.Stat(nashost.Inside.Path(nashost.ConfigFile))
-	if err != nil || s.configFile != nil && os.SameFile(now, s.configFile) && now.ModTime().Equal(s.configFile.ModTime()) {
+	if err != nil || isUnchanged(s.configFile, now) {
 		return false, err
 	}
 	var c nasconf.Config

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -162,12 +163,14 @@ func runningServers(state *ipc.State) (map[string]nashost.Instance, *service.Sta
 // follow passes each change on to the file servers, until ctx is done.
 func (f *fileServers) follow(ctx context.Context) {
 	var published, key []byte
+	var generations map[string]string
 	for pause := publishInterval; f.w.clock.Sleep(ctx, pause) == nil; {
 		state := f.w.latest()
-		if bytes.Equal(state.Services, published) && bytes.Equal(state.SealingKey, key) {
+		if bytes.Equal(state.Services, published) && bytes.Equal(state.SealingKey, key) &&
+			maps.Equal(state.ShareGenerations, generations) {
 			continue
 		}
-		published, key, pause = state.Services, state.SealingKey, publishInterval
+		published, key, generations, pause = state.Services, state.SealingKey, state.ShareGenerations, publishInterval
 		servers, _ := runningServers(&state)
 		for name, in := range servers {
 			if err := f.publish(name, in); err != nil {

@@ -1,0 +1,47 @@
+package storage
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// force completes c, and applies it while no other replica can serve.
+func (l *lab) force(c VolumeForce) {
+	l.s.Workers["n1"].Incarnation, l.s.Workers["n2"].Incarnation = "", ""
+	c.UUID, c.Epoch, c.Operator, c.Reason, c.Now = volID, l.vol().Config.Epoch, "kim", "fire", time.Unix(1, 0)
+	c.Request, c.Lineage = fmt.Sprint("force", c.Epoch), fmt.Sprint("after", c.Epoch)
+	l.must(c)
+}
+
+func TestALosslessPromotionKeepsTheLastLoss(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.members = members{4}
+	var want uint64
+	for i, lossless := range []bool{true, false, true, true, false} {
+		l.force(VolumeForce{Node: "n2", Lossless: lossless})
+		if !lossless {
+			want = l.vol().Config.Epoch
+		}
+		if got := l.vol().Forced.LastLoss(); got != want {
+			t.Errorf("after promotion %d, the last loss is in epoch %d, want %d", i, got, want)
+		}
+	}
+}
+
+func TestNoHostContinuesOnAnOutdatedReplica(t *testing.T) {
+	t.Parallel()
+	for _, attached := range []bool{true, false} {
+		l := newLab(t)
+		l.members = members{4}
+		l.must(attachOf("h1"))
+		if !attached {
+			l.must(DiskDetach{Volume: volID, Host: "h1"})
+		}
+		l.force(VolumeForce{Node: "n3", Detach: true})
+		if d := l.vol().Disk; len(d.Hosts) > 0 || d.Last != "" {
+			t.Errorf("attached=%t: a host may continue with its cached data: %+v", attached, d)
+		}
+	}
+}
