@@ -84,17 +84,18 @@ func (s *server) applyAccess(ctx context.Context, share nasconf.Share) error {
 			return err
 		}
 	}
-	digest, job := policy.Digest(), a.jobs[share.Name]
+	digest, finder, job := policy.Digest(), newGapFinder(&s.config.Catalog, share), a.jobs[share.Name]
 	if job != nil && (job.project != s.projects[share.Name] || job.top != top.Ino) { // the directory has been replaced
 		job, record.Applied = nil, ""
 	}
-	if job == nil || job.digest != digest || job.adoptionID != share.AdoptionID {
+	if job == nil || job.digest != digest || job.adoptionID != share.AdoptionID || !job.finder.equal(finder) {
 		policy.Legacy, policy.Adopt = record.Legacy, a.adopting(share)
 		if record.Applied != digest || policy.Adopt {
 			record.Applied = "" // a return to the earlier policy must repeat its scan
 		}
 		a.jobs[share.Name] = &shareJob{digest: digest, adoptionID: share.AdoptionID, scanJob: &scanJob{project: s.projects[share.Name],
-			top: top.Ino, policy: policy, state: scanState{done: record.Applied != "", suspended: map[uint32]bool{}, verified: time.Now()}}}
+			top: top.Ino, policy: policy, finder: finder,
+			state: scanState{done: record.Applied != "", suspended: map[uint32]bool{}, verified: time.Now()}}}
 	}
 	record.CustomTop = record.CustomTop && !a.adopting(share)
 	a.records[share.Name] = record

@@ -55,6 +55,7 @@ func (s *server) noticesOf(share nasconf.Share, state scanState, topErr error) (
 		add("the top directory has a custom ACL, which may exclude allowed users; to have the server reset it, run %s on the service's node",
 			advice.Shell("chmod o=w %s", onNode))
 	}
+	notices = append(notices, gapNotices(share, onNode, state.gaps)...)
 	delete(state.suspended, nasconf.GuestID)
 	for _, u := range s.config.Users {
 		delete(state.suspended, u.UID)

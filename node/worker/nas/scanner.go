@@ -36,14 +36,19 @@ type scanJob struct {
 	project uint32
 	top     uint64 // the inode of the share's directory, which the main loop maintains
 	policy  nasacl.Policy
+	finder  gapFinder
 
 	// Only the scanner uses these fields.
 	since   time.Time // the files that have not changed since this time conform, except for retries
 	retries failures  // those of the last complete scan
 	rounds  int
+	applies bool // the current scan applies the policy, and does not only look for gaps
+	// knownGaps is scanState.gaps. Each scan checks those files again, because they may have been deleted.
+	knownGaps map[inodeID]smbGap
 
 	mu       sync.Mutex
-	failures failures // those of the current scan
+	failures failures           // those of the current scan
+	gaps     map[inodeID]smbGap // those of the current scan
 	state    scanState
 }
 
@@ -64,6 +69,8 @@ type scanState struct {
 	checked, changed int  // the files of the current scan
 	failed, lastErr  error
 	suspended        map[uint32]bool // the owners who may not write
+	// gaps has the findings of the last complete scan. It is replaced, never modified.
+	gaps map[inodeID]smbGap
 	// verified is the start of the last complete scan, or of the job.
 	verified time.Time
 	// period is the duration of the last complete scan and of the pause after it.
@@ -125,11 +132,15 @@ func (sc *scanner) run(ctx context.Context, dir string) {
 func scanOnce(ctx context.Context, dir string, jobs []*scanJob) time.Duration {
 	began, active := time.Now(), map[uint32]*scanJob{}
 	for _, j := range jobs {
-		if state := j.progress(); j.policy.Confines() || !state.done || state.lastErr != nil {
+		state := j.progress()
+		j.applies, j.knownGaps = j.policy.Confines() || !state.done || state.lastErr != nil, state.gaps
+		if j.applies || j.finder.isActive() {
 			if (began.Round(0).Sub(j.since.Round(0)) - began.Sub(j.since)).Abs() > time.Second {
 				j.since = time.Time{} // the clock has been set, so the times of the files prove nothing
 			}
-			j.update(func(s *scanState) { s.checked, s.changed, s.failed, j.failures = 0, 0, nil, failures{} })
+			j.update(func(s *scanState) {
+				s.checked, s.changed, s.failed, j.failures, j.gaps = 0, 0, nil, failures{}, map[inodeID]smbGap{}
+			})
 			active[j.project] = j
 		}
 	}
@@ -144,13 +155,18 @@ func scanOnce(ctx context.Context, dir string, jobs []*scanJob) time.Duration {
 	var anyFull, anyIncomplete, again bool
 	for _, j := range active {
 		j.update(func(s *scanState) {
-			s.lastErr = cmp.Or(err, s.failed)
+			if j.applies {
+				s.lastErr = cmp.Or(err, s.failed)
+			}
 			if err != nil || len(j.failures) >= maxRetries {
 				anyIncomplete = true
 				return
 			}
-			anyFull = anyFull || j.since.IsZero()
+			anyFull, s.gaps = anyFull || j.since.IsZero(), j.gaps
 			j.since, j.retries, j.rounds, j.policy.Adopt = began, j.failures, j.rounds+1, false
+			if len(j.gaps) < maxGaps && len(j.knownGaps) == maxGaps { // the files beyond the limit must be found again
+				j.since = time.Time{}
+			}
 			if s.done = s.done || s.changed == 0 || j.rounds >= maxRounds; s.done {
 				j.policy.Legacy = ""
 			}
@@ -205,7 +221,8 @@ func scanInodes(ctx context.Context, dir string, jobs map[uint32]*scanJob) error
 
 func (j *scanJob) needsCheck(x inode) bool {
 	_, retry := j.retries[x.id()]
-	return retry || x.number != j.top && x.ctime >= j.since.Unix()-1 // the kernel's clock is coarse
+	return retry || j.knownGaps[x.id()] != noGap ||
+		x.number != j.top && x.ctime >= j.since.Unix()-1 // the kernel's clock is coarse
 }
 
 func (j *scanJob) check(volume *os.File, x inode) {
@@ -214,12 +231,19 @@ func (j *scanJob) check(volume *os.File, x inode) {
 		policy = j.policy
 	}
 	var old, now nasacl.File
+	var gap smbGap
 	err := withInode(volume, x, func(path string) (err error) {
+		if !j.applies {
+			f, err := readPermissions(path)
+			gap = j.finder.find(path, f)
+			return err
+		}
 		var fs unix.Statfs_t
 		if err := unix.Fstatfs(int(volume.Fd()), &fs); err != nil {
 			return os.NewSyscallError("statfs", err)
 		}
 		old, now, err = applyPolicy(path, policy, int64(fs.Bavail)*fs.Bsize < minScanSpace)
+		gap = j.finder.find(path, now)
 		return err
 	})
 	j.update(func(s *scanState) {
@@ -228,6 +252,9 @@ func (j *scanJob) check(volume *os.File, x inode) {
 			j.failures[x.id()] = policy
 		} else if err == nil && !now.Equal(old) {
 			s.changed++
+		}
+		if gap != noGap && len(j.gaps) < maxGaps {
+			j.gaps[x.id()] = gap
 		}
 		if owner, ok := nasacl.SuspendedUser(now.UID); ok && len(s.suspended) < maxSuspended {
 			s.suspended[owner] = true
