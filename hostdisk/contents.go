@@ -215,12 +215,12 @@ func (h *Host) mkfs(ctx context.Context, l layout, dev string) error {
 		return err
 	}
 	if is != "" {
-		return api.Errorf(api.CodeRefused, advice.Shell("wipefs %s", dev),
+		return refuseContents(ErrOtherContents, advice.Shell("wipefs %s", dev),
 			"refusing to create a filesystem: %s already contains %s", dev, is)
 	}
 	if err := h.mayFormat(ctx, l, dev); errors.Is(err, errHasData) {
 		next := "if the data is no longer needed: blkdiscard " + dev
-		return api.Errorf(api.CodeRefused, next, "refusing to create a filesystem on %s: %v", dev, err)
+		return refuseContents(ErrOtherContents, next, "refusing to create a filesystem on %s: %v", dev, err)
 	} else if err != nil {
 		return err
 	}

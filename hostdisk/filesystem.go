@@ -159,7 +159,7 @@ func (w *Wish) checkFilesystem(d *Disk) error {
 	if w.Filesystem == "" || d.Filesystem == "" || d.Filesystem == w.Filesystem {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, advice.Shell("blkid -p %s", d.Device),
+	return refuseContents(ErrOtherContents, advice.Shell("blkid -p %s", d.Device),
 		"refusing to mount %s as %s: it contains %s", w.Volume, w.Filesystem, d.Filesystem)
 }
 
@@ -179,7 +179,7 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 		return api.Errorf(api.CodeConflict, "findmnt "+w.Mount, "another filesystem is already mounted on %s", w.Mount)
 	}
 	if d.Filesystem == "" {
-		return api.Errorf(api.CodeRefused, advice.Run("disk attach %s --mount %s --mkfs ext4", w.Volume, w.Mount),
+		return refuseContents(ErrNoFilesystem, advice.Run("disk attach %s --mount %s --mkfs ext4", w.Volume, w.Mount),
 			"%s has no filesystem to mount", w.Volume)
 	}
 	if err := os.MkdirAll(w.Mount, 0o755); err != nil {
@@ -199,10 +199,25 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 // invalid option or a damaged filesystem. GFS2 has errors of its own.
 var ErrMountRefused = errors.New("the mount was refused")
 
-// refusedMountError makes an error match ErrMountRefused, and keeps its message.
-type refusedMountError struct{ error }
+// These errors match the refusals of Attach that concern the contents of a disk.
+var (
+	ErrNoFilesystem  = errors.New("the disk has no filesystem")
+	ErrNeedsRepair   = errors.New("the filesystem needs a manual repair")
+	ErrOtherContents = errors.New("the disk contains something other than the requested filesystem")
+)
 
-func (e refusedMountError) Unwrap() []error { return []error{ErrMountRefused, e.error} }
+// markedError makes an error match kind, and keeps its message.
+type markedError struct {
+	kind error
+	error
+}
+
+func (e markedError) Unwrap() []error { return []error{e.kind, e.error} }
+
+// refuseContents returns an api.CodeRefused error that matches kind.
+func refuseContents(kind error, next, format string, args ...any) error {
+	return markedError{kind, api.Errorf(api.CodeRefused, next, format, args...)}
+}
 
 // mountDevice mounts a filesystem on a directory that exists.
 func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) error {
@@ -212,7 +227,7 @@ func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) 
 	}
 	if _, err := runTool(ctx, "mount", "-t", d.Filesystem, "-o", mountOptions(w), d.Device, w.Mount); err != nil {
 		if exitCode(err) > 0 {
-			err = refusedMountError{err}
+			err = markedError{ErrMountRefused, err}
 		}
 		return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
 	}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 )
@@ -68,7 +67,7 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 		h.warn("the filesystem of %s is marked as clean, and is mounted although e2fsck cannot check it: %s", w.Volume,
 			strings.Join(strings.Fields(err.Error()), " "))
 	case code != 0:
-		return api.Errorf(api.CodeRefused, fmt.Sprintf("%s, then %s", advice.Run("disk attach %s", w.Volume),
+		return refuseContents(ErrNeedsRepair, fmt.Sprintf("%s, then %s", advice.Run("disk attach %s", w.Volume),
 			advice.Shell("e2fsck -f %s", d.Device)),
 			"the filesystem of %s cannot be repaired automatically, so it is not mounted: %s", w.Volume,
 			strings.Join(strings.Fields(err.Error()), " "))

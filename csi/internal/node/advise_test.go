@@ -11,14 +11,14 @@ import (
 
 // The advice of package hostdisk names a device that a failed stage has removed.
 func TestAdviceForRefusedContents(t *testing.T) {
-	for next, want := range map[string]string{
-		"clusteradm disk attach v, then e2fsck -f /dev/disk/by-id/x": "take a snapshot, and repair",
-		"wipefs /dev/disk/by-id/x":                                   "check the claim's fsType",
-		"clusteradm disk attach v --mount /m --mkfs ext4":            "fill a ReadWriteOnce claim",
+	for kind, want := range map[error]string{
+		hostdisk.ErrNeedsRepair:   "take a snapshot, and repair",
+		hostdisk.ErrOtherContents: "check the claim's fsType",
+		hostdisk.ErrNoFilesystem:  "fill a ReadWriteOnce claim",
 	} {
-		err := new(fakeHost).server().advise("v", api.Errorf(api.CodeRefused, next, "refused"))
+		err := new(fakeHost).server().advise("v", fmt.Errorf("attach v: %w", kind))
 		if got := api.AsError(err).Next; !strings.HasPrefix(got, want) {
-			t.Errorf("%s: got %q, want %q", next, got, want)
+			t.Errorf("%v: got %q, want %q", kind, got, want)
 		}
 	}
 }

@@ -143,11 +143,11 @@ func (s *Server) advise(volume string, err error) error {
 	case errors.Is(err, hostdisk.ErrMountRefused):
 		next = "see dmesg on " + s.config.Name + "; then correct the mountOptions of the PersistentVolume, or repair the " +
 			"volume as Troubleshooting in the manual's page on Kubernetes describes"
-	case e.Code == api.CodeRefused && strings.Contains(next, "--mkfs"): // only a read-only volume is not formatted
+	case errors.Is(err, hostdisk.ErrNoFilesystem): // only a read-only volume is not formatted
 		next = "fill a ReadWriteOnce claim from a pod, and then use it as the dataSource of a new read-only claim"
-	case e.Code == api.CodeRefused && strings.Contains(next, "e2fsck"):
+	case errors.Is(err, hostdisk.ErrNeedsRepair):
 		next = "take a snapshot, and repair the volume as Troubleshooting in the manual's page on Kubernetes describes"
-	case e.Code == api.CodeRefused && strings.Contains(next, "/dev/disk/"): // the failed attach has removed that device
+	case errors.Is(err, hostdisk.ErrOtherContents): // the failed attach has removed the device that the advice names
 		next = "check the claim's fsType and volumeMode, and see Troubleshooting in the manual's page on Kubernetes"
 	case next == "" || strings.Contains(next, "clusteradm disk"):
 		next = advice.Run("volume status %s", volume) + " on a storage node, then multipath -ll and dmesg on " + s.config.Name
