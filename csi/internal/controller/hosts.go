@@ -35,6 +35,18 @@ type idleHosts struct {
 
 	mu    sync.Mutex
 	since map[string]time.Time // by the host's name
+	// kept has the api.Host.Created of the records that only an administrator may remove, by name.
+	kept map[string]uint64
+}
+
+// keep stops a host from expiring until its record is replaced.
+func (h *idleHosts) keep(host api.Host) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.kept == nil {
+		h.kept = map[string]uint64{}
+	}
+	h.kept[host.Name] = host.Created
 }
 
 // reset restarts the retention time of a host.
@@ -54,7 +66,8 @@ func (h *idleHosts) observe(now time.Time, hosts []api.Host, disks []api.Disk) (
 	defer h.mu.Unlock()
 	idle := map[string]time.Time{}
 	for _, host := range hosts {
-		if host.Credential.State == api.CredentialRevoked ||
+		created, kept := h.kept[host.Name]
+		if kept && created == host.Created || host.Credential.State == api.CredentialRevoked ||
 			slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Host == host.Name }) {
 			continue
 		}
@@ -104,7 +117,10 @@ func (s *Server) removeIdleHosts(ctx context.Context) error {
 		switch err := t.remove(ctx, api.PathHosts+"/"+name); {
 		case err == nil:
 			s.log.Info("record of an idle host removed", zap.String("host", name))
-		case api.AsError(err).Code != api.CodeRefused: // otherwise the host has just received a disk, or was revoked
+		case api.AsError(err).Code == api.CodeRefused && api.AsError(err).Reason == api.ReasonRevoked:
+			s.idle.keep(hosts.Items[slices.IndexFunc(hosts.Items, func(h api.Host) bool { return h.Name == name })])
+			s.log.Info("record of an idle host kept, because it holds a revoked key", zap.String("host", name))
+		case api.AsError(err).Code != api.CodeRefused: // otherwise the host has just received a disk
 			return err
 		}
 	}

@@ -49,3 +49,14 @@ func TestHostsOfAnOldClusterStay(t *testing.T) {
 func TestRetentionZeroKeepsHosts(t *testing.T) {
 	new(Server).expireHosts(t.Context()) // this server has neither a token nor a logger, so it must return at once
 }
+
+func TestARefusedRemovalIsRepeatedOnlyForANewRecord(t *testing.T) {
+	var h idleHosts
+	h.keep(api.Host{Name: "gone", Created: 7})
+	for created, want := range map[uint64]int{7: 0, 9: 1} {
+		got, err := h.observe(time.Now(), []api.Host{{Name: "gone", Created: created, ReportsRemoval: true}}, nil)
+		if err != nil || len(got) != want {
+			t.Errorf("record %d: got %q, %v", created, got, err)
+		}
+	}
+}
