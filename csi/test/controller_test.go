@@ -25,7 +25,7 @@ import (
 func TestController(t *testing.T) {
 	c := cluster.New(t, 1, longLeases).Up()
 	s := startController(t, c, nil)
-	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, tokens,
+	for _, scenario := range []func(*testing.T, *cluster.Cluster, *sidecar){refusedClaims, attachments, parameters, limitedClones, tokens,
 		wrongOwner, reinstalledNode, orphanedAttachment, replacedClaim, bareHandle, readersAndWriter, deniedNode, removedNodes} {
 		scenario(t, c, s)
 		must(t, count(t, c, api.PathVolumes, 0))
@@ -91,6 +91,26 @@ func parameters(t *testing.T, c *cluster.Cluster, s *sidecar) {
 	v.parameters["integrity"] = "false"
 	refused(t, s.create(v), codes.AlreadyExists)
 	must(t, s.delete(v))
+}
+
+// limitedClones clones a volume that an operator has limited, with classes that ask for more and for less.
+func limitedClones(t *testing.T, c *cluster.Cluster, s *sidecar) {
+	source := newClaim("limited", "block")
+	must(t, s.create(source))
+	administer(t, c, "volume limit k8s.limited --iops 500")
+	for iops, want := range map[string]int64{"0": 500, "900": 500, "200": 200} {
+		v := newClaim("clone"+iops, "block")
+		v.parameters["iops"] = iops
+		v.source = &csi.VolumeContentSource{Type: &csi.VolumeContentSource_Volume{
+			Volume: &csi.VolumeContentSource_VolumeSource{VolumeId: source.id}}}
+		must(t, s.create(v))
+		if got := items[api.Volume](t, c, api.PathVolumes)[0]; got.Name != "k8s."+v.name || got.Limits.IOPS != want {
+			t.Errorf("%s has the limits %+v, want %d IOPS", got.Name, got.Limits, want)
+		}
+		administer(t, c, "volume wait k8s."+v.name)
+		must(t, s.delete(v))
+	}
+	eventually(t, func() error { return s.delete(source) })
 }
 
 func tokens(t *testing.T, c *cluster.Cluster, s *sidecar) {

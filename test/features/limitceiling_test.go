@@ -31,6 +31,17 @@ func TestATenantStaysWithinTheLimitsOfAnOperator(t *testing.T) {
 		tenant.Fails("refused quota", "POST", limit, l)
 	}
 
+	typeCommand(t, c, n, "snapshot create k8s.a s")
+	for name, source := range map[string]*api.VolumeSource{"k8s.clone": {Volume: "k8s.a"},
+		"k8s.restored": {Volume: "k8s.a", Snapshot: "s"}, "k8s.view": {Volume: "k8s.a", Snapshot: "s", ReadOnly: true}} {
+		var v api.Volume
+		tenant.OK("POST", api.PathVolumes, api.VolumeCreate{Name: name, Source: source}, &v)
+		if v.Limits != ceiling {
+			t.Errorf("%s has the limits %+v", name, v.Limits)
+		}
+		tenant.Fails("refused quota", "POST", api.PathVolumes+"/"+name+"/limit", api.VolumeLimits{})
+	}
+
 	typeCommand(t, c, n, "backup repository add r "+t.TempDir())
 	typeCommand(t, c, n, "backup create r k8s.a")
 	var backups api.List[api.Backup]

@@ -120,7 +120,7 @@ func (s *Server) CreateVolume(ctx context.Context, q *csi.CreateVolumeRequest) (
 		if unattachable(q.GetVolumeCapabilities()) {
 			warn(unattachableMessage)
 		}
-		if err := t.setLimits(ctx, &v, c.limits); err != nil {
+		if err := t.setLimits(ctx, &v, c.limitsWithin(v.Limits)); err != nil {
 			return nil, unfinished(err)
 		}
 		out := &csi.Volume{VolumeId: t.volumeID(v.UUID), CapacityBytes: v.Size, ContentSource: q.GetVolumeContentSource()}
@@ -129,6 +129,19 @@ func (s *Server) CreateVolume(ctx context.Context, q *csi.CreateVolumeRequest) (
 		}
 		return &csi.CreateVolumeResponse{Volume: out}, nil
 	})
+}
+
+// limitsWithin returns the requested limits, lowered to those that a clone has inherited. An operator has
+// set the inherited limits, so the cluster would refuse higher ones.
+func (c *creation) limitsWithin(inherited api.VolumeLimits) api.VolumeLimits {
+	var none api.VolumeLimits
+	if c.source == nil || inherited == none {
+		return c.limits
+	}
+	l := cmp.Or(c.limits, inherited)
+	lower := func(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) } // 0 means no limit
+	return api.VolumeLimits{IOPS: lower(l.IOPS, inherited.IOPS), Bytes: lower(l.Bytes, inherited.Bytes),
+		Burst: min(l.Burst, inherited.Burst)}
 }
 
 // unfinished returns err as UNAVAILABLE. After most other codes, the sidecars assume that nothing

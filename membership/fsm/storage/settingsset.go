@@ -129,7 +129,10 @@ func (m *Machine) inheritFromSource(index uint64, v *Volume) {
 	if v.Source == nil || m.format() < FormatWithVolumeSet {
 		return
 	}
-	own := v.Settings()
-	inherited := own.Inherit(OnClone, m.s.Volumes[v.Source.Volume].Settings())
-	v.setSettings(index, own.With(inherited, ChangeableSettings()...))
+	own, source := v.Settings(), m.s.Volumes[v.Source.Volume].Settings()
+	own = own.With(own.Inherit(OnClone, source), ChangeableSettings()...)
+	if v.Owner == source.Owner && v.Owner != "" { // otherwise a tenant could leave an operator's limits by cloning
+		own.Limits, own.LimitCeiling = source.LimitCeiling, source.LimitCeiling
+	}
+	v.setSettings(index, own)
 }
