@@ -225,7 +225,11 @@ func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) 
 	if d.Filesystem == "gfs2" {
 		return h.mountGFS2(ctx, w, d.Device, patient)
 	}
-	if _, err := runTool(ctx, "mount", "-t", d.Filesystem, "-o", mountOptions(w), d.Device, w.Mount); err != nil {
+	options := mountOptions(w)
+	if d.Filesystem == "xfs" && d.Service != "" {
+		options += ",nouuid" // A clone that is mounted on this node must not block a failover.
+	}
+	if _, err := runTool(ctx, "mount", "-t", d.Filesystem, "-o", options, d.Device, w.Mount); err != nil {
 		if exitCode(err) > 0 {
 			err = markedError{ErrMountRefused, err}
 		}

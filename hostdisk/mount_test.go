@@ -125,6 +125,16 @@ func TestGFS2OnAnExternalHost(t *testing.T) {
 	}
 }
 
+func TestAServiceMountsXFSNextToItsClone(t *testing.T) {
+	fakeProgram(t, "mount", `test "$2 $4" = "xfs _netdev,nouuid" || test "$2 $4" = "ext4 _netdev"`)
+	for _, kind := range []string{"xfs", "ext4"} {
+		d := &Disk{Device: "/dev/x", Filesystem: kind, Service: "db"}
+		if err := new(Host).mountDevice(t.Context(), &Wish{Volume: "db", Mount: "/srv"}, d, false); err != nil {
+			t.Errorf("%s: %v", kind, err)
+		}
+	}
+}
+
 func TestGrowCommands(t *testing.T) {
 	t.Parallel()
 	for want, m := range map[string]*mountpoint{"resize2fs /dev/x": {"/srv", "ext4", []string{"rw"}},
