@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -157,7 +158,8 @@ func registrantAt(p *status.View, iqn, ip string) string {
 			continue
 		}
 		for _, r := range v.Registrations {
-			if r.Port == port && !r.AllPorts {
+			// A target that still uses the nodes' ports may have registered through any holder of the address.
+			if (r.Port == port || port == 0 && r.Port < fsm.FirstAddressPort) && !r.AllPorts {
 				return r.ID.Name
 			}
 		}

@@ -127,3 +127,18 @@ func TestReplacedAddressKeepsItsRegistrations(t *testing.T) {
 		}
 	}
 }
+
+func TestReplacedPortalKeepsTheRegistrationsAtNodePorts(t *testing.T) {
+	t.Parallel()
+	s := &storage.State{Targets: map[string]*storage.Target{"t": {LUNs: map[int]*storage.LUN{1: {Volume: "v"}}}},
+		Addresses: map[string]*storage.Address{"old": {Port: 20001, Targets: []string{"t"}, Portal: true, NodePorts: []string{"t"}}}}
+	for port, refused := range map[uint16]bool{2: true, 20002: false} {
+		var r pr.Registration
+		r.ID.Name, r.Port = "host", port
+		reserved := &fsmpr.State{Volumes: map[string]*fsmpr.Volume{"v": {State: pr.State{Registrations: []pr.Registration{r}}}}}
+		change := addressChange{iqn: "t", binds: []storage.AddressBind{{Address: "new"}}}
+		if err := change.keepRegistrations(&status.View{Storage: s, Reserved: reserved}); (err != nil) != refused {
+			t.Errorf("a registration at port %d: got the error %v", port, err)
+		}
+	}
+}
