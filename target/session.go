@@ -137,6 +137,8 @@ type SessionInfo struct {
 	LUNs                              []int // that have received a command, sorted
 
 	IOStats
+	// Written lists the volumes that have accepted a write of the session, in any order.
+	Written []string
 	// Unflushed is the time since the session first wrote to the write cache of a LUN to which it has
 	// never sent a flush or a FUA write, or 0.
 	Unflushed time.Duration
@@ -154,7 +156,7 @@ func (s *session) info() SessionInfo {
 		i.Target = s.tgt.iqn
 	}
 	s.mu.Lock()
-	i.Tasks, i.LUNs = s.running, s.stats.luns()
+	i.Tasks, i.LUNs, i.Written = s.running, s.stats.luns(), s.stats.written()
 	i.IOStats, i.Unflushed = s.stats.sum(), s.stats.unflushed(s.srv.now())
 	conns := s.conns
 	s.mu.Unlock()

@@ -163,6 +163,8 @@ type ioStats struct {
 	// flush or FUA write. session.mu guards both.
 	firstCached int64
 	flushed     bool
+	// wrote is set by the first successful write. session.mu guards it.
+	wrote bool
 }
 
 // snapshot reads the counters. It reads Commands last, so that no command appears to have ended
@@ -303,6 +305,16 @@ func (s *sessionStats) luns() (out []int) {
 	return slices.Compact(out)
 }
 
+// written returns the volumes that have accepted a write. The caller holds session.mu.
+func (s *sessionStats) written() (volumes []string) {
+	for l, c := range s.io {
+		if c.wrote {
+			volumes = append(volumes, l.volume)
+		}
+	}
+	return volumes
+}
+
 func (s *session) retireStats() {
 	s.mu.Lock()
 	io := s.stats.io
@@ -338,6 +350,8 @@ func (t *task) account(o *outcome, now int64) {
 	if k, bad := kindOf(o); bad {
 		c.errors[k].Add(1)
 		t.countNoSpace(o)
+	} else if class == IOWrite {
+		c.wrote = true
 	}
 	switch {
 	case class == IORead && t.read:

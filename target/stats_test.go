@@ -178,3 +178,17 @@ func TestSessionThatNeverFlushes(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAcceptedWritesMarkAVolumeAsWritten(t *testing.T) {
+	t.Parallel()
+	writable, protected := lunOf(t, 1), lunOf(t, 2)
+	protected.ReadOnly = true
+	b := newBench(t, Options{}, writable, protected)
+	a := b.ready(loginOpt{})
+	a.do(1, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "write", scsi.StatusGood, 0, 0)
+	a.do(2, scsi.Write(0, 1, false), make([]byte, 512), 0).
+		want(t, "refused write", scsi.StatusCheckCondition, scsi.DataProtect, scsi.ASCWriteProtected)
+	if got := b.srv.Sessions()[0].Written; len(got) != 1 || got[0] != writable.Volume {
+		t.Errorf("the session has written to %v, want only %s", got, writable.Volume)
+	}
+}

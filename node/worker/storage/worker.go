@@ -396,7 +396,11 @@ func (w *worker) Report(r *ipc.Report) {
 	if r.Gate == "shut" && waiting {
 		r.Gate = "waiting"
 	}
-	for _, s := range w.srv.Sessions() {
+	sessions := w.srv.Sessions()
+	if writers := multipleWriters(sessions); len(writers) > 0 && w.reps.format.Load() >= formatWithWriters {
+		d.Said.Add(ipc.WritersFeature, writers)
+	}
+	for _, s := range sessions {
 		r.Sessions = append(r.Sessions, w.sessionOf(node, s))
 	}
 	slices.SortFunc(r.Sessions, func(a, b api.Session) int { return cmp.Compare(a.TSIH, b.TSIH) })

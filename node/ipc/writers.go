@@ -1,0 +1,8 @@
+package ipc
+
+// WritersFeature is the name of the storage worker's WritersReport.
+const WritersFeature = "writers"
+
+// WritersReport maps the UUID of each volume to which several logged-in initiators have written to their
+// sorted names. Workers send it from cluster format 4.
+type WritersReport map[string][]string
