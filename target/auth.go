@@ -1,6 +1,7 @@
 package target
 
 import (
+	"hash/maphash"
 	"net/netip"
 	"sync"
 	"time"
@@ -21,19 +22,31 @@ type loginThrottle struct {
 }
 
 type failures struct {
-	n    int
-	last time.Time
+	n      int
+	last   time.Time
+	logins map[loginKey]bool // the logins that have failed, at most authMaxLogins
+}
+
+// loginKey is the hash of the initiator name and the target name of a login.
+type loginKey uint64
+
+var loginSeed = maphash.MakeSeed()
+
+func loginKeyOf(initiator, target string) loginKey {
+	return loginKey(maphash.String(loginSeed, initiator+" "+target))
 }
 
 // Lockout rules. Each failure delays the response, and failures are forgotten after a quiet period.
-// Once an address reaches the limit, its logins are refused with a status that makes initiators
-// retry later.
+// Once an address reaches the limit, the logins that have failed are refused with a status that makes
+// initiators retry later. Its other logins are not, because all guests of a hypervisor share one
+// address. An address that has failed under authMaxLogins names is refused under any name.
 const (
 	authForget    = 60 * time.Second
 	authDelay     = 50 * time.Millisecond // for the first failure, doubled for each further one
 	authMaxDelay  = 2 * time.Second
 	authLimit     = 10
 	authMaxAddrs  = 4096
+	authMaxLogins = 64
 	authLockedFor = 10 * time.Second
 )
 
@@ -41,16 +54,17 @@ func newLoginThrottle() *loginThrottle {
 	return &loginThrottle{addrs: map[netip.Addr]*failures{}, challenges: map[string]int{}}
 }
 
-// locked reports whether an address is locked out because of failures from its source.
-func (g *loginThrottle) locked(a netip.Addr, now time.Time) bool {
+// locked reports whether a login is locked out because of failures from its source.
+func (g *loginThrottle) locked(a netip.Addr, login loginKey, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	f := g.addrs[connlimit.Source(a)]
-	return f != nil && f.n >= authLimit && now.Sub(f.last) < authLockedFor
+	return f != nil && f.n >= authLimit && now.Sub(f.last) < authLockedFor &&
+		(f.logins[login] || len(f.logins) >= authMaxLogins)
 }
 
 // failed counts a failure and returns how long to wait before answering it.
-func (g *loginThrottle) failed(a netip.Addr, now time.Time) time.Duration {
+func (g *loginThrottle) failed(a netip.Addr, login loginKey, now time.Time) time.Duration {
 	a = connlimit.Source(a)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -66,8 +80,11 @@ func (g *loginThrottle) failed(a netip.Addr, now time.Time) time.Duration {
 	}
 	f := g.addrs[a]
 	if f == nil || now.Sub(f.last) > authForget {
-		f = &failures{}
+		f = &failures{logins: map[loginKey]bool{}}
 		g.addrs[a] = f
+	}
+	if len(f.logins) < authMaxLogins {
+		f.logins[login] = true
 	}
 	f.n++
 	f.last = now
@@ -165,7 +182,7 @@ func (c *conn) authOutcome(err *iscsi.LoginError, user string) {
 	}
 	switch {
 	case err != nil && err.Status == iscsi.StatusAuthFailure:
-		wait := c.srv.guard.failed(c.remote.Addr(), time.Now())
+		wait := c.srv.guard.failed(c.remote.Addr(), c.loginKey, time.Now())
 		c.log.Debug("authentication failed", zap.Error(err),
 			zap.Duration("answered_after", wait)) // serve logs it, rate-limited
 		select {

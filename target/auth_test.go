@@ -188,36 +188,36 @@ func TestLockOut(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var last time.Duration
 	for i := range authLimit {
-		if g.locked(a, now) {
+		if g.locked(a, 0, now) {
 			t.Fatalf("locked after %d failures", i)
 		}
-		d := g.failed(a, now)
+		d := g.failed(a, 0, now)
 		if d < last || d > authMaxDelay {
 			t.Errorf("failure %d: %s after %s", i, d, last)
 		}
 		last = d
 	}
-	if !g.locked(a, now) || g.locked(other, now) {
+	if !g.locked(a, 0, now) || g.locked(other, 0, now) {
 		t.Error("lock-out")
 	}
-	if g.locked(a, now.Add(authLockedFor)) {
+	if g.locked(a, 0, now.Add(authLockedFor)) {
 		t.Error("locked indefinitely")
 	}
 	g.succeeded(a)
-	if g.failed(a, now) != authDelay {
+	if g.failed(a, 0, now) != authDelay {
 		t.Error("a success does not clear the count")
 	}
 	six := func(last uint16) netip.Addr {
 		return netip.AddrFrom16([16]byte{0x20, 0x01, 0xd, 0xb8, 7: 1, 14: byte(last >> 8), 15: byte(last)})
 	}
 	for i := range uint16(authLimit) { // an IPv6 host has 2^64 addresses
-		g.failed(six(i), now)
+		g.failed(six(i), 0, now)
 	}
-	if !g.locked(six(1000), now) || g.locked(netip.MustParseAddr("2001:db8:0:2::1"), now) {
+	if !g.locked(six(1000), 0, now) || g.locked(netip.MustParseAddr("2001:db8:0:2::1"), 0, now) {
 		t.Error("the lock-out does not count an IPv6 host by its /64")
 	}
 	for i := range 2 * authMaxAddrs { // the table stays bounded
-		g.failed(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), now)
+		g.failed(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 0, now)
 	}
 	if len(g.addrs) > authMaxAddrs {
 		t.Errorf("%d addresses are kept", len(g.addrs))
@@ -321,4 +321,26 @@ func TestOwnSecret(t *testing.T) {
 	if b.srv.Apply(b.conf) == nil {
 		t.Error("an account without a secret")
 	}
+}
+
+func TestLockOutSparesOtherGuestsOfTheAddress(t *testing.T) {
+	t.Parallel()
+	const outdated = "iqn.2026-01.net.host:outdated"
+	b := newBench(t, Options{}, lunOf(t, 0))
+	from, at := netip.MustParseAddr("127.0.0.1"), time.Now().Add(time.Hour) // the lockout outlasts the test
+	expect := func(name string, want iscsi.LoginStatus) {
+		t.Helper()
+		if got := dial(t, b.addr()).tryLogin(loginOpt{name: name}); got != want {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+	for range authLimit {
+		b.srv.guard.failed(from, loginKeyOf(outdated, testIQN), at)
+	}
+	expect(outdated, iscsi.StatusServiceUnavailable)
+	expect("iqn.2026-01.net.host:other", iscsi.StatusSuccess)
+	for login := range loginKey(authMaxLogins) {
+		b.srv.guard.failed(from, login, at)
+	}
+	expect("iqn.2026-01.net.host:new", iscsi.StatusServiceUnavailable)
 }

@@ -58,6 +58,7 @@ type conn struct {
 	proof      string   // as session.proof, during login
 	auth       *Auth    // auth has the accounts that were valid when the login began.
 	refusal    string   // why the server refused the session, for our own log
+	loginKey   loginKey
 
 	tombs   map[uint32]struct{} // tags whose stray Data-Out is dropped silently; guarded by s.mu
 	nextTTT atomic.Uint32

@@ -26,7 +26,9 @@ func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 	if _, ok := s.cut[id.InitiatorName]; ok {
 		return no(iscsi.StatusForbidden)
 	}
-	if s.guard.locked(c.remote.Addr(), time.Now()) {
+	c.loginKey = loginKeyOf(id.InitiatorName, id.TargetName)
+	if s.guard.locked(c.remote.Addr(), c.loginKey, time.Now()) {
+		c.refusal = "authentication has failed too often from this address"
 		return no(iscsi.StatusServiceUnavailable)
 	}
 	if id.Discovery {
