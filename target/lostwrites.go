@@ -23,13 +23,6 @@ const maxContinued = 16 << 10
 type continuedHosts struct {
 	mu        sync.Mutex
 	continued map[pr.Nexus]bool
-	told      map[toldKey]bool
-}
-
-// toldKey identifies a flush that has failed because of lost writes.
-type toldKey struct {
-	nexus  pr.Nexus
-	volume string
 }
 
 // classify records whether the nexus of a command has continued, if the command shows that.
@@ -46,7 +39,7 @@ func (t *task) classify() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.continued == nil {
-		h.continued, h.told = map[pr.Nexus]bool{}, map[toldKey]bool{}
+		h.continued = map[pr.Nexus]bool{}
 	}
 	if _, known := h.continued[t.s.nexus]; !known && len(h.continued) < maxContinued {
 		h.continued[t.s.nexus] = !scans
@@ -60,13 +53,16 @@ func (t *task) lostWrites() *scsi.Sense {
 	if t.cdb.Cmd.Effect != scsi.EffectFlush || !t.lu.writesLost.Load() || t.admitted() != nil {
 		return nil
 	}
-	h, key := &t.s.srv.hosts, toldKey{t.s.nexus, t.lu.volume}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if !h.continued[key.nexus] || h.told[key] {
+	// The name identifies the host, because libiscsi has a new nexus after each reconnection.
+	if _, flushedBefore := t.lu.flushedSinceLoss.LoadOrStore(t.s.name, true); flushedBefore {
 		return nil
 	}
-	h.told[key] = true
-	t.s.log.Error("failing a flush because unflushed writes may have been lost", zap.String("volume", key.volume))
+	h := &t.s.srv.hosts
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.continued[t.s.nexus] {
+		return nil
+	}
+	t.s.log.Error("failing a flush because unflushed writes may have been lost", zap.String("volume", t.lu.volume))
 	return scsi.Check(scsi.HardwareError, scsi.ASCWriteError)
 }

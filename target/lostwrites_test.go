@@ -15,7 +15,8 @@ func TestFlushAfterLostWrites(t *testing.T) {
 	} {
 		l := lunOf(t, 1)
 		l.Serving = Serving{Lease: 1, PowerLost: true, WritesLost: c.lost}
-		host := newBench(t, Options{}, l).ready(loginOpt{})
+		b := newBench(t, Options{}, l)
+		host := b.ready(loginOpt{})
 		flush, err := scsi.Build(scsi.OpSynchronizeCache10, scsi.NoSA)
 		if err != nil {
 			t.Fatal(err)
@@ -27,5 +28,7 @@ func TestFlushAfterLostWrites(t *testing.T) {
 			host.do(1, flush, nil, 0).want(t, name, scsi.StatusCheckCondition, scsi.HardwareError, scsi.ASCWriteError)
 		}
 		host.do(1, flush, nil, 0).want(t, name, scsi.StatusGood, 0, 0)
+		host = b.ready(loginOpt{isid: [6]byte{0x80, 9, 9, 9}})
+		host.do(1, flush, nil, 0).want(t, name+", with a new ISID", scsi.StatusGood, 0, 0)
 	}
 }

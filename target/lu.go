@@ -47,6 +47,8 @@ type logicalUnit struct {
 	powerLost atomic.Bool // serving.PowerLost, readable without Server.mu
 	// writesLost is the same for serving.WritesLost.
 	writesLost atomic.Bool
+	// flushedSinceLoss has the names of the initiators that have sent a flush while writesLost was set.
+	flushedSinceLoss sync.Map
 	// buffered is how many bytes of Options.MaxBuffered its commands hold.
 	buffered atomic.Int64
 	// begun is the number of running commands that the device started asynchronously, or could
