@@ -33,11 +33,6 @@ type cacheMark struct {
 	set atomic.Bool
 }
 
-// LostWrites reports whether this is the volume's only replica, and a power loss or a failed flush
-// before Open may have taken writes that no flush had covered. Unlike State.PowerLost, it is false if
-// the volume was idle and flushed.
-func (v *Volume) LostWrites() bool { return v.lostWrites }
-
 // tracks reports whether a write in direct mode needs the mark.
 func (v *Volume) tracks(fl block.Flags) bool {
 	return v.cached.enabled && fl&block.FUA == 0 && v.o.ClusterFormat() >= formatWithCacheMark
@@ -78,6 +73,9 @@ func (v *Volume) flushDirect(flush func() error) error {
 	ended := c.ended.Load()
 	complete := ended == c.begun.Load()
 	err := flush()
+	if err == nil {
+		v.clearLossMark()
+	}
 	if err == nil && complete && c.set.Load() {
 		c.flushed.Store(ended)
 		notify(c.flushes)

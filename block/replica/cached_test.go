@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block"
@@ -49,9 +50,55 @@ func TestSoleReplicaKnowsWhetherItLostWrites(t *testing.T) {
 				t.Fatal(err)
 			}
 			boot = "boot2"
-			if got := l.start("a", false).v.LostWrites(); got != c.lost {
-				t.Errorf("LostWrites returns %v, want %v", got, c.lost)
+			for restart, want := range []bool{c.lost, c.lost, false} {
+				n = l.start("a", false)
+				wait(t, "operations go straight to the store", l.serving().v.dev.direct.Load)
+				if got := n.v.LostWrites(); got != want {
+					t.Errorf("after %d more restarts, LostWrites returns %v, want %v", restart, got, want)
+				}
+				if restart == 1 {
+					if err := n.v.dev.Flush(ctx); err != nil {
+						t.Fatal(err)
+					}
+				}
+				n.lost()
 			}
 		})
+	}
+}
+
+func TestWritesAreLostOnlyWithAllReplicas(t *testing.T) {
+	t.Parallel()
+	for _, all := range []bool{false, true} {
+		l, boots := newLab(t, 1<<20, "a", "b"), map[string]string{"a": "1", "b": "1"}
+		l.opts = func(o *Options) { o.Boot = boots[o.Node] }
+		nodes := []*labNode{l.start("a", true), l.start("b", true)}
+		l.inSync(2)
+		if err := l.serving().v.dev.WriteAt(t.Context(), fill(1, 4096), 0, 0); err != nil {
+			t.Fatal(err)
+		}
+		if !all {
+			nodes = []*labNode{l.serving()}
+		}
+		atCut := map[*labNode][]byte{}
+		for _, n := range nodes {
+			var err error
+			if atCut[n], err = os.ReadFile(n.v.o.Path); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, n := range slices.Backward(nodes) {
+			n.lost()
+			if err := os.WriteFile(n.v.o.Path, atCut[n], 0o600); err != nil {
+				t.Fatal(err)
+			}
+			boots[n.name] = "2"
+		}
+		for _, n := range nodes {
+			l.start(n.name, false)
+		}
+		if got := l.serving().v.LostWrites(); got != all {
+			t.Errorf("after %d of 2 replicas lost power, LostWrites returns %v", len(nodes), got)
+		}
 	}
 }

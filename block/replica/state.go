@@ -58,6 +58,7 @@ func (v *Volume) updateState() {
 	case began:
 		st.LastFailover = v.o.Clock.Now().Sub(v.mu.since)
 		st.PowerLost, v.mu.lost = v.mu.lost, false
+		v.loss.beginTerm(st.PowerLost, len(c.Peers) > 0)
 	case !serves && (old.Role == core.Serving || old.Role == core.Standby || old.Role == "") && c.Role != old.Role:
 		v.mu.since = v.o.Clock.Now()
 	}
@@ -112,6 +113,7 @@ func (v *Volume) notifyStateLoop() {
 // replica. Writes that bypassed core are flushed first, as if their extents had just left the
 // activity log.
 func (v *Volume) leaveDirect() {
+	v.clearLossMark() // only a flush in direct mode would clear it
 	v.mu.Lock()
 	past := v.mu.past
 	v.mu.others, v.mu.direct, v.mu.past = true, false, false // under one lock, because look also sets the mode

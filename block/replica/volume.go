@@ -89,7 +89,7 @@ type Volume struct {
 
 	metaWrites sync.Mutex // held while meta is written
 	cached     cacheMark
-	lostWrites bool // see LostWrites
+	loss       writeLoss
 
 	inbox struct { // latest input from the control process
 		sync.Mutex
@@ -166,9 +166,7 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v.mu.lost = len(o.Config.Members()) == 1 && known.MayHaveLostWrites(o.Boot) && o.Store.Info().Caps.WriteCache
 	v.mu.past = !known.Clean && len(known.Config.Members()) == 1 // the previous process did not shut down cleanly
 	v.cached.enabled, v.cached.flushes = o.Store.Info().Caps.WriteCache && !o.Shown, make(chan struct{}, 1)
-	if v.lostWrites = v.mu.lost && v.meta.Cached(); v.lostWrites {
-		v.saveCacheMark(false) // the cache is empty now
-	}
+	v.detectLoss()
 	v.cached.set.Store(v.meta.Cached())
 	v.wg.Go(v.clearCacheMark)
 	v.wg.Go(v.persister)

@@ -136,6 +136,7 @@ type state struct {
 	Boot     string            `json:"boot,omitempty"`
 	Clean    bool              `json:"clean,omitempty"`
 	Cached   bool              `json:"cached,omitempty"` // see SetCached
+	Lost     bool              `json:"lost,omitempty"`   // see SetLost
 	Maps     []*dirty          `json:"maps,omitempty"`
 	MapID    uint32            `json:"map_id,omitempty"`       // last ID assigned
 	Length   int64             `json:"length"`                 // of the file
@@ -702,9 +703,17 @@ func (f *File) sync() error {
 func (f *File) Cached() bool { return f.st.Cached }
 
 // SetCached durably records whether the store of a sole replica may have unflushed writes.
-func (f *File) SetCached(cached bool) error {
+func (f *File) SetCached(cached bool) error { return f.setMark(&f.st.Cached, cached) }
+
+// Lost returns the value of SetLost.
+func (f *File) Lost() bool { return f.st.Lost }
+
+// SetLost durably records whether a sole replica may have lost writes without any host knowing that.
+func (f *File) SetLost(lost bool) error { return f.setMark(&f.st.Lost, lost) }
+
+func (f *File) setMark(mark *bool, value bool) error {
 	if f.err == nil {
-		f.st.Cached = cached
+		*mark = value
 		if err := f.write(true); err != nil {
 			f.err = fmt.Errorf("write replica metadata %s: %w", f.path, err)
 		}
