@@ -29,6 +29,40 @@ func (m *Machine) retire(luns ...*LUN) {
 	m.s.RetiredLUNs = all
 }
 
+const (
+	// skippedLUNs is how many numbers of each target a rollback retires. Some hosts see only 256 LUNs.
+	skippedLUNs = 64
+	// unknownVolume stands for the volume of such a number in State.RetiredLUNs.
+	unknownVolume = "?"
+)
+
+// retireNextLUNs retires the numbers that a discarded history has selected next, because their hosts may
+// still be running (SAFETY §4.15).
+func (m *Machine) retireNextLUNs() {
+	if m.format() < FormatWithUses {
+		return
+	}
+	all := map[string]map[int]string{}
+	maps.Copy(all, m.s.RetiredLUNs)
+	for iqn, t := range m.s.Targets {
+		if t.Disk != "" {
+			continue
+		}
+		numbers := map[int]string{}
+		maps.Copy(numbers, all[iqn])
+		for n, left := 1, skippedLUNs; n <= MaxLUN && left > 0; n++ {
+			if t.LUNs[n] == nil && numbers[n] == "" {
+				numbers[n] = unknownVolume
+				left--
+			}
+		}
+		all[iqn] = numbers
+	}
+	if len(all) > 0 {
+		m.s.RetiredLUNs = all
+	}
+}
+
 // RetiredFor reports whether a host may still address a volume other than the given one under a
 // free LUN number of a target.
 func (s *State) RetiredFor(iqn string, number int, volume string) bool {

@@ -27,6 +27,7 @@ func addEpochs(epoch uint64) uint64 { return epoch + epochsSince }
 // ResumeAbove is like Resume, but uses raise to compute the new epoch of each volume.
 func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 	defer m.changed()
+	m.retireNextLUNs()
 	m.s.Workers = nil
 	m.s.Gone = map[string]*Gone{}
 	for _, v := range m.s.Volumes {
@@ -77,6 +78,7 @@ func (v *Volume) markUnproven() {
 // deleted volumes get the same treatment and no longer expire.
 func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 	defer m.changed()
+	m.retireNextLUNs()
 	for _, v := range m.s.Volumes {
 		if v.State != Removing {
 			m.s.renewVolume(v).rollBack(index, raise)
