@@ -28,6 +28,8 @@ type HostPaths struct {
 	LUNs []int `json:"luns,omitempty"`
 	// Stranded lists the LUNs that a forced handover has taken from the host, sorted.
 	Stranded []int `json:"stranded,omitempty"`
+	// From is an IP address from which the host has last used a floating address, or empty.
+	From string `json:"from,omitempty"`
 	// Changed is the log index of the last change. A command does not set it.
 	Changed uint64 `json:"changed,omitempty"`
 }
@@ -82,6 +84,7 @@ func (c *PathsAdd) apply(m *Machine, index uint64) (any, error) {
 		hosts := changed[t.IQN]
 		old := cmp.Or(hosts[add.Initiator], &HostPaths{})
 		hosts[add.Initiator] = &HostPaths{Target: t.IQN, Initiator: add.Initiator, Changed: index,
+			From:     cmp.Or(add.From, old.From),
 			Nodes:    union(old.Nodes, add.Nodes),
 			LUNs:     t.existing(slices.Concat(old.LUNs, add.LUNs), nil),
 			Stranded: t.existing(slices.Concat(old.Stranded, add.Stranded), add.LUNs)}

@@ -22,6 +22,9 @@ type LinkReport struct {
 	// a link that has carrier but forwards nothing. An address is missing if the node holds it, or has
 	// never received an answer, because some networks isolate the nodes from each other.
 	Probes map[string]bool `json:"probes,omitempty"`
+	// ReachesHosts lists the addresses whose holder does not answer although one of their hosts does. The
+	// node's own link then works.
+	ReachesHosts []string `json:"reaches_hosts,omitempty"`
 }
 
 // addressHosts returns a host for each of the floating addresses.
@@ -52,7 +55,7 @@ func (p *Paths) addressHosts(addresses []string) (out []host) {
 
 // silentLinks returns those of the linked nodes whose link for an address seems to forward nothing. If
 // probes fail, the holder of the address is to blame, unless another node or a host still reaches it.
-// The probes of one node prove nothing, because its own link may be the silent one.
+// The probes of one node count only if that node reaches a host, because its own link may be the silent one.
 func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkReport) []string {
 	var holders, unanswered []string
 	reached := false
@@ -64,7 +67,7 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 			return x.From == "takeover" && x.Address == ip && x.State == "open"
 		}):
 			holders = append(holders, node)
-			reached = reached || slices.ContainsFunc(l.Sessions, func(s api.Session) bool { return localIP(&s) == ip })
+			reached = reached || slices.ContainsFunc(l.Sessions, func(s api.Session) bool { return ipOf(s.Local) == ip })
 		case answered:
 			reached = true
 		case probed:
@@ -76,19 +79,19 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 		return nil
 	case reached:
 		return unanswered
-	case len(unanswered) == 1:
+	case len(unanswered) == 1 && !slices.Contains(reports[unanswered[0]].ReachesHosts, ip):
 		return nil
 	}
 	return holders
 }
 
-// localIP returns the IP address of a session's portal, or "" if the node does not report it.
-func localIP(s *api.Session) string {
-	local, err := netip.ParseAddrPort(s.Local)
+// ipOf returns the IP address of one end of a session, or "" if the node does not report it.
+func ipOf(endpoint string) string {
+	at, err := netip.ParseAddrPort(endpoint)
 	if err != nil {
 		return ""
 	}
-	return local.Addr().Unmap().String()
+	return at.Addr().Unmap().String()
 }
 
 // portBlocked reports whether a node has no session, and probes confirm that its portals are

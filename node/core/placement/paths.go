@@ -30,10 +30,11 @@ type Paths struct {
 // login is a session with a node that holds its lease.
 type login struct {
 	node     string
-	luns     []int // the LUNs that the session has addressed; empty if there are none or they are unknown
-	floating bool  // the session uses a floating address
-	vague    bool  // the node reports neither the session's LUNs nor its portal
-	unsure   bool  // the session is vague, and the cluster has a floating address
+	from     string // the host's IP address if the session uses a floating address
+	luns     []int  // the LUNs that the session has addressed; empty if there are none or they are unknown
+	floating bool   // the session uses a floating address
+	vague    bool   // the node reports neither the session's LUNs nor its portal
+	unsure   bool   // the session is vague, and the cluster has a floating address
 }
 
 // addressed reports whether the session is known to have sent a command to a LUN.
@@ -121,8 +122,10 @@ func (p *Paths) addSession(node string, s *api.Session) {
 		return
 	}
 	l := login{node: node, luns: s.LUNs}
-	if ip := localIP(s); ip != "" {
-		l.floating = p.floating[ip]
+	if ip := ipOf(s.Local); ip != "" {
+		if l.floating = p.floating[ip]; l.floating {
+			l.from = ipOf(s.Address)
+		}
 	} else {
 		l.vague, l.unsure = true, len(p.floating) > 0
 	}

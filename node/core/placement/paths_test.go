@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 const floating = "192.0.2.50"
@@ -182,12 +183,14 @@ func TestGroupLeavesASilentLink(t *testing.T) {
 		answered map[string]bool // by probing node, while n1 has the address
 		session  bool
 		want     string
+		reaches  []string // LinkReport.ReachesHosts
 	}{
-		"no node gets an answer":    {map[string]bool{"n2": false, "n3": false}, false, "n2"},
-		"one node gets an answer":   {map[string]bool{"n2": false, "n3": true}, false, "n1"},
-		"a host has a session":      {map[string]bool{"n2": false, "n3": false}, true, "n1"},
-		"only one node probes":      {map[string]bool{"n2": false}, false, "n1"},
-		"probes have never arrived": {nil, false, "n1"},
+		"no node gets an answer":    {map[string]bool{"n2": false, "n3": false}, false, "n2", nil},
+		"one node gets an answer":   {map[string]bool{"n2": false, "n3": true}, false, "n1", nil},
+		"a host has a session":      {map[string]bool{"n2": false, "n3": false}, true, "n1", nil},
+		"only one node probes":      {map[string]bool{"n2": false}, false, "n1", nil},
+		"that node reaches a host":  {map[string]bool{"n2": false}, false, "n2", []string{floating}},
+		"probes have never arrived": {nil, false, "n1", nil},
 	} {
 		w := newPlannerWorld()
 		a := w.add("a", "n1", "n2")
@@ -204,11 +207,23 @@ func TestGroupLeavesASilentLink(t *testing.T) {
 				answered = map[string]bool{"n1": false, "n3": true}
 			}
 			for node, ok := range answered {
-				reportLink(l, node, LinkReport{Probes: map[string]bool{floating: ok}})
+				reportLink(l, node, LinkReport{Probes: map[string]bool{floating: ok}, ReachesHosts: c.reaches})
 			}
 		}
 		if w.run(time.Minute); a.Config.Primary != c.want || len(w.log) > 2 || len(w.t.cutOff) > 0 {
 			t.Errorf("%s: did %v, and %v are cut off", name, w.log, w.t.cutOff)
+		}
+	}
+}
+
+func TestHostAddressIsRecordedOnce(t *testing.T) {
+	t.Parallel()
+	logins := []login{{floating: true, from: "192.0.2.7"}, {floating: true, from: "192.0.2.8"}}
+	for recorded, want := range map[string]string{"": "192.0.2.8", "192.0.2.7": "", "192.0.2.9": "192.0.2.8"} {
+		st := &storage.State{Paths: map[string]map[string]*storage.HostPaths{"t": {"qemu": {From: recorded}}}}
+		p := Paths{view: &status.View{Storage: st}, logins: map[string]map[string][]login{"t": {"qemu": logins}}}
+		if got := p.unrecorded(&storage.Target{IQN: "t"}, "qemu").From; got != want {
+			t.Errorf("with %q recorded, got %q, want %q", recorded, got, want)
 		}
 	}
 }

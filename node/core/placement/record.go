@@ -18,7 +18,7 @@ func (p *Paths) Unrecorded() (out []storage.HostPaths) {
 			continue
 		}
 		for _, initiator := range slices.Sorted(maps.Keys(p.logins[iqn])) {
-			if h := p.unrecorded(t, initiator); len(h.Nodes)+len(h.LUNs) > 0 {
+			if h := p.unrecorded(t, initiator); len(h.Nodes)+len(h.LUNs) > 0 || h.From != "" {
 				out = append(out, h)
 			}
 		}
@@ -32,7 +32,12 @@ func (p *Paths) unrecorded(t *storage.Target, initiator string) storage.HostPath
 		old = *r
 	}
 	h := storage.HostPaths{Target: t.IQN, Initiator: initiator}
-	for _, l := range p.logins[t.IQN][initiator] {
+	logins := p.logins[t.IQN][initiator]
+	moved := old.From == "" || !slices.ContainsFunc(logins, func(l login) bool { return l.from == old.From })
+	for _, l := range logins {
+		if moved {
+			h.From = max(h.From, l.from)
+		}
 		if !l.floating && !l.unsure && !slices.Contains(old.Nodes, l.node) {
 			h.Nodes = append(h.Nodes, l.node)
 		}

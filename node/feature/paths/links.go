@@ -27,7 +27,7 @@ const (
 type linkWatcher struct {
 	feature.Deps
 	down   atomic.Value // LinkReport.Down
-	probes atomic.Value // LinkReport.Probes
+	probes atomic.Value // a LinkReport without Down
 }
 
 // addresses returns the records of the floating addresses.
@@ -54,9 +54,15 @@ func (w *linkWatcher) watchCarrier(ctx context.Context) {
 
 // probeHolders probes the network for the addresses that other nodes hold.
 func (w *linkWatcher) probeHolders(ctx context.Context) {
-	missed := missedProbes{}
+	missed, hosts := missedProbes{}, hostProber{}
 	for w.Clock.Sleep(ctx, linkInterval) == nil {
-		w.probes.Store(missed.update(w.addresses(), func(ip string) (bool, bool) { return probe(ctx, ip) }))
+		r := placement.LinkReport{Probes: missed.update(w.addresses(), func(ip string) (bool, bool) { return probe(ctx, ip) })}
+		for ip, answered := range r.Probes {
+			if !answered && hosts.reaches(w.Storage(), ip, func(host string) bool { return probeHost(ctx, ip, host) }) {
+				r.ReachesHosts = append(r.ReachesHosts, ip)
+			}
+		}
+		w.probes.Store(r)
 	}
 }
 
@@ -99,9 +105,8 @@ func probe(ctx context.Context, ip string) (answered, probed bool) {
 }
 
 func (w *linkWatcher) report() any {
-	var r placement.LinkReport
+	r, _ := w.probes.Load().(placement.LinkReport)
 	r.Down, _ = w.down.Load().(map[string]string)
-	r.Probes, _ = w.probes.Load().(map[string]bool)
 	if len(r.Down)+len(r.Probes) == 0 {
 		return nil
 	}

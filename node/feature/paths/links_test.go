@@ -26,3 +26,23 @@ func TestOnlyAnAddressThatHasAnsweredFallsSilent(t *testing.T) {
 		t.Errorf("the probes %s were reported as %s, want %s", probes, got, reports)
 	}
 }
+
+func TestProberFindsTheOnlyRunningHost(t *testing.T) {
+	t.Parallel()
+	const ip = "192.0.2.50"
+	s := &storage.State{Addresses: map[string]*storage.Address{ip: {Targets: []string{"t"}}},
+		Paths: map[string]map[string]*storage.HostPaths{"t": {"multipath": {}}}}
+	for _, host := range "abcdefg" {
+		s.Paths["t"][string(host)] = &storage.HostPaths{From: string(host)}
+	}
+	prober, probed := hostProber{}, ""
+	for round, want := range []bool{false, true, true} {
+		got := prober.reaches(s, ip, func(host string) bool {
+			probed += host
+			return host == "f"
+		})
+		if got != want {
+			t.Errorf("round %d: got %v after probing %s", round, got, probed)
+		}
+	}
+}
