@@ -61,6 +61,7 @@ type host struct {
 	attached bool
 	// floats is set if the host uses a floating address, so its path follows the volume.
 	floats bool
+	fixed  bool // one of the sessions, for any LUN, is not known to use a floating address
 	unsure bool // the host may be using a floating address
 	forced bool // an operator has taken the volume from the host with a forced handover
 	// address is set if this is not an initiator but a floating address. Then live lists the nodes
@@ -167,6 +168,8 @@ func (p *Paths) hostsOf(v *storage.Volume) []host {
 	}
 	for _, initiator := range slices.Sorted(maps.Keys(all)) {
 		if h := all[initiator]; h.uses || len(h.using) > 0 {
+			// A hypervisor whose guest has stopped keeps the sessions of its other guests, and those follow the group.
+			h.floats = h.floats || p.groupOf[id] != nil && len(h.live) > 0 && !h.fixed
 			out = append(out, *h)
 		}
 	}
@@ -190,7 +193,7 @@ func newHost(v *storage.Volume, initiator string) *host {
 
 // addLogin adds a session with a target in which the volume has the number lun.
 func (h *host) addLogin(l *login, lun int, grouped bool) {
-	h.live = append(h.live, l.node)
+	h.live, h.fixed = append(h.live, l.node), h.fixed || !l.floating
 	if len(l.luns) == 0 || l.addressed(lun) {
 		h.using, h.floats, h.unsure = append(h.using, l.node), h.floats || l.floating, h.unsure || l.unsure
 		h.seeks = h.seeks || l.vague || l.addressed(lun)
