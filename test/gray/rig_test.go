@@ -33,6 +33,7 @@ type rig struct {
 	// links holds the links of each machine, by the machine's name. The first leads to network 1.
 	links map[string][]*testnet.Port
 	disks map[string]*testproc.Disk // by the directory at which the disk is mounted
+	iqn   string
 	host  *host
 	locks *lockUsers
 
@@ -74,10 +75,10 @@ func newRig(t *testing.T, s shape) *rig {
 		r.useArbiter(t)
 	}
 	r.WaitForVoters()
-	iqn := r.Leader().OpenTarget(t.Context(), "disks")
-	r.CreateLUN(api.LUNCreate{Target: iqn, Volume: volume, Size: 8 << 20, BlockSize: 4096, Replicas: len(r.Nodes), LUN: 1})
+	r.iqn = r.Leader().OpenTarget(t.Context(), "disks")
+	r.CreateLUN(api.LUNCreate{Target: r.iqn, Volume: volume, Size: 8 << 20, BlockSize: 4096, Replicas: len(r.Nodes), LUN: 1})
 	r.Nodes[0].WaitInSync(volume, len(r.Nodes))
-	r.host = openHost(t, r.Cluster, connect("host", hostIndex, switches).Node(), iqn)
+	r.host = openHost(t, r.Cluster, connect("host", hostIndex, switches).Node(), r.iqn)
 	r.locks = startLockUsers(t, r.Nodes)
 	r.awaitOK()
 	return r
