@@ -125,9 +125,11 @@ func (s *State) CheckOriginKept(v *Volume) error {
 	}
 	err := &fsm.Error{Kind: fsm.KindRefused, Op: "undelete volume", Object: v.Name,
 		Why: "the volume was still reading from a snapshot that no longer exists"}
-	if from := s.Deleted[v.Origin.Volume]; from != nil && from.Snapshot(v.Origin.Snapshot).Usable() {
-		err.Why = "the volume reads from a snapshot of the deleted volume " + from.Name
-		err.Next = "run " + advice.Run("volume undelete %s", from.Config.UUID) + " first"
+	if from := s.Deleted[v.Origin.Volume]; from != nil {
+		if x := from.Snapshot(v.Origin.Snapshot); x != nil && s.Pins().Keeps(from, x) {
+			err.Why = "the volume reads from a snapshot of the deleted volume " + from.Name
+			err.Next = "run " + advice.Run("volume undelete %s", from.Config.UUID) + " first"
+		}
 	}
 	return err
 }

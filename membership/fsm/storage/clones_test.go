@@ -1,6 +1,8 @@
 package storage
 
 import (
+	"encoding/json"
+	"errors"
 	"slices"
 	"testing"
 
@@ -67,4 +69,33 @@ func TestUndeletedCloneNeedsItsSnapshot(t *testing.T) {
 	l.must(VolumeUndelete{Request: "first", UUID: id, Name: "clone"}, SnapshotRemove{UUID: volID, ID: c.Volume.Source.Snapshot})
 	remove()
 	l.failsWith(fsm.ErrRefused, VolumeUndelete{Request: "second", UUID: id, Name: "clone"})
+}
+
+func TestDeletedCloneKeepsItsRemovedSnapshot(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	c := l.cloning()
+	l.members = members{format: formatWithKeptOrigins}
+	id, snapshot := c.Volume.Config.UUID, c.Volume.Source.Snapshot
+	remove := func() {
+		l.s.Volumes[id].State, l.s.Volumes[id].Kept = Removing, &Kept{}
+		l.must(VolumeRemoved{UUID: id, Epoch: l.s.Volumes[id].Config.Epoch})
+	}
+	l.must(c, SnapshotRemove{UUID: volID, ID: snapshot})
+	remove()
+	if l.s.Pins().Has(l.vol(), snapshot) {
+		t.Error("a deleted clone protects its snapshot from eviction")
+	}
+	var ofWorker State
+	sent, err := new(Encoder).Encode(l.s)
+	err = errors.Join(err, json.Unmarshal(sent.Rest, &ofWorker))
+	if err != nil || !ofWorker.Pins().Keeps(l.vol(), l.vol().Snapshot(snapshot)) {
+		t.Errorf("a worker would erase the snapshot: %v", err)
+	}
+	l.must(VolumeUndelete{Request: "undelete", UUID: id, Name: "clone"})
+	remove()
+	l.must(VolumePurge{UUID: id, Index: l.s.Deleted[id].Kept.Index})
+	if l.s.Pins().Keeps(l.vol(), l.vol().Snapshot(snapshot)) {
+		t.Error("the snapshot has outlasted the erased clone")
+	}
 }

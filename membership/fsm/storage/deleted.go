@@ -20,6 +20,9 @@ const FormatWithDeleted = 2
 // loses with their nodes (Volume.Short).
 const formatWithShortDeleted = 4
 
+// formatWithKeptOrigins is the first cluster format that sets Kept.NeedsOrigin.
+const formatWithKeptOrigins = 4
+
 // Deleted is the state of a volume that can be undeleted (State.Deleted). No node serves the
 // volume, and its replicas remain as they were when they were closed.
 const Deleted VolumeState = "deleted"
@@ -40,6 +43,8 @@ type Kept struct {
 	Index uint64 `json:"index,omitempty"`
 	// Left is the node that held the last in-sync replica and has left the cluster, if any.
 	Left string `json:"left,omitempty"`
+	// NeedsOrigin is set if the volume is an unfinished clone, whose snapshot is kept for an undeletion.
+	NeedsOrigin bool `json:"needs_origin,omitempty"`
 }
 
 // VolumeUndelete restores a deleted or hidden volume under Name, with its data and identity. The restored
@@ -122,7 +127,7 @@ func (v *Volume) setRetention(c *VolumeRemove) {
 // retainDeleted stores a removed volume in State.Deleted.
 func (m *Machine) retainDeleted(index uint64, v *Volume) {
 	k := *v.Kept
-	k.Index = index
+	k.Index, k.NeedsOrigin = index, len(v.Filling) > 0 && m.format() >= formatWithKeptOrigins
 	if v.IsHidden() {
 		v.setName(index, v.DeletedName)
 		v.DeletedName, v.MaybeUndeleted = "", false

@@ -20,8 +20,8 @@ type encoded[T any] struct {
 	raw     map[string]json.RawMessage
 }
 
-// Encoded is a State as JSON, without the volumes that can be undeleted, the retired LUNs and the
-// paths of hosts.
+// Encoded is a State as JSON, without the retired LUNs, the paths of hosts, and the deleted volumes
+// that need no snapshot.
 type Encoded struct {
 	Volumes map[string]json.RawMessage // by uuid
 	Targets map[string]json.RawMessage // by IQN
@@ -37,7 +37,7 @@ func (e *Encoder) Encode(s *State) (out Encoded, err error) {
 		return out, fmt.Errorf("encode target %w", err)
 	}
 	rest := *s
-	rest.Volumes, rest.Targets, rest.Deleted, rest.RetiredLUNs, rest.Paths = nil, nil, nil, nil, nil
+	rest.Volumes, rest.Targets, rest.Deleted, rest.RetiredLUNs, rest.Paths = nil, nil, deletedClones(s), nil, nil
 	if out.Rest, err = json.Marshal(&rest); err != nil {
 		return out, fmt.Errorf("encode the storage state: %w", err)
 	}
@@ -70,4 +70,15 @@ func (e *encoded[T]) next(records map[string]*T) (map[string]json.RawMessage, er
 	}
 	e.records, e.raw = maps.Clone(records), raw
 	return raw, nil
+}
+
+// deletedClones returns the deleted volumes whose origins the workers must keep.
+func deletedClones(s *State) map[string]*Volume {
+	out := map[string]*Volume{}
+	for id, v := range s.Deleted {
+		if v.Origin != nil && v.Kept.NeedsOrigin {
+			out[id] = v
+		}
+	}
+	return out
 }

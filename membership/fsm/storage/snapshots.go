@@ -152,10 +152,15 @@ type SnapshotRef struct {
 // read-only views use the snapshot.
 type Pins map[SnapshotRef]bool
 
-// Pins returns the origins of all clones and the targets of all rollbacks. Deleted volumes pin
-// nothing.
+// Pins returns the origins of all clones and the targets of all rollbacks. The origin of a deleted
+// clone counts only for Keeps, so it outlasts its removal, but has no protection from eviction.
 func (s *State) Pins() Pins {
 	pins := Pins{}
+	for _, v := range s.Deleted {
+		if o := v.Origin; o != nil && v.Kept.NeedsOrigin {
+			pins[forDeletedClone(o.Volume, o.Snapshot)] = true
+		}
+	}
 	for id, v := range s.Volumes {
 		if o := v.Origin; o != nil {
 			ref := SnapshotRef{o.Volume, o.Snapshot}
@@ -166,6 +171,11 @@ func (s *State) Pins() Pins {
 		}
 	}
 	return pins
+}
+
+// forDeletedClone returns the key under which Pins lists the origin of a deleted clone.
+func forDeletedClone(volume string, id uint64) SnapshotRef {
+	return SnapshotRef{"deleted/" + volume, id}
 }
 
 // Has reports whether the snapshot id of v is pinned.
@@ -180,7 +190,8 @@ func (p Pins) Essential(v *Volume, id uint64) bool { return p[SnapshotRef{v.Conf
 
 // Keeps reports whether the replicas of v must keep the snapshot s.
 func (p Pins) Keeps(v *Volume, s *Snapshot) bool {
-	return s.State == SnapshotCreating || s.State == SnapshotReady && (!s.Removed || p.Has(v, s.ID))
+	return s.State == SnapshotCreating ||
+		s.State == SnapshotReady && (!s.Removed || p.Has(v, s.ID) || p[forDeletedClone(v.Config.UUID, s.ID)])
 }
 
 // MissingSnapshot returns the newest snapshot that the replica on node should copy from another
