@@ -24,9 +24,9 @@ func (a *app) siteCmd() *cobra.Command {
 		return a.printSite(r)
 	})
 	confirm := a.verb("confirm", "Start the recovered services, floating addresses, schedules and notifications", nil)
-	confirm.Long = `Confirm that the original site is gone, and start what could have harmed it: its
-services, floating addresses, schedules, notifications and iSNS settings. Repeat
-the command to retry those that have failed. Do not confirm a drill.`
+	confirm.Long = `Confirm that the original site is gone, and start what could have harmed it: the
+logins of hosts, services, floating addresses, schedules, notifications and iSNS.
+Repeat the command to retry those that have failed. Do not confirm a drill.`
 	confirm.RunE = func(c *cobra.Command, _ []string) error { return a.confirmSite(c.Context()) }
 	forget := a.verb("forget", "Stop the recovery and remove its record; recovered objects stay", nil)
 	forget.Long = `Stop the recovery, and drop the items that have failed or wait for confirmation.
@@ -55,8 +55,8 @@ func (a *app) siteRecoverCmd() *cobra.Command {
 URL of an encrypted repository, or the name of a repository that was added before.
 The command adds the repository, shows a plan, and asks for confirmation.
 
-Volumes get their old WWIDs, and targets accept their old logins. The plan names
-what has no backup and what is left out, such as fence devices and tokens. Services,
+Volumes get their old WWIDs. The plan names what has no backup and what is left
+out, such as fence devices and tokens. The logins of hosts, services,
 floating addresses, schedules and notifications stay off until you run
 "clusteradm site confirm", so a drill does not harm a site that is still running.
 

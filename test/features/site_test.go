@@ -163,15 +163,12 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 	t.Log("the drill recovers the data, and leaves the rest off")
 	output += runOnce(t, m, recoverSite+" --yes")
 	awaitSite(t, c, map[string]api.SiteItemState{"volume db": api.SiteDone, "volume k8s.claim": api.SiteDone, "service web": api.SiteDone,
-		"disk disk/outside": api.SiteDone, "volume scratch": api.SiteNoBackup, "lun " + siteIQN + "/7": api.SiteLeftOut,
+		"disk disk/outside": api.SiteWaiting, "volume scratch": api.SiteNoBackup, "lun " + siteIQN + "/7": api.SiteLeftOut,
 		"service-start web": api.SiteWaiting, "schedule nightly": api.SiteWaiting, "receiver hook": api.SiteWaiting})
 	awaitSiteProblems(t, c, api.ProblemClusterRecoveryUnconfirmed)
-	got := make([]byte, len(data))
-	if err := openSiteLUN(t, c, siteIQN, login).ReadAt(t.Context(), got, 8192); err != nil || !bytes.Equal(got, data) {
-		t.Errorf("the data differs: %v", err)
+	if out := runOnce(t, m, "target list -o json"); strings.Contains(out, siteInitiator) || strings.Contains(out, grant.Target) {
+		t.Errorf("the hosts of the original can log in: %s", out)
 	}
-	openSiteLUN(t, c, grant.Target, initiator.Config{InitiatorName: grant.Initiator,
-		CHAP: &iscsi.CHAPCredentials{User: grant.User, Secret: []byte(grant.Secret)}})
 	for command, want := range map[string]string{"lun show db": wwid, "volume show db -o json": `"encrypted": true`,
 		"volume list --tenant k8s": "claim", "share user list -o json": `"smb": true`, "share user list": "30002", "share group list": "30001",
 		"service show web": "disabled", "schedule list -o json": `"items": []`, "notify list -o json": `"items": []`} {
@@ -191,6 +188,12 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 	awaitSite(t, c, map[string]api.SiteItemState{"lun " + siteIQN + "/7": api.SiteDone, "service-start web": api.SiteDone,
 		"schedule nightly": api.SiteDone, "receiver hook": api.SiteDone, "isns settings": api.SiteDone, "node-labels n1": api.SiteDone})
 	awaitSiteProblems(t, c)
+	got := make([]byte, len(data))
+	if err := openSiteLUN(t, c, siteIQN, login).ReadAt(t.Context(), got, 8192); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("the data differs: %v", err)
+	}
+	openSiteLUN(t, c, grant.Target, initiator.Config{InitiatorName: grant.Initiator,
+		CHAP: &iscsi.CHAPCredentials{User: grant.User, Secret: []byte(grant.Secret)}})
 	await(t, c, api.PathServices+"/web", "the service has a node", func(s api.Service) bool { return s.Node == "m1" })
 	runOnce(t, m, "notify test hook")
 	runOnce(t, m, "tenant token create k8s "+filepath.Join(t.TempDir(), "token"))
@@ -209,6 +212,28 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 	}
 	runOnce(t, m, "site forget --yes")
 	refusal(t, m, "site show")
+}
+
+func TestADrillDoesNotGoIntoServiceUnnoticed(t *testing.T) {
+	t.Parallel()
+	old, c := inprocess.New(t, 1).Up(), newSite(t, 1)
+	n, m, location := old.Leader(), c.Leader(), t.TempDir()+" --passphrase-file "+siteFile(t, siteSecret)
+	runOnce(t, n, "volume create db --size 1M")
+	runOnce(t, n, "backup repository add offsite "+location)
+	runOnce(t, n, "schedule add backup nightly --when monthly --repository offsite --volume db")
+	runOnce(t, n, "schedule run nightly --wait")
+	runOnce(t, m, "site recover "+location+" --yes")
+	runOnce(t, n, "schedule run nightly --wait")
+	refusal(t, m, "site confirm --yes")
+	refusal(t, m, "site recover recovery --yes")
+	runOnce(t, m, "site recover recovery --yes --use-volume db")
+
+	t.Log("the waiting items follow a restore in place")
+	runOnce(t, m, "backup restore recovery "+awaitIdleJobs(t, old).Backup+" db --in-place --yes")
+	runOnce(t, m, "site confirm --yes")
+	if out := runOnce(t, m, "schedule show nightly"); strings.Contains(out, "replaced") {
+		t.Errorf("the schedule covers the previous contents: %s", out)
+	}
 }
 
 func TestASecondRepositoryAddsVolumesButNoOlderConfiguration(t *testing.T) {
@@ -302,6 +327,7 @@ func TestTheRecoveryOfASiteOutlastsItsLeaderAndDamage(t *testing.T) {
 		t.Errorf("the result does not name the damaged backup: %s", out)
 	}
 	await(t, c, api.PathVolumes, "all volumes exist once", func(l api.List[api.Volume]) bool { return len(l.Items) == volumes })
+	typeCommand(t, c, c.Leader(), "site confirm --yes")
 	got := make([]byte, 4096)
 	if err := c.OpenLUN(siteIQN, 1).ReadAt(t.Context(), got, 0); err != nil || got[0] != 'a' {
 		t.Errorf("the volume starts with %q: %v", got[0], err)

@@ -40,6 +40,7 @@ type action struct {
 	Discovery  *discoveryAction  `json:"discovery,omitempty"`
 	Target     *targetAction     `json:"target,omitempty"`
 	LUN        *lunAction        `json:"lun,omitempty"`
+	Access     *accessAction     `json:"access,omitempty"`
 	Disk       *diskAction       `json:"disk,omitempty"`
 	Filesystem *filesystemAction `json:"filesystem,omitempty"`
 	Service    *serviceAction    `json:"service,omitempty"`
@@ -67,7 +68,7 @@ func (a *action) work() performFunc {
 		{a.Filesystem != nil, a.Filesystem.perform}, {a.Service != nil, a.Service.perform},
 		{a.ShareUsers != nil, a.ShareUsers.perform}, {a.Share != nil, a.Share.perform}, {a.Address != nil, a.Address.perform},
 		{a.Start != nil, a.Start.perform}, {a.Schedule != nil, a.Schedule.perform}, {a.Receiver != nil, a.Receiver.perform},
-		{a.ISNS != nil, a.ISNS.perform}, {a.Defaults != nil, a.Defaults.perform},
+		{a.ISNS != nil, a.ISNS.perform}, {a.Defaults != nil, a.Defaults.perform}, {a.Access != nil, a.Access.perform},
 	} {
 		if c.set {
 			return c.perform
@@ -250,10 +251,10 @@ func (r *run) principal() api.Principal {
 	return api.Principal{Kind: api.KindRoot, Name: r.Self().Node, Role: api.RoleAdmin}
 }
 
-func (r *run) requestID(x *item) string { return requestID(r.record.ClusterUUID, x.key()) }
+func (r *run) requestID(x *item) string { return requestID(r.record.ClusterUUID, x) }
 
 // volume returns the UUID of the volume that has replaced a lost volume. The argument is the key of its item.
-func (r *run) volume(key string) string { return r.items[key].Volume }
+func (r *run) volume(key string) string { return r.items[key].volumeIn(r.Storage()) }
 
 // apply commits a command.
 func (r *run) apply(ctx context.Context, c fsm.Command) error {

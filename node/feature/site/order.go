@@ -45,6 +45,27 @@ func orderByData(list []*repo.Entry, now time.Time) (out []*repo.Entry) {
 	return out
 }
 
+// demotePredecessors moves the backups from before a restore in place behind a later backup that supersedes them.
+// Any other UUID may be that of a restore after the save, so its backups are moved only if their time is wrong.
+func (p *planner) demotePredecessors(v *lostVolume) {
+	i := slices.IndexFunc(v.usable, func(e *repo.Entry) bool { return e.Volume.UUID == v.record.Config.UUID })
+	if i <= 0 {
+		return
+	}
+	current := v.usable[i]
+	rank := func(e *repo.Entry) int {
+		id := e.Volume.UUID
+		earlier := p.lost.storage.Volumes[id] != nil || p.lost.storage.Deleted[id] != nil || e.Time.After(p.now) && !current.Time.After(p.now)
+		if id != current.Volume.UUID && earlier && current.Supersedes(e, p.now) {
+			return 1
+		}
+		return 0
+	}
+	for _, list := range [][]*repo.Entry{v.backups, v.usable} {
+		slices.SortStableFunc(list, func(a, b *repo.Entry) int { return rank(a) - rank(b) })
+	}
+}
+
 // warnOfDoubt reports a usable backup that ranks below the chosen one, although some evidence suggests
 // that it is newer.
 func (p *planner) warnOfDoubt(v *lostVolume, chosen *repo.Entry) {
@@ -67,9 +88,10 @@ func (p *planner) warnOfDoubt(v *lostVolume, chosen *repo.Entry) {
 	}
 }
 
-// warnOfNewerBackup reports a backup that is newer than all that an earlier run has seen of a volume that it
-// restored. That run was a drill, or has used another repository.
-func (p *planner) warnOfNewerBackup(v *lostVolume) {
+// checkNewerBackup reports a backup that is newer than all that an earlier run has seen of a volume that it
+// restored. That run was a drill, or has used another repository. The volume of a drill fails, so that the
+// confirmation does not put its data into service.
+func (p *planner) checkNewerBackup(v *lostVolume) {
 	if v.State != api.SiteDone || v.Backup == "" || len(v.usable) == 0 {
 		return
 	}
@@ -79,7 +101,12 @@ func (p *planner) warnOfNewerBackup(v *lostVolume) {
 		seen := slices.IndexFunc(v.backups, func(e *repo.Entry) bool { return e.ID == v.Newest || e.ID == v.Backup })
 		outdated = seen < 0 || slices.Index(v.backups, newest) < seen
 	}
-	if outdated {
+	ofDrill := !p.InUse && v.Repository == p.Repository || p.earlier[v.key()].State == api.SiteFailed
+	if outdated && ofDrill {
+		v.fail("it has the data that an earlier recovery, such as a drill, restored from backup "+v.Backup,
+			"delete the volume with --now to get the backup of "+when(newest.Time)+", or add --use-volume "+advice.Quote(v.Name)+
+				" to keep it; then "+repeatCommand)
+	} else if outdated {
 		v.note("repository " + p.Repository + " now has a newer backup")
 		p.Warnings = append(p.Warnings, fmt.Sprintf("volume %s keeps the data that an earlier recovery restored from backup %s; "+
 			"to get the newer backup of %s, delete the volume with --now and %s", v.Name, v.Backup, when(newest.Time), repeatCommand))

@@ -64,6 +64,7 @@ func newPlanner(q api.SiteRecover, lost, here state, earlier *record) *planner {
 	p := &planner{request: q, lost: lost, here: here, earlier: earlier.byKey(), actions: map[string]action{},
 		states: map[string]api.SiteItemState{}, nodes: map[string]string{}}
 	p.Cluster, p.ClusterUUID, p.Repository = lost.members.Name, lost.members.UUID, q.Repository
+	p.InUse = earlier.InUse
 	if earlier.list(api.SiteDone) != "" {
 		p.FirstSaved = cmp.Or(earlier.FirstSaved, earlier.Saved)
 	}
@@ -85,7 +86,7 @@ func (p *planner) build() error {
 	}
 	if !p.FirstSaved.IsZero() && !p.FirstSaved.Equal(p.Saved) {
 		p.Warnings = append(p.Warnings, "objects that an earlier run has recovered keep the configuration of "+when(p.FirstSaved)+
-			", including their access lists and secrets; to update them, recover into a new cluster")
+			"; to update all of them, recover into a new cluster")
 	}
 	if len(p.lost.storage.Targets) > 0 {
 		p.Warnings = append(p.Warnings, "the recovered LUNs have the WWIDs of the originals, so no host may log in to both sites")
@@ -106,14 +107,24 @@ func newOutwardItem(kind, name string, needs ...string) item {
 	return x
 }
 
-// add appends an item to the plan. An item that an earlier run has recovered stays done, so that a user's
-// later changes are kept, unless its volume is restored again.
-func (p *planner) add(x item, a action) {
-	old := p.earlier[x.key()]
-	again := x.Kind == kindVolume || x.Kind != kindService && slices.ContainsFunc(x.Needs, func(key string) bool {
-		return strings.HasPrefix(key, keyOf(kindVolume, "")) && p.states[key] == api.SitePending
+// staysDone reports whether an earlier run has recovered an item, whose later changes by a user must be kept.
+// Before the first confirmation, an item is also planned again if its saved definition has changed, or if an item
+// that it needs is planned again.
+func (p *planner) staysDone(x, old *item) bool {
+	if old == nil || old.State != api.SiteDone || x.Kind == kindVolume || !p.InUse && old.Digest != x.Digest {
+		return false
+	}
+	return !slices.ContainsFunc(x.Needs, func(key string) bool {
+		if !p.InUse {
+			return p.states[key] == api.SitePending || p.states[key] == api.SiteFailed
+		}
+		return x.Kind != kindService && strings.HasPrefix(key, keyOf(kindVolume, "")) && p.states[key] == api.SitePending
 	})
-	if old != nil && old.State == api.SiteDone && !again {
+}
+
+// add appends an item to the plan.
+func (p *planner) add(x item, a action) {
+	if old := p.earlier[x.key()]; p.staysDone(&x, old) {
 		x = *old
 	}
 	for _, key := range x.Needs {
@@ -142,14 +153,30 @@ func (p *planner) leaveOut(kind, name, why, next string) {
 }
 
 // requestID returns the request ID with which every recovery of a cluster creates an object. It
-// distinguishes that object from another one with the same name.
-func requestID(cluster, key string) string {
-	return fmt.Sprintf("site-%.16x", sha256.Sum256([]byte(cluster+"/"+key)))
+// distinguishes that object from another one with the same name, and from one with an outdated definition.
+func requestID(cluster string, x *item) string {
+	return fmt.Sprintf("%s%.16x", requestPrefix, sha256.Sum256([]byte(cluster+"/"+x.key()+x.Digest)))
 }
 
-// nameTaken fails an item whose name belongs to another object of this cluster.
-func nameTaken(x *item) {
-	x.fail("this cluster already has another "+x.Kind+" with this name", "remove that "+x.Kind+", and "+repeatCommand)
+const requestPrefix = "site-"
+
+// digestOf returns item.Digest for parts of the lost cluster's state. Secrets must be sealed, because the
+// digest is not.
+func digestOf(parts ...any) string {
+	text, _ := json.Marshal(parts) // the state was decoded from JSON
+	return fmt.Sprintf("%.8x", sha256.Sum256(text))
+}
+
+// checkExisting fails an item unless it has created the object with its name, which has the given request ID.
+func (p *planner) checkExisting(x *item, request string) {
+	if request == requestID(p.ClusterUUID, x) {
+		return
+	}
+	why := "this cluster already has another " + x.Kind + " with this name"
+	if strings.HasPrefix(request, requestPrefix) {
+		why = "an earlier recovery, such as a drill, has created this " + x.Kind + " from a definition that may be outdated"
+	}
+	x.fail(why, "remove that "+x.Kind+", and "+repeatCommand)
 }
 
 // open decrypts a secret of the lost cluster. If that is impossible, it leaves the item out.

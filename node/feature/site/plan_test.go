@@ -134,7 +134,8 @@ func TestVolumesOfAServiceShowOneMoment(t *testing.T) {
 
 	// The damage is found only after the other volume has been restored.
 	addVolume(s.here, "a", "new-a")
-	s.earlier.Items = []item{{SiteItem: api.SiteItem{Kind: kindVolume, Name: "a", State: api.SiteDone, Backup: "a2"}, Volume: "new-a"}}
+	s.earlier.Items = []item{{SiteItem: api.SiteItem{Kind: kindVolume, Name: "a", State: api.SiteDone, Backup: "a2"},
+		Volume: "new-a", Newest: "a3"}}
 	s.plan("volume a: done a2", "volume b: failed ~ --newest", "service db: failed ~ volume b")
 	s.request.Newest = true
 	s.plan("volume a: done a2", "volume b: pending b1", "service db: pending")
@@ -186,6 +187,43 @@ func TestBackupFromBeforeARestoreInPlaceIsNotChosenSilently(t *testing.T) {
 	s.backUp(2, "a")
 	s.catalog[1].Volume.UUID, s.catalog[1].Volume.Identity.UUID = "replaced", "id-a"
 	s.warns(s.plan("volume a: pending a2"), "a1 a --in-place")
+
+	// The cluster that has written the backups decides in the same way.
+	s.catalog[1].Time = firstDay.AddDate(1, 0, 0)
+	s.plan("volume a: pending a1")
+	s.catalog[1].Time, s.catalog[0].Schedule = firstDay.AddDate(0, 0, 2), "nightly"
+	addVolume(s.lost, "kept", "replaced")
+	s.plan("volume a: pending a1")
+}
+
+func TestOutdatedObjectsOfADrillGrantNoAccess(t *testing.T) {
+	for key, change := range map[string]func(*scene){
+		"account ann": func(s *scene) { s.lost.storage.Accounts["ann"].Sealed = s.seal("ann", "changed") },
+		"target t":    func(s *scene) { s.lost.storage.Targets["t"].Auth.Incoming = nil },
+		"service nas": func(s *scene) { s.lost.services.Sharing.Shares = nil },
+	} {
+		s := newScene(t)
+		s.addService("nas")
+		s.lost.services.Sharing.Shares = map[string]nasconf.Share{"office": {Name: "office", Service: "nas"}}
+		s.lost.storage.Accounts = map[string]*storage.Account{"ann": {Name: "ann", Sealed: s.seal("ann", "secret")}}
+		s.lost.storage.Targets["t"] = &storage.Target{IQN: "t", Auth: storage.Auth{Incoming: []string{"ann"}}, ACL: storage.ACL{Open: true}}
+		s.earlier = s.plan("access-list t: waiting").record
+		done := func(key string) string {
+			x := s.earlier.byKey()[key]
+			x.State = api.SiteDone
+			return requestID("lost", x)
+		}
+		s.here.storage.Accounts = map[string]*storage.Account{"ann": {Request: done("account ann")}}
+		s.here.storage.Targets["t"] = &storage.Target{Request: done("target t")}
+		s.here.services.Services["nas"] = &service.Service{Request: done("service nas")}
+		s.plan(key + ": done")
+		change(s)
+		s.plan(key + ": failed ~ drill")
+		s.earlier.InUse = true
+		s.plan(key + ": done")
+		s.earlier = record{} // site forget
+		s.plan(key + ": failed ~ drill")
+	}
 }
 
 func TestVolumesOfADrillAreNotKeptSilently(t *testing.T) {
@@ -199,6 +237,11 @@ func TestVolumesOfADrillAreNotKeptSilently(t *testing.T) {
 	s.earlier.Items = []item{drill}
 	s.warns(s.plan("volume a: done a1", "volume b: pending b1"), "")
 	s.backUp(3, "a", "b")
+	other := *s
+	other.earlier = s.plan("volume a: failed a1 ~ --use-volume a", "service db: failed").record
+	other.request.Repository, other.catalog = "second", nil
+	other.plan("volume a: failed a1 ~ --use-volume a")
+	s.earlier.InUse = true
 	s.warns(s.plan("volume a: done a1 ~ now has a newer backup", "volume b: pending b1"), "volume a keeps")
 
 	// The drill's backups have expired.

@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 )
 
@@ -30,6 +31,10 @@ type record struct {
 	Run string `json:"run,omitempty"`
 	// Confirmed is set if a confirmation has started the last job.
 	Confirmed bool `json:"confirmed,omitempty"`
+	// InUse is set by the first confirmation. Until then, the recovered objects may be those of a drill.
+	InUse bool `json:"in_use,omitempty"`
+	// LastSave is the sequence number of the lost cluster's newest save in Repository, whether or not it is readable.
+	LastSave uint64 `json:"last_save,omitempty"`
 }
 
 // item is an object of the lost cluster, and the result of its recovery.
@@ -39,9 +44,13 @@ type item struct {
 	Needs []string `json:"needs,omitempty"`
 	// Outward is set if the item reaches outside this cluster, and so needs the confirmation.
 	Outward bool `json:"outward,omitempty"`
-	// Job is the ID of the job that restores a volume, and Volume is the UUID of the result.
-	Job    string `json:"job,omitempty"`
-	Volume string `json:"volume,omitempty"`
+	// Digest identifies the saved definition of an object that grants access, and is empty for other objects.
+	Digest string `json:"digest,omitempty"`
+	// Job is the ID of the job that restores a volume. Volume is the UUID of the result, and Identity is its
+	// storage.Volume.IdentityUUID.
+	Job      string `json:"job,omitempty"`
+	Volume   string `json:"volume,omitempty"`
+	Identity string `json:"identity,omitempty"`
 	// Newest is the ID of the volume's newest usable backup in Repository at the time when its backup was chosen.
 	Newest     string `json:"newest,omitempty"`
 	Repository string `json:"repository,omitempty"`
@@ -70,6 +79,27 @@ func (x *item) note(text string) {
 }
 
 func (x *item) fail(why, next string) { x.State, x.Why, x.Next = api.SiteFailed, why, next }
+
+// recoveredAs records the volume that replaces a lost volume.
+func (x *item) recoveredAs(v *storage.Volume) {
+	x.State, x.Volume, x.Identity = api.SiteDone, v.Config.UUID, v.IdentityUUID()
+}
+
+// volumeIn returns the current UUID of the item's volume, which changes with each restore in place.
+func (x *item) volumeIn(s *storage.State) string {
+	if v := s.VolumeByIdentity(x.Identity); v != nil {
+		return v.Config.UUID
+	}
+	for id, v := range s.Deleted {
+		if x.Identity != "" && v.IdentityUUID() == x.Identity {
+			return id
+		}
+	}
+	if v := s.Volumes[x.Volume]; v != nil && v.Replaced != nil && v.IdentityUUID() != x.Identity {
+		return v.Replaced.By
+	}
+	return x.Volume
+}
 
 func (r *record) exists() bool { return r.ClusterUUID != "" }
 

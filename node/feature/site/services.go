@@ -39,8 +39,9 @@ func (p *planner) addServices() {
 		for _, required := range s.Requires() {
 			x.Needs = append(x.Needs, keyOf(kindService, required))
 		}
-		if other := p.here.services.Services[s.Name]; other != nil && other.Request != requestID(p.ClusterUUID, x.key()) {
-			nameTaken(&x)
+		x.Digest = digestOf(s.Spec, p.sharesOf(s.Name))
+		if other := p.here.services.Services[s.Name]; other != nil {
+			p.checkExisting(&x, other.Request)
 		}
 		spec, err := secret.Open(&s.Spec, p.key)
 		if err != nil {

@@ -24,7 +24,13 @@ func (p *planner) addShares() {
 		for user, sealed := range sorted(s.Passwords) {
 			a.Hashes[user] = p.open(&x, service.PasswordOwner(user), sealed.Data)
 		}
+		x.Digest = digestOf(s.Users, s.Groups, s.Passwords)
 		p.add(x, action{ShareUsers: &a})
+		for user := range sorted(p.here.services.Sharing.Users) {
+			if _, saved := s.Users[user]; !saved && !p.InUse {
+				p.Warnings = append(p.Warnings, "share user "+user+" is not in the saved configuration, but can log in to this cluster")
+			}
+		}
 		needs = []string{x.key()}
 	}
 	for name, share := range sorted(s.Shares) {
@@ -32,7 +38,18 @@ func (p *planner) addShares() {
 	}
 }
 
-// shareUsersAction creates all users and groups of the shares in one change.
+// sharesOf returns the lost shares of a service.
+func (p *planner) sharesOf(name string) (out []nasconf.Share) {
+	for _, share := range sorted(p.lost.services.Sharing.Shares) {
+		if share.Service == name {
+			out = append(out, share)
+		}
+	}
+	return out
+}
+
+// shareUsersAction creates all users and groups of the shares in one change. It also sets the passwords of the
+// users that exist, because a drill may have left older ones.
 type shareUsersAction struct {
 	Users  map[string]nasconf.User  `json:"users,omitempty"`
 	Groups map[string]nasconf.Group `json:"groups,omitempty"`
@@ -68,9 +85,6 @@ func (a *shareUsersAction) perform(ctx context.Context, r *run, _ *item) error {
 	c := service.ShareChange{Version: have.Version, Users: users, Groups: groups, LastID: a.LastID,
 		Passwords: map[string]*service.Sealed{}}
 	for user, hash := range a.Hashes {
-		if users[user] == nil {
-			continue
-		}
 		data, err := key.Seal(service.PasswordOwner(user), hash, rand.Reader)
 		if err != nil {
 			return err

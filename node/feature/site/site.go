@@ -137,6 +137,9 @@ func (r *recoverer) start(ctx context.Context, _ api.Principal, q api.SiteRecove
 func (r *recoverer) confirm(ctx context.Context, _ api.Principal, _ api.None) (api.SiteRecovery, error) {
 	r.changing.Lock()
 	defer r.changing.Unlock()
+	if err := r.refuseOutdated(ctx); err != nil {
+		return api.SiteRecovery{}, err
+	}
 	rec, err := stored.Update(ctx, r.Host, func(rec *record) error {
 		switch {
 		case !rec.exists():
@@ -146,6 +149,7 @@ func (r *recoverer) confirm(ctx context.Context, _ api.Principal, _ api.None) (a
 		case rec.Run != "":
 			return nil
 		}
+		rec.InUse = true
 		for i := range rec.Items {
 			if x := &rec.Items[i]; x.Outward && (x.State == api.SiteWaiting || x.State == api.SiteFailed) {
 				x.State, x.Why, x.Next = api.SitePending, "", ""

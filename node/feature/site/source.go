@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
@@ -65,9 +66,30 @@ func (r *recoverer) plan(ctx context.Context, q api.SiteRecover) (record, map[st
 	}
 	p := newPlanner(q, readState(saved.State), readState(r.Cluster()), &earlier)
 	p.key, p.catalog, p.Saved, p.SavedIn, p.Warnings = saved.Sealing, catalog, saved.Saved, savedIn, warnings
-	p.now = r.Clock.Wall()
+	p.now, p.LastSave = r.Clock.Wall(), saves[len(saves)-1].Sequence
 	err = p.build()
 	return p.record, p.actions, err
+}
+
+// saveCheckTime limits the access to the repository during a confirmation.
+const saveCheckTime = 10 * time.Second
+
+// refuseOutdated returns an error before the first confirmation if the original cluster has continued to run since
+// the plan. A repository that does not respond must not keep the recovered site from starting.
+func (r *recoverer) refuseOutdated(ctx context.Context) error {
+	rec, err := stored.Get(r.Host)
+	if err != nil || !rec.exists() || rec.InUse || rec.Run != "" {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, saveCheckTime)
+	defer cancel()
+	saves, _ := r.backups.ListSaves(ctx, rec.Repository)
+	if !slices.ContainsFunc(saves, func(s repo.Save) bool { return s.Cluster == rec.ClusterUUID && s.Sequence > rec.LastSave }) {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, advice.Run("site recover %s", rec.Repository)+", with the same options as before",
+		"cluster %s has written to repository %s since this recovery, so it may still be running, and the recovered data may be outdated",
+		rec.Cluster, rec.Repository)
 }
 
 // earlierSave is like newestSave for the repository whose configuration an earlier run has used.

@@ -27,9 +27,10 @@ func (p *planner) addAccounts() {
 			continue
 		}
 		x := newItem(kindAccount, a.Name)
+		x.Digest = digestOf(a.Sealed)
 		secret := p.open(&x, a.Name, a.Sealed)
-		if other := p.here.storage.Accounts[a.Name]; other != nil && other.Request != requestID(p.ClusterUUID, x.key()) {
-			nameTaken(&x)
+		if other := p.here.storage.Accounts[a.Name]; other != nil {
+			p.checkExisting(&x, other.Request)
 		}
 		p.add(x, action{Account: &accountAction{secret}})
 	}
@@ -87,26 +88,44 @@ func (p *planner) addTargets() {
 			continue
 		}
 		x := newItem(kindTarget, t.IQN, accountKeys(t.Auth)...)
-		if other := p.here.storage.Targets[t.IQN]; other != nil && other.Request != requestID(p.ClusterUUID, x.key()) {
-			nameTaken(&x)
+		x.Digest = p.targetDigest(&t)
+		other := p.here.storage.Targets[t.IQN]
+		if other != nil {
+			p.checkExisting(&x, other.Request)
 		}
 		a := targetAction{t}
 		a.LUNs = nil
 		p.add(x, action{Target: &a})
+		access := newOutwardItem("access-list", t.IQN, x.key())
 		for number, l := range sorted(t.LUNs) {
 			volume := p.volumeKey(l.Volume)
 			lun := newItem("lun", fmt.Sprintf("%s/%d", t.IQN, number), volume, x.key())
 			lun.note(volume)
 			p.add(lun, action{LUN: &lunAction{*l, volume}})
+			if other != nil && other.LUNs[number] != nil && p.states[lun.key()] == api.SiteFailed { // it may have the data of a drill
+				access.Needs = append(access.Needs, lun.key())
+			}
+		}
+		if hasEntries(t.ACL) {
+			p.add(access, action{Access: &accessAction{ACL: t.ACL, CHAP: len(t.Auth.Incoming) > 0}})
 		}
 	}
 }
 
-// targetAction creates a target without its LUNs.
+// targetDigest returns the digest of the accounts of a lost target, and of what it exports.
+func (p *planner) targetDigest(t *storage.Target) string {
+	parts := []any{t.Auth, t.Offline}
+	for number, l := range sorted(t.LUNs) {
+		parts = append(parts, number, p.volumeKey(l.Volume), l.ReadOnly)
+	}
+	return digestOf(parts...)
+}
+
+func hasEntries(a storage.ACL) bool { return a.Open || len(a.Initiators)+len(a.CIDRs) > 0 }
+
+// targetAction creates a target without its LUNs and its access list, so the target refuses all logins.
 type targetAction struct{ storage.Target }
 
-// perform sets the access list last, because a target without one refuses all logins, whereas a target
-// without accounts needs no secret (SAFETY §13.4).
 func (a *targetAction) perform(ctx context.Context, r *run, x *item) error {
 	create := storage.TargetCreate{Request: r.requestID(x), IQN: a.IQN, TID: a.TID, Alias: a.Alias}
 	for _, other := range r.Storage().Targets {
@@ -125,10 +144,27 @@ func (a *targetAction) perform(ctx context.Context, r *run, x *item) error {
 	if err := r.bind(ctx, a.IQN, a.Auth, have); err != nil {
 		return err
 	}
-	if err := r.apply(ctx, storage.TargetSet{Target: a.IQN, Params: a.Params, Offline: &a.Offline}); err != nil {
-		return err
+	return r.apply(ctx, storage.TargetSet{Target: a.IQN, Params: a.Params, Offline: &a.Offline})
+}
+
+// accessAction lets the hosts log in to a target. It needs the confirmation, because a host that reached both
+// sites would take their LUNs for two paths to one disk (SAFETY §13.1).
+type accessAction struct {
+	ACL storage.ACL `json:"acl"`
+	// CHAP is set if the target required a secret.
+	CHAP bool `json:"chap,omitempty"`
+}
+
+func (a *accessAction) perform(ctx context.Context, r *run, x *item) error {
+	switch t := r.Storage().Targets[x.Name]; {
+	case t == nil: // the command reports that
+	case a.CHAP && len(t.Auth.Incoming) == 0: // SAFETY §13.4
+		return api.Errorf(api.CodeRefused, advice.Run("account bind ACCOUNT %s", x.Name)+", and "+repeatCommand,
+			"target %s has lost its accounts since its recovery, and would accept logins without CHAP", x.Name)
+	case hasEntries(t.ACL) && digestOf(t.ACL) != digestOf(a.ACL):
+		x.note("it replaces the entries that were added since the recovery")
 	}
-	return r.apply(ctx, storage.ACLSet{Target: a.IQN, ACL: a.ACL})
+	return r.apply(ctx, storage.ACLSet{Target: x.Name, ACL: a.ACL})
 }
 
 // lunAction creates a LUN.
@@ -156,7 +192,7 @@ func (p *planner) addDisks() {
 		}
 		volume := keyOf(kindVolume, v.Name)
 		for _, h := range v.Disk.Hosts {
-			x := newItem("disk", v.Name+"/"+h.Name, volume)
+			x := newOutwardItem("disk", v.Name+"/"+h.Name, volume)
 			account, host := p.lost.storage.Accounts[h.Account], p.lost.storage.Hosts[h.Name]
 			switch {
 			case h.Member && (p.lost.services.UserOf(v.Name, v.Config.UUID) != "" || p.isFilesystem(&v)):

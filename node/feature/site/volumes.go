@@ -90,8 +90,9 @@ func (p *planner) addVolumes() {
 		}
 	}
 	for _, v := range all {
+		p.demotePredecessors(v)
 		p.findExisting(v)
-		p.warnOfNewerBackup(v)
+		p.checkNewerBackup(v)
 	}
 	p.chooseMoments(all)
 	// The volume with the most replicas comes first, so that its nodes suffice for the rest of its group.
@@ -128,9 +129,14 @@ func (p *planner) addVolumes() {
 func (p *planner) findExisting(v *lostVolume) {
 	old, named := p.earlier[v.key()], p.here.storage.VolumeByName(v.Name)
 	same := p.here.storage.VolumeByIdentity(v.record.IdentityUUID())
+	if old != nil && old.volumeIn(p.here.storage) != old.Volume {
+		old = new(*old)
+		old.Volume, old.Backup, old.Detail = old.volumeIn(p.here.storage), "", "it was restored in place after its recovery"
+	}
 	switch {
 	case slices.Contains(p.request.UseVolumes, v.Name):
-		v.State, v.Volume, v.Detail = api.SiteDone, named.Config.UUID, "the existing volume is used instead of a backup"
+		v.recoveredAs(named)
+		v.Detail = "the existing volume is used instead of a backup"
 	case old != nil && same == nil && p.here.storage.Deleted[old.Volume] != nil:
 		v.item = *old
 		v.State, v.Why = api.SiteLeftOut, "it was deleted after its recovery, and may have newer data than its backup"
@@ -138,6 +144,9 @@ func (p *planner) findExisting(v *lostVolume) {
 			advice.Run("volume delete --now %s", old.Volume) + " and " + repeatCommand
 	case old != nil && isLive(p.here.storage.Volumes[old.Volume]):
 		v.item = *old
+		if old.State == api.SiteFailed && old.Backup != "" && old.Repository != p.Repository {
+			return // only its own repository shows whether the volume is still outdated
+		}
 		v.State, v.Why, v.Next = api.SiteDone, "", ""
 		if i := slices.IndexFunc(v.backups, func(e *repo.Entry) bool { return e.ID == old.Backup }); i >= 0 {
 			v.chosen = v.backups[i]
@@ -150,7 +159,8 @@ func (p *planner) findExisting(v *lostVolume) {
 		v.fail("volume "+same.Name+" already has its identity, but may have other data, such as that of a drill",
 			"delete that volume with --now to get the backup of "+when(v.usable[0].Time)+", or "+keep+" to keep it; then "+repeatCommand)
 	case isLive(same) && same.Loading == nil:
-		v.State, v.Volume, v.Detail = api.SiteDone, same.Config.UUID, "volume "+same.Name+" already has its identity"
+		v.recoveredAs(same)
+		v.Detail = "volume " + same.Name + " already has its identity"
 	case same != nil && same.Loading != nil:
 		v.fail("another job is still restoring the volume", "wait until clusteradm backup job list shows its end, and "+repeatCommand)
 	case named != nil && len(v.usable) > 0:
@@ -353,7 +363,7 @@ func (a *volumeAction) poll(r *run, x *item) bool {
 	}
 	switch v := a.restored(r.Storage()); {
 	case v != nil:
-		x.State, x.Volume = api.SiteDone, v.Config.UUID
+		x.recoveredAs(v)
 	case j.State == api.TaskStopped:
 		x.fail("a user has stopped job "+j.ID, repeatCommand)
 	default:
