@@ -76,6 +76,10 @@ func TestRepairReachesTheNextBackup(t *testing.T) {
 	d.must(os.Rename(dir+".away", dir))
 	awaitIdleJobs(t, d.Cluster)
 	d.expectBackup("because the replica on n1 was repaired")
+
+	t.Log("no verification can find the damage of a replica that is gone")
+	d.run("volume replica remove v n1 --yes")
+	d.expectBackup("may have read the replica on n1")
 }
 
 func TestScheduledBackupsShowOneMoment(t *testing.T) {

@@ -135,11 +135,12 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 	return r.commit(ctx, func(s *state, j *job) {
 		j.Backup, j.Snapshot = repo.NewID(snapshot.Created, j.Subject), id
 		x := s.seriesOf(j)
-		if !j.Full && r.whyFull == "" {
-			j.Base = x.Base
+		var sources map[string]uint64
+		if !j.Full && r.whyFull == "" && x.Base != (base{}) {
+			j.Base, sources = x.Base, x.Tracking.Sources
 		}
 		if format >= formatWithTracking {
-			j.Tracking.Lineage = v.Config.Lineage
+			j.Tracking = tracking{Lineage: v.Config.Lineage, Sources: sourcesOf(v, snapshot, sources)}
 		}
 	})
 }

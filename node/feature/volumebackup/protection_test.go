@@ -106,3 +106,27 @@ func TestDoubtOutlivesItsReport(t *testing.T) {
 		t.Error("the next backup builds on a backup during which the replicas differed")
 	}
 }
+
+func TestChainEndsWhenASourceIsGone(t *testing.T) {
+	for name, c := range map[string]struct {
+		members, holders []string // at the time of the third backup
+		checksums, full  bool
+	}{
+		"no change":                      {[]string{"n1", "n2", "n3"}, []string{"n1", "n2"}, false, false},
+		"another replica":                {[]string{"n1", "n2", "n3", "n4"}, []string{"n1", "n2", "n4"}, false, false},
+		"a source of the last backup":    {[]string{"n1", "n3"}, []string{"n1"}, false, true},
+		"a source of an earlier backup":  {[]string{"n1", "n2"}, []string{"n1", "n2"}, false, true},
+		"a rebuild on the same node":     {[]string{"n1", "n2", "n3"}, []string{"n1"}, false, true},
+		"checksums have shown no damage": {[]string{"n1"}, []string{"n1"}, true, false},
+	} {
+		v, x := &storage.Volume{Integrity: c.checksums}, series{Base: base{"b", 2}}
+		v.Config.ISR = []string{"n1", "n2", "n3"}
+		first := sourcesOf(v, &storage.Snapshot{ID: 1, Nodes: v.Config.ISR}, nil)
+		x.Tracking.Sources = sourcesOf(v, &storage.Snapshot{ID: 2, Nodes: v.Config.ISR[:2]}, first)
+		v.Config.ISR, v.Snapshots = c.members, []storage.Snapshot{{ID: 2, State: storage.SnapshotReady, Nodes: c.holders}}
+		p := &status.View{Storage: &storage.State{Volumes: map[string]*storage.Volume{v.Config.UUID: v}}}
+		if why := x.distrust(p, v); (why != "") != c.full {
+			t.Errorf("%s: the backup is full because %q", name, why)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package volumebackup
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -31,9 +32,38 @@ type tracking struct {
 	// Lineage is the volume's lineage when the backup began. A forced promotion or quorum and a restore
 	// of the cluster state change the lineage.
 	Lineage string `json:"lineage,omitempty"`
-	// Doubt is the first result of reportedDoubt. The replica that has reported it may be gone by the
+	// Doubt is the first result of doubt. The replica that has reported it may be gone by the
 	// time of the next backup.
 	Doubt string `json:"doubt,omitempty"`
+	// Sources has the nodes whose replicas the chain may have read without checksums, each with the last
+	// snapshot that it has offered.
+	Sources map[string]uint64 `json:"sources,omitempty"`
+}
+
+// sourcesOf returns tracking.Sources for a backup of a snapshot whose parent has the given sources. The damage of a
+// volume's only replica does not count, because each later replica is a copy of it.
+func sourcesOf(v *storage.Volume, snapshot *storage.Snapshot, parent map[string]uint64) map[string]uint64 {
+	if v.Integrity || len(v.Config.Members()) == 1 {
+		return parent
+	}
+	sources := map[string]uint64{}
+	maps.Copy(sources, parent)
+	for _, node := range snapshot.Nodes {
+		sources[node] = snapshot.ID
+	}
+	return sources
+}
+
+// doubt returns why the chain may differ from its last snapshot, or "". No verification can find the damage of a
+// replica that is gone.
+func (t *tracking) doubt(p *status.View, v *storage.Volume, snapshot uint64) string {
+	why := cmp.Or(t.Doubt, reportedDoubt(p, v, snapshot))
+	for _, node := range slices.Sorted(maps.Keys(t.Sources)) {
+		if s := v.Snapshot(t.Sources[node]); !slices.Contains(v.Config.Members(), node) || s.Usable() && !s.On(node) {
+			why = cmp.Or(why, "the earlier backups may have read the replica on "+node+", which was removed or has lost their snapshot")
+		}
+	}
+	return why
 }
 
 // reportedDoubt returns why a backup of a snapshot may differ from that snapshot, or "". A backup reads
@@ -68,7 +98,7 @@ func (x *series) distrust(p *status.View, v *storage.Volume) string {
 	if t := x.Tracking; t.Lineage != "" && t.Lineage != v.Config.Lineage {
 		return "a forced promotion, a forced quorum or a restore of the cluster has happened"
 	}
-	return cmp.Or(x.Tracking.Doubt, reportedDoubt(p, v, x.Base.Snapshot))
+	return x.Tracking.doubt(p, v, x.Base.Snapshot)
 }
 
 // silentReplica returns a node whose in-sync replica has both snapshots, but has not reported the newer
@@ -113,7 +143,7 @@ func (r *runner) checkTracking(ctx context.Context, snapshot uint64) (string, er
 func (s *state) noteDoubts(p *status.View, store bool) (found bool) {
 	note := func(t *tracking, volume string, snapshot uint64) {
 		if v := p.Storage.Volumes[volume]; v != nil && snapshot != 0 && t.Doubt == "" {
-			why := reportedDoubt(p, v, snapshot)
+			why := t.doubt(p, v, snapshot)
 			found = found || why != ""
 			if store {
 				t.Doubt = why
