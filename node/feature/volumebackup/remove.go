@@ -44,6 +44,9 @@ func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[
 	if q.Dependents {
 		j.Scope = scopeDependents
 	}
+	if b.Format() >= formatWithAbandoned {
+		j.Incarnation = new(b.Life())
+	}
 	warning, err := b.checkOwner(ctx, j.Repository, e, q)
 	if err != nil {
 		return api.BackupJob{}, err
@@ -120,8 +123,13 @@ func keepsFailing(s corejob.Status, now time.Time) bool {
 	return s.Failure != nil && s.Failures >= minCleanupFailures && now.Sub(s.FailingSince) >= minCleanupTime
 }
 
-// removeNamed removes the job's backup, and its dependents if the scope includes them.
+// removeNamed removes the job's backup, and its dependents if the scope includes them. A recovered cluster
+// state may have a job that the user has stopped since, and whose backup has got new dependents (SAFETY §10.19).
 func (r *runner) removeNamed(ctx context.Context) (outcome, error) {
+	if j := &r.current; j.Incarnation != nil && *j.Incarnation != r.Life() {
+		return outcome{}, failure("repeat the command if you still want to remove the backup",
+			"a restore of the cluster state, a forced quorum or a tiebreak has interrupted the removal of backup %s", j.Backup)
+	}
 	if err := r.selectBackups(ctx); err != nil || len(r.current.Remove) == 0 {
 		return outcome{text: nothingRemoved}, err
 	}

@@ -31,6 +31,14 @@ func TestOnlyALastingRefusalFailsAJobThatWrites(t *testing.T) {
 	}
 }
 
+func TestRecoveredStateDoesNotResumeARemoval(t *testing.T) {
+	r := &runner{Backups: backupsWith(t, map[string]*storage.Volume{}), current: *jobOf(api.TaskBackupRemove, "r", "v")}
+	r.current.Scope, r.current.Incarnation, r.Life = scopeDependents, new(uint64(0)), func() uint64 { return 1 }
+	if _, err := r.runRemove(t.Context()); err == nil || api.AsError(err).Code != api.CodeRefused {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
 func TestScheduleWithARateRunsOneStepAtATime(t *testing.T) {
 	b := backupsWith(t, map[string]*storage.Volume{})
 	ended, cancel := context.WithCancel(t.Context())

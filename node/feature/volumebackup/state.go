@@ -72,6 +72,8 @@ type job struct {
 	// Scope selects the backups to remove, and Remove lists them once the removal has begun.
 	Scope  removalScope `json:"scope,omitempty"`
 	Remove []string     `json:"remove,omitempty"`
+	// Incarnation is that of the cluster in which a user has requested a removal. Since formatWithAbandoned.
+	Incarnation *uint64 `json:"incarnation,omitempty"`
 }
 
 // Policy holds the settings of the schedule that has started a backup (api.BackupSchedule).
