@@ -164,6 +164,10 @@ func TestVolumeShowsItsLastBackups(t *testing.T) {
 	expect(second, second)
 	s.admin("backup remove r " + second)
 	expect(first, "")
+	s.admin("volume delete db")
+	c.Settle()
+	s.admin("volume undelete db")
+	expect(first, "")
 
 	s.admin("backup repository add other " + t.TempDir())
 	s.admin("backup repository remove r")

@@ -61,7 +61,8 @@ func (b *Backups) BackingUp() (map[string]bool, error) {
 	return volumes, cmp.Or(err, unknown)
 }
 
-// tidy removes the snapshots that no run, no job and no next backup needs, and forgets deleted volumes.
+// tidy removes the snapshots that no run, no job and no next backup needs, and forgets the volumes that
+// can no longer be undeleted.
 func (b *Backups) tidy(ctx context.Context) {
 	// The volumes are read first, so that the runs or the state know the user of every snapshot among them.
 	existing := b.Storage().Volumes
@@ -73,7 +74,13 @@ func (b *Backups) tidy(ctx context.Context) {
 	for _, ref := range s.unneededSnapshots(existing, ofRun) {
 		err = cmp.Or(err, snapshots.Expire(ctx, &b.Deps, ref.Volume, ref.ID, unneededReason))
 	}
-	deleted := func(x *series) bool { return existing[x.Volume] == nil && b.Storage().Volumes[x.Volume] == nil }
+	deleted := func(x *series) bool {
+		if existing[x.Volume] != nil {
+			return false
+		}
+		now := b.Storage()
+		return now.Volumes[x.Volume] == nil && now.Deleted[x.Volume] == nil
+	}
 	if slices.ContainsFunc(s.Series, deleted) {
 		err = cmp.Or(err, b.update(ctx, func(s *state) error {
 			s.Series = slices.DeleteFunc(s.Series, deleted)
