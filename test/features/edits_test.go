@@ -205,4 +205,6 @@ func (e editor) repositories() {
 	e.run("backup repository edit r --unset node --location "+old, r.UUID)
 	await(e.t, e.c, api.PathVolumes+"/later", "a backup that the older copy does not have no longer counts",
 		func(v api.Volume) bool { return !hasBackup(v) })
+	e.run("backup repository add r " + r.Location + " --replace")
+	await(e.t, e.c, api.PathVolumes+"/later", "the backup counts again", hasBackup)
 }

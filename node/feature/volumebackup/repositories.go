@@ -153,6 +153,7 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 	if err := b.checkS3Settings(q); err != nil {
 		return api.Repository{}, err
 	}
+	old, _ := b.repository(r.Name) // takeOver reports the error
 	if q.Replace {
 		if err := b.takeOver(ctx, r, q.Passphrase); err != nil {
 			return api.Repository{}, err
@@ -178,7 +179,19 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 	}
 	b.Event("backup.repository-added", "backup repository "+r.Name+" was configured", map[string]any{"repository": r.Name})
 	r.Created = created
-	return r.Repository, nil
+	return r.Repository, b.reviewMove(ctx, old, r)
+}
+
+// reviewMove requests a review of a repository whose location has changed, because the new location may have an
+// older copy. The argument old is nil for a new repository.
+func (b *Backups) reviewMove(ctx context.Context, old, r *repository) error {
+	if old == nil || old.Location == r.Location {
+		return nil
+	}
+	return b.update(ctx, func(s *state) error {
+		s.reviewRepository(r.Name)
+		return nil
+	})
 }
 
 // takeOver makes r the successor of the stored repository with its name. If the stored key is locked,

@@ -39,8 +39,7 @@ func (b *Backups) editRepository(ctx context.Context, _ api.Principal, req api.N
 	if err := b.wrapNew(ctx, r); err != nil {
 		return api.Repository{}, err
 	}
-	moved := r.Location != old.Location
-	if moved {
+	if r.Location != old.Location {
 		current, err := b.state()
 		if err := cmp.Or(err, current.checkUnused(r.Name)); err != nil {
 			return api.Repository{}, err
@@ -50,14 +49,8 @@ func (b *Backups) editRepository(ctx context.Context, _ api.Principal, req api.N
 		return api.Repository{}, err
 	}
 	b.Event("backup.repository-added", "backup repository "+r.Name+" was edited", map[string]any{"repository": r.Name})
-	if moved { // the new location may have an older copy of the repository
-		err = b.update(ctx, func(s *state) error {
-			s.reviewRepository(r.Name)
-			return nil
-		})
-	}
 	r.Changed = new(true)
-	return r.Repository, err
+	return r.Repository, b.reviewMove(ctx, old, r)
 }
 
 // editedRepository returns the request that would add a repository with the changes of an edit. The stored keys
