@@ -108,6 +108,7 @@ func (m *member) makeFeatures() {
 	m.backups = backup.New(deps, m.d.restorer(), m.admin)
 	m.volumeBackups = volumebackup.New(deps, m.admin)
 	m.admin.Backups = m.volumeBackups.OfVolume
+	m.joins.RefuseLeave = m.volumeBackups.RefuseLeave
 	haServices, definer := services.New(deps)
 	diskClaims := claims.New(deps)
 	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,

@@ -150,6 +150,10 @@ func TestKeyCommandProtectsARepository(t *testing.T) {
 		t.Error("the repository has no saved cluster")
 	}
 
+	if out := refusal(t, holder, "leave --yes"); !strings.Contains(out, "can unlock backup repository r") {
+		t.Errorf("the only node with a key command cannot leave for another reason: %s", out)
+	}
+
 	t.Log("the secret is changed, and then lost")
 	provide(second + "\n" + first)
 	replaceFile(t, vault, first)

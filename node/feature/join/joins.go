@@ -39,6 +39,9 @@ type Member interface {
 // Joins admits and removes nodes.
 type Joins struct {
 	feature.Deps
+	// RefuseLeave returns an error if another feature needs a node that leaves without --force. It may be nil.
+	RefuseLeave func(node string) error
+
 	member   Member
 	accounts *targets.Accounts
 	fences   *fencing.Fences

@@ -64,6 +64,9 @@ func (jo *Joins) leave(ctx context.Context, _ api.Principal, q api.Leave) (api.D
 	if err == nil && !q.Force {
 		err = jo.refuseSetAside(node)
 	}
+	if err == nil && !q.Force && others > 0 && jo.RefuseLeave != nil {
+		err = jo.RefuseLeave(node)
+	}
 	if err != nil {
 		return api.Done{}, err
 	}

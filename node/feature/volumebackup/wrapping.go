@@ -106,8 +106,20 @@ func (e lockedError) Unwrap() error { return e.error }
 
 // unlockAdvice returns what an operator can do if no node can unwrap the secrets.
 func (r *repository) unlockAdvice() string {
-	return checkKeyCommand(strings.Join(slices.Sorted(maps.Keys(r.SecretIDs)), " or ")) + "; if the secret is lost, " +
-		"repeat the command that added the repository, with --replace"
+	return checkKeyCommand(strings.Join(slices.Sorted(maps.Keys(r.SecretIDs)), " or ")) + ", or give another storage node " +
+		"that command; if the secret is lost, repeat the command that added the repository, with --replace"
+}
+
+// RefuseLeave returns an error if no other node could unlock a repository after a node has left.
+func (b *Backups) RefuseLeave(node string) error {
+	for _, r := range b.repositories() {
+		if len(r.SecretIDs) == 1 && r.SecretIDs[node] != "" {
+			return failure("set storage.key_command on another storage node and restart clusterd there, "+
+				"or leave with --force if you have the repository's passphrase and S3 keys",
+				"only the key command of %s can unlock backup repository %s, so backups and restores would stop", node, r.Name)
+		}
+	}
+	return nil
 }
 
 // unwrap sets r.secrets from r.wrapped, with the help of any node that has one of the secrets.
