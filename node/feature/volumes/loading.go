@@ -197,6 +197,10 @@ func loadProblems(p status.View) (out []api.Problem) {
 			problem.Action = fmt.Sprintf("if the %s had reported success, run %s; otherwise %s",
 				v.Loading.Kind, advice.Run("volume accept %s", v.Name), problem.Action)
 		}
+		// Only a filled volume gets the identity of its original, and its hosts may have written to it since.
+		if v.Identity.UUID != "" {
+			problem.Severity, problem.Command = api.HealthFaulted, advice.Run("volume accept %s", v.Name)
+		}
 		if problem.Cause != "" {
 			out = append(out, problem)
 		}

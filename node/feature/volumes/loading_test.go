@@ -27,4 +27,8 @@ func TestOnlyStuckLoadsAreProblems(t *testing.T) {
 		!strings.Contains(got[1].Action, "clusteradm volume accept interrupted") {
 		t.Errorf("got %+v", got)
 	}
+	p.Storage.Volumes["interrupted"].Identity.UUID = "original"
+	if got := loadProblems(p)[1]; got.Severity != api.HealthFaulted || got.Command != "clusteradm volume accept interrupted" {
+		t.Errorf("after a restore in place: got %+v", got)
+	}
 }
