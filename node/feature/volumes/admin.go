@@ -41,7 +41,7 @@ func (m *Admin) Features() []feature.Feature {
 	dead := &mover{m: m, stuck: deadOwner, move: m.takeOver}
 	lost := &mover{m: m, stuck: lostDisks, move: m.handOverFromLostDisks,
 		schedule: moveSchedule{after: diskLossGrace, pause: firstMovePause}}
-	return []feature.Feature{m.loadFeature(), m.cloneFeature(), m.setAsideFeature(), m.hiddenFeature(), {
+	return []feature.Feature{m.loadFeature(), m.cloneFeature(), m.setAsideFeature(), m.hiddenFeature(), m.lostRestoresFeature(), {
 		Routes:   m.volumeRoutes,
 		Erasures: leader.ExpiredVolumes,
 		Problems: m.unverifiedProblems,
