@@ -22,6 +22,8 @@ func formatOfState(v *storage.Volume) uint32 {
 	switch {
 	case v.Identity.UUID != "":
 		return storage.FormatWithReplace
+	case v.Identity.Imported:
+		return storage.FormatWithImportedIdentity
 	case v.IsReserved():
 		return storage.FormatWithReserve
 	case v.HeldSnapshot() != nil:

@@ -3,12 +3,16 @@ package supervisor
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -23,8 +27,9 @@ type firstFrame struct {
 func (f firstFrame) OnState(ipc.State) { f.got <- "state" }
 func (f firstFrame) OnShutdown()       { f.got <- "shutdown" }
 
-// frameFor returns what the storage worker of n1 receives for a state that has the volume v.
-func frameFor(t *testing.T, protocol int, v *storage.Volume) string {
+// frameFor returns what the storage worker of n1 receives for a state that has the volume v. The
+// argument rest is the JSON of the remaining storage state.
+func frameFor(t *testing.T, protocol int, v *storage.Volume, rest, volumeDir string) string {
 	t.Helper()
 	dir, worker := t.TempDir(), firstFrame{got: make(chan string, 2)}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -45,9 +50,9 @@ func frameFor(t *testing.T, protocol int, v *storage.Volume) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := New(Config{RunDir: dir, Clock: env.Real{}, Log: zap.NewNop(), Changed: func() {}})
+	w := New(Config{RunDir: dir, VolumeDir: volumeDir, Clock: env.Real{}, Log: zap.NewNop(), Changed: func() {}})
 	w.SetState(ipc.State{Stamp: ipc.Stamp{Index: 1}, Node: "n1", Incarnation: 1, Format: storage.FormatWithSnapshots,
-		Volumes: map[string]json.RawMessage{"v": record}})
+		Storage: json.RawMessage(rest), Volumes: map[string]json.RawMessage{"v": record}})
 	wg.Go(func() { _ = w.serveConn(ctx, Kind{Name: ipc.Storage, Sections: ipc.SectionStorage}, c) })
 	select {
 	case frame := <-worker.got:
@@ -65,18 +70,57 @@ func TestOldWorkerIsStoppedBeforeItMishandlesAVolume(t *testing.T) {
 		node, want string
 		protocol   int
 	}{
-		"encrypted":    {storage.Volume{Encrypted: true}, "n1", "shutdown", 1},
-		"view":         {storage.Volume{Source: &storage.Source{Origin: storage.Origin{ReadOnly: true}}}, "n1", "shutdown", 1},
-		"clone":        {storage.Volume{Filling: []string{"n1"}}, "n1", "shutdown", 1},
-		"load":         {storage.Volume{Loading: &storage.Loading{}}, "n1", "shutdown", 1},
-		"rollback":     {storage.Volume{Rollback: &storage.Rollback{}}, "n1", "shutdown", 1},
-		"plain":        {storage.Volume{}, "n1", "state", 1},
-		"another node": {storage.Volume{Encrypted: true}, "n2", "state", 1},
-		"new worker":   {storage.Volume{Encrypted: true}, "n1", "state", ipc.Protocol},
+		"encrypted":     {storage.Volume{Encrypted: true}, "n1", "shutdown", 1},
+		"view":          {storage.Volume{Source: &storage.Source{Origin: storage.Origin{ReadOnly: true}}}, "n1", "shutdown", 1},
+		"clone":         {storage.Volume{Filling: []string{"n1"}}, "n1", "shutdown", 1},
+		"load":          {storage.Volume{Loading: &storage.Loading{}}, "n1", "shutdown", 1},
+		"rollback":      {storage.Volume{Rollback: &storage.Rollback{}}, "n1", "shutdown", 1},
+		"minimum":       {storage.Volume{Config: core.Config{MinInSync: 2}}, "n1", "shutdown", 2},
+		"imported WWID": {storage.Volume{Identity: storage.Identity{Imported: true}}, "n1", "shutdown", 2},
+		"replaced":      {storage.Volume{Identity: storage.Identity{UUID: "u"}}, "n1", "shutdown", 2},
+		"supported":     {storage.Volume{Encrypted: true}, "n1", "state", 2},
+		"plain":         {storage.Volume{}, "n1", "state", 1},
+		"another node":  {storage.Volume{Encrypted: true}, "n2", "state", 1},
+		"new worker":    {storage.Volume{Encrypted: true}, "n1", "state", ipc.Protocol},
 	} {
 		tc.volume.Name, tc.volume.Config.ISR = "db", []string{tc.node}
-		if got := frameFor(t, tc.protocol, &tc.volume); got != tc.want {
+		if got := frameFor(t, tc.protocol, &tc.volume, "{}", ""); got != tc.want {
 			t.Errorf("%s: the worker received %s, want %s", name, got, tc.want)
+		}
+	}
+}
+
+func TestOldWorkerGetsNoFloatingAddress(t *testing.T) {
+	t.Parallel()
+	if got := frameFor(t, 2, &storage.Volume{}, `{"addresses":{"192.0.2.9":{"port":1000}}}`, ""); got != "shutdown" {
+		t.Errorf("the worker received %s, want shutdown", got)
+	}
+}
+
+// The replica on n1 was last in sync in epoch 5. A resync by an old worker would overwrite it.
+func TestOldWorkerOverwritesNoDivergedReplica(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	f, err := meta.Create(filepath.Join(dir, "v.rep"), "v")
+	if err != nil {
+		t.Fatal(err)
+	}
+	known := core.Config{UUID: "v", Lineage: "first", Epoch: 5, Primary: "n1", ISR: []string{"n1"}}
+	if err := errors.Join(f.Apply(&core.Persist{Config: &known, Boot: "b", Sync: true}), f.Close(false)); err != nil {
+		t.Fatal(err)
+	}
+	for lineage, want := range map[string]string{
+		core.ForcedLineage("second", "first", 3): "shutdown",
+		core.ForcedLineage("second", "first", 6): "state",
+		"first":                                  "state",
+	} {
+		member := storage.Volume{Config: core.Config{UUID: "v", Lineage: lineage, Epoch: 9, ISR: []string{"n2"}}}
+		removed := member
+		member.Config.Others, removed.Dropped = []core.Other{{Node: "n1"}}, map[string]uint64{"n1": 9}
+		for _, v := range []*storage.Volume{&member, &removed} {
+			if got := frameFor(t, 2, v, "{}", dir); got != want {
+				t.Errorf("lineage %s, removed %v: the worker received %s, want %s", lineage, v.Dropped, got, want)
+			}
 		}
 	}
 }
