@@ -19,6 +19,9 @@ import (
 
 const passphraseUsage = "read the passphrase from this file, which must have one line (- is standard input)"
 
+// recordedSavesFormat is the first cluster format that records saves, and that has api.Save.WillConfirm.
+const recordedSavesFormat = 4
+
 func (a *app) saveCmd() *cobra.Command {
 	const name = "cluster save"
 	var file string
@@ -49,10 +52,13 @@ in a restore, so save again after you change the configuration.`
 		if err := checkWritable(args[0]); err != nil {
 			return fmt.Errorf("%s: write %s: %w", name, args[0], err)
 		}
-		s, err := a.postSave(c.Context(), api.Save{Passphrase: phrase, WillConfirm: true})
-		if err != nil && api.AsError(err).Code == api.CodeUsage { // an older leader rejects the field, and records no saves
-			s, err = a.postSave(c.Context(), api.Save{Passphrase: phrase})
+		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
+		defer cancel()
+		st, err := get[api.Status](ctx, a, api.PathStatus)
+		if err != nil {
+			return err
 		}
+		s, err := a.postSave(c.Context(), api.Save{Passphrase: phrase, WillConfirm: st.Format.InForce >= recordedSavesFormat})
 		if err != nil {
 			return err
 		}
