@@ -169,6 +169,7 @@ func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)
 // report prints err in the requested output format and returns the exit status.
 func (a *app) report(err error) int {
 	e := api.AsError(err)
+	explainUnknownField(e)
 	e.NextAction = api.ActionOf(e.Next) // the command may have replaced the node's advice
 	e.Message, e.Next = printable.Shorten(e.Message), printable.Shorten(e.Next)
 	if e.Code == "" {
