@@ -37,8 +37,8 @@ func reusedNumberWarning(s *storage.State, l storage.LUN) string {
 	if !s.RetiredFor(l.Target, l.Number, l.Volume) {
 		return ""
 	}
-	return fmt.Sprintf("LUN %d belonged to another volume before, and a host that still uses that disk now writes to this volume; "+
-		"without --lun, the cluster selects an unused number", l.Number)
+	return fmt.Sprintf("LUN %d may have belonged to another volume before, and a host that still uses that disk now writes "+
+		"to this volume; without --lun, the cluster selects an unused number", l.Number)
 }
 
 // guardPromotion returns an error if c would put older data under a user of the volume. From
