@@ -1233,6 +1233,8 @@ export interface Filesystem {
   waits?: string[];
   /** the newest first */
   replays?: JournalReplay[];
+  /** DeviceSizes has the size of the filesystem's device in bytes, for each host that has reported it. */
+  device_sizes?: Record<string, number>;
 }
 
 /**
@@ -2526,6 +2528,8 @@ export type ProblemCode =
   | "filesystem.not-grown"
   | "filesystem.incomplete"
   | "filesystem.out-of-service"
+  | "filesystem.blocked"
+  | "filesystem.unsafe-mount"
   | "node.no-crash-reports"
   | "volume.incomplete"
   | "cluster.key-not-saved"
