@@ -69,6 +69,8 @@ func (r *record) describeHost(node string, c *cluster) api.FilesystemHost {
 		h.State, h.Why = api.MountUnmounting, "the volume is about to be rolled back"
 	case c.volume(r) != nil && r.rollingBack(c.volume(r)):
 		h.Why = "the volume is being rolled back"
+	case report.Mounted && c.detachedByPromotion(r, node):
+		h.State, h.Why = api.MountUnmounted, whyDetached
 	case report.Mounted && (r.Size > 0 || !r.Existing):
 		h.State = api.MountMounted
 	case c.outOfService(r):
@@ -83,6 +85,14 @@ func (r *record) describeHost(node string, c *cluster) api.FilesystemHost {
 		h.Why = r.remountFirst()
 	}
 	return h
+}
+
+const whyDetached = "the node has lost the disk after a forced promotion, so its mount is unusable"
+
+// detachedByPromotion reports whether a node lacks the disk of a volume that a forced promotion has taken back in time.
+func (c *cluster) detachedByPromotion(r *record, node string) bool {
+	v := c.volume(r)
+	return v != nil && v.Forced.LastLoss() != 0 && !c.attached(r, node)
 }
 
 // formatProgress returns why the hosts wait for a volume that is not formatted or adopted yet.
@@ -178,6 +188,9 @@ func (r *record) problems(x api.ManagedFilesystem, c *cluster) (out []api.Proble
 				p.Cause, p.Action, p.Command, h.Error = h.Error.Message, "cancel the adoption, which keeps the volume", remove, nil
 			case r.Size == 0:
 				p.Action = "wait until the volume is prepared; the node then mounts the filesystem automatically"
+			case h.Why == whyDetached:
+				p.Action, p.Command = "reset "+h.Node+" to discard its cached data; it then mounts the filesystem automatically",
+					advice.Run("fs show %s", x.Name)
 			case automatic:
 				p.Action = "wait for the mount; if it does not finish, check the clusterd log on " + h.Node +
 					" and retry with this command"
