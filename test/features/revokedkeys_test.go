@@ -35,7 +35,7 @@ func TestATenantCannotEndARevocation(t *testing.T) {
 	tenant.OK("POST", hosts, host("k8s.one", "a"), nil)
 }
 
-func TestARevocationCoversEveryNameOfAKey(t *testing.T) {
+func TestARevocationNamesTheOtherHostsWithTheKey(t *testing.T) {
 	t.Parallel()
 	n := inprocess.New(t, 1).Up().Leader()
 	admin := cluster.NewCaller(t, n.API())
@@ -50,13 +50,13 @@ func TestARevocationCoversEveryNameOfAKey(t *testing.T) {
 	}
 	var done api.Done
 	admin.OK("DELETE", api.PathCredentials+"/"+ids["k8s.one"], nil, &done)
-	if !strings.Contains(done.Message, "k8s.twin") {
+	if !strings.Contains(done.Message, "valid for k8s.twin until") {
 		t.Errorf("the second host is not named: %s", done.Message)
 	}
 	var hosts api.List[api.Host]
 	admin.OK("GET", api.PathHosts, nil, &hosts)
 	for _, h := range hosts.Items {
-		if (h.Credential.State == api.CredentialRevoked) != (h.Name == "k8s.one" || h.Name == "k8s.twin") {
+		if (h.Credential.State == api.CredentialRevoked) != (h.Name == "k8s.one") {
 			t.Errorf("the key of %s is %s", h.Name, h.Credential.State)
 		}
 	}

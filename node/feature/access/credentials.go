@@ -3,7 +3,6 @@ package access
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -106,37 +105,33 @@ func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) 
 			advice.Run("disk detach VOLUME --host %s", name)+" for each of its disks, then "+advice.Run("host remove %s", name),
 			"the cluster uses format %d, but format %d is required for revoking a token", a.Format(), records.Format)
 	}
-	h := s.Hosts[name]
-	done, err := a.revokeRecord(ctx, s, h)
+	var disks []string
+	for _, v := range s.DisksOfHost(name) {
+		disks = append(disks, v.Name)
+	}
+	res, err := a.Apply(ctx, storage.HostChange{Name: name, Key: s.Hosts[name].Key, Revoke: true})
 	if err != nil {
 		return api.Done{}, err
 	}
-	// Cloned machines register one key under several names. Other owners are left out, because a tenant
-	// can register a key without having it. Repeating an interrupted request revokes the remaining names.
-	s = a.inventory().storage
-	for _, other := range slices.Sorted(maps.Keys(s.Hosts)) {
-		if twin := s.Hosts[other]; twin.Tenant == h.Tenant && twin.Key == cmp.Or(h.Key, h.RevokedKey) {
-			also, err := a.revokeRecord(ctx, s, twin)
-			if err != nil {
-				return api.Done{}, err
-			}
-			done.Index, done.Message = also.Index, done.Message+"; because it has the same key, "+also.Message
-		}
-	}
-	a.Settle(ctx, done.Index)
-	return done, nil
-}
-
-// revokeRecord revokes the key in the record of one host, and detaches the disks of that host.
-func (a *Access) revokeRecord(ctx context.Context, s *storage.State, h *storage.Host) (api.Done, error) {
-	var disks []string
-	for _, v := range s.DisksOfHost(h.Name) {
-		disks = append(disks, v.Name)
-	}
-	text := "the token of host " + h.Name + " is revoked"
+	a.Settle(ctx, res.Index)
+	text := "the token of host " + name + " is revoked"
 	if len(disks) > 0 {
 		text += ", and its disks are detached: " + strings.Join(disks, ", ")
 	}
-	res, err := a.Apply(ctx, storage.HostChange{Name: h.Name, Key: h.Key, Revoke: true})
-	return httpapi.Done(res, err, text)
+	if others := hostsWithSameKey(s, s.Hosts[name]); len(others) > 0 {
+		text += "; the same key is still valid for " + strings.Join(others, ", ") + " until you revoke it there too"
+	}
+	return httpapi.Done(res, nil, text)
+}
+
+// hostsWithSameKey returns the other hosts of h's owner that have its key, as cloned machines do. They are not
+// revoked automatically, because a host can register a key without having it, and could thus cut off another host.
+func hostsWithSameKey(s *storage.State, h *storage.Host) (names []string) {
+	for name, other := range s.Hosts {
+		if name != h.Name && other.Tenant == h.Tenant && other.Key == cmp.Or(h.Key, h.RevokedKey) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
