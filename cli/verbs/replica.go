@@ -358,7 +358,8 @@ you name that node with --give-up.
 
 An out-of-sync replica is refused while a service runs on the volume, or a host
 has it attached or is logged in, because their cached data would corrupt the
-older contents. If they cannot stop, reset their hosts and add --force.
+older contents. If they cannot stop, reset their hosts and add --force. With
+cluster format 4, the disk is then detached from its hosts.
 
 Afterward, the other replicas are resynchronized from this one. A replica that
 may have newer data is set aside first (see "volume adopt"). As an exception, if
