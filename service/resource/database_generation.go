@@ -42,7 +42,7 @@ if [ -s "$own" ]; then
 	accepted=$(cat "$own")
 	put "$own" "$accepted$IFS$3"
 fi
-for dir in $2; do put "$dir/` + generationFile + `" "$3"; done
+for dir in $2; do [ "$dir" -ef "$1" ] || put "$dir/` + generationFile + `" "$3"; done
 put "$own" "$3"`
 
 // innodbDirs returns the directories of InnoDB on the service's filesystems, other than the data

@@ -22,7 +22,8 @@ renew first; cp -r data redo undo old; renew second
 		"rm data/*; interrupt 2":          false,
 		"interrupt 2":                     false,
 		"interrupt 3; interrupt 2":        false,
-		"interrupt 4":                     false,
+		"ln -s data link; printf 'link\\nredo\\nundo' >list; interrupt 3": false,
+		"interrupt 4": false,
 	} {
 		dir := t.TempDir()
 		if out, err := shell(t, dir, prelude+events, renewGenerations); err != nil {
