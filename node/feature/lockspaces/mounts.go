@@ -22,6 +22,10 @@ import (
 // reportKey is the key of a nodeReport in a lease renewal.
 const reportKey = "mounts"
 
+// formatWithMounts is the first cluster format in which nodes send a nodeReport, and in which the
+// leader evicts a stranded host.
+const formatWithMounts = 4
+
 // blockedAfter is how long a blockage must last before it is reported. It exceeds a failover and the
 // freeze for a snapshot.
 const blockedAfter = 40 * time.Second
@@ -77,6 +81,14 @@ func (w *mountWatch) update(now env.Boot) {
 func (w *mountWatch) report() any {
 	if r := w.latest.Load(); r != nil && len(*r) > 0 {
 		return *r
+	}
+	return nil
+}
+
+// reportMounts returns this node's report if the cluster format allows it.
+func (lo *lockspaces) reportMounts() any {
+	if r := lo.mounts.report(); r != nil && lo.Format() >= formatWithMounts {
+		return r
 	}
 	return nil
 }

@@ -31,7 +31,8 @@ const strandedTimeout = time.Minute
 func strandedHosts(p *status.View) map[string]*storage.Volume {
 	hosts := map[string][]lockspace.Claim{} // by WWID
 	for _, c := range p.Locks.Claims {
-		if c.Kind == lockspace.SharedMount && running(p, c.Node) {
+		// A claim begins before its mount and ends after it. Only a mount holds locks.
+		if c.Kind == lockspace.SharedMount && running(p, c.Node) && slices.Contains(p.Leases[c.Node].Mounts, c.Table) {
 			for _, id := range c.Disk.WWIDs {
 				hosts[id] = append(hosts[id], c)
 			}
@@ -77,12 +78,16 @@ func strandedHost(p *status.View, v *storage.Volume, mounts []lockspace.Claim) (
 	return node
 }
 
-// dispensable reports whether the cluster keeps its quorum and its volumes writable without a node.
+// dispensable reports whether the cluster keeps its quorum and its volumes writable without a node. A
+// node with an exclusive disk is needed too, because that disk may still work.
 func dispensable(p *status.View, node string) bool {
 	others := func(nodes []string) int {
 		return len(slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == node || !running(p, n) }))
 	}
 	for _, v := range p.Storage.Volumes {
+		if v.Disk.Exclusive() && v.Disk.Host(node) != nil {
+			return false
+		}
 		if slices.Contains(v.Config.ISR, node) && others(v.Config.ISR) < max(1, v.Config.MinInSync) {
 			return false
 		}
@@ -105,7 +110,7 @@ func (lo *lockspaces) evictStranded(ctx context.Context) {
 	p := &status.View{Leases: lo.Table.Leases(), Raft: status.Raft{Voters: lo.Raft.Configuration().Voters()}}
 	var stranded map[string]*storage.Volume
 	lo.Cluster().Read(func(v machines.View) {
-		if p.Locks = v.Locks.State(); len(p.Locks.Claims) > 1 {
+		if p.Locks = v.Locks.State(); len(p.Locks.Claims) > 1 && v.Settings.Format() >= formatWithMounts {
 			p.Members, p.Storage, p.Fences = v.Members.State(), v.Storage.Shared(), v.Fencing.OpenFences()
 			stranded = strandedHosts(p)
 			maps.DeleteFunc(stranded, func(n string, _ *storage.Volume) bool { return !dispensable(p, n) || !targetsCanFence(v, n) })

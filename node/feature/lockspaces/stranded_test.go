@@ -15,10 +15,13 @@ import (
 // mountedView returns three voters with a volume on n1 and n2, whose primary is n1.
 func mountedView(mounted, loggedIn string) *status.View {
 	p := viewOf("n1", "n2", "n3", "n4")
-	v := &storage.Volume{Name: "fs", Disk: &storage.Disk{Target: "disk"}}
+	v := &storage.Volume{Name: "fs", Disk: &storage.Disk{Target: "disk", Shared: true}}
 	v.Identity.NAA, v.Config.Primary, v.Config.ISR = "60", "n1", []string{"n1", "n2"}
 	p.Storage, p.Raft.Voters = &storage.State{Volumes: map[string]*storage.Volume{"v": v}}, []string{"n1", "n2", "n3"}
 	for n := range strings.FieldsSeq(mounted) {
+		l := p.Leases[n]
+		l.Mounts = []string{"demo:fs"}
+		p.Leases[n] = l
 		v.Disk.Hosts = append(v.Disk.Hosts, storage.DiskHost{Name: n, Member: true, Initiator: n})
 		p.Locks.Claims = append(p.Locks.Claims, lockspace.Claim{Node: n, Kind: lockspace.SharedMount, Table: "demo:fs",
 			Disk: lockspace.Disk{WWIDs: []string{"naa.60"}}})
@@ -48,12 +51,26 @@ func TestAHostIsStrandedOnlyByItsOwnFault(t *testing.T) {
 	}
 }
 
+func TestAClaimWithoutAMountStrandsNoHost(t *testing.T) {
+	t.Parallel()
+	p := mountedView("n1 n2 n3", "n1 n3")
+	l := p.Leases["n2"]
+	l.Mounts = nil
+	p.Leases["n2"] = l
+	if got := strandedHosts(p); len(got) > 0 {
+		t.Errorf("the stranded hosts are %v", got)
+	}
+}
+
 func TestAnEvictionCostsNoQuorumAndNoVolume(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*status.View){
 		"a voter is down":       func(p *status.View) { delete(p.Leases, "n3") },
 		"the last replica":      func(p *status.View) { p.Storage.Volumes["v"].Config.ISR = []string{"n2"} },
 		"a replica is required": func(p *status.View) { p.Storage.Volumes["v"].Config.MinInSync = 2 },
+		"an exclusive disk": func(p *status.View) {
+			p.Storage.Volumes["v"].Disk = &storage.Disk{Hosts: []storage.DiskHost{{Name: "n2", Member: true}}}
+		},
 	} {
 		p := mountedView("", "")
 		if !dispensable(p, "n2") {
