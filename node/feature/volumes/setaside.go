@@ -182,6 +182,11 @@ func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storag
 	if !status.ErasureGate(&p).Differ(v) {
 		return v, nil, nil
 	}
+	if v.Config.MinInSync > 1 {
+		return nil, nil, api.Errorf(api.CodeRefused, storage.LowerMinimumCommand(v.Name, 1),
+			"cannot set the other replicas of volume %s aside: it requires %d in-sync replicas, so writes would wait "+
+				"for a full resync; lower the minimum until that resync is complete", v.Name, v.Config.MinInSync)
+	}
 	if x := p.Leases[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
 		return nil, nil, api.Errorf(api.CodeConflict, show, "a replica comparison of volume %s is already running", v.Name)
 	}
