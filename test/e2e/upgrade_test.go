@@ -31,6 +31,7 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 	c := cluster.New(t, 3)
 	for _, n := range c.Nodes {
 		n.Programs = old
+		n.UseRealBootID()
 	}
 	c.Up()
 	newFormat := from.Format < machines.Format
