@@ -159,7 +159,7 @@ func (a *accessAction) perform(ctx context.Context, r *run, x *item) error {
 	switch t := r.Storage().Targets[x.Name]; {
 	case t == nil: // the command reports that
 	case a.CHAP && len(t.Auth.Incoming) == 0: // SAFETY §13.4
-		return api.Errorf(api.CodeRefused, advice.Run("account bind ACCOUNT %s", x.Name)+", and "+repeatCommand,
+		return api.Errorf(api.CodeRefused, advice.Run("account bind NAME %s", x.Name)+", and "+repeatCommand,
 			"target %s has lost its accounts since its recovery, and would accept logins without CHAP", x.Name)
 	case hasEntries(t.ACL) && digestOf(t.ACL) != digestOf(a.ACL):
 		x.note("it replaces the entries that were added since the recovery")
