@@ -264,6 +264,8 @@ type LUN struct {
 	// Placeholder is set if Device only describes a volume that cannot be opened yet, and Gate admits
 	// no I/O. Sessions continue when the real device replaces it.
 	Placeholder bool
+	// Loss reports lost writes to the hosts, unless it is nil. It may change only together with Gate.
+	Loss *WriteLoss
 }
 
 // sameUnit reports whether another LUN has the same device, gate, reservations and identity.
@@ -283,9 +285,6 @@ type Serving struct {
 	// READ CAPACITY then gets 29/07 instead of 29/00, so that its initiator can treat 29/00 as the loss
 	// of its unflushed writes.
 	Intact bool
-	// WritesLost is set if writes were in the cache when the power was lost. The first flush of each
-	// host that continues without scanning the disk then fails.
-	WritesLost bool
 }
 
 // Identity is a volume's SCSI identity. It is fixed at creation and the same on every node.

@@ -134,9 +134,6 @@ func (t *task) check() *outcome {
 	if t.full {
 		return &outcome{status: scsi.StatusTaskSetFull}
 	}
-	if s := t.lostWrites(); s != nil {
-		return bad(s)
-	}
 	// Request data only if the unit would accept it. run checks the gate again.
 	if t.missing {
 		err := t.admitted()

@@ -1,7 +1,10 @@
 package target
 
 import (
+	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -32,7 +35,7 @@ func (t *task) classify() {
 	}
 	cmd := t.cdb.Cmd
 	scans := cmd.Op == scsi.OpInquiry && !t.cdb.Is(scsi.FEVPD) || isReadCapacity(cmd)
-	if !scans && cmd.Effect != scsi.EffectRead && cmd.Effect != scsi.EffectWrite && cmd.Effect != scsi.EffectFlush {
+	if !scans && !accessesData(cmd) {
 		return
 	}
 	h := &t.s.srv.hosts
@@ -44,25 +47,79 @@ func (t *task) classify() {
 	if _, known := h.continued[t.s.nexus]; !known && len(h.continued) < maxContinued {
 		h.continued[t.s.nexus] = !scans
 	}
+	t.s.continued.Store(h.continued[t.s.nexus])
 	t.s.classified.Store(true)
 }
 
+// WriteLoss tracks which hosts need not be told any more that a volume has lost writes. A host is
+// identified by its initiator name, because libiscsi has a new nexus after each reconnection.
+//
+// Its methods take effect immediately, so the caller can report a loss before it opens the gate. The
+// zero value reports no loss.
+type WriteLoss struct {
+	// OnSettled is called, unless it is nil, when Settled has grown. It must not block.
+	OnSettled func()
+
+	active  atomic.Bool
+	flushed sync.Map // the initiators whose flushes no longer fail
+	settled sync.Map // the result of Settled
+}
+
+// Begin makes the first flush of each host fail, if that host continues without scanning the disk.
+// The hosts that were settled on another server are exempt, and a further call adds to them.
+func (l *WriteLoss) Begin(settled []string) {
+	for _, name := range settled {
+		// A name that has only scanned and read here may also belong to a guest that has continued.
+		if _, here := l.settled.Load(name); !here {
+			l.flushed.Store(name, true)
+		}
+	}
+	l.active.Store(true)
+}
+
+// End forgets the loss and its hosts.
+func (l *WriteLoss) End() {
+	l.active.Store(false)
+	l.flushed.Clear()
+	l.settled.Clear()
+}
+
+// Settled returns the sorted names of the hosts that have sent a flush to this server since the loss,
+// or have used the volume after a scan. On the next server, they would all seem to have continued.
+func (l *WriteLoss) Settled() (names []string) {
+	for key := range l.settled.Range {
+		if name, ok := key.(string); ok {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // lostWrites returns the error for the first flush of a host whose writes may be lost. Linux repeats a
-// flush after MEDIUM ERROR, which would hide the error, but not after HARDWARE ERROR.
-func (t *task) lostWrites() *scsi.Sense {
-	if t.cdb.Cmd.Effect != scsi.EffectFlush || !t.lu.writesLost.Load() || t.admitted() != nil {
+// flush after MEDIUM ERROR, which would hide the error, but not after HARDWARE ERROR. The command must
+// be inside the gate, because the loss may become known while it waits there.
+func (t *task) lostWrites() error {
+	l := t.lu.loss
+	if l == nil || !l.active.Load() || !accessesData(t.cdb.Cmd) {
 		return nil
 	}
-	// The name identifies the host, because libiscsi has a new nexus after each reconnection.
-	if _, flushedBefore := t.lu.flushedSinceLoss.LoadOrStore(t.s.name, true); flushedBefore {
+	flush, continued := t.cdb.Cmd.Effect == scsi.EffectFlush, t.s.continued.Load()
+	if flush || !continued {
+		if _, known := l.settled.LoadOrStore(t.s.name, true); !known && l.OnSettled != nil {
+			l.OnSettled()
+		}
+	}
+	if !flush {
 		return nil
 	}
-	h := &t.s.srv.hosts
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if !h.continued[t.s.nexus] {
+	if _, flushedBefore := l.flushed.LoadOrStore(t.s.name, true); flushedBefore || !continued {
 		return nil
 	}
 	t.s.log.Error("failing a flush because unflushed writes may have been lost", zap.String("volume", t.lu.volume))
-	return scsi.Check(scsi.HardwareError, scsi.ASCWriteError)
+	return fmt.Errorf("unflushed writes may have been lost: %w", scsi.Check(scsi.HardwareError, scsi.ASCWriteError))
+}
+
+func accessesData(cmd *scsi.Command) bool {
+	return cmd.Effect == scsi.EffectRead || cmd.Effect == scsi.EffectWrite || cmd.Effect == scsi.EffectFlush
 }

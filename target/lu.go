@@ -45,10 +45,7 @@ type logicalUnit struct {
 	// knowsLoss has the nexuses that have received 29/00 in this serving incarnation.
 	knowsLoss sync.Map
 	powerLost atomic.Bool // serving.PowerLost, readable without Server.mu
-	// writesLost is the same for serving.WritesLost.
-	writesLost atomic.Bool
-	// flushedSinceLoss has the names of the initiators that have sent a flush while writesLost was set.
-	flushedSinceLoss sync.Map
+	loss      *WriteLoss  // may be nil
 	// buffered is how many bytes of Options.MaxBuffered its commands hold.
 	buffered atomic.Int64
 	// begun is the number of running commands that the device started asynchronously, or could
@@ -57,7 +54,7 @@ type logicalUnit struct {
 }
 
 func newLogicalUnit(l *LUN, wg *sync.WaitGroup) *logicalUnit {
-	u := &logicalUnit{volume: l.Volume, dev: l.Device, gate: l.Gate, res: l.Reservations, id: l.Identity,
+	u := &logicalUnit{volume: l.Volume, dev: l.Device, gate: l.Gate, res: l.Reservations, id: l.Identity, loss: l.Loss,
 		ranges: &rangeQueue{}, removable: l.Removable, block: l.Device.Info().BlockSize, placeholder: l.Placeholder}
 	if u.gate == nil {
 		u.gate = Open{}
@@ -70,7 +67,6 @@ func newLogicalUnit(l *LUN, wg *sync.WaitGroup) *logicalUnit {
 	u.groups.Store(&l.Groups)
 	u.serving = l.Serving
 	u.powerLost.Store(l.Serving.PowerLost)
-	u.writesLost.Store(l.Serving.WritesLost)
 	u.limit.set(l.Limits)
 	return u
 }
@@ -91,7 +87,6 @@ func (u *logicalUnit) access(l *LUN) (code scsi.ASC) {
 	}
 	u.serving = l.Serving
 	u.powerLost.Store(l.Serving.PowerLost)
-	u.writesLost.Store(l.Serving.WritesLost)
 	u.limit.set(l.Limits)
 	return code
 }

@@ -45,11 +45,11 @@ type session struct {
 	addressPort uint16
 	// loggedOut is set when the initiator has logged out.
 	loggedOut atomic.Bool
-	// classified is set once Server.hosts has the nexus.
-	classified atomic.Bool
-	asked      atomic.Int64 // last query of a discovery session, in ns since the server's start
-	copies     copyResults
-	kept       atomic.Int64 // bytes of Data-In kept for a SNACK, of all connections
+	// classified is set once Server.hosts has the nexus, and continued is its entry there.
+	classified, continued atomic.Bool
+	asked                 atomic.Int64 // last query of a discovery session, in ns since the server's start
+	copies                copyResults
+	kept                  atomic.Int64 // bytes of Data-In kept for a SNACK, of all connections
 
 	// attentions is the number of queued unit attentions, so that the path of
 	// every command need not take mu.

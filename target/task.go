@@ -449,6 +449,8 @@ func (t *task) run(ctx context.Context) {
 		err = bad
 	} else if t.cdb.Cmd.Effect == scsi.EffectWrite && t.lu.mode.writeProtected() {
 		err = scsi.Check(scsi.DataProtect, scsi.ASCWriteProtected)
+	} else if lost := t.lostWrites(); lost != nil {
+		err = lost
 	} else if d := t.starter(); d != nil {
 		pooled := t.pooled
 		t.begun, t.pooled = d, false

@@ -39,7 +39,8 @@ func (v *Volume) detectLoss() {
 }
 
 // beginTerm updates the loss when the replica starts to serve. A later term of a replicated volume ends
-// the loss, because its hosts may have started on another primary in between.
+// the loss, because its hosts may have started on another primary in between. The caller can carry the loss
+// across terms with core.CAS.LostWrites.
 func (l *writeLoss) beginTerm(powerLost, replicated bool) {
 	switch {
 	case powerLost && l.suspect:

@@ -12,7 +12,7 @@ import (
 // record's last_cas.
 const (
 	VolumeReady = "volume.ready" // {uuid, epoch}: this node has created its replica
-	VolumeCAS   = "volume.cas"   // {uuid, request, epoch, config, isolated}
+	VolumeCAS   = "volume.cas"   // {uuid, request, epoch, config, isolated, lost_writes}
 	VolumeRead  = "volume.read"  // {}: get the index of the latest change to any record
 	// {uuid, epoch}: the primary of a volume that is being removed has drained
 	VolumeRemoved = "volume.removed"
@@ -26,6 +26,9 @@ const (
 	VolumeWriteThrough = "volume.write-through" // {uuid, epoch}: the primary has storage.cache = "sync"; since cluster format 3
 	// {uuid, epoch, size, label}: an in-sync replica is newer than its record; since cluster format 4
 	VolumeNewer = "volume.newer"
+	// {uuid, epoch, settled, lost_writes}: these hosts need no report of the write loss of that epoch, which
+	// ends unless lost_writes is set; since cluster format 4
+	VolumeSettled = "volume.settled"
 )
 
 // AgesRequest is the body of VolumeAges. It reports the data generations of the in-sync replicas of
@@ -47,6 +50,9 @@ type VolumeRequest struct {
 	// Isolated means that the replica seems to be cut off from the replication network, so the leader
 	// may refuse the change for the sake of the other replicas. Since FormatWithIsolation.
 	Isolated bool `json:"isolated,omitempty"`
+	// LostWrites and Settled concern the volume's storage.WriteLoss. Since storage.FormatWithWriteLoss.
+	LostWrites bool     `json:"lost_writes,omitempty"`
+	Settled    []string `json:"settled,omitempty"`
 }
 
 // FormatWithIsolation is the first cluster format that has VolumeRequest.Isolated.

@@ -82,5 +82,5 @@ func (m *Member) sendCAS() {
 	r := m.pendingCAS
 	r.sentAt = m.now
 	m.ready().CAS = append(m.ready().CAS,
-		CAS{Request: r.Request, Epoch: r.Epoch, Config: r.Config.Clone(), Contest: m.contestOf(r)})
+		CAS{Request: r.Request, Epoch: r.Epoch, Config: r.Config.Clone(), Contest: m.contestOf(r), LostWrites: r.LostWrites})
 }

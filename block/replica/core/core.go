@@ -228,6 +228,9 @@ type CAS struct {
 	Epoch   uint64
 	Config  Config
 	Contest Contest // may differ between the retries of a request
+	// LostWrites is set for the promotion of a replica that may have lost unflushed writes. No in-sync
+	// replica is then in a better condition.
+	LostWrites bool
 }
 
 // Outcome is the result of a CAS.

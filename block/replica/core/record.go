@@ -74,7 +74,7 @@ func (m *Member) applyRecord(c Config) {
 func (m *Member) requestCAS(c Config, bid bool) {
 	m.lastRequestID++
 	m.pendingCAS = &casRequest{CAS: CAS{Request: m.opts.Incarnation + "-" + strconv.FormatUint(m.lastRequestID, 10),
-		Epoch: m.record.Epoch, Config: c}, promotion: bid}
+		Epoch: m.record.Epoch, Config: c, LostWrites: bid && m.health.suspect}, promotion: bid}
 	m.sendCAS()
 	if m.term != nil {
 		m.updateEffectiveSet()

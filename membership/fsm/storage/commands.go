@@ -84,6 +84,7 @@ const (
 	kindVolumeSet
 	kindOverAllowance
 	kindVolumeReplace
+	kindLossSettle
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -154,6 +155,8 @@ type VolumeCAS struct {
 	Epoch   uint64         `json:"epoch"`
 	Config  replica.Config `json:"config"`
 	By      string         `json:"by,omitempty"` // the requesting member; empty means the primary
+	// LostWrites begins a new Volume.WriteLoss. Since FormatWithWriteLoss.
+	LostWrites bool `json:"lost_writes,omitempty"`
 }
 
 // VolumeRemove puts a volume that no LUN maps into the state Removing. Its primary then drains the
@@ -262,7 +265,7 @@ func (c VolumeReady) FSMKind() (fsm.ID, uint16, uint32) {
 	return fsm.Storage, kindVolumeReady, 1
 }
 func (c VolumeCAS) FSMKind() (fsm.ID, uint16, uint32) {
-	if c.Config.MinInSync != 0 {
+	if c.Config.MinInSync != 0 || c.LostWrites {
 		return fsm.Storage, kindVolumeCAS, 2
 	}
 	return fsm.Storage, kindVolumeCAS, 1
@@ -390,6 +393,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeCache) }},
 		{Number: kindVolumeReserve, Name: "volume-reserve", Since: FormatWithReserve, MaxVersion: 1,
 			New: func() any { return new(VolumeReserve) }},
+		{Number: kindLossSettle, Name: "loss-settle", Since: FormatWithWriteLoss, MaxVersion: 1,
+			New: func() any { return new(LossSettle) }},
 		settingsKind[VolumeSet](kindVolumeSet, "volume-set"),
 		{Number: kindOverAllowance, Name: "over-allowance-set", Since: FormatWithAllowance, MaxVersion: 1,
 			New: func() any { return new(OverAllowanceSet) }},

@@ -462,6 +462,9 @@ func (m *Machine) volumeCAS(index uint64, c *VolumeCAS) (any, error) {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: why}
 	}
 	v.changeTo(index, c.Request, c.Config)
+	if c.LostWrites {
+		v.WriteLoss = &WriteLoss{Epoch: v.Config.Epoch}
+	}
 	return v.Clone(), nil
 }
 

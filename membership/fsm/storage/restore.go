@@ -48,6 +48,7 @@ func (v *Volume) resume(raise func(uint64) uint64) {
 	v.Config.Epoch, v.MaybeUndeleted = raise(v.Config.Epoch), v.IsHidden()
 	v.interruptSnapshotWork()
 	v.interruptLoad()
+	v.forgetWriteLoss()
 	v.markUnproven()
 }
 
@@ -97,6 +98,7 @@ func (v *Volume) rollBack(index uint64, raise func(epoch uint64) uint64) {
 	v.MaybeUndeleted = v.IsHidden()
 	v.interruptSnapshotWork()
 	v.interruptLoad()
+	v.forgetWriteLoss()
 	if v.Unproven() {
 		v.markUnproven()
 	} else if len(v.Config.Members()) > 1 {

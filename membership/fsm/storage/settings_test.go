@@ -48,7 +48,7 @@ func TestEveryFieldOfTheRecordIsASettingOrHasARule(t *testing.T) {
 		"is derived from the source in the label":           {"SourceAccess"},
 		"comes from the replicas' metadata":                 {"Config", "Copies", "Ages"},
 		"is reported again by the replicas":                 {"Snapshots", "LastSnapshot", "Origin", "Filling"},
-		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept", "DeletedName"},
+		"describes work that a recovery ends":               {"State", "Dropped", "Replacing", "Stay", "Short", "Kept", "DeletedName", "WriteLoss"},
 		"describes the history of the record":               {"Created", "Changed", "Request", "LastCAS", "Forced", "RestoredFrom", "FormerName"},
 		"is set by a recovery":                              {"MaybeUndeleted"},
 		"belongs to a volume without replicas":              {"LV"},

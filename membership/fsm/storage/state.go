@@ -155,6 +155,9 @@ type Volume struct {
 	// LimitCeiling holds the I/O limits that an operator has set for a tenant's volume. The tenant may
 	// only choose Limits within them. Since FormatWithVolumeSet.
 	LimitCeiling Limits `json:"limit_ceiling,omitzero"`
+
+	// WriteLoss is set while a new primary must report lost writes. Since FormatWithWriteLoss.
+	WriteLoss *WriteLoss `json:"write_loss,omitempty"`
 }
 
 // Clone returns a deep copy.

@@ -46,7 +46,8 @@ func (m *Admin) Features() []feature.Feature {
 		Erasures: leader.ExpiredVolumes,
 		Problems: m.unverifiedProblems,
 		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
-			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough, ipc.VolumeNewer),
+			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough, ipc.VolumeNewer,
+			ipc.VolumeSettled),
 		LeaderTasks: []leader.Task{
 			{Name: "remove deleted volumes of fenced nodes", Every: leader.SlowInterval, Limit: time.Minute,
 				Run: m.removeAbandoned},

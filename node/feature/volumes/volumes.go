@@ -78,7 +78,9 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 		if err := m.delayChange(&v, from, &b); err != nil {
 			return 0, err
 		}
-		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from}
+		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from, LostWrites: b.LostWrites}
+	case ipc.VolumeSettled:
+		c = storage.LossSettle{UUID: b.UUID, Epoch: b.Epoch, Initiators: b.Settled, End: !b.LostWrites}
 	case ipc.VolumeRemoved:
 		c = storage.VolumeRemoved{UUID: b.UUID, Epoch: b.Epoch}
 	case ipc.VolumeGiven:

@@ -69,6 +69,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		}
 		if v == nil {
 			v = &volume{uuid: id, gate: NewVolumeGate(w.gate)}
+			v.loss.hosts.OnSettled = func() { w.checkVolume(id) }
 			w.vols[id] = v
 		}
 		if labelChanges(want.node, v.lastCheck.rec, rec) {
@@ -106,6 +107,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		w.ensureFiller(ctx, want.node, v.member, rec)
 		role := v.roleOf(want, rec)
 		v.serving = role.Access == Serving
+		w.trackWriteLoss(ctx, v, rec) // before the gate opens
 		if v.setRole(rec, role) {
 			reset = append(reset, v.uuid)
 		}
@@ -182,11 +184,11 @@ func (v *volume) servingNotice(rec *fsmstorage.Volume) target.Serving {
 	if v.lease == 0 || v.member == nil {
 		return target.Serving{Intact: true}
 	}
-	lost := v.member.rep.State().PowerLost
+	lost := v.member.rep.State().PowerLost || v.loss.unreported
 	if len(rec.Config.Members()) == 1 && !rec.Reaches() && !lost {
 		return target.Serving{Intact: true}
 	}
-	return target.Serving{Lease: v.lease, PowerLost: lost, Intact: !lost, WritesLost: v.member.rep.LostWrites()}
+	return target.Serving{Lease: v.lease, PowerLost: lost, Intact: !lost}
 }
 
 // requestChanges requests the cluster state changes that this replica needs.

@@ -143,6 +143,7 @@ type volume struct {
 	placeholder sharedDevice
 
 	failovers failoverMeter
+	loss      writeLoss
 	label     labelUpdate
 	lastCheck lastCheck
 	// unproven reports that the record was unproven when the worker last read it.
