@@ -129,9 +129,11 @@ func (p *planner) addVolumes() {
 func (p *planner) findExisting(v *lostVolume) {
 	old, named := p.earlier[v.key()], p.here.storage.VolumeByName(v.Name)
 	same := p.here.storage.VolumeByIdentity(v.record.IdentityUUID())
-	if old != nil && old.volumeIn(p.here.storage) != old.Volume {
-		old = new(*old)
-		old.Volume, old.Backup, old.Detail = old.volumeIn(p.here.storage), "", "it was restored in place after its recovery"
+	if old != nil {
+		if id := old.volumeIn(p.here.storage); id != old.Volume {
+			old = new(*old)
+			old.Volume, old.Backup, old.Detail = id, "", "it was restored in place after its recovery"
+		}
 	}
 	switch {
 	case slices.Contains(p.request.UseVolumes, v.Name):
