@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -122,5 +124,30 @@ func TestOldWorkerOverwritesNoDivergedReplica(t *testing.T) {
 				t.Errorf("lineage %s, removed %v: the worker received %s, want %s", lineage, v.Dropped, got, want)
 			}
 		}
+	}
+}
+
+// Opening a FIFO blocks like a read from a hung disk.
+func TestHungDiskDoesNotBlockTheCheckOfAnOldWorker(t *testing.T) {
+	t.Parallel()
+	w := New(Config{VolumeDir: t.TempDir(), Clock: env.Real{}, Log: zap.NewNop()})
+	path := filepath.Join(w.VolumeDir, "v.rep")
+	if err := syscall.Mkfifo(path, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	safe := safeLineages{}
+	lost := func(lineage, inSync, behind string) bool {
+		v := &storage.Volume{Config: core.Config{UUID: "v", Lineage: core.ForcedLineage(lineage, "first", 3),
+			ISR: []string{inSync}, Others: []core.Other{{Node: behind}}}}
+		return w.lostPromotion(t.Context(), v, "n1", safe, w.Clock.Now())
+	}
+	if lost("second", "n1", "n2") || lost("second", "n2", "n1") {
+		t.Error("a replica that was in sync after the promotion counts as diverged")
+	}
+	if !lost("third", "n2", "n1") {
+		t.Fatal("a replica that cannot be read after another promotion counts as safe")
+	}
+	if err := os.WriteFile(path, nil, 0o600); err != nil { // ends the abandoned read
+		t.Fatal(err)
 	}
 }

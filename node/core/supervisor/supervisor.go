@@ -330,10 +330,11 @@ func (w *Workers) serveConn(ctx context.Context, kind Kind, c *ipc.Control) erro
 
 func (w *Workers) push(ctx context.Context, sections ipc.Section, c *ipc.Control) {
 	var sentState, sentLease uint64
+	safe := safeLineages{}
 	for {
 		st, sg, sn := w.state.get()
 		if sg != 0 && sg != sentState {
-			if w.stopIfOutdated(ctx, c, st) || c.State(st.Only(sections)) != nil {
+			if w.stopIfOutdated(ctx, c, st, safe) || c.State(st.Only(sections)) != nil {
 				return
 			}
 			sentState = sg
