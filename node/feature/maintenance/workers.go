@@ -231,7 +231,7 @@ func planRestart(t *topology, node string, old []string, allowPause bool) (moves
 			moves = append(moves, v)
 		case !t.paths.InUse(v):
 		case len(t.peers(v, node)) > 0: // the volume would fail over, and not return
-			if b.Kind == api.ObstacleLastPath && v.Disk == nil && t.portalUser(node) != "" {
+			if b.Kind == api.ObstacleLastPath && v.Disk == nil && t.portalUsers()[node] != "" {
 				b.Next += "; or log it out until all workers are restarted"
 			}
 			found = append(found, b)
