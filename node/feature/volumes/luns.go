@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -147,6 +148,11 @@ func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, w
 		l.Shared = q.Shared
 		warning = warnings(warning, m.SecondWriterWarning(l), reusedNumberWarning(p.Storage, l),
 			placement.FailoverWarning(p.Storage, l.Volume))
+		if q.LUN == storage.NextFree {
+			m.Cluster().Read(func(v machines.View) {
+				warning = warnings(warning, selectedNumberWarning(p.Storage, l, leader.ErasurePauseIn(v)))
+			})
+		}
 	}
 	shown, err := status.LUN(p, l.Target, l.Number)
 	shown.Warning = warning
