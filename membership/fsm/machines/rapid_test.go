@@ -681,7 +681,7 @@ func check(t *rapid.T, c *machines.Cluster) {
 		}
 		re := v.PR.State()
 		for id, x := range re.Volumes {
-			if st.Volumes[id] == nil {
+			if st.Volumes[id] == nil && st.Deleted[id] == nil {
 				t.Fatalf("reservations of volume %s, which is gone", id)
 			}
 			for _, r := range s.List() {

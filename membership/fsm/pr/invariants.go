@@ -26,8 +26,9 @@ func (c checker) Size() int { return len(c.m.s.Volumes) }
 
 // Check implements invariants.Checker.
 func (c checker) Check() error {
+	kept, _ := c.m.volumes.(interface{ IsDeleted(uuid string) bool })
 	for id, v := range c.m.s.Volumes {
-		if _, _, exists := c.m.volumes.Serving(id); !exists {
+		if _, _, exists := c.m.volumes.Serving(id); !exists && (kept == nil || !kept.IsDeleted(id)) {
 			return fmt.Errorf("volume %s has reservations, but does not exist", id)
 		}
 		if err := cmp.Or(v.checkRegistrations(), v.checkHolder(), v.checkSequence()); err != nil {

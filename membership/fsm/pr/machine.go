@@ -270,5 +270,5 @@ func (m *Machine) VolumeReplaced(_ uint64, old, replacement string) {
 	delete(m.s.Volumes, old)
 }
 
-// VolumeGone deletes a volume's record. storage.Machine calls it while removing the volume.
+// VolumeGone deletes a volume's record. storage.Machine calls it while removing or purging the volume.
 func (m *Machine) VolumeGone(uuid string) { delete(m.s.Volumes, uuid) }

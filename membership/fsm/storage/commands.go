@@ -337,7 +337,7 @@ func (*Machine) Kinds() []fsm.Kind {
 	}
 	creating := func(n uint16, name string, mk func() any) fsm.Kind { // see NewVolume.version
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 4,
-			Later: []uint32{2, FormatWithTenants, FormatWithReserve}, New: mk}
+			Later: []uint32{2, FormatWithTenants, FormatWithReserve}, New: mk, Touches: []fsm.ID{fsm.PR}} // see purgeOverwritten
 	}
 	kinds := slices.Concat(diskKinds(), hostKinds(), addressKinds(), pathKinds(), []fsm.Kind{
 		creating(kindVolumeCreate, "volume-create", func() any { return new(VolumeCreate) }),
@@ -379,10 +379,10 @@ func (*Machine) Kinds() []fsm.Kind {
 		{Number: kindVolumeUndelete, Name: "volume-undelete", Since: FormatWithDeleted, MaxVersion: 1,
 			New: func() any { return new(VolumeUndelete) }},
 		{Number: kindVolumePurge, Name: "volume-purge", Since: FormatWithDeleted, MaxVersion: 1,
-			New: func() any { return new(VolumePurge) }},
+			New: func() any { return new(VolumePurge) }, Touches: []fsm.ID{fsm.PR}},
 		{Number: kindVolumeAdopt, Name: "volume-adopt",
 			Since: FormatWithAges, MaxVersion: 3, Later: []uint32{FormatWithTenants, FormatWithReserve},
-			New: func() any { return new(VolumeAdopt) }},
+			New: func() any { return new(VolumeAdopt) }, Touches: []fsm.ID{fsm.PR}},
 		{Number: kindVolumeLimit, Name: "volume-limit", Since: FormatWithLimits, MaxVersion: 1,
 			New: func() any { return new(VolumeLimit) }},
 		{Number: kindVolumeMove, Name: "volume-move", Since: FormatWithMoves, MaxVersion: 1,

@@ -23,6 +23,10 @@ const formatWithShortDeleted = 4
 // formatWithKeptOrigins is the first cluster format that sets Kept.NeedsOrigin.
 const formatWithKeptOrigins = 4
 
+// FormatWithKeptReservations is the first cluster format in which a deleted volume keeps its SCSI
+// reservations, so that a host that they exclude cannot write after an undeletion.
+const FormatWithKeptReservations = 4
+
 // Deleted is the state of a volume that can be undeleted (State.Deleted). No node serves the
 // volume, and its replicas remain as they were when they were closed.
 const Deleted VolumeState = "deleted"
@@ -141,6 +145,9 @@ func (m *Machine) retainDeleted(index uint64, v *Volume) {
 	m.s.Deleted[v.Config.UUID] = v
 }
 
+// IsDeleted reports whether a volume is in State.Deleted. Call it inside fsm.FSM.View.
+func (m *Machine) IsDeleted(uuid string) bool { return m.s.Deleted[uuid] != nil }
+
 // dropDeleted removes a volume from State.Deleted after it was purged or undeleted.
 func (m *Machine) dropDeleted(uuid string) {
 	if delete(m.s.Deleted, uuid); len(m.s.Deleted) == 0 {
@@ -153,6 +160,7 @@ func (m *Machine) purge(index uint64, v *Volume) *Gone {
 	g := v.gone(index)
 	m.s.Gone[v.Config.UUID] = g
 	m.dropDeleted(v.Config.UUID)
+	m.reserved.VolumeGone(v.Config.UUID)
 	return g
 }
 

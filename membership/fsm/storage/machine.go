@@ -512,7 +512,9 @@ func (m *Machine) volumeRemoved(index uint64, c *VolumeRemoved) (any, error) {
 	}
 	g := v.gone(index)
 	delete(m.s.Volumes, c.UUID)
-	m.reserved.VolumeGone(c.UUID)
+	if v.Kept == nil || m.format() < FormatWithKeptReservations {
+		m.reserved.VolumeGone(c.UUID)
+	}
 	if v.Kept != nil {
 		m.retainDeleted(index, v)
 	} else {

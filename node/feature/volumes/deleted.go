@@ -103,7 +103,12 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 	}); err != nil {
 		return api.Volume{}, err
 	}
-	return m.recoveredVolume(ctx, d.Config.UUID)
+	v, err := m.recoveredVolume(ctx, d.Config.UUID)
+	if m.Format() < storage.FormatWithKeptReservations {
+		v.Warning = warnings(v.Warning, "before cluster format 4, a deleted volume loses its SCSI reservations; "+
+			"if they had fenced a host, remove that host from the target's access list before you create a LUN")
+	}
+	return v, err
 }
 
 // volumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if
