@@ -24,6 +24,9 @@ func ForcedLineage(id, parent string, from uint64) string {
 	return fmt.Sprint(id, parentMark(parent), from)
 }
 
+// Forced reports whether the lineage of c is a result of ForcedLineage.
+func (c *Config) Forced() bool { return strings.Contains(c.Lineage, "+") }
+
 func parentMark(parent string) string {
 	return fmt.Sprintf("+%08x@", crc32.ChecksumIEEE([]byte(parent)))
 }

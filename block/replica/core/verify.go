@@ -132,13 +132,13 @@ func correctReplica(copies []replicaDigests, i, word int) int {
 	return -1
 }
 
-// formatWithSetAside is the first cluster format in which every node can set a replica aside.
-const formatWithSetAside = 4
+// FormatWithSetAside is the first cluster format in which every node can set a replica aside.
+const FormatWithSetAside = 4
 
 // keepsOtherVersions reports whether KeepDisputed leaves block i unchanged, because no majority
 // confirms the version of the chosen replica.
 func (m *Member) keepsOtherVersions(copies []replicaDigests, i, chosen int) bool {
-	if !m.verification.keepDisputed || m.format < formatWithSetAside {
+	if !m.verification.keepDisputed || m.format < FormatWithSetAside {
 		return false
 	}
 	majority := correctReplica(copies, i, -1)

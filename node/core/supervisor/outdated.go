@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -18,10 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
-
-// formatWithSetAside is the first format of a worker that sets diverged replicas aside. Such a worker
-// does so in every cluster format.
-const formatWithSetAside = 4
 
 // metadataTimeout limits the reads for one state. The worker receives no lease meanwhile, so the limit is
 // well below the default T_orphan (SAFETY §2.9).
@@ -65,7 +60,8 @@ func (w *Workers) unsupported(ctx context.Context, format uint32, s *ipc.State, 
 		if json.Unmarshal(record, &v) != nil || v.Shown(s.Node) && format < neededFormat(&v, s.Node) {
 			return "volume " + id
 		}
-		if format < formatWithSetAside && w.lostPromotion(ctx, &v, s.Node, safe, deadline) {
+		// A worker that can set replicas aside does so in every cluster format.
+		if format < core.FormatWithSetAside && w.lostPromotion(ctx, &v, s.Node, safe, deadline) {
 			return "possibly diverged replica of volume " + id
 		}
 	}
@@ -90,7 +86,7 @@ func neededFormat(v *storage.Volume, node string) uint32 {
 // responded by the deadline.
 func (w *Workers) lostPromotion(ctx context.Context, v *storage.Volume, node string, safe safeLineages, deadline env.Boot) bool {
 	c := &v.Config
-	if !strings.Contains(c.Lineage, "+") || safe[c.UUID] == c.Lineage {
+	if !c.Forced() || safe[c.UUID] == c.Lineage {
 		return false
 	}
 	if c.InSync(node) && !v.Unproven() {

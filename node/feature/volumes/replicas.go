@@ -313,7 +313,7 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 
 // oldReleaseAdvice returns a warning if the cluster may have nodes that cannot set a replica aside.
 func (m *Admin) oldReleaseAdvice() string {
-	if m.Format() >= formatWithSetAside {
+	if m.Format() >= core.FormatWithSetAside {
 		return ""
 	}
 	return "; a node with release 0.3.0 or older overwrites its replica instead, so upgrade it before you start it"

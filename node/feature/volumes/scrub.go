@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -82,7 +83,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		done.Message += fmt.Sprintf("; the replica on %s was set aside and is being rebuilt from %s; "+
 			"to list it, run clusteradm volume adopt",
 			strings.Join(losers, " and on "), q.From)
-	case q.From != "" && m.Format() >= formatWithSetAside:
+	case q.From != "" && m.Format() >= core.FormatWithSetAside:
 		done.Message += "; if it reports a difference, repeat this command to set the other replicas aside"
 	}
 	return done, err

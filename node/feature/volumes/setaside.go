@@ -24,9 +24,6 @@ import (
 // pathSetAside is the internal route on which a node passes a request to its storage worker.
 const pathSetAside = "/v1/cluster/set-aside"
 
-// formatWithSetAside is the first cluster format in which every node can set a replica aside on request.
-const formatWithSetAside = 4
-
 var routeSetAside = httpapi.NodeRoute[ipc.SetAsideRequest, ipc.SetAsideReply]("POST", pathSetAside, api.ForMembers)
 
 // setAsideFeature returns the routes and the status entries of set-aside replicas. The cluster state
@@ -173,10 +170,10 @@ const loserTimeout = 20 * time.Second
 func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storage.Volume,
 	winner string) (*storage.Volume, []string, error) {
 	p, id, show := m.View(ctx), v.Config.UUID, advice.Run("volume status %s", v.Name)
-	if m.Format() < formatWithSetAside {
+	if m.Format() < core.FormatWithSetAside {
 		return v, nil, nil
 	}
-	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", formatWithSetAside); err != nil {
+	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", core.FormatWithSetAside); err != nil {
 		return nil, nil, err
 	}
 	if !status.ErasureGate(&p).Differ(v) {
