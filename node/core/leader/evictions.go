@@ -29,6 +29,7 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 	// Skip this node: its renewals use the same kind of stream, and other nodes will notice if they
 	// fail. Also skip the nodes that were evicted since the leases were checked.
 	lost = slices.DeleteFunc(lost, func(l detect.Lost) bool { return l.Node == me || !slices.Contains(active, l.Member) })
+	lost = slices.DeleteFunc(lost, ld.rejoining)
 	if ld.yieldToFirstNetwork() { // even if the transfer has failed, the fault is not with the members that have one address
 		lost = slices.DeleteFunc(lost, func(l detect.Lost) bool { rec, _ := ld.Record(l.Node); return rec.Addresses.Alt == "" })
 	}

@@ -29,6 +29,7 @@ type Leader struct {
 	stuckTasks status.FailureTracker // tasks that are slow or blocked
 	health     health
 	running    atomic.Pointer[runningTasks] // the tasks of the most recent term
+	forced     atomic.Bool                  // that term is the first after a forced quorum
 
 	mu struct {
 		sync.Mutex
@@ -116,6 +117,7 @@ func (ld *Leader) runAsLeader(ctx context.Context) {
 		}
 	}
 	ld.Table.Lead()
+	ld.noteForcedQuorum()
 	defer ld.setCutOffHosts(nil)
 	var kept sync.WaitGroup
 	defer kept.Wait()

@@ -48,7 +48,7 @@ func (ld *Leader) pendingLockspaceStops() map[string][]string {
 // the term in which it waited for them.
 func (ld *Leader) evictLockspaceBlockers(ctx context.Context, term uint64) {
 	late := ld.Table.Overdue(slices.Concat(slices.Collect(maps.Values(ld.pendingLockspaceStops()))...), stopTime)
-	if len(late) == 0 {
+	if len(late) == 0 || ld.awaitsSurvivors() {
 		return
 	}
 
