@@ -100,3 +100,18 @@ func TestRestoreAgain(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestRestoreExplainsARejoinThatTimesOut(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "saved")
+	if err := os.WriteFile(file, []byte("x\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f := newFake(t, map[string]any{
+		"POST " + api.PathRestorePlan: api.RestorePlan{ForcePlan: api.ForcePlan{APIVersion: api.Version}, Lives: "h1"},
+		"POST " + api.PathRestore:     &api.Error{Code: api.CodeTimeout, Message: "no lease"}})
+	got := f.run(t, "", "init", "--restore", file, "--passphrase-file", file)
+	if got.code != api.CodeTimeout.Exit() || !strings.Contains(got.err, "nothing was restored, because h1") {
+		t.Errorf("%+v", got)
+	}
+}

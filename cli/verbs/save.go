@@ -155,6 +155,12 @@ func (a *app) restore(ctx context.Context, r restoreArgs) error {
 	rctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	d, err := post[api.Done](rctx, a, api.PathRestore, q)
+	if err != nil && p.Lives != "" && api.AsError(err).Code == api.CodeTimeout {
+		// A node reports a quorum until its lease expires, even if the voters have just been lost.
+		return api.Errorf(api.CodeTimeout, "clusteradm status, on "+p.Lives+"; if that node has lost its quorum, repeat the command",
+			"%s: nothing was restored, because %s reported a running cluster, but this node has not rejoined that cluster yet: %s",
+			restoreName, p.Lives, api.AsError(err).Message)
+	}
 	if err != nil {
 		return err
 	}
