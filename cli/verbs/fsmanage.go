@@ -49,7 +49,7 @@ func managedFSView() view[api.ManagedFilesystem] {
 		name: func(f fs) string { return f.Name },
 		cols: []col[fs]{
 			{head: "NAME", cell: func(f fs) string { return f.Name }},
-			{head: "STATE", state: true, cell: func(f fs) string { return string(f.State) }},
+			{head: "STATE", state: true, cell: managedFSState},
 			{head: "SIZE", right: true, cell: func(f fs) string { return size.Format(cmp.Or(f.Size, f.VolumeSize)) }},
 			{head: "MOUNT", cell: func(f fs) string { return f.Mount }},
 			{head: "MOUNTED-ON", cell: hosts(true)},
@@ -72,6 +72,11 @@ func managedFSView() view[api.ManagedFilesystem] {
 			}
 		},
 	}
+}
+
+// managedFSState returns the state for a table. A ready filesystem has a reason only while it is blocked.
+func managedFSState(f api.ManagedFilesystem) string {
+	return either(f.State == api.FilesystemReady && f.Why != "", "blocked", string(f.State))
 }
 
 func describeFSHost(h api.FilesystemHost) string {

@@ -33,3 +33,16 @@ func TestFSGoal(t *testing.T) {
 		}
 	}
 }
+
+func TestABlockedFilesystemIsNotListedAsReady(t *testing.T) {
+	t.Parallel()
+	for want, f := range map[string]api.ManagedFilesystem{
+		"ready":   {State: api.FilesystemReady},
+		"blocked": {State: api.FilesystemReady, Why: "I/O is waiting for fencing of n2"},
+		"growing": {State: api.FilesystemGrowing, Why: "n1 is extending the filesystem"},
+	} {
+		if got := managedFSState(f); got != want {
+			t.Errorf("the state of %+v is %s, want %s", f, got, want)
+		}
+	}
+}

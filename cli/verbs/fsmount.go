@@ -27,7 +27,9 @@ func (a *app) fsStatusCmd() *cobra.Command {
 		name: func(f api.Filesystem) string { return f.Table },
 		cols: []col[api.Filesystem]{
 			{head: "FILESYSTEM", cell: func(f api.Filesystem) string { return f.Table }},
-			{head: "STATE", cell: func(f api.Filesystem) string { return f.State }},
+			{head: "STATE", cell: func(f api.Filesystem) string {
+				return either(f.State == api.LockspaceRunning && len(f.Waits) > 0, "blocked", f.State)
+			}},
 			{head: "HOSTS", cell: func(f api.Filesystem) string { return dash(join(f.Hosts)) }},
 			{head: "WAITING FOR", cell: func(f api.Filesystem) string { return dash(join(f.Waits)) }},
 			{head: "LAST REPLAY", cell: func(f api.Filesystem) string {

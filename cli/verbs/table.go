@@ -158,7 +158,7 @@ func toneOf(s string) tone {
 		return good
 	case "degraded", "unhealthy", "suspect", "leaving", "joining", "creating", "removing", "orphaned", "unknown", "uninitialised":
 		return warn
-	case "faulted", "failing", "lost", "fenced", "down", "shut", "no-quorum", "no":
+	case "faulted", "failing", "blocked", "lost", "fenced", "down", "shut", "no-quorum", "no":
 		return bad
 	}
 	return none

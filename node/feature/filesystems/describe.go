@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 // describe returns the API document of a filesystem.
@@ -43,11 +44,32 @@ func (r *record) describe(name string, c *cluster) api.ManagedFilesystem {
 		} else if len(small) > 0 {
 			out.Why = "the disk does not have its new size on " + strings.Join(small, ", ")
 		}
+	case c.lacksReplicas(v):
+		out.Why = blockedBy + "an in-sync replica of volume " + v.Name
 	}
 	for _, node := range slices.Sorted(slices.Values(append(r.hostNames(), r.Leaving...))) {
 		out.Hosts = append(out.Hosts, r.describeHost(node, c))
 	}
 	return out
+}
+
+// blockedBy begins the Why of a filesystem that is ready but blocked. The state stays ready, because
+// clients wait for that state as the end of a change.
+const blockedBy = "I/O is waiting for "
+
+// lacksReplicas reports whether too few in-sync replicas of a volume are on active members to accept a write.
+func (c *cluster) lacksReplicas(v *storage.Volume) bool {
+	return len(slices.DeleteFunc(slices.Clone(v.Config.ISR), func(n string) bool { return !c.active(n) })) < max(1, v.Config.MinInSync)
+}
+
+// withBlockage adds to a ready filesystem what its lockspace or its hosts are waiting for.
+func withBlockage(x api.ManagedFilesystem, mounted []api.Filesystem) api.ManagedFilesystem {
+	for _, m := range mounted {
+		if m.Table == x.Table && len(m.Waits) > 0 && x.State == api.FilesystemReady {
+			x.Why = cmp.Or(x.Why, blockedBy+strings.Join(m.Waits, "; "))
+		}
+	}
+	return x
 }
 
 func (r *record) describeHost(node string, c *cluster) api.FilesystemHost {

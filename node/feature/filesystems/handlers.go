@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
@@ -31,9 +32,7 @@ const (
 
 func (f *filesystems) routes(mux *httpapi.Router) {
 	feature.ReadList(f.View, mux, api.RouteListManagedFilesystems, "ManagedFilesystemList", f.list)
-	httpapi.Read(mux, api.RouteGetFilesystem, func(_ context.Context, _ api.Principal, req api.ByName) (api.ManagedFilesystem, error) {
-		return f.show(req.Name)
-	})
+	httpapi.Read(mux, api.RouteGetFilesystem, f.get)
 	httpapi.Change(mux, api.RouteCreateFilesystem, exclusively(f, f.create))
 	httpapi.Change(mux, api.RouteAdoptFilesystem, exclusively(f, f.adopt))
 	httpapi.Change(mux, api.RouteGrowFilesystem, exclusively(f, f.grow))
@@ -82,11 +81,22 @@ func (all records) find(name string) (*record, error) {
 
 func (f *filesystems) list(p status.View) (out []api.ManagedFilesystem) {
 	all, _ := stored.Get(f) // the leader task logs a setting that cannot be decoded
-	c := f.observe(p.Leases)
+	if len(all) == 0 {
+		return nil
+	}
+	c, mounted := f.observe(p.Leases), lockspaces.Filesystems(p)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		out = append(out, all[name].describe(name, c))
+		out = append(out, withBlockage(all[name].describe(name, c), mounted))
 	}
 	return out
+}
+
+func (f *filesystems) get(ctx context.Context, _ api.Principal, req api.ByName) (api.ManagedFilesystem, error) {
+	x, err := f.show(req.Name)
+	if err != nil {
+		return x, err
+	}
+	return withBlockage(x, lockspaces.Filesystems(f.View(ctx))), nil
 }
 
 func (f *filesystems) show(name string, warnings ...string) (out api.ManagedFilesystem, err error) {

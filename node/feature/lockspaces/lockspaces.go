@@ -162,7 +162,7 @@ func (lo *lockspaces) list(p status.View) []api.Lockspace {
 // routes registers the API handlers for lockspaces and filesystems.
 func (lo *lockspaces) routes(mux *httpapi.Router) {
 	feature.ReadList(lo.View, mux, api.RouteListLockspaces, "LockspaceList", lo.list)
-	feature.ReadList(lo.View, mux, api.RouteListFilesystems, "FilesystemList", listFilesystems)
+	feature.ReadList(lo.View, mux, api.RouteListFilesystems, "FilesystemList", Filesystems)
 }
 
 // kinds returns the request kinds of the locks worker that concern lockspaces.

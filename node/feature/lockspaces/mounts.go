@@ -132,8 +132,8 @@ func blockageOf(mounts map[string]mountReport) (why kernelstate.Blockage, nodes 
 var awaited = map[kernelstate.Blockage]string{kernelstate.NoPath: "a path to the disk on ",
 	kernelstate.Frozen: "the end of a freeze on ", kernelstate.Recovering: "the recovery of locks and journals on "}
 
-// listFilesystems returns the shared filesystems with the reports of their hosts.
-func listFilesystems(p status.View) []api.Filesystem {
+// Filesystems returns the shared filesystems with the reports of their hosts.
+func Filesystems(p status.View) []api.Filesystem {
 	out, mounts := status.Filesystems(p), reportedMounts(&p)
 	for i := range out {
 		f := &out[i]

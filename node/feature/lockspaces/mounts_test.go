@@ -77,7 +77,7 @@ func TestStatusFollowsTheKernel(t *testing.T) {
 		if got.Code != c.code || !strings.Contains(got.Cause, c.cause) {
 			t.Errorf("%v: got %+v, want %q with the cause %q", c.change, got, c.code, c.cause)
 		}
-		if f := listFilesystems(*p)[0]; f.DeviceSizes["h1"] != 4096 || (len(f.Waits) > 0) != blocked {
+		if f := Filesystems(*p)[0]; f.DeviceSizes["h1"] != 4096 || (len(f.Waits) > 0) != blocked {
 			t.Errorf("%v: the filesystem is listed as %+v", c.change, f)
 		}
 	}
