@@ -47,9 +47,12 @@ type mountWatch struct {
 	latest  atomic.Pointer[nodeReport]
 }
 
+// watchMounts updates this node's report once the cluster format allows the node to send it.
 func (lo *lockspaces) watchMounts(ctx context.Context) {
 	for lo.Clock.Sleep(ctx, time.Second) == nil {
-		lo.mounts.update(lo.Clock.Now())
+		if lo.Format() >= formatWithMounts {
+			lo.mounts.update(lo.Clock.Now())
+		}
 	}
 }
 
@@ -81,14 +84,6 @@ func (w *mountWatch) update(now env.Boot) {
 func (w *mountWatch) report() any {
 	if r := w.latest.Load(); r != nil && len(*r) > 0 {
 		return *r
-	}
-	return nil
-}
-
-// reportMounts returns this node's report if the cluster format allows it.
-func (lo *lockspaces) reportMounts() any {
-	if r := lo.mounts.report(); r != nil && lo.Format() >= formatWithMounts {
-		return r
 	}
 	return nil
 }
