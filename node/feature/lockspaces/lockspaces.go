@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	dlm "github.com/blockhouse-san/blockhouse/dlm/control"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -31,6 +32,7 @@ type lockspaces struct {
 	replaying sync.Mutex // held from the check of a replay until it is committed
 	mounts    mountWatch
 	stranded  status.FailureTracker // the hosts that the leader is about to evict
+	checked   env.Boot              // the last round of evictStranded
 }
 
 // New returns the lockspace feature for the control process.

@@ -15,7 +15,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -26,6 +28,10 @@ import (
 
 // strandedTimeout is how long a host may be stranded. The volume may move to the host in that time.
 const strandedTimeout = time.Minute
+
+// maxCheckGap is the longest time between two checks that still counts toward strandedTimeout. After a
+// longer stall, the leader does not know whether the host had a path in between.
+const maxCheckGap = 10 * time.Second
 
 // strandedHosts returns the stranded hosts, each with one of the volumes that it cannot reach.
 func strandedHosts(p *status.View) map[string]*storage.Volume {
@@ -48,11 +54,11 @@ func strandedHosts(p *status.View) map[string]*storage.Volume {
 }
 
 // strandedHost returns the only host that has mounted a filesystem on v and has no session with its
-// primary, or "". Another host of that filesystem must reach the primary over the network, because the
-// fault could otherwise be the primary's.
+// primary, or "". The primary must be serving, and another host of that filesystem must reach it over
+// the network, because the fault could otherwise be the primary's.
 func strandedHost(p *status.View, v *storage.Volume, mounts []lockspace.Claim) (node string) {
 	primary := v.Config.Primary
-	if len(mounts) < 2 || !running(p, primary) {
+	if len(mounts) < 2 || !running(p, primary) || !status.ReplicaWorks(p.Leases[primary].Report(v.Config.UUID), "serving") {
 		return ""
 	}
 	var reached, missed []string // lock tables
@@ -82,7 +88,9 @@ func strandedHost(p *status.View, v *storage.Volume, mounts []lockspace.Claim) (
 // node with an exclusive disk is needed too, because that disk may still work.
 func dispensable(p *status.View, node string) bool {
 	others := func(nodes []string) int {
-		return len(slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == node || !running(p, n) }))
+		return len(slices.DeleteFunc(slices.Clone(nodes), func(n string) bool {
+			return n == node || !running(p, n) || p.Stopping[n] || p.Members.Members[n].Status == members.Leaving
+		}))
 	}
 	for _, v := range p.Storage.Volumes {
 		if v.Disk.Exclusive() && v.Disk.Host(node) != nil {
@@ -95,10 +103,35 @@ func dispensable(p *status.View, node string) bool {
 	return len(p.Fences) == 0 && 2*others(p.Raft.Voters) > len(p.Raft.Voters)
 }
 
-// targetsCanFence reports whether a node has neither services nor shared data on foreign disks. The
-// eviction of such a node could stop more than the filesystem.
+// usesOtherVolume reports whether a node has a session with the primary of a volume from which it has
+// mounted no shared filesystem. A fence would take that working disk away.
+func usesOtherVolume(p *status.View, node string) bool {
+	rec := p.Members.Members[node]
+	names := append([]string{rec.InitiatorName}, rec.OtherInitiators...)
+	for id, luns := range p.Storage.AllLUNs() {
+		v := p.Storage.Volumes[id]
+		if v == nil || slices.ContainsFunc(p.Locks.Claims, func(c lockspace.Claim) bool {
+			return c.Node == node && c.Kind == lockspace.SharedMount && slices.Contains(c.Disk.WWIDs, "naa."+v.Identity.NAA)
+		}) {
+			continue
+		}
+		for _, s := range p.Leases[v.Config.Primary].Sessions {
+			if slices.ContainsFunc(luns, func(l storage.LUN) bool { return l.Target == s.Target }) &&
+				slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, s.Initiator) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// targetsCanFence reports whether a node has no services, no shared data on foreign disks, and no initiator
+// name that another machine uses. Otherwise its fence may wait for an operator, and stop all lockspaces.
 func targetsCanFence(v machines.View, node string) bool {
 	rec, _ := v.Members.Get(node)
+	if len(v.Members.State().Revocable(&rec)) < len(rec.OtherInitiators) {
+		return false
+	}
 	foreign, _ := v.Settings.Get(fencing.BeyondKey(node))
 	services, _ := v.Services.NodeUse(node, fsm.NodeLeaves)
 	return services == "" && fencing.Beyond(foreign.Value, rec.Incarnation) == ""
@@ -107,15 +140,22 @@ func targetsCanFence(v machines.View, node string) bool {
 // evictStranded is the leader task. It evicts at most one node in a round.
 func (lo *lockspaces) evictStranded(ctx context.Context) {
 	term, now := lo.Raft.Term(), lo.Clock.Now()
-	p := &status.View{Leases: lo.Table.Leases(), Raft: status.Raft{Voters: lo.Raft.Configuration().Voters()}}
+	p := &status.View{Leases: lo.Table.Leases(), Stopping: lo.Lead.Stopping(),
+		Raft: status.Raft{Voters: lo.Raft.Configuration().Voters()}}
 	var stranded map[string]*storage.Volume
 	lo.Cluster().Read(func(v machines.View) {
 		if p.Locks = v.Locks.State(); len(p.Locks.Claims) > 1 && v.Settings.Format() >= formatWithMounts {
 			p.Members, p.Storage, p.Fences = v.Members.State(), v.Storage.Shared(), v.Fencing.OpenFences()
 			stranded = strandedHosts(p)
-			maps.DeleteFunc(stranded, func(n string, _ *storage.Volume) bool { return !dispensable(p, n) || !targetsCanFence(v, n) })
+			maps.DeleteFunc(stranded, func(n string, _ *storage.Volume) bool {
+				return !dispensable(p, n) || usesOtherVolume(p, n) || !targetsCanFence(v, n)
+			})
 		}
 	})
+	if now.Sub(lo.checked) > maxCheckGap {
+		lo.stranded.Retain(nil)
+	}
+	lo.checked = now
 	var keys []string
 	for node, v := range stranded {
 		key := fmt.Sprintln(node, v.Config.Primary, term) // the time starts again with a new primary or leader
@@ -131,8 +171,20 @@ func (lo *lockspaces) evictStranded(ctx context.Context) {
 	why := fmt.Sprintf("the node has had no path to volume %s for %v, which blocks the other hosts of its filesystem",
 		stranded[node].Name, strandedTimeout)
 	if node == lo.Self().Node {
-		lo.Lead.TransferLeadership("", why)
+		lo.stranded.Clear(overdue[0].Name) // a transfer delays all changes, so a failed one is not repeated at once
+		lo.Lead.TransferLeadership(successor(p, lo.Lead.Successors(), drain.Nodes(lo.Host)), why)
 	} else if _, err := lo.Lead.Evict(ctx, localnode.MemberOf(p.Members.Members[node]), why); err != nil && ctx.Err() == nil {
 		lo.Log.Warn("cannot evict a node", zap.String("victim", node), zap.Error(err))
 	}
+}
+
+// successor returns the first of the candidates that is running and not drained, or "". A successor that
+// returns leadership within strandedTimeout would never evict the stranded leader.
+func successor(p *status.View, candidates []string, drained map[string]time.Time) string {
+	for _, n := range candidates {
+		if running(p, n) && drained[n].IsZero() {
+			return n
+		}
+	}
+	return ""
 }

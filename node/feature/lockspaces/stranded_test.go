@@ -5,11 +5,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // mountedView returns three voters with a volume on n1 and n2, whose primary is n1.
@@ -27,6 +30,7 @@ func mountedView(mounted, loggedIn string) *status.View {
 			Disk: lockspace.Disk{WWIDs: []string{"naa.60"}}})
 	}
 	l := p.Leases["n1"]
+	l.Volumes = []ipc.VolumeReport{{State: "serving"}}
 	for n := range strings.FieldsSeq(loggedIn) {
 		l.Sessions = append(l.Sessions, api.Session{Target: "disk", Initiator: n})
 	}
@@ -66,6 +70,8 @@ func TestAnEvictionCostsNoQuorumAndNoVolume(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*status.View){
 		"a voter is down":       func(p *status.View) { delete(p.Leases, "n3") },
+		"a voter is stopping":   func(p *status.View) { p.Stopping = map[string]bool{"n3": true} },
+		"a voter is leaving":    func(p *status.View) { p.Members.Members["n3"].Status = members.Leaving },
 		"the last replica":      func(p *status.View) { p.Storage.Volumes["v"].Config.ISR = []string{"n2"} },
 		"a replica is required": func(p *status.View) { p.Storage.Volumes["v"].Config.MinInSync = 2 },
 		"an exclusive disk": func(p *status.View) {
@@ -79,5 +85,34 @@ func TestAnEvictionCostsNoQuorumAndNoVolume(t *testing.T) {
 		if change(p); dispensable(p, "n2") || !dispensable(p, "n4") {
 			t.Errorf("%s: the cluster needs n2, and does not need n4", name)
 		}
+	}
+}
+
+func TestIncompleteEvidenceStrandsNoHost(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*status.View){
+		"the primary is evicted":      func(p *status.View) { p.Members.Members["n1"].Status = members.Evicted },
+		"the primary does not serve":  func(p *status.View) { p.Leases["n1"].Volumes[0].State = "opening" },
+		"the other host has no lease": func(p *status.View) { delete(p.Leases, "n3") },
+		"a process has the disk":      func(p *status.View) { p.Storage.Volumes["v"].Disk.Hosts[0].Process = "p" },
+		"the volume is a plain LUN":   func(p *status.View) { p.Storage.Volumes["v"].Disk = nil },
+		"two filesystems":             func(p *status.View) { p.Locks.Claims[1].Table, p.Leases["n3"].Mounts[0] = "demo:b", "demo:b" },
+	} {
+		p := mountedView("n2 n3", "n3")
+		if strandedHosts(p)["n2"] == nil {
+			t.Fatal("n2 is not stranded")
+		}
+		change(p)
+		if got := strandedHosts(p); len(got) > 0 {
+			t.Errorf("%s: the stranded hosts are %v", name, got)
+		}
+	}
+}
+
+func TestAStrandedLeaderChoosesALastingSuccessor(t *testing.T) {
+	t.Parallel()
+	drained := map[string]time.Time{"n3": time.Unix(1, 0)}
+	if got := successor(viewOf("n3", "n4", "n5"), []string{"n2", "n3", "n4", "n5"}, drained); got != "n4" {
+		t.Errorf("the successor is %q, want n4", got)
 	}
 }
