@@ -118,7 +118,8 @@ func genVolumeChange(c *machines.Cluster, r *rand.Rand, vol *storage.NewVolume, 
 		storage.VolumeReserve{UUID: id, Bytes: 4 << 20},
 		storage.VolumeRebuild{UUID: id, Facts: storage.ReplicaFacts{Size: 16 << 20, Label: &storage.LabelState{
 			Revision: r.Uint64N(100), Settings: storage.Settings{Reserved: true, SnapshotQuota: 4096}, Attached: r.Uint64N(100)}}},
-	}[r.IntN(11)]
+		storage.LossSettle{UUID: id, Epoch: first.Config.Epoch, Initiators: []string{req}},
+	}[r.IntN(12)]
 }
 
 // genAddress draws a change of a floating address.
