@@ -66,7 +66,7 @@ type ManagedFilesystem struct {
 	Replicas   int              `json:"replicas" yaml:"replicas"`
 	Journals   int              `json:"journals" yaml:"journals"`
 	Hosts      []FilesystemHost `json:"hosts" yaml:"hosts"`
-	// Why explains what a filesystem that is not ready is waiting for.
+	// Why explains what the filesystem is waiting for. In the state ready, it is set only while I/O is blocked.
 	Why string `json:"why,omitempty" yaml:"why,omitempty"`
 	// Warning is set only in the response to a change.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
