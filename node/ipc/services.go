@@ -30,6 +30,12 @@ type FilesystemSpace struct {
 	Free      int64  `json:"free"`
 }
 
+// ServiceAttempts is a part of the services worker's report that the leader gets since cluster format 4.
+type ServiceAttempts struct {
+	// FailedAttempts counts, by service, the checks and stops that have failed since the service was started.
+	FailedAttempts map[string]int `json:"failed_attempts,omitempty"`
+}
+
 // ServiceWarnings is the part of the services worker's report that control passes on to the leader.
 type ServiceWarnings struct {
 	// Warnings describes, by service, a condition that is not a failure yet.

@@ -80,7 +80,7 @@ func TestAFailureIsRecheckedAfterItsVolumeHasReturned(t *testing.T) {
 	expect := func(when string, term uint64, passed time.Duration, want bool) {
 		t.Helper()
 		now, c.Now = now.Add(passed), c.Now.Add(passed)
-		if r.observe(term, now, c); r.current(now)["db"] != want {
+		if r.observe(term, now, c, func(*service.Service) int { return 0 }); r.current(now)["db"] != want {
 			t.Errorf("%s: want %v", when, want)
 		}
 	}
@@ -91,4 +91,39 @@ func TestAFailureIsRecheckedAfterItsVolumeHasReturned(t *testing.T) {
 	expect("the volume has returned", 1, time.Second, true)
 	expect("the time for new checks is over", 1, recheckTime, false)
 	expect("a new leader finds an old failure", 2, 0, true)
+}
+
+func TestOnlyANewFailureCountsAfterAVolumeHasReturned(t *testing.T) {
+	t.Parallel()
+	type step struct {
+		passed   time.Duration
+		failures int
+	}
+	// The leader must act at the last step, and not before.
+	for name, steps := range map[string][]step{
+		"slow attempts":     {{recheckTime, 5}, {time.Minute, 5}, {time.Second, 6}, {time.Minute, 6}, {time.Second, 7}},
+		"a new worker":      {{recheckTime, 5}, {time.Second, 0}, {time.Second, 1}, {time.Second, 3}},
+		"no further result": {{recheckTime, 5}, {confirmTime, 5}},
+		"an old worker":     {{time.Second, 0}, {recheckTime, 0}},
+	} {
+		for _, phase := range []service.Phase{service.Failed, service.Stuck} {
+			c, db := runningOnN1()
+			db.Owner.Phase, c.Nodes[0].Member, c.Nodes[0].Power = phase, true, true
+			c.VolumesBelow = map[string][]string{"db": {"id"}}
+			c.Site = plan.Site{Up: map[string]bool{"n2": true},
+				Volumes: []plan.Volume{{UUID: "id", InSync: []string{"n2", "n3"}, MinInSync: 2}}}
+			var r rechecks
+			var now env.Boot
+			r.observe(0, now, c, nil)
+			c.Site.Up["n3"] = true
+			for i, s := range steps {
+				now = now.Add(s.passed)
+				r.observe(0, now, c, func(*service.Service) int { return s.failures })
+				c.Rechecking = r.current(now)
+				if got := plan.Next(c).Steps; (len(got) > 0) != (i == len(steps)-1) {
+					t.Errorf("%s, %s, step %d: the leader plans %v", name, phase, i, got)
+				}
+			}
+		}
+	}
 }

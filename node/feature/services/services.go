@@ -69,9 +69,10 @@ type nodeReport struct {
 	// Volumes has plan.Cluster.VolumesBelow for the services that the node owns.
 	Volumes map[string][]string `json:"volumes,omitempty"`
 	ipc.ServiceWarnings
+	ipc.ServiceAttempts
 }
 
-// formatWithReadiness is the first cluster format in which a nodeReport has Unready and Volumes.
+// formatWithReadiness is the first cluster format in which a nodeReport has Unready, Volumes and FailedAttempts.
 const formatWithReadiness = 4
 
 // planInterval is the interval at which the leader plans. It adds to the recovery time of a failed
@@ -138,7 +139,7 @@ func (s *services) commitReport(ctx context.Context, from string, q ipc.Request)
 // committed.
 func (s *services) advance(ctx context.Context) {
 	c := s.cluster()
-	s.rechecks.observe(s.Raft.Term(), s.Clock.Now(), c)
+	s.rechecks.observe(s.Raft.Term(), s.Clock.Now(), c, s.failedAttempts)
 	c.Rechecking = s.rechecks.current(s.Clock.Now())
 	next := plan.Next(c)
 	s.outages.observe(s.Raft.Term(), s.Clock.Now(), c.Services, next)

@@ -131,6 +131,9 @@ func (s *services) report() any {
 	w := nodeReport{Leaves: s.Workers.Leaving() || s.evacuating.Load()}
 	if r, _ := s.Workers.Report(ipc.Services); r.Connected {
 		_ = json.Unmarshal(r.Detail, &w.ServiceWarnings) // a worker that has reported nothing has no warnings
+		if s.Format() >= formatWithReadiness {
+			_ = json.Unmarshal(r.Detail, &w.ServiceAttempts) // an older worker counts nothing
+		}
 	}
 	if strays := s.strays.Load(); strays != nil {
 		w.Strays = *strays
@@ -142,7 +145,8 @@ func (s *services) report() any {
 			w.Volumes = *volumes
 		}
 	}
-	if (w.Pausable || len(w.Warnings)+len(w.Strays)+len(w.Unready)+len(w.Volumes) > 0) && s.Format() >= service.FormatWithEdits {
+	entries := len(w.Warnings) + len(w.Strays) + len(w.Unready) + len(w.Volumes) + len(w.FailedAttempts)
+	if (w.Pausable || entries > 0) && s.Format() >= service.FormatWithEdits {
 		return w
 	}
 	if w.Leaves {

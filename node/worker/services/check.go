@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -119,6 +120,23 @@ func (r *runner) recordCondition(x *work) {
 	}
 	r.w.mu.Unlock()
 	if changed {
+		r.srv.Changed()
+	}
+}
+
+// countFailure counts work that leaves a service failed or stuck. The phase does not change when a
+// failure recurs, so only this count shows the leader that the failure is still current.
+func (r *runner) countFailure(x *work) {
+	phase := cmp.Or(x.next, x.l).Phase
+	failed := phase == service.Failed || phase == service.Stuck
+	r.w.mu.Lock()
+	if failed {
+		r.w.detail.FailedAttempts[x.name]++
+	} else if phase == service.Stopped {
+		delete(r.w.detail.FailedAttempts, x.name)
+	}
+	r.w.mu.Unlock()
+	if failed {
 		r.srv.Changed()
 	}
 }

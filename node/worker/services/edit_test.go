@@ -1,6 +1,7 @@
 package services
 
 import (
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -150,6 +151,11 @@ func TestAFailedServiceIsCheckedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.says("1 started", "1 failed")
+	r.until("the worker reports that the failure recurs", func() bool {
+		var d Detail
+		report := r.report.Load()
+		return report != nil && json.Unmarshal(report.Detail, &d) == nil && d.FailedAttempts[r.s.Name] >= 3
+	})
 	if err := os.WriteFile(on, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

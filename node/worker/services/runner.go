@@ -94,6 +94,7 @@ func runWith(ctx context.Context, runDir string, m *resource.Machine, holder fun
 
 	w := &worker{clock: env.Real{}, kick: make(chan struct{}, 1), lease: lease}
 	w.detail.Filesystems = map[string][]ipc.FilesystemSpace{}
+	w.detail.FailedAttempts = map[string]int{}
 	return ipc.Run(ctx, runDir, ipc.Services, w, func(ctx context.Context, srv *ipc.Server) error {
 		m.Databases = databases{w, srv}
 		r := &runner{w: w, srv: srv, dir: dir, boot: boot, local: mem, m: m, supervisorCommand: holder, log: log,
@@ -124,6 +125,7 @@ type Detail struct {
 	Services map[string]service.Phase `json:"services,omitempty"` // services that may be active here
 	ipc.ServiceWarnings
 	ipc.ServiceSpace
+	ipc.ServiceAttempts
 }
 
 func (w *worker) wake() {

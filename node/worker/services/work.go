@@ -127,6 +127,7 @@ func (r *runner) done(x *work) {
 	r.lastCheck[x.name] = r.w.clock.Now()
 	if !x.inconclusive {
 		r.recordCondition(x)
+		r.countFailure(x)
 	}
 	if x.next == nil || x.ignores() {
 		return
