@@ -68,8 +68,8 @@ const (
 	// ProblemServiceAwaitingDependency means that a service cannot run until a service on which it
 	// depends is running.
 	ProblemServiceAwaitingDependency ProblemCode = "service.awaiting-dependency"
-	// ProblemServiceAwaitingVolume means that no running node has an in-sync replica of a volume
-	// that a service needs.
+	// ProblemServiceAwaitingVolume means that a volume that a service needs has too few in-sync
+	// replicas on running nodes, or that its disk hangs.
 	ProblemServiceAwaitingVolume ProblemCode = "service.awaiting-volume"
 	// ProblemServiceBlocked means that a service cannot start or move, because no suitable node
 	// can run it.

@@ -114,7 +114,7 @@ const (
 	ForUnlock  For = "unlock"   // all services are locked
 	ForOther   For = "other"    // a service on which it depends
 	ForNode    For = "node"     // a node that can run it
-	ForVolume  For = "volume"   // too few running nodes have an in-sync replica of its volume
+	ForVolume  For = "volume"   // its volume has too few in-sync replicas, or a hung disk
 )
 
 func inProgress(format string, v ...any) Wait {

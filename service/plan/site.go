@@ -28,6 +28,10 @@ type Volume struct {
 	InSync     []string
 	// MinInSync is the number of in-sync replicas below which writes wait.
 	MinInSync int
+	// Hung is set while the primary's disk completes no I/O.
+	Hung bool
+	// Full is set while the primary refuses writes for lack of space.
+	Full bool
 }
 
 // running counts the nodes that are up and not among lost.
@@ -89,6 +93,7 @@ func WithoutVolume(c Cluster) (names []string) {
 
 // waitsForVolume returns the wait for a volume of the service that no running node can serve. A volume
 // whose writes wait counts too, but does not prevent a start, because the service may only read.
+// A full disk counts only after a failed stop, because it need not keep a service from restarting.
 func (p *picker) waitsForVolume(s *service.Service) Wait {
 	for _, name := range append(s.Volumes(), p.c.VolumesBelow[s.Name]...) {
 		for _, v := range p.c.Site.Volumes {
@@ -103,6 +108,10 @@ func (p *picker) waitsForVolume(s *service.Service) Wait {
 			case running < v.MinInSync && s.Owner != nil:
 				return Wait{"volume " + v.Name + " has too few in-sync replicas to accept writes",
 					ForVolume, advice.Run("volume show %s", v.Name)}
+			case v.Hung && s.Owner != nil:
+				return Wait{"the disk that stores volume " + v.Name + " hangs", ForVolume, advice.Run("volume show %s", v.Name)}
+			case v.Full && s.Owner != nil && s.Owner.Phase == service.Stuck:
+				return Wait{"the disk that stores volume " + v.Name + " is full", ForVolume, advice.Run("volume show %s", v.Name)}
 			}
 		}
 	}

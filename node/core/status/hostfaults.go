@@ -21,6 +21,12 @@ func refusesWrites(p *View, v *storage.Volume) bool {
 	return r != nil && r.NoSpace != 0 && (l.Clock-r.NoSpace <= noSpaceMemory || v.Store == "" && FullDisk(l.Room) != "")
 }
 
+// DiskFaults reports whether the disk of a volume's primary hangs, and whether it is too full for the
+// writes of hosts. It reads only Storage and Leases of p.
+func DiskFaults(p *View, v *storage.Volume) (hung, full bool) {
+	return p.hangError(v.Config.Primary, v.Config.UUID) != "", refusesWrites(p, v)
+}
+
 // hostFaultCause returns why a host cannot do I/O although the volume is served, or "". It names no
 // host, because a tenant may see it.
 func hostFaultCause(p *View, v *storage.Volume) string {

@@ -52,7 +52,7 @@ func (s *services) cluster() plan.Cluster {
 			}
 			out.Nodes = append(out.Nodes, n)
 		}
-		out.Site.Volumes = volumesFor(v, out.Services, out.VolumesBelow)
+		out.Site.Volumes = volumesFor(&status.View{Storage: v.Storage.Shared(), Leases: leases}, out.Services, out.VolumesBelow)
 	})
 	if len(out.Services.Services) > 0 {
 		out.Site.Voters = s.Raft.Configuration().Voters()
@@ -109,7 +109,7 @@ func (s *services) targetFencing() (possible bool) {
 
 // volumesFor returns the volumes that a plan depends on: those of services, and all others if a
 // service is stuck, because then the planner considers a fence.
-func volumesFor(v machines.View, st *service.State, below map[string][]string) (out []plan.Volume) {
+func volumesFor(p *status.View, st *service.State, below map[string][]string) (out []plan.Volume) {
 	used, stuck := map[string]bool{}, false
 	for _, x := range st.Services {
 		stuck = stuck || x.Owner != nil && x.Owner.Phase == service.Stuck
@@ -120,9 +120,11 @@ func volumesFor(v machines.View, st *service.State, below map[string][]string) (
 	if !stuck && len(used) == 0 {
 		return nil
 	}
-	for id, x := range v.Storage.Shared().Volumes {
+	for id, x := range p.Storage.Volumes {
 		if !x.Reaches() && (stuck || used[id] || used[x.Name]) {
-			out = append(out, plan.Volume{Name: x.Name, UUID: id, InSync: x.Config.ISR, MinInSync: x.Config.MinInSync})
+			hung, full := status.DiskFaults(p, x)
+			out = append(out, plan.Volume{Name: x.Name, UUID: id, InSync: x.Config.ISR, MinInSync: x.Config.MinInSync,
+				Hung: hung, Full: full})
 		}
 	}
 	slices.SortFunc(out, func(a, b plan.Volume) int { return cmp.Compare(a.Name, b.Name) })

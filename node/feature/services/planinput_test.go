@@ -5,6 +5,10 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
@@ -30,6 +34,35 @@ func TestPredictionAvoidsANodeThatIsNotRenewing(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("if %s: the service would run on %q, want %q", what, got, want)
+		}
+	}
+}
+
+// Neither a restart nor a fence of the service's node repairs the disk of a storage node.
+func TestAHungOrFullDiskGetsNoHostFenced(t *testing.T) {
+	t.Parallel()
+	for name, x := range map[string]struct {
+		report           ipc.VolumeReport
+		restarts, fences bool
+	}{
+		"healthy":      {ipc.VolumeReport{}, true, true},
+		"hung":         {ipc.VolumeReport{Error: "no command has completed"}, false, false},
+		"full":         {ipc.VolumeReport{NoSpace: 1000}, true, false},
+		"full earlier": {ipc.VolumeReport{NoSpace: 1}, true, true},
+	} {
+		v := &storage.Volume{Name: "v"}
+		v.Config.UUID, v.Config.Primary, v.Config.ISR = "id", "n3", []string{"n3"}
+		x.report.UUID, x.report.State = "id", "serving"
+		p := &status.View{Storage: &storage.State{Volumes: map[string]*storage.Volume{"id": v}},
+			Leases: map[string]lease.Seen{"n3": {Left: 1, Renewal: lease.Renewal{Clock: 1000, Volumes: []ipc.VolumeReport{x.report}}}}}
+		for phase, acts := range map[service.Phase]bool{service.Failed: x.restarts, service.Stuck: x.fences} {
+			c, db := runningOnN1()
+			db.Owner.Phase, c.Nodes[0].Member, c.Nodes[0].Power = phase, true, true
+			c.VolumesBelow = map[string][]string{"db": {"id"}}
+			c.Site = plan.Site{Up: map[string]bool{"n3": true}, Volumes: volumesFor(p, c.Services, c.VolumesBelow)}
+			if got := plan.Next(c); (len(got.Steps) > 0) != acts {
+				t.Errorf("%s disk, %s service: got %+v", name, phase, got)
+			}
 		}
 	}
 }

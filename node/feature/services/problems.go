@@ -83,6 +83,6 @@ var remedies = map[plan.For]struct {
 	plan.ForThaw:   {api.ProblemServiceFrozen, "unfreeze the service when the maintenance is finished"},
 	plan.ForUnlock: {api.ProblemServiceLocked, "unlock services when the maintenance is finished"},
 	plan.ForOther:  {api.ProblemServiceAwaitingDependency, "start the service on which it depends"},
-	plan.ForVolume: {api.ProblemServiceAwaitingVolume, "start the nodes that have the volume's replicas"},
+	plan.ForVolume: {api.ProblemServiceAwaitingVolume, "start the nodes that have the volume's replicas, or repair their disks"},
 	plan.ForNode:   {api.ProblemServiceBlocked, "fix the error that prevents the nodes from running the service"},
 }
