@@ -45,3 +45,30 @@ func TestNoHostContinuesOnAnOutdatedReplica(t *testing.T) {
 		}
 	}
 }
+
+func TestNoHostContinuesAfterARollback(t *testing.T) {
+	t.Parallel()
+	for _, format := range []members{{3}, {4}} {
+		for _, attached := range []bool{true, false} {
+			l := newLab(t)
+			l.members = format
+			to := l.snapshotOn("a", "n1")
+			l.must(attachOf("h1"))
+			resume := attachOf("h1")
+			resume.InUse, resume.Grant = true, l.vol().Disk.Grant
+			if !attached {
+				l.must(DiskDetach{Volume: volID, Host: "h1"})
+			}
+			l.must(RollbackStart{Request: "r", UUID: volID, To: to, UndoName: "undo", Now: snapshotTime, Force: attached})
+			l.must(RollbackEnd{UUID: volID, Undo: l.vol().Rollback.Undo})
+			frozen := l.format() < FormatWithUses
+			if (l.holders() != "") != (attached && frozen) || l.vol().Disk.Last != "h1" {
+				t.Errorf("format %d, attached=%t: the disk is %+v", l.format(), attached, l.vol().Disk)
+			}
+			if err := l.do(resume); (err == nil) != frozen {
+				t.Errorf("format %d, attached=%t: continuing with cached data returned %v", l.format(), attached, err)
+			}
+			l.must(attachOf("h1"))
+		}
+	}
+}

@@ -47,7 +47,7 @@ type RollbackStart struct {
 	To       uint64    `json:"to"`
 	UndoName string    `json:"undo_name"`
 	Now      time.Time `json:"now"`
-	// Force allows the rollback of a volume that is in use.
+	// Force allows the rollback of a volume that is in use. Since FormatWithUses, its hosts lose the disk.
 	Force bool `json:"force,omitempty"`
 	// Together rolls back all volumes that the snapshot covers, or none of them. They share one undo
 	// snapshot. Since FormatWithGroupRollback.
@@ -122,8 +122,21 @@ func (c *RollbackStart) apply(m *Machine, index uint64) (any, error) {
 			r.Epoch = v.Config.Epoch
 		}
 		v.Rollback, v.LastRollback = r, undoID
+		if m.format() >= FormatWithUses && v.Disk != nil {
+			m.endGrants(index, v)
+		}
 	}
 	return undoID, nil
+}
+
+// endGrants detaches the disk v, and keeps every host that has had it from continuing with its cached
+// data (SAFETY §4.8). Disk.Last remains, because it can entitle that host to attach the disk again.
+func (m *Machine) endGrants(index uint64, v *Volume) {
+	last := v.Disk.Last
+	m.detachHostsOf(index, v, func(DiskHost) bool { return true })
+	v = m.s.renewVolume(m.s.Volumes[v.Config.UUID])
+	v.Disk, v.Changed = v.Disk.clone(), index
+	v.Disk.Last, v.Disk.Grant = last, index // no host has this grant
 }
 
 // check returns an error if the volume id cannot take part in the rollback. All volumes must agree
