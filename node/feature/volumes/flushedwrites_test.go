@@ -32,3 +32,15 @@ func TestOnlyAnIntactInSyncReplicaHasAllFlushedWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestAnInSyncReplicaWithUnknownContentsIsOutdated(t *testing.T) {
+	t.Parallel()
+	m, v, says := threeCopies(t, "n1")
+	says("n2", ipc.VolumeReport{Replica: &replica.State{Role: core.Suspended, Blank: true}})
+	says("n3", ipc.VolumeReport{Replica: &replica.State{Role: core.Suspended, Suspect: true}})
+	for node, want := range map[string]bool{"n1": false, "n2": true, "n3": false} {
+		if got := m.isOutdated(&v, node); got != want {
+			t.Errorf("%s: got %t", node, got)
+		}
+	}
+}

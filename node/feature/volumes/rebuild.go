@@ -152,7 +152,7 @@ func (m *Admin) rebuildForPromotion(ctx context.Context, c *storage.VolumeForce)
 		return nil // Apply reports the obstacle
 	}
 	if m.Format() >= storage.FormatWithUses {
-		c.Lossless, c.Detach = m.hasFlushedWrites(&v, c.Node), !v.Config.InSync(c.Node)
+		c.Lossless, c.Detach = m.hasFlushedWrites(&v, c.Node), m.isOutdated(&v, c.Node)
 	}
 	query, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

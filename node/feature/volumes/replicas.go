@@ -307,8 +307,8 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 		map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": res.Index})
 	return httpapi.Done(res, nil,
 		fmt.Sprintf("the replica on %s is now the authoritative replica of volume %s; "+
-			"any writes that it was missing are lost, except in replicas that are set aside when they return%s%s",
-			q.Node, v.Name, m.oldReleaseAdvice(), m.partialRollbackAdvice(c.UUID)))
+			"any writes that it was missing are lost, except in replicas that are set aside when they return%s%s%s",
+			q.Node, v.Name, m.oldReleaseAdvice(), detachAdvice(v, &c), m.partialRollbackAdvice(c.UUID)))
 }
 
 // oldReleaseAdvice returns a warning if the cluster may have nodes that cannot set a replica aside.

@@ -68,6 +68,21 @@ func (m *Admin) hasFlushedWrites(v *storage.Volume, node string) bool {
 		!r.Replica.Blank && !r.Replica.Partial && !r.Replica.Failed
 }
 
+// isOutdated reports whether the replica on node is out of sync, or reports that its disk was rolled back
+// or that its metadata is lost. Every replica of an unproven volume reports that, even with unchanged data.
+func (m *Admin) isOutdated(v *storage.Volume, node string) bool {
+	r := m.Table.Leases()[node].Report(v.Config.UUID)
+	return !v.Config.InSync(node) || !v.Unproven() && r != nil && r.Replica != nil && r.Replica.Blank
+}
+
+// detachAdvice returns what the hosts of v must do after the promotion c, or "".
+func detachAdvice(v *storage.Volume, c *storage.VolumeForce) string {
+	if !c.Detach || v.Disk == nil || len(v.Disk.Hosts) == 0 {
+		return ""
+	}
+	return "; the disk was detached from its hosts, so reset those that still have it mounted"
+}
+
 // refuseUsers returns an error if a user of v, including a session, refuses an outdated replica.
 func (m *Admin) refuseUsers(ctx context.Context, v *storage.Volume) error {
 	uses := m.Uses(v.Config.UUID)
