@@ -26,6 +26,11 @@ type Replica struct {
 	ETA  time.Duration `json:"eta_ns,omitempty" yaml:"eta_ns,omitempty"`
 	// 4 KiB blocks repaired from another replica
 	Repaired int64 `json:"repaired,omitempty" yaml:"repaired,omitempty"`
+	// CheckingSnapshots is set while a scrub or verification reads the snapshots of this replica.
+	CheckingSnapshots bool `json:"checking_snapshots,omitempty" yaml:"checking_snapshots,omitempty"`
+	// SnapshotsDiffer is set if this replica has found that one of its snapshots differs from that of
+	// another replica, and could not repair it.
+	SnapshotsDiffer bool `json:"snapshots_differ,omitempty" yaml:"snapshots_differ,omitempty"`
 	// node whose replica is removed once this one is in sync
 	Replaces string `json:"replaces,omitempty" yaml:"replaces,omitempty"`
 }

@@ -263,7 +263,7 @@ differs. Use --from NODE to choose the correct replica. If a verification has
 reported a difference, the other replicas are set aside (see "volume adopt") and
 rebuilt from it. Otherwise the command looks for differences, and you repeat it
 if it finds one. Before cluster format 4, it overwrites the blocks that differ.
-The snapshots are compared too, which may take longer than --wait waits.
+The snapshots are compared too, but --wait waits for them only with --from.
 
 With --accept, nothing is compared. It resolves the blocks that "status" reports
 as unverified after a crash. "current" leaves them as hosts read them now.
@@ -274,7 +274,13 @@ that no host is logged in.`
 	verify.Flags().StringVar(&from, "from", "", "where replicas differ, use the data of the replica on this node")
 	verify.Flags().StringVar(&accept, "accept", "", "resolve unverified blocks with this version: current or kept")
 	a.completeNodes(verify, "from")
-	a.addWaitFlag(verify, "the comparison is complete", (*app).waitForCheck)
+	a.addWaitFlag(verify, "the comparison is complete", func(a *app, ctx context.Context, name string) (string, error) {
+		result, err := a.waitForCheck(ctx, name)
+		if err == nil && from != "" {
+			err = a.waitForSnapshotComparison(ctx, name, from)
+		}
+		return result, err
+	})
 
 	volumes := complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 	out := []*cobra.Command{status, handover, a.replicaCmd(), verify, resize, a.forcePromoteCmd(), a.volumeWaitCmd()}

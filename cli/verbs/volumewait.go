@@ -224,6 +224,32 @@ func (a *app) followCheck(ctx context.Context, name string, kind checkKind, bega
 	return "the check of volume " + v.Name + " is complete; no damage remains", nil
 }
 
+// waitForSnapshotComparison waits until the in-sync replicas have compared their snapshots with those on
+// the node from, and returns an error if a difference remains. That node compares nothing itself, so
+// its own finding is from an earlier comparison.
+func (a *app) waitForSnapshotComparison(ctx context.Context, name, from string) error {
+	differs := ""
+	v, err := a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
+		differs = ""
+		for _, r := range v.Members {
+			switch {
+			case r.Node == from || !slices.Contains(v.ISR, r.Node):
+			case r.CheckingSnapshots:
+				bar.note("waiting: the replica on " + r.Node + " is comparing its snapshots")
+				return false
+			case r.SnapshotsDiffer:
+				differs = r.Node
+			}
+		}
+		return isServed(v)
+	})
+	if err != nil || differs == "" {
+		return err
+	}
+	return api.Errorf(api.CodeConflict, advice.Run("volume verify %s --from %s", v.Name, from),
+		"the snapshots of volume %s still differ on %s; repeat the command to set the other replicas aside", v.Name, differs)
+}
+
 // suffix returns text after separator, or "" if text is empty.
 func suffix(separator, text string) string {
 	if text == "" {

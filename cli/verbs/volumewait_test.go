@@ -127,3 +127,26 @@ func TestWaitForOverlappingChecks(t *testing.T) {
 		}
 	}
 }
+
+func TestVerifyFromWaitsForSnapshots(t *testing.T) {
+	t.Parallel()
+	done := &api.Scrub{State: "done", Began: now}
+	checking := servedVolume(api.Replica{Node: "n2", State: "in-sync", CheckingSnapshots: true}, done)
+	for _, c := range []struct {
+		flags, state string
+		differ       bool
+		exit         int
+	}{
+		{"--from n1", "in-sync", true, api.CodeConflict.Exit()},
+		{"--from n1", "in-sync", false, 0},
+		{"--from n1", "new", true, 0},
+		{"--from n2", "in-sync", true, 0},
+		{"", "in-sync", true, 0},
+	} {
+		end := servedVolume(api.Replica{Node: "n2", State: c.state, SnapshotsDiffer: c.differ}, done)
+		f := volumeTimeline(t, checking, checking, checking, end)
+		if got := f.run(t, "", strings.Fields("volume verify v1 --wait "+c.flags)...); got.code != c.exit {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}

@@ -1,6 +1,10 @@
 package ipc
 
-import "github.com/blockhouse-san/blockhouse/block/snap"
+import (
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/block/snap"
+)
 
 // Requests of the storage worker about snapshots. The body is the command of the same name in
 // membership/fsm/storage. The leader checks that the sender has a replica of the volume, and sets
@@ -25,6 +29,15 @@ type SnapshotReport struct {
 	Copy SnapshotProgress `json:"copy,omitzero"`
 	// Rollback is the progress of a rollback, on the primary.
 	Rollback SnapshotProgress `json:"rollback,omitzero"`
+	// ScrubRequests counts the requests for a scrub or verification since the replica was opened, and
+	// Scrubbing is set until the last one is done. Both are reported since cluster format 4.
+	ScrubRequests uint64 `json:"scrub_requests,omitempty"`
+	Scrubbing     bool   `json:"scrubbing,omitempty"`
+}
+
+// Differs reports whether any of the snapshots differs from that of another replica.
+func (r *SnapshotReport) Differs() bool {
+	return slices.ContainsFunc(r.List, func(c SnapshotCopy) bool { return c.Differs })
 }
 
 // SnapshotCopy describes one snapshot of a replica.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -214,7 +215,13 @@ func TestVerifyComparesSnapshots(t *testing.T) {
 	t.Run("no majority", func(t *testing.T) {
 		t.Parallel()
 		d := zeroMap(t, 2, "n1,n2", false)
-		d.run("volume verify v --from n2 --wait") // the first run only finds the difference
+		d.Wait("the first run finds the difference", time.Minute, func() (bool, string) {
+			out, err := d.Node("n3").Command(t.Context(), "clusteradm volume verify v --from n2 --wait")
+			if err == nil {
+				t.Fatalf("the command succeeded, although it has repaired nothing: %s", out)
+			}
+			return strings.Contains(out, "still differ on n1"), out
+		})
 		d.awaitProblem(api.ProblemSnapshotReplicasDiffer, true)
 		d.run("volume verify v --wait") // n2 then reports the difference too
 		d.run("volume verify v --from n2 --wait")

@@ -120,6 +120,11 @@ func (p *View) RollbackOf(v *storage.Volume) *api.VolumeRollback {
 func fillSnapshots(p *View, v *storage.Volume, a *api.Volume) {
 	if len(v.Snapshots) > 0 {
 		a.Snapshots = new(p.SnapshotUsage(v))
+		disputed := len(p.DisputedSnapshots(v)) > 0
+		for i := range a.Members {
+			r := p.SnapshotReport(v, a.Members[i].Node)
+			a.Members[i].CheckingSnapshots, a.Members[i].SnapshotsDiffer = r.Scrubbing, disputed && r.Differs()
+		}
 	}
 	if a.Rollback = p.RollbackOf(v); a.Rollback != nil && (a.Health == api.HealthOK || a.Health == api.HealthDegraded) {
 		x := snapshotRollbackProblem(v, a.Rollback)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,8 +76,12 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 			return api.Done{}, err
 		}
 	}
+	before := &status.View{Leases: m.Table.Leases()}
 	// After the losers have left, the comparison only ends the recorded difference.
 	done, err := m.controlScrub(ctx, v, s, "replica comparison", show)
+	if err == nil && q.From != "" && m.Format() >= formatWithSetAside {
+		err = m.awaitSnapshotChecks(ctx, v, before, losers)
+	}
 	switch {
 	case err != nil:
 	case len(losers) > 0:
@@ -87,6 +92,27 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		done.Message += "; if it reports a difference, repeat this command to set the other replicas aside"
 	}
 	return done, err
+}
+
+// awaitSnapshotChecks waits until the reports on the snapshots of v reflect the comparison that was requested
+// after the view before. A client would otherwise take an earlier result for that of this comparison.
+func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, before *status.View, losers []string) error {
+	outdated := func(node string) bool {
+		r := (&status.View{Leases: m.Table.Leases()}).SnapshotReport(v, node)
+		if slices.Contains(losers, node) {
+			return r.Differs()
+		}
+		return len(v.Snapshots) > 0 && len(r.List) > 0 && r.ScrubRequests == before.SnapshotReport(v, node).ScrubRequests
+	}
+	for _, node := range slices.Concat(v.Config.ISR, losers) {
+		for outdated(node) {
+			if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+				return api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name),
+					"the comparison of volume %s has started, but node %s did not report on its snapshots in time", v.Name, node)
+			}
+		}
+	}
+	return nil
 }
 
 // comparedText returns the message of the event that is emitted when a comparison ends.

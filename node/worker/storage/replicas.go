@@ -75,6 +75,7 @@ type localReplica struct {
 	snapshots      *snap.Device // nil if the backing store has no snapshot layer
 	snapshotReport atomic.Pointer[ipc.SnapshotReport]
 	snapshotScrub  atomic.Pointer[ipc.Scrub] // the latest request, until it is done
+	scrubRequests  atomic.Uint64             // counts each request after snapshotScrub has it
 	cut            cutState
 	withholding    withholding
 

@@ -91,6 +91,9 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 		evictFirst(s.rec, ranks)
 	}
 	k.m.snapshots.SetRanks(ranks)
+	// In this order, a report shows a request as done only together with its findings.
+	requests := k.m.scrubRequests.Load()
+	scrub := k.m.snapshotScrub.Load()
 	local, open := k.m.snapshots.Status()
 	if !open || k.w.stateOf(k.m.uuid).rec != s.rec {
 		return nil // local may be ahead of the record, and the new record wakes the keeper
@@ -98,7 +101,11 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 	k.runCopyJob(ctx, s, pins, local)
 	k.runScrubJob(ctx)
 	k.runMeasureJob(ctx, s.rec.SnapshotLimit(), local)
-	k.publish(k.report(local))
+	report := k.report(local)
+	if s.want.format >= formatWithDamageRecords {
+		report.ScrubRequests, report.Scrubbing = requests, scrub != nil && !scrub.Stop
+	}
+	k.publish(report)
 
 	news, err := k.reconcile(s.want.node, s.rec, pins, local.Snapshots)
 	if len(news.Held)+len(news.Gone)+len(news.Found) > 0 {

@@ -62,6 +62,7 @@ func (w *worker) handleSnapshotScrub(rw http.ResponseWriter, r *http.Request) {
 func (w *worker) queueSnapshotScrub(q ipc.Scrub) {
 	if m := w.stateOf(q.UUID).local; m != nil {
 		m.snapshotScrub.Store(&q)
+		m.scrubRequests.Add(1)
 		w.snapshots.wake(q.UUID)
 	}
 }
