@@ -79,7 +79,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 	before := &status.View{Leases: m.Table.Leases()}
 	// After the losers have left, the comparison only ends the recorded difference.
 	done, err := m.controlScrub(ctx, v, s, "replica comparison", show)
-	if err == nil && q.From != "" && m.Format() >= formatWithSetAside {
+	if err == nil && q.From != "" && m.Format() >= core.FormatWithSetAside {
 		err = m.awaitSnapshotChecks(ctx, v, before, losers)
 	}
 	switch {
