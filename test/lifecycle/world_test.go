@@ -304,7 +304,9 @@ func (w *world) obey(h *hand) {
 		}
 		if time.Since(since) > w.patience {
 			for _, c := range commands {
-				if blank.MatchString(c) || w.boots(c) {
+				if c == "clusteradm cluster save FILE" {
+					c = w.saveCommand()
+				} else if blank.MatchString(c) || w.boots(c) {
 					continue
 				}
 				out, err := on.Type(ctx, c)
@@ -316,6 +318,15 @@ func (w *world) obey(h *hand) {
 		time.Sleep(200 * time.Millisecond)
 	}
 	w.t.Fatalf("the advice of status does not lead to a healthy cluster:\n%s\ncommands run:\n%s", status, did.String())
+}
+
+// saveCommand returns a command that saves the cluster with a file and a passphrase of the operator's choice.
+func (w *world) saveCommand() string {
+	file := filepath.Join(w.t.TempDir(), "saved")
+	if err := os.WriteFile(file+".passphrase", []byte("the operator's passphrase\n"), 0o600); err != nil {
+		w.t.Fatal(err)
+	}
+	return "clusteradm cluster save " + file + " --passphrase-file " + file + ".passphrase"
 }
 
 // boots reports whether a command would remove a machine that the operator has already powered on.
