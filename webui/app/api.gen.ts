@@ -1969,7 +1969,7 @@ export interface ManagedFilesystem {
   replicas: number;
   journals: number;
   hosts: FilesystemHost[] | null;
-  /** Why explains what a filesystem that is not ready is waiting for. */
+  /** Why explains what the filesystem is waiting for. In the state ready, it is set only while I/O is blocked. */
   why?: string;
   /** Warning is set only in the response to a change. */
   warning?: string;
@@ -2861,6 +2861,13 @@ export interface Replica {
   eta_ns?: number;
   /** 4 KiB blocks repaired from another replica */
   repaired?: number;
+  /** CheckingSnapshots is set while a scrub or verification reads the snapshots of this replica. */
+  checking_snapshots?: boolean;
+  /**
+   * SnapshotsDiffer is set if this replica has found that one of its snapshots differs from that of
+   * another replica, and could not repair it.
+   */
+  snapshots_differ?: boolean;
   /** node whose replica is removed once this one is in sync */
   replaces?: string;
 }
