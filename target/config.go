@@ -264,14 +264,14 @@ type LUN struct {
 	// Placeholder is set if Device only describes a volume that cannot be opened yet, and Gate admits
 	// no I/O. Sessions continue when the real device replaces it.
 	Placeholder bool
-	// Loss reports lost writes to the hosts, unless it is nil. It may change only together with Gate.
+	// Loss reports lost writes to the hosts, unless it is nil.
 	Loss *WriteLoss
 }
 
 // sameUnit reports whether another LUN has the same device, gate, reservations and identity.
 func (l *LUN) sameUnit(o *LUN) bool {
 	return l.Device == o.Device && l.Gate == o.Gate && l.Reservations == o.Reservations && l.Identity == o.Identity &&
-		l.Placeholder == o.Placeholder
+		l.Placeholder == o.Placeholder && l.Loss == o.Loss
 }
 
 // Serving identifies the period in which this node serves a volume that other nodes could also

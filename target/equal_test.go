@@ -60,6 +60,8 @@ func TestSameTarget(t *testing.T) {
 			change(v.Index(0), name+"[0]", now)
 		case reflect.Map:
 			differ(func() { v.Set(reflect.MakeMap(v.Type())) })
+		case reflect.Pointer:
+			differ(func() { v.Set(reflect.New(v.Type().Elem())) })
 		case reflect.String:
 			differ(func() { v.SetString(v.String() + "x") })
 		case reflect.Bool:

@@ -126,7 +126,7 @@ func (u *logicalUnit) same(l *LUN) bool {
 		g = Open{}
 	}
 	return u.dev == l.Device && u.gate == g && (l.Reservations == nil || u.res == l.Reservations) &&
-		u.id == l.Identity && u.removable == l.Removable && u.placeholder == l.Placeholder &&
+		u.id == l.Identity && u.removable == l.Removable && u.placeholder == l.Placeholder && u.loss == l.Loss &&
 		(l.NoCache || !u.mode.noCache) // a host that has read WCE=0 must log in again before the cache is turned on
 }
 
