@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -58,6 +59,7 @@ func TestBurstIsAnIncompleteRequest(t *testing.T) {
 
 // The listener's socket filter drops packets above 1400 bytes.
 func TestBurstFindsABlackHole(t *testing.T) {
+	testproc.NeedRoot(t, "to filter TCP sockets")
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_LEN},
 		{Code: unix.BPF_JMP | unix.BPF_JGT | unix.BPF_K, K: 1400, Jf: 1},
