@@ -23,7 +23,7 @@ func TestSharesSpace(t *testing.T) {
 func (n *nasLab) checkAdoptedDirectory() {
 	client := n.clients[0]
 	n.servers[0].MustRun("cd " + officeShares + "; umask 0; mkdir -p old/dir; echo text >old/file")
-	out, err := administer(n.t, n.c, "share create old --service office --nfs 10.99.0.0/24:rw --quota 1M")
+	out, err := administer(n.t, n.c, "share create old --service office --nfs 10.99.0.0/24:rw --quota 1M --reuse-files")
 	advice := regexp.MustCompile(`xfs_quota .*`).FindString(out)
 	if err == nil || advice == "" {
 		n.t.Fatalf("files without a project must be reported: %v\n%s", err, out)
