@@ -64,7 +64,8 @@ grep -Fx 'blockhouse_share_quota_bytes{share="tiny"} 2.097152e+06'`)
 
 // checkBrokenShare takes one share away from both servers, behind the file server's back.
 func (n *nasLab) checkBrokenShare() {
-	const inside = "nsenter -t $(pidof -s rpc.mountd) -m -n "
+	// Without -r, the command would leave the guest's chroot, and edit the files of the real machine.
+	const inside = "nsenter -t $(pidof -s rpc.mountd) -m -n -r -w "
 	n.servers[0].MustRun(inside + `sh -ec 'sed -i "s#path = .*/tiny\$#path = /missing#" /etc/samba/smb.conf
 sed -i "\#^/tiny #d" /etc/exports; exportfs -r'`)
 	p := n.awaitProblem(api.ProblemServiceSharesUnhealthy, true)
