@@ -24,11 +24,12 @@ import (
 
 // counting is a script that increments a counter in a file and prints the new value. Without a
 // lock, concurrent runs would lose increments. The script records a violation if another run is
-// active, or if a run with a later lock token has already executed.
+// active, or if a run with a later lock token has already executed. It replaces its files by
+// renaming, because a run that is killed during a redirection would leave the file empty.
 const counting = `
 flock -n -E 99 section sh -c '
 	test "$BLOCKHOUSE_LOCK_TOKEN" -gt "$(cat token)" || echo "token $BLOCKHOUSE_LOCK_TOKEN after $(cat token)" >>broken
-	echo $BLOCKHOUSE_LOCK_TOKEN >token
+	echo $BLOCKHOUSE_LOCK_TOKEN >next.token && mv next.token token
 	n=$(($(cat count) + 1))
 	sleep 0.0$((n % 10))
 	echo $n >next.$n && mv next.$n count && echo $n'
@@ -238,7 +239,7 @@ func (r *lockRuns) freeze() {
 	defer cancel()
 	first := make(chan error)
 	go func() {
-		_, err := r.run(ctx, n, `trap "" TERM; echo $$ >first; while :; do sleep 0.01; done`)
+		_, err := r.run(ctx, n, `trap "" TERM; echo $$ >pid; mv pid first; while :; do sleep 0.01; done`)
 		first <- err
 	}()
 	r.c.Wait("the command runs", time.Minute, func() (bool, string) {
