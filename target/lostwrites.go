@@ -105,19 +105,24 @@ func (t *task) lostWrites() error {
 		return nil
 	}
 	flush, continued := t.cdb.Cmd.Effect == scsi.EffectFlush, t.s.continued.Load()
-	if flush || !continued {
-		if _, known := l.settled.LoadOrStore(t.s.name, true); !known && l.OnSettled != nil {
-			l.OnSettled()
-		}
+	if (flush || !continued) && addName(&l.settled, t.s.name) && l.OnSettled != nil {
+		l.OnSettled()
 	}
-	if !flush {
-		return nil
-	}
-	if _, flushedBefore := l.flushed.LoadOrStore(t.s.name, true); flushedBefore || !continued {
+	if firstFlush := flush && addName(&l.flushed, t.s.name); !firstFlush || !continued {
 		return nil
 	}
 	t.s.log.Error("failing a flush because unflushed writes may have been lost", zap.String("volume", t.lu.volume))
 	return fmt.Errorf("unflushed writes may have been lost: %w", scsi.Check(scsi.HardwareError, scsi.ASCWriteError))
+}
+
+// addName adds a name to a set and reports whether it is new. It looks the name up first, because
+// LoadOrStore would allocate a key for every command.
+func addName(set *sync.Map, name string) bool {
+	_, known := set.Load(name)
+	if !known {
+		_, known = set.LoadOrStore(name, true)
+	}
+	return !known
 }
 
 func accessesData(cmd *scsi.Command) bool {

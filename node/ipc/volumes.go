@@ -26,8 +26,8 @@ const (
 	VolumeWriteThrough = "volume.write-through" // {uuid, epoch}: the primary has storage.cache = "sync"; since cluster format 3
 	// {uuid, epoch, size, label}: an in-sync replica is newer than its record; since cluster format 4
 	VolumeNewer = "volume.newer"
-	// {uuid, epoch, settled, lost_writes}: these hosts need no report of the write loss of that epoch, which
-	// ends unless lost_writes is set; since cluster format 4
+	// {uuid, epoch, settled, end}: these hosts need no report of the write loss of that epoch, which
+	// ends if end is set; since cluster format 4
 	VolumeSettled = "volume.settled"
 )
 
@@ -50,9 +50,10 @@ type VolumeRequest struct {
 	// Isolated means that the replica seems to be cut off from the replication network, so the leader
 	// may refuse the change for the sake of the other replicas. Since FormatWithIsolation.
 	Isolated bool `json:"isolated,omitempty"`
-	// LostWrites and Settled concern the volume's storage.WriteLoss. Since storage.FormatWithWriteLoss.
+	// LostWrites, Settled and End concern the volume's storage.WriteLoss. Since storage.FormatWithWriteLoss.
 	LostWrites bool     `json:"lost_writes,omitempty"`
 	Settled    []string `json:"settled,omitempty"`
+	End        bool     `json:"end,omitempty"`
 }
 
 // FormatWithIsolation is the first cluster format that has VolumeRequest.Isolated.

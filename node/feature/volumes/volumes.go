@@ -80,7 +80,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 		}
 		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from, LostWrites: b.LostWrites}
 	case ipc.VolumeSettled:
-		c = storage.LossSettle{UUID: b.UUID, Epoch: b.Epoch, Initiators: b.Settled, End: !b.LostWrites}
+		c = storage.LossSettle{UUID: b.UUID, Epoch: b.Epoch, Initiators: b.Settled, End: b.End}
 	case ipc.VolumeRemoved:
 		c = storage.VolumeRemoved{UUID: b.UUID, Epoch: b.Epoch}
 	case ipc.VolumeGiven:

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -32,11 +33,16 @@ type writeLoss struct {
 	began  env.Boot
 
 	sending atomic.Bool
+	// accepted is the last request that the leader has applied. The record shows it only later.
+	accepted atomic.Pointer[ipc.VolumeRequest]
 }
 
 // trackWriteLoss passes a loss to the target when a term begins, and has the settled hosts recorded.
 func (w *worker) trackWriteLoss(ctx context.Context, v *volume, rec *fsmstorage.Volume) {
 	l := &v.loss
+	if l.member != v.member {
+		l.member = nil // frees the closed replica
+	}
 	if v.serving && (l.member != v.member || l.lease != v.lease) {
 		l.member, l.lease, l.began = v.member, v.lease, w.round.now
 		l.beginTerm(rec.WriteLoss, v.member.rep.LostWrites())
@@ -48,7 +54,9 @@ func (w *worker) trackWriteLoss(ctx context.Context, v *volume, rec *fsmstorage.
 		return
 	}
 	w.wg.Go(func() {
-		if _, err := w.link.Request(ctx, ipc.VolumeSettled, q); err != nil && ctx.Err() == nil {
+		if _, err := w.link.Request(ctx, ipc.VolumeSettled, q); err == nil {
+			l.accepted.Store(new(q))
+		} else if ctx.Err() == nil {
 			w.log.Debug("cannot record the hosts that know of lost writes", zap.String("volume", v.uuid), zap.Error(err))
 			_ = w.clock.Sleep(ctx, retryStore)
 		}
@@ -80,9 +88,9 @@ func (l *writeLoss) request(rec *fsmstorage.Volume, serving bool, now env.Boot) 
 	if rec.WriteLoss == nil || rec.WriteLoss.Epoch != l.epoch {
 		return q, false
 	}
-	q = ipc.VolumeRequest{UUID: rec.Config.UUID, Epoch: l.epoch, LostWrites: !serving || now.Sub(l.began) < lossRetention}
+	q = ipc.VolumeRequest{UUID: rec.Config.UUID, Epoch: l.epoch, End: serving && now.Sub(l.began) >= lossRetention}
 	q.Settled = slices.DeleteFunc(l.hosts.Settled(), func(name string) bool {
 		return slices.Contains(rec.WriteLoss.Settled, name)
 	})
-	return q, len(q.Settled) > 0 || !q.LostWrites
+	return q, (len(q.Settled) > 0 || q.End) && !reflect.DeepEqual(new(q), l.accepted.Load())
 }

@@ -22,8 +22,13 @@ func TestOnlyALastingPrimaryEndsAWriteLoss(t *testing.T) {
 		var l writeLoss
 		l.beginTerm(&fsmstorage.WriteLoss{Epoch: 7}, false)
 		rec := &fsmstorage.Volume{WriteLoss: &fsmstorage.WriteLoss{Epoch: c.epoch}}
-		if q, due := l.request(rec, c.serving, l.began.Add(c.after)); due != c.ends || due && q.LostWrites {
+		q, due := l.request(rec, c.serving, l.began.Add(c.after))
+		if due != c.ends || q.End != c.ends {
 			t.Errorf("%s: got %+v, %v", name, q, due)
+		}
+		l.accepted.Store(&q)
+		if _, due = l.request(rec, c.serving, l.began.Add(c.after)); due {
+			t.Errorf("%s: an accepted request is repeated", name)
 		}
 	}
 }
