@@ -55,8 +55,13 @@ func Unavailable(v machines.View, absent []string) (volumes []string) {
 }
 
 // HostAccess returns api.ForcePlan.Reserved and HostDisks for a state that is to be rolled back.
+// A deleted volume counts too, because an undeletion restores its registrations.
 func HostAccess(v machines.View) (reserved, disks []string) {
-	for _, x := range v.Storage.Shared().ListVolumes() {
+	state := v.Storage.Shared()
+	for _, x := range slices.Concat(state.ListVolumes(), state.ListDeleted()) {
+		if state.Deleted[x.Config.UUID] != nil {
+			x.Name += " (deleted)"
+		}
 		if r, _ := v.PR.Volume(x.Config.UUID); len(r.Registrations) > 0 {
 			reserved = append(reserved, x.Name)
 		}
