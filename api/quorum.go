@@ -58,7 +58,8 @@ type ForcePlan struct {
 	// Unavailable are the volumes whose replicas are all on nodes that do not answer. They stay down
 	// until one of those nodes returns, and are lost if none does.
 	Unavailable []string `json:"unavailable,omitempty" yaml:"unavailable,omitempty"`
-	// Reserved are the volumes that have persistent registrations in the state that stays.
+	// Reserved are the volumes that have persistent registrations in the state that stays. The name of a
+	// deleted volume is followed by " (deleted)".
 	Reserved []string `json:"reserved,omitempty" yaml:"reserved,omitempty"`
 	// HostDisks are the disks that hosts other than nodes have in that state, as "VOLUME (HOST)".
 	HostDisks []string `json:"host_disks,omitempty" yaml:"host_disks,omitempty"`

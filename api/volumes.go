@@ -26,14 +26,25 @@ type Replica struct {
 	ETA  time.Duration `json:"eta_ns,omitempty" yaml:"eta_ns,omitempty"`
 	// 4 KiB blocks repaired from another replica
 	Repaired int64 `json:"repaired,omitempty" yaml:"repaired,omitempty"`
-	// CheckingSnapshots is set while a scrub or verification reads the snapshots of this replica.
-	CheckingSnapshots bool `json:"checking_snapshots,omitempty" yaml:"checking_snapshots,omitempty"`
+	// SnapshotCheck is the state of the last scrub or verification of this replica's snapshots. It is
+	// empty if none has run since the replica was opened.
+	SnapshotCheck SnapshotCheck `json:"snapshot_check,omitempty" yaml:"snapshot_check,omitempty"`
 	// SnapshotsDiffer is set if this replica has found that one of its snapshots differs from that of
 	// another replica, and could not repair it.
 	SnapshotsDiffer bool `json:"snapshots_differ,omitempty" yaml:"snapshots_differ,omitempty"`
 	// node whose replica is removed once this one is in sync
 	Replaces string `json:"replaces,omitempty" yaml:"replaces,omitempty"`
 }
+
+// SnapshotCheck is the state of a scrub or verification of one replica's snapshots.
+type SnapshotCheck string
+
+// The values of SnapshotCheck. A check is incomplete if it was stopped, or skipped a snapshot after an error.
+const (
+	SnapshotCheckRunning    SnapshotCheck = "running"
+	SnapshotCheckDone       SnapshotCheck = "done"
+	SnapshotCheckIncomplete SnapshotCheck = "incomplete"
+)
 
 // DeletedVolume is a deleted volume that is retained so that it can be undeleted.
 type DeletedVolume struct {

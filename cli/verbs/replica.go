@@ -275,11 +275,10 @@ that no host is logged in.`
 	verify.Flags().StringVar(&accept, "accept", "", "resolve unverified blocks with this version: current or kept")
 	a.completeNodes(verify, "from")
 	a.addWaitFlag(verify, "the comparison is complete", func(a *app, ctx context.Context, name string) (string, error) {
-		result, err := a.waitForCheck(ctx, name)
-		if err == nil && from != "" {
-			err = a.waitForSnapshotComparison(ctx, name, from)
+		if from != "" {
+			return a.waitForComparisonFrom(ctx, name, from)
 		}
-		return result, err
+		return a.waitForCheck(ctx, name)
 	})
 
 	volumes := complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })

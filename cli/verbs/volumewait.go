@@ -113,6 +113,13 @@ func isServed(v *api.Volume) bool {
 	return slices.ContainsFunc(v.Members, func(r api.Replica) bool { return r.Node == v.Primary && r.Role == "serving" })
 }
 
+// isFullyReported reports whether v is served and includes the report of every in-sync replica. A new
+// leader receives those reports one by one.
+func isFullyReported(v *api.Volume) bool {
+	return isServed(v) &&
+		!slices.ContainsFunc(v.Members, func(r api.Replica) bool { return r.Role == "" && slices.Contains(v.ISR, r.Node) })
+}
+
 // waitForResync waits until every replica of a volume is in sync and none is being replaced.
 func (a *app) waitForResync(ctx context.Context, name string) (string, error) {
 	v, err := a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
@@ -224,30 +231,47 @@ func (a *app) followCheck(ctx context.Context, name string, kind checkKind, bega
 	return "the check of volume " + v.Name + " is complete; no damage remains", nil
 }
 
-// waitForSnapshotComparison waits until the in-sync replicas have compared their snapshots with those on
-// the node from, and returns an error if a difference remains. That node compares nothing itself, so
-// its own finding is from an earlier comparison.
-func (a *app) waitForSnapshotComparison(ctx context.Context, name, from string) error {
-	differs := ""
-	v, err := a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
-		differs = ""
+// waitForComparisonFrom waits until the in-sync replicas have compared their data and snapshots with those
+// on the node from, and returns an error if a difference remains or a replica did not finish. That node
+// compares no snapshots itself, so its own finding is from an earlier comparison.
+func (a *app) waitForComparisonFrom(ctx context.Context, name, from string) (string, error) {
+	v, err := a.pollVolume(ctx, name, func(v *api.Volume, _ *progressBar) bool { return isFullyReported(v) })
+	if err != nil {
+		return "", err
+	}
+	comparing := map[string]bool{} // determined first, because a restart erases a replica's SnapshotCheck
+	for _, r := range v.Members {
+		comparing[r.Node] = r.Node != from && slices.Contains(v.ISR, r.Node) && r.SnapshotCheck != ""
+	}
+	result, err := a.waitForCheck(ctx, name)
+	if err != nil {
+		return result, err
+	}
+	v, err = a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
 		for _, r := range v.Members {
-			switch {
-			case r.Node == from || !slices.Contains(v.ISR, r.Node):
-			case r.CheckingSnapshots:
+			if comparing[r.Node] && slices.Contains(v.ISR, r.Node) && r.SnapshotCheck == api.SnapshotCheckRunning {
 				bar.note("waiting: the replica on " + r.Node + " is comparing its snapshots")
 				return false
-			case r.SnapshotsDiffer:
-				differs = r.Node
 			}
 		}
-		return isServed(v)
+		return isFullyReported(v)
 	})
-	if err != nil || differs == "" {
-		return err
+	if err != nil || v.Snapshots == nil {
+		return result, err
 	}
-	return api.Errorf(api.CodeConflict, advice.Run("volume verify %s --from %s", v.Name, from),
-		"the snapshots of volume %s still differ on %s; repeat the command to set the other replicas aside", v.Name, differs)
+	repeat := advice.Run("volume verify %s --from %s", v.Name, from)
+	for _, r := range v.Members {
+		switch {
+		case !comparing[r.Node]:
+		case r.SnapshotsDiffer:
+			return result, api.Errorf(api.CodeConflict, repeat,
+				"the snapshots of volume %s still differ on %s; repeat the command to set the other replicas aside", v.Name, r.Node)
+		case r.SnapshotCheck != api.SnapshotCheckDone:
+			err = api.Errorf(api.CodeConflict, repeat,
+				"the replica on %s did not finish comparing the snapshots of volume %s", r.Node, v.Name)
+		}
+	}
+	return result, err
 }
 
 // suffix returns text after separator, or "" if text is empty.

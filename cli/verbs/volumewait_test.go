@@ -131,20 +131,27 @@ func TestWaitForOverlappingChecks(t *testing.T) {
 func TestVerifyFromWaitsForSnapshots(t *testing.T) {
 	t.Parallel()
 	done := &api.Scrub{State: "done", Began: now}
-	checking := servedVolume(api.Replica{Node: "n2", State: "in-sync", CheckingSnapshots: true}, done)
+	conflict := api.CodeConflict.Exit()
 	for _, c := range []struct {
-		flags, state string
-		differ       bool
-		exit         int
+		flags, before, after string
+		check                api.SnapshotCheck
+		differ               bool
+		exit                 int
 	}{
-		{"--from n1", "in-sync", true, api.CodeConflict.Exit()},
-		{"--from n1", "in-sync", false, 0},
-		{"--from n1", "new", true, 0},
-		{"--from n2", "in-sync", true, 0},
-		{"", "in-sync", true, 0},
+		{"--from n1", "in-sync", "in-sync", api.SnapshotCheckDone, true, conflict},
+		{"--from n1", "in-sync", "in-sync", api.SnapshotCheckDone, false, 0},
+		{"--from n1", "in-sync", "in-sync", api.SnapshotCheckIncomplete, false, conflict},
+		{"--from n1", "in-sync", "in-sync", "", false, conflict}, // its worker has restarted
+		{"--from n1", "in-sync", "stale", api.SnapshotCheckRunning, false, conflict},
+		{"--from n1", "new", "new", "", true, 0},
+		{"--from n2", "in-sync", "in-sync", api.SnapshotCheckDone, true, 0},
+		{"", "in-sync", "in-sync", api.SnapshotCheckDone, true, 0},
 	} {
-		end := servedVolume(api.Replica{Node: "n2", State: c.state, SnapshotsDiffer: c.differ}, done)
-		f := volumeTimeline(t, checking, checking, checking, end)
+		checking := servedVolume(api.Replica{Node: "n2", Role: "standby", State: c.before, SnapshotCheck: api.SnapshotCheckRunning}, done)
+		end := servedVolume(api.Replica{Node: "n2", Role: "standby", State: c.after, SnapshotCheck: c.check, SnapshotsDiffer: c.differ}, done)
+		unreported := servedVolume(api.Replica{Node: "n2", State: c.before}, done) // after an election
+		unreported.Snapshots, end.Snapshots = &api.SnapshotUsage{}, &api.SnapshotUsage{}
+		f := volumeTimeline(t, checking, checking, checking, checking, unreported, end)
 		if got := f.run(t, "", strings.Fields("volume verify v1 --wait "+c.flags)...); got.code != c.exit {
 			t.Errorf("%+v: got %+v", c, got)
 		}

@@ -29,10 +29,12 @@ type SnapshotReport struct {
 	Copy SnapshotProgress `json:"copy,omitzero"`
 	// Rollback is the progress of a rollback, on the primary.
 	Rollback SnapshotProgress `json:"rollback,omitzero"`
-	// ScrubRequests counts the requests for a scrub or verification since the replica was opened, and
-	// Scrubbing is set until the last one is done. Both are reported since cluster format 4.
+	// ScrubRequests counts the requests for a scrub or verification since the replica was opened.
+	// Scrubbing is set until the last one ends, and ScrubComplete if it then covered every snapshot.
+	// All three are reported since cluster format 4.
 	ScrubRequests uint64 `json:"scrub_requests,omitempty"`
 	Scrubbing     bool   `json:"scrubbing,omitempty"`
+	ScrubComplete bool   `json:"scrub_complete,omitempty"`
 }
 
 // Differs reports whether any of the snapshots differs from that of another replica.

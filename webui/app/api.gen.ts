@@ -1362,7 +1362,10 @@ export interface ForcePlan {
    * until one of those nodes returns, and are lost if none does.
    */
   unavailable?: string[];
-  /** Reserved are the volumes that have persistent registrations in the state that stays. */
+  /**
+   * Reserved are the volumes that have persistent registrations in the state that stays. The name of a
+   * deleted volume is followed by " (deleted)".
+   */
   reserved?: string[];
   /** HostDisks are the disks that hosts other than nodes have in that state, as "VOLUME (HOST)". */
   host_disks?: string[];
@@ -2861,8 +2864,11 @@ export interface Replica {
   eta_ns?: number;
   /** 4 KiB blocks repaired from another replica */
   repaired?: number;
-  /** CheckingSnapshots is set while a scrub or verification reads the snapshots of this replica. */
-  checking_snapshots?: boolean;
+  /**
+   * SnapshotCheck is the state of the last scrub or verification of this replica's snapshots. It is
+   * empty if none has run since the replica was opened.
+   */
+  snapshot_check?: SnapshotCheck;
   /**
    * SnapshotsDiffer is set if this replica has found that one of its snapshots differs from that of
    * another replica, and could not repair it.
@@ -3015,7 +3021,10 @@ export interface RestorePlan {
    * until one of those nodes returns, and are lost if none does.
    */
   unavailable?: string[];
-  /** Reserved are the volumes that have persistent registrations in the state that stays. */
+  /**
+   * Reserved are the volumes that have persistent registrations in the state that stays. The name of a
+   * deleted volume is followed by " (deleted)".
+   */
   reserved?: string[];
   /** HostDisks are the disks that hosts other than nodes have in that state, as "VOLUME (HOST)". */
   host_disks?: string[];
@@ -3991,6 +4000,12 @@ export interface Snapshot {
   /** Held is set while an administrator forbids the eviction and the removal of the snapshot. */
   held?: boolean;
 }
+
+/** SnapshotCheck is the state of a scrub or verification of one replica's snapshots. */
+export type SnapshotCheck =
+  | "running"
+  | "done"
+  | "incomplete";
 
 /** SnapshotCreate takes a snapshot of one or several volumes at the same point in their writes. */
 export interface SnapshotCreate {

@@ -50,6 +50,18 @@ func (p *View) SnapshotReport(v *storage.Volume, node string) ipc.SnapshotReport
 	return ipc.SnapshotReport{}
 }
 
+func snapshotCheckOf(r *ipc.SnapshotReport) api.SnapshotCheck {
+	switch {
+	case r.Scrubbing:
+		return api.SnapshotCheckRunning
+	case r.ScrubComplete:
+		return api.SnapshotCheckDone
+	case r.ScrubRequests > 0:
+		return api.SnapshotCheckIncomplete
+	}
+	return ""
+}
+
 // DisputedSnapshots returns the snapshots of v that differ between its replicas, with no majority.
 func (p *View) DisputedSnapshots(v *storage.Volume) []*storage.Snapshot {
 	differs := map[uint64]bool{}
@@ -123,7 +135,7 @@ func fillSnapshots(p *View, v *storage.Volume, a *api.Volume) {
 		disputed := len(p.DisputedSnapshots(v)) > 0
 		for i := range a.Members {
 			r := p.SnapshotReport(v, a.Members[i].Node)
-			a.Members[i].CheckingSnapshots, a.Members[i].SnapshotsDiffer = r.Scrubbing, disputed && r.Differs()
+			a.Members[i].SnapshotCheck, a.Members[i].SnapshotsDiffer = snapshotCheckOf(&r), disputed && r.Differs()
 		}
 	}
 	if a.Rollback = p.RollbackOf(v); a.Rollback != nil && (a.Health == api.HealthOK || a.Health == api.HealthDegraded) {

@@ -76,6 +76,7 @@ type localReplica struct {
 	snapshotReport atomic.Pointer[ipc.SnapshotReport]
 	snapshotScrub  atomic.Pointer[ipc.Scrub] // the latest request, until it is done
 	scrubRequests  atomic.Uint64             // counts each request after snapshotScrub has it
+	scrubComplete  atomic.Bool               // the last pass covered every snapshot
 	cut            cutState
 	withholding    withholding
 

@@ -31,14 +31,18 @@ type snapshotComparison struct {
 
 // compareSnapshots compares the local snapshots from the newest to the oldest, because a snapshot reads
 // its unchanged blocks from the next newer one. from is the node that an operator has chosen, or "".
-func (k *snapshotKeeper) compareSnapshots(ctx context.Context, local []snap.Snapshot, from string, pace func(int) error) {
+// It returns false if an error made it skip a snapshot.
+func (k *snapshotKeeper) compareSnapshots(ctx context.Context, local []snap.Snapshot, from string, pace func(int) error) bool {
+	complete := true
 	for i, l := range slices.Backward(local) {
 		err := k.compareSnapshot(ctx, l, local[i+1:], from, pace)
 		if err != nil && ctx.Err() == nil && !errors.Is(sourceError(err), snapdata.ErrNotFound) {
 			k.w.log.Warn("cannot compare a snapshot with the other replicas", zap.String("uuid", k.m.uuid),
 				zap.Uint64("snapshot", l.ID), zap.Error(err))
+			complete = false
 		}
 	}
+	return complete
 }
 
 func (k *snapshotKeeper) compareSnapshot(ctx context.Context, l snap.Snapshot, newer []snap.Snapshot, from string,

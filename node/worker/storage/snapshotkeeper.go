@@ -104,6 +104,7 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 	report := k.report(local)
 	if s.want.format >= formatWithDamageRecords {
 		report.ScrubRequests, report.Scrubbing = requests, scrub != nil && !scrub.Stop
+		report.ScrubComplete = scrub == nil && k.m.scrubComplete.Load()
 	}
 	k.publish(report)
 

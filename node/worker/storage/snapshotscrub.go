@@ -81,19 +81,21 @@ func (k *snapshotKeeper) runScrubJob(ctx context.Context) {
 		defer k.m.snapshotScrub.CompareAndSwap(q, nil) // a later request gets its own pass
 		limit := rate.NewLimiter(rate.Limit(cmp.Or(q.Rate, defaultSnapshotScrubRate)), 1<<20)
 		pace := func(n int) error { return limit.WaitN(ctx, n) }
-		local, _ := k.m.snapshots.Status()
+		local, complete := k.m.snapshots.Status()
 		for _, l := range local.Snapshots {
 			r, err := k.m.snapshots.Reader(l.ID)
 			if err == nil {
 				err = r.Scrub(ctx, pace)
 			}
 			if err != nil && ctx.Err() == nil && !errors.Is(err, snap.ErrNotFound) {
+				complete = false
 				k.w.log.Warn("cannot scrub a snapshot", zap.String("uuid", k.m.uuid), zap.Uint64("snapshot", l.ID), zap.Error(err))
 			}
 		}
-		if q.Compares() {
-			k.compareSnapshots(ctx, local.Snapshots, q.From, pace)
+		if q.Compares() && !k.compareSnapshots(ctx, local.Snapshots, q.From, pace) {
+			complete = false
 		}
+		k.m.scrubComplete.Store(complete && ctx.Err() == nil)
 		return nil
 	})
 }
