@@ -23,7 +23,7 @@ const cleanStopTime = 5 * time.Second
 // the cluster state, where leaders of all releases compare it, so it must not change.
 const stoppedReason = "it was stopped in order"
 
-// cleanStopDeadline is the deadline for one incarnation of a node to prove that it stopped cleanly.
+// cleanStopDeadline is the deadline for one incarnation of a node to finish a step of a clean stop.
 type cleanStopDeadline struct {
 	incarnation uint64
 	end         env.Boot

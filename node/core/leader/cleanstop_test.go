@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
@@ -77,5 +78,31 @@ func TestStoppedNodeIsNotReportedAsRunning(t *testing.T) {
 	}
 	if m.Table.Ended(localnode.MemberOf(&rec), 0) {
 		t.Error("its lease is over, and it was just renewed")
+	}
+}
+
+func TestReadmittedNodeIsNotStopping(t *testing.T) {
+	t.Parallel()
+	clock, now := env.NewManual(env.Boot(time.Hour)), time.Unix(1e9, 0)
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft, "n2", "n3")
+	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock)})
+	m.Table.Lead()
+	m.Drain("n2")
+	m.Drain("n3")
+	rec, _ := m.Record("n2")
+	if _, err := m.EvictStopped(t.Context(), localnode.MemberOf(&rec)); err != nil {
+		t.Fatal(err)
+	}
+	rec, _ = m.Record("n2")
+	localnodetest.Must(t, h.Raft, fencing.Fenced{Now: now, Node: "n2", Epoch: rec.EvictEpoch,
+		Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "root", Reason: "it is off"}})
+	localnodetest.Must(t, h.Raft, members.Admit{Now: now, Node: "n2", From: rec.Incarnation, BootID: "next"})
+	if got := m.Stopping(); got["n2"] || !got["n3"] {
+		t.Errorf("after the admission of n2, the stopping nodes are %v, want only n3", got)
+	}
+	clock.Step(DrainTime + time.Second)
+	if got := m.Stopping(); len(got) > 0 {
+		t.Errorf("after DrainTime, the stopping nodes are %v, want none", got)
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -33,9 +32,9 @@ type Leader struct {
 
 	mu struct {
 		sync.Mutex
-		why      map[string]string   // what each open fence is waiting for, by node
-		draining map[string]env.Boot // when each stopping node began to drain
-		cutOff   map[string][]string // see CutOffHosts
+		why      map[string]string            // what each open fence is waiting for, by node
+		draining map[string]cleanStopDeadline // the end of each stopping node's drain
+		cutOff   map[string][]string          // see CutOffHosts
 		// proving holds the nodes that were stopped cleanly, each with its deadline for proving
 		// that.
 		proving map[string]cleanStopDeadline

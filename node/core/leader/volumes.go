@@ -143,23 +143,27 @@ func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 // long no volumes are placed on that node.
 const DrainTime = 10 * time.Second
 
-// Drain records that a node is about to stop. No volumes are placed on it for DrainTime.
+// Drain records that a node is about to stop. No volumes are placed on it while Stopping lists it.
 func (ld *Leader) Drain(node string) {
+	rec, _ := ld.Record(node)
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	if ld.mu.draining == nil {
-		ld.mu.draining = map[string]env.Boot{}
+		ld.mu.draining = map[string]cleanStopDeadline{}
 	}
-	ld.mu.draining[node] = ld.Clock.Now()
+	ld.mu.draining[node] = cleanStopDeadline{rec.Incarnation, ld.Clock.Now().Add(DrainTime)}
 }
 
-// Stopping returns the set of nodes for which Drain was called within the last DrainTime.
+// Stopping returns the set of nodes for which Drain was called within the last DrainTime, except
+// those that have been admitted again since.
 func (ld *Leader) Stopping() map[string]bool {
 	ld.mu.Lock()
-	defer ld.mu.Unlock()
 	now, nodes := ld.Clock.Now(), map[string]bool{}
-	for node, since := range ld.mu.draining {
-		if now.Sub(since) <= DrainTime {
+	maps.DeleteFunc(ld.mu.draining, func(_ string, d cleanStopDeadline) bool { return now > d.end })
+	draining := maps.Clone(ld.mu.draining)
+	ld.mu.Unlock()
+	for node, d := range draining {
+		if rec, _ := ld.Record(node); rec.Incarnation == d.incarnation {
 			nodes[node] = true
 		}
 	}
