@@ -344,7 +344,7 @@ bench-snapshots: build ## the cost of snapshots and encryption, compared with a 
 
 # BENCHARGS: -rows REGEXP, -reps 3, -files 1000000, -dir /dev/shm, -out bin/bench-gfs.md, -json FILE; -help lists the other options.
 .PHONY: bench-gfs
-bench-gfs: build ## mkfs-gfs and fsck-gfs compared with gfs2-utils, about 5 minutes: make bench-gfs [BENCHARGS='-out bin/bench-gfs.md']
+bench-gfs: build ## mkfs-gfs and fsck-gfs compared with gfs2-utils, 5 to 20 minutes: make bench-gfs [BENCHARGS='-out bin/bench-gfs.md']
 	$(GO) build -o bin/tools/bench-gfs ./test/bench/gfs
 	bin/tools/bench-gfs $(BENCHARGS)
 
