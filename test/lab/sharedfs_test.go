@@ -213,8 +213,12 @@ func (f *sharedFS) lose(i int, how func() error) writePause {
 	sp, name := f.running(), f.hosts[i].cfg.Name
 	fenced := f.fenced(name)
 	f.step("%s: change %d at index %d, fenced at %d, started at %d", name, sp.Change, sp.Index, fenced, sp.Started)
-	if fenced < sp.Index || fenced > sp.Started {
+	switch {
+	case fenced > sp.Started:
 		f.t.Error("locks were given out before the fence")
+	case fenced < sp.Index:
+		f.t.Errorf("no fence of %s follows the lockspace's last change: either locks were given out without a fence, "+
+			"or a host lost its lease on a busy machine; the leader's log shows which", name)
 	}
 	return s
 }
