@@ -102,7 +102,7 @@ func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, befo
 		if slices.Contains(losers, node) {
 			return r.Differs()
 		}
-		return len(v.Snapshots) > 0 && len(r.List) > 0 && r.ScrubRequests == before.SnapshotReport(v, node).ScrubRequests
+		return holdsSnapshots(m.Storage().Volumes[v.Config.UUID], node) && r.ScrubRequests <= before.SnapshotReport(v, node).ScrubRequests
 	}
 	for _, node := range slices.Concat(v.Config.ISR, losers) {
 		for outdated(node) {
@@ -113,6 +113,13 @@ func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, befo
 		}
 	}
 	return nil
+}
+
+// holdsSnapshots reports whether the record v, which may be nil, lists a usable snapshot on an in-sync node.
+// The node's report cannot tell that, because it has no snapshots just after a restart.
+func holdsSnapshots(v *storage.Volume, node string) bool {
+	return v != nil && v.Config.InSync(node) &&
+		slices.ContainsFunc(v.Snapshots, func(s storage.Snapshot) bool { return s.Usable() && s.On(node) })
 }
 
 // comparedText returns the message of the event that is emitted when a comparison ends.
