@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"go.uber.org/zap"
@@ -51,6 +52,9 @@ func (k *snapshotKeeper) compareSnapshot(ctx context.Context, l snap.Snapshot, n
 	own, err := s.localSnapshot(l.ID)
 	if err != nil || s.want.format < formatWithDamageRecords {
 		return err
+	}
+	if from != "" && !s.rec.Config.InSync(from) { // a majority of the others could contradict it
+		return fmt.Errorf("the chosen replica on %s is no longer in sync", from)
 	}
 	x := s.rec.Snapshot(l.ID)
 	c := snapshotComparison{sources: []snapdata.Source{own}, holders: len(x.Nodes), pace: pace}

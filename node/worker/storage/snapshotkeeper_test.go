@@ -9,17 +9,25 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// A removed snapshot that a clone keeps alive must not take the name of its successor in a new
-// cluster, and a snapshot that was never recorded must not appear at all.
-func TestSnapshotsThatANewClusterFinds(t *testing.T) {
+// testKeeper returns the keeper of a volume in memory that has no snapshots, and the volume's record.
+func testKeeper(t *testing.T) (*snapshotKeeper, *fsmstorage.Volume) {
+	t.Helper()
 	store, err := mem.New(1<<20, 512)
 	if err != nil {
 		t.Fatal(err)
 	}
 	layer := snap.Open(store, snap.Options{Files: snap.Dir(t.TempDir())})
-	defer layer.Close()
-	k, rec := &snapshotKeeper{m: &localReplica{uuid: theID, snapshots: layer}}, record(theID, fsmstorage.Ready, 1<<20)
+	t.Cleanup(func() { _ = layer.Close() })
+	return &snapshotKeeper{m: &localReplica{uuid: theID, snapshots: layer}}, record(theID, fsmstorage.Ready, 1<<20)
+}
+
+// A removed snapshot that a clone keeps alive must not take the name of its successor in a new
+// cluster, and a snapshot that was never recorded must not appear at all.
+func TestSnapshotsThatANewClusterFinds(t *testing.T) {
+	k, rec := testKeeper(t)
+	layer := k.m.snapshots
 	var news fsmstorage.SnapshotCopies
+	var err error
 	for i, change := range []func(fsmstorage.Snapshot){
 		func(s fsmstorage.Snapshot) { rec.Snapshots = append(rec.Snapshots, s) },
 		func(s fsmstorage.Snapshot) { rec.Snapshots[0].Removed = true; rec.Snapshots = append(rec.Snapshots, s) },
@@ -54,13 +62,8 @@ func TestASnapshotWithOnlyItsProvisionalLabel(t *testing.T) {
 		"the record has dropped it": {last: 1},
 		"other replicas have it":    {last: 1, recorded: []fsmstorage.Snapshot{{ID: 1, State: fsmstorage.SnapshotReady, Nodes: []string{"n2"}}}},
 	} {
-		store, err := mem.New(1<<20, 512)
-		if err != nil {
-			t.Fatal(err)
-		}
-		layer := snap.Open(store, snap.Options{Files: snap.Dir(t.TempDir())})
-		t.Cleanup(func() { _ = layer.Close() })
-		k, rec := &snapshotKeeper{m: &localReplica{uuid: theID, snapshots: layer}}, record(theID, fsmstorage.Ready, 1<<20)
+		k, rec := testKeeper(t)
+		layer := k.m.snapshots
 		rec.LastSnapshot, rec.Snapshots = c.last, c.recorded
 		creating := fsmstorage.Snapshot{ID: 1, Name: "s", State: fsmstorage.SnapshotCreating}
 		if err := errors.Join(layer.Prepare(1), layer.Cut(t.Context(), 1, nil), k.m.commitSnapshot(t.Context(), creating, 1<<20)); err != nil {
