@@ -1,0 +1,46 @@
+package volumes
+
+import (
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// A worker that has just restarted reports no snapshots at first, and then none that it is comparing.
+func TestVerifyWaitsForARestartedReplica(t *testing.T) {
+	t.Parallel()
+	clock := &localnodetest.SkippingClock{Manual: env.NewManual(env.Boot(time.Hour))}
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft)
+	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: storage.FormatWithSnapshots})
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: storage.FormatWithSnapshots})
+	id := localnodetest.Volume(t, h.Raft, "n1")
+	m := &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock)}}
+	localnodetest.Must(t, h.Raft, storage.SnapshotCreate{Request: "s", Name: "s", Volumes: []string{id}, Purpose: storage.ForUser})
+	localnodetest.Must(t, h.Raft, storage.SnapshotTaken{UUID: id, ID: m.Storage().Volumes[id].Snapshots[0].ID,
+		Cuts: map[string]storage.SnapshotCut{id: {Nodes: []string{"n1"}, Size: 1 << 20}}})
+	m.Table.Lead()
+
+	reports, sent := []*ipc.SnapshotReport{nil, {}, {ScrubRequests: 1}}, 0
+	clock.Tick = func() {
+		if sent == len(reports) {
+			t.Fatal("the leader still waits after the replica has reported the request")
+		}
+		m.Table.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1, Seq: uint64(sent + 1),
+			Volumes: []ipc.VolumeReport{{UUID: id, Snapshots: reports[sent]}}}, 1, nil)
+		sent++
+	}
+	if err := m.awaitSnapshotChecks(t.Context(), m.Storage().Volumes[id], &status.View{}, nil); err != nil || sent != len(reports) {
+		t.Errorf("the wait ended after %d of %d reports: %v", sent, len(reports), err)
+	}
+}
