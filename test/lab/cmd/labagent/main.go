@@ -49,11 +49,9 @@ func serve(name string) error {
 	if err := s.send(agent.Event{Kind: agent.Hello}); err != nil {
 		return err
 	}
-	go func() {
-		for s.send(agent.Event{Kind: agent.Tick}) == nil {
-			time.Sleep(agent.TickInterval)
-		}
-	}()
+	if err := s.startTicks(); err != nil {
+		return fmt.Errorf("start the timer: %w", err)
+	}
 	in := bufio.NewScanner(port)
 	in.Buffer(nil, 1<<20)
 	for in.Scan() {
@@ -244,4 +242,27 @@ func (s *server) output(id int, data []byte) bool {
 		fmt.Fprintln(os.Stderr, "labagent:", err) // goes to the console log
 	}
 	return err == nil
+}
+
+// startTicks sends a Tick whenever a timer of the kernel expires. A Go timer would prove nothing about the
+// kernel's timers, because it also fires when the output of a command wakes the runtime.
+func (s *server) startTicks() error {
+	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	interval := unix.NsecToTimespec(agent.TickInterval.Nanoseconds())
+	if err := unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Interval: interval, Value: interval}, nil); err != nil {
+		return err
+	}
+	go func() {
+		timer := os.NewFile(uintptr(fd), "timer")
+		var expirations [8]byte
+		for s.send(agent.Event{Kind: agent.Tick}) == nil {
+			if _, err := timer.Read(expirations[:]); err != nil {
+				return
+			}
+		}
+	}()
+	return nil
 }
