@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"fmt"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,10 +47,11 @@ test "$(dmsetup ls | wc -l)" = 1`)
 	n.awaitOn(n.servers[0])
 	checkLocks("the expiry of the lease")
 	n.smb("alice", "office", "ls", "locked")
-	out, err := n.onHub("smbclient", "-s", "/dev/null", "-L", nasAddress, "-U", "alice%"+sharePassword)
-	if !strings.Contains(string(out), "Büro[1]") {
-		t.Errorf("the list of SMB shares: %v\n%s", err, out)
-	}
+	// The first request starts Samba's RPC servers, which can take a guest longer than smbclient waits.
+	n.c.Wait("Samba lists the shares", nasWait, func() (bool, string) {
+		out, err := n.onHub("smbclient", "-s", "/dev/null", "-L", nasAddress, "-U", "alice%"+sharePassword)
+		return strings.Contains(string(out), "Büro[1]"), fmt.Sprintf("%v\n%s", err, out)
+	})
 
 	for _, writer := range []*Cmd{v3, v4} {
 		_ = writer.Signal(syscall.SIGKILL) // a writer that is left only gets an error from the full volume
