@@ -121,26 +121,41 @@ type run struct {
 	failures map[string]string
 }
 
-// torture runs each test in its own process and on an empty share, so that no failure causes another.
+// torture runs the tests, and records the failures.
 func (r *run) torture(tests []string) {
 	s := r.server
 	r.failures = map[string]string{}
 	for _, test := range tests {
-		ctx, cancel := context.WithTimeout(s.t.Context(), patience)
-		out, err := s.command(ctx, "alice", "smbtorture", unc("office"), "--seed=1",
-			"--option=torture:localdir="+s.path("office"), test).CombinedOutput()
-		cancel()
-		if err != nil || !strings.Contains(string(out), "\nsuccess: ") {
-			r.failures[test] = "…" + string(out[max(0, len(out)-600):])
-		}
-		left, err := os.ReadDir(s.path("office"))
-		for i := 0; err == nil && i < len(left); i++ {
-			err = os.RemoveAll(s.path("office", left[i].Name()))
+		failure, err := s.tortureOnce(test)
+		// If the creation of a file spans two seconds, Samba 4.17 can report a creation time with the first
+		// second and the fraction of the next. The tests of timestamps compare that time with the write time.
+		for retries := 2; retries > 0 && err == nil && strings.Contains(failure, "Writetime != create_time"); retries-- {
+			failure, err = s.tortureOnce(test)
 		}
 		if err != nil {
 			s.t.Errorf("empty the share of %s after %s: %v", r.name, test, err)
 			return
 		}
+		if failure != "" {
+			r.failures[test] = failure
+		}
 	}
 	s.t.Logf("%s passes %d of %d tests", r.name, len(tests)-len(r.failures), len(tests))
+}
+
+// tortureOnce runs a test in its own process and then empties the share, so that no failure causes another.
+// It returns the end of the output unless the test has passed.
+func (s *server) tortureOnce(test string) (failure string, err error) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	out, err := s.command(ctx, "alice", "smbtorture", unc("office"), "--seed=1",
+		"--option=torture:localdir="+s.path("office"), test).CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "\nsuccess: ") {
+		failure = "…" + string(out[max(0, len(out)-600):])
+	}
+	left, err := os.ReadDir(s.path("office"))
+	for i := 0; err == nil && i < len(left); i++ {
+		err = os.RemoveAll(s.path("office", left[i].Name()))
+	}
+	return failure, err
 }
