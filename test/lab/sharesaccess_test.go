@@ -194,7 +194,7 @@ func (r *accessRun) copyIn(options string, more ...*accessFile) string {
 	dir := r.addTree(u.uid, "", append(more, &accessFile{path: "private"})...)
 	r.check(r.servers[r.server].Guest, "copy", fmt.Sprintf(`rm -rf /tmp/old; mkdir -m %s /tmp/old; mkdir -m 755 /tmp/old/%s; cd /tmp/old/%[2]s
 echo a | tee public private staff >/dev/null; chmod 644 public; chmod 600 private; chmod 660 staff; chown -R %d:3000 /tmp/old
-setfacl -d -m u::rwx,g::rwx,o::rwx /tmp/old; rsync %s /tmp/old/ %s/office/`, top, dir, u.uid, options, officeShares))
+setfacl -d -m u::rwx,g::rwx,o::rwx /tmp/old; rsync %s /tmp/old/ %s/office/; sync -f %[5]s/office`, top, dir, u.uid, options, officeShares))
 	r.awaitScan()
 	return "rsync " + options + " copies the files of " + u.name
 }
@@ -203,7 +203,7 @@ setfacl -d -m u::rwx,g::rwx,o::rwx /tmp/old; rsync %s /tmp/old/ %s/office/`, top
 func (r *accessRun) widen() string {
 	dir := r.addTree(0, "all")
 	r.check(r.servers[r.server].Guest, "widen", fmt.Sprintf(`cd %s/office; mkdir %s; echo a >%[2]s/public
-chmod -R 777 %[2]s; setfacl -R -m u:1001:rwx,u:1004:rwx,g:3000:rwx,g:100:rwx %[2]s`, officeShares, dir))
+chmod -R 777 %[2]s; setfacl -R -m u:1001:rwx,u:1004:rwx,g:3000:rwx,g:100:rwx %[2]s; sync -f .`, officeShares, dir))
 	r.awaitScan()
 	return "root opens files to all"
 }

@@ -35,6 +35,7 @@ var longTests = map[string][]string{
 	"test/gray/TestMatrix":               {"RACE="},
 	"test/lab/TestHostsKeepTheirDisks":   {"N=100 RACE="},
 	"test/lab/TestServiceAdministration": slices.Repeat([]string{"N=7"}, 3), // seven rounds include every chore
+	"test/lab/TestSharesAccess":          slices.Repeat([]string{"N=5"}, 4),
 	"test/lifecycle/TestYear":            slices.Repeat([]string{"N=3000 RACE="}, 3),
 	"test/recovery/TestAllCombinations":  recoveryShards(8),
 }
