@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -86,11 +87,13 @@ func newDatabase(t *testing.T, kind string, off ...mutation.Rule) *database {
 }
 
 // write creates an executable file in the shared directory, and returns its path. more has pairs of
-// placeholders and their values.
+// placeholders and their values. Only whole words are placeholders, so TMPDIR stays as it is.
 func (d *database) write(name, text string, more ...string) string {
 	d.t.Helper()
 	name = filepath.Join(d.dir, name)
-	text = strings.NewReplacer(append(more, "DIR", d.dir, "BIN", cluster.Bin(d.t))...).Replace(text)
+	for pair := range slices.Chunk(append(more, "DIR", d.dir, "BIN", cluster.Bin(d.t)), 2) {
+		text = regexp.MustCompile(`\b`+pair[0]+`\b`).ReplaceAllLiteralString(text, pair[1])
+	}
 	if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o755)); err != nil {
 		d.t.Fatal(err)
 	}
