@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -76,10 +75,17 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 			return api.Done{}, err
 		}
 	}
-	before := &status.View{Leases: m.Table.Leases()}
+	var before map[string]uint64
+	followsSnapshots := q.From != "" && m.Format() >= core.FormatWithSetAside
+	if followsSnapshots {
+		var err error
+		if before, err = m.snapshotCheckCounts(ctx, v, losers); err != nil {
+			return api.Done{}, err
+		}
+	}
 	// After the losers have left, the comparison only ends the recorded difference.
 	done, err := m.controlScrub(ctx, v, s, "replica comparison", show)
-	if err == nil && q.From != "" && m.Format() >= core.FormatWithSetAside {
+	if err == nil && followsSnapshots {
 		err = m.awaitSnapshotChecks(ctx, v, before, losers)
 	}
 	switch {
@@ -88,38 +94,10 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		done.Message += fmt.Sprintf("; the replica on %s was set aside and is being rebuilt from %s; "+
 			"to list it, run clusteradm volume adopt",
 			strings.Join(losers, " and on "), q.From)
-	case q.From != "" && m.Format() >= core.FormatWithSetAside:
+	case followsSnapshots:
 		done.Message += "; if it reports a difference, repeat this command to set the other replicas aside"
 	}
 	return done, err
-}
-
-// awaitSnapshotChecks waits until the reports on the snapshots of v reflect the comparison that was requested
-// after the view before. A client would otherwise take an earlier result for that of this comparison.
-func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, before *status.View, losers []string) error {
-	outdated := func(node string) bool {
-		r := (&status.View{Leases: m.Table.Leases()}).SnapshotReport(v, node)
-		if slices.Contains(losers, node) {
-			return r.Differs()
-		}
-		return holdsSnapshots(m.Storage().Volumes[v.Config.UUID], node) && r.ScrubRequests <= before.SnapshotReport(v, node).ScrubRequests
-	}
-	for _, node := range slices.Concat(v.Config.ISR, losers) {
-		for outdated(node) {
-			if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-				return api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name),
-					"the comparison of volume %s has started, but node %s did not report on its snapshots in time", v.Name, node)
-			}
-		}
-	}
-	return nil
-}
-
-// holdsSnapshots reports whether the record v, which may be nil, lists a usable snapshot on an in-sync node.
-// The node's report cannot tell that, because it has no snapshots just after a restart.
-func holdsSnapshots(v *storage.Volume, node string) bool {
-	return v != nil && v.Config.InSync(node) &&
-		slices.ContainsFunc(v.Snapshots, func(s storage.Snapshot) bool { return s.Usable() && s.On(node) })
 }
 
 // comparedText returns the message of the event that is emitted when a comparison ends.

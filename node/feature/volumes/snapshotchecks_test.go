@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -11,13 +12,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// A worker that has just restarted reports no snapshots at first, and then none that it is comparing.
-func TestVerifyWaitsForARestartedReplica(t *testing.T) {
+// A new leader has no report on a replica's snapshots at first, and then one about earlier comparisons.
+func TestVerifyWaitsForItsOwnSnapshotCheck(t *testing.T) {
 	t.Parallel()
 	clock := &localnodetest.SkippingClock{Manual: env.NewManual(env.Boot(time.Hour))}
 	h := localnodetest.Lead(t, t.TempDir(), clock)
@@ -31,7 +31,7 @@ func TestVerifyWaitsForARestartedReplica(t *testing.T) {
 		Cuts: map[string]storage.SnapshotCut{id: {Nodes: []string{"n1"}, Size: 1 << 20}}})
 	m.Table.Lead()
 
-	reports, sent := []*ipc.SnapshotReport{nil, {}, {ScrubRequests: 1}}, 0
+	reports, sent := []*ipc.SnapshotReport{nil, {ScrubRequests: 3}, nil, {ScrubRequests: 3}, {ScrubRequests: 4}}, 0
 	clock.Tick = func() {
 		if sent == len(reports) {
 			t.Fatal("the leader still waits after the replica has reported the request")
@@ -40,7 +40,17 @@ func TestVerifyWaitsForARestartedReplica(t *testing.T) {
 			Volumes: []ipc.VolumeReport{{UUID: id, Snapshots: reports[sent]}}}, 1, nil)
 		sent++
 	}
-	if err := m.awaitSnapshotChecks(t.Context(), m.Storage().Volumes[id], &status.View{}, nil); err != nil || sent != len(reports) {
+	v := m.Storage().Volumes[id]
+	before, err := m.snapshotCheckCounts(t.Context(), v, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := m.awaitSnapshotChecks(t.Context(), v, before, nil); err != nil || sent != len(reports) {
 		t.Errorf("the wait ended after %d of %d reports: %v", sent, len(reports), err)
+	}
+
+	before["n2"] = 0
+	if err := m.awaitSnapshotChecks(t.Context(), v, before, nil); err == nil || api.AsError(err).Code != api.CodeConflict {
+		t.Errorf("after a replica has fallen out of sync: %v", err)
 	}
 }

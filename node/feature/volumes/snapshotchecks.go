@@ -1,0 +1,70 @@
+package volumes
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// snapshotCheckCounts returns the number of checks that were requested of each replica that holds snapshots
+// of v, except the losers. It waits for missing reports, because a new leader would otherwise count an earlier
+// check as new.
+func (m *Admin) snapshotCheckCounts(ctx context.Context, v *storage.Volume, losers []string) (map[string]uint64, error) {
+	counts := map[string]uint64{}
+	for _, node := range v.Config.ISR {
+		for !slices.Contains(losers, node) && holdsSnapshots(m.Storage().Volumes[v.Config.UUID], node) {
+			if r := m.Table.Leases()[node].Report(v.Config.UUID); r != nil && r.Snapshots != nil {
+				counts[node] = r.Snapshots.ScrubRequests
+				break
+			}
+			if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+				return nil, api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name),
+					"the comparison of volume %s has not started, because node %s did not report on its snapshots in time", v.Name, node)
+			}
+		}
+	}
+	return counts, nil
+}
+
+// awaitSnapshotChecks waits until the reports on the snapshots of v reflect the comparison that was requested
+// after snapshotCheckCounts returned before. A client would otherwise take an earlier result for that of this
+// comparison.
+func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, before map[string]uint64, losers []string) error {
+	show := advice.Run("volume status %s", v.Name)
+	outdated := func(node string) bool {
+		r := (&status.View{Leases: m.Table.Leases()}).SnapshotReport(v, node)
+		if slices.Contains(losers, node) {
+			return r.Differs()
+		}
+		count, holds := before[node]
+		return holds && holdsSnapshots(m.Storage().Volumes[v.Config.UUID], node) && r.ScrubRequests <= count
+	}
+	for _, node := range slices.Concat(v.Config.ISR, losers) {
+		for outdated(node) {
+			if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+				return api.Errorf(api.CodeTimeout, show,
+					"the comparison of volume %s has started, but node %s did not report on its snapshots in time", v.Name, node)
+			}
+		}
+	}
+	now := m.Storage().Volumes[v.Config.UUID]
+	for node := range before {
+		if now == nil || !now.Config.InSync(node) {
+			return api.Errorf(api.CodeConflict, show,
+				"the comparison of volume %s does not cover the snapshots on %s, because that replica is no longer in sync", v.Name, node)
+		}
+	}
+	return nil
+}
+
+// holdsSnapshots reports whether the record v, which may be nil, lists a usable snapshot on an in-sync node.
+// The node's report cannot tell that, because it has no snapshots just after a restart.
+func holdsSnapshots(v *storage.Volume, node string) bool {
+	return v != nil && v.Config.InSync(node) &&
+		slices.ContainsFunc(v.Snapshots, func(s storage.Snapshot) bool { return s.Usable() && s.On(node) })
+}
