@@ -28,14 +28,13 @@ func (m *Admin) snapshotCheckCounts(ctx context.Context, v *storage.Volume, lose
 			}
 		}
 	}
-	return counts, nil
+	return counts, m.requireStillInSync(v, losers)
 }
 
 // awaitSnapshotChecks waits until the reports on the snapshots of v reflect the comparison that was requested
 // after snapshotCheckCounts returned before. A client would otherwise take an earlier result for that of this
 // comparison.
 func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, before map[string]uint64, losers []string) error {
-	show := advice.Run("volume status %s", v.Name)
 	outdated := func(node string) bool {
 		r := (&status.View{Leases: m.Table.Leases()}).SnapshotReport(v, node)
 		if slices.Contains(losers, node) {
@@ -47,16 +46,21 @@ func (m *Admin) awaitSnapshotChecks(ctx context.Context, v *storage.Volume, befo
 	for _, node := range slices.Concat(v.Config.ISR, losers) {
 		for outdated(node) {
 			if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-				return api.Errorf(api.CodeTimeout, show,
+				return api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name),
 					"the comparison of volume %s has started, but node %s did not report on its snapshots in time", v.Name, node)
 			}
 		}
 	}
+	return m.requireStillInSync(v, losers)
+}
+
+// requireStillInSync returns an error if a replica other than the losers has fallen out of sync since v was read.
+func (m *Admin) requireStillInSync(v *storage.Volume, losers []string) error {
 	now := m.Storage().Volumes[v.Config.UUID]
-	for node := range before {
-		if now == nil || !now.Config.InSync(node) {
-			return api.Errorf(api.CodeConflict, show,
-				"the comparison of volume %s does not cover the snapshots on %s, because that replica is no longer in sync", v.Name, node)
+	for _, node := range v.Config.ISR {
+		if !slices.Contains(losers, node) && (now == nil || !now.Config.InSync(node)) {
+			return api.Errorf(api.CodeConflict, advice.Run("volume status %s", v.Name),
+				"cannot compare the replica of volume %s on %s: it is no longer in sync", v.Name, node)
 		}
 	}
 	return nil

@@ -49,8 +49,14 @@ func TestVerifyWaitsForItsOwnSnapshotCheck(t *testing.T) {
 		t.Errorf("the wait ended after %d of %d reports: %v", sent, len(reports), err)
 	}
 
-	before["n2"] = 0
-	if err := m.awaitSnapshotChecks(t.Context(), v, before, nil); err == nil || api.AsError(err).Code != api.CodeConflict {
-		t.Errorf("after a replica has fallen out of sync: %v", err)
+	earlier := v.Clone()
+	earlier.Config.ISR = []string{"n1", "n2"}
+	for loser, wantConflict := range map[string]bool{"": true, "n2": false} {
+		_, beforeStart := m.snapshotCheckCounts(t.Context(), &earlier, []string{loser})
+		for _, err := range []error{beforeStart, m.awaitSnapshotChecks(t.Context(), &earlier, before, []string{loser})} {
+			if (err != nil) != wantConflict || err != nil && api.AsError(err).Code != api.CodeConflict {
+				t.Errorf("n2 has fallen out of sync, and the loser is %q: %v", loser, err)
+			}
+		}
 	}
 }
