@@ -213,7 +213,7 @@ printf '#!/bin/sh\necho >/tmp/begins\nexec /sbin/mkfs.ext4 "$@"\n' >/tmp/first/m
 PATH=/tmp/first:$PATH $a >/dev/null 2>&1 & p=$!
 read -t 120 -u 9
 read -t 0.%03[2]d -u 9 || true
-kill -9 $p; wait $p || true
+if kill -9 $p; then wait $p || true; else wait $p; fi # a command that has already ended must have succeeded
 ! pgrep -x mkfs.ext4 || echo "mkfs lives on"
 $a
 touch /srv/%[1]s/file; clusteradm disk detach %[1]s`, volume, 1+n*40))
