@@ -253,8 +253,10 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		if k := len(f.Durable().Active); k > 0 && n == "a" {
 			t.Errorf("a clean shutdown leaves %d extents in the log", k)
 		}
-		crash := &core.Persist{Sync: true} // a crash would have left a full log
-		for _, e := range rand.Perm(places)[:o.Extents] {
+		// A crash would have left extents in the log. With three full logs of the production size, each
+		// replica would read almost 300 GiB.
+		crash := &core.Persist{Sync: true}
+		for _, e := range rand.Perm(places)[:min(o.Extents, 512)] {
 			crash.Add = append(crash.Add, uint32(e))
 		}
 		if err := f.Apply(crash); err != nil {
