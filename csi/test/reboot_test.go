@@ -38,7 +38,7 @@ func TestRebootWithoutDrain(t *testing.T) {
 	root := filepath.Join(s.Share, "root.disk")
 	must(t, exec.Command("mkfs.ext4", "-q", root, "1G").Run())
 	g := s.Boot(lab.Config{Name: "worker", Systemd: true, MemMB: 1024, Disks: []string{root}, Timeout: patience,
-		Lifetime: 4 * lab.DefaultLifetime, Links: []lab.Link{{Bridge: s.bridge, CIDR: guestAddress(0) + "/24"}}})[0]
+		Links: []lab.Link{{Bridge: s.bridge, CIDR: guestAddress(0) + "/24"}}})[0]
 	g.MustRun(createSlices)
 	k := s.startPlugin(g, 0, "")
 	claims := []*claim{newClaim("block", "block"), newClaim("ext4", "ext4"), newClaim("xfs", "xfs")}
