@@ -9,7 +9,8 @@ import (
 // ProveEnv sets how often tests repeat their scenario. `make prove N=…` sets it.
 const ProveEnv = "BLOCKHOUSE_PROVE"
 
-// Count returns how often a test repeats: the value of ProveEnv if it is set, otherwise few.
+// Count returns how often a test repeats: the value of ProveEnv, but at least few. One value is set
+// for many tests, and it must not shorten those that always repeat more often.
 func Count(t testing.TB, few int) int {
 	t.Helper()
 	v := os.Getenv(ProveEnv)
@@ -20,7 +21,7 @@ func Count(t testing.TB, few int) int {
 	if err != nil || n < 1 {
 		t.Fatalf("invalid %s %q: must be a positive integer", ProveEnv, v)
 	}
-	return n
+	return max(n, few)
 }
 
 // Number returns the non-negative integer in the environment variable env, such as the first seed

@@ -19,6 +19,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -112,7 +113,7 @@ func TestYear(t *testing.T) {
 	if os.Getenv("YEAR_SEED") != "" {
 		first, count = testproc.Number(t, "YEAR_SEED", 0), testproc.Number(t, "YEAR_SEEDS", 1)
 	}
-	n := testproc.Count(t, fullYear)
+	n := cmp.Or(testproc.Count(t, 0), fullYear)
 	complete := n >= fullYear && os.Getenv("YEAR_ONLY") == "" && os.Getenv("YEAR_RELEASE") == ""
 
 	var mu sync.Mutex

@@ -34,7 +34,6 @@ var longTests = map[string][]string{
 	"test/failover/TestMatrix":           slices.Repeat([]string{"N=4"}, 5),
 	"test/gray/TestMatrix":               {"RACE="},
 	"test/lab/TestHostsKeepTheirDisks":   {"N=100 RACE="},
-	"test/lab/TestScenario7Locks":        {"N=300"},
 	"test/lab/TestServiceAdministration": slices.Repeat([]string{"N=7"}, 3), // seven rounds include every chore
 	"test/lab/TestSharesAccess":          slices.Repeat([]string{"N=5"}, 4),
 	"test/lifecycle/TestYear":            slices.Repeat([]string{"N=3000 RACE="}, 3),
