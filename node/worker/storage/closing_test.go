@@ -7,7 +7,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -22,11 +21,7 @@ func TestRemovedReplicaOnAFailedDisk(t *testing.T) {
 	}
 	store := fault.New(disk, fault.Rule{Ops: fault.Flush, Hold: hold})
 	rec := record(theID, fsmstorage.Ready, 1<<20)
-	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config,
-		New: true, Store: store, Path: w.files().replicaPath(theID)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rep := newReplica(t, w, rec, store)
 	v := &volume{uuid: theID, gate: NewVolumeGate(NewNodeGate(w.clock, 0))}
 	w.vols[theID] = v
 	w.install(v, rep)

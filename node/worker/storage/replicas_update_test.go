@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block/mem"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -19,11 +18,7 @@ func TestOpenedReplicaGetsTheNewestState(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec := record(theID, fsmstorage.Ready, 1<<20)
-	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config,
-		New: true, Store: disk, Path: w.files().replicaPath(theID)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rep := newReplica(t, w, rec, disk)
 	defer rep.Close()
 
 	v := &volume{uuid: theID, gate: NewVolumeGate(NewNodeGate(w.clock, 0))}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -16,11 +15,7 @@ func TestComparisonNeedsTheChosenReplica(t *testing.T) {
 	}
 	rec.Snapshots = []fsmstorage.Snapshot{{ID: 1, State: fsmstorage.SnapshotReady, Nodes: []string{"n1", "n2"}}}
 	k.w = testWorker(t)
-	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config,
-		New: true, Store: layer, Path: k.w.files().replicaPath(theID)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rep := newReplica(t, k.w, rec, layer)
 	defer rep.Close()
 	k.m.rep = rep
 	k.w.reps.list = map[string]*localReplica{theID: k.m}

@@ -16,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/mem"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/store"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -59,11 +58,7 @@ func TestChecksumsOfAVolume(t *testing.T) {
 	if r := checksumStats(d); r == nil || r.BadUnits != 1 || r.Bad[0] != 4096 {
 		t.Errorf("%+v", r)
 	}
-	rep, err := replica.Open(ctx, replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config,
-		New: true, Store: d, Path: w.files().replicaPath(rec.Config.UUID)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rep := newReplica(t, w, rec, d)
 	w.vols[rec.Config.UUID] = &volume{uuid: rec.Config.UUID, member: &localReplica{rep: rep}}
 	w.kick = make(chan struct{}, 1)
 	w.runScrubs(ctx, []ipc.Scrub{{UUID: "none"}, {UUID: rec.Config.UUID}})

@@ -36,6 +36,17 @@ func record(id string, st fsmstorage.VolumeState, size int64) *fsmstorage.Volume
 		Epoch: 1, Primary: "n1", ISR: []string{"n1"}}}
 }
 
+// newReplica creates n1's replica of v on store. The caller closes it.
+func newReplica(t *testing.T, w *worker, v *fsmstorage.Volume, store block.Device) *replica.Volume {
+	t.Helper()
+	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: v.Config,
+		New: true, Store: store, Path: w.files().replicaPath(v.Config.UUID)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return rep
+}
+
 func openStore(ctx context.Context, w *worker, v *fsmstorage.Volume) (block.Device, error) {
 	c := v.Clone()
 	if v.State != fsmstorage.Creating {
