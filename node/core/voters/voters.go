@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -174,46 +173,11 @@ func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.S
 	return spec, nil
 }
 
-// arbiterCache is the leader's cached view of the record at the arbiter.
-type arbiterCache struct {
-	// change is held while the voters or the record are changed, because the record at the arbiter
-	// must be consistent with the voters at all times.
-	change         ctxMutex
-	mu             sync.Mutex
-	known          bool // the last request to the arbiter succeeded
-	rec            race.Record
-	err            string
-	confirmedIndex uint64 // index of the Raft configuration that a barrier has confirmed
-}
-
-func (k *arbiterCache) note(rec race.Record, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.known, k.err = err == nil, ""
-	if err != nil {
-		k.err = err.Error()
-		return
-	}
-	k.rec = rec
-}
-
-// ready reports whether the arbiter is available, so that a second voter can be added.
-func (k *arbiterCache) ready() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.known
-}
-
-func (k *arbiterCache) forget() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.known, k.rec, k.err = false, race.Record{}, ""
-}
-
 // MaintainArbiter keeps the record at the arbiter consistent with the voters for as long as this node leads.
 func (vo *Votes) MaintainArbiter(ctx context.Context) {
 	vo.cache.forget()
 	var last race.Record
+	var lastVersion uint64 // version of the arbiter setting under which last was written
 	var asked time.Duration
 	pause := vo.Config.Times().TTL / 8
 	for ; ctx.Err() == nil; _ = vo.Clock.Sleep(ctx, pause) {
@@ -225,7 +189,8 @@ func (vo *Votes) MaintainArbiter(ctx context.Context) {
 		}
 		// Contact the arbiter after a change, and periodically to check that it is reachable.
 		want := vo.desiredRecord(ctx, st)
-		if asked += pause; want == last && vo.cache.ready() && asked < 4*time.Second {
+		unchanged := want == last && st.Version == lastVersion && vo.cache.answered(st.Arbiter.Address)
+		if asked += pause; unchanged && asked < 4*time.Second {
 			continue
 		}
 		asked = 0
@@ -237,7 +202,7 @@ func (vo *Votes) MaintainArbiter(ctx context.Context) {
 		err = vo.Sync(ctx, st.Arbiter, want)
 		end()
 		if err == nil {
-			last = want
+			last, lastVersion = want, st.Version
 		} else if ctx.Err() == nil {
 			vo.Log.Warn("cannot update the record at the arbiter", zap.String("arbiter", st.Arbiter.Address), zap.Error(err))
 		}
@@ -288,7 +253,7 @@ func (vo *Votes) haveArbiter(voters []string, version uint64) bool {
 // Sync updates the record at the arbiter to match want.
 func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) (err error) {
 	var rec race.Record
-	defer func() { vo.cache.note(rec, err) }()
+	defer func() { vo.cache.note(spec.Address, rec, err) }()
 	for range 3 {
 		got, aerr := vo.Ask(ctx, spec, nil)
 		if aerr != nil {
@@ -377,26 +342,10 @@ func (vo *Votes) Status(leads bool) *api.Arbiter {
 	if x := vo.Setting(ArbiterSetting); x.Value == "" || json.Unmarshal([]byte(x.Value), &s) != nil {
 		return nil
 	}
-	a := &api.Arbiter{Address: s.Address, State: api.ArbiterUnknown}
 	if !leads {
-		return a
+		return &api.Arbiter{Address: s.Address, State: api.ArbiterUnknown}
 	}
-	vo.cache.mu.Lock()
-	defer vo.cache.mu.Unlock()
-	a.Text = vo.cache.rec.String()
-	switch {
-	case vo.cache.err != "":
-		a.State, a.Text = api.ArbiterSilent, vo.cache.err
-	case !vo.cache.known:
-		a.Text = ""
-	case vo.cache.rec.Closed:
-		a.State = api.ArbiterClosed
-	case vo.cache.rec.Alone != "":
-		a.State = api.ArbiterAlone
-	default:
-		a.State = api.ArbiterReady
-	}
-	return a
+	return vo.cache.status(s.Address)
 }
 
 // Check returns an error if this node cannot use the arbiter for this cluster.

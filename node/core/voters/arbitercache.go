@@ -1,0 +1,73 @@
+package voters
+
+import (
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/race"
+)
+
+// arbiterCache is the leader's cached view of the record at the arbiter.
+type arbiterCache struct {
+	// change is held while the voters or the record are changed, because the record at the arbiter
+	// must be consistent with the voters at all times.
+	change         ctxMutex
+	mu             sync.Mutex
+	address        string // the arbiter that received the last request
+	known          bool   // that request succeeded
+	rec            race.Record
+	err            string
+	confirmedIndex uint64 // index of the Raft configuration that a barrier has confirmed
+}
+
+func (k *arbiterCache) note(address string, rec race.Record, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.address, k.known, k.err = address, err == nil, ""
+	if err != nil {
+		k.err = err.Error()
+		return
+	}
+	k.rec = rec
+}
+
+// ready reports whether the arbiter is available, so that a second voter can be added.
+func (k *arbiterCache) ready() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.known
+}
+
+// answered reports whether the last request went to the arbiter at address, and succeeded.
+func (k *arbiterCache) answered(address string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.known && k.address == address
+}
+
+func (k *arbiterCache) forget() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.address, k.known, k.rec, k.err = "", false, race.Record{}, ""
+}
+
+// status returns the state of the arbiter at address. While one arbiter replaces another, the
+// leader talks to both, and the response of one says nothing about the other.
+func (k *arbiterCache) status(address string) *api.Arbiter {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	a := &api.Arbiter{Address: address, Text: k.rec.String()}
+	switch {
+	case k.address != address:
+		a.State, a.Text = api.ArbiterUnknown, ""
+	case !k.known:
+		a.State, a.Text = api.ArbiterSilent, k.err
+	case k.rec.Closed:
+		a.State = api.ArbiterClosed
+	case k.rec.Alone != "":
+		a.State = api.ArbiterAlone
+	default:
+		a.State = api.ArbiterReady
+	}
+	return a
+}
