@@ -50,6 +50,9 @@ var faults = []fault{
 	{"F06_PrimaryCutFromReplicasOnly", false, false, func(r *rig, p *cluster.Node, _ int) {
 		r.blockPorts(p, portsReplica)
 		time.Sleep(2 * lease)
+		if r.secondFault {
+			return // the first fault may have left no two replicas that can take over
+		}
 		if v := r.inSync(r.replicas-1, time.Minute); v.Primary == p.Name {
 			r.t.Errorf("%s still serves the volume", p.Name)
 		}
@@ -386,7 +389,9 @@ func TestTorture(t *testing.T) {
 		both := fault{name: fmt.Sprintf("%s, %v later %s", a.name, wait, b.name), do: func(r *rig, p *cluster.Node, i int) {
 			a.do(r, p, i)
 			time.Sleep(wait)
+			r.secondFault = true
 			b.do(r, r.primary(), i+1)
+			r.secondFault = false
 		}}
 		r.runFault(both, rnd.IntN(4))
 	}

@@ -59,6 +59,8 @@ type rig struct {
 	disks     *badDisks // nil if the nodes use the disk of the machine
 	depth     int       // queue depth of new sessions; 0 means the initiator's default
 	undos     []func()  // undo functions of the active faults
+
+	secondFault bool // TestTorture is injecting the second fault of a pair
 }
 
 const volumeSize = 8 << 20
