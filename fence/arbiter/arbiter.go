@@ -122,6 +122,9 @@ type Options struct {
 	Cluster   string    // UUID of the cluster
 	Initiator string    // iSCSI name of this node
 	Clock     env.Clock // for certificates
+	// Session tells apart the Arbiters that a node uses at the same time. At a LUN, a login ends the
+	// session that has the same number.
+	Session uint16
 }
 
 // Open returns the Arbiter for an address. It does not connect yet.

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/target"
 )
@@ -245,6 +246,25 @@ func TestALUNWithDataIsLeftAlone(t *testing.T) {
 	got := make([]byte, 512)
 	if err := d.ReadAt(t.Context(), got, 0); err != nil || string(got) != string(data) {
 		t.Errorf("the block holds %q, %v", got[:32], err)
+	}
+}
+
+func TestSessionsOfOneNodeDoNotEndEachOther(t *testing.T) {
+	t.Parallel()
+	spec := array(t, disk(t, 512))
+	session := func(n uint16) *lun {
+		return &lun{spec: spec, opts: Options{Cluster: cluster, Initiator: "iqn.2001-05.com.example:n1", Session: n}}
+	}
+	first := session(0)
+	err := first.with(t.Context(), func(d *initiator.Device) error {
+		if _, err := session(1).Read(t.Context()); err != nil {
+			return err
+		}
+		_, _, err := first.read(t.Context(), d)
+		return err
+	})
+	if err != nil {
+		t.Error(err)
 	}
 }
 

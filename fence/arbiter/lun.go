@@ -97,7 +97,7 @@ func (l *lun) with(ctx context.Context, fn func(d *initiator.Device) error) (err
 	}()
 	// Use a separate ISID, because the kernel of the same host may use other LUNs of that target.
 	d, err := initiator.OpenURL(ctx, l.spec.url(),
-		initiator.Config{InitiatorName: l.opts.Initiator, Host: l.opts.Initiator + " arbiter",
+		initiator.Config{InitiatorName: l.opts.Initiator, Host: l.opts.Initiator + " arbiter", Path: l.opts.Session,
 			LoginTimeout: 5 * time.Second, LogoutTimeout: time.Second, NopInterval: -1})
 	if err != nil {
 		return err
