@@ -624,8 +624,8 @@ type Server struct {
 	Voter   bool   `json:"voter"`
 }
 
-// Configuration lists the servers that participate in Raft. Index is the log index of the
-// configuration, or 0 if there is none yet.
+// Configuration lists the servers that participate in Raft. Index is always 0, because the Raft library
+// does not tell the log index of its configuration.
 type Configuration struct {
 	Index   uint64   `json:"index"`
 	Servers []Server `json:"servers"`

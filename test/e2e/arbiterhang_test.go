@@ -16,9 +16,7 @@ import (
 // leader must still evict it.
 func TestArbiterHangs(t *testing.T) {
 	d := newTwoNodeCluster(t)
-	if _, err := api.Post[api.Done](t.Context(), d.Nodes[0].API(), api.PathArbiter, d.arbiter); err != nil {
-		t.Fatal(err)
-	}
+	d.setArbiter()
 	d.paired()
 	if err := d.judge.Freeze(); err != nil {
 		t.Fatal(err)

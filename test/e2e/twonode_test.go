@@ -97,6 +97,16 @@ func (d *twoNodeCluster) runArbiter(name string, in *testnet.Node, ip string) (a
 	return addr, string(b)
 }
 
+// setArbiter configures the cluster to use the arbiter, and returns the message of the response.
+func (d *twoNodeCluster) setArbiter() string {
+	d.t.Helper()
+	done, err := api.Post[api.Done](d.t.Context(), d.Nodes[0].API(), api.PathArbiter, d.arbiter)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return done.Message
+}
+
 // paired waits until both nodes vote and either could continue alone. It returns the cluster's
 // incarnation.
 func (d *twoNodeCluster) paired() (life uint64) {

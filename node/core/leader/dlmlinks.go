@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -78,8 +77,8 @@ func (ld *Leader) evictUnlinked(ctx context.Context, term uint64, watch *linkWat
 		return
 	}
 	pair := len(p.Raft.Voters) == 2
-	if pair && ld.Votes.Pair() {
-		p.Arbiter = &api.Arbiter{State: api.ArbiterReady}
+	if pair {
+		p.Arbiter = ld.Votes.Status(true)
 	}
 	victims, quorate := status.DLMVictims(p)
 	settled := watch.settled(victims, quorate, ld.Clock.Now())

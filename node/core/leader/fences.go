@@ -5,15 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
 // silenceMargin is added to T_orphan, because the clocks of two nodes may run at slightly different
@@ -52,6 +55,10 @@ func (ld *Leader) advanceFences(ctx context.Context, l *drive.Leader) {
 			why[d.Open.Node] = "a lease for " + seen.Leader + ", which will run the fence agent"
 			continue
 		}
+		if d.Act.Start != nil && ld.demotesFirst(ctx, d.Open.Node) {
+			why[d.Open.Node] = "the arbiter, so that " + seen.Leader + " keeps its quorum without the node"
+			continue
+		}
 		if err := ld.applyFenceAction(ctx, d.Open, d.Act); err != nil && ctx.Err() == nil {
 			ld.Log.Warn("cannot record the next fencing step", zap.String("victim", d.Open.Node), zap.Error(err))
 		}
@@ -59,6 +66,25 @@ func (ld *Leader) advanceFences(ctx context.Context, l *drive.Leader) {
 	ld.mu.Lock()
 	ld.mu.why = why
 	ld.mu.Unlock()
+}
+
+// demotesFirst takes the vote from a victim that is one of two voters, and reports whether its fence
+// device has to wait for the next round. Otherwise the device would take the quorum away, which
+// cancels the agent and loses its result. An arbiter that cannot be used does not delay the fence.
+func (ld *Leader) demotesFirst(ctx context.Context, victim string) bool {
+	voters := ld.Raft.Configuration().Voters()
+	if len(voters) != 2 || !slices.Contains(voters, victim) || victim == ld.Self().Node {
+		return false
+	}
+	a := ld.Votes.Status(true)
+	switch {
+	case a == nil:
+		return false
+	case a.State == api.ArbiterUnknown: // a new leader has not asked yet
+		return ld.Table.TimeAsLeader() < 2*ld.Config.Times().TTL
+	}
+	return a.State == api.ArbiterReady &&
+		ld.changeVoter(ctx, raftlog.Change{Op: raftlog.OpDemote, ID: victim, Why: "a fence device is about to act on the node"})
 }
 
 func (ld *Leader) applyFenceAction(ctx context.Context, o fencing.Open, act drive.Act) error {

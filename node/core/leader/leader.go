@@ -69,6 +69,7 @@ type Deps struct {
 type Votes interface {
 	Wanted() int // desired number of voters; 0 selects it automatically
 	Pair() bool  // whether two voters are allowed because an arbiter breaks ties
+	Status(leads bool) *api.Arbiter
 	Change(ctx context.Context, c raftlog.Change) error
 }
 

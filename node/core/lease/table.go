@@ -314,11 +314,13 @@ func (t *Table) MayVote(node string) env.Boot {
 	return at.Add(t.cfg.TTL)
 }
 
-// Arbiter returns the version of the arbiter setting that a member has on disk.
-func (t *Table) Arbiter(node string) uint64 {
+// Arbiter returns the version of the arbiter setting that a member has on disk. There is no report
+// of an evicted member, or of one that has not renewed its lease at this leader yet.
+func (t *Table) Arbiter(node string) (version uint64, reported bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.last[node].Arbiter
+	r, reported := t.last[node]
+	return r.Arbiter, reported
 }
 
 // Applied returns the FSM index that a member last reported, and whether the member is renewing its

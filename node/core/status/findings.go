@@ -17,11 +17,12 @@ type FindingKind string
 
 // The kinds of findings. The comments describe Finding.Part.
 const (
-	SlowProcess       FindingKind = "slow-process"       // ControlProcess or the kind of a worker
-	RestartingProcess FindingKind = "restarting-process" // ControlProcess
-	ExitedProcess     FindingKind = "exited-process"     // ControlProcess
-	FailingDataDir    FindingKind = "failing-data-dir"   // empty
-	UnreliableArbiter FindingKind = "unreliable-arbiter" // the arbiter's address
+	SlowProcess        FindingKind = "slow-process"        // ControlProcess or the kind of a worker
+	RestartingProcess  FindingKind = "restarting-process"  // ControlProcess
+	ExitedProcess      FindingKind = "exited-process"      // ControlProcess
+	FailingDataDir     FindingKind = "failing-data-dir"    // empty
+	UnreliableArbiter  FindingKind = "unreliable-arbiter"  // the arbiter's address
+	UnreachableArbiter FindingKind = "unreachable-arbiter" // the address that Node cannot reach
 )
 
 // ControlProcess is the value of Finding.Part for the control process.
@@ -63,6 +64,19 @@ func (p *View) findings() (out []Finding) {
 	return out
 }
 
+// arbiter returns the state of the arbiter. It is ready only if both voters reach it.
+func (p *View) arbiter() *api.Arbiter {
+	if p.Arbiter == nil || p.Arbiter.State != api.ArbiterReady {
+		return p.Arbiter
+	}
+	for _, f := range p.findings() {
+		if f.Kind == UnreachableArbiter && f.Part == p.Arbiter.Address {
+			return &api.Arbiter{Address: f.Part, State: api.ArbiterSilent, Text: f.Node + " cannot reach it: " + f.Why}
+		}
+	}
+	return p.Arbiter
+}
+
 // exitedNote returns the addition to the cause for a missing node whose machine still responds, or "".
 func (p *View) exitedNote(node, cause string) string {
 	exited := func(f Finding) bool { return f.Kind == ExitedProcess && f.Node == node }
@@ -92,7 +106,7 @@ func findingProblems(p View) (out problems) {
 			x.Action = "check that disk and the kernel log on " + f.Node + ", because elections and failovers wait for it"
 			out.add(api.ProblemNodeDataDirFailing, f.Node, x)
 		case UnreliableArbiter:
-			if p.Arbiter != nil && p.Arbiter.State == api.ArbiterReady { // voteProblems reports the other states
+			if a := p.arbiter(); a != nil && a.State == api.ArbiterReady { // voteProblems reports the other states
 				x.What = "the arbiter " + f.Part + " is unreliable; a tiebreak may be slow or fail"
 				x.Action = "check the arbiter's machine, and the network between it and " + f.from
 				out.add(api.ProblemClusterArbiterUnreliable, wholeCluster, x)

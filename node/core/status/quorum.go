@@ -14,7 +14,7 @@ func Quorum(p View, nodes []api.Node) api.Quorum {
 	q := api.Quorum{Quorate: !p.Stale && p.Raft.Leader != "", Leader: p.Raft.Leader,
 		Voters: append([]string{}, p.Raft.Voters...), Online: []string{}, Needed: len(p.Raft.Voters)/2 + 1,
 		Term: p.Raft.Term, Commit: p.Raft.Commit, Profile: p.Profile,
-		Incarnation: p.Life, Wanted: p.Wanted, Arbiter: p.Arbiter, Race: p.Race}
+		Incarnation: p.Life, Wanted: p.Wanted, Arbiter: p.arbiter(), Race: p.Race}
 	sort.Strings(q.Voters)
 	votes := p.effectiveVoters()
 	for _, n := range nodes {
@@ -151,7 +151,7 @@ func voteProblems(s *api.Status) (out problems) {
 			cause += ": " + q.Arbiter.Text
 		}
 		add(api.ProblemClusterArbiterUnavailable, "the arbiter is unavailable; the loss of either voter stops the cluster",
-			cause, "start the arbiter, or configure a different one", setArbiter)
+			cause, "start the arbiter, repair the network to it, or configure a different one", setArbiter)
 	case nv == 2 && len(PendingVoters(s)) > 0:
 		add(api.ProblemClusterVotersPending, "the loss of either voter stops the cluster",
 			strings.Join(PendingVoters(s), ", ")+" joined recently, and a node becomes a voter after a few seconds online",

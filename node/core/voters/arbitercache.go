@@ -2,6 +2,7 @@ package voters
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
@@ -11,13 +12,16 @@ import (
 type arbiterCache struct {
 	// change is held while the voters or the record are changed, because the record at the arbiter
 	// must be consistent with the voters at all times.
-	change         ctxMutex
-	mu             sync.Mutex
-	address        string // the arbiter that received the last request
-	known          bool   // that request succeeded
-	rec            race.Record
-	err            string
-	confirmedIndex uint64 // index of the Raft configuration that a barrier has confirmed
+	change  ctxMutex
+	mu      sync.Mutex
+	address string // the arbiter that received the last request
+	known   bool   // that request succeeded
+	rec     race.Record
+	err     string
+
+	// changes counts the possible changes of the voters, and confirmed is the count that a barrier has
+	// confirmed. The Raft library does not tell the index of its configuration.
+	changes, confirmed atomic.Uint64
 }
 
 func (k *arbiterCache) note(address string, rec race.Record, err error) {

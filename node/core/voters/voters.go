@@ -173,110 +173,6 @@ func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.S
 	return spec, nil
 }
 
-// MaintainArbiter keeps the record at the arbiter consistent with the voters for as long as this node leads.
-func (vo *Votes) MaintainArbiter(ctx context.Context) {
-	vo.cache.forget()
-	var last race.Record
-	var lastVersion uint64 // version of the arbiter setting under which last was written
-	var asked time.Duration
-	pause := vo.Config.Times().TTL / 8
-	for ; ctx.Err() == nil; _ = vo.Clock.Sleep(ctx, pause) {
-		st := vo.Standing.Get()
-		if st.Arbiter.Address == "" || vo.Setting(ArbiterSetting).Version != st.Version {
-			vo.cache.forget()
-			last = race.Record{}
-			continue
-		}
-		// Contact the arbiter after a change, and periodically to check that it is reachable.
-		want := vo.desiredRecord(ctx, st)
-		unchanged := want == last && st.Version == lastVersion && vo.cache.answered(st.Arbiter.Address)
-		if asked += pause; unchanged && asked < 4*time.Second {
-			continue
-		}
-		asked = 0
-		end, err := vo.cache.change.lock(ctx)
-		if err != nil {
-			return
-		}
-		want = vo.desiredRecord(ctx, st)
-		err = vo.Sync(ctx, st.Arbiter, want)
-		end()
-		if err == nil {
-			last, lastVersion = want, st.Version
-		} else if ctx.Err() == nil {
-			vo.Log.Warn("cannot update the record at the arbiter", zap.String("arbiter", st.Arbiter.Address), zap.Error(err))
-		}
-	}
-}
-
-// desiredRecord returns the record that the arbiter should currently have.
-func (vo *Votes) desiredRecord(ctx context.Context, st QuorumState) race.Record {
-	cfg := vo.Raft.Configuration()
-	voters := cfg.Voters()
-	settled := len(voters) == 2 && vo.haveArbiter(voters, st.Version) && vo.configReplicated(ctx, cfg.Index)
-	id := vo.Self()
-	return race.Standing(id.Cluster, id.Node, st.Incarnation, len(voters), settled)
-}
-
-// configReplicated reports whether every voter of the configuration at index has the Raft log up to
-// that index. Raft commits a change of voters with the previous voters, so a second voter may not
-// yet have the entry that added it. A later entry, such as the barrier, needs both voters.
-func (vo *Votes) configReplicated(ctx context.Context, index uint64) bool {
-	vo.cache.mu.Lock()
-	done := vo.cache.confirmedIndex == index
-	vo.cache.mu.Unlock()
-	if done {
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, vo.Config.Times().TTL)
-	defer cancel()
-	if vo.Raft.Barrier(ctx) != nil || vo.Raft.Configuration().Index != index {
-		return false
-	}
-	vo.cache.mu.Lock()
-	defer vo.cache.mu.Unlock()
-	vo.cache.confirmedIndex = index
-	return true
-}
-
-// haveArbiter reports whether every voter has at least this version of the arbiter setting on disk.
-// A voter that still uses another arbiter could win a tiebreak there.
-func (vo *Votes) haveArbiter(voters []string, version uint64) bool {
-	return !slices.ContainsFunc(voters, func(v string) bool {
-		if v == vo.Self().Node {
-			return vo.Standing.Get().Version < version
-		}
-		return vo.Table.Arbiter(v) < version
-	})
-}
-
-// Sync updates the record at the arbiter to match want.
-func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) (err error) {
-	var rec race.Record
-	defer func() { vo.cache.note(spec.Address, rec, err) }()
-	for range 3 {
-		got, aerr := vo.Ask(ctx, spec, nil)
-		if aerr != nil {
-			return aerr
-		}
-		rec = *got
-		if rec.Incarnation > want.Incarnation {
-			return fmt.Errorf("the arbiter's record (%s) is newer than this cluster's incarnation %d", rec, want.Incarnation)
-		}
-		next, change := rec.Change(want)
-		if !change {
-			return nil
-		}
-		if got, aerr = vo.Ask(ctx, spec, &race.Swap{Old: rec, New: next}); aerr == nil && *got == next {
-			rec = next
-			vo.Log.Info("arbiter record updated", zap.Stringer("record", rec))
-			return nil
-		}
-		err = aerr // the swap was lost or conflicted, so read the record again
-	}
-	return errors.Join(errors.New("cannot update the arbiter's record after three attempts"), err)
-}
-
 // Change applies one step of PlanVoters. When a cluster of two voters changes size, the voter that
 // has not seen the change could win a tiebreak and continue alone. So Change first updates the
 // arbiter to rule that out.
@@ -295,7 +191,9 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	}
 	if len(now) == 2 && len(next) != 2 {
 		x, st, id := vo.Setting(ArbiterSetting), vo.Standing.Get(), vo.Self()
-		if !vo.haveArbiter(now, x.Version) {
+		// A record is opened only after both voters have reported its arbiter.
+		outdated, unknown := vo.arbiterVersions(now, x.Version)
+		if outdated || unknown && vo.cache.status(st.Arbiter.Address).State != api.ArbiterReady {
 			return errors.New("change the voters: not all voters have saved the current arbiter setting yet")
 		}
 		if st.Arbiter.Address != "" {
@@ -309,6 +207,7 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 			}
 		}
 	}
+	defer vo.cache.changes.Add(1)
 	return vo.step(ctx, c)
 }
 
@@ -350,7 +249,7 @@ func (vo *Votes) Status(leads bool) *api.Arbiter {
 
 // Check returns an error if this node cannot use the arbiter for this cluster.
 func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
-	a, err := vo.arbiterOf(spec)
+	a, err := vo.arbiterOf(spec, checkSession)
 	if err != nil {
 		return api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
 	}
@@ -433,19 +332,36 @@ func (vo *Votes) step(ctx context.Context, c raftlog.Change) error {
 	return fmt.Errorf("unknown voter change %q", c.Op)
 }
 
+// These users of an arbiter run concurrently, so each has its own arbiter.Options.Session.
+const (
+	recordSession uint16 = iota
+	probeSession
+	checkSession
+)
+
 // arbiterOf opens the arbiter that s specifies.
-func (vo *Votes) arbiterOf(s arbiter.Spec) (arbiter.Arbiter, error) {
+func (vo *Votes) arbiterOf(s arbiter.Spec, session uint16) (arbiter.Arbiter, error) {
 	id := vo.Self()
 	iqn := vo.Config.ISCSI.InitiatorName
 	if iqn == "" {
 		iqn = vo.Config.ISCSI.IQNPrefix + ":node." + id.Node
 	}
-	return arbiter.Open(s, arbiter.Options{Cluster: id.Cluster, Initiator: iqn, Clock: vo.Clock})
+	return arbiter.Open(s, arbiter.Options{Cluster: id.Cluster, Initiator: iqn, Clock: vo.Clock, Session: session})
 }
 
 // Ask returns the record at the arbiter. If s is not nil, it first applies that compare-and-swap.
 func (vo *Votes) Ask(ctx context.Context, spec arbiter.Spec, s *race.Swap) (*race.Record, error) {
-	a, err := vo.arbiterOf(spec)
+	return vo.ask(ctx, spec, recordSession, s)
+}
+
+// Probe reads the record at the arbiter, without disturbing a concurrent Ask.
+func (vo *Votes) Probe(ctx context.Context, spec arbiter.Spec) error {
+	_, err := vo.ask(ctx, spec, probeSession, nil)
+	return err
+}
+
+func (vo *Votes) ask(ctx context.Context, spec arbiter.Spec, session uint16, s *race.Swap) (*race.Record, error) {
+	a, err := vo.arbiterOf(spec, session)
 	if err != nil {
 		return nil, err
 	}

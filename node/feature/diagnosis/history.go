@@ -23,6 +23,8 @@ const (
 	impairedWindow = 12
 	// recoveredAfter consecutive good probes erase the history.
 	recoveredAfter = 8
+	// awayAfter consecutive interrupted probes are a lasting outage.
+	awayAfter = 3
 )
 
 // history holds the recent probes of one part. The zero value is empty.
@@ -43,6 +45,9 @@ func (h *history) add(o outcome, why string) {
 		h.fault = why
 	}
 }
+
+// away reports whether the part is in a lasting outage.
+func (h *history) away() bool { return count(last(h.outcomes, awayAfter), interrupted) == awayAfter }
 
 func last(s []outcome, n int) []outcome { return s[max(0, len(s)-n):] }
 

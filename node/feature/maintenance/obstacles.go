@@ -66,7 +66,8 @@ func quorumObstacles(p *status.View, nodes []api.Node, node string) (out []api.O
 			remaining++
 		}
 	}
-	tiebreak := len(q.Voters) == 2 && remaining == 1 && q.Arbiter != nil && q.Arbiter.State == api.ArbiterReady
+	// The node that remains will be the leader, so only the leader must reach the arbiter.
+	tiebreak := len(q.Voters) == 2 && remaining == 1 && p.Arbiter != nil && p.Arbiter.State == api.ArbiterReady
 	if remaining < q.Needed && !tiebreak {
 		b.Why = fmt.Sprintf("the cluster would lose quorum: %d of %d votes would remain, but it needs %d%s",
 			remaining, len(q.Voters), q.Needed, missing)

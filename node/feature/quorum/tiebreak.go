@@ -114,7 +114,7 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 		in := race.Seen{Now: now, Shut: shut, Leases: leases, Touch: late || now.Sub(pa.Raft.Obeyed()) < ttl,
 			Answer: answer, Quorate: pa.CaughtUp() && pa.LeaseLeft() > 0,
 			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, pa.Self().Node) &&
-				!pa.member.MayBeClone()}
+				!pa.member.MayBeClone() && !pa.isEvicted()}
 		if in.Pair && !in.Quorate {
 			in.Delay, in.Touch = pa.tiebreakDelay(voters), in.Touch || pa.leadsTooSlowly(voters)
 		}
@@ -139,7 +139,9 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 				pa.Log.Warn("this node has withdrawn from Raft until the tiebreak is decided")
 			}
 		case act.Read:
-			answer, err = pa.Votes.Ask(ctx, st.Arbiter, nil)
+			if answer, err = pa.Votes.Ask(ctx, st.Arbiter, nil); err == nil {
+				last = pa.Clock.Now() // a slow arbiter is not a pause of this process
+			}
 		case act.Swap != nil:
 			answer, err = pa.Votes.Ask(ctx, st.Arbiter, act.Swap)
 			pa.Log.Warn("tiebreak claim sent to the arbiter", zap.Stringer("claim", act.Swap.New),
@@ -152,6 +154,13 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 			_ = pa.Clock.Sleep(ctx, pause)
 		}
 	}
+}
+
+// isEvicted reports whether this node knows that it is not a member. If it won a tiebreak, it would
+// evict the only node that can serve.
+func (pa *Partitions) isEvicted() bool {
+	rec, known := pa.Record(pa.Self().Node)
+	return known && !rec.Active()
 }
 
 // saveTiebreak saves the transition of the tiebreak from state was to state s.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -130,8 +131,23 @@ func (vo *voting) arbiterSet(ctx context.Context, _ api.Principal, q api.Arbiter
 	if err != nil {
 		return api.Done{}, err
 	}
-	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address +
-		" now breaks ties between two voters; run clusteradm quorum show to see when both nodes are voters"}, nil
+	state := "now breaks ties between two voters; run clusteradm quorum show to see when both nodes are voters"
+	if len(vo.Raft.Configuration().Voters()) == 2 && !vo.awaitArbiter(ctx) {
+		state = "is configured, but cannot break a tie yet; run clusteradm quorum show to see when it is ready"
+	}
+	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address + " " + state}, nil
+}
+
+// awaitArbiter waits briefly until the arbiter is ready, and reports whether it is.
+func (vo *voting) awaitArbiter(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for vo.Clock.Sleep(ctx, 50*time.Millisecond) == nil {
+		if a := vo.Votes.Status(true); a != nil && a.State == api.ArbiterReady {
+			return true
+		}
+	}
+	return false
 }
 
 // expectedSet sets the desired number of voters.

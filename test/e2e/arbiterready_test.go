@@ -1,0 +1,113 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+)
+
+// fence has the other node fence a running node, and keep it from rejoining.
+func (d *twoNodeCluster) fence(victim *cluster.Node) {
+	d.t.Helper()
+	run := api.FenceRun{Node: victim.Name, Confirm: victim.Name, KeepOut: true}
+	if _, err := api.Post[api.Done](d.t.Context(), d.other(victim).API(), api.PathFenceRun, run); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// TestFencedVoterLosesTheTiebreak partitions a pair in which one voter is fenced but still runs. The
+// other voter must win, even though it reaches the arbiter later.
+func TestFencedVoterLosesTheTiebreak(t *testing.T) {
+	t.Parallel()
+	d := newTwoNodeCluster(t)
+	d.setArbiter()
+	life := d.paired()
+	leader := d.Leader()
+	victim := d.other(leader)
+	d.fence(victim)
+	fenced(t, d.Cluster, leader, victim.Name, time.Minute)
+	time.Sleep(500 * time.Millisecond) // the leader must not close the arbiter's record
+
+	late := d.net.Drop(d.ports[leader.Index-1], d.third)
+	d.cut()
+	time.Sleep(4 * time.Second) // longer than a tiebreak takes
+	late.Heal()
+	d.survivor("a fenced voter is cut off", life, leader)
+}
+
+// TestPairKeepsItsQuorumDuringAPowerFence has a fence device power off the running leader. The other
+// voter must complete the fence without a tiebreak.
+func TestPairKeepsItsQuorumDuringAPowerFence(t *testing.T) {
+	t.Parallel()
+	testproc.Need(t, "fence_dummy")
+	d := newTwoNodeCluster(t)
+	d.setArbiter()
+	d.paired()
+	victim := d.Leader()
+	survivor := d.other(victim)
+	serviceOn(t, d.Cluster, victim.Name) // target-level fencing is not enough for a service
+
+	power := filepath.Join(t.TempDir(), "power")
+	if err := os.WriteFile(power, []byte("on"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	device := api.FenceDeviceSet{Name: "pdu", Agent: "fence_dummy", TimeoutNS: time.Minute,
+		Params: map[string]string{"status_file": power, "power_wait": "2"}}
+	if _, err := api.Post[api.FenceDevice](t.Context(), survivor.API(), api.PathFenceDevices, device); err != nil {
+		t.Fatal(err)
+	}
+	methods := api.FenceMethods{Node: victim.Name, Off: true,
+		Methods: []api.FenceMethod{{Name: "power", Uses: []api.FenceUse{{Device: "pdu"}}}}}
+	if _, err := api.Post[api.FenceMethods](t.Context(), survivor.API(), api.PathFenceMethods, methods); err != nil {
+		t.Fatal(err)
+	}
+
+	life := d.paired()
+	d.fence(victim)
+	d.Wait("the device cuts the power", time.Minute, func() (bool, string) {
+		b, err := os.ReadFile(power)
+		return string(b) == "off", fmt.Sprint(string(b), err)
+	})
+	victim.Kill()
+	fenced(t, d.Cluster, survivor, victim.Name, time.Minute)
+	if q, err := survivor.Quorum(); err != nil || !q.Quorate || len(q.Voters) != 1 || q.Incarnation != life {
+		t.Errorf("%s is not the only voter of incarnation %d: %v %s", survivor.Name, life, err, cluster.JSON(q))
+	}
+}
+
+// TestArbiterIsReadyForBothVoters checks the two promises that a pair survives the loss of a node:
+// the one in status, and the response to a change of the arbiter. They also hold for a slow arbiter.
+func TestArbiterIsReadyForBothVoters(t *testing.T) {
+	t.Parallel()
+	d := newTwoNodeCluster(t)
+	d.setArbiter()
+	d.paired()
+
+	follower := d.other(d.Leader())
+	cut := d.net.Drop(d.ports[follower.Index-1], d.third)
+	d.Wait("status reports that the follower has lost the arbiter", time.Minute, func() (bool, string) {
+		s, err := follower.Status()
+		return err == nil && s.Quorum.Survives == 0 && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return p.Code == api.ProblemClusterArbiterUnavailable
+		}), fmt.Sprint(err, cluster.JSON(s.Problems))
+	})
+	cut.Heal()
+	life := d.paired()
+
+	leader := d.Leader()
+	if said := d.setArbiter(); !strings.Contains(said, "now breaks ties") {
+		t.Fatalf("the arbiter was set again: %s", said)
+	}
+	d.third.Delay(testnet.Traffic{}, 130*time.Millisecond) // a request takes three round trips
+	leader.Kill()
+	d.survivor("the leader is lost after a change of the arbiter", life, d.other(leader))
+}
