@@ -42,6 +42,9 @@ func TestFencedVoterLosesTheTiebreak(t *testing.T) {
 	time.Sleep(4 * time.Second) // longer than a tiebreak takes
 	late.Heal()
 	d.survivor("a fenced voter is cut off", life, leader)
+	if strings.Contains(victim.Logs(), "starting a tiebreak") {
+		t.Errorf("%s has started a tiebreak although it is fenced", victim.Name)
+	}
 }
 
 // TestPairKeepsItsQuorumDuringAPowerFence has a fence device power off the running leader. The other

@@ -70,7 +70,7 @@ func (ld *Leader) advanceFences(ctx context.Context, l *drive.Leader) {
 
 // demotesFirst takes the vote from a victim that is one of two voters, and reports whether its fence
 // device has to wait for the next round. Otherwise the device would take the quorum away, which
-// cancels the agent and loses its result. An arbiter that cannot be used does not delay the fence.
+// cancels the agent and loses its result. If the vote cannot be taken, the device acts anyway.
 func (ld *Leader) demotesFirst(ctx context.Context, victim string) bool {
 	voters := ld.Raft.Configuration().Voters()
 	if len(voters) != 2 || !slices.Contains(voters, victim) || victim == ld.Self().Node {

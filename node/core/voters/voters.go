@@ -191,9 +191,8 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	}
 	if len(now) == 2 && len(next) != 2 {
 		x, st, id := vo.Setting(ArbiterSetting), vo.Standing.Get(), vo.Self()
-		// A record is opened only after both voters have reported its arbiter.
 		outdated, unknown := vo.arbiterVersions(now, x.Version)
-		if outdated || unknown && vo.cache.status(st.Arbiter.Address).State != api.ArbiterReady {
+		if outdated || unknown && !vo.needsNoReport(ctx, st) {
 			return errors.New("change the voters: not all voters have saved the current arbiter setting yet")
 		}
 		if st.Arbiter.Address != "" {
@@ -209,6 +208,24 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	}
 	defer vo.cache.changes.Add(1)
 	return vo.step(ctx, c)
+}
+
+// formatWithoutEvictedClaims is the first cluster format in which no evicted voter starts a tiebreak.
+const formatWithoutEvictedClaims = 4
+
+// needsNoReport reports whether a pair may change without a report of the other voter, which may be
+// evicted. A record is opened only after both voters have reported its arbiter. The barrier tells the
+// voter of its eviction. Otherwise it could miss the change too, and claim the record of a later pair.
+func (vo *Votes) needsNoReport(ctx context.Context, st QuorumState) bool {
+	return vo.Format() >= formatWithoutEvictedClaims && vo.cache.status(st.Arbiter.Address).State == api.ArbiterReady &&
+		vo.Raft.Barrier(ctx) == nil
+}
+
+// Ready reports whether both voters have saved the current arbiter setting, and its record is open.
+func (vo *Votes) Ready() bool {
+	outdated, unknown := vo.arbiterVersions(vo.Raft.Configuration().Voters(), vo.Setting(ArbiterSetting).Version)
+	a := vo.Status(true)
+	return !outdated && !unknown && a != nil && a.State == api.ArbiterReady
 }
 
 // TiebreakTime returns how long after the expiry of its lease a node has won an undelayed tiebreak, at the

@@ -143,7 +143,7 @@ func (vo *voting) awaitArbiter(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for vo.Clock.Sleep(ctx, 50*time.Millisecond) == nil {
-		if a := vo.Votes.Status(true); a != nil && a.State == api.ArbiterReady {
+		if vo.Votes.Ready() {
 			return true
 		}
 	}
