@@ -150,13 +150,13 @@ func TestClusterLocks(t *testing.T) {
 		other.Stop()
 		goesOn("a node was stopped") // a planned stop needs no wait for a fence
 		other.Start()
-	}
-	// The restarted node is back only when its own clients get the lock again.
-	for i := range times {
-		from := times[i].Load()
-		c.Wait("a client on "+c.Nodes[i%3].Name+" gets the lock", time.Minute, func() (bool, string) {
-			return times[i].Load() > from, fmt.Sprintf("%d times before", from)
-		})
+		// The restarted node is back only when its own clients get the lock again.
+		for i := range times {
+			from := times[i].Load()
+			c.Wait("a client on "+c.Nodes[i%3].Name+" gets the lock", time.Minute, func() (bool, string) {
+				return times[i].Load() > from, fmt.Sprintf("%d times before", from)
+			})
+		}
 	}
 	goesOn("everybody was back")
 	close(enough)
