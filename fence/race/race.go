@@ -22,6 +22,8 @@ package race
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
@@ -34,8 +36,9 @@ import (
 type Record struct {
 	Cluster     string `json:"cluster"`     // UUID
 	Incarnation uint64 `json:"incarnation"` // cluster incarnation; +1 with each tiebreak that is won
-	// Alone is the only node that may claim the next incarnation. If it is empty, either voter may,
-	// because both have every acknowledged entry.
+	// Alone names the nodes that may claim the next incarnation and continue alone, because they
+	// have every acknowledged entry. It is one node, or two nodes as written by ForPair. If it is
+	// empty, any node that takes itself for one of two voters may claim.
 	Alone string `json:"alone,omitempty"`
 	// Closed reports that no node may claim. Either the set of voters is different, or the voters
 	// do not know this arbiter yet.
@@ -45,13 +48,34 @@ type Record struct {
 	Serial uint64 `json:"serial"`
 }
 
+// pairSeparator separates two names in Record.Alone. No node name contains it.
+const pairSeparator = ","
+
+// ForPair returns r with only the voters a and b allowed to claim it. Otherwise a former voter that
+// has missed every change of the voters could claim it too (SAFETY §6.24).
+//
+// The names share one field, because an arbiter of an older release drops fields that it does not
+// know. A node of such a release cannot claim the result, so it needs cluster format 4.
+func (r Record) ForPair(a, b string) Record {
+	r.Alone = min(a, b) + pairSeparator + max(a, b)
+	return r
+}
+
+// Sole returns the node that the record names as the only voter, or "".
+func (r Record) Sole() string {
+	if strings.Contains(r.Alone, pairSeparator) {
+		return ""
+	}
+	return r.Alone
+}
+
 func (r Record) String() string {
 	switch {
 	case r.Cluster == "":
 		return "no record"
 	case r.Closed:
 		return fmt.Sprintf("incarnation %d, closed", r.Incarnation)
-	case r.Alone == "":
+	case r.Sole() == "":
 		return fmt.Sprintf("incarnation %d, both nodes vote", r.Incarnation)
 	}
 	return fmt.Sprintf("incarnation %d, %s is the only voter", r.Incarnation, r.Alone)
@@ -62,7 +86,7 @@ type Verdict int
 
 // The verdicts.
 const (
-	Blocked Verdict = iota // no node may claim, or only the other voter
+	Blocked Verdict = iota // no node may claim, or only other nodes
 	Free                   // this node may claim
 	Ours                   // this node has won
 	Theirs                 // the other voter has won
@@ -77,7 +101,7 @@ func (r Record) Judge(cluster, me string, k uint64) Verdict {
 		return Ours
 	case r.Incarnation > k:
 		return Theirs
-	case r.Incarnation < k, r.Closed, r.Alone != "" && r.Alone != me:
+	case r.Incarnation < k, r.Closed, r.Alone != "" && !slices.Contains(strings.Split(r.Alone, pairSeparator), me):
 		return Blocked
 	}
 	return Free
@@ -227,10 +251,8 @@ func (r *Racer) vote(in Seen) Act {
 		return Act{Save: &s, Why: "tiebreak at the arbiter in progress"}
 	case v == Free:
 		return Act{Why: "cold start: the other voter must also start, because neither node was running alone before"}
-	case v == Blocked && a.Alone != "":
-		return Act{Why: "only " + a.Alone + " is allowed to continue alone"}
 	case v == Blocked:
-		return Act{Why: "the arbiter record (" + a.String() + ") allows no node to continue alone"}
+		return Act{Why: r.refusal(a)}
 	}
 	return Act{Why: "the other voter won the tiebreak; this node rejoins when it can reach that voter"}
 }
@@ -259,5 +281,13 @@ func (r *Racer) race(in Seen) Act {
 		return Act{Why: "the other voter won the tiebreak; this node rejoins when it can reach that voter"}
 	case Blocked:
 	}
-	return Act{Why: "the arbiter record (" + a.String() + ") does not allow this node to continue alone"}
+	return Act{Why: r.refusal(a)}
+}
+
+// refusal explains the verdict Blocked.
+func (r *Racer) refusal(a Record) string {
+	if a.Alone != "" && a.Incarnation == r.state.Incarnation {
+		return "only " + strings.ReplaceAll(a.Alone, pairSeparator, " or ") + " is allowed to continue alone"
+	}
+	return "the arbiter record (" + a.String() + ") does not allow this node to continue alone"
 }

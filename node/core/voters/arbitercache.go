@@ -35,8 +35,8 @@ func (k *arbiterCache) note(address string, rec race.Record, err error) {
 	k.rec = rec
 }
 
-// ready reports whether the arbiter is available, so that a second voter can be added.
-func (k *arbiterCache) ready() bool {
+// responds reports whether the last request to an arbiter succeeded.
+func (k *arbiterCache) responds() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.known
@@ -68,7 +68,7 @@ func (k *arbiterCache) status(address string) *api.Arbiter {
 		a.State, a.Text = api.ArbiterSilent, k.err
 	case k.rec.Closed:
 		a.State = api.ArbiterClosed
-	case k.rec.Alone != "":
+	case k.rec.Sole() != "":
 		a.State = api.ArbiterAlone
 	default:
 		a.State = api.ArbiterReady

@@ -67,6 +67,9 @@ func (g goal) after(rec race.Record) (race.Record, bool) {
 	return rec.Change(g.Record)
 }
 
+// formatWithNamedPair is the first cluster format in which every node understands race.Record.ForPair.
+const formatWithNamedPair = 4
+
 // desiredRecord returns the record that the arbiter should currently have.
 func (vo *Votes) desiredRecord(ctx context.Context, st QuorumState) goal {
 	changes := vo.cache.changes.Load()
@@ -75,7 +78,10 @@ func (vo *Votes) desiredRecord(ctx context.Context, st QuorumState) goal {
 	pair := len(voters) == 2 && !outdated
 	settled := pair && !unknown && vo.configReplicated(ctx, changes)
 	want := goal{Record: race.Standing(id.Cluster, id.Node, st.Incarnation, len(voters), settled)}
-	if pair && !settled {
+	switch {
+	case settled && vo.Format() >= formatWithNamedPair:
+		want.Record = want.ForPair(voters[0], voters[1])
+	case pair && !settled:
 		want.keepFor = id.Node
 	}
 	return want

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -176,7 +177,7 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 				"its changes will be lost"
 		case rec.Judge(pa.Self().Cluster, me, own.Life) == race.Theirs:
 			life = max(life, rec.Incarnation)
-			p.Warning = rec.Alone + " won the tiebreak at the arbiter and may have continued alone: " +
+			p.Warning = cmp.Or(rec.Sole(), "another node") + " won the tiebreak at the arbiter and may have continued alone: " +
 				"its changes since then will be lost"
 		default:
 			life = max(life, rec.Incarnation)
