@@ -67,7 +67,7 @@ func (vo *Votes) Close(ctx context.Context, spec arbiter.Spec) error {
 }
 
 // Pair reports whether two voters are allowed, which is the case while the arbiter responds.
-func (vo *Votes) Pair() bool { return vo.cache.ready() }
+func (vo *Votes) Pair() bool { return vo.cache.responds() }
 
 // Arbiter is the arbiter setting as stored in the Raft log. Its secret is sealed.
 type Arbiter struct {
@@ -215,7 +215,8 @@ const formatWithoutEvictedClaims = 4
 
 // needsNoReport reports whether a pair may change without a report of the other voter, which may be
 // evicted. A record is opened only after both voters have reported its arbiter. The barrier tells the
-// voter of its eviction. Otherwise it could miss the change too, and claim the record of a later pair.
+// voter of its eviction. Otherwise it could miss the change too, and later claim the record in the name
+// of the machine that replaces it.
 func (vo *Votes) needsNoReport(ctx context.Context, st QuorumState) bool {
 	return vo.Format() >= formatWithoutEvictedClaims && vo.cache.status(st.Arbiter.Address).State == api.ArbiterReady &&
 		vo.Raft.Barrier(ctx) == nil
@@ -226,6 +227,16 @@ func (vo *Votes) Ready() bool {
 	outdated, unknown := vo.arbiterVersions(vo.Raft.Configuration().Voters(), vo.Setting(ArbiterSetting).Version)
 	a := vo.Status(true)
 	return !outdated && !unknown && a != nil && a.State == api.ArbiterReady
+}
+
+// CanWin reads the record at the arbiter, and reports whether this node could win a tiebreak now.
+func (vo *Votes) CanWin(ctx context.Context) bool {
+	id, st := vo.Self(), vo.Standing.Get()
+	if st.Arbiter.Address == "" {
+		return false
+	}
+	rec, err := vo.ask(ctx, st.Arbiter, checkSession, nil)
+	return err == nil && rec.Judge(id.Cluster, id.Node, st.Incarnation) == race.Free
 }
 
 // TiebreakTime returns how long after the expiry of its lease a node has won an undelayed tiebreak, at the

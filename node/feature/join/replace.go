@@ -106,6 +106,9 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 	if err != nil {
 		return out, err
 	}
+	if err := jo.releaseVote(ctx, node); err != nil {
+		return out, err
+	}
 	if err := policy.StartReplacement(ctx, jo.Host, node); err != nil {
 		return out, err
 	}
