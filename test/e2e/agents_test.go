@@ -332,4 +332,19 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 	})
 	may("n3", true)
 	may("n2", true)
+
+	// An option of the method can select other disks, so a changed option needs another unfencing.
+	own := api.FenceUse{Device: "array", Params: map[string]string{"devices": "iscsi://" + portal + "/" + iqn + "/1"}}
+	if _, err := api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods,
+		api.FenceMethods{Node: "n2", Methods: []api.FenceMethod{{Name: "all", Uses: []api.FenceUse{own}}}}); err != nil {
+		t.Fatal(err)
+	}
+	c.Wait("status reports the changed option", time.Minute, func() (bool, string) {
+		p := problem()
+		return p == "clusteradm fence unfence n2", p
+	})
+	if u, err := api.Post[api.FenceTested](ctx, a, api.PathFenceUnfence, api.Unfence{Node: "n2"}); err != nil || !u.OK {
+		t.Fatalf("%s, %v", cluster.JSON(u), err)
+	}
+	c.Wait("n2 is unfenced again", time.Minute, func() (bool, string) { p := problem(); return p == "", p })
 }

@@ -166,7 +166,7 @@ func unfenceCause(u lease.Unfence) string {
 	if u.Error != "" {
 		return u.Error
 	}
-	return "the fence device was configured after the node had started"
+	return "the fence device or method was configured after the node had started"
 }
 
 // resetProblems reports that the watchdog is about to reset this node.

@@ -150,7 +150,7 @@ func voteProblems(s *api.Status) (out problems) {
 		if q.Arbiter.Text != "" {
 			cause += ": " + q.Arbiter.Text
 		}
-		add(api.ProblemClusterArbiterUnavailable, "the arbiter is unavailable; the loss of either voter stops the cluster",
+		add(api.ProblemClusterArbiterUnavailable, "the arbiter is unavailable; the loss of one voter can stop the cluster",
 			cause, "start the arbiter, repair the network to it, or configure a different one", setArbiter)
 	case nv == 2 && len(PendingVoters(s)) > 0:
 		add(api.ProblemClusterVotersPending, "the loss of either voter stops the cluster",

@@ -160,6 +160,11 @@ func (f *Fencer) Steps(ctx context.Context, a fencing.Attempt) ([]plan.Step, err
 	var ways fencing.Ways
 	var devices []fencing.Device
 	f.Cluster().Read(func(v machines.View) { ways, devices = v.Fencing.Ways(a.Node), v.Fencing.Devices() })
+	return f.stepsOf(ctx, a, ways, devices)
+}
+
+// stepsOf is Steps for a configuration that the caller has read. It adds the secrets to devices.
+func (f *Fencer) stepsOf(ctx context.Context, a fencing.Attempt, ways fencing.Ways, devices []fencing.Device) ([]plan.Step, error) {
 	secrets, err := f.Secrets(ctx, devices)
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -31,9 +32,11 @@ type unfenced struct {
 }
 
 // unfenceID returns the key for a node's use of a device. The key changes whenever the device is
-// modified.
-func unfenceID(d *fencing.Device, plug string) string {
-	return fmt.Sprintf("%s\x00%s\x00%d", d.Name, plug, d.Changed)
+// modified. It includes the options of the use, because they can select other disks or ports.
+func unfenceID(d *fencing.Device, u fencing.Use) string {
+	options := maps.Clone(u.Params)
+	delete(options, "delay")
+	return fmt.Sprintf("%q %d %q %q", d.Name, d.Changed, u.Plug, options) // fmt sorts the keys
 }
 
 // toUnfence returns the device uses on which this node must unfence itself, in the order of its
@@ -48,7 +51,7 @@ func (f *Fencer) toUnfence() (ids, devices []string) {
 				if i < 0 {
 					continue
 				}
-				if id := unfenceID(&all[i], u.Plug); !slices.Contains(ids, id) {
+				if id := unfenceID(&all[i], u); !slices.Contains(ids, id) {
 					ids, devices = append(ids, id), append(devices, u.Device)
 				}
 			}
@@ -124,18 +127,20 @@ func (f *Fencer) Unfence(ctx context.Context) ([]api.FenceTestResult, error) {
 	defer cancel()
 	me, inc := f.Self().Node, f.Self().Incarnation
 	var ways fencing.Ways
-	f.Cluster().Read(func(v machines.View) { ways = v.Fencing.Ways(me) })
+	var devices []fencing.Device
+	f.Cluster().Read(func(v machines.View) { ways, devices = v.Fencing.Ways(me), v.Fencing.Devices() })
 	done := map[string]bool{}
 	var errs []error
 	for _, w := range ways.Ways {
-		steps, err := f.Steps(ctx, fencing.Attempt{Node: me, Device: w.Name})
+		steps, err := f.stepsOf(ctx, fencing.Attempt{Node: me, Device: w.Name}, ways, devices)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		for _, s := range steps {
+		// Each use has one step, in the same order. The remaining steps only restore power.
+		for i, s := range steps[:min(len(steps), len(w.Uses))] {
 			d, _ := f.Device(s.Device)
-			id := unfenceID(&d, s.Plug)
+			id := unfenceID(&d, w.Uses[i])
 			if _, tried := done[id]; tried || !slices.Contains(ids, id) {
 				continue
 			}
