@@ -8,12 +8,12 @@ import (
 // stepsToWin is more than the number of steps that an undisturbed tiebreak takes.
 const stepsToWin = 10
 
-// wins runs a node that has lost the other voter, and reports whether it wins a tiebreak. The arbiter
-// has the record first for the given number of steps, and the record later from then on.
+// wins runs a node with the number 1 that has lost the other voter, and reports whether it wins a
+// tiebreak. The arbiter has the record first for the given number of steps, and the record later from then on.
 func wins(me string, met bool, first Record, steps int, later Record) bool {
 	r := New(Config{Cluster: "c", Me: me}, State{})
 	r.Step(Seen{Now: now, Pair: true, Quorate: met})
-	in, record := Seen{Pair: true}, first
+	in, record := Seen{Pair: true, Number: 1}, first
 	for i := range steps + stepsToWin {
 		if i == steps {
 			record = later
@@ -64,6 +64,38 @@ func TestNamedVotersCanWin(t *testing.T) {
 					t.Errorf("%s (has met the other voter: %t), names added at step %d: wins is %t", me, met, steps, got)
 				}
 			}
+		}
+	}
+}
+
+// TestReplacedMachineCannotWin gives the name n1 to another machine at every step of a tiebreak of the
+// old n1. The new machine is one of two voters, is the only voter, or has won a tiebreak itself.
+func TestReplacedMachineCannotWin(t *testing.T) {
+	t.Parallel()
+	first := pairOf(Voter("n1", 1), Voter("n2", 2))
+	for number, want := range map[int]bool{4: false, 1: true, 0: true} {
+		n1 := Voter("n1", number)
+		pair := pairOf(n1, Voter("n2", 2))
+		for steps := range stepsToWin {
+			for _, later := range []Record{pair, Standing("c", n1, 0, 1, true), pair.Claim(n1)} {
+				if later.Incarnation > 0 && steps == 0 {
+					continue // no node enters a tiebreak that is already decided
+				}
+				if got := wins("n1", true, first, steps, later); got != want {
+					t.Errorf("the record becomes %#v after %d steps: wins is %t", later, steps, got)
+				}
+			}
+		}
+	}
+}
+
+// TestClaimKeepsTheFormOfTheRecord checks that no node number appears before the leader has written one.
+func TestClaimKeepsTheFormOfTheRecord(t *testing.T) {
+	t.Parallel()
+	me := Voter("n1", 1)
+	for alone, want := range map[string]string{"": "n1", "n1": "n1", "n1,n2": "n1", "n1#1": me, "n1#1,n2#2": me} {
+		if got := (Record{Alone: alone}).Claim(me); got.Alone != want || got.Sole() != "n1" || !got.NamesOnly("n1") {
+			t.Errorf("the claim of %q is %#v, want %q", alone, got, want)
 		}
 	}
 }

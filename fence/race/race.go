@@ -21,8 +21,8 @@
 package race
 
 import (
+	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -37,8 +37,8 @@ type Record struct {
 	Cluster     string `json:"cluster"`     // UUID
 	Incarnation uint64 `json:"incarnation"` // cluster incarnation; +1 with each tiebreak that is won
 	// Alone names the nodes that may claim the next incarnation and continue alone, because they
-	// have every acknowledged entry. It is one node, or two nodes as written by ForPair. If it is
-	// empty, any node that takes itself for one of two voters may claim.
+	// have every acknowledged entry. It is one node, or two nodes as written by ForPair, each in the
+	// form that Voter returns. If it is empty, any node that takes itself for one of two voters may claim.
 	Alone string `json:"alone,omitempty"`
 	// Closed reports that no node may claim. Either the set of voters is different, or the voters
 	// do not know this arbiter yet.
@@ -46,27 +46,6 @@ type Record struct {
 	// Serial rises with every change, so that a delayed swap can never match the record by
 	// coincidence.
 	Serial uint64 `json:"serial"`
-}
-
-// pairSeparator separates two names in Record.Alone. No node name contains it.
-const pairSeparator = ","
-
-// ForPair returns r with only the voters a and b allowed to claim it. Otherwise a former voter that
-// has missed every change of the voters could claim it too (SAFETY §6.24).
-//
-// The names share one field, because an arbiter of an older release drops fields that it does not
-// know. A node of such a release cannot claim the result, so it needs cluster format 4.
-func (r Record) ForPair(a, b string) Record {
-	r.Alone = min(a, b) + pairSeparator + max(a, b)
-	return r
-}
-
-// Sole returns the node that the record names as the only voter, or "".
-func (r Record) Sole() string {
-	if strings.Contains(r.Alone, pairSeparator) {
-		return ""
-	}
-	return r.Alone
 }
 
 func (r Record) String() string {
@@ -78,7 +57,7 @@ func (r Record) String() string {
 	case r.Sole() == "":
 		return fmt.Sprintf("incarnation %d, both nodes vote", r.Incarnation)
 	}
-	return fmt.Sprintf("incarnation %d, %s is the only voter", r.Incarnation, r.Alone)
+	return fmt.Sprintf("incarnation %d, %s is the only voter", r.Incarnation, r.Sole())
 }
 
 // Verdict is what a Record means for a node.
@@ -93,23 +72,25 @@ const (
 )
 
 // Judge returns what the record means for node me, whose Raft log belongs to cluster incarnation k.
+// Like the other methods of Record, it takes a node in the form that Voter returns.
 func (r Record) Judge(cluster, me string, k uint64) Verdict {
 	switch {
 	case r.Cluster != cluster:
 		return Blocked
-	case r.Incarnation == k+1 && r.Alone == me:
+	case r.Incarnation == k+1 && r.NamesOnly(me):
 		return Ours
 	case r.Incarnation > k:
 		return Theirs
-	case r.Incarnation < k, r.Closed, r.Alone != "" && !slices.Contains(strings.Split(r.Alone, pairSeparator), me):
+	case r.Incarnation < k, r.Closed, r.Alone != "" && r.entry(me) == "":
 		return Blocked
 	}
 	return Free
 }
 
-// Claim returns the successor of r that makes me the winner.
+// Claim returns the successor of r that makes me the winner. It has a node number only if r has one,
+// because a voter of an older release may still have to read it.
 func (r Record) Claim(me string) Record {
-	return Record{Cluster: r.Cluster, Incarnation: r.Incarnation + 1, Alone: me, Serial: r.Serial + 1}
+	return Record{Cluster: r.Cluster, Incarnation: r.Incarnation + 1, Alone: cmp.Or(r.entry(me), nameOf(me)), Serial: r.Serial + 1}
 }
 
 // Change returns want as the successor of r, and reports whether it differs from r.
@@ -164,6 +145,7 @@ type Config struct {
 // Seen holds a node's observations at one moment.
 type Seen struct {
 	Now     env.Boot
+	Number  int      // this node's number in the cluster, or 0 if it is unknown
 	Pair    bool     // the newest Raft configuration has two voters, including this node
 	Quorate bool     // this node holds a lease, so a leader has verified its majority
 	Touch   bool     // the other voter responded recently, or this node was stalled
@@ -243,9 +225,9 @@ func (r *Racer) vote(in Seen) Act {
 	if in.Answer == nil {
 		return Act{Read: true, Why: "neither the other voter nor the arbiter is responding"}
 	}
-	a := *in.Answer
-	switch v := a.Judge(r.cfg.Cluster, r.cfg.Me, r.state.Incarnation); {
-	case v == Free && (r.met || a.Alone == r.cfg.Me):
+	a, me := *in.Answer, Voter(r.cfg.Me, in.Number)
+	switch v := a.Judge(r.cfg.Cluster, me, r.state.Incarnation); {
+	case v == Free && (r.met || a.NamesOnly(me)):
 		r.state.Phase = Racing
 		s := r.state
 		return Act{Save: &s, Why: "tiebreak at the arbiter in progress"}
@@ -267,12 +249,12 @@ func (r *Racer) race(in Seen) Act {
 	if in.Answer == nil {
 		return Act{Read: true, Why: "the arbiter is not responding, so neither node can continue alone"}
 	}
-	a := *in.Answer
-	switch a.Judge(r.cfg.Cluster, r.cfg.Me, r.state.Incarnation) {
+	a, me := *in.Answer, Voter(r.cfg.Me, in.Number)
+	switch a.Judge(r.cfg.Cluster, me, r.state.Incarnation) {
 	case Free:
 		// If the response to a claim is lost, the record is read again first. The claim is repeated
 		// only if the record is unchanged, so it can win at most once.
-		return Act{Swap: &Swap{a, a.Claim(r.cfg.Me)}, Why: "tiebreak at the arbiter in progress"}
+		return Act{Swap: &Swap{a, a.Claim(me)}, Why: "tiebreak at the arbiter in progress"}
 	case Ours:
 		r.state.Phase, r.state.Next = Won, a.Incarnation
 		s := r.state
@@ -286,8 +268,11 @@ func (r *Racer) race(in Seen) Act {
 
 // refusal explains the verdict Blocked.
 func (r *Racer) refusal(a Record) string {
-	if a.Alone != "" && a.Incarnation == r.state.Incarnation {
-		return "only " + strings.ReplaceAll(a.Alone, pairSeparator, " or ") + " is allowed to continue alone"
+	switch {
+	case a.Alone == "" || a.Incarnation != r.state.Incarnation:
+		return "the arbiter record (" + a.String() + ") does not allow this node to continue alone"
+	case a.entry(r.cfg.Me) != "":
+		return "another machine has replaced this node under the same name"
 	}
-	return "the arbiter record (" + a.String() + ") does not allow this node to continue alone"
+	return "only " + strings.Join(a.names(), " or ") + " is allowed to continue alone"
 }

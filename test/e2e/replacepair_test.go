@@ -36,11 +36,14 @@ func TestOneOfTwoVotersIsReplaced(t *testing.T) {
 	life := d.paired()
 
 	rec := d.arbiterRecord()
-	for node, want := range map[string]race.Verdict{"n1": race.Free, "n2": race.Free, "n3": race.Blocked} {
+	for node, want := range map[string]race.Verdict{race.Voter("n1", 1): race.Free, race.Voter("n2", 3): race.Free,
+		race.Voter("n2", 2): race.Blocked, "n3": race.Blocked} {
 		if got := rec.Judge(rec.Cluster, node, life); got != want {
 			t.Errorf("the verdict of %#v for %s is %d, want %d", rec, node, got, want)
 		}
 	}
+	n1.PowerCut()
+	d.survivor("the replacement is alone", life, n2)
 }
 
 // TestRunningVoterIsRemoved removes a voter of a pair that still runs. The other voter must not need a

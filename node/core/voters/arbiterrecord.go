@@ -67,22 +67,33 @@ func (g goal) after(rec race.Record) (race.Record, bool) {
 	return rec.Change(g.Record)
 }
 
-// formatWithNamedPair is the first cluster format in which every node understands race.Record.ForPair.
+// formatWithNamedPair is the first cluster format in which every node understands race.Record.ForPair
+// and the node numbers of race.Voter.
 const formatWithNamedPair = 4
+
+// recordName returns the form in which the leader names a member in the arbiter's record.
+func (vo *Votes) recordName(node string) string {
+	if vo.Format() < formatWithNamedPair {
+		return node
+	}
+	rec, _ := vo.Record(node)
+	return race.Voter(node, rec.Index)
+}
 
 // desiredRecord returns the record that the arbiter should currently have.
 func (vo *Votes) desiredRecord(ctx context.Context, st QuorumState) goal {
 	changes := vo.cache.changes.Load()
 	voters, id := vo.Raft.Configuration().Voters(), vo.Self()
+	me := vo.recordName(id.Node)
 	outdated, unknown := vo.arbiterVersions(voters, st.Version)
 	pair := len(voters) == 2 && !outdated
 	settled := pair && !unknown && vo.configReplicated(ctx, changes)
-	want := goal{Record: race.Standing(id.Cluster, id.Node, st.Incarnation, len(voters), settled)}
+	want := goal{Record: race.Standing(id.Cluster, me, st.Incarnation, len(voters), settled)}
 	switch {
 	case settled && vo.Format() >= formatWithNamedPair:
-		want.Record = want.ForPair(voters[0], voters[1])
+		want.Record = want.ForPair(vo.recordName(voters[0]), vo.recordName(voters[1]))
 	case pair && !settled:
-		want.keepFor = id.Node
+		want.keepFor = me
 	}
 	return want
 }

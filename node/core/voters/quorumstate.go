@@ -26,6 +26,9 @@ type QuorumState struct {
 	// restart.
 	Arbiter arbiter.Spec `json:"arbiter"`
 	Version uint64       `json:"arbiter_version,omitempty"`
+	// Number is this node's number in the cluster, as the arbiter's record has it. It is 0 until the node
+	// has held a lease with an arbiter configured.
+	Number int `json:"number,omitempty"`
 	// Evict lists the evictions that the leader of a recovered Raft log commits before anything
 	// else. The listed nodes get no lease until then.
 	Evict []PendingEviction `json:"evict,omitempty"`

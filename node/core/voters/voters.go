@@ -196,7 +196,7 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 			return errors.New("change the voters: not all voters have saved the current arbiter setting yet")
 		}
 		if st.Arbiter.Address != "" {
-			want := race.Standing(id.Cluster, id.Node, st.Incarnation, len(next), false)
+			want := race.Standing(id.Cluster, vo.recordName(id.Node), st.Incarnation, len(next), false)
 			if len(next) == 1 && next[0] != id.Node {
 				want = race.Standing(id.Cluster, id.Node, st.Incarnation, 3, false)
 			}
@@ -215,8 +215,7 @@ const formatWithoutEvictedClaims = 4
 
 // needsNoReport reports whether a pair may change without a report of the other voter, which may be
 // evicted. A record is opened only after both voters have reported its arbiter. The barrier tells the
-// voter of its eviction. Otherwise it could miss the change too, and later claim the record in the name
-// of the machine that replaces it.
+// voter of its eviction. Otherwise it could miss the change too, and claim the record before that is updated.
 func (vo *Votes) needsNoReport(ctx context.Context, st QuorumState) bool {
 	return vo.Format() >= formatWithoutEvictedClaims && vo.cache.status(st.Arbiter.Address).State == api.ArbiterReady &&
 		vo.Raft.Barrier(ctx) == nil
@@ -236,7 +235,7 @@ func (vo *Votes) CanWin(ctx context.Context) bool {
 		return false
 	}
 	rec, err := vo.ask(ctx, st.Arbiter, checkSession, nil)
-	return err == nil && rec.Judge(id.Cluster, id.Node, st.Incarnation) == race.Free
+	return err == nil && rec.Judge(id.Cluster, race.Voter(id.Node, st.Number), st.Incarnation) == race.Free
 }
 
 // TiebreakTime returns how long after the expiry of its lease a node has won an undelayed tiebreak, at the

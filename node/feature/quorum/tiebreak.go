@@ -67,6 +67,7 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 	}
 	var answer *race.Record
 	var leases time.Duration
+	number := st.Number
 	pause := pa.Config.Times().Heartbeat / 4
 	ttl := pa.Config.Times().TTL
 	for last := pa.Clock.Now(); ctx.Err() == nil; {
@@ -115,6 +116,10 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 			Answer: answer, Quorate: pa.CaughtUp() && pa.LeaseLeft() > 0,
 			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, pa.Self().Node) &&
 				!pa.member.MayBeClone() && !pa.isEvicted()}
+		if in.Quorate && st.Arbiter.Address != "" {
+			number = pa.saveNumber(number)
+		}
+		in.Number = number
 		if in.Pair && !in.Quorate {
 			in.Delay, in.Touch = pa.tiebreakDelay(voters), in.Touch || pa.leadsTooSlowly(voters)
 		}
@@ -154,6 +159,19 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 			_ = pa.Clock.Sleep(ctx, pause)
 		}
 	}
+}
+
+// saveNumber returns this node's number in the cluster state, which must be current, and saves it if
+// it differs from was. After a restart without quorum, the state may lack this node or have its predecessor.
+func (pa *Partitions) saveNumber(was int) int {
+	rec, known := pa.Record(pa.Self().Node)
+	if !known || rec.Index == was {
+		return was
+	}
+	if err := pa.Standing.Update(func(s *voters.QuorumState) { s.Number = rec.Index }); err != nil {
+		pa.Log.Error("cannot save the node number for tiebreaks", zap.Error(err))
+	}
+	return rec.Index
 }
 
 // isEvicted reports whether this node knows that it is not a member. If it won a tiebreak, it would
@@ -253,7 +271,8 @@ func (pa *Partitions) coldStart(ctx context.Context, st *voters.QuorumState) boo
 	switch {
 	case err != nil:
 		pa.setTiebreakStatus("cold start: the arbiter is unreachable, and the other node may have taken over the cluster")
-	case rec.Cluster == id.Cluster && rec.Incarnation == st.Incarnation && (rec.Alone == id.Node || rec.Closed):
+	case rec.Cluster == id.Cluster && rec.Incarnation == st.Incarnation &&
+		(rec.NamesOnly(race.Voter(id.Node, st.Number)) || rec.Closed):
 		pa.mu.Lock()
 		pa.mu.cleared = true
 		pa.mu.Unlock()
