@@ -379,7 +379,7 @@ func (d *Daemon) shutdown(restart bool) error {
 	if !restart {
 		d.m.admin.Drain(ctx)
 	}
-	if _, us := d.m.leaderPeer(); us && len(d.m.raft.Configuration().Voters()) > 1 {
+	if _, us := d.m.leaderPeer(); us && d.m.votes.HasActivePeer() {
 		tctx, tcancel := context.WithTimeout(ctx, 5*time.Second)
 		if err := d.m.raft.LeadershipTransfer(tctx, ""); err != nil {
 			d.log.Warn("cannot transfer leadership before stopping", zap.Error(err))

@@ -24,6 +24,34 @@ func (d *twoNodeCluster) fence(victim *cluster.Node) {
 	}
 }
 
+// evict leaves a running node evicted but still a voter, as an automatic eviction does. It fences the node
+// while the arbiter is unreachable, which keeps the leader from taking the vote first.
+func (d *twoNodeCluster) evict(victim *cluster.Node) {
+	d.t.Helper()
+	d.third.Down()
+	d.fence(victim)
+	d.third.Up()
+	d.Wait("the arbiter is ready, and the evicted node still votes", time.Minute, func() (bool, string) {
+		q, err := d.other(victim).Quorum()
+		return err == nil && len(q.Voters) == 2 && q.Arbiter != nil && q.Arbiter.State == api.ArbiterReady, cluster.JSON(q)
+	})
+}
+
+// powerSwitch gives a node a fence device that switches it off, and returns the file with the power state.
+func (d *twoNodeCluster) powerSwitch(n *cluster.Node) string {
+	d.t.Helper()
+	power := filepath.Join(d.t.TempDir(), "power")
+	if err := os.WriteFile(power, []byte("on"), 0o600); err != nil {
+		d.t.Fatal(err)
+	}
+	admin := cluster.NewCaller(d.t, d.other(n).API())
+	admin.OK("POST", api.PathFenceDevices, api.FenceDeviceSet{Name: "pdu", Agent: "fence_dummy", TimeoutNS: time.Minute,
+		Params: map[string]string{"status_file": power, "power_wait": "2"}}, nil)
+	admin.OK("POST", api.PathFenceMethods, api.FenceMethods{Node: n.Name, Off: true,
+		Methods: []api.FenceMethod{{Name: "power", Uses: []api.FenceUse{{Device: "pdu"}}}}}, nil)
+	return power
+}
+
 // TestFencedVoterLosesTheTiebreak partitions a pair in which one voter is fenced but still runs. The
 // other voter must win, even though it reaches the arbiter later.
 func TestFencedVoterLosesTheTiebreak(t *testing.T) {
@@ -33,7 +61,7 @@ func TestFencedVoterLosesTheTiebreak(t *testing.T) {
 	life := d.paired()
 	leader := d.Leader()
 	victim := d.other(leader)
-	d.fence(victim)
+	d.evict(victim)
 	fenced(t, d.Cluster, leader, victim.Name, time.Minute)
 	time.Sleep(500 * time.Millisecond) // the leader must not close the arbiter's record
 
@@ -47,43 +75,42 @@ func TestFencedVoterLosesTheTiebreak(t *testing.T) {
 	}
 }
 
-// TestPairKeepsItsQuorumDuringAPowerFence has a fence device power off the running leader. The other
+// TestPairKeepsItsQuorumDuringAPowerFence has a fence device power off a running voter. The other
 // voter must complete the fence without a tiebreak.
 func TestPairKeepsItsQuorumDuringAPowerFence(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fence_dummy")
-	d := newTwoNodeCluster(t)
-	d.setArbiter()
-	d.paired()
-	victim := d.Leader()
-	survivor := d.other(victim)
-	serviceOn(t, d.Cluster, victim.Name) // target-level fencing is not enough for a service
+	for name, start := range map[string]func(*twoNodeCluster, *cluster.Node) (power string){
+		"requested": func(d *twoNodeCluster, victim *cluster.Node) string {
+			power := d.powerSwitch(victim)
+			d.fence(victim)
+			return power
+		},
+		"evicted": func(d *twoNodeCluster, victim *cluster.Node) string {
+			d.evict(victim)
+			return d.powerSwitch(victim)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newTwoNodeCluster(t)
+			d.setArbiter()
+			d.paired()
+			victim := d.Leader()
+			survivor := d.other(victim)
+			serviceOn(t, d.Cluster, victim.Name) // target-level fencing is not enough for a service
+			life := d.paired()
 
-	power := filepath.Join(t.TempDir(), "power")
-	if err := os.WriteFile(power, []byte("on"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	device := api.FenceDeviceSet{Name: "pdu", Agent: "fence_dummy", TimeoutNS: time.Minute,
-		Params: map[string]string{"status_file": power, "power_wait": "2"}}
-	if _, err := api.Post[api.FenceDevice](t.Context(), survivor.API(), api.PathFenceDevices, device); err != nil {
-		t.Fatal(err)
-	}
-	methods := api.FenceMethods{Node: victim.Name, Off: true,
-		Methods: []api.FenceMethod{{Name: "power", Uses: []api.FenceUse{{Device: "pdu"}}}}}
-	if _, err := api.Post[api.FenceMethods](t.Context(), survivor.API(), api.PathFenceMethods, methods); err != nil {
-		t.Fatal(err)
-	}
-
-	life := d.paired()
-	d.fence(victim)
-	d.Wait("the device cuts the power", time.Minute, func() (bool, string) {
-		b, err := os.ReadFile(power)
-		return string(b) == "off", fmt.Sprint(string(b), err)
-	})
-	victim.Kill()
-	fenced(t, d.Cluster, survivor, victim.Name, time.Minute)
-	if q, err := survivor.Quorum(); err != nil || !q.Quorate || len(q.Voters) != 1 || q.Incarnation != life {
-		t.Errorf("%s is not the only voter of incarnation %d: %v %s", survivor.Name, life, err, cluster.JSON(q))
+			power := start(d, victim)
+			d.Wait("the device cuts the power", time.Minute, func() (bool, string) {
+				b, err := os.ReadFile(power)
+				return string(b) == "off", fmt.Sprint(string(b), err)
+			})
+			victim.Kill()
+			fenced(t, d.Cluster, survivor, victim.Name, time.Minute)
+			if q, err := survivor.Quorum(); err != nil || !q.Quorate || len(q.Voters) != 1 || q.Incarnation != life {
+				t.Errorf("%s is not the only voter of incarnation %d: %v %s", survivor.Name, life, err, cluster.JSON(q))
+			}
+		})
 	}
 }
 

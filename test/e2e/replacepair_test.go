@@ -4,9 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
@@ -25,8 +23,8 @@ func TestOneOfTwoVotersIsReplaced(t *testing.T) {
 	n1.WaitInSync("v", 2)
 
 	n2.PowerCut()
-	d.retry(n1, "fence_manual n2 --yes-i-reset-it n2")
-	d.retry(n1, "node replace n2 --yes")
+	mustRun(t, d.Cluster, n1, "clusteradm fence_manual n2 --yes-i-reset-it n2")
+	mustRun(t, d.Cluster, n1, "clusteradm node replace n2 --yes")
 	if err := os.RemoveAll(filepath.Join(n2.Dir, "data")); err != nil {
 		t.Fatal(err)
 	}
@@ -44,67 +42,6 @@ func TestOneOfTwoVotersIsReplaced(t *testing.T) {
 	}
 	n1.PowerCut()
 	d.survivor("the replacement is alone", life, n2)
-}
-
-// TestRunningVoterIsRemoved removes a voter of a pair that still runs. The other voter must not need a
-// tiebreak.
-func TestRunningVoterIsRemoved(t *testing.T) {
-	t.Parallel()
-	for _, verb := range []string{"remove", "replace"} {
-		t.Run(verb, func(t *testing.T) {
-			d := newTwoNodeCluster(t)
-			d.setArbiter()
-			life := d.paired()
-			leader := d.Leader()
-			victim := d.other(leader)
-			d.fence(victim)
-			fenced(t, d.Cluster, leader, victim.Name, time.Minute)
-			d.retry(leader, "node "+verb+" --yes "+victim.Name)
-			d.soleVoter(leader, life)
-		})
-	}
-}
-
-// TestNeededVoterIsNotRemoved tries to remove a fenced voter of a pair that has lost its arbiter, and
-// then follows the advice of the refusal.
-func TestNeededVoterIsNotRemoved(t *testing.T) {
-	t.Parallel()
-	d := newTwoNodeCluster(t)
-	d.setArbiter()
-	life := d.paired()
-	leader := d.Leader()
-	victim := d.other(leader)
-	d.fence(victim)
-	fenced(t, d.Cluster, leader, victim.Name, time.Minute)
-	d.third.Down()
-	for _, verb := range []string{"remove", "replace"} {
-		out, err := leader.Command(t.Context(), "clusteradm node "+verb+" --yes "+victim.Name)
-		if err == nil || !strings.Contains(out, "needs the vote of "+victim.Name) {
-			t.Fatalf("node %s: %v: %s", verb, err, out)
-		}
-	}
-	d.retry(leader, "quorum two-node --off --yes")
-	d.retry(leader, "fence unfence "+victim.Name)
-	d.retry(victim, "leave --yes")
-	d.soleVoter(leader, life)
-}
-
-// retry runs a clusteradm command on a node until it succeeds.
-func (d *twoNodeCluster) retry(on *cluster.Node, command string) {
-	d.t.Helper()
-	d.Wait(command, time.Minute, func() (bool, string) {
-		out, err := on.Command(d.t.Context(), "clusteradm "+command)
-		return err == nil, out
-	})
-}
-
-// soleVoter waits until n is the only voter of the given cluster incarnation.
-func (d *twoNodeCluster) soleVoter(n *cluster.Node, life uint64) {
-	d.t.Helper()
-	d.Wait("one voter remains, without a tiebreak", time.Minute, func() (bool, string) {
-		q, err := n.Quorum()
-		return err == nil && q.Quorate && len(q.Voters) == 1 && q.Incarnation == life, cluster.JSON(q)
-	})
 }
 
 // arbiterRecord reads the cluster's record from the arbiter's disk.

@@ -51,9 +51,6 @@ const (
 	VotersSetting  = "quorum.voters"  // desired number of voters
 )
 
-// PathResign is the internal route on which a voter gives up its vote.
-const PathResign = "/v1/cluster/resign"
-
 // Close closes the record at the arbiter, so that no node can win a tiebreak there. Otherwise one
 // node could win at this arbiter while the other node still uses a different one.
 func (vo *Votes) Close(ctx context.Context, spec arbiter.Spec) error {
@@ -228,38 +225,10 @@ func (vo *Votes) Ready() bool {
 	return !outdated && !unknown && a != nil && a.State == api.ArbiterReady
 }
 
-// CanWin reads the record at the arbiter, and reports whether this node could win a tiebreak now.
-func (vo *Votes) CanWin(ctx context.Context) bool {
-	id, st := vo.Self(), vo.Standing.Get()
-	if st.Arbiter.Address == "" {
-		return false
-	}
-	rec, err := vo.ask(ctx, st.Arbiter, checkSession, nil)
-	return err == nil && rec.Judge(id.Cluster, race.Voter(id.Node, st.Number), st.Incarnation) == race.Free
-}
-
 // TiebreakTime returns how long after the expiry of its lease a node has won an undelayed tiebreak, at the
 // latest.
 func (vo *Votes) TiebreakTime() time.Duration {
 	return vo.Config.Times().TTL/2 + vo.Rules.Patience(detect.Member{}) + 3*time.Second
-}
-
-// Resign gives up this node's vote before a planned stop of its control process, if the node is one
-// of two voters. The other voter then continues alone immediately, without a tiebreak.
-func (vo *Votes) Resign(ctx context.Context) error {
-	me := vo.Self().Node
-	if v := vo.Raft.Configuration().Voters(); vo.Standing.Get().Arbiter.Address == "" || len(v) != 2 || !slices.Contains(v, me) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	for {
-		// Retry, because leadership has only just been transferred to the other voter.
-		err := vo.ToLeader(ctx, PathResign, struct{}{}, func() error { return errors.New("this node is still the leader") })
-		if err == nil || vo.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
-			return err
-		}
-	}
 }
 
 // Status returns the state of the arbiter for status output, or nil if there is no arbiter.

@@ -24,6 +24,12 @@ func (fe *Fences) run(ctx context.Context, _ api.Principal, q api.FenceRun) (api
 			"fencing %s stops everything that runs on it: repeat the node's name to confirm", q.Node)
 	}
 	rec, known := fe.Record(q.Node)
+	if rec.Active() && q.Node != fe.Self().Node {
+		// Without a fence device, the node keeps running and voting after its fence.
+		if err := fe.Votes.Release(ctx, q.Node); err != nil && (fe.hasMethods(q.Node) || api.AsError(err).Code != api.CodeRefused) {
+			return api.Done{}, err
+		}
+	}
 	switch {
 	case !known:
 		return api.Done{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
@@ -49,6 +55,12 @@ func (fe *Fences) run(ctx context.Context, _ api.Principal, q api.FenceRun) (api
 	res, err := fe.Lead.Evict(ctx, localnode.MemberOf(&rec), reason)
 	return httpapi.Done(res, err,
 		fmt.Sprintf("node %s (incarnation %d) is evicted and being fenced", rec.Name, rec.Incarnation))
+}
+
+// hasMethods reports whether a fence device can act on the node.
+func (fe *Fences) hasMethods(node string) (has bool) {
+	fe.Cluster().Read(func(v machines.View) { has = len(v.Fencing.Ways(node).Ways) > 0 })
+	return has
 }
 
 // keepOut bars a node from being readmitted. It must precede the eviction, because a node whose

@@ -128,7 +128,7 @@ func (jo *Joins) refuseSetAside(node string) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm volume adopt",
-		"%s has set-aside or unlisted replicas, which may have writes that no other replica has: adopt and move them, "+
+		"%s has set-aside or unlisted replicas, which may have data that no other replica has: adopt and move them, "+
 			"discard them, or leave with --force", node)
 }
 
@@ -256,9 +256,16 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 		return api.Done{}, api.Errorf(api.CodeNotFound, "", "%s is not a cluster member", q.Node)
 	}
 	if q.Force {
+		if err := jo.Votes.Release(ctx, q.Node); err != nil { // a refused leave keeps its replicas
+			return api.Done{}, err
+		}
 		if err := jo.volumes.RemoveReplicasOf(ctx, q.Node); err != nil {
 			return api.Done{}, err
 		}
+	}
+	// The node stops Raft as soon as it has left, which is before its removal from the configuration.
+	if err := jo.Votes.Release(ctx, q.Node); err != nil {
+		return api.Done{}, err
 	}
 	for _, fin := range []bool{false, true} {
 		if _, err := jo.Apply(ctx, members.Leave{Node: q.Node, Incarnation: rec.Incarnation, Done: fin}); err != nil {

@@ -6,14 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"go.uber.org/zap"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
@@ -37,22 +34,13 @@ func (jo *Joins) getNode(ctx context.Context, _ api.Principal, req api.ByName) (
 	return api.Node{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
 }
 
-// releaseVote takes the vote from a fenced node that is one of two voters. It must precede the removal,
-// because a removed node leaves Raft, and would take the quorum with it.
+// releaseVote must precede the removal of a node. A fenced node may still vote, and leaves Raft as soon
+// as it is removed.
 func (jo *Joins) releaseVote(ctx context.Context, node string) error {
-	rec, _ := jo.Record(node)
-	v := jo.Raft.Configuration().Voters()
-	if rec.Status != members.Fenced || len(v) != 2 || !slices.Contains(v, node) || node == jo.Self().Node {
+	if rec, _ := jo.Record(node); rec.Status != members.Fenced {
 		return nil
 	}
-	err := jo.Votes.Change(ctx, raftlog.Change{Op: raftlog.OpDemote, ID: node})
-	if err == nil || jo.Votes.CanWin(ctx) {
-		return nil
-	}
-	jo.Log.Warn("cannot take the vote from a node before its removal", zap.String("peer", node), zap.Error(err))
-	return api.Errorf(api.CodeRefused, "clusteradm quorum show",
-		"the cluster needs the vote of %s, because no arbiter is ready; repair the arbiter, or run "+
-			"clusteradm quorum two-node --off, unfence %s and run clusteradm leave there", node, node)
+	return jo.Votes.Release(ctx, node)
 }
 
 func (jo *Joins) nodeRemove(ctx context.Context, _ api.Principal, req api.ByName) (api.Done, error) {

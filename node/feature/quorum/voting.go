@@ -10,14 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
-	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -54,13 +51,10 @@ func (vo *voting) resigned(ctx context.Context, _ api.Principal, _ api.None) (ap
 		return api.Done{}, api.Errorf(api.CodeRefused, "",
 			"%s cannot give up its vote, because it is not one of exactly two voters", node)
 	}
-	vo.Table.Resign(node)
-	c := raftlog.Change{Op: raftlog.OpDemote, ID: node, Why: "its control process is stopping"}
-	if err := vo.Votes.Change(ctx, c); err != nil {
-		return api.Done{}, err
+	if me, _ := vo.Record(vo.Self().Node); !me.Active() {
+		return api.Done{}, api.Errorf(api.CodeRefused, "", "%s cannot give up its vote, because the other voter is not a member", node)
 	}
-	vo.Log.Info("Raft voters changed", zap.String("op", string(c.Op)), zap.String("peer", c.ID), zap.String("why", c.Why))
-	return api.Done{APIVersion: api.Version}, nil
+	return api.Done{APIVersion: api.Version}, vo.Votes.Demote(ctx, node, "its control process is stopping")
 }
 
 var routeArbiterCheck = httpapi.NodeRoute[arbiter.Spec, api.Done]("POST", pathArbiterCheck, api.ForMembers)
