@@ -56,8 +56,7 @@ func (d *Device) Status() (Status, bool) {
 		}
 		s.Used += cache.used[l.Map]
 		if l.State != removed {
-			s.Snapshots = append(s.Snapshots, Snapshot{l.ID, l.Label, l.State == pending, cache.used[l.Map], l.Damaged, l.Differs,
-				l.Repaired})
+			s.Snapshots = append(s.Snapshots, l.snapshot(cache.used[l.Map]))
 		}
 	}
 	d.mu.Lock()
@@ -68,6 +67,21 @@ func (d *Device) Status() (Status, bool) {
 		s.Snapshots[i].Repaired = s.Snapshots[i].Repaired || s.Snapshots[i].ID <= d.repairedUpTo
 	}
 	return s, !c.closed
+}
+
+// List returns the snapshots in the files of a closed device, without their space. It changes nothing.
+func List(files Files) (list []Snapshot, err error) {
+	c, err := (&Device{o: Options{Files: files}}).loadChain()
+	for _, l := range c.Layers {
+		if l.State != removed {
+			list = append(list, l.snapshot(0))
+		}
+	}
+	return list, err
+}
+
+func (l *layer) snapshot(used int64) Snapshot {
+	return Snapshot{l.ID, l.Label, l.State == pending, used, l.Damaged, l.Differs, l.Repaired}
 }
 
 func (d *Device) spaceOf(l layer) (total int64) {

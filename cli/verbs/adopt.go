@@ -71,7 +71,7 @@ func lostCause(v api.LostVolume) string {
 
 func (a *app) volumeDiscardCmd() *cobra.Command {
 	c := a.verb("discard NAME", "Erase a replica that was set aside", func(ctx context.Context, args []string) error {
-		if err := a.confirm(ctx, "erase the set-aside replica "+args[0]+" and the writes that only it has"); err != nil {
+		if err := a.confirm(ctx, "erase the set-aside replica "+args[0]+" and the writes and snapshots that only it has"); err != nil {
 			return err
 		}
 		d, err := a.delete(ctx, api.PathLost+"/"+url.PathEscape(args[0]))

@@ -133,6 +133,28 @@ func TestForcedQuorumSetsReplicasAside(t *testing.T) {
 	w.expectSector("v", "old")
 }
 
+// A snapshot survives a forced quorum on a node that has missed it, even if no write followed it.
+func TestForcedQuorumKeepsAMissedSnapshot(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n3 := w.Nodes[0], w.Nodes[2]
+	w.replicatedVolume("", "n1", "n3")
+	w.eventually("the activity logs are empty", func() error { return errors.Join(activeExtents(n1), activeExtents(n3)) })
+	w.loseN3()
+	w.must(n1, "snapshot create v missed")
+	w.powerOff(w.Nodes...)
+	w.powerOn(n3)
+	w.confirmed(n3, "cluster force-quorum")
+	w.writeExtent(0, "new")
+	w.powerOn(w.Nodes...)
+	w.eventually("every node votes", w.allVote)
+
+	w.adoptAsKept(w.awaitSetAside("n1")[0])
+	w.must(n3, "snapshot clone kept missed past")
+	w.must(n3, "lun create past --target disks --lun 4")
+	w.expectSector("past", "old")
+}
+
 // Of two replicas that return after a forced promotion, only the newer one is set aside.
 func TestForcedPromotionSetsNewerReplicaAside(t *testing.T) {
 	t.Parallel()

@@ -72,7 +72,7 @@ func SetAsideProblems(p View) (out []api.Problem) {
 		if more := r.Count - len(r.Oldest); more > 0 {
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemReplicaSetAside, Kind: "node", Name: node,
 				What:   fmt.Sprintf("node %s has set aside further replicas (%d)", node, more),
-				Cause:  "they may have writes that their volumes do not have",
+				Cause:  "they may have writes or snapshots that their volumes do not have",
 				Action: "list them, and then adopt or discard each one", Command: "clusteradm volume adopt"})
 		}
 	}
@@ -80,7 +80,7 @@ func SetAsideProblems(p View) (out []api.Problem) {
 }
 
 func setAsideProblem(node string, s *ipc.SetAside) api.Problem {
-	cause := "the volume continued with another replica after " + s.Reason + ", and this one may have writes that the volume does not have"
+	cause := "the volume continued with another replica after " + s.Reason + ", and this one may have writes or snapshots that the volume does not have"
 	if s.Partial {
 		cause += "; a resync was running, so some of its blocks are newer than others"
 	}

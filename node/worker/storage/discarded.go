@@ -91,6 +91,8 @@ func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string) error {
 		return nil // keepBeforeOpen needs the metadata, and so may force-promote
 	case reason != "":
 		return w.setAside(v, node, reason)
+	case known.UUID != "" && w.hasLastSnapshotCopy(v, node): // a replica without metadata discards its snapshots
+		return w.setAside(v, node, lostHistory)
 	}
 	w.markExamined(v)
 	err = os.Remove(w.files().replicaPath(v.Config.UUID))

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/block/snap"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -20,6 +21,7 @@ const (
 	lostForcedQuorum = "a forced quorum"
 	lostPromotion    = "a forced promotion"
 	lostDispute      = "a choice between differing replicas"
+	lostHistory      = "a forced quorum or a tiebreak"
 	removedWithKept  = "the removal of a replica with the other version of disputed blocks"
 )
 
@@ -62,6 +64,29 @@ func (w *worker) divergence(rec *fsmstorage.Volume, node string) (string, error)
 		return lostForcedQuorum, nil
 	}
 	return lostPromotion, nil
+}
+
+// hasLastSnapshotCopy reports whether the closed replica on node may have a snapshot that no other
+// in-sync replica has. A snapshot needs no write, so divergence does not detect it.
+func (w *worker) hasLastSnapshotCopy(rec *fsmstorage.Volume, node string) bool {
+	id, files := rec.Config.UUID, w.files()
+	if rec.Store != "" || isMissing(files.storePath(id)) {
+		return false
+	}
+	local, err := snap.List(snap.Dir(files.snapshotPath(id)))
+	return err != nil || slices.ContainsFunc(local, func(l snap.Snapshot) bool {
+		if label, _ := labelOf(l); isUnrecorded(l, &label, rec, node) {
+			return !label.Removed && !isReplaceable(label.Purpose)
+		}
+		s := rec.Snapshot(l.ID)
+		return s.Usable() && !isReplaceable(s.Purpose) && s.On(node) &&
+			!slices.ContainsFunc(s.Nodes, func(n string) bool { return n != node && rec.Config.InSync(n) })
+	})
+}
+
+// isReplaceable reports whether the loss of a snapshot with this purpose costs only a longer transfer.
+func isReplaceable(p fsmstorage.SnapshotPurpose) bool {
+	return p == fsmstorage.ForSync || p == fsmstorage.ForBackup
 }
 
 func isMissing(path string) bool {

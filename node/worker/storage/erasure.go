@@ -41,13 +41,18 @@ func (w *worker) newerThanOrder(node, uuid string, epoch uint64) (stored uint64,
 }
 
 // eraseRemovedReplica is eraseReplica for a volume that continues. It sets a replica aside instead of
-// erasing it if the replica has diverged, or keeps the other version of disputed blocks.
+// erasing it if the replica has diverged, keeps the other version of disputed blocks, or has a snapshot
+// from a discarded history.
 func (w *worker) eraseRemovedReplica(node string, rec *fsmstorage.Volume, epoch uint64) error {
 	if _, newer := w.newerThanOrder(node, rec.Config.UUID, epoch); !newer {
 		id, files := rec.Config.UUID, w.files()
 		err := w.keepDiverged(rec, node)
 		if err == nil && integrity.HasKeptVersions(files.unverifiedPath(id)) && !isMissing(files.storePath(id)) {
 			err = w.setAside(rec, node, removedWithKept)
+		}
+		if known, _ := meta.Peek(files.replicaPath(id), id); err == nil && known.UUID != "" && rec.Config.RolledBack() &&
+			known.Lineage != rec.Config.Lineage && w.hasLastSnapshotCopy(rec, node) {
+			err = w.setAside(rec, node, lostForcedQuorum)
 		}
 		if err != nil {
 			return err

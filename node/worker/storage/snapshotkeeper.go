@@ -165,14 +165,11 @@ func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsm
 	layer := k.m.snapshots
 	news = fsmstorage.SnapshotCopies{UUID: k.m.uuid, Node: node, Gone: map[uint64]string{}}
 	for _, l := range local {
-		var label fsmstorage.Snapshot
-		readable := json.Unmarshal([]byte(l.Label), &label) == nil
-		provisional := label.State == fsmstorage.SnapshotCreating // see commitSnapshot
-		s, labeled := rec.Snapshot(l.ID), l.Label != "" && !provisional
+		label, readable := labelOf(l)
+		s, labeled := rec.Snapshot(l.ID), l.Label != "" && !isProvisional(&label)
 		_, imported := k.imported.Load(l.ID)
 		switch {
-		case labeled && (s == nil || s.RevivedBy(node) && !l.Pending),
-			provisional && s == nil && l.ID > rec.LastSnapshot: // a discarded history may have acknowledged it
+		case isUnrecorded(l, &label, rec, node):
 			if readable {
 				news.Found = append(news.Found, label)
 			}
@@ -197,6 +194,27 @@ func (k *snapshotKeeper) reconcile(node string, rec *fsmstorage.Volume, pins fsm
 		}
 	}
 	return news, err
+}
+
+// labelOf returns the record in the label of a local snapshot, and reports whether it is readable.
+func labelOf(l snap.Snapshot) (label fsmstorage.Snapshot, readable bool) {
+	readable = json.Unmarshal([]byte(l.Label), &label) == nil
+	return label, readable
+}
+
+// isProvisional reports whether commitSnapshot has written the label, and not the keeper.
+func isProvisional(label *fsmstorage.Snapshot) bool {
+	return label.State == fsmstorage.SnapshotCreating
+}
+
+// isUnrecorded reports whether a discarded history may have acknowledged a snapshot of the replica on
+// node, and the record does not know that copy.
+func isUnrecorded(l snap.Snapshot, label *fsmstorage.Snapshot, rec *fsmstorage.Volume, node string) bool {
+	s := rec.Snapshot(l.ID)
+	if isProvisional(label) {
+		return s == nil && l.ID > rec.LastSnapshot
+	}
+	return l.Label != "" && (s == nil || s.RevivedBy(node) && !l.Pending)
 }
 
 func hasSnapshot(local []snap.Snapshot, id uint64) bool {

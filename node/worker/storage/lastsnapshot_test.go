@@ -1,0 +1,79 @@
+package storage
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/block/snap"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// undivergedReplica creates a replica on n1 with a snapshot that has the label. It returns the record
+// after a forced quorum on n2, whose replica has missed no write.
+func undivergedReplica(t *testing.T, label fsmstorage.Snapshot) (*worker, *fsmstorage.Volume) {
+	t.Helper()
+	w, v, d := encryptedStore(t)
+	c := &v.Config
+	w.cfg.Name, c.Lineage, c.ISR = "n1", "l1", []string{"n1", "n2"}
+	layer := snapshotsOf(d)
+	f, err := meta.Create(w.files().replicaPath(theID), theID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(layer.Prepare(label.ID), layer.Cut(t.Context(), label.ID, func() error { return nil }),
+		layer.Commit(t.Context(), label.ID, c.Size), layer.SetLabel(label.ID, snapshotLabel(label)), d.Close(),
+		f.Apply(&core.Persist{Lineage: "l1", Config: c, Boot: "b"}), f.Close(true)); err != nil {
+		t.Fatal(err)
+	}
+	v.State, v.Copies = fsmstorage.Ready, []string{"n1", "n2"}
+	c.Epoch, c.Lineage, c.Primary, c.Incarnation, c.ISR = 100, core.RollbackLineage(99), "n2", "w", []string{"n2"}
+	c.Others = []replica.Other{{Node: "n1", State: "stale", Since: 100}}
+	return w, v
+}
+
+// A replica from a discarded history is resynchronized or erased only if no snapshot is lost with it.
+func TestLastCopyOfASnapshotIsSetAside(t *testing.T) {
+	t.Parallel()
+	type snapshot = fsmstorage.Snapshot
+	ready := snapshot{ID: 7, Name: "s", State: fsmstorage.SnapshotReady}
+	with := func(change func(*snapshot)) snapshot { s := ready; change(&s); return s }
+	on := func(nodes ...string) []snapshot { return []snapshot{with(func(s *snapshot) { s.Nodes = nodes })} }
+	for _, c := range []struct {
+		name          string
+		label         snapshot
+		recorded      []snapshot
+		removed, kept bool
+	}{
+		{name: "taken in the discarded history", label: ready, kept: true},
+		{name: "acknowledged but not labeled", label: with(func(s *snapshot) { s.State = fsmstorage.SnapshotCreating }), kept: true},
+		{name: "not copied to the winner yet", label: ready, recorded: on("n1"), kept: true},
+		{name: "the replica was replaced meanwhile", label: ready, removed: true, kept: true},
+		{name: "the winner has it", label: ready, recorded: on("n1", "n2")},
+		{name: "the winner of a replaced replica has it", label: ready, recorded: on("n2"), removed: true},
+		{name: "removed in the discarded history", label: with(func(s *snapshot) { s.Removed = true })},
+		{name: "removed since", label: ready, recorded: []snapshot{with(func(s *snapshot) { s.Nodes, s.Removed = []string{"n1"}, true })}},
+		{name: "internal", label: with(func(s *snapshot) { s.Purpose = fsmstorage.ForSync })},
+	} {
+		w, v := undivergedReplica(t, c.label)
+		v.Snapshots = c.recorded
+		var err error
+		if c.removed {
+			v.Config.Others = nil
+			err = w.eraseRemovedReplica("n1", v, v.Config.Epoch)
+		} else {
+			err = w.invalidateReplica(v, "n1")
+		}
+		aside := w.aside.list()
+		if err != nil || (len(aside) == 1) != c.kept {
+			t.Fatalf("%s: set aside: %v, want %t: %v", c.name, aside, c.kept, err)
+		}
+		for _, s := range aside {
+			if list, err := snap.List(snap.Dir(w.files().setAsideFiles(s.ID).snapshotPath(theID))); len(list) != 1 {
+				t.Errorf("%s: the set-aside replica has the snapshots %v: %v", c.name, list, err)
+			}
+		}
+	}
+}
