@@ -149,10 +149,16 @@ func TestForcedQuorumKeepsAMissedSnapshot(t *testing.T) {
 	w.powerOn(w.Nodes...)
 	w.eventually("every node votes", w.allVote)
 
-	w.adoptAsKept(w.awaitSetAside("n1")[0])
-	w.must(n3, "snapshot clone kept missed past")
+	w.awaitInSync("n1")
+	w.eventually("the snapshot is recorded again", func() error {
+		_, err := n3.Command(t.Context(), "clusteradm snapshot clone v missed past")
+		return err
+	})
 	w.must(n3, "lun create past --target disks --lun 4")
 	w.expectSector("past", "old")
+	w.must(n3, "volume handover v --to n1")
+	w.expectSector("v", "new")
+	w.awaitNoSetAside()
 }
 
 // Of two replicas that return after a forced promotion, only the newer one is set aside.

@@ -46,7 +46,7 @@ func (w *worker) invalidateReplicas(d *desired) error {
 		return nil
 	}
 	for _, v := range d.storage.Volumes {
-		if err := w.invalidateReplica(v, d.node); err != nil {
+		if err := w.invalidateReplica(v, d.node, w.snapshots.pinsIn(d)); err != nil {
 			return err
 		}
 	}
@@ -61,7 +61,7 @@ func (w *worker) invalidateReplicas(d *desired) error {
 }
 
 // invalidateReplica is invalidateReplicas for one volume.
-func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string) error {
+func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string, pins fsmstorage.Pins) error {
 	// A forced quorum gives the volume a new lineage, which is the ID of its write history. A replica
 	// of an older lineage is compared with the primary in full (SAFETY §1.35).
 	known, err := meta.Peek(w.files().replicaPath(v.Config.UUID), v.Config.UUID)
@@ -91,7 +91,10 @@ func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string) error {
 		return nil // keepBeforeOpen needs the metadata, and so may force-promote
 	case reason != "":
 		return w.setAside(v, node, reason)
-	case known.UUID != "" && w.hasLastSnapshotCopy(v, node): // a replica without metadata discards its snapshots
+	case known.UUID != "" && w.hasLastSnapshotCopy(v, node, pins): // a replica without metadata discards its snapshots
+		if own := v.Config.Other(node); compared && own != nil && own.State != core.NewCopy {
+			return nil // the full comparison keeps the snapshots, and force-promote may need the data
+		}
 		return w.setAside(v, node, lostHistory)
 	}
 	w.markExamined(v)
@@ -125,13 +128,13 @@ func (w *worker) markUnknownReplicas(d *desired) error {
 }
 
 // invalidateMarkedReplica applies invalidateReplica to a marked replica and removes the mark.
-func (w *worker) invalidateMarkedReplica(v *fsmstorage.Volume, node string) error {
+func (w *worker) invalidateMarkedReplica(v *fsmstorage.Volume, node string, pins fsmstorage.Pins) error {
 	mark := w.files().discardedMarkPath(v.Config.UUID)
 	// The choice of the newest replica of an unproven volume needs the mark.
 	if _, err := os.Stat(mark); errors.Is(err, fs.ErrNotExist) || v.Unproven() {
 		return nil
 	}
-	if err := w.invalidateReplica(v, node); err != nil {
+	if err := w.invalidateReplica(v, node, pins); err != nil {
 		return err
 	}
 	if isMissing(mark) { // it was set aside with the replica

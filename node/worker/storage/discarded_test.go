@@ -80,7 +80,7 @@ func TestDiscardedHistoryInvalidatesReplicas(t *testing.T) {
 	// An ordinary new replica on n1 does not use what the discarded history left.
 	moved := d.storage.Volumes["moved"]
 	moved.Config.Others = []replica.Other{{Node: "n1", State: core.NewCopy}}
-	if err := w.invalidateMarkedReplica(moved, "n1"); err != nil {
+	if err := w.invalidateMarkedReplica(moved, "n1", nil); err != nil {
 		t.Fatal(err)
 	}
 	there("good")
@@ -169,7 +169,7 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 		known := config(c.inSync, c.epoch, "l1")
 		rec := &fsmstorage.Volume{Config: config(c.recorded, 100, core.RollbackLineage(100))}
 		if err := errors.Join(f.Apply(&core.Persist{Promised: c.epoch, Lineage: "l1", Config: &known, Sync: true}),
-			f.Close(true), w.invalidateReplica(rec, "n1")); err != nil {
+			f.Close(true), w.invalidateReplica(rec, "n1", nil)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(w.files().replicaPath(theID)); (err == nil) != c.kept {

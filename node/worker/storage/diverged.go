@@ -68,7 +68,7 @@ func (w *worker) divergence(rec *fsmstorage.Volume, node string) (string, error)
 
 // hasLastSnapshotCopy reports whether the closed replica on node may have a snapshot that no other
 // in-sync replica has. A snapshot needs no write, so divergence does not detect it.
-func (w *worker) hasLastSnapshotCopy(rec *fsmstorage.Volume, node string) bool {
+func (w *worker) hasLastSnapshotCopy(rec *fsmstorage.Volume, node string, pins fsmstorage.Pins) bool {
 	id, files := rec.Config.UUID, w.files()
 	if rec.Store != "" || isMissing(files.storePath(id)) {
 		return false
@@ -79,7 +79,7 @@ func (w *worker) hasLastSnapshotCopy(rec *fsmstorage.Volume, node string) bool {
 			return !label.Removed && !isReplaceable(label.Purpose)
 		}
 		s := rec.Snapshot(l.ID)
-		return s.Usable() && !isReplaceable(s.Purpose) && s.On(node) &&
+		return s != nil && pins.Keeps(rec, s) && !isReplaceable(s.Purpose) && s.On(node) &&
 			!slices.ContainsFunc(s.Nodes, func(n string) bool { return n != node && rec.Config.InSync(n) })
 	})
 }

@@ -51,7 +51,7 @@ func (w *worker) eraseRemovedReplica(node string, rec *fsmstorage.Volume, epoch 
 			err = w.setAside(rec, node, removedWithKept)
 		}
 		if known, _ := meta.Peek(files.replicaPath(id), id); err == nil && known.UUID != "" && rec.Config.RolledBack() &&
-			known.Lineage != rec.Config.Lineage && w.hasLastSnapshotCopy(rec, node) {
+			known.Lineage != rec.Config.Lineage && w.hasLastSnapshotCopy(rec, node, nil) {
 			err = w.setAside(rec, node, lostForcedQuorum)
 		}
 		if err != nil {

@@ -34,41 +34,53 @@ func undivergedReplica(t *testing.T, label fsmstorage.Snapshot) (*worker, *fsmst
 	return w, v
 }
 
-// A replica from a discarded history is resynchronized or erased only if no snapshot is lost with it.
-func TestLastCopyOfASnapshotIsSetAside(t *testing.T) {
+// A replica from a discarded history loses its metadata or is erased only if no snapshot is lost with it.
+func TestLastCopyOfASnapshotIsKept(t *testing.T) {
 	t.Parallel()
 	type snapshot = fsmstorage.Snapshot
 	ready := snapshot{ID: 7, Name: "s", State: fsmstorage.SnapshotReady}
 	with := func(change func(*snapshot)) snapshot { s := ready; change(&s); return s }
 	on := func(nodes ...string) []snapshot { return []snapshot{with(func(s *snapshot) { s.Nodes = nodes })} }
+	removed := []snapshot{with(func(s *snapshot) { s.Nodes, s.Removed = []string{"n1"}, true })}
 	for _, c := range []struct {
-		name          string
-		label         snapshot
-		recorded      []snapshot
-		removed, kept bool
+		name                       string
+		label                      snapshot
+		recorded                   []snapshot
+		pinned, tiebreak, replaced bool
+		keepsMetadata, isSetAside  bool
 	}{
-		{name: "taken in the discarded history", label: ready, kept: true},
-		{name: "acknowledged but not labeled", label: with(func(s *snapshot) { s.State = fsmstorage.SnapshotCreating }), kept: true},
-		{name: "not copied to the winner yet", label: ready, recorded: on("n1"), kept: true},
-		{name: "the replica was replaced meanwhile", label: ready, removed: true, kept: true},
+		{name: "taken in the discarded history", label: ready, keepsMetadata: true},
+		{name: "not labeled yet", label: with(func(s *snapshot) { s.State = fsmstorage.SnapshotCreating }), keepsMetadata: true},
+		{name: "not copied to the winner yet", label: ready, recorded: on("n1"), keepsMetadata: true},
+		{name: "removed but pinned", label: ready, recorded: removed, pinned: true, keepsMetadata: true},
+		{name: "on the loser of a tiebreak", label: ready, recorded: on("n1"), tiebreak: true, isSetAside: true},
+		{name: "on a replaced replica", label: ready, replaced: true, isSetAside: true},
 		{name: "the winner has it", label: ready, recorded: on("n1", "n2")},
-		{name: "the winner of a replaced replica has it", label: ready, recorded: on("n2"), removed: true},
+		{name: "the winner of a tiebreak has it", label: ready, recorded: on("n1", "n2"), tiebreak: true},
+		{name: "the winner of a replaced replica has it", label: ready, recorded: on("n2"), replaced: true},
 		{name: "removed in the discarded history", label: with(func(s *snapshot) { s.Removed = true })},
-		{name: "removed since", label: ready, recorded: []snapshot{with(func(s *snapshot) { s.Nodes, s.Removed = []string{"n1"}, true })}},
+		{name: "removed since", label: ready, recorded: removed},
 		{name: "internal", label: with(func(s *snapshot) { s.Purpose = fsmstorage.ForSync })},
 	} {
 		w, v := undivergedReplica(t, c.label)
 		v.Snapshots = c.recorded
+		pins := fsmstorage.Pins{}
+		if c.pinned {
+			pins[fsmstorage.SnapshotRef{Volume: theID, ID: ready.ID}] = true
+		}
+		if c.tiebreak {
+			v.Config.Lineage = "l1"
+		}
 		var err error
-		if c.removed {
+		if c.replaced {
 			v.Config.Others = nil
 			err = w.eraseRemovedReplica("n1", v, v.Config.Epoch)
 		} else {
-			err = w.invalidateReplica(v, "n1")
+			err = errors.Join(w.invalidateReplica(v, "n1", pins), w.keepBeforeOpen(v, "n1"))
 		}
-		aside := w.aside.list()
-		if err != nil || (len(aside) == 1) != c.kept {
-			t.Fatalf("%s: set aside: %v, want %t: %v", c.name, aside, c.kept, err)
+		aside, kept := w.aside.list(), !isMissing(w.files().replicaPath(theID))
+		if err != nil || (len(aside) == 1) != c.isSetAside || kept != c.keepsMetadata {
+			t.Errorf("%s: set aside: %v, metadata kept: %t, error: %v", c.name, aside, kept, err)
 		}
 		for _, s := range aside {
 			if list, err := snap.List(snap.Dir(w.files().setAsideFiles(s.ID).snapshotPath(theID))); len(list) != 1 {

@@ -49,7 +49,7 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 	if err := w.keepBeforeOpen(rec, want.node); err != nil {
 		return nil, err
 	}
-	if err := w.invalidateMarkedReplica(rec, want.node); err != nil {
+	if err := w.invalidateMarkedReplica(rec, want.node, w.snapshots.pinsIn(want)); err != nil {
 		return nil, err
 	}
 	if rec.Reaches() {
