@@ -22,11 +22,12 @@ func (a *app) leaveCmd() *cobra.Command {
 	})
 	c.Long = `Remove this node from its cluster gracefully. The node hands over its work and
 gives up its vote, and the cluster no longer waits for it. The command refuses
-if volumes or quorum would be lost, unless you use --force.
+if volumes would lose redundancy, unless you use --force. It always refuses if
+the remaining nodes would lose their quorum.
 
 After the node has left, it erases its copy of the cluster's keys, and the keys
 of any cluster that it left earlier. The replica files and the Raft log remain
 in the data directory.`
-	c.Flags().BoolVar(&force, "force", false, "leave even if volumes or quorum would be lost")
+	c.Flags().BoolVar(&force, "force", false, "leave even if volumes would lose redundancy")
 	return c
 }

@@ -89,6 +89,10 @@ func (m *Machine) checkUnused(op, node string, step fsm.NodeStep) error {
 	return nil
 }
 
+// CheckLeave returns the error with which Leave would be refused because the node is still in use.
+// Call it inside fsm.FSM.View.
+func (m *Machine) CheckLeave(node string) error { return m.checkUnused("leave", node, fsm.NodeLeaves) }
+
 // State returns a deep copy of the state. Call it inside fsm.FSM.View.
 func (m *Machine) State() *State { return m.s.Clone() }
 

@@ -71,9 +71,11 @@ func (vo *Votes) Release(ctx context.Context, node string) error {
 	if rec, _ := vo.Record(node); !rec.Active() { // it can no longer confirm a change of the arbiter
 		remedy = "unfence " + node + " and run clusteradm leave there"
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm quorum show",
-		"the cluster needs the vote of %s, because no arbiter is ready; repair the arbiter, or run "+
-			"clusteradm quorum two-node --off and then %s", node, remedy)
+	if vo.Standing.Get().Arbiter.Address != "" {
+		remedy = "repair the arbiter, or run clusteradm quorum two-node --off and then " + remedy
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm quorum show", "the cluster needs the vote of %s, because no arbiter is ready; %s",
+		node, remedy)
 }
 
 // Demote takes the vote from a node, and keeps the leader from promoting that node again immediately.

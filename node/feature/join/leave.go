@@ -263,6 +263,14 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 			return api.Done{}, err
 		}
 	}
+	if err := jo.Current(ctx); err != nil {
+		return api.Done{}, err
+	}
+	var inUse error
+	jo.Cluster().Read(func(v machines.View) { inUse = v.Members.CheckLeave(q.Node) })
+	if inUse != nil && rec.Active() { // a node that cannot leave keeps its vote
+		return api.Done{}, inUse
+	}
 	// The node stops Raft as soon as it has left, which is before its removal from the configuration.
 	if err := jo.Votes.Release(ctx, q.Node); err != nil {
 		return api.Done{}, err
