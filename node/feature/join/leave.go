@@ -255,25 +255,25 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 	if !known {
 		return api.Done{}, api.Errorf(api.CodeNotFound, "", "%s is not a cluster member", q.Node)
 	}
-	if q.Force {
-		if err := jo.Votes.Release(ctx, q.Node); err != nil { // a refused leave keeps its replicas
-			return api.Done{}, err
-		}
-		if err := jo.volumes.RemoveReplicasOf(ctx, q.Node); err != nil {
-			return api.Done{}, err
-		}
-	}
 	if err := jo.Current(ctx); err != nil {
 		return api.Done{}, err
 	}
 	var inUse error
 	jo.Cluster().Read(func(v machines.View) { inUse = v.Members.CheckLeave(q.Node) })
-	if inUse != nil && rec.Active() { // a node that cannot leave keeps its vote
+	if inUse != nil && rec.Active() { // a node that cannot leave keeps its vote and its replicas
 		return api.Done{}, inUse
 	}
 	// The node stops Raft as soon as it has left, which is before its removal from the configuration.
 	if err := jo.Votes.Release(ctx, q.Node); err != nil {
 		return api.Done{}, err
+	}
+	if q.Force {
+		if err := jo.volumes.RemoveReplicasOf(ctx, q.Node); err != nil {
+			return api.Done{}, err
+		}
+		if err := jo.Votes.Release(ctx, q.Node); err != nil { // the node may have regained its vote meanwhile
+			return api.Done{}, err
+		}
 	}
 	for _, fin := range []bool{false, true} {
 		if _, err := jo.Apply(ctx, members.Leave{Node: q.Node, Incarnation: rec.Incarnation, Done: fin}); err != nil {
