@@ -56,11 +56,7 @@ func (d *twoNodeCluster) powerSwitch(n *cluster.Node) string {
 // other voter must win, even though it reaches the arbiter later.
 func TestFencedVoterLosesTheTiebreak(t *testing.T) {
 	t.Parallel()
-	d := newTwoNodeCluster(t)
-	d.setArbiter()
-	life := d.paired()
-	leader := d.Leader()
-	victim := d.other(leader)
+	d, leader, victim, life := newPair(t)
 	d.evict(victim)
 	fenced(t, d.Cluster, leader, victim.Name, time.Minute)
 	time.Sleep(500 * time.Millisecond) // the leader must not close the arbiter's record
@@ -92,12 +88,9 @@ func TestPairKeepsItsQuorumDuringAPowerFence(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := newTwoNodeCluster(t)
-			d.setArbiter()
-			d.paired()
-			victim := d.Leader()
-			survivor := d.other(victim)
-			serviceOn(t, d.Cluster, victim.Name) // target-level fencing is not enough for a service
+			d, victim, survivor, _ := newPair(t)
+			jam := serviceOn(t, d.Cluster, victim.Name) // target-level fencing is not enough for a service
+			jam()
 			life := d.paired()
 
 			power := start(d, victim)
@@ -106,7 +99,9 @@ func TestPairKeepsItsQuorumDuringAPowerFence(t *testing.T) {
 				return string(b) == "off", fmt.Sprint(string(b), err)
 			})
 			victim.Kill()
-			fenced(t, d.Cluster, survivor, victim.Name, time.Minute)
+			if e := fenced(t, d.Cluster, survivor, victim.Name, time.Minute); e.Method != "agent" {
+				t.Errorf("the fence device did not complete the fence: %s", cluster.JSON(e))
+			}
 			if q, err := survivor.Quorum(); err != nil || !q.Quorate || len(q.Voters) != 1 || q.Incarnation != life {
 				t.Errorf("%s is not the only voter of incarnation %d: %v %s", survivor.Name, life, err, cluster.JSON(q))
 			}
@@ -118,11 +113,7 @@ func TestPairKeepsItsQuorumDuringAPowerFence(t *testing.T) {
 // the one in status, and the response to a change of the arbiter. They also hold for a slow arbiter.
 func TestArbiterIsReadyForBothVoters(t *testing.T) {
 	t.Parallel()
-	d := newTwoNodeCluster(t)
-	d.setArbiter()
-	d.paired()
-
-	follower := d.other(d.Leader())
+	d, _, follower, _ := newPair(t)
 	cut := d.net.Drop(d.ports[follower.Index-1], d.third)
 	d.Wait("status reports that the follower has lost the arbiter", time.Minute, func() (bool, string) {
 		s, err := follower.Status()

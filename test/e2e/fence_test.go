@@ -146,10 +146,18 @@ func powerFenceCases(t *testing.T, test func(t *testing.T, prepare func(*cluster
 }
 
 // serviceOn starts a service that has no process and may run only on node.
-func serviceOn(t *testing.T, c *cluster.Cluster, node string) {
+// After a call of jam, the service fails to stop, so the node cannot complete its own fence by proving that
+// it is clean.
+func serviceOn(t *testing.T, c *cluster.Cluster, node string) (jam func()) {
 	t.Helper()
 	script := filepath.Join(t.TempDir(), "idle")
-	const text = "#!/bin/sh\ncase $1 in start) : >$0.up ;; stop) rm -f $0.up ;; status) [ -e $0.up ] || exit 3 ;; esac\n"
+	const text = `#!/bin/sh
+case $1 in
+start) : >$0.up ;;
+stop) [ ! -e $0.jammed ] && rm -f $0.up ;;
+status) [ -e $0.up ] || exit 3 ;;
+esac
+`
 	if err := writeExecutable(script, text); err != nil {
 		t.Fatal(err)
 	}
@@ -162,6 +170,11 @@ func serviceOn(t *testing.T, c *cluster.Cluster, node string) {
 		s, err := api.Get[api.Service](t.Context(), n1.API(), api.PathServices+"/idle")
 		return err == nil && s.State == api.ServiceStarted && s.Node == node, cluster.JSON(s)
 	})
+	return func() {
+		if err := os.WriteFile(script+".jammed", nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // TestFenceByAgent checks that the configured agents are tried in order if target-level fencing is
