@@ -86,6 +86,18 @@ func (w *world) replicatedVolume(flags string, nodes ...string) {
 	w.writeExtent(0, "old")
 }
 
+// hideDataFile renames the data file of a volume on a node that does not run.
+func (w *world) hideDataFile(n *cluster.Node, id string) (restore func()) {
+	rename := func(from, to string) {
+		if err := os.Rename(from, to); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	image := filepath.Join(n.Dir, "data/volumes", id+".img")
+	rename(image, image+".away")
+	return func() { rename(image+".away", image) }
+}
+
 // The losers of a forced quorum keep their data, their snapshots and their keys.
 func TestForcedQuorumSetsReplicasAside(t *testing.T) {
 	t.Parallel()
@@ -172,18 +184,12 @@ func TestForcedPromotionSetsNewerReplicaAside(t *testing.T) {
 	id := w.volume(n3, "v").UUID
 	// A replica whose data file is missing falls behind, while its node keeps its vote.
 	fallBehind := func(n *cluster.Node, text string) (restore func()) {
-		images, _ := filepath.Glob(filepath.Join(n.Dir, "data/volumes", id+".img"))
-		rename := func(from, to string) {
-			if err := os.Rename(from, to); err != nil {
-				t.Fatal(err)
-			}
-		}
 		w.powerOff(n)
-		rename(images[0], images[0]+".away")
+		restore = w.hideDataFile(n, id)
 		w.writeExtent(0, text)
 		w.powerOn(n)
 		w.eventually("every node votes", w.allVote)
-		return func() { rename(images[0]+".away", images[0]) }
+		return restore
 	}
 	restoreN2 := fallBehind(n2, "not on n2")
 	restoreN3 := fallBehind(n3, "only on n1")

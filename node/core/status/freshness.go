@@ -22,6 +22,7 @@ const (
 	unflushed                  // in sync, but may have lost unflushed writes
 	unknown                    // its disk was rolled back, or its metadata is lost
 	behind                     // it left the in-sync set
+	unfilled                   // it replaces a set-aside replica, and no resync has filled it yet
 )
 
 // replicaData holds what is known about the data of one replica.
@@ -46,6 +47,8 @@ func (p *View) replicaData(c *replica.Config, node string) (h replicaData) {
 	h.diskFailing, h.upTo = h.unopened || st.Failed, st.Commit
 	o := c.Other(node)
 	switch {
+	case r != nil && r.Unfilled:
+		h.freshness = unfilled
 	case o != nil:
 		h.freshness, h.since, h.mixed = behind, o.Since, st.Partial
 	case st.Blank:
@@ -54,6 +57,12 @@ func (p *View) replicaData(c *replica.Config, node string) (h replicaData) {
 		h.freshness = unflushed
 	}
 	return h
+}
+
+// wasComplete reports whether the replica on node has, or once had, all data of the volume.
+func (p *View) wasComplete(c *replica.Config, node string) bool {
+	o := c.Other(node)
+	return (o == nil || o.State != core.NewCopy) && p.replicaData(c, node).freshness != unfilled
 }
 
 // repairAdvice returns the advice that lets a replica on a failing disk serve again.
@@ -67,6 +76,8 @@ func (h replicaData) repairAdvice(node string) string {
 // newer reports whether h is known to have more recent data than o.
 func (h replicaData) newer(o replicaData) bool {
 	switch {
+	case o.freshness == unfilled:
+		return h.freshness != unfilled
 	case h.freshness == unknown && o.freshness != unknown, h.freshness == behind && o.freshness == unknown:
 		return false // the order cannot be determined
 	case h.freshness != o.freshness:
@@ -83,6 +94,8 @@ func (h replicaData) newer(o replicaData) bool {
 // of all releases print the text after "lacks" or "is missing".
 func (h replicaData) String() string {
 	switch {
+	case h.freshness == unfilled:
+		return "all data that has not been copied since the previous replica was set aside"
 	case h.mixed:
 		return fmt.Sprintf("some of the writes since epoch %d (an interrupted resync left a mixture of old and new blocks)",
 			h.since)
@@ -102,7 +115,7 @@ func NewerReplicas(p *View, c *replica.Config, node string) (all, running []stri
 	mine := p.replicaData(c, node)
 	known := map[string]replicaData{}
 	for _, n := range c.Members() {
-		if o := c.Other(n); n == node || o != nil && o.State == core.NewCopy {
+		if n == node || !p.wasComplete(c, n) {
 			continue
 		}
 		if h := p.replicaData(c, n); h.newer(mine) {
@@ -165,6 +178,16 @@ func RefuseUnreported(p *View, name string, c *replica.Config, node string, give
 			name, n, "--give-up "+advice.Quote(n))
 	}
 	return nil
+}
+
+// RefuseUnfilled refuses to promote a replica that replaces a set-aside replica and is still incomplete.
+func RefuseUnfilled(p *View, name string, c *replica.Config, node string) error {
+	if p.replicaData(c, node).freshness != unfilled {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm volume adopt",
+		"force-promote volume %s: the replica on %s was set aside, and its replacement has not been filled, so hosts would read zeros. "+
+			"Use another replica, or adopt the set-aside replica as a new volume", name, node)
 }
 
 // RefuseOlder refuses to promote the replica on node while a running replica is newer, unless the

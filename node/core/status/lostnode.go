@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -26,7 +25,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return "confirm that " + node + " is powered off, because it could still write to " + v.Store,
 			advice.Run("fence_manual %s", node)
 	}
-	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node })
+	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node || !p.wasComplete(c, n) })
 	switch other := bestRunningReplica(p, c); {
 	case v.State == storage.Removing:
 		return "wait until the volume has been removed", show
@@ -39,12 +38,12 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
 			cmp.Or(lastResortAdvice(p, c, v.Name), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
 	case other == "":
-		if len(c.Others) > 0 && anotherHasData(c, node) && AllFenced(p, c) {
+		if len(c.Others) > 0 && anotherHasData(p, c, node) && AllFenced(p, c) {
 			outdated := c.Others[0].Node
 			return "bring " + outdated + " back online for its outdated replica of " + v.Name + ", or replace that node first " +
 				"if it is permanently lost too", advice.Run("node replace %s", outdated)
 		}
-		if anotherHasData(c, node) {
+		if anotherHasData(p, c, node) {
 			return "bring another node with a replica of " + v.Name + " back online, " +
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
@@ -69,10 +68,8 @@ func AllFenced(p *View, c *replica.Config) bool {
 
 // anotherHasData reports whether a node other than the given one has, or once had, a complete
 // replica.
-func anotherHasData(c *replica.Config, node string) bool {
-	return slices.ContainsFunc(c.Members(), func(n string) bool {
-		return n != node && (c.InSync(n) || c.Other(n).State != core.NewCopy)
-	})
+func anotherHasData(p *View, c *replica.Config, node string) bool {
+	return slices.ContainsFunc(c.Members(), func(n string) bool { return n != node && p.wasComplete(c, n) })
 }
 
 func deleteVolumeCommand(p *View, v *storage.Volume) string {

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
@@ -28,6 +27,9 @@ func SuspendedAdvice(p *View, c *replica.Config, name string) (action, command s
 	h := p.replicaData(c, best)
 
 	switch {
+	case h.freshness >= behind: // every running in-sync replica is unfilled
+		return "bring another node with a replica back online, or adopt the replica that " + from + " has set aside" +
+			failingDiskAlternative(p, c, name), show
 	case len(away) > 0:
 		action = "bring " + strings.Join(away, " or ") + " back online; if that is impossible, "
 	case h.diskFailing && h.freshness == complete:
@@ -85,8 +87,8 @@ func failingDiskAlternative(p *View, c *replica.Config, name string) string {
 // if there is none.
 func bestRunningReplica(p *View, c *replica.Config) (best string) {
 	for _, n := range c.Members() {
-		h, o := p.replicaData(c, n), c.Other(n)
-		if !h.reported || h.diskFailing || o != nil && o.State == core.NewCopy {
+		h := p.replicaData(c, n)
+		if !h.reported || h.diskFailing || !p.wasComplete(c, n) {
 			continue
 		}
 		if best == "" || h.newer(p.replicaData(c, best)) {

@@ -111,9 +111,19 @@ func (m *Admin) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n replic
 	return httpapi.Value[storage.Volume](res, err)
 }
 
-// reportTimeout is how long refuseAwaited waits for the replicas of an unserved volume to report
-// their state.
+// reportTimeout is how long a request waits for the replicas of an unserved volume to report their state.
 const reportTimeout = 5 * time.Second
+
+// awaitReplicaReport waits briefly until a node that has just started has tried to open its replica.
+func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node string) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	m.awaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
+		rec, _ := m.Record(node)
+		all, r := now.Config.Members(), m.Table.Leases()[node].Report(v.Config.UUID)
+		return !rec.Active() || len(all) == 1 || !slices.Contains(all, node) || r.Shut() || r != nil && r.Replica != nil
+	})
+}
 
 // refuseAwaited refuses the removal of an in-sync replica that the other replicas may be waiting
 // for. That replica may hold writes that the others are missing, so only an operator who knows this

@@ -264,7 +264,11 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 		}
 	}
 	if asSeen {
+		m.awaitReplicaReport(ctx, v, q.Node)
 		p := m.View(ctx)
+		if err := status.RefuseUnfilled(&p, v.Name, &v.Config, q.Node); err != nil {
+			return api.Done{}, err
+		}
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
 		if err := status.RefuseUnreported(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
 			return api.Done{}, err

@@ -65,7 +65,7 @@ func (f volumeFiles) layerFiles(uuid string) []string {
 func (f volumeFiles) metadataFiles(uuid string) []string {
 	rep := f.replicaPath(uuid)
 	return []string{rep, rep + ".new", rep + ".damaged", f.labelPath(uuid), f.discardedMarkPath(uuid), f.rebuildMarkPath(uuid),
-		f.examinedMarkPath(uuid)}
+		f.examinedMarkPath(uuid), f.unfilledMarkPath(uuid)}
 }
 
 // replicaFiles lists everything that a replica may have in the volume directory.

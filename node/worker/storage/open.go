@@ -21,6 +21,8 @@ type opened struct {
 	err error
 	// storedSize becomes volume.storedSize.
 	storedSize int64
+	// unfilled becomes volume.unfilled.
+	unfilled bool
 }
 
 // retryStore is the retry interval for a backing store that could not be opened.
@@ -141,6 +143,7 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 			if o.storedSize, o.err = w.checkRecord(want, rec); o.err == nil {
 				o.rep, o.err = w.openReplica(ctx, want, rec)
 			}
+			o.unfilled = w.files().isUnfilled(v.uuid)
 			if c <- o; patient.Err() != nil || w.opensSlowly(want.node, rec) {
 				w.checkVolume(v.uuid)
 			}
@@ -158,7 +161,7 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 	for _, v := range shut {
 		select {
 		case o := <-v.opening:
-			v.opening, v.retryAt, v.storedSize = nil, w.clock.Now().Add(retryStore), o.storedSize
+			v.opening, v.retryAt, v.storedSize, v.unfilled = nil, w.clock.Now().Add(retryStore), o.storedSize, o.unfilled
 			w.installStore(v, v.lastCheck.rec, o.rep, o.err)
 		default:
 		}

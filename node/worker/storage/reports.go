@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -80,6 +81,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 	if want.format >= formatWithNoSpace {
 		r.NoSpace = w.refused[v.uuid].last
 	}
+	r.Unfilled = v.unfilled && want.format >= core.FormatWithSetAside
 	if err := v.unreachableDisks(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
 		r.Lost = true
 		if r.Error == "" {

@@ -157,11 +157,3 @@ func (w *worker) recordForLayers(rec *fsmstorage.Volume, node string) (*fsmstora
 	fresh.Copies = slices.DeleteFunc(fresh.Copies, func(n string) bool { return n == node })
 	return &fresh, nil
 }
-
-// endRebuild removes the permission to create a replica, whose files exist now.
-func (f volumeFiles) endRebuild(uuid string) error {
-	if err := os.Remove(f.rebuildMarkPath(uuid)); err != nil {
-		return err
-	}
-	return durable.SyncDir(f.dir)
-}

@@ -99,6 +99,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			setWritePriority(v.member.snapshots, want.node, rec)
 			v.member.guardAgainstDamage(want, rec)
 		}
+		w.unmarkWhenFilled(v)
 		w.updateLabel(want.node, v, rec)
 		w.reportOldRecord(ctx, want, v, rec)
 		w.handOver(ctx, want, v, rec)
