@@ -188,6 +188,11 @@ device = "/dev/ubdb"
 	lead.Kill()
 	time.Sleep(5500 * time.Millisecond) // the lease plus the watchdog timeout
 	online(other)
+	// A fence would make the watchdog reset one of the last two voters.
+	if out, err := other.Command(t.Context(), "clusteradm fence run n3 --confirm n3 --keep-out"); err == nil ||
+		!strings.Contains(out, "needs the vote of n3") {
+		t.Fatalf("fence a voter that the quorum needs: %v: %s", err, out)
+	}
 	lead.Start()
 
 	// A planned stop must not reset the machine.

@@ -25,8 +25,8 @@ func (fe *Fences) run(ctx context.Context, _ api.Principal, q api.FenceRun) (api
 	}
 	rec, known := fe.Record(q.Node)
 	if rec.Active() && q.Node != fe.Self().Node {
-		// Without a fence device, the node keeps running and voting after its fence.
-		if err := fe.Votes.Release(ctx, q.Node); err != nil && (fe.hasMethods(q.Node) || api.AsError(err).Code != api.CodeRefused) {
+		// Without a fence device or a watchdog, the node keeps running and voting after its fence.
+		if err := fe.Votes.Release(ctx, q.Node); err != nil && (fe.mayBeReset(q.Node) || api.AsError(err).Code != api.CodeRefused) {
 			return api.Done{}, err
 		}
 	}
@@ -57,10 +57,11 @@ func (fe *Fences) run(ctx context.Context, _ api.Principal, q api.FenceRun) (api
 		fmt.Sprintf("node %s (incarnation %d) is evicted and being fenced", rec.Name, rec.Incarnation))
 }
 
-// hasMethods reports whether a fence device can act on the node.
-func (fe *Fences) hasMethods(node string) (has bool) {
-	fe.Cluster().Read(func(v machines.View) { has = len(v.Fencing.Ways(node).Ways) > 0 })
-	return has
+// mayBeReset reports whether a fence device or the node's own watchdog can act on the node after its eviction.
+func (fe *Fences) mayBeReset(node string) bool {
+	var hasDevice bool
+	fe.Cluster().Read(func(v machines.View) { hasDevice = len(v.Fencing.Ways(node).Ways) > 0 })
+	return hasDevice || fe.Table.Leases()[node].SelfFence.Watchdog == api.WatchdogArmed
 }
 
 // keepOut bars a node from being readmitted. It must precede the eviction, because a node whose
