@@ -53,7 +53,7 @@ type VolumeReport struct {
 	// Draining is set while commands of a session that has lost its access may still be in the
 	// backend. It is reported since cluster format 3.
 	Draining bool `json:"draining,omitempty"`
-	// Unfilled is set if the previous replica was set aside, until a resync has filled the new one. It is
+	// Unfilled is set if the replica was created for a resync that has not finished yet. It is
 	// reported since cluster format 4.
 	Unfilled bool `json:"unfilled,omitempty"`
 	// Replica is set for volumes with several replicas.

@@ -392,6 +392,27 @@ func (m *Machine) replicaAdd(index uint64, c *ReplicaAdd) (any, error) {
 	return v.Clone(), nil
 }
 
+// RefuseRemoval returns an error if node has no replica, or if the replica's role or the volume's state
+// rules out its removal.
+func (v *Volume) RefuseRemoval(node string) error {
+	const op = "remove replica"
+	show := "run " + advice.Run("volume status %s", v.Name)
+	switch {
+	case !slices.Contains(v.Config.Members(), node):
+		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
+			Why: node + " has no replica of the volume", Next: show}
+	case len(v.Config.ISR) == 1 && v.Config.InSync(node):
+		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+			Why: "the replica on " + node + " is the only in-sync replica", Next: show}
+	case v.Config.Primary == node:
+		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: node + " is the volume's primary",
+			Next: "run " + advice.Run("volume handover %s", v.Name)}
+	case v.State == Creating:
+		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
+	}
+	return nil
+}
+
 func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	const op = "remove replica"
 	v, err := m.volume(op, c.UUID)
@@ -401,22 +422,12 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	if v.LastCAS == c.Request {
 		return v.Clone(), nil
 	}
-	show := "run " + advice.Run("volume status %s", v.Name)
-	switch {
+	switch refusal := v.RefuseRemoval(c.Node); {
 	case c.Epoch != 0 && c.Epoch != v.Config.Epoch:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
-			Why: "the volume's replicas have changed since the removal was planned", Next: show}
-	case !slices.Contains(v.Config.Members(), c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
-			Why: c.Node + " has no replica of the volume", Next: show}
-	case len(v.Config.ISR) == 1 && v.Config.InSync(c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
-			Why: "the replica on " + c.Node + " is the only in-sync replica", Next: show}
-	case v.Config.Primary == c.Node:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: c.Node + " is the volume's primary",
-			Next: "run " + advice.Run("volume handover %s", v.Name)}
-	case v.State == Creating:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
+			Why: "the volume's replicas have changed since the removal was planned", Next: "run " + advice.Run("volume status %s", v.Name)}
+	case refusal != nil:
+		return nil, refusal
 	case v.NeedsForMinimum(c.Node) && m.members.IsStorage(c.Node): // the replica of a lost node takes no writes anyway
 		return nil, v.RefuseBelowMinimum(c.Node)
 	}

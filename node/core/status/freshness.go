@@ -22,7 +22,7 @@ const (
 	unflushed                  // in sync, but may have lost unflushed writes
 	unknown                    // its disk was rolled back, or its metadata is lost
 	behind                     // it left the in-sync set
-	unfilled                   // it replaces a set-aside replica, and no resync has filled it yet
+	unfilled                   // it was created for a resync that has not finished
 )
 
 // replicaData holds what is known about the data of one replica.
@@ -95,7 +95,7 @@ func (h replicaData) newer(o replicaData) bool {
 func (h replicaData) String() string {
 	switch {
 	case h.freshness == unfilled:
-		return "all data that has not been copied since the previous replica was set aside"
+		return "all data that its initial sync has not copied yet"
 	case h.mixed:
 		return fmt.Sprintf("some of the writes since epoch %d (an interrupted resync left a mixture of old and new blocks)",
 			h.since)
@@ -180,14 +180,14 @@ func RefuseUnreported(p *View, name string, c *replica.Config, node string, give
 	return nil
 }
 
-// RefuseUnfilled refuses to promote a replica that replaces a set-aside replica and is still incomplete.
+// RefuseUnfilled refuses to promote a replica that was created for a resync that has not finished.
 func RefuseUnfilled(p *View, name string, c *replica.Config, node string) error {
 	if p.replicaData(c, node).freshness != unfilled {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm volume adopt",
-		"force-promote volume %s: the replica on %s was set aside, and its replacement has not been filled, so hosts would read zeros. "+
-			"Use another replica, or adopt the set-aside replica as a new volume", name, node)
+		"force-promote volume %s: the replica on %s never completed its initial sync, so hosts would read zeros. "+
+			"Promote another replica, or look for a set-aside replica to adopt as a new volume", name, node)
 }
 
 // RefuseOlder refuses to promote the replica on node while a running replica is newer, unless the

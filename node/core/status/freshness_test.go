@@ -197,3 +197,24 @@ func TestStatusOfASourceThatCannotBeRead(t *testing.T) {
 	p.Leases["a"].Volumes[0].State = "serving"
 	checkVolumeProblem(t, "", p, degraded(api.ProblemVolumeResyncBlocked, "v1", "clusteradm volume status v1"))
 }
+
+// No advice leads to the promotion of an unfilled replica, whatever the record says about it.
+func TestUnfilledReplicaIsNotAdvised(t *testing.T) {
+	t.Parallel()
+	for _, c := range []replica.Config{
+		{Epoch: 9, Primary: "a", ISR: []string{"a", "b"}},
+		{Epoch: 9, Primary: "b", ISR: []string{"b"}, Others: []replica.Other{{Node: "a", Since: 4}}},
+	} {
+		for _, unfilled := range []bool{false, true} {
+			p := viewWithReplicas(c, map[string]replica.State{"a": {Blank: true}})
+			p.Leases["a"].Volumes[0].Unfilled = unfilled
+			v := p.Storage.Volumes["u"]
+			text := fmt.Sprint(SuspendedAdvice(&p, &v.Config, "v1")) + fmt.Sprint(LostNodeAdvice(&p, v, "b")) +
+				lastResortAdvice(&p, &v.Config, "v1")
+			err := RefuseUnfilled(&p, "v1", &v.Config, "a")
+			if strings.Contains(text, "force-promote") == unfilled || (err != nil) != unfilled {
+				t.Errorf("in sync: %v, unfilled: %v: advice %q, refusal %v", c.ISR, unfilled, text, err)
+			}
+		}
+	}
+}

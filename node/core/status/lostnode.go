@@ -38,12 +38,12 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
 			cmp.Or(lastResortAdvice(p, c, v.Name), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
 	case other == "":
-		if len(c.Others) > 0 && anotherHasData(p, c, node) && AllFenced(p, c) {
-			outdated := c.Others[0].Node
+		outdated := anotherWithData(p, c, node)
+		if outdated != "" && AllFenced(p, c) {
 			return "bring " + outdated + " back online for its outdated replica of " + v.Name + ", or replace that node first " +
 				"if it is permanently lost too", advice.Run("node replace %s", outdated)
 		}
-		if anotherHasData(p, c, node) {
+		if outdated != "" {
 			return "bring another node with a replica of " + v.Name + " back online, " +
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
@@ -66,10 +66,14 @@ func AllFenced(p *View, c *replica.Config) bool {
 	})
 }
 
-// anotherHasData reports whether a node other than the given one has, or once had, a complete
-// replica.
-func anotherHasData(p *View, c *replica.Config, node string) bool {
-	return slices.ContainsFunc(c.Members(), func(n string) bool { return n != node && p.wasComplete(c, n) })
+// anotherWithData returns a node other than the given one that has, or once had, a complete replica, or "".
+func anotherWithData(p *View, c *replica.Config, node string) string {
+	for _, n := range c.Members() {
+		if n != node && p.wasComplete(c, n) {
+			return n
+		}
+	}
+	return ""
 }
 
 func deleteVolumeCommand(p *View, v *storage.Volume) string {

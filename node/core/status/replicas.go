@@ -61,7 +61,7 @@ func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 			}
 		}
 		if r := p.reportOf(n, c.UUID); r != nil && r.Replica != nil {
-			x.Role, x.Why, x.Repaired = string(r.Replica.Role), r.Replica.Why, p.repaired(c, n)
+			x.Role, x.Why, x.Repaired = string(r.Replica.Role), replicaWhy(r), p.repaired(c, n)
 		} else if r != nil {
 			x.Role, x.Why = r.State, r.Error
 		}
@@ -139,7 +139,7 @@ func (p *View) whyNotServing(v *storage.Volume, nodes []string) (why string) {
 	for _, n := range nodes {
 		r := p.reportOf(n, v.Config.UUID)
 		if r.Replica != nil {
-			why += "; " + n + ": " + r.Replica.Why
+			why += "; " + n + ": " + replicaWhy(r)
 		} else {
 			why += "; " + n + ": " + r.Error
 		}

@@ -5,7 +5,9 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // SuspendedAdvice returns the advice for a volume whose in-sync replicas are waiting for each other or for
@@ -28,8 +30,11 @@ func SuspendedAdvice(p *View, c *replica.Config, name string) (action, command s
 
 	switch {
 	case h.freshness >= behind: // every running in-sync replica is unfilled
-		return "bring another node with a replica back online, or adopt the replica that " + from + " has set aside" +
-			failingDiskAlternative(p, c, name), show
+		action = "look for a set-aside replica with clusteradm volume adopt"
+		if len(away) > 0 {
+			action = "bring " + strings.Join(away, " or ") + " back online, or " + action
+		}
+		return action + failingDiskAlternative(p, c, name), show
 	case len(away) > 0:
 		action = "bring " + strings.Join(away, " or ") + " back online; if that is impossible, "
 	case h.diskFailing && h.freshness == complete:
@@ -59,6 +64,15 @@ func SuspendedAdvice(p *View, c *replica.Config, name string) (action, command s
 	confirm := advice.Run("fence_manual %s", x.Silent[0])
 	return action + "power off " + strings.Join(x.Silent, " and ") + ", confirm that with clusteradm fence_manual, and " +
 		promote + ": " + force, confirm
+}
+
+// replicaWhy returns why an open replica does not serve or is degraded. The replica's own text would
+// advise the promotion of an unfilled replica.
+func replicaWhy(r *ipc.VolumeReport) string {
+	if r.Unfilled && r.Replica.Role == core.Suspended && !r.Replica.Failed {
+		return "the replica never completed its initial sync"
+	}
+	return r.Replica.Why
 }
 
 // forcePromoteCommand returns the command that force-promotes the replica on node.

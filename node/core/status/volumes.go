@@ -179,7 +179,7 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	}
 	if r := l.Report(v.Config.UUID); r != nil {
 		if r.Replica != nil && r.Replica.Role == core.Suspended {
-			return api.HealthFaulted, "the replica on " + v.Config.Primary + " is suspended: " + r.Replica.Why +
+			return api.HealthFaulted, "the replica on " + v.Config.Primary + " is suspended: " + replicaWhy(r) +
 				p.whyNotServing(v, ReplicaStatesOf(&p, &v.Config).Unopened)
 		}
 		if isPromoting(r) {

@@ -263,6 +263,11 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 	if inUse != nil && rec.Active() { // a node that cannot leave keeps its vote and its replicas
 		return api.Done{}, inUse
 	}
+	if q.Force {
+		if err := jo.volumes.CheckReplicasOf(ctx, q.Node); err != nil {
+			return api.Done{}, err
+		}
+	}
 	// The node stops Raft as soon as it has left, which is before its removal from the configuration.
 	if err := jo.Votes.Release(ctx, q.Node); err != nil {
 		return api.Done{}, err

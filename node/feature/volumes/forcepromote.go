@@ -114,15 +114,26 @@ func (m *Admin) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n replic
 // reportTimeout is how long a request waits for the replicas of an unserved volume to report their state.
 const reportTimeout = 5 * time.Second
 
-// awaitReplicaReport waits briefly until a node that has just started has tried to open its replica.
-func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node string) {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+// awaitReplicaReport waits briefly until a node that has just started has tried to open its replica. It
+// returns an error if that takes longer, unless the replica's metadata shows that it was once in sync.
+func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node string) error {
+	wait, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	m.awaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
+	reported := m.awaitVolume(wait, v.Config.UUID, func(now *storage.Volume) bool {
 		rec, _ := m.Record(node)
 		all, r := now.Config.Members(), m.Table.Leases()[node].Report(v.Config.UUID)
 		return !rec.Active() || len(all) == 1 || !slices.Contains(all, node) || r.Shut() || r != nil && r.Replica != nil
 	})
+	if reported {
+		return nil
+	}
+	id := v.Config.UUID
+	seen, err := m.replicasOn(ctx, node, map[string]bool{id: v.Store == ""})
+	if known := seen[id].Config; err == nil && known.InSync(node) {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
+		"force-promote volume %s: %s has not opened its replica yet, which may be empty; wait, and repeat this command", v.Name, node)
 }
 
 // refuseAwaited refuses the removal of an in-sync replica that the other replicas may be waiting
@@ -149,7 +160,7 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 }
 
 // isDispensable reports whether it is certain that no replica is waiting for the replica on node to
-// return.
+// return, and that this replica does not have the only readable data.
 func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 	c := &v.Config
 	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
@@ -157,7 +168,14 @@ func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 	}
 	x := m.replicaStatesOf(v)
 	if x.Stuck() {
-		return slices.Contains(x.Waiting, node)
+		leases := m.Table.Leases()
+		return slices.Contains(x.Waiting, node) && slices.ContainsFunc(x.Waiting, func(n string) bool {
+			r := leases[n].Report(c.UUID)
+			if n == node {
+				return r != nil && r.Unfilled
+			}
+			return isIntact(r)
+		})
 	}
 	return slices.Contains(x.Able, c.Primary) && m.served(c.UUID, c.Primary)
 }

@@ -264,7 +264,9 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 		}
 	}
 	if asSeen {
-		m.awaitReplicaReport(ctx, v, q.Node)
+		if err := m.awaitReplicaReport(ctx, v, q.Node); err != nil {
+			return api.Done{}, err
+		}
 		p := m.View(ctx)
 		if err := status.RefuseUnfilled(&p, v.Name, &v.Config, q.Node); err != nil {
 			return api.Done{}, err
@@ -323,15 +325,24 @@ func (m *Admin) oldReleaseAdvice() string {
 	return "; a node with release 0.3.0 or older overwrites its replica instead, so upgrade it before you start it"
 }
 
-// RemoveReplicasOf removes the replicas of a node that is leaving the cluster. Each affected volume
-// must have a replica on another node.
-func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
+// CheckReplicasOf returns an error if a volume needs its replica on a node that is about to leave.
+func (m *Admin) CheckReplicasOf(ctx context.Context, node string) error {
 	_, vols := m.Lead.StorageNodes()
-	for _, v := range vols { // before the first removal, so that a refusal changes nothing
-		if err := v.RefuseBelowMinimum(node); err != nil {
+	for _, v := range vols {
+		if !slices.Contains(v.Config.Members(), node) {
+			continue
+		}
+		if err := cmp.Or(m.refuseAwaited(ctx, v, node), v.RefuseBelowMinimum(node), v.RefuseRemoval(node)); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// RemoveReplicasOf removes the replicas of a node that is leaving the cluster. The caller has called
+// CheckReplicasOf, so that a refusal changes nothing.
+func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
+	_, vols := m.Lead.StorageNodes()
 	for _, v := range vols {
 		if !slices.Contains(v.Config.Members(), node) {
 			continue

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // precheck enforces the rules for op that the active cluster format keeps out of Apply.
@@ -64,8 +65,12 @@ func (m *Admin) hasFlushedWrites(v *storage.Volume, node string) bool {
 		return false
 	}
 	inSync, r := m.replicaStatesOf(v), m.Table.Leases()[node].Report(v.Config.UUID)
-	return slices.Contains(slices.Concat(inSync.Waiting, inSync.Able), node) && r != nil && r.Replica != nil &&
-		!r.Replica.Blank && !r.Replica.Partial && !r.Replica.Failed
+	return slices.Contains(slices.Concat(inSync.Waiting, inSync.Able), node) && isIntact(r)
+}
+
+// isIntact reports whether r describes an open replica with known contents on a working disk. r may be nil.
+func isIntact(r *ipc.VolumeReport) bool {
+	return r != nil && r.Replica != nil && !r.Unfilled && !r.Replica.Blank && !r.Replica.Partial && !r.Replica.Failed
 }
 
 // isOutdated reports whether the replica on node is out of sync, or reports that its disk was rolled back

@@ -67,6 +67,9 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 		}
 		return w.openOnStore(ctx, want, rec, store, nil)
 	}
+	if err := w.checkFilled(rec, want.node); err != nil {
+		return nil, err
+	}
 	layers, err := w.recordForLayers(rec, want.node)
 	if err != nil {
 		return nil, err

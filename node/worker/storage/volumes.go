@@ -99,7 +99,9 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			setWritePriority(v.member.snapshots, want.node, rec)
 			v.member.guardAgainstDamage(want, rec)
 		}
-		w.unmarkWhenFilled(v)
+		if v.unfilled && v.member != nil && rec.Config.InSync(want.node) {
+			v.unfilled = !w.unmarkIfFilled(rec, want.node)
+		}
 		w.updateLabel(want.node, v, rec)
 		w.reportOldRecord(ctx, want, v, rec)
 		w.handOver(ctx, want, v, rec)

@@ -148,7 +148,7 @@ type volume struct {
 	lastCheck lastCheck
 	// unproven reports that the record was unproven when the worker last read it.
 	unproven bool
-	// unfilled reports that the replica replaces a set-aside replica, and that no resync has filled it yet.
+	// unfilled reports that the replica was created for a resync that has not finished yet.
 	unfilled bool
 	// storedSize is the size that the metadata of an in-sync replica had when the replica was opened.
 	storedSize int64

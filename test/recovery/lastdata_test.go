@@ -1,0 +1,33 @@
+package recovery
+
+import "testing"
+
+// After a power cut, the primary has lost its data file, and the replica on n3 waits for it.
+func TestOnlyReadableReplicaStays(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n2, n3 := w.Nodes[0], w.Nodes[1], w.Nodes[2]
+	w.replicatedVolume("", "n1", "n3")
+	w.must(n1, "volume handover v --to n1")
+	healthy := []string{"a", "b", "c"}
+	for _, name := range healthy {
+		w.must(n1, "volume create %s --size 1M --replicas 2 --node n2,n3", name)
+	}
+	id := w.volume(n1, "v").UUID
+	w.writeExtent(0, "only on n3")
+	w.powerOff(w.Nodes...)
+	w.hideDataFile(n1, id)
+	w.powerOn(w.Nodes...)
+	w.eventually("every node votes", w.allVote)
+
+	const promote = "volume force-promote v --node n3 --give-up n1"
+	w.awaitRefusal(n2, "volume replica remove v n3 --yes", promote)
+	w.awaitRefusal(n3, "leave --force --yes", promote)
+	for _, name := range healthy {
+		if on := w.volume(n2, name).Replicas; len(on) != 2 {
+			t.Errorf("after the refused leave, volume %s has replicas on %v", name, on)
+		}
+	}
+	w.must(n2, promote+" --confirm v")
+	w.expectSector("v", "only on n3")
+}
