@@ -68,7 +68,7 @@ var erasureRules = []erasureRule{
 		storageWorker + "/setaside.go":        "marks",
 		storageWorker + "/setasiderelease.go": "metadata whose creation was interrupted",
 		storageWorker + "/reserve.go":         "a mark",
-		storageWorker + "/unfilled.go":        "a mark",
+		storageWorker + "/unfilled.go":        "a mark, and the empty metadata of a marked replica",
 		storageWorker + "/snapshotnet.go":     "a socket",
 	}},
 }

@@ -48,7 +48,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
 		return "", ""
-	case !c.InSync(other):
+	case !c.InSync(other) && slices.Equal(c.ISR, []string{node}):
 		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes",
 			forcePromoteCommand(v.Name, other)
 	}

@@ -247,6 +247,11 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 	if err := httpapi.AsItself(ctx, q.Node); err != nil {
 		return api.Done{}, err
 	}
+	if q.Force { // this check may wait for a node that needs the lock for its admission
+		if err := jo.volumes.CheckReplicasOf(ctx, q.Node); err != nil {
+			return api.Done{}, err
+		}
+	}
 	// As soon as the node has left, its lease is refused and it requests admission. That request
 	// must wait until the leave is complete, or the node would be readmitted.
 	jo.admitting.Lock()
@@ -262,11 +267,6 @@ func (jo *Joins) Leaving(ctx context.Context, _ api.Principal, q leaveRequest) (
 	jo.Cluster().Read(func(v machines.View) { inUse = v.Members.CheckLeave(q.Node) })
 	if inUse != nil && rec.Active() { // a node that cannot leave keeps its vote and its replicas
 		return api.Done{}, inUse
-	}
-	if q.Force {
-		if err := jo.volumes.CheckReplicasOf(ctx, q.Node); err != nil {
-			return api.Done{}, err
-		}
 	}
 	// The node stops Raft as soon as it has left, which is before its removal from the configuration.
 	if err := jo.Votes.Release(ctx, q.Node); err != nil {

@@ -115,7 +115,7 @@ func (m *Admin) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n replic
 const reportTimeout = 5 * time.Second
 
 // awaitReplicaReport waits briefly until a node that has just started has tried to open its replica. It
-// returns an error if that takes longer, unless the replica's metadata shows that it was once in sync.
+// returns an error if that takes longer, unless the replica's metadata lists it as in sync.
 func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node string) error {
 	wait, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
@@ -160,7 +160,7 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 }
 
 // isDispensable reports whether it is certain that no replica is waiting for the replica on node to
-// return, and that this replica does not have the only readable data.
+// return, and that this replica is not the only readable one in the in-sync set.
 func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 	c := &v.Config
 	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {

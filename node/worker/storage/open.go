@@ -21,7 +21,7 @@ type opened struct {
 	err error
 	// storedSize becomes volume.storedSize.
 	storedSize int64
-	// unfilled becomes volume.unfilled.
+	// unfilled becomes fillState.marked.
 	unfilled bool
 }
 
@@ -164,7 +164,8 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 	for _, v := range shut {
 		select {
 		case o := <-v.opening:
-			v.opening, v.retryAt, v.storedSize, v.unfilled = nil, w.clock.Now().Add(retryStore), o.storedSize, o.unfilled
+			v.opening, v.retryAt, v.storedSize = nil, w.clock.Now().Add(retryStore), o.storedSize
+			v.fill.marked.Store(o.unfilled)
 			w.installStore(v, v.lastCheck.rec, o.rep, o.err)
 		default:
 		}

@@ -81,7 +81,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 	if want.format >= formatWithNoSpace {
 		r.NoSpace = w.refused[v.uuid].last
 	}
-	r.Unfilled = v.unfilled && want.format >= core.FormatWithSetAside
+	r.Unfilled = v.fill.marked.Load() && want.format >= core.FormatWithSetAside
 	if err := v.unreachableDisks(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
 		r.Lost = true
 		if r.Error == "" {

@@ -13,7 +13,7 @@ func TestReplicaIsMarkedUntilItIsFilled(t *testing.T) {
 	own, other, both := []string{"n1"}, []string{"n2"}, []string{"n2", "n1"}
 	for name, c := range map[string]struct {
 		stored, recorded []string // the in-sync sets in the metadata and in the record
-		blank            bool
+		blank, dropped   bool
 		rolledBack       bool
 		restored         bool
 		filled           bool
@@ -21,6 +21,7 @@ func TestReplicaIsMarkedUntilItIsFilled(t *testing.T) {
 	}{
 		"during the resync":            {stored: other, recorded: other},
 		"only the record has the join": {stored: other, recorded: both, filled: true},
+		"dropped right after the join": {stored: other, recorded: other, dropped: true, filled: true},
 		"in sync":                      {stored: both, recorded: both, filled: true},
 		"outdated again":               {stored: both, recorded: other, filled: true},
 		"last in-sync replica":         {stored: both, recorded: own, filled: true},
@@ -50,6 +51,9 @@ func TestReplicaIsMarkedUntilItIsFilled(t *testing.T) {
 			}
 
 			v.Copies, v.Config.ISR = both, c.recorded
+			if c.dropped {
+				v.Config.Others = []core.Other{{Node: "n1", State: "stale", Since: 5}}
+			}
 			if c.rolledBack {
 				v.Config.Lineage = core.RollbackLineage(9)
 			}
@@ -72,5 +76,22 @@ func TestPendingRebuildDoesNotServe(t *testing.T) {
 	v.Config.Primary, v.Config.ISR, v.Config.Others = "n1", []string{"n1"}, nil
 	if err := w.checkFilled(v, "n1"); !errors.Is(err, errUnfilled) {
 		t.Errorf("the replica may be created: %v", err)
+	}
+}
+
+// A replica that no primary has contacted must be blank when an older record lists it as in sync.
+func TestUncontactedReplicaLosesItsMetadata(t *testing.T) {
+	w, v := losingReplica(t)
+	path := w.files().replicaPath(theID)
+	if err := errors.Join(os.Remove(path), os.WriteFile(w.files().unfilledMarkPath(theID), nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	f, err := meta.Create(path, theID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	v.Config.ISR, v.Config.Others = []string{"n2", "n1"}, nil
+	if err := errors.Join(f.Apply(&core.Persist{Boot: "b"}), f.Close(true), w.checkFilled(v, "n1")); err != nil || !isMissing(path) {
+		t.Errorf("the metadata is kept: %v", err)
 	}
 }

@@ -99,9 +99,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			setWritePriority(v.member.snapshots, want.node, rec)
 			v.member.guardAgainstDamage(want, rec)
 		}
-		if v.unfilled && v.member != nil && rec.Config.InSync(want.node) {
-			v.unfilled = !w.unmarkIfFilled(rec, want.node)
-		}
+		w.updateFillMark(want.node, v, rec)
 		w.updateLabel(want.node, v, rec)
 		w.reportOldRecord(ctx, want, v, rec)
 		w.handOver(ctx, want, v, rec)

@@ -145,11 +145,10 @@ type volume struct {
 	failovers failoverMeter
 	loss      writeLoss
 	label     labelUpdate
+	fill      fillState
 	lastCheck lastCheck
 	// unproven reports that the record was unproven when the worker last read it.
 	unproven bool
-	// unfilled reports that the replica was created for a resync that has not finished yet.
-	unfilled bool
 	// storedSize is the size that the metadata of an in-sync replica had when the replica was opened.
 	storedSize int64
 }
