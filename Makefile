@@ -117,24 +117,25 @@ MANY_CLUSTERS := ./test/e2e ./test/faults ./test/recovery ./test/lifecycle ./tes
 # Stage 3: guests. A guest kernel needs several context switches for each system call, so it runs ten
 # times slower next to clusters whose control processes have a higher priority, and then loses its
 # lease. The guests therefore share the machine only with packages that compute and have no short deadlines.
-COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo ./test/sim \
-  ./cli/verbs ./hostdisk ./fence/sbd ./block/clone
+COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./block/snap ./dlm/plock ./cli/demo \
+  ./hostdisk ./fence/sbd ./block/clone
 # These tests of COMPUTE repeat one sequence for every field, command, crash point or seed, or on a large image.
 # The race detector makes them ten times slower, so it runs only with the other tests of their packages.
 EXHAUSTIVE := $(addprefix Test,EveryField NoWorseThanPeer Mutations LargeRepair SystemPointers SystemInodes Dirty \
-  CopiesInJournals ShortDevice SharedTree Sim CopiesOfMachines MachinesBoot ErrorAtEveryFileOperation Geometry \
-  HintsAreCommands Docs KilledMkfs FormatGFS2NeverOverwritesData Bytes BeginningLost CutAtEveryWriteOfEveryChange \
+  CopiesInJournals ShortDevice SharedTree ErrorAtEveryFileOperation Geometry \
+  KilledMkfs FormatGFS2NeverOverwritesData Bytes BeginningLost CutAtEveryWriteOfEveryChange \
   PowerCutAtEveryWrite NoWrongGrant)
-# These packages start no goroutines outside their tests. Concurrent code that they call, such as gfs/fsck,
-# runs with the race detector in its own package.
+# These packages are sequential, or nearly so. Concurrent code that they call, such as gfs/fsck, runs with the
+# race detector in its own package.
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta ./cli/gfs \
   ./internal/diskimage ./membership/fsm/machines ./node/core/backup ./test/compat ./test/docs \
   ./block/replica/meta ./cli/lvm ./test/sim/lockspace ./test/sim/replica ./test/sim/service ./test/sim/placement \
-  ./membership/fsm/storage ./node/core/placement ./clvm/meta
+  ./membership/fsm/storage ./node/core/placement ./clvm/meta ./test/sim ./cli/verbs ./internal/advice \
+  ./test/layers ./test/webactions
 
 # Stage 4: these tests and test/race each keep every processor busy, so they run one after the other.
 # The control processes of test/features have no raised priority, so that package runs alone too.
-ALONE := TestBusyNodesAreNotEvicted TestServiceAdministration
+ALONE := TestBusyNodesAreNotEvicted
 
 # named returns the pattern for a list of tests. testsum fails if one of those tests does not exist.
 named = '$(subst $$ ^,$$|^,$(1:%=^%$$))'
@@ -157,10 +158,10 @@ test-integration test-system: test-%: testsum
 	  --and  $(GOTEST) -timeout 20m -p 1 -run $(call named,$(EXHAUSTIVE)) $(COMPUTE) \
 	  --then $(GOTEST) -timeout 20m -p 1 $(NORACE) \
 	  --then $(GOTEST) -run $(call named,$(ALLOCATIONS)) ./dlm \
-	  --     $(GOTEST) -timeout 60m -skip $(call named,$(ALONE)) ./test/lab \
+	  --     $(GOTEST) -timeout 60m ./test/lab \
 	  --and  $(CSITEST) -timeout 40m -p 1 ./... \
 	  --then $(GOTEST) -timeout 60m -p 1 -race -skip $(call named,$(EXHAUSTIVE)) $(COMPUTE) \
-	  --     $(GOTEST) -timeout 30m -p 1 -race -run $(call named,$(ALONE)) ./test/lab ./test/faults \
+	  --     $(GOTEST) -timeout 30m -race -run $(call named,$(ALONE)) ./test/faults \
 	  --then $(GOTEST) -timeout 30m ./test/race \
 	  --then $(GOTEST) -timeout 30m -race -parallel 4 ./test/features
 

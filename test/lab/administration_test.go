@@ -42,8 +42,9 @@ var chores = map[string]func(*workday){
 // user-friendly multipath names. No round may lose an acknowledged row or need an operator, and
 // only a pulled plug may lead to a fence.
 //
-// The machines need every processor, so the Makefile selects this test by name and runs it alone.
+// The machines need every processor, so this test is not parallel.
 func TestServiceAdministration(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mariadbd", "mariadb")
 	seed, begin := testproc.Number(t, "ADMINISTRATION_SEED", rand.IntN(1e6)), time.Now()
 	w := &workday{machines: newMachines(t, 3)}

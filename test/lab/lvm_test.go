@@ -96,6 +96,7 @@ cmp $(basename -a ` + h.disk + ")")
 // TestLVMSharedGroup lets three kernels share a volume group. A host keeps an active volume until
 // the host is fenced, and no metadata change is lost.
 func TestLVMSharedGroup(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
 	life := 4*DefaultLifetime + time.Duration(testproc.Count(t, 0))*10*time.Second
 	v := newLVMHosts(t, 3, 512<<20, Config{Lifetime: life})

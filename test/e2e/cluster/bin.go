@@ -72,6 +72,7 @@ func compile() (err error) {
 	for _, name := range []string{"clusterd", "clusteradm", "mkfs-gfs"} {
 		program := testproc.Program{Package: "github.com/blockhouse-san/blockhouse/cmd/" + name, Tags: Tags}
 		program.Race = RaceDetector && name == "clusterd"
+		program.Static = Tags == "" && !program.Race // the packages that `make build` has compiled
 		if err := program.Build(filepath.Join(build.dir, name)); err != nil {
 			return err
 		}
