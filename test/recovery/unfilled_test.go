@@ -1,12 +1,15 @@
 package recovery
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -115,4 +118,33 @@ func TestRecreatedReplicaIsNotPromoted(t *testing.T) {
 	w.powerOn(n2)
 	w.expectSector("v", "old")
 	w.awaitFile(n1, id+".unfilled", false)
+}
+
+// n1 has the files of an interrupted initial sync, whose start the cluster state has lost.
+func TestUnlistedPartialReplicaIsNotPromoted(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n3 := w.Nodes[0], w.Nodes[2]
+	w.replicatedVolume("", "n3")
+	id := w.volume(n1, "v").UUID
+	w.powerOff(n3)
+	c, err := meta.Peek(filepath.Join(n3.Dir, "data/volumes", id+".rep"), id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Epoch++
+	c.Others = []core.Other{{Node: "n1", State: core.NewCopy, Since: c.Epoch}}
+	base := filepath.Join(n1.Dir, "data/volumes", id)
+	f, err := meta.Create(base+".rep", id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(f.Apply(&core.Persist{Config: &c, Boot: n1.BootID()}), f.Close(true),
+		os.WriteFile(base+".img", make([]byte, c.Size), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	w.must(n1, "fence_manual n3 --yes-i-reset-it n3")
+	w.expectUnfilledN1(n1)
+	w.powerOn(n3)
+	w.expectSector("v", "old")
 }

@@ -7,6 +7,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -96,6 +98,10 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	found, ok := seen[v.Config.UUID][node]
 	if !ok || slices.Contains(backup.Recorded(&v.Config, seen[v.Config.UUID]), node) {
 		return nil, nil
+	}
+	if own := found.Config.Other(node); own != nil && own.State == core.NewCopy {
+		return nil, api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
+			"force-promote volume %s: the unlisted replica on %s never completed its initial sync, so hosts would read zeros", v.Name, node)
 	}
 	if len(p.Silent) > 0 {
 		return nil, mayStillServeError(v, p.Silent[0])
