@@ -31,3 +31,30 @@ func TestOnlyReadableReplicaStays(t *testing.T) {
 	w.must(n2, promote+" --confirm v")
 	w.expectSector("v", "only on n3")
 }
+
+// The only in-sync replica is lost, so the outdated replica on n3 has all that remains of the volume.
+func TestOnlyOutdatedReplicaStays(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n2, n3 := w.Nodes[0], w.Nodes[1], w.Nodes[2]
+	w.replicatedVolume("", "n1", "n3")
+	w.must(n1, "volume handover v --to n1")
+	id := w.volume(n1, "v").UUID
+	w.loseN3()
+	w.writeExtent(0, "not on n3")
+	w.powerOff(n1)
+	w.hideDataFile(n1, id)
+	restore := w.hideDataFile(n3, id)
+	w.powerOn(n1, n3)
+	w.eventually("every node votes", w.allVote)
+
+	const refusal = "may have the newest data that remains"
+	w.awaitRefusal(n2, "volume replica replace v n3 n3 --yes", refusal)
+	restore()
+	w.awaitRefusal(n2, "volume replica remove v n3 --yes", refusal)
+	w.awaitRefusal(n3, "leave --force --yes", refusal)
+	w.powerOff(n1)
+	w.must(n2, "fence_manual n1 --yes-i-reset-it n1")
+	w.must(n2, "volume force-promote v --node n3 --confirm v --force")
+	w.expectSector("v", "old")
+}

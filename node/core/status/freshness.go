@@ -65,6 +65,23 @@ func (p *View) wasComplete(c *replica.Config, node string) bool {
 	return (o == nil || o.State != core.NewCopy) && p.replicaData(c, node).freshness != unfilled
 }
 
+// IsSuperseded reports whether the out-of-sync replica on node is of no use for a forced promotion. That holds
+// if it was never complete, or if a readable replica is at least as good. It uses only p.Storage and p.Leases.
+func IsSuperseded(p *View, c *replica.Config, node string) bool {
+	mine := p.replicaData(c, node)
+	return !p.wasComplete(c, node) || slices.ContainsFunc(c.Members(), func(n string) bool {
+		h := p.replicaData(c, n)
+		asNew := h.newer(mine) || h.freshness == behind && h.since == mine.since
+		return n != node && p.isPromotable(c, n) && asNew && (mine.mixed || !h.mixed)
+	})
+}
+
+// isPromotable reports whether the replica on node is open on a healthy disk, and was once complete.
+func (p *View) isPromotable(c *replica.Config, node string) bool {
+	h := p.replicaData(c, node)
+	return h.reported && !h.diskFailing && p.wasComplete(c, node)
+}
+
 // repairAdvice returns the advice that lets a replica on a failing disk serve again.
 func (h replicaData) repairAdvice(node string) string {
 	if h.unopened {

@@ -218,3 +218,31 @@ func TestUnfilledReplicaIsNotAdvised(t *testing.T) {
 		}
 	}
 }
+
+func TestIsSuperseded(t *testing.T) {
+	t.Parallel()
+	config := replica.Config{Epoch: 9, Primary: "x", ISR: []string{"x"}, Others: []replica.Other{
+		{Node: "old", Since: 4}, {Node: "a", Since: 7}, {Node: "b", Since: 7}, {Node: "new", State: core.NewCopy, Since: 8}}}
+	type reports = map[string]replica.State
+	for name, c := range map[string]struct {
+		node    string
+		reports reports
+		want    bool
+	}{
+		"the volume is served":            {"a", reports{"x": {Role: core.Serving}}, true},
+		"the primary has lost power":      {"a", reports{"x": {Suspect: true}}, true},
+		"the primary's disk fails":        {"a", reports{"x": {Failed: true}, "a": {}}, false},
+		"the primary was rolled back":     {"a", reports{"x": {Blank: true}, "a": {}}, false},
+		"no replica is running":           {"a", nil, false},
+		"the others are older or empty":   {"a", reports{"a": {}, "old": {}, "new": {}}, false},
+		"another replica is as new":       {"a", reports{"a": {}, "b": {}}, true},
+		"another replica is newer":        {"old", reports{"a": {}}, true},
+		"the newer one is partly updated": {"old", reports{"old": {}, "a": {Partial: true}}, false},
+		"it was never complete":           {"new", nil, true},
+	} {
+		p := viewWithReplicas(config, c.reports)
+		if got := IsSuperseded(&p, &p.Storage.Volumes["u"].Config, c.node); got != c.want {
+			t.Errorf("%s: the replica on %s is superseded: %v, want %v", name, c.node, got, c.want)
+		}
+	}
+}

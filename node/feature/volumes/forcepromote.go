@@ -23,12 +23,17 @@ import (
 // volume. Earlier leases have to expire first.
 const resumeTimeout = 8 * time.Second
 
-func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.ReplicaStates) {
+// readReplicas calls read with a view that has only the leases and the storage state.
+func (m *Admin) readReplicas(read func(p *status.View)) {
 	p := status.View{Leases: m.Table.Leases()}
 	m.Cluster().Read(func(view machines.View) {
 		p.Storage = view.Storage.Shared()
-		x = status.ReplicaStatesOf(&p, &v.Config)
+		read(&p)
 	})
+}
+
+func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.ReplicaStates) {
+	m.readReplicas(func(p *status.View) { x = status.ReplicaStatesOf(p, &v.Config) })
 	return x
 }
 
@@ -136,17 +141,16 @@ func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node 
 		"force-promote volume %s: %s has not opened its replica yet, which may be empty; wait, and repeat this command", v.Name, node)
 }
 
-// refuseAwaited refuses the removal of an in-sync replica that the other replicas may be waiting
-// for. That replica may hold writes that the others are missing, so only an operator who knows this
-// may give it up. It is not enough that no replica is known to be waiting, because a node that was
-// just admitted has not yet reported the state of its replica.
-func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node string) error {
+// refuseNeeded refuses the removal of a replica that an unavailable volume may need (SAFETY §1.71).
+// It is not enough that no replica is known to be waiting, because a node that was just admitted
+// has not yet reported the state of its replica.
+func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string) error {
 	heard, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	var spare bool
 	var stuck error
 	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
-		if spare = m.isDispensable(now, node); !spare {
+		if spare = m.isDispensable(now, node); !spare && now.Config.InSync(node) {
 			stuck = m.refuseStuck(ctx, now)
 		}
 		return spare || stuck != nil
@@ -154,15 +158,22 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
 		return err
 	}
+	has := "writes that the other replicas are missing"
+	if !v.Config.InSync(node) {
+		has = "the newest data that remains; first bring an in-sync replica back, force-promote a replica, or delete the volume"
+	}
 	return api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
-		"cannot remove the replica: volume %s is not available, "+
-			"and its replica on %s may have writes that the other replicas are missing", v.Name, node)
+		"cannot remove the replica: volume %s is not available, and its replica on %s may have %s", v.Name, node, has)
 }
 
 // isDispensable reports whether it is certain that no replica is waiting for the replica on node to
-// return, and that this replica is not the only readable one in the in-sync set.
-func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
+// return, and that this replica is not the best readable one.
+func (m *Admin) isDispensable(v *storage.Volume, node string) (ok bool) {
 	c := &v.Config
+	if v.State == storage.Ready && c.Other(node) != nil && v.Made(node) {
+		m.readReplicas(func(p *status.View) { ok = status.IsSuperseded(p, c, node) })
+		return ok
+	}
 	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
 		return true // the state machine protects the last in-sync replica
 	}

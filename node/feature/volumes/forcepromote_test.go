@@ -80,7 +80,7 @@ func TestAwaitedReplicaIsNotRemoved(t *testing.T) {
 			for node, r := range c.said {
 				says(node, r)
 			}
-			if err := m.refuseAwaited(t.Context(), &v, "n3"); (err != nil) != c.stays ||
+			if err := m.refuseNeeded(t.Context(), &v, "n3"); (err != nil) != c.stays ||
 				err != nil && api.AsError(err).Code != api.CodeRefused {
 				t.Errorf("%v; want that it stays: %v", err, c.stays)
 			}

@@ -41,6 +41,9 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 	if err := m.guardSnapshots(who, v, node, discard); err != nil {
 		return api.Done{}, err
 	}
+	if err := m.refuseNeeded(ctx, v, node); err != nil {
+		return api.Done{}, err
+	}
 	if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Node == node && s.Online }) {
 		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node list",
 			"node %s is not online, and no other storage node can take its replica of volume %s", node, v.Name)

@@ -228,7 +228,7 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 	if err := m.guardSnapshots(who, &v, req.Node, req.DiscardSnapshots); err != nil {
 		return api.Done{}, err
 	}
-	if err := m.refuseAwaited(ctx, &v, req.Node); err != nil {
+	if err := m.refuseNeeded(ctx, &v, req.Node); err != nil {
 		return api.Done{}, err
 	}
 	if err := m.Lead.Paths().RefuseLastPath(&v, req.Node); err != nil {
@@ -332,7 +332,7 @@ func (m *Admin) CheckReplicasOf(ctx context.Context, node string) error {
 		if !slices.Contains(v.Config.Members(), node) {
 			continue
 		}
-		if err := cmp.Or(m.refuseAwaited(ctx, v, node), v.RefuseBelowMinimum(node), v.RefuseRemoval(node)); err != nil {
+		if err := cmp.Or(m.refuseNeeded(ctx, v, node), v.RefuseBelowMinimum(node), v.RefuseRemoval(node)); err != nil {
 			return err
 		}
 	}
