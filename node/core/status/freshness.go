@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 // An operator who force-promotes a replica needs to know which replica is the newest. This file
@@ -32,6 +33,7 @@ type replicaData struct {
 	upTo        core.LSN // for unflushed and unknown: it has all writes up to here
 	since       uint64   // for behind: the epoch in which it left the in-sync set
 	mixed       bool     // a resync was interrupted, so it mixes old and new blocks
+	blank       bool     // for behind: its disk was rolled back, or its metadata is lost
 	diskFailing bool     // its disk is failing, so it cannot serve until repaired
 	unopened    bool     // its disk is missing or failed before it was opened
 }
@@ -50,7 +52,7 @@ func (p *View) replicaData(c *replica.Config, node string) (h replicaData) {
 	case r != nil && r.Unfilled:
 		h.freshness = unfilled
 	case o != nil:
-		h.freshness, h.since, h.mixed = behind, o.Since, st.Partial
+		h.freshness, h.since, h.mixed, h.blank = behind, o.Since, st.Partial, st.Blank
 	case st.Blank:
 		h.freshness = unknown
 	case st.Suspect:
@@ -65,19 +67,25 @@ func (p *View) wasComplete(c *replica.Config, node string) bool {
 	return (o == nil || o.State != core.NewCopy) && p.replicaData(c, node).freshness != unfilled
 }
 
-// IsSuperseded reports whether the out-of-sync replica on node is of no use for a forced promotion. That holds
-// if it was never complete, or if a readable replica is at least as good. It uses only p.Storage and p.Leases.
-func IsSuperseded(p *View, c *replica.Config, node string) bool {
+// IsSuperseded reports whether the out-of-sync replica on node is of no use for a recovery. That holds if it
+// was never complete, or if a readable replica is at least as good. It uses only p.Storage and p.Leases.
+func IsSuperseded(p *View, v *storage.Volume, node string) bool {
+	c := &v.Config
 	mine := p.replicaData(c, node)
-	return !p.wasComplete(c, node) || slices.ContainsFunc(c.Members(), func(n string) bool {
+	// A forced promotion records the other replicas as new, but they keep their data until the resync.
+	overruled := v.Forced != nil && mine.since == v.Forced.Epoch
+	if !p.wasComplete(c, node) && !overruled {
+		return true
+	}
+	return slices.ContainsFunc(c.Members(), func(n string) bool {
 		h := p.replicaData(c, n)
 		asNew := h.newer(mine) || h.freshness == behind && h.since == mine.since
-		return n != node && p.isPromotable(c, n) && asNew && (mine.mixed || !h.mixed)
+		return n != node && p.isReadable(c, n) && asNew && !h.mixed && !h.blank
 	})
 }
 
-// isPromotable reports whether the replica on node is open on a healthy disk, and was once complete.
-func (p *View) isPromotable(c *replica.Config, node string) bool {
+// isReadable reports whether the replica on node is open on a healthy disk, and was once complete.
+func (p *View) isReadable(c *replica.Config, node string) bool {
 	h := p.replicaData(c, node)
 	return h.reported && !h.diskFailing && p.wasComplete(c, node)
 }

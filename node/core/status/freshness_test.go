@@ -222,7 +222,8 @@ func TestUnfilledReplicaIsNotAdvised(t *testing.T) {
 func TestIsSuperseded(t *testing.T) {
 	t.Parallel()
 	config := replica.Config{Epoch: 9, Primary: "x", ISR: []string{"x"}, Others: []replica.Other{
-		{Node: "old", Since: 4}, {Node: "a", Since: 7}, {Node: "b", Since: 7}, {Node: "new", State: core.NewCopy, Since: 8}}}
+		{Node: "old", Since: 4}, {Node: "a", Since: 7}, {Node: "b", Since: 7}, {Node: "new", State: core.NewCopy, Since: 8},
+		{Node: "overruled", State: core.NewCopy, Since: 2}}}
 	type reports = map[string]replica.State
 	for name, c := range map[string]struct {
 		node    string
@@ -238,10 +239,15 @@ func TestIsSuperseded(t *testing.T) {
 		"another replica is as new":       {"a", reports{"a": {}, "b": {}}, true},
 		"another replica is newer":        {"old", reports{"a": {}}, true},
 		"the newer one is partly updated": {"old", reports{"old": {}, "a": {Partial: true}}, false},
+		"the other has lost its metadata": {"a", reports{"a": {}, "b": {Blank: true}}, false},
+		"the promoted replica is lost":    {"overruled", nil, false},
+		"the promoted replica serves":     {"overruled", reports{"x": {Role: core.Serving}}, true},
 		"it was never complete":           {"new", nil, true},
 	} {
 		p := viewWithReplicas(config, c.reports)
-		if got := IsSuperseded(&p, &p.Storage.Volumes["u"].Config, c.node); got != c.want {
+		v := p.Storage.Volumes["u"]
+		v.Forced = &storage.Forced{Epoch: 2}
+		if got := IsSuperseded(&p, v, c.node); got != c.want {
 			t.Errorf("%s: the replica on %s is superseded: %v, want %v", name, c.node, got, c.want)
 		}
 	}

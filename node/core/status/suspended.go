@@ -101,7 +101,7 @@ func failingDiskAlternative(p *View, c *replica.Config, name string) string {
 // if there is none.
 func bestRunningReplica(p *View, c *replica.Config) (best string) {
 	for _, n := range c.Members() {
-		if p.isPromotable(c, n) && (best == "" || p.replicaData(c, n).newer(p.replicaData(c, best))) {
+		if p.isReadable(c, n) && (best == "" || p.replicaData(c, n).newer(p.replicaData(c, best))) {
 			best = n
 		}
 	}

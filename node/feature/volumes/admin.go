@@ -30,6 +30,8 @@ type Admin struct {
 	adopting nameLock
 	// verifying is held while a comparison of a volume with a queued verification is started or stopped.
 	verifying nameLock
+	// removing is held from the last check of a replica until the Raft log has recorded its removal.
+	removing nameLock
 	// survivors delays the changes of replicas that would split a group.
 	survivors placement.SurvivorGuard
 	// isolation delays the changes that a replica requests although it is cut off.

@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -139,56 +138,6 @@ func (m *Admin) awaitReplicaReport(ctx context.Context, v *storage.Volume, node 
 	}
 	return api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
 		"force-promote volume %s: %s has not opened its replica yet, which may be empty; wait, and repeat this command", v.Name, node)
-}
-
-// refuseNeeded refuses the removal of a replica that an unavailable volume may need (SAFETY §1.71).
-// It is not enough that no replica is known to be waiting, because a node that was just admitted
-// has not yet reported the state of its replica.
-func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string) error {
-	heard, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	var spare bool
-	var stuck error
-	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
-		if spare = m.isDispensable(now, node); !spare && now.Config.InSync(node) {
-			stuck = m.refuseStuck(ctx, now)
-		}
-		return spare || stuck != nil
-	})
-	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
-		return err
-	}
-	has := "writes that the other replicas are missing"
-	if !v.Config.InSync(node) {
-		has = "the newest data that remains; first bring an in-sync replica back, force-promote a replica, or delete the volume"
-	}
-	return api.Errorf(api.CodeRefused, advice.Run("volume status %s", v.Name),
-		"cannot remove the replica: volume %s is not available, and its replica on %s may have %s", v.Name, node, has)
-}
-
-// isDispensable reports whether it is certain that no replica is waiting for the replica on node to
-// return, and that this replica is not the best readable one.
-func (m *Admin) isDispensable(v *storage.Volume, node string) (ok bool) {
-	c := &v.Config
-	if v.State == storage.Ready && c.Other(node) != nil && v.Made(node) {
-		m.readReplicas(func(p *status.View) { ok = status.IsSuperseded(p, c, node) })
-		return ok
-	}
-	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
-		return true // the state machine protects the last in-sync replica
-	}
-	x := m.replicaStatesOf(v)
-	if x.Stuck() {
-		leases := m.Table.Leases()
-		return slices.Contains(x.Waiting, node) && slices.ContainsFunc(x.Waiting, func(n string) bool {
-			r := leases[n].Report(c.UUID)
-			if n == node {
-				return r != nil && r.Unfilled
-			}
-			return isIntact(r)
-		})
-	}
-	return slices.Contains(x.Able, c.Primary) && m.served(c.UUID, c.Primary)
 }
 
 // refuseStuck refuses a handover or a replica removal if the volume is not served because its

@@ -8,7 +8,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
@@ -54,37 +53,6 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 	return m, v, func(node string, r ipc.VolumeReport) {
 		r.UUID = id.String()
 		m.Table.RecordRenewal(lease.Renewal{Node: node, Incarnation: 1, BootID: "b", Volumes: []ipc.VolumeReport{r}}, 1, nil)
-	}
-}
-
-// The replica on the unresponsive node n3 may be removed only while the volume is known not to need
-// it.
-func TestAwaitedReplicaIsNotRemoved(t *testing.T) {
-	t.Parallel()
-	waits := ipc.VolumeReport{State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: true}}
-	serves := ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving}}
-	for _, c := range []struct {
-		name  string
-		dead  []string
-		said  map[string]ipc.VolumeReport
-		stays bool
-	}{
-		{"n1 serves", nil, map[string]ipc.VolumeReport{"n1": serves}, false},
-		{"n1 served until it died", []string{"n1"}, map[string]ipc.VolumeReport{"n1": serves}, true},
-		{"n1 was admitted just now", nil, map[string]ipc.VolumeReport{"n1": {}, "n2": waits}, true},
-		{"all are silent", nil, nil, true},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			m, v, says := threeCopies(t, c.dead...)
-			for node, r := range c.said {
-				says(node, r)
-			}
-			if err := m.refuseNeeded(t.Context(), &v, "n3"); (err != nil) != c.stays ||
-				err != nil && api.AsError(err).Code != api.CodeRefused {
-				t.Errorf("%v; want that it stays: %v", err, c.stays)
-			}
-		})
 	}
 }
 

@@ -17,7 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
-	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
 
 // eraseTime is how long recreateReplica waits for a node to erase the remains of a replica.
@@ -57,8 +56,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 			v.Name, node, api.AsError(err).Message)
 	}
 
-	if _, err := m.Erase(ctx,
-		erasure.Replica(erasure.Requested, v, node, uuid.NewString(), "it is unusable, and a user has it recreated")); err != nil {
+	if _, err := m.removeDispensable(ctx, v, node, "it is unusable, and a user has it recreated"); err != nil {
 		return api.Done{}, err
 	}
 	limited, cancel := context.WithTimeout(ctx, eraseTime)

@@ -234,7 +234,7 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 	if err := m.Lead.Paths().RefuseLastPath(&v, req.Node); err != nil {
 		return api.Done{}, err
 	}
-	res, err := m.Erase(ctx, erasure.Replica(erasure.Requested, &v, req.Node, uuid.NewString(), erasure.ByUser))
+	res, err := m.removeDispensable(ctx, &v, req.Node, erasure.ByUser)
 	return httpapi.Done(res, err, fmt.Sprintf("the replica of volume %s on %s was removed, and its data will be erased",
 		v.Name, req.Node))
 }
@@ -347,7 +347,7 @@ func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
 		if !slices.Contains(v.Config.Members(), node) {
 			continue
 		}
-		if _, err := m.Erase(ctx, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), "the node is leaving")); err != nil {
+		if _, err := m.removeDispensable(ctx, v, node, "the node is leaving"); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,93 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/erasure"
+)
+
+// This file keeps users from removing a replica that its volume may need (SAFETY §1.71).
+
+// refuseNeeded waits briefly until the replica on node is known to be dispensable, and returns an error
+// otherwise. A node that was just admitted has not yet reported the state of its replica.
+func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string) error {
+	heard, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	var spare bool
+	var stuck error
+	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
+		v, spare = now, m.isDispensable(now, node)
+		if !spare && v.Config.InSync(node) {
+			stuck = m.refuseStuck(ctx, v)
+		}
+		return spare || stuck != nil
+	})
+	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
+		return err
+	}
+	return m.neededError(v, node)
+}
+
+// removeDispensable removes a replica that refuseNeeded has accepted. It checks the replica again, because two
+// concurrent requests could each rely on the replica that the other one removes.
+func (m *Admin) removeDispensable(ctx context.Context, v *storage.Volume, node, reason string) (fsm.Result, error) {
+	unlock, err := m.removing.lock(ctx)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	defer unlock()
+	if now := m.Storage().Volumes[v.Config.UUID]; now != nil && !m.isDispensable(now, node) {
+		return fsm.Result{}, m.neededError(now, node)
+	}
+	return m.Erase(ctx, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), reason))
+}
+
+func (m *Admin) neededError(v *storage.Volume, node string) error {
+	next := advice.Run("volume status %s", v.Name)
+	if v.Config.InSync(node) {
+		return api.Errorf(api.CodeRefused, next, "cannot remove the replica: volume %s is not available, "+
+			"and its replica on %s may have writes that the other replicas are missing", v.Name, node)
+	}
+	if record, _ := m.Record(node); !record.Active() {
+		next += "; if the node is permanently lost, run " + advice.Run("node replace %s", node)
+	}
+	return api.Errorf(api.CodeRefused, next, "cannot remove the replica: no in-sync replica of volume %s is online and intact, "+
+		"so the outdated replica on %s may have the newest data that remains", v.Name, node)
+}
+
+// isDispensable reports whether it is certain that no replica is waiting for the replica on node to
+// return, and that this replica is not the best one that remains.
+func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
+	c, x := &v.Config, m.replicaStatesOf(v)
+	served := slices.Contains(x.Able, c.Primary) && m.served(c.UUID, c.Primary)
+	switch {
+	case v.State != storage.Ready || !c.InSync(node) && !v.Made(node):
+		return true
+	case !c.InSync(node):
+		var superseded bool
+		m.readReplicas(func(p *status.View) { superseded = status.IsSuperseded(p, v, node) })
+		// A broken replica must not block the copy from a primary whose disk is failing.
+		return superseded || served && m.replicaIsBroken(v, node)
+	case len(c.ISR) == 1:
+		return true // the state machine protects the last in-sync replica
+	case x.Stuck():
+		leases := m.Table.Leases()
+		return slices.Contains(x.Waiting, node) && slices.ContainsFunc(x.Waiting, func(n string) bool {
+			r := leases[n].Report(c.UUID)
+			if n == node {
+				return r != nil && r.Unfilled
+			}
+			return isIntact(r)
+		})
+	}
+	return served
+}

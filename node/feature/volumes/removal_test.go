@@ -1,0 +1,83 @@
+package volumes
+
+import (
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// onlyN1InSync is threeCopies after n2 and n3 have left the in-sync set together.
+func onlyN1InSync(t *testing.T) (*Admin, *storage.Volume, func(node string, r ipc.VolumeReport)) {
+	t.Helper()
+	m, v, says := threeCopies(t)
+	v, err := m.shrinkInSyncSet(t.Context(), &v, replica.Narrow(&v.Config, "n1", []string{"n1"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m, &v, says
+}
+
+func TestConcurrentRemovalsLeaveOneReplica(t *testing.T) {
+	t.Parallel()
+	m, v, says := onlyN1InSync(t)
+	says("n2", ipc.VolumeReport{Replica: &replica.State{}})
+	says("n3", ipc.VolumeReport{Replica: &replica.State{}})
+	if err := m.refuseNeeded(t.Context(), v, "n3"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.Apply(t.Context(), storage.ReplicaRemove{Request: "other", UUID: v.Config.UUID, Node: "n2"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.removeDispensable(t.Context(), v, "n3", "a test"); err == nil || api.AsError(err).Code != api.CodeRefused {
+		t.Errorf("the removal of the last readable replica returned %v, want a refusal", err)
+	}
+}
+
+func TestFailingPrimaryNeedsOnlyReadableReplicas(t *testing.T) {
+	t.Parallel()
+	m, v, says := onlyN1InSync(t)
+	says("n1", ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving, Failed: true}})
+	says("n2", ipc.VolumeReport{State: "error"})
+	if !m.isDispensable(v, "n2") {
+		t.Error("the broken replica cannot be replaced")
+	}
+	says("n2", ipc.VolumeReport{Replica: &replica.State{}})
+	if m.isDispensable(v, "n2") {
+		t.Error("the only replica on a healthy disk can be removed")
+	}
+}
+
+// The replica on the unresponsive node n3 may be removed only while the volume is known not to need
+// it.
+func TestAwaitedReplicaIsNotRemoved(t *testing.T) {
+	t.Parallel()
+	waits := ipc.VolumeReport{State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: true}}
+	serves := ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving}}
+	for _, c := range []struct {
+		name  string
+		dead  []string
+		said  map[string]ipc.VolumeReport
+		stays bool
+	}{
+		{"n1 serves", nil, map[string]ipc.VolumeReport{"n1": serves}, false},
+		{"n1 served until it died", []string{"n1"}, map[string]ipc.VolumeReport{"n1": serves}, true},
+		{"n1 was admitted just now", nil, map[string]ipc.VolumeReport{"n1": {}, "n2": waits}, true},
+		{"all are silent", nil, nil, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			m, v, says := threeCopies(t, c.dead...)
+			for node, r := range c.said {
+				says(node, r)
+			}
+			if err := m.refuseNeeded(t.Context(), &v, "n3"); (err != nil) != c.stays ||
+				err != nil && api.AsError(err).Code != api.CodeRefused {
+				t.Errorf("%v; want that it stays: %v", err, c.stays)
+			}
+		})
+	}
+}
