@@ -204,6 +204,7 @@ func TestForcedQuorumDuringAMove(t *testing.T) {
 	w.rewrite("v")
 	w.forceOnN3()
 	w.awaitSuggestion(n3, "volume force-promote v --node n2")
+	w.awaitRefusal(n3, "volume replica remove v n2 --yes", "may have the newest data that remains")
 	w.must(n3, "volume force-promote v --node n2 --confirm v")
 	w.rewrite("v")
 }

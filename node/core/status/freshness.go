@@ -74,7 +74,8 @@ func IsSuperseded(p *View, v *storage.Volume, node string) bool {
 	mine := p.replicaData(c, node)
 	// A forced promotion records the other replicas as new, but they keep their data until the resync.
 	overruled := v.Forced != nil && mine.since == v.Forced.Epoch
-	if !p.wasComplete(c, node) && !overruled {
+	// After a forced quorum, a replica that is recorded as new may have been filled in the discarded history.
+	if mine.freshness == unfilled || !p.wasComplete(c, node) && !overruled && !c.RolledBack() {
 		return true
 	}
 	return slices.ContainsFunc(c.Members(), func(n string) bool {

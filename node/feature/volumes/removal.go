@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -34,7 +35,7 @@ func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string
 	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
 		return err
 	}
-	return m.neededError(v, node)
+	return neededError(v, node)
 }
 
 // removeDispensable removes a replica that refuseNeeded has accepted. It checks the replica again, because two
@@ -46,37 +47,39 @@ func (m *Admin) removeDispensable(ctx context.Context, v *storage.Volume, node, 
 	}
 	defer unlock()
 	if now := m.Storage().Volumes[v.Config.UUID]; now != nil && !m.isDispensable(now, node) {
-		return fsm.Result{}, m.neededError(now, node)
+		// The reports may only be late. A leaving node repeats its request after an error with this code.
+		return fsm.Result{}, api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name),
+			"the replica on %s was not removed, because the state of volume %s has just changed; repeat the command", node, v.Name)
 	}
 	return m.Erase(ctx, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), reason))
 }
 
-func (m *Admin) neededError(v *storage.Volume, node string) error {
+func neededError(v *storage.Volume, node string) error {
 	next := advice.Run("volume status %s", v.Name)
 	if v.Config.InSync(node) {
 		return api.Errorf(api.CodeRefused, next, "cannot remove the replica: volume %s is not available, "+
 			"and its replica on %s may have writes that the other replicas are missing", v.Name, node)
 	}
-	if record, _ := m.Record(node); !record.Active() {
-		next += "; if the node is permanently lost, run " + advice.Run("node replace %s", node)
-	}
 	return api.Errorf(api.CodeRefused, next, "cannot remove the replica: no in-sync replica of volume %s is online and intact, "+
-		"so the outdated replica on %s may have the newest data that remains", v.Name, node)
+		"so the outdated replica on %s may have the newest data that remains. Recover or delete the volume; "+
+		"if %[2]s is permanently lost, run %s", v.Name, node, advice.Run("node replace %s", node))
 }
 
 // isDispensable reports whether it is certain that no replica is waiting for the replica on node to
 // return, and that this replica is not the best one that remains.
 func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 	c, x := &v.Config, m.replicaStatesOf(v)
-	served := slices.Contains(x.Able, c.Primary) && m.served(c.UUID, c.Primary)
+	hasPrimary := slices.Contains(x.Able, c.Primary)
 	switch {
-	case v.State != storage.Ready || !c.InSync(node) && !v.Made(node):
+	case v.State != storage.Ready || !slices.Contains(c.Members(), node):
 		return true
 	case !c.InSync(node):
 		var superseded bool
 		m.readReplicas(func(p *status.View) { superseded = status.IsSuperseded(p, v, node) })
 		// A broken replica must not block the copy from a primary whose disk is failing.
-		return superseded || served && m.replicaIsBroken(v, node)
+		r := m.Table.Leases()[c.Primary].Report(c.UUID)
+		serves := hasPrimary && r != nil && r.Replica != nil && r.Replica.Role == core.Serving
+		return superseded || serves && m.replicaIsBroken(v, node)
 	case len(c.ISR) == 1:
 		return true // the state machine protects the last in-sync replica
 	case x.Stuck():
@@ -89,5 +92,5 @@ func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 			return isIntact(r)
 		})
 	}
-	return served
+	return hasPrimary && m.served(c.UUID, c.Primary)
 }

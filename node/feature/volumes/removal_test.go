@@ -32,15 +32,15 @@ func TestConcurrentRemovalsLeaveOneReplica(t *testing.T) {
 	if _, err := m.Apply(t.Context(), storage.ReplicaRemove{Request: "other", UUID: v.Config.UUID, Node: "n2"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.removeDispensable(t.Context(), v, "n3", "a test"); err == nil || api.AsError(err).Code != api.CodeRefused {
-		t.Errorf("the removal of the last readable replica returned %v, want a refusal", err)
+	if _, err := m.removeDispensable(t.Context(), v, "n3", "a test"); err == nil || api.AsError(err).Code != api.CodeTimeout {
+		t.Errorf("the removal of the last readable replica returned %v, want a request to repeat it", err)
 	}
 }
 
 func TestFailingPrimaryNeedsOnlyReadableReplicas(t *testing.T) {
 	t.Parallel()
 	m, v, says := onlyN1InSync(t)
-	says("n1", ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving, Failed: true}})
+	says("n1", ipc.VolumeReport{State: "failed", Replica: &replica.State{Role: core.Serving, Failed: true}})
 	says("n2", ipc.VolumeReport{State: "error"})
 	if !m.isDispensable(v, "n2") {
 		t.Error("the broken replica cannot be replaced")

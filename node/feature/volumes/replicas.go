@@ -340,7 +340,7 @@ func (m *Admin) CheckReplicasOf(ctx context.Context, node string) error {
 }
 
 // RemoveReplicasOf removes the replicas of a node that is leaving the cluster. The caller has called
-// CheckReplicasOf, so that a refusal changes nothing.
+// CheckReplicasOf, so that it stops midway only if a volume changes meanwhile.
 func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
 	_, vols := m.Lead.StorageNodes()
 	for _, v := range vols {
