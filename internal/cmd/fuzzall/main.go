@@ -34,6 +34,10 @@ func main() {
 	os.Exit(run(os.Args[1:], "", os.Stdout, os.Stderr))
 }
 
+// minimizeLimit bounds the attempts to shorten each input that adds coverage. With Go's default of one
+// minute, a single input can use up a target's whole time.
+const minimizeLimit = "200x"
+
 // target is one fuzz function.
 type target struct{ pkg, name string }
 
@@ -98,7 +102,7 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 		group.Go(func() error {
 			start := time.Now()
 			args := []string{"test", "-vet=off", "-tags", *tags, "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime",
-				*fuzztime}
+				*fuzztime, "-fuzzminimizetime", minimizeLimit}
 			if *jobs > 1 {
 				args = append(args, "-parallel", "1")
 			}
