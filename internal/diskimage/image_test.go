@@ -186,6 +186,7 @@ func FuzzQcow2(f *testing.F) {
 	good := sampleQcow2(f, true)
 	f.Add(uint8(0), uint8(20), []byte{0, 0, 0, 9})
 	f.Add(uint8(0), uint8(60), []byte{255, 255, 255, 255})
+	f.Add(uint8(0), uint8(63), []byte{1, 255}) // one snapshot, in a table at a negative offset
 	f.Add(uint8(0), uint8(79), []byte{16})
 	f.Fuzz(func(_ *testing.T, cluster, at uint8, patch []byte) {
 		bad := slices.Clone(good)
