@@ -38,6 +38,14 @@ func (c *checker) checkDirs() error {
 			if err != nil {
 				return err
 			}
+			for _, child := range sub {
+				// In a detached tree, a directory may have been checked before its parent was known.
+				if done[child] && child != addr {
+					if err := c.checkParent(child); err != nil {
+						return err
+					}
+				}
+			}
 			queue = append(queue, sub...)
 			c.cfg.Progress("directories", uint64(len(done)), uint64(len(done)+len(queue)))
 		}

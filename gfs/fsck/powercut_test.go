@@ -19,13 +19,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
+// maxCuts limits the sampled writes between two flushes. Each one costs two repairs, and there can be thousands.
+const maxCuts = 20
+
 // TestPowerCut checks that a repair that loses power at any write can be repeated and then leaves a
 // clean filesystem.
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Load(t, gfstest.Clean4096)
+	const unjournaled = "master and root inodes" // any subset of this repair can reach the disk
 	for _, w := range corruptions {
-		few := []string{"leaf magic", "data shared by two files"}
+		few := []string{"leaf magic", "data shared by two files", unjournaled}
 		if testproc.Count(t, 0) == 0 && !slices.Contains(few, w.name) {
 			continue
 		}
@@ -41,8 +45,11 @@ func TestPowerCut(t *testing.T) {
 			if res, lines := check(t, rec, true); res.Problems == 0 || res.Left != 0 {
 				t.Fatalf("%+v\n%s", res, lines)
 			}
-			n := 0
-			if err := rec.Each(11, min(gfstest.Cuts(t, 1), 20), func(what string, d *disk.Overlay) {
+			n, cuts := 0, min(gfstest.Cuts(t, 1), maxCuts)
+			if w.name == unjournaled {
+				cuts = max(cuts, 3)
+			}
+			if err := rec.Each(11, cuts, func(what string, d *disk.Overlay) {
 				n++
 				if _, err := fsck.Check(context.Background(), d, fsck.Config{Repair: true}); err != nil {
 					t.Errorf("%s: %v", what, err)
@@ -94,7 +101,7 @@ func TestLargeRepair(t *testing.T) {
 		t.Fatalf("%d writes", n)
 	}
 	all := 0
-	if err := rec.Each(3, gfstest.Cuts(t, 1), func(what string, d *disk.Overlay) {
+	if err := rec.Each(3, min(gfstest.Cuts(t, 1), maxCuts), func(what string, d *disk.Overlay) {
 		if all++; t.Failed() || all%5 > 0 && testproc.Count(t, 0) == 0 {
 			return
 		}

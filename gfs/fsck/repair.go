@@ -315,7 +315,12 @@ func (c *checker) lostFound() error {
 		c.unrepairable("%d inodes have no directory entry, and there is no root directory for lost+found", len(lost))
 		return nil
 	}
-	lf, err := c.openLostFound(root)
+	lfName := "lost+found"
+	lf, err := c.openLostFound(root, lfName)
+	for n := 1; errors.Is(err, errNameTaken); n++ {
+		lfName = fmt.Sprint("lost+found.", n)
+		lf, err = c.openLostFound(root, lfName)
+	}
 	if err != nil {
 		return err
 	}
@@ -347,7 +352,7 @@ func (c *checker) lostFound() error {
 			if _, err := d.Lookup(name); err == nil {
 				name += fmt.Sprintf("_%d", ip.formal)
 			}
-			c.problem("Inode %d has no directory entry: linking it as lost+found/%s", ip.addr, name)
+			c.problem("Inode %d has no directory entry: linking it as %s/%s", ip.addr, lfName, name)
 			if err := d.AddEntry(name, ondisk.Inum{Formal: ip.formal, Addr: ip.addr}, ip.typ); err != nil {
 				return err
 			}
@@ -432,19 +437,21 @@ func kindName(ip *inode) string {
 	return "file"
 }
 
-// openLostFound returns lost+found in the root directory, creating it if necessary. It returns nil
-// if there is no space.
-func (c *checker) openLostFound(root *inode) (*inode, error) {
+var errNameTaken = errors.New("the name belongs to a file that is not a directory")
+
+// openLostFound returns the directory with the given name in the root directory, creating it if
+// necessary. It returns nil if there is no space.
+func (c *checker) openLostFound(root *inode, name string) (*inode, error) {
 	d, err := fs.ReadInode(c.f, root.addr)
 	if err != nil {
 		return nil, err
 	}
-	e, err := d.Lookup("lost+found")
+	e, err := d.Lookup(name)
 	if err == nil {
 		if ip := c.find(e.Inum.Addr); ip != nil && ip.dir {
 			return ip, nil
 		}
-		return nil, fmt.Errorf("lost+found is not a directory")
+		return nil, errNameTaken
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -472,7 +479,7 @@ func (c *checker) openLostFound(root *inode) (*inode, error) {
 	if _, err := fs.NewInode(tx, num, ondisk.ModeDir|0o700, 0, rd.Num, c.cfg.Now); err != nil {
 		return nil, err
 	}
-	if err := rd.AddEntry("lost+found", num, ondisk.DTDir); err != nil {
+	if err := rd.AddEntry(name, num, ondisk.DTDir); err != nil {
 		return nil, err
 	}
 	if err := c.writeInPlace(tx); err != nil {
