@@ -30,6 +30,9 @@ var byTest = []string{
 // defaults.
 var longTests = map[string][]string{
 	"csi/test/TestMoveFromLostNode":      {"N=30"},
+	"gfs/fsck/TestEveryField":            exhaustive,
+	"gfs/fsck/TestLargeRepair":           exhaustive,
+	"gfs/fsck/TestPowerCut":              exhaustive,
 	"test/failover/TestFailover":         {"N=200"},
 	"test/failover/TestMatrix":           slices.Repeat([]string{"N=4"}, 5),
 	"test/gray/TestMatrix":               {"RACE="},
@@ -39,6 +42,10 @@ var longTests = map[string][]string{
 	"test/lifecycle/TestYear":            slices.Repeat([]string{"N=3000 RACE="}, 3),
 	"test/recovery/TestAllCombinations":  recoveryShards(8),
 }
+
+// exhaustive runs all cases of a test without the race detector, which makes it ten times slower, and the
+// usual sample with it.
+var exhaustive = []string{"RACE=", "N="}
 
 // simulations gives the number of seeds for the packages that simulate. Those seeds run without the
 // race detector, in addition to the package's ordinary part.
