@@ -40,7 +40,7 @@ func (c *checker) checkDirs() error {
 			}
 			for _, child := range sub {
 				// In a detached tree, a directory may have been checked before its parent was known.
-				if done[child] && child != addr {
+				if done[child] {
 					if err := c.checkParent(child); err != nil {
 						return err
 					}
@@ -274,6 +274,9 @@ func (c *checker) checkEntry(dir uint64, e fs.Entry) (*inode, bool, error) {
 	case ip.dir && ip.parent != 0:
 		c.problem("Directory %d: entry %q is a second link to directory %d: removing the entry", dir, e.Name, ip.addr)
 		return nil, false, nil
+	case ip.dir && c.closesCycle(dir, ip):
+		c.problem("Directory %d: entry %q makes directory %d its own ancestor: removing the entry", dir, e.Name, ip.addr)
+		return nil, false, nil
 	case ip.typ != e.Type:
 		c.problem("Directory %d: entry %q has file type %d, but inode %d has file type %d", dir, e.Name, e.Type, ip.addr, ip.typ)
 	}
@@ -291,6 +294,17 @@ func (c *checker) checkEntry(dir uint64, e fs.Entry) (*inode, bool, error) {
 		return ip, true, c.editInode(ip.addr, func(d *ondisk.Dinode) { d.Flags &^= ondisk.DISystem })
 	}
 	return ip, true, nil
+}
+
+// closesCycle reports whether dir is the directory child, which has no parent yet, or is below it.
+func (c *checker) closesCycle(dir uint64, child *inode) bool {
+	if child.found == 0 { // its entries have not been checked, so nothing is known to be below it
+		return dir == child.addr
+	}
+	for up := c.find(dir); up != nil && up.parent != 0 && up.parent != dir; up = c.find(dir) {
+		dir = up.parent
+	}
+	return dir == child.addr
 }
 
 func (c *checker) setFormal(ip *inode, n uint64) error {
