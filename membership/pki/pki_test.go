@@ -355,12 +355,13 @@ func insecure(f *Files) *tls.Config {
 
 func FuzzParseToken(f *testing.F) {
 	f.Add("bh1-aaaaaaaa-aaaaaaaaaaaaaaaaaaaaaaaaaa-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa")
+	f.Add("bh1-aaaaaaaa-aaaaaaaaaaaaaaaaaaaaaaaaaa-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa\nJaaaaaaaaaaa")
 	f.Fuzz(func(t *testing.T, s string) {
 		tok, err := ParseToken(s)
 		if err != nil {
 			return
 		}
-		if got := tok.Text(); got != strings.ToLower(strings.TrimSpace(s)) {
+		if got := tok.Text(); got != strings.ToLower(strings.Join(strings.Fields(s), "")) {
 			t.Fatalf("%q became %q", s, got)
 		}
 	})
