@@ -2,6 +2,7 @@ package fsck_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
@@ -14,7 +15,11 @@ import (
 func TestDetachedCycle(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Load(t, gfstest.Clean4096))
-	for length := 1; length <= 2; length++ {
+	for _, c := range []struct {
+		length int
+		damage uint64 // the bits that are wrong in the formal numbers of the entries
+	}{{1, 0}, {2, 0}, {1, 1 << 40}, {2, 1 << 40}} {
+		length := c.length
 		d := disk.NewOverlay(base)
 		f, err := fs.Open(d)
 		if err != nil {
@@ -29,20 +34,23 @@ func TestDetachedCycle(t *testing.T) {
 		}); err != nil || len(dirs) != length {
 			t.Fatalf("found %d directories: %v", len(dirs), err)
 		}
-		first := dirs[0].Inum.Addr
 		for i, e := range dirs {
-			addEntry(t, d, f, lookup(t, f, e.Name), "next", dirs[(i+1)%length].Inum, ondisk.DTDir)
+			next := dirs[(i+1)%length].Inum
+			next.Formal ^= c.damage
+			addEntry(t, d, f, lookup(t, f, e.Name), "next", next, ondisk.DTDir)
 			f.Drop()
 			removeEntry(t, d, f, lookup(t, f), e.Name, true)
-			first = min(first, e.Inum.Addr)
 		}
 		check(t, d, true)
 		if res, lines := check(t, d, false); res.Problems != 0 {
-			t.Errorf("after the repair of a cycle of %d, the check finds:\n%s", length, lines)
+			t.Errorf("after the repair of the cycle %+v, the check finds:\n%s", c, lines)
 		}
 		f.Drop()
-		if _, err := f.Lookup("lost+found", fmt.Sprint("lost_dir_", first)); err != nil {
-			t.Errorf("a cycle of %d is still unreachable: %v", length, err)
+		if !slices.ContainsFunc(dirs, func(e fs.Entry) bool {
+			_, err := f.Lookup("lost+found", fmt.Sprint("lost_dir_", e.Inum.Addr))
+			return err == nil
+		}) {
+			t.Errorf("the cycle %+v is still unreachable", c)
 		}
 	}
 }

@@ -388,7 +388,7 @@ func (c *checker) restoreNames(lost []*inode) (rest []*inode, err error) {
 	for _, ip := range lost {
 		at, ok := c.maybe[ip.addr]
 		up := c.find(at.dir)
-		if !ok || up == nil || !up.dir {
+		if !ok || up == nil || !up.dir || ip.dir && c.closesCycle(at.dir, ip) {
 			rest = append(rest, ip)
 			continue
 		}
