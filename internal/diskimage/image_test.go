@@ -152,6 +152,19 @@ func TestDamagedQcow2IsRefused(t *testing.T) {
 	}
 }
 
+// The contents of the disk do not depend on the table of its internal snapshots.
+func TestLostSnapshotTable(t *testing.T) {
+	t.Parallel()
+	for offset, want := range map[uint64]error{1 << 40: nil, 1<<63 - 1: nil, 1 << 63: ErrDamaged} {
+		image := sampleQcow2(t, false)
+		binary.BigEndian.PutUint32(image[60:], 1)
+		binary.BigEndian.PutUint64(image[64:], offset)
+		if _, _, err := readDisk(fileWith(t, "disk.qcow2", image)); !errors.Is(err, want) {
+			t.Errorf("a table at offset %d: got %v, want %v", offset, err, want)
+		}
+	}
+}
+
 func TestOtherFilesAreRefused(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"math/bits"
 
 	"github.com/blockhouse-san/blockhouse/internal/sparse"
@@ -41,8 +42,8 @@ func checkQcow2(file io.ReaderAt, length int64) (warnings []string, err error) {
 	if clusters > maxClusters {
 		return nil, refuse(ErrUnsupported, "the file has more than %d clusters", maxClusters)
 	}
-	if h.NbSnapshots > 0 && h.SnapshotsOffset > uint64(length) { // the library panics if the offset overflows
-		return nil, refuse(ErrTruncated, "the file has %d bytes, but the snapshot table begins at offset %d", length, h.SnapshotsOffset)
+	if h.NbSnapshots > 0 && h.SnapshotsOffset > math.MaxInt64 { // the library would panic
+		return nil, refuse(ErrDamaged, "the snapshot table has the invalid offset %d", h.SnapshotsOffset)
 	}
 	c := &checker{header: h, file: file, length: length, uses: make([]use, clusters)}
 	c.uses[0] = exclusive
