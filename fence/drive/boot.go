@@ -38,12 +38,15 @@ func (l *Leader) awaitsBoot(o *fencing.Open, nodes []members.Record, history []f
 	return why
 }
 
-// isColdStart reports whether all members that hold a lease have booted within the given time of the
-// eviction, and the victim has not. The wall clock only delays a fence here, and never completes one.
+// isColdStart reports whether all members that hold a lease have booted since shortly before the
+// eviction, and the victim has not. Until the first attempt, every admission after the eviction counts, because the
+// wall clocks of two leaders may differ widely after a boot. The wall clock only delays a fence here, and never
+// completes one.
 func isColdStart(o *fencing.Open, nodes []members.Record, history []fencing.Record, within time.Duration, s Seen) bool {
 	booted := map[string]bool{}
 	for _, h := range history {
-		if h.Event == fencing.EventAdmit && fencing.BootedAnew(h.Text) && o.Since.Sub(h.At).Abs() < within {
+		isRecent := o.Attempts == 0 && h.Index > o.Index || o.Since.Sub(h.At).Abs() < within
+		if h.Event == fencing.EventAdmit && isRecent && fencing.BootedAnew(h.Text) {
 			booted[h.Node] = true
 		}
 	}

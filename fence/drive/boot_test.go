@@ -16,22 +16,26 @@ func TestAttemptWaitsForABootingNode(t *testing.T) {
 	for name, c := range map[string]struct {
 		booted   []string
 		ago      time.Duration
+		index    uint64 // of the admissions; the eviction has index 5
+		attempts int
 		rebooted bool
 		waits    bool
 	}{
-		"an ordinary failure":            {},
-		"the victim requests admission":  {rebooted: true, waits: true},
-		"a cold start":                   {booted: []string{"n1", "n2"}, waits: true},
-		"long after a cold start":        {booted: []string{"n1", "n2"}, ago: time.Minute},
-		"one other node has rebooted":    {booted: []string{"n1"}},
-		"the victim fails after booting": {booted: []string{"n1", "n2", "n3"}},
+		"an ordinary failure":              {},
+		"the victim requests admission":    {rebooted: true, waits: true},
+		"a cold start":                     {booted: []string{"n1", "n2"}, waits: true},
+		"long after a cold start":          {booted: []string{"n1", "n2"}, ago: time.Minute},
+		"the next leader has a slow clock": {booted: []string{"n1", "n2"}, ago: time.Minute, index: 6, waits: true},
+		"reboots during a failing fence":   {booted: []string{"n1", "n2"}, ago: -time.Hour, index: 6, attempts: 1},
+		"one other node has rebooted":      {booted: []string{"n1"}},
+		"the victim fails after booting":   {booted: []string{"n1", "n2", "n3"}},
 	} {
 		var history []fencing.Record
 		for _, node := range c.booted {
 			history = append(history, fencing.Record{Event: fencing.EventAdmit, Node: node, At: evicted.Add(-c.ago),
-				Text: fencing.GoneText("a", "b")})
+				Index: c.index, Text: fencing.GoneText("a", "b")})
 		}
-		l, o := Leader{booting: map[uint64]env.Boot{}}, &fencing.Open{Node: "n3", Since: evicted}
+		l, o := Leader{booting: map[uint64]env.Boot{}}, &fencing.Open{Node: "n3", Since: evicted, Index: 5, Attempts: c.attempts}
 		s := Seen{Lease: lease, Now: env.Boot(time.Hour), Alive: func(string, uint64, string) bool { return true },
 			Rebooted: func(string, string) bool { return c.rebooted }}
 		if why := l.awaitsBoot(o, nodes, history, s); (why != "") != c.waits {

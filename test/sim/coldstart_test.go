@@ -22,7 +22,11 @@ func coldStart(seed uint64) Options {
 
 // TestColdStart checks that all nodes become members again, and that no fence agent runs.
 func TestColdStart(t *testing.T) {
+	all := []int{1763} // the leader changes between two admissions, and the new one has a different wall clock
 	for s := range seeds(t, 24) {
+		all = append(all, s)
+	}
+	for _, s := range all {
 		o := coldStart(uint64(s))
 		if r := Run(o); r.Violation != "" || r.Members != o.Nodes {
 			t.Fatalf("seed %d: %d of %d nodes are members; %s", s, r.Members, o.Nodes, r.Violation)
