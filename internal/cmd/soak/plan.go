@@ -43,7 +43,7 @@ var longTests = map[string][]string{
 	"test/recovery/TestAllCombinations":  recoveryShards(8),
 }
 
-// exhaustive runs all cases of a test without the race detector, which makes it ten times slower, and the
+// exhaustive runs the long form of a test without the race detector, which would make it too slow, and the
 // usual sample with it.
 var exhaustive = []string{"RACE=", "N="}
 
