@@ -324,7 +324,11 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 		}
 		return service.Wish{Name: name, Disabled: &yes}
 	case 2, 3, 4:
-		return service.Place{Name: name, Seq: seq, Node: node, Incarnation: max(1, inc), Now: now}
+		p := service.Place{Name: name, Seq: seq, Node: node, Incarnation: max(1, inc), Now: now}
+		if format >= service.FormatWithPlacementCheck && yes {
+			p.NextSeq = seq + 1
+		}
+		return p
 	case 5:
 		return service.Stop{Name: name, Seq: max(1, seq), Why: "it moves", To: node}
 	case 6:

@@ -74,6 +74,9 @@ type Place struct {
 	Node        string    `json:"node"`
 	Incarnation uint64    `json:"incarnation"`
 	Now         time.Time `json:"now"`
+	// NextSeq is the first ownership number that was unused when the leader planned the placement. If it
+	// is set, a conflict with that or a later ownership refuses the command. It needs FormatWithPlacementCheck.
+	NextSeq uint64 `json:"next_seq,omitempty"`
 }
 
 // Stop requests that the owner with ownership number Seq stop the service. To is the node on which
@@ -135,8 +138,10 @@ func (c Define) FSMKind() (fsm.ID, uint16, uint32) {
 }
 func (Remove) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindRemove, 1 }
 func (Wish) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Service, kindWish, 1 }
-func (Place) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Service, kindPlace, 1 }
-func (Stop) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Service, kindStop, 1 }
+func (c Place) FSMKind() (fsm.ID, uint16, uint32) {
+	return fsm.Service, kindPlace, version(c.NextSeq != 0)
+}
+func (Stop) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindStop, 1 }
 func (c Report) FSMKind() (fsm.ID, uint16, uint32) {
 	return fsm.Service, kindReport, version(c.Applied != 0)
 }
@@ -166,7 +171,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			Later: []uint32{FormatWithEdits, FormatWithDatabases}, New: func() any { return new(Define) }},
 		row(kindRemove, "service-remove", func() any { return new(Remove) }),
 		row(kindWish, "service-wish", func() any { return new(Wish) }),
-		row(kindPlace, "service-place", func() any { return new(Place) }),
+		{Number: kindPlace, Name: "service-place", Since: format, MaxVersion: 2,
+			Later: []uint32{FormatWithPlacementCheck}, New: func() any { return new(Place) }},
 		row(kindStop, "service-stop", func() any { return new(Stop) }),
 		extended(row(kindReport, "service-report", func() any { return new(Report) })),
 		row(kindLapse, "service-lapse", func() any { return new(Lapse) }),

@@ -225,6 +225,8 @@ func (m *Machine) place(c *Place) (any, error) {
 		why = fmt.Sprintf("node %s is not a cluster member with incarnation %d", c.Node, c.Incarnation)
 	case s.Disabled || s.Frozen:
 		why = "the service is disabled or frozen"
+	case m.hasLateConflict(s, c):
+		why = "the placement is out of date: a conflicting service has been placed on " + c.Node
 	}
 	if why != "" {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: why}

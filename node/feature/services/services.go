@@ -158,6 +158,9 @@ func (s *services) advance(ctx context.Context) {
 		case plan.Start:
 			i := slices.IndexFunc(c.Nodes, func(n plan.Node) bool { return n.Name == x.Node })
 			p := service.Place{Name: x.Service, Seq: x.Seq, Node: x.Node, Incarnation: c.Nodes[i].Incarnation, Now: c.Now}
+			if s.Format() >= service.FormatWithPlacementCheck {
+				p.NextSeq = c.Services.Last + 1
+			}
 			starts.Go(func() { s.place(ctx, x.String(), p) })
 		case plan.Stop:
 			s.apply(ctx, x.String(),

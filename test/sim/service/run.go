@@ -167,7 +167,7 @@ func (w *world) arrive() {
 func (w *world) found() {
 	one := func(i int) members.NewNode {
 		n := fmt.Sprintf("n%d", i)
-		return members.NewNode{Name: n, BootID: "b1", Format: service.FormatWithEdits, Roles: members.Roles{Host: true},
+		return members.NewNode{Name: n, BootID: "b1", Format: service.FormatWithPlacementCheck, Roles: members.Roles{Host: true},
 			Addresses: members.Addresses{Raft: n + ":7421"}}
 	}
 	w.must(members.Bootstrap{Cluster: "c", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: one(1)})
@@ -179,7 +179,7 @@ func (w *world) found() {
 		w.must(members.AddNode{Request: n.Name, Now: w.wall(), Token: "t", Proof: sum, Node: n})
 		w.must(members.Admit{Now: w.wall(), Node: n.Name, BootID: "b1"})
 	}
-	w.must(settings.Activate{Format: service.FormatWithEdits})
+	w.must(settings.Activate{Format: service.FormatWithPlacementCheck})
 	for i := 1; i <= nodes; i++ {
 		h := &host{name: fmt.Sprintf("n%d", i), inc: 1, boot: 1}
 		w.hosts = append(w.hosts, h)
@@ -355,7 +355,8 @@ func (w *world) lead() {
 		case plan.Start:
 			w.out.Starts++
 			r := w.member(w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h.name == s.Node })])
-			w.send(service.Place{Name: s.Service, Seq: s.Seq, Node: s.Node, Incarnation: r.Incarnation, Now: w.wall()})
+			w.send(service.Place{Name: s.Service, Seq: s.Seq, Node: s.Node, Incarnation: r.Incarnation, Now: w.wall(),
+				NextSeq: p.Services.Last + 1})
 		}
 	}
 }
