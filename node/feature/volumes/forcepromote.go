@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -22,18 +24,139 @@ import (
 // volume. Earlier leases have to expire first.
 const resumeTimeout = 8 * time.Second
 
-// readReplicas calls read with a view that has only the leases and the storage state.
-func (m *Admin) readReplicas(read func(p *status.View)) {
-	p := status.View{Leases: m.Table.Leases()}
-	m.Cluster().Read(func(view machines.View) {
-		p.Storage = view.Storage.Shared()
-		read(&p)
-	})
+func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Volume, q api.VolumeForce) (api.Done, error) {
+	switch {
+	case q.Node == "":
+		return api.Done{}, api.Errorf(api.CodeUsage, advice.Run("volume status %s", v.Name),
+			"force-promote: node is missing; specify the node whose replica to promote")
+	case q.Confirm != v.Name:
+		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("volume force-promote %s --node %s", v.Name, q.Node),
+			"force-promote: confirm by typing the name of the volume; "+
+				"writes that the replica on %s is missing will be lost permanently to this volume", q.Node)
+	case q.Operator == "":
+		return api.Done{}, api.Errorf(api.CodeUsage, "", "force-promote: operator is missing; the cluster records who requested this")
+	case q.Reason == "":
+		q.Reason = "no other replica will return"
+	}
+	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // otherwise VolumeForce below refuses the request
+	var approved *storage.Volume                        // the record that has passed the checks
+	if asSeen {
+		found, err := m.recordUnrecorded(ctx, v, q.Node)
+		if err != nil {
+			return api.Done{}, err
+		}
+		if found != nil { // the recorded replicas belong to another history, so they cannot be compared with it
+			approved, asSeen = found, false
+		}
+	}
+	if asSeen {
+		if err := m.awaitReplicaReport(ctx, v, q.Node); err != nil {
+			return api.Done{}, err
+		}
+		p := m.View(ctx)
+		if err := status.RefuseUnfilled(&p, v.Name, &v.Config, q.Node); err != nil {
+			return api.Done{}, err
+		}
+		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
+		if err := status.RefuseUnreported(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
+			return api.Done{}, err
+		}
+		nv, done, err := m.resumeWithSurvivors(ctx, v, q.Node, giveUp)
+		if err != nil {
+			return api.Done{}, err
+		}
+		if done != "" {
+			m.Log.Warn("replicas discarded by force-promote", zap.String("volume", v.Name),
+				zap.Strings("left", nv.Config.ISR), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+			m.Event("volume.forced", done+" (requested by "+q.Operator+": "+q.Reason+")",
+				map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
+			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
+		}
+		p = m.View(ctx)
+		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
+			return api.Done{}, err
+		}
+		approved = nv
+	}
+	// The lineage describes the replica as it is before its isolation, which lets it begin a new epoch.
+	c := storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node,
+		Lineage: m.ForcedLineage(ctx, v, q.Node, false), Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()}
+	res, err := m.promote(ctx, approved, &c, q.Force)
+	if err != nil {
+		return api.Done{}, err
+	}
+	m.Log.Warn("replica force-promoted", zap.String("volume", v.Name), zap.String("copy", q.Node),
+		zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+	m.Event("volume.forced", fmt.Sprintf("the replica of volume %s on %s was force-promoted by %s: %s", v.Name, q.Node,
+		q.Operator, q.Reason),
+		map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": res.Index})
+	return httpapi.Done(res, nil,
+		fmt.Sprintf("the replica on %s is now the authoritative replica of volume %s; "+
+			"any writes that it was missing are lost, except in replicas that are set aside when they return%s%s%s",
+			q.Node, v.Name, m.oldReleaseAdvice(), detachAdvice(v, &c), m.partialRollbackAdvice(c.UUID)))
 }
 
-func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.ReplicaStates) {
-	m.readReplicas(func(p *status.View) { x = status.ReplicaStatesOf(p, &v.Config) })
-	return x
+// promotionTries limits the attempts to commit one forced promotion.
+const promotionTries = 3
+
+// promote isolates the replica of c, and commits its promotion. If approved is nil, the operator saw
+// another epoch than the current one, and the state machine refuses c.
+func (m *Admin) promote(ctx context.Context, approved *storage.Volume, c *storage.VolumeForce, ignoreUsers bool) (fsm.Result, error) {
+	if approved == nil {
+		return m.commitPromotion(ctx, c, ignoreUsers)
+	}
+	v := m.IsolateReplica(ctx, approved, c.Node)
+	for try := 1; ; try++ {
+		c.Epoch = v.Config.Epoch
+		res, err := m.commitPromotion(ctx, c, ignoreUsers)
+		now := m.Storage().Volumes[c.UUID]
+		if err == nil || try == promotionTries || now == nil || !continuedAlone(&v.Config, &now.Config, c.Node) {
+			return res, err
+		}
+		v = now
+	}
+}
+
+// continuedAlone reports whether the only in-sync replica, which is on node, has begun a later epoch of the
+// same lineage. An isolated replica does that by itself. Its promotion must still be committed, because
+// only the new lineage sets the other replicas aside (SAFETY §1.48).
+func continuedAlone(was, is *replica.Config, node string) bool {
+	alone := []string{node}
+	return is.Epoch > was.Epoch && is.Lineage == was.Lineage && slices.Equal(was.ISR, alone) && slices.Equal(is.ISR, alone)
+}
+
+// commitPromotion completes c and commits it.
+func (m *Admin) commitPromotion(ctx context.Context, c *storage.VolumeForce, ignoreUsers bool) (fsm.Result, error) {
+	if !ignoreUsers {
+		if err := m.guardPromotion(ctx, c); err != nil {
+			return fsm.Result{}, explainPromotion(err, c.Node)
+		}
+	}
+	if err := m.rebuildForPromotion(ctx, c); err != nil {
+		return fsm.Result{}, err
+	}
+	res, err := m.Apply(ctx, *c)
+	if err != nil {
+		return res, explainPromotion(err, c.Node)
+	}
+	return res, nil
+}
+
+// oldReleaseAdvice returns a warning if the cluster may have nodes that cannot set a replica aside.
+func (m *Admin) oldReleaseAdvice() string {
+	if m.Format() >= core.FormatWithSetAside {
+		return ""
+	}
+	return "; a node with release 0.3.0 or older overwrites its replica instead, so upgrade it before you start it"
+}
+
+// replicaView returns a view that has only the leases and the storage state.
+func (m *Admin) replicaView() *status.View {
+	return &status.View{Leases: m.Table.Leases(), Storage: m.Storage()}
+}
+
+func (m *Admin) replicaStatesOf(v *storage.Volume) status.ReplicaStates {
+	return status.ReplicaStatesOf(m.replicaView(), &v.Config)
 }
 
 // resumeWithSurvivors makes the running replicas serve a volume again, on an operator's request.
@@ -57,7 +180,7 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 		return v, "", nil
 	}
 
-	nv, done := *v, "volume "+v.Name+" is available again, and no replica had to be discarded"
+	nv, done := *v, "volume "+v.Name+" continues, and no replica had to be discarded"
 	if lost := slices.Concat(p.Dead, p.Unopened); len(lost) > 0 {
 		primary := node
 		if slices.Contains(p.Waiting, v.Config.Primary) {
@@ -81,6 +204,9 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 	}) {
 		return &nv, done, nil
 	}
+	if len(m.replicaStatesOf(&nv).Able) > 0 { // a promotion would now be refused
+		return &nv, done + "; the replicas are still starting, so check " + advice.Run("volume status %s", v.Name), nil
+	}
 	return &nv, "", nil
 }
 
@@ -97,10 +223,15 @@ func mayStillServeError(v *storage.Volume, node string) error {
 // itself is out of sync, IsolateReplica changes nothing, because a replica that could take over has
 // every acknowledged write. A restored volume that is still unproven is not served by any node, so
 // it qualifies.
+//
+// A stuck volume whose other in-sync replicas are all dead is left as it is. The promotion itself removes
+// them, so the replica cannot serve before that is committed.
 func (m *Admin) IsolateReplica(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
 	p := m.replicaStatesOf(v)
 	stuck := len(p.Able) == 0 && len(p.Silent) == 0
-	if !stuck && !v.Unproven() || len(v.Config.ISR) == 1 || !v.Config.InSync(node) {
+	hasLivePeer := slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !slices.Contains(p.Dead, n) })
+	needed := stuck && hasLivePeer || v.Unproven() && len(v.Config.ISR) > 1
+	if !needed || !v.Config.InSync(node) {
 		return v
 	}
 	if nv, err := m.shrinkInSyncSet(ctx, v, replica.Narrow(&v.Config, node, []string{node})); err == nil {

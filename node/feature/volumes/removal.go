@@ -68,24 +68,22 @@ func neededError(v *storage.Volume, node string) error {
 // isDispensable reports whether it is certain that no replica is waiting for the replica on node to
 // return, and that this replica is not the best one that remains.
 func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
-	c, x := &v.Config, m.replicaStatesOf(v)
+	c, p := &v.Config, m.replicaView()
+	x := status.ReplicaStatesOf(p, c)
 	hasPrimary := slices.Contains(x.Able, c.Primary)
 	switch {
 	case v.State != storage.Ready || !slices.Contains(c.Members(), node):
 		return true
 	case !c.InSync(node):
-		var superseded bool
-		m.readReplicas(func(p *status.View) { superseded = status.IsSuperseded(p, v, node) })
 		// A broken replica must not block the copy from a primary whose disk is failing.
-		r := m.Table.Leases()[c.Primary].Report(c.UUID)
+		r := p.Leases[c.Primary].Report(c.UUID)
 		serves := hasPrimary && r != nil && r.Replica != nil && r.Replica.Role == core.Serving
-		return superseded || serves && m.replicaIsBroken(v, node)
+		return status.IsSuperseded(p, v, node) || serves && m.replicaIsBroken(v, node)
 	case len(c.ISR) == 1:
 		return true // the state machine protects the last in-sync replica
 	case x.Stuck():
-		leases := m.Table.Leases()
 		return slices.Contains(x.Waiting, node) && slices.ContainsFunc(x.Waiting, func(n string) bool {
-			r := leases[n].Report(c.UUID)
+			r := p.Leases[n].Report(c.UUID)
 			if n == node {
 				return r != nil && r.Unfilled
 			}

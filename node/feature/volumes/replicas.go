@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
@@ -20,7 +19,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
 
@@ -237,92 +235,6 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 	res, err := m.removeDispensable(ctx, &v, req.Node, erasure.ByUser)
 	return httpapi.Done(res, err, fmt.Sprintf("the replica of volume %s on %s was removed, and its data will be erased",
 		v.Name, req.Node))
-}
-
-func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Volume, q api.VolumeForce) (api.Done, error) {
-	switch {
-	case q.Node == "":
-		return api.Done{}, api.Errorf(api.CodeUsage, advice.Run("volume status %s", v.Name),
-			"force-promote: node is missing; specify the node whose replica to promote")
-	case q.Confirm != v.Name:
-		return api.Done{}, api.Errorf(api.CodeRefused, advice.Run("volume force-promote %s --node %s", v.Name, q.Node),
-			"force-promote: confirm by typing the name of the volume; "+
-				"writes that the replica on %s is missing will be lost permanently to this volume", q.Node)
-	case q.Operator == "":
-		return api.Done{}, api.Errorf(api.CodeUsage, "", "force-promote: operator is missing; the cluster records who requested this")
-	case q.Reason == "":
-		q.Reason = "no other replica will return"
-	}
-	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // otherwise VolumeForce below refuses the request
-	if asSeen {
-		found, err := m.recordUnrecorded(ctx, v, q.Node)
-		if err != nil {
-			return api.Done{}, err
-		}
-		if found != nil { // the recorded replicas belong to another history, so they cannot be compared with it
-			q.Epoch, asSeen = m.IsolateReplica(ctx, found, q.Node).Config.Epoch, false
-		}
-	}
-	if asSeen {
-		if err := m.awaitReplicaReport(ctx, v, q.Node); err != nil {
-			return api.Done{}, err
-		}
-		p := m.View(ctx)
-		if err := status.RefuseUnfilled(&p, v.Name, &v.Config, q.Node); err != nil {
-			return api.Done{}, err
-		}
-		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
-		if err := status.RefuseUnreported(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
-			return api.Done{}, err
-		}
-		nv, done, err := m.resumeWithSurvivors(ctx, v, q.Node, giveUp)
-		if err != nil {
-			return api.Done{}, err
-		}
-		if done != "" {
-			m.Log.Warn("replicas discarded by force-promote", zap.String("volume", v.Name),
-				zap.Strings("left", nv.Config.ISR), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
-			m.Event("volume.forced", done+" (requested by "+q.Operator+": "+q.Reason+")",
-				map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
-			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
-		}
-		p = m.View(ctx)
-		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
-			return api.Done{}, err
-		}
-		q.Epoch = m.IsolateReplica(ctx, nv, q.Node).Config.Epoch
-	}
-	c := storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node,
-		Lineage: m.ForcedLineage(ctx, v, q.Node, false), Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()}
-	if !q.Force {
-		if err := m.guardPromotion(ctx, &c); err != nil {
-			return api.Done{}, explainPromotion(err, q.Node)
-		}
-	}
-	if err := m.rebuildForPromotion(ctx, &c); err != nil {
-		return api.Done{}, err
-	}
-	res, err := m.Apply(ctx, c)
-	if err != nil {
-		return api.Done{}, explainPromotion(err, q.Node)
-	}
-	m.Log.Warn("replica force-promoted", zap.String("volume", v.Name), zap.String("copy", q.Node),
-		zap.String("operator", q.Operator), zap.String("reason", q.Reason))
-	m.Event("volume.forced", fmt.Sprintf("the replica of volume %s on %s was force-promoted by %s: %s", v.Name, q.Node,
-		q.Operator, q.Reason),
-		map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": res.Index})
-	return httpapi.Done(res, nil,
-		fmt.Sprintf("the replica on %s is now the authoritative replica of volume %s; "+
-			"any writes that it was missing are lost, except in replicas that are set aside when they return%s%s%s",
-			q.Node, v.Name, m.oldReleaseAdvice(), detachAdvice(v, &c), m.partialRollbackAdvice(c.UUID)))
-}
-
-// oldReleaseAdvice returns a warning if the cluster may have nodes that cannot set a replica aside.
-func (m *Admin) oldReleaseAdvice() string {
-	if m.Format() >= core.FormatWithSetAside {
-		return ""
-	}
-	return "; a node with release 0.3.0 or older overwrites its replica instead, so upgrade it before you start it"
 }
 
 // CheckReplicasOf returns an error if a volume needs its replica on a node that is about to leave.
