@@ -116,3 +116,34 @@ func TestRestoreInPlaceOfAFaultedVolume(t *testing.T) {
 		t.Errorf("n3 exports %q", got)
 	}
 }
+
+// The surviving replica has newer data than the backup, so status must not tell the operator to restore.
+func TestSurvivingReplicaComesBeforeABackup(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n2, n3 := w.Nodes[0], w.Nodes[1], w.Nodes[2]
+	w.replicatedVolume("", "n1", "n3")
+	w.must(n1, "volume handover v --to n3")
+	restore := w.backUpV(n3)
+	w.writeExtent(0, "after the backup")
+	w.awaitInSync("n1", "n3")
+	w.powerOff(w.Nodes...)
+	w.powerOn(n1, n2)
+	w.eventually("n3 is fenced", func() error {
+		_, err := n1.Command(t.Context(), "clusteradm fence_manual n3 --yes-i-reset-it n3")
+		return err
+	})
+	w.eventually("status names the restore only as the last resort", func() error {
+		s, err := w.status()
+		p := cluster.Problem(s, api.ProblemBackupRestorable, "vault/v")
+		if p == nil || strings.Contains(p.Command, "restore") || !strings.Contains(p.Action, restore) {
+			return fmt.Errorf("the problem is %+v: %w", p, err)
+		}
+		return nil
+	})
+	w.must(n1, "volume force-promote v --node n1 --confirm v")
+	w.expectSector("v", "after the backup")
+	w.powerOn(n3)
+	w.awaitInSync("n3")
+	w.awaitSetAside("n3")
+}

@@ -403,12 +403,17 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 			if online > 0 && online < v.IntendedReplicas() {
 				command += " --replicas " + advice.Quote(strconv.Itoa(online))
 			}
+			action := "bring a node with a replica back online; only if its replicas are lost permanently, restore the backup; " +
+				"the volume keeps its WWID and its LUNs"
+			if slices.ContainsFunc(v.Config.Members(), func(node string) bool { return p.Leases[node].Left > 0 }) {
+				action = "an online node has a replica that may be newer than the backup, so try to recover the volume first; " +
+					"only if that replica is older or unusable, run " + command
+				command = advice.Run("volume status %s", v.Name)
+			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
 				Name: x.Repository + "/" + v.Name, What: "the faulted volume " + v.Name + " has a backup in " + x.Repository,
-				Cause: "its last good backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
-				Action: "bring a node with a replica back online; only if its replicas are lost permanently, restore the backup; " +
-					"the volume keeps its WWID and its LUNs",
-				Command: command})
+				Cause:  "its last good backup was taken at " + backup.Time.UTC().Format("2006-01-02 15:04 MST"),
+				Action: action, Command: command})
 		}
 	}
 	return out
