@@ -106,11 +106,15 @@ func (w *world) restore() {
 		q.Lost = plan.Lost
 		return w.send(n, "POST", api.PathRestore, q, nil)
 	})
+	var promoted []api.Volume
 	if w.rnd.IntN(2) == 0 {
 		w.powerOn(pick(w.rnd, w.others(n)))
-		w.promoteWaiting(records)
+		promoted = w.promoteWaiting(records)
 	}
 	w.powerOn(w.Nodes...)
+	for _, record := range promoted {
+		w.removeReplicasAgain(record)
+	}
 	w.reconcile(nil)
 }
 
@@ -127,8 +131,9 @@ func (w *world) recoverOn(n *cluster.Node, command func() error) {
 }
 
 // promoteWaiting promotes one replica of a volume that waits for the machine that is still off. The
-// replica was in sync according to records, so the promotion must lose nothing.
-func (w *world) promoteWaiting(records []api.Volume) {
+// replica was in sync according to records, so the promotion must lose nothing. It returns the records
+// of the promoted volumes.
+func (w *world) promoteWaiting(records []api.Volume) (promoted []api.Volume) {
 	w.t.Helper()
 	w.awaitMembers()
 	for _, now := range list[api.Volume](w, api.PathVolumes) {
@@ -141,8 +146,24 @@ func (w *world) promoteWaiting(records []api.Volume) {
 			if w.Node(name).Running() && slices.Contains(now.Replicas, name) {
 				err := w.try("POST", api.PathVolumes+"/"+now.UUID+"/force", promotion(now, name), nil)
 				w.logf("promoting %s on %s: %v", now.Name, name, err)
+				if err == nil {
+					promoted = append(promoted, records[i])
+				}
 				break
 			}
+		}
+	}
+	return promoted
+}
+
+// removeReplicasAgain removes the replicas that a volume no longer had before the restore. A forced
+// promotion keeps the replica of a node that is off, because the cluster cannot see that it was erased.
+func (w *world) removeReplicasAgain(before api.Volume) {
+	w.t.Helper()
+	v := &modelVolume{uuid: before.UUID, name: before.Name}
+	for _, node := range w.show(v).Replicas {
+		if !slices.Contains(before.Replicas, node) {
+			w.removeReplica(v, node)
 		}
 	}
 }
