@@ -52,13 +52,13 @@ func (f File) Encrypted() bool {
 	return keyErr == nil || idErr == nil
 }
 
-// Create durably stores a new random key. It never replaces a key file, and returns fs.ErrExist
-// instead.
+// Create durably stores a new random key. It never replaces a file that may hold a key, and returns
+// fs.ErrExist instead.
 func (f File) Create(keys Keys) error {
 	switch _, err := os.Lstat(f.Path()); {
-	case err == nil:
+	case err == nil && !f.isWiped():
 		return fs.ErrExist
-	case !errors.Is(err, fs.ErrNotExist):
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	case len(keys.Masters) == 0:
 		return ErrNoMaster
@@ -69,6 +69,12 @@ func (f File) Create(keys Keys) error {
 		return err
 	}
 	return f.write(s)
+}
+
+// isWiped reports whether the key file has only zeroes, which is how an interrupted Destroy leaves it.
+func (f File) isWiped() bool {
+	b, err := os.ReadFile(f.Path())
+	return err == nil && len(bytes.Trim(b, "\x00")) == 0
 }
 
 // Load returns the replica's key. One intact slot is sufficient.

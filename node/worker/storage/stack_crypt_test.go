@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/internal/volumekey"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -75,5 +76,28 @@ func TestMissingKeyIsNeverRecreated(t *testing.T) {
 	v.Encrypted = false
 	if _, err := openStore(t.Context(), w, v); err == nil {
 		t.Error("the ciphertext was opened as a plain volume")
+	}
+}
+
+// A power cut has interrupted an erasure, and a forced quorum has lost the order that would repeat it.
+func TestWipedKeyIsReplacedOnlyWithoutData(t *testing.T) {
+	w, v, d := encryptedStore(t)
+	if err := errors.Join(d.Close(), os.WriteFile(w.files().keyFile(theID).Path(), make([]byte, 8192), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openStore(t.Context(), w, v); !errors.Is(err, volumekey.ErrDamaged) {
+		t.Fatalf("open with a data file: %v", err)
+	}
+	for _, path := range w.files().layerFiles(theID) {
+		if err := os.RemoveAll(path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d, err := openStore(t.Context(), w, v)
+	if err != nil {
+		t.Fatalf("create a new replica: %v", err)
+	}
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
 	}
 }
