@@ -191,9 +191,11 @@ func (s deviceStack) erase(id string) (err error) {
 			err = errors.Join(err, e)
 		}
 	}
+	if found { // a power cut must not bring the data file back without its key
+		err = errors.Join(err, file.SyncDir(s.dir))
+	}
 	err = errors.Join(err, s.keys.destroy(s.keyFile(id)))
 	if found {
-		err = errors.Join(err, file.SyncDir(s.dir))
 		s.log.Info("erased the local files of a removed volume", zap.String("uuid", id))
 	}
 	return err
