@@ -406,8 +406,8 @@ func adviseRestores(p status.View, s *state) (out []api.Problem) {
 			action := "bring a node with a replica back online; only if its replicas are lost permanently, restore the backup; " +
 				"the volume keeps its WWID and its LUNs"
 			if slices.ContainsFunc(v.Config.Members(), func(node string) bool { return p.Leases[node].Left > 0 }) {
-				action = "an online node has a replica that may be newer than the backup, so try to recover the volume first; " +
-					"only if that replica is older or unusable, run " + command
+				action = "the replicas may be newer than the backup, so bring all their nodes online and try to recover the volume; " +
+					"only if every replica is older or lost permanently, run " + command
 				command = advice.Run("volume status %s", v.Name)
 			}
 			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemBackupRestorable, Kind: "backup",
