@@ -162,9 +162,17 @@ func (w *world) removeReplicasAgain(before api.Volume) {
 	w.t.Helper()
 	v := &modelVolume{uuid: before.UUID, name: before.Name}
 	for _, node := range w.show(v).Replicas {
-		if !slices.Contains(before.Replicas, node) {
-			w.removeReplica(v, node)
+		if slices.Contains(before.Replicas, node) {
+			continue
 		}
+		w.logf("%s loses its replica on %s again", v.name, node)
+		w.eventually("the replica is removed", func() error {
+			if !slices.Contains(w.show(v).Replicas, node) {
+				return nil
+			}
+			// The record may list a snapshot only there, because that was removed after the save too.
+			return w.try("DELETE", v.path("replicas", node)+"?discard_snapshots=1", nil, nil)
+		})
 	}
 }
 
