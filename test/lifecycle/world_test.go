@@ -304,6 +304,11 @@ func (w *world) obey(h *hand) {
 		}
 		if time.Since(since) > w.patience {
 			for _, c := range commands {
+				if strings.HasPrefix(c, "clusteradm volume adopt ") && strings.Contains(did.String(), "# clusteradm volume force-promote ") {
+					// Status also offers to discard the loser. The ledger then shows whether the winner has all data.
+					w.discardSetAside()
+					continue
+				}
 				if c == "clusteradm cluster save FILE" {
 					c = w.saveCommand()
 				} else if blank.MatchString(c) || w.boots(c) {
