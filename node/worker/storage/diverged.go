@@ -142,7 +142,9 @@ func (w *worker) keepLeftovers(want *desired) {
 			c := &rec.Config
 			worker := want.storage.Workers[c.Primary]
 			if !continuedWithout(rec, want.node) || worker == nil || worker.Incarnation != c.Incarnation || w.vols[id] != nil {
-				waiting = append(waiting, id) // force-promote may still need this replica
+				if !w.files().isUnfilled(id) {
+					waiting = append(waiting, id) // force-promote may still need this replica
+				}
 				continue
 			}
 			if err := w.keepDiverged(rec, want.node); err != nil {

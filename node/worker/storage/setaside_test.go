@@ -135,6 +135,24 @@ func TestRemovedLoserIsSetAside(t *testing.T) {
 	}
 }
 
+func TestUnfilledLeftoverIsNotReported(t *testing.T) {
+	w, v := losingReplica(t)
+	v.Config.Others = nil
+	want := &desired{node: "n1", storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: v}}}
+	(&setAsideFeature{worker: w}).load()
+	w.keepLeftovers(want)
+	if len(*w.aside.unlisted.Load()) != 1 {
+		t.Fatal("the complete replica is not reported")
+	}
+	if err := os.WriteFile(w.files().unfilledMarkPath(theID), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.keepLeftovers(want)
+	if len(*w.aside.unlisted.Load()) != 0 {
+		t.Error("the unfilled replica is offered for a promotion")
+	}
+}
+
 func canceled(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
