@@ -176,25 +176,26 @@ func TestUndeleteAfterAForcedQuorum(t *testing.T) {
 	}
 }
 
-// n3 is lost while the only replica moves from n1 to n2, so its log has n2 as a new replica.
-func TestForcedQuorumDuringAMove(t *testing.T) {
-	t.Parallel()
-	w := newCluster(t, setup{nodes: 3})
-	n1, n2, n3 := w.Nodes[0], w.Nodes[1], w.Nodes[2]
+// forceAfterAMissedMove moves the only replica of v from n1 to n2, and then forces the quorum on n3, whose log
+// has n2 as a new replica. The command begin starts the move, and the commands in finish complete it.
+func (w *world) forceAfterAMissedMove(begin string, finish ...string) {
+	t, n1, n2 := w.t, w.Nodes[0], w.Nodes[1]
+	t.Helper()
 	w.addLUN("n1")
 	images, _ := filepath.Glob(filepath.Join(n1.Dir, "data/volumes/*.img"))
 	obstacle := filepath.Join(n2.Dir, "data/volumes", filepath.Base(images[0])) // stands for a long synchronization
 	if err := os.MkdirAll(filepath.Join(obstacle, "x"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	w.must(n1, "volume replica add v n2")
+	w.must(n1, "%s", begin)
 	w.loseN3()
 	if err := os.RemoveAll(obstacle); err != nil {
 		t.Fatal(err)
 	}
 	w.eventually("n2 is in sync", func() error { return w.inSync("v", "n2") })
-	w.must(n1, "volume handover v --to n2")
-	w.must(n1, "volume replica remove v n1 --yes")
+	for _, command := range finish {
+		w.must(n1, "%s", command)
+	}
 	w.eventually("the old replica is erased", func() error {
 		if _, err := os.Stat(images[0]); err == nil {
 			return errors.New("it is still there")
@@ -203,9 +204,32 @@ func TestForcedQuorumDuringAMove(t *testing.T) {
 	})
 	w.rewrite("v")
 	w.forceOnN3()
+}
+
+func TestForcedQuorumDuringAMove(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n3 := w.Nodes[2]
+	w.forceAfterAMissedMove("volume replica add v n2", "volume handover v --to n2", "volume replica remove v n1 --yes")
 	w.awaitSuggestion(n3, "volume force-promote v --node n2")
 	w.awaitRefusal(n3, "volume replica remove v n2 --yes", "may have the newest data that remains")
 	w.must(n3, "volume force-promote v --node n2 --confirm v")
+	w.rewrite("v")
+}
+
+// No command treats the replica on n2 as empty because the record says that it is unfinished.
+func TestForcedQuorumDuringAReplacement(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n3 := w.Nodes[0], w.Nodes[2]
+	const promote = "volume force-promote v --node n2"
+	w.forceAfterAMissedMove("volume replica replace v n1 n2 --yes")
+	w.awaitSuggestion(n3, promote)
+	w.awaitRefusal(n3, "volume replica replace v n1 n3 --yes", "may have the newest data that remains")
+	w.powerOff(n1)
+	w.must(n3, "fence_manual n1 --yes-i-reset-it n1")
+	w.awaitRefusal(n3, "node replace n1 --give-up v --yes", promote)
+	w.must(n3, promote+" --confirm v")
 	w.rewrite("v")
 }
 

@@ -150,6 +150,8 @@ func (r NodeReplacement) lossesWithReplica(v *storage.Volume, pins storage.Pins,
 		doubt, _, _ = strings.Cut(w.Cause, ";")
 	} else if !served {
 		doubt = "no other replica serves the volume"
+	} else if status.HasLastSourceData(r.View, v, r.Node) {
+		doubt = "no other replica has finished copying the source of the clone, which is not available"
 	}
 	if doubt != "" && v.Made(r.Node) {
 		out = append(out, dataLoss{v.Name + "/" + r.Node, "its replica of volume " + v.Name + " (" + doubt + ")"})

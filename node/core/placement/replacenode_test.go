@@ -61,6 +61,9 @@ func TestReplacementGivesUpOnlyNamedData(t *testing.T) {
 		}, "v0/n3"},
 		"blocks are unverified":   {func(m *model, _ *storage.Volume) { m.Unverified = map[string]struct{}{"v0": {}} }, "v0/n3"},
 		"no other replica serves": {func(m *model, _ *storage.Volume) { delete(m.Leases, "n1") }, "v0/n3"},
+		"no other replica has copied a lost source": {func(_ *model, v *storage.Volume) {
+			v.Origin, v.Filling = &storage.Origin{Volume: "lost"}, []string{"n1", "n2"}
+		}, "v0/n3"},
 	} {
 		m, v := modelWithLostNode()
 		c.change(m, v)

@@ -86,6 +86,18 @@ func OnlineHolders(p *View, volume string, s *storage.Snapshot) []string {
 	})
 }
 
+// HasLastSourceData reports whether the replica on node has the only available copy of the data that a clone
+// got from its source. The other in-sync replicas are then still copying a snapshot that no online node has.
+// It uses only p.Storage and p.Leases.
+func HasLastSourceData(p *View, v *storage.Volume, node string) bool {
+	if v.Origin == nil || v.IsView() || v.IsFilling(node) || !p.mayHaveData(v, node) ||
+		slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !v.IsFilling(n) }) {
+		return false
+	}
+	s := p.Storage.SnapshotOf(v.Origin)
+	return s == nil || len(OnlineHolders(p, v.Origin.Volume, s)) == 0
+}
+
 // CloneTasks returns a task for each replica that is copying a snapshot.
 func CloneTasks(p View) (out []api.Task) {
 	for _, v := range p.Storage.Volumes {

@@ -67,17 +67,24 @@ func (p *View) wasComplete(c *replica.Config, node string) bool {
 	return (o == nil || o.State != core.NewCopy) && p.replicaData(c, node).freshness != unfilled
 }
 
+// mayHaveData reports whether the replica on node was once complete, or may have been although the record
+// lists it as new. A forced promotion records the other replicas as new, but they keep their data until the
+// resync. After a forced quorum, a new replica may have been filled in the discarded history.
+func (p *View) mayHaveData(v *storage.Volume, node string) bool {
+	c := &v.Config
+	h := p.replicaData(c, node)
+	overruled := v.Forced != nil && h.since == v.Forced.Epoch
+	return h.freshness != unfilled && (overruled || c.RolledBack() || p.wasComplete(c, node))
+}
+
 // IsSuperseded reports whether the out-of-sync replica on node is of no use for a recovery. That holds if it
 // was never complete, or if a readable replica is at least as good. It uses only p.Storage and p.Leases.
 func IsSuperseded(p *View, v *storage.Volume, node string) bool {
-	c := &v.Config
-	mine := p.replicaData(c, node)
-	// A forced promotion records the other replicas as new, but they keep their data until the resync.
-	overruled := v.Forced != nil && mine.since == v.Forced.Epoch
-	// After a forced quorum, a replica that is recorded as new may have been filled in the discarded history.
-	if mine.freshness == unfilled || !p.wasComplete(c, node) && !overruled && !c.RolledBack() {
+	if !p.mayHaveData(v, node) {
 		return true
 	}
+	c := &v.Config
+	mine := p.replicaData(c, node)
 	return slices.ContainsFunc(c.Members(), func(n string) bool {
 		h := p.replicaData(c, n)
 		asNew := h.newer(mine) || h.freshness == behind && h.since == mine.since

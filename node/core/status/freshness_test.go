@@ -210,7 +210,7 @@ func TestUnfilledReplicaIsNotAdvised(t *testing.T) {
 			p.Leases["a"].Volumes[0].Unfilled = unfilled
 			v := p.Storage.Volumes["u"]
 			text := fmt.Sprint(SuspendedAdvice(&p, &v.Config, "v1")) + fmt.Sprint(LostNodeAdvice(&p, v, "b")) +
-				lastResortAdvice(&p, &v.Config, "v1")
+				lastResortAdvice(&p, v)
 			err := RefuseUnfilled(&p, "v1", &v.Config, "a")
 			if strings.Contains(text, "force-promote") == unfilled || (err != nil) != unfilled {
 				t.Errorf("in sync: %v, unfilled: %v: advice %q, refusal %v", c.ISR, unfilled, text, err)

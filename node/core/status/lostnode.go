@@ -36,7 +36,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 			"delete it, starting with " + deleteVolumeCommand(p, v), show
 	case len(inSync) > 0 && !c.InSync(other):
 		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
-			cmp.Or(lastResortAdvice(p, c, v.Name), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
+			cmp.Or(lastResortAdvice(p, v), ", or delete the volume, starting with "+deleteVolumeCommand(p, v)), show
 	case other == "":
 		outdated := anotherWithData(p, c, node)
 		if outdated != "" && AllFenced(p, c) {
@@ -47,7 +47,10 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 			return "bring another node with a replica of " + v.Name + " back online, " +
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
-		return "", ""
+		if action, command = unrecordedDataAdvice(p, v); action != "" {
+			action += ", or delete the volume, starting with " + deleteVolumeCommand(p, v)
+		}
+		return action, command
 	case !c.InSync(other) && slices.Equal(c.ISR, []string{node}):
 		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes",
 			forcePromoteCommand(v.Name, other)
@@ -74,6 +77,30 @@ func anotherWithData(p *View, c *replica.Config, node string) string {
 		}
 	}
 	return ""
+}
+
+// unrecordedDataAdvice returns the advice for a replica that may have the data of v, although the record does
+// not list it or lists it as new. It returns empty strings if there is no such replica.
+func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
+	c, found, away := &v.Config, p.nodeWithUnlisted(v.Config.UUID), ""
+	for _, o := range c.Others {
+		switch h := p.replicaData(c, o.Node); {
+		case p.wasComplete(c, o.Node) || !p.mayHaveData(v, o.Node):
+		case !h.reported || h.diskFailing:
+			away = cmp.Or(away, o.Node)
+		case c.RolledBack(): // otherwise the node has compared the replica, and has set it aside if it was newer
+			found = cmp.Or(found, o.Node)
+		}
+	}
+	switch {
+	case found != "":
+		return "force-promote the replica on " + found + ", which may be complete although the cluster state does not say so",
+			forcePromoteCommand(v.Name, found)
+	case away != "":
+		return "bring the replica on " + away + " back online, because it may have data from before a forced promotion, " +
+			"a forced quorum or a restore", advice.Run("node show %s", away)
+	}
+	return "", ""
 }
 
 func deleteVolumeCommand(p *View, v *storage.Volume) string {

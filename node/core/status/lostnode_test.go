@@ -1,14 +1,20 @@
 package status
 
 import (
+	"cmp"
+	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // The advice for removing node x gives a volume up only if no other node may have its data.
@@ -50,6 +56,50 @@ func TestLostNodeAdvice(t *testing.T) {
 		}
 		if c.want != giveUp {
 			checkWording(t, name, action)
+		}
+	}
+}
+
+// The record lists the replica on a as new, or not at all, although that replica may have the only data.
+func TestUnrecordedDataIsNotGivenUp(t *testing.T) {
+	t.Parallel()
+	const force, bringBack = "clusteradm volume force-promote v1 --node a", "clusteradm node show a"
+	forcedQuorum := func(_ *View, v *storage.Volume) { v.Config.Lineage = core.RollbackLineage(7) }
+	promotion := func(_ *View, v *storage.Volume) { v.Forced = &storage.Forced{Epoch: 3} }
+	for name, c := range map[string]struct {
+		runs   bool
+		change func(*View, *storage.Volume)
+		want   string
+	}{
+		"online after a forced quorum":     {true, forcedQuorum, force},
+		"offline after a forced quorum":    {false, forcedQuorum, bringBack},
+		"offline after a forced promotion": {false, promotion, bringBack},
+		"added after a forced promotion":   {false, func(_ *View, v *storage.Volume) { v.Forced = &storage.Forced{Epoch: 2} }, ""},
+		"unfilled after a forced quorum": {true, func(p *View, v *storage.Volume) {
+			forcedQuorum(p, v)
+			p.Leases["a"].Volumes[0].Unfilled = true
+		}, ""},
+		"unlisted": {false, func(p *View, v *storage.Volume) {
+			v.Config.Others = nil
+			p.Leases["a"] = lease.Seen{Left: time.Second, Renewal: lease.Renewal{
+				Reports: map[string]json.RawMessage{ipc.SetAsideFeature: []byte(`{"unlisted":["u"]}`)}}}
+		}, force},
+	} {
+		reports := map[string]replica.State{}
+		if c.runs {
+			reports["a"] = replica.State{}
+		}
+		p := viewWithReplicas(replica.Config{Primary: "x", ISR: []string{"x"},
+			Others: []replica.Other{{Node: "a", State: core.NewCopy, Since: 3}}}, reports)
+		p.Members.Members["x"].Status = members.Fenced
+		v := p.Storage.Volumes["u"]
+		c.change(&p, v)
+		if action, command := LostNodeAdvice(&p, v, "x"); command != c.want {
+			t.Errorf("%s: %s: %s; want %q", name, action, command, c.want)
+		}
+		_, action, _ := downAdvice(p, &api.Volume{UUID: "u", Name: "v1", Primary: "x", Replicas: v.Config.Members()})
+		if !strings.Contains(action, cmp.Or(c.want, "node replace x")) {
+			t.Errorf("%s: status advises: %s", name, action)
 		}
 	}
 }

@@ -39,16 +39,25 @@ func (p *View) NodeWithSetAside(v *storage.Volume) string {
 	return ""
 }
 
-// unlistedReplicaNote returns an addition to the cause of a volume that is down, if a node reports a
-// replica that the volume's record does not list.
-func (p *View) unlistedReplicaNote(uuid string) string {
+// nodeWithUnlisted returns a node that reports a replica which the volume's record does not list, or "".
+func (p *View) nodeWithUnlisted(uuid string) string {
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
 		if slices.Contains(SetAsideReportOf(p.Leases[node]).Unlisted, uuid) {
-			return "; " + node + " also has a replica, which the cluster state does not list and which may be the newest; " +
-				"you can force-promote that replica, and it is set aside if you promote another one"
+			return node
 		}
 	}
 	return ""
+}
+
+// unlistedReplicaNote returns an addition to the cause of a volume that is down, if a node reports a
+// replica that the volume's record does not list.
+func (p *View) unlistedReplicaNote(uuid string) string {
+	node := p.nodeWithUnlisted(uuid)
+	if node == "" {
+		return ""
+	}
+	return "; " + node + " also has a replica, which the cluster state does not list and which may be the newest; " +
+		"you can force-promote that replica, and it is set aside if you promote another one"
 }
 
 // SetAsideProblems returns the problems that the nodes report about their volume directories.

@@ -7,6 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -108,13 +109,15 @@ func bestRunningReplica(p *View, c *replica.Config) (best string) {
 	return best
 }
 
-// lastResortAdvice returns the advice on which replica to promote if the only in-sync replica never
-// returns, or "" if there is no candidate.
-func lastResortAdvice(p *View, c *replica.Config, name string) string {
-	best := bestRunningReplica(p, c)
-	if best == "" {
-		return ""
+// lastResortAdvice returns the advice on which replica to use if the in-sync replicas never return, or ""
+// if there is no candidate.
+func lastResortAdvice(p *View, v *storage.Volume) string {
+	if best := bestRunningReplica(p, &v.Config); best != "" {
+		return "; if that is impossible, force-promote the replica on " + best + ", which is missing writes: " +
+			forcePromoteCommand(v.Name, best)
 	}
-	return "; if that is impossible, force-promote the replica on " + best + ", which is missing writes: " +
-		forcePromoteCommand(name, best)
+	if action, command := unrecordedDataAdvice(p, v); action != "" {
+		return "; if that is impossible, " + action + ": " + command
+	}
+	return ""
 }

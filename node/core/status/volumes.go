@@ -341,8 +341,9 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 		return api.ProblemVolumeFailingOver, "wait a few seconds for " + v.Next + " to take over", command
 	}
 	var c *replica.Config
+	var lastResort string
 	if rec := p.Storage.Volumes[v.UUID]; rec != nil {
-		c = &rec.Config
+		c, lastResort = &rec.Config, lastResortAdvice(&p, rec)
 		if a, cmd := SuspendedAdvice(&p, c, v.Name); a != "" {
 			return api.ProblemVolumeSuspended, a, cmd
 		}
@@ -351,11 +352,10 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	case r != nil && r.Active():
 		action = "check the clusterd log on " + v.Primary
 	case c != nil && len(c.ISR) > 1:
-		action = "bring one of the nodes with an in-sync replica back online (" + strings.Join(c.ISR, ", ") + ")" +
-			lastResortAdvice(&p, c, v.Name)
-	case c != nil && len(v.Replicas) > 1:
-		action = "bring " + v.Primary + " back online, because only its replica has all the data" +
-			cmp.Or(lastResortAdvice(&p, c, v.Name), permanentLossAdvice(v.Primary))
+		action = "bring one of the nodes with an in-sync replica back online (" + strings.Join(c.ISR, ", ") + ")" + lastResort
+	case c != nil && len(v.Replicas) > 1, lastResort != "":
+		action = "bring " + v.Primary + " back online, because only its replica is known to have all the data" +
+			cmp.Or(lastResort, permanentLossAdvice(v.Primary))
 	default:
 		action = "bring " + v.Primary + " back online, because no other node has the data" + permanentLossAdvice(v.Primary)
 	}

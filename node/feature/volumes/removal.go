@@ -35,12 +35,28 @@ func (m *Admin) refuseNeeded(ctx context.Context, v *storage.Volume, node string
 	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
 		return err
 	}
-	return neededError(v, node)
+	return m.neededError(v, node)
 }
 
 // removeDispensable removes a replica that refuseNeeded has accepted. It checks the replica again, because two
 // concurrent requests could each rely on the replica that the other one removes.
 func (m *Admin) removeDispensable(ctx context.Context, v *storage.Volume, node, reason string) (fsm.Result, error) {
+	return m.eraseDispensable(ctx, v, node, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), reason))
+}
+
+// removeUnfinished removes a replica that the record lists as new, unless it has become in sync meanwhile. After
+// a forced quorum, such a replica may have the only data.
+func (m *Admin) removeUnfinished(ctx context.Context, v *storage.Volume, node string) error {
+	if err := m.refuseNeeded(ctx, v, node); err != nil {
+		return err
+	}
+	order := erasure.Replica(erasure.Requested, v, node, uuid.NewString(), "it was unfinished, and a user has moved it")
+	_, err := m.eraseDispensable(ctx, v, node, order.IfUnchanged(m.Format()))
+	return err
+}
+
+// eraseDispensable commits the order for the replica on node if that replica is still dispensable.
+func (m *Admin) eraseDispensable(ctx context.Context, v *storage.Volume, node string, order erasure.Order) (fsm.Result, error) {
 	unlock, err := m.removing.lock(ctx)
 	if err != nil {
 		return fsm.Result{}, err
@@ -51,11 +67,17 @@ func (m *Admin) removeDispensable(ctx context.Context, v *storage.Volume, node, 
 		return fsm.Result{}, api.Errorf(api.CodeTimeout, advice.Run("volume status %s", v.Name),
 			"the replica on %s was not removed, because the state of volume %s has just changed; repeat the command", node, v.Name)
 	}
-	return m.Erase(ctx, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), reason))
+	return m.Erase(ctx, order)
 }
 
-func neededError(v *storage.Volume, node string) error {
+func (m *Admin) neededError(v *storage.Volume, node string) error {
 	next := advice.Run("volume status %s", v.Name)
+	if status.HasLastSourceData(m.replicaView(), v, node) {
+		return api.Errorf(api.CodeRefused, "clusteradm status", "cannot remove the replica: the source of clone %s is not available, "+
+			"and only the replica on %s has finished copying it. Bring the source back online, "+
+			"or move the replica with %s; if %[2]s is permanently lost, run %[4]s",
+			v.Name, node, advice.Run("volume replica replace %s %s", v.Name, node), advice.Run("node replace %s", node))
+	}
 	if v.Config.InSync(node) {
 		return api.Errorf(api.CodeRefused, next, "cannot remove the replica: volume %s is not available, "+
 			"and its replica on %s may have writes that the other replicas are missing", v.Name, node)
@@ -74,6 +96,8 @@ func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 	switch {
 	case v.State != storage.Ready || !slices.Contains(c.Members(), node):
 		return true
+	case status.HasLastSourceData(p, v, node):
+		return false
 	case !c.InSync(node):
 		// A broken replica must not block the copy from a primary whose disk is failing.
 		r := p.Leases[c.Primary].Report(c.UUID)

@@ -51,6 +51,30 @@ func TestFailingPrimaryNeedsOnlyReadableReplicas(t *testing.T) {
 	}
 }
 
+// A replica that is still copying the source of a clone is no substitute for a filled one, unless the source
+// is available.
+func TestLastFilledReplicaOfACloneStays(t *testing.T) {
+	t.Parallel()
+	for name, setup := range map[string]func(*testing.T) (*Admin, *storage.Volume, func(string, ipc.VolumeReport)){
+		"outdated": onlyN1InSync,
+		"in sync": func(t *testing.T) (*Admin, *storage.Volume, func(string, ipc.VolumeReport)) {
+			m, v, says := threeCopies(t)
+			return m, &v, says
+		},
+	} {
+		m, v, says := setup(t)
+		says("n1", ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving}})
+		v.Origin, v.Filling = &storage.Origin{Volume: "lost"}, []string{"n1", "n2"}
+		if m.isDispensable(v, "n3") || !m.isDispensable(v, "n2") {
+			t.Errorf("%s: the filled replica must stay, and the other one must not", name)
+		}
+		v.Filling = []string{"n2"}
+		if !m.isDispensable(v, "n3") {
+			t.Errorf("%s: the replica stays although the primary is filled", name)
+		}
+	}
+}
+
 // The replica on the unresponsive node n3 may be removed only while the volume is known not to need
 // it.
 func TestAwaitedReplicaIsNotRemoved(t *testing.T) {

@@ -157,12 +157,10 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		if err := m.guardLastData(who, v, q.Replaces); err != nil {
 			return api.Done{}, err
 		}
-		// The unfinished replica has no complete data, so the new replica takes over its task.
-		remove := erasure.Replica(erasure.Requested, v, q.Replaces, uuid.NewString(), "it was unfinished, and a user has moved it")
-		if _, err := m.Erase(ctx, remove.IfUnchanged(m.Format())); err != nil {
+		if err := m.removeUnfinished(ctx, v, q.Replaces); err != nil {
 			return api.Done{}, err
 		}
-		q.Replaces = old
+		q.Replaces = old // the new replica takes over the task of the unfinished one
 	}
 	if err := m.approveReplacement(ctx, v, q.Replaces); err != nil {
 		return api.Done{}, err
