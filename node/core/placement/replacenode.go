@@ -137,6 +137,10 @@ func (r NodeReplacement) detachment(v *storage.Volume, pins storage.Pins) Detach
 		what += ", but its backing store " + v.Store + " stays untouched"
 	}
 	d.Delete, d.losses, d.obstacle = true, []dataLoss{{v.Name, what}}, r.refuseDeletion(v)
+	for _, n := range status.OthersThatMayHaveData(r.View, v, r.Node) {
+		d.losses = append(d.losses, dataLoss{v.Name + "/" + n,
+			"the replica of volume " + v.Name + " on " + n + ", which cannot be promoted but may have older data"})
+	}
 	return d
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -78,6 +79,23 @@ func TestReplacementGivesUpOnlyNamedData(t *testing.T) {
 		if steps, _, err := m.replacementOfN3(c.loss).Plan(); err != nil || len(steps) != 1 || steps[0].Delete != (c.loss == "v0") {
 			t.Errorf("%s: with a confirmation: %+v, %v", name, steps, err)
 		}
+	}
+}
+
+// The replica on n1 is from before a forced promotion of n3, and has not been resynchronized.
+func TestReplacementNamesAnOverruledReplica(t *testing.T) {
+	t.Parallel()
+	m, v := modelWithLostNode()
+	v.Forced = &storage.Forced{Node: "n3", Epoch: 5}
+	v.Config.Primary, v.Config.ISR = "n3", []string{"n3"}
+	v.Config.Others = []replica.Other{{Node: "n1", State: core.NewCopy, Since: 5}}
+	m.Leases["n1"].Volumes[0].Replica = &replica.State{}
+	const want = "clusteradm node replace n3 --give-up v0,v0/n1"
+	if _, _, err := m.replacementOfN3("v0").Plan(); err == nil || api.AsError(err).Next != want {
+		t.Errorf("got %v, want the hint %s", err, want)
+	}
+	if _, _, err := m.replacementOfN3("v0", "v0/n1").Plan(); err != nil {
+		t.Errorf("with a confirmation: %v", err)
 	}
 }
 

@@ -90,8 +90,14 @@ func OnlineHolders(p *View, volume string, s *storage.Snapshot) []string {
 // got from its source. The other in-sync replicas are then still copying a snapshot that no online node has.
 // It uses only p.Storage and p.Leases.
 func HasLastSourceData(p *View, v *storage.Volume, node string) bool {
-	if v.Origin == nil || v.IsView() || v.IsFilling(node) || !p.mayHaveData(v, node) ||
-		slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !v.IsFilling(n) }) {
+	return IsSourceOffline(p, v) && !v.IsFilling(node) && p.mayHaveData(v, node) &&
+		!slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != node && !v.IsFilling(n) })
+}
+
+// IsSourceOffline reports whether v is a clone that is still copying a snapshot that no online node has. It
+// uses only p.Storage and p.Leases.
+func IsSourceOffline(p *View, v *storage.Volume) bool {
+	if v.Origin == nil || v.IsView() {
 		return false
 	}
 	s := p.Storage.SnapshotOf(v.Origin)

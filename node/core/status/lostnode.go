@@ -48,7 +48,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
 		if action, command = unrecordedDataAdvice(p, v); action != "" {
-			action += ", or delete the volume, starting with " + deleteVolumeCommand(p, v)
+			action += "; otherwise delete the volume, starting with " + deleteVolumeCommand(p, v)
 		}
 		return action, command
 	case !c.InSync(other) && slices.Equal(c.ISR, []string{node}):
@@ -94,13 +94,18 @@ func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
 	}
 	switch {
 	case found != "":
-		return "force-promote the replica on " + found + ", which may be complete although the cluster state does not say so",
+		return "force-promote the replica on " + found + ", which may have been completed in the discarded history",
 			forcePromoteCommand(v.Name, found)
 	case away != "":
-		return "bring the replica on " + away + " back online, because it may have data from before a forced promotion, " +
-			"a forced quorum or a restore", advice.Run("node show %s", away)
+		return "bring the replica on " + away + " back online for the data that it may still have, or replace that node first " +
+			"if it is permanently lost too", advice.Run("node replace %s", away)
 	}
 	return "", ""
+}
+
+// OthersThatMayHaveData returns the nodes other than the given one whose replicas may have data of v.
+func OthersThatMayHaveData(p *View, v *storage.Volume, node string) []string {
+	return slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !p.mayHaveData(v, n) })
 }
 
 func deleteVolumeCommand(p *View, v *storage.Volume) string {

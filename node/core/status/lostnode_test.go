@@ -63,7 +63,7 @@ func TestLostNodeAdvice(t *testing.T) {
 // The record lists the replica on a as new, or not at all, although that replica may have the only data.
 func TestUnrecordedDataIsNotGivenUp(t *testing.T) {
 	t.Parallel()
-	const force, bringBack = "clusteradm volume force-promote v1 --node a", "clusteradm node show a"
+	const force, bringBack = "clusteradm volume force-promote v1 --node a", "clusteradm node replace a"
 	forcedQuorum := func(_ *View, v *storage.Volume) { v.Config.Lineage = core.RollbackLineage(7) }
 	promotion := func(_ *View, v *storage.Volume) { v.Forced = &storage.Forced{Epoch: 3} }
 	for name, c := range map[string]struct {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -25,11 +26,12 @@ func (m *Admin) StartHandover(ctx context.Context, v *storage.Volume, nodes []st
 	return to, m.prefer(ctx, v, to)
 }
 
-// firstAble returns the first of the nodes that can take over a volume. Only a shared volume can fail
-// that check. nodes must not be empty.
+// firstAble returns the first of the nodes that can take over a volume. Only a shared volume or a clone can
+// fail that check. nodes must not be empty.
 func (m *Admin) firstAble(ctx context.Context, v *storage.Volume, nodes []string) (string, error) {
 	if !v.Reaches() {
-		return nodes[0], nil
+		i := max(0, slices.IndexFunc(nodes, func(n string) bool { return m.refuseUnreadableClone(v, n) == nil }))
+		return nodes[i], m.refuseUnreadableClone(v, nodes[i])
 	}
 	if err := m.awaitLockspace(ctx, v, time.Second); err != nil {
 		return "", err
@@ -110,7 +112,7 @@ func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
 		}
 		to, err := m.firstAble(ctx, v, nodes)
 		if err != nil {
-			m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name),
+			m.Log.Warn("cannot hand over a volume before its node shuts down", zap.String("volume", v.Name),
 				zap.Error(err))
 			continue
 		}

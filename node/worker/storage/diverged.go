@@ -142,7 +142,7 @@ func (w *worker) keepLeftovers(want *desired) {
 			c := &rec.Config
 			worker := want.storage.Workers[c.Primary]
 			if !continuedWithout(rec, want.node) || worker == nil || worker.Incarnation != c.Incarnation || w.vols[id] != nil {
-				if !w.files().isUnfilled(id) {
+				if !w.files().isUnfilled(id) || w.unmarkIfFilled(rec, want.node) {
 					waiting = append(waiting, id) // force-promote may still need this replica
 				}
 				continue

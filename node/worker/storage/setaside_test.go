@@ -140,15 +140,20 @@ func TestUnfilledLeftoverIsNotReported(t *testing.T) {
 	v.Config.Others = nil
 	want := &desired{node: "n1", storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: v}}}
 	(&setAsideFeature{worker: w}).load()
-	w.keepLeftovers(want)
-	if len(*w.aside.unlisted.Load()) != 1 {
-		t.Fatal("the complete replica is not reported")
+	isReportedWithAMark := func() bool {
+		if err := os.WriteFile(w.files().unfilledMarkPath(theID), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		w.keepLeftovers(want)
+		return len(*w.aside.unlisted.Load()) > 0
 	}
-	if err := os.WriteFile(w.files().unfilledMarkPath(theID), nil, 0o600); err != nil {
+	if !isReportedWithAMark() {
+		t.Error("the replica is not reported, although its metadata shows that it was in sync")
+	}
+	if err := os.Remove(w.files().replicaPath(theID)); err != nil {
 		t.Fatal(err)
 	}
-	w.keepLeftovers(want)
-	if len(*w.aside.unlisted.Load()) != 0 {
+	if isReportedWithAMark() {
 		t.Error("the unfilled replica is offered for a promotion")
 	}
 }
