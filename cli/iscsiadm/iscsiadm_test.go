@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -274,13 +275,15 @@ func TestSession(t *testing.T) {
 	if _, err := syscall.Wait4(pid, &none, 0, nil); err != nil { // it is the test's child
 		t.Fatal(err)
 	}
-	// Its fusermount3 has inherited the lock, and exits only after it has unmounted the disk.
+	// Its fusermount3 has inherited the lock, and exits only after it has tried to unmount the disk.
 	records := &tool{IO: IO{Dir: h.dir}}
 	for end := time.Now().Add(time.Minute); records.held(2) && time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
 	}
 	h.does("-m session", "iscsiadm: No active sessions.\n(exit status 21)\n")
-	_ = os.RemoveAll(filepath.Join(h.dir, "disks", "2"))
+	// Unless the holder was root, fusermount3 3.14 has left the mount in place. Otherwise this command fails.
+	_ = exec.CommandContext(t.Context(), "fusermount3", "-uz", filepath.Join(h.dir, "disks", "2", "lun1")).Run()
+	must(t, os.RemoveAll(filepath.Join(h.dir, "disks", "2")))
 }
 
 // standby is a port that is in standby until serves is set.
