@@ -94,7 +94,8 @@ func unrecordedDataAdvice(p *View, v *storage.Volume) (action, command string) {
 	}
 	switch {
 	case found != "":
-		return "force-promote the replica on " + found + ", which may have been completed in the discarded history",
+		return "force-promote the replica on " + found + ", which may be incomplete but may also have been completed " +
+				"in the discarded history",
 			forcePromoteCommand(v.Name, found)
 	case away != "":
 		return "bring the replica on " + away + " back online for the data that it may still have, or replace that node first " +
