@@ -103,7 +103,8 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 	}
 	for _, c := range t.paths.rank(v, nodes) {
 		regains := slices.ContainsFunc(c.regained, func(name string) bool { return slices.Contains(cutOff, name) })
-		if c.Node == v.Config.Primary || !regains || c.CutsOff || len(c.Absent) > 0 && !t.paths.rescues(&c, volumes) {
+		if c.Node == v.Config.Primary || !regains || c.CutsOff ||
+			(len(c.Absent) > 0 || c.Unreadable != nil) && !t.paths.rescues(&c, volumes) {
 			continue
 		}
 		b.moved(now)

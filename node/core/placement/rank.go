@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // Candidate describes what it would mean to serve a volume, and the rest of its group, on one node.
@@ -17,6 +18,9 @@ type Candidate struct {
 	Node string
 	// Absent lists the volumes of the group that the node cannot serve.
 	Absent []*storage.Volume
+	// Unreadable is a clone of the group whose reads could fail on the node, or nil. The primary has all of
+	// its data, but the node's replica still has to copy a source that is unavailable.
+	Unreadable *storage.Volume
 	// Stranded lists the hosts that have a path to the current primary, but none to the node.
 	Stranded []string
 	// CutsOff is set if a host in Stranded is certain to lose its volume. Before cluster format 4, the
@@ -42,6 +46,7 @@ func (a *Candidate) compare(b *Candidate) int {
 	return cmp.Or(
 		falseFirst(a.unlinked, b.unlinked),
 		cmp.Compare(len(a.Absent), len(b.Absent)),
+		falseFirst(a.Unreadable != nil, b.Unreadable != nil),
 		cmp.Compare(len(a.Stranded), len(b.Stranded)),
 		falseFirst(a.suspect, b.suspect),
 		falseFirst(a.LastResort, b.LastResort),
@@ -65,7 +70,7 @@ func falseFirst(a, b bool) int {
 
 // harmless reports whether the leader may move a primary to the node although nothing forces it to.
 func (a *Candidate) harmless() bool {
-	return len(a.Absent) == 0 && !a.CutsOff && !a.LastResort
+	return len(a.Absent) == 0 && a.Unreadable == nil && !a.CutsOff && !a.LastResort
 }
 
 // improves reports whether the node is fit for a move that only improves performance.
@@ -106,6 +111,9 @@ func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 			if i == 0 { // in a tie, a new volume comes to the old one
 				c.present++
 			}
+		}
+		if x.IsFilling(node) && !x.IsFilling(x.Config.Primary) && status.IsSourceOffline(p.view, x) {
+			c.Unreadable = x
 		}
 		c.slow = c.slow || p.isSlow(x, node) || p.hasBadPortals(node)
 		hosts := p.hostsOf(x)
@@ -190,6 +198,21 @@ func (a *Candidate) LeftBehind(v *storage.Volume) *storage.Volume {
 		}
 	}
 	return nil
+}
+
+// WhyUnreadable explains Unreadable, which must not be nil.
+func (a *Candidate) WhyUnreadable() string {
+	return "the replica of clone " + a.Unreadable.Name + " on " + a.Node +
+		" has not finished copying its source, which is not available"
+}
+
+// RefuseUnreadable returns an error if a handover of v to a node would make the data of a clone unavailable.
+func (p *Paths) RefuseUnreadable(v *storage.Volume, to string) error {
+	c := p.Consider(v, to)
+	if c.Unreadable == nil || to == v.Config.Primary || !p.canServe(v, to) {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm status", "cannot hand volume %s over to %s: %s", v.Name, to, c.WhyUnreadable())
 }
 
 // RefuseSplit returns an error if a handover of v to a node would split its group, or override the pin

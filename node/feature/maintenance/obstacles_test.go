@@ -87,6 +87,10 @@ func TestObstaclesToStoppingANode(t *testing.T) {
 			[]string{"last_replica?"}},
 		"the other replica has failed": {"n1", func(p *status.View) { p.Leases["n2"].Volumes[0].State = "failed" },
 			[]string{"last_replica?"}},
+		"the other replica still needs a lost source": {"n1", func(p *status.View) {
+			v := p.Storage.Volumes["u"]
+			v.Origin, v.Filling = &storage.Origin{Volume: "lost"}, []string{"n2"}
+		}, []string{"last_replica"}},
 		"the volume requires the replica": {"n2", func(p *status.View) { p.Storage.Volumes["u"].Config.MinInSync = 2 },
 			[]string{"last_replica"}},
 		"two voters": {"n2", func(p *status.View) { p.Raft.Voters = []string{"n2", "n3"} }, []string{"quorum"}},

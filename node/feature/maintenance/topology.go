@@ -142,7 +142,7 @@ func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstac
 	}
 	ranked := t.paths.Destinations(v, spots)
 	for _, c := range ranked {
-		if len(c.Stranded) == 0 && c.LeftBehind(v) == nil {
+		if len(c.Stranded) == 0 && c.LeftBehind(v) == nil && c.Unreadable == nil {
 			nodes = append(nodes, c.Node)
 		}
 	}
@@ -154,6 +154,10 @@ func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstac
 		return nil, api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Temporary: x.Shown(best.Node),
 			Why:  cannot + "volume " + x.Name + " is behind the same floating address and has no in-sync replica on " + best.Node,
 			Next: advice.Run("volume status %s", x.Name)}
+	}
+	if best.Unreadable != nil {
+		return nil, api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Why: cannot + best.WhyUnreadable(),
+			Next: "clusteradm status"}
 	}
 	hosts := strings.Join(best.Stranded, ", ")
 	b = api.Obstacle{Kind: api.ObstacleLastPath, Name: v.Name, Why: cannot + hosts + " would have no path to it",

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -26,12 +25,11 @@ func (m *Admin) StartHandover(ctx context.Context, v *storage.Volume, nodes []st
 	return to, m.prefer(ctx, v, to)
 }
 
-// firstAble returns the first of the nodes that can take over a volume. Only a shared volume or a clone can
-// fail that check. nodes must not be empty.
+// firstAble returns the first of the nodes that can take over a volume. Only a shared volume can fail
+// that check. nodes must not be empty.
 func (m *Admin) firstAble(ctx context.Context, v *storage.Volume, nodes []string) (string, error) {
 	if !v.Reaches() {
-		i := max(0, slices.IndexFunc(nodes, func(n string) bool { return m.refuseUnreadableClone(v, n) == nil }))
-		return nodes[i], m.refuseUnreadableClone(v, nodes[i])
+		return nodes[0], nil
 	}
 	if err := m.awaitLockspace(ctx, v, time.Second); err != nil {
 		return "", err
@@ -105,14 +103,16 @@ func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
 		}
 		var nodes []string
 		for _, c := range paths.Destinations(v, spots) {
-			nodes = append(nodes, c.Node)
+			if c.Unreadable == nil { // a leave drains the node before it can be refused
+				nodes = append(nodes, c.Node)
+			}
 		}
 		if len(nodes) == 0 {
 			continue
 		}
 		to, err := m.firstAble(ctx, v, nodes)
 		if err != nil {
-			m.Log.Warn("cannot hand over a volume before its node shuts down", zap.String("volume", v.Name),
+			m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name),
 				zap.Error(err))
 			continue
 		}

@@ -16,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // volumeHandover moves the primary of a volume and of its group, unless that would cut off a host.
@@ -35,7 +34,7 @@ func (m *Admin) volumeHandover(ctx context.Context, _ api.Principal, v *storage.
 		err = paths.RefuseSplit(v, to)
 	}
 	if err == nil && !q.Force {
-		err = cmp.Or(m.refuseUnreadableClone(v, to), paths.RefuseStranding(v, to))
+		err = cmp.Or(paths.RefuseUnreadable(v, to), paths.RefuseStranding(v, to))
 	}
 	if err != nil {
 		return api.Done{}, err
@@ -110,16 +109,6 @@ func (m *Admin) refuseDrained(v *storage.Volume, to string) error {
 			"cannot hand volume %s over to %s: the node is drained", v.Name, to)
 	}
 	return nil
-}
-
-// refuseUnreadableClone returns an error if the replica on to could not read data that the primary has.
-func (m *Admin) refuseUnreadableClone(v *storage.Volume, to string) error {
-	if !v.IsFilling(to) || v.IsFilling(v.Config.Primary) || !status.IsSourceOffline(m.replicaView(), v) {
-		return nil
-	}
-	return api.Errorf(api.CodeRefused, "clusteradm status",
-		"cannot hand volume %s over to %s: that replica has not finished copying the source of the clone, which is not available",
-		v.Name, to)
 }
 
 // handOver makes q.To the primary of v, and waits until that node serves the moving volumes, which

@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -68,10 +67,6 @@ func TestLastFilledReplicaOfACloneStays(t *testing.T) {
 		v.Origin, v.Filling = &storage.Origin{Volume: "lost"}, []string{"n1", "n2"}
 		if m.isDispensable(v, "n3") || !m.isDispensable(v, "n2") {
 			t.Errorf("%s: the filled replica must stay, and the other one must not", name)
-		}
-		v.Filling = []string{"n2", "n3"}
-		if _, err := m.StartHandover(t.Context(), v, []string{"n2"}); err == nil || !strings.Contains(err.Error(), "not finished copying") {
-			t.Errorf("%s: the handover to a replica that cannot read the source returned %v", name, err)
 		}
 		v.Filling = []string{"n2"}
 		if !m.isDispensable(v, "n3") {
