@@ -199,7 +199,7 @@ Initiators with multipath see a pause of less than a second.
 
 All volumes behind the same floating address move together. The handover is
 refused if a host that is logged in has no path to the new primary.`
-	handover.Flags().BoolVar(&to.Force, "force", false, "hand over even if a host loses its path to the volume")
+	handover.Flags().BoolVar(&to.Force, "force", false, "hand over even if a host loses its path, or a clone cannot read its source")
 	handover.Flags().StringVar(&to.To, "to", "",
 		"move the primary to this node (default: the least busy in-sync node that the hosts reach)")
 	handover.Flags().BoolVar(&to.Stay, "stay", false,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
 // cloneGroup returns a group on n1 with an ordinary volume and a clone whose source is lost. The clone's
@@ -43,18 +44,49 @@ func TestHandoverKeepsACloneReadable(t *testing.T) {
 	}
 }
 
+func TestFilledReplicaIsPreferredToAFillingPrimary(t *testing.T) {
+	t.Parallel()
+	w, _, clone := cloneGroup("n1", "n2")
+	if best := w.paths().Destinations(clone, w.spots())[0]; best.Node != "n3" {
+		t.Errorf("the clone would move to %s instead of the filled replica", best.Node)
+	}
+}
+
 func TestLeaderKeepsACloneReadable(t *testing.T) {
 	t.Parallel()
-	for name, fault := range map[string]func(*plannerWorld){
-		"a slow disk": func(w *plannerWorld) { w.fault = slowDiskOn("n1") },
-		"a lost path": func(w *plannerWorld) { delete(w.sessions, "n1") },
+	type world = *plannerWorld
+	for name, c := range map[string]struct {
+		fault func(w world, other *storage.Volume)
+		want  string // the primary of the clone if no other replica is filled
+	}{
+		"a slow disk": {func(w world, _ *storage.Volume) { w.fault = slowDiskOn("n1") }, "n1"},
+		"a lost path of one host": {func(w world, _ *storage.Volume) {
+			delete(w.sessions, "n1")
+			w.use("b", 2, "n1", "n2", "n3")
+		}, "n1"},
+		"a split group": {func(_ world, other *storage.Volume) {
+			other.Config.Primary, other.Config.ISR = "n2", []string{"n2", "n3"}
+		}, "n1"},
+		// In these cases the hosts have lost the clone already, and the move restores the other volume.
+		"a blocked port": {func(w world, _ *storage.Volume) {
+			delete(w.sessions, "n1")
+			w.fault = func(l map[string]lease.Seen) { unreached(l, "n3", "n1") }
+		}, "n2"},
+		"a lost link under a pin": {func(w world, other *storage.Volume) {
+			other.Config.Preferred, other.Stay = "n1", true
+			w.fault = func(l map[string]lease.Seen) { unplug(l, "n1") }
+		}, "n2"},
 	} {
-		for want, filling := range map[string][]string{"n1": {"n2", "n3"}, "n2": nil, "n3": {"n2"}} {
-			w, _, clone := cloneGroup(filling...)
+		for _, filling := range [][]string{{"n2", "n3"}, {"n2"}} {
+			w, other, clone := cloneGroup(filling...)
 			w.use("a", 1, "n1", "n2", "n3")
 			w.run(time.Second)
-			fault(w)
+			c.fault(w, other)
 			w.run(time.Minute)
+			want := c.want
+			if len(filling) == 1 {
+				want = "n3"
+			}
 			if got := clone.Config.Primary; got != want {
 				t.Errorf("after %s, with %v still copying, the clone is on %s; want %s", name, filling, got, want)
 			}

@@ -104,7 +104,7 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 	for _, c := range t.paths.rank(v, nodes) {
 		regains := slices.ContainsFunc(c.regained, func(name string) bool { return slices.Contains(cutOff, name) })
 		if c.Node == v.Config.Primary || !regains || c.CutsOff ||
-			(len(c.Absent) > 0 || c.Unreadable != nil) && !t.paths.rescues(&c, volumes) {
+			(len(c.Absent) > 0 || slices.ContainsFunc(c.Unreadable, t.paths.isInUse)) && !t.paths.rescues(&c, volumes) {
 			continue
 		}
 		b.moved(now)
@@ -112,6 +112,11 @@ func (t *Planner) followHosts(now env.Boot, volumes []*storage.Volume, nodes []S
 		return t.handOver(volumes[first], c.Node, strings.Join(c.regained, ", ")+" has no path to "+v.Config.Primary)
 	}
 	return nil
+}
+
+// isInUse reports whether a host still has a path to the primary of a volume.
+func (p *Paths) isInUse(v *storage.Volume) bool {
+	return len(p.hostsWhere(v, func(h *host) bool { return slices.Contains(h.using, v.Config.Primary) })) > 0
 }
 
 // rescues reports whether a group should move to a node that cannot serve all of its volumes. That is so

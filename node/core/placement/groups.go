@@ -109,7 +109,7 @@ func (p *Paths) anchor(g *group, ranked []Candidate) (pinned *storage.Volume, no
 		}
 		for _, at := range []string{v.Config.Preferred, v.Config.Primary} {
 			if c := candidateOn(ranked, at); c == nil || c.LastResort || !p.canServe(v, at) ||
-				at != v.Config.Primary && p.view.Storage.PinWaits(v) {
+				at != v.Config.Primary && (len(c.Unreadable) > 0 || p.view.Storage.PinWaits(v)) {
 				continue
 			}
 			if pinned != nil && at != node {
@@ -163,6 +163,9 @@ func (p *Paths) reunite(g *group, ranked []Candidate) reunion {
 		return reunion{conflict: fmt.Sprintf("%s has no path to %s", c.Stranded[0], c.Node),
 			action:  "let that host use the floating address, or give it a path to " + c.Node,
 			command: "clusteradm session list"}
+	case len(c.Unreadable) > 0: // the clone would fail back at its first read, and each move pauses the whole group
+		return reunion{conflict: c.WhyUnreadable(), action: "bring the source back online, or remove that replica and add it again",
+			command: advice.Run("volume status %s", c.Unreadable[0].Name)}
 	case len(c.Absent) == 0:
 		return reunion{node: c.Node}
 	}

@@ -57,7 +57,8 @@ func (p *Paths) missingLogin(v *storage.Volume, from, to string) string {
 // is never a node that a volume of the group is also leaving, because the group would go back and forth.
 func (p *Paths) successor(v *storage.Volume, nodes []StorageNode) *Candidate {
 	return p.destination(v, nodes, func(c *Candidate) bool {
-		return !slices.ContainsFunc(p.Together(v), func(x *storage.Volume) bool { return x.Replacing[c.Node] != "" })
+		return len(c.Unreadable) == 0 &&
+			!slices.ContainsFunc(p.Together(v), func(x *storage.Volume) bool { return x.Replacing[c.Node] != "" })
 	})
 }
 

@@ -149,6 +149,15 @@ func unplug(l map[string]lease.Seen, nodes ...string) {
 	}
 }
 
+// unreached lets the prober report that it cannot connect to the portals of the nodes.
+func unreached(l map[string]lease.Seen, prober string, nodes ...string) {
+	seen := l[prober]
+	for _, n := range nodes {
+		seen.Unreached = append(seen.Unreached, lease.Unreached{Port: lease.Port{Node: n, What: "iscsi", Address: n + ":3260"}})
+	}
+	l[prober] = seen
+}
+
 func TestAddressWithoutAnyLinkIsCutOff(t *testing.T) {
 	t.Parallel()
 	w := newPlannerWorld()
@@ -245,13 +254,6 @@ func TestUnreplicatedVolumeDoesNotHoldItsGroupWithoutALink(t *testing.T) {
 
 func TestGroupLeavesANodeWithoutALink(t *testing.T) {
 	t.Parallel()
-	unreached := func(l map[string]lease.Seen, prober string, nodes ...string) {
-		seen := l[prober]
-		for _, n := range nodes {
-			seen.Unreached = append(seen.Unreached, lease.Unreached{Port: lease.Port{Node: n, What: "iscsi", Address: n + ":3260"}})
-		}
-		l[prober] = seen
-	}
 	for name, c := range map[string]struct {
 		fault func(map[string]lease.Seen)
 		want  string

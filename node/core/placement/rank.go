@@ -18,9 +18,9 @@ type Candidate struct {
 	Node string
 	// Absent lists the volumes of the group that the node cannot serve.
 	Absent []*storage.Volume
-	// Unreadable is a clone of the group whose reads could fail on the node, or nil. The primary has all of
-	// its data, but the node's replica still has to copy a source that is unavailable.
-	Unreadable *storage.Volume
+	// Unreadable lists the clones of the group whose reads could fail on the node, but not on their primary.
+	// The node's replica still has to copy a source that is unavailable.
+	Unreadable []*storage.Volume
 	// Stranded lists the hosts that have a path to the current primary, but none to the node.
 	Stranded []string
 	// CutsOff is set if a host in Stranded is certain to lose its volume. Before cluster format 4, the
@@ -32,6 +32,7 @@ type Candidate struct {
 	LastResort bool
 
 	unlinked  bool     // the node has no working link for any floating address of the group
+	unfilled  int      // the number of clones that need an unavailable source on the node, whatever their primary needs
 	regained  []string // the hosts that have lost the current primary, and reach the node
 	suspect   bool     // probes suggest that the hosts behind a floating address cannot reach the node
 	slow      bool     // the node's disk is slow for a volume of the group, or its portals lose packets
@@ -46,7 +47,7 @@ func (a *Candidate) compare(b *Candidate) int {
 	return cmp.Or(
 		falseFirst(a.unlinked, b.unlinked),
 		cmp.Compare(len(a.Absent), len(b.Absent)),
-		falseFirst(a.Unreadable != nil, b.Unreadable != nil),
+		cmp.Compare(a.unfilled, b.unfilled),
 		cmp.Compare(len(a.Stranded), len(b.Stranded)),
 		falseFirst(a.suspect, b.suspect),
 		falseFirst(a.LastResort, b.LastResort),
@@ -70,11 +71,13 @@ func falseFirst(a, b bool) int {
 
 // harmless reports whether the leader may move a primary to the node although nothing forces it to.
 func (a *Candidate) harmless() bool {
-	return len(a.Absent) == 0 && a.Unreadable == nil && !a.CutsOff && !a.LastResort
+	return len(a.Absent) == 0 && !a.CutsOff && !a.LastResort
 }
 
 // improves reports whether the node is fit for a move that only improves performance.
-func (a *Candidate) improves() bool { return len(a.Stranded) == 0 && !a.suspect && !a.slow }
+func (a *Candidate) improves() bool {
+	return len(a.Stranded) == 0 && len(a.Unreadable) == 0 && !a.suspect && !a.slow
+}
 
 // canServe reports whether a node has what it needs to become the primary of a volume. The paths of
 // hosts play no part in this (SAFETY §12.1).
@@ -112,8 +115,10 @@ func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 				c.present++
 			}
 		}
-		if x.IsFilling(node) && !x.IsFilling(x.Config.Primary) && status.IsSourceOffline(p.view, x) {
-			c.Unreadable = x
+		if x.IsFilling(node) && status.IsSourceOffline(p.view, x) {
+			if c.unfilled++; !x.IsFilling(x.Config.Primary) {
+				c.Unreadable = append(c.Unreadable, x)
+			}
 		}
 		c.slow = c.slow || p.isSlow(x, node) || p.hasBadPortals(node)
 		hosts := p.hostsOf(x)
@@ -200,19 +205,21 @@ func (a *Candidate) LeftBehind(v *storage.Volume) *storage.Volume {
 	return nil
 }
 
-// WhyUnreadable explains Unreadable, which must not be nil.
+// WhyUnreadable explains Unreadable, which must not be empty.
 func (a *Candidate) WhyUnreadable() string {
-	return "the replica of clone " + a.Unreadable.Name + " on " + a.Node +
+	return "the replica of clone " + a.Unreadable[0].Name + " on " + a.Node +
 		" has not finished copying its source, which is not available"
 }
 
 // RefuseUnreadable returns an error if a handover of v to a node would make the data of a clone unavailable.
 func (p *Paths) RefuseUnreadable(v *storage.Volume, to string) error {
 	c := p.Consider(v, to)
-	if c.Unreadable == nil || to == v.Config.Primary || !p.canServe(v, to) {
+	if len(c.Unreadable) == 0 || to == v.Config.Primary || !p.canServe(v, to) {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm status", "cannot hand volume %s over to %s: %s", v.Name, to, c.WhyUnreadable())
+	return api.Errorf(api.CodeRefused, "clusteradm status",
+		"cannot hand volume %s over to %s: %s; bring the source back first, or add --force and let reads of the clone fail",
+		v.Name, to, c.WhyUnreadable())
 }
 
 // RefuseSplit returns an error if a handover of v to a node would split its group, or override the pin

@@ -398,7 +398,7 @@ func (c *Cluster) checkHandover(v *storage.Volume, m api.Move) api.Move {
 		m.State = api.MoveSkipped
 	case len(to.Absent) > 0:
 		return blocked(m, "volume "+to.Absent[0].Name+" must have an in-sync replica on "+m.To+" first")
-	case to.Unreadable != nil:
+	case len(to.Unreadable) > 0:
 		return blocked(m, to.WhyUnreadable())
 	case len(to.Stranded) > 0:
 		return blocked(m, cmp.Or(c.paths.missingLogin(v, v.Config.Primary, m.To),

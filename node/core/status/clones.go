@@ -143,13 +143,13 @@ func CloneProblems(p View) (out []api.Problem) {
 }
 
 func unavailableSource(p *View, v *storage.Volume) *api.Problem {
-	if v.Origin == nil || v.HasFilledReplica() {
+	// After a restore or an adoption, a complete replica is listed as filling until it has reported.
+	failing := func(node string) bool { return v.IsFilling(node) && fillOf(p, v, node).Error != "" }
+	if v.Origin == nil || v.HasFilledReplica() && !failing(v.Config.Primary) {
 		return nil
 	}
 	problem := &api.Problem{Severity: api.HealthFaulted, Code: api.ProblemCloneSourceUnavailable,
 		What: fmt.Sprintf("volume %s cannot read the data that is still in %s", v.Name, cloneOf(p, v).Source())}
-	// After a restore or an adoption, a complete replica is listed as filling until it has reported.
-	failing := func(node string) bool { return fillOf(p, v, node).Error != "" }
 	switch s := p.Storage.SnapshotOf(v.Origin); {
 	case !v.IsView() && !slices.ContainsFunc(v.Filling, failing):
 		return nil
@@ -164,6 +164,11 @@ func unavailableSource(p *View, v *storage.Volume) *api.Problem {
 		problem.Action, problem.Command = "bring one of these replicas back online", "clusteradm node list"
 	default:
 		return nil
+	}
+	if v.HasFilledReplica() {
+		filled := v.Config.ISR[slices.IndexFunc(v.Config.ISR, func(node string) bool { return !v.IsFilling(node) })]
+		problem.Action = "serve the volume from " + filled + ", whose replica has all data"
+		problem.Command = advice.Run("volume handover %s --to %s", v.Name, filled)
 	}
 	return problem
 }

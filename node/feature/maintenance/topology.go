@@ -142,7 +142,7 @@ func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstac
 	}
 	ranked := t.paths.Destinations(v, spots)
 	for _, c := range ranked {
-		if len(c.Stranded) == 0 && c.LeftBehind(v) == nil && c.Unreadable == nil {
+		if len(c.Stranded) == 0 && c.LeftBehind(v) == nil && len(c.Unreadable) == 0 {
 			nodes = append(nodes, c.Node)
 		}
 	}
@@ -155,7 +155,7 @@ func (t *topology) destinations(v *storage.Volume) (nodes []string, b api.Obstac
 			Why:  cannot + "volume " + x.Name + " is behind the same floating address and has no in-sync replica on " + best.Node,
 			Next: advice.Run("volume status %s", x.Name)}
 	}
-	if best.Unreadable != nil {
+	if len(best.Unreadable) > 0 {
 		return nil, api.Obstacle{Kind: api.ObstacleLastReplica, Name: v.Name, Why: cannot + best.WhyUnreadable(),
 			Next: "clusteradm status"}
 	}

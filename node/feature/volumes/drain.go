@@ -103,7 +103,7 @@ func (m *Admin) drainNode(ctx context.Context, node string) (api.Done, error) {
 		}
 		var nodes []string
 		for _, c := range paths.Destinations(v, spots) {
-			if c.Unreadable == nil { // a leave drains the node before it can be refused
+			if len(c.Unreadable) == 0 { // a leave drains the node before it can be refused
 				nodes = append(nodes, c.Node)
 			}
 		}

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -85,8 +86,31 @@ func (w *worker) excludeEvictedPrimaries(want *desired, hasLease bool) {
 // prefersInactiveNode reports whether the preferred primary of a volume is not an active member.
 // The replica on such a node can be in sync, but the leader refuses its promotion, so a handover
 // would only interrupt I/O. A pinned volume treats its node in the same way until its whole group is
-// in sync there.
+// in sync and readable there.
 func prefersInactiveNode(want *desired, rec *fsmstorage.Volume) bool {
 	r := want.members.Members[rec.Config.Preferred]
-	return r != nil && !r.Active() || want.storage.PinWaits(rec)
+	return r != nil && !r.Active() || want.storage.PinWaits(rec) || pinWaitsForSource(want, rec)
+}
+
+// pinWaitsForSource reports whether the return of a pinned volume would move a clone of its group from a filled
+// replica to one whose source no active node has. The clone would fail back at its first read, again and again.
+func pinWaitsForSource(want *desired, rec *fsmstorage.Volume) bool {
+	c := &rec.Config
+	if !rec.Stay || c.Preferred == c.Primary {
+		return false
+	}
+	isActive := func(node string) bool {
+		return want.members.Members[node] != nil && want.members.Members[node].Active()
+	}
+	isUnreadable := func(id string) bool {
+		v := want.storage.Volumes[id]
+		if v.Origin == nil || !v.IsFilling(c.Preferred) || v.IsFilling(v.Config.Primary) {
+			return false
+		}
+		source := want.storage.SnapshotOf(v.Origin)
+		return source == nil || !slices.ContainsFunc(source.Nodes, isActive)
+	}
+	return isUnreadable(c.UUID) || slices.ContainsFunc(want.storage.Groups(), func(g fsmstorage.Group) bool {
+		return slices.Contains(g.Volumes, c.UUID) && slices.ContainsFunc(g.Volumes, isUnreadable)
+	})
 }
