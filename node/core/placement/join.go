@@ -8,23 +8,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // An address follows the majority of its volumes. Volumes that join a group, but cannot be served on
 // one node with it, could therefore take the address from the group's hosts (SAFETY §12.6).
 
 // RefuseLUN returns an error if a LUN for v in a target would leave a group without a node that can
-// serve all of its volumes. v need not be recorded yet.
-func RefuseLUN(st *storage.State, iqn string, v *storage.Volume) error {
-	addresses := st.AddressesOf(iqn)
+// serve all of its volumes. v need not be recorded yet. It uses only p.Storage and, unless they are nil, p.Leases.
+func RefuseLUN(p *status.View, iqn string, v *storage.Volume) error {
+	addresses := p.Storage.AddressesOf(iqn)
 	if len(addresses) == 0 {
 		return nil
 	}
-	return refuseJoin(st, addresses, []*storage.Volume{v}, "export volume "+v.Name+" in target "+iqn)
+	return refuseJoin(p, addresses, []*storage.Volume{v}, "export volume "+v.Name+" in target "+iqn)
 }
 
 // RefuseAddresses is like RefuseLUN for a target whose floating addresses are to be replaced.
-func RefuseAddresses(st *storage.State, iqn string, addresses []string) error {
+func RefuseAddresses(p *status.View, iqn string, addresses []string) error {
+	st := p.Storage
 	t, bound := st.Targets[iqn], st.AddressesOf(iqn)
 	if t == nil || !slices.ContainsFunc(addresses, func(ip string) bool { return !slices.Contains(bound, ip) }) {
 		return nil
@@ -40,12 +42,14 @@ func RefuseAddresses(st *storage.State, iqn string, addresses []string) error {
 	for _, n := range t.Numbers() {
 		joining = append(joining, st.Volumes[t.LUNs[n].Volume])
 	}
-	return refuseJoin(&others, addresses, joining, "give target "+iqn+" the address "+strings.Join(addresses, ","))
+	return refuseJoin(&status.View{Storage: &others, Leases: p.Leases}, addresses, joining,
+		"give target "+iqn+" the address "+strings.Join(addresses, ","))
 }
 
 // refuseJoin checks the merger of some volumes with the groups that have one of them or one of the addresses.
-func refuseJoin(st *storage.State, addresses []string, joining []*storage.Volume, operation string) error {
-	all := slices.Clone(joining)
+func refuseJoin(p *status.View, addresses []string, joining []*storage.Volume, operation string) error {
+	possible := func(v *storage.Volume) []string { return possiblePrimaries(p, v) }
+	st, all := p.Storage, slices.Clone(joining)
 	var intact *group // a group that has a common node now
 	for _, record := range st.Groups() {
 		g := &group{Group: record, volumes: volumesOf(st, &record)}
@@ -54,20 +58,22 @@ func refuseJoin(st *storage.State, addresses []string, joining []*storage.Volume
 			continue
 		}
 		all = append(all, g.volumes...)
-		if intact == nil && len(commonNodes(g.volumes, possiblePrimaries)) > 0 {
+		if intact == nil && len(commonNodes(g.volumes, possible)) > 0 {
 			intact = g
 		}
 	}
-	if intact == nil || len(commonNodes(all, possiblePrimaries)) > 0 {
+	if intact == nil || len(commonNodes(all, possible)) > 0 {
 		return nil
 	}
-	nodes := commonNodes(intact.volumes, possiblePrimaries)
-	v := all[slices.IndexFunc(all, func(v *storage.Volume) bool { return !v.Reaches() && !slices.Contains(possiblePrimaries(v), nodes[0]) })]
+	nodes := commonNodes(intact.volumes, possible)
+	v := all[slices.IndexFunc(all, func(v *storage.Volume) bool { return !v.Reaches() && !slices.Contains(possible(v), nodes[0]) })]
 	why := "has no in-sync replica on " + nodes[0]
 	_, next := replicaAdvice(v, nodes[0], intact)
 	switch {
 	case st.Volumes[v.Config.UUID] == nil:
 		next = "create the volume on " + strings.Join(nodes, " or ") + ", or export it through another target"
+	case isUnreadableOn(p, v, nodes[0]):
+		why, next = "cannot finish copying its source there, because the source is not available", "clusteradm status"
 	case v.Config.InSync(nodes[0]):
 		why, next = "is pinned to "+v.Config.Preferred, advice.Run("volume handover %s --to %s", v.Name, v.Config.Primary)
 	}
@@ -76,11 +82,11 @@ func refuseJoin(st *storage.State, addresses []string, joining []*storage.Volume
 }
 
 // possiblePrimaries returns the nodes to which the leader can move a volume.
-func possiblePrimaries(v *storage.Volume) []string {
+func possiblePrimaries(p *status.View, v *storage.Volume) []string {
 	if v.Stay && v.Config.InSync(v.Config.Preferred) {
 		return []string{v.Config.Preferred}
 	}
-	return v.Config.ISR
+	return slices.DeleteFunc(slices.Clone(v.Config.ISR), func(node string) bool { return isUnreadableOn(p, v, node) })
 }
 
 func volumesOf(st *storage.State, g *storage.Group) (out []*storage.Volume) {

@@ -20,18 +20,22 @@ func TestJoiningNeedsACommonNode(t *testing.T) {
 	pinned.Config.Preferred, pinned.Stay = "n1", true
 	unrecorded := &storage.Volume{Name: "new"}
 	unrecorded.Config.ISR = []string{"n1"}
+	clone := w.add("clone", "n1", "n2")
+	clone.Origin, clone.Filling = &storage.Origin{Volume: "lost"}, []string{"n2"}
+	p := w.paths().view
 	for name, c := range map[string]struct {
 		err  error
 		next string // empty if the change is allowed
 	}{
-		"a LUN with a common node":    {RefuseLUN(w.state, "iqn.t", near), ""},
-		"a LUN without one":           {RefuseLUN(w.state, "iqn.t", far), "clusteradm volume replica add far n2"},
-		"a new volume without one":    {RefuseLUN(w.state, "iqn.t", unrecorded), "create the volume on n2 or n3"},
-		"a LUN with a pin elsewhere":  {RefuseLUN(w.state, "iqn.t", pinned), "clusteradm volume handover pinned --to n1"},
-		"a LUN of an unbound target":  {RefuseLUN(w.state, "iqn.far", a), ""},
-		"a target with a common node": {RefuseAddresses(w.state, "iqn.near", []string{floating}), ""},
-		"a target without one":        {RefuseAddresses(w.state, "iqn.far", []string{floating}), "clusteradm volume replica add far n2"},
-		"an address without hosts":    {RefuseAddresses(w.state, "iqn.scattered", []string{"192.0.2.51"}), ""},
+		"a LUN with a common node":    {RefuseLUN(p, "iqn.t", near), ""},
+		"a LUN without one":           {RefuseLUN(p, "iqn.t", far), "clusteradm volume replica add far n2"},
+		"a new volume without one":    {RefuseLUN(p, "iqn.t", unrecorded), "create the volume on n2 or n3"},
+		"a LUN with a pin elsewhere":  {RefuseLUN(p, "iqn.t", pinned), "clusteradm volume handover pinned --to n1"},
+		"a clone that is unreadable":  {RefuseLUN(p, "iqn.t", clone), "clusteradm status"},
+		"a LUN of an unbound target":  {RefuseLUN(p, "iqn.far", a), ""},
+		"a target with a common node": {RefuseAddresses(p, "iqn.near", []string{floating}), ""},
+		"a target without one":        {RefuseAddresses(p, "iqn.far", []string{floating}), "clusteradm volume replica add far n2"},
+		"an address without hosts":    {RefuseAddresses(p, "iqn.scattered", []string{"192.0.2.51"}), ""},
 	} {
 		if (c.err == nil) != (c.next == "") || c.err != nil && !strings.HasPrefix(api.AsError(c.err).Next, c.next) {
 			t.Errorf("%s: got %+v, want the hint %q", name, c.err, c.next)

@@ -94,6 +94,12 @@ func (p *Paths) canServe(v *storage.Volume, node string) bool {
 		(r == nil || r.State != "error" && r.State != "failed" && (r.Replica == nil || r.Replica.Role != core.Suspended))
 }
 
+// isUnreadableOn reports whether v is a clone whose replica on node needs a source that is unavailable, while
+// its primary does not. Without leases it reports false.
+func isUnreadableOn(p *status.View, v *storage.Volume, node string) bool {
+	return v.IsFilling(node) && !v.IsFilling(v.Config.Primary) && p.Leases != nil && status.IsSourceOffline(p, v)
+}
+
 // Consider returns what it would mean to serve a volume and its group on a node, even on one that is down.
 func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 	c := Candidate{Node: node, primaries: p.assigned[node]}
@@ -116,9 +122,10 @@ func (p *Paths) Consider(v *storage.Volume, node string) Candidate {
 			}
 		}
 		if x.IsFilling(node) && status.IsSourceOffline(p.view, x) {
-			if c.unfilled++; !x.IsFilling(x.Config.Primary) {
-				c.Unreadable = append(c.Unreadable, x)
-			}
+			c.unfilled++
+		}
+		if isUnreadableOn(p.view, x, node) {
+			c.Unreadable = append(c.Unreadable, x)
 		}
 		c.slow = c.slow || p.isSlow(x, node) || p.hasBadPortals(node)
 		hosts := p.hostsOf(x)

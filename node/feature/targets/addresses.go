@@ -85,7 +85,7 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 	view := ex.View(ctx)
 	err := status.RequireWorkers(&view, view.Members.Storage(), storage.FormatWithAddresses, operation)
 	if err == nil {
-		err = placement.RefuseAddresses(view.Storage, iqn, ips)
+		err = placement.RefuseAddresses(&view, iqn, ips)
 	}
 	if err == nil {
 		err = change.keepRegistrations(&view)

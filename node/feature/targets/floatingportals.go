@@ -97,5 +97,5 @@ func servesTarget(s *storage.State, node string, t *storage.Target) bool {
 func mayBind(s *storage.State, c *storage.AddressBind) bool {
 	a := s.Addresses[c.Address]
 	return a != nil && a.Portal && !a.Binds(c.Target) && s.Targets[c.Target] != nil &&
-		placement.RefuseAddresses(s, c.Target, append(s.AddressesOf(c.Target), c.Address)) == nil
+		placement.RefuseAddresses(&status.View{Storage: s}, c.Target, append(s.AddressesOf(c.Target), c.Address)) == nil
 }

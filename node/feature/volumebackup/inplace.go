@@ -311,7 +311,8 @@ func (b *Backups) refuseNodes(j *job) error {
 		// The original may have lost its nodes, and then only the other volumes of the target matter.
 		others := s.Clone()
 		delete(others.Targets[l.Target].LUNs, l.Number)
-		if err := placement.RefuseLUN(others, l.Target, &storage.Volume{Name: j.Volume, Config: v.Config}); err != nil {
+		err := placement.RefuseLUN(&status.View{Storage: others}, l.Target, &storage.Volume{Name: j.Volume, Config: v.Config})
+		if err != nil {
 			return api.Errorf(api.CodeRefused, "choose the nodes with --node", "%s", httpapi.Error(err).Message)
 		}
 	}

@@ -280,7 +280,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		LV: c.lv, Owner: c.Tenant, Labels: c.labels, Absent: absent, Encrypted: c.Encrypted, Source: c.source, Reserved: c.Reserved,
 		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
 			ISR: nodes, Lineage: uuid.NewString(), MinInSync: storage.StoredMinInSync(c.MinInSync)}}
-	err = placement.RefuseLUN(m.Storage(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
+	err = placement.RefuseLUN(m.replicaView(), c.target, &storage.Volume{Name: nv.Name, LV: nv.LV, Config: nv.Config})
 	if err != nil {
 		return nil, err
 	}
