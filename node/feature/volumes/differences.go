@@ -3,14 +3,32 @@ package volumes
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
+
+// currentGate returns the erasure gate once the in-sync replicas of v have reported, or after one lease period.
+// A new leader would otherwise miss a difference that its predecessor has shown but not committed.
+func (m *Admin) currentGate(ctx context.Context, v *storage.Volume) erasure.Gate {
+	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
+	defer cancel()
+	m.awaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
+		leases := m.Table.Leases()
+		return !slices.ContainsFunc(now.Config.ISR, func(node string) bool {
+			record, _ := m.Record(node)
+			return record.Active() && leases[node].Report(now.Config.UUID) == nil
+		})
+	})
+	return m.Lead.ErasureGate()
+}
 
 // recordDifferences commits the differences between replicas that the primaries report.
 func (m *Admin) recordDifferences(ctx context.Context) {

@@ -169,14 +169,14 @@ const loserTimeout = 20 * time.Second
 // snapshots are known to differ. It returns the current record and the nodes of those replicas.
 func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storage.Volume,
 	winner string) (*storage.Volume, []string, error) {
-	p, id, show := m.View(ctx), v.Config.UUID, advice.Run("volume status %s", v.Name)
+	id, show := v.Config.UUID, advice.Run("volume status %s", v.Name)
 	if m.Format() < core.FormatWithSetAside {
 		return v, nil, nil
 	}
 	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", core.FormatWithSetAside); err != nil {
 		return nil, nil, err
 	}
-	if !status.ErasureGate(&p).Differ(v) {
+	if !m.currentGate(ctx, v).Differ(v) {
 		return v, nil, nil
 	}
 	if v.Config.MinInSync > 1 {
@@ -184,7 +184,7 @@ func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storag
 			"cannot set the other replicas of volume %s aside: it requires %d in-sync replicas, so writes would wait "+
 				"for a full resync; lower the minimum until that resync is complete", v.Name, v.Config.MinInSync)
 	}
-	if x := p.Leases[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
+	if x := m.Table.Leases()[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
 		return nil, nil, api.Errorf(api.CodeConflict, show, "a replica comparison of volume %s is already running", v.Name)
 	}
 	if v.Config.Primary != winner || v.Config.Preferred != "" && v.Config.Preferred != winner {
