@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -125,11 +124,11 @@ func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) er
 // guardLastData requires an administrator to erase the replica on node while no other in-sync
 // replica is available. Even an outdated replica may then be the last one that has the data. It does the
 // same while it is unknown which replica is correct, because the erasure would decide that.
-func (m *Admin) guardLastData(ctx context.Context, who api.Principal, v *storage.Volume, node string) error {
+func (m *Admin) guardLastData(who api.Principal, v *storage.Volume, node string) error {
 	if !v.Made(node) {
 		return nil
 	}
-	if m.currentGate(ctx, v).Doubt(erasure.Replica(erasure.Requested, v, node, "", "")) != nil {
+	if m.Lead.ErasureGate().Doubt(erasure.Replica(erasure.Requested, v, node, "", "")) != nil {
 		return who.Require(api.RoleAdmin, "erase a replica of volume "+v.Name+" while it is unknown which replica is correct")
 	}
 	if slices.ContainsFunc(m.replicaStatesOf(v).Able, func(n string) bool { return n != node }) {

@@ -12,22 +12,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/erasure"
 )
 
-// currentGate returns the erasure gate once the in-sync replicas of v have reported, or after one lease period.
-// A new leader would otherwise miss a difference that its predecessor has shown but not committed.
-func (m *Admin) currentGate(ctx context.Context, v *storage.Volume) erasure.Gate {
+// awaitReports waits for at most one lease period until the in-sync replicas of v have reported, and returns the
+// record as of then. A new leader would otherwise miss a difference that its predecessor has shown but not committed.
+func (m *Admin) awaitReports(ctx context.Context, v *storage.Volume) *storage.Volume {
 	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
 	defer cancel()
 	m.awaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
 		leases := m.Table.Leases()
+		v = now
 		return !slices.ContainsFunc(now.Config.ISR, func(node string) bool {
 			record, _ := m.Record(node)
 			return record.Active() && leases[node].Report(now.Config.UUID) == nil
 		})
 	})
-	return m.Lead.ErasureGate()
+	return v
 }
 
 // recordDifferences commits the differences between replicas that the primaries report.

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -21,7 +22,8 @@ func TestNewLeaderWaitsForAReportedDifference(t *testing.T) {
 		says("n1", ipc.VolumeReport{Replica: &replica.State{Verify: replica.Verify{State: "done", Ended: time.Now(), Open: 4096}}})
 	})
 	defer late.Stop()
-	if err := m.guardLastData(t.Context(), api.Principal{Role: api.RoleOperator}, &v, "n2"); err == nil {
-		t.Error("an operator may erase a replica, although the primary was about to report a difference")
+	_, err := m.replicaAdd(t.Context(), api.Principal{Role: api.RoleAdmin}, &v, api.ReplicaAdd{}, false)
+	if err == nil || !strings.Contains(err.Error(), "the replicas differ") {
+		t.Errorf("the primary was about to report a difference, but the addition of a replica returned %v", err)
 	}
 }

@@ -34,7 +34,7 @@ func (m *Admin) replicaIsBroken(v *storage.Volume, node string) bool {
 // recreated while the record shows that it holds data.
 func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *storage.Volume,
 	spots []placement.StorageNode, node string, discard bool) (api.Done, error) {
-	if err := m.guardLastData(ctx, who, v, node); err != nil {
+	if err := m.guardLastData(who, v, node); err != nil {
 		return api.Done{}, err
 	}
 	if err := m.guardSnapshots(who, v, node, discard); err != nil {

@@ -99,6 +99,7 @@ func (m *Admin) awaitVolume(ctx context.Context, id string, ok func(v *storage.V
 
 func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Volume, q api.ReplicaAdd,
 	discard bool) (api.Done, error) {
+	v = m.awaitReports(ctx, v)
 	spots, _ := m.Lead.StorageNodes()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
 		return api.Done{}, api.Errorf(api.CodeNotFound, advice.Run("volume replica add %s %s", v.Name, q.Replaces),
@@ -120,7 +121,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		}
 		q.Replaces = by // the unfinished replica moves to another node
 	}
-	if w := m.currentGate(ctx, v).Dispute(v); w != nil {
+	if w := m.Lead.ErasureGate().Dispute(v); w != nil {
 		return api.Done{}, api.Errorf(api.CodeRefused, w.Next,
 			"add a replica of volume %s: %s; a copy of the wrong replica would outvote the correct one", v.Name, w.Cause)
 	}
@@ -154,7 +155,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 			return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm node list",
 				"node %s is not an active storage node, or is still erasing a replica of volume %s", q.Node, v.Name)
 		}
-		if err := m.guardLastData(ctx, who, v, q.Replaces); err != nil {
+		if err := m.guardLastData(who, v, q.Replaces); err != nil {
 			return api.Done{}, err
 		}
 		if err := m.removeUnfinished(ctx, v, q.Replaces); err != nil {
@@ -218,7 +219,8 @@ func (m *Admin) replicaRemove(ctx context.Context, who api.Principal, req api.Re
 	if err != nil {
 		return api.Done{}, err
 	}
-	if err := m.guardLastData(ctx, who, &v, req.Node); err != nil {
+	v = *m.awaitReports(ctx, &v)
+	if err := m.guardLastData(who, &v, req.Node); err != nil {
 		return api.Done{}, err
 	}
 	if err := m.guardSnapshots(who, &v, req.Node, req.DiscardSnapshots); err != nil {

@@ -53,6 +53,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		if err := who.Require(api.RoleAdmin, "overwrite replicas with the one on "+q.From); err != nil {
 			return api.Done{}, err
 		}
+		v = m.awaitReports(ctx, v)
 	}
 	show := advice.Run("volume status %s", v.Name)
 	stopping := q.Stop && m.reportedScrub(v, ipc.Scrub{UUID: v.Config.UUID, Copies: true}).State == "running"

@@ -176,7 +176,7 @@ func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storag
 	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", core.FormatWithSetAside); err != nil {
 		return nil, nil, err
 	}
-	if !m.currentGate(ctx, v).Differ(v) {
+	if !m.Lead.ErasureGate().Differ(v) {
 		return v, nil, nil
 	}
 	if v.Config.MinInSync > 1 {
