@@ -48,6 +48,11 @@ func RefuseAddresses(p *status.View, iqn string, addresses []string) error {
 
 // refuseJoin checks the merger of some volumes with the groups that have one of them or one of the addresses.
 func refuseJoin(p *status.View, addresses []string, joining []*storage.Volume, operation string) error {
+	if p.Leases != nil { // a group that a clone splits for now still needs its common node afterwards
+		if err := refuseJoin(&status.View{Storage: p.Storage}, addresses, joining, operation); err != nil {
+			return err
+		}
+	}
 	possible := func(v *storage.Volume) []string { return possiblePrimaries(p, v) }
 	st, all := p.Storage, slices.Clone(joining)
 	var intact *group // a group that has a common node now

@@ -43,6 +43,17 @@ func TestJoiningNeedsACommonNode(t *testing.T) {
 	}
 }
 
+func TestSplitByACloneKeepsTheCommonNode(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	clone := w.add("clone", "n1", "n2")
+	clone.Origin, clone.Filling = &storage.Origin{Volume: "lost"}, []string{"n2"}
+	bind(w.state, w.add("a", "n2", "n3"), clone)
+	if far := w.add("far", "n1"); RefuseLUN(w.paths().view, "iqn.t", far) == nil {
+		t.Error("the LUN was accepted, although the group would stay split after the source returns")
+	}
+}
+
 func TestFailoverWarning(t *testing.T) {
 	t.Parallel()
 	w := newPlannerWorld()

@@ -37,7 +37,7 @@ func (ex *exports) recordPortals(ctx context.Context) {
 		return
 	}
 	for _, c := range changes {
-		if bind, ok := c.(storage.AddressBind); ok && !mayBind(ex.Storage(), &bind) {
+		if bind, ok := c.(storage.AddressBind); ok && !mayBind(ex.Storage(), view.Leases, &bind) {
 			continue
 		}
 		_, err := ex.Apply(ctx, c)
@@ -75,7 +75,7 @@ func sessionBindings(s *storage.State, leases map[string]lease.Seen) []fsm.Comma
 		for ip, targets := range report.Unbound {
 			for _, iqn := range targets {
 				switch c := (storage.AddressBind{Target: iqn, Address: ip, IfPortal: true}); {
-				case !mayBind(s, &c):
+				case !mayBind(s, leases, &c):
 				case servesTarget(s, node, s.Targets[iqn]):
 					working = append(working, c)
 				default:
@@ -94,8 +94,8 @@ func servesTarget(s *storage.State, node string, t *storage.Target) bool {
 
 // mayBind reports whether a reported binding is still missing and possible. A login must not take the
 // address from the hosts of other targets.
-func mayBind(s *storage.State, c *storage.AddressBind) bool {
+func mayBind(s *storage.State, leases map[string]lease.Seen, c *storage.AddressBind) bool {
 	a := s.Addresses[c.Address]
 	return a != nil && a.Portal && !a.Binds(c.Target) && s.Targets[c.Target] != nil &&
-		placement.RefuseAddresses(&status.View{Storage: s}, c.Target, append(s.AddressesOf(c.Target), c.Address)) == nil
+		placement.RefuseAddresses(&status.View{Storage: s, Leases: leases}, c.Target, append(s.AddressesOf(c.Target), c.Address)) == nil
 }
