@@ -52,6 +52,20 @@ func TestFilledReplicaIsPreferredToAFillingPrimary(t *testing.T) {
 	}
 }
 
+// The clone's reads already fail on its primary, so a filled replica is no reason to take it from a host.
+func TestFilledReplicaIsNotWorthAStrandedHost(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	clone := w.add("clone", "n1", "n2", "n3")
+	clone.Origin, clone.Filling = &storage.Origin{Volume: "lost"}, []string{"n1", "n2"}
+	export(w.state, "iqn.t", clone)
+	w.use("a", 1, "n1", "n2")
+	w.run(time.Second)
+	if best := w.paths().Destinations(clone, w.spots())[0]; best.Node != "n2" {
+		t.Errorf("the clone would move to %s, where it strands %v", best.Node, best.Stranded)
+	}
+}
+
 func TestLeaderKeepsACloneReadable(t *testing.T) {
 	t.Parallel()
 	type world = *plannerWorld

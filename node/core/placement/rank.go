@@ -47,8 +47,9 @@ func (a *Candidate) compare(b *Candidate) int {
 	return cmp.Or(
 		falseFirst(a.unlinked, b.unlinked),
 		cmp.Compare(len(a.Absent), len(b.Absent)),
-		cmp.Compare(a.unfilled, b.unfilled),
+		cmp.Compare(len(a.Unreadable), len(b.Unreadable)),
 		cmp.Compare(len(a.Stranded), len(b.Stranded)),
+		cmp.Compare(a.unfilled, b.unfilled),
 		falseFirst(a.suspect, b.suspect),
 		falseFirst(a.LastResort, b.LastResort),
 		cmp.Compare(len(b.regained), len(a.regained)),
