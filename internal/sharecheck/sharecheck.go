@@ -86,7 +86,7 @@ func (c Client) inTime(ctx context.Context, conn net.Conn, f func(context.Contex
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	err := f(ctx)
-	if stop() {
+	if stop() && ctx.Err() == nil { // f can see the timeout before the connection is closed
 		return err
 	}
 	return errNoReply
