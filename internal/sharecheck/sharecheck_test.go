@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"testing"
 	"time"
 )
@@ -76,6 +77,27 @@ func TestNFSReplies(t *testing.T) {
 		result, err := s.compound(4, xdr(opExchangeID))
 		if got := fmt.Appendf(nil, "%s %v", result, err); !bytes.HasPrefix(got, []byte(want)) {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// A context closes its Done channel before it cancels its children, so a client can return from the
+// timeout before the connection has been closed. Many children widen that gap.
+func TestTimeoutThatTheClientSeesFirstIsNoReply(t *testing.T) {
+	conn, _ := net.Pipe()
+	defer conn.Close()
+	for range 20 {
+		err := Client{Timeout: 30 * time.Millisecond}.inTime(t.Context(), conn, func(ctx context.Context) error {
+			for range 2000 {
+				context.AfterFunc(ctx, func() {})
+			}
+			for ctx.Err() == nil { // a goroutine that sleeps would wake up too late
+				runtime.Gosched()
+			}
+			return ctx.Err()
+		})
+		if !errors.Is(err, errNoReply) {
+			t.Fatalf("got %v, want %v", err, errNoReply)
 		}
 	}
 }
