@@ -107,3 +107,43 @@ func TestLeaderKeepsACloneReadable(t *testing.T) {
 		}
 	}
 }
+
+// The clone has failed over to its filled replica, and the pin keeps the address on the unfilled one.
+func TestPinYieldsToAnUnreadableClone(t *testing.T) {
+	t.Parallel()
+	w, other, clone := cloneGroup("n1", "n2")
+	other.Config.Preferred, other.Stay, clone.Config.Primary = "n1", true, "n3"
+	if w.run(time.Second); !other.Stay {
+		t.Fatalf("a new leader did not wait for the source's node: %v", w.log)
+	}
+	w.run(time.Minute)
+	if other.Stay || other.Config.Primary != "n3" || clone.Config.Primary != "n3" {
+		t.Errorf("the group must follow the clone, but the leader did %v", w.log)
+	}
+}
+
+func TestWinnerOfADisputeMustServeItsGroup(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change func(other, clone *storage.Volume)
+		// ofClone and ofOther are parts of the refusals to let n2 win, or "" if it may win.
+		ofClone, ofOther string
+	}{
+		"a healthy group":   {func(_, _ *storage.Volume) {}, "", ""},
+		"a missing replica": {func(other, _ *storage.Volume) { other.Config.ISR = []string{"n1"} }, "add a replica of volume db on n2", ""},
+		"a pin":             {func(other, _ *storage.Volume) { other.Config.Preferred, other.Stay = "n1", true }, "remove that pin", ""},
+		"an unfilled clone": {func(_, clone *storage.Volume) { clone.Filling = []string{"n2"} }, "copying", "copying"},
+		"no filled replica": {func(_, clone *storage.Volume) { clone.Filling = clone.Config.ISR }, "", ""},
+		"an unfilled primary": {func(other, clone *storage.Volume) {
+			other.Config.Primary, clone.Config.Primary, clone.Filling = "n2", "n2", []string{"n2"}
+		}, "copying", ""},
+	} {
+		w, other, clone := cloneGroup()
+		c.change(other, clone)
+		for v, want := range map[*storage.Volume]string{clone: c.ofClone, other: c.ofOther} {
+			if err := w.paths().RefuseWinner(v, "n2"); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+				t.Errorf("with %s, the choice for %s returned %v; want %q", name, v.Name, err, want)
+			}
+		}
+	}
+}

@@ -28,7 +28,7 @@ type groupMove struct {
 // planGroup returns the command that the group needs now, or nil. settled reports whether the group is
 // on one node and is not moving.
 func (t *Planner) planGroup(now env.Boot, g *group, m *groupMove, nodes []StorageNode) (c fsm.Command, settled bool) {
-	if c = t.releasePin(g, nodes); c != nil {
+	if c = t.releasePin(now, g, nodes); c != nil {
 		return c, false
 	}
 	free := slices.DeleteFunc(slices.Clone(g.volumes), func(v *storage.Volume) bool { return v.Stay })
@@ -68,16 +68,30 @@ func (t *Planner) planGroup(now env.Boot, g *group, m *groupMove, nodes []Storag
 	return nil, false
 }
 
-// releasePin moves a pinned volume that is cut off because its node has no link for the group's addresses.
-// The move removes the pin (SAFETY §12.7), because the replicas know nothing of links and would return the volume.
-func (t *Planner) releasePin(g *group, nodes []StorageNode) fsm.Command {
+// releasePin moves a pinned volume if its node has no link for the group's addresses, or cannot read a clone
+// of the group. The move removes the pin (SAFETY §12.7), because the replicas would return the volume.
+func (t *Planner) releasePin(now env.Boot, g *group, nodes []StorageNode) fsm.Command {
+	// A new leader takes a source for unavailable until its node has reported.
+	mayHaveLostClone := g.split() && now.Sub(t.began) >= Settle
 	for _, v := range g.volumes {
 		at := v.Config.Primary
-		if !v.Stay || v.Config.Preferred != at || len(t.cutOff[v.Config.UUID]) == 0 || !g.unlinked(at) {
+		if !v.Stay || v.Config.Preferred != at {
 			continue
 		}
-		if c := t.paths.destination(v, nodes, func(c *Candidate) bool { return !c.unlinked }); c != nil {
-			return t.handOver(v, c.Node, at+" has no link for "+g.Addresses[0]+", so the pin is removed")
+		var why string
+		if g.unlinked(at) && len(t.cutOff[v.Config.UUID]) > 0 {
+			why = at + " has no link for " + g.Addresses[0]
+		} else if mayHaveLostClone {
+			if here := t.paths.Consider(v, at); len(here.Unreadable) > 0 {
+				why = here.WhyUnreadable()
+			}
+		}
+		if why == "" {
+			continue
+		}
+		helps := func(c *Candidate) bool { return !c.unlinked && (g.unlinked(at) || len(c.Unreadable) == 0) }
+		if c := t.paths.destination(v, nodes, helps); c != nil {
+			return t.handOver(v, c.Node, why+", so the pin is removed")
 		}
 	}
 	return nil

@@ -238,9 +238,10 @@ func (p *Paths) RefuseSplit(v *storage.Volume, to string) error {
 	}
 	c := p.Consider(v, to)
 	if x := c.LeftBehind(v); x != nil {
-		return api.Errorf(api.CodeRefused, advice.Run("volume status %s", x.Name),
-			"cannot hand volume %s over to %s: volume %s is behind the same floating address, and has no in-sync replica there",
-			v.Name, to, x.Name)
+		action, command := replicaAdvice(x, to, p.groupOf[v.Config.UUID])
+		return api.Errorf(api.CodeRefused, command,
+			"cannot hand volume %s over to %s: volume %s is behind the same floating address, and has no in-sync replica there; "+
+				"first %s", v.Name, to, x.Name, action)
 	}
 	for _, x := range p.Together(v) {
 		if x.Stay && x.Config.UUID != v.Config.UUID && x.Config.Preferred != to {
@@ -250,6 +251,19 @@ func (p *Paths) RefuseSplit(v *storage.Volume, to string) error {
 		}
 	}
 	return nil
+}
+
+// RefuseWinner returns an error if v or its group could not be served with only the replica of v on a node.
+// The winner of a dispute is that only replica until the others have been rebuilt.
+func (p *Paths) RefuseWinner(v *storage.Volume, node string) error {
+	c := p.Consider(v, node)
+	if v.IsFilling(node) && v.HasFilledReplica() && status.IsSourceOffline(p.view, v) {
+		c.Unreadable = []*storage.Volume{v}
+	} else if node == v.Config.Primary || len(c.Unreadable) == 0 {
+		return p.RefuseSplit(v, node)
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm status",
+		"cannot choose the replica of volume %s on %s: %s; bring the source back first", v.Name, node, c.WhyUnreadable())
 }
 
 // ExpectsLogin reports whether every host that a handover of v to a node would cut off is likely to log in

@@ -100,7 +100,7 @@ func (w *world) checkPlanned(paths *placement.Paths, c storage.VolumePrefer) {
 	v := w.volume(c.UUID)
 	volumes := paths.Together(v)
 	unplugged := func(name string) bool { return name != "" && w.now < w.node(name).unplugged }
-	// Only the loss of the address's link removes a pin (SAFETY §12.7).
+	// Without clones, only the loss of the address's link removes a pin (SAFETY §12.7).
 	rescued := slices.Contains(w.grouped, c.UUID) && unplugged(v.Config.Primary) && c.Node != "" && !unplugged(c.Node)
 	switch {
 	case v.Stay && !rescued:

@@ -88,3 +88,17 @@ func TestDrainMovesAFillingCloneOnlyWithItsSource(t *testing.T) {
 		t.Error("the drain does not move the clone although its source is online")
 	}
 }
+
+func TestNewLeaderWaitsForTheSourceOfAClone(t *testing.T) {
+	t.Parallel()
+	m, id := partlyFilledClone(t)
+	late := time.AfterFunc(20*time.Millisecond, func() {
+		m.Table.RecordRenewal(lease.Renewal{Node: "n3", Incarnation: 1, BootID: "b"}, 1, nil)
+	})
+	defer late.Stop()
+	v := m.Storage().Volumes[id]
+	m.awaitSource(t.Context(), v)
+	if err := m.Lead.Paths().RefuseUnreadable(v, "n2"); err != nil {
+		t.Errorf("the source's node was about to renew its lease, but: %v", err)
+	}
+}
