@@ -147,3 +147,15 @@ func TestWinnerOfADisputeMustServeItsGroup(t *testing.T) {
 		}
 	}
 }
+
+func TestWinnerOfADisputeNeedsALink(t *testing.T) {
+	t.Parallel()
+	w, other, _ := cloneGroup()
+	w.fault = func(l map[string]lease.Seen) { unplug(l, "n2") }
+	if err := w.paths().RefuseWinner(other, "n2"); err == nil || !strings.Contains(err.Error(), "no working link") {
+		t.Errorf("the choice of a node without a link returned %v", err)
+	}
+	if err := w.paths().RefuseWinner(other, "n3"); err != nil {
+		t.Error(err)
+	}
+}

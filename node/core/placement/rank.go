@@ -256,14 +256,20 @@ func (p *Paths) RefuseSplit(v *storage.Volume, to string) error {
 // RefuseWinner returns an error if v or its group could not be served with only the replica of v on a node.
 // The winner of a dispute is that only replica until the others have been rebuilt.
 func (p *Paths) RefuseWinner(v *storage.Volume, node string) error {
-	c := p.Consider(v, node)
-	if v.IsFilling(node) && v.HasFilledReplica() && status.IsSourceOffline(p.view, v) {
-		c.Unreadable = []*storage.Volume{v}
-	} else if node == v.Config.Primary || len(c.Unreadable) == 0 {
+	var why string
+	switch c := p.Consider(v, node); {
+	case v.IsFilling(node) && v.HasFilledReplica() && status.IsSourceOffline(p.view, v):
+		why = "it has not finished copying its source, which is not available; bring the source back, or choose a filled replica"
+	case node == v.Config.Primary:
+		return nil
+	case len(c.Unreadable) > 0:
+		why = c.WhyUnreadable() + "; bring the source back, or remove that replica and add it again"
+	case c.NoLink:
+		why = "that node has no working link for the floating address; connect it to the network of the address first"
+	default:
 		return p.RefuseSplit(v, node)
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm status",
-		"cannot choose the replica of volume %s on %s: %s; bring the source back first", v.Name, node, c.WhyUnreadable())
+	return api.Errorf(api.CodeRefused, "clusteradm status", "cannot choose the replica of volume %s on %s: %s", v.Name, node, why)
 }
 
 // ExpectsLogin reports whether every host that a handover of v to a node would cut off is likely to log in

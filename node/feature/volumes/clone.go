@@ -227,23 +227,30 @@ func (c *creation) sourceDifferences(s *storage.State, v *storage.Volume) []stri
 	return nil
 }
 
-// awaitSource waits for at most one lease period while a clone's source seems offline although an active node
-// has it. A new leader knows of that node only after its first renewal.
-func (m *Admin) awaitSource(ctx context.Context, v *storage.Volume) {
-	if len(v.Filling) == 0 {
-		return
+// awaitSources waits for at most one lease period while the source of a clone in the group of v seems offline
+// although an active node has it. A new leader knows of that node only after its first renewal.
+func (m *Admin) awaitSources(ctx context.Context, v *storage.Volume) {
+	ids := []string{v.Config.UUID}
+	for _, g := range m.Storage().Groups() {
+		if slices.Contains(g.Volumes, v.Config.UUID) {
+			ids = g.Volumes
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.Config.Times().TTL)
 	defer cancel()
-	m.awaitVolume(ctx, v.Config.UUID, func(now *storage.Volume) bool {
+	m.awaitVolume(ctx, v.Config.UUID, func(*storage.Volume) bool {
 		p := m.replicaView()
-		if !status.IsSourceOffline(p, now) {
-			return true
-		}
-		s := p.Storage.SnapshotOf(now.Origin)
-		return s == nil || !slices.ContainsFunc(s.Nodes, func(node string) bool {
+		isExpected := func(node string) bool {
 			record, _ := m.Record(node)
 			return record.Active() && !p.Leases[node].Renewed
+		}
+		return !slices.ContainsFunc(ids, func(id string) bool {
+			x := p.Storage.Volumes[id]
+			if x == nil || !status.IsSourceOffline(p, x) {
+				return false
+			}
+			s := p.Storage.SnapshotOf(x.Origin)
+			return s != nil && slices.ContainsFunc(s.Nodes, isExpected)
 		})
 	})
 }

@@ -97,7 +97,7 @@ func TestNewLeaderWaitsForTheSourceOfAClone(t *testing.T) {
 	})
 	defer late.Stop()
 	v := m.Storage().Volumes[id]
-	m.awaitSource(t.Context(), v)
+	m.awaitSources(t.Context(), v)
 	if err := m.Lead.Paths().RefuseUnreadable(v, "n2"); err != nil {
 		t.Errorf("the source's node was about to renew its lease, but: %v", err)
 	}

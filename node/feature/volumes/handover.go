@@ -24,7 +24,7 @@ func (m *Admin) volumeHandover(ctx context.Context, _ api.Principal, v *storage.
 	if err := m.refuseStuck(ctx, v); err != nil {
 		return api.Done{}, err
 	}
-	m.awaitSource(ctx, v)
+	m.awaitSources(ctx, v)
 	paths := m.Lead.Paths()
 	to, err := m.handoverDestination(ctx, paths, v, q.To)
 	if err == nil && !q.Force && paths.RefuseStranding(v, to) != nil {

@@ -55,7 +55,7 @@ func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreat
 	if err := m.precheck(storage.OpExport, &v); err != nil {
 		return api.LUN{}, err
 	}
-	m.awaitSource(ctx, &v)
+	m.awaitSources(ctx, &v)
 	// The lock keeps two concurrent requests with if_not_exists from creating two LUNs.
 	unlock, err := m.naming.lock(ctx)
 	if err != nil {

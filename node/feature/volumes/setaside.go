@@ -187,7 +187,7 @@ func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storag
 	if x := m.Table.Leases()[v.Config.Primary].Report(id); x != nil && x.Replica != nil && x.Replica.Verify.State == "running" {
 		return nil, nil, api.Errorf(api.CodeConflict, show, "a replica comparison of volume %s is already running", v.Name)
 	}
-	m.awaitSource(ctx, v)
+	m.awaitSources(ctx, v)
 	if err := m.Lead.Paths().RefuseWinner(v, winner); err != nil {
 		return nil, nil, err
 	}
