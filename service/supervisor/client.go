@@ -22,6 +22,9 @@ type Holder struct{ Dir string }
 // supervisor was killed, and the processes of its service may still run untracked.
 var ErrLost = errors.New("the service supervisor was killed, so processes of the service may still be running")
 
+// errExpired is the reason why a supervisor exits without a request from the worker.
+var errExpired = errors.New("the node's lease expired, so the service supervisor killed the service")
+
 // LeasePath returns the path of the node's lease file for the supervisors in subdirectories of dir.
 func LeasePath(dir string) string { return filepath.Join(dir, leaseName) }
 
@@ -78,8 +81,11 @@ func (h Holder) SetAddresses(ctx context.Context, addresses []netip.Addr) error 
 // when the lease expires.
 func (h Holder) Holds(ctx context.Context) error {
 	_, err := h.send(ctx, request{Do: "answer"})
-	if errors.Is(err, syscall.ECONNREFUSED) {
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
 		return ErrLost
+	case err != nil && h.Ended():
+		return errExpired
 	}
 	return err
 }

@@ -201,6 +201,9 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 	if lives(pid) || !s.Ended() {
 		t.Errorf("it lives on: %v; noted that it ended: %v", lives(pid), s.Ended())
 	}
+	if err := s.Holds(t.Context()); !errors.Is(err, errExpired) {
+		t.Errorf("the health check reports %v, want %v", err, errExpired)
+	}
 	t.Logf("it got %v, and does not hang", <-running)
 	if _, err := s.Run(t.Context(), patience, nil, "/bin/true"); err == nil {
 		t.Error("a service that has ended runs something")
