@@ -56,7 +56,7 @@ func TestDLMLinkLost(t *testing.T) {
 		t.Fatalf("mount: %v\n%s", err, out)
 	}
 	f.dead[1] = false
-	records := f.durable(victim, acked(f.writers[1]))
+	records := f.durable(victim, f.acked(1))
 	f.before[1] = records
 	f.write(1)
 	f.awaitWrites()

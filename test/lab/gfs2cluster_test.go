@@ -83,12 +83,12 @@ func TestScenario7Breaks(t *testing.T) {
 	// A host is frozen for longer than its lease.
 	frozen := f.hosts[2]
 	f.lose(2, frozen.Freeze)
-	before := acked(f.writers[2])
+	before := f.acked(2)
 	if err := frozen.Thaw(); err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(10 * time.Second)
-	if n := acked(f.writers[2]); n > before+1 { // one acknowledgment may have been in flight
+	if n := f.acked(2); n > before+1 { // one acknowledgment may have been in flight
 		t.Errorf("a fenced host was told of %d records more", n-before)
 	}
 	f.awaitWrites()

@@ -2,7 +2,10 @@ package lab
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -98,8 +101,11 @@ func (f *sharedFS) mount(h *host) {
 	f.step("%s has mounted", h.cfg.Name)
 }
 
+// write starts the writer of host i. Its acknowledgments go to the lab's share, where each one arrives before
+// the next record is written. A command's output is forwarded later, and a power cut loses its last lines.
 func (f *sharedFS) write(i int) {
-	f.writers[i] = f.hosts[i].Start(fmt.Sprintf("exec labwriter /mnt/g/shared %s %d", f.hosts[i].cfg.Name, f.before[i]+1))
+	f.writers[i] = f.hosts[i].Start(fmt.Sprintf("exec labwriter /mnt/g/shared %s %d >>/lab/%[1]s.acked",
+		f.hosts[i].cfg.Name, f.before[i]+1))
 }
 
 // awaitWrites waits until every surviving host has written two more records.
@@ -109,14 +115,14 @@ func (f *sharedFS) awaitWrites() {
 		if f.dead[i] {
 			continue
 		}
-		n := acked(w)
+		n := f.acked(i)
 		f.l.Within(90*time.Second, f.hosts[i].cfg.Name+" writes", func() bool {
 			select {
 			case <-w.Done():
 				f.t.Fatalf("%s writes no more: %s\n%s", f.hosts[i].cfg.Name, tail(w.Output()), tail(f.hosts[i].Console()))
 			default:
 			}
-			return acked(w) > n+1
+			return f.acked(i) > n+1
 		})
 	}
 }
@@ -171,9 +177,9 @@ func (f *sharedFS) without(i int, how func() error) writePause {
 	f.t.Helper()
 	f.dead[i] = true
 	var pauses []func() time.Duration
-	for j, w := range f.writers {
+	for j := range f.writers {
 		if !f.dead[j] {
-			pauses = append(pauses, stall(w))
+			pauses = append(pauses, f.stall(j))
 		}
 	}
 	if err := how(); err != nil {
@@ -244,7 +250,7 @@ func (f *sharedFS) fenced(node string) (index uint64) {
 // returns its number of records.
 func (f *sharedFS) back(i int) int {
 	f.t.Helper()
-	h, last := f.hosts[i], max(f.before[i], acked(f.writers[i]))
+	h, last := f.hosts[i], max(f.before[i], f.acked(i))
 	h.Guest = h.Reboot()
 	f.join(h)
 	h.disk = f.attach(h)
@@ -317,13 +323,13 @@ func (f *sharedFS) end() {
 	f.step("both fsck implementations report a clean filesystem")
 }
 
-// stall starts watching a writer. The returned function stops watching and returns the longest time
-// without a new record.
-func stall(w *Cmd) func() time.Duration {
+// stall starts watching the writer of host i. The returned function stops watching and returns the
+// longest time without a new record.
+func (f *sharedFS) stall(i int) func() time.Duration {
 	stop, out := make(chan struct{}), make(chan time.Duration)
 	go func() {
 		var longest time.Duration
-		last, at := acked(w), time.Now()
+		last, at := f.acked(i), time.Now()
 		for {
 			select {
 			case <-stop:
@@ -332,7 +338,7 @@ func stall(w *Cmd) func() time.Duration {
 			case <-time.After(20 * time.Millisecond):
 			}
 			longest = max(longest, time.Since(at))
-			if n := acked(w); n != last {
+			if n := f.acked(i); n != last {
 				last, at = n, time.Now()
 			}
 		}
@@ -340,9 +346,13 @@ func stall(w *Cmd) func() time.Duration {
 	return func() time.Duration { close(stop); return <-out }
 }
 
-// acked returns the number of the last record that a writer has reported as durable.
-func acked(c *Cmd) int {
-	s := c.Output()
+// acked returns the number of the last record that a writer of host i has reported as durable.
+func (f *sharedFS) acked(i int) int {
+	text, err := os.ReadFile(filepath.Join(f.l.Share, f.hosts[i].cfg.Name+".acked"))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		f.t.Error(err)
+	}
+	s := string(text)
 	s = s[:strings.LastIndexByte(s, '\n')+1]
 	s = strings.TrimRight(s, "\n")
 	n, _ := strconv.Atoi(s[strings.LastIndexByte(s, '\n')+1:])
