@@ -22,7 +22,7 @@ var defaults = []string{"N=20", "RUN=.", "RACE=-race", "TIMEOUT=55m"}
 
 // byTest lists the directories in which each test is a part. Elsewhere each package is a part.
 var byTest = []string{
-	"csi/test", "gfs/fsck", "test/e2e", "test/failover", "test/faults", "test/gray", "test/lab",
+	"csi/test", "gfs/fsck", "hostdisk", "test/e2e", "test/failover", "test/faults", "test/gray", "test/lab",
 	"test/lifecycle", "test/recovery", "test/web",
 }
 
@@ -33,6 +33,7 @@ var longTests = map[string][]string{
 	"gfs/fsck/TestEveryField":            exhaustive,
 	"gfs/fsck/TestLargeRepair":           exhaustive,
 	"gfs/fsck/TestPowerCut":              exhaustive,
+	"hostdisk/TestKilledMkfs":            exhaustive,
 	"test/failover/TestFailover":         {"N=200"},
 	"test/failover/TestMatrix":           slices.Repeat([]string{"N=4"}, 5),
 	"test/gray/TestMatrix":               {"RACE="},
