@@ -121,7 +121,7 @@ func TestLeaveAddress(t *testing.T) {
 		write.Immediate, c.limit = immediate, 300*time.Millisecond
 		_, err := c.tryDo(write, data)
 		notify()
-		if err == nil || !immediate && !errors.Is(err, os.ErrDeadlineExceeded) {
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("the write before the notification ended with %v, want no response", err)
 		}
 		c.limit = time.Minute
@@ -129,6 +129,44 @@ func TestLeaveAddress(t *testing.T) {
 		if got := b.ready(loginOpt{}).do(0, scsi.Read(0, 1), nil, 512); bytes.Equal(got.data, data) {
 			t.Error("the write has run")
 		}
+	}
+}
+
+// A request that arrives while its session ends gets no Reject. QEMU fails a rejected write, but
+// repeats one whose connection is lost.
+func TestEndedSessionRejectsNothing(t *testing.T) {
+	t.Parallel()
+	data := make([]byte, 512)
+	for name, send := range map[string]func(*client){
+		"command": func(c *client) {
+			write := c.command(0, scsi.Write(0, 1, false), data, 0)
+			write.Immediate, write.Final = true, true // like a command that was in the window just before the end
+			c.send(write, data)
+		},
+		"data of an aborted task": func(c *client) {
+			c.send(&iscsi.DataOut{Final: true, ITT: 0x7777, TTT: iscsi.ReservedTag}, data)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b, _, _ := newFloatingBench(t)
+			c := b.ready(loginOpt{})
+			s := b.srv.list()[0]
+			setEnded := func(ended bool) {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.ended = ended
+			}
+			setEnded(true) // the state of session.end before it closes the connections
+			defer setEnded(false)
+			send(c)
+			c.limit = 300 * time.Millisecond
+			if h, _, err := c.recv(); err == nil {
+				t.Fatalf("the target sent a PDU with the opcode %v", h.Opcode())
+			} else if !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Fatal(err)
+			}
+		})
 	}
 }
 

@@ -128,8 +128,8 @@ func (c *conn) nextPDUReady() bool {
 	return true
 }
 
-// rejectOrFail turns a protocol error into a Reject if the stream can still be parsed. It returns
-// every other error, which closes the connection.
+// rejectOrFail turns a protocol error into a Reject if the stream can still be parsed, unless the
+// session has ended. It returns every other error, which closes the connection.
 func (c *conn) rejectOrFail(b *iscsi.BHS, err error) error {
 	if err == nil {
 		return nil
@@ -148,6 +148,11 @@ func (c *conn) rejectOrFail(b *iscsi.BHS, err error) error {
 		c.s.countProtocol(err)
 	} else if err != nil {
 		return err
+	}
+	// The end of the session may be the cause of the error. An initiator repeats a command whose
+	// connection is lost, but QEMU fails one that is rejected.
+	if c.s.hasEnded() {
+		return nil
 	}
 	c.reject(&h, pe.Reason)
 	c.consume(&h, pe.Reason)
