@@ -132,8 +132,28 @@ func TestLeaveAddress(t *testing.T) {
 	}
 }
 
-// A request that arrives while its session ends gets no Reject. QEMU fails a rejected write, but
-// repeats one whose connection is lost.
+// A reset that arrives after the node has left the address must not affect other initiators.
+func TestEndedSessionResetsNothing(t *testing.T) {
+	t.Parallel()
+	for _, f := range []iscsi.TaskFunc{iscsi.FuncLUReset, iscsi.FuncTargetWarmReset, iscsi.FuncTargetColdReset} {
+		t.Run(f.String(), func(t *testing.T) {
+			t.Parallel()
+			b, _, _ := newFloatingBench(t)
+			old := b.ready(loginOpt{})
+			notify := b.srv.LeaveAddress(anyPort.Addr())
+			defer notify()
+			other := b.ready(loginOpt{name: "iqn.2026-01.net.host:b"})
+			old.tmf(f, 0, iscsi.ReservedTag, 0)
+			wantSilence(t, old)
+			if res := other.do(0, scsi.Read(0, 1), nil, 512); res.status != scsi.StatusGood {
+				t.Errorf("the read of the other initiator got %+v", res)
+			}
+		})
+	}
+}
+
+// A request that arrives while its session ends gets no Reject. QEMU fails a rejected command, but
+// retries a command after its connection is lost.
 func TestEndedSessionRejectsNothing(t *testing.T) {
 	t.Parallel()
 	data := make([]byte, 512)
@@ -160,13 +180,19 @@ func TestEndedSessionRejectsNothing(t *testing.T) {
 			setEnded(true) // the state of session.end before it closes the connections
 			defer setEnded(false)
 			send(c)
-			c.limit = 300 * time.Millisecond
-			if h, _, err := c.recv(); err == nil {
-				t.Fatalf("the target sent a PDU with the opcode %v", h.Opcode())
-			} else if !errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Fatal(err)
-			}
+			wantSilence(t, c)
 		})
+	}
+}
+
+// wantSilence fails the test if the target sends a PDU or closes the connection within a short time.
+func wantSilence(t *testing.T, c *client) {
+	t.Helper()
+	c.limit = 300 * time.Millisecond
+	if h, _, err := c.recv(); err == nil {
+		t.Fatalf("the target sent a PDU with the opcode %v", h.Opcode())
+	} else if !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal(err)
 	}
 }
 

@@ -128,8 +128,8 @@ func (c *conn) nextPDUReady() bool {
 	return true
 }
 
-// rejectOrFail turns a protocol error into a Reject if the stream can still be parsed, unless the
-// session has ended. It returns every other error, which closes the connection.
+// rejectOrFail turns a protocol error into a Reject if the stream can still be parsed. If the
+// session has ended, it only discards the PDU. It returns every other error, which closes the connection.
 func (c *conn) rejectOrFail(b *iscsi.BHS, err error) error {
 	if err == nil {
 		return nil
@@ -149,8 +149,8 @@ func (c *conn) rejectOrFail(b *iscsi.BHS, err error) error {
 	} else if err != nil {
 		return err
 	}
-	// The end of the session may be the cause of the error. An initiator repeats a command whose
-	// connection is lost, but QEMU fails one that is rejected.
+	// The end of the session may be the cause of the error. QEMU fails a rejected command, but
+	// retries a command after its connection is lost.
 	if c.s.hasEnded() {
 		return nil
 	}

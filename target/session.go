@@ -314,10 +314,15 @@ func (s *session) skipCmdSN(sn iscsi.Serial) bool {
 }
 
 // runAfterCmdSN executes the request u once every command with a CmdSN below sn has arrived on any
-// connection. With a single connection it executes u immediately (RFC 7143 4.2.3.3 c).
+// connection. With a single connection it executes u immediately (RFC 7143 4.2.3.3 c). A session
+// that has ended discards u.
 func (s *session) runAfterCmdSN(u turn, sn iscsi.Serial) {
 	s.mu.Lock()
-	if len(s.conns) > 1 && s.expCmdSN.Less(sn) && !s.ended {
+	if s.ended {
+		s.mu.Unlock()
+		return
+	}
+	if len(s.conns) > 1 && s.expCmdSN.Less(sn) {
 		s.held = append(s.held, heldTurn{u, sn})
 		s.mu.Unlock()
 		return
