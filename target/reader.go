@@ -129,7 +129,8 @@ func (c *conn) nextPDUReady() bool {
 }
 
 // rejectOrFail turns a protocol error into a Reject if the stream can still be parsed. If the
-// session has ended, it only discards the PDU. It returns every other error, which closes the connection.
+// session has ended, only a data digest error causes a Reject. rejectOrFail returns every other error,
+// which closes the connection.
 func (c *conn) rejectOrFail(b *iscsi.BHS, err error) error {
 	if err == nil {
 		return nil
