@@ -144,7 +144,7 @@ func TestEndedSessionResetsNothing(t *testing.T) {
 			defer notify()
 			other := b.ready(loginOpt{name: "iqn.2026-01.net.host:b"})
 			old.tmf(f, 0, iscsi.ReservedTag, 0)
-			wantSilence(t, old)
+			old.silent(300 * time.Millisecond)
 			if res := other.do(0, scsi.Read(0, 1), nil, 512); res.status != scsi.StatusGood {
 				t.Errorf("the read of the other initiator got %+v", res)
 			}
@@ -180,19 +180,8 @@ func TestEndedSessionRejectsNothing(t *testing.T) {
 			setEnded(true) // the state of session.end before it closes the connections
 			defer setEnded(false)
 			send(c)
-			wantSilence(t, c)
+			c.silent(300 * time.Millisecond)
 		})
-	}
-}
-
-// wantSilence fails the test if the target sends a PDU or closes the connection within a short time.
-func wantSilence(t *testing.T, c *client) {
-	t.Helper()
-	c.limit = 300 * time.Millisecond
-	if h, _, err := c.recv(); err == nil {
-		t.Fatalf("the target sent a PDU with the opcode %v", h.Opcode())
-	} else if !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatal(err)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -86,7 +87,7 @@ func (m *multi) tmf(i int, f iscsi.TaskFunc, ref uint32, refSN iscsi.Serial) {
 	m.itt = c.itt
 }
 
-// silent checks that nothing arrives on a connection.
+// silent checks that nothing arrives on a connection, and that the connection stays open.
 func (c *client) silent(d time.Duration) {
 	c.t.Helper()
 	old := c.limit
@@ -94,6 +95,8 @@ func (c *client) silent(d time.Duration) {
 	defer func() { c.limit = old }()
 	if b, _, err := c.recv(); err == nil {
 		c.t.Errorf("%s came early", b.Opcode())
+	} else if !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.t.Errorf("the wait ended with %v, want a timeout", err)
 	}
 }
 
