@@ -110,7 +110,7 @@ func TestReconfigureWhileAVolumeDrains(t *testing.T) {
 	}
 	drained := serve()
 	hung.Generation++
-	serve(hung, lunOf(t, 1))
+	drainedAgain := serve(hung, lunOf(t, 1))
 	if got := b.srv.Draining(); !slices.Equal(got, []string{hung.Volume}) {
 		t.Errorf("draining: %v", got)
 	}
@@ -130,6 +130,7 @@ func TestReconfigureWhileAVolumeDrains(t *testing.T) {
 
 	release()
 	<-drained
+	<-drainedAgain
 	c.statuses(1)
 	if r := c.do(0, scsi.Read(0, 1), nil, 512); !bytes.Equal(r.data, newer) || len(b.srv.Draining()) > 0 {
 		t.Errorf("the block has write %d; draining: %v", r.data[0], b.srv.Draining())
