@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
@@ -51,12 +50,7 @@ func TestRebootWithoutDrain(t *testing.T) {
 	k.MustRun("! systemctl restart blockhouse-disks-shutdown")   // that would stop all pods
 
 	g.Start("systemctl reboot")
-	err := g.AwaitReset(patience)
-	shutdown := g.Console()
-	if errors.Is(err, lab.ErrGone) && strings.Contains(shutdown, "reboot: Restarting system") {
-		g, err = g.Reboot(), nil // user-mode Linux sometimes aborts after a complete shutdown
-	}
-	must(t, err)
+	must(t, g.AwaitReset(patience))
 
 	rebooted := s.startPlugin(g, 0, "")
 	rebooted.clean, rebooted.attachments = k.clean, k.attachments
@@ -67,7 +61,7 @@ func TestRebootWithoutDrain(t *testing.T) {
 			t.Errorf("%s has %q instead of the pod's last write", v.name, got)
 		}
 	}
-	if line := uncleanShutdown.FindString(shutdown + g.Console()); line != "" {
+	if line := uncleanShutdown.FindString(g.Console()); line != "" {
 		t.Errorf("the shutdown was not clean: %s", line)
 	}
 }

@@ -3,7 +3,6 @@ package lab
 import (
 	"fmt"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -65,7 +64,7 @@ rc=0; clusteradm fs host add tiny n2 --timeout 30s || rc=$?; test $rc = 6`)
 clusteradm fs remove tiny --yes`)
 	passed("a journal is added online, and the new host mounts only after the other host has unmounted")
 
-	m.rebootAll()
+	m.reboot(m.all...)
 	await(m, m.all[0], "fs show shared", func(f api.ManagedFilesystem) string {
 		if len(f.Hosts) != len(m.all) ||
 			slices.ContainsFunc(f.Hosts, func(h api.FilesystemHost) bool { return h.State != api.MountMounted }) {
@@ -96,19 +95,4 @@ func (m *machines) awaitMountAdvice(filesystem, node string) string {
 		return ""
 	})
 	return command
-}
-
-// rebootAll reboots all machines at the same time.
-func (m *machines) rebootAll() {
-	m.t.Helper()
-	errs := make([]error, len(m.all))
-	var wg sync.WaitGroup
-	for i, g := range m.all {
-		g.Start("systemctl reboot")
-		wg.Go(func() { errs[i] = g.AwaitReset(machineWait) })
-	}
-	wg.Wait()
-	for i, g := range m.all {
-		m.finishReboot(g, errs[i])
-	}
 }

@@ -67,9 +67,6 @@ var ErrTimeout = errors.New("did not end in time")
 // ErrGone is returned for commands of a guest that has exited or was killed.
 var ErrGone = errors.New("guest is gone")
 
-// ErrReset is returned for commands that were running when the guest's kernel rebooted.
-var ErrReset = errors.New("guest was reset")
-
 // noAVX is the environment of a guest's init on a host with AMX (see cmd/labuml). On such a host a
 // page fault loses the upper halves of the vector registers, so no guest process may use them.
 var noAVX = []string{
@@ -93,6 +90,7 @@ type Guest struct {
 	fired sync.Once
 
 	console        consoleScanner
+	earlierConsole string      // earlierConsole is the output of the kernels that aborted during a reset.
 	mayRestart     atomic.Bool // mayRestart is true while a dead kernel may be booted again (restart.go).
 	inSetup        atomic.Bool
 	firstCommand   sync.Once
@@ -315,22 +313,6 @@ func (g *Guest) awaitBoot() error {
 	return g.configure()
 }
 
-// AwaitReset waits until the guest has reset itself, for example through a watchdog or reboot -f,
-// and is up again. The new boot has the same links and disks and an empty root. Commands that were
-// running fail with ErrReset.
-func (g *Guest) AwaitReset(limit time.Duration) error {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	select {
-	case <-g.anew:
-		return g.configure()
-	case <-g.done:
-		return fmt.Errorf("%w instead of being reset: %w", ErrGone, g.Err())
-	case <-timer.C:
-		return fmt.Errorf("%s was not reset: %w (%v)", g.cfg.Name, ErrTimeout, limit)
-	}
-}
-
 // configure assigns a booted guest's addresses and loads its modules.
 func (g *Guest) configure() error {
 	if g.cfg.Systemd {
@@ -468,21 +450,6 @@ func (g *Guest) event(e agent.Event) {
 		if c != nil {
 			c.finish(-1, fmt.Errorf("start command in %s: %s", g.cfg.Name, e.Data))
 		}
-	}
-}
-
-// reset fails the commands that were running under the previous kernel, and wakes AwaitReset.
-func (g *Guest) reset() {
-	g.note("the guest was reset and is up again")
-	g.mu.Lock()
-	for id, c := range g.mu.cmds {
-		c.finish(-1, fmt.Errorf("%s: %w", g.cfg.Name, ErrReset))
-		delete(g.mu.cmds, id)
-	}
-	g.mu.Unlock()
-	select {
-	case g.anew <- struct{}{}:
-	default:
 	}
 }
 
@@ -707,9 +674,10 @@ func (g *Guest) Done() <-chan struct{} {
 }
 
 // Console returns what the kernel and init wrote to the console so far.
-func (g *Guest) Console() string { return g.proc.Output() }
+func (g *Guest) Console() string { return g.earlierConsole + g.proc.Output() }
 
-// WaitConsole waits for a console line that matches re.
+// WaitConsole waits for a console line that matches re. It searches the output since the harness
+// last started a kernel.
 func (g *Guest) WaitConsole(re string, limit time.Duration) ([]string, error) {
 	return g.proc.WaitFor(re, limit)
 }

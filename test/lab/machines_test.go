@@ -2,7 +2,6 @@ package lab
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -145,22 +144,18 @@ func (m *machines) awaitHealth() api.Status {
 	})
 }
 
-// reboot reboots a machine as an administrator does.
-func (m *machines) reboot(g *Guest) {
+// reboot reboots machines at the same time, as an administrator does.
+func (m *machines) reboot(gs ...*Guest) {
 	m.t.Helper()
-	g.Start("systemctl reboot")
-	m.finishReboot(g, g.AwaitReset(machineWait))
-}
-
-// finishReboot checks the shutdown of a machine. err is the result of AwaitReset.
-func (m *machines) finishReboot(g *Guest, err error) {
-	m.t.Helper()
-	m.checkShutdown(g)
-	switch {
-	case errors.Is(err, ErrGone) && strings.Contains(g.Console(), "reboot: Restarting system") && !errors.Is(err, ErrKernelDied):
-		m.powerOn(g) // user-mode Linux sometimes aborts after a complete shutdown
-	case err != nil:
-		m.t.Fatal(err)
+	for _, g := range gs {
+		g.Start("systemctl reboot")
+	}
+	for _, g := range gs {
+		err := g.AwaitReset(machineWait)
+		m.checkShutdown(g)
+		if err != nil {
+			m.t.Fatal(err)
+		}
 	}
 }
 

@@ -31,45 +31,57 @@ var (
 	// can no longer control the host process that runs a process of the guest.
 	fatalLine = regexp.MustCompile(`Kernel panic - not syncing|(userspace|handle_trap) - .*failed|` +
 		`userspace - child stopped|wait_stub_done : |Failed to continue stub|_fp_registers returned`)
-	// The kernel kills its own host processes between shutdownLine and the next bootLine, and
-	// it sometimes aborts there. Errors in that interval are not a death.
-	shutdownLine = regexp.MustCompile(`reboot: (System halted|Power down|Restarting system)`)
-	bootLine     = regexp.MustCompile(`Linux version \d`)
+	// The kernel kills its own host processes between haltLine or resetLine and the next bootLine,
+	// and it sometimes aborts there. Errors in that interval are not a death.
+	haltLine  = regexp.MustCompile(`reboot: (System halted|Power down)`)
+	resetLine = regexp.MustCompile(`reboot: Restarting system|softdog: Initiating system reboot|sysrq: Resetting`)
+	bootLine  = regexp.MustCompile(`Linux version \d`)
 	// selfFenceLine matches a reset that software in the guest caused.
 	selfFenceLine = regexp.MustCompile(`softdog: Initiating|sysrq: Resetting`)
 )
 
+// kernelPhase is what a kernel is doing according to its console.
+type kernelPhase int
+
+const (
+	kernelRunning kernelPhase = iota
+	kernelHalting
+	kernelResetting
+)
+
 // consoleScanner searches a growing console log for the death of the kernel.
 type consoleScanner struct {
-	mu           sync.Mutex
-	offset       int64 // offset is the end of the last complete line that was scanned.
-	shuttingDown bool
+	mu     sync.Mutex
+	offset int64 // offset is the end of the last complete line that was scanned.
+	phase  kernelPhase
 }
 
 // scan reads the lines that were added to the file since the last call. It returns the first
-// fatal line among them, if any, and whether the kernel is shutting down.
-func (s *consoleScanner) scan(path string) (fatal string, shuttingDown bool) {
+// fatal line among them, if any, and the kernel's phase.
+func (s *consoleScanner) scan(path string) (fatal string, phase kernelPhase) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, err := os.Open(path)
 	if err != nil {
-		return "", s.shuttingDown // the watchdog still limits the guest's commands
+		return "", s.phase // the watchdog still limits the guest's commands
 	}
 	defer f.Close()
 	text, _ := io.ReadAll(io.NewSectionReader(f, s.offset, math.MaxInt64-s.offset)) // the next call reads the rest
 	for line := range bytes.Lines(text[:bytes.LastIndexByte(text, '\n')+1]) {
 		switch {
-		case shutdownLine.Match(line):
-			s.shuttingDown = true
+		case haltLine.Match(line):
+			s.phase = kernelHalting
+		case resetLine.Match(line):
+			s.phase = kernelResetting
 		case bootLine.Match(line):
-			s.shuttingDown = false
-		case !s.shuttingDown && fatalLine.Match(line):
+			s.phase = kernelRunning
+		case s.phase == kernelRunning && fatalLine.Match(line):
 			// The offset stays here, so that a concurrent caller finds the line too.
-			return string(bytes.TrimSpace(line)), false
+			return string(bytes.TrimSpace(line)), s.phase
 		}
 		s.offset += int64(len(line))
 	}
-	return "", s.shuttingDown
+	return "", s.phase
 }
 
 // kernelDied returns the error for a kernel that died of the given cause.
@@ -84,18 +96,23 @@ func (g *Guest) Err() error {
 	return g.mu.reason
 }
 
-// checkKernel kills what remains of the guest if its kernel has died. The guest's commands then
-// fail with the cause.
+// checkKernel kills what remains of the guest if its kernel has died or has aborted during a reset.
+// The guest's commands then fail with the cause.
 func (g *Guest) checkKernel() {
 	code := g.proc.ExitCode() // before the scan, so that the scan includes the kernel's last lines
-	cause, shuttingDown := g.console.scan(g.proc.LogPath())
-	if cause == "" && !shuttingDown && code > 128 {
-		cause = fmt.Sprintf("its host process was killed by signal %d", code-128)
+	fatal, phase := g.console.scan(g.proc.LogPath())
+	var reason error
+	switch {
+	case fatal != "":
+		reason = g.kernelDied(fatal)
+	case phase == kernelRunning && code > 128:
+		reason = g.kernelDied(fmt.Sprintf("its host process was killed by signal %d", code-128))
+	case phase == kernelResetting && code >= 0:
+		reason = g.resetAborted()
 	}
-	if cause == "" || g.Err() != nil {
+	if reason == nil || g.Err() != nil {
 		return
 	}
-	reason := g.kernelDied(cause)
 	g.note("%v", reason)
 	g.t.Log(reason) // the test may be waiting for something other than a command
 	g.end(reason)
@@ -228,12 +245,17 @@ func (g *Guest) restartIfDead() (bool, error) {
 	}
 	g.t.Logf("PROOF booting guest %s again, because its kernel died before any fault was injected: %v\n%.20000s",
 		g.cfg.Name, reason, evidence)
-	g.note("booting again")
-	if err = g.powerOn(); err == nil {
-		err = g.awaitBoot()
-	}
-	if err != nil {
+	if err := g.bootAgain(); err != nil {
 		return true, fmt.Errorf("second boot: %w", err)
 	}
 	return true, nil
+}
+
+// bootAgain boots another kernel in place of one that was stopped with powerDown.
+func (g *Guest) bootAgain() error {
+	g.note("booting again")
+	if err := g.powerOn(); err != nil {
+		return err
+	}
+	return g.awaitBoot()
 }

@@ -17,7 +17,7 @@ func (g *Guest) watchTimer() (stop func()) {
 			return
 		}
 		// The signal would kill a kernel that is starting, and such a kernel does not respond.
-		if _, shuttingDown := g.console.scan(g.proc.LogPath()); shuttingDown {
+		if _, phase := g.console.scan(g.proc.LogPath()); phase != kernelRunning {
 			return
 		}
 		if _, err := mconsole(g.umlDir(), "version", agent.TickInterval); err == nil {
