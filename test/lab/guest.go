@@ -388,6 +388,9 @@ func (g *Guest) read() {
 	in := bufio.NewScanner(g.line)
 	in.Buffer(nil, 1<<20)
 	for in.Scan() {
+		if len(in.Bytes()) == 0 {
+			continue // the agent starts with a line break
+		}
 		var e agent.Event
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
 			g.note("agent sent %q: %v", in.Bytes(), err)

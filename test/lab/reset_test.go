@@ -70,3 +70,14 @@ func TestEndWithoutReset(t *testing.T) {
 		})
 	}
 }
+
+// The harness notices the next boot although the reset interrupted a message of the agent.
+func TestResetDuringMessage(t *testing.T) {
+	t.Parallel()
+	g := New(t).Boot(Config{Name: "n1", MemMB: 128})[0]
+	g.Start(`kill -STOP $PPID; printf '{"id":1,"data":"AAA' >/dev/ttyS0; echo b >/proc/sysrq-trigger`)
+	if err := g.AwaitReset(time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	g.MustRun("true")
+}

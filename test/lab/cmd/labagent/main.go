@@ -46,6 +46,10 @@ func serve(name string) error {
 	}
 	s := &server{port: port}
 	s.mu.groups = make(map[int]int)
+	// A reset can interrupt a message of the previous agent. Hello must not continue that line.
+	if _, err := port.WriteString("\n"); err != nil {
+		return err
+	}
 	if err := s.send(agent.Event{Kind: agent.Hello}); err != nil {
 		return err
 	}
