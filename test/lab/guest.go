@@ -75,7 +75,8 @@ var noAVX = []string{
 }
 
 // Guest is a booted kernel. Its methods may be called from several goroutines, but methods that
-// fail the test may be called only from the test's own goroutine.
+// fail the test may be called only from the test's own goroutine. No other goroutine may use the
+// guest during AwaitReset.
 type Guest struct {
 	lab   *Lab
 	t     testing.TB
@@ -174,12 +175,6 @@ func (l *Lab) start(c Config, ports []*testnet.Port) (*Guest, error) {
 	if c.Lifetime == 0 {
 		c.Lifetime = DefaultLifetime
 	}
-	// Leave time to write the task dump before `go test -timeout` aborts the test.
-	if d, ok := l.t.(interface{ Deadline() (time.Time, bool) }); ok {
-		if end, ok := d.Deadline(); ok {
-			c.Lifetime = min(c.Lifetime, max(time.Until(end)-20*time.Second, time.Second))
-		}
-	}
 	g := &Guest{lab: l, t: l.t, cfg: c, ports: ports}
 	g.mu.cmds = make(map[int]*Cmd)
 	var err error
@@ -257,6 +252,12 @@ func (g *Guest) powerOn() error {
 	g.proc = l.Net.Hub().Start(spec)
 	if c.Nice != 0 {
 		g.renice(c.Nice)
+	}
+	// Leave time to write the task dump before `go test -timeout` aborts the test.
+	if d, ok := l.t.(interface{ Deadline() (time.Time, bool) }); ok {
+		if end, ok := d.Deadline(); ok {
+			c.Lifetime = min(c.Lifetime, max(time.Until(end)-20*time.Second, time.Second))
+		}
 	}
 	g.timer = time.AfterFunc(c.Lifetime, func() {
 		g.fire(fmt.Errorf("watchdog of %s: lifetime of %v is over", c.Name, c.Lifetime))
@@ -389,7 +390,7 @@ func (g *Guest) read() {
 	in.Buffer(nil, 1<<20)
 	for in.Scan() {
 		if len(in.Bytes()) == 0 {
-			continue // the agent starts with a line break
+			continue // the agent sends a line break before Hello
 		}
 		var e agent.Event
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {

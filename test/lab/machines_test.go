@@ -159,11 +159,11 @@ func (m *machines) reboot(gs ...*Guest) {
 	}
 }
 
-// checkShutdown fails the test if a process has ignored the last SIGTERM of a shutdown. systemd
-// waits 90 seconds for such a process.
+// checkShutdown fails the test if the machine has fenced itself, or if a process has ignored the
+// last SIGTERM of a shutdown. systemd waits 90 seconds for such a process.
 func (m *machines) checkShutdown(g *Guest) {
 	m.t.Helper()
-	if line := regexp.MustCompile(`Sending SIGKILL to PID.*`).FindString(g.Console()); line != "" {
+	if line := regexp.MustCompile(`Sending SIGKILL to PID.*|` + selfFenceLine.String()).FindString(g.Console()); line != "" {
 		m.t.Errorf("%s: %s", g.Name(), line)
 	}
 }

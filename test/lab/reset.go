@@ -14,8 +14,9 @@ var ErrReset = errors.New("guest was reset")
 // root. Commands that were running fail with ErrReset.
 //
 // User-mode Linux 6.1 can abort if an interrupt, such as a network packet, arrives while it resets
-// itself. AwaitReset then starts the next kernel, as the firmware of a machine would. Call it from
-// the test's own goroutine, while no other goroutine uses the guest.
+// itself. AwaitReset then starts the next kernel, as the firmware of a machine would. That boot
+// has its own time limit and a new Config.Lifetime. Call AwaitReset from the test's own goroutine,
+// while no other goroutine uses the guest.
 func (g *Guest) AwaitReset(limit time.Duration) error {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -35,8 +36,9 @@ func (g *Guest) AwaitReset(limit time.Duration) error {
 }
 
 // resetAborted returns the error for a kernel that began a reset and exited before the next boot.
-func (g *Guest) resetAborted() error {
-	return fmt.Errorf("%s: %w: %w, but no kernel started; console: %s", g.cfg.Name, ErrGone, ErrReset, g.proc.LogPath())
+func (g *Guest) resetAborted(code int) error {
+	return fmt.Errorf("%s: %w: %w, but %s; console: %s",
+		g.cfg.Name, ErrGone, ErrReset, describeExit(code), g.proc.LogPath())
 }
 
 // reset fails the commands that were running under the previous kernel, and wakes AwaitReset.

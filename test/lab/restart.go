@@ -84,6 +84,14 @@ func (s *consoleScanner) scan(path string) (fatal string, phase kernelPhase) {
 	return "", s.phase
 }
 
+// describeExit says how a kernel's host process ended. code is the result of Proc.ExitCode.
+func describeExit(code int) string {
+	if code > 128 {
+		return fmt.Sprintf("its host process was killed by signal %d", code-128)
+	}
+	return fmt.Sprintf("its host process exited with code %d", code)
+}
+
 // kernelDied returns the error for a kernel that died of the given cause.
 func (g *Guest) kernelDied(cause string) error {
 	return fmt.Errorf("%s: %w: %w: %s; console: %s", g.cfg.Name, ErrGone, ErrKernelDied, cause, g.proc.LogPath())
@@ -106,9 +114,9 @@ func (g *Guest) checkKernel() {
 	case fatal != "":
 		reason = g.kernelDied(fatal)
 	case phase == kernelRunning && code > 128:
-		reason = g.kernelDied(fmt.Sprintf("its host process was killed by signal %d", code-128))
+		reason = g.kernelDied(describeExit(code))
 	case phase == kernelResetting && code >= 0:
-		reason = g.resetAborted()
+		reason = g.resetAborted(code)
 	}
 	if reason == nil || g.Err() != nil {
 		return

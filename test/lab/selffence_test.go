@@ -213,6 +213,9 @@ device = "/dev/ubdb"
 	online(other)
 
 	// Cut the guest's network.
+	if now := g.MustRun(who); now != boot {
+		t.Fatal("the machine was reset before its network was cut")
+	}
 	cut := l.Net.Drop(g.Port(0), nil)
 	began := time.Now()
 	if err := g.AwaitReset(DefaultTimeout); err != nil {
