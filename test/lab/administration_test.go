@@ -152,7 +152,7 @@ func (w *workday) rebootOwner() { w.reboot(w.owner) }
 
 func (w *workday) powerOffOwner() {
 	w.owner.Start("systemctl poweroff")
-	if _, err := w.owner.WaitConsole("reboot: (System halted|Power down)", machineWait); err != nil {
+	if _, err := w.owner.WaitConsole(haltLine.String(), machineWait); err != nil {
 		w.t.Fatal(err)
 	}
 	w.checkShutdown(w.owner)
