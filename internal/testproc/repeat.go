@@ -6,7 +6,9 @@ import (
 	"testing"
 )
 
-// ProveEnv sets how often tests repeat their scenario. `make prove N=…` sets it.
+// ProveEnv sets how often tests repeat their scenario. `make prove N=…` sets it, and `make soak` does not.
+// A test that has further cases for the qualification asks Selected(t, Soak), and a test that
+// generates its cases uses Seed and Rounds (generated.go).
 const ProveEnv = "BLOCKHOUSE_PROVE"
 
 // Count returns how often a test repeats: the value of ProveEnv, but at least few. One value is set
