@@ -8,11 +8,27 @@
 // namespace (unshare -Urn). In both cases they are configured with iproute2, nft and nsenter on the
 // holder's PID.
 //
-// Faults are nftables rules of the netdev family on the hub's end of each link. They therefore act
-// below ARP and IP and affect guests and nodes alike. Each direction has its own rule. Latency is
-// added by Proxy or Port.Delay, because netem may not be available.
-//
 // A test that uses the package needs no setup in TestMain.
+//
+// # Link faults
+//
+// Tests inject link faults only with these operations:
+//
+//	Net.Drop              loses frames in one direction
+//	Net.Cut               loses frames in both directions
+//	Net.DropFromCommand   loses iSCSI traffic, starting at a SCSI command
+//	Port.Delay            delays the frames to a node
+//	Port.Reject           resets TCP connections to a node, as a firewall does
+//	Port.Down, Up         takes the carrier away, as a pulled cable does
+//	Port.DelAddr, AddAddr takes a node's address away
+//	Proxy                 delays, limits, stalls or resets TCP connections, and needs no namespace
+//
+// A Traffic limits a fault to a port number, to large packets or to a percentage of the frames.
+// Fault.Heal ends one fault, and Net.Heal ends all faults except those of a Proxy.
+//
+// Frames are lost and delayed by nftables rules of the netdev family on the hub's end of each link.
+// The rules therefore act below ARP and IP, and affect guests and nodes alike. The package does not
+// use netem, because the kernel may not have it.
 package testnet
 
 import (
@@ -22,7 +38,6 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -47,6 +62,8 @@ type Net struct {
 		sync.Mutex
 		bridges int
 		ports   []*Port
+		tables  int            // number of nftables tables that faults have created
+		repairs map[any]func() // undoes each active fault
 	}
 }
 
@@ -56,6 +73,7 @@ func New(t testing.TB, opts ...Option) *Net {
 	t.Helper()
 	testproc.Need(t, "ip", "nft", "nsenter", "unshare")
 	n := &Net{t: t}
+	n.mu.repairs = map[any]func(){}
 	why := probe("-n")
 	if why != nil || len(opts) > 0 && opts[0] == UserNamespace {
 		n.user = true
@@ -64,11 +82,8 @@ func New(t testing.TB, opts ...Option) *Net {
 		}
 	}
 	n.hub = n.newNode("hub")
-	n.hub.mustRun("nft", "add", "table", "netdev", table)
 	return n
 }
-
-const table = "faults"
 
 func probe(flags string) error {
 	prog, err := testproc.Find("unshare")
@@ -185,7 +200,6 @@ func (b *Bridge) Attach(node *Node, cidr string) *Port {
 		fmt.Sprintf("addr add %s dev %s", addr, p.If),
 		fmt.Sprintf("link set %s up", p.If),
 	)
-	p.chains()
 	return p
 }
 
@@ -203,153 +217,7 @@ func (b *Bridge) Tap() *Port {
 		fmt.Sprintf("tuntap add dev %s mode tap", p.Dev),
 		fmt.Sprintf("link set %s master %s up", p.Dev, b.dev),
 	)
-	p.chains()
 	return p
-}
-
-// Down takes the link down, so that both ends lose their carrier.
-func (p *Port) Down() { p.bridge.net.t.Helper(); p.bridge.net.hub.ip("link set " + p.Dev + " down") }
-
-// Up restores the link.
-func (p *Port) Up() { p.bridge.net.t.Helper(); p.bridge.net.hub.ip("link set " + p.Dev + " up") }
-
-// DelAddr removes the node's address and leaves the link up, like `ip addr del`.
-func (p *Port) DelAddr() {
-	p.bridge.net.t.Helper()
-	p.ownAddr().ip(fmt.Sprintf("addr del %s dev %s", p.Addr, p.If))
-}
-
-// AddAddr restores the node's address.
-func (p *Port) AddAddr() {
-	p.bridge.net.t.Helper()
-	p.ownAddr().ip(fmt.Sprintf("addr add %s dev %s", p.Addr, p.If))
-}
-
-func (p *Port) ownAddr() *Node {
-	if p.node == nil {
-		p.bridge.net.t.Helper()
-		p.bridge.net.t.Fatalf("port %s has no node; change a guest's address inside the guest", p.Dev)
-	}
-	return p.node
-}
-
-// Fault is a set of rules that drop or delay frames.
-type Fault struct {
-	net   *Net
-	rules []rule
-}
-
-type rule struct{ chain, handle string }
-
-func (p *Port) chains() {
-	p.bridge.net.hub.nft(
-		fmt.Sprintf("add chain netdev %s in_%s { type filter hook ingress device \"%s\" priority 0; }", table, p.Dev, p.Dev),
-		fmt.Sprintf("add chain netdev %s out_%s { type filter hook egress device \"%s\" priority 0; }", table, p.Dev, p.Dev),
-	)
-}
-
-// Drop discards every frame from the port from to the port to, in this direction only. Broadcasts
-// still pass. A nil from matches every sender. A nil to matches everything that from sends,
-// including broadcasts. Both ports must be on the same segment.
-func (n *Net) Drop(from, to *Port) *Fault {
-	n.t.Helper()
-	return n.Loss(from, to, 100)
-}
-
-// Loss is like Drop, but discards each frame independently with the given probability in percent.
-func (n *Net) Loss(from, to *Port, percent float64) *Fault {
-	n.t.Helper()
-	if percent <= 0 || percent > 100 || from == nil && to == nil {
-		n.t.Fatalf("inject packet loss: requires a port and a percentage above 0 and at most 100, got %v", percent)
-	}
-	match := ""
-	var chains []string
-	switch {
-	case to == nil && from.isHub():
-		match = "ether saddr " + from.MAC + " "
-		chains = from.bridge.chainsOf("out_")
-	case to == nil:
-		chains = []string{"in_" + from.Dev}
-	case to.isHub() && from == nil:
-		match = "ether daddr " + to.MAC + " "
-		chains = to.bridge.chainsOf("in_")
-	case to.isHub():
-		match = "ether daddr " + to.MAC + " "
-		chains = []string{"in_" + from.Dev}
-	case from == nil:
-		chains = []string{"out_" + to.Dev}
-	default:
-		// Use the egress of to instead of the ingress of from, so that one kind of rule covers both
-		// frames between two nodes and frames that involve the hub.
-		match = "ether saddr " + from.MAC + " ether daddr " + to.MAC + " "
-		chains = []string{"out_" + to.Dev}
-	}
-	if percent < 100 {
-		match += fmt.Sprintf("numgen random mod 10000 < %d ", int(percent*100))
-	}
-	f := &Fault{net: n}
-	for _, c := range chains {
-		f.add(c, match+"counter drop")
-	}
-	return f
-}
-
-// add appends a rule to a chain of the hub.
-func (f *Fault) add(chain, text string) {
-	n := f.net
-	n.t.Helper()
-	out := n.hub.mustRun("nft", "-e", "-a", "add", "rule", "netdev", table, chain, text)
-	_, handle, ok := strings.Cut(out, "# handle ")
-	if !ok {
-		n.t.Fatalf("inject a network fault: nft printed no rule handle: %q", out)
-	}
-	f.rules = append(f.rules, rule{chain, strings.Fields(handle)[0]})
-}
-
-func (p *Port) isHub() bool { return p.bridge.hub == p }
-
-func (b *Bridge) chainsOf(prefix string) []string {
-	b.net.mu.Lock()
-	defer b.net.mu.Unlock()
-	var c []string
-	for _, p := range b.net.mu.ports {
-		if p.bridge == b {
-			c = append(c, prefix+p.Dev)
-		}
-	}
-	return c
-}
-
-// Heal removes the fault. A second call does nothing.
-func (f *Fault) Heal() {
-	f.net.t.Helper()
-	for _, r := range f.rules {
-		f.net.hub.mustRun("nft", "delete", "rule", "netdev", table, r.chain, "handle", r.handle)
-	}
-	f.rules = nil
-}
-
-// Dropped returns the number of frames that the fault has discarded, so that a test can verify that
-// the fault took effect.
-func (f *Fault) Dropped() int {
-	f.net.t.Helper()
-	total := 0
-	for _, r := range f.rules {
-		out := f.net.hub.mustRun("nft", "-a", "list", "chain", "netdev", table, r.chain)
-		for line := range strings.Lines(out) {
-			if !strings.HasSuffix(strings.TrimSpace(line), "# handle "+r.handle) {
-				continue
-			}
-			if _, count, ok := strings.Cut(line, "counter packets "); ok {
-				k, err := strconv.Atoi(strings.Fields(count)[0])
-				if err != nil {
-					f.net.t.Fatalf("parse the count of dropped packets in %q: %v", line, err)
-				}
-				total += k
-			}
-		}
-	}
-	return total
 }
 
 // Capture writes the segment's frames to a pcap file until the returned process is closed or the test ends. It needs

@@ -8,6 +8,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -27,21 +29,15 @@ func ways(t *testing.T, f func(t *testing.T, opts ...Option)) {
 	t.Run("user", func(t *testing.T) { t.Parallel(); f(t, UserNamespace) })
 }
 
-// ping connects count times and returns how many were answered.
-func ping(t *testing.T, from *Node, to string, count int) int {
-	t.Helper()
-	// Use TCP connections instead of ICMP, so that no external tool is needed.
-	answered := 0
-	for range count {
-		ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
-		c, err := from.Dial(ctx, "tcp4", to)
-		cancel()
-		if err == nil {
-			answered++
-			c.Close()
-		}
+// ping opens one TCP connection. ICMP would need an external tool.
+func ping(from *Node, to string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
+	defer cancel()
+	c, err := from.Dial(ctx, "tcp4", to)
+	if err == nil {
+		c.Close()
 	}
-	return answered
+	return err
 }
 
 // echo serves TCP echo in the node and returns its address.
@@ -51,20 +47,22 @@ func echo(t *testing.T, nd *Node, addr string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			// One at a time: the tests open one connection after the other.
-			_, _ = io.Copy(c, c)
-			c.Close()
+			// A fault may keep a connection open after its client has closed it.
+			context.AfterFunc(t.Context(), func() { c.Close() })
+			wg.Go(func() {
+				_, _ = io.Copy(c, c)
+				c.Close()
+			})
 		}
-	}()
-	t.Cleanup(func() { l.Close(); <-done })
+	})
+	t.Cleanup(func() { l.Close(); wg.Wait() })
 	return l.Addr().String()
 }
 
@@ -80,16 +78,10 @@ func TestNodesTalkAndFaultsAct(t *testing.T) {
 
 		check := func(what string, from *Node, to string, want bool) {
 			t.Helper()
-			tries := 1
-			if want {
-				tries = 200 // a link needs a moment; one answer proves the path
-			}
-			got := false
-			for i := 0; i < tries && !got; i++ {
-				got = ping(t, from, to, 1) > 0
-			}
-			if got != want {
-				t.Errorf("%s: reached %s = %v, want %v", what, to, got, want)
+			if want { // a link needs a moment; one answer proves the path
+				testwait.Until(t, what+": "+to+" is reached", time.Minute, func() bool { return ping(from, to) == nil })
+			} else if ping(from, to) == nil {
+				t.Errorf("%s: %s is reached", what, to)
 			}
 		}
 		check("no fault", a, onB, true)
@@ -98,11 +90,7 @@ func TestNodesTalkAndFaultsAct(t *testing.T) {
 		f := n.Drop(pb, pa)
 		check("answers dropped", a, onB, false)
 		check("other pair untouched", a, onHub, true)
-		for end := time.Now().Add(time.Minute); f.Dropped() == 0; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal("drop of b to a counted nothing")
-			}
-		}
+		testwait.Until(t, "the drop of b to a counts a frame", time.Minute, func() bool { return f.Dropped() > 0 })
 		f.Heal()
 		check("healed", a, onB, true)
 
@@ -128,6 +116,17 @@ func TestNodesTalkAndFaultsAct(t *testing.T) {
 		check("address gone", a, onB, false)
 		pb.AddAddr()
 		check("address back", a, onB, true)
+
+		f = n.Cut(pa, pb)
+		check("cut", a, onB, false)
+		check("cut, hub untouched", a, onHub, true)
+		pa.Down()
+		pb.DelAddr()
+		pb.Reject(Traffic{})
+		n.Heal()
+		check("everything healed", a, onB, true)
+		f.Heal() // a second repair must do nothing
+		n.Heal()
 	})
 }
 
@@ -160,7 +159,7 @@ func TestLossIsPartial(t *testing.T) {
 	if err := errors.Join(s.SetDeadline(deadline), c.SetDeadline(deadline)); err != nil {
 		t.Fatal(err)
 	}
-	f := n.Loss(pa, br.Hub(), 20)
+	f := n.Drop(pa, br.Hub(), Traffic{Percent: 20})
 	// Send one byte at a time, so that each is its own frame. TCP retransmits lost frames, and the
 	// counter must show that some were lost.
 	for i := 0; f.Dropped() == 0; i++ {

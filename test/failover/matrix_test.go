@@ -15,14 +15,15 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
 // These are the ports of a node ("listen" in the configuration).
-const (
-	portsRaft    = "7420-7422" // API, Raft and leases, gossip
-	portsReplica = "7424"      // replication
+var (
+	portsRaft    = []int{7420, 7421, 7422} // API, Raft and leases, gossip
+	portsReplica = []int{7424}             // replication
 )
 
 // fault is a row of the fault matrix in test/failover/README.md. Its do function injects the fault
@@ -58,28 +59,23 @@ var faults = []fault{
 		}
 	}},
 	{"F07_PrimaryAloneWithItsClient", false, false, func(r *rig, p *cluster.Node, _ int) {
-		for _, n := range r.Nodes {
-			if n != p {
-				r.drop(p, n)
-				r.drop(n, p)
-			}
+		for _, n := range r.others(p) {
+			r.net.Cut(r.port[p.Name], r.port[n.Name])
 		}
 		time.Sleep(2 * lease)
 	}},
 	{"F08_PrimaryNotHeardByOne", false, false, func(r *rig, p *cluster.Node, i int) {
-		r.drop(p, r.others(p)[i%2])
+		r.net.Drop(r.port[p.Name], r.port[r.others(p)[i%2].Name])
 		time.Sleep(2 * lease)
 	}},
 	{"F09_Loss", false, false, func(r *rig, p *cluster.Node, _ int) {
-		f := r.net.Loss(r.port[p.Name], nil, 30)
-		r.undos = append(r.undos, f.Heal)
+		r.net.Drop(r.port[p.Name], nil, testnet.Traffic{Percent: 30})
 		time.Sleep(2 * lease)
 	}},
 	{"F10_LeaderKilledWhileAReplicaLeaves", false, false, func(r *rig, p *cluster.Node, _ int) {
 		lead := r.Leader()
 		s := r.others(p, lead)[0]
 		r.port[s.Name].Down()
-		r.undos = append(r.undos, r.port[s.Name].Up)
 		time.Sleep(1500 * time.Millisecond) // about when the primary requests to drop the replica
 		lead.KillControl()
 		time.Sleep(time.Second)
@@ -102,7 +98,6 @@ var faults = []fault{
 		r.recovered() // TestTorture may have left no replica that could take over
 		p := r.primary()
 		r.port[p.Name].Down()
-		r.undos = append(r.undos, r.port[p.Name].Up)
 		var next *cluster.Node
 		r.Wait("another primary", 30*time.Second, func() (bool, string) {
 			v, err := r.volume()
@@ -218,32 +213,14 @@ next:
 	return out
 }
 
-// drop discards what one node sends to another.
-func (r *rig) drop(from, to *cluster.Node) {
-	f := r.net.Drop(r.port[from.Name], r.port[to.Name])
-	r.undos = append(r.undos, f.Heal)
-}
-
-// blockPorts installs firewall rules on node n that drop all traffic to or from the given ports, whether
-// local or remote.
-func (r *rig) blockPorts(n *cluster.Node, ports string) {
+// blockPorts drops all traffic of node n to or from the given ports, whether local or remote.
+func (r *rig) blockPorts(n *cluster.Node, ports []int) {
 	r.t.Helper()
-	nd := r.port[n.Name].Node()
-	run := func(args ...string) {
-		if _, err := nd.Run(append([]string{"nft"}, args...)...); err != nil {
-			r.t.Fatal(err)
-		}
+	var blocked []testnet.Traffic
+	for _, port := range ports {
+		blocked = append(blocked, testnet.Traffic{SourcePort: port}, testnet.Traffic{DestinationPort: port})
 	}
-	table := fmt.Sprintf("wall%d", len(r.undos)) // TestTorture may install two on one node
-	run("add", "table", "inet", table)
-	r.undos = append(r.undos, func() { run("delete", "table", "inet", table) })
-	for hook, side := range map[string]string{"input": "iif", "output": "oif"} {
-		run("add", "chain", "inet", table, hook, "{ type filter hook "+hook+" priority 0; }")
-		for _, end := range []string{"dport", "sport"} {
-			run("add", "rule", "inet", table, hook, side+" != lo", "tcp", end, ports, "drop")
-			run("add", "rule", "inet", table, hook, side+" != lo", "udp", end, ports, "drop")
-		}
-	}
+	r.net.Cut(r.port[n.Name], nil, blocked...)
 }
 
 // undoFaults undoes every fault that is still active.
@@ -252,6 +229,7 @@ func (r *rig) undoFaults() {
 		f()
 	}
 	r.undos = nil
+	r.net.Heal()
 }
 
 // runFault injects f into a cluster under load and verifies that it caused no damage.

@@ -58,7 +58,7 @@ type rig struct {
 	checksums bool
 	disks     *badDisks // nil if the nodes use the disk of the machine
 	depth     int       // queue depth of new sessions; 0 means the initiator's default
-	undos     []func()  // undo functions of the active faults
+	undos     []func()  // undo functions of the active disk faults
 
 	secondFault bool // TestTorture is injecting the second fault of a pair
 }
@@ -258,28 +258,31 @@ func (r *rig) signal(n *cluster.Node, s syscall.Signal) {
 // the last mark.
 func (r *rig) awaitSteadyIO(limit time.Duration) time.Duration {
 	r.t.Helper()
-	began := time.Now()
-	steady := 0
-	for {
-		_, before := r.led.Since()
-		time.Sleep(100 * time.Millisecond)
-		gap, after := r.led.Since()
-		if after > before {
-			steady++
-		} else {
-			steady = 0
-		}
-		if steady >= 5 {
-			return gap
-		}
-		if w := r.led.Verdict(); len(w) > 0 {
-			r.t.Fatalf("the client saw wrong data: %s", strings.Join(w, "\n"))
-		}
-		if time.Since(began) > limit {
+	var gap time.Duration
+	steady := false
+	defer func() {
+		if !steady { // a query during the fault could take seconds, so only a failure makes one
 			v, err := r.volume()
-			r.t.Fatalf("no I/O for %v: %s %v\npaths: %s", gap, cluster.JSON(v), err, r.paths())
+			r.t.Logf("the volume: %s %v", cluster.JSON(v), err)
 		}
-	}
+	}()
+	r.Wait("steady I/O", limit, func() (bool, string) {
+		for range 5 {
+			_, before := r.led.Since()
+			time.Sleep(100 * time.Millisecond)
+			var after int
+			gap, after = r.led.Since()
+			if w := r.led.Verdict(); len(w) > 0 {
+				r.t.Fatalf("the client saw wrong data: %s", strings.Join(w, "\n"))
+			}
+			if after == before {
+				return false, fmt.Sprintf("no I/O for %v; paths:\n%s", gap, r.paths())
+			}
+		}
+		steady = true
+		return true, ""
+	})
+	return gap
 }
 
 func (r *rig) paths() string {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/internal/totem"
 )
 
@@ -61,13 +62,9 @@ func (c *corosync) start(i int) {
 func (c *corosync) whole() {
 	c.t.Helper()
 	for i, p := range c.proc {
-		end := time.Now().Add(90 * time.Second)
-		for members(p) != len(c.proc) {
-			if time.Now().After(end) {
-				c.t.Fatalf("corosync %d sees %d members: %s", i+1, members(p), p.Tail(2000))
-			}
-			time.Sleep(20 * time.Millisecond)
-		}
+		testwait.Until(c.t, fmt.Sprint("corosync ", i+1, " sees all nodes"), 90*time.Second, func() (bool, string) {
+			return members(p) == len(c.proc), p.Tail(2000)
+		})
 	}
 }
 
@@ -91,6 +88,7 @@ func (c *corosync) kill(i int) time.Duration {
 	if err := c.proc[i].Signal(syscall.SIGKILL); err != nil {
 		c.t.Fatal(err)
 	}
+	// This loop measures a time. The growing pauses of testwait.Until would be counted against corosync.
 	for members(seen) != len(c.proc)-1 {
 		if time.Since(began) > time.Minute {
 			c.t.Fatalf("corosync forms no new membership: %s", seen.Tail(2000))

@@ -39,11 +39,10 @@ type field struct {
 	*cluster.Cluster
 	t    *testing.T
 	net  *testnet.Net
-	seg  *testnet.Bridge
 	port map[string]*testnet.Port
 
 	mu     sync.Mutex
-	broken map[string]func() // undo functions of the active faults
+	broken map[string]func() // undo functions of the active process and disk faults
 	since  uint64            // FSM index at which the row began
 }
 
@@ -51,11 +50,11 @@ type field struct {
 func newField(t *testing.T, n int, opts ...cluster.Option) *field {
 	t.Helper()
 	f := &field{t: t, net: testnet.New(t), port: map[string]*testnet.Port{}, broken: map[string]func(){}}
-	f.seg = f.net.Bridge("10.77.0.254/24")
+	seg := f.net.Bridge("10.77.0.254/24")
 	var ports []*testnet.Port
 	for i := 1; i <= n; i++ {
 		name := fmt.Sprintf("n%d", i)
-		p := f.seg.Attach(f.net.Node(name), fmt.Sprintf("10.77.0.%d/24", i))
+		p := seg.Attach(f.net.Node(name), fmt.Sprintf("10.77.0.%d/24", i))
 		f.port[name] = p
 		ports = append(ports, p)
 	}
@@ -90,7 +89,7 @@ func (f *field) row(t *testing.T, name string, fn func(t *testing.T)) {
 	})
 }
 
-// broke registers the function that undoes a fault.
+// broke registers the function that undoes a fault of a process or a disk.
 func (f *field) broke(what string, heal func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -105,14 +104,11 @@ func (f *field) heal() {
 		h()
 		delete(f.broken, k)
 	}
+	f.net.Heal()
 }
 
 // cut takes a node's link down, which disconnects it from all nodes in both directions.
-func (f *field) cut(n *cluster.Node) {
-	p := f.port[n.Name]
-	p.Down()
-	f.broke("link "+n.Name, p.Up)
-}
+func (f *field) cut(n *cluster.Node) { f.port[n.Name].Down() }
 
 // freeze stops the given workers of a node and returns a function that resumes them. If no kinds
 // are given, it stops the control process and the storage and locks workers, like a paused machine.

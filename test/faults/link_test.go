@@ -52,7 +52,6 @@ func TestLinks(t *testing.T) {
 			}
 			before := len(f.history(others, "evict"))
 			drop := f.net.Drop(from, to)
-			f.broke("asymmetric", drop.Heal)
 			if i%5 != 4 {
 				f.Wait("one side is evicted", 30*time.Second, func() (bool, string) {
 					n := len(f.history(others, "evict"))
@@ -98,9 +97,7 @@ func TestLinks(t *testing.T) {
 
 	f.row(t, "AddressRemoved", func(t *testing.T) {
 		n := f.Leader()
-		p := f.port[n.Name]
-		p.DelAddr()
-		f.broke("address", p.AddAddr)
+		f.port[n.Name].DelAddr()
 		rest := f.others(n)
 		f.awaitEvicted(rest[0], n)
 		f.decides(t, rest[0], settle*busy)
@@ -114,17 +111,7 @@ func TestLinks(t *testing.T) {
 
 	f.row(t, "ShutPort", func(t *testing.T) {
 		n := f.member()
-		ns := f.port[n.Name].Node()
-		for _, line := range []string{
-			"add table inet fw",
-			"add chain inet fw in { type filter hook input priority 0; }",
-			"add rule inet fw in tcp dport 7421 reject with tcp reset",
-		} {
-			if out, err := ns.Run("nft", line); err != nil {
-				t.Fatal(out, err)
-			}
-		}
-		f.broke("port", func() { _, _ = ns.Run("nft", "delete table inet fw") })
+		f.port[n.Name].Reject(testnet.Traffic{DestinationPort: 7421})
 
 		// The node renews its lease over its own outgoing connection, so it stays online
 		// throughout.
@@ -178,13 +165,8 @@ func TestLinks(t *testing.T) {
 		f.renewed(f.Nodes...)
 		var all []*testnet.Fault
 		for _, p := range f.port {
-			all = append(all, f.net.Loss(p, nil, 25))
+			all = append(all, f.net.Drop(p, nil, testnet.Traffic{Percent: 25}))
 		}
-		f.broke("loss", func() {
-			for _, l := range all {
-				l.Heal()
-			}
-		})
 		end := time.Now().Add(time.Duration(testproc.Count(t, 1)) * 5 * time.Second)
 		for time.Now().Before(end) {
 			f.decides(t, f.Nodes[0], 30*time.Second)

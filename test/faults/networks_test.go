@@ -104,13 +104,12 @@ func (w *twoNetworks) cut(n *cluster.Node, network int) {
 	}
 	closed := lost()
 	w.host.Mark()
-	out, in := w.net.Drop(link, nil), w.net.Drop(nil, link)
+	w.net.Cut(link, nil)
 	w.awaitReport(n, link)
 	time.Sleep(3 * time.Second) // longer than a lease
 	pause, _ := w.host.Since()
 	w.WaitForIO(w.host, 20)
-	out.Heal()
-	in.Heal()
+	w.net.Heal()
 	after := w.awaitAddresses(3)
 	w.t.Logf("%s lost network %d: the longest pause was %v", n.Name, network+1, pause.Round(time.Millisecond))
 	if pause > 5*time.Second || lost() != closed || after.Volumes[0].Primary != before.Volumes[0].Primary {

@@ -23,7 +23,6 @@ func TestWitnesses(t *testing.T) {
 		lead := f.Leader()
 		victim := f.others(lead)[0]
 		drop := f.net.Drop(f.port[lead.Name], f.port[victim.Name])
-		f.broke("between two", drop.Heal)
 		f.Wait("another leads", 30*time.Second, func() (bool, string) {
 			l := f.Leader().Name
 			return l != lead.Name && l != victim.Name, l

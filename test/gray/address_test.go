@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -48,8 +47,6 @@ func TestSilentLinkOfAnAddress(t *testing.T) {
 		return slices.ContainsFunc(l.Items, func(h api.HostPaths) bool { return h.Initiator == guest }), fmt.Sprint(l, err)
 	})
 	time.Sleep(5 * time.Second) // the healthy state must last for a round of probes
-	silent := r.links[r.awaitOK().Volumes[0].Primary][1]
-	defer silent.DropSent(testnet.Traffic{}).Heal()
-	defer silent.DropReceived(testnet.Traffic{}).Heal()
+	defer r.net.Cut(r.links[r.awaitOK().Volumes[0].Primary][1], nil).Heal()
 	r.Wait("the guest reads while the link is silent", patience, read)
 }

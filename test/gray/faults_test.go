@@ -141,9 +141,9 @@ func (r *rig) affectedLinks(p part, n *cluster.Node) (out []*testnet.Port) {
 }
 
 func (r *rig) breakNetwork(c cell, n *cluster.Node) (repair func()) {
-	var x testnet.Traffic
+	var x testnet.Traffic // selects the frames to the machine
 	if c.part.kind == port {
-		x.Port = c.part.number
+		x.DestinationPort = c.part.number
 	}
 	switch c.mode {
 	case lossy:
@@ -151,30 +151,24 @@ func (r *rig) breakNetwork(c cell, n *cluster.Node) (repair func()) {
 	case small:
 		x.LargerThan = largestPacket
 	}
-	var repairs []func()
 	for _, l := range r.affectedLinks(c.part, n) {
 		switch {
 		case c.mode == slow:
-			repairs = append(repairs, l.Delay(x, networkDelay).Heal)
+			l.Delay(x, networkDelay)
 		case c.mode == oneWay && c.part.kind == network:
 			// The switch forwards nothing to every second machine.
 			if l.Addr.Addr().As4()[3]%2 == 0 {
-				repairs = append(repairs, l.DropReceived(x).Heal)
+				r.net.Drop(nil, l, x)
 			}
 		case c.mode == oneWay:
-			repairs = append(repairs, l.DropSent(x).Heal)
+			r.net.Drop(l, nil, x.Reversed())
 		case c.part.kind == network: // each frame passes the switch once
-			repairs = append(repairs, l.DropReceived(x).Heal)
+			r.net.Drop(nil, l, x)
 		case c.part.kind == link && x == testnet.Traffic{}: // a pulled cable also takes the carrier away
 			l.Down()
-			repairs = append(repairs, l.Up)
 		default:
-			repairs = append(repairs, l.DropSent(x).Heal, l.DropReceived(x).Heal)
+			r.net.Cut(nil, l, x)
 		}
 	}
-	return func() {
-		for _, f := range repairs {
-			f()
-		}
-	}
+	return r.net.Heal
 }

@@ -30,6 +30,7 @@ const (
 // directories and addresses.
 type rig struct {
 	*cluster.Cluster
+	net *testnet.Net
 	// links holds the links of each machine, by the machine's name. The first leads to network 1.
 	links map[string][]*testnet.Port
 	disks map[string]*testproc.Disk // by the directory at which the disk is mounted
@@ -51,10 +52,10 @@ func address(network, index int) string { return fmt.Sprint(subnet(network), ind
 func newRig(t *testing.T, s shape) *rig {
 	t.Helper()
 	r := &rig{links: map[string][]*testnet.Port{}, disks: map[string]*testproc.Disk{}, evictions: map[string]int{}}
-	net := testnet.New(t)
-	switches := []*testnet.Bridge{net.Bridge(address(1, 254) + "/24"), net.Bridge(address(2, 254) + "/24")}
+	r.net = testnet.New(t)
+	switches := []*testnet.Bridge{r.net.Bridge(address(1, 254) + "/24"), r.net.Bridge(address(2, 254) + "/24")}
 	connect := func(name string, index int, to []*testnet.Bridge) *testnet.Port {
-		machine := net.Node(name)
+		machine := r.net.Node(name)
 		for i, b := range to {
 			r.links[name] = append(r.links[name], b.Attach(machine, address(i+1, index)+"/24"))
 		}

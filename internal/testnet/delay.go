@@ -11,61 +11,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Traffic selects frames on the link of a node. The zero value selects all frames.
-type Traffic struct {
-	// Port selects only the frames to or from this TCP or UDP port of the node.
-	Port int
-	// LargerThan selects only the IP packets of more bytes than this.
-	LargerThan int
-	// Percent selects each frame independently with this probability.
-	Percent int
-}
-
-// match returns the nftables expression that selects the traffic. The argument field names the
-// header field that holds the node's port.
-func (x Traffic) match(field string) (s string) {
-	if x.Port > 0 {
-		s += fmt.Sprintf("meta l4proto { tcp, udp } th %s %d ", field, x.Port)
-	}
-	if x.LargerThan > 0 {
-		s += fmt.Sprintf("ip length > %d ", x.LargerThan)
-	}
-	if x.Percent > 0 {
-		s += fmt.Sprintf("numgen random mod 100 < %d ", x.Percent)
-	}
-	return s
-}
-
-// DropSent discards the selected frames that the node sends.
-func (p *Port) DropSent(x Traffic) *Fault {
-	p.bridge.net.t.Helper()
-	f := &Fault{net: p.bridge.net}
-	f.add("in_"+p.Dev, x.match("sport")+"counter drop")
-	return f
-}
-
-// DropReceived discards the selected frames on their way to the node.
-func (p *Port) DropReceived(x Traffic) *Fault {
-	p.bridge.net.t.Helper()
-	f := &Fault{net: p.bridge.net}
-	f.add("out_"+p.Dev, x.match("dport")+"counter drop")
-	return f
-}
-
 // delayedMark is the packet mark of the frames that have passed a delay line.
 const delayedMark = 1
 
 // Delay holds back the selected frames on their way to the node. Unlike Proxy, it acts below TCP and
-// needs no change of addresses. The latest call sets the delay for all faults of the port.
+// needs no change of addresses. The latest call sets the delay for all faults of the port. The frames
+// keep their order until the fault is healed, even if a later call shortens the delay.
 func (p *Port) Delay(x Traffic, d time.Duration) *Fault {
 	p.bridge.net.t.Helper()
 	if p.line == nil {
 		p.line = newDelayLine(p)
 	}
 	p.line.delay.Store(int64(d))
-	f := &Fault{net: p.bridge.net}
-	f.add("out_"+p.Dev, fmt.Sprintf("meta mark != %d %scounter fwd to %q", delayedMark, x.match("dport"), p.line.dev))
-	return f
+	rule := fmt.Sprintf("meta mark != %d %scounter fwd to %q", delayedMark, x.match(tcpAndUDP), p.line.dev)
+	return p.bridge.net.hub.inject("netdev", chain(p.egress(), rule))
 }
 
 // delayLine is a tap device in the hub that returns each frame after a delay. A rule then forwards
@@ -110,10 +69,8 @@ func newDelayLine(p *Port) *delayLine {
 		wg.Wait()
 	})
 	n.hub.ip("link set " + l.dev + " up")
-	n.hub.nft(
-		fmt.Sprintf("add chain netdev %s in_%s { type filter hook ingress device %q priority 0; }", table, l.dev, l.dev),
-		fmt.Sprintf("add rule netdev %s in_%s meta mark set %d fwd to %q", table, l.dev, delayedMark, p.Dev),
-	)
+	back := chain(deviceHook("ingress", l.dev), fmt.Sprintf("meta mark set %d fwd to %q", delayedMark, p.Dev))
+	n.hub.nft("table netdev "+l.dev+" {", back, "}")
 	return l
 }
 
