@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
@@ -119,7 +118,7 @@ func (r *rig) rot(n *cluster.Node, read bool) {
 	k := 2 + r.disks.rots%(regions-2)
 	f, err := os.OpenFile(filepath.Join(volumeDir(n), r.disks.uuid+".img"), os.O_WRONLY, 0)
 	if err == nil {
-		_, err = f.WriteAt([]byte{0xff}, int64(k)*region+rand.Int64N(ledger.Unit))
+		_, err = f.WriteAt([]byte{0xff}, int64(k)*region+r.rnd.Int64N(ledger.Unit))
 		err = errors.Join(err, f.Close())
 	}
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -23,11 +22,11 @@ import (
 // leaves every node running.
 type mishap struct {
 	name string
-	do   func(r *rig, n *cluster.Node, rnd *rand.Rand)
+	do   func(r *rig, n *cluster.Node)
 }
 
 var mishaps = []mishap{
-	{"bits flip in a replica", func(r *rig, n *cluster.Node, rnd *rand.Rand) {
+	{"bits flip in a replica", func(r *rig, n *cluster.Node) {
 		// Stop the load. Without checksums, a read would return the corrupt data until it is
 		// detected.
 		r.led.Halt()
@@ -36,11 +35,11 @@ var mishaps = []mishap{
 		if err != nil {
 			r.t.Fatal(err)
 		}
-		for range 1 + rnd.IntN(3) {
-			off := rnd.Int64N(int64(r.led.Blocks())*ledger.Unit) &^ 511
+		for range 1 + r.rnd.IntN(3) {
+			off := r.rnd.Int64N(int64(r.led.Blocks())*ledger.Unit) &^ 511
 			b := make([]byte, 512)
 			_, err = f.ReadAt(b, off)
-			b[rnd.IntN(len(b))] ^= 1 << rnd.IntN(8)
+			b[r.rnd.IntN(len(b))] ^= 1 << r.rnd.IntN(8)
 			_, e := f.WriteAt(b, off)
 			if err = errors.Join(err, e); err != nil {
 				r.t.Fatal(err)
@@ -51,16 +50,16 @@ var mishaps = []mishap{
 		}
 		r.compare()
 	}},
-	{"a resync is interrupted", func(r *rig, n *cluster.Node, rnd *rand.Rand) {
+	{"a resync is interrupted", func(r *rig, n *cluster.Node) {
 		n.Kill()
 		time.Sleep(lease + time.Second)
 		n.Start()
 		for range 2 {
-			time.Sleep(time.Duration(rnd.IntN(700)) * time.Millisecond)
-			r.signal([]*cluster.Node{n, r.primary()}[rnd.IntN(2)], syscall.SIGKILL)
+			time.Sleep(time.Duration(r.rnd.IntN(700)) * time.Millisecond)
+			r.signal([]*cluster.Node{n, r.primary()}[r.rnd.IntN(2)], syscall.SIGKILL)
 		}
 	}},
-	{"a disk is rolled back", func(r *rig, n *cluster.Node, _ *rand.Rand) {
+	{"a disk is rolled back", func(r *rig, n *cluster.Node) {
 		dir := filepath.Join(n.Dir, "data", "volumes")
 		image := dir + ".image"
 		n.Stop()
@@ -73,13 +72,13 @@ var mishaps = []mishap{
 		replaceDir(r.t, dir, image)
 		n.Start()
 	}},
-	{"every process of every node is killed", func(r *rig, _ *cluster.Node, _ *rand.Rand) {
+	{"every process of every node is killed", func(r *rig, _ *cluster.Node) {
 		for _, n := range r.Nodes {
 			n.Kill()
 		}
 		r.Start()
 	}},
-	{"a worker is killed", func(r *rig, n *cluster.Node, _ *rand.Rand) {
+	{"a worker is killed", func(r *rig, n *cluster.Node) {
 		r.signal(n, syscall.SIGKILL)
 	}},
 }
@@ -90,17 +89,14 @@ var mishaps = []mishap{
 // The kernel keeps running in this test, so data written to a file survives even without a flush.
 // The loss of unflushed data in a power failure is tested in test/sim/replica and block/replica.
 func TestReplicasAreEqual(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	rnd := rand.New(rand.NewPCG(seed, 0))
 	r := newRig(t, 3, 3)
 	for i := range testproc.Count(t, 3) {
 		m := mishaps[i%len(mishaps)]
-		n := r.Nodes[rnd.IntN(len(r.Nodes))]
+		n := r.Nodes[r.rnd.IntN(len(r.Nodes))]
 		r.led.Load(4, 2, 2*time.Millisecond)
 		time.Sleep(200 * time.Millisecond)
 		began := time.Now()
-		m.do(r, n, rnd)
+		m.do(r, n)
 		if r.led.Running() {
 			r.led.Mark()
 			r.awaitSteadyIO(120 * time.Second)

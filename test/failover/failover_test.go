@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"syscall"
 	"testing"
@@ -40,7 +39,7 @@ var kinds = []kind{
 		n.PowerCut()
 		return n.Start
 	}},
-	{"reboot", 3500 * time.Millisecond, 6 * time.Second, func(_ *rig, n *cluster.Node, i int) func() {
+	{"reboot", 3500 * time.Millisecond, 6 * time.Second, func(r *rig, n *cluster.Node, i int) func() {
 		if i%2 == 0 {
 			n.Shutdown()
 			return n.Start
@@ -48,7 +47,7 @@ var kinds = []kind{
 		n.PowerCut()
 		return func() { // the power fails again while the machine boots
 			n.Start()
-			time.Sleep(time.Duration(rand.IntN(1500)) * time.Millisecond)
+			time.Sleep(time.Duration(r.rnd.IntN(1500)) * time.Millisecond)
 			n.PowerCut()
 			n.Start()
 		}
@@ -83,12 +82,11 @@ func (r *rig) handover(to string) {
 // client writes and reads. The goals apply to the median and the 99th percentile, which are
 // meaningful only if there are enough faults.
 func TestFailover(t *testing.T) {
-	runs := testproc.Count(t, 3*len(kinds))
 	r := newRig(t, 3, 3)
 	r.openStreams()
 	gaps, judged := map[string][]time.Duration{}, map[string][]time.Duration{}
-	for i := range runs {
-		k := kinds[i%len(kinds)]
+	for index, variant := range r.cases(len(kinds), testproc.Count(t, 3*len(kinds))) {
+		k := kinds[index]
 		r.led.Load(4, 2, 2*time.Millisecond)
 		time.Sleep(200 * time.Millisecond)
 		// Until the first I/O completes, the ledger's gap includes the idle time since the last run.
@@ -100,7 +98,7 @@ func TestFailover(t *testing.T) {
 		stalled := watchStalls(t)
 		r.led.Mark()
 		began := time.Now()
-		undo := k.do(r, p, i/len(kinds))
+		undo := k.do(r, p, variant)
 		gap := r.awaitSteadyIO(60 * time.Second)
 		gaps[k.name] = append(gaps[k.name], gap)
 		judged[k.name] = append(judged[k.name], gap-stalled())
@@ -143,7 +141,7 @@ func watchStalls(t *testing.T) (longest func() time.Duration) {
 func TestSingleReplica(t *testing.T) {
 	r := newRig(t, 3, 1)
 	ways := kinds[1:]
-	if os.Getenv(testproc.ProveEnv) == "" {
+	if !testproc.Selected(t, testproc.Soak) {
 		ways = ways[:1] // the other kinds are slow
 	}
 	for i := range testproc.Count(t, 1) {

@@ -1,14 +1,11 @@
 package failover
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 	"syscall"
 	"testing"
@@ -30,7 +27,7 @@ var (
 // while a client reads and writes, and leaves nothing broken that undoFaults does not undo.
 type fault struct {
 	name string
-	// always is set if the fault also runs in `make check`. The other faults need `make prove`.
+	// always is set if the fault also runs in `make check`. The other faults belong to the soak tier.
 	always bool
 	// stays is set if the primary must not change, because the fault does not affect its right to
 	// serve.
@@ -83,7 +80,7 @@ var faults = []fault{
 	}},
 	{"F11_ReplicaThenPrimaryKilled", true, false, func(r *rig, p *cluster.Node, i int) {
 		r.signal(r.others(p)[i%2], syscall.SIGKILL)
-		time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond)
+		time.Sleep(time.Duration(r.rnd.IntN(20)) * time.Millisecond)
 		r.signal(p, syscall.SIGKILL)
 	}},
 	{"F12_PrimaryKilledManyTimes", false, false, func(r *rig, p *cluster.Node, _ int) {
@@ -91,7 +88,7 @@ var faults = []fault{
 		// acknowledgments and the response to the client. The timing is random.
 		for range 5 {
 			r.signal(r.primary(), syscall.SIGKILL)
-			time.Sleep(time.Duration(100+rand.IntN(900)) * time.Millisecond)
+			time.Sleep(time.Duration(100+r.rnd.IntN(900)) * time.Millisecond)
 		}
 	}},
 	{"F14_SuccessorKilledWhileItTakesOver", false, false, func(r *rig, _ *cluster.Node, _ int) {
@@ -111,7 +108,7 @@ var faults = []fault{
 		r.port[s.Name].Down()
 		time.Sleep(2 * lease)
 		r.port[s.Name].Up()
-		time.Sleep(time.Duration(rand.IntN(1500)) * time.Millisecond)
+		time.Sleep(time.Duration(r.rnd.IntN(1500)) * time.Millisecond)
 		r.signal([]*cluster.Node{s, p}[i%2], syscall.SIGKILL)
 	}},
 	{"F18_ReplicaStoppedCleanly", false, false, func(r *rig, p *cluster.Node, i int) {
@@ -162,7 +159,7 @@ var faults = []fault{
 	{"F31_MachineRebooted", false, false, func(r *rig, p *cluster.Node, i int) {
 		n := []*cluster.Node{p, r.others(p)[0]}[i%2]
 		n.Shutdown()
-		time.Sleep(time.Duration(rand.IntN(3000)) * time.Millisecond)
+		time.Sleep(time.Duration(r.rnd.IntN(3000)) * time.Millisecond)
 		n.Start()
 	}},
 	{"F32_PowerLostWhileItBoots", false, false, func(r *rig, p *cluster.Node, i int) {
@@ -170,12 +167,12 @@ var faults = []fault{
 		for range 3 {
 			n.PowerCut()
 			n.Start()
-			time.Sleep(time.Duration(rand.IntN(1500)) * time.Millisecond)
+			time.Sleep(time.Duration(r.rnd.IntN(1500)) * time.Millisecond)
 		}
 	}},
 	{"F33_MachinesRebootedOneByOne", false, false, func(r *rig, _ *cluster.Node, i int) {
 		r.undoFaults()
-		for _, k := range rand.Perm(len(r.Nodes)) {
+		for _, k := range r.rnd.Perm(len(r.Nodes)) {
 			if i%2 == 0 {
 				r.Nodes[k].Shutdown()
 			} else {
@@ -190,7 +187,7 @@ var faults = []fault{
 		for _, n := range r.Nodes {
 			n.PowerCut()
 		}
-		for k, i := range rand.Perm(len(r.Nodes)) {
+		for k, i := range r.rnd.Perm(len(r.Nodes)) {
 			if k == len(r.Nodes)-1 {
 				time.Sleep(2 * lease)
 			}
@@ -258,17 +255,15 @@ func (r *rig) runFault(f fault, i int) {
 
 // TestMatrix injects each fault that test/failover/README.md lists.
 func TestMatrix(t *testing.T) {
-	all := os.Getenv(testproc.ProveEnv) != ""
+	selected := faults
+	if !testproc.Selected(t, testproc.Soak) {
+		selected = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !f.always })
+	}
 	r := newRig(t, 3, 3)
-	for _, f := range faults {
-		if !f.always && !all {
-			continue
-		}
-		t.Run(f.name, func(t *testing.T) {
+	for k, variant := range r.cases(len(selected), len(selected)*testproc.Count(t, 1)) {
+		t.Run(selected[k].name, func(t *testing.T) {
 			r.of(t)
-			for i := range testproc.Count(t, 1) {
-				r.runFault(f, i)
-			}
+			r.runFault(selected[k], variant)
 		})
 	}
 }
@@ -332,7 +327,7 @@ func TestResizeWhileItFails(t *testing.T) {
 				return err == nil, fmt.Sprint(err)
 			})
 		})
-		time.Sleep(time.Duration(rand.IntN(100)) * time.Millisecond)
+		time.Sleep(time.Duration(r.rnd.IntN(100)) * time.Millisecond)
 		r.signal(p, syscall.SIGKILL)
 		wg.Wait()
 		r.awaitSteadyIO(60 * time.Second)
@@ -344,26 +339,16 @@ func TestResizeWhileItFails(t *testing.T) {
 	}
 }
 
-// TestTorture injects pairs of faults from the matrix, chosen by a seed, for a given time: make
-// torture MINUTES=n.
+// TestTorture injects pairs of faults from the matrix, which the seed selects. `make torture MINUTES=n`
+// runs it for a given time.
 func TestTorture(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
-	minutes, err := strconv.ParseFloat(cmp.Or(os.Getenv("TORTURE_MINUTES"), "10"), 64)
-	if err != nil || minutes <= 0 {
-		t.Fatalf("invalid TORTURE_MINUTES %q: must be a positive number", os.Getenv("TORTURE_MINUTES"))
-	}
-	seed, err := strconv.ParseUint(os.Getenv("TORTURE_SEED"), 10, 64)
-	if err != nil {
-		seed = uint64(time.Now().UnixNano())
-	}
-	t.Logf("TORTURE_SEED=%d", seed)
-	rnd := rand.New(rand.NewPCG(seed, 0))
 	r := newRigOnBadDisks(t)
 	faults := slices.Concat(faults, diskFaults, diskFaults) // a quarter are disk faults
-	n := 0
-	for end := time.Now().Add(time.Duration(minutes * float64(time.Minute))); time.Now().Before(end) && !t.Failed(); n++ {
-		a, b := faults[rnd.IntN(len(faults))], faults[rnd.IntN(len(faults))]
-		wait := time.Duration(rnd.IntN(2000)) * time.Millisecond
+	pairs, began := 0, time.Now()
+	for range testproc.Rounds(t, testproc.Count(t, 10)) {
+		a, b := faults[r.rnd.IntN(len(faults))], faults[r.rnd.IntN(len(faults))]
+		wait := time.Duration(r.rnd.IntN(2000)) * time.Millisecond
 		both := fault{name: fmt.Sprintf("%s, %v later %s", a.name, wait, b.name), do: func(r *rig, p *cluster.Node, i int) {
 			a.do(r, p, i)
 			time.Sleep(wait)
@@ -371,7 +356,10 @@ func TestTorture(t *testing.T) {
 			b.do(r, r.primary(), i+1)
 			r.secondFault = false
 		}}
-		r.runFault(both, rnd.IntN(4))
+		r.runFault(both, r.rnd.IntN(variants))
+		pairs++
 	}
-	t.Logf("PROOF %d pairs of faults in %v minutes, seed %d: nothing lost, nothing old", n, minutes, seed)
+	if !t.Failed() {
+		t.Logf("PROOF %d pairs of faults in %v: nothing lost, nothing old", pairs, time.Since(began).Round(time.Second))
+	}
 }

@@ -14,6 +14,8 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"iter"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -26,6 +28,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -48,6 +51,7 @@ type rig struct {
 	net    *testnet.Net
 	port   map[string]*testnet.Port
 	client *testnet.Port
+	rnd    *rand.Rand // makes every random choice of the test's goroutine
 
 	iqn, vol  string
 	lun       scsi.LUN
@@ -65,6 +69,9 @@ type rig struct {
 
 const volumeSize = 8 << 20
 
+// variants is the largest number of variants of a fault.
+const variants = 4
+
 // newRig starts a cluster, creates a volume with the given number of replicas, and opens it from
 // the client.
 func newRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
@@ -79,6 +86,7 @@ func newStoppedRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig
 	t.Helper()
 	cluster.Bin(t)
 	r := &rig{t: t, net: testnet.New(t), port: map[string]*testnet.Port{}, replicas: copies, vol: "data", size: volumeSize}
+	r.rnd = rand.New(rand.NewPCG(uint64(testproc.Seed(t, 1)), 0))
 	seg := r.net.Bridge("10.81.0.254/24")
 	var ports []*testnet.Port
 	for i := 1; i <= nodes; i++ {
@@ -119,6 +127,33 @@ func (r *rig) begin() {
 	r.dev = r.open("writer", 0)
 	r.led = ledger.New(r.dev, volumeSize/ledger.Unit/8)
 	t.Logf("a volume is open after %v", time.Since(began).Round(10*time.Millisecond))
+}
+
+// cases yields the index of one of n cases, and a number that selects the variant of that case. By
+// default it yields the cases in turn, total times altogether, and raises the variant after each pass.
+// With a testproc.Duration it makes passes until that time is over, and the seed selects the order of
+// each pass and the first variant.
+func (r *rig) cases(n, total int) iter.Seq2[int, int] {
+	rounds, timed := testproc.Rounds(r.t, total), testproc.Duration(r.t) > 0
+	return func(yield func(index, variant int) bool) {
+		var order []int
+		first := 0
+		if timed {
+			first = r.rnd.IntN(variants)
+		}
+		for i := range rounds {
+			index := i % n
+			if timed {
+				if index == 0 {
+					order = r.rnd.Perm(n)
+				}
+				index = order[index]
+			}
+			if !yield(index, first+i/n) {
+				return
+			}
+		}
+	}
 }
 
 func (r *rig) create() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -74,7 +73,7 @@ func TestAddressesMove(t *testing.T) {
 		})
 	}
 
-	if os.Getenv(testproc.ProveEnv) == "" {
+	if !testproc.Selected(t, testproc.Soak) {
 		return // losing and recovering a machine is slow
 	}
 	r.port["n1"].Down()

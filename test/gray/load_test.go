@@ -53,10 +53,10 @@ func openHost(t *testing.T, c *cluster.Cluster, machine *testnet.Node, iqn strin
 	h.Mark()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		p := make([]byte, ledger.Unit)
+		p, blocks := make([]byte, ledger.Unit), rand.New(rand.NewPCG(1, 0))
 		for i, ok := 0, true; ok && t.Context().Err() == nil; i++ {
 			h.busy.Lock()
-			ok = h.Write(rand.IntN(h.Blocks()), p, i%2 == 0) && h.Read(rand.IntN(h.Blocks()), p)
+			ok = h.Write(blocks.IntN(h.Blocks()), p, i%2 == 0) && h.Read(blocks.IntN(h.Blocks()), p)
 			h.busy.Unlock()
 			time.Sleep(50 * time.Millisecond)
 		}

@@ -3,6 +3,7 @@ package gray
 import (
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -38,10 +40,11 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func TestSample(t *testing.T) { runCells(t, sample, 1) }
+func TestSample(t *testing.T) { (&queue{waiting: slices.Clone(sample)}).run(t, 1) }
 
 // TestMatrix runs the cells of the matrix whose names match GRAY_CELLS on GRAY_CLUSTERS clusters at a
-// time. With GRAY_ALL=1, it selects from all valid cells.
+// time. With GRAY_ALL=1, it selects from all valid cells. With a testproc.Duration, it repeats the
+// cells in orders that the seed selects, and starts no cell after that time.
 func TestMatrix(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	selected, err := regexp.Compile(os.Getenv("GRAY_CELLS"))
@@ -56,21 +59,54 @@ func TestMatrix(t *testing.T) {
 	if len(cells) == 0 {
 		t.Fatalf("no cell matches GRAY_CELLS=%s; a name has the form %v", selected, sample[0])
 	}
-	runCells(t, cells, max(1, testproc.Number(t, "GRAY_CLUSTERS", 3)))
+	q := &queue{waiting: cells}
+	if d := testproc.Duration(t); d > 0 {
+		q = timedQueue(cells, testproc.Seed(t, 1), d)
+	}
+	q.run(t, max(1, testproc.Number(t, "GRAY_CLUSTERS", 3)))
 }
 
 // queue holds the cells that have not started yet, and the results of the others.
 type queue struct {
 	mu      sync.Mutex
 	waiting []cell
-	pauses  map[cell]time.Duration
-	failed  []cell
+	// In a timed queue, refill returns the next pass when no cell is waiting, and no cell starts later
+	// than limit after the first cell.
+	refill func() []cell
+	limit  time.Duration
+	began  time.Time
+
+	ran    int
+	pauses map[cell]time.Duration // the longest of each cell
+	failed []cell
+}
+
+// timedQueue returns a queue that repeats the cells for the duration d, each time in another order.
+func timedQueue(cells []cell, seed int, d time.Duration) *queue {
+	rnd := rand.New(rand.NewPCG(uint64(seed), 0))
+	return &queue{limit: d, refill: func() (pass []cell) {
+		for _, i := range rnd.Perm(len(cells)) {
+			pass = append(pass, cells[i])
+		}
+		return pass
+	}}
 }
 
 // take removes and returns the first cell of the shape, or of any shape if s is empty.
 func (q *queue) take(s shape) (c cell, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if q.refill != nil {
+		if q.began.IsZero() {
+			q.began = time.Now()
+		}
+		if time.Since(q.began) >= q.limit {
+			return c, false
+		}
+		if len(q.waiting) == 0 {
+			q.waiting = q.refill()
+		}
+	}
 	i := slices.IndexFunc(q.waiting, func(c cell) bool { return s == "" || c.shape == s })
 	if i < 0 {
 		return c, false
@@ -83,17 +119,41 @@ func (q *queue) take(s shape) (c cell, ok bool) {
 func (q *queue) record(c cell, pause time.Duration, passed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pauses[c] = pause
+	q.ran++
+	q.pauses[c] = max(q.pauses[c], pause)
 	if !passed {
 		q.failed = append(q.failed, c)
 	}
 }
 
-// runCells runs the cells on several clusters at a time. A cluster is reused until a cell fails on it.
-func runCells(t *testing.T, cells []cell, clusters int) {
+func TestTimedQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cells := validCells()[:20]
+		order := func(seed int) (taken []cell) {
+			q := timedQueue(cells, seed, 50*time.Second)
+			for c, ok := q.take(""); ok; c, ok = q.take("") {
+				taken = append(taken, c)
+				time.Sleep(time.Second)
+			}
+			return taken
+		}
+		first := order(1)
+		if len(first) != 50 || !slices.Equal(first, order(1)) || slices.Equal(first, order(2)) {
+			t.Fatalf("want 50 cells in an order that depends only on the seed: %v", first)
+		}
+		for _, c := range cells {
+			if !slices.Contains(first[:len(cells)], c) {
+				t.Errorf("the first pass omits %v", c)
+			}
+		}
+	})
+}
+
+// run runs the cells on several clusters at a time. A cluster is reused until a cell fails on it.
+func (q *queue) run(t *testing.T, clusters int) {
 	testproc.NeedRoot(t, "to mount the disks of the nodes")
 	cluster.Bin(t)
-	q := &queue{waiting: slices.Clone(cells), pauses: map[cell]time.Duration{}}
+	q.pauses = map[cell]time.Duration{}
 	var wg sync.WaitGroup
 	for range clusters {
 		wg.Go(func() {
@@ -103,7 +163,7 @@ func runCells(t *testing.T, cells []cell, clusters int) {
 		})
 	}
 	wg.Wait()
-	t.Logf("%d of %d cells ran, and %d passed; failed: %v\n%s", len(q.pauses), len(cells), len(q.pauses)-len(q.failed),
+	t.Logf("%d cells ran, %d different ones, and %d passed; failed: %v\n%s", q.ran, len(q.pauses), q.ran-len(q.failed),
 		q.failed, report(q.pauses))
 }
 
