@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/rows"
 )
 
@@ -117,7 +118,10 @@ func (w *workday) settle() {
 // awaitRows waits until the database has acknowledged more rows.
 func (w *workday) awaitRows() {
 	before, _, _ := w.rows.Since()
-	w.lab.Within(machineWait, "the database acknowledges rows", func() bool { n, _, _ := w.rows.Since(); return n > before+10 })
+	testwait.Until(w.lab.t, "the database acknowledges rows", machineWait, func() bool {
+		n, _, _ := w.rows.Since()
+		return n > before+10
+	})
 }
 
 // fenced returns the nodes that were evicted or fenced since the last call, without planned stops.
@@ -181,7 +185,7 @@ func (w *workday) upgrade() {
 
 func (w *workday) moveWithShell() {
 	shell := w.owner.Start("cd /srv/db; trap '' TERM; echo in the mount; while :; do sleep 5; done")
-	w.lab.Within(machineWait, "the shell is in the mount", func() bool { return shell.Output() != "" })
+	testwait.Until(w.lab.t, "the shell is in the mount", machineWait, func() bool { return shell.Output() != "" })
 	w.other.MustRun("clusteradm service move db " + w.other.Name() + " --timeout 9m")
 	select {
 	case <-shell.Done():

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // With errors=panic, a withdraw ends the guest and so fails the test.
@@ -52,7 +53,7 @@ func TestRepairAfterACrash(t *testing.T) {
 	g := l.Boot(Config{Name: "crash", Timeout: 3 * time.Minute, Modules: []string{"gfs2"}, Disks: []string{image}})[0]
 	for round := range testproc.Count(t, 1) {
 		workload, files := g.Start(mountCrashed+crashWorkload), 3+rand.IntN(20)
-		l.Within(3*time.Minute, "the workload has synced its files", func() bool {
+		testwait.Until(t, "the workload has synced its files", 3*time.Minute, func() bool {
 			return strings.Count(workload.Output(), " .\n") >= files
 		})
 		if err := g.Kill(); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // TestFilesystemErrors runs on three machines that are voters, storage nodes and hosts at once. Neither
@@ -33,7 +34,7 @@ done`)
 	writes := func() {
 		t.Helper()
 		before := len(writer.Output())
-		m.lab.Within(machineWait, "the writer makes progress", func() bool {
+		testwait.Until(m.lab.t, "the writer makes progress", machineWait, func() bool {
 			select {
 			case <-writer.Done():
 				t.Fatalf("the writer has failed: %s", tail(writer.Output()))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/nbd"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
@@ -75,7 +76,7 @@ func (l *Lab) startWriters(t *testing.T, name string, dial dialer, exports int, 
 	t.Cleanup(writers.Wait)
 	for i := range exports {
 		var disk *nbd.Client
-		l.Within(2*time.Minute, name+" exports its disks", func() bool {
+		testwait.Until(t, name+" exports its disks", 2*time.Minute, func() bool {
 			var err error
 			disk, err = nbd.Open(t.Context(), nbd.Options{Network: "unix", Addr: socket, Export: fmt.Sprint("lun", i)})
 			return err == nil

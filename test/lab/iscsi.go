@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // StartInitiator sets the guest's initiator name and starts open-iscsi's daemon with an empty
@@ -99,15 +101,8 @@ func (g *Guest) Logout(target, portal string) {
 	g.MustRun(fmt.Sprintf("iscsiadm -m node -T %s -p %s -u", target, portal))
 }
 
-// Within waits until cond is true and fails the test after limit.
+// Within calls testwait.Until for the test of the lab.
 func (l *Lab) Within(limit time.Duration, what string, cond func() bool) {
 	l.t.Helper()
-	end := time.Now().Add(limit)
-	// The pause grows, because a command in a guest takes CPU time from the work that is awaited.
-	for pause := 20 * time.Millisecond; !cond(); pause = min(pause*3/2, 200*time.Millisecond) {
-		if time.Now().After(end) {
-			l.t.Fatalf("not within %v: %s", limit, what)
-		}
-		time.Sleep(pause)
-	}
+	testwait.Until(l.t, what, limit, cond)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // tgtd is Debian's target, running in its own network namespace with its default portals.
@@ -25,7 +26,7 @@ func startTgtd(t *testing.T, l *Lab, br *testnet.Bridge, cidr string) *tgtd {
 	x := &tgtd{t: t, at: l.Net.Node("array"), ipc: "TGT_IPC_SOCKET=" + filepath.Join(l.umls, "tgtd")}
 	br.Attach(x.at, cidr)
 	x.at.Start(testproc.Spec{Name: "tgtd", Env: []string{x.ipc}, Grace: time.Millisecond, Args: []string{"tgtd", "-f"}})
-	l.Within(20*time.Second, "tgtd answers", func() bool {
+	testwait.Until(t, "tgtd answers", 20*time.Second, func() bool {
 		_, err := x.try("--op show --mode target")
 		return err == nil
 	})
@@ -110,7 +111,7 @@ portal=10.99.0.11:860/tcp owner=iscsid
 iscsi-name=%[1]s iscsi-node-type=initiator owner=iscsid
 END
 isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP()))
-	l.Within(60*time.Second, "tgtd admits the host", func() bool { _, err := g.Run(login); return err == nil })
+	testwait.Until(t, "tgtd admits the host", 60*time.Second, func() bool { _, err := g.Run(login); return err == nil })
 	g.Disks(tape, "10.99.0.5", 1)
 	g.Logout(tape, "10.99.0.5")
 
@@ -132,7 +133,7 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 		t.Errorf("in a domain with a tape open-iscsi finds\n%s", strings.Join(got, "\n"))
 	}
 	other := strings.Replace(login, tape, disk, 1)
-	l.Within(60*time.Second, "tgtd refuses the host at a target of another domain", func() bool {
+	testwait.Until(t, "tgtd refuses the host at a target of another domain", 60*time.Second, func() bool {
 		_, err := g.Run(other)
 		if err == nil {
 			g.Logout(disk, "10.99.0.5")
@@ -144,7 +145,7 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 
 	// The server sends the host entity status inquiries (ESI), and deregisters the host once it
 	// stops responding.
-	l.Within(60*time.Second, "isnsdd is asked", func() bool {
+	testwait.Until(t, "isnsdd is asked", 60*time.Second, func() bool {
 		b, err := os.ReadFile(filepath.Join(l.Share, "isnsdd.log"))
 		return err == nil && strings.Contains(string(b), "func=ESI")
 	})
@@ -153,7 +154,7 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 		out := s.adm("clusteradm isns clients")
 		return !strings.Contains(out, host), out
 	})
-	l.Within(60*time.Second, "tgtd refuses the host", func() bool {
+	testwait.Until(t, "tgtd refuses the host", 60*time.Second, func() bool {
 		_, err := g.Run(login)
 		if err == nil {
 			g.Logout(tape, "10.99.0.5")

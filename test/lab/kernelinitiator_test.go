@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 var (
@@ -39,7 +40,7 @@ func startTarget(t *testing.T, l *Lab, br *testnet.Bridge, kind, name, image str
 		adm := func(args ...string) (string, error) {
 			return l.Net.Hub().Run(append([]string{"env", ipc, mustFind(t, "tgtadm"), "--lld", "iscsi"}, args...)...)
 		}
-		l.Within(20*time.Second, "tgtd answers", func() bool {
+		testwait.Until(t, "tgtd answers", 20*time.Second, func() bool {
 			_, err := adm("--op", "show", "--mode", "target")
 			return err == nil
 		})

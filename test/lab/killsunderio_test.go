@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/lab/internal/journal"
 )
@@ -117,7 +118,7 @@ sync=1
 	flows := func() {
 		t.Helper()
 		raw, file := noted("raw"), noted("file")
-		l.Within(90*time.Second, "writes are acknowledged", func() bool {
+		testwait.Until(t, "writes are acknowledged", 90*time.Second, func() bool {
 			alive()
 			return noted("raw") > raw+1 && noted("file") > file+1
 		})

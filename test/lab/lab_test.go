@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -133,7 +134,7 @@ func harness(t *testing.T, opts ...testnet.Option) {
 		b, _ := os.ReadFile(filepath.Join(l.Share, "ticks")) // it is missing before the first tick
 		return len(b)
 	}
-	l.Within(DefaultTimeout, "the first tick", func() bool { return ticked() > 0 })
+	testwait.Until(t, "the first tick", DefaultTimeout, func() bool { return ticked() > 0 })
 	before := uptime()
 	if err := g.Freeze(); err != nil {
 		t.Fatal(err)

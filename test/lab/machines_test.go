@@ -2,6 +2,7 @@ package lab
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // machineWait limits each wait for a complete machine. It only detects hangs and does not check
@@ -117,20 +119,23 @@ func query[T any](g *Guest, command string) (out T, err error) {
 }
 
 // await repeats a query until pending returns "", and fails the test with its last text otherwise.
-func await[T any](m *machines, g *Guest, command string, pending func(T) string) T {
+func await[T any](m *machines, g *Guest, command string, pending func(T) string) (out T) {
 	m.t.Helper()
-	for end := time.Now().Add(machineWait); ; time.Sleep(2 * time.Second) {
-		out, err := query[T](g, command)
-		why := fmt.Sprint(err)
-		if err == nil {
-			if why = pending(out); why == "" {
-				return out
+	testwait.Until(m.t, "clusteradm "+command+" on "+g.Name(), machineWait, func() (err error) {
+		if out, err = query[T](g, command); err == nil {
+			why := pending(out)
+			if why == "" {
+				return nil
 			}
+			err = errors.New(why)
 		}
-		if time.Now().After(end) || g.Err() != nil {
-			m.t.Fatalf("clusteradm %s on %s: %s", command, g.Name(), why)
+		if g.Err() != nil {
+			m.t.Fatalf("clusteradm %s on %s: %v", command, g.Name(), err)
 		}
-	}
+		time.Sleep(2 * time.Second) // a query takes CPU time from the guest
+		return err
+	})
+	return out
 }
 
 // awaitHealth waits until every machine is online and status reports no problem.

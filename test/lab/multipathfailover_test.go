@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -92,7 +93,7 @@ func TestScenario5Multipath(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := written()
-		l.Within(90*time.Second, "writes go on", func() bool {
+		testwait.Until(t, "writes go on", 90*time.Second, func() bool {
 			select {
 			case <-fio.Done():
 				t.Fatalf("fio ended: %s\n%s", fio.Output(), g.Console())

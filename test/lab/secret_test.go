@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // TestNodeSecret checks how open-iscsi behaves when its node gets a new secret
@@ -47,7 +48,7 @@ func TestNodeSecret(t *testing.T) {
 		return strings.Count(g.MustRun("cat /run/iscsid.log"), "login rejected: Initiator failed authentication with target")
 	}
 	first := rejected()
-	l.Within(60*time.Second, "the old secret is tried again", func() bool { return rejected() > first })
+	testwait.Until(t, "the old secret is tried again", 60*time.Second, func() bool { return rejected() > first })
 	if out := g.MustRun("cat /sys/class/iscsi_session/session*/state"); strings.TrimSpace(out) != "FAILED" {
 		t.Errorf("the session is %s", out)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 	"github.com/blockhouse-san/blockhouse/test/rows"
 )
@@ -164,7 +165,7 @@ func TestMariaDBPage(t *testing.T) {
 	r := rows.New(t, 2, l.Net.Hub().Command("mariadb", "--no-defaults", "-h", "192.0.2.50", "-u", "app", "-psecret")...)
 	r.Load(20 * time.Millisecond)
 	defer r.Halt()
-	l.Within(time.Minute, "rows are written", func() bool { n, _, _ := r.Since(); return n > 20 })
+	testwait.Until(t, "rows are written", time.Minute, func() bool { n, _, _ := r.Since(); return n > 20 })
 	r.Mark()
 	lost := b.runs
 	if err := lost.Kill(); err != nil {
@@ -172,7 +173,10 @@ func TestMariaDBPage(t *testing.T) {
 	}
 	before, _, _ := r.Since()
 	step("%s has lost its power", lost.Name())
-	l.Within(10*time.Minute, "rows are written again", func() bool { n, _, _ := r.Since(); return n > before+20 })
+	testwait.Until(t, "rows are written again", 10*time.Minute, func() bool {
+		n, _, _ := r.Since()
+		return n > before+20
+	})
 	_, gap, _ := r.Since()
 	r.Halt()
 	count, _, _ := r.Since()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 var (
@@ -163,7 +164,7 @@ func (n *nasLab) medianFailover(address, dir string, servers []*host, revive fun
 		n.clients[0].MustRun(fmt.Sprintf("touch %s/%d; sleep 2", dir, i)) // this waits for the end of the grace period
 		began := time.Now()
 		n.kill(servers[i%2])
-		n.l.Within(nasWait, "the address responds", func() bool {
+		testwait.Until(n.l.t, "the address responds", nasWait, func() bool {
 			_, err := n.onHub("ping", "-c", "1", "-W", "0.2", address)
 			return err == nil
 		})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // TestSharesHealth breaks single shares and Samba, fills a quota, and rolls the volume back under an SMB
@@ -85,7 +86,7 @@ func (n *nasLab) checkSambaUpgrade() {
 	server := n.servers[0]
 	old := server.MustRun(smbd)
 	server.MustRun("cd /usr/sbin; cp smbd smbd.new; mv smbd.new smbd")
-	n.l.Within(nasWait, "Samba restarts", func() bool {
+	testwait.Until(n.l.t, "Samba restarts", nasWait, func() bool {
 		time.Sleep(time.Second)
 		now, err := server.Run(smbd)
 		return err == nil && now != old

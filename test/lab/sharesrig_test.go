@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -189,7 +190,7 @@ func (n *nasLab) revive(h *host) {
 func (n *nasLab) awaitLines(c *Cmd) {
 	n.t.Helper()
 	before := strings.Count(c.Output(), "\n")
-	n.l.Within(nasWait, "the client writes", func() bool {
+	testwait.Until(n.l.t, "the client writes", nasWait, func() bool {
 		out := c.Output()
 		select {
 		case <-c.Done():

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A guest whose kernel has lost its timer signal continues.
@@ -21,7 +22,9 @@ func TestLostTimer(t *testing.T) {
 	// While strace is attached, the kernel's calls that arm the host's timer have no effect.
 	tracer := l.Start(testproc.Spec{Name: "strace", Args: []string{"strace", "-p", strconv.Itoa(g.proc.PID()),
 		"-e", "signal=none", "-e", "trace=timer_settime", "-e", "inject=timer_settime:retval=0"}})
-	l.Within(time.Minute, "the kernel loses its timer", func() bool { return strings.Contains(tracer.Tail(4096), "INJECTED") })
+	testwait.Until(t, "the kernel loses its timer", time.Minute, func() bool {
+		return strings.Contains(tracer.Tail(4096), "INJECTED")
+	})
 	if err := tracer.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}

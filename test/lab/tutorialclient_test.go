@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // matches reports whether text matches want, line by line. "…" in want matches any text within a
@@ -240,7 +241,7 @@ dd if=%[1]s of=/lab/back bs=1M skip=%[2]d count=%[3]d iflag=direct status=none
 	const last = "the end of the capture"
 	pcap := filepath.Join(l.Artefacts, "digests.pcapng")
 	g.MustRun("echo " + last + " >/dev/udp/192.168.0.11/9")
-	l.Within(time.Minute, "the capture is complete", func() bool {
+	testwait.Until(t, "the capture is complete", time.Minute, func() bool {
 		b, err := os.ReadFile(pcap)
 		return err == nil && bytes.Contains(b, []byte(last))
 	})

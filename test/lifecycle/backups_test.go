@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -83,7 +84,7 @@ func (w *world) addRepository() {
 	if w.location == "" {
 		w.location, w.recorded = w.t.TempDir(), map[string]bool{}
 	}
-	w.eventually("the cluster knows the repository", func() error {
+	testwait.Until(w.t, "the cluster knows the repository", stepLimit, func() error {
 		if slices.ContainsFunc(list[api.Repository](w, api.PathRepositories), func(r api.Repository) bool { return r.Name == repository }) {
 			return nil
 		}
@@ -94,7 +95,7 @@ func (w *world) addRepository() {
 // awaitJobs waits until every backup job has ended, and returns the recent jobs.
 func (w *world) awaitJobs() (jobs []api.BackupJob) {
 	w.t.Helper()
-	w.eventually("the backup jobs end", func() error {
+	testwait.Until(w.t, "the backup jobs end", stepLimit, func() error {
 		jobs = list[api.BackupJob](w, api.PathBackupJobs)
 		if i := slices.IndexFunc(jobs, func(j api.BackupJob) bool { return !j.State.Finished() }); i >= 0 {
 			return errors.New(cluster.JSON(jobs[i]))
@@ -168,7 +169,7 @@ func (w *world) recordBackups(scheduled bool, volumes ...*modelVolume) (count in
 func (w *world) backUp(v *modelVolume) *modelBackup {
 	w.t.Helper()
 	w.prepareBackup()
-	w.eventually("volume "+v.name+" is backed up", func() error {
+	testwait.Until(w.t, "volume "+v.name+" is backed up", stepLimit, func() error {
 		j := w.startJob(repositoryPath+"/backups", api.BackupCreate{Volume: v.uuid, BackupOptions: w.newRequest()})
 		if w.recordBackups(false, v) == 0 {
 			return errors.New(cluster.JSON(get[api.BackupJob](w, api.PathBackupJobs+"/"+j.ID)))
@@ -204,12 +205,12 @@ func (w *world) runBackupSchedule() {
 	w.prepareBackup()
 	path := api.PathSchedules + "/" + backupSchedule
 	w.post(api.PathSchedules, api.ScheduleCreate{Name: backupSchedule, When: "monthly", ScheduleJob: api.ScheduleJob{Backup: &p}})
-	w.eventually("a run of the backup schedule succeeds, and the retention deletes a backup", func() error {
+	testwait.Until(w.t, "a run of the backup schedule succeeds, and the retention deletes a backup", stepLimit, func() error {
 		before := w.awaitRunOf(path)
 		w.write(first)
 		w.post(path+"/run", nil)
 		var run api.ScheduleRun
-		w.eventually("the new run is listed", func() error {
+		testwait.Until(w.t, "the new run is listed", stepLimit, func() error {
 			if run = w.awaitRunOf(path); run.Number <= before.Number {
 				return errors.New(cluster.JSON(run))
 			}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -54,20 +55,11 @@ func (w *world) nextNode() *cluster.Node {
 	return nodes[w.turn%len(nodes)]
 }
 
-// eventually repeats f until it succeeds.
-func (w *world) eventually(what string, f func() error) {
-	w.t.Helper()
-	w.Wait(what, stepLimit, func() (bool, string) {
-		err := f()
-		return err == nil, fmt.Sprint(err)
-	})
-}
-
 // try repeats a request until its outcome is known, and returns the error if the cluster rejects it.
 func (w *world) try(method, path string, in, out any) (rejection error) {
 	w.t.Helper()
 	mayHaveApplied := false
-	w.eventually("the cluster decides a request", func() error {
+	testwait.Until(w.t, "the cluster decides a request", stepLimit, func() error {
 		rejection = w.send(w.nextNode(), method, path, in, out)
 		if rejection == nil {
 			return nil
@@ -88,7 +80,7 @@ func (w *world) try(method, path string, in, out any) (rejection error) {
 // many commands for a moment, for example until it has noticed that the host has logged out.
 func (w *world) call(method, path string, in, out any) {
 	w.t.Helper()
-	w.eventually("a request succeeds", func() error { return w.try(method, path, in, out) })
+	testwait.Until(w.t, "a request succeeds", stepLimit, func() error { return w.try(method, path, in, out) })
 }
 
 // post is call for a POST whose response is not needed.
@@ -100,7 +92,7 @@ func (w *world) post(path string, in any) {
 // remove deletes an object unless it is already gone.
 func (w *world) remove(path string) {
 	w.t.Helper()
-	w.eventually("an object is deleted", func() error {
+	testwait.Until(w.t, "an object is deleted", stepLimit, func() error {
 		if err := w.try("DELETE", path, nil, nil); err != nil && api.AsError(err).Code != api.CodeNotFound {
 			return err
 		}
@@ -118,7 +110,7 @@ func get[T any](w *world, path string) (v T) {
 func list[T any](w *world, path string) []T {
 	w.t.Helper()
 	var l api.List[T]
-	w.eventually("the leader returns "+path, func() error {
+	testwait.Until(w.t, "the leader returns "+path, stepLimit, func() error {
 		if l = get[api.List[T]](w, path); l.Stale {
 			return errors.New("the list is stale")
 		}
@@ -130,7 +122,7 @@ func list[T any](w *world, path string) []T {
 // status returns the leader's status.
 func (w *world) status() (s api.Status) {
 	w.t.Helper()
-	w.eventually("the cluster has quorum", func() error {
+	testwait.Until(w.t, "the cluster has quorum", stepLimit, func() error {
 		if s = get[api.Status](w, api.PathStatus); s.Stale || !s.Quorum.Quorate {
 			return errors.New(cluster.JSON(s.Problems))
 		}
@@ -143,7 +135,7 @@ func (w *world) status() (s api.Status) {
 // eviction, a machine that is off may be chosen for a new volume, which would then wait for it.
 func (w *world) awaitMembers() {
 	w.t.Helper()
-	w.eventually("exactly the running machines are members", func() error {
+	testwait.Until(w.t, "exactly the running machines are members", stepLimit, func() error {
 		s := w.status()
 		for _, n := range w.Nodes {
 			want := []api.NodeState{api.NodeLost, api.NodeFenced}
@@ -162,7 +154,7 @@ func (w *world) awaitMembers() {
 // cluster must reach that state without a command. All machines must be running.
 func (w *world) settle() {
 	w.t.Helper()
-	w.eventually("the cluster settles", func() error {
+	testwait.Until(w.t, "the cluster settles", stepLimit, func() error {
 		s := w.status()
 		if len(s.Quorum.Online) < copies || slices.ContainsFunc(s.Nodes, func(n api.Node) bool { return n.State != api.NodeOnline }) {
 			return fmt.Errorf("a node is not an online voter: %s", cluster.JSON(s.Problems))
@@ -208,7 +200,7 @@ func (w *world) show(v *modelVolume) api.Volume {
 // await waits until the record of a volume meets a condition, and returns the record.
 func (w *world) await(v *modelVolume, what string, ok func(api.Volume) bool) (record api.Volume) {
 	w.t.Helper()
-	w.eventually("volume "+v.name+" "+what, func() error {
+	testwait.Until(w.t, "volume "+v.name+" "+what, stepLimit, func() error {
 		if record = w.show(v); !ok(record) {
 			return errors.New(cluster.JSON(record))
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -161,7 +162,7 @@ var upgrade = event{"an upgrade", func(w *world, _ *cluster.Node) *hand {
 		w.obey(nil)
 	}
 	// The leader may record the last node's format only after status has become healthy.
-	w.eventually("the advice of status activates the newest format", func() error {
+	testwait.Until(w.t, "the advice of status activates the newest format", stepLimit, func() error {
 		w.obey(nil)
 		var u api.Upgrade
 		w.call("GET", api.PathUpgrade, nil, &u)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -54,7 +55,7 @@ func (w *world) open(ctx context.Context, iqn string) (*multipath.Device, error)
 func (w *world) withDisk(v *modelVolume, f func(context.Context, block.Device) error) {
 	w.t.Helper()
 	iqn := w.targetOf(v)
-	w.eventually("the host can use volume "+v.name, func() error {
+	testwait.Until(w.t, "the host can use volume "+v.name, stepLimit, func() error {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 20*time.Second)
 		defer cancel()
 		dev, err := w.open(ctx, iqn)
@@ -176,7 +177,7 @@ func (w *world) whileWriting(v *modelVolume, f func()) {
 	w.t.Helper()
 	var dev *multipath.Device
 	iqn := w.targetOf(v)
-	w.eventually("the host opens volume "+v.name, func() (err error) {
+	testwait.Until(w.t, "the host opens volume "+v.name, stepLimit, func() (err error) {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 20*time.Second)
 		defer cancel()
 		dev, err = w.open(ctx, iqn)

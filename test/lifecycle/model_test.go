@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // model is what the cluster must return: the contents of the volumes and of their snapshots.
@@ -199,7 +200,8 @@ func (w *world) checkSnapshot(v *modelVolume, s *modelSnapshot, nodes []string) 
 			continue
 		}
 		var got []byte
-		w.eventually(fmt.Sprintf("DATA LOSS unless snapshot %s@%s is readable", v.name, s.name), func() (err error) {
+		what := fmt.Sprintf("DATA LOSS unless snapshot %s@%s is readable", v.name, s.name)
+		testwait.Until(w.t, what, stepLimit, func() (err error) {
 			got, err = w.export(n, v, s.name)
 			if err != nil && s.expired && findSnapshot(w.snapshotsByVolume()[v.uuid], s.name).State != api.SnapshotReady {
 				return nil

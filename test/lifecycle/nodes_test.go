@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -24,7 +25,7 @@ var nodeKinds = []kind{
 		n := w.some()
 		w.whileWriting(w.someVolume(), func() {
 			w.post(nodePath(n, "drain"), api.NodeDrainSet{On: true})
-			w.eventually("the primaries leave "+n.Name, func() error {
+			testwait.Until(w.t, "the primaries leave "+n.Name, stepLimit, func() error {
 				return w.noVolume(func(v api.Volume) bool { return v.Primary == n.Name && len(v.ISR) > 1 })
 			})
 			w.post(nodePath(n, "drain"), api.NodeDrainSet{})
@@ -32,7 +33,7 @@ var nodeKinds = []kind{
 	})},
 	{name: "evacuate", weight: 1, needs: control, routes: []string{"POST " + nodeRoute + "/evacuation"}, do: always(func(w *world) {
 		n := w.Node(pick(w.rnd, w.show(w.volumeWith(1, 2)).Replicas))
-		w.eventually(n.Name+" is evacuated", func() error { return w.evacuate(n) })
+		testwait.Until(w.t, n.Name+" is evacuated", stepLimit, func() error { return w.evacuate(n) })
 	})},
 	{name: "rebalance", weight: 1, needs: control, routes: []string{"POST " + api.PathRebalance}, do: always(func(w *world) {
 		w.unbalance()
@@ -52,12 +53,12 @@ var nodeKinds = []kind{
 			spare := w.joinSpare()
 			w.addReplica(v, spare.Name, pick(w.rnd, w.show(v).Replicas))
 			w.write(v)
-			w.eventually(spare.Name+" is evacuated", func() error { return w.evacuate(spare) })
+			testwait.Until(w.t, spare.Name+" is evacuated", stepLimit, func() error { return w.evacuate(spare) })
 			w.removeSpare(spare)
 		})},
 	{name: "rotate keys", weight: 1, needs: control, routes: []string{"POST " + api.PathKeys}, do: always(func(w *world) {
 		w.post(api.PathKeys, api.RotateKeys{})
-		w.eventually("the keys are rotated", func() error {
+		testwait.Until(w.t, "the keys are rotated", stepLimit, func() error {
 			if k := get[api.KeyChange](w, api.PathKeys); k.Phase != "done" {
 				return errors.New(cluster.JSON(k))
 			}
@@ -156,7 +157,7 @@ func (w *world) outage(stop func(*cluster.Node)) {
 // awaitMoves waits until every move of a rebalance or an evacuation has ended or is blocked.
 func (w *world) awaitMoves(path string) {
 	w.t.Helper()
-	w.eventually("the moves end", func() error {
+	testwait.Until(w.t, "the moves end", stepLimit, func() error {
 		r := get[api.Relocation](w, path)
 		if r.State == api.RelocationRunning && slices.ContainsFunc(r.Moves, func(m api.Move) bool {
 			return m.State == api.MovePending || m.State == api.MoveRunning
@@ -222,7 +223,7 @@ func (w *world) joinSpare() *cluster.Node {
 	spare.Env, spare.Programs = append(spare.Env, "BLOCKHOUSE_WALL="+filepath.Join(spare.Dir, "wall")), first.Programs
 	w.forward(w.clock[first.Name], spare)
 	spare.Start()
-	w.eventually("a fourth machine joins", func() error {
+	testwait.Until(w.t, "a fourth machine joins", stepLimit, func() error {
 		if s, err := spare.Status(); err == nil && s.Health != api.HealthUninit {
 			return nil
 		}
@@ -237,7 +238,7 @@ func (w *world) joinSpare() *cluster.Node {
 // removeSpare removes the machine of joinSpare, once its replicas have moved.
 func (w *world) removeSpare(spare *cluster.Node) {
 	w.t.Helper()
-	w.eventually("the fourth machine leaves", func() error {
+	testwait.Until(w.t, "the fourth machine leaves", stepLimit, func() error {
 		if s, err := spare.Status(); err == nil && s.Health == api.HealthUninit {
 			return nil
 		}
@@ -261,7 +262,7 @@ func (w *world) stepClock() {
 	by := pick(w.rnd, []time.Duration{-time.Hour, 8 * 24 * time.Hour, 40 * 24 * time.Hour})
 	w.logf("the clock of %s steps by %v", n.Name, by)
 	w.forward(by, n)
-	w.eventually("status reports the clock", func() error {
+	testwait.Until(w.t, "status reports the clock", stepLimit, func() error {
 		if s := w.status(); cluster.Problem(s, api.ProblemNodeClockSkew, n.Name) == nil {
 			return fmt.Errorf("the problems are %s", cluster.JSON(s.Problems))
 		}

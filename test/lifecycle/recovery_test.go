@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -122,7 +123,7 @@ func (w *world) restore() {
 func (w *world) recoverOn(n *cluster.Node, command func() error) {
 	w.t.Helper()
 	w.logf("recovering on %s", n.Name)
-	w.eventually(n.Name+" has quorum", func() error {
+	testwait.Until(w.t, n.Name+" has quorum", stepLimit, func() error {
 		if q, err := n.Quorum(); err == nil && q.Quorate {
 			return nil
 		}
@@ -166,7 +167,7 @@ func (w *world) removeReplicasAgain(before api.Volume) {
 			continue
 		}
 		w.logf("%s loses its replica on %s again", v.name, node)
-		w.eventually("the replica is removed", func() error {
+		testwait.Until(w.t, "the replica is removed", stepLimit, func() error {
 			if !slices.Contains(w.show(v).Replicas, node) {
 				return nil
 			}
@@ -237,7 +238,7 @@ func (w *world) forceQuorum() {
 	w.forceQuorumOn(n)
 	if diverging != nil {
 		// A replica that has lost power waits for the other replicas until it is promoted.
-		w.eventually("the outdated replica serves", func() error {
+		testwait.Until(w.t, "the outdated replica serves", stepLimit, func() error {
 			record := w.show(diverging)
 			if !slices.ContainsFunc(record.Members, func(r api.Replica) bool { return r.Role == "serving" }) {
 				return errors.Join(errors.New(record.Cause), w.promoteIfSuspended(record, n))
@@ -285,7 +286,7 @@ func (w *world) promoteMoved() {
 	w.forceQuorumOn(n)
 	w.powerOn(w.Nodes...)
 	w.awaitMembers()
-	w.eventually("a replica serves", func() error {
+	testwait.Until(w.t, "a replica serves", stepLimit, func() error {
 		if record := w.show(v); !served(record) {
 			return errors.Join(errors.New(record.Cause), w.promoteIfSuspended(record, to))
 		}
@@ -307,7 +308,7 @@ func (w *world) promoteIfSuspended(v api.Volume, n *cluster.Node) error {
 func (w *world) awaitApplied(n *cluster.Node) {
 	w.t.Helper()
 	index := w.status().Index
-	w.eventually(n.Name+" has applied every change", func() error {
+	testwait.Until(w.t, n.Name+" has applied every change", stepLimit, func() error {
 		s, err := api.Get[api.Status](w.t.Context(), n.API().WithHeader(api.HeaderForwarded, "host"), api.PathStatus)
 		if err == nil && s.Index < index {
 			err = fmt.Errorf("it is at index %d of %d", s.Index, index)
@@ -364,7 +365,7 @@ func (w *world) forcePromote() {
 	w.powerOn(behind)
 	w.awaitMembers()
 	before := w.show(v)
-	w.eventually("the outdated replica is promoted", func() error {
+	testwait.Until(w.t, "the outdated replica is promoted", stepLimit, func() error {
 		if w.show(v).Lineage != before.Lineage {
 			return nil
 		}
@@ -394,7 +395,7 @@ func (w *world) dispute() {
 	damaged := slices.Clone(v.data)
 	copy(damaged, "rot-rot-")
 	chosen, hasty := pick(w.rnd, []*cluster.Node{good, bad}), pick(w.rnd, []string{"", bad.Name})
-	w.eventually("a verification finds the difference", func() error {
+	testwait.Until(w.t, "a verification finds the difference", stepLimit, func() error {
 		f, err := os.OpenFile(replicaFile(bad, v.uuid), os.O_WRONLY, 0)
 		if err != nil {
 			w.t.Fatal(err)
@@ -409,7 +410,7 @@ func (w *world) dispute() {
 		return nil
 	})
 	awaitDispute := func(want bool) {
-		w.eventually(fmt.Sprint("status reports the dispute: ", want), func() error {
+		testwait.Until(w.t, fmt.Sprint("status reports the dispute: ", want), stepLimit, func() error {
 			if s := w.status(); (cluster.Problem(s, api.ProblemVolumeReplicasDiffer, w.show(v).Name) != nil) != want {
 				return errors.New(cluster.JSON(s.Problems))
 			}
@@ -449,7 +450,7 @@ func (w *world) reconcile(old history) {
 // revive undeletes, adopts or accepts a volume, unless the recovered cluster already lists it.
 func (w *world) revive(v *modelVolume) {
 	w.t.Helper()
-	w.eventually("DATA LOSS unless volume "+v.name+" is found", func() error {
+	testwait.Until(w.t, "DATA LOSS unless volume "+v.name+" is found", stepLimit, func() error {
 		var record api.Volume
 		err := w.try("GET", v.path(), nil, &record)
 		switch {
@@ -517,7 +518,7 @@ func (w *world) accountForRest(v *modelVolume, old *outdated, newest []byte) {
 	missed := func(s *modelSnapshot) bool { return old != nil && !slices.Contains(old.snapshots, s) }
 	missing := slices.Clone(v.snapshots)
 	var adopted []*modelVolume
-	w.eventually("DATA LOSS unless all data of volume "+v.name+" is found", func() error {
+	testwait.Until(w.t, "DATA LOSS unless all data of volume "+v.name+" is found", stepLimit, func() error {
 		if newest != nil || slices.ContainsFunc(missing, missed) {
 			for _, a := range w.adoptSetAside(v) {
 				adopted = append(adopted, a)

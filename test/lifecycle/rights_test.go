@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
@@ -54,7 +55,7 @@ func (w *world) login(path string, request func(name string, q api.CredentialCre
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.eventually("a credential is created", func() (err error) {
+	testwait.Until(w.t, "a credential is created", stepLimit, func() (err error) {
 		if c.name != "" {
 			w.remove(path + "/" + c.name) // the response to the last attempt may have been lost
 		}
@@ -67,7 +68,9 @@ func (w *world) login(path string, request func(name string, q api.CredentialCre
 		return err
 	})
 	for _, n := range w.running() {
-		w.eventually(n.Name+" accepts the credential", func() error { return c.send(n, "GET", api.PathSelf, nil, nil) })
+		testwait.Until(w.t, n.Name+" accepts the credential", stepLimit, func() error {
+			return c.send(n, "GET", api.PathSelf, nil, nil)
+		})
 	}
 	return c
 }
@@ -84,7 +87,7 @@ func (c *caller) send(n *cluster.Node, method, path string, in, out any) error {
 // try repeats a request until the cluster decides it, and returns the error if the cluster rejects it.
 func (c *caller) try(method, path string, in, out any) (rejection error) {
 	c.w.t.Helper()
-	c.w.eventually("the cluster decides a request of "+c.name, func() error {
+	testwait.Until(c.w.t, "the cluster decides a request of "+c.name, stepLimit, func() error {
 		rejection = c.send(c.w.nextNode(), method, path, in, out)
 		if rejection != nil && (cluster.NotDelivered(rejection) || api.AsError(rejection).Code == api.CodeTimeout) {
 			return rejection
@@ -97,7 +100,9 @@ func (c *caller) try(method, path string, in, out any) (rejection error) {
 // call repeats a request until it succeeds.
 func (c *caller) call(method, path string, in, out any) {
 	c.w.t.Helper()
-	c.w.eventually(method+" "+path+" succeeds for "+c.name, func() error { return c.try(method, path, in, out) })
+	testwait.Until(c.w.t, method+" "+path+" succeeds for "+c.name, stepLimit, func() error {
+		return c.try(method, path, in, out)
+	})
 }
 
 // fails reports an error unless the cluster rejects a request with one of the codes.
@@ -165,7 +170,7 @@ func (w *world) misuseSchedule(op *caller, v *modelVolume) {
 		ScheduleJob: api.ScheduleJob{Snapshot: &api.SnapshotJob{Volumes: []string{v.uuid}, Keep: 1}}}
 	path := api.PathSchedules + "/" + q.Name
 	run := func(call func(method, path string, in, out any)) (snapshot string) {
-		w.eventually("a run of the schedule succeeds", func() error {
+		testwait.Until(w.t, "a run of the schedule succeeds", stepLimit, func() error {
 			call("POST", path+"/run", nil, nil)
 			result := w.awaitRunOf(path)
 			if result.State != api.RunOK || result.Done != 1 {
@@ -220,7 +225,7 @@ func (w *world) readAsOperator(op *caller, v *modelVolume, s *modelSnapshot) {
 	op.call("GET", exportData(own.ID, len(s.data)), nil, &data)
 	op.call("DELETE", api.PathExports+"/"+own.ID, nil, nil)
 	w.same("an operator's export of "+v.name+"@"+s.name, data, s.data)
-	w.eventually("the audit log has the export", func() error {
+	testwait.Until(w.t, "the audit log has the export", stepLimit, func() error {
 		entries := list[api.AuditEntry](w, api.PathAudit+"?principal="+op.name)
 		if !slices.ContainsFunc(entries, func(e api.AuditEntry) bool {
 			return e.Path == api.PathExports && e.Result == api.AuditOK && strings.Contains(e.Request, v.uuid)

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // setAside returns the set-aside replicas.
@@ -44,7 +45,7 @@ func (w *world) resumeErasure() {
 	if w.status().Format.Known < 4 { // release 0.3.0 has no pause
 		return
 	}
-	w.eventually("erasure resumes", func() error {
+	testwait.Until(w.t, "erasure resumes", stepLimit, func() error {
 		waiting := get[api.Erasures](w, api.PathErasures)
 		if !waiting.Paused {
 			return nil

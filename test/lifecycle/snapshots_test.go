@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -260,7 +261,7 @@ func (w *world) awaitRun() api.ScheduleRun {
 // awaitRunOf is awaitRun for the schedule with the given path.
 func (w *world) awaitRunOf(path string) (run api.ScheduleRun) {
 	w.t.Helper()
-	w.eventually("the run of the schedule ends", func() error {
+	testwait.Until(w.t, "the run of the schedule ends", stepLimit, func() error {
 		runs := get[api.Schedule](w, path).Runs
 		if len(runs) == 0 {
 			return nil
@@ -279,7 +280,7 @@ func (w *world) runSchedule() {
 	w.post(v.path("labels"), api.VolumeLabels{Set: api.Labels{"app": "shop"}})
 	w.await(v, "is steady", steady)
 	w.addSchedule()
-	w.eventually("a run of the schedule succeeds", func() error {
+	testwait.Until(w.t, "a run of the schedule succeeds", stepLimit, func() error {
 		before := w.awaitRun()
 		w.post(schedulePath+"/run", nil)
 		run := w.awaitRun()

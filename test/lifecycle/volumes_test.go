@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -74,7 +75,7 @@ var volumeKinds = []kind{
 	{name: "export", weight: 2, routes: []string{"POST " + api.PathExports, "DELETE " + api.PathExports + "/{id}"},
 		do: onVolume(func(w *world, v *modelVolume) {
 			var got []byte
-			w.eventually("volume "+v.name+" is exported", func() (err error) {
+			testwait.Until(w.t, "volume "+v.name+" is exported", stepLimit, func() (err error) {
 				got, err = w.export(w.nextNode(), v, "")
 				return err
 			})
@@ -314,7 +315,7 @@ func (w *world) nodeWithout(v *modelVolume) *cluster.Node {
 func (w *world) addReplica(v *modelVolume, node, replaces string) {
 	w.t.Helper()
 	w.logf("%s gets a replica on %s, which replaces %q", v.name, node, replaces)
-	w.eventually("a replica is added", func() error {
+	testwait.Until(w.t, "a replica is added", stepLimit, func() error {
 		if slices.Contains(w.show(v).Replicas, node) {
 			return nil
 		}
@@ -328,7 +329,7 @@ func (w *world) addReplica(v *modelVolume, node, replaces string) {
 func (w *world) removeReplica(v *modelVolume, node string) {
 	w.t.Helper()
 	w.logf("%s loses its replica on %s", v.name, node)
-	w.eventually("a replica is removed", func() error {
+	testwait.Until(w.t, "a replica is removed", stepLimit, func() error {
 		record := w.show(v)
 		if !slices.Contains(record.Replicas, node) {
 			return nil
@@ -359,7 +360,7 @@ func (w *world) verify(v *modelVolume) api.Scrub {
 // verifyFrom is like verify, but its first attempt declares the replica on node correct.
 func (w *world) verifyFrom(v *modelVolume, node string) (result api.Scrub) {
 	w.t.Helper()
-	w.eventually("a verification completes", func() error {
+	testwait.Until(w.t, "a verification completes", stepLimit, func() error {
 		before := w.await(v, "is steady", func(r api.Volume) bool {
 			return steady(r) && (r.Compared == nil || r.Compared.State != "running")
 		})

@@ -16,6 +16,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // silence is how long a client waits for a response before it reconnects. The unacknowledged row
@@ -72,14 +74,11 @@ func (r *Rows) Ask(ctx context.Context, query string) (string, error) {
 // Must retries a query until it succeeds, and fails the test after two minutes.
 func (r *Rows) Must(t testing.TB, query string) (out string) {
 	t.Helper()
-	var err error
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if out, err = r.Ask(t.Context(), query); err == nil {
-			return out
-		}
-	}
-	t.Fatal(err)
-	return ""
+	testwait.Until(t, "the query succeeds", 2*time.Minute, func() (err error) {
+		out, err = r.Ask(t.Context(), query)
+		return err
+	})
+	return out
 }
 
 // Load starts inserting rows. Each worker sleeps for pause between two rows, to leave CPU time for

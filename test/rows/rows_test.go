@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A second server takes over the disk while the first is not fenced. The first keeps acknowledging
@@ -51,14 +53,10 @@ func TestASecondOwnerLosesRows(t *testing.T) {
 	written := func(more int) {
 		t.Helper()
 		was, _, _ := r.Since()
-		for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		testwait.Until(t, "more rows are acknowledged", time.Minute, func() (bool, string) {
 			now, _, why := r.Since()
-			if now >= was+more {
-				return
-			} else if time.Now().After(end) {
-				t.Fatalf("%d rows in a minute: %s", now-was, why)
-			}
-		}
+			return now >= was+more, fmt.Sprintf("%d rows: %s", now-was, why)
+		})
 	}
 	written(50)
 

@@ -28,6 +28,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -187,25 +188,10 @@ func (c *Cluster) WaitForVoters() {
 	})
 }
 
-// Wait polls until ok reports true. It fails the test only if a call that began after the limit
-// reports false, because the test itself may have been paused until then.
-//
-// The pause between two calls grows. A status request to a follower costs the control processes
-// up to 10 ms of CPU time, so a few tests that poll quickly would use all processors.
+// Wait calls testwait.Until for the test of the cluster.
 func (c *Cluster) Wait(what string, limit time.Duration, ok func() (bool, string)) {
 	c.t.Helper()
-	end := time.Now().Add(limit)
-	for pause := 20 * time.Millisecond; ; pause = min(pause*3/2, 200*time.Millisecond) {
-		late := time.Now().After(end)
-		done, saw := ok()
-		if done {
-			return
-		}
-		if late {
-			c.t.Fatalf("not within %v: %s; last: %s", limit, what, saw)
-		}
-		time.Sleep(pause)
-	}
+	testwait.Until(c.t, what, limit, ok)
 }
 
 // Leader waits until the cluster has a leader and returns that node.

@@ -21,6 +21,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -131,21 +132,17 @@ func (d *demo) must(args ...string) result {
 func (d *demo) until(what string, ok func(api.Status) bool) api.Status {
 	d.t.Helper()
 	var st api.Status
-	for begin := time.Now(); time.Since(begin) < time.Minute; time.Sleep(200 * time.Millisecond) {
+	testwait.Until(d.t, what, time.Minute, func() (bool, string) {
 		ctx, cancel := context.WithTimeout(d.t.Context(), 20*time.Second)
+		defer cancel()
 		c := exec.CommandContext(ctx, filepath.Join(d.bin, "clusteradm"), "demo", "--dir", d.dir, "status", "-o", "json")
 		if os.Geteuid() == 0 {
 			c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 		}
 		out, err := c.Output()
-		cancel()
 		st = api.Status{}
-		if err == nil && json.Unmarshal(out, &st) == nil && ok(st) {
-			return st
-		}
-	}
-	b, _ := json.MarshalIndent(st, "", " ")
-	d.t.Fatalf("never: %s; last status %s", what, b)
+		return err == nil && json.Unmarshal(out, &st) == nil && ok(st), string(out)
+	})
 	return st
 }
 
@@ -324,13 +321,13 @@ func (d *demo) killUnderWriter() (victim string, r result) {
 	await := func(skip int, pattern string) string {
 		t.Helper()
 		re := regexp.MustCompile(pattern)
-		for begin := time.Now(); time.Since(begin) < 2*time.Minute; time.Sleep(50 * time.Millisecond) {
-			if m := re.FindStringSubmatch(printed()[skip:]); m != nil {
-				return m[1]
-			}
-		}
-		t.Fatalf("demo write never printed %s:\n%s", pattern, printed())
-		return ""
+		var match []string
+		testwait.Until(t, "demo write prints "+pattern, 2*time.Minute, func() (bool, string) {
+			out := printed()
+			match = re.FindStringSubmatch(out[skip:])
+			return match != nil, out
+		})
+		return match[1]
 	}
 
 	victim = await(0, ` [1-9]\d* writes acknowledged; (n\d) serves the disk`)
@@ -366,14 +363,10 @@ func (d *demo) down() {
 // runsOn waits until the demo's service logs that it runs on the given node.
 func (d *demo) runsOn(node string) {
 	d.t.Helper()
-	var log []byte
-	for begin := time.Now(); time.Since(begin) < 2*time.Minute; time.Sleep(200 * time.Millisecond) {
-		log, _ = os.ReadFile(filepath.Join(d.dir, "service.log"))
-		if strings.HasSuffix(string(log), " running on "+node+"\n") {
-			return
-		}
-	}
-	d.t.Fatalf("the service never runs on %s:\n%s", node, log)
+	testwait.Until(d.t, "the service runs on "+node, 2*time.Minute, func() (bool, string) {
+		log, _ := os.ReadFile(filepath.Join(d.dir, "service.log"))
+		return strings.HasSuffix(string(log), " running on "+node+"\n"), string(log)
+	})
 }
 
 // filesystem checks the capacity of the filesystem's LUN with an initiator other than ours.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/objectstore"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // TestBackupsToS3 runs against SeaweedFS on loopback, which it kills three times. See `make test-s3`.
@@ -100,12 +101,9 @@ func startSeaweedFS(t *testing.T) (backupServer, *minio.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
-		if err := client.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{}); err == nil {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("create the bucket: %v\n%s", err, weed.Tail(20))
-		}
-	}
+	testwait.Until(t, "the bucket is created", 2*time.Minute, func() (bool, string) {
+		err := client.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{})
+		return err == nil, fmt.Sprintf("%v\n%s", err, weed.Tail(20))
+	})
 	return server, client
 }

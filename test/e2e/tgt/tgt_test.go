@@ -18,6 +18,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -79,12 +80,9 @@ func (s *side) logout(t *testing.T) {
 
 func (s *side) shown(t *testing.T, want bool) {
 	t.Helper()
-	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		if strings.Contains(strings.Join(s.run(t, "tgtadm --op show --mode target"), "\n"), "Connection: ") == want {
-			return
-		}
-	}
-	t.Fatalf("that a session is there is shown: never %v", want)
+	testwait.Until(t, fmt.Sprint("tgtadm shows a session: ", want), 30*time.Second, func() bool {
+		return strings.Contains(strings.Join(s.run(t, "tgtadm --op show --mode target"), "\n"), "Connection: ") == want
+	})
 }
 
 // run runs a command line. It returns the lines of standard output, then those of standard error,

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/worker/nas"
 )
 
@@ -151,16 +152,17 @@ func (s *server) awaitConfig() {
 
 func (s *server) await(what string, holds func() bool) {
 	s.t.Helper()
-	for deadline := time.Now().Add(patience); !holds(); {
+	testwait.Until(s.t, what, patience, func() bool {
+		if holds() {
+			return true
+		}
 		select {
 		case <-s.proc.Done():
 			s.t.Fatalf("wait until %s: the server has exited", what)
-		case <-time.After(20 * time.Millisecond):
+		default:
 		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("wait until %s: timed out", what)
-		}
-	}
+		return false
+	})
 }
 
 // startPlainSamba starts an smbd with the share "office", which has Samba's defaults and the given
