@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -53,15 +54,13 @@ func lock(t testing.TB, s *dlm.Space, name string, m dlm.Mode, opts ...dlm.Optio
 // disconnected.
 func orphaned(t testing.TB, s *dlm.Space, name string) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	testwait.Until(t, name+" is an orphan", time.Minute, func() (bool, string) {
 		all, err := s.Holders(t.Context(), name)
-		if err != nil || len(all) != 1 || time.Now().After(end) {
+		if err != nil || len(all) != 1 {
 			t.Fatalf("%s is held by %+v, %v", name, all, err)
 		}
-		if all[0].PID == 0 {
-			return
-		}
-	}
+		return all[0].PID == 0, fmt.Sprintf("%+v", all)
+	})
 }
 
 func TestOneHoldsAndOneWaits(t *testing.T) {

@@ -2,6 +2,7 @@ package dlm_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A client whose upgrade of its owner's persistent lock was rejected can retry.
@@ -73,15 +75,13 @@ func TestConversionThatCannotBeSaved(t *testing.T) {
 	_, b := open(t, c, 2, "jobs")
 	held := func(name string, is func(dlm.Holder) bool) {
 		t.Helper()
-		for end := time.Now().Add(30 * time.Second); ; time.Sleep(time.Millisecond) {
+		testwait.Until(t, name+" has the expected holder", 30*time.Second, func() (bool, string) {
 			all, err := b.Holders(t.Context(), name)
-			if err != nil || time.Now().After(end) {
-				t.Fatalf("%s is held by %+v, %v", name, all, err)
+			if err != nil {
+				t.Fatalf("list the holders of %s: %v", name, err)
 			}
-			if slices.ContainsFunc(all, is) {
-				return
-			}
-		}
+			return slices.ContainsFunc(all, is), fmt.Sprintf("%+v", all)
+		})
 	}
 	for _, name := range []string{"r1", "r2", "r3", "r4"} { // each node masters some of them
 		l := lock(t, a, name, dlm.PR, dlm.Persistent("lvm"))

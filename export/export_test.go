@@ -25,6 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/nbd"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/target"
 )
@@ -223,14 +224,10 @@ func TestLook(t *testing.T) {
 	d := e.disk.Inner().(*multipath.Device)
 	e.served.Go(func() { e.pollPaths(d, time.Millisecond) })
 	<-asked
-	for began := time.Now(); ; time.Sleep(time.Millisecond) {
-		if ps := d.Paths(); len(ps) == 2 && ps[1].Up {
-			return
-		}
-		if time.Since(began) > 30*time.Second {
-			t.Fatalf("%+v", d.Paths())
-		}
-	}
+	testwait.Until(t, "the second path is up", 30*time.Second, func() (bool, string) {
+		ps := d.Paths()
+		return len(ps) == 2 && ps[1].Up, fmt.Sprintf("%+v", ps)
+	})
 }
 
 // TestLost checks that Close returns when its context ends even if the volume is no longer served,

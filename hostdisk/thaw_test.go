@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestForcedDetachKeepsTimeForTheLogout(t *testing.T) {
@@ -26,18 +28,11 @@ func TestHangingMountOfAThaw(t *testing.T) {
 	dir := t.TempDir()
 	fakeProgram(t, "unshare", `cd '`+dir+`'; test -e started && exit; echo "$*" >started; sleep 600 & wait`)
 	thaw := func(ctx context.Context) error { return mountAndThaw(ctx, dir+"/lock", "/dev/x", "ext4", "") }
-	await := func(what string, done func() bool) {
-		for end := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("timed out waiting for %s", what)
-			}
-		}
-	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	first := make(chan error, 1)
 	go func() { first <- thaw(ctx) }()
-	await("the first mount", func() bool { return readTrimmed(dir, "started") != "" })
+	testwait.Until(t, "the first mount", time.Minute, func() bool { return readTrimmed(dir, "started") != "" })
 	if thaw(t.Context()) == nil {
 		t.Error("a second mount has started")
 	}
@@ -45,7 +40,7 @@ func TestHangingMountOfAThaw(t *testing.T) {
 	if <-first == nil {
 		t.Error("the canceled mount has succeeded")
 	}
-	await("the end of the first mount", func() bool { return thaw(t.Context()) == nil })
+	testwait.Until(t, "the end of the first mount", time.Minute, func() bool { return thaw(t.Context()) == nil })
 	if args, err := os.ReadFile(dir + "/started"); err != nil || !strings.Contains(string(args), "--propagation slave") {
 		t.Errorf("got the arguments %q, %v", args, err)
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target"
@@ -189,8 +190,10 @@ func TestCapture(t *testing.T) {
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKData, ITT: 0x7fff, TTT: iscsi.ReservedTag, RunLength: 1}})
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag,
 		BegRun: l.expStatSN.Load() - 2, RunLength: 1}})
-	waitUntil(t, func() bool { return len(s.Connections()) == 2 })
-	waitUntil(t, func() bool { return len(srv.Sessions()[0].Conns) == 2 })
+	testwait.Until(t, "the initiator has two connections", patience, func() bool { return len(s.Connections()) == 2 })
+	testwait.Until(t, "the target has two connections", patience, func() bool {
+		return len(srv.Sessions()[0].Conns) == 2
+	})
 	if err := s.AddConnection(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}

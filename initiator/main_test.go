@@ -18,6 +18,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
+// patience limits each wait for a condition.
+const patience = time.Minute
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testIQN = "iqn.2026-01.org.example:initiator"

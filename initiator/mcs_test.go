@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target"
@@ -175,7 +176,7 @@ func TestConnectionLoss(t *testing.T) {
 	defer p.close()
 	s, d := openMulti(t, p.addr(), multiConfig(4, 0))
 	load(t, d, 8, 12, 8)
-	waitUntil(t, func() bool { return len(s.Connections()) < 4 })
+	testwait.Until(t, "a connection is closed", patience, func() bool { return len(s.Connections()) < 4 })
 	if s.Err() != nil {
 		t.Fatal(s.Err())
 	}
@@ -187,21 +188,10 @@ func TestConnectionLoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	load(t, d, 4, 2, 8)
-	waitUntil(t, func() bool {
+	testwait.Until(t, "the target is idle and has the same connections", patience, func() bool {
 		i := srv.Sessions()
 		return len(i) == 1 && i[0].Tasks == 0 && len(i[0].Conns) == len(s.Connections())
 	})
-}
-
-func waitUntil(t *testing.T, f func() bool) {
-	t.Helper()
-	for range 12000 { // a minute
-		if f() {
-			return
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-	t.Fatal("it does not come to pass")
 }
 
 // TestDataDigests corrupts data in transit. At error recovery level 0 the session ends and no
@@ -316,7 +306,7 @@ func TestAbortsOverConnections(t *testing.T) {
 	if s.Err() != nil {
 		t.Error(s.Err())
 	}
-	waitUntil(t, func() bool { return srv.Sessions()[0].Tasks == 0 })
+	testwait.Until(t, "the target has no task", patience, func() bool { return srv.Sessions()[0].Tasks == 0 })
 }
 
 // During a session logout, a target closes the connections in any order. The response is on one of

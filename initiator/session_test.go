@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -356,24 +357,18 @@ func TestCommandWindow(t *testing.T) {
 	wg.Go(run)
 	wg.Go(run)
 	sent := func() int { s.mu.Lock(); defer s.mu.Unlock(); return s.mu.inFlight - s.queuedLocked() }
-	for sent() < 2 {
-		time.Sleep(time.Millisecond)
-	}
+	testwait.Until(t, "two commands are sent", patience, func() bool { return sent() >= 2 })
 	ctx, cancel := context.WithCancel(t.Context())
 	canceled := make(chan error, 1)
 	go func() {
 		_, err := s.Exec(ctx, 0, readCDB, scsi.DirIn, nil, make([]byte, 512))
 		canceled <- err
 	}()
-	for {
+	testwait.Until(t, "a command is queued", patience, func() bool {
 		s.mu.Lock()
-		n := s.queuedLocked()
-		s.mu.Unlock()
-		if n == 1 {
-			break
-		}
-		time.Sleep(time.Millisecond)
-	}
+		defer s.mu.Unlock()
+		return s.queuedLocked() == 1
+	})
 	cancel()
 	err := <-canceled
 	wantErr(t, "command in the queue", err, context.Canceled)
@@ -415,11 +410,11 @@ func TestAbort(t *testing.T) {
 		_, err := s.Exec(ctx, 5, readCDB, scsi.DirIn, nil, buf)
 		out <- err
 	}()
-	for sent := false; !sent; time.Sleep(time.Millisecond) {
+	testwait.Until(t, "the command is sent", patience, func() bool {
 		s.mu.Lock()
-		sent = s.mu.inFlight == 1 && s.queuedLocked() == 0
-		s.mu.Unlock()
-	}
+		defer s.mu.Unlock()
+		return s.mu.inFlight == 1 && s.queuedLocked() == 0
+	})
 	cancel()
 	wantErr(t, "aborted command", <-out, ErrAborted, context.Canceled)
 	close(late)
@@ -455,11 +450,11 @@ func TestTaskManagement(t *testing.T) {
 		out <- err
 	}
 	inFlight := func() {
-		for sent := false; !sent; time.Sleep(time.Millisecond) {
+		testwait.Until(t, "the command is sent", patience, func() bool {
 			s.mu.Lock()
-			sent = s.mu.inFlight == 1 && s.queuedLocked() == 0
-			s.mu.Unlock()
-		}
+			defer s.mu.Unlock()
+			return s.mu.inFlight == 1 && s.queuedLocked() == 0
+		})
 	}
 	go exec(t.Context())
 	inFlight()
@@ -575,7 +570,7 @@ func TestAsyncLogout(t *testing.T) {
 	if a := <-asked; a.Param3 != 60 {
 		t.Errorf("%+v", a)
 	}
-	waitUntil(t, func() bool { // OnAsync runs before the session acts on the message
+	testwait.Until(t, "the session is closing", patience, func() bool { // OnAsync runs before the session acts on the message
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.mu.closing != nil
@@ -663,9 +658,7 @@ func TestTextInFullFeaturePhase(t *testing.T) {
 	if e := [2]iscsi.AsyncEvent{<-events, <-events}; e != [2]iscsi.AsyncEvent{iscsi.AsyncSCSI, iscsi.AsyncRenegotiate} {
 		t.Errorf("events %v", e)
 	}
-	for s.first().maxSend.Load() != smaller {
-		time.Sleep(time.Millisecond)
-	}
+	testwait.Until(t, "the smaller limit applies", patience, func() bool { return s.first().maxSend.Load() == smaller })
 	if r, err := s.Exec(t.Context(), 0, writeCDB, scsi.DirOut, make([]byte, 9000), nil); err != nil || r.Err() != nil {
 		t.Errorf("%+v, %v", r, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
@@ -25,16 +26,14 @@ func isnsd(t *testing.T) (addr string) {
 		t.Fatal(err)
 	}
 	testproc.Start(t, testproc.Spec{Name: "isnsd", Args: []string{"isnsd", "-f", "-c", conf}})
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	testwait.Until(t, "isnsd listens", time.Minute, func() error {
 		c, err := net.Dial("tcp", addr)
 		if err == nil {
 			_ = c.Close()
-			return addr
 		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+		return err
+	})
+	return addr
 }
 
 // Our server and the open-isns server interpret an announcement in the same way.

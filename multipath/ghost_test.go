@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -103,18 +104,20 @@ func staleWriteLands(t *testing.T, fences bool) bool {
 	go func() {
 		written <- errors.Join(d.WriteAt(t.Context(), same(stale), 0, 0), d.WriteAt(t.Context(), same(newer), 0, 0))
 	}()
-	eventually(t, "the relay holds the write and its data", func() bool { return r.held.Load() > 4096 })
+	testwait.Until(t, "the relay holds the write and its data", patience, func() bool { return r.held.Load() > 4096 })
 	if err := d.Add(multipath.Target{Portal: n.at[1], IQN: iqn, LUN: 3}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "two paths", func() bool { return usable(d) == 2 })
+	testwait.Until(t, "two paths", patience, func() bool { return usable(d) == 2 })
 	if err := dialer.partition(); err != nil {
 		t.Fatal(err)
 	}
 
 	// The fence is a login at the other portal. It is held back while other writes make round
 	// trips, so that a device that does not wait for its fence gets ahead of it.
-	eventually(t, "the writes complete or the fence begins", func() bool { return len(written) > 0 || dialer.waiting.Load() })
+	testwait.Until(t, "the writes complete or the fence begins", patience, func() bool {
+		return len(written) > 0 || dialer.waiting.Load()
+	})
 	for range 50 {
 		if err := d.WriteAt(t.Context(), same(3), 4096, 0); err != nil {
 			t.Fatal(err)
@@ -123,13 +126,13 @@ func staleWriteLands(t *testing.T, fences bool) bool {
 	if len(written) == 0 && dialer.waiting.Load() {
 		close(dialer.admit)
 	}
-	eventually(t, "the writes complete", func() bool { return len(written) > 0 })
+	testwait.Until(t, "the writes complete", patience, func() bool { return len(written) > 0 })
 	if err := <-written; err != nil || !holds(newer) {
 		t.Fatalf("the block does not hold the newer write; error: %v", err)
 	}
 
 	r.set(true)
-	eventually(t, "the stale write lands or the target closes its connection", func() bool {
+	testwait.Until(t, "the stale write lands or the target closes its connection", patience, func() bool {
 		return r.held.Load() == 0 && (r.closedByTarget.Load() > 0 || holds(stale))
 	})
 	return !holds(newer)

@@ -24,10 +24,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target"
 )
+
+// patience limits each wait for a condition.
+const patience = time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -180,15 +184,6 @@ func open(tb testing.TB, o multipath.Options) *multipath.Device {
 		tb.Fatal(err)
 	}
 	return d
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
-		}
-	}
 }
 
 func usable(d *multipath.Device) (n int) {
@@ -379,7 +374,7 @@ func TestPathLoss(t *testing.T) {
 	for range 20 {
 		before := done.Load()
 		time.Sleep(time.Duration(50+r.IntN(150)) * time.Millisecond)
-		eventually(t, "writes continue", func() bool { return done.Load() >= before+5 })
+		testwait.Until(t, "writes continue", patience, func() bool { return done.Load() >= before+5 })
 		rs[r.IntN(2)].cut()
 	}
 	cancel()
@@ -399,7 +394,7 @@ func TestHandover(t *testing.T) {
 	o.CheckInterval = time.Hour // a write that waits for the next regular check fails
 	d := open(t, o)
 	defer d.Close()
-	eventually(t, "both nodes are there", func() bool { ps := d.Paths(); return ps[0].Up && ps[1].Up })
+	testwait.Until(t, "both nodes are there", patience, func() bool { ps := d.Paths(); return ps[0].Up && ps[1].Up })
 	if p := d.Paths()[1]; p.Usable || p.State != scsi.AccessStandby || p.Priority != 1 {
 		t.Errorf("the standby path is %+v", p)
 	}
@@ -424,7 +419,7 @@ func TestHandover(t *testing.T) {
 		}
 		worst = max(worst, time.Since(began))
 		<-moved
-		eventually(t, fmt.Sprint("only the new path is usable after handover ", k), func() bool {
+		testwait.Until(t, fmt.Sprint("only the new path is usable after handover ", k), patience, func() bool {
 			ps := d.Paths()
 			return !ps[from].Usable && ps[to].Usable
 		})
@@ -479,7 +474,7 @@ func TestGrownElsewhere(t *testing.T) {
 	if err := d.Add(multipath.Target{Portal: a.nodes[0].at[0], IQN: iqn, LUN: 3}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the new path is there", func() bool { return d.Paths()[1].Usable })
+	testwait.Until(t, "the new path is there", patience, func() bool { return d.Paths()[1].Usable })
 	if err := d.WriteAt(t.Context(), same(7), 2<<20-4096, 0); err != nil {
 		t.Error(err)
 	}
@@ -498,7 +493,7 @@ func TestGrownHere(t *testing.T) {
 	defer serves.end()
 	d := open(t, options(late.nodes[0].at[0], serves.nodes[0].at[0]))
 	defer d.Close()
-	eventually(t, "both nodes are there", func() bool { ps := d.Paths(); return ps[0].Up && ps[1].Up })
+	testwait.Until(t, "both nodes are there", patience, func() bool { ps := d.Paths(); return ps[0].Up && ps[1].Up })
 	if err := m.(block.Resizer).Resize(2 << 20); err != nil {
 		t.Fatal(err)
 	}
@@ -523,7 +518,7 @@ func TestGrownIdle(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.move(scsi.AccessOptimized) // notifies the initiators
-	eventually(t, "the new size is known", func() bool { return d.Info().Size == 2<<20 })
+	testwait.Until(t, "the new size is known", patience, func() bool { return d.Info().Size == 2<<20 })
 }
 
 // TestCloseFlushes checks that a write that a concurrent flush did not cover is durable after
@@ -538,7 +533,7 @@ func TestCloseFlushes(t *testing.T) {
 	d := open(t, options(a.nodes[0].at[0]))
 	wrote := make(chan error)
 	go func() { wrote <- d.WriteAt(context.Background(), same(7), 0, 0) }()
-	eventually(t, "the write is at the disk", func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the write is at the disk", patience, func() bool { return f.Hits() == 1 })
 	flushed := d.Flush(t.Context())
 	close(held)
 	if err := errors.Join(flushed, <-wrote, d.Close()); err != nil {
@@ -566,10 +561,10 @@ func TestCloseInDoubt(t *testing.T) {
 	d := open(t, o)
 	wrote := make(chan error, 1)
 	go func() { wrote <- d.WriteAt(context.Background(), same(7), 0, 0) }()
-	eventually(t, "the write is at the disk", func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the write is at the disk", patience, func() bool { return f.Hits() == 1 })
 	_ = r.l.Close()
 	r.cut()
-	eventually(t, "the path is lost", func() bool { return usable(d) == 0 })
+	testwait.Until(t, "the path is lost", patience, func() bool { return usable(d) == 0 })
 	closed := make(chan error, 1)
 	go func() { closed <- d.Close() }()
 	select {
@@ -594,16 +589,16 @@ func TestDeposed(t *testing.T) {
 	r := newRelay(t, a.nodes[0].at[0])
 	d := open(t, options(r.addr(), a.nodes[1].at[0]))
 	defer d.Close()
-	eventually(t, "both nodes are there", func() bool { ps := d.Paths(); return ps[0].Up && ps[1].Up })
+	testwait.Until(t, "both nodes are there", patience, func() bool { ps := d.Paths(); return ps[0].Up && ps[1].Up })
 	r.set(false)
 	began := time.Now()
 	defer r.set(true)
 	written := make(chan error, 1)
 	go func() { written <- d.WriteAt(t.Context(), same(1), 0, 0) }()
 	time.Sleep(300 * time.Millisecond)
-	eventually(t, "the relay holds the write", func() bool { return r.held.Load() > 4096 })
+	testwait.Until(t, "the relay holds the write", patience, func() bool { return r.held.Load() > 4096 })
 	a.move(scsi.AccessUnavailable, scsi.AccessOptimized)
-	eventually(t, "the write completes", func() bool { return len(written) > 0 })
+	testwait.Until(t, "the write completes", patience, func() bool { return len(written) > 0 })
 	if err := <-written; err != nil {
 		t.Fatal(err)
 	}
@@ -620,7 +615,7 @@ func TestErrors(t *testing.T) {
 	o := options(a.nodes[0].at...)
 	o.NoPathTimeout = 300 * time.Millisecond
 	d := open(t, o)
-	eventually(t, "two paths", func() bool { return usable(d) == 2 })
+	testwait.Until(t, "two paths", patience, func() bool { return usable(d) == 2 })
 	for _, x := range []struct {
 		err, want error
 	}{{d.ReadAt(t.Context(), same(0), 8192), block.ErrMedium}, {d.ReadAt(t.Context(), same(0), 1<<20), block.ErrOutOfRange}} {
@@ -650,7 +645,7 @@ func TestErrors(t *testing.T) {
 	a.move(scsi.AccessUnavailable)
 	waits := make(chan error)
 	go func() { waits <- d.ReadAt(t.Context(), same(1), 0) }()
-	eventually(t, "no path is usable", func() bool { return usable(d) == 0 })
+	testwait.Until(t, "no path is usable", patience, func() bool { return usable(d) == 0 })
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if err := d.ReadAt(ctx, same(1), 0); !errors.Is(err, context.DeadlineExceeded) {
@@ -687,7 +682,7 @@ func TestWrongLUN(t *testing.T) {
 	}
 	o = options(a.nodes[0].at[0], b.nodes[0].at[0])
 	d = open(t, o)
-	eventually(t, "one path is refused", func() bool {
+	testwait.Until(t, "one path is refused", patience, func() bool {
 		var no int
 		for _, p := range d.Paths() {
 			if p.Err != nil && strings.Contains(p.Err.Error(), "a different logical unit") {

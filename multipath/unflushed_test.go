@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -117,7 +118,7 @@ func TestPowerLossSurvivesASecondLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv, _ = serveAt(t, at, dev, target.Serving{Lease: 2, PowerLost: true})
-	eventually(t, "a new login", func() bool {
+	testwait.Until(t, "a new login", patience, func() bool {
 		return len(srv.Sessions()) > 0 && srv.Stats().LUNs[0].Commands > 3 && usable(d) == 1
 	})
 	srv.ResetSessions(func(target.SessionInfo) bool { return true })

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -513,7 +514,9 @@ func TestAdversary(t *testing.T) {
 			untouched(t, health)
 		})
 	}
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 1 && runtime.NumGoroutine() <= goroutines })
+	testwait.Until(t, "only one session and its goroutines remain", patience, func() bool {
+		return len(b.srv.Sessions()) == 1 && runtime.NumGoroutine() <= goroutines
+	})
 	if n := b.srv.buffered.Load(); n != 0 {
 		t.Errorf("%d bytes of data phases are still accounted for", n)
 	}
@@ -527,7 +530,7 @@ func TestAdversaryServer(t *testing.T) {
 	b, hasty := newBench(t, Options{}, l), newBench(t, Options{LoginTimeout: 500 * time.Millisecond})
 	fmt.Println("portals", b.addr(), hasty.addr())
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
+		testwait.Until(t, "no session remains", patience, func() bool { return len(b.srv.Sessions()) == 0 })
 		time.Sleep(100 * time.Millisecond) // let finishing goroutines exit
 		// The medium is in this process's memory, so refill it to cancel the effect of an aborted
 		// UNMAP.
@@ -569,7 +572,9 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 		if _, err := fmt.Fprintln(w); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, func() bool { return strings.Count(p.Output(), "held ") > seen })
+		testwait.Until(t, "the server reports its memory", patience, func() bool {
+			return strings.Count(p.Output(), "held ") > seen
+		})
 		out := p.Output()
 		if _, err := fmt.Sscanf(out[strings.LastIndex(out, "held "):], "held %d %d", &goroutines, &kib); err != nil {
 			t.Fatal(err)
@@ -630,7 +635,7 @@ func TestSlowLoris(t *testing.T) {
 	(&iscsi.NopOut{Immediate: true, ITT: 5, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN, ExpStatSN: c.expSN}).Encode(&h)
 	h.SetDataLen(8192)
 	drip(c, append(h[:], make([]byte, 8192)...), func() { conn.probe(b.srv.now()) })
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
+	testwait.Until(t, "no session remains", patience, func() bool { return len(b.srv.Sessions()) == 0 })
 }
 
 // TestKeySplit checks that the C bit may split a key=value pair anywhere (RFC 7143 §6.1).
@@ -667,9 +672,11 @@ func TestNexusCollision(t *testing.T) {
 	}
 	last.clearUA(0)
 	other.do(0, scsi.TestUnitReady(), nil, 0).want(t, "the other initiator", scsi.StatusGood, 0, 0)
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 2 })
+	testwait.Until(t, "two sessions remain", patience, func() bool { return len(b.srv.Sessions()) == 2 })
 	_ = last.nc.Close()
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 1 && runtime.NumGoroutine() <= goroutines })
+	testwait.Until(t, "only one session and its goroutines remain", patience, func() bool {
+		return len(b.srv.Sessions()) == 1 && runtime.NumGoroutine() <= goroutines
+	})
 }
 
 // TestHalfOpen checks that connections that never log in are limited and do not block a valid login
@@ -684,7 +691,7 @@ func TestHalfOpen(t *testing.T) {
 	for _, c := range silent {
 		c.gone()
 	}
-	waitFor(t, func() bool {
+	testwait.Until(t, "no login is in progress", patience, func() bool {
 		b.srv.mu.Lock()
 		defer b.srv.mu.Unlock()
 		if b.srv.logins.Len() > 0 {
@@ -708,7 +715,7 @@ func TestPeerThatNeverReads(t *testing.T) {
 			break
 		}
 	}
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
+	testwait.Until(t, "no session remains", patience, func() bool { return len(b.srv.Sessions()) == 0 })
 }
 
 // FuzzConn sends arbitrary bytes before and after login. The server must not crash or hang, and

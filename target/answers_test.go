@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -107,7 +108,7 @@ func TestCommandsOfARemovedLUN(t *testing.T) {
 		c.send(c.command(0, scsi.Write(0, 1, false), fill('1', 1), 0), fill('1', 1))
 	}
 	c.nop(nil)
-	waitFor(t, func() bool { return disk.Hits() == 1 })
+	testwait.Until(t, "the command reaches the disk", patience, func() bool { return disk.Hits() == 1 })
 	b.setLUNs(other)
 	c.gone() // the first write cannot get a response
 }

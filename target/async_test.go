@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -350,11 +351,13 @@ func TestStartedWritesFail(t *testing.T) {
 	hold := make(chan struct{})
 	s.set(starterHooks{remote: func() { <-hold }})
 	c.send(c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
-	waitFor(t, func() bool { return g.inside.Load() == 1 })
+	testwait.Until(t, "the write enters the gate", patience, func() bool { return g.inside.Load() == 1 })
 	g.set(nil, ErrReset)
 	close(hold)
 	c.gone()
-	waitFor(t, func() bool { return g.inside.Load() == 0 && len(b.srv.Sessions()) == 0 })
+	testwait.Until(t, "the gate is empty and no session remains", patience, func() bool {
+		return g.inside.Load() == 0 && len(b.srv.Sessions()) == 0
+	})
 }
 
 // A local backing store that stalls in Push does not block the reader, and an initiator that reads
@@ -380,7 +383,7 @@ func TestStartedWritesDoNotBlockOthers(t *testing.T) {
 	// Fill the sockets completely, as unread responses would.
 	conn := b.srv.list()[0].connections()[0]
 	full := time.Time{}
-	waitFor(t, func() bool {
+	testwait.Until(t, "the socket stays full", patience, func() bool {
 		err := conn.tcp.Control(func(fd uintptr) {
 			for n := 64 << 10; n > 0; {
 				if _, err := unix.SendmsgN(int(fd), make([]byte, n), nil, nil, unix.MSG_DONTWAIT); err != nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -120,7 +121,7 @@ func TestCHAP(t *testing.T) {
 	if err := d.loginWith(iscsi.InitiatorLoginConfig{Discovery: true, CHAP: &reuse}); err != nil {
 		t.Error(err)
 	}
-	waitFor(t, func() bool { // none stays outstanding
+	testwait.Until(t, "no challenge is outstanding", patience, func() bool { // none stays outstanding
 		b.srv.guard.mu.Lock()
 		defer b.srv.guard.mu.Unlock()
 		return len(b.srv.guard.challenges) == 0

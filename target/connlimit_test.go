@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -55,11 +56,13 @@ func TestDiscoveryStorm(t *testing.T) {
 		keep()
 	}
 	storm("127.0.1.1", testproc.Count(t, 200))
-	waitFor(t, func() bool { return open() <= 1+maxDiscoveriesOfSource })
+	testwait.Until(t, "the source is within its limit", patience, func() bool {
+		return open() <= 1+maxDiscoveriesOfSource
+	})
 	for i := range 10 {
 		storm(fmt.Sprintf("127.0.1.%d", 2+i), maxDiscoveriesOfSource)
 	}
-	waitFor(t, func() bool { return open() <= maxDiscoveries })
+	testwait.Until(t, "the server is within its limit", patience, func() bool { return open() <= maxDiscoveries })
 
 	host.ask(t)
 	b.ready(loginOpt{}).do(0, scsi.Read(0, 1), nil, 512).want(t, "read", scsi.StatusGood, 0, 0)

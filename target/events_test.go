@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -63,7 +64,7 @@ func TestEvents(t *testing.T) {
 	var r iscsi.LogoutResponse
 	c.must(&r)
 	_ = c.nc.Close()
-	waitFor(t, func() bool { return len(log.of(EventLogout)) == 1 })
+	testwait.Until(t, "the logout is reported", patience, func() bool { return len(log.of(EventLogout)) == 1 })
 	d := b.login(loginOpt{})
 	b.srv.ResetSessions(func(SessionInfo) bool { return true })
 	d.gone()
@@ -73,7 +74,7 @@ func TestEvents(t *testing.T) {
 	if st := dial(t, b.addr()).tryLogin(loginOpt{target: testIQN + "-none"}); st != iscsi.StatusNotFound {
 		t.Error(st)
 	}
-	waitFor(t, func() bool { return len(log.of(EventRefused)) == 1 })
+	testwait.Until(t, "the refusal is reported", patience, func() bool { return len(log.of(EventRefused)) == 1 })
 	if e := log.of(EventRefused)[0]; e.Target != testIQN+"-none" || e.Initiator == "" || !e.Remote.IsValid() {
 		t.Errorf("%+v", e)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -24,7 +25,7 @@ func TestKnownHostLogsInDuringAFloodFromManyAddresses(t *testing.T) {
 		}
 		defer c.Close()
 	}
-	waitFor(t, func() bool {
+	testwait.Until(t, "every login slot is taken", patience, func() bool {
 		b.srv.mu.Lock()
 		defer b.srv.mu.Unlock()
 		return b.srv.logins.Len() == slots

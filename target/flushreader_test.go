@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/internal/latency"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
@@ -20,11 +21,11 @@ func TestHungFlushOnReader(t *testing.T) {
 	c := b.ready(loginOpt{})
 	lu := b.srv.list()[0].tgt.entry(0).lu
 	lu.flushWait.Observe(int64(50*time.Microsecond), 0)
-	waitFor(t, func() bool { return !lu.pool.busy() })
+	testwait.Until(t, "the pool is idle", patience, func() bool { return !lu.pool.busy() })
 
 	flush := c.command(0, scsi.SynchronizeCache(0, 0), nil, 0)
 	c.send(flush)
-	waitFor(t, func() bool { return disk.Hits() == 1 })
+	testwait.Until(t, "the flush reaches the disk", patience, func() bool { return disk.Hits() == 1 })
 	if lu.pool.busy() {
 		t.Fatal("the flush runs in the pool, not on the reader")
 	}

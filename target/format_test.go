@@ -3,10 +3,10 @@ package target
 import (
 	"bytes"
 	"testing"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
@@ -58,12 +58,9 @@ func TestFormatUnit(t *testing.T) {
 		t.Error("no progress is reported")
 	}
 	close(hold)
-	for end := time.Now().Add(time.Minute); c.do(0, scsi.TestUnitReady(), nil,
-		0).status != scsi.StatusGood; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the format does not end")
-		}
-	}
+	testwait.Until(t, "the format completes", patience, func() bool {
+		return c.do(0, scsi.TestUnitReady(), nil, 0).status == scsi.StatusGood
+	})
 	clean()
 	f.Set(fault.Rule{Ops: fault.Zeroes, Err: block.ErrMedium})
 	c.do(0, cdb(), nil, 0).want(t, "failing format", scsi.StatusCheckCondition, scsi.MediumError, scsi.ASCFormatFailed)

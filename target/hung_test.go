@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
@@ -33,12 +34,12 @@ func TestHungVolumeLeavesBuffersToOthers(t *testing.T) {
 	for range allowed {
 		greedy.send(greedy.command(0, scsi.Read(0, blocks), nil, each))
 	}
-	waitFor(t, func() bool { return disk.Hits() == allowed })
+	testwait.Until(t, "the reads reach the disk", patience, func() bool { return disk.Hits() == allowed })
 	greedy.do(0, scsi.Read(0, blocks), nil, each).want(t, "a read beyond the volume's share", scsi.StatusTaskSetFull, 0, 0)
 	other.do(1, scsi.Read(0, 2048), nil, 1<<20).want(t, "a large read of another volume", scsi.StatusGood, 0, 0)
 
 	release()
-	waitFor(t, func() bool { return b.srv.buffered.Load() == 0 })
+	testwait.Until(t, "the buffers are released", patience, func() bool { return b.srv.buffered.Load() == 0 })
 }
 
 func TestOldestCommand(t *testing.T) {
@@ -52,14 +53,16 @@ func TestOldestCommand(t *testing.T) {
 	c.do(1, scsi.Read(0, 1), nil, 512).want(t, "the first read", scsi.StatusGood, 0, 0)
 	c.send(c.command(1, scsi.Read(0, 1), nil, 512)) // it waits for the limit, not for the disk
 	c.send(c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
-	waitFor(t, func() bool { return disk.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return disk.Hits() == 1 })
 
-	waitFor(t, func() bool { return b.srv.Oldest()[hung.Volume] > 20*time.Millisecond })
+	testwait.Until(t, "the write has an age", patience, func() bool {
+		return b.srv.Oldest()[hung.Volume] > 20*time.Millisecond
+	})
 	if age := b.srv.Oldest()[limited.Volume]; age != 0 {
 		t.Errorf("a command that waits for a limit counts as %v in the backend", age)
 	}
 	release()
-	waitFor(t, func() bool { return b.srv.Oldest()[hung.Volume] == 0 })
+	testwait.Until(t, "no command has an age", patience, func() bool { return b.srv.Oldest()[hung.Volume] == 0 })
 }
 
 // A queue that is moving has old commands, but is not stalled. One command that stays behind is stalled.
@@ -75,16 +78,20 @@ func TestMovingQueueIsNotStalled(t *testing.T) {
 	for range depth {
 		c.send(c.command(0, scsi.Read(0, 1), nil, 512))
 	}
-	waitFor(t, func() bool { return disk.Hits() == depth })
+	testwait.Until(t, "the commands reach the disk", patience, func() bool { return disk.Hits() == depth })
 	for range depth - 1 {
-		waitFor(t, func() bool { return b.srv.Stalled()[l.Volume] > 20*time.Millisecond })
+		testwait.Until(t, "the volume is stalled", patience, func() bool {
+			return b.srv.Stalled()[l.Volume] > 20*time.Millisecond
+		})
 		hold <- struct{}{}
-		waitFor(t, func() bool { return b.srv.Stalled()[l.Volume] == 0 })
+		testwait.Until(t, "the volume is not stalled", patience, func() bool { return b.srv.Stalled()[l.Volume] == 0 })
 		if age := b.srv.Oldest()[l.Volume]; age < 20*time.Millisecond {
 			t.Errorf("the oldest command counts as %v old", age)
 		}
 	}
-	waitFor(t, func() bool { return b.srv.Stalled()[l.Volume] > 20*time.Millisecond })
+	testwait.Until(t, "the volume is stalled", patience, func() bool {
+		return b.srv.Stalled()[l.Volume] > 20*time.Millisecond
+	})
 }
 
 // A LUN is removed and added again while its disk hangs. Other LUNs are served meanwhile, and a
@@ -97,7 +104,7 @@ func TestReconfigureWhileAVolumeDrains(t *testing.T) {
 	older, newer := bytes.Repeat([]byte{1}, 512), bytes.Repeat([]byte{2}, 512)
 	c := b.ready(loginOpt{})
 	c.send(c.command(0, scsi.Write(0, 1, false), older, 0), older)
-	waitFor(t, func() bool { return disk.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return disk.Hits() == 1 })
 
 	serve := func(luns ...LUN) <-chan struct{} {
 		b.conf.Targets = slices.Clone(b.conf.Targets)

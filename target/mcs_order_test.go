@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -167,7 +168,7 @@ func TestOrderProperty(t *testing.T) {
 				gone[i] = true
 				_ = m.c[i].nc.Close()
 				cid := uint16(i + 1)
-				waitFor(t, func() bool {
+				testwait.Until(t, "the connection is removed", patience, func() bool {
 					for _, c := range srv.Sessions()[0].Conns {
 						if c.CID == cid {
 							return false
@@ -209,7 +210,7 @@ func TestOrderProperty(t *testing.T) {
 			_ = c.nc.Close()
 		}
 		readers.Wait()
-		waitFor(t, func() bool { return len(srv.Sessions()) == 0 })
+		testwait.Until(t, "no session remains", patience, func() bool { return len(srv.Sessions()) == 0 })
 		// The model: what each block may hold.
 		may := [3]map[byte]bool{{0: true}, {0: true}, {0: true}}
 		for i, s := range steps {

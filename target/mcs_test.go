@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -212,9 +213,12 @@ func TestConnectionLoss(t *testing.T) {
 	m.c[1].send(ahead)
 	other := m.command(2, scsi.TestUnitReady(), nil, 0) // not due either
 	m.c[2].send(other)
-	waitFor(t, func() bool { return b.srv.Sessions()[0].Tasks == 3 })
+	testwait.Until(t, "three tasks exist", patience, func() bool { return b.srv.Sessions()[0].Tasks == 3 })
 	_ = m.c[1].nc.Close()
-	waitFor(t, func() bool { i := b.srv.Sessions(); return len(i) == 1 && len(i[0].Conns) == 2 && i[0].Tasks == 1 })
+	testwait.Until(t, "two connections and one task remain", patience, func() bool {
+		i := b.srv.Sessions()
+		return len(i) == 1 && len(i[0].Conns) == 2 && i[0].Tasks == 1
+	})
 	m.c[2].silent(20 * time.Millisecond)
 	for _, x := range []*iscsi.ScsiCommand{lost, ahead} {
 		m.tmf(0, iscsi.FuncAbortTask, x.ITT, x.CmdSN)
@@ -237,7 +241,7 @@ func TestConnectionLoss(t *testing.T) {
 	for _, c := range m.c {
 		_ = c.nc.Close()
 	}
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
+	testwait.Until(t, "no session remains", patience, func() bool { return len(b.srv.Sessions()) == 0 })
 	if c, st := m.join(1); st != iscsi.StatusNoSession {
 		t.Errorf("the session outlived its connections: %s, %v", st, c)
 	}
@@ -251,9 +255,9 @@ func TestAbortLeavesNoGap(t *testing.T) {
 	for what, abort := range map[string]func(t *testing.T, m *multi, p *iscsi.ScsiCommand){
 		"waits for its turn": func(t *testing.T, m *multi, p *iscsi.ScsiCommand) {
 			m.c[1].send(p, data)
-			waitFor(t, func() bool { return m.b.srv.Sessions()[0].Tasks == 1 })
+			testwait.Until(t, "the task exists", patience, func() bool { return m.b.srv.Sessions()[0].Tasks == 1 })
 			m.tmf(0, iscsi.FuncAbortTask, p.ITT, p.CmdSN)
-			waitFor(t, func() bool { return m.b.srv.Sessions()[0].Tasks == 0 })
+			testwait.Until(t, "no task remains", patience, func() bool { return m.b.srv.Sessions()[0].Tasks == 0 })
 		},
 		"arrives": func(t *testing.T, m *multi, p *iscsi.ScsiCommand) {
 			var wire bytes.Buffer
@@ -264,7 +268,7 @@ func TestAbortLeavesNoGap(t *testing.T) {
 			if _, err := m.c[1].nc.Write(wire.Bytes()[:iscsi.BHSLen+100]); err != nil {
 				t.Fatal(err)
 			}
-			waitFor(t, func() bool { return m.b.srv.Sessions()[0].Tasks == 1 })
+			testwait.Until(t, "the task exists", patience, func() bool { return m.b.srv.Sessions()[0].Tasks == 1 })
 			m.tmf(0, iscsi.FuncAbortTask, p.ITT, p.CmdSN)
 			m.c[0].nop(nil) // the abort was processed
 		},
@@ -283,7 +287,10 @@ func TestAbortLeavesNoGap(t *testing.T) {
 			before := m.command(0, scsi.TestUnitReady(), nil, 0)
 			abort(t, m, m.command(1, scsi.Write(0, 1, false), data, 0))
 			_ = m.c[1].nc.Close()
-			waitFor(t, func() bool { i := b.srv.Sessions()[0]; return len(i.Conns) == 1 && i.Tasks == 0 })
+			testwait.Until(t, "one connection and no task remain", patience, func() bool {
+				i := b.srv.Sessions()[0]
+				return len(i.Conns) == 1 && i.Tasks == 0
+			})
 
 			after := m.command(0, scsi.TestUnitReady(), nil, 0)
 			m.c[0].send(after)
@@ -344,7 +351,7 @@ func TestLogoutConnection(t *testing.T) {
 	}
 	m.c[3].gone()
 	m.c[0].gone()
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
+	testwait.Until(t, "no session remains", patience, func() bool { return len(b.srv.Sessions()) == 0 })
 }
 
 // A login with the CID of an existing connection replaces that connection.
@@ -422,7 +429,10 @@ func TestTaskManagementOverConnections(t *testing.T) {
 	m.c[1].send(p)
 	m.c[1].must(&r2t)
 	_ = m.c[1].nc.Close()
-	waitFor(t, func() bool { i := b.srv.Sessions()[0]; return len(i.Conns) == 2 && i.Tasks == 0 })
+	testwait.Until(t, "two connections and no task remain", patience, func() bool {
+		i := b.srv.Sessions()[0]
+		return len(i.Conns) == 2 && i.Tasks == 0
+	})
 	m.tmf(0, iscsi.FuncAbortTask, p.ITT, p.CmdSN)
 	if bh, _, err := m.c[0].recv(); err != nil || bh.Opcode() != iscsi.OpTaskMgmtResp || r.Decode(bh) != nil ||
 		r.Response != iscsi.TaskNotFound {
@@ -448,7 +458,7 @@ func TestTaskManagementSparesWhatFollows(t *testing.T) {
 			m.c[0].nop(nil)
 			after := m.command(1, scsi.TestUnitReady(), nil, 0)
 			m.c[1].send(after)
-			waitFor(t, func() bool { return b.srv.Sessions()[0].Tasks == 1 })
+			testwait.Until(t, "the task exists", patience, func() bool { return b.srv.Sessions()[0].Tasks == 1 })
 			m.c[1].send(before)
 			for {
 				bh, _, err := m.c[1].recv()
@@ -479,7 +489,7 @@ func TestSilentConnection(t *testing.T) {
 	m := b.multi(2, loginOpt{})
 	x := b.srv.list()[0]
 	silent := x.connections()[1]
-	waitFor(t, func() bool {
+	testwait.Until(t, "the silent connection is closed", patience, func() bool {
 		silent.expirePing()
 		return len(x.connections()) == 1
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target/pr"
@@ -247,7 +248,7 @@ func TestModeSelectWaitsForWrites(t *testing.T) {
 	t.Cleanup(free)
 	f.Set(fault.Rule{Ops: fault.Write, Hold: hold})
 	c.send(c.command(0, scsi.Write(1, 1, false), fill('1', 1), 0), fill('1', 1))
-	waitFor(t, func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return f.Hits() == 1 })
 
 	got := a.start(cdb, list)
 	select {
@@ -280,7 +281,7 @@ func TestModeSelectOfAPreemptedNexus(t *testing.T) {
 	c.pout(scsi.SAReserve, scsi.PRWriteExclusiveRegOnly, 2, 0).want(t, "reserve", scsi.StatusGood, 0, 0)
 	cdb, list := c.selecting(scsi.ModeCaching, 0, cachingWCE, false, false)
 	got := c.start(cdb, list)
-	waitFor(t, r.waits.Load)
+	testwait.Until(t, "the command waits", patience, r.waits.Load)
 	a.pout(scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly, 1, 2).want(t, "preempt and abort", scsi.StatusGood, 0, 0)
 	close(r.modes)
 	(<-got).want(t, "mode select", scsi.StatusReservationConflict, 0, 0)

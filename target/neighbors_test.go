@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -27,7 +28,7 @@ func TestLimitedCopyLetsOthersIn(t *testing.T) {
 	p := list.Bytes()
 	cdb, _ := scsi.Build(scsi.OpExtendedCopy, scsi.SAExtendedCopyLID1, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(p))})
 	got := a.start(cdb, p)
-	waitFor(t, func() bool { return f.Hits() >= 2 })
+	testwait.Until(t, "the copy reaches the disk", patience, func() bool { return f.Hits() >= 2 })
 	c.do(0, scsi.Read(0, 1), nil, 512).want(t, "read", scsi.StatusGood, 0, 0)
 	if f.Hits() == 40 {
 		t.Error("a read of 512 bytes waited until the whole copy had ended")
@@ -62,7 +63,7 @@ func TestResetWaitsForAReplacedUnit(t *testing.T) {
 	b := newBench(t, Options{}, hung)
 	c := b.ready(loginOpt{})
 	c.send(c.command(0, scsi.Write(0, 1, false), fill('1', 1), 0), fill('1', 1))
-	waitFor(t, func() bool { return disk.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return disk.Hits() == 1 })
 	hung.Removable = true
 	b.conf.Targets = slices.Clone(b.conf.Targets)
 	b.conf.Targets[0].LUNs = []LUN{hung}
@@ -110,9 +111,9 @@ func TestOldestOfACopy(t *testing.T) {
 		Segments: []scsi.CopySegment{{Type: scsi.SegmentBlockBlock, Blocks: 8, DestLBA: 8}}}).Bytes()
 	cdb, _ := scsi.Build(scsi.OpExtendedCopy, scsi.SAExtendedCopyLID1, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(p))})
 	a.send(a.command(0, cdb, p, 0), p)
-	waitFor(t, func() bool { return disk.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return disk.Hits() == 1 })
 	c.send(c.command(0, scsi.Read(8, 1), nil, 512))
-	waitFor(t, func() bool { return b.srv.Oldest()[l.Volume] > 0 })
+	testwait.Until(t, "the read has an age", patience, func() bool { return b.srv.Oldest()[l.Volume] > 0 })
 }
 
 // The volumes of one hung disk must leave buffers for a large command of another volume.
@@ -130,7 +131,9 @@ func TestSeveralHungVolumes(t *testing.T) {
 		for range 70 {
 			g.send(g.command(n, scsi.Read(0, each/512), nil, each))
 		}
-		waitFor(t, func() bool { return b.srv.Stats().LUNs[n].Commands > 70 })
+		testwait.Until(t, "the LUN has completed its commands", patience, func() bool {
+			return b.srv.Stats().LUNs[n].Commands > 70
+		})
 	}
 	b.ready(loginOpt{name: "iqn.2026-01.test:other"}).do(8, scsi.Read(0, each/512), nil, each).want(t,
 		"the only command of a healthy volume", scsi.StatusGood, 0, 0)

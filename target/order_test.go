@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -79,7 +80,7 @@ func TestTaskAttributes(t *testing.T) {
 		}
 		return n
 	}
-	waitFor(t, func() bool { return running() == 4 })
+	testwait.Until(t, "four tasks run", patience, func() bool { return running() == 4 })
 	time.Sleep(20 * time.Millisecond) // no task may complete while the write is held
 	if n := running(); n != 4 {       // the write, the ORDERED one, and two behind it
 		t.Errorf("%d tasks in progress, want 4", n)
@@ -204,7 +205,10 @@ func TestQErr(t *testing.T) {
 		c.nop(nil) // the reader aborts the tasks after it has queued the status
 		close(hold)
 		f.Set()
-		waitFor(t, func() bool { s := b.srv.Sessions(); return s[0].Tasks+s[1].Tasks == 0 })
+		testwait.Until(t, "no task remains", patience, func() bool {
+			s := b.srv.Sessions()
+			return s[0].Tasks+s[1].Tasks == 0
+		})
 		// A task that was not aborted responds before the next command does.
 		ends := func(c *client, itt uint32) bool {
 			p := c.command(0, scsi.InquiryCDB(96), nil, 96)

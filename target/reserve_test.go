@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target/pr"
@@ -57,10 +58,10 @@ func setUpConflictingWrites(t *testing.T) (b *bench, a, c *client, free func(), 
 	f.Set(fault.Rule{Ops: fault.Write, Hold: hold})
 	w1 := c.command(0, scsi.Write(0, 1, false), fill('1', 1), 0)
 	c.send(w1, fill('1', 1))
-	waitFor(t, func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return f.Hits() == 1 })
 	w2 := c.command(0, scsi.Write(0, 2, false), fill('2', 2), 0)
 	c.send(w2, fill('2', 2))
-	waitFor(t, func() bool { return b.srv.Sessions()[1].Tasks == 2 })
+	testwait.Until(t, "two tasks exist", patience, func() bool { return b.srv.Sessions()[1].Tasks == 2 })
 	return b, a, c, free, w1.ITT, w2.ITT
 }
 
@@ -73,7 +74,9 @@ func TestReservationWaitsForConflictingCommands(t *testing.T) {
 	list := (&scsi.PROut{Key: 1}).Bytes(scsi.SAReserve)
 	got := a.start(cdb, list)
 	x, write := b.srv.list()[1], scsi.Write(0, 1, false)
-	waitFor(t, func() bool { return x.tgt.entry(0).lu.res.Conflicts(x.nexus, write.Conflict()) })
+	testwait.Until(t, "the reservation applies", patience, func() bool {
+		return x.tgt.entry(0).lu.res.Conflicts(x.nexus, write.Conflict())
+	})
 	select {
 	case r := <-got:
 		t.Fatalf("answered %v with a trespasser's write in the backend", r.status)
@@ -116,12 +119,14 @@ func TestPreemptAndAbortDrains(t *testing.T) {
 	for _, n := range []byte{1, 2} {
 		c.send(c.command(0, scsi.Write(0, 1, false), fill(n, 1), 0), fill(n, 1))
 	}
-	waitFor(t, func() bool { return f.Hits() == 1 && b.srv.Sessions()[1].Tasks == 2 })
+	testwait.Until(t, "one of two tasks reaches the disk", patience, func() bool {
+		return f.Hits() == 1 && b.srv.Sessions()[1].Tasks == 2
+	})
 	cdb, _ := scsi.PersistentReserveOut(scsi.SAPreemptAndAbort, scsi.PRWriteExclusive, 24)
 	list := (&scsi.PROut{Key: 1, NewKey: 2}).Bytes(scsi.SAPreemptAndAbort)
 	got := a.start(cdb, list)
 	victim := b.srv.list()[1]
-	waitFor(t, func() bool {
+	testwait.Until(t, "the victim's tasks are aborted", patience, func() bool {
 		victim.mu.Lock()
 		defer victim.mu.Unlock()
 		for _, x := range victim.tasks {

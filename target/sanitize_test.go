@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -84,7 +85,7 @@ func TestSanitizeContinues(t *testing.T) {
 	list := []byte{1, 0, 0, 1, 7}
 	p := c.command(0, sanitizeCDB(t, scsi.SASanitizeOverwrite, false, len(list)), list, 0)
 	c.send(p, list)
-	waitFor(t, func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the command reaches the disk", patience, func() bool { return f.Hits() == 1 })
 	running := func(c *client) {
 		t.Helper()
 		r := c.do(0, scsi.TestUnitReady(), nil, 0)
@@ -120,7 +121,9 @@ func TestSanitizeContinues(t *testing.T) {
 	z.mu.Unlock()
 	done := make(chan error, 1)
 	go func() { done <- b.srv.CutInitiator(ctx, []string{"iqn.2026-01.net.host:a"}, 1) }()
-	waitFor(t, func() bool { return stopped.Load() || len(done) > 0 })
+	testwait.Until(t, "the device is stopped or the fence returns", patience, func() bool {
+		return stopped.Load() || len(done) > 0
+	})
 	select {
 	case err := <-done:
 		t.Fatalf("cut acknowledged with a write in the backend: %v", err)

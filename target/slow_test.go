@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -43,7 +44,9 @@ func TestSlowLink(t *testing.T) {
 	}
 	moved := func(c *conn) bool { return c.traffic()-c.moved >= piece }
 	reset := func(t *testing.T, b *bench, c *conn) {
-		waitFor(t, func() bool { return !survives(c) && len(b.srv.Sessions()) == 0 })
+		testwait.Until(t, "the connection is reset", patience, func() bool {
+			return !survives(c) && len(b.srv.Sessions()) == 0
+		})
 	}
 
 	t.Run("read", func(t *testing.T) {
@@ -79,7 +82,7 @@ func TestSlowLink(t *testing.T) {
 		const long = 256 << 10
 		h.SetDataLen(long)
 		for pdu := append(h[:], bytes.Repeat([]byte{1}, long)...); len(pdu) > 0; {
-			waitFor(t, func() bool { return conn.moved == 0 || moved(conn) })
+			testwait.Until(t, "the data arrives", patience, func() bool { return conn.moved == 0 || moved(conn) })
 			if !survives(conn) {
 				t.Fatalf("reset with %d bytes to go", len(pdu))
 			}

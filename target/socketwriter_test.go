@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -85,7 +86,7 @@ func TestSNACKDoesNotBlockDevice(t *testing.T) {
 	if _, err := c.nc.Write(wire.Next(wire.Len() - 1)); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, func() bool {
+	testwait.Until(t, "the SNACK is received", patience, func() bool {
 		conn.out.Lock()
 		defer conn.out.Unlock()
 		return slices.ContainsFunc(conn.out.q, func(o response) bool { return o.snack != nil }) ||

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -71,7 +72,7 @@ func TestStats(t *testing.T) {
 	hits = f.Hits()
 	run := a.command(3, scsi.Write(0, 1, false), make([]byte, 512), 0)
 	a.send(run, make([]byte, 512))
-	waitFor(t, func() bool { return f.Hits() == hits+1 })
+	testwait.Until(t, "the command reaches the disk", patience, func() bool { return f.Hits() == hits+1 })
 	if g := b.srv.Stats().LUNs[0]; g.InProgress != 1 || b.srv.Sessions()[0].InProgress != 1 {
 		t.Errorf("in progress: %d", g.InProgress)
 	}
@@ -92,12 +93,12 @@ func TestStats(t *testing.T) {
 	hits = f.Hits()
 	run = a.command(3, scsi.Write(0, 1, false), make([]byte, 512), 0)
 	a.send(run, make([]byte, 512))
-	waitFor(t, func() bool { return f.Hits() == hits+1 })
+	testwait.Until(t, "the command reaches the disk", patience, func() bool { return f.Hits() == hits+1 })
 	_ = a.nc.Close()
 	x := b.srv.list()[0]
-	waitFor(t, func() bool { x.mu.Lock(); defer x.mu.Unlock(); return x.ended })
+	testwait.Until(t, "the session has ended", patience, func() bool { x.mu.Lock(); defer x.mu.Unlock(); return x.ended })
 	close(hold)
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 1 })
+	testwait.Until(t, "one session remains", patience, func() bool { return len(b.srv.Sessions()) == 1 })
 	e := b.srv.Stats().LUNs[0]
 	if e.Sessions != 1 || e.Aborted != 1 || e.InProgress != 0 || e.WriteBytes != 4096+512 ||
 		e.ReadBytes != g.ReadBytes || e.Commands != g.Commands+2 {
@@ -125,9 +126,9 @@ func TestStatsDigest(t *testing.T) {
 	if _, err := c.nc.Write(h); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, func() bool { return b.srv.Stats().DigestErrors == 1 })
+	testwait.Until(t, "the digest error is counted", patience, func() bool { return b.srv.Stats().DigestErrors == 1 })
 	c.gone()
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
+	testwait.Until(t, "no session remains", patience, func() bool { return len(b.srv.Sessions()) == 0 })
 	if s := b.srv.Stats(); s.DigestErrors != 1 {
 		t.Errorf("%d", s.DigestErrors)
 	}

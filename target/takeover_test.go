@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -62,7 +63,7 @@ func TestTakeoverByAnotherAccount(t *testing.T) {
 	if ss := b.srv.Sessions(); len(ss) != 1 || ss[0].User != "bob" {
 		t.Errorf("sessions after it: %+v", ss)
 	}
-	waitFor(t, func() bool { // the event names the refused login and the reason
+	testwait.Until(t, "the refusal is reported", patience, func() bool { // the event names the refused login and the reason
 		mu.Lock()
 		defer mu.Unlock()
 		e := told[len(told)-1]

@@ -23,9 +23,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
+
+// patience limits each wait for a condition.
+const patience = time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -376,7 +380,7 @@ func TestApplyDrains(t *testing.T) {
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})
 	c.send(c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
-	waitFor(t, func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return f.Hits() == 1 })
 	b.conf.Targets[0].LUNs = nil
 	done := make(chan struct{})
 	go func() { b.apply(); close(done) }()
@@ -391,15 +395,6 @@ func TestApplyDrains(t *testing.T) {
 	var timeout net.Error
 	if _, _, err := c.recv(); errors.As(err, &timeout) && timeout.Timeout() {
 		t.Error("the command has no response, and its session continues")
-	}
-}
-
-func waitFor(t testing.TB, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !f(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it does not come about")
-		}
 	}
 }
 
@@ -551,7 +546,7 @@ func TestGate(t *testing.T) {
 		g.verdicts.Store(&verdicts)
 		p := c.command(0, x.cdb, nil, x.in)
 		c.send(p)
-		waitFor(t, func() bool { return len(verdicts) == 0 })
+		testwait.Until(t, "the verdict is used", patience, func() bool { return len(verdicts) == 0 })
 		c.nop(nil)
 		sure()
 		if r, err := c.finish(p, nil); err != nil || r.status != scsi.StatusGood || len(r.data) != int(x.in) {
@@ -578,7 +573,9 @@ func TestGate(t *testing.T) {
 			t.Errorf("%s: answered with %s", name, bh.Opcode())
 		}
 	}
-	waitFor(t, func() bool { return g.inside.Load() == 0 && len(b.srv.Sessions()) == 0 })
+	testwait.Until(t, "the gate is empty and no session remains", patience, func() bool {
+		return g.inside.Load() == 0 && len(b.srv.Sessions()) == 0
+	})
 }
 
 // TestStalledDisk checks that the target responds to NOP and keeps reading while the disk hangs,
@@ -639,7 +636,7 @@ func TestTaskManagement(t *testing.T) {
 			f.Set(fault.Rule{Ops: fault.Write, Hold: hold})
 			run := c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0)
 			c.send(run, make([]byte, 512))
-			waitFor(t, func() bool { return f.Hits() == 1 })
+			testwait.Until(t, "the command reaches the disk", patience, func() bool { return f.Hits() == 1 })
 			c.tmf(fn, 0, run.ITT, run.CmdSN)
 			c.limit = 50 * time.Millisecond
 			if bh, _, err := c.recv(); err == nil {
@@ -768,7 +765,7 @@ func TestPing(t *testing.T) {
 	}
 	c.clearUA(0) // the session is alive, and silent from here
 	conn := b.srv.list()[0].connections()[0]
-	waitFor(t, func() bool {
+	testwait.Until(t, "the silent connection is closed", patience, func() bool {
 		conn.expirePing()
 		return len(b.srv.Sessions()) == 0
 	})
@@ -799,7 +796,7 @@ func TestCut(t *testing.T) {
 
 	f.Set(fault.Rule{Ops: fault.Write, Hold: hold})
 	victim.send(victim.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
-	waitFor(t, func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return f.Hits() == 1 })
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	var hangs *UndrainedError
@@ -880,7 +877,7 @@ func TestEndSessions(t *testing.T) {
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})
 	c.send(c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
-	waitFor(t, func() bool { return f.Hits() == 1 })
+	testwait.Until(t, "the write reaches the disk", patience, func() bool { return f.Hits() == 1 })
 	done := make(chan int, 1)
 	go func() { done <- b.srv.EndSessions(func(SessionInfo) bool { return true }) }()
 	select {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // Every later version must read existing checksum files, so their layout must never change
@@ -40,9 +41,7 @@ func TestFlushOvertakesAWrite(t *testing.T) {
 	buf := make([]byte, 4096)
 	buf[7] = 1
 	go func() { done <- d.WriteAt(context.Background(), buf, 0, 0) }()
-	for slow.Hits() == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	testwait.Until(t, "the write reaches the disk", time.Minute, func() bool { return slow.Hits() > 0 })
 
 	if err := d.Flush(bg); err != nil {
 		t.Fatal(err)

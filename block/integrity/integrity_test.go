@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -19,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestMain(m *testing.M) {
@@ -359,11 +361,10 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := open(t, kept{data}, kept{side}, time.Millisecond)
-	for began := time.Now(); d.Stats().Doubt > 0; time.Sleep(time.Millisecond) {
-		if time.Since(began) > 20*time.Second {
-			t.Fatalf("never settled: %+v", d.Stats())
-		}
-	}
+	testwait.Until(t, "no block is in doubt", 20*time.Second, func() (bool, string) {
+		s := d.Stats()
+		return s.Doubt == 0, fmt.Sprintf("%+v", s)
+	})
 	if s := d.Stats(); s.Adopted != 3 {
 		t.Errorf("%+v", s)
 	}
@@ -492,11 +493,7 @@ func TestIdle(t *testing.T) {
 		}
 		return (*intents)(b).get(1)
 	}
-	for began := time.Now(); on(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > 20*time.Second {
-			t.Fatal("an idle region keeps its bit")
-		}
-	}
+	testwait.Until(t, "the bit of an idle region is cleared", 20*time.Second, func() bool { return !on() })
 	if err := d.WriteAt(bg, make([]byte, 512), region+512, 0); err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestMain(m *testing.M) {
@@ -34,14 +35,13 @@ func start(t *testing.T, sock string, program string, args ...string) {
 	t.Helper()
 	testproc.Need(t, program)
 	testproc.Start(t, testproc.Spec{Name: program, Args: append([]string{program}, args...)})
-	for range 6000 {
-		if c, err := net.Dial("unix", sock); err == nil {
+	testwait.Until(t, program+" listens", time.Minute, func() error {
+		c, err := net.Dial("unix", sock)
+		if err == nil {
 			_ = c.Close()
-			return
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatalf("%s does not listen on %s", program, sock)
+		return err
+	})
 }
 
 func open(tb rapid.TB, o Options) *Client {

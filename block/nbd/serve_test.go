@@ -22,6 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func memory(t *testing.T, size int64, bs int) *mem.Mem {
@@ -311,9 +312,7 @@ func TestServeShutdown(t *testing.T) {
 		go func() { done <- c.WriteAt(t.Context(), make([]byte, 512), 0, 0) }()
 		<-began
 		go func() { down <- s.Shutdown(t.Context()) }()
-		for !s.isClosed() {
-			time.Sleep(time.Millisecond)
-		}
+		testwait.Until(t, "the server is closed", time.Minute, s.isClosed)
 		close(d.open)
 		if err := errors.Join(<-done, <-down); err != nil {
 			t.Error(err)

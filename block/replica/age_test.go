@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // image returns a snapshot of a node's disk: its replica's data and metadata.
@@ -95,7 +96,7 @@ func TestRolledBackDisk(t *testing.T) {
 		l.inSync(2)
 		l.rollBack(old)
 		l.start("c", false)
-		wait(t, "the reason is reported", func() bool {
+		testwait.Until(t, "the reason is reported", patience, func() bool {
 			return l.isInSync("c") || strings.Contains(a.v.State().Why, "older state")
 		})
 		l.inSync(3)
@@ -106,7 +107,7 @@ func TestRolledBackDisk(t *testing.T) {
 		l, a := begin(t)
 		old := l.image("a")
 		a.put(3, 2)
-		wait(t, "the others know that a continued", func() bool {
+		testwait.Until(t, "the others know that a continued", patience, func() bool {
 			age := a.last().Age
 			return l.nodes["b"].last().Ages["a"] == age && l.nodes["c"].last().Ages["a"] == age
 		})

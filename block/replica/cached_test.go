@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestSoleReplicaKnowsWhetherItLostWrites(t *testing.T) {
@@ -17,7 +18,7 @@ func TestSoleReplicaKnowsWhetherItLostWrites(t *testing.T) {
 	ctx, p := context.Background(), fill(1, 4096)
 	flushed := func(t *testing.T, v *Volume) error {
 		err := errors.Join(v.dev.WriteAt(ctx, p, 0, 0), v.dev.Flush(ctx))
-		wait(t, "the mark is cleared", func() bool { return !v.cached.set.Load() })
+		testwait.Until(t, "the mark is cleared", patience, func() bool { return !v.cached.set.Load() })
 		v.cached.mu.Lock()
 		defer v.cached.mu.Unlock()
 		return err
@@ -40,7 +41,7 @@ func TestSoleReplicaKnowsWhetherItLostWrites(t *testing.T) {
 				o.Boot, o.Store, o.ClusterFormat = boot, fault.Starts(o.Store), func() uint32 { return formatWithCacheMark }
 			}
 			n := l.start("a", true)
-			wait(t, "operations go straight to the store", l.serving().v.dev.direct.Load)
+			testwait.Until(t, "operations go straight to the store", patience, l.serving().v.dev.direct.Load)
 			if err := c.do(t, n.v); err != nil {
 				t.Fatal(err)
 			}
@@ -52,7 +53,7 @@ func TestSoleReplicaKnowsWhetherItLostWrites(t *testing.T) {
 			boot = "boot2"
 			for restart, want := range []bool{c.lost, c.lost, false} {
 				n = l.start("a", false)
-				wait(t, "operations go straight to the store", l.serving().v.dev.direct.Load)
+				testwait.Until(t, "operations go straight to the store", patience, l.serving().v.dev.direct.Load)
 				if got := n.v.LostWrites(); got != want {
 					t.Errorf("after %d more restarts, LostWrites returns %v, want %v", restart, got, want)
 				}

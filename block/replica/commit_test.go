@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A secondary whose flush hangs on the stream's reader keeps granting beacons, which reads wait for.
@@ -26,7 +27,7 @@ func TestHungFlushBlocksNoRead(t *testing.T) {
 	b.store.Set(fault.Rule{Ops: fault.Flush, Hold: hold})
 	v.dev.StartFlush(flush)
 	v.dev.Push()
-	wait(t, "the flush reaches the store", func() bool { return b.store.Hits() > 0 })
+	testwait.Until(t, "the flush reaches the store", patience, func() bool { return b.store.Hits() > 0 })
 	err := v.Device().ReadAt(t.Context(), block.Alloc(4096), 0)
 	close(hold)
 	if err != nil || flush.Wait() != nil || v.State().Epoch != epoch {

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // skippingClock is a clock that can be advanced, so that tests need not wait for idle timeouts.
@@ -125,7 +126,7 @@ func TestRepairedBlockSurvivesPowerLoss(t *testing.T) {
 	l.start(a.name, false)
 	l.inSync(2)
 	l.change(func(c *Config) { c.Preferred = a.name })
-	wait(t, "the replica that was repaired serves", func() bool { return l.serving().name == a.name })
+	testwait.Until(t, "the replica that was repaired serves", patience, func() bool { return l.serving().name == a.name })
 	clear(got)
 	if err := l.serving().v.Device().ReadAt(ctx, got, at); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("after the loss of power: %v, byte 100 is %d, want 7", err, got[100])
@@ -220,8 +221,8 @@ func TestReadsOfADyingDisk(t *testing.T) {
 			back.Add(1)
 		}()
 	}
-	wait(t, "every read has ended", func() bool { return back.Load() == n })
-	wait(t, "the other replica serves", func() bool { return l.serving().name != a.name })
+	testwait.Until(t, "every read has ended", patience, func() bool { return back.Load() == n })
+	testwait.Until(t, "the other replica serves", patience, func() bool { return l.serving().name != a.name })
 	a.store.Set() // so that it can be closed without an error
 }
 
@@ -289,7 +290,9 @@ func TestDifferingReplicas(t *testing.T) {
 		if err := s.v.VerifyFrom(0, map[string]string{"good": good, "bad": bad}[tc.word]); err != nil {
 			t.Fatal(err)
 		}
-		wait(t, "the verification has finished", func() bool { return s.v.State().Verify.State != "running" })
+		testwait.Until(t, "the verification has finished", patience, func() bool {
+			return s.v.State().Verify.State != "running"
+		})
 		if v := s.v.State().Verify; v.State != "done" || v.Differ != 4096 || v.Open != tc.open {
 			t.Errorf("%s: one block differs: %+v", tc.name, v)
 		}

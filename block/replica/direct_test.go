@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // The only replica's disk hangs while another replica is added. Queries that cover all volumes must
@@ -19,15 +20,15 @@ func TestAddReplicaWhileADiskIsDead(t *testing.T) {
 	l := newLab(t, 1<<20, "a")
 	n := l.start("a", true)
 	l.serving()
-	wait(t, "operations go straight to the store", n.v.dev.direct.Load)
+	testwait.Until(t, "operations go straight to the store", patience, n.v.dev.direct.Load)
 	hold := make(chan struct{})
 	n.store.Set(fault.Rule{Ops: fault.Read, Hold: hold})
 	read := make(chan error, 1)
 	go func() { read <- n.v.Device().ReadAt(context.Background(), make([]byte, 4096), 0) }()
-	wait(t, "the read is in the store", func() bool { return n.store.Hits() > 0 })
+	testwait.Until(t, "the read is in the store", patience, func() bool { return n.store.Hits() > 0 })
 
 	l.change(func(c *Config) { c.Others = []Other{{Node: "b", State: "new", Since: c.Epoch + 1}} })
-	wait(t, "the change of mode waits", func() bool {
+	testwait.Until(t, "the change of mode waits", patience, func() bool {
 		if n.v.dev.gate.TryRLock() {
 			n.v.dev.gate.RUnlock()
 			return false
@@ -90,7 +91,7 @@ func TestModeChangesUnderStartedCommands(t *testing.T) {
 	for range 3 {
 		l.inSync(2)
 		l.change(func(c *Config) { c.ISR, c.Others = []string{"a"}, nil })
-		wait(t, "operations go straight to the store", a.v.dev.direct.Load)
+		testwait.Until(t, "operations go straight to the store", patience, a.v.dev.direct.Load)
 		l.change(func(c *Config) { c.Others = []Other{{Node: "b", State: "new", Since: c.Epoch + 1}} })
 	}
 	l.inSync(2)
@@ -239,7 +240,7 @@ func TestStartedReadsOfWhatIsInDoubt(t *testing.T) {
 	l.opts = func(o *Options) { o.Store = fault.Starts(doubted{o.Store}) }
 	n := l.start("a", true)
 	l.serving()
-	wait(t, "operations go straight to the store", n.v.dev.direct.Load)
+	testwait.Until(t, "operations go straight to the store", patience, n.v.dev.direct.Load)
 	if err := n.v.Device().WriteAt(context.Background(), fill(3, 1<<20), 0, 0); err != nil {
 		t.Fatal(err)
 	}

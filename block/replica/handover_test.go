@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"fmt"
 	"testing"
-	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A volume moves as often as requested. A replica that has handed it over once does so again after
@@ -15,13 +17,9 @@ func TestHandoverThereAndBack(t *testing.T) {
 	for i, to := range []string{"b", "a", "b", "a"} {
 		l.inSync(2)
 		l.change(func(c *Config) { c.Preferred = to })
-		end := time.Now().Add(50 * time.Second)
-		for l.serving().name != to {
-			if time.Now().After(end) {
-				t.Fatalf("handover %d: %s has not taken the volume", i, to)
-			}
-			time.Sleep(10 * time.Millisecond)
-		}
+		testwait.Until(t, fmt.Sprintf("handover %d to %s", i, to), patience, func() bool {
+			return l.serving().name == to
+		})
 		if last := l.serving().v.LastPrimary(); last.Node == to || !last.HandedOver {
 			t.Errorf("handover %d to %s: the last primary is %+v", i, to, last)
 		}

@@ -31,7 +31,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
+
+// patience limits each wait for a condition.
+const patience = time.Minute
 
 // lab simulates a volume record and storage workers in one process. The replicas communicate over
 // TLS on the loopback interface.
@@ -320,20 +324,11 @@ func (l *lab) died(name string) {
 	l.publish()
 }
 
-func wait(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(60 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%s: not within a minute", what)
-		}
-	}
-}
-
 // serving waits until a node serves, and returns it.
 func (l *lab) serving() *labNode {
 	l.t.Helper()
 	var is *labNode
-	wait(l.t, "a replica serves", func() bool {
+	testwait.Until(l.t, "a replica serves", patience, func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, n := range l.nodes {
@@ -350,7 +345,7 @@ func (l *lab) serving() *labNode {
 // inSync waits until the record lists n replicas as in sync and the primary has seen that record.
 func (l *lab) inSync(n int) {
 	l.t.Helper()
-	wait(l.t, "replicas in sync", func() bool {
+	testwait.Until(l.t, "replicas in sync", patience, func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		primary := l.nodes[l.cfg.Primary]

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // TestPromiseThatIsNotKept checks that a replica that cannot persist a promise does not make it,
@@ -93,7 +94,7 @@ func TestStalledPrimary(t *testing.T) {
 	a.store.Set(fault.Rule{Ops: fault.Write | fault.Read | fault.Flush, Hold: hold})
 	ended := make(chan error, 1)
 	go func() { ended <- a.v.Device().WriteAt(ctx, fill(7, 4096), 0, 0) }()
-	wait(t, "b serves", func() bool { return b.v.State().Role == core.Serving })
+	testwait.Until(t, "b serves", patience, func() bool { return b.v.State().Role == core.Serving })
 	if last := b.v.LastPrimary(); last.Node != "a" || last.HandedOver {
 		t.Errorf("the last primary is %+v, want a failure of a", last)
 	}
@@ -126,7 +127,7 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 		t.Error("the next flush succeeds")
 	}
 	l.change(func(c *Config) { c.Others = nil })
-	wait(t, "b is not a replica", func() bool { return len(a.v.State().Peers) == 0 })
+	testwait.Until(t, "b is not a replica", patience, func() bool { return len(a.v.State().Peers) == 0 })
 	if err := a.v.Device().Flush(ctx); err == nil {
 		t.Error("a flush succeeds after the other replica was removed")
 	}
@@ -146,7 +147,7 @@ func TestFailedFlushOfASingleReplica(t *testing.T) {
 	}
 	a.store.Set(fault.Rule{Ops: fault.Flush, Err: block.ErrMedium})
 	l.change(func(c *Config) { c.Others = []Other{{Node: "b", State: core.NewCopy, Since: c.Epoch + 1}} })
-	wait(t, "the failure is known", func() bool { return a.v.State().Why != "" })
+	testwait.Until(t, "the failure is known", patience, func() bool { return a.v.State().Why != "" })
 	a.store.Set()
 	if err := d.Flush(ctx); err == nil {
 		t.Error("a flush succeeds behind one that failed")
@@ -165,7 +166,7 @@ func TestFailedStoreOfAReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.inSync(1)
-	wait(t, "b is suspended", func() bool { return b.v.State().Role == core.Suspended })
+	testwait.Until(t, "b is suspended", patience, func() bool { return b.v.State().Role == core.Suspended })
 	if s := b.v.State(); !s.Failed || strings.Contains(s.Why, "\n") || strings.Count(s.Why, block.ErrMedium.Error()) != 1 {
 		t.Errorf("failed %v: %q", s.Failed, s.Why)
 	}

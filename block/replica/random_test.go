@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 const (
@@ -231,7 +232,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		return
 	}
 
-	wait(t, "the logs are as short as they shall be", func() bool {
+	testwait.Until(t, "the logs are as short as they shall be", patience, func() bool {
 		return !slices.ContainsFunc(names, func(n string) bool {
 			k, _ := logged(t, filepath.Join(l.dir, n+".rep"))
 			return k > o.Extents
@@ -277,7 +278,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	l.mu.Unlock()
 	began = time.Now()
 	first := l.start("a", false)
-	wait(t, "a is the primary", func() bool {
+	testwait.Until(t, "a is the primary", patience, func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return l.cfg.Incarnation == first.inc

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // summed makes the lab's stores files with checksums.
@@ -107,7 +108,9 @@ func TestBitFlips(t *testing.T) {
 	if err := n.v.Verify(0); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, "the verification has finished", func() bool { return n.v.State().Verify.State != "running" })
+	testwait.Until(t, "the verification has finished", patience, func() bool {
+		return n.v.State().Verify.State != "running"
+	})
 	if v := n.v.State().Verify; v.State != "done" || v.Done != size || v.Differ != 8*core.SumSize {
 		t.Fatalf("8 blocks are damaged: %+v", v)
 	}
@@ -134,7 +137,9 @@ func TestBitFlips(t *testing.T) {
 	if err := n.v.Verify(0); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, "the verification has finished", func() bool { return n.v.State().Verify.State != "running" })
+	testwait.Until(t, "the verification has finished", patience, func() bool {
+		return n.v.State().Verify.State != "running"
+	})
 	close(stop)
 	wg.Wait()
 	if v := n.v.State().Verify; v.State != "done" || v.Differ != 0 {
@@ -250,7 +255,7 @@ func TestAddReplica(t *testing.T) {
 	}
 	b.stop()
 	l.change(func(c *Config) { c.ISR, c.Others = []string{"a"}, nil })
-	wait(t, "the lone replica is on its own again", func() bool {
+	testwait.Until(t, "the lone replica is on its own again", patience, func() bool {
 		a.v.State()
 		a.v.mu.Lock()
 		defer a.v.mu.Unlock()
@@ -274,7 +279,7 @@ func TestGrow(t *testing.T) {
 			t.Fatalf("a write behind the end: %v", err)
 		}
 		l.change(func(c *Config) { c.Want = 9 << 20 })
-		wait(t, "the volume has grown", func() bool { return d.Info().Size == 9<<20 })
+		testwait.Until(t, "the volume has grown", patience, func() bool { return d.Info().Size == 9<<20 })
 		if err := errors.Join(d.WriteAt(ctx, fill(1, 4096), 9<<20-4096, 0), d.Flush(ctx)); err != nil {
 			t.Fatal(err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/snap"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 const snapLabSize = 8 * snap.BlockSize
@@ -65,7 +66,7 @@ func (l *snapLab) cut(ctx context.Context, held func(context.Context) error) (co
 // because a busy machine can exceed MaxHold.
 func (l *snapLab) take() []byte {
 	content := block.Alloc(snapLabSize)
-	wait(l.t, "a snapshot on all replicas", func() bool {
+	testwait.Until(l.t, "a snapshot on all replicas", patience, func() bool {
 		cut, err := l.cut(l.t.Context(), func(context.Context) error { return l.primary.o.Store.ReadAt(l.t.Context(), content, 0) })
 		if !errors.Is(err, core.ErrSnapAbandoned) {
 			l.must(err)
@@ -133,7 +134,7 @@ func TestSnapshotGivesUpBehindAStalledWrite(t *testing.T) {
 			store, written := l.nodes[nodes[len(nodes)-1]].store, make(chan error, 1)
 			store.Set(fault.Rule{Ops: fault.Write, Len: snap.BlockSize, Hold: stall.Done()})
 			go func() { written <- l.write(0, 1) }()
-			wait(t, "the write stalls", func() bool { return store.Hits() > 0 })
+			testwait.Until(t, "the write stalls", patience, func() bool { return store.Hits() > 0 })
 
 			ctx, giveUp := context.WithCancel(t.Context())
 			defer giveUp()
@@ -167,11 +168,13 @@ func TestSnapshotReleasesWritesWhileItsCallerIsStalled(t *testing.T) {
 		_, _, err := l.primary.Snapshot(ctx, 1, context.Cause) // it pushes the started write
 		cut <- err
 	}()
-	wait(t, "the write stalls", func() bool { return store.Hits() > 0 && (l.primary.cutting.Load() != nil || len(cut) > 0) })
+	testwait.Until(t, "the write stalls", patience, func() bool {
+		return store.Hits() > 0 && (l.primary.cutting.Load() != nil || len(cut) > 0)
+	})
 	giveUp()
 	other := make(chan error, 1)
 	go func() { other <- l.write(1, 2) }()
-	wait(t, "another write completes", func() bool { return len(other) > 0 })
+	testwait.Until(t, "another write completes", patience, func() bool { return len(other) > 0 })
 	resume()
 	l.must(errors.Join(<-other, <-written))
 	if err := <-cut; !errors.Is(err, core.ErrSnapAbandoned) {
@@ -226,5 +229,5 @@ func TestSnapshotsSurviveAResyncButNotLostMetadata(t *testing.T) {
 	l.nodes["c"].stop()
 	l.must(os.Remove(filepath.Join(l.dir, "c.rep")))
 	l.start("c", false)
-	wait(t, "the replica discards its snapshots", l.layers["c"].Empty)
+	testwait.Until(t, "the replica discards its snapshots", patience, l.layers["c"].Empty)
 }

@@ -22,7 +22,11 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
+
+// patience limits each wait for a condition.
+const patience = time.Minute
 
 // TestMain lets the test binary act as other programs. Under the name clusterd it is an idle daemon
 // with a worker that runs in its own session and outlives it, as the real worker does. The real
@@ -123,7 +127,7 @@ func running(t *testing.T, d *Demo) {
 	}
 	for _, n := range nodeNames {
 		// Between fork and exec, the worker still has the command line of the control process.
-		waitFor(t, n+" to have a control process and a worker", func() bool {
+		testwait.Until(t, n+" to have a control process and a worker", patience, func() bool {
 			ps := nodeProcs(t, d, n)
 			return len(ps) == 2 && ps[0].control != ps[1].control
 		})
@@ -137,17 +141,6 @@ func nodeProcs(t *testing.T, d *Demo, n string) []proc {
 		t.Fatal(err)
 	}
 	return ps
-}
-
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for range 6000 {
-		if ok() {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatalf("waited a minute for %s", what)
 }
 
 func code(err error) api.Code {
@@ -194,7 +187,7 @@ func TestOrphanedWorkerIsFound(t *testing.T) {
 	if err := ps[0].kill(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "control to die", func() bool { return !ps[0].alive() })
+	testwait.Until(t, "control to die", patience, func() bool { return !ps[0].alive() })
 	if left := nodeProcs(t, d, "n2"); len(left) != 1 || left[0] != ps[1] {
 		t.Fatalf("%+v", left)
 	}

@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/block/mem"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -316,12 +317,10 @@ func TestDisksOfAnotherNode(t *testing.T) {
 	}
 	g.serves.Store(true)
 	h.run("-m session -R")
-	for end := time.Now().Add(time.Minute); !strings.Contains(h.run("-m session -P 3"), "Attached scsi disk"); {
-		if time.Now().After(end) {
-			t.Fatalf("no disk:\n%s", h.run("-m session -P 3"))
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+	testwait.Until(t, "the disk is attached", time.Minute, func() (bool, string) {
+		out := h.run("-m session -P 3")
+		return strings.Contains(out, "Attached scsi disk"), out
+	})
 }
 
 func TestRefusals(t *testing.T) {

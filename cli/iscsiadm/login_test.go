@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/target"
 )
@@ -89,12 +90,10 @@ func TestSettingsReachTheSession(t *testing.T) {
 		t.Errorf("a disk is attached before a manual scan:\n%s", out)
 	}
 	h.expect("-m session -R", 0)
-	for end := time.Now().Add(time.Minute); !strings.Contains(out, "Attached scsi disk"); time.Sleep(20 * time.Millisecond) {
-		out = h.run("-m session -P 3")
-		if time.Now().After(end) {
-			t.Fatalf("no disk after the scan:\n%s", out)
-		}
-	}
+	testwait.Until(t, "the disk is attached", time.Minute, func() (bool, string) {
+		out := h.run("-m session -P 3")
+		return strings.Contains(out, "Attached scsi disk"), out
+	})
 }
 
 func TestMandatoryDigest(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // commandEnv makes the test binary run as clusteradm with its arguments.
@@ -100,20 +101,10 @@ func (h *hosts) ends(cmd *exec.Cmd) (out, errs string, status int) {
 	return o.String(), e.String(), cmd.ProcessState.ExitCode()
 }
 
-// await polls until ok returns true, and fails the test after patience.
-func (h *hosts) await(what string, ok func() bool) {
-	h.t.Helper()
-	for until := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(until) {
-			h.t.Fatalf("not within %v: %s", patience, what)
-		}
-	}
-}
-
 // pid waits for a command to write a PID to a file, and returns that PID.
 func (h *hosts) pid(file string) (pid int) {
 	h.t.Helper()
-	h.await(file+" is written", func() bool {
+	testwait.Until(h.t, file+" is written", patience, func() bool {
 		b, err := os.ReadFile(filepath.Join(h.dir, file))
 		_, bad := fmt.Sscanf(string(b), "%d\n", &pid)
 		return err == nil && bad == nil && strings.HasSuffix(string(b), "\n")
@@ -214,7 +205,7 @@ func TestNoWaitFailsWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	h.Cut(1)
-	h.await("there is no quorum", func() bool {
+	testwait.Until(h.t, "there is no quorum", patience, func() bool {
 		_, errs, status := h.ends(h.run(1, "a", "--timeout", "10m", "--wait", "0", "--", "true"))
 		return status == 125 && strings.Contains(errs, dlm.ErrNoLease.Error()) &&
 			strings.HasSuffix(errs, "next: clusteradm status\n")
@@ -227,7 +218,7 @@ func TestWaitReportsMissingQuorum(t *testing.T) {
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	h.Cut(1)
 	why := dlm.ErrNoLease.Error() + "\nnext: clusteradm status\n"
-	h.await("the quorum is named", func() bool {
+	testwait.Until(h.t, "the quorum is named", patience, func() bool {
 		_, errs, status := h.ends(h.run(1, "a", "--timeout", "2s", "--", "true"))
 		return status == 125 && strings.HasPrefix(errs, "waiting for lock a: "+why) &&
 			strings.HasSuffix(errs, "cannot take locks on this node: "+why)
@@ -261,11 +252,11 @@ func TestWaitReportsClosedLockspace(t *testing.T) {
 	if status != 125 || errs != "clusteradm: timed out waiting for lock a: "+why {
 		t.Errorf("without a wait: status %d, %q", status, errs)
 	}
-	h.await("a wait ends with the reason", func() bool {
+	testwait.Until(h.t, "a wait ends with the reason", patience, func() bool {
 		_, errs, status := h.ends(h.run(1, "a", "--wait", "200ms", "--", "true"))
 		return status == 124 && strings.HasSuffix(errs, "timed out waiting for lock a: "+why)
 	})
-	h.await("who waits is told", func() bool {
+	testwait.Until(h.t, "who waits is told", patience, func() bool {
 		b, _ := os.ReadFile(said.Name())
 		return string(b) == "waiting for lock a: "+why
 	})
@@ -292,7 +283,7 @@ func TestWaitReportsHolder(t *testing.T) {
 		t.Errorf("without a wait: status %d, %q", status, errs)
 	}
 	// --wait also limits the time to connect and to open the lockspace. Only a run that gets past both counts.
-	h.await("a run asks for the lock", func() bool {
+	testwait.Until(h.t, "a run asks for the lock", patience, func() bool {
 		_, errs, status := h.ends(h.run(2, "nightly", "--wait", "200ms", "--", "true"))
 		if strings.Contains(errs, "did not respond in time") || strings.Contains(errs, lockrun.NotOpen("jobs")) {
 			return false
@@ -318,7 +309,7 @@ func TestWaitReportsHolder(t *testing.T) {
 	if err := writer.Start(); err != nil {
 		t.Fatal(err)
 	}
-	h.await("the writer is named", func() bool {
+	testwait.Until(h.t, "the writer is named", patience, func() bool {
 		_, errs, _ := h.ends(h.run(2, "shared", "--mode", "PR", "--wait", "300ms", "--", "true"))
 		return strings.HasPrefix(errs, "waiting for lock shared: n1 requested it ")
 	})
@@ -419,7 +410,7 @@ func TestBackgroundProcessesKeepLock(t *testing.T) {
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
-	h.await("lock run reports that it keeps the lock", func() bool {
+	testwait.Until(h.t, "lock run reports that it keeps the lock", patience, func() bool {
 		printed, _ := os.ReadFile(errs.Name())
 		return bytes.Contains(printed, []byte("lock a is held until the processes that it started exit (pid "))
 	})
@@ -450,7 +441,7 @@ func TestACommandEndsWhileAFenceIsOpen(t *testing.T) {
 	h.pid("first")
 	h.Stop(2)
 	h.Evict(2)
-	h.await("the lockspace stands still", func() bool {
+	testwait.Until(h.t, "the lockspace stands still", patience, func() bool {
 		_, _, status := h.ends(h.run(1, "b", "--wait", "200ms", "--", "true"))
 		return status != 0
 	})

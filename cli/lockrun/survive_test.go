@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
 	"github.com/blockhouse-san/blockhouse/internal/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // job is a lock run in the background.
@@ -133,11 +134,11 @@ func TestJobSurvivesRestartOfLockManager(t *testing.T) {
 	for _, stop := range []func(int){h.Stop, h.Leave} {
 		stop(1)
 		h.Start(1)
-		h.await("the keeper has resumed the lock", func() bool {
+		testwait.Until(h.t, "the keeper has resumed the lock", patience, func() bool {
 			now := h.holders("a")
 			return len(now) == 1 && now[0].PID == before.PID && now[0].Token == before.Token
 		})
-		h.await("the other node is refused the lock", func() bool {
+		testwait.Until(h.t, "the other node is refused the lock", patience, func() bool {
 			_, _, status := h.ends(h.run(2, "a", "--wait", "0", "--", "true"))
 			if status == 0 {
 				t.Fatal("two nodes hold the lock")
@@ -156,7 +157,7 @@ func TestJobSurvivesRestartOfLockManager(t *testing.T) {
 func (h *hosts) awaitHolder(name string) dlm.Holder {
 	h.t.Helper()
 	var all []dlm.Holder
-	h.await("lock "+name+" has a holder", func() bool {
+	testwait.Until(h.t, "lock "+name+" has a holder", patience, func() bool {
 		all = h.holders(name)
 		return len(all) == 1 && all[0].Held != dlm.None
 	})

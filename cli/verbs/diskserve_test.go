@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/nbd"
 	"github.com/blockhouse-san/blockhouse/export"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -45,15 +46,12 @@ func TestDiskServe(t *testing.T) {
 	}()
 	client := func(sock string) *nbd.Client {
 		t.Helper()
-		for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-			c, err := nbd.Open(t.Context(), nbd.Options{Network: "unix", Addr: sock, Export: "v1"})
-			if err == nil {
-				return c
-			}
-			if time.Since(began) > 30*time.Second {
-				t.Fatal(err)
-			}
-		}
+		var c *nbd.Client
+		testwait.Until(t, "the disk is served", 30*time.Second, func() (err error) {
+			c, err = nbd.Open(t.Context(), nbd.Options{Network: "unix", Addr: sock, Export: "v1"})
+			return err
+		})
+		return c
 	}
 	n := client(sock)
 	if err := errors.Join(n.WriteAt(t.Context(), make([]byte, 512), 0, 0), n.Close()); err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 const startVG0 = "start_vg vg_name=vg0 vg_lock_args=1.0.0:test opts=wait"
@@ -25,12 +26,9 @@ func TestAFailedActivationBlocksNoHost(t *testing.T) {
 	command.wants(activate+"failed", done)
 	other.wants(activate+"failed", busy)
 	_ = command.c.Close()
-	for end := time.Now().Add(time.Minute); other.ask(activate +
-		"failed")["op_result"] != "0"; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the lock of the failed activation stays")
-		}
-	}
+	testwait.Until(t, "the lock of the failed activation is released", time.Minute, func() bool {
+		return other.ask(activate + "failed")["op_result"] == "0"
+	})
 	other.wants(activate+"active", busy)
 }
 

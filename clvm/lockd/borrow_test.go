@@ -2,12 +2,14 @@ package lockd
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A group that a Blockhouse command borrows is started only until the command exits, unless LVM2
@@ -30,11 +32,10 @@ func TestABorrowedGroup(t *testing.T) {
 	}
 	becomes := func(want string) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); groups() != want; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("started are %q, and should be %q", groups(), want)
-			}
-		}
+		testwait.Until(t, fmt.Sprintf("the started groups are %q", want), time.Minute, func() (bool, string) {
+			got := groups()
+			return got == want, got
+		})
 	}
 	const ask = " vg_lock_type=dlm vg_lock_args=1.0.0:test mode=ex opts=borrow"
 

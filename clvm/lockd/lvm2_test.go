@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -66,16 +67,13 @@ func (h *host) start() {
 		})
 	}()
 	// An LVM2 command fails at once if the server does not listen yet.
-	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	testwait.Until(h.t, "the server listens", time.Minute, func() error {
 		c, err := net.Dial("unix", h.Socket)
 		if err == nil {
 			_ = c.Close()
-			return
 		}
-		if time.Now().After(end) {
-			h.t.Fatal(err)
-		}
-	}
+		return err
+	})
 }
 
 func (h *host) stop() {

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // LVM2 formats requests in more than one way.
@@ -70,16 +71,13 @@ type client struct {
 
 func connect(t testing.TB, socket string) *client {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		c, err := net.Dial("unix", socket)
-		if err == nil {
-			t.Cleanup(func() { _ = c.Close() })
-			return &client{t, c, bufio.NewReader(c)}
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+	var c net.Conn
+	testwait.Until(t, "the server listens", time.Minute, func() (err error) {
+		c, err = net.Dial("unix", socket)
+		return err
+	})
+	t.Cleanup(func() { _ = c.Close() })
+	return &client{t, c, bufio.NewReader(c)}
 }
 
 // ask sends a request of the form "request key=value …" and returns the response.
@@ -255,9 +253,9 @@ func TestAGroupWithActiveVolumesIsNotStopped(t *testing.T) {
 	c.wants("start_vg vg_name=vg0 vg_uuid=u-0 vg_lock_args=1.0.0:test opts=wait", done)
 	c.wants("lock_lv mode=ex opts=persistent vg_name=vg0 lv_uuid=u1", done)
 	locks.Stop(1)
-	for c.ask("query_lock_lv vg_name=vg0 lv_uuid=u1")["mode"] != "un" { // wait until the server notices
-		time.Sleep(time.Millisecond)
-	}
+	testwait.Until(t, "the server notices the lost lock", time.Minute, func() bool {
+		return c.ask("query_lock_lv vg_name=vg0 lv_uuid=u1")["mode"] == "un"
+	})
 	c.wants("stop_vg vg_name=vg0", inUse)
 	set(errors.New("nobody can look"))
 	c.wants("stop_vg vg_name=vg0", inUse)

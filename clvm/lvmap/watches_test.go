@@ -1,6 +1,7 @@
 package lvmap
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // While the check of one group hangs, another group continues to be checked.
@@ -33,12 +35,13 @@ func TestHungGroupDoesNotBlockOthers(t *testing.T) {
 	told := make(chan *Device, 2)
 	for _, size := range []int64{5, 6} {
 		edit(t, h, "vg0", func(c *groups.Change) error { return c.Extend(c.LV("v"), meta.Request{Extents: 1}) })
-		for end := time.Now().Add(time.Minute); len(told) == 0; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("nobody is told of %d extents", size)
+		testwait.Until(t, fmt.Sprint("a report of ", size, " extents"), time.Minute, func() bool {
+			if len(told) > 0 {
+				return true
 			}
 			w.Look(t.Context(), open, func(d *Device) { told <- d })
-		}
+			return false
+		})
 		if d := <-told; d != well || d.Has() != size*65536 {
 			t.Errorf("%d bytes are told for %d extents", d.Has(), size)
 		}
@@ -74,12 +77,13 @@ func TestUnrelatedDiskHangs(t *testing.T) {
 
 	until := func(what string, done func() bool) {
 		t.Helper()
-		for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("it is not seen that the volume %s", what)
+		testwait.Until(t, "the volume "+what, time.Minute, func() bool {
+			if done() {
+				return true
 			}
 			w.Look(t.Context(), []*Device{d}, func(*Device) {})
-		}
+			return false
+		})
 	}
 	edit(t, h, "vg0", func(c *groups.Change) error { return c.Extend(c.LV("v"), meta.Request{Extents: 100}) }) // to a second disk
 	until("has grown", func() bool { return d.Has() == 104*65536 })

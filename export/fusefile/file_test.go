@@ -24,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // envVictim makes the test binary mount a file at the given path and wait to be killed.
@@ -428,15 +429,10 @@ func TestKilled(t *testing.T) {
 	if err := syscall.Kill(victim.PID(), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+	testwait.Until(t, "the file is empty after the kill", 20*time.Second, func() (bool, string) {
 		st, err := os.Stat(path)
-		if err == nil && st.Size() == 0 && st.Mode() == 0 {
-			break
-		}
-		if time.Since(began) > 20*time.Second {
-			t.Fatalf("after the kill: %v, %v", st, err)
-		}
-	}
+		return err == nil && st.Size() == 0 && st.Mode() == 0, fmt.Sprint(st, err)
+	})
 	held, err := os.Open(path) // only root can open it
 	if err == nil {
 		err = unix.Flock(int(held.Fd()), unix.LOCK_EX|unix.LOCK_NB)

@@ -19,6 +19,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
@@ -268,33 +269,26 @@ func TestOutcomes(t *testing.T) {
 
 func gone(t *testing.T, pid int) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	testwait.Until(t, fmt.Sprintf("process %d exits", pid), patience, func() bool {
 		// A killed orphan may stay a zombie until its new parent reaps it.
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if errors.Is(unix.Kill(pid, 0), unix.ESRCH) || err != nil || strings.Contains(string(b), ") Z ") {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("process %d still runs", pid)
-		}
-	}
+		return errors.Is(unix.Kill(pid, 0), unix.ESRCH) || err != nil || strings.Contains(string(b), ") Z ")
+	})
 }
 
 func readPID(t *testing.T, path string) int {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	var line string
+	testwait.Until(t, path+" is written", patience, func() bool {
 		b, _ := os.ReadFile(path)
-		if s := strings.TrimSpace(string(b)); strings.HasSuffix(string(b), "\n") && s != "" {
-			n, err := strconv.Atoi(s)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return n
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%s was not written", path)
-		}
+		line = strings.TrimSpace(string(b))
+		return strings.HasSuffix(string(b), "\n") && line != ""
+	})
+	n, err := strconv.Atoi(line)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return n
 }
 
 // The whole process group is killed at the timeout, when the context is canceled, and when the

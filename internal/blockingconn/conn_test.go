@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestMain(m *testing.M) {
@@ -265,11 +267,9 @@ func TestIdleConnectionReleasesItsPlace(t *testing.T) {
 			_, err := io.ReadFull(c, make([]byte, 1))
 			read <- err
 		}()
-		for end := time.Now().Add(time.Minute); blockingConns.Load() != 0; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal("an idle connection keeps its place")
-			}
-		}
+		testwait.Until(t, "the idle connection releases its place", time.Minute, func() bool {
+			return blockingConns.Load() == 0
+		})
 		if err := wake(); err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 const patience = 30 * time.Second
@@ -135,11 +136,9 @@ func (p *pair) apply(link int, f fault) {
 
 func (p *pair) wait(what string, ok func() bool) {
 	p.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			p.t.Fatalf("timed out waiting until %s; links: %+v", what, p.client.Links("server", p.addr))
-		}
-	}
+	testwait.Until(p.t, what, patience, func() (bool, string) {
+		return ok(), fmt.Sprintf("links: %+v", p.client.Links("server", p.addr))
+	})
 }
 
 func (p *pair) dial() net.Conn {

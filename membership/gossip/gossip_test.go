@@ -15,6 +15,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -53,15 +55,6 @@ func runTuned(t *testing.T, tune func(*memberlist.Config), name, cluster string,
 	return g
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
-		}
-	}
-}
-
 func names(g *Gossip) string {
 	var out []string
 	for _, p := range g.Alive() {
@@ -95,7 +88,7 @@ func TestHints(t *testing.T) {
 		}
 	}
 	for _, g := range []*Gossip{a, b, c} {
-		eventually(t, "three see each other", func() bool { return names(g) == "n1 n2 n3" })
+		testwait.Until(t, "three see each other", patience, func() bool { return names(g) == "n1 n2 n3" })
 	}
 	e := next(t, a, Joined, "n3")
 	if e.Meta.Raft != "n3:7000" || e.Meta.Incarnation != 1 || e.Addr != c.Addr() {
@@ -111,7 +104,7 @@ func TestHints(t *testing.T) {
 		t.Fatal(err)
 	}
 	next(t, a, Left, "n2")
-	eventually(t, "two are left", func() bool { return names(a) == "n1 n3" })
+	testwait.Until(t, "two are left", patience, func() bool { return names(a) == "n1 n3" })
 
 	// Only a node that sends probes detects a death.
 	a, c = runTuned(t, fast, "n1", "u2", key), run(t, "n3", "u2", key)
@@ -123,7 +116,7 @@ func TestHints(t *testing.T) {
 		t.Fatal(err)
 	}
 	next(t, a, Failed, "n3")
-	eventually(t, "alone", func() bool { return names(a) == "n1" })
+	testwait.Until(t, "alone", patience, func() bool { return names(a) == "n1" })
 }
 
 // A node with another key or another cluster's label cannot join.

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -36,17 +37,6 @@ func within(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	t.Cleanup(cancel)
 	return ctx
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	end := time.Now().Add(patience)
-	for !ok() {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
 }
 
 func newCA(t *testing.T, cluster string) *pki.CA {
@@ -224,7 +214,7 @@ func (c *testCluster) join(n *testNode) {
 func (c *testCluster) leader() *testNode {
 	c.t.Helper()
 	var got *testNode
-	eventually(c.t, "a leader", func() bool {
+	testwait.Until(c.t, "a leader", patience, func() bool {
 		for _, n := range c.nodes {
 			if n.Node != nil && n.IsLeader() && n.VerifyLeader(within(c.t)) == nil {
 				got = n
@@ -240,18 +230,14 @@ func (c *testCluster) leader() *testNode {
 // commands of these tests are safe to repeat.
 func (c *testCluster) onLeader(fn func(*testNode) error) {
 	c.t.Helper()
-	var err error
-	end := time.Now().Add(patience)
-	for {
-		if err = fn(c.leader()); err == nil {
-			return
-		}
+	testwait.Until(c.t, "the leader runs the command", patience, func() error {
+		err := fn(c.leader())
 		var nl *NotLeaderError
-		if !errors.As(err, &nl) && !errors.Is(err, ErrInDoubt) && !errors.Is(err, ErrClosed) || time.Now().After(end) {
+		if err != nil && !errors.As(err, &nl) && !errors.Is(err, ErrInDoubt) && !errors.Is(err, ErrClosed) {
 			c.t.Fatal(err)
 		}
-		time.Sleep(20 * time.Millisecond)
-	}
+		return err
+	})
 }
 
 func (c *testCluster) apply(cmd fsm.Command) (r fsm.Result) {

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // answer passes one heartbeat through the wrapped handler, as Raft's transport does.
@@ -102,7 +103,7 @@ func TestContactAfterAnElection(t *testing.T) {
 			if n.Node == nil {
 				continue
 			}
-			eventually(t, n.name+" is in the next term", func() bool {
+			testwait.Until(t, n.name+" is in the next term", patience, func() bool {
 				term, last, ok := n.Contact()
 				if !ok || term <= oldTerm {
 					return false

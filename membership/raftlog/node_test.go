@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
@@ -34,7 +35,7 @@ func TestLeaderCrash(t *testing.T) {
 	old := c.leader()
 	lead, changed := old.Leadership()
 	if !lead.Self || lead.ID != old.name || lead.Addr != old.addr {
-		eventually(t, "leadership of itself", func() bool {
+		testwait.Until(t, "leadership of itself", patience, func() bool {
 			old = c.leader()
 			lead, changed = old.Leadership()
 			return lead.Self
@@ -107,7 +108,10 @@ func TestNotLeaderAndNoQuorum(t *testing.T) {
 				follower = n
 			}
 		}
-		eventually(t, "the follower knows the leader", func() bool { id, _ := follower.Leader(); return id == leader.name })
+		testwait.Until(t, "the follower knows the leader", patience, func() bool {
+			id, _ := follower.Leader()
+			return id == leader.name
+		})
 		_, err := follower.Apply(within(t), settings.Set{Key: "x", Value: "1"})
 		var nl *NotLeaderError
 		if !errors.As(err, &nl) || nl.ID != leader.name || nl.Addr != leader.addr || errors.Is(err, fsm.ErrNoQuorum) {
@@ -128,7 +132,7 @@ func TestNotLeaderAndNoQuorum(t *testing.T) {
 			!errors.Is(err, fsm.ErrNoQuorum) {
 			t.Fatalf("apply without a majority: %v", err)
 		}
-		eventually(t, "the lonely leader steps down", func() bool { return !leader.IsLeader() })
+		testwait.Until(t, "the lonely leader steps down", patience, func() bool { return !leader.IsLeader() })
 		_, err = leader.Apply(within(t), settings.Set{Key: "y", Value: "1"})
 		if !errors.Is(err, fsm.ErrNoQuorum) || fsm.ExitCode(err) != 5 {
 			t.Fatalf("apply without a leader: %v", err)
@@ -159,7 +163,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 	}
 	for _, n := range c.nodes {
 		if n.Node != nil {
-			eventually(t, n.name+" has it all", func() bool { return value(n, "k29") == "v" })
+			testwait.Until(t, n.name+" has it all", patience, func() bool { return value(n, "k29") == "v" })
 			if err := n.Snapshot(within(t)); err != nil {
 				t.Fatal(err)
 			}
@@ -203,7 +207,7 @@ func TestConfigurationChanges(t *testing.T) {
 			}
 			return l.LeadershipTransfer(within(t), to.name)
 		})
-		eventually(t, "leadership moves", func() bool { id, _ := from.Leader(); return id == to.name })
+		testwait.Until(t, "leadership moves", patience, func() bool { id, _ := from.Leader(); return id == to.name })
 		if err := to.LeadershipTransfer(within(t), "n99"); !errors.Is(err, fsm.ErrNotFound) {
 			t.Fatalf("transfer to a stranger: %v", err)
 		}
@@ -294,7 +298,7 @@ func TestStoppedLeader(t *testing.T) {
 		if !ok || !errors.As(res.Err, &stop) {
 			t.Fatalf("%+v", res)
 		}
-		eventually(t, "leadership is transferred", func() bool {
+		testwait.Until(t, "leadership is transferred", patience, func() bool {
 			return leader.logs.FilterMessage("leader cannot apply Raft entries; transferring leadership").Len() == 1
 		})
 		if s := leader.Stats(); !strings.Contains(s.Stopped, "unknown command config/99") {
@@ -306,7 +310,9 @@ func TestStoppedLeader(t *testing.T) {
 		idx := leader.cluster.Index()
 		leader.stop()
 		leader.start()
-		eventually(t, "the entry is met again after a restart", func() bool { return leader.cluster.Err() != nil })
+		testwait.Until(t, "the entry is met again after a restart", patience, func() bool {
+			return leader.cluster.Err() != nil
+		})
 		if leader.cluster.Index() != idx {
 			t.Fatalf("index %d, was %d", leader.cluster.Index(), idx)
 		}
@@ -441,7 +447,7 @@ func TestRegisterMetrics(t *testing.T) {
 	}
 	c := start(t, 1, nil)
 	c.set("k", "v")
-	eventually(t, "metrics of raft and of boltdb", func() bool {
+	testwait.Until(t, "metrics of raft and of boltdb", patience, func() bool {
 		fams, err := reg.Gather()
 		if err != nil {
 			t.Fatal(err)

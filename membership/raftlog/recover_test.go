@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
@@ -74,7 +75,7 @@ func TestRecover(t *testing.T) {
 	}
 	other.life = 1
 	other.start()
-	eventually(t, "the recovered node leads", other.IsLeader)
+	testwait.Until(t, "the recovered node leads", patience, other.IsLeader)
 	if v := other.Configuration().Voters(); len(v) != 1 || v[0] != other.name || value(other, "k1") != "v1" {
 		t.Fatalf("voters %v, k1 = %q", v, value(other, "k1"))
 	}
@@ -142,7 +143,7 @@ func TestSeed(t *testing.T) {
 	}
 	other.life = 1
 	other.start()
-	eventually(t, "the node leads", other.IsLeader)
+	testwait.Until(t, "the node leads", patience, other.IsLeader)
 	if v := other.Configuration().Voters(); len(v) != 1 || v[0] != other.name || value(other, "k1") != "v1" {
 		t.Fatalf("voters %v, k1 = %q", v, value(other, "k1"))
 	}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // Hears returns exactly the leader and the voters that are alive.
@@ -12,12 +14,14 @@ func TestHears(t *testing.T) {
 		c := startInBubble(t, 3)
 		l := c.leader()
 		heard := func() []string { return slices.Sorted(slices.Values(l.Hears(2 * Fast.Heartbeat()))) }
-		eventually(t, "all three are heard", func() bool { return slices.Equal(heard(), []string{"n1", "n2", "n3"}) })
+		testwait.Until(t, "all three are heard", patience, func() bool {
+			return slices.Equal(heard(), []string{"n1", "n2", "n3"})
+		})
 
 		for _, n := range c.nodes {
 			if n != l {
 				n.stop()
-				eventually(t, "the silence of one is noticed",
+				testwait.Until(t, "the silence of one is noticed", patience,
 					func() bool { return len(heard()) == 2 && !slices.Contains(heard(), n.name) })
 				return
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
@@ -46,7 +47,7 @@ func TestFailedTransfersLeaveAWorkingLeader(t *testing.T) {
 					cancel()
 					time.Sleep(500 * time.Millisecond)
 				}
-				eventually(t, "the leader takes changes again", func() bool {
+				testwait.Until(t, "the leader takes changes again", patience, func() bool {
 					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 					defer cancel()
 					_, err := l.Apply(ctx, settings.Set{Key: "b", Value: "2"})
@@ -73,7 +74,7 @@ func TestLeadershipGoesToResponsiveVoter(t *testing.T) {
 			t.Errorf("to a stranger: %v", err)
 		}
 		rest[0].stop()
-		eventually(t, "its silence is noticed", func() bool {
+		testwait.Until(t, "its silence is noticed", patience, func() bool {
 			return len(l.trans.responsive([]string{rest[0].name}, l.raft.CurrentTerm(), Fast.Heartbeat())) == 0
 		})
 		if err := l.LeadershipTransfer(within(t), ""); err != nil {

@@ -18,7 +18,12 @@ import (
 	"go.uber.org/goleak"
 	"go.uber.org/zap/zaptest"
 	"pgregory.net/rapid"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
+
+// patience limits each wait for a condition.
+const patience = time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -63,17 +68,6 @@ func startWith(t *testing.T, h Handler) (*Server, string) {
 	go func() { defer close(done); s.Serve(ctx) }()
 	t.Cleanup(func() { cancel(); <-done })
 	return s, path
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for range 6000 {
-		if ok() {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatalf("never: %s", what)
 }
 
 func run(t *testing.T, c *Control, request func(Request)) chan error {
@@ -124,7 +118,11 @@ func TestWorkerRefusesWhatIsOlder(t *testing.T) {
 				t.Fatal(err)
 			}
 			if c.ok {
-				eventually(t, "obeyed", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return len(r.states) == 2 })
+				testwait.Until(t, "obeyed", patience, func() bool {
+					r.mu.Lock()
+					defer r.mu.Unlock()
+					return len(r.states) == 2
+				})
 				return
 			}
 			if err := ended(t, done); !errors.Is(err, ErrRefused) {
@@ -164,7 +162,11 @@ func TestNewerControlProcessWins(t *testing.T) {
 	if err := young.State(State{Stamp: Stamp{1, 1, 1}}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the young one is obeyed", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return len(r.states) == 1 })
+	testwait.Until(t, "the young one is obeyed", patience, func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return len(r.states) == 1
+	})
 }
 
 func TestLeaseWaitsForItsMinimumIndex(t *testing.T) {
@@ -184,7 +186,7 @@ func TestLeaseWaitsForItsMinimumIndex(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "two leases", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return len(r.ready) == 2 })
+	testwait.Until(t, "two leases", patience, func() bool { r.mu.Lock(); defer r.mu.Unlock(); return len(r.ready) == 2 })
 	if r.ready[0] || !r.ready[1] {
 		t.Fatalf("ready: %v, want false then true", r.ready)
 	}
@@ -414,7 +416,7 @@ func TestAMissingStateIsNoticed(t *testing.T) {
 			if err := again.State(states[2]); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the worker has all targets", func() bool {
+			testwait.Until(t, "the worker has all targets", patience, func() bool {
 				r.mu.Lock()
 				defer r.mu.Unlock()
 				return reflect.DeepEqual(r.last.Targets, states[2].Targets)
@@ -437,7 +439,11 @@ func TestWorkersOfTheFirstRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got struct{ Targets map[string]json.RawMessage }
-		eventually(t, "the state", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return len(r.states) == i+1 })
+		testwait.Until(t, "the state", patience, func() bool {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return len(r.states) == i+1
+		})
 		r.mu.Lock()
 		err := json.Unmarshal(r.last.Storage, &got)
 		r.mu.Unlock()

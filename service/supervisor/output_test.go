@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -8,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A daemon that keeps the output of its init script uses no space in run_dir, and is never blocked.
@@ -32,16 +35,11 @@ func TestOutputOfADaemonGoesToTheJournal(t *testing.T) {
 		"/fd/1"); err != nil || st.Mode().Type() != os.ModeNamedPipe {
 		t.Errorf("the daemon's output is not a pipe: %v, %v", st, err)
 	}
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	testwait.Until(t, "the output is in the journal", patience, func() (bool, string) {
 		b, _ := os.ReadFile(log.Name())
-		if strings.HasPrefix(string(b), "service db: output: \"ready for clients\"\n") &&
-			strings.Contains(string(b), "were dropped") {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatalf("the journal has %.200q", b)
-		}
-	}
+		return strings.HasPrefix(string(b), "service db: output: \"ready for clients\"\n") &&
+			strings.Contains(string(b), "were dropped"), fmt.Sprintf("%.200q", b)
+	})
 }
 
 // A stopped supervisor simulates an action that waits in the kernel and ignores SIGKILL.

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // A server runs until it receives a quit request, and later requests still return its exit status.
@@ -79,9 +81,5 @@ func TestActionIsKilledWhenTheClientDisconnects(t *testing.T) {
 	if err := <-ended; err == nil {
 		t.Error("it ended by itself")
 	}
-	for end := time.Now().Add(patience); lives(pid); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it runs on")
-		}
-	}
+	testwait.Until(t, "the action is killed", patience, func() bool { return !lives(pid) })
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // holdEnv makes the test binary run as the supervisor for the directory in its value.
@@ -101,26 +102,22 @@ func (s *service) sh(limit time.Duration, script string) Result {
 }
 
 // pid reads the pid that a script has written to a file.
-func (s *service) pid(file string) int {
+func (s *service) pid(file string) (pid int) {
 	s.t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+	testwait.Until(s.t, file+" has a pid", patience, func() (err error) {
 		b, _ := os.ReadFile(filepath.Join(s.Dir, file))
-		if n, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil {
-			return n
-		}
-	}
-	s.t.Fatalf("no pid in %s", file)
-	return 0
+		pid, err = strconv.Atoi(strings.TrimSpace(string(b)))
+		return err
+	})
+	return pid
 }
 
 // gone waits until the supervisor has exited.
 func (s *service) gone() {
 	s.t.Helper()
-	for end := time.Now().Add(patience); syscall.Kill(s.cmd.Process.Pid, 0) == nil; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			s.t.Fatal("the holder does not end")
-		}
-	}
+	testwait.Until(s.t, "the supervisor exits", patience, func() bool {
+		return syscall.Kill(s.cmd.Process.Pid, 0) != nil
+	})
 }
 
 func lives(pid int) bool { _, ok := proctree.Read(pid); return ok }
@@ -260,11 +257,10 @@ func TestAProcessWithoutItsFirstThread(t *testing.T) {
 		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		return string(b)
 	}
-	for end := time.Now().Add(patience); !strings.Contains(stat(), ") Z "); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("its first thread does not end: %s", stat())
-		}
-	}
+	testwait.Until(t, "the first thread exits", patience, func() (bool, string) {
+		now := stat()
+		return strings.Contains(now, ") Z "), now
+	})
 	if left, err := s.End(t.Context()); err != nil || len(left) > 0 {
 		t.Fatalf("end: %v, left %v", err, left)
 	}

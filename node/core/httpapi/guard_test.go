@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -246,13 +247,13 @@ func TestFloodDisplacesOnlyUnauthenticatedClients(t *testing.T) {
 	t.Parallel()
 	p := serve(t, long)
 	keep := []net.Conn{p.dial(t, true, slow), p.dial(t, false, "GET /welcome HTTP/1.1\r\nHost: x\r\n\r\n")}
-	for p.arriving.Len()+p.anonymous.Len() > 0 { // until the second one has been welcomed
-		time.Sleep(time.Millisecond)
-	}
+	testwait.Until(t, "the second client is welcomed", time.Minute, func() bool {
+		return p.arriving.Len()+p.anonymous.Len() == 0
+	})
 	first := p.dial(t, false, half)
-	for p.anonymous.Len() == 0 { // until it is counted, which makes it the oldest
-		time.Sleep(time.Millisecond)
-	}
+	testwait.Until(t, "the first client is counted as the oldest", time.Minute, func() bool {
+		return p.anonymous.Len() > 0
+	})
 	for range requests.PerSource + 10 {
 		p.dial(t, false, half)
 	}

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
@@ -106,16 +107,11 @@ func newTestLeader(t *testing.T, inc uint64) *testLeader {
 
 func (s *testLeader) wait(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for range 6000 {
+	testwait.Until(t, what, time.Minute, func() bool {
 		s.mu.Lock()
-		done := ok()
-		s.mu.Unlock()
-		if done {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatalf("never: %s", what)
+		defer s.mu.Unlock()
+		return ok()
+	})
 }
 
 func TestALeaseCountsFromTheSendOfItsRequest(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
@@ -91,14 +92,10 @@ func (r *rig) record() *record {
 // await runs the leader task until the condition holds.
 func (r *rig) await(what string, ok func() bool) {
 	r.t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		if r.tick(r.term); ok() {
-			return
-		}
-		if time.Now().After(end) {
-			r.t.Fatalf("timed out waiting until %s: %+v", what, r.record())
-		}
-	}
+	testwait.Until(r.t, what, time.Minute, func() (bool, string) {
+		r.tick(r.term)
+		return ok(), fmt.Sprintf("%+v", r.record())
+	})
 }
 
 func (r *rig) awaitRunning(n int32) {

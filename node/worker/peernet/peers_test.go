@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
@@ -139,9 +140,7 @@ func TestOnePortForSeveralProtocols(t *testing.T) {
 	if _, err := tls.Dial("tcp", ln.Addr().String(), peernet.NewTLS(dir, "c/1", time.Now, told).Client("n1")); err == nil {
 		t.Error("a protocol that nobody speaks is answered")
 	}
-	for end := time.Now().Add(time.Minute); logs.Len() == 0 && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
-	}
+	testwait.Until(t, "the refusal is logged", time.Minute, func() bool { return logs.Len() > 0 })
 	if logs.Len() != 1 {
 		t.Errorf("one caller was refused, and the log says %v", logs.All())
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -18,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/service/resource"
@@ -136,18 +138,11 @@ func TestAVolumeIsGivenBack(t *testing.T) {
 	s.mu.Lock()
 	s.down = false
 	s.mu.Unlock()
-	for end := time.Now().Add(patience); s.who() != ""; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it is never given back")
-		}
-	}
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		if owed, err := os.ReadDir(d.owed); err == nil && len(owed) == 0 {
-			return
-		} else if time.Now().After(end) {
-			t.Fatalf("it is given back again and again: %v %v", owed, err)
-		}
-	}
+	testwait.Until(t, "the volume is released", patience, func() bool { return s.who() == "" })
+	testwait.Until(t, "no release is pending", patience, func() (bool, string) {
+		owed, err := os.ReadDir(d.owed)
+		return err == nil && len(owed) == 0, fmt.Sprint(owed, err)
+	})
 }
 
 // slowSite is a site on which the attach of the volume "slow" does not return until release is closed.
@@ -322,11 +317,7 @@ func TestAVolumeIsGivenBackAfterAReboot(t *testing.T) {
 	wg.Go(func() { d.retryReleases(ctx, zaptest.NewLogger(t)) })
 	defer wg.Wait()
 	defer cancel()
-	for end := time.Now().Add(patience); x.who() != ""; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it is never given back")
-		}
-	}
+	testwait.Until(t, "the volume is released", patience, func() bool { return x.who() == "" })
 }
 
 // rootless is a fake node as seen by a user other than root.

@@ -27,6 +27,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -245,11 +246,9 @@ func (r *rig) own(seq uint64, stop string) {
 
 func (r *rig) until(what string, ok func() bool) {
 	r.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			r.t.Fatalf("not within %v: %s; it said %q", patience, what, r.words())
-		}
-	}
+	testwait.Until(r.t, what, patience, func() (bool, string) {
+		return ok(), fmt.Sprintf("%q", r.words())
+	})
 }
 
 func (r *rig) words() []string {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -81,14 +82,11 @@ func TestReplicationPortOpensWithoutABackingStore(t *testing.T) {
 	if _, err := w.openReplica(t.Context(), &desired{node: "n1"}, rec); err == nil {
 		t.Fatal("opened a replica whose backing store is missing")
 	}
-	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	testwait.Until(t, "the replication port is open", 30*time.Second, func() error {
 		conn, err := net.Dial("tcp", w.cfg.Listen.Replica)
 		if err == nil {
-			conn.Close()
-			return
+			_ = conn.Close()
 		}
-		if time.Now().After(end) {
-			t.Fatalf("the replication port is closed: %v", err)
-		}
-	}
+		return err
+	})
 }

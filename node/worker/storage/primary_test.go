@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target"
@@ -75,9 +76,7 @@ func TestResetOnAStandbyDrainsThePrimary(t *testing.T) {
 			}
 			other, written, reset := standby.export(memory), make(chan error, 1), make(chan error, 1)
 			go func() { written <- lun.WriteAt(t.Context(), make([]byte, 512), 0, 0) }()
-			for disk.Hits() == 0 {
-				time.Sleep(time.Millisecond)
-			}
+			testwait.Until(t, "the write reaches the disk", time.Minute, func() bool { return disk.Hits() > 0 })
 			go func() { reset <- other.TaskManagement(t.Context(), f, 0) }()
 			select {
 			case err := <-reset:
