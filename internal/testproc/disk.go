@@ -10,6 +10,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fs"
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // Disk controls a filesystem that can start returning EIO while it is in use, like a failing disk.
@@ -48,13 +50,8 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		err := s.Unmount()
-		for end := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(end); err = s.Unmount() {
-			time.Sleep(50 * time.Millisecond) // on a busy machine, a killed process keeps files open for a while
-		}
-		if err != nil {
-			t.Errorf("unmount %s: %v", dir, err)
-		}
+		// On a busy machine, a killed process keeps files open for a while.
+		testwait.Until(t, "unmount "+dir, 10*time.Second, s.Unmount)
 	})
 	return d
 }

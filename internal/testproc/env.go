@@ -1,17 +1,24 @@
 package testproc
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 )
 
-// ArtifactEnv is the environment variable that names the directory for test artifacts. The default
-// is a directory under os.TempDir.
+// ArtifactEnv is the environment variable that names the directory for the logs of failed tests. The
+// default is a directory under $TMPDIR.
 const ArtifactEnv = "BLOCKHOUSE_ARTEFACTS"
 
 // NoDiskWarning is the environment entry that keeps clusterd from warning about a filling disk, so
@@ -20,24 +27,17 @@ const NoDiskWarning = "BLOCKHOUSE_NO_DISK_WARNING=1"
 
 var artifacts sync.Map // testing.TB → string
 
-// ArtifactDir returns the test's directory for logs and captures. The directory is removed if the
-// test passes. If the test fails, the directory is kept and its path is logged. Every call with the
-// same t returns the same directory.
+// ArtifactDir returns the test's directory for logs and captures, which is removed when the test ends.
+// If the test has failed, the logs in the directory are copied first, and the path of the copy is
+// logged. Every call with the same t returns the same directory.
 func ArtifactDir(t testing.TB) string {
 	t.Helper()
 	if d, ok := artifacts.Load(t); ok {
 		return d.(string)
 	}
-	root := os.Getenv(ArtifactEnv)
-	if root == "" {
-		root = filepath.Join(os.TempDir(), fmt.Sprintf("blockhouse-artefacts-%d", os.Getuid()))
-	}
-	if err := os.MkdirAll(root, 0o755); err != nil {
-		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtifactEnv)
-	}
-	dir, err := os.MkdirTemp(root, strings.Map(fileRune, t.Name())+"-")
+	dir, err := os.MkdirTemp("", strings.Map(fileRune, t.Name())+"-")
 	if err != nil {
-		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtifactEnv)
+		t.Fatalf("create artifact directory: %v", err)
 	}
 	// A guest's hostfs and child processes with another UID must be able to read the directory.
 	if err := os.Chmod(dir, 0o755); err != nil {
@@ -50,15 +50,59 @@ func ArtifactDir(t testing.TB) string {
 	t.Cleanup(func() {
 		artifacts.Delete(t)
 		if t.Failed() {
-			t.Logf("artifacts kept in %s", dir)
-			return
+			standard := filepath.Join(testreaper.SharedTempDir(), fmt.Sprintf("blockhouse-artefacts-%d", os.Getuid()))
+			kept := filepath.Join(cmp.Or(os.Getenv(ArtifactEnv), standard), filepath.Base(dir))
+			if err := copyLogs(kept, dir); err != nil {
+				t.Errorf("keep the logs: %v; set %s to a writable directory", err, ArtifactEnv)
+			}
+			t.Logf("the logs of %s are kept in %s", dir, kept)
 		}
 		if err := os.RemoveAll(dir); err != nil {
 			t.Errorf("remove artifacts: %v", err)
 		}
-		_ = os.Remove(root) // succeeds only if it is empty
 	})
 	return dir
+}
+
+// copyLogs copies the logs below a directory, with their relative paths.
+func copyLogs(to, from string) error {
+	return filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() || !isLog(path) {
+			return nil //nolint:nilerr // a test may have broken a disk, and the other logs are still useful
+		}
+		source, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer source.Close()
+		path = filepath.Join(to, strings.TrimPrefix(path, from))
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return err
+		}
+		target, err := os.Create(path)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(target, source)
+		return errors.Join(err, target.Close())
+	})
+}
+
+// isLog reports whether a file is a log, a packet capture or a screenshot.
+func isLog(path string) bool {
+	switch filepath.Ext(path) {
+	case ".txt", ".pcapng", ".png":
+		return true
+	case ".log": // the binary write logs of snapshots have this extension too
+		f, err := os.Open(path)
+		if err != nil {
+			return false
+		}
+		defer f.Close()
+		start, err := io.ReadAll(io.LimitReader(f, 64))
+		return err == nil && !slices.Contains(start, 0)
+	}
+	return false
 }
 
 var sbinDirs = []string{"/usr/local/sbin", "/usr/sbin", "/sbin"}

@@ -9,8 +9,8 @@ import (
 )
 
 // Indirect prepares for children that the code under test starts, instead of Start. Those children
-// must write to Log and have Env in their environment. They are then killed when the test binary
-// exits, and the test fails if they log a data race or a violated invariant.
+// must write to Log and have Env in their environment. The test then fails if they log a data
+// race or a violated invariant.
 type Indirect struct {
 	Log *os.File
 	Env []string
@@ -20,14 +20,11 @@ type Indirect struct {
 // the tail of the log is printed.
 func NewIndirect(t testing.TB, name, dir string) Indirect {
 	t.Helper()
-	if err := reaperStart(); err != nil {
-		t.Fatal(err)
-	}
 	log, err := createLog(dir, name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	in := Indirect{Log: log, Env: []string{NoDiskWarning, ownerMark}}
+	in := Indirect{Log: log, Env: []string{NoDiskWarning}}
 	t.Cleanup(func() {
 		_ = log.Close() // the log is unbuffered
 		checkLog(t, log.Name())

@@ -5,10 +5,8 @@
 // the test passed, failed or panicked, or its binary was killed. A process is addressed only by the
 // PID or process group that Start received, never by its name.
 //
-// Two mechanisms kill a child if the test binary dies without running its cleanups: the
-// parent-death signal, and a reaper (see reaper.go) that kills whole groups. The signal alone is
-// not enough, because it reaches only the direct child, and because the kernel clears it when a
-// child changes credentials, as nsenter and unshare do.
+// If the test binary dies without running its cleanups, a child receives the parent-death signal,
+// and package testreaper removes all other processes, the loop devices and the temporary files.
 package testproc
 
 import (
@@ -122,12 +120,9 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 		return nil, err
 	}
 	defer logFile.Close() // the child has its own descriptor
-	if err := reaperStart(); err != nil {
-		return nil, err
-	}
 	cmd := exec.Command(prog, s.Args[1:]...)
 	cmd.Args[0] = s.Args[0]
-	cmd.Env = append(append(os.Environ(), NoDiskWarning, ownerMark), s.Env...)
+	cmd.Env = append(append(os.Environ(), NoDiskWarning), s.Env...)
 	cmd.Dir = s.Dir
 	if s.Stdin != nil {
 		cmd.Stdin = s.Stdin
@@ -147,7 +142,6 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 		err := cmd.Start()
 		if err == nil {
 			p.pid = cmd.Process.Pid
-			err = reaperAdd(p.pid)
 		}
 		started <- err
 		if p.pid != 0 {
@@ -156,9 +150,6 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 		}
 	}()
 	if err := <-started; err != nil {
-		if p.pid != 0 {
-			err = errors.Join(err, p.Close())
-		}
 		return nil, err
 	}
 	return p, nil
@@ -340,7 +331,6 @@ func (p *Proc) Stop() error { return p.end(p.grace) }
 func (p *Proc) Close() error {
 	p.once.Do(func() {
 		p.endErr = p.end(p.grace)
-		reaperDel(p.pid)
 		p.endMu.Lock()
 		defer p.endMu.Unlock()
 		if p.ended() {

@@ -1,30 +1,28 @@
 package testproc
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
-func TestMain(m *testing.M) {
-	if os.Getenv("TESTPROC_VICTIM") != "" {
-		os.Exit(m.Run()) // killed on purpose; see TestChildrenDieWithTheTestBinary
-	}
-	goleak.VerifyTestMain(m)
-}
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const long = 30 * time.Second
 
@@ -40,12 +38,7 @@ func alive(pid int) bool {
 
 func awaitGone(t *testing.T, pid int) {
 	t.Helper()
-	for end := time.Now().Add(long); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if !alive(pid) {
-			return
-		}
-	}
-	t.Errorf("pid %d is still alive", pid)
+	testwait.Until(t, fmt.Sprint("the exit of process ", pid), long, func() bool { return !alive(pid) })
 }
 
 func TestOutputAndExitCode(t *testing.T) {
@@ -106,11 +99,7 @@ func TestFreezeAndThaw(t *testing.T) {
 	if err := p.Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(long); len(p.Output()) == before; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("thawed process writes nothing")
-		}
-	}
+	testwait.Until(t, "output of the thawed process", long, func() bool { return len(p.Output()) > before })
 	if err := p.Freeze(); err != nil { // the cleanup must handle a frozen process
 		t.Fatal(err)
 	}
@@ -164,59 +153,6 @@ func TestStopIsGentle(t *testing.T) {
 	}
 }
 
-// TestVictim is not a real test. It runs in a separate process, which its parent kills.
-func TestVictim(t *testing.T) {
-	how := os.Getenv("TESTPROC_VICTIM")
-	OnlyIf(t, how != "", "child process of TestChildrenDieWithTheTestBinary")
-	// The child stays in the group without the environment, and the worker does the opposite.
-	p := sh(t, `trap '' TERM; env -i sleep 600 & setsid sh -c 'echo child $0 worker $$; for _ in $(seq 90); do sleep 1; done' $! &
-wait; sleep 600`)
-	m := p.MustWaitFor(t, `^child (\d+) worker (\d+)$`, long)
-	fmt.Printf("pids %d %s %s\n", p.PID(), m[1], m[2])
-	if how == "panic" {
-		panic("on purpose")
-	}
-	time.Sleep(time.Hour)
-}
-
-func TestChildrenDieWithTheTestBinary(t *testing.T) {
-	t.Parallel()
-	for _, how := range []string{"kill", "panic"} {
-		t.Run(how, func(t *testing.T) {
-			t.Parallel()
-			cmd := exec.Command(os.Args[0], "-test.run=^TestVictim$", "-test.v")
-			cmd.Env = append(os.Environ(), "TESTPROC_VICTIM="+how, "TMPDIR="+t.TempDir(), ArtifactEnv+"=")
-			out, err := cmd.StdoutPipe()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := cmd.Start(); err != nil {
-				t.Fatal(err)
-			}
-			var leader, child, worker int
-			for s := bufio.NewScanner(out); s.Scan(); {
-				if k, _ := fmt.Sscanf(s.Text(), "pids %d %d %d", &leader, &child, &worker); k == 3 {
-					break
-				}
-			}
-			if leader == 0 || child == 0 {
-				t.Fatal("the victim named no processes")
-			}
-			if how == "kill" {
-				if err := cmd.Process.Kill(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if err := cmd.Wait(); err == nil {
-				t.Error("the victim ended well")
-			}
-			awaitGone(t, leader)
-			awaitGone(t, child)
-			awaitGone(t, worker)
-		})
-	}
-}
-
 // recorder is a fake testing.TB that records failures.
 type recorder struct {
 	testing.TB
@@ -235,7 +171,7 @@ func (r *recorder) end() {
 	}
 }
 
-func TestArtifactsStayOnFailureOnly(t *testing.T) {
+func TestOnlyTheLogsOfAFailedTestAreKept(t *testing.T) {
 	root := t.TempDir()
 	t.Setenv(ArtifactEnv, root)
 	for _, fail := range []bool{false, true} {
@@ -244,14 +180,25 @@ func TestArtifactsStayOnFailureOnly(t *testing.T) {
 		if err := p.Wait(long); err != nil {
 			t.Fatal(err)
 		}
+		dir := ArtifactDir(r)
+		if err := os.CopyFS(dir, fstest.MapFS{"disk.img": {}, "data/map.log": {Data: []byte("MAP\x00")}}); err != nil {
+			t.Fatal(err)
+		}
 		r.failed = fail
 		r.end()
-		left, err := filepath.Glob(filepath.Join(root, "*", "talker-*.log"))
+		left, err := filepath.Glob(filepath.Join(root, "*", "*"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if kept := len(left) == 1; kept != fail {
-			t.Errorf("failed = %v: artefacts left: %v", fail, left)
+		var want []string
+		if fail {
+			want = []string{filepath.Join(root, filepath.Base(dir), filepath.Base(p.LogPath()))}
+		}
+		if !slices.Equal(left, want) {
+			t.Errorf("failed = %v: kept %v, want %v", fail, left, want)
+		}
+		if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("failed = %v: %s still exists: %v", fail, dir, err)
 		}
 		if told := strings.Contains(r.log.String(), "last words"); told != fail {
 			t.Errorf("failed = %v: log %q", fail, r.log.String())

@@ -7,6 +7,8 @@
 // the time of one daemon, and a test can stand still for seconds behind a CPU-bound test of
 // another package. Unlike setsid(1), this command forwards signals, so Ctrl-C stops the tests.
 //
+// It also removes what the program leaves behind, even if the program does not use internal/testreaper.
+//
 // Its last line of output is the CPU time of the program and of all descendants that have exited,
 // which internal/cmd/testsum adds up for each package.
 package main
@@ -21,11 +23,17 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 )
 
 func main() {
 	if len(os.Args) < 2 {
 		fmt.Fprintln(os.Stderr, "usage: newsession PROGRAM [ARGUMENT...]")
+		os.Exit(2)
+	}
+	if err := testreaper.Start(); err != nil {
+		fmt.Fprintln(os.Stderr, "newsession:", err)
 		os.Exit(2)
 	}
 	signals := make(chan os.Signal, 1)
