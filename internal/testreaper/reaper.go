@@ -35,7 +35,8 @@ const (
 
 	// The mark is also the soft limit on file locks, a random number from firstMark up. Linux does
 	// not enforce that limit, and a process keeps it when it clears its environment, changes its
-	// user or daemonizes. Only a login resets it, and su and runuser keep the environment.
+	// user or daemonizes. Only su and runuser reset it, so the reaper also kills the processes that
+	// have ownerEnv, and the children of all processes that it kills.
 	markLimit = unix.RLIMIT_LOCKS
 	firstMark = 1 << 62
 
@@ -114,12 +115,18 @@ func makeRoot() (string, error) {
 	}
 }
 
+// resolve returns the absolute path of a directory without symbolic links. The directory need not exist.
 func resolve(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err
 	}
-	return filepath.EvalSymlinks(dir)
+	resolved, err := filepath.EvalSymlinks(dir)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return resolved, err
+	}
+	parent, err := resolve(filepath.Dir(dir))
+	return filepath.Join(parent, filepath.Base(dir)), err
 }
 
 func startReaper(owner, root string) error {
@@ -189,7 +196,7 @@ func SharedTempDir() string {
 }
 
 // Claim makes the reaper treat a path outside the root like the root. The path must not exist yet,
-// and its name must be one that no other program uses. Its parent must exist.
+// and its name must be one that no other program uses.
 func Claim(path string) error {
 	if root() == "" {
 		return fmt.Errorf("claim %s: %s is not set; call testreaper.Start first", path, ownerEnv)

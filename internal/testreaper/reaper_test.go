@@ -163,9 +163,10 @@ func (v *victim) end(how string) {
 
 func TestProcessesAndFilesAreRemoved(t *testing.T) {
 	t.Parallel()
-	// The second process has only the environment, as after su.
+	// The second process has only the environment, as after su. The third has only its parent, as after su -l.
 	const script = `daemon
 setsid prlimit --locks=unlimited sleep 600 >/dev/null 2>&1 & echo process $!
+(env -i setsid sh -c 'prlimit --locks=unlimited sh -c "echo process \$\$; exec sleep 600 >&-" & exec >&-; wait' 2>&- &) | cat
 mkdir -p locked/below; touch locked/below/file $CLAIMED/file; chmod 0 locked/below; chmod 500 locked`
 	for _, how := range []string{"SIGKILL", "SIGTERM", "SIGINT", "panic", "fail", "pass"} {
 		t.Run(how, func(t *testing.T) {

@@ -3,6 +3,7 @@ package testreaper
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,12 +24,13 @@ type remains struct {
 	variable string   // the entry in their environment
 	paths    []string // the claimed paths and the root
 
+	processes  map[int]int         // the descriptors of the processes by PID
 	namespaces map[string]*os.File // the mount namespaces of the processes, by the text of their link
 	loops      map[string]*os.File // the loop devices by name; an open device cannot get another file
 }
 
 func (r *remains) remove() error {
-	r.namespaces, r.loops = map[string]*os.File{}, map[string]*os.File{}
+	r.processes, r.namespaces, r.loops = map[int]int{}, map[string]*os.File{}, map[string]*os.File{}
 	var errs []error
 	// One scan can miss a process whose parent forks and exits during the scan.
 	for start, emptyScans := time.Now(), 0; emptyScans < 2; {
@@ -76,42 +78,77 @@ func read(elements ...string) string {
 	return string(text)
 }
 
+// The fields of proc_pid_stat(5), counted from the state.
+const (
+	parentField  = 1
+	flagsField   = 6
+	pendingField = 28
+)
+
+// statField returns a number from /proc/PID/stat, or 0 if the process has disappeared.
+func statField(pid string, field int) int {
+	stat := read("/proc", pid, "stat")
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	if len(fields) <= field {
+		return 0
+	}
+	n, _ := strconv.Atoi(fields[field])
+	return n
+}
+
 // exiting reports whether a process has been killed or has begun to exit. Such a process keeps its
 // descriptors forever if one of its threads waits for a FUSE filesystem that the process serves.
 func exiting(pid string) bool {
-	const flagsField, pendingField, flagExiting = 6, 28, 4 // proc_pid_stat(5), counted from the state
-	stat := read("/proc", pid, "stat")
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-	if len(fields) <= pendingField {
-		return false
-	}
-	flags, _ := strconv.ParseUint(fields[flagsField], 10, 64)
-	pending, _ := strconv.ParseUint(fields[pendingField], 10, 64)
-	return flags&flagExiting != 0 || pending&(1<<(unix.SIGKILL-1)) != 0
+	const flagExiting = 4 // PF_EXITING
+	return statField(pid, flagsField)&flagExiting != 0 || statField(pid, pendingField)&(1<<(unix.SIGKILL-1)) != 0
 }
 
-// kill sends SIGKILL to the marked processes that have not exited, and returns their IDs.
-func (r *remains) kill() (live []int) {
+// runs reports whether the process of a descriptor has not exited.
+func runs(pidfd int) bool {
+	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, 0)
+	return n <= 0
+}
+
+// kill sends SIGKILL to the owner's processes that have not exited, and returns their IDs.
+func (r *remains) kill() []int {
+	for r.stopProcesses() { // a child loses its parent when that is killed, so all are found first
+	}
+	for pid, fd := range r.processes {
+		if !runs(fd) {
+			_ = unix.Close(fd)
+			delete(r.processes, pid)
+			continue
+		}
+		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // the next call shows the result
+	}
+	return slices.Sorted(maps.Keys(r.processes))
+}
+
+// stopProcesses adds the marked processes and the children of r.processes to r.processes, and stops
+// them. It reports whether it has found any.
+func (r *remains) stopProcesses() (found bool) {
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
+		if _, known := r.processes[pid]; known || err != nil {
 			continue
 		}
-		// The descriptor is opened before the mark is read, so a reused PID gets no signal.
+		// The descriptor is opened before the process is examined, so a reused PID gets no signal.
 		fd, err := unix.PidfdOpen(pid, 0)
 		if err != nil {
 			continue
 		}
-		exited, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-		if dir := "/proc/" + entry.Name(); exited <= 0 && r.marked(dir) {
-			r.holdNamespace(dir + "/ns/mnt")
-			_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // the next scan shows the result
-			live = append(live, pid)
+		dir := "/proc/" + entry.Name()
+		parent, isChild := r.processes[statField(entry.Name(), parentField)]
+		if ours := isChild && runs(parent) || r.marked(dir); !ours || !runs(fd) {
+			_ = unix.Close(fd)
+			continue
 		}
-		_ = unix.Close(fd)
+		r.holdNamespace(dir + "/ns/mnt")
+		_ = unix.PidfdSendSignal(fd, unix.SIGSTOP, nil, 0) // the process may just have exited
+		r.processes[pid], found = fd, true
 	}
-	return live
+	return found
 }
 
 func (r *remains) marked(proc string) bool {
