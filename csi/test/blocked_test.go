@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // kubeletTimeout is how long the kubelet waits for a call.
@@ -62,7 +63,9 @@ func (k *kubelet) replacePlugin() {
 	k.t.Helper()
 	k.MustRun(`cd /sys/fs/cgroup/pod; cat cgroup.threads >/run/threads; echo 1 >cgroup.kill
 while grep -qxFf /run/threads cgroup.threads; do sleep 0.2; done`)
-	eventually(k.t, func() error { return errOf(k.NodeGetInfo(k.t.Context(), &csi.NodeGetInfoRequest{})) })
+	testwait.Until(k.t, "the plugin responds", patience, func() error {
+		return errOf(k.NodeGetInfo(k.t.Context(), &csi.NodeGetInfoRequest{}))
+	})
 }
 
 // filesystems returns an ext4 and an XFS claim that pods on the first node use.
@@ -137,7 +140,7 @@ func TestPathlessFilesystems(t *testing.T) {
 	for _, v := range claims {
 		must(t, s.controller.detach(v, k.id))
 	}
-	eventually(t, func() error { return count(t, s.cluster, api.PathHosts, 0) })
+	testwait.Until(t, "no host remains", patience, func() error { return count(t, s.cluster, api.PathHosts, 0) })
 	must(t, errOf(s.Net.Hub().Run("nft", "delete table ip cut")))
 	k.awaitWriter("failed")
 	k.stopWriter()

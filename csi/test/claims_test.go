@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -24,7 +25,7 @@ func provision(t testing.TB, quarter func(*cluster.Cluster)) {
 	for i := range 101 { // the first creation connects to a live node
 		v := newClaim(fmt.Sprint("pvc-", i), "ext4")
 		v.parameters = nil
-		eventually(t, func() error { return s.create(v) })
+		testwait.Until(t, "the volume is created", patience, func() error { return s.create(v) })
 		if i%25 == 0 {
 			quarter(c)
 		}

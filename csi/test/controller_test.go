@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -67,7 +68,7 @@ func attachments(t *testing.T, _ *cluster.Cluster, s *sidecar) {
 		}
 		refused(t, errOf(s.attach(v, absentNode("extra"))), codes.FailedPrecondition)
 		refused(t, s.delete(v), codes.FailedPrecondition)
-		eventually(t, func() error { return s.detach(v, "") })
+		testwait.Until(t, "the volume is detached", patience, func() error { return s.detach(v, "") })
 		must(t, s.delete(v))
 	}
 }
@@ -110,7 +111,7 @@ func limitedClones(t *testing.T, c *cluster.Cluster, s *sidecar) {
 		administer(t, c, "volume wait k8s."+v.name)
 		must(t, s.delete(v))
 	}
-	eventually(t, func() error { return s.delete(source) })
+	testwait.Until(t, "the source is deleted", patience, func() error { return s.delete(source) })
 }
 
 func tokens(t *testing.T, c *cluster.Cluster, s *sidecar) {
@@ -189,7 +190,7 @@ func replacedClaim(t *testing.T, c *cluster.Cluster, s *sidecar) {
 		t.Fatal("the new claim has the deleted volume")
 	}
 	must(t, errors.Join(s.deleteSnapshot(snapshot), s.delete(restored)))
-	eventually(t, func() error { return count(t, c, api.PathVolumes, 0) })
+	testwait.Until(t, "no volume remains", patience, func() error { return count(t, c, api.PathVolumes, 0) })
 }
 
 // bareHandle deletes a PersistentVolume whose handle has no owner.
@@ -210,10 +211,12 @@ func readersAndWriter(t *testing.T, _ *cluster.Cluster, s *sidecar) {
 	filesystem.id = device.id
 	for _, order := range [][2]*claim{{device, filesystem}, {filesystem, device}} {
 		for _, node := range []string{"worker0", "worker1"} {
-			eventually(t, func() error { return errOf(s.attach(order[0], absentNode(node))) })
+			testwait.Until(t, "the volume is attached", patience, func() error {
+				return errOf(s.attach(order[0], absentNode(node)))
+			})
 			refused(t, errOf(s.attach(order[1], absentNode("extra"))), codes.AlreadyExists)
 		}
-		eventually(t, func() error { return s.detach(device, "") })
+		testwait.Until(t, "the volume is detached", patience, func() error { return s.detach(device, "") })
 	}
 	must(t, s.delete(device))
 }
@@ -269,7 +272,7 @@ func deniedNode(t *testing.T, c *cluster.Cluster, s *sidecar) {
 	expectRevoked(tenant, http.MethodDelete, api.PathHosts+"/"+a.Host, false)
 	must(t, errOf(api.Delete(t.Context(), c.Leader().API(), api.PathHosts+"/"+a.Host)))
 	expectRevoked(node, http.MethodGet, api.PathDisks, true)
-	eventually(t, func() error { return s.delete(v) })
+	testwait.Until(t, "the volume is deleted", patience, func() error { return s.delete(v) })
 }
 
 // removedNodes lets the records of the earlier scenarios' nodes expire, and then uses one of those nodes again.
@@ -278,7 +281,7 @@ func removedNodes(t *testing.T, c *cluster.Cluster, s *sidecar) {
 	v := newClaim("kept", "block")
 	must(t, errors.Join(s.create(v), errOf(s.attach(v, absentNode("current")))))
 	s.restart("--host-retention=1s")
-	eventually(t, func() error { return count(t, c, hosts, 1) })
+	testwait.Until(t, "one host remains", patience, func() error { return count(t, c, hosts, 1) })
 	s.expectNodes(v, absentNode("current"))
 	must(t, errors.Join(s.detach(v, ""), errOf(s.attach(v, absentNode("former"))), s.detach(v, ""), s.delete(v)))
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // TestData checks the contents of volumes, which csi-sanity never reads.
@@ -49,7 +50,7 @@ func (s *site) growAndClone(kind string) {
 	k.startWriter(v, "before")
 	k.MustRun("kill -9 $(cat /run/plugin.pid)")
 	must(t, s.controller.expand(v, 2*v.size))
-	eventually(t, func() error { return k.expand(v) })
+	testwait.Until(t, "the volume is expanded", patience, func() error { return k.expand(v) })
 	k.expectSize(v, 2*v.size)
 	written := k.acknowledged()
 	snapshot, err := s.controller.snapshot(v, kind)

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/lab"
 )
@@ -135,7 +136,7 @@ func (s *site) startPlugin(g *lab.Guest, i int, off mutation.Rule) *kubelet {
 
 func (k *kubelet) awaitClean(t testing.TB) {
 	t.Helper()
-	eventually(t, func() error {
+	testwait.Until(t, "the node is clean", patience, func() error {
 		if now, err := k.Run(traces); err != nil || now != k.clean {
 			return errors.Join(err, fmt.Errorf("left on %s:\n%s", k.Name(), now))
 		}

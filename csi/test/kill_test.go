@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -80,7 +81,7 @@ func TestKilledController(t *testing.T) {
 				s.start()
 				kills++
 			}
-			eventually(t, call)
+			testwait.Until(t, "the repeated call succeeds", patience, call)
 		})
 	}
 	if kills < 20 {
@@ -96,7 +97,7 @@ func lifeOfVolume(t *testing.T, c *cluster.Cluster, s *sidecar, name string, do 
 	expect := func(path string, want int, call func() error) {
 		t.Helper()
 		do(call)
-		eventually(t, func() error { return count(t, c, path, want) })
+		testwait.Until(t, "the count of "+path, patience, func() error { return count(t, c, path, want) })
 	}
 	expect(api.PathVolumes+"?q=limits.iops=1000", 1, func() error { return s.create(v) })
 	expect(api.PathDisks, 1, func() error { return errOf(s.attach(v, absentNode("worker"))) })
@@ -157,13 +158,13 @@ func TestKilledNodePlugin(t *testing.T) {
 				kills++
 			}
 			if complete {
-				eventually(t, func() error { return k.stage(v) })
+				testwait.Until(t, "the volume is staged", patience, func() error { return k.stage(v) })
 				k.MustRun("mountpoint " + v.staging() + "; date >" + v.staging() + "/file")
 				if k.interrupt(step, k.unstage, v) {
 					kills++
 				}
 			}
-			eventually(t, func() error { return k.unstage(v) })
+			testwait.Until(t, "the volume is unstaged", patience, func() error { return k.unstage(v) })
 			k.awaitClean(t)
 			must(t, errors.Join(s.controller.detach(v, k.id), s.controller.delete(v)))
 		}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // podPatience limits the waits for Kubernetes, whose nodes are slow guests.
@@ -50,15 +52,16 @@ func (a *kubeAdmin) sh(script string) string {
 	return out
 }
 
-// until repeats f until it succeeds.
+// until repeats f until it succeeds. It pauses after a failure, because kubectl takes much CPU time.
 func (a *kubeAdmin) until(f func() error) {
 	a.t.Helper()
-	for end := time.Now().Add(podPatience); ; time.Sleep(2 * time.Second) {
-		if err := f(); err == nil || time.Now().After(end) {
-			must(a.t, err)
-			return
+	testwait.Until(a.t, "the step succeeds", podPatience, func() error {
+		err := f()
+		if err != nil {
+			time.Sleep(2 * time.Second)
 		}
-	}
+		return err
+	})
 }
 
 // await repeats a script until it succeeds.

@@ -80,16 +80,6 @@ func refused(t testing.TB, err error, want codes.Code) {
 	t.Log(status.Convert(err).Message())
 }
 
-func eventually(t testing.TB, f func() error) {
-	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
-		if err := f(); err == nil || time.Now().After(end) {
-			must(t, err)
-			return
-		}
-	}
-}
-
 // connect returns a connection whose calls wait until the plugin runs.
 func connect(t testing.TB, dial func(context.Context, string) (net.Conn, error)) *grpc.ClientConn {
 	t.Helper()
