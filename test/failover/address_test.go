@@ -152,7 +152,7 @@ func (g *guest) awaitWrite(r *rig) (pause time.Duration) {
 }
 
 // TestTargetAddress moves a target with three LUNs more often than a back-off would allow, and then
-// loses its primary in three ways.
+// kills its primary. In the soak tier, the primary also freezes and loses power.
 func TestTargetAddress(t *testing.T) {
 	r := newRig(t, 3, 3)
 	for address, want := range map[string]string{
@@ -184,15 +184,19 @@ func TestTargetAddress(t *testing.T) {
 			t.Fatalf("%s still has the address", from.Name)
 		}
 	}
-	lost := r.primary()
-	lost.Signal(syscall.SIGSTOP)
-	measure("frozen node")
-	lost.Signal(syscall.SIGCONT)
-	for _, event := range []string{"killed node", "power loss"}[:min(2, testproc.Count(t, 1))] {
+	events := []string{"killed node"}
+	if testproc.Selected(t, testproc.Soak) {
+		frozen := r.primary()
+		frozen.Signal(syscall.SIGSTOP)
+		measure("frozen node")
+		frozen.Signal(syscall.SIGCONT)
+		events = append(events, "power loss")
+	}
+	for _, event := range events {
 		r.healthy(2 * time.Minute)
 		r.adm("status --check", "")
 		measure("return of a node")
-		lost = r.primary()
+		lost := r.primary()
 		if event == "power loss" {
 			r.port[lost.Name].Down()
 		}
@@ -321,6 +325,7 @@ func (r *rig) addressLeaves(from *cluster.Node) func() (bool, string) {
 
 // TestAddressExpiryIsMissed checks that a frozen node keeps the address if the address has no lifetime.
 func TestAddressExpiryIsMissed(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	r := newStoppedRig(t, 3, 3)
 	for _, n := range r.Nodes {
 		n.Env = append(n.Env, testproc.MutationEnv+"="+string(mutation.AddressExpires))

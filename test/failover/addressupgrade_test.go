@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
@@ -14,6 +15,7 @@ import (
 // TestFloatingPortalThroughUpgrade upgrades a cluster of release 0.3.0 under load, while a host is
 // registered through a portal with the takeover mode serve.
 func TestFloatingPortalThroughUpgrade(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	r := newStoppedRig(t, 3, 3)
 	old := release.Find(t, "0.3.0").Bin(t)
 	for _, n := range r.Nodes {

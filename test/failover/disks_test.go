@@ -189,7 +189,7 @@ func TestBadDisks(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	r := newRigOnBadDisks(t)
 	for _, f := range diskFaults {
-		for i := range 2 * testproc.Count(t, 1) {
+		for i := range max(variants, 2*testproc.Count(t, 1)) {
 			r.runFault(f, i)
 		}
 	}

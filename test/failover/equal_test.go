@@ -90,7 +90,11 @@ var mishaps = []mishap{
 // The loss of unflushed data in a power failure is tested in test/sim/replica and block/replica.
 func TestReplicasAreEqual(t *testing.T) {
 	r := newRig(t, 3, 3)
-	for i := range testproc.Count(t, 3) {
+	few := 3 // TestFailover and TestMatrix also kill processes
+	if testproc.Selected(t, testproc.Soak) {
+		few = len(mishaps)
+	}
+	for i := range testproc.Count(t, few) {
 		m := mishaps[i%len(mishaps)]
 		n := r.Nodes[r.rnd.IntN(len(r.Nodes))]
 		r.led.Load(4, 2, 2*time.Millisecond)

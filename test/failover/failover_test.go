@@ -19,19 +19,22 @@ type kind struct {
 	name string
 	// p50 and p99 are the goals for how long the client's I/O may stall.
 	p50, p99 time.Duration
-	do       func(r *rig, n *cluster.Node, i int) (undo func())
+	// few is the number of faults below the soak tier. A kind with a short goal needs three, so that
+	// one slow fault does not decide its median.
+	few int
+	do  func(r *rig, n *cluster.Node, i int) (undo func())
 }
 
 var kinds = []kind{
-	{"handover", 100 * time.Millisecond, 300 * time.Millisecond, func(r *rig, n *cluster.Node, _ int) func() {
+	{"handover", 100 * time.Millisecond, 300 * time.Millisecond, 3, func(r *rig, n *cluster.Node, _ int) func() {
 		r.handover("")
 		return nil
 	}},
-	{"worker killed", 500 * time.Millisecond, 1500 * time.Millisecond, func(r *rig, n *cluster.Node, _ int) func() {
+	{"worker killed", 500 * time.Millisecond, 1500 * time.Millisecond, 3, func(r *rig, n *cluster.Node, _ int) func() {
 		r.signal(n, syscall.SIGKILL)
 		return nil
 	}},
-	{"node lost", 3500 * time.Millisecond, 6 * time.Second, func(r *rig, n *cluster.Node, i int) func() {
+	{"node lost", 3500 * time.Millisecond, 6 * time.Second, 2, func(r *rig, n *cluster.Node, i int) func() {
 		if i%2 == 0 {
 			r.port[n.Name].Down()
 			return r.port[n.Name].Up
@@ -39,7 +42,7 @@ var kinds = []kind{
 		n.PowerCut()
 		return n.Start
 	}},
-	{"reboot", 3500 * time.Millisecond, 6 * time.Second, func(r *rig, n *cluster.Node, i int) func() {
+	{"reboot", 3500 * time.Millisecond, 6 * time.Second, 1, func(r *rig, n *cluster.Node, i int) func() {
 		if i%2 == 0 {
 			n.Shutdown()
 			return n.Start
@@ -52,7 +55,7 @@ var kinds = []kind{
 			n.Start()
 		}
 	}},
-	{"zombie", 3500 * time.Millisecond, 6 * time.Second, func(r *rig, n *cluster.Node, _ int) func() {
+	{"zombie", 3500 * time.Millisecond, 6 * time.Second, 1, func(r *rig, n *cluster.Node, _ int) func() {
 		p := r.worker(n)
 		r.signal(n, syscall.SIGSTOP)
 		return func() {
@@ -82,11 +85,15 @@ func (r *rig) handover(to string) {
 // client writes and reads. The goals apply to the median and the 99th percentile, which are
 // meaningful only if there are enough faults.
 func TestFailover(t *testing.T) {
+	all := testproc.Selected(t, testproc.Soak) || testproc.Duration(t) > 0
 	r := newRig(t, 3, 3)
 	r.openStreams()
 	gaps, judged := map[string][]time.Duration{}, map[string][]time.Duration{}
 	for index, variant := range r.cases(len(kinds), testproc.Count(t, 3*len(kinds))) {
 		k := kinds[index]
+		if variant >= k.few && !all {
+			continue
+		}
 		r.led.Load(4, 2, 2*time.Millisecond)
 		time.Sleep(200 * time.Millisecond)
 		// Until the first I/O completes, the ledger's gap includes the idle time since the last run.
@@ -139,13 +146,10 @@ func watchStalls(t *testing.T) (longest func() time.Duration) {
 // TestSingleReplica checks a volume with a single replica, which cannot fail over. The client waits
 // for the same node to return and then finds all of its data.
 func TestSingleReplica(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	r := newRig(t, 3, 1)
-	ways := kinds[1:]
-	if !testproc.Selected(t, testproc.Soak) {
-		ways = ways[:1] // the other kinds are slow
-	}
-	for i := range testproc.Count(t, 1) {
-		for _, k := range ways {
+	for i := range testproc.Count(t, 2) {
+		for _, k := range kinds[1:] {
 			r.led.Load(4, 2, 2*time.Millisecond)
 			time.Sleep(200 * time.Millisecond)
 			p := r.primary()

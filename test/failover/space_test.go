@@ -60,7 +60,11 @@ func TestReplicaWithoutSpace(t *testing.T) {
 		t.Logf("%s: recovered after %v", what, time.Since(began).Round(10*time.Millisecond))
 	}
 
-	for _, what := range []string{"a secondary", "the primary"} {
+	victims := []string{"a secondary", "the primary"}
+	if !testproc.Selected(t, testproc.Soak) {
+		victims = victims[1:]
+	}
+	for _, what := range victims {
 		r.led.Load(4, 2, 2*time.Millisecond)
 		p, began := r.primary(), time.Now()
 		full := p
