@@ -41,8 +41,8 @@ func init() {
 // The test starves everything else on the machine, so the Makefile runs it alone. The Makefile
 // selects it by name, so no other package may have a test of this name.
 func TestBusyNodesAreNotEvicted(t *testing.T) {
-	long := 30 * time.Second
-	if os.Getenv(testproc.ProveEnv) != "" {
+	long := 10 * time.Second
+	if testproc.Selected(t, testproc.Soak) {
 		long = 10 * time.Minute
 	}
 	const nodes = 16

@@ -34,7 +34,8 @@ func TestDelays(t *testing.T) {
 
 	// Latency spikes of three seconds have permanently kept corosync from forming a membership.
 	f.row(t, "LatencySpikes", func(t *testing.T) {
-		n := testproc.Count(t, 1)
+		testproc.Tier(t, testproc.Soak)
+		n := testproc.Count(t, len(f.Nodes))
 		for i := range n {
 			x := f.Nodes[i%3]
 			delay := func(d time.Duration) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -27,19 +26,19 @@ func (t times) String() string {
 	return fmt.Sprintf("%d runs: p50 %v p99 %v max %v", len(t), ms(t.q(.5)), ms(t.q(.99)), ms(t.q(1)))
 }
 
-// together runs subtests in parallel in a short run. Under `make prove` they are measured
+// together runs subtests in parallel in a short run. In the soak tier they are measured
 // sequentially.
 func together(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
+	if !testproc.Selected(t, testproc.Soak) {
 		t.Parallel()
 	}
 }
 
 // TestFenceTime measures the time from kill -9 of all of a node's processes until Fenced is
-// committed. For comparison, it measures the time from kill -9 of corosync until its next
-// membership, which is when corosync's users start to fence.
+// committed. For comparison, the soak tier measures the time from kill -9 of corosync until its
+// next membership, which is when corosync's users start to fence.
 func TestFenceTime(t *testing.T) {
-	n := testproc.Count(t, 1)
+	n := repetitions(t, 1, 5)
 	ours := map[string]times{} // by profile and role
 	var theirs times
 	t.Run("measure", func(t *testing.T) {
@@ -56,7 +55,7 @@ func TestFenceTime(t *testing.T) {
 			})
 		}
 		t.Run("corosync", func(t *testing.T) {
-			together(t)
+			testproc.Tier(t, testproc.Soak)
 			c := newCorosync(t, 3)
 			for i := range min(n, 20) {
 				theirs = append(theirs, c.kill(i%3))

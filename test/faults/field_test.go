@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -32,6 +33,16 @@ func TestMain(m *testing.M) {
 	code := m.Run()
 	cluster.Clean()
 	os.Exit(code)
+}
+
+// repetitions returns how often a scenario runs: few times in `make check`, all times in the soak tier,
+// and more often if `make prove` requests that.
+func repetitions(t *testing.T, few, all int) int {
+	t.Helper()
+	if testproc.Selected(t, testproc.Soak) {
+		few = all
+	}
+	return testproc.Count(t, few)
 }
 
 // field is a cluster together with its network.
@@ -191,6 +202,15 @@ func (f *field) others(not ...*cluster.Node) (out []*cluster.Node) {
 
 // member returns a node other than the leader.
 func (f *field) member() *cluster.Node { return f.others(f.Leader())[0] }
+
+// victims returns the nodes that a scenario breaks in turn: the leader, and in the soak tier first a
+// member.
+func (f *field) victims(t *testing.T) []*cluster.Node {
+	if testproc.Selected(t, testproc.Soak) {
+		return []*cluster.Node{f.member(), f.Leader()}
+	}
+	return []*cluster.Node{f.Leader()}
+}
 
 // history returns the fence events since the row began, as reported by the node by, which must be
 // in the majority.

@@ -30,7 +30,7 @@ func TestLinks(t *testing.T) {
 
 	f.row(t, "AsymmetricLink", func(t *testing.T) {
 		var worst time.Duration
-		for i := range testproc.Count(t, 2) {
+		for i := range repetitions(t, 1, 5) {
 			f.healthy(60 * time.Second)
 			lead := f.Leader()
 			m := f.others(lead)
@@ -76,7 +76,7 @@ func TestLinks(t *testing.T) {
 	})
 
 	f.row(t, "MajorityActsAfterTheMinoritysLease", func(t *testing.T) {
-		for _, victim := range []*cluster.Node{f.member(), f.Leader()} {
+		for _, victim := range f.victims(t) {
 			f.healthy(60 * time.Second)
 			by := f.others(victim)[0]
 			f.cut(victim)
@@ -128,7 +128,7 @@ func TestLinks(t *testing.T) {
 
 	f.row(t, "Blip", func(t *testing.T) {
 		for i, d := range []time.Duration{500 * time.Millisecond, 3 * time.Second, time.Second,
-			2 * time.Second}[:min(4, testproc.Count(t, 2))] {
+			2 * time.Second}[:min(4, repetitions(t, 2, 4))] {
 			f.healthy(60 * time.Second)
 			n := f.member()
 			if i%2 == 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/ledger"
@@ -136,8 +137,9 @@ func (w *twoNetworks) importAddresses(edit func(conf string) string) {
 	}
 }
 
-// TestTwoNetworks adds a second network to a running cluster, cuts each network, boots a node without its
-// first network, and removes the second network again. n3 gets its address from an <altname>.
+// TestTwoNetworks adds a second network to a running cluster, cuts a link, boots a node without its
+// first network, and removes the second network again. n3 gets its address from an <altname>. The soak
+// tier also cuts each link of the leader.
 func TestTwoNetworks(t *testing.T) {
 	t.Parallel()
 	w := newTwoNetworks(t)
@@ -159,8 +161,10 @@ func TestTwoNetworks(t *testing.T) {
 	time.Sleep(2 * time.Second) // every process applies the addresses within a second
 
 	w.cut(w.Node(s.Volumes[0].Primary), 0)
-	w.cut(w.Leader(), 1)
-	w.cut(w.Leader(), 0)
+	if testproc.Selected(t, testproc.Soak) {
+		w.cut(w.Leader(), 1)
+		w.cut(w.Leader(), 0)
+	}
 
 	n, link := w.Nodes[2], w.link[0][2]
 	n.PowerCut()

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -32,7 +31,7 @@ func TestPauses(t *testing.T) {
 			{"a storage worker", f.member, []ipc.Kind{ipc.Storage}, false},
 			{"the leader's locks worker", f.Leader, []ipc.Kind{ipc.Locks}, false},
 		}
-		for i := range testproc.Count(t, 2) {
+		for i := range repetitions(t, 1, len(roles)) {
 			r := roles[i%len(roles)]
 			f.healthy(60 * time.Second)
 			n := r.node()

@@ -76,7 +76,7 @@ func TestRestarts(t *testing.T) {
 	// In the known failure, a healthy node rebooted itself after its peer had died.
 	f.row(t, "SurvivorsStay", func(t *testing.T) {
 		var victims []string
-		for _, victim := range []*cluster.Node{f.member(), f.Leader()} {
+		for _, victim := range f.victims(t) {
 			victims = append(victims, victim.Name)
 			f.healthy(60 * time.Second)
 			rest := f.others(victim)

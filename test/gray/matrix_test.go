@@ -28,10 +28,11 @@ const (
 	pauseGoal = 5 * time.Second
 )
 
-// sample holds the cells that `make check` runs.
+// sample holds the cells of TestSample. `make check` runs only the first, because TestTwoNetworks in
+// test/faults also breaks one of two links.
 var sample = []cell{
-	{three, part{link, "first", 1}, dead, leaderPrimary},
 	{three, part{process, "storage", 0}, dead, primary},
+	{three, part{link, "first", 1}, dead, leaderPrimary},
 }
 
 func TestMain(m *testing.M) {
@@ -40,7 +41,13 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func TestSample(t *testing.T) { (&queue{waiting: slices.Clone(sample)}).run(t, 1) }
+func TestSample(t *testing.T) {
+	q := &queue{waiting: slices.Clone(sample)}
+	if !testproc.Selected(t, testproc.Soak) {
+		q.waiting = q.waiting[:1]
+	}
+	q.run(t, 1)
+}
 
 // TestMatrix runs the cells of the matrix whose names match GRAY_CELLS on GRAY_CLUSTERS clusters at a
 // time. With GRAY_ALL=1, it selects from all valid cells. With a testproc.Duration, it repeats the
