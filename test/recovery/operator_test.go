@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -20,17 +21,15 @@ const settleTime = 4 * time.Second
 func (w *world) recover(machines []*cluster.Node) {
 	w.t.Helper()
 	w.powerOn(machines...)
-	last, since := "", time.Now()
-	for end := time.Now().Add(2 * patience); ; time.Sleep(250 * time.Millisecond) {
+	start := time.Now()
+	last, since := "", start
+	testwait.Until(w.t, "the advice leads to a healthy cluster", 2*patience, func() error {
 		if err := w.twoSides(); err != nil {
 			w.t.Fatalf("%v\n%s", err, w.report())
 		}
 		err := w.healthy()
 		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			w.t.Fatalf("the advice does not lead to a healthy cluster: %v\n%s", err, w.report())
+			return nil
 		}
 		n, command := w.advice()
 		if now := fmt.Sprint(err, command); now != last {
@@ -40,7 +39,8 @@ func (w *world) recover(machines []*cluster.Node) {
 			w.follow(n, command)
 			last = ""
 		}
-	}
+		return w.explained(err, start, 2*patience)
+	})
 }
 
 // actions are the beginnings of the suggested commands that the operator follows, most urgent first.

@@ -23,7 +23,8 @@ func TestSurvivorServesAfterAForcedQuorum(t *testing.T) {
 	w.must(w.Nodes[0], "token create") // a later entry commits that one
 	w.awaitApplied(w.Nodes[3:]...)
 	w.powerOff(w.Nodes[:3]...)
-	out := w.confirmed(w.forceable(), "cluster force-quorum")
+	n, _ := w.forceable()
+	out := w.confirmed(n, "cluster force-quorum")
 	if !strings.Contains(out, "(shared) may lose acknowledged writes") {
 		t.Errorf("the command does not name the volume that has a replica on a lost node:\n%s", out)
 	}
@@ -34,18 +35,19 @@ func TestSurvivorServesAfterAForcedQuorum(t *testing.T) {
 	w.rewrite("solo")
 }
 
-// forceable returns a running node on which a quorum can be forced: one with the longest log.
-func (w *world) forceable() (found *cluster.Node) {
+// forceable returns a running node on which a quorum can be forced, and its plan. Such a node has the
+// longest log.
+func (w *world) forceable() (found *cluster.Node, plan api.ForcePlan) {
 	w.t.Helper()
 	w.eventually("a node accepts a forced quorum", func() (err error) {
 		for _, found = range running(w.Nodes) {
-			if _, err = api.Get[api.ForcePlan](w.t.Context(), found.API(), api.PathForce); err == nil {
+			if plan, err = api.Get[api.ForcePlan](w.t.Context(), found.API(), api.PathForce); err == nil {
 				break
 			}
 		}
 		return err
 	})
-	return found
+	return found, plan
 }
 
 // In a two-node cluster, the node that wins arbitration powers off the other as soon as it has a

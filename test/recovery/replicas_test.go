@@ -66,10 +66,16 @@ func (w *world) threeReplicas() {
 // writeExtent writes to the first sector of an extent of volume v, through its primary.
 func (w *world) writeExtent(extent int64, text string) {
 	w.t.Helper()
+	w.writeAt(extent*core.ExtentSize, text)
+}
+
+// writeAt writes to the sector at an offset of volume v, through its primary.
+func (w *world) writeAt(offset int64, text string) {
+	w.t.Helper()
 	w.eventually("a write succeeds", func() error {
 		n, err := w.primary("v")
 		if err == nil {
-			_, err = w.sectorAt(n, "v", extent*core.ExtentSize, text)
+			_, err = w.sectorAt(n, "v", offset, text)
 		}
 		return err
 	})

@@ -131,6 +131,13 @@ func (w *world) restoreAlone(options string) string {
 	w.powerOff(n)
 	w.lose(n, "raft")
 	n.Start()
+	// The node must not wait for peers that have never existed.
+	if s, err := n.Status(); err != nil || len(s.Problems) != 1 || s.Problems[0].Command != "clusteradm init --restore FILE" {
+		w.t.Errorf("status does not suggest the restore: %v, %+v", err, s.Problems)
+	}
+	if l, err := api.Get[api.List[api.LostVolume]](w.t.Context(), n.API(), api.PathLost); err != nil || !l.Stale {
+		w.t.Errorf("lost volumes are listed as if there were a quorum: %v, %+v", err, l)
+	}
 	return w.confirmed(n, w.restoreCommand()+" "+options)
 }
 

@@ -123,7 +123,12 @@ func TestForcedQuorumSetsReplicasAside(t *testing.T) {
 	w.writeExtent(0, "not on n3")
 	w.powerOff(w.Nodes...)
 	w.powerOn(n3)
+	// Without a leader, n3 has not loaded the members from its Raft log. Its first plan must still list them.
+	if _, p := w.forceable(); !slices.Equal(p.Lost, []string{"n1", "n2"}) {
+		t.Fatalf("the plan lists these nodes as lost: %v", p.Lost)
+	}
 	w.confirmed(n3, "cluster force-quorum")
+	w.awaitNoFence(n3)
 	w.expectSector("v", "old")
 	w.powerOn(w.Nodes...)
 	w.eventually("every node votes", w.allVote)

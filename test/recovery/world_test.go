@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
@@ -131,15 +132,16 @@ func (w *world) write(name, text string, mode os.FileMode) string {
 // eventually polls ok until it returns nil, and fails the test if that takes too long.
 func (w *world) eventually(what string, ok func() error) {
 	w.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
-		err := ok()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			w.t.Fatalf("not within %v: %s: %v\n%s", patience, what, err, w.report())
-		}
+	start := time.Now()
+	testwait.Until(w.t, what, patience, func() error { return w.explained(ok(), start, patience) })
+}
+
+// explained adds the status of every machine to the error of a wait that has reached its limit.
+func (w *world) explained(err error, start time.Time, limit time.Duration) error {
+	if err != nil && time.Since(start) > limit {
+		return fmt.Errorf("%w\n%s", err, w.report())
 	}
+	return err
 }
 
 // report returns the output of status on every running machine.
@@ -201,6 +203,16 @@ func (w *world) powerOff(nodes ...*cluster.Node) {
 	}
 }
 
+// kill kills the processes of the nodes, which keep their boot IDs and their page caches.
+func kill(nodes ...*cluster.Node) {
+	for _, n := range nodes {
+		n.Signal(syscall.SIGSTOP) // all at once, as in powerOff
+	}
+	for _, n := range nodes {
+		n.Kill()
+	}
+}
+
 // powerOn starts those nodes that do not run.
 func (w *world) powerOn(nodes ...*cluster.Node) {
 	w.t.Helper()
@@ -215,6 +227,20 @@ func (w *world) lose(n *cluster.Node, files ...string) {
 	for _, f := range files {
 		if err := os.RemoveAll(filepath.Join(n.Dir, "data", f)); err != nil {
 			w.t.Fatal(err)
+		}
+	}
+}
+
+// loseAllBut is lose for all entries of the data directory except the given ones.
+func (w *world) loseAllBut(n *cluster.Node, kept ...string) {
+	w.t.Helper()
+	entries, err := os.ReadDir(filepath.Join(n.Dir, "data"))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	for _, e := range entries {
+		if !slices.Contains(kept, e.Name()) {
+			w.lose(n, e.Name())
 		}
 	}
 }
@@ -250,12 +276,17 @@ func (w *world) awaitApplied(nodes ...*cluster.Node) {
 }
 
 // allVote returns an error unless every member is online and votes, and the arbiter is ready.
+// One of four members has no vote.
 func (w *world) allVote() error {
 	s, err := w.status()
 	if err != nil {
 		return err
 	}
-	if len(s.Quorum.Online) != len(w.members) || len(s.Nodes) != len(w.members) ||
+	voters := len(w.members)
+	if voters == 4 {
+		voters = 3
+	}
+	if len(s.Quorum.Online) != voters || len(s.Nodes) != len(w.members) ||
 		slices.ContainsFunc(s.Nodes, func(n api.Node) bool { return n.State != api.NodeOnline }) {
 		return fmt.Errorf("the voters that are online are %v", s.Quorum.Online)
 	}

@@ -1,18 +1,14 @@
-package e2e
+package recovery
 
 import (
-	"bytes"
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -47,37 +43,24 @@ func advanceLastLease(t *testing.T, n *cluster.Node) {
 // splitBrain runs one split brain scenario. If off is set, a and b lose power after an hour, and can
 // reach x when they boot again.
 func splitBrain(t *testing.T, forcedStays, off bool) {
-	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
-	a, b, x := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	const onX, onA = 4096, 8192 // the offsets that the two partitions write to
+	w := newCluster(t, setup{nodes: 3})
+	a, b, x := w.Nodes[0], w.Nodes[1], w.Nodes[2]
 	three := func() {
 		t.Helper()
-		for _, n := range c.Nodes {
-			c.Wait("three vote, and "+n.Name+" knows", 60*time.Second, func() (bool, string) {
-				q, err := n.Quorum()
-				return err == nil && q.Quorate && len(q.Voters) == 3, fmt.Sprint(err, cluster.JSON(q))
-			})
+		for _, n := range w.Nodes {
+			w.awaitVoters(n, 3)
 		}
 	}
 	three()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-	defer cancel()
-	iqn := a.OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, a.API(), api.PathLUNs,
-		api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1}); err != nil {
-		t.Fatal(err)
-	}
+	w.iqn = a.OpenTarget(t.Context(), "disks")
+	w.must(a, "lun create v --target disks --size 16M --lun 1 --replicas 3 --node n1")
 	// The second volume has no replica on x.
-	if _, err := api.Post[api.LUN](ctx, a.API(), api.PathLUNs,
-		api.LUNCreate{Target: iqn, Volume: "v2", Size: 4 << 20, Replicas: 1, Node: "n1", LUN: 2}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := api.Post[api.Done](ctx, a.API(), api.PathVolumes+"/v2/replicas",
-		api.ReplicaAdd{Node: "n2"}); err != nil {
-		t.Fatal(err)
-	}
+	w.must(a, "lun create v2 --target disks --size 4M --lun 2 --replicas 1 --node n1")
+	w.must(a, "volume replica add v2 n2")
 	whole := func(n *cluster.Node) {
 		t.Helper()
-		c.Wait("all replicas are in sync", 60*time.Second, func() (bool, string) {
+		w.Wait("all replicas are in sync", patience, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && len(s.Volumes) == 2 && s.Volumes[0].Health == "ok" && len(s.Volumes[0].ISR) == 3 &&
 					s.Volumes[1].Health == "ok" && len(s.Volumes[1].ISR) == 2,
@@ -85,57 +68,22 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 		})
 	}
 	whole(a)
-	write := func(lba uint64, fill byte, any ...*cluster.Node) {
-		t.Helper()
-		try := 0
-		c.Wait("a write at "+any[0].Name, 60*time.Second, func() (bool, string) {
-			try++
-			p := newPath(t, c, any[try%len(any)], "iqn.2026-01.test:host", iqn)
-			defer p.s.Close()
-			if code := p.ready(); code != 0 {
-				return false, fmt.Sprint(code)
-			}
-			err := p.exec(scsi.Write(lba, 1, false), bytes.Repeat([]byte{fill}, 512), nil).Err()
-			return err == nil, fmt.Sprint(err)
-		})
-	}
-	force := func(n *cluster.Node, lost ...string) error {
-		var p api.ForcePlan
-		c.Wait("force-quorum responds on "+n.Name, 30*time.Second, func() (bool, string) {
-			var err error
-			p, err = api.Get[api.ForcePlan](ctx, n.API(), api.PathForce)
-			return err == nil && slices.Equal(p.Lost, lost) || err != nil &&
-				strings.Contains(err.Error(), "has a newer Raft log"), fmt.Sprint(err, cluster.JSON(p))
-		})
-		_, err := api.Post[api.Done](ctx, n.API(), api.PathForce,
-			api.Force{Lost: lost, Operator: "t", Confirm: p.Names()})
-		return err
-	}
 
-	pauseAll(a, b)
-	a.Kill()
-	b.Kill()
-	if err := force(x, "n1", "n2"); err != nil {
+	kill(a, b)
+	if err := w.forceOnce(x, a, b); err != nil {
 		t.Fatal(err)
 	}
-	write(8, 'x', x)
+	w.writeAt(onX, "x")
 	// Make x's Raft log longer than that of the others will be. Its workers must still accept the
 	// shorter log later.
 	for range 80 {
-		if _, err := api.Post[api.Token](ctx, x.API(), api.PathTokens, api.TokenCreate{}); err != nil {
-			t.Fatal(err)
-		}
+		w.createToken(x)
 	}
 	x.Kill() // simulates the partition: a and b cannot reach x while they boot
-	a.Start()
-	b.Start()
-	c.Wait("a and b continue", 60*time.Second, func() (bool, string) {
-		q, err := a.Quorum()
-		return err == nil && q.Quorate, fmt.Sprint(err, cluster.JSON(q))
-	})
-	write(16, 'a', a, b)
+	w.powerOn(a, b)
+	w.writeAt(onA, "a")
 	if off {
-		c.Wait("a and b note that they live", 60*time.Second, func() (bool, string) {
+		w.Wait("a and b note that they live", patience, func() (bool, string) {
 			_, e1 := os.Stat(leased(a))
 			_, e2 := os.Stat(leased(b))
 			return e1 == nil && e2 == nil, fmt.Sprint(e1, e2)
@@ -147,7 +95,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 	}
 	x.Start()
 	if off {
-		c.Wait("x continues", 60*time.Second, func() (bool, string) {
+		w.Wait("x continues", patience, func() (bool, string) {
 			q, err := x.Quorum()
 			return err == nil && q.Quorate, fmt.Sprint(err, cluster.JSON(q))
 		})
@@ -155,12 +103,12 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 		b.Start()
 	}
 
-	for _, n := range c.Nodes {
+	for _, n := range w.Nodes {
 		other := map[*cluster.Node]string{a: "n3:", b: "n3:", x: "n1, n2:"}[n]
 		if n == x && off {
 			other = "n" // whichever node x detected first
 		}
-		c.Wait(n.Name+" has stopped and reports split brain", 60*time.Second, func() (bool, string) {
+		w.Wait(n.Name+" has stopped and reports split brain", patience, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && s.Health == api.HealthNoQuorum && len(s.Problems) > 0 &&
 					s.Problems[0].Code == api.ProblemClusterSplitBrain &&
@@ -168,7 +116,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 					s.Problems[0].Command == "clusteradm cluster force-quorum", fmt.Sprint(err,
 					cluster.JSON(s.Problems))
 		})
-		c.Wait("the storage of "+n.Name+" is closed", time.Minute, func() (bool, string) {
+		w.Wait("the storage of "+n.Name+" is closed", patience, func() (bool, string) {
 			r, err := n.Report("storage")
 			return err == nil && r.Gate == "shut", fmt.Sprint(err, r.Gate)
 		})
@@ -180,13 +128,13 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 		t.Errorf("%s continues after a restart: %v %s", x.Name, err, cluster.JSON(q))
 	}
 
-	stays, from, want := a, x, map[uint64]byte{8: 0, 16: 'a'}
+	stays, from, want := a, x, map[int64]string{onX: "", onA: "a"}
 	if forcedStays {
-		stays, from, want = x, a, map[uint64]byte{8: 'x', 16: 0}
+		stays, from, want = x, a, map[int64]string{onX: "x", onA: ""}
 	}
-	err := force(stays)
+	err := w.forceOnce(stays)
 	if err != nil && strings.Contains(err.Error(), "n2 has a newer Raft log") {
-		err = force(b)
+		err = w.forceOnce(b)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -195,15 +143,13 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 	whole(stays)
 	// Writes that reached only the discarded partition must be gone from its replicas too, although
 	// no dirty bitmap records them.
-	if _, err := api.Post[api.Done](ctx, stays.API(), api.PathVolumes+"/v1/handover",
+	if _, err := api.Post[api.Done](t.Context(), stays.API(), api.PathVolumes+"/v/handover",
 		api.VolumeHandover{To: from.Name}); err != nil {
 		t.Fatal(err)
 	}
-	p := newPath(t, c, from, "iqn.2026-01.test:host", iqn)
-	for lba, want := range want {
-		got := make([]byte, 512)
-		if err := p.exec(scsi.Read(lba, 1), nil, got).Err(); err != nil || got[0] != want {
-			t.Errorf("block %d at %s: %q, want %q: %v", lba, from.Name, got[0], want, err)
+	for offset, text := range want {
+		if got, err := w.sectorAt(from, "v", offset, ""); err != nil || got != text {
+			t.Errorf("offset %d at %s: %q, want %q: %v", offset, from.Name, got, text, err)
 		}
 	}
 }
