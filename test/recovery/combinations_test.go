@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -172,7 +173,6 @@ func sequenceOf(nodes int, ops ...string) sequence {
 
 // run runs the operations, brings back every machine, and checks the cluster's guarantees.
 func (s sequence) run(t *testing.T) {
-	t.Parallel()
 	nodes, list, _ := strings.Cut(string(s), ":")
 	ops := strings.Split(list, ",")
 	if nodes != "2" && nodes != "3" || slices.ContainsFunc(ops, func(op string) bool { return operations[op] == nil }) {
@@ -203,14 +203,17 @@ func TestCombinations(t *testing.T) {
 	testproc.Tier(t, testproc.Integration)
 	sample := "3:force,replace 3:move,restore 3:rotate,restore 2:arbiter,restore 3:rotate-without 2:force,restore"
 	for _, s := range strings.Fields(cmp.Or(os.Getenv("RECOVERY_RUN"), sample)) {
-		t.Run(s, sequence(s).run)
+		t.Run(s, func(t *testing.T) {
+			t.Parallel()
+			sequence(s).run(t)
+		})
 	}
 }
 
-// TestAllCombinations runs every ordered pair on both sizes, and 100 triples. RECOVERY_SEED chooses
-// other triples. RECOVERY_SHARDS divides the sequences into shards, and RECOVERY_SHARD selects one.
+// TestAllCombinations runs every ordered pair on both sizes, and 100 triples. The seed, which
+// RECOVERY_SEED can also set, chooses the triples and the order. If a duration is set, the test starts
+// sequences until that time is used. It is not parallel, because it keeps enough clusters busy by itself.
 func TestAllCombinations(t *testing.T) {
-	t.Parallel()
 	testproc.Tier(t, testproc.Soak)
 	ops := slices.Sorted(maps.Keys(operations))
 	all := map[sequence]bool{}
@@ -219,18 +222,27 @@ func TestAllCombinations(t *testing.T) {
 			all[sequenceOf(2, first, second)], all[sequenceOf(3, first, second)] = true, true
 		}
 	}
-	r := rand.New(rand.NewPCG(uint64(testproc.Number(t, "RECOVERY_SEED", 1)), 0))
+	r := rand.New(rand.NewPCG(uint64(testproc.Seed(t, testproc.Number(t, "RECOVERY_SEED", 1))), 0))
 	pick := func() string { return ops[r.IntN(len(ops))] }
 	for want := len(all) + 100; len(all) < want; {
 		all[sequenceOf(2+r.IntN(2), pick(), pick(), pick())] = true
 	}
-	shard, shards := testproc.Number(t, "RECOVERY_SHARD", 0), testproc.Number(t, "RECOVERY_SHARDS", 1)
-	if shard >= min(shards, len(all)) {
-		t.Fatalf("invalid RECOVERY_SHARD %d: must be less than %d", shard, min(shards, len(all)))
+	order := slices.Sorted(maps.Keys(all))
+	r.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+
+	// Parallel subtests would start only after the loop, which then could not measure the time.
+	next := make(chan sequence)
+	var wg sync.WaitGroup
+	for range clustersAtOnce {
+		wg.Go(func() {
+			for s := range next {
+				t.Run(string(s), s.run)
+			}
+		})
 	}
-	for i, s := range slices.Sorted(maps.Keys(all)) {
-		if i%shards == shard {
-			t.Run(string(s), s.run)
-		}
+	for i := range testproc.Rounds(t, len(order)) {
+		next <- order[i%len(order)]
 	}
+	close(next)
+	wg.Wait()
 }

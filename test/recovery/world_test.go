@@ -18,10 +18,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
+// clustersAtOnce exceeds the number of processors, because the clusters mostly wait for elections and leases.
+const clustersAtOnce = 4
+
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if f := flag.Lookup("test.parallel"); f != nil { // the clusters mostly wait for elections and leases
-		_ = f.Value.Set("4")
+	if f := flag.Lookup("test.parallel"); f != nil {
+		_ = f.Value.Set(fmt.Sprint(clustersAtOnce))
 	}
 	code := m.Run()
 	cluster.Clean()
