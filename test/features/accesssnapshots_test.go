@@ -1,4 +1,4 @@
-package e2e
+package features
 
 import "github.com/blockhouse-san/blockhouse/api"
 

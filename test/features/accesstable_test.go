@@ -1,4 +1,4 @@
-package e2e
+package features
 
 import (
 	"cmp"
@@ -16,8 +16,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
 
 var rewriteAccessTable = flag.Bool("rewrite-access-table", false,
@@ -69,12 +71,14 @@ type accessWorld struct {
 }
 
 // must posts a request as root, and retries it while the cluster is busy with an earlier one.
-func must[T any](w *accessWorld, path string, body any) T {
+func must[T any](w *accessWorld, path string, body any) (v T) {
 	w.t.Helper()
-	v, err := retryIfUnknown(w.t, func(ctx context.Context) (T, error) { return api.Post[T](ctx, w.root, path, body) })
-	if err != nil {
-		w.t.Fatalf("POST %s: %v", path, err)
-	}
+	testwait.Until(w.t, "POST "+path, time.Minute, func() (err error) {
+		if v, err = api.Post[T](w.t.Context(), w.root, path, body); err != nil && !cluster.OutcomeUnknown(err) {
+			w.t.Fatalf("POST %s: %v", path, err)
+		}
+		return err
+	})
 	return v
 }
 
@@ -269,13 +273,12 @@ func (w *accessWorld) do(c *api.Client, method string, q call) (string, error) {
 	if q.path == "/metrics" {
 		return "", c.Do(ctx, method, q.path, nil, nil)
 	}
-	for {
-		err := c.Do(ctx, method, q.path, q.body, &answer)
-		if err == nil || !cluster.NotDelivered(err) {
-			return string(answer), err
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
+	var err error
+	testwait.Until(w.t, method+" "+q.path+" is delivered", time.Minute, func() (bool, string) {
+		err = c.Do(ctx, method, q.path, q.body, &answer)
+		return err == nil || !cluster.NotDelivered(err), fmt.Sprint(err)
+	})
+	return string(answer), err
 }
 
 // probe reports whether a client passes the authorization check of a route. The request changes
@@ -359,7 +362,7 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 // follower, and compares the results with the table in the manual.
 func TestAccessTable(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, 3, cluster.Profile("wan")).Up()
+	c := inprocess.New(t, 3, cluster.Profile("wan")).Up()
 	leader := c.Leader()
 	follower := c.Nodes[0]
 	if follower == leader {
@@ -403,7 +406,7 @@ func TestAccessTable(t *testing.T) {
 		table.WriteString("\n")
 	}
 	compareAccessTable(t, table.String())
-	allOnline(c, leader)
+	c.WaitForVoters()
 }
 
 func compareAccessTable(t *testing.T, observed string) {
