@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -100,20 +102,21 @@ func (r *lockRuns) sums() int {
 	return len(r.seen)
 }
 
-// killOne kills a lock run process or its child, the keeper.
-func (r *lockRuns) killOne() {
+// killOne kills the lock run process whose turn it is, or in an even turn its child, the keeper.
+func (r *lockRuns) killOne(turn int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for pid := range r.running {
-		if rand.IntN(2) == 0 {
-			b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-			if keeper, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil {
-				pid = keeper
-			}
-		}
-		_ = syscall.Kill(pid, syscall.SIGKILL)
+	if len(r.running) == 0 {
 		return
 	}
+	pid := slices.Sorted(maps.Keys(r.running))[turn/2%len(r.running)]
+	if turn%2 == 0 {
+		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
+		if keeper, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil {
+			pid = keeper
+		}
+	}
+	_ = syscall.Kill(pid, syscall.SIGKILL)
 }
 
 // TestLockRun checks that commands on three nodes exclude each other under a lock while processes
@@ -184,7 +187,8 @@ func (r *lockRuns) contend(total int) {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute+time.Duration(total)*time.Second)
+	limit := 4*time.Minute + time.Duration(total)*time.Second
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 
 	var wg sync.WaitGroup
@@ -192,16 +196,14 @@ func (r *lockRuns) contend(total int) {
 		wg.Go(func() { r.count(ctx, c.Nodes[i%3], (total+5)/6) })
 	}
 	// Each kill stalls all commands briefly, so wait for a few increments before the next kill.
-	for turn, next := 0, 0; next < total && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-		if r.sums() < next {
-			continue
-		}
+	for turn, next := 1, 0; next < total && ctx.Err() == nil; turn++ {
+		testwait.Until(t, "the counter advances", limit, func() bool { return r.sums() >= next || ctx.Err() != nil })
 		next = r.sums() + 3
-		switch turn++; turn % 8 {
+		switch turn % 8 {
 		default:
-			r.killOne()
+			r.killOne(turn)
 		case 3:
-			if p, err := c.Nodes[rand.IntN(3)].Worker(ipc.Locks); err == nil {
+			if p, err := c.Nodes[turn%3].Worker(ipc.Locks); err == nil {
 				_ = syscall.Kill(p.PID, syscall.SIGKILL)
 			}
 		case 5:

@@ -227,7 +227,7 @@ func (d *twoNodeCluster) other(n *cluster.Node) *cluster.Node {
 }
 
 func (d *twoNodeCluster) cut() {
-	d.faults = append(d.faults, d.net.Drop(d.ports[0], d.ports[1]), d.net.Drop(d.ports[1], d.ports[0]))
+	d.faults = append(d.faults, d.net.Cut(d.ports[0], d.ports[1]))
 }
 
 // TestTwoNodeTiebreak repeatedly partitions two voters or kills one. Exactly one node must continue
@@ -251,9 +251,8 @@ func TestTwoNodeTiebreak(t *testing.T) {
 	step("both vote")
 	d.plannedStop(life)
 	step("stopped and back")
-	seed := uint64(time.Now().UnixNano())
+	seed := uint64(testproc.Seed(t, 0)) // 0 kills a node in the first round, and cuts the link in the second
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	t.Logf("seed %d", seed)
 	rounds := testproc.Count(t, 2)
 	won, downs := map[string]int{}, 0
 	var took []time.Duration

@@ -2,9 +2,11 @@ package features
 
 import (
 	"fmt"
+	"maps"
 	"net/url"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -128,7 +130,9 @@ func TestMalformedQueries(t *testing.T) {
 			continue
 		}
 		path := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(strings.ReplaceAll(route.Path, "{node}", leader.Name), "db")
-		for query, want := range malformedQueries(t, route.Declaration()) {
+		queries := malformedQueries(t, route.Declaration())
+		for _, query := range slices.Sorted(maps.Keys(queries)) { // every run sends a query to the same node
+			want := queries[query]
 			n := []*cluster.Node{leader, follower}[sent%2]
 			sent++
 			err := n.API().Do(ctx, route.Method, path+"?"+query, nil, nil)
