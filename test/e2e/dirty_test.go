@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // unwritten returns how many pages of a file a power cut would lose.
@@ -79,15 +80,12 @@ func TestDirtyInMapping(t *testing.T) {
 	}
 	defer f.Close()
 	// The kernel may write the pages back at any moment, so write until some are still dirty.
-	deadline := time.Now().Add(time.Minute)
-	for dirty := uint64(0); dirty == 0; dirty = dirtyInMapping(t, f) {
-		if time.Now().After(deadline) {
-			t.Fatal("no page is dirty after a buffered write")
-		}
+	testwait.Until(t, "a page is dirty after a buffered write", time.Minute, func() bool {
 		if _, err := f.WriteAt(make([]byte, 16*os.Getpagesize()), 0); err != nil {
 			t.Fatal(err)
 		}
-	}
+		return dirtyInMapping(t, f) > 0
+	})
 	if err := f.Sync(); err != nil {
 		t.Fatal(err)
 	}

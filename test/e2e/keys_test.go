@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -39,17 +40,13 @@ func adjustableClocks(t *testing.T, nodes ...*cluster.Node) (set func(d time.Dur
 
 // certificates loads the node's certificates. A running node replaces the files one at a time, so
 // certificates waits until they match each other.
-func certificates(t *testing.T, n *cluster.Node) *pki.Files {
+func certificates(t *testing.T, n *cluster.Node) (f *pki.Files) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		f, err := pki.LoadFiles(filepath.Join(n.Dir, "data", "pki"))
-		if err == nil {
-			return f
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+	testwait.Until(t, "the certificates of "+n.Name+" match", time.Minute, func() (err error) {
+		f, err = pki.LoadFiles(filepath.Join(n.Dir, "data", "pki"))
+		return err
+	})
+	return f
 }
 
 // anotherKey issues a certificate for a node name, with a key that the node itself does not have.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -23,29 +24,21 @@ func TestStatusReportsBlockedPort(t *testing.T) {
 	if q.Leader == "n1" {
 		i = 1
 	}
-	n, ns := d.Nodes[i], d.ports[i].Node()
+	n := d.Nodes[i]
 	unreachable := func(s api.Status, port string) bool {
 		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Code == api.ProblemNodePortUnreachable && p.Name == n.Name && strings.Contains(p.What, "port "+port)
 		})
 	}
 
-	for _, line := range []string{
-		"add table inet fw",
-		"add chain inet fw in { type filter hook input priority 0; }",
-		"add rule inet fw in ct state new tcp dport { 7420, 7421 } reject with tcp reset",
-	} {
-		if out, err := ns.Run("nft", line); err != nil {
-			t.Fatal(out, err)
-		}
+	for _, port := range []int{7420, 7421} {
+		d.ports[i].Reject(testnet.Traffic{DestinationPort: port, NewConnections: true})
 	}
 	d.Wait("status reports both ports", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
 		return err == nil && unreachable(s, "7420") && unreachable(s, "7421"), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
-	if out, err := ns.Run("nft", "delete table inet fw"); err != nil {
-		t.Fatal(out, err)
-	}
+	d.net.Heal()
 	d.Wait("status no longer reports a port", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
 		return err == nil && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {

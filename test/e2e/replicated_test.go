@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -85,15 +86,13 @@ func primaryPath(t *testing.T, c *cluster.Cluster, volume, iqn string) (p *path)
 	return p
 }
 
-// missedPing reports whether the target has closed a session because a ping exceeded its limit of
-// one second. A busy machine causes that, and a host's initiator then logs in again.
-func (p *path) missedPing() bool {
-	for end := time.Now().Add(10 * time.Second); p.login != nil && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if strings.Count(p.node.Logs(), "the initiator did not respond to a NOP-In") > p.resets {
-			return true
-		}
-	}
-	return false
+// expectMissedPing fails the test with err unless the target has closed the session because a ping
+// exceeded its limit of one second. A busy machine causes that, and a host's initiator then logs in again.
+func (p *path) expectMissedPing(err error) {
+	p.t.Helper()
+	testwait.Until(p.t, "the log of "+p.node.Name+" explains the end of a session", 10*time.Second, func() (bool, string) {
+		return strings.Count(p.node.Logs(), "the initiator did not respond to a NOP-In") > p.resets, err.Error()
+	})
 }
 
 // exec runs a command on LUN 1 and records the unit attentions that precede it.
@@ -110,7 +109,8 @@ func (p *path) exec(cdb scsi.CDB, out, in []byte) *initiator.Result {
 		ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
 		res, err := p.s.Exec(ctx, 1, cdb.Bytes(), dir, out, in)
 		cancel()
-		if err != nil && p.missedPing() {
+		if err != nil && p.login != nil {
+			p.expectMissedPing(fmt.Errorf("%s: %w", cdb.Cmd, err))
 			p.t.Logf("PROOF logging in at %s again, because the machine stalled during a ping: %v", p.node.Name, err)
 			_ = p.s.Close()
 			p.resets++

@@ -20,30 +20,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
 // retryIfUnknown retries a request whose outcome is unknown because the machine is busy, as a user would. If
 // the request has already been applied, the cluster reports success or that the object exists.
-func retryIfUnknown[T any](t *testing.T, f func(context.Context) (T, error)) (T, error) {
+func retryIfUnknown[T any](t *testing.T, f func(context.Context) (T, error)) (v T, err error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for {
-		v, err := f(ctx)
-		if err == nil {
-			return v, nil
-		}
-		if !cluster.OutcomeUnknown(err) {
-			return v, err
-		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
-			return v, err
-		}
-	}
+	testwait.Until(t, "the outcome of a request is known", time.Minute, func() bool {
+		v, err = f(ctx)
+		return err == nil || !cluster.OutcomeUnknown(err) || ctx.Err() != nil
+	})
+	return v, err
 }
 
 // lun creates a LUN on a node that is open to every initiator.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
 )
 
 // TestTiebreakPrefersCurrentData partitions a pair of which only n2 has an in-sync replica.
@@ -18,11 +19,7 @@ func TestTiebreakPrefersCurrentData(t *testing.T) {
 	life := d.paired()
 	d.CreateLUN(api.LUNCreate{Target: n2.OpenTarget(ctx, "disks"), Volume: "v", Size: 1 << 20, Replicas: 2, Node: "n2,n1", LUN: 1})
 	n2.WaitInSync("v", 2)
-	out, err := d.ports[0].Node().Run("nft", "add table inet test; add chain inet test out { type filter hook output priority 0; }; "+
-		"add rule inet test out ip daddr "+n2.IP+" tcp dport 7424 drop")
-	if err != nil {
-		t.Fatal(out, err)
-	}
+	d.net.Drop(d.ports[0], d.ports[1], testnet.Traffic{DestinationPort: 7424})
 	if v := n2.WaitInSync("v", 1); v.Primary != n2.Name {
 		t.Fatalf("%s has taken over the volume", v.Primary)
 	}
