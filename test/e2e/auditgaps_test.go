@@ -134,19 +134,3 @@ func TestFenceOptionFromFileWithAnOldLeader(t *testing.T) {
 		t.Errorf("the device lacks the option:\n%s", out)
 	}
 }
-
-// TestAuditRecordsALeave checks the one request after which its node cannot write to the cluster.
-func TestAuditRecordsALeave(t *testing.T) {
-	t.Parallel()
-	c := cluster.New(t, 3).Up()
-	stays := c.Leader()
-	leaves := c.Nodes[(slices.Index(c.Nodes, stays)+1)%len(c.Nodes)]
-	admOn(t, leaves, "leave", "--yes")
-	c.Wait("the audit log has the request", time.Minute, func() (bool, string) {
-		l, err := api.Get[api.List[api.AuditEntry]](t.Context(), stays.API(), api.PathAudit)
-		return slices.ContainsFunc(l.Items, func(e api.AuditEntry) bool {
-				return e.Path == api.PathLeave && e.Node == leaves.Name
-			}),
-			fmt.Sprint(err, l.Items)
-	})
-}

@@ -209,6 +209,14 @@ func TestLeave(t *testing.T) {
 			}
 		}
 	}
+
+	// The audit log must get the one request after which a follower cannot write to the cluster.
+	admOn(t, w, "leave", "--yes")
+	c.Wait("the audit log has the request", time.Minute, func() (bool, string) {
+		l, err := api.Get[api.List[api.AuditEntry]](t.Context(), rest.API(), api.PathAudit)
+		isLeave := func(e api.AuditEntry) bool { return e.Path == api.PathLeave && e.Node == w.Name }
+		return slices.ContainsFunc(l.Items, isLeave), fmt.Sprint(err, l.Items)
+	})
 }
 
 // keysIn returns the files under a data directory that hold cluster keys.

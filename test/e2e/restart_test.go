@@ -9,10 +9,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -377,7 +377,8 @@ func workerRuns(n *cluster.Node, pidFile string) bool {
 }
 
 // TestWorkerKilled checks that a new storage worker serves under a new epoch (SAFETY §1.12) and
-// that flushed data survives.
+// that flushed data survives. The death of a worker must be committed, and so must the start of its
+// replacement. Only these records allow its volumes to be taken over before the leases expire.
 func TestWorkerKilled(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -412,15 +413,27 @@ func TestWorkerKilled(t *testing.T) {
 		})
 		return epoch
 	}
+	recorded := func(kind, worker string) bool {
+		return slices.ContainsFunc(leaderEvents(t, c, kind), func(e api.Event) bool {
+			return e.Data["node"] == n3.Name && (e.Data["worker"] == worker || e.Data["was"] == worker)
+		})
+	}
+	var worker ipc.Proc
+	awaitNextWorker := func() {
+		t.Helper()
+		last := worker.Incarnation
+		testwait.Until(t, "the start of a worker is recorded", time.Minute, func() bool {
+			var err error
+			worker, err = n3.Worker(ipc.Storage)
+			return err == nil && worker.Incarnation != last && recorded("worker.alive", worker.Incarnation)
+		})
+	}
+	awaitNextWorker()
 	for range 2 {
 		was := served(0)
-		p, err := n3.Worker(ipc.Storage)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := syscall.Kill(p.PID, syscall.SIGKILL); err != nil {
-			t.Fatal(err)
-		}
+		killWorker(t, n3)
+		testwait.Until(t, "the death is recorded", time.Minute, func() bool { return recorded("worker.dead", worker.Incarnation) })
+		awaitNextWorker()
 		is := served(was)
 		if is != was+1 {
 			t.Errorf("one worker was killed, and epoch %d became %d", was, is)

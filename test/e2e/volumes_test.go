@@ -17,54 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestWorkerDeathIsEvidence checks that the death of a storage worker is committed immediately, and
-// so is the start of its replacement. Only these records allow its volumes to be taken over before
-// the leases expire.
-func TestWorkerDeathIsEvidence(t *testing.T) {
-	t.Parallel()
-	c := cluster.New(t, 3).Up()
-	leader := c.Leader()
-	victim := c.Node("n1")
-	if victim == leader {
-		victim = c.Node("n2")
-	}
-	told := func(kind, worker string) (e api.Event, ok bool) {
-		for _, e := range leaderEvents(t, c, kind) {
-			if e.Data["node"] == victim.Name && (e.Data["worker"] == worker || e.Data["was"] == worker) {
-				return e, true
-			}
-		}
-		return e, false
-	}
-	var old ipc.Proc
-	c.Wait("the worker is known", time.Minute, func() (bool, string) {
-		var err error
-		if old, err = victim.Worker(ipc.Storage); err != nil {
-			return false, err.Error()
-		}
-		_, ok := told("worker.alive", old.Incarnation)
-		return ok, "the worker was not reported as running"
-	})
-	began := time.Now()
-	if err := syscall.Kill(old.PID, syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
-	var died api.Event
-	c.Wait("its death is known", time.Minute, func() (ok bool, _ string) {
-		died, ok = told("worker.dead", old.Incarnation)
-		return ok, "the worker was not reported as dead"
-	})
-	t.Logf("its death was committed %v after the signal", died.Time.Sub(began))
-	c.Wait("the next one is known", time.Minute, func() (bool, string) {
-		p, err := victim.Worker(ipc.Storage)
-		if err != nil || p.Incarnation == old.Incarnation {
-			return false, "no new worker yet"
-		}
-		_, ok := told("worker.alive", p.Incarnation)
-		return ok, "the worker was not reported as running"
-	})
-}
-
 // waitVolume waits until ok accepts a volume's state, and returns the volume.
 func waitVolume(ctx context.Context, t *testing.T, c *cluster.Cluster, a *api.Client, name, what string,
 	ok func(v *api.Volume) bool) (v api.Volume) {
