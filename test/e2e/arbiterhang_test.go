@@ -15,6 +15,7 @@ import (
 // notified before that node can vote, so the leader keeps retrying. When the third node dies, the
 // leader must still evict it.
 func TestArbiterHangs(t *testing.T) {
+	t.Parallel()
 	d := newTwoNodeCluster(t)
 	d.setArbiter()
 	d.paired()

@@ -20,6 +20,7 @@ import (
 // node must start, rejoin and report which disk is full, and it must be possible to delete a volume
 // to free space.
 func TestFullDataDir(t *testing.T) {
+	t.Parallel()
 	testproc.NeedRoot(t, "to mount a filesystem")
 	c := cluster.New(t, 3, cluster.Profile("fast"))
 	n := c.Node("n2")

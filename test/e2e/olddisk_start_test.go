@@ -20,6 +20,7 @@ import (
 // one is rolled back to an older state, and that machine starts first. It must wait for the other
 // machine, and a host must read its latest write.
 func TestOldDiskStartsAlone(t *testing.T) {
+	t.Parallel()
 	const block = 64 << 10
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	ctx := t.Context()

@@ -29,6 +29,7 @@ func copyData(t *testing.T, from, to string) {
 // snapshot. The replica may count as in sync only when it has all of them, and the other nodes must
 // detect that its Raft log has become shorter.
 func TestNodeWithRolledBackDisk(t *testing.T) {
+	t.Parallel()
 	const block = 64 << 10
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	ctx := t.Context()

@@ -15,6 +15,7 @@ import (
 // TestStatusReportsBlockedPort makes a node's firewall reject new connections on two ports. Established
 // connections keep working, so there is no other symptom, and status must name the ports.
 func TestStatusReportsBlockedPort(t *testing.T) {
+	t.Parallel()
 	d := newTwoNodeCluster(t)
 	q, err := d.Nodes[0].Quorum()
 	if err != nil {

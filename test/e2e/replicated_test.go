@@ -155,6 +155,7 @@ func lunOnly(b []byte) (out []byte) {
 // handover and the death of the serving process must move the volume without affecting data or
 // reservations.
 func TestVolumeThroughEveryNode(t *testing.T) {
+	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	ctx := t.Context()
 	a := c.Leader().API()
