@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -15,6 +16,7 @@ import (
 // notified before that node can vote, so the leader keeps retrying. When the third node dies, the
 // leader must still evict it.
 func TestArbiterHangs(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestTwoNodeTiebreak
 	t.Parallel()
 	d := newTwoNodeCluster(t)
 	d.setArbiter()

@@ -55,6 +55,7 @@ func (d *twoNodeCluster) powerSwitch(n *cluster.Node) string {
 // TestFencedVoterLosesTheTiebreak partitions a pair in which one voter is fenced but still runs. The
 // other voter must win, even though it reaches the arbiter later.
 func TestFencedVoterLosesTheTiebreak(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestTwoNodeTiebreak
 	t.Parallel()
 	d, leader, victim, life := newPair(t)
 	d.evict(victim)
@@ -88,6 +89,9 @@ func TestPairKeepsItsQuorumDuringAPowerFence(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "requested" {
+				testproc.Tier(t, testproc.Soak)
+			}
 			d, victim, survivor, _ := newPair(t)
 			jam := serviceOn(t, d.Cluster, victim.Name) // target-level fencing is not enough for a service
 			jam()
@@ -112,6 +116,7 @@ func TestPairKeepsItsQuorumDuringAPowerFence(t *testing.T) {
 // TestArbiterIsReadyForBothVoters checks the two promises that a pair survives the loss of a node:
 // the one in status, and the response to a change of the arbiter. They also hold for a slow arbiter.
 func TestArbiterIsReadyForBothVoters(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestTwoNodeTiebreak
 	t.Parallel()
 	d, _, follower, _ := newPair(t)
 	cut := d.net.Drop(d.ports[follower.Index-1], d.third)

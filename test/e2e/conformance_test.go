@@ -30,6 +30,7 @@ func onSmallVolumes(test string) bool {
 // two replicas. The tests that are skipped here need special logical units, which
 // test/interop/libiscsi creates.
 func TestVolumesConform(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers run the suite in test/interop/libiscsi
 	t.Parallel()
 	testproc.Need(t, libiscsi.Program)
 	c := cluster.New(t, 3).Up()

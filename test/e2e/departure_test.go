@@ -45,6 +45,9 @@ func TestRunningVoterIsRemoved(t *testing.T) {
 	t.Parallel()
 	for _, verb := range []string{"remove", "replace"} {
 		t.Run(verb, func(t *testing.T) {
+			if verb == "remove" {
+				testproc.Tier(t, testproc.Soak)
+			}
 			d, leader, victim, life := newPair(t)
 			d.evict(victim)
 			fenced(t, d.Cluster, leader, victim.Name, time.Minute)
@@ -57,6 +60,7 @@ func TestRunningVoterIsRemoved(t *testing.T) {
 // TestNeededVoterStays tries every way to take a voter out of a pair that has lost its arbiter, and
 // then follows the advice of the refusal.
 func TestNeededVoterStays(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestLastMajorityStays
 	t.Parallel()
 	testproc.Need(t, "fence_dummy")
 	d, leader, victim, life := newPair(t)
@@ -84,6 +88,7 @@ func TestNeededVoterStays(t *testing.T) {
 // TestFencedVoterIsNeverLeftAlone stops the only member of a pair. It must keep its vote, and start
 // again after the fenced node has lost its power.
 func TestFencedVoterIsNeverLeftAlone(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestRunningVoterIsRemoved
 	t.Parallel()
 	d, leader, victim, life := newPair(t)
 	d.evict(victim)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -13,6 +14,7 @@ import (
 // TestPauseAfterEviction keeps out the node of a primary, whose open sessions continue for
 // lease.t_orphan. The history must not count that time as a pause.
 func TestPauseAfterEviction(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestNoHandoverToEvictedNode
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	n2 := c.Nodes[1]

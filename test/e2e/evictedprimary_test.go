@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -39,7 +40,11 @@ func TestEvictedPrimaryIsReplaced(t *testing.T) {
 		return resume
 	}
 
-	for i, evict := range []func(n, other *cluster.Node) func(){keepOut, freezeControl} {
+	evictions := []func(n, other *cluster.Node) func(){keepOut, freezeControl}
+	if !testproc.Selected(t, testproc.Soak) {
+		evictions = evictions[1:] // TestNoHandoverToEvictedNode keeps a primary out too
+	}
+	for i, evict := range evictions {
 		allOnline(c, c.Leader())
 		waitVolume(t.Context(), t, c, c.Leader().API(), "v1", "all replicas are in sync",
 			func(v *api.Volume) bool { return len(v.ISR) == 3 })

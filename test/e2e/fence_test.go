@@ -133,6 +133,7 @@ func TestFenceByTarget(t *testing.T) {
 // situation for the victim n3.
 func powerFenceCases(t *testing.T, test func(t *testing.T, prepare func(*cluster.Cluster))) {
 	t.Run("the victim serves the LUN", func(t *testing.T) {
+		testproc.Tier(t, testproc.Soak) // in the other case, the cluster must not rely on the target
 		t.Parallel()
 		test(t, func(c *cluster.Cluster) { lun(t, c, "n3", 1<<20) })
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
@@ -212,6 +213,7 @@ func TestKeyRotationUnderIO(t *testing.T) {
 // meanwhile, and continues automatically when the node returns. Alternatively, an operator can
 // exclude the node.
 func TestKeyRotationWaitsForOfflineNode(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestKeyRotationUnderIO
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]

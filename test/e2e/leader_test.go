@@ -51,6 +51,9 @@ func TestLeaderKilledUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, profile := range []string{"normal", "fast"} {
 		t.Run(profile, func(t *testing.T) {
+			if profile != "fast" {
+				testproc.Tier(t, testproc.Soak)
+			}
 			t.Parallel()
 			c := cluster.New(t, 3, cluster.Profile(profile)).Up()
 			ctx, cancel := context.WithCancel(t.Context())

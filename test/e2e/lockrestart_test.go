@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/node/control"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -21,6 +22,7 @@ import (
 // and then stops the node permanently. Only an operator could fence a node in this cluster, so the
 // waiting job gets the lock only if that stop is still reported as clean.
 func TestLockRunAcrossRestarts(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestLockRun
 	t.Parallel()
 	// A busy machine can take 10 s to start a process. With this lease a killed worker has 15 s
 	// and a stopped node has 36 s. The test never waits for the 36 s to pass.

@@ -138,6 +138,7 @@ func TestLockRun(t *testing.T) {
 // TestLockRunWithoutLUNs uses a cluster without LUNs, so no target can confirm the fence of a
 // machine that lost power. That machine's lock is held until an operator confirms the fence.
 func TestLockRunWithoutLUNs(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestLockRun
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	r := &lockRuns{t: t, c: c, dir: t.TempDir(), running: map[int]bool{}, seen: map[int]bool{}}

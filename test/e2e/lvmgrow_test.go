@@ -11,12 +11,14 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
 // TestLVM2ExtendsALUN checks that lvm2 on any host can extend a logical volume that backs a LUN,
 // and that initiators see the new size. Other lvm2 operations on that volume are refused.
 func TestLVM2ExtendsALUN(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestSharedLogicalVolumeAsLUN
 	t.Parallel()
 	s, dev := newSharedLUN(t)
 	n1 := s.c.Nodes[0]
@@ -55,6 +57,7 @@ func TestLVM2ExtendsALUN(t *testing.T) {
 // that fails over keeps the data. The volume group cannot be converted to a shared one while the
 // LUN exists.
 func TestALocalLUNBecomesShared(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestSharedLogicalVolumeAsLUN
 	t.Parallel()
 	s, dev := newSharedLUN(t)
 	for i := range 2 {

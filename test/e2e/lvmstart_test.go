@@ -5,12 +5,14 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestSharedVolumeGroupsRestart checks that a shared group that lvm2 has started on a host is restarted
 // automatically after a stop of clusterd and after a power loss, so that vgchange --lockstart is
 // needed only once.
 func TestSharedVolumeGroupsRestart(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestLVM2UsesClusterLocks
 	t.Parallel()
 	s, dev := newSharedLUN(t)
 	for i := range 2 {

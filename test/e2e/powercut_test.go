@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -57,6 +58,7 @@ func TestFirstNodeUpAfterPowerCut(t *testing.T) {
 // cleanly. The first node that returns has only the Raft snapshot of that shutdown, and must not
 // report the problems of that time.
 func TestStatusDoesNotAdviseFromAnOldSnapshot(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestFirstNodeUpAfterPowerCut
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	lun(t, c, "n1", 1<<20)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -41,29 +42,30 @@ func TestMachinesBoot(t *testing.T) {
 	for _, x := range []struct {
 		name  string
 		nodes int
+		tier  testproc.Level
 		event func(c *cluster.Cluster)
 	}{
-		{"the only one", 1, func(c *cluster.Cluster) {
+		{"the only one", 1, testproc.Soak, func(c *cluster.Cluster) {
 			c.Nodes[0].Shutdown()
 			c.Nodes[0].Start()
 		}},
-		{"the only one loses power", 1, func(c *cluster.Cluster) {
+		{"the only one loses power", 1, testproc.Integration, func(c *cluster.Cluster) {
 			c.Nodes[0].PowerCut()
 			c.Nodes[0].Start()
 		}},
-		{"the leader", 3, func(c *cluster.Cluster) {
+		{"the leader", 3, testproc.Soak, func(c *cluster.Cluster) {
 			l := c.Leader()
 			l.PowerCut()
 			l.Start()
 		}},
-		{"one again and again", 3, func(c *cluster.Cluster) {
+		{"one again and again", 3, testproc.Soak, func(c *cluster.Cluster) {
 			for range 3 {
 				c.Nodes[2].Shutdown()
 				c.Nodes[2].Start()
 				waitNodesServing(c, c.Nodes[0], 3)
 			}
 		}},
-		{"all lose power, one is late", 3, func(c *cluster.Cluster) {
+		{"all lose power, one is late", 3, testproc.Integration, func(c *cluster.Cluster) {
 			for _, n := range c.Nodes {
 				n.PowerCut()
 			}
@@ -74,6 +76,7 @@ func TestMachinesBoot(t *testing.T) {
 		}},
 	} {
 		t.Run(x.name, func(t *testing.T) {
+			testproc.Tier(t, x.tier)
 			t.Parallel()
 			c := cluster.New(t, x.nodes, cluster.Profile("fast")).Up()
 			x.event(c)
@@ -86,6 +89,7 @@ func TestMachinesBoot(t *testing.T) {
 // clone must be rejected with an explanation, and status must name both. Once the original is
 // confirmed to be off, the clone takes its place.
 func TestClonedNodeIsRejected(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have a clone in TestRules of test/recovery
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]
@@ -150,6 +154,9 @@ func TestPermanentlyLostNodes(t *testing.T) {
 	t.Parallel()
 	for _, away := range []int{0, 2} {
 		t.Run(fmt.Sprintf("n%d", away+1), func(t *testing.T) {
+			if away != 0 { // the loss of the primary is the harder case
+				testproc.Tier(t, testproc.Soak)
+			}
 			t.Parallel()
 			permanentLoss(t, away)
 		})

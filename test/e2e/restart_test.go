@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -278,6 +279,9 @@ func TestStaleControlProcessIsIgnored(t *testing.T) {
 			name = "all rules on"
 		}
 		t.Run(name, func(t *testing.T) {
+			if m.mutation != "" {
+				testproc.Tier(t, testproc.Soak)
+			}
 			t.Parallel()
 			c := cluster.New(t, 3)
 			n3 := c.Node("n3")

@@ -157,7 +157,11 @@ func TestServiceSecretsSurvive(t *testing.T) {
 	}
 	admOn(t, n, "cluster", "rotate-keys", "--yes")
 	calls = append(calls, "stop first ABC-2")
-	for _, lost := range []string{"data/raft", "data"} {
+	lostFiles := []string{"data/raft", "data"}
+	if !testproc.Selected(t, testproc.Soak) {
+		lostFiles = lostFiles[:1] // the node then has newer keys than the saved cluster
+	}
+	for _, lost := range lostFiles {
 		n.Stop()
 		if err := os.RemoveAll(filepath.Join(n.Dir, lost)); err != nil {
 			t.Fatal(err)

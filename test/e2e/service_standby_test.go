@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
 // TestStandbysAndFailedEdits checks what a user sees if an edit does not start, and if the standby
 // of a service loses its script.
 func TestStandbysAndFailedEdits(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestServiceMoves
 	t.Parallel()
 	c, dir := cluster.New(t, 3, cluster.Profile("wan")).Up(), t.TempDir()
 	n := c.Nodes[0]

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -109,6 +110,7 @@ func TestScrubRepairsBothReplicas(t *testing.T) {
 // TestReplicatedVolume runs clusteradm's operations on a replicated volume in a real cluster, and
 // checks the volume's status after each step.
 func TestReplicatedVolume(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestVolumeThroughEveryNode
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -315,6 +315,9 @@ func TestWriterEpochMutations(t *testing.T) {
 	t.Parallel()
 	for _, m := range []string{"cut-drains-first", "targets-cut"} {
 		t.Run(m, func(t *testing.T) {
+			if m == "targets-cut" { // the other mutation is harder to detect
+				testproc.Tier(t, testproc.Soak)
+			}
 			t.Parallel()
 			n := testproc.Count(t, 1)
 			p := writerEpoch(t, n, []string{"BLOCKHOUSE_MUTATION=" + m})
