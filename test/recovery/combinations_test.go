@@ -196,12 +196,15 @@ func (s sequence) run(t *testing.T) {
 	}
 }
 
-// TestCombinations runs a sample with both sizes of a cluster. It has every operation except the
-// upgrade, which needs the binaries of an older release.
+// TestCombinations runs a sample with both sizes of a cluster. In the soak tier, the sample has every
+// operation except the upgrade, which needs the binaries of an older release.
 func TestCombinations(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Integration)
-	sample := "3:force,replace 3:move,restore 3:rotate,restore 2:arbiter,restore 3:rotate-without 2:force,restore"
+	sample := "3:force,replace 3:move,restore 2:arbiter,restore"
+	if testproc.Selected(t, testproc.Soak) {
+		sample += " 3:rotate,restore 3:rotate-without 2:force,restore"
+	}
 	for _, s := range strings.Fields(cmp.Or(os.Getenv("RECOVERY_RUN"), sample)) {
 		t.Run(s, func(t *testing.T) {
 			t.Parallel()

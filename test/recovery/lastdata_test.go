@@ -1,6 +1,10 @@
 package recovery
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
 
 // After a power cut, the primary has lost its data file, and the replica on n3 waits for it.
 func TestOnlyReadableReplicaStays(t *testing.T) {
@@ -34,6 +38,7 @@ func TestOnlyReadableReplicaStays(t *testing.T) {
 
 // The only in-sync replica is lost, so the outdated replica on n3 has all that remains of the volume.
 func TestOnlyOutdatedReplicaStays(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestOnlyReadableReplicaStays
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 3})
 	n1, n2, n3 := w.Nodes[0], w.Nodes[1], w.Nodes[2]

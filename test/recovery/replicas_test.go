@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -149,6 +150,7 @@ func TestOldPrimaryAfterAForcedQuorum(t *testing.T) {
 
 // The log of n3 has a volume as deleted that the discarded history undeleted and wrote to.
 func TestUndeleteAfterAForcedQuorum(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestVolumeChangedBeforeAForcedQuorum
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 3})
 	n1, n3 := w.Nodes[0], w.Nodes[2]
@@ -225,6 +227,7 @@ func TestForcedQuorumDuringAMove(t *testing.T) {
 
 // No command treats the replica on n2 as empty because the record says that it is unfinished.
 func TestForcedQuorumDuringAReplacement(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestForcedQuorumDuringAMove
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 3})
 	n1, n3 := w.Nodes[0], w.Nodes[2]
@@ -270,7 +273,10 @@ func TestDiscardedReplicaLosesARestore(t *testing.T) {
 	t.Parallel()
 	t.Run("saved before the forced quorum", func(t *testing.T) { discardedReplica(t, setup{nodes: 3}, true) })
 	t.Run("saved in cluster format 2", func(t *testing.T) { discardedReplica(t, setup{nodes: 3, oldFormat: true}, true) })
-	t.Run("saved after it", func(t *testing.T) { discardedReplica(t, setup{nodes: 3}, false) })
+	t.Run("saved after it", func(t *testing.T) {
+		testproc.Tier(t, testproc.Soak)
+		discardedReplica(t, setup{nodes: 3}, false)
+	})
 }
 
 func discardedReplica(t *testing.T, s setup, savedBefore bool) {

@@ -34,7 +34,8 @@ var rules = map[mutation.Rule]struct {
 	mutation.RotationKeepsReplicas:  {setup{nodes: 3}, rotateWithoutTheOnlyReplica},
 }
 
-// TestRules runs each scenario with all rules, and again with its rule switched off.
+// TestRules runs each scenario with all rules, and again with its rule switched off. Below the soak
+// tier, only one rule is switched off.
 func TestRules(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Integration)
@@ -46,6 +47,9 @@ func TestRules(t *testing.T) {
 			}
 		})
 		t.Run("without "+string(rule), func(t *testing.T) {
+			if rule != mutation.HistoriesAnswerAll {
+				testproc.Tier(t, testproc.Soak)
+			}
 			t.Parallel()
 			s := c.setup
 			s.off = string(rule)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -18,9 +19,21 @@ import (
 // operator chooses one.
 func TestSplitBrainSuspendsBothPartitions(t *testing.T) {
 	t.Parallel()
-	t.Run("the majority is chosen", func(t *testing.T) { t.Parallel(); splitBrain(t, false, false) })
-	t.Run("the forced one is chosen", func(t *testing.T) { t.Parallel(); splitBrain(t, true, false) })
-	t.Run("the majority was off", func(t *testing.T) { t.Parallel(); splitBrain(t, false, true) })
+	for _, c := range []struct {
+		name             string
+		tier             testproc.Level
+		forcedStays, off bool
+	}{
+		{"the majority is chosen", testproc.Integration, false, false},
+		{"the forced one is chosen", testproc.Soak, true, false},
+		{"the majority was off", testproc.Soak, false, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			testproc.Tier(t, c.tier)
+			t.Parallel()
+			splitBrain(t, c.forcedStays, c.off)
+		})
+	}
 }
 
 func leased(n *cluster.Node) string { return filepath.Join(n.Dir, "data", "leased") }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -43,6 +44,7 @@ func TestRestoreNextToLaterMembers(t *testing.T) {
 		w.stopped("cluster force-quorum", w.Nodes...)
 	})
 	t.Run("with newer keys", func(t *testing.T) {
+		testproc.Tier(t, testproc.Soak)
 		t.Parallel()
 		w := grow(t)
 		w.must(w.Nodes[0], "cluster rotate-keys --yes")
@@ -87,6 +89,7 @@ func (w *world) restoreBlank() {
 // them. They cannot rejoin a state from before their join, so status suggests the steps to bring
 // them back.
 func TestLaterMembersReturnAfterARestore(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestRestoreNextToLaterMembers
 	t.Parallel()
 	w := grow(t)
 	n1 := w.Nodes[0]
@@ -139,6 +142,7 @@ func TestIncarnationContinuesAfterARestore(t *testing.T) {
 
 // The only replica of a volume moves while n3 is off, and then the quorum is forced on n3.
 func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestForcedQuorumDuringAMove
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 3})
 	n1, n3 := w.Nodes[0], w.Nodes[2]
@@ -166,6 +170,7 @@ func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
 
 // The cluster is restored on a machine that replaced n3 after the save.
 func TestRestoreOnAReplacement(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestRestoreAfterAllRaftLogsAreLost
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 3})
 	w.addPowerSwitch("n3")
@@ -184,6 +189,7 @@ func TestRestoreOnAReplacement(t *testing.T) {
 // A removed node runs with its old log while the members have lost theirs. Each refusal names a step
 // that works.
 func TestRestoreNextToARemovedNode(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestRestoreAfterAllRaftLogsAreLost
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 3})
 	n1, n3 := w.Nodes[0], w.Nodes[2]
