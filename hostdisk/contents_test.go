@@ -64,7 +64,7 @@ func TestKilledMkfs(t *testing.T) {
 		size int64
 	}{{layout{"ext4", false}, 64 << 20}, {layout{"ext4", true}, 32 << 20}, {layout{"xfs", false}, 320 << 20},
 		{layout{"ext4", false}, 3 << 30}} {
-		if x.size > readMost/8 && os.Getenv(testproc.ProveEnv) == "" {
+		if x.size > readMost/8 && !testproc.Selected(t, testproc.Soak) {
 			continue // the same test, but it takes minutes
 		}
 		t.Run(fmt.Sprint(x.kind, x.size>>20), func(t *testing.T) {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -132,9 +133,9 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	if _, err := os.Stat("/dev/shm"); err == nil {
 		t.Setenv("TMPDIR", "/dev/shm") // fast storage for the logs allows more writes
 	}
-	during := time.Duration(testproc.Count(t, 5)) * time.Second
+	during := cmp.Or(testproc.Duration(t), time.Duration(testproc.Count(t, 5))*time.Second)
 	var o core.Options
-	if os.Getenv(testproc.ProveEnv) == "" {
+	if !testproc.Selected(t, testproc.Soak) {
 		o.Extents = 16
 	}
 	o = o.WithDefaults()

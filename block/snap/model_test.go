@@ -13,9 +13,10 @@ import (
 // TestModel runs random operations, crashes and power cuts against a model.
 func TestModel(t *testing.T) {
 	t.Parallel()
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 20)
-	for seed := from; seed < from+n; seed++ {
-		check(t, fmt.Sprint("seed ", seed), func() { runModel(seed) })
+	n := 0
+	for seed := range testproc.Seeds(t, 20) {
+		n++
+		check(t, fmt.Sprint("seed ", seed), func() { runModel(int(seed)) })
 	}
 	t.Logf("PROOF %d seeds of %d operations on the snapshot files", n, modelSteps)
 }

@@ -38,7 +38,7 @@ func TestAgainstOpenISCSI(t *testing.T) {
 	g.discoveryNames = slices.DeleteFunc(c.checkEverySetting("-m discoverydb -t st -p 127.0.0.1"),
 		func(n string) bool { return strings.HasSuffix(n, "password_in") })
 
-	first := testproc.Number(t, "SIM_FROM", 1)
+	first := testproc.Number(t, "SIM_FROM", testproc.Seed(t, 1))
 	for seed := first; seed < first+testproc.Count(t, 8); seed++ {
 		t.Run(fmt.Sprint("SIM_FROM=", seed), func(t *testing.T) {
 			c.T, c.history, c.updated = t, nil, map[string]bool{}

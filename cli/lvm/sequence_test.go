@@ -171,8 +171,9 @@ func TestSequences(t *testing.T) {
 		seeds <- only
 		runs = 0
 	}
-	for seed := range runs {
-		seeds <- seed
+	first := testproc.Seed(t, 0)
+	for i := range runs {
+		seeds <- first + i
 	}
 	close(seeds)
 	wg.Wait()

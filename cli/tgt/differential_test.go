@@ -43,7 +43,9 @@ func TestAgainstTgtAdmin(t *testing.T) {
 		}
 	}
 
-	for seed := range uint64(testproc.Count(t, 20)) {
+	first := testproc.Seed(t, 0)
+	for i := range testproc.Count(t, 20) {
+		seed := uint64(first + i)
 		g := &confWriter{r: rand.New(rand.NewPCG(seed, 7)), dir: t.TempDir(), files: map[string]string{}}
 		g.write(t)
 		conf := filepath.Join(g.dir, "targets.conf")

@@ -139,26 +139,24 @@ func (c *cluster) fault(rnd *rand.Rand, n *node) {
 // and while changes interrupt each other.
 func TestSimulation(t *testing.T) {
 	testproc.AllRulesOn(t)
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 500)
-	seen := map[string]int{}
-	seeds := []int{
-		22411, // a lock is sent to its new master again after an interrupted change
-		61112, // a resource migrates while its directory node is still in recovery
-		58311, // a new process writes the first value block under a restored lock
-	}
-	for s := from; s < from+n; s++ {
-		seeds = append(seeds, s)
-	}
-	for _, s := range seeds {
-		c := run(uint64(s), false)
+	n, seen := 0, map[string]int{}
+	simulate := func(s uint64) {
+		c := run(s, false)
 		if c.broken != "" {
-			c = run(uint64(s), true)
+			c = run(s, true)
 			t.Fatalf("SIM_FROM=%d SIM_SEEDS=1: %s\n%s", s, c.broken,
 				strings.Join(append(c.trace[max(0, len(c.trace)-2000):], c.dump()...), "\n"))
 		}
 		for k, v := range c.seen {
 			seen[k] += v
 		}
+	}
+	simulate(22411) // a lock is sent to its new master again after an interrupted change
+	simulate(61112) // a resource migrates while its directory node is still in recovery
+	simulate(58311) // a new process writes the first value block under a restored lock
+	for s := range testproc.Seeds(t, 500) {
+		n++
+		simulate(s)
 	}
 	t.Logf("PROOF %d seeds: %v", n, seen)
 	for _, k := range []string{

@@ -413,10 +413,10 @@ func explore(faults uint8, late bool) (worlds, wins int, violation string) {
 }
 
 // TestEveryOrder explores every order of events with lost messages and two crashes or broken links.
-// With BLOCKHOUSE_PROVE it also includes delayed messages.
+// In the soak tier, it also includes delayed messages.
 func TestEveryOrder(t *testing.T) {
 	testproc.AllRulesOn(t)
-	worlds, wins, v := explore(2, testproc.Count(t, 1) > 1)
+	worlds, wins, v := explore(2, testproc.Selected(t, testproc.Soak))
 	if v != "" {
 		t.Fatal(v)
 	}

@@ -128,7 +128,7 @@ func TestSplitBrain(t *testing.T) {
 		}
 		return
 	}
-	for seed := range uint64(testproc.Count(t, 2000)) {
+	for seed := range testproc.Seeds(t, 2000) {
 		if v := runHalves(seed); v != "" {
 			t.Fatalf("seed %d: %s", seed, v)
 		}

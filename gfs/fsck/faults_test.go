@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -223,9 +222,9 @@ func some(list []string) string {
 func TestNoWorseThanPeer(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2", "mkfs.gfs2", "prlimit")
-	first, _ := strconv.Atoi(os.Getenv("BLOCKHOUSE_SEED")) // 0 if unset
+	first := testproc.Seed(t, 0)
 	last, makes := first+testproc.Count(t, 20), makes
-	if testproc.Count(t, 0) == 0 {
+	if !testproc.Selected(t, testproc.Soak) {
 		makes = makes[:5]
 	}
 	for i, m := range makes {
@@ -239,7 +238,7 @@ func TestNoWorseThanPeer(t *testing.T) {
 				}
 				t.Run(fmt.Sprint(seed), func(t *testing.T) {
 					u.compareRepair(t, uint64(seed))
-					if n%50 == 0 && (i < 2 || testproc.Count(t, 0) > 0) {
+					if n%50 == 0 && (i < 2 || testproc.Selected(t, testproc.Soak)) {
 						u.kill(t, uint64(seed))
 					}
 				})
@@ -280,7 +279,7 @@ func (u *populatedFS) compareRepair(t *testing.T, seed uint64) {
 func (u *populatedFS) kill(t *testing.T, seed uint64) {
 	t.Helper()
 	states := 2
-	if testproc.Count(t, 0) > 0 {
+	if testproc.Selected(t, testproc.Soak) {
 		states = 7
 	}
 	d, what := u.corrupt(t, seed)

@@ -165,7 +165,7 @@ func TestEveryField(t *testing.T) {
 		}
 	}
 	step := 1
-	if testproc.Count(t, 0) == 0 {
+	if !testproc.Selected(t, testproc.Soak) {
 		step = len(list) / 14
 	} else if len(list) < 400 {
 		t.Errorf("%d mutations only", len(list))

@@ -73,7 +73,7 @@ func TestRepairGrown(t *testing.T) {
 func TestHugeDirectory(t *testing.T) {
 	t.Parallel()
 	entries := 20001
-	if testproc.Count(t, 0) > 0 {
+	if testproc.Selected(t, testproc.Soak) {
 		entries = 100001
 	}
 	path := gfstest.Make(t, 400<<20, mkfs.Config{})

@@ -17,10 +17,7 @@ import (
 func TestMutations(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
-	seed := uint64(5)
-	if n, err := strconv.ParseUint(os.Getenv("BLOCKHOUSE_SEED"), 10, 64); err == nil {
-		seed = n
-	}
+	seed := uint64(testproc.Seed(t, 5))
 	base := gfstest.Load(t, gfstest.Clean4096)
 	bf, err := fs.Open(gfstest.Open(t, base))
 	if err != nil {
@@ -28,7 +25,6 @@ func TestMutations(t *testing.T) {
 	}
 	list := mutate.Draw(t, bf, testproc.Count(t, 8), seed)
 	const lanes = 4
-	t.Logf("seed %d (BLOCKHOUSE_SEED)", seed)
 	for lane := range lanes {
 		t.Run(fmt.Sprint(lane), func(t *testing.T) {
 			t.Parallel()

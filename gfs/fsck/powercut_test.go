@@ -30,7 +30,7 @@ func TestPowerCut(t *testing.T) {
 	const unjournaled = "master and root inodes" // any subset of this repair can reach the disk
 	for _, w := range corruptions {
 		few := []string{"leaf magic", "data shared by two files", unjournaled}
-		if testproc.Count(t, 0) == 0 && !slices.Contains(few, w.name) {
+		if !testproc.Selected(t, testproc.Soak) && !slices.Contains(few, w.name) {
 			continue
 		}
 		t.Run(w.name, func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestLargeRepair(t *testing.T) {
 	}
 	all := 0
 	if err := rec.Each(3, min(gfstest.Cuts(t, 1), maxCuts), func(what string, d *disk.Overlay) {
-		if all++; t.Failed() || all%5 > 0 && testproc.Count(t, 0) == 0 {
+		if all++; t.Failed() || all%5 > 0 && !testproc.Selected(t, testproc.Soak) {
 			return
 		}
 		if _, err := fsck.Check(context.Background(), d, fsck.Config{Repair: true}); err != nil {

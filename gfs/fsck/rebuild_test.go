@@ -33,7 +33,7 @@ func TestSystemInodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		for k, what := range all {
-			if testproc.Count(t, 0) == 0 && k%3 != i && what != "" {
+			if !testproc.Selected(t, testproc.Soak) && k%3 != i && what != "" {
 				continue
 			}
 			t.Run(fmt.Sprintf("%d/%s", size, what), func(t *testing.T) {

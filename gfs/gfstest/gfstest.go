@@ -174,11 +174,11 @@ func Open(t testing.TB, path string) File {
 	return File{d}
 }
 
-// Cuts returns how many writes per epoch a power cut test examines: few under make test, and all of
-// them under make prove.
+// Cuts returns how many writes per epoch a power cut test examines: few, or all of them in the
+// soak tier.
 func Cuts(t testing.TB, few int) int {
 	t.Helper()
-	if testproc.Count(t, 0) > 0 {
+	if testproc.Selected(t, testproc.Soak) {
 		return math.MaxInt
 	}
 	return few

@@ -7,7 +7,7 @@ import (
 )
 
 // TestBigSparse compares the geometry on a 10 TiB sparse file with that of mkfs.gfs2. It writes 2 x
-// 3.8 GiB, so it runs only on request (BLOCKHOUSE_PROVE).
+// 3.8 GiB, so it runs only in the soak tier.
 func TestBigSparse(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mkfs.gfs2", "gfs2_edit", "fsck.gfs2")

@@ -134,8 +134,8 @@ func TestGeometry(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mkfs.gfs2", "gfs2_edit", "fsck.gfs2")
 	n := 25
-	if p := testproc.Count(t, 0); p > 0 {
-		n = max(p, 300)
+	if testproc.Selected(t, testproc.Soak) {
+		n = testproc.Count(t, 300)
 	}
 	for _, c := range combos(n) {
 		t.Run(c.String(), func(t *testing.T) {

@@ -47,7 +47,7 @@ var chores = map[string]func(*workday){
 func TestServiceAdministration(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mariadbd", "mariadb")
-	seed, begin := testproc.Number(t, "ADMINISTRATION_SEED", rand.IntN(1e6)), time.Now()
+	seed, begin := testproc.Number(t, "ADMINISTRATION_SEED", testproc.Seed(t, rand.IntN(1e6))), time.Now()
 	w := &workday{machines: newMachines(t, 3)}
 	t.Logf("ADMINISTRATION_SEED=%d; the cluster is up after %.0f s", seed, time.Since(begin).Seconds())
 	w.all[0].MustRun(`clusteradm volume create db --size 256M --replicas 2 --timeout 5m
@@ -59,9 +59,10 @@ mariadb -S /run/mysqld/db.sock -e "CREATE USER app@'%' IDENTIFIED BY 'secret'; G
 	defer w.rows.Halt()
 
 	// Each chore is drawn once before any is drawn again.
-	random, rounds := rand.New(rand.NewPCG(uint64(seed), 0)), testproc.Count(t, 2)
+	random, round := rand.New(rand.NewPCG(uint64(seed), 0)), 0
 	var deck []string
-	for round := 1; round <= rounds && !t.Failed(); round++ {
+	for range testproc.Rounds(t, testproc.Count(t, 2)) {
+		round++
 		if len(deck) == 0 {
 			deck = slices.Sorted(maps.Keys(chores))
 			random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
@@ -72,7 +73,7 @@ mariadb -S /run/mysqld/db.sock -e "CREATE USER app@'%' IDENTIFIED BY 'secret'; G
 	}
 	count, _, _ := w.rows.Since()
 	if !t.Failed() {
-		t.Logf("PROOF %d rounds of administration kept all of %d acknowledged rows (ADMINISTRATION_SEED=%d)", rounds, count, seed)
+		t.Logf("PROOF %d rounds of administration kept all of %d acknowledged rows (ADMINISTRATION_SEED=%d)", round, count, seed)
 	}
 }
 

@@ -26,7 +26,7 @@ func TestDiscard(t *testing.T) {
 		{"lbpws=1 lbprz=0", false},
 		{"lbpu=1 lbprz=1", false}, // uses UNMAP, and zeroes are written explicitly
 	}
-	if os.Getenv(testproc.ProveEnv) == "" {
+	if !testproc.Selected(t, testproc.Soak) {
 		kinds = kinds[:2]
 	}
 	for _, x := range kinds {

@@ -148,7 +148,7 @@ func TestDiskMkfs(t *testing.T) {
 	one := l.tokens(t, c, br, 1)[0]
 	before := one.MustRun(traces)
 	half := 0
-	for n := range min(testproc.Count(t, 1), 8) { // each iteration adds a disk
+	for n := range 8 { // each iteration adds a disk
 		if killMkfs(t, c, one, n) {
 			half++
 		}

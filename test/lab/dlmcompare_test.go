@@ -67,7 +67,7 @@ func TestLocksAsKernel(t *testing.T) {
 	programs := testproc.Count(t, 3)
 	k := newKernelLocks(t, DefaultLifetime+time.Duration(programs)*time.Minute)
 	steps, met, began := 0, make([]int, len(differences)), time.Now()
-	first := testproc.Number(t, "SIM_FROM", 0)
+	first := testproc.Number(t, "SIM_FROM", testproc.Seed(t, 0))
 	for seed := range programs {
 		program, err := lockprog.New(uint64(first+seed), 120)
 		if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // benchJadd is the environment variable that names the output file for the timings of
-// TestJaddBesideGFS2Utils. make bench-gfs sets it, which also makes the test repeat the
+// TestJaddBesideGFS2Utils. make bench NAME=gfs sets it, which also makes the test repeat the
 // measurement.
 const benchJadd = "BLOCKHOUSE_BENCH_JADD"
 

@@ -90,14 +90,16 @@ var hostEvents = []hostEvent{
 // multipath write to four LUNs while nodes fail and volumes move. No write may fail or be lost. The test
 // also reports the pauses that the hosts have seen. `make host-failover` runs 100 events.
 func TestHostsKeepTheirDisks(t *testing.T) {
-	count, seed := testproc.Count(t, 3), testproc.Number(t, "HOST_SEED", 1)
+	count, seed := testproc.Count(t, 3), testproc.Number(t, "HOST_SEED", testproc.Seed(t, 1))
 	random := rand.New(rand.NewPCG(uint64(seed), 0))
-	r := newHostRig(t, DefaultLifetime+time.Duration(count)*time.Minute)
+	r := newHostRig(t, DefaultLifetime+time.Duration(count)*time.Minute+testproc.Duration(t))
 	pauses, events := map[[2]string][]time.Duration{}, slices.Clone(hostEvents)
 	v := r.settle()
-	for i := range count {
+	long, done := count > len(events) || testproc.Duration(t) > 0, 0
+	for i := range testproc.Rounds(t, count) {
+		done++
 		// A short run hits the primary. A long run is shuffled, and hits any replica a quarter of the time.
-		long, victim := count > len(events), v.Primary
+		victim := v.Primary
 		if long && i%len(events) == 0 {
 			random.Shuffle(len(events), func(a, b int) { events[a], events[b] = events[b], events[a] })
 		}
@@ -131,7 +133,7 @@ func TestHostsKeepTheirDisks(t *testing.T) {
 		r.awaitWrites()
 	}
 	r.reportPauses(pauses)
-	t.Logf("PROOF %d events under QEMU, open-iscsi and multipath: no write failed, and none was lost", count)
+	t.Logf("PROOF %d events under QEMU, open-iscsi and multipath: no write failed, and none was lost", done)
 }
 
 // reportPauses prints the median and the maximum of the pauses, by event and host, for the events that

@@ -45,7 +45,7 @@ type accessRun struct {
 func TestSharesAccess(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "rsync")
-	seed := testproc.Number(t, "ACCESS_SEED", rand.IntN(1<<30))
+	seed := testproc.Number(t, "ACCESS_SEED", testproc.Seed(t, rand.IntN(1<<30)))
 	t.Logf("ACCESS_SEED=%d", seed)
 	r := &accessRun{nasLab: newNASLab(t, "15s", 1), random: rand.New(rand.NewPCG(uint64(seed), 0)),
 		users: []*accessUser{{name: "alice", uid: 1001}, {name: "bob", uid: 1002}, {name: "www", uid: 33}, {name: "dave", uid: 1004}}}
@@ -56,7 +56,7 @@ func TestSharesAccess(t *testing.T) {
 	}
 	r.admin(createOffice + " --nfs3 --smb")
 	r.run(r.createOverNFS, r.restrict, r.createOverSMB)
-	for range testproc.Count(t, 1) {
+	for range testproc.Rounds(t, testproc.Count(t, 1)) {
 		steps := []func() string{r.restrict, r.restrict, r.open, r.regroup, r.changeAccount, r.createOverNFS, r.createOverSMB,
 			r.copyWithModes, r.copyWithACLs, r.widen, r.adopt, r.move, r.crash}
 		r.random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })

@@ -42,7 +42,7 @@ status) grep -qs '^[1-9]' /proc/fs/nfsd/threads || exit 3 ;;
 esac
 `
 
-// TestSharesBench is `make bench-shares`. It compares a share with a plain nfsd on the same
+// TestSharesBench is `make bench NAME=shares`. It compares a share with a plain nfsd on the same
 // filesystem, and its failover with that of Pacemaker's nfsserver agent on two guests of the same kind. Both
 // cluster managers have a fence device that confirms at once.
 func TestSharesBench(t *testing.T) {
@@ -61,7 +61,7 @@ func TestSharesBench(t *testing.T) {
 		ours, *benchLease, theirs, ours/theirs)
 }
 
-// TestSharesBenchVersions is a part of `make bench-shares`. It compares the first write after a snapshot
+// TestSharesBenchVersions is a part of `make bench NAME=shares`. It compares the first write after a snapshot
 // on a service with 50 shares, with 16 previous versions and without any.
 func TestSharesBenchVersions(t *testing.T) {
 	const shares, versions = 50, 16

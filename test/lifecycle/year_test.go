@@ -106,14 +106,18 @@ func TestShortYear(t *testing.T) {
 	t.Log(w.tally)
 }
 
-// TestYear implements `make year`.
+// TestYear implements `make year`. In `make soak`, it runs whole rounds of all kinds until its time is used.
 func TestYear(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
-	first, count := int(time.Now().UnixNano()%1e6), seeds
+	first, count := testproc.Seed(t, int(time.Now().UnixNano()%1e6)), seeds
 	if os.Getenv("YEAR_SEED") != "" {
 		first, count = testproc.Number(t, "YEAR_SEED", 0), testproc.Number(t, "YEAR_SEEDS", 1)
 	}
 	n := cmp.Or(testproc.Count(t, 0), fullYear)
+	timed := testproc.Duration(t) > 0
+	if timed {
+		n = 0
+	}
 	complete := n >= fullYear && os.Getenv("YEAR_ONLY") == "" && os.Getenv("YEAR_RELEASE") == ""
 
 	var mu sync.Mutex
@@ -133,8 +137,8 @@ func TestYear(t *testing.T) {
 				defer mu.Unlock()
 				sum.add(w.tally)
 			}()
-			if complete {
-				for range (leastPerKind + count - 1) / count {
+			if complete || timed {
+				for range testproc.Rounds(t, (leastPerKind+count-1)/count) {
 					w.round(math.MaxInt)
 				}
 			}

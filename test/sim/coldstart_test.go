@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // coldStart returns a cluster with power fences in which all nodes lose power together. They boot
@@ -22,14 +24,14 @@ func coldStart(seed uint64) Options {
 
 // TestColdStart checks that all nodes become members again, and that no fence agent runs.
 func TestColdStart(t *testing.T) {
-	all := []int{1763} // the leader changes between two admissions, and the new one has a different wall clock
-	for s := range seeds(t, 24) {
-		all = append(all, s)
-	}
-	for _, s := range all {
-		o := coldStart(uint64(s))
+	simulate := func(seed uint64) {
+		o := coldStart(seed)
 		if r := Run(o); r.Violation != "" || r.Members != o.Nodes {
-			t.Fatalf("seed %d: %d of %d nodes are members; %s", s, r.Members, o.Nodes, r.Violation)
+			t.Fatalf("seed %d: %d of %d nodes are members; %s", seed, r.Members, o.Nodes, r.Violation)
 		}
+	}
+	simulate(1763) // the leader changes between two admissions, and the new one has a different wall clock
+	for seed := range testproc.Seeds(t, 24) {
+		simulate(seed)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
@@ -169,9 +170,9 @@ func runOldLog(t *testing.T, seed uint64) (broken string) {
 // leader that is missing entries that the voter had acknowledged. It counts as a voter again once
 // its log has caught up.
 func TestVoterWithAnOlderDisk(t *testing.T) {
-	for seed := range seeds(t, 6) {
+	for seed := range testproc.Seeds(t, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			if broken := runOldLog(t, uint64(seed)); broken != "" {
+			if broken := runOldLog(t, seed); broken != "" {
 				t.Error(broken)
 			}
 		})

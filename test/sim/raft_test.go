@@ -16,6 +16,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -395,15 +396,12 @@ func (c *rcluster) raftFault(r *rand.Rand) {
 // TestRaft runs five nodes under faults and load. Every acknowledged entry must be in the final
 // state, all states must be equal, and reads that use a read index must be linearizable.
 func TestRaft(t *testing.T) {
-	for seed := range raftSeeds(t) {
+	for seed := range testproc.Seeds(t, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { raftRun(t, uint64(seed)) })
+			synctest.Test(t, func(t *testing.T) { raftRun(t, seed) })
 		})
 	}
 }
-
-func raftSeeds(t *testing.T) int { return (seeds(t, 20) + 9) / 10 }
 
 func raftRun(t *testing.T, seed uint64) {
 	c := form(t, 5)
@@ -568,7 +566,7 @@ func TestTwoOfThree(t *testing.T) {
 		c.nodes[2].crash()
 		r := rand.New(rand.NewPCG(3, 3))
 		var took []time.Duration
-		for range max(50, raftSeeds(t)*5) {
+		for range testproc.Count(t, 50) {
 			lead := c.leader(10 * time.Second)
 			if lead == nil {
 				t.Fatalf("no leader after %d blips", len(took))

@@ -2,29 +2,13 @@ package sim
 
 import (
 	"math/rand/v2"
-	"os"
-	"runtime"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
-)
 
-// seeds returns the number of runs, which is few in `make test` and SIM_SEEDS in `make sim`.
-func seeds(t *testing.T, few int) int {
-	t.Helper()
-	v := os.Getenv("SIM_SEEDS")
-	if v == "" {
-		return few
-	}
-	n, err := strconv.Atoi(v)
-	if err != nil || n < 1 {
-		t.Fatalf("SIM_SEEDS=%q: a positive number is needed", v)
-	}
-	return n
-}
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
 
 func report(t *testing.T, o Options, r Result) {
 	t.Helper()
@@ -68,8 +52,8 @@ func scrapped(seed uint64) Options {
 // nodes use, even though the node is removed and replaced.
 func TestScrappedNode(t *testing.T) {
 	removed := 0
-	for s := range seeds(t, 12) {
-		r := Run(scrapped(uint64(s)))
+	for s := range testproc.Seeds(t, 12) {
+		r := Run(scrapped(s))
 		if r.Violation != "" {
 			report(t, scrapped(r.Seed), r)
 			return
@@ -83,43 +67,13 @@ func TestScrappedNode(t *testing.T) {
 	}
 }
 
-// runAll runs the first n seeds on all cores. It returns the result of the lowest failing seed,
-// regardless of how the seeds were distributed.
-func runAll(n int, each func(Result)) *Result {
-	var mu sync.Mutex
-	var failed *Result
-	next := 0
-	var wg sync.WaitGroup
-	for range runtime.GOMAXPROCS(0) {
-		wg.Go(func() {
-			for {
-				mu.Lock()
-				s := next
-				next++
-				stop := s >= n || failed != nil
-				mu.Unlock()
-				if stop {
-					return
-				}
-				r := Run(shape(uint64(s)))
-				mu.Lock()
-				if each(r); r.Violation != "" && (failed == nil || r.Seed < failed.Seed) {
-					failed = &r
-				}
-				mu.Unlock()
-			}
-		})
-	}
-	wg.Wait()
-	return failed
-}
-
 // TestSim runs the cluster through random faults; no seed may break an invariant.
 func TestSim(t *testing.T) {
 	var sum Result
 	seen := map[string]int{}
-	n := seeds(t, 12)
-	if r := runAll(n, func(r Result) {
+	var failed *Result // the result of the lowest seed that has failed
+	run := func(seed uint64) Result { return Run(shape(seed)) }
+	n := testproc.RunSeeds(testproc.Seeds(t, 12), run, func(r Result) bool {
 		for k, v := range r.Seen {
 			seen[k] += v
 		}
@@ -128,8 +82,13 @@ func TestSim(t *testing.T) {
 		sum.Evictions += r.Evictions
 		sum.Admissions += r.Admissions
 		sum.Attempts += r.Attempts
-	}); r != nil {
-		report(t, shape(r.Seed), *r)
+		if r.Violation != "" && (failed == nil || r.Seed < failed.Seed) {
+			failed = &r
+		}
+		return failed == nil
+	})
+	if failed != nil {
+		report(t, shape(failed.Seed), *failed)
 		return
 	}
 	t.Logf("PROOF %d seeds: %d writes, %d evictions, %d fences, %d admissions, %d runs of agents; no violation of", n,
@@ -165,8 +124,8 @@ func replaced(seed uint64) Options {
 
 // Clones of nodes come and go, and no running node is considered dead.
 func TestCopiesOfMachines(t *testing.T) {
-	for s := range seeds(t, 12) {
-		for _, o := range []Options{cloned(uint64(s)), replaced(uint64(s))} {
+	for s := range testproc.Seeds(t, 12) {
+		for _, o := range []Options{cloned(s), replaced(s)} {
 			if r := Run(o); r.Violation != "" {
 				report(t, o, r)
 			}
@@ -194,8 +153,8 @@ func booted(seed uint64) Options {
 
 // TestMachinesBoot checks that all nodes become members again, however they lose power and boot.
 func TestMachinesBoot(t *testing.T) {
-	for s := range seeds(t, 12) {
-		o := booted(uint64(s))
+	for s := range testproc.Seeds(t, 12) {
+		o := booted(s)
 		r := Run(o)
 		if r.Violation != "" {
 			report(t, o, r)

@@ -3,6 +3,8 @@ package sim
 import (
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestHalves simulates an operator who wrongly declares nodes lost. In the resulting split brain,
@@ -10,10 +12,10 @@ import (
 // automatically, and all nodes follow the partition that the operator chooses.
 func TestHalves(t *testing.T) {
 	seen := map[string]int{}
-	chosen := 0
-	n := seeds(t, 60)
-	for s := range n {
-		r := Halves(uint64(s))
+	n, chosen := 0, 0
+	for s := range testproc.Seeds(t, 60) {
+		n++
+		r := Halves(s)
 		if r.Violation != "" {
 			t.Fatalf("seed %d: %s\n%s", s, r.Violation, strings.Join(r.Trace, "\n"))
 		}

@@ -80,7 +80,11 @@ func testBackups(t *testing.T, server backupServer) {
 	s.refused("backup restore r "+chain[0].ID+" v10 --replicas 1", "v10")
 	s.compare("v10", contents[10])
 	awaitBackupObject(s, api.PathVolumes+"/v10", func(v api.Volume) bool { return v.Encrypted })
-	for _, i := range []int{5, 0, 1, 2, 3, 4, 6, 7, 8, 9}[:min(testproc.Count(t, 1), 10)] {
+	restored := []int{5}
+	if testproc.Selected(t, testproc.Soak) {
+		restored = append(restored, 0, 1, 2, 3, 4, 6, 7, 8, 9)
+	}
+	for _, i := range restored {
 		s.run(fmt.Sprintf("backup restore r %s v%d --replicas 1", chain[i].ID, i))
 		s.compare(fmt.Sprint("v", i), contents[i])
 	}
@@ -208,7 +212,7 @@ func TestBackupLifeCycle(t *testing.T) {
 	awaitBackupObject(s, "/metrics", func(text api.RawBody) bool {
 		return bytes.Contains(text, []byte(`blockhouse_backup_last_failed{repository="r",volume="db"} 1`))
 	})
-	if testproc.Count(t, 1) > 1 { // takes 15 seconds
+	if testproc.Selected(t, testproc.Soak) { // takes 15 seconds
 		s.awaitProblem(api.ProblemBackupStalled, id+"-cleanup", true)
 	}
 	s.must(os.Rename(dir+".away", dir))

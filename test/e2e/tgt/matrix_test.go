@@ -39,7 +39,7 @@ func TestEveryModeOperationAndOption(t *testing.T) {
 		for _, op := range []string{"new", "delete", "bind", "unbind", "show", "update", "stat", "start", "stop"} {
 			for _, o := range matrixOptions {
 				for i, with := range []string{"", "--tid 1 --lun 1", "--tid 1", "--user u"} {
-					if i > 1 && testproc.Count(t, 1) < 2 {
+					if i > 1 && !testproc.Selected(t, testproc.Soak) {
 						continue
 					}
 					alias := len(mode) < 5 && mode != "lld"

@@ -15,11 +15,12 @@ import (
 // all nodes eventually make progress.
 func TestLockspaces(t *testing.T) {
 	testproc.AllRulesOn(t)
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 300)
+	n := 0
 	var changes uint64
 	var deaths, kills int
-	for s := from; s < from+n; s++ {
-		r := Run(uint64(s))
+	for s := range testproc.Seeds(t, 300) {
+		n++
+		r := Run(s)
 		if r.Broken != "" {
 			t.Fatalf("SIM_FROM=%d SIM_SEEDS=1: %s\n%s", s, r.Broken, strings.Join(r.Trace, "\n"))
 		}

@@ -12,10 +12,11 @@ import (
 // Groups stay together and primaries follow their hosts, without oscillating (SAFETY §12).
 func TestPlacement(t *testing.T) {
 	testproc.AllRulesOn(t)
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	n := 0
 	var sum Outcome
-	for s := from; s < from+n; s++ {
-		r := Run(uint64(s))
+	for s := range testproc.Seeds(t, 60) {
+		n++
+		r := Run(s)
 		if r.Broken != "" {
 			t.Fatalf("SIM_FROM=%d SIM_SEEDS=1: %s\n%s", s, r.Broken, strings.Join(r.Trace, "\n"))
 		}

@@ -1,11 +1,10 @@
 package replica
 
 import (
+	"iter"
 	"maps"
-	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
@@ -13,14 +12,12 @@ import (
 
 // TestReplica runs the replicas through random faults. No seed may violate an invariant.
 func TestReplica(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n, Shape)
+	runs(t, testproc.Seeds(t, 60), Shape)
 }
 
 // TestForced simulates nodes that stay down after a power loss, and an operator who abandons them.
 func TestForced(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/3, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.force()
 		return o
@@ -29,8 +26,7 @@ func TestForced(t *testing.T) {
 
 // TestTogether fails a disk and the power of the other nodes at the same time.
 func TestTogether(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/3, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.pair()
 		return o
@@ -39,8 +35,7 @@ func TestTogether(t *testing.T) {
 
 // TestSlowDisk adds a disk that stays slow, and leases of different durations, to the faults.
 func TestSlowDisk(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/3, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.slowDown()
 		return o
@@ -49,12 +44,13 @@ func TestSlowDisk(t *testing.T) {
 
 // TestLateFlush simulates flushes that hang during other events and then fail.
 func TestLateFlush(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n, withLateFlushes)
+	runs(t, testproc.Seeds(t, 60), withLateFlushes)
 }
 
 // TestFlushFailsDuringAResync repeats a run in which the primary loses data that a resync is comparing.
-func TestFlushFailsDuringAResync(t *testing.T) { runs(t, 3489, 1, withLateFlushes) }
+func TestFlushFailsDuringAResync(t *testing.T) {
+	runs(t, slices.Values([]uint64{3489}), withLateFlushes)
+}
 
 func withLateFlushes(seed uint64) Options {
 	o := Shape(seed)
@@ -65,8 +61,7 @@ func withLateFlushes(seed uint64) Options {
 // TestRolledBackDiskAfterARejoin rolls the primary's disk back just after an empty replica has
 // joined the in-sync set.
 func TestRolledBackDiskAfterARejoin(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/6, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 10), func(seed uint64) Options {
 		o := Shape(seed)
 		o.rejoin()
 		return o
@@ -76,8 +71,7 @@ func TestRolledBackDiskAfterARejoin(t *testing.T) {
 // TestCleanStops adds clean shutdowns to the faults, with an activity log that grows ahead of the
 // writes.
 func TestCleanStops(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/3, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.stops()
 		return o
@@ -86,8 +80,7 @@ func TestCleanStops(t *testing.T) {
 
 // TestLostLinks checks which replicas continue after the loss of replication links, and how soon.
 func TestLostLinks(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 60), func(seed uint64) Options {
 		o := Shape(seed)
 		o.unplug()
 		return o
@@ -96,8 +89,7 @@ func TestLostLinks(t *testing.T) {
 
 // TestMinimum runs a volume with a minimum number of in-sync replicas through random faults.
 func TestMinimum(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/2, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 30), func(seed uint64) Options {
 		o := Shape(seed)
 		o.requireMinimum()
 		return o
@@ -106,8 +98,7 @@ func TestMinimum(t *testing.T) {
 
 // TestCommits adds clients that flush after each write, and power cuts right after a flush.
 func TestCommits(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/2, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 30), func(seed uint64) Options {
 		o := Shape(seed)
 		o.commit()
 		return o
@@ -116,8 +107,7 @@ func TestCommits(t *testing.T) {
 
 // TestScaledLog restarts the workers with activity logs whose extents have different sizes.
 func TestScaledLog(t *testing.T) {
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
-	runs(t, from, n/10, func(seed uint64) Options {
+	runs(t, testproc.Seeds(t, 6), func(seed uint64) Options {
 		o := Shape(seed)
 		o.scaleLog()
 		return o
@@ -127,43 +117,25 @@ func TestScaledLog(t *testing.T) {
 // TestRefusedWriteStaysOutOfSnapshots runs seeds in which the primary refuses a partial write, and
 // then fetches the block from a replica that has applied that write.
 func TestRefusedWriteStaysOutOfSnapshots(t *testing.T) {
-	runs(t, 154, 1, Shape)
-	runs(t, 192, 1, Shape)
+	runs(t, slices.Values([]uint64{154, 192}), Shape)
 }
 
-func runs(t *testing.T, from, n int, shape func(uint64) Options) {
+// runs simulates the seeds on all processors, and reports the lowest seed that violates an invariant.
+func runs(t *testing.T, seeds iter.Seq[uint64], shape func(uint64) Options) {
 	t.Helper()
-	var mu sync.Mutex
 	var failed *Result
 	sum := Result{Seen: map[string]int{}}
-	next := from
-	var wg sync.WaitGroup
-	for range runtime.GOMAXPROCS(0) {
-		wg.Go(func() {
-			for {
-				mu.Lock()
-				s := next
-				next++
-				stop := s >= from+n || failed != nil
-				mu.Unlock()
-				if stop {
-					return
-				}
-				r := Run(shape(uint64(s)))
-				mu.Lock()
-				for k, v := range r.Seen {
-					sum.Seen[k] += v
-				}
-				sum.Acked, sum.Reads, sum.Lost, sum.Epochs, sum.Eras = sum.Acked+r.Acked, sum.Reads+r.Reads,
-					sum.Lost+r.Lost, sum.Epochs+r.Epochs, sum.Eras+r.Eras
-				if r.Broken != "" && (failed == nil || r.Seed < failed.Seed) {
-					failed = &r
-				}
-				mu.Unlock()
-			}
-		})
-	}
-	wg.Wait()
+	n := testproc.RunSeeds(seeds, func(seed uint64) Result { return Run(shape(seed)) }, func(r Result) bool {
+		for k, v := range r.Seen {
+			sum.Seen[k] += v
+		}
+		sum.Acked, sum.Reads, sum.Lost, sum.Epochs, sum.Eras = sum.Acked+r.Acked, sum.Reads+r.Reads,
+			sum.Lost+r.Lost, sum.Epochs+r.Epochs, sum.Eras+r.Eras
+		if r.Broken != "" && (failed == nil || r.Seed < failed.Seed) {
+			failed = &r
+		}
+		return failed == nil
+	})
 	if failed != nil {
 		o := shape(failed.Seed)
 		o.Loud = true

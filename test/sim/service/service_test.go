@@ -13,10 +13,11 @@ import (
 // No service ever runs on two nodes, and all services run once the faults have stopped (SAFETY §8).
 func TestServices(t *testing.T) {
 	testproc.AllRulesOn(t)
-	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	n := 0
 	var sum Outcome
-	for s := from; s < from+n; s++ {
-		r := Run(uint64(s))
+	for s := range testproc.Seeds(t, 60) {
+		n++
+		r := Run(s)
 		if r.Broken != "" {
 			t.Fatalf("SIM_FROM=%d SIM_SEEDS=1: %s\n%s", s, r.Broken, strings.Join(r.Trace, "\n"))
 		}
