@@ -20,6 +20,8 @@ type Package struct {
 	ImportPath string
 	Dir        string   // Dir is an absolute path.
 	Funcs      []string // Funcs names the tests, fuzz targets and examples, in source order.
+
+	mentions map[string][]string // the names that each declaration of the test files mentions
 }
 
 // runnable matches the names of the functions that `go test -run` can select, and TestMain.
@@ -28,7 +30,7 @@ var runnable = regexp.MustCompile(`^(Test|Fuzz|Example)($|\P{Ll})`)
 // Find returns the packages that match the patterns with the given build tags. It runs the go
 // command in dir, or in the current directory if dir is empty.
 func Find(dir, tags string, patterns ...string) ([]Package, error) {
-	args := []string{"list", "-tags", tags, "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles"}
+	args := []string{"list", "-find", "-tags", tags, "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles"}
 	list := exec.Command("go", append(args, patterns...)...)
 	var stderr bytes.Buffer
 	list.Dir, list.Stderr = dir, &stderr
@@ -45,12 +47,14 @@ func Find(dir, tags string, patterns ...string) ([]Package, error) {
 		if err := in.Decode(&p); err != nil {
 			return nil, fmt.Errorf("read the output of go list: %w", err)
 		}
+		p.mentions = map[string][]string{}
 		for _, name := range slices.Concat(p.TestGoFiles, p.XTestGoFiles) {
 			file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
 			if err != nil {
 				return nil, err
 			}
 			for _, decl := range file.Decls {
+				p.addMentions(decl)
 				fn, ok := decl.(*ast.FuncDecl)
 				if ok && fn.Recv == nil && fn.Name.Name != "TestMain" && runnable.MatchString(fn.Name.Name) {
 					p.Funcs = append(p.Funcs, fn.Name.Name)

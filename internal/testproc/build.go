@@ -26,7 +26,7 @@ func (p Program) Build(out string) error {
 		flags, env = append(flags, "-trimpath"), append(env, "CGO_ENABLED=0")
 	}
 	if p.Race {
-		flags = append(flags, "-race")
+		flags, env = append(flags, "-race"), append(env, "CGO_ENABLED=1")
 	}
 	cmd := exec.Command("go", slices.Concat([]string{"run", "-exec", "cp"}, flags, []string{p.Package, out})...)
 	cmd.Dir, cmd.Env = p.Dir, env

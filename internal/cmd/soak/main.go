@@ -1,13 +1,13 @@
-// Command soak runs the long tests in parts of less than an hour each:
+// Command soak runs the qualification, whose parts are listed in test/suites.toml:
 //
-//	soak [-list] [-parts REGEXP]
+//	soak [-list] [-parts REGEXP] [-seed N] [-results DIR] -- go test FLAG…
 //
-// It records each part that passes in .cache/soak/COMMIT, next to the part's output, and does not
-// repeat that part on the same commit. With uncommitted changes it neither uses nor records results.
-// A part that fails does not keep the others from running.
+// It records each part that passes under two hashes, that of the product's source and that of the
+// part's tests, and does not repeat a part while both are unchanged. A part that fails does not keep
+// the others from running.
 //
 // The exit status is 0 if all selected parts have passed, 2 for a usage error, and 1 otherwise. The
-// Makefile runs this command in the root of the repository.
+// Makefile runs this command in the root of the repository, after it has built bin/tools/testsum.
 package main
 
 import (
@@ -16,46 +16,52 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
-	"os/exec"
 	"os/signal"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
+	"text/tabwriter"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testplan"
 )
+
+// qualification holds what the listing and the running of parts share.
+type qualification struct {
+	root    string   // the root of the repository
+	goTest  []string // "go test" and the flags that all tests share
+	seed    int
+	results results
+	out     io.Writer
+}
 
 func main() {
 	list := flag.Bool("list", false, "list the parts and their results instead of running them")
 	pattern := flag.String("parts", "", "select the parts whose names match `REGEXP`")
+	seed := flag.Int("seed", 1+rand.IntN(1e9), "the positive seed of the generated tests")
+	dir := flag.String("results", "", "keep the results and the logs in `DIR`")
 	flag.Parse()
+	if flag.NArg() < 2 || *seed < 1 || *dir == "" {
+		exitOn(errors.New("SEED must be positive, and SOAK_RESULTS must name a directory; run: make soak"), 2)
+	}
 	root, err := os.Getwd()
 	exitOn(err, 1)
-	tests, err := findTests(root)
+	plan, err := testplan.Load(root)
 	exitOn(err, 1)
-	all := plan(tests)
-	if os.Getenv("BLOCKHOUSE_NO_MYSQL") != "" {
-		all = withoutMySQL(all, os.Stdout)
-	}
-	if _, err := exec.LookPath("weed"); err == nil {
-		all = append(all, part{"s3", []string{"test-s3"}})
-	} else {
-		fmt.Println("== not selected, because SeaweedFS is not installed: s3")
-	}
-	parts, err := selectParts(all, *pattern)
+	parts, err := selectParts(plan.Parts, *pattern)
 	exitOn(err, 2)
-	results, err := openResults(root)
-	exitOn(err, 1)
+	q := &qualification{root, flag.Args(), *seed, results{root, *dir}, os.Stdout}
 	if *list {
-		for _, p := range parts {
-			fmt.Printf("%-16s %s\n", results.describe(p), p.name)
-		}
+		exitOn(q.list(parts), 1)
 		return
 	}
 	// The terminal also sends the interrupt to the running part, which then cleans up.
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	exitOn(runParts(ctx, parts, results, os.Stdout), 1)
+	exitOn(q.run(ctx, parts), 1)
 }
 
 func exitOn(err error, status int) {
@@ -66,79 +72,124 @@ func exitOn(err error, status int) {
 }
 
 // selectParts returns the parts whose names match the pattern, or an error if there is none.
-func selectParts(all []part, pattern string) ([]part, error) {
+func selectParts(all []*testplan.Part, pattern string) ([]*testplan.Part, error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil, fmt.Errorf("invalid PARTS: %w", err)
 	}
-	parts := slices.DeleteFunc(slices.Clone(all), func(p part) bool { return !re.MatchString(p.name) })
+	parts := slices.DeleteFunc(slices.Clone(all), func(p *testplan.Part) bool { return !re.MatchString(p.Name) })
 	if len(parts) == 0 {
 		return nil, fmt.Errorf("no part matches %q; list the parts with: make soak-list", pattern)
 	}
 	return parts, nil
 }
 
-// runParts runs the parts that have not passed yet. It returns an error unless all have passed.
-func runParts(ctx context.Context, parts []part, results *results, out io.Writer) error {
-	if results.commit == uncommitted {
-		fmt.Fprintln(out, "== The tree has uncommitted changes, so no result is recorded. Commit them to be able to resume.")
+// list prints the parts with their times and results. For a single part, it also prints the tests.
+func (q *qualification) list(parts []*testplan.Part) error {
+	src, err := readSource(q.root)
+	if err != nil {
+		return err
 	}
-	var failed []string
-	earlier := 0
-	for i, p := range parts {
-		if results.passed(p) {
-			earlier++
-			continue
-		}
-		fmt.Fprintf(out, "== part %d of %d, %s: make '%s'\n", i+1, len(parts), p.name, strings.Join(p.args, "' '"))
-		start := time.Now()
-		err := runPart(p, results, out)
-		if ctx.Err() != nil { // an interrupted fuzz target exits with 0, so the result does not count
-			return errors.New("interrupted; repeat the command to resume")
-		}
+	table := tabwriter.NewWriter(q.out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "PART\tTIME\t\tRESULT")
+	var total, left time.Duration
+	for _, p := range parts {
+		k, err := src.key(p)
 		if err != nil {
-			failed = append(failed, fmt.Sprintf("%s: %v; see %s", p.name, err, results.logPath(p)))
-		} else if err := results.record(p, time.Since(start)); err != nil {
 			return err
 		}
+		last, err := q.results.find(k)
+		if err != nil {
+			return err
+		}
+		took, kind := p.Time, "estimated"
+		if p.Measured {
+			kind = "measured"
+		}
+		if last.passed {
+			took, kind = last.took, "measured"
+		}
+		if total += took; !last.counts(k) {
+			left += took
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", p.Name, minutes(took), kind, q.results.describe(last, k))
 	}
-	fmt.Fprintf(out, "== %d of %d parts have passed (%s), %d of them in earlier runs\n",
-		len(parts)-len(failed), len(parts), results.commit, earlier)
-	if len(failed) > 0 {
-		return fmt.Errorf("these parts failed:\n  %s", strings.Join(failed, "\n  "))
+	if err := table.Flush(); err != nil {
+		return err
+	}
+	fmt.Fprintf(q.out, "The parts take %s, of which %s remain for the product with the hash %s.\n",
+		minutes(total), minutes(left), src.product())
+	if len(parts) == 1 {
+		for i, step := range parts[0].Steps {
+			fmt.Fprintf(q.out, "Step %d runs %s.\n", i+1, step)
+		}
 	}
 	return nil
 }
 
-// narrowing matches the variables with which a developer repeats or shortens a single test.
-var narrowing = regexp.MustCompile(`^(BLOCKHOUSE_SEED|(ADMINISTRATION|FAILOVER|LVM|RECOVERY|SIM|TORTURE|YEAR)_[A-Z]+)=`)
-
-// narrows reports whether a part would test less with an entry of the environment.
-func narrows(entry string) bool { return narrowing.MatchString(entry) }
-
-// withoutMySQL removes the part that needs MySQL, which would fail because it selects no test.
-func withoutMySQL(parts []part, out io.Writer) []part {
-	return slices.DeleteFunc(parts, func(p part) bool {
-		if p.name == mysqlPart {
-			fmt.Fprintf(out, "== not selected, because MySQL is not installed: %s\n", p.name)
-		}
-		return p.name == mysqlPart
-	})
+// minutes formats a duration in whole minutes, which it rounds up.
+func minutes(d time.Duration) string {
+	m := int((d + time.Minute - 1) / time.Minute)
+	if m < 60 {
+		return fmt.Sprintf("%d min", m)
+	}
+	return fmt.Sprintf("%d h %d min", m/60, m%60)
 }
 
-// runPart runs one part, and copies its output to out and to its log.
-func runPart(p part, results *results, out io.Writer) error {
-	if err := os.MkdirAll(results.dir, 0o755); err != nil {
-		return err
-	}
-	log, err := os.Create(results.logPath(p))
+// run runs the parts that have not passed yet. It returns an error unless all have passed.
+func (q *qualification) run(ctx context.Context, parts []*testplan.Part) error {
+	src, err := readSource(q.root)
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command("make", append([]string{"--no-print-directory"}, p.args...)...)
-	// An inherited option such as -i would make a failed part look successful.
-	cmd.Dir, cmd.Env = results.root, append(slices.DeleteFunc(os.Environ(), narrows), "MAKEFLAGS=")
-	cmd.Stdout = io.MultiWriter(log, out)
-	cmd.Stderr = cmd.Stdout
-	return errors.Join(cmd.Run(), log.Close())
+	var failed []string
+	earlier := 0
+	for i, p := range parts {
+		k, err := src.key(p)
+		if err != nil {
+			return err
+		}
+		last, err := q.results.find(k)
+		if err != nil {
+			return err
+		}
+		if last.counts(k) {
+			earlier++
+			continue
+		}
+		fmt.Fprintf(q.out, "== part %d of %d: %s, about %s\n", i+1, len(parts), p.Name, minutes(p.Time))
+		start := time.Now()
+		failure := q.runPart(ctx, p, q.results.logPath(k))
+		if ctx.Err() != nil { // an interrupted fuzz target exits with 0, so the result does not count
+			return errors.New("interrupted; repeat the command to resume")
+		}
+		if failure != nil {
+			failed = append(failed, fmt.Sprintf("%s: %v; see %s", p.Name, failure, q.results.logPath(k)))
+		} else if err := q.checkUnchanged(p, k); err != nil {
+			return err
+		}
+		if err := q.results.add(result{k, failure == nil, time.Since(start), q.seed}); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintf(q.out, "== %d of %d parts have passed for the product with the hash %s, %d of them in earlier runs\n",
+		len(parts)-len(failed), len(parts), src.product(), earlier)
+	if len(failed) > 0 {
+		return fmt.Errorf("these parts failed with SEED=%d:\n  %s", q.seed, strings.Join(failed, "\n  "))
+	}
+	return nil
+}
+
+// checkUnchanged returns an error if a part no longer has the key k, because it may then have tested
+// other code.
+func (q *qualification) checkUnchanged(p *testplan.Part, k key) error {
+	src, err := readSource(q.root)
+	if err != nil {
+		return err
+	}
+	now, err := src.key(p)
+	if err == nil && now != k {
+		err = fmt.Errorf("part %s does not count, because the source has changed meanwhile; check it with: git status", p.Name)
+	}
+	return err
 }

@@ -9,65 +9,99 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testplan"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Each target notes that it ran, and then runs the script with its name, if there is one.
-const makefile = "a b c:\n\tprintf $@$$SIM_SEEDS >>.cache/ran\n\t[ ! -e .cache/$@ ] || sh .cache/$@\n"
-
-var threeParts = []part{{"x/a", []string{"a"}}, {"x/b", []string{"b"}}, {"y/c", []string{"c"}}}
+// project creates a repository with the parts a and b. Each of them notes that it ran, and then runs
+// the script with its name, if there is one. Only the tests of a import the harness and read the page.
+const project = `git init -q && mkdir -p csi docs test/a test/b test/harness
+printf 'module m\n\ngo 1.26\n' >go.mod
+printf 'module m/csi\n\ngo 1.26\n' >csi/go.mod
+echo 'package m' >product.go
+echo 'package harness' >test/harness/harness.go
+printf 'package a\nimport ("testing"; _ "m/test/harness")\nfunc TestA(*testing.T) {}\n' >test/a/a_test.go
+printf 'package b\nimport "testing"\nfunc TestB(*testing.T) {}\n' >test/b/b_test.go
+touch README.md docs/page.md
+printf 'a b:\n\tprintf $@$$SIM_SEEDS >>../ran\n\t[ ! -e ../$@ ] || sh ../$@\n' >Makefile
+cat >test/suites.toml <<END
+suite = [{name = "all", tier = "unit", needs = "Go", time = "1m", stage = 1, packages = ["..."]}]
+part = [
+  {name = "a", time = "40m", reads = ["docs/page.md"], step = [{packages = ["test/a"], make = ["a"]}]},
+  {name = "b", time = "30m", step = [{packages = ["test/b"], make = ["b"]}]},
+]
+END
+`
 
 func TestResume(t *testing.T) {
 	testproc.Tier(t, testproc.Integration) // needs git and make
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
 	t.Setenv("MAKEFLAGS", "i")
 	t.Setenv("SIM_SEEDS", "1") // a part must not inherit it
-	root := t.TempDir()
-	if err := os.WriteFile(filepath.Join(root, "Makefile"), []byte(makefile), 0o644); err != nil {
+	dir := t.TempDir()
+	root := filepath.Join(dir, "clone")
+	if err := os.Mkdir(root, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	const commit = "git add . && git -c user.name=test -c user.email=test@example.test commit -qm change"
 	for _, step := range []struct {
-		what, before, wantRan, wantErr string
-		interrupted                    bool
+		what, before, wantListed, wantRan, wantErr string
+		interrupted                                bool
 	}{
-		{what: "a part fails", wantRan: "abc", wantErr: "x/b",
-			before: "git init -q && echo .cache >.gitignore && mkdir .cache && echo false >.cache/b && " + commit},
-		{what: "only the failed part is repeated", before: "rm .cache/b", wantRan: "b"},
-		{what: "all parts have passed", before: ":"},
-		{what: "a change voids the results", before: "touch new", wantRan: "abc"},
-		{what: "a changed tree has no results", before: ":", wantRan: "abc"},
-		{what: "an interrupt", before: commit, interrupted: true, wantRan: "a", wantErr: "interrupted"},
-		{what: "the tree changes during a part", before: "echo touch edit >.cache/b", wantRan: "ab", wantErr: "does not count"},
-		{what: "that part is repeated", before: "rm edit .cache/b", wantRan: "bc"},
+		{what: "a part fails", before: project + "echo false >../a",
+			wantListed: "1 h 10 min, of which 1 h 10 min remain", wantRan: "ab", wantErr: "a: step 1"},
+		{what: "only the failed part is repeated", before: "rm ../a", wantListed: "failed with seed 7", wantRan: "a"},
+		{what: "a commit changes nothing", before: commit, wantListed: "of which 0 min remain"},
+		{what: "a new checkout", before: "cd .. && mv clone old && git clone -q old clone", wantListed: "passed with seed 7"},
+		{what: "a document changes", before: "echo text >README.md && touch docs/new.svg"},
+		{what: "a time in the list changes", before: "sed -i s/40m/41m/ test/suites.toml"},
+		{what: "a step changes", before: `sed -i 's/\["b"\]/["-s", "b"]/' test/suites.toml`, wantRan: "b"},
+		{what: "a page that a part runs changes", before: "echo text >docs/page.md", wantRan: "a"},
+		{what: "a test changes", before: "echo >>test/b/b_test.go", wantListed: "since its tests changed", wantRan: "b"},
+		{what: "test data changes", before: "mkdir test/b/testdata && touch test/b/testdata/x.md", wantRan: "b"},
+		{what: "a harness changes", before: "echo >>test/harness/harness.go", wantRan: "a"},
+		{what: "a tool changes", before: "mkdir tools && touch tools/deps", wantRan: "ab"},
+		{what: "the product changes", before: "echo >>product.go", wantListed: "since the product changed", wantRan: "ab"},
+		{what: "a file of the product is deleted", before: "rm product.go", wantRan: "ab"},
+		{what: "another machine", before: "cp ../results/results test/soak-results && rm -r ../results"},
+		{what: "an interrupt", before: "touch unit.service", interrupted: true, wantErr: "interrupted"},
+		{what: "the source changes during a part", before: "echo touch edit >../b", wantRan: "ab", wantErr: "does not count"},
+		{what: "that part is repeated", before: "rm edit ../b", wantRan: "b"},
 	} {
-		prepare := exec.Command("sh", "-c", step.before+" && : >.cache/ran")
+		prepare := exec.Command("sh", "-ec", ": >../ran\n"+step.before)
 		prepare.Dir = root
 		if out, err := prepare.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %s", step.what, err, out)
 		}
-		results, err := openResults(root)
+		plan, err := testplan.Load(root)
 		if err != nil {
 			t.Fatal(err)
+		}
+		var listed strings.Builder
+		q := &qualification{root, []string{"go", "test"}, 7, results{root, filepath.Join(dir, "results")}, &listed}
+		if err := q.list(plan.Parts); err != nil || !strings.Contains(listed.String(), step.wantListed) {
+			t.Errorf("%s: the list lacks %q (%v):\n%s", step.what, step.wantListed, err, &listed)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		if step.interrupted {
 			cancel()
 		}
-		err = runParts(ctx, threeParts, results, io.Discard)
+		q.out = io.Discard
+		err = q.run(ctx, plan.Parts)
 		cancel()
 		if (err == nil) != (step.wantErr == "") || err != nil && !strings.Contains(err.Error(), step.wantErr) {
 			t.Errorf("%s: error %v, want %q", step.what, err, step.wantErr)
 		}
-		if ran, err := os.ReadFile(filepath.Join(root, ".cache/ran")); err != nil || string(ran) != step.wantRan {
+		if ran, err := os.ReadFile(filepath.Join(dir, "ran")); err != nil || string(ran) != step.wantRan {
 			t.Errorf("%s: parts %q ran (%v), want %q", step.what, ran, err, step.wantRan)
 		}
 	}
 }
 
 func TestAnEmptySelectionIsAnError(t *testing.T) {
-	for pattern, want := range map[string]int{"": 3, "^x/": 2, "z": 0, "(": 0} {
-		if parts, err := selectParts(threeParts, pattern); len(parts) != want || (err != nil) != (want == 0) {
+	all := []*testplan.Part{{Name: "lab-a"}, {Name: "lab-b"}, {Name: "fuzz"}}
+	for pattern, want := range map[string]int{"": 3, "^lab": 2, "x": 0, "(": 0} {
+		if parts, err := selectParts(all, pattern); len(parts) != want || (err != nil) != (want == 0) {
 			t.Errorf("%q selects %v with error %v, want %d parts", pattern, parts, err, want)
 		}
 	}

@@ -1,86 +1,102 @@
 package main
 
 import (
-	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 )
 
-// uncommitted takes the place of the commit while the tree differs from it.
-const uncommitted = "uncommitted"
+const (
+	// resultsFile has one line for each run of a part: the part, the two hashes, "passed" or "failed",
+	// the time and the seed.
+	resultsFile = "results"
+	// committedResults is an optional copy of resultsFile in the repository, which carries results to
+	// other machines.
+	committedResults = "test/soak-results"
+)
 
-// results is the directory with the logs and results of one commit.
-type results struct{ root, commit, dir string }
+// key identifies what one run of a part has tested.
+type key struct{ part, product, tests string }
 
-func openResults(root string) (*results, error) {
-	commit, err := currentCommit(root)
-	if err != nil {
-		return nil, err
-	}
-	return &results{root, commit, filepath.Join(root, ".cache", "soak", commit)}, nil
+// result is the outcome of one run of a part. Its zero value stands for a part that has never run.
+type result struct {
+	key
+	passed bool
+	took   time.Duration
+	seed   int
 }
 
-// currentCommit returns the commit that the tree is equal to, or uncommitted.
-func currentCommit(root string) (string, error) {
-	// Without optional locks, git leaves the index alone, which may belong to the user of sudo.
-	cmd := exec.Command("git", "--no-optional-locks", "status", "--porcelain=v2", "--branch", "--untracked-files=normal")
-	var stderr bytes.Buffer
-	cmd.Dir, cmd.Stderr = root, &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("find the commit, which needs a git clone: %w: %s", err, &stderr)
-	}
-	commit := uncommitted
-	for line := range strings.Lines(string(out)) {
-		if !strings.HasPrefix(line, "#") {
-			return uncommitted, nil
+// counts reports whether the result qualifies the source with the key k.
+func (r result) counts(k key) bool { return r.passed && r.key == k }
+
+// results keeps the results and the logs in dir, which is outside the repository at root.
+type results struct{ root, dir string }
+
+func (s results) logPath(k key) string {
+	return filepath.Join(s.dir, k.product, k.part+"-"+k.tests+".log")
+}
+
+// find returns the last result for the key. Without one, it returns the last run of the same part that
+// has passed for other source, or the zero result.
+func (s results) find(k key) (found result, err error) {
+	for _, path := range []string{filepath.Join(s.root, committedResults), filepath.Join(s.dir, resultsFile)} {
+		text, err := os.ReadFile(path)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return result{}, err
 		}
-		if id, ok := strings.CutPrefix(line, "# branch.oid "); ok {
-			commit = strings.TrimSpace(id)
+		for line := range strings.Lines(string(text)) {
+			r, ok := parseResult(line)
+			if !ok {
+				return result{}, fmt.Errorf("read %s: invalid line %q; remove that line", path, line)
+			}
+			if r.key == k || found.key != k && r.part == k.part && r.passed {
+				found = r
+			}
 		}
 	}
-	return commit, nil
+	return found, nil
 }
 
-func (r *results) path(p part, suffix string) string {
-	return filepath.Join(r.dir, strings.ReplaceAll(p.name, "/", ".")+suffix)
-}
-
-func (r *results) logPath(p part) string { return r.path(p, ".log") }
-
-func (r *results) passed(p part) bool {
-	_, err := os.Stat(r.path(p, ".passed"))
-	return err == nil
-}
-
-// describe returns the result of a part for the list of parts.
-func (r *results) describe(p part) string {
-	if took, err := os.ReadFile(r.path(p, ".passed")); err == nil {
-		return "passed in " + string(took)
+func parseResult(line string) (r result, ok bool) {
+	f := strings.Fields(line)
+	if len(f) != 6 || f[3] != "passed" && f[3] != "failed" {
+		return r, false
 	}
-	if _, err := os.Stat(r.logPath(p)); err == nil && r.commit != uncommitted {
-		return "not passed"
-	}
-	return "not run"
+	took, timeErr := time.ParseDuration(f[4])
+	seed, seedErr := strconv.Atoi(f[5])
+	return result{key{f[0], f[1], f[2]}, f[3] == "passed", took, seed}, timeErr == nil && seedErr == nil
 }
 
-// record stores that a part has passed. It returns an error if the tree is no longer the commit,
-// because the part may then have tested other code.
-func (r *results) record(p part, took time.Duration) error {
-	if r.commit == uncommitted {
-		return nil
-	}
-	now, err := currentCommit(r.root)
+// add appends a result.
+func (s results) add(r result) error {
+	f, err := os.OpenFile(filepath.Join(s.dir, resultsFile), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
-	if now != r.commit {
-		return fmt.Errorf("part %s does not count, because the tree is no longer commit %s; check it with: git status",
-			p.name, r.commit)
+	outcome := "failed"
+	if r.passed {
+		outcome = "passed"
 	}
-	return os.WriteFile(r.path(p, ".passed"), []byte(took.Round(time.Second).String()), 0o644)
+	_, err = fmt.Fprintln(f, r.part, r.product, r.tests, outcome, r.took.Round(time.Second), r.seed)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// describe returns what the result of find means for the source with the key k.
+func (s results) describe(r result, k key) string {
+	switch {
+	case r.counts(k):
+		return fmt.Sprintf("passed with seed %d", r.seed)
+	case r.key == k:
+		return fmt.Sprintf("failed with seed %d; see %s", r.seed, s.logPath(k))
+	case !r.passed:
+		return "not run"
+	case r.product != k.product:
+		return "not run since the product changed from " + r.product
+	}
+	return "not run since its tests changed"
 }

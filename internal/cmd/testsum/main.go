@@ -2,21 +2,25 @@
 // people and tools can read:
 //
 //	testsum [-v] [-slowest N] [-events FILE] -- go test -json ./... [-- go test -json ./test/...]
+//	testsum -tier NAME [-suites REGEXP] -- go test -json
 //
 // A command after "--" starts when all previous ones have finished. A command after "--and" begins
 // another queue, which runs at the same time as the previous one. A command after "--then" starts
 // when the previous one of its queue has finished. A failure never keeps a command from running.
+// With -tier, testsum completes the one command for each suite of test/suites.toml, and prints the
+// time of each suite.
 //
 // It prints one line for each package as it finishes, the full output of every failed test, each
-// skip reason once, the N slowest tests, the packages that used the most CPU time, and the failed
+// reason for not selecting tests once, the N slowest tests, the packages that used the most CPU time, and the failed
 // tests with their last lines of output. With -v, it prints all output as it arrives. Its last line is
 //
-//	N passed, N failed, N skipped
+//	N passed, N failed
 //
 // Tests and subtests count alike. A package that does not build, or that fails outside every test
 // (TestMain, a leaked goroutine, os.Exit), counts as one failure. A skipped test also counts as a
-// failure, unless package testproc skipped it because its tier is not selected. A command
-// with `-run 'A|B'` counts as a failure unless both A and B select a test.
+// failure, unless package testproc skipped it because its tier is not selected. The line
+// before the last counts such tests as "not selected". A command with
+// `-run 'A|B'` counts as a failure unless both A and B select a test.
 //
 // The exit status is 0 if nothing failed and at least one test ran, 2 for a usage error, and 1
 // otherwise. The Makefile runs this command.
@@ -35,6 +39,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 )
 
 func main() {
@@ -48,13 +53,24 @@ func run(args []string, stdout, stderr io.Writer) int {
 	slowest := fs.Int("slowest", 20, "how many of the slowest tests to list")
 	verbose := fs.Bool("v", false, "print the output of all tests as it arrives")
 	events := fs.String("events", "", "keep the raw events in `FILE`")
+	tier := fs.String("tier", "", "run the suites up to the tier `NAME`")
+	pattern := fs.String("suites", "", "with -tier, run only the suites whose names match `REGEXP`")
 	if err := fs.Parse(args); err != nil {
 		return 2
 	}
-	stages := split(fs.Args(), "--")
+	stages := parseStages(fs.Args())
 	if len(stages) == 0 {
 		_, _ = fmt.Fprintln(stderr, "testsum: no command given; run: testsum -- go test -json ./...")
 		return 2
+	}
+
+	s := newSummary(stdout, *verbose)
+	if *tier != "" {
+		var err error
+		if stages, s.checkNotSelected, err = loadSuites(*tier, *pattern, fs.Args()); err != nil {
+			_, _ = fmt.Fprintln(stderr, "testsum:", err)
+			return 2
+		}
 	}
 
 	var raw io.Writer = io.Discard
@@ -73,14 +89,40 @@ func run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT)
 	defer stop()
 
-	s := newSummary(stdout, *verbose)
 	for _, stage := range stages {
-		runStage(ctx, split(stage, "--and"), s, raw, stderr)
+		runStage(ctx, stage, s, raw, stderr)
 	}
 	if ctx.Err() != nil {
 		s.fail("the run was interrupted")
 	}
 	return s.finish(*slowest)
+}
+
+// command is a test command and its outcome.
+type command struct {
+	argv  []string
+	suite string // the name of its suite, if it has one
+	took  time.Duration
+	err   error
+}
+
+// stage holds queues that run at the same time. The commands of a queue run one after the other.
+type stage [][]*command
+
+// parseStages returns the commands of the arguments.
+func parseStages(args []string) (stages []stage) {
+	for _, stageArgs := range split(args, "--") {
+		var queues stage
+		for _, queueArgs := range split(stageArgs, "--and") {
+			var queue []*command
+			for _, argv := range split(queueArgs, "--then") {
+				queue = append(queue, &command{argv: argv})
+			}
+			queues = append(queues, queue)
+		}
+		stages = append(stages, queues)
+	}
+	return stages
 }
 
 // split splits the arguments at each separator and omits empty parts.
@@ -102,24 +144,16 @@ func split(args []string, separator string) [][]string {
 
 // runStage runs queues of commands at the same time, and feeds their output to s. It starts no
 // command after ctx has ended.
-func runStage(ctx context.Context, queues [][]string, s *summary, raw, stderr io.Writer) {
-	type command struct {
-		argv []string
-		err  error
-	}
+func runStage(ctx context.Context, queues stage, s *summary, raw, stderr io.Writer) {
 	r, w := io.Pipe()
-	var all []*command
 	var wg sync.WaitGroup
-	for _, args := range queues {
-		var queue []*command
-		for _, argv := range split(args, "--then") {
-			queue = append(queue, &command{argv: argv})
-		}
-		all = append(all, queue...)
+	for _, queue := range queues {
 		wg.Go(func() {
 			for _, c := range queue {
 				if ctx.Err() == nil {
+					start := time.Now()
 					c.err = stream(c.argv, w, stderr)
+					c.took = time.Since(start)
 				}
 			}
 		})
@@ -131,7 +165,10 @@ func runStage(ctx context.Context, queues [][]string, s *summary, raw, stderr io
 	readErr := s.read(io.TeeReader(r, raw))
 	_ = r.Close() // after an error, this ends the commands' writes
 	wg.Wait()
-	for _, c := range all {
+	for _, c := range slices.Concat(queues...) {
+		if c.suite != "" {
+			s.suites[c.suite] += c.took
+		}
 		if err := cmp.Or(readErr, c.err); err != nil {
 			s.commandFailed(c.argv, err)
 		}

@@ -74,9 +74,10 @@ func TestTgtToo(t *testing.T) { t.Log("before"); t.Skip("` + testproc.ExcludedPr
 func TestPassAndSkip(t *testing.T) {
 	t.Parallel()
 	out, status := runGo(t, map[string]string{"a/a_test.go": skipFile, "b/b.go": "package b\n"})
-	check(t, out, status, 0, "3 passed, 0 failed, 2 skipped",
-		[]string{"not selected: system tier [example.test/m/a.TestTgt and 1 more]\n", "The 2 slowest tests:"},
-		[]string{"noise", "Failed:", "example.test/m/b"})
+	check(t, out, status, 0, "3 passed, 0 failed",
+		[]string{"not selected: system tier [example.test/m/a.TestTgt and 1 more]\n", "The 2 slowest tests:",
+			", 2 tests not selected\n"},
+		[]string{"noise", "Failed:", "example.test/m/b", "skipped"})
 	if n := strings.Count(out, "system tier"); n != 1 {
 		t.Errorf("the reason for skipping is printed %d times, want once", n)
 	}
@@ -90,7 +91,7 @@ func TestOne(t *testing.T) {}
 func TestTgt(t *testing.T) { t.Skip("tgt is not installed") }
 func TestSilent(t *testing.T) { t.SkipNow() }
 `})
-	check(t, out, status, 1, "1 passed, 2 failed, 0 skipped",
+	check(t, out, status, 1, "1 passed, 2 failed",
 		[]string{"a.TestTgt (skipped: tgt is not installed)", "a.TestSilent (skipped: no reason given)"}, nil)
 }
 
@@ -105,7 +106,7 @@ func TestBad(t *testing.T) {
 	t.Run("fine", func(t *testing.T) { t.Log("of the passing subtest") })
 }
 `})
-	check(t, out, status, 1, "2 passed, 2 failed, 0 skipped",
+	check(t, out, status, 1, "2 passed, 2 failed",
 		[]string{"first line", "on stdout", "the cause", "example.test/m/a.TestBad/sub\n      a_test.go:6: the cause\n"},
 		[]string{"of the passing"})
 }
@@ -116,7 +117,7 @@ func TestProofsOfPassingTestsAreShown(t *testing.T) {
 import "testing"
 func TestA(t *testing.T) { t.Log("PROOF 3 of 3"); t.Log("noise") }
 `})
-	check(t, out, status, 0, "1 passed, 0 failed, 0 skipped", []string{"proof TestA: 3 of 3"}, []string{"noise"})
+	check(t, out, status, 0, "1 passed, 0 failed", []string{"proof TestA: 3 of 3"}, []string{"noise"})
 }
 
 func TestBuildFailure(t *testing.T) {
@@ -126,7 +127,7 @@ func TestBuildFailure(t *testing.T) {
 		"a/a_test.go": "package a\nimport \"testing\"\nfunc TestA(t *testing.T) {}\n",
 		"b/b_test.go": "package b\nimport \"testing\"\nfunc TestB(t *testing.T) {}\n",
 	})
-	check(t, out, status, 1, "1 passed, 1 failed, 0 skipped",
+	check(t, out, status, 1, "1 passed, 1 failed",
 		[]string{"cannot use \"x\"", "example.test/m/a (does not build)"}, nil)
 }
 
@@ -137,7 +138,7 @@ import ("testing"; "os"; "fmt")
 func TestMain(m *testing.M) { m.Run(); fmt.Println("found a leaked goroutine"); os.Exit(1) }
 func TestA(t *testing.T) {}
 `})
-	check(t, out, status, 1, "1 passed, 1 failed, 0 skipped",
+	check(t, out, status, 1, "1 passed, 1 failed",
 		[]string{"found a leaked goroutine", "example.test/m/a (outside any test)"}, nil)
 }
 
@@ -149,7 +150,7 @@ func TestPanicExitAndTimeout(t *testing.T) {
 import "testing"
 func TestA(t *testing.T) { panic("boo") }
 `})
-		check(t, out, status, 1, "0 passed, 1 failed, 0 skipped", []string{"panic: boo", "goroutine "}, nil)
+		check(t, out, status, 1, "0 passed, 1 failed", []string{"panic: boo", "goroutine "}, nil)
 	})
 	t.Run("exit", func(t *testing.T) {
 		t.Parallel()
@@ -157,7 +158,7 @@ func TestA(t *testing.T) { panic("boo") }
 import ("testing"; "os")
 func TestA(t *testing.T) { os.Exit(3) }
 `})
-		check(t, out, status, 1, "0 passed, 1 failed, 0 skipped", []string{"a.TestA"}, nil)
+		check(t, out, status, 1, "0 passed, 1 failed", []string{"a.TestA"}, nil)
 	})
 	t.Run("timeout", func(t *testing.T) {
 		t.Parallel()
@@ -166,7 +167,7 @@ import "testing"
 func TestA(t *testing.T) { t.Parallel(); select {} }
 func TestB(t *testing.T) { t.Parallel(); select {} }
 `}, "-timeout", "300ms")
-		check(t, out, status, 1, "0 passed, 2 failed, 0 skipped", []string{"test timed out", "a.TestA", "a.TestB"}, nil)
+		check(t, out, status, 1, "0 passed, 2 failed", []string{"test timed out", "a.TestA", "a.TestB"}, nil)
 	})
 }
 
@@ -174,7 +175,7 @@ func TestCommandThatCannotRun(t *testing.T) {
 	t.Parallel()
 	var out, errs bytes.Buffer
 	status := run([]string{"--", "/nonexistent/go"}, &out, &errs)
-	check(t, out.String(), status, 1, "0 passed, 1 failed, 0 skipped", []string{"/nonexistent/go"}, nil)
+	check(t, out.String(), status, 1, "0 passed, 1 failed", []string{"/nonexistent/go"}, nil)
 }
 
 // A command that fails without one event of a failure (no such package, bad
@@ -184,14 +185,14 @@ func TestCommandFailsWithoutEvents(t *testing.T) {
 	var out, errs bytes.Buffer
 	status := run([]string{"--", "printf",
 		`{"Action":"pass","Package":"p","Test":"T"}\n{"Action":"pass","Package":"p"}\n`, "--", "false"}, &out, &errs)
-	check(t, out.String(), status, 1, "1 passed, 1 failed, 0 skipped", []string{"exit status 1"}, nil)
+	check(t, out.String(), status, 1, "1 passed, 1 failed", []string{"exit status 1"}, nil)
 }
 
 func TestNoTestsIsAnError(t *testing.T) {
 	t.Parallel()
 	var out, errs bytes.Buffer
 	status := run([]string{"--", "true"}, &out, &errs)
-	check(t, out.String(), status, 1, "0 passed, 0 failed, 0 skipped", []string{"no test ran"}, nil)
+	check(t, out.String(), status, 1, "0 passed, 0 failed", []string{"no test ran"}, nil)
 }
 
 func TestKeepsRawEventsAndForeignLines(t *testing.T) {
@@ -200,7 +201,7 @@ func TestKeepsRawEventsAndForeignLines(t *testing.T) {
 	var out, errs bytes.Buffer
 	const text = `go: downloading nothing\n{"Action":"pass","Package":"p","Test":"T","Elapsed":1.5}\n{"Action":"pass","Package":"p"}\n`
 	status := run([]string{"-events", file, "--", "printf", text}, &out, &errs)
-	check(t, out.String(), status, 0, "1 passed, 0 failed, 0 skipped", []string{"go: downloading nothing\n", "1.50s  p.T"}, nil)
+	check(t, out.String(), status, 0, "1 passed, 0 failed", []string{"go: downloading nothing\n", "1.50s  p.T"}, nil)
 	raw, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -230,7 +231,7 @@ test -e $2 && printf '"Package":"%s","Test":"T"}\n{"Action":"pass","Package":"%s
 	var out bytes.Buffer
 	status := run([]string{"--", "sh", "-c", script, dir, "a", "b", "--and", "sh", "-c", script, dir, "b", "a", "--and",
 		"false"}, &out, os.Stderr)
-	check(t, out.String(), status, 1, "2 passed, 1 failed, 0 skipped", []string{"false: exit status 1"}, nil)
+	check(t, out.String(), status, 1, "2 passed, 1 failed", []string{"false: exit status 1"}, nil)
 }
 
 // The last command waits for the second, which must follow the first although that one fails.
@@ -243,7 +244,7 @@ func TestAQueueContinuesWhileAnotherRuns(t *testing.T) {
 		"--then", "mv", dir + "/first", dir + "/second",
 		"--and", "sh", "-c", `for i in $(seq 600); do test -e "$0/second" && exec ` + pass + `; sleep 0.1; done`, dir,
 	}, &out, os.Stderr)
-	check(t, out.String(), status, 1, "1 passed, 1 failed, 0 skipped", []string{"exit status 3"}, nil)
+	check(t, out.String(), status, 1, "1 passed, 1 failed", []string{"exit status 3"}, nil)
 }
 
 // This test is not parallel, because the signal reaches every run in the process.
@@ -251,7 +252,7 @@ func TestInterruptStartsNoFurtherCommand(t *testing.T) {
 	var out bytes.Buffer
 	status := run([]string{"--", "sh", "-c", "kill -INT $PPID; sleep 3", "--then", "echo", "started", "--", "echo", "started"},
 		&out, os.Stderr)
-	check(t, out.String(), status, 1, "0 passed, 1 failed, 0 skipped", []string{"interrupted"}, []string{"started"})
+	check(t, out.String(), status, 1, "0 passed, 1 failed", []string{"interrupted"}, []string{"started"})
 }
 
 // The test leaves the work to an orphan, as a killed control process leaves its workers.
@@ -279,5 +280,5 @@ func TestVerbosePrintsTheOutputOfPassingTests(t *testing.T) {
 	var out bytes.Buffer
 	status := run([]string{"-v", "--", "printf", `%s\n`, `{"Action":"output","Package":"p","Test":"T","Output":"seed 7\n"}`,
 		`{"Action":"pass","Package":"p","Test":"T"}`, `{"Action":"pass","Package":"p"}`}, &out, os.Stderr)
-	check(t, out.String(), status, 0, "1 passed, 0 failed, 0 skipped", []string{"seed 7\n"}, nil)
+	check(t, out.String(), status, 0, "1 passed, 0 failed", []string{"seed 7\n"}, nil)
 }

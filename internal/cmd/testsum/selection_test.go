@@ -28,5 +28,5 @@ func TestAnEmptySelectionFailsAlthoughOtherTestsPass(t *testing.T) {
 	const pass = `echo '{"Action":"pass","Package":"p","Test":"TestGone"}'; echo '{"Action":"pass","Package":"p"}'`
 	out, status := runGo(t, map[string]string{"a/a_test.go": skipFile},
 		"-run", "^TestOne$|^TestTgt$|^TestGone$", "./a", "--and", "sh", "-c", pass)
-	check(t, out, status, 1, "2 passed, 1 failed, 1 skipped", []string{`no test matches "^TestGone$"`}, nil)
+	check(t, out, status, 1, "2 passed, 1 failed", []string{`no test matches "^TestGone$"`}, nil)
 }

@@ -54,19 +54,22 @@ type skip struct {
 type summary struct {
 	w       io.Writer
 	verbose bool
+	// checkNotSelected, if set, returns an error for a test that must not be left out.
+	checkNotSelected func(pkg, test, reason string) error
 
 	pkgs   map[string]*pkg
 	builds map[string][]string // output of builds, by ImportPath
 	told   map[string]bool     // builds whose output was printed
 
-	passed, failed, skipped int
-	failures                []string // names, for the list before the closing line
-	skips                   []*skip
-	timings                 []timing
-	cpu                     map[string]time.Duration // by package
-	npkgs                   int                      // finished packages that have tests
-	start                   time.Time
-	cmdFailures             int // failures that the current commands reported as events
+	passed, failed, notSelected int
+	failures                    []string // names, for the list before the closing line
+	skips                       []*skip
+	timings                     []timing
+	cpu                         map[string]time.Duration // by package
+	suites                      map[string]time.Duration // the wall time of each suite
+	npkgs                       int                      // finished packages that have tests
+	start                       time.Time
+	cmdFailures                 int // failures that the current commands reported as events
 }
 
 func newSummary(w io.Writer, verbose bool) *summary {
@@ -74,6 +77,7 @@ func newSummary(w io.Writer, verbose bool) *summary {
 		w:       w,
 		verbose: verbose,
 		cpu:     make(map[string]time.Duration),
+		suites:  make(map[string]time.Duration),
 		start:   time.Now(),
 		pkgs:    make(map[string]*pkg),
 		builds:  make(map[string][]string),
@@ -181,7 +185,13 @@ func (s *summary) add(ev event) {
 			s.fail(name + " (skipped: " + reason + ")")
 			return
 		}
-		s.skipped++
+		if s.checkNotSelected != nil {
+			if err := s.checkNotSelected(ev.Package, ev.Test, reason); err != nil {
+				s.fail(fmt.Sprintf("%s never runs, because %v", name, err))
+				return
+			}
+		}
+		s.notSelected++
 		s.addSkip(reason, name)
 	}
 }
@@ -336,11 +346,8 @@ func (s *summary) finish(slowest int) int {
 	}
 
 	s.printLongest(s.timings, slowest, "slowest tests")
-	var cpu []timing
-	for _, name := range sortedKeys(s.cpu) {
-		cpu = append(cpu, timing{name, s.cpu[name]})
-	}
-	s.printLongest(cpu, 10, "packages with the most CPU time, including their child processes")
+	s.printLongest(timings(s.cpu), 10, "packages with the most CPU time, including their child processes")
+	s.printLongest(timings(s.suites), len(s.suites), "suites, with their wall times")
 
 	if len(s.failures) > 0 {
 		s.printf("\nFailed:\n")
@@ -356,9 +363,16 @@ func (s *summary) finish(slowest int) int {
 		s.printf("\ntestsum: no test ran; check the packages, the -run pattern, the count and BLOCKHOUSE_TIER\n")
 		status = 1
 	}
-	s.printf("\n%d packages in %s\n", s.npkgs, time.Since(s.start).Round(time.Second))
-	s.printf("%d passed, %d failed, %d skipped\n", s.passed, s.failed, s.skipped)
+	s.printf("\n%d packages in %s, %d tests not selected\n", s.npkgs, time.Since(s.start).Round(time.Second), s.notSelected)
+	s.printf("%d passed, %d failed\n", s.passed, s.failed)
 	return status
+}
+
+func timings(byName map[string]time.Duration) (all []timing) {
+	for _, name := range sortedKeys(byName) {
+		all = append(all, timing{name, byName[name]})
+	}
+	return all
 }
 
 // printLongest prints the n longest timings under a heading.
