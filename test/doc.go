@@ -8,7 +8,7 @@
 //	test/sim       seeded simulations of the pure cores
 //	test/bench     ratios against peers in the same run
 //
-// The tests of a single package are next to that package. CONTRIBUTING.md describes the tiers
+// The tests of a single package are next to that package. README.md describes the tiers
 // that select which tests run.
 //
 // Everything may be imported here; nothing imports it.

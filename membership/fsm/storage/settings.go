@@ -8,7 +8,7 @@ import (
 
 // Settings holds everything that users configure for a volume, apart from its name, its size and its
 // placement. The record, the label of each replica and the manifest of each backup store this value.
-// CONTRIBUTING.md has the checklist for a new field.
+// docs/design/checklists.md has the checklist for a new field.
 type Settings struct {
 	Integrity    bool              `json:"integrity,omitempty"`
 	Encrypted    bool              `json:"encrypted,omitempty"`
