@@ -17,6 +17,7 @@ var mutations = []mutation.Rule{mutation.LockObeysLease, mutation.LockLeavesTime
 
 // TestMutations disables one rule at a time. The test must detect each missing rule.
 func TestMutations(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // each rule needs seconds of real time
 	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
 	for i, r := range mutations {

@@ -38,7 +38,7 @@ var drawnCommands = strings.Fields("lvcreate lvcreate lvcreate lvextend lvextend
 func TestDifferential(t *testing.T) {
 	t.Parallel()
 	const lanes = 4 // lvm2 spends most of its time waiting for the kernel
-	first, runs := testproc.Number(t, "LVM_SEED", testproc.Seed(t, 0)), testproc.Count(t, 16)
+	first, runs := testproc.Number(t, "LVM_SEED", testproc.Seed(t, 0)), testproc.Count(t, 8)
 	forms, score := map[string][]form{}, &score{refusals: map[string]int{}}
 	var wg sync.WaitGroup
 	for i := range min(lanes, runs) {

@@ -166,7 +166,7 @@ func TestSequences(t *testing.T) {
 		})
 	}
 	only, err := strconv.Atoi(os.Getenv("LVM_SEED"))
-	runs := testproc.Count(t, 12)
+	runs := testproc.Count(t, 6)
 	if err == nil {
 		seeds <- only
 		runs = 0

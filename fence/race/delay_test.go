@@ -52,8 +52,10 @@ func TestCurrentDataWins(t *testing.T) {
 	if alone := delayedRace(time.Hour); winner != "b" || alone != "a" {
 		t.Errorf("%q wins if b is late, and %q wins if b is dead", winner, alone)
 	}
-	out, err := testproc.Mutated(t)(string(mutation.RacePrefersCurrentData), "^TestCurrentDataWins$")
-	if err != nil || !strings.Contains(string(out), "the winner is a") {
-		t.Fatalf("the absence of %s is not detected: %v\n%s", mutation.RacePrefersCurrentData, err, out)
-	}
+	t.Run("without the rule", func(t *testing.T) {
+		out, err := testproc.Mutated(t)(string(mutation.RacePrefersCurrentData), "^TestCurrentDataWins$")
+		if err != nil || !strings.Contains(string(out), "the winner is a") {
+			t.Fatalf("the absence of %s is not detected: %v\n%s", mutation.RacePrefersCurrentData, err, out)
+		}
+	})
 }

@@ -133,8 +133,10 @@ func TestSplitBrain(t *testing.T) {
 			t.Fatalf("seed %d: %s", seed, v)
 		}
 	}
-	out, err := testproc.Mutated(t)(string(mutation.HalvesStop), "^TestSplitBrain$")
-	if err != nil || !strings.Contains(string(out), "both halves of") {
-		t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.HalvesStop, err, out)
-	}
+	t.Run("without the rule", func(t *testing.T) {
+		out, err := testproc.Mutated(t)(string(mutation.HalvesStop), "^TestSplitBrain$")
+		if err != nil || !strings.Contains(string(out), "both halves of") {
+			t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.HalvesStop, err, out)
+		}
+	})
 }

@@ -42,7 +42,7 @@ func (p *Plan) assignSuites(all packages) error {
 			err = errors.New("it needs a name, needs, a time, a stage, and the tier unit, integration or system")
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("suite %q: %w", s.Name, err))
+			return fmt.Errorf("suite %q: %w", s.Name, err)
 		}
 		if s.Tests != nil {
 			s.dirs = dirs

@@ -30,10 +30,15 @@ func MutationChild(t testing.TB) {
 
 // Mutated rebuilds the current package's test binary with the build tag mutations. It returns a
 // function that runs the tests that match run with the given rules disabled. Mutated assigns the
-// test to the integration tier.
+// test to the soak tier, because it builds another binary only to show that a test can fail.
 func Mutated(t *testing.T) func(rules, run string, env ...string) ([]byte, error) {
 	t.Helper()
-	Tier(t, Integration)
+	Tier(t, Soak)
+	return buildMutated(t)
+}
+
+func buildMutated(t *testing.T) func(rules, run string, env ...string) ([]byte, error) {
+	t.Helper()
 	bin := filepath.Join(t.TempDir(), "mutated")
 	if out, err := exec.Command("go", "test", "-c", "-tags", "mutations,invariants", "-o",
 		bin, ".").CombinedOutput(); err != nil {
@@ -54,10 +59,11 @@ type Mutation struct {
 
 // RequireDetected applies each Mutation in turn and fails the test unless the simulation detects it. The
 // package's TestOneMutation must search for a simulation run that fails, and print "MISSED", the
-// seed and the failure.
+// seed and the failure. RequireDetected assigns the test to the integration tier.
 func RequireDetected(t *testing.T, ms []Mutation) {
 	t.Helper()
-	run := Mutated(t)
+	Tier(t, Integration)
+	run := buildMutated(t)
 	rows := make([]string, len(ms))
 	wide := 0
 	for _, m := range ms {

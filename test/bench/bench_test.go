@@ -114,6 +114,7 @@ func TestReport(t *testing.T) {
 // TestVolumes runs the volume benchmark once, briefly, on a real cluster.
 func TestVolumes(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // TestSmoke runs the same program on the bare target
 	testproc.Need(t, "tgtd", "tgtadm", "fio")
 	bin := t.TempDir()
 	for _, p := range []string{"clusterd", "clusteradm"} {

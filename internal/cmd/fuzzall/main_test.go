@@ -12,7 +12,7 @@ import (
 
 func module(t *testing.T, files map[string]string) string {
 	t.Helper()
-	testproc.Tier(t, testproc.Integration) // the tests compile instrumented binaries
+	testproc.Tier(t, testproc.Soak) // the tests compile an instrumented standard library
 	dir := t.TempDir()
 	files["go.mod"] = "module example.test/m\n\ngo 1.26\n"
 	for name, text := range files {
