@@ -124,7 +124,7 @@ func TestCommands(t *testing.T) {
 		"env BLOCKHOUSE_TIER=unit" + check + "-parallel 4 ./a/b",
 		"env BLOCKHOUSE_TIER=integration" + check + "-run ^TestHeavy$ ./a",
 		soak + long + "-run ^TestTable$ ./a",
-		soak + long + "-run ^TestShort$|^TestLong$ ./a",
+		soak + long + "-run ^TestLong$ ./a",
 		soak + " BLOCKHOUSE_DURATION=2m0s" + long + "-run ^TestSeeds$ ./a",
 		soak + " BLOCKHOUSE_PROVE=9" + long + "-run ^TestCount$ ./a",
 		soak + " RAPID_CHECKS=8" + long + "-run ^TestRapid$ ./a",

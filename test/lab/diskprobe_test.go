@@ -14,6 +14,7 @@ import (
 // disk. The disk must still get its size, and flushes must reach it.
 func TestDiskAfterInterruptedProbe(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // TestDiskAttach has this subject
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "blkid", "nft")
 	l := New(t)
 	br := l.Bridge("10.99.0.1/24")

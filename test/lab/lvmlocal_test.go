@@ -11,6 +11,7 @@ import (
 // uses the volume through device-mapper or while it has a snapshot, and resumes afterward.
 func TestLocalLogicalVolumeAsLUN(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // TestSharedLogicalVolumeAsLUN of test/e2e has this subject
 	testproc.Need(t, "lvm", "losetup")
 	l := New(t)
 	l.nodePrograms(t)

@@ -16,6 +16,7 @@ import (
 // of the current records. Logging out and in again picks up the new secret.
 func TestNodeSecret(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // TestScenario2Tutorial has the logins of open-iscsi
 	testproc.Need(t, "iscsid", "iscsiadm")
 	l := New(t)
 	br := l.Bridge("10.99.0.1/24")

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // confidential is in every sector that the tests write to an encrypted volume.
@@ -113,6 +114,7 @@ func TestEncryptedVolumes(t *testing.T) {
 // encrypted volume and than a key rotation.
 func TestEncryptedVolumeIsAdopted(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // TestEncryptedVolumes has this subject
 	s := newSite(t, 1)
 	n, saved := s.Nodes[0], s.saveCluster()
 	s.adm("cluster rotate-keys --yes")
