@@ -21,10 +21,7 @@ var (
 )
 
 // notConverted lists the files that still have rules of their own.
-var notConverted = []string{
-	"csi/test/blocked_test.go", "test/e2e/ports_test.go", "test/e2e/twonode_data_test.go",
-	"test/lab/diskprobe_test.go", "test/lab/stranded_test.go",
-}
+var notConverted = []string{"csi/test/blocked_test.go", "test/lab/diskprobe_test.go", "test/lab/stranded_test.go"}
 
 // filterCommands returns the lines on which a Go file runs nft or tc on the host. Such a command is a
 // list of words that names the program, or that passes a script with the program to a shell. A command
