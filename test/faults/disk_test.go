@@ -47,7 +47,7 @@ func TestDisks(t *testing.T) {
 	})
 
 	f.row(t, "DiskFull", func(t *testing.T) {
-		for _, n := range f.victims(t) {
+		for _, n := range []*cluster.Node{f.member(), f.Leader()} {
 			f.healthy(60 * time.Second)
 			by := f.others(n)[0]
 			ballast := filepath.Join(n.Dir, "data", "ballast")
