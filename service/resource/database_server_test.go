@@ -16,6 +16,7 @@ import (
 	client "github.com/go-sql-driver/mysql"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -54,7 +55,13 @@ func serves(t *testing.T, x database, programs string) {
 	s.spec = spec(service.Resource{Type: strings.ToLower(x.name), Name: "sql", Params: s.params})
 	s.spec.Name = filepath.Base(s.dir) // The name of the service is also that of its log.
 	s.job = job{placed: placed{Resource: &s.spec.Resources[0]}, service: s.spec.Name, supervisor: s.rig}
-	t.Cleanup(func() { _, _ = os.Remove(x.log(s.job)), os.Remove(x.log(s.job)+".1") })
+	l, err := x.newLaunch(s.Machine, s.job, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{x.log(s.job), x.log(s.job) + ".1", "/tmp/" + l.tmpdirName()} {
+		claim(t, path)
+	}
 
 	s.failedInitialization()
 	s.unsafeConfigurationFile()
@@ -292,7 +299,7 @@ func (s *realServer) busyServer() {
 	for _, disconnect := range sessions {
 		disconnect()
 	}
-	s.eventually("the server has a free connection", func() bool {
+	testwait.Until(s.t, "the server has a free connection", time.Minute, func() bool {
 		disconnect, err := s.connect("SET GLOBAL max_connections = 100")
 		disconnect()
 		return err == nil
@@ -313,27 +320,18 @@ func (s *realServer) setRootPassword() {
 	s.password = "secret"
 }
 
-func (s *realServer) eventually(what string, condition func() bool) {
-	s.t.Helper()
-	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			s.t.Fatalf("timeout waiting until %s", what)
-		}
-	}
-}
-
 func (s *realServer) hungServer() {
 	pid := s.pid()
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		s.t.Fatal(err)
 	}
-	s.eventually("the check detects the hang", func() bool {
+	testwait.Until(s.t, "the check detects the hang", time.Minute, func() bool {
 		return errors.Is(s.kind.commit(s.t.Context(), s.job, 100*time.Millisecond), errHung)
 	})
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		s.t.Fatal(err)
 	}
-	s.eventually("the check detects the exit", func() bool {
+	testwait.Until(s.t, "the check detects the exit", time.Minute, func() bool {
 		f := s.Monitor(s.t.Context(), s.rig, s.spec)
 		return f != nil && strings.Contains(f.Why, "the server exited")
 	})

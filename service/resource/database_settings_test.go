@@ -7,13 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
 // otherFilesystem returns a directory that simulates the local disk of a node.
 func otherFilesystem(t *testing.T) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("/dev/shm", "local")
+	dir, err := testreaper.MkdirTemp("/dev/shm", "local")
 	if err != nil {
 		t.Fatal(err)
 	}

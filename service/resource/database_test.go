@@ -15,9 +15,15 @@ import (
 	client "github.com/go-sql-driver/mysql"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
 
 // fake installs a fake server that runs script, and returns a service that uses it.
 func fake(t *testing.T, r *rig, script string) *service.Spec {
@@ -41,7 +47,10 @@ func fake(t *testing.T, r *rig, script string) *service.Spec {
 	s := spec(service.Resource{Type: "mariadb", Name: "sql", Params: map[string]string{"datadir": data, "user": me.Username,
 		"socket": filepath.Join(r.dir, "s.sock"), "max_connections": "7"}})
 	s.Name = filepath.Base(r.dir)
-	t.Cleanup(func() { _ = os.Remove(mariadb.log(job{service: s.Name})) })
+	// Only root can create the log, and a test may install several servers.
+	if log := mariadb.log(job{service: s.Name}); os.Geteuid() == 0 && !exists(log) {
+		claim(t, log)
+	}
 	return s
 }
 
@@ -65,9 +74,7 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 	s = fake(t, r, `touch $D/waits; exec sleep 1000`)
 	ended := make(chan *service.Failure, 1)
 	go func() { ended <- r.Start(ctx, r, s) }()
-	for _, err := os.Stat(r.dir + "/waits"); err != nil; _, err = os.Stat(r.dir + "/waits") {
-		time.Sleep(5 * time.Millisecond)
-	}
+	testwait.Until(t, "the server waits", time.Minute, func() bool { return exists(r.dir + "/waits") })
 	cancel()
 	if f := <-ended; f == nil {
 		t.Error("a server that waits for ever has started")

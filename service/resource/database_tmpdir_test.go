@@ -27,7 +27,7 @@ func TestWhichServersGetTheirOwnTmpdir(t *testing.T) {
 			l.Params[tmpdirSetting] = c.value
 		}
 		own := "/tmp/" + l.tmpdirName()
-		t.Cleanup(func() { _ = os.Remove(own) })
+		claim(t, own)
 		if out, err := shell(t, dir, c.before, own); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
@@ -44,7 +44,6 @@ func (s *realServer) removedTmpdir() {
 	if dir == "/tmp" {
 		s.t.Fatal("the server shares /tmp")
 	}
-	s.t.Cleanup(func() { _ = os.Remove(dir) })
 	if err := os.Remove(dir); err != nil {
 		s.t.Fatal(err)
 	}

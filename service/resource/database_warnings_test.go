@@ -4,6 +4,9 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // findings returns what a check reports about a server that is alive.
@@ -54,7 +57,9 @@ func (s *realServer) reportedConditions() {
 		if c.report == "" {
 			s.healthy(c.begin)
 		} else {
-			s.eventually("the check reports "+c.report, func() bool { return strings.Contains(s.findings(c.begin), c.report) })
+			testwait.Until(s.t, "the check reports "+c.report, time.Minute, func() bool {
+				return strings.Contains(s.findings(c.begin), c.report)
+			})
 		}
 		s.sql(c.end)
 		s.healthy(c.end)

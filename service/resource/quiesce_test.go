@@ -13,6 +13,7 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
 )
@@ -112,11 +113,9 @@ func (s *realServer) startLongQuery(table string) (id string) {
 			return nil
 		})
 	}()
-	for end := time.Now().Add(time.Minute); id == ""; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			s.t.Fatalf("the query of %s did not begin", table)
-		}
+	testwait.Until(s.t, "the query of "+table+" begins", time.Minute, func() bool {
 		id = s.sql("SELECT id FROM information_schema.processlist WHERE state = 'User sleep' AND info LIKE '%" + marker + "%'")
-	}
+		return id != ""
+	})
 	return id
 }

@@ -20,6 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -44,6 +46,16 @@ func writeScript(path string, text []byte) error {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	return os.WriteFile(path, text, 0o755)
+}
+
+// claim removes a file or an empty directory that the product creates at a fixed place, even if the test
+// is killed.
+func claim(t *testing.T, path string) {
+	t.Helper()
+	if err := testreaper.Claim(path); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.Remove(path) })
 }
 
 // card is a fake network.
@@ -107,9 +119,7 @@ func newRig(t *testing.T, wrap ...string) *rig {
 	cmd.Env = append(os.Environ(), holdEnv+"="+r.Dir)
 	t.Cleanup(func() {
 		l.Set(0, 0) // makes the supervisor exit
-		for syscall.Kill(cmd.Process.Pid, 0) == nil {
-			time.Sleep(5 * time.Millisecond)
-		}
+		testwait.Until(t, "the supervisor exits", 5*time.Minute, func() bool { return syscall.Kill(cmd.Process.Pid, 0) != nil })
 		_ = l.Close()
 		_ = os.RemoveAll(dir)
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/rows"
 )
@@ -156,7 +157,8 @@ func (d *database) addService(kind string, options map[string]string, open bool)
 	if err != nil {
 		t.Fatal(err)
 	}
-	params := map[string]string{"datadir": d.dir + "/own/db/mysql", "bind-address": address}
+	// The default tmpdir would stay behind in the /tmp that all machines share.
+	params := map[string]string{"datadir": d.dir + "/own/db/mysql", "bind-address": address, "tmpdir": "/run/mysqld"}
 	maps.Copy(params, options)
 	add.Resources = []api.ServiceResource{
 		{Type: "ip", Name: "address", Params: map[string]string{"address": address}},
@@ -399,11 +401,7 @@ func lose(t *testing.T, n *cluster.Node) {
 		}
 	}
 	for p := range killed {
-		for end := time.Now().Add(time.Minute); !dead(p); time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("%s does not end", p)
-			}
-		}
+		testwait.Until(t, p+" exits", time.Minute, func() bool { return dead(p) })
 	}
 }
 

@@ -125,7 +125,7 @@ func (r *dba) types(c docrun.Command) bool {
 	}
 	adapt := strings.NewReplacer("mariadb-dump", map[string]string{"mariadb": "mariadb-dump", "mysql": "mysqldump"}[r.kind],
 		"mariadb", r.kind, "10.11", r.series, "11.8", r.laterSeries, "--size 20G --replicas 2", "--size 1G --replicas 1",
-		"--volume db --mkfs ext4", "--script "+r.dir+"/disk --device /srv/disk --mount-options loop",
+		"--volume db --mkfs ext4", "--script "+r.dir+"/disk --device "+r.dir+"/own/disk --mount-options loop",
 		"rollback db", "rollback --yes db", "snapshot db", "snapshot --max-freeze 45s db")
 	text = adapt.Replace(text)
 	if strings.Contains(text, "service add") {

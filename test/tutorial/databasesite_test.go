@@ -25,7 +25,7 @@ var databaseScripts = map[string]string{
 name=$1 id=$2 run=$3
 shift 3
 hostname "$name"
-for d in /run/mysqld /var/log/mysql /var/lib/mysql /var/backups /etc/mysql /etc/iscsi /srv; do
+for d in /run/mysqld /var/log/mysql /var/lib/mysql /var/backups /etc/mysql /etc/iscsi /srv @DIR/own; do
 	mkdir -p $d; mount -t tmpfs -o mode=755 none $d
 done
 sed "s/^mysql:x:[0-9]*:[0-9]*:/mysql:x:$id:$id:/" /etc/passwd >/srv/passwd; mount --bind /srv/passwd /etc/passwd
@@ -70,13 +70,13 @@ exec $lib/ld-linux*.so.? --library-path $lib @LATER/usr/sbin/mariadbd "$@" --lc-
 	"later/mariadb-upgrade": `lib=$(echo @LATER/usr/lib/*-linux-gnu)
 exec $lib/ld-linux*.so.? --library-path $lib --argv0 /usr/bin/mariadb-upgrade @LATER/usr/bin/mariadb-upgrade "$@"`,
 
-	// disk is an init script that provides the volume db as the file /srv/disk, because the kernel
-	// may have no iSCSI initiator.
+	// disk is an init script that provides the volume db as the file @DIR/own/disk, because the
+	// kernel may have no iSCSI initiator. The reaper recognizes its loop device by that path.
 	"disk": `. /srv/env
-cd /srv
+cd @DIR/own
 case $1 in
 start)
-	setsid clusteradm disk serve db --file /srv/disk >>disk.log 2>&1 &
+	setsid clusteradm disk serve db --file @DIR/own/disk >>disk.log 2>&1 &
 	echo $! >disk.pid
 	for i in $(seq 1200); do [ ! -s disk ] || break; sleep 0.05; done
 	[ -s disk ] || { tail -n 3 disk.log; exit 1; }
@@ -86,11 +86,13 @@ status) [ -s disk ] || exit 3 ;;
 esac`,
 }
 
-// smallServer is the configuration file of every machine.
+// smallServer is the configuration file of every machine. The default tmpdir would stay behind in the
+// /tmp that all machines share.
 const smallServer = `[client]
 socket = /run/mysqld/mysqld.sock
 [mysqld]
 socket = /run/mysqld/mysqld.sock
+tmpdir = /run/mysqld
 innodb_buffer_pool_size = 32M
 performance_schema = OFF
 `

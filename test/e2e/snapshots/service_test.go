@@ -100,7 +100,7 @@ func newDatabaseSite(t *testing.T, placement string) *databaseSite {
 		Nodes: []string{"n2"}, Resources: []api.ServiceResource{
 			{Type: "script", Name: "disk", Params: map[string]string{"path": d.script("served", servedDisk)}},
 			{Type: "mariadb", Name: "sql", Params: map[string]string{"datadir": dir + "/db/mysql", "socket": dir + "/run/db.sock",
-				"skip-networking": "", "innodb-log-file-size": "8M", "innodb-buffer-pool-size": "16M"}}}})
+				"tmpdir": dir + "/run", "skip-networking": "", "innodb-log-file-size": "8M", "innodb-buffer-pool-size": "16M"}}}})
 	d.must(err)
 	await(d.site, "the service runs", api.PathServices+"/db", func(s api.Service) bool { return s.State == api.ServiceStarted })
 	d.rows = rows.New(t, 4, d.client("db.sock")...)
