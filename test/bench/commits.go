@@ -21,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
@@ -141,7 +142,7 @@ func commits(args, self []string, w io.Writer) (err error) {
 	if err := errors.Join(b.describe(srvBuild, b.programs), b.describe(srvBaseline, b.beside)); err != nil {
 		return err
 	}
-	if b.dir, err = os.MkdirTemp(b.dir, "bench"); err != nil {
+	if b.dir, err = testreaper.MkdirTemp(b.dir, "bench"); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(b.dir)) }()

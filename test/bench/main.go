@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 
@@ -82,6 +83,9 @@ type options struct {
 }
 
 func run(args, self []string, w io.Writer) error {
+	if err := testreaper.Start(); err != nil {
+		return err
+	}
 	if len(args) > 0 {
 		switch args[0] {
 		case "serve":
@@ -153,7 +157,7 @@ func run(args, self []string, w io.Writer) error {
 
 // measure runs everything.
 func measure(ctx context.Context, o *options, self []string, w io.Writer) (_ *report, err error) {
-	dir, err := os.MkdirTemp(o.dir, "bench")
+	dir, err := testreaper.MkdirTemp(o.dir, "bench")
 	if err != nil {
 		return nil, err
 	}

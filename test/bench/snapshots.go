@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 
@@ -51,7 +52,7 @@ func snapshots(args []string, w io.Writer) error {
 	if b.rows, err = regexp.Compile(*rows); err != nil {
 		return fmt.Errorf("-rows: %w", err)
 	}
-	if b.dir, err = os.MkdirTemp(b.dir, "bench"); err != nil {
+	if b.dir, err = testreaper.MkdirTemp(b.dir, "bench"); err != nil {
 		return err
 	}
 	defer os.RemoveAll(b.dir)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 
@@ -107,7 +108,7 @@ func volumes(args []string, w io.Writer) error {
 		return fmt.Errorf("-columns: %w", err)
 	}
 	o.size = *size << 20
-	dir, err := os.MkdirTemp(o.dir, "bench")
+	dir, err := testreaper.MkdirTemp(o.dir, "bench")
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/bench/dlm/rounds"
 )
 
@@ -22,11 +24,7 @@ import (
 func newEtcd(t *testing.T) func(run) rounds.Result {
 	t.Helper()
 	bin := rooted(*etcdBin)
-	dir := *etcdDir
-	if dir == "" {
-		dir = os.TempDir()
-	}
-	dir, err := os.MkdirTemp(dir, "bench-etcd-")
+	dir, err := testreaper.MkdirTemp(*etcdDir, "bench-etcd-")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,14 +82,11 @@ func newEtcd(t *testing.T) func(run) rounds.Result {
 // awaitPort waits until addr accepts connections, which a member does once there is a leader.
 func awaitPort(t *testing.T, addr string) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+	testwait.Until(t, "etcd starts", time.Minute, func() error {
 		c, err := net.Dial("tcp", addr)
-		if err == nil {
-			_ = c.Close()
-			return
+		if err != nil {
+			return err
 		}
-		if time.Now().After(end) {
-			t.Fatalf("etcd did not start: %v", err)
-		}
-	}
+		return c.Close()
+	})
 }

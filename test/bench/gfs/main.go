@@ -26,6 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest/populate"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 )
 
 func main() {
@@ -98,6 +99,9 @@ func fill(img, files string) error {
 }
 
 func run(ctx context.Context, args []string, w io.Writer) (err error) {
+	if err := testreaper.Start(); err != nil {
+		return err
+	}
 	if len(args) == 3 && args[0] == "fill" {
 		return fill(args[1], args[2])
 	}
@@ -125,7 +129,7 @@ func run(ctx context.Context, args []string, w io.Writer) (err error) {
 	if b.bin, err = filepath.Abs(*bin); err != nil {
 		return err
 	}
-	if b.dir, err = os.MkdirTemp(*dir, "bench-gfs"); err != nil {
+	if b.dir, err = testreaper.MkdirTemp(*dir, "bench-gfs"); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(b.dir)) }()

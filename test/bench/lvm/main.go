@@ -23,6 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 )
 
 func main() {
@@ -44,6 +45,9 @@ type bench struct {
 }
 
 func run(ctx context.Context, args []string, w io.Writer) (err error) {
+	if err := testreaper.Start(); err != nil {
+		return err
+	}
 	fl := flag.NewFlagSet("bench-lvm", flag.ContinueOnError)
 	bin := fl.String("bin", "bin", "directory that contains the Blockhouse binaries")
 	disks := fl.Int("disks", 100, "number of physical volumes")

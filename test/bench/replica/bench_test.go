@@ -17,6 +17,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/lab"
 )
@@ -74,11 +75,11 @@ const (
 
 // dir returns the directory for the files of a replica.
 func (r *report) dir(t *testing.T, copy string) string {
-	base := os.TempDir()
+	base := ""
 	if r.medium == memory {
 		base = "/dev/shm"
 	}
-	d, err := os.MkdirTemp(base, "bench-"+copy+"-")
+	d, err := testreaper.MkdirTemp(base, "bench-"+copy+"-")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // quorum measures qemu-storage-daemon. It compares an NBD export on a file with an export that
@@ -50,13 +51,10 @@ func serve(t *testing.T, sock string, args ...string) {
 	t.Helper()
 	testproc.Start(t, testproc.Spec{Name: filepath.Base(sock),
 		Args: append([]string{"qemu-storage-daemon", "--nbd-server", "addr.type=unix,addr.path=" + sock}, args...)})
-	for range 200 {
-		if _, err := os.Stat(sock); err == nil {
-			return
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	t.Fatalf("%s did not appear", sock)
+	testwait.Until(t, "the server listens", 10*time.Second, func() error {
+		_, err := os.Stat(sock)
+		return err
+	})
 }
 
 func nbdFio(t *testing.T, sock string, depth int) figure {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -90,16 +91,6 @@ func (l *lab) write(name, text string) string {
 		l.t.Fatal(err)
 	}
 	return name
-}
-
-// until waits until ok returns true.
-func (l *lab) until(what string, ok func() bool) {
-	l.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			l.t.Fatalf("not within %v: %s", patience, what)
-		}
-	}
 }
 
 // has reports whether a machine has an address.
@@ -184,7 +175,7 @@ type away struct{ address, commit time.Duration }
 // available again. If again is set, it also brings the machine back.
 func (l *lab) lose(s stack, again bool) (a away) {
 	l.t.Helper()
-	l.until("rows are written", func() bool { return l.commit(l.t.Context(), s.address()) })
+	testwait.Until(l.t, "rows are written", patience, func() bool { return l.commit(l.t.Context(), s.address()) })
 	victim := s.owner(s.address())
 	ctx, cancel := context.WithCancel(l.t.Context())
 	defer cancel()
@@ -281,7 +272,7 @@ func TestBenchPacemaker(t *testing.T) {
 func TestBenchMany(t *testing.T) {
 	l := newLab(t)
 	ours := newOurs(l)
-	l.until("the database runs", func() bool { return l.commit(t.Context(), ours.address()) })
+	testwait.Until(l.t, "the database runs", patience, func() bool { return l.commit(t.Context(), ours.address()) })
 	var one, all []time.Duration
 	for range *reps {
 		one, all = append(one, ours.crowd(1)), append(all, ours.crowd(*many))

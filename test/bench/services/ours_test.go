@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -49,7 +50,8 @@ exec `+cluster.Bin(l.t)+`/clusterd "$@"' sh "$@"
 		{Type: "ip", Name: "address", Params: map[string]string{"address": o.address()}},
 		{Type: "mariadb", Name: "sql", Params: map[string]string{"datadir": l.dir + "/ours/mysql", "bind-address": "0.0.0.0",
 			"init-file": l.dir + "/init.sql", "innodb-log-file-size": "16M", "innodb-buffer-pool-size": "32M",
-			"skip-name-resolve": ""}}, // as under Pacemaker; an existing database would look up each client
+			"tmpdir":            "/run/mysqld", // the default would stay behind in /tmp
+			"skip-name-resolve": ""}},          // as under Pacemaker; an existing database would look up each client
 	}})
 	return o
 }
@@ -94,7 +96,7 @@ func (o *ours) back(i int) {
 		"ip -o -4 addr | awk '$4 ~ /\\/32/ { print $4, $2 }' | while read a d; do ip addr del $a dev $d; done")
 	p.Up()
 	o.c.Nodes[i].Start()
-	o.until("our cluster is healthy", func() bool {
+	testwait.Until(o.t, "our cluster is healthy", patience, func() bool {
 		s, err := o.c.Leader().Status()
 		on := 0
 		for _, n := range s.Nodes {
@@ -124,14 +126,14 @@ func (o *ours) crowd(n int) (last time.Duration) {
 			Resources: []api.ServiceResource{{Type: "ip", Name: "a", Params: map[string]string{"address": a}}}})
 	}
 	for _, a := range all {
-		o.until(a+" is there", func() bool { return has(o.ports[victim].Node(), a) })
+		testwait.Until(o.t, a+" is there", patience, func() bool { return has(o.ports[victim].Node(), a) })
 		ws = append(ws, o.watch(ctx, a, "0.2"))
 	}
 	time.Sleep(time.Second)
 	gone := time.Now()
 	o.cut(victim)
 	for i, w := range ws {
-		o.until(all[i]+" answers again", func() bool { _, ok := w.after(gone); return ok })
+		testwait.Until(o.t, all[i]+" answers again", patience, func() bool { _, ok := w.after(gone); return ok })
 		t, _ := w.after(gone)
 		last = max(last, t.Sub(gone))
 	}
@@ -154,7 +156,7 @@ func (o *ours) remove(n int) {
 		}
 	}
 	for i := range n {
-		o.until("a service is removed", func() bool {
+		testwait.Until(o.t, "a service is removed", patience, func() bool {
 			_, err := api.Delete(ctx, c, fmt.Sprintf("%s/s%d", api.PathServices, i))
 			return err == nil
 		})

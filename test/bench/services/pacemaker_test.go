@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/internal/totem"
 )
 
@@ -86,19 +87,14 @@ func (p *pacemaker) start(i int) {
 func (p *pacemaker) whole() {
 	p.t.Helper()
 	out := []byte{}
-	for end := time.Now().Add(patience); ; time.Sleep(500 * time.Millisecond) {
+	testwait.Until(p.t, "Pacemaker is healthy", patience, func() (bool, string) {
 		pid, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", p.procs[0].PID()))
 		if f := strings.Fields(string(pid)); err == nil && len(f) > 0 {
 			out, _ = exec.Command("nsenter", "-t", f[0], "-m", "-u", "-p", "-n", "crm_mon", "-1").CombinedOutput()
 		}
-		if text := string(out); strings.Contains(text, "Online: [ p1 p2 p3 ]") &&
-			strings.Contains(text, "(ocf:heartbeat:mysql):\t Started") {
-			return
-		}
-		if time.Now().After(end) {
-			p.t.Fatalf("Pacemaker is not healthy within %v:\n%s\n%s", patience, out, p.procs[0].Tail(4000))
-		}
-	}
+		text := string(out)
+		return strings.Contains(text, "Online: [ p1 p2 p3 ]") && strings.Contains(text, "(ocf:heartbeat:mysql):\t Started"), text
+	})
 }
 
 func (p *pacemaker) address() string { return "10.79.0.60" }
