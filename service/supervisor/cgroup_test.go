@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 )
 
 // unit creates a cgroup as systemd does for a unit with Delegate=yes.
@@ -31,7 +32,7 @@ func unit(t *testing.T) (dir string, fd int) {
 	if dir == "" {
 		t.Fatal("no cgroup v2 hierarchy is mounted")
 	}
-	if dir, err = os.MkdirTemp(dir, "hold-test-"); err != nil {
+	if dir, err = testreaper.MkdirTemp(dir, "hold-test-"); err != nil {
 		t.Fatalf("this container may not make cgroups: %v", err)
 	}
 	t.Cleanup(func() {

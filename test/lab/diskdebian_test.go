@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -33,7 +34,7 @@ func debianImage(t *testing.T) string {
 		return dir
 	}
 	begin := time.Now()
-	tmp, err := os.MkdirTemp("/var/tmp", "blockhouse-debian-new")
+	tmp, err := testreaper.MkdirTemp("/var/tmp", "blockhouse-debian-new")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,3 @@
+package demo
+
+import _ "github.com/blockhouse-san/blockhouse/internal/testreaper" // the tests start processes

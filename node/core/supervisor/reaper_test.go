@@ -1,0 +1,3 @@
+package supervisor
+
+import _ "github.com/blockhouse-san/blockhouse/internal/testreaper" // the tests start processes
