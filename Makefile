@@ -174,8 +174,8 @@ lost-site: testsum ## run the manual's recovery of a lost site, with real kernel
 MINUTES ?= 10
 
 .PHONY: torture
-torture: testsum ## inject random pairs of faults under a verifying writer: make torture [MINUTES=10] [TORTURE_SEED=n]
-	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(TESTSUM) -v -- $(GOTEST) -race -timeout 24h -run 'TestTorture$$' ./test/failover
+torture: testsum ## inject random pairs of faults under a verifying writer: make torture [MINUTES=10] [BLOCKHOUSE_SEED=n]
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_DURATION=$(MINUTES)m $(TESTSUM) -v -- $(GOTEST) -race -timeout 24h -run 'TestTorture$$' ./test/failover
 
 .PHONY: gray
 gray: testsum ## run the matrix of single faults, and report the pauses; as root: make gray [GRAY_CELLS=regexp] [GRAY_CLUSTERS=3]

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
@@ -126,8 +127,7 @@ func TestPathlessFilesystems(t *testing.T) {
 	k, claims := s.nodes[0], s.filesystems()
 	k.startWriter(claims[0], "pod")
 	// The node loses the storage cluster, but the test must still reach its plugin.
-	must(t, errOf(s.Net.Hub().Run("nft", "add table ip cut; add chain ip cut input { type filter hook input priority 0; }; "+
-		"add rule ip cut input ip saddr "+guestAddress(0)+" tcp sport != "+pluginPort+" drop")))
+	cut := s.Net.Drop(k.Port(0), s.bridge.Hub(), testnet.Traffic{DestinationPort: 3260}, testnet.Traffic{DestinationPort: 7420})
 	k.MustRun("while grep -q running /sys/block/sd*/device/state; do sleep 0.5; done")
 	k.everyCall(map[string]codes.Code{"stage": codes.Unavailable, "publish": codes.Unavailable, "expand": codes.Unavailable},
 		claims...)
@@ -141,7 +141,7 @@ func TestPathlessFilesystems(t *testing.T) {
 		must(t, s.controller.detach(v, k.id))
 	}
 	testwait.Until(t, "no host remains", patience, func() error { return count(t, s.cluster, api.PathHosts, 0) })
-	must(t, errOf(s.Net.Hub().Run("nft", "delete table ip cut")))
+	cut.Heal()
 	k.awaitWriter("failed")
 	k.stopWriter()
 	for _, v := range slices.Backward(claims) {

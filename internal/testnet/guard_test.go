@@ -20,9 +20,6 @@ var (
 	filterScript  = regexp.MustCompile(`(^|[;&|(\n])\s*(nft|tc) `)
 )
 
-// notConverted lists the files that still have rules of their own.
-var notConverted = []string{"csi/test/blocked_test.go", "test/lab/diskprobe_test.go", "test/lab/stranded_test.go"}
-
 // filterCommands returns the lines on which a Go file runs nft or tc on the host. Such a command is a
 // list of words that names the program, or that passes a script with the program to a shell. A command
 // for a guest is a single string, so it does not count. Neither do the arguments of testproc.Need.
@@ -97,7 +94,7 @@ func TestOnlyThisPackageInjectsLinkFaults(t *testing.T) {
 			return err
 		case d.IsDir() && name != "." && (d.Name()[0] == '.' || d.Name() == "node_modules" || name == "internal/testnet"):
 			return fs.SkipDir
-		case path.Ext(name) != ".go" || !strings.Contains(name, "test") || slices.Contains(notConverted, name):
+		case path.Ext(name) != ".go" || !strings.Contains(name, "test"):
 			return nil
 		}
 		source, err := fs.ReadFile(root, name)

@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +14,7 @@ import (
 func TestDiskAfterInterruptedProbe(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Soak) // TestDiskAttach has this subject
-	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "blkid", "nft")
+	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "blkid")
 	l := New(t)
 	br := l.Bridge("10.99.0.1/24")
 	c := cluster.New(t, 1, cluster.Within(l.Net.Hub(), br.IP()), slow("10s")).Up()
@@ -27,14 +26,14 @@ func TestDiskAfterInterruptedProbe(t *testing.T) {
 		flushes        = "cat /sys/block/{dm-,sd}*/queue/write_cache | xargs"
 	)
 
-	for opcode, effect := range map[int]string{
+	for opcode, effect := range map[byte]string{
 		readCapacity16: "grep -qx 0 /sys/block/sd*/size",
 		modeSense6:     "grep -qx 0 /sys/block/sd*/device/scsi_disk/*/FUA",
 	} {
-		restore := l.cutAtCommand(t, opcode)
+		cut := l.Net.DropFromCommand(h.Port(0), br.Hub(), opcode)
 		attach := h.Start("clusteradm disk attach db")
 		h.MustRun("until " + effect + " 2>/dev/null; do sleep 0.2; done")
-		restore()
+		cut.Heal()
 		if out, err := attach.Wait(3 * time.Minute); err != nil {
 			t.Fatalf("attach after command %#x has failed: %v\n%s", opcode, err, out)
 		} else if strings.Contains(out, "has sent no flushes") {
@@ -52,23 +51,4 @@ echo "temporary write through" >$(echo /sys/class/scsi_disk/*/cache_type); multi
 		}
 		h.MustRun("clusteradm disk detach db")
 	}
-}
-
-// cutAtCommand stops all iSCSI traffic to the hub from the first SCSI command with the given
-// operation code until restore is called.
-func (l *Lab) cutAtCommand(t *testing.T, opcode int) (restore func()) {
-	t.Helper()
-	nft := func(commands string) {
-		t.Helper()
-		if _, err := l.Net.Hub().Run("nft", commands); err != nil {
-			t.Fatal(err)
-		}
-	}
-	// The TCP header has 32 bytes with timestamps, and the CDB begins at byte 32 of the PDU.
-	nft(fmt.Sprintf(`add table ip probe
-add set ip probe cut { type ipv4_addr; flags dynamic; }
-add chain ip probe in { type filter hook input priority 0; }
-add rule ip probe in tcp dport 3260 @th,258,6 1 @th,512,8 %d add @cut { ip saddr }
-add rule ip probe in tcp dport 3260 ip saddr @cut drop`, opcode))
-	return func() { nft("delete table ip probe") }
 }

@@ -1,6 +1,10 @@
 package lab
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testnet"
+)
 
 // TestStrandedHost takes only the iSCSI path from a host that holds GFS2 locks. That host keeps its lease,
 // so the other host can continue only if the cluster evicts it (SAFETY §5.25).
@@ -10,11 +14,7 @@ func TestStrandedHost(t *testing.T) {
 	one.refused("clusteradm disk detach shared --host host2 --yes", "filesystem")
 	two.MustRun("echo synced >/srv/shared/file; sync /srv/shared/file /srv/shared")
 
-	if _, err := two.lab.Net.Hub().Run("nft", `add table ip stranded
-add chain ip stranded in { type filter hook input priority 0; }
-add rule ip stranded in tcp dport 3260 ip saddr `+two.ip+" drop"); err != nil {
-		t.Fatal(err)
-	}
+	two.lab.Net.Drop(two.Port(0), nil, testnet.Traffic{DestinationPort: 3260})
 	two.MustRun("echo cached >>/srv/shared/file") // the host cannot release this lock without its disk
 	one.MustRun(`echo later >>/srv/shared/file; sync /srv/shared/file
 test "$(xargs </srv/shared/file)" = "synced later"
