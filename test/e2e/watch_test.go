@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -14,25 +13,10 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
-
-// accessWorld is a client with all rights.
-type accessWorld struct {
-	t    *testing.T
-	root *api.Client
-}
-
-// must posts a request, and retries it while the cluster is busy with an earlier one.
-func must[T any](w *accessWorld, path string, body any) T {
-	w.t.Helper()
-	v, err := retryIfUnknown(w.t, func(ctx context.Context) (T, error) { return api.Post[T](ctx, w.root, path, body) })
-	if err != nil {
-		w.t.Fatalf("POST %s: %v", path, err)
-	}
-	return v
-}
 
 // watcher keeps the latest event of each topic of a stream.
 type watcher struct {
@@ -151,9 +135,8 @@ func TestReadAPI(t *testing.T) {
 	}
 
 	// A stream ends when its user is removed.
-	certs := filepath.Join(c.Dir, "vera")
-	admOn(t, follower, "user", "create", "vera", certs, "--role", "viewer")
-	viewer := dialUser(t, certs, follower)
+	viewer := api.DialTLS(follower.IP+":7420", world.user("vera", api.RoleViewer).ClientTLS(time.Now, pki.Want{Role: pki.Node}))
+	defer viewer.Close()
 	revoked := watchTopics(t, viewer, audit)
 	revoked.await(c, audit, func(e api.WatchEvent) bool { return len(e.Rows) == 1 && e.Total >= 3 })
 	if _, err := api.Delete(t.Context(), follower.API(), api.PathUsers+"/vera"); err != nil {

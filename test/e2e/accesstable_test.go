@@ -1,4 +1,4 @@
-package features
+package e2e
 
 import (
 	"cmp"
@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
-	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
 
 var rewriteAccessTable = flag.Bool("rewrite-access-table", false,
@@ -71,14 +71,12 @@ type accessWorld struct {
 }
 
 // must posts a request as root, and retries it while the cluster is busy with an earlier one.
-func must[T any](w *accessWorld, path string, body any) (v T) {
+func must[T any](w *accessWorld, path string, body any) T {
 	w.t.Helper()
-	testwait.Until(w.t, "POST "+path, time.Minute, func() (err error) {
-		if v, err = api.Post[T](w.t.Context(), w.root, path, body); err != nil && !cluster.OutcomeUnknown(err) {
-			w.t.Fatalf("POST %s: %v", path, err)
-		}
-		return err
-	})
+	v, err := retryIfUnknown(w.t, func(ctx context.Context) (T, error) { return api.Post[T](ctx, w.root, path, body) })
+	if err != nil {
+		w.t.Fatalf("POST %s: %v", path, err)
+	}
 	return v
 }
 
@@ -358,15 +356,20 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 	return fmt.Sprintf("own %t, %d others", own, others)
 }
 
-// TestAccessTable calls every route with every kind of credential, on the leader and through a
-// follower, and compares the results with the table in the manual.
+// TestAccessTable calls every route with every kind of credential, through a follower, and compares
+// the results with the table in the manual. The soak tier repeats each call on the leader.
+// The test is too busy for test/features, where the race detector slows the control processes down.
 func TestAccessTable(t *testing.T) {
 	t.Parallel()
-	c := inprocess.New(t, 3, cluster.Profile("wan")).Up()
+	c := cluster.New(t, 3, cluster.Profile("wan")).Up()
 	leader := c.Leader()
 	follower := c.Nodes[0]
 	if follower == leader {
 		follower = c.Nodes[1]
+	}
+	nodes := []*cluster.Node{follower}
+	if testproc.Selected(t, testproc.Soak) {
+		nodes = append(nodes, leader)
 	}
 	w := &accessWorld{t: t, root: leader.API()}
 	clients, scenarios := w.clients(), w.scenarios()
@@ -385,7 +388,7 @@ func TestAccessTable(t *testing.T) {
 		play, hasScenario := scenarios[r.Pattern()]
 		cells := map[string]string{}
 		for i, who := range clients {
-			for j, n := range []*cluster.Node{leader, follower} {
+			for j, n := range nodes {
 				if connections[[2]int{i, j}] == nil {
 					connections[[2]int{i, j}] = who.dial(n)
 				}
@@ -406,7 +409,7 @@ func TestAccessTable(t *testing.T) {
 		table.WriteString("\n")
 	}
 	compareAccessTable(t, table.String())
-	c.WaitForVoters()
+	allOnline(c, leader)
 }
 
 func compareAccessTable(t *testing.T, observed string) {

@@ -1,4 +1,4 @@
-package features
+package e2e
 
 import "github.com/blockhouse-san/blockhouse/api"
 
