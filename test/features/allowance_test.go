@@ -106,6 +106,7 @@ func (s *tenantSite) expectFilled(volume string, value byte) {
 }
 
 func TestOnlyOccupiedBytesOfDeletedClaimsCount(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestFullDeletedClaimsFillTheAllowance
 	t.Parallel()
 	s := newTenantSite(t, inprocess.New(t, 1).Up())
 	s.admin("tenant set k8s --quota 200G")

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
@@ -94,6 +95,7 @@ func runOnce(t *testing.T, n *cluster.Node, command string) string {
 
 // TestFaultyRepositoryBlocksNoOtherJob gives one repository the faults that would let a job wait forever.
 func TestFaultyRepositoryBlocksNoOtherJob(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestRetentionGivesUpAndTheNextRunContinues
 	t.Parallel()
 	bucket := &faultyBucket{objects: map[string][]byte{}, fault: func(string, string) int { return 0 }}
 	server := httptest.NewServer(bucket)

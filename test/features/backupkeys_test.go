@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -110,6 +111,7 @@ func TestScheduledBackupStoresTheSavedCluster(t *testing.T) {
 
 // TestKeyCommandProtectsARepository gives only one node a key command.
 func TestKeyCommandProtectsARepository(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestScheduledBackupStoresTheSavedCluster
 	t.Parallel()
 	c := inprocess.New(t, 3)
 	holder, n, dir := c.Nodes[2], c.Nodes[0], t.TempDir()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/objectstore/s3test"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
@@ -187,6 +188,7 @@ func TestRetentionGivesUpAndTheNextRunContinues(t *testing.T) {
 }
 
 func TestStoppedRemovalDoesNotBlockTheRetention(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestRetentionGivesUpAndTheNextRunContinues
 	t.Parallel()
 	var bucket s3test.Bucket
 	var hangs, deleting atomic.Bool

@@ -207,6 +207,7 @@ func TestVerifyComparesSnapshots(t *testing.T) {
 		d.checkRollback()
 	}
 	t.Run("majority", func(t *testing.T) {
+		testproc.Tier(t, testproc.Soak)
 		t.Parallel()
 		d := zeroMap(t, 3, "n1,n2,n3", false)
 		d.run("volume verify v --wait")

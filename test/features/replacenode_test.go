@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
@@ -62,9 +63,13 @@ func awaitVolumes(t *testing.T, c *inprocess.Cluster, what string, ok func(api.V
 	}).Items
 }
 
-func TestADeadNodeWithTwentyVolumesIsReplacedByTwoCommands(t *testing.T) {
+func TestADeadNodeIsReplacedByTwoCommands(t *testing.T) {
 	t.Parallel()
-	const count, size = 20, 1 << 20
+	const size = 1 << 20
+	count := 3
+	if testproc.Selected(t, testproc.Soak) {
+		count = 20
+	}
 	c := inprocess.New(t, 3).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]
 	iqn, written := n1.OpenTarget(t.Context(), "disks"), map[string][]byte{}
@@ -166,6 +171,7 @@ func TestReplacingOneOfTwoNodesGivesUpOnlyNamedData(t *testing.T) {
 }
 
 func TestRemovingAReplacedNodeEndsTheWait(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestADeadNodeIsReplacedByTwoCommands
 	t.Parallel()
 	c := inprocess.New(t, 3).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]
@@ -180,6 +186,7 @@ func TestRemovingAReplacedNodeEndsTheWait(t *testing.T) {
 
 // TestReplacementRestoresTheMinimum also has a volume that is deleted during the replacement.
 func TestReplacementRestoresTheMinimum(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestADeadNodeIsReplacedByTwoCommands
 	t.Parallel()
 	c := inprocess.New(t, 3).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]

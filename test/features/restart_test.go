@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
 )
@@ -15,6 +16,9 @@ func TestANodeRestartsInsideTheTest(t *testing.T) {
 		"Replace": (*cluster.Node).Replace, "Shutdown": (*cluster.Node).Shutdown, "PowerCut": (*cluster.Node).PowerCut,
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "PowerCut" {
+				testproc.Tier(t, testproc.Soak)
+			}
 			t.Parallel()
 			c := inprocess.New(t, 1).Up()
 			n := c.Leader()

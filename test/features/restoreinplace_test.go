@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster/inprocess"
@@ -128,6 +129,7 @@ func TestRestoreInPlace(t *testing.T) {
 }
 
 func TestEarlierBackupsCountAfterARestoreInPlace(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestVolumeShowsItsLastBackups
 	t.Parallel()
 	s, dir := newTenantSite(t, inprocess.New(t, 1).Up()), t.TempDir()
 	s.admin("backup repository add r " + dir)

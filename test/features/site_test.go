@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -215,6 +216,7 @@ func TestALostSiteComesBackAfterAHarmlessDrill(t *testing.T) {
 }
 
 func TestADrillDoesNotGoIntoServiceUnnoticed(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestALostSiteComesBackAfterAHarmlessDrill
 	t.Parallel()
 	old, c := inprocess.New(t, 1).Up(), newSite(t, 1)
 	n, m, location := old.Leader(), c.Leader(), t.TempDir()+" --passphrase-file "+siteFile(t, siteSecret)
@@ -237,6 +239,7 @@ func TestADrillDoesNotGoIntoServiceUnnoticed(t *testing.T) {
 }
 
 func TestASecondRepositoryAddsVolumesButNoOlderConfiguration(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestALostSiteComesBackAfterAHarmlessDrill
 	t.Parallel()
 	n := inprocess.New(t, 1).Up().Leader()
 	weekly, nightly, passphrase := t.TempDir(), t.TempDir(), " --passphrase-file "+siteFile(t, siteSecret)
@@ -263,6 +266,7 @@ func TestASecondRepositoryAddsVolumesButNoOlderConfiguration(t *testing.T) {
 }
 
 func TestTheRecoveryOfASiteOutlastsItsLeaderAndDamage(t *testing.T) {
+	testproc.Tier(t, testproc.Soak) // the lower tiers have TestALostSiteComesBackAfterAHarmlessDrill
 	t.Parallel()
 	bucket := &faultyBucket{objects: map[string][]byte{}, fault: func(string, string) int { return 0 }}
 	server := httptest.NewServer(bucket)
