@@ -78,7 +78,11 @@ func readRecord(t *testing.T, r release.Release) []string {
 func recordRelease(t *testing.T, r release.Release) {
 	s := surface{}
 	s.addSource(t, r.Source(t), "-buildvcs=false", "-trimpath")
-	s.addCommands(t, r.Bin(t))
+	bin, err := release.Programs(r.Version) // Bin would skip the test in the unit tier
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.addCommands(t, bin)
 	all := release.All(t)
 	for _, earlier := range all[:slices.Index(all, r)] {
 		for _, line := range readRecord(t, earlier) {

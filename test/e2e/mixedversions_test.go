@@ -18,7 +18,11 @@ import (
 func TestBackupsDuringAnUpgrade(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
-	old := release.Find(t, "0.3.0").Bin(t)
+	release.EachSince(t, 3, backupsDuringAnUpgrade)
+}
+
+func backupsDuringAnUpgrade(t *testing.T, from release.Release) {
+	old := from.Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 3)
 	for _, n := range c.Nodes {

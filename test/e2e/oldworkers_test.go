@@ -14,7 +14,7 @@ import (
 
 // TestOldWorkers upgrades as a package does, which leaves the old storage workers running. Status
 // must list them, and operations that they would handle incorrectly must be refused until they are
-// restarted. Workers that know cluster format 3 handle all of these operations.
+// restarted. Workers that know cluster format 4 handle all of these operations.
 func TestOldWorkers(t *testing.T) {
 	t.Parallel()
 	release.Each(t, func(t *testing.T, from release.Release) {
@@ -62,6 +62,12 @@ func TestOldWorkers(t *testing.T) {
 		}
 		if from.Format >= 3 {
 			says("volume resize v1 --size 130G", "130 GiB")
+		}
+		const minimum = "volume min-in-sync v1 --replicas 2"
+		if from.Format < 4 {
+			says(minimum, refused)
+		} else {
+			expectExit(t, n1, 0, minimum)
 		}
 
 		for _, n := range c.Nodes {

@@ -93,6 +93,9 @@ func checkAccess(t *testing.T, c *cluster.Cluster, want storedFeatures) {
 	if l, err := api.Get[api.List[api.Volume]](t.Context(), tenant, api.PathVolumes); err != nil || len(l.Items) != 1 {
 		t.Errorf("the tenant sees %s, %v; it has one volume", cluster.JSON(l.Items), err)
 	}
+	if want.Format >= 4 { // an operator's I/O limit is a ceiling
+		cluster.NewCaller(t, tenant).Fails("refused quota", "POST", api.PathVolumes+"/k8s.data/limit", api.VolumeLimits{IOPS: 9000})
+	}
 
 	post := consoleSession(t, c)
 	login := map[string]any{"name": "console", "password": releasePassphrase}
@@ -106,7 +109,7 @@ func checkAccess(t *testing.T, c *cluster.Cluster, want storedFeatures) {
 	}
 }
 
-// checkRightsAcrossUpgrade upgrades the cluster format. Before that, the handlers alone keep an operator
+// checkRightsAcrossUpgrade upgrades from cluster format 3. Before that, the handlers alone keep an operator
 // from reading without an audit entry and from taking over snapshots.
 func checkRightsAcrossUpgrade(t *testing.T, c *cluster.Cluster, want storedFeatures) {
 	t.Helper()

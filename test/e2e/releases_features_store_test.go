@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -14,11 +15,12 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// featureWriter uses the features of cluster format 3 with the binaries of a release.
+// featureWriter uses the features of cluster formats 3 and 4 with the binaries of a release.
 type featureWriter struct {
 	storedFeatures
 	t *testing.T
@@ -39,7 +41,7 @@ func storeFeatures(t *testing.T, r release.Release, name string) {
 	for _, n := range c.Nodes {
 		n.Programs = programs
 	}
-	useKeyCommand(c)
+	configureFeatureNodes(c, w.stored)
 	for _, dir := range []string{"plain", "sealed", "saves", "s3"} {
 		if err := os.MkdirAll(storedFile(c, dir), 0o700); err != nil {
 			t.Fatal(err)
@@ -58,6 +60,7 @@ func storeFeatures(t *testing.T, r release.Release, name string) {
 	w.storeClonesAndImports()
 	w.storeSettings()
 	w.storeAccess()
+	w.storeFormat4()
 	w.losePowerDuringAClone()
 
 	w.record()
@@ -80,20 +83,25 @@ func (w *featureWriter) record() {
 		w.Writes, w.Failovers = readHistory(t, n1)
 		return len(w.Writes) > 0 && len(w.Failovers) > 0, fmt.Sprint(w.Writes, w.Failovers)
 	})
+	testwait.Until(t, "the next step of the history has stored the failover", time.Minute, func() (bool, string) {
+		saved, err := os.ReadFile(filepath.Join(n1.Dir, "data", "history", "failovers-v1.json"))
+		return bytes.Contains(saved, []byte(w.Failovers[0].Time.Format(time.RFC3339Nano))), fmt.Sprint(err, string(saved))
+	})
 	w.Lists = recordLists(t, n1, map[string]string{
-		"node list":              "name index labels",
-		"lun list":               "target lun volume read_only wwid",
-		"volume list":            "name uuid size block_size replicas luns tenant encrypted integrity limits labels write_through",
-		"snapshot list":          "id name volume volume_uuid purpose created size group by",
+		"volume list": "name uuid size block_size replicas luns tenant encrypted integrity limits labels write_through " +
+			"reserved min_in_sync wwid serial deleted_name",
+		"node list":              "name index labels alt_address",
+		"lun list":               "target lun volume read_only wwid shared",
+		"snapshot list":          "id name volume volume_uuid purpose created size group by held",
 		"host list":              "name restricted volumes",
 		"user list":              "name role",
 		"tenant list":            "name quota provisioned volumes",
 		"web user list":          "name role totp",
 		"web name list":          "name node",
-		"notify list":            "name type min_severity delay_ns mail",
-		"schedule list":          "name job when time_zone snapshot backup save scrub",
+		"notify list":            "name type min_severity delay_ns mail format",
+		"schedule list":          "name job when runs_as time_zone snapshot backup save scrub",
 		"backup repository list": "name uuid location encrypted",
-		"service list":           "name resources policy",
+		"service list":           "name resources policy databases",
 	})
 	w.Samples = recordLists(t, n1, map[string]string{
 		"audit":        "seq time kind name method path request result",
@@ -103,7 +111,8 @@ func (w *featureWriter) record() {
 	w.Samples["problem list"] = slices.DeleteFunc(w.Samples["problem list"],
 		func(p map[string]any) bool { return p["acknowledgment"] == nil })
 	w.Settings = map[string]map[string]any{}
-	for command, fields := range map[string]string{"cluster self-heal": "enabled delay_ns parallel", "snapshot quota db": "volume quota"} {
+	for command, fields := range map[string]string{"cluster self-heal": "enabled delay_ns parallel", "snapshot quota db": "volume quota",
+		"cluster defaults": "replicas"} {
 		w.Settings[command] = showDocument(t, n1, command)
 		maps.DeleteFunc(w.Settings[command], func(field string, _ any) bool { return !slices.Contains(strings.Fields(fields), field) })
 	}
@@ -159,13 +168,18 @@ func (w *featureWriter) storeSnapshotsAndBackups() {
 	delete(w.model, "db@merged")
 	backUp() // these backups are incremental
 
-	w.adm("snapshot rollback rolled good --yes")
-	for _, s := range listItems(w.t, w.c.Nodes[0], "snapshot", "list", "rolled") {
-		if s["name"] != "good" {
-			w.model[fmt.Sprint("rolled@", s["name"])] = w.model["rolled"]
+	w.admWhenIdle("snapshot rollback rolled good --yes")
+	w.noteRollback("rolled", "good")
+}
+
+// noteRollback updates the model after the rollback of a volume to its only snapshot.
+func (w *featureWriter) noteRollback(volume, snapshot string) {
+	for _, s := range listItems(w.t, w.c.Nodes[0], "snapshot", "list", volume) {
+		if s["name"] != snapshot {
+			w.model[fmt.Sprint(volume, "@", s["name"])] = w.model[volume]
 		}
 	}
-	w.model["rolled"] = w.model["rolled@good"]
+	w.model[volume] = w.model[volume+"@"+snapshot]
 }
 
 func (w *featureWriter) storeClonesAndImports() {
@@ -245,6 +259,15 @@ func (w *featureWriter) adm(commands ...string) (out []byte) {
 		out = admOn(w.t, w.c.Nodes[0], args...)
 	}
 	return out
+}
+
+// admWhenIdle repeats a command that the cluster refuses until it has noticed the last host's logout.
+func (w *featureWriter) admWhenIdle(command string) {
+	w.t.Helper()
+	testwait.Until(w.t, command+" succeeds", time.Minute, func() error {
+		_, err := tryAdmOn(w.t, w.c.Nodes[0], strings.Fields(command)...)
+		return err
+	})
 }
 
 func (w *featureWriter) file(name string, data []byte) {

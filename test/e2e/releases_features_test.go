@@ -39,6 +39,8 @@ type storedFeatures struct {
 	Writes    map[int64]float64     `json:"writes"`
 	Failovers []api.HistoryFailover `json:"failovers"`
 	TOTP      string                `json:"totp"`
+	// SetAside is present from cluster format 4 on.
+	SetAside *storedSetAside `json:"set_aside,omitempty"`
 }
 
 // storedBackup is a backup with the SHA-256 of the volume at that time.
@@ -60,8 +62,8 @@ const (
 )
 
 // TestReleasedFeatures starts the current binaries on a cluster in which a release has used the
-// features of cluster format 3. It reads all data back, once from the Raft log and once after a
-// restore from the release's saved cluster.
+// features of its cluster format. It reads all data back, once from the Raft log and once after a
+// restore from the release's saved cluster. From format 4 on, it also recovers the site from a repository.
 func TestReleasedFeatures(t *testing.T) {
 	eachArchiveOfFormat3(t, "features", storeFeatures, func(t *testing.T, name string) {
 		var want storedFeatures
@@ -69,9 +71,14 @@ func TestReleasedFeatures(t *testing.T) {
 		cluster.Bin(t)
 		c := releaseNodes(t, want.stored)
 		n1 := c.Nodes[0]
-		useKeyCommand(c)
+		configureFeatureNodes(c, want.stored)
 		serveExternal(t, want.stored, storedFile(c, "s3"))
 		setClocks := adjustableClocks(t, c.Nodes...)
+		stop := func() {
+			for _, n := range c.Nodes {
+				n.Stop()
+			}
+		}
 		reset := func() {
 			for _, dir := range []string{"n1/data", "n2/data", "n3/data", "files"} {
 				if err := os.RemoveAll(filepath.Join(c.Dir, dir)); err != nil {
@@ -81,7 +88,7 @@ func TestReleasedFeatures(t *testing.T) {
 			unpackSparse(t, name+".tar.gz", c.Dir)
 			setClocks(time.Until(want.now()).Round(time.Second), c.Nodes...)
 		}
-		intact := func() {
+		intact := func(restored bool) {
 			allOnline(c, n1)
 			checkLists(t, n1, want.Lists)
 			for volume, sum := range want.Contents {
@@ -94,26 +101,31 @@ func TestReleasedFeatures(t *testing.T) {
 			checkSettings(t, c, want)
 			checkAccess(t, c, want)
 			admOn(t, n1, "notify", "test", "chat")
-			checkBackups(t, c, want)
+			checkBackups(t, c, want, restored)
+			if want.Format >= 4 {
+				checkFormat4(t, c, want)
+			}
 		}
 
 		reset()
 		damageGrownVolume(t, c, want)
 		c.Start()
-		intact()
+		intact(false)
 		checkHistory(t, c, want)
 		for _, command := range []string{"volume wait unfinished", "volume scrub sums --wait", "volume scrub secret --wait",
 			"volume verify db --wait", "schedule run snapshots --wait", "schedule run offsite --wait"} {
 			admOn(t, n1, strings.Fields(command)...)
 		}
-		checkRightsAcrossUpgrade(t, c, want)
+		if want.Format < 4 {
+			checkRightsAcrossUpgrade(t, c, want)
+		} else {
+			admOn(t, n1, "upgrade", "run")
+		}
 		checkContents(t, c, "unfinished", want.Contents["unfinished"])
 		checkGrownVolume(t, c, want)
 		rotateKeys(t, c, n1, api.RotateKeys{}) // a rotation decrypts every stored secret
 		waitKeys(t, c, n1, "the rotation is done", done)
-		for _, n := range c.Nodes {
-			n.Stop()
-		}
+		stop()
 
 		t.Log("restoring the saved cluster")
 		reset()
@@ -127,7 +139,14 @@ func TestReleasedFeatures(t *testing.T) {
 			"--yes-i-reset-them", "n2,n3")
 		c.Nodes[1].Start()
 		c.Nodes[2].Start()
-		intact()
+		intact(true)
+
+		if want.Format >= 4 {
+			t.Log("recovering the site")
+			stop()
+			reset()
+			checkSiteRecovery(t, c, want)
+		}
 	})
 }
 
@@ -145,18 +164,18 @@ func eachArchiveOfFormat3(t *testing.T, kind string, store func(*testing.T, rele
 	}) {
 		return
 	}
-	for _, r := range release.All(t) {
-		if r.Format >= 3 {
-			t.Run(r.Version, func(t *testing.T) {
-				t.Parallel()
-				open(t, name(r))
-			})
-		}
-	}
+	release.EachSince(t, 3, func(t *testing.T, r release.Release) { open(t, name(r)) })
 }
 
-// useKeyCommand makes n2 protect its volume keys with a key command.
-func useKeyCommand(c *cluster.Cluster) {
+// configureFeatureNodes makes n2 protect its volume keys with a key command. From cluster format 4 on,
+// it also gives each node a second network.
+func configureFeatureNodes(c *cluster.Cluster, s stored) {
+	if s.Format >= 4 {
+		for i, n := range c.Nodes {
+			n.Alt = fmt.Sprint(s.Network, ".", 101+i)
+			n.WriteConfig("")
+		}
+	}
 	c.Node("n2").WriteConfig(fmt.Sprintf("[storage]\nkey_command = %q", "echo "+strings.Repeat("5a", 32)))
 }
 
@@ -247,8 +266,9 @@ func showDocument(t *testing.T, n *cluster.Node, command string) (document map[s
 }
 
 // checkBackups restores each backup with the keys that the cluster has stored, and checks that the
-// next backup still extends the release's chain.
-func checkBackups(t *testing.T, c *cluster.Cluster, want storedFeatures) {
+// next backup still extends the release's chain. From cluster format 4 on, a restored cluster must
+// begin a new chain instead.
+func checkBackups(t *testing.T, c *cluster.Cluster, want storedFeatures, restored bool) {
 	t.Helper()
 	n1 := c.Nodes[0]
 	for _, name := range []string{"plain", "sealed"} { // the directories have moved
@@ -261,7 +281,11 @@ func checkBackups(t *testing.T, c *cluster.Cluster, want storedFeatures) {
 	}
 	admOn(t, n1, "backup", "create", "s3", "sums")
 	next := newestBackup(t, n1, "s3")
-	if !slices.ContainsFunc(want.Backups, func(b storedBackup) bool { return b.ID == next.Parent }) {
+	if restored && want.Format >= 4 {
+		if next.Parent != "" {
+			t.Errorf("the next backup is not full: %s", cluster.JSON(next))
+		}
+	} else if !slices.ContainsFunc(want.Backups, func(b storedBackup) bool { return b.ID == next.Parent }) {
 		t.Errorf("the next backup does not extend the chain: %s", cluster.JSON(next))
 	}
 	admOn(t, n1, "backup", "restore", "s3", next.ID, "next", "--replicas", "1")

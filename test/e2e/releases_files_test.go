@@ -53,6 +53,12 @@ func TestReleasedFiles(t *testing.T) {
 		f.run(0, "clusteradm compat fsck-gfs -n gfs.img")
 		f.run(0, "clusteradm compat fsck-gfs --undo-from gfs.undo gfs.img")
 		same("the filesystem after the undo", f.sum("gfs.img"), "damaged.sha256")
+		if r.Format >= 4 { // version 2 of the undo file also records what the repair has written
+			f.run(0, "clusteradm fs edit gfs.img root di_nlink=5")
+			f.write("changed.sha256", []byte(f.sum("gfs.img")))
+			f.run(16, "clusteradm compat fsck-gfs --undo-from gfs.undo gfs.img")
+			same("the changed filesystem after the refused undo", f.sum("gfs.img"), "changed.sha256")
+		}
 
 		same("the logical volumes", f.run(0, listVolumes), "volumes.txt")
 		f.run(0, "clusteradm lv remove -y vg0/plain")

@@ -89,9 +89,10 @@ func storeFilesystems(t *testing.T, r release.Release, name string) {
 	n1.Start()
 	c.Leader()
 	s.Lists = recordLists(t, n1, map[string]string{
-		"volume list":      "name uuid size block_size replicas",
+		"volume list":      "name uuid size block_size replicas reserved",
+		"target list":      "iqn tid addresses",
 		"fs list":          "name volume table device mount options size volume_size replicas journals",
-		"share list":       "name comment service volume address nfs nfs3 smb allow quota guest",
+		"share list":       "name comment service volume address nfs nfs3 smb allow quota guest admins smb_networks smb_encrypt",
 		"share user list":  "name uid groups smb quota",
 		"share group list": "name gid members",
 		"service list":     "name resources policy",
@@ -153,11 +154,15 @@ until clusteradm node list | grep '^n2 *online'; do sleep 1; done`)
 mkdir /srv/shared/dir; echo '` + releaseFileText + `' >/srv/shared/dir/file; umount /srv/shared`)
 	run(`clusteradm share group create staff --gid 3000
 clusteradm share user create clerk --uid 1001 --groups staff --quota 50M --password-file /root/password
+clusteradm share user create boss --uid 900 --no-password
 clusteradm share create office --size 512M --nodes n2 --ip 192.0.2.60/24 --nfs 192.0.2.0/24:rw --smb \
-	--allow clerk:rw,@staff:ro --quota 100M --comment Büro --timeout 5m
+	--allow clerk:rw,boss:rw,@staff:ro --admins boss --smb-networks 192.0.2.0/25 --smb-encrypt --quota 100M --comment Büro --timeout 5m
 echo '` + releaseFileText + `' >/srv/blockhouse-nas/office/shares/office/file
 clusteradm service stop office --timeout 5m
 while grep blockhouse-nas/office /proc/mounts; do sleep 1; done`)
+	// The target has no LUN, so no node takes its address on the machine that opens the archive.
+	run(`ip address add 198.51.100.1/24 dev "$(ip -o address show to 192.0.2.1 | cut -d' ' -f2)"
+clusteradm target create vms --address 198.51.100.50/24 --timeout 5m`)
 	for _, d := range slices.Backward(daemons) {
 		if err := d.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)

@@ -213,15 +213,26 @@ func readJSON(t *testing.T, name string, v any) {
 // admOn runs the clusteradm of the node's version on the node, and returns its standard output.
 func admOn(t *testing.T, n *cluster.Node, args ...string) []byte {
 	t.Helper()
-	var stderr bytes.Buffer
-	cmd := exec.CommandContext(t.Context(), filepath.Join(cmp.Or(n.Programs, cluster.Bin(t)), "clusteradm"),
-		append([]string{"--socket", filepath.Join(n.Run, "clusterd.sock"), "--timeout", "2m"}, args...)...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
+	out, err := tryAdmOn(t, n, args...)
 	if err != nil {
-		t.Fatalf("clusteradm %v on %s: %v\n%s%s", args, n.Name, err, out, &stderr)
+		t.Fatal(err)
 	}
 	return out
+}
+
+// tryAdmOn is like admOn, but returns an error if the command fails.
+func tryAdmOn(t *testing.T, n *cluster.Node, args ...string) ([]byte, error) {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), filepath.Join(cmp.Or(n.Programs, cluster.Bin(t)), "clusteradm"),
+		append([]string{"--timeout", "2m"}, args...)...)
+	// Unlike --socket, the variable can be overridden with --certs.
+	cmd.Env, cmd.Stderr = append(os.Environ(), "BLOCKHOUSE_SOCKET="+filepath.Join(n.Run, "clusterd.sock")), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("clusteradm %v on %s: %w\n%s%s", args, n.Name, err, out, &stderr)
+	}
+	return out, nil
 }
 
 func listItems(t *testing.T, n *cluster.Node, command ...string) []map[string]any {

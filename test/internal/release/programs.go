@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Programs returns the directory that Bin returns for a version, for callers that are not tests.
+// Programs returns the directory that Bin returns for a version, without assigning a tier.
 func Programs(version string) (string, error) {
 	root, err := testproc.ModuleRoot()
 	if err != nil {

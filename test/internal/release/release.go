@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -92,8 +93,19 @@ func Find(t testing.TB, version string) Release {
 // release. A subtest that calls Bin for an older release moves to the soak tier.
 func Each(t *testing.T, f func(*testing.T, Release)) {
 	t.Helper()
+	EachSince(t, 1, f)
+}
+
+// EachSince is like Each for the releases that know the given cluster format. It fails the test if
+// there is no such release.
+func EachSince(t *testing.T, format uint32, f func(*testing.T, Release)) {
+	t.Helper()
 	testproc.Tier(t, testproc.Integration)
-	for _, r := range All(t) {
+	selected := slices.DeleteFunc(All(t), func(r Release) bool { return r.Format < format })
+	if len(selected) == 0 {
+		t.Fatalf("no release in packaging/releases knows cluster format %d", format)
+	}
+	for _, r := range selected {
 		t.Run(r.Version, func(t *testing.T) {
 			t.Parallel()
 			f(t, r)
