@@ -52,8 +52,14 @@ func buildRecorder(t *testing.T) string {
 // buildPackage packages the binaries in bin as "deb" or "rpm", and returns the file.
 func buildPackage(t *testing.T, format, version, bin string) string {
 	t.Helper()
+	return buildPackageOf(t, release.Root(t), format, version, bin)
+}
+
+// buildPackageOf is like buildPackage with the scripts and files of the source tree in the directory source.
+func buildPackageOf(t *testing.T, source, format, version, bin string) string {
+	t.Helper()
 	dist := t.TempDir()
-	must(t, `VERSION=$2 ARCH= BIN=$3 HOST_BIN=$3 DIST=$4 packaging/build-package "$1"`, format, version, bin, dist)
+	must(t, `cd "$5"; VERSION=$2 ARCH= BIN=$3 HOST_BIN=$3 DIST=$4 packaging/build-package "$1"`, format, version, bin, dist, source)
 	return strings.TrimSpace(must(t, `ls "$1"/*`, dist))
 }
 

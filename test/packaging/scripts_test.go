@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
@@ -40,6 +41,9 @@ var managers = []manager{
 // TestScripts shares its packages between the subtests, because building them takes most of the time.
 func TestScripts(t *testing.T) {
 	recorder := buildRecorder(t)
+	releases := release.All(t)
+	newest := releases[len(releases)-1]
+	source := newest.Source(t)
 	for _, m := range managers {
 		// A comparison of strings would take these versions for a downgrade.
 		older, newer := buildPackage(t, m.format, "9.0.0+9.gb", recorder), buildPackage(t, m.format, "9.0.0+10.ga", recorder)
@@ -54,6 +58,14 @@ func TestScripts(t *testing.T) {
 			if !strings.Contains(upgrade.output, "clusterd was not restarted") {
 				t.Errorf("the upgrade does not report the missing file:\n%s", upgrade.output)
 			}
+		})
+		t.Run(m.format+"/from the newest release", func(t *testing.T) { // an upgrade also runs the old package's scripts
+			const edited = "name = \"san1\"\n"
+			r := newRoot(t, recorder)
+			r.run(m.install, buildPackageOf(t, source, m.format, newest.Version, recorder))
+			r.write(configFile, edited)
+			r.run(m.install, newer).expectChanges(t, m.upgraded)
+			r.expect(configFile, edited)
 		})
 		if m.format == "deb" {
 			t.Run("deb/from releases", func(t *testing.T) { testUpgradeOfConffile(t, recorder, newer) })
@@ -108,14 +120,11 @@ func (r *root) startWorker(kind string, args ...string) *testproc.Proc {
 	r.t.Helper()
 	p := testproc.Start(r.t, testproc.Spec{Name: kind, Args: args})
 	r.write("run/blockhouse/"+kind+".pid", fmt.Sprintf(`{"pid":%d,"start":1}`, p.PID()))
-	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		if program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.PID())); strings.HasPrefix(program, r.dir) {
-			return p
-		}
-		if time.Now().After(end) {
-			r.t.Fatalf("%q has not started: %s", args, p.Output())
-		}
-	}
+	testwait.Until(r.t, fmt.Sprintf("%q has started", args), time.Minute, func() (bool, string) {
+		program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.PID()))
+		return strings.HasPrefix(program, r.dir), p.Output()
+	})
+	return p
 }
 
 // running reports whether a process has not exited. A zombie has no executable.
