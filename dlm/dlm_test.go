@@ -329,6 +329,7 @@ func TestPersistentLocksOutliveTheirClient(t *testing.T) {
 // A persistent lock also outlives its lock manager, and is not granted to others in between. A lock
 // that was converted down is restored in the weaker mode.
 func TestPersistentLocksOutliveTheirLockManager(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -378,6 +379,7 @@ func TestPersistentLocksOutliveTheirLockManager(t *testing.T) {
 // A lock whose holder is lost in any way is granted to the next waiter, with a higher token. It is
 // not granted before the old holder has had time to detect the loss.
 func TestLostLocksAreGrantedAgain(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for how, lose := range map[string]func(*dlmtest.Cluster){
 		"its lock manager is replaced": func(c *dlmtest.Cluster) { c.Stop(1); c.Start(1) },
 		"its node dies":                func(c *dlmtest.Cluster) { c.Kill(1) },
@@ -495,6 +497,7 @@ func TestNodeRejoins(t *testing.T) {
 // A node can be evicted and fenced before its lease expires. Its clients keep their locks until the
 // expiry.
 func TestAnEvictionWithinTheLease(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	c := dlmtest.New(t, 2, dlmtest.Lease(1, 2*time.Second))
 	_, a := open(t, c, 1, "jobs")
 	first := lock(t, a, "r", dlm.EX)

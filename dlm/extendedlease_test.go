@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // A lockspace disappears with its only member, so the leader cannot delay its restart. The next
@@ -13,6 +14,7 @@ import (
 // restart.
 func TestNewLockspaceWaitsForExtendedLease(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const lease = 2 * time.Second
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")

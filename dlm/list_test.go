@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // Listing locks neither joins nor creates a lockspace.
@@ -97,6 +98,7 @@ func TestTidyLeavesUnusedLockspaces(t *testing.T) {
 
 // TryOpen reports a missing quorum, so the caller does not need its own timeout.
 func TestTryOpenFailsWithoutLease(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	c := dlmtest.New(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	k, err := dlm.TryOpen(t.Context(), c.Socket(1))
 	if err != nil {

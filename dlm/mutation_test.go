@@ -40,6 +40,7 @@ func TestOneMutation(t *testing.T) {
 
 // With all rules enabled, a lock is never granted while its previous holder may still be using it.
 func TestOldAndNewHolderNeverOverlap(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	testproc.AllRulesOn(t)
 	if two := twoHolders(t); two != "" {
 		t.Error(two)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/sockname/socknametest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func wantServed(t *testing.T, err error) {
@@ -37,6 +38,7 @@ func TestAnotherUserCannotBlockAClaim(t *testing.T) {
 
 func TestClaimOfRelease020IsRespected(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	volume := rand.Text()
 	old, err := net.Listen("unix", fmt.Sprintf("@blockhouse-export-%x", sha256.Sum256([]byte("volume "+volume+" for i"))))
 	if err != nil {

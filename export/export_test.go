@@ -144,6 +144,7 @@ func TestExport(t *testing.T) {
 // TestTaken checks that only one process can use a volume or a socket.
 func TestTaken(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	_, o := volume(t, memory(t))
 	e, err := Open(t.Context(), o)
 	if err != nil {

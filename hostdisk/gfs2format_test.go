@@ -9,10 +9,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestFormatGFS2NeverOverwritesData(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const size = 40 << 20
 	path := filepath.Join(t.TempDir(), "disk")
 	format := func(id byte, before []byte) ([]byte, error) {

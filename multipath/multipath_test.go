@@ -24,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -343,6 +344,7 @@ func same(b byte) []byte { return bytes.Repeat([]byte{b}, 4096) }
 // last acknowledged write.
 func TestPathLoss(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	dev := disk(t, 4<<20)
 	a := newArray(t, dev, scsi.AccessOptimized)
 	defer a.end()

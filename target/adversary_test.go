@@ -707,6 +707,7 @@ func TestHalfOpen(t *testing.T) {
 // is dropped.
 func TestPeerThatNeverReads(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	l := lunOf(t, 0)
 	b := newBench(t, Options{SendTimeout: time.Second}, l)
 	c := b.login(loginOpt{})

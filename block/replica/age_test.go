@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -60,6 +61,7 @@ func (n *labNode) holds(b byte, extent int64) {
 // A rolled-back replica is missing writes from a time when it was in sync, and no dirty map records
 // them.
 func TestRolledBackDisk(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	begin := func(t *testing.T) (*lab, *labNode) {
 		l := newLab(t, 24<<20, "a", "b", "c")
 		for _, n := range []string{"a", "b", "c"} {

@@ -10,11 +10,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 func TestSoleReplicaKnowsWhetherItLostWrites(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	ctx, p := context.Background(), fill(1, 4096)
 	flushed := func(t *testing.T, v *Volume) error {
 		err := errors.Join(v.dev.WriteAt(ctx, p, 0, 0), v.dev.Flush(ctx))

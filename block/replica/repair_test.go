@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -151,6 +152,7 @@ func TestBitFlips(t *testing.T) {
 // TestStalledDisk checks that a replica whose disk hangs is removed before the write is
 // acknowledged, and rejoins when the disk recovers.
 func TestStalledDisk(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")
 	b := l.start("b", true)
@@ -178,6 +180,7 @@ func TestStalledDisk(t *testing.T) {
 // TestNoControl checks that a lost replica cannot be removed without the control process. Writes
 // are then held until the lease expires, and no replica serves until control returns.
 func TestNoControl(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")
 	b := l.start("b", true)
@@ -216,6 +219,7 @@ func TestNoControl(t *testing.T) {
 
 // TestAddReplica adds a second replica to a volume during writes, and then removes it.
 func TestAddReplica(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	ctx := context.Background()
 	l := newLab(t, 16<<20, "a")
 	a := l.start("a", true)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // serialUnmaps frees blocks one request at a time, as a filesystem does under the inode's lock.
@@ -27,6 +28,7 @@ func (d *serialUnmaps) Unmap(ctx context.Context, off, n int64) error {
 // The target runs up to 64 UNMAP commands at once if their ranges do not overlap, and Linux sends
 // that many for fstrim or blkdiscard. Each disk frees 400 MiB per second.
 func TestConcurrentDiscardsKeepTheSecondaryInSync(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	const commands = 64
 	l := newLab(t, commands*core.MaxLen, "a", "b")
 	l.opts = func(o *Options) { o.Store = &serialUnmaps{Device: o.Store, each: 40 * time.Millisecond} }

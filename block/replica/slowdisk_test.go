@@ -9,11 +9,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // The runner times the backing store, also if it is asynchronous, and the slow replica leaves and returns.
 func TestSlowDiskLeavesAndReturns(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	l := newLab(t, 8<<20, "a", "b", "c")
 	l.opts = func(o *Options) {
 		o.Store, o.ClusterFormat = fault.Starts(o.Store), func() uint32 { return core.FormatWithLatencies }
@@ -60,6 +62,7 @@ func (d *hardDisk) WriteAt(ctx context.Context, p []byte, off int64, fl block.Fl
 // A queue of 256 writes takes 2.5 s on every replica.
 func TestDeepQueueOnHardDisks(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	l := newLab(t, 8<<20, "a", "b", "c")
 	l.opts = func(o *Options) {
 		o.Store, o.ClusterFormat = &hardDisk{Device: o.Store}, func() uint32 { return core.FormatWithLatencies }

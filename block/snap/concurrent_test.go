@@ -74,6 +74,7 @@ func TestReadIsOvertaken(t *testing.T) {
 
 func TestConcurrentUse(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const size, writers = 64 * BlockSize, 4
 	d := onDisk(file.Create(filepath.Join(t.TempDir(), "v"), size, file.Options{}))
 	defer d.Close()

@@ -53,6 +53,7 @@ func cutEverywhere(t *testing.T, r *rig, f func(), then func(*rig)) {
 
 func TestPowerCutAtEveryWrite(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, operation := range operations {
 		t.Run(name, func(t *testing.T) {
 			r := threeSnapshots()
@@ -70,6 +71,7 @@ func TestPowerCutAtEveryWrite(t *testing.T) {
 // neither fails a write nor changes the contents of a snapshot.
 func TestErrorAtEveryFileOperation(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, operation := range operations {
 		for _, failure := range []error{unix.EIO, unix.ENOSPC} {
 			for at, reached := 0, true; reached; at++ {

@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -289,6 +290,7 @@ func TestAllHealthy(t *testing.T) {
 
 func TestDownRemovesPartialDemo(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, hurt := range map[string]func(t *testing.T, d *Demo){
 		"whole":     func(*testing.T, *Demo) {},
 		"half dead": func(t *testing.T, d *Demo) { _ = d.Kill(t.Context(), "n1"); _ = nodeProcs(t, d, "n2")[0].kill() },
@@ -370,6 +372,7 @@ func TestUpUndoesItself(t *testing.T) {
 // Interrupting Up also rolls it back. The fake daemons never respond.
 func TestUpInterrupted(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	d, out := newDemo(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 	defer cancel()

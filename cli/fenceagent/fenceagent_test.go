@@ -282,6 +282,7 @@ func TestClusterdOff(t *testing.T) {
 // incarnation.
 func TestManualOff(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, c := range []struct {
 		then api.NodeState
 		inc  uint64

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestFsck checks the exit status and the last line of output for each mode.
@@ -112,6 +113,7 @@ func TestFsckShort(t *testing.T) {
 // TestUndo checks that a repair is rolled back byte for byte.
 func TestUndo(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	hurt := gfstest.Load(t, gfstest.Dirty4096) // the journal replay is undone too
 	f, err := fs.Open(gfstest.Open(t, hurt))
 	if err != nil {

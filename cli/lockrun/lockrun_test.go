@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -203,6 +204,7 @@ func TestInvalidInvocations(t *testing.T) {
 // Without quorum, --wait 0 fails without waiting for --timeout.
 func TestNoWaitFailsWithoutQuorum(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	h.Cut(1)
 	testwait.Until(h.t, "there is no quorum", patience, func() bool {
@@ -215,6 +217,7 @@ func TestNoWaitFailsWithoutQuorum(t *testing.T) {
 // A run that waits for quorum reports the missing quorum immediately, and again when it times out.
 func TestWaitReportsMissingQuorum(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	h.Cut(1)
 	why := dlm.ErrNoLease.Error() + "\nnext: clusteradm status\n"
@@ -229,6 +232,7 @@ func TestWaitReportsMissingQuorum(t *testing.T) {
 // reason, and keeps waiting.
 func TestWaitReportsClosedLockspace(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 2)
 	if _, errs, status := h.ends(h.run(2, "other", "--", "true")); status != 0 { // n2 shares the lockspace
 		t.Fatalf("status %d, %q", status, errs)
@@ -269,6 +273,7 @@ func TestWaitReportsClosedLockspace(t *testing.T) {
 // A waiting run prints the current holder, unless -q is given.
 func TestWaitReportsHolder(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 2)
 	first := h.run(1, "nightly", "--", "sh", "-c", "echo $$ >first; exec sleep 600")
 	if err := first.Start(); err != nil {
@@ -398,6 +403,7 @@ func TestJobNeverRunsWithoutLock(t *testing.T) {
 // The lock stays held for the processes that the command leaves behind.
 func TestBackgroundProcessesKeepLock(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 1)
 	first := h.run(1, "a", "--", "sh", "-c", `(while ! test -e enough; do sleep 0.01; done; echo late) & exit 3`)
 	errs, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
@@ -430,6 +436,7 @@ func TestBackgroundProcessesKeepLock(t *testing.T) {
 // the command has exited, because closing the fence may need an operator.
 func TestACommandEndsWhileAFenceIsOpen(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 2)
 	if _, errs, status := h.ends(h.run(2, "other", "--", "true")); status != 0 { // n2 shares the lockspace
 		t.Fatalf("status %d, %q", status, errs)

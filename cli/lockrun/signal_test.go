@@ -28,6 +28,7 @@ echo "the script ran its next step"
 // TestSignalEndsTheWholeJob sends signals to jobs that compete for one lock from two nodes.
 func TestSignalEndsTheWholeJob(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 2)
 	signals := []syscall.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT}
 	total := testproc.Count(t, 36)

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
 	"github.com/blockhouse-san/blockhouse/internal/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -80,6 +81,7 @@ func (j *job) killSupervisors(t *testing.T) {
 // that remain have left the session and have dropped one or both marks of the job.
 func TestLockOutlastsKilledSupervisors(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const children = `
 closeall='for fd in /proc/$$/fd/*; do fd=${fd##*/}; [ $fd -gt 2 ] && eval "exec $fd>&-"; done'
 setsid env -i sh -c 'echo $$ >no-variable; exec sleep 600' &
@@ -128,6 +130,7 @@ func TestKeeperDoesNotMatchTheJob(t *testing.T) {
 // TestJobSurvivesRestartOfLockManager restarts the manager after a crash and after a planned stop.
 func TestJobSurvivesRestartOfLockManager(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	h := newHosts(t, 2)
 	j := h.startJob("")
 	before := h.awaitHolder("a")
@@ -193,6 +196,7 @@ func TestJobEndsWhileLockManagerIsDown(t *testing.T) {
 // TestJobIsKilledIfLockCannotBeResumed covers each limit on surviving a restart.
 func TestJobIsKilledIfLockCannotBeResumed(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	t.Run("the lease expires", func(t *testing.T) {
 		t.Parallel()
 		h := newHosts(t, 1, dlmtest.Lease(1, 10*time.Second)) // a busy machine must not miss a renewal earlier

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // A disk of a removed group returns. Its stale metadata lists a disk that now belongs to another
@@ -114,6 +115,7 @@ func TestReadOnlyVolumeOfASystemID(t *testing.T) {
 // A filesystem that the command is allowed to wipe is kept if the command fails for another reason.
 func TestARefusalWipesNothing(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	b := newBench(t, 3)
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "vgcreate -s 1m broken DIR/disk1 DIR/disk2")
 	for i, name := range []string{"xfs", "other"} {

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // between runs a function once, when pvmove reports its first step. The group is not locked at that
@@ -58,6 +59,7 @@ func TestPVMoveSkipsNewlyActiveVolume(t *testing.T) {
 // volume locks by then.
 func TestPVMoveLosesItsLock(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	b, locks := newBench(t, 2), dlmtest.New(t, 2)
 	run := filepath.Dir(locks.Socket(1)) // short enough for sockets
 	defer (&member{t: t}).serveLocks(locks, 1, filepath.Join(run, lockd.OwnSocket))()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // put writes bytes to a disk of the bench.
@@ -137,6 +138,7 @@ func TestRepairPreservesExtents(t *testing.T) {
 
 func TestArrayMembersAreLeftAlone(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, off := range []int64{17<<20 - 8192, 17<<20 - 65536} { // formats 1.0 and 0.90
 		b := newBench(t, 2)
 		b.must("vgcreate vg0 DIR/disk0")
@@ -176,6 +178,7 @@ func TestReduceProtectsFilesystem(t *testing.T) {
 
 func TestSettingsAreHonoredOrRefused(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	b := newBench(t, 2)
 	for settings, want := range map[string]string{
 		"global/metadata_read_only = 1":                                 "metadata_read_only",
@@ -287,6 +290,7 @@ func TestDefaultsOfLVM2(t *testing.T) {
 // GFS2 records its size in the rindex file, which may itself lie in the part that is cut off.
 func TestReduceProtectsGFS2(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	b := newBench(t, 1)
 	image, err := os.ReadFile(gfstest.Make(t, 48<<20, mkfs.Config{}))
 	if err := errors.Join(err, os.Truncate(b.files[0], 64<<20)); err != nil {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // hostileNames mean something to a shell, to a terminal, to the parser of flags or to advice.Parse.
@@ -158,6 +159,7 @@ func (x template) completions(tree, c *cobra.Command) (all []template) {
 // intended arguments, and the action in the API must have the same arguments.
 func TestAdviceSurvivesTheShell(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	tree := commandTree()
 	templates := map[template]string{}
 	walkSource(t, func(where string, n ast.Node) {
@@ -229,6 +231,7 @@ func understood(tree *cobra.Command, x template, name string, words []string) (g
 // TestConstantAdviceHasItsAction checks the actions of the advice that contains no value.
 func TestConstantAdviceHasItsAction(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	tree := commandTree()
 	walkSource(t, func(where string, n ast.Node) {
 		l, ok := n.(*ast.BasicLit)

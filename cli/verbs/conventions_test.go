@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // allCommands returns the commands below c by their names.
@@ -243,6 +244,7 @@ func changesNothing(name string) bool {
 
 func TestChangingCommandsHaveExamples(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	checkExemptions(t, examples)
 	// A shell may pass an example to ssh, pipe it or redirect its output.
 	invocation := regexp.MustCompile(`(?m)(?:^ *|\| |ssh \w+ |&& )clusteradm ((?:[^|>&#\n"']|"[^"]*"|'[^']*')*)`)

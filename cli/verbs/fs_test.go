@@ -9,11 +9,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // The commands of clusteradm fs work without a daemon.
 func TestFS(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	img, dirty := gfstest.Make(t, 64<<20, mkfs.Config{LockTable: "c:f"}), gfstest.Make(t, 64<<20, mkfs.Config{})
 	soil(t, dirty)
 	for _, c := range []struct {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // inTurn responds to each request with the next of the given documents or errors, and repeats the last one.
@@ -29,6 +30,7 @@ func inTurn(steps ...any) http.HandlerFunc {
 // A task that disappears has succeeded only if its object has reached the goal.
 func TestTaskWait(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const failed = 4
 	gone, election := api.Errorf(api.CodeNotFound, "", "not found"), api.Errorf(api.CodeNoQuorum, "", "no leader")
 	volume := func(change func(*api.Volume)) api.Volume {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // volumeTimeline returns a fake daemon that responds to each request for volume v1 with the next of
@@ -39,6 +40,7 @@ func servedVolume(second api.Replica, check *api.Scrub) api.Volume {
 
 func TestWaitForResync(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	unserved := servedVolume(api.Replica{Node: "n2", State: "in-sync"}, nil)
 	unserved.Members[0].Role = "recovering"
 	steps := []any{
@@ -130,6 +132,7 @@ func TestWaitForOverlappingChecks(t *testing.T) {
 
 func TestVerifyFromWaitsForSnapshots(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	done := &api.Scrub{State: "done", Began: now}
 	conflict := api.CodeConflict.Exit()
 	for _, c := range []struct {

@@ -312,6 +312,7 @@ var changes = []struct {
 // repeated.
 func TestCutAtEveryWriteOfEveryChange(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for n := 1; n <= 3; n++ {
 		for areas := range 3 {
 			t.Run(fmt.Sprintf("%d disks with %d areas", n, areas), func(t *testing.T) {

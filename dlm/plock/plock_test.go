@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestAsLinux compares the lock table of one file with the Linux kernel's. Open files (OFD locks)
@@ -242,6 +244,7 @@ func (n *cluster) carry() bool {
 // conflicting locks, and every request must eventually be answered.
 func TestNoWrongGrant(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	given, cancelled := 0, 0
 	for seed := range uint64(1500) {
 		n := &cluster{rnd: rand.New(rand.NewPCG(seed, 7)), cores: map[int32]*Core{}, wire: map[[2]int32][]Message{},

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -105,6 +106,7 @@ func (g greeted) Accept() (net.Conn, error) {
 // With three nodes over TLS, locks stay exclusive even during lockspace changes.
 func TestServiceExcludes(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const nodes, procs, calls = 3, 3, 400
 	ca, err := pki.NewCA("c1", time.Now())
 	if err != nil {

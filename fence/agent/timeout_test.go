@@ -17,6 +17,7 @@ const keeperEnv = "BLOCKHOUSE_AGENT_DIR"
 // or dead and cannot enforce the timeout.
 func TestAgentTimesOutWithoutItsCaller(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, how := range []struct {
 		name string
 		sig  unix.Signal

@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -65,6 +66,7 @@ func created(t *testing.T, tm Timeouts) *Disk {
 // timeouts and UUID.
 func TestBytes(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	p := image(t, 1<<20)
 	d := open(t, p)
 	if _, err := d.Create(Timeouts{2 * time.Second, 2 * time.Second, time.Second, 4 * time.Second}, id, false); err != nil {
@@ -187,6 +189,7 @@ func TestCreateRefuses(t *testing.T) {
 
 func TestSlots(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	d := created(t, quick)
 	if _, err := d.Lookup("n1"); !errors.Is(err, ErrNoSlot) {
 		t.Errorf("%v", err)

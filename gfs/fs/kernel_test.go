@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // tree returns the MD5 of every regular file, and the inodes by path.
@@ -62,6 +63,7 @@ func tree(t testing.TB, s fs.Store, root uint64) (map[string]string, map[string]
 // directory, and attributes that are inline, in data blocks or indirect.
 func TestKernelTree(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	f, err := fs.Open(gfstest.Open(t, gfstest.Load(t, gfstest.Clean4096)))
 	if err != nil {
 		t.Fatal(err)

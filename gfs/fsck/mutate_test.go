@@ -2,8 +2,6 @@ package fsck_test
 
 import (
 	"fmt"
-	"os"
-	"strconv"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/gfs/fs"

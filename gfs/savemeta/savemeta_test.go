@@ -173,6 +173,7 @@ func blocks(t testing.TB, saved []byte) []byte {
 // gfs/fsck/testdata/known-problems.md). With NoNames it must contain no names either.
 func TestNothingLeaks(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, o := range map[string]Options{gfstest.Clean4096: {}, gfstest.Dirty4096: {NoNames: true},
 		gfstest.Dirty1024: {NoNames: true}} {
 		img := gfstest.Load(t, name)
@@ -208,6 +209,7 @@ func TestNothingLeaks(t *testing.T) {
 // directory, chained leaves, and attributes with their data blocks.
 func TestWhole(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	img := gfstest.Load(t, gfstest.Clean4096)
 	saved, _ := save(t, img, Options{})
 	count := func(path string) (string, int) {
@@ -311,6 +313,7 @@ func (d *dev) WriteAt(p []byte, _ int64) (int, error) { d.writes++; return len(p
 // TestDamaged checks that a filesystem with any damage can be saved without leaking file content.
 func TestDamaged(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	img := gfstest.Load(t, gfstest.Clean4096)
 	content, _ := secrets(t, img)
 	find := newFinder(content)

@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -184,6 +185,7 @@ func TestCloseWakes(t *testing.T) {
 // If the peer does not read, a write blocks until the deadline, which may be changed in the
 // meantime.
 func TestDeadline(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for _, x := range []struct{ first, then time.Duration }{
 		{1500 * time.Millisecond, 2 * time.Second},
 		{time.Hour, 100 * time.Millisecond},

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 const alice, bob, carol, stranger, staff, sales = 1001, 1002, 1003, 1999, 3000, 3001
@@ -119,6 +120,7 @@ func TestNoFileExceedsTheShare(t *testing.T) {
 }
 
 func TestNobodyGainsAndSuspendedRightsReturn(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	r := rand.New(rand.NewPCG(3, 4))
 	everyone := newOffice(nasconf.Grant{Name: "@staff", Access: "rw"}, nasconf.Grant{Name: "carol", Access: "rw"})
 	for range 5000 {

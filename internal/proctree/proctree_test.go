@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/proctree"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // In each pipeline the writer comes long before its reader in the order of the tree, so the reader
@@ -23,6 +24,7 @@ echo "the script ran its next step"
 `
 
 func TestNoProcessReactsToTheDeathOfAnother(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	signalPipelines(t, func(shell int, sig syscall.Signal) ([]proctree.Process, error) {
 		return proctree.Signal(func(p proctree.Process) bool { return p.PID == shell }, sig)
 	})
@@ -30,6 +32,7 @@ func TestNoProcessReactsToTheDeathOfAnother(t *testing.T) {
 
 // This test signals all children of the test binary, so no test of the package may be parallel.
 func TestNoDescendantReactsToTheDeathOfAnother(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	signalPipelines(t, func(_ int, sig syscall.Signal) ([]proctree.Process, error) {
 		return proctree.SignalDescendants(sig)
 	})

@@ -10,6 +10,8 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // fakeSession refuses the share "refused", and never replies for "hung".
@@ -39,6 +41,7 @@ func silentServer(t *testing.T) string {
 }
 
 func TestBrokenShareDoesNotFailTheOthers(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	logins := 0
 	c := Client{Address: silentServer(t), Timeout: time.Second, Login: func(_ context.Context, conn net.Conn) (Session, error) {
 		logins++

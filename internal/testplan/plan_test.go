@@ -24,7 +24,8 @@ func TestEveryTestRuns(t *testing.T) {
 	}
 	var total time.Duration
 	for _, p := range plan.Parts {
-		if total += p.Time; p.Time >= time.Hour {
+		total += p.Time
+		if p.Time >= time.Hour {
 			t.Errorf("part %s takes %v; divide it into parts of less than an hour", p.Name, p.Time)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -26,6 +27,7 @@ import (
 // crash, both on the new leader and on the old one after it restarts from its disk.
 func TestLeaderCrash(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	c := start(t, 3, nil)
 	r := c.set("k1", "v1")
 	if r.Index == 0 {
@@ -149,6 +151,7 @@ func TestNotLeaderAndNoQuorum(t *testing.T) {
 // its own snapshot.
 func TestSnapshotAndRestore(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	c := start(t, 3, func(cfg *Config) { cfg.TrailingLogs = 1 })
 	leader := c.leader()
 	var late *testNode
@@ -344,6 +347,7 @@ func TestCloseBehindATransfer(t *testing.T) {
 
 func TestOpenRefusals(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	c := start(t, 1, nil)
 	n := c.nodes[0]
 	cfg := n.cfg

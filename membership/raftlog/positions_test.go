@@ -104,6 +104,7 @@ func TestVoterWithAnOldLog(t *testing.T) {
 // With only two voters, the one that was not rolled back has every committed entry.
 func TestOneOfTwoVotersWithAnOldLog(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	c, lead, old := pairOf(t)
 	old.stop()
 	image := t.TempDir()

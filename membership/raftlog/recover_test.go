@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -31,6 +32,7 @@ func pairOf(t *testing.T) (*testCluster, *testNode, *testNode) {
 // even after a restart. Its state can still be read.
 func TestShutIsPermanent(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	c, lead, other := pairOf(t)
 	if err := other.Shut(); err != nil {
 		t.Fatal(err)
@@ -62,6 +64,7 @@ func TestShutIsPermanent(t *testing.T) {
 // entry. A node with the old log is refused and learns why, and can return without that log.
 func TestRecover(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	c, lead, other := pairOf(t)
 	for _, n := range c.nodes {
 		n.stop()
@@ -122,6 +125,7 @@ func TestRecover(t *testing.T) {
 // voter and continues from that state. Seed never replaces an existing log.
 func TestSeed(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	c, lead, other := pairOf(t)
 	state, err := lead.cluster.Encode()
 	if err != nil {

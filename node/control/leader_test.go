@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
@@ -39,6 +40,7 @@ func newSoleVoter(t *testing.T, clock env.Clock, others ...string) *member {
 // A newly elected leader has not applied the last entries yet, in this test an eviction and many
 // entries before it. It must not respond from its state until it has applied them.
 func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	clock, dir := env.NewManual(env.Boot(time.Hour)), t.TempDir()
 	m := openAsLeader(t, dir, clock)
 	m.populate(t, "n2")

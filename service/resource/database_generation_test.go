@@ -3,10 +3,13 @@ package resource
 import (
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestDirectoriesFromDifferentTimes(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	// The function interrupt makes a renewal fail at the given rename.
 	const prelude = `set -e; script=$1; mkdir bin data redo undo old; printf 'redo\nundo' >list; ln -s /bin/true bin/sync
 renew() { sh -c "$script" sh data list "$1"; }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
@@ -28,6 +29,7 @@ func otherFilesystem(t *testing.T) string {
 // Files on the node's own disk move into the data directory, unless that would hide data.
 func TestCorrectionsOfPaths(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	r := newRig(t)
 	host, err := os.Hostname()
 	if err != nil {

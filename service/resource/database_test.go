@@ -185,6 +185,7 @@ func TestExitReasonFromTheLog(t *testing.T) {
 // A server that responds to neither a check nor SIGTERM does not get the full shutdown timeout.
 func TestShutdownOfAHungServer(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	r := newRig(t)
 	socket := filepath.Join(r.dir, "s.sock")
 	silent, err := net.Listen("unix", socket)

@@ -25,6 +25,7 @@ func shell(t *testing.T, dir, script string, args ...string) (string, error) {
 // touched.
 func TestDataOfANewServer(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	me, err := user.Current()
 	if err != nil {
 		t.Fatal(err)

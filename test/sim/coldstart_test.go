@@ -24,6 +24,7 @@ func coldStart(seed uint64) Options {
 
 // TestColdStart checks that all nodes become members again, and that no fence agent runs.
 func TestColdStart(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	simulate := func(seed uint64) {
 		o := coldStart(seed)
 		if r := Run(o); r.Violation != "" || r.Members != o.Nodes {

@@ -170,6 +170,7 @@ func runOldLog(t *testing.T, seed uint64) (broken string) {
 // leader that is missing entries that the voter had acknowledged. It counts as a voter again once
 // its log has caught up.
 func TestVoterWithAnOlderDisk(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for seed := range testproc.Seeds(t, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			if broken := runOldLog(t, seed); broken != "" {

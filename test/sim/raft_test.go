@@ -396,6 +396,7 @@ func (c *rcluster) raftFault(r *rand.Rand) {
 // TestRaft runs five nodes under faults and load. Every acknowledged entry must be in the final
 // state, all states must be equal, and reads that use a read index must be linearizable.
 func TestRaft(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for seed := range testproc.Seeds(t, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { raftRun(t, seed) })

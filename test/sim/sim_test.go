@@ -69,6 +69,7 @@ func TestScrappedNode(t *testing.T) {
 
 // TestSim runs the cluster through random faults; no seed may break an invariant.
 func TestSim(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	var sum Result
 	seen := map[string]int{}
 	var failed *Result // the result of the lowest seed that has failed
@@ -124,6 +125,7 @@ func replaced(seed uint64) Options {
 
 // Clones of nodes come and go, and no running node is considered dead.
 func TestCopiesOfMachines(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for s := range testproc.Seeds(t, 12) {
 		for _, o := range []Options{cloned(s), replaced(s)} {
 			if r := Run(o); r.Violation != "" {
@@ -153,6 +155,7 @@ func booted(seed uint64) Options {
 
 // TestMachinesBoot checks that all nodes become members again, however they lose power and boot.
 func TestMachinesBoot(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for s := range testproc.Seeds(t, 12) {
 		o := booted(s)
 		r := Run(o)

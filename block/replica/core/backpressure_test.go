@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // returningLab returns replicas whose disks need the given times per operation. The last replica has missed
@@ -32,6 +33,7 @@ func (d *queuedDisks) nextScatteredWrite() core.Op {
 
 // A healthy disk rejoins although a host keeps all disks busy, and the host keeps writing meanwhile.
 func TestResyncOnBusyDisks(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	const hardDisk = time.Second / 150
 	for name, c := range map[string]struct {
 		depth    int

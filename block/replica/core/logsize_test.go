@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // largeLab returns a pair whose volume has the given number of extents. Only the first blocks may be
@@ -46,6 +47,7 @@ func (l *lab) touch(extent, n int64) {
 // Random writes over 64 GiB need a few hundred syncs at first and hardly any later, although most
 // extents are idle for many seconds.
 func TestRandomWritesStopSyncing(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	const extents = 16384
 	l, additions := largeLab(t, extents, core.Options{})
 	r := rand.New(rand.NewPCG(1, 2))
@@ -71,6 +73,7 @@ func TestRandomWritesStopSyncing(t *testing.T) {
 
 // A sequential writer finds most extents in the log already, and leaves only the last seconds in it.
 func TestSequentialWritesKeepTheLogShort(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	const perSecond = 100
 	l, additions := largeLab(t, 40*perSecond, core.Options{})
 	for e := range int64(30 * perSecond) {
@@ -96,6 +99,7 @@ func TestRareWritesLogOnlyTheirExtents(t *testing.T) {
 
 // No replica's log exceeds the configured size, even if its flushes hang.
 func TestLogSizeIsALimit(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	const limit = core.MinLogSize / core.ExtentSize
 	for _, slow := range []string{"a", "b"} {
 		l, _ := largeLab(t, 4*limit, core.Options{}.WithLogSize(core.MinLogSize))

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // The log of a volume of 1 TiB stays within its size in bytes, and covers the volume if it may.
 func TestLogOfALargeVolume(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	const size = 1 << 40
 	for name, c := range map[string]struct {
 		format  uint32

@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // One flush of a secondary takes 2.5 s, which is half of the time that a flush may take. The
 // primary's flushes are fast, so its own log never makes it delay a write.
 func TestOneSlowFlushKeepsTheSecondaryInSync(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for _, c := range []struct {
 		name      string
 		logSize   int64

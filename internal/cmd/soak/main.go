@@ -109,7 +109,8 @@ func (q *qualification) list(parts []*testplan.Part) error {
 		if last.passed {
 			took, kind = last.took, "measured"
 		}
-		if total += took; !last.counts(k) {
+		total += took
+		if !last.counts(k) {
 			left += took
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", p.Name, minutes(took), kind, q.results.describe(last, k))

@@ -249,6 +249,7 @@ func TestAQueueContinuesWhileAnotherRuns(t *testing.T) {
 
 // This test is not parallel, because the signal reaches every run in the process.
 func TestInterruptStartsNoFurtherCommand(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	var out bytes.Buffer
 	status := run([]string{"--", "sh", "-c", "kill -INT $PPID; sleep 3", "--then", "echo", "started", "--", "echo", "started"},
 		&out, os.Stderr)

@@ -35,7 +35,8 @@ func loadSuites(tier, pattern string, goTest []string) (
 	var names []string
 	queues := map[int]map[int][]*command{} // by stage and queue
 	for _, s := range plan.Suites {
-		if names = append(names, s.Name); !selected.MatchString(s.Name) {
+		names = append(names, s.Name)
+		if !selected.MatchString(s.Name) {
 			continue
 		}
 		if queues[s.Stage] == nil {

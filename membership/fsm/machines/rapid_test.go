@@ -18,6 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
@@ -478,6 +479,7 @@ func restore(t fataler, b []byte) *machines.Cluster {
 // snapshot taken at any intermediate index (SAFETY §2).
 func TestDeterministic(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	rapid.Check(t, func(rt *rapid.T) {
 		n := rapid.IntRange(36, 66).Draw(rt, "n")
 		var (

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -178,6 +179,7 @@ func (m *diskModel) write() {
 // lost access keeps it, and two hosts have an exclusive disk only by a join.
 func TestDiskModel(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for seed := range uint64(6000) {
 		l, fenced := diskLab(t)
 		m := &diskModel{lab: l, fenced: fenced, rand: rand.New(rand.NewPCG(seed, 0))}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -69,6 +70,7 @@ func TestRemovedSnapshotStaysUntilEveryReplicaHasDeletedIt(t *testing.T) {
 
 func TestSnapshotCreationIsSerializedAndLimited(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	l := newLab(t)
 	l.must(snapshotNamed("a"))
 	l.must(snapshotNamed("a"))

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
@@ -105,6 +106,7 @@ func TestSavedClusterIsRefused(t *testing.T) {
 // one.
 func TestEveryFormatOpens(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	passphrase, err := os.ReadFile("testdata/passphrase")
 	if err != nil {
 		t.Fatal(err)
@@ -139,6 +141,7 @@ func TestEveryFormatOpens(t *testing.T) {
 
 func TestEncodeRefusesWhatCannotBeRestored(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	state := make([]byte, api.MaxSaved)
 	rand.Read(state)
 	if _, err := Encode(Head{}, Keys{}, state, phrase); !errors.Is(err, ErrTooLarge) {

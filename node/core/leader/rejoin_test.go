@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -17,6 +18,7 @@ import (
 
 // n2 never renews its lease, n3 renews but does not stop its lockspace, and n4 fails after it has rejoined.
 func TestSurvivorsOfAForcedQuorumHaveTimeToRejoin(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for name, c := range map[string]struct {
 		age             time.Duration
 		restored, waits bool

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -334,6 +335,7 @@ func TestRebalanceSkipsAMoveThatWouldJoinZones(t *testing.T) {
 
 func TestRebalanceCostIsLinearInVolumes(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	cost := func(volumes int) int {
 		m := modelOfZones("", "", "", "", "", "")
 		for range volumes {
@@ -463,6 +465,7 @@ func TestFailingResyncIsReplaced(t *testing.T) {
 // The plan is one entry of the Raft log, and the leader reads it every second.
 func TestRebalancePlanIsLimited(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, nodes := range map[string][]string{"replicas": {"n1"}, "primaries": {"n1", "n2"}} {
 		m := modelOfZones("", "")
 		for range 3000 {

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
@@ -118,6 +119,7 @@ func TestAnEvictionNeedsAnUninterruptedMinute(t *testing.T) {
 
 func TestAStrandedHostIsSpared(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, change := range map[string]func(*strandedScene){
 		"an open fence": func(s *strandedScene) {
 			s.must(members.Evict{Now: s.clock.Wall(), Node: "n4", Incarnation: 1, BootID: "b", Reason: "silent"})

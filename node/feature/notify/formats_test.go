@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/internal/testreceiver"
 )
 
@@ -75,6 +76,7 @@ func displayed(t *testing.T, format string, q testreceiver.Request) string {
 
 func TestFormatsFitAndStayText(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const markup = "``` <!channel> @everyone <at>a</at> [a](http://example.com) {{{DATE(x)}} "
 	server := testreceiver.NewWebhook(t)
 	for format := range encoders {

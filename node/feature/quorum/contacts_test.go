@@ -81,6 +81,7 @@ func TestMutation(t *testing.T) {
 // Both nodes of a pair have won at different arbiters, so both are in the same incarnation.
 func TestTwoWinnersStop(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, theirs := range [][]string{{"n2"}, {"n1", "n2"}} {
 		m := newTestPartition(t)
 		m.fence(t)

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -175,6 +176,7 @@ func TestNodeThatKeptRunningIsAPartition(t *testing.T) {
 // operator's decision.
 func TestPoweredOffPartitionIsDetected(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, after := range []time.Duration{-time.Hour, time.Hour} {
 		m := newTestPartition(t)
 		clock := m.clock
@@ -196,6 +198,7 @@ func TestPoweredOffPartitionIsDetected(t *testing.T) {
 // unknown whether n1 kept running concurrently, so n1 discards nothing.
 func TestUnresponsiveNodeIsNotFollowed(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, answers := range []string{"", "n2", "n3"} {
 		m := newTestPartition(t)
 		m.readOnly = true

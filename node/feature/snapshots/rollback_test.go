@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -34,6 +35,7 @@ func (h *busyHost) Apply(context.Context, fsm.Command) (fsm.Result, error) {
 
 func TestRollbackChecksSessionsAgainAfterASnapshot(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, c := range map[string]struct {
 		login, force bool
 		attempts     int

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
@@ -16,6 +17,7 @@ import (
 
 func TestWriteCacheNeedsCurrentSessions(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	host := []api.Session{{Initiator: "iqn.2026-01.test:host", Target: "iqn.2026-01.test:t"}}
 	for name, c := range map[string]struct {
 		before, after []api.Session // reported before and after the request

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -65,6 +66,7 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 // lose the writes that n3 has.
 func TestStandAloneKeepsAHealthyReplica(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, c := range []struct {
 		name  string
 		third *replica.State // nil if n3 sends no report

@@ -6,6 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -79,6 +80,7 @@ func TestLastFilledReplicaOfACloneStays(t *testing.T) {
 // it.
 func TestAwaitedReplicaIsNotRemoved(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	waits := ipc.VolumeReport{State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: true}}
 	serves := ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving}}
 	for _, c := range []struct {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -22,6 +23,7 @@ import (
 // The replica on n1 is being replaced by one on n2, and an operator replaces it again.
 func TestReplaceAReplicaThatIsBeingReplaced(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for name, c := range map[string]struct {
 		n2IsLost   bool
 		node, want string

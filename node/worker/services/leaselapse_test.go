@@ -7,12 +7,14 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // The supervisors can detect an expired lease before the worker does. A start or stop that they interrupt
 // makes the service stuck only if the service has left something.
 func TestTheLeaseExpiresDuringAnAction(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, action := range []string{"start", "stop"} {
 		for want, status := range map[string]int{"1 stopped": 3, "1 stuck": 0} {
 			t.Run(action+" "+want, func(t *testing.T) {

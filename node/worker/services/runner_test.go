@@ -414,6 +414,7 @@ func TestAStartLeavesTheMountsOfOthers(t *testing.T) {
 // agent reports that it is running.
 func TestWhatAnAgentLeavesInTheKernel(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, broken := range []bool{false, true} { // if broken, the agent cannot be run again
 		t.Run(fmt.Sprintf("broken=%v", broken), func(t *testing.T) {
 			t.Parallel()
@@ -462,6 +463,7 @@ func leavesInTheKernel(t *testing.T, broken bool) {
 // reported "stopped" then would let the service start elsewhere, and could rejoin without a reset.
 func TestWhatAnAgentLeavesWhenTheLeaseEnds(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, stuck := range []bool{false, true} { // stuck before the lease expires
 		t.Run(fmt.Sprintf("stuck=%v", stuck), func(t *testing.T) {
 			t.Parallel()

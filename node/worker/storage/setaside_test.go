@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/block/snap"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -79,6 +80,7 @@ func TestEveryFileOfAReplicaIsListed(t *testing.T) {
 }
 
 func TestCrashWhileSettingAside(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	const id = "0a0c2f0a-6c3e-4b5e-9f55-0a4f5f5c2b22"
 	for moved := range len(volumeFiles{}.replicaFiles(theID)) + 1 {
 		w, v := losingReplica(t)

@@ -14,6 +14,7 @@ import (
 // lockspace starts before failed nodes are fenced, no failure is mistaken for a clean leave, and
 // all nodes eventually make progress.
 func TestLockspaces(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	testproc.AllRulesOn(t)
 	n := 0
 	var changes uint64

@@ -11,6 +11,7 @@ import (
 
 // Groups stay together and primaries follow their hosts, without oscillating (SAFETY §12).
 func TestPlacement(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	testproc.AllRulesOn(t)
 	n := 0
 	var sum Outcome

@@ -12,11 +12,13 @@ import (
 
 // TestReplica runs the replicas through random faults. No seed may violate an invariant.
 func TestReplica(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 60), Shape)
 }
 
 // TestForced simulates nodes that stay down after a power loss, and an operator who abandons them.
 func TestForced(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.force()
@@ -26,6 +28,7 @@ func TestForced(t *testing.T) {
 
 // TestTogether fails a disk and the power of the other nodes at the same time.
 func TestTogether(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.pair()
@@ -35,6 +38,7 @@ func TestTogether(t *testing.T) {
 
 // TestSlowDisk adds a disk that stays slow, and leases of different durations, to the faults.
 func TestSlowDisk(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.slowDown()
@@ -44,6 +48,7 @@ func TestSlowDisk(t *testing.T) {
 
 // TestLateFlush simulates flushes that hang during other events and then fail.
 func TestLateFlush(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 60), withLateFlushes)
 }
 
@@ -71,6 +76,7 @@ func TestRolledBackDiskAfterARejoin(t *testing.T) {
 // TestCleanStops adds clean shutdowns to the faults, with an activity log that grows ahead of the
 // writes.
 func TestCleanStops(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 20), func(seed uint64) Options {
 		o := Shape(seed)
 		o.stops()
@@ -80,6 +86,7 @@ func TestCleanStops(t *testing.T) {
 
 // TestLostLinks checks which replicas continue after the loss of replication links, and how soon.
 func TestLostLinks(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 60), func(seed uint64) Options {
 		o := Shape(seed)
 		o.unplug()
@@ -89,6 +96,7 @@ func TestLostLinks(t *testing.T) {
 
 // TestMinimum runs a volume with a minimum number of in-sync replicas through random faults.
 func TestMinimum(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 30), func(seed uint64) Options {
 		o := Shape(seed)
 		o.requireMinimum()
@@ -98,6 +106,7 @@ func TestMinimum(t *testing.T) {
 
 // TestCommits adds clients that flush after each write, and power cuts right after a flush.
 func TestCommits(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	runs(t, testproc.Seeds(t, 30), func(seed uint64) Options {
 		o := Shape(seed)
 		o.commit()

@@ -12,6 +12,7 @@ import (
 
 // No service ever runs on two nodes, and all services run once the faults have stopped (SAFETY §8).
 func TestServices(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	testproc.AllRulesOn(t)
 	n := 0
 	var sum Outcome

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // releaseArchive has the files that the binaries of release 0.3.0 wrote for TestReleasedFeatures.
@@ -46,6 +47,7 @@ func releasedStore(t *testing.T, name string) objectstore.Store {
 
 // The test has only the repository and its passphrase, like a new cluster.
 func TestRepositoryOfTheReleaseRestoresAndContinues(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	var released struct {
 		Backups []struct{ Repository, ID, Data string }
 	}

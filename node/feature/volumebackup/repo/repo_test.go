@@ -7,9 +7,12 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestEveryBackupOfAChainRestores(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	f := newFixture(t, 7<<20+sector, "")
 	f.change(1<<20, 6<<20+sector)
 	random, parent, want := rand.New(f.random), "", map[string][]byte{}

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/internal/objectstore"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // disk is a Destination in memory whose writes are durable.
@@ -132,6 +133,7 @@ func (s unsynced) Put(_ context.Context, name string, data []byte) error {
 }
 
 func TestRestoreMatchesTheModel(t *testing.T) {
+	testproc.Tier(t, testproc.Integration)
 	for seed := range uint64(100) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			f, random := newFixture(t, 0, ""), rand.New(rand.NewPCG(seed, 0))
