@@ -31,6 +31,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -96,7 +97,7 @@ func memoryDir(t testing.TB) string {
 	if err := unix.Statfs("/dev/shm", &st); err != nil || st.Bavail*uint64(st.Bsize) < 1<<30 {
 		return t.TempDir()
 	}
-	dir, err := os.MkdirTemp("/dev/shm", "replica")
+	dir, err := testreaper.MkdirTemp("/dev/shm", "replica")
 	if err != nil {
 		return t.TempDir()
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
@@ -130,8 +131,8 @@ func logged(t *testing.T, path string) (extents int, size int64) {
 func TestRandomWritesOverALargeVolume(t *testing.T) {
 	testproc.Tier(t, testproc.Integration) // takes more than five seconds
 	const depth = 256
-	if _, err := os.Stat("/dev/shm"); err == nil {
-		t.Setenv("TMPDIR", "/dev/shm") // fast storage for the logs allows more writes
+	if dir, err := testreaper.MkdirTemp("/dev/shm", "replica"); err == nil {
+		t.Setenv("TMPDIR", dir) // fast storage for the logs allows more writes
 	}
 	during := cmp.Or(testproc.Duration(t), time.Duration(testproc.Count(t, 5))*time.Second)
 	var o core.Options

@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 )
 
 // drawnCommands are the commands of the differential test. A command that is listed twice is picked
@@ -119,7 +120,7 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	r := &rig{peer: newPeer(t, 0)}
-	dir, err := os.MkdirTemp("/dev/shm", "lvm")
+	dir, err := testreaper.MkdirTemp("/dev/shm", "lvm")
 	if err != nil {
 		t.Fatal(err)
 	}

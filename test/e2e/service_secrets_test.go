@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
@@ -50,7 +51,7 @@ func installTalkativeAgent(t *testing.T) talkativeAgent {
 	if err := os.MkdirAll(agents, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	provider, err := os.MkdirTemp(agents, "test")
+	provider, err := testreaper.MkdirTemp(agents, "test")
 	if err != nil {
 		t.Fatal(err)
 	}

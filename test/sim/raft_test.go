@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -53,7 +54,7 @@ func (n *rnode) addr() string { return n.name + ":1" }
 // not advance during disk I/O.
 func ramDir(t *testing.T) string {
 	t.Helper()
-	d, err := os.MkdirTemp("/dev/shm", "blockhouse-sim-")
+	d, err := testreaper.MkdirTemp("/dev/shm", "blockhouse-sim-")
 	if err != nil {
 		return t.TempDir()
 	}
