@@ -18,7 +18,7 @@ import (
 // styleRule is a rule that no linter of `make lint` can express.
 type styleRule struct {
 	broken func(ast.Node) bool
-	exempt *regexp.Regexp // matches the paths to which the rule does not apply
+	exempt func(path string) bool // reports whether the rule does not apply to a file
 	advice string
 }
 
@@ -26,12 +26,14 @@ type styleRule struct {
 const notProduct = `_test\.go$|(^|/)[a-z]*test/|^internal/(test|cmd/)`
 
 var styleRules = map[string]styleRule{
-	"if": {hidesAssignment, regexp.MustCompile(`^$`),
+	"if": {hidesAssignment, regexp.MustCompile(`^$`).MatchString,
 		"the condition does not test what this if statement assigns; move the assignment to its own line"},
-	"delay": {doublesDelay, regexp.MustCompile(notProduct + `|^internal/(retry|latency)/`), // latency has buckets
+	// Package latency doubles the bounds of its buckets.
+	"delay": {doublesDelay, regexp.MustCompile(notProduct + `|^internal/(retry|latency)/`).MatchString,
 		"this doubles a delay by hand; use retry.Backoff or retry.Delay"},
-	"socket": {listensOnUnixSocket, regexp.MustCompile(notProduct + `|^internal/sockname/`),
+	"socket": {listensOnUnixSocket, regexp.MustCompile(notProduct + `|^internal/sockname/`).MatchString,
 		"this listens on a Unix socket by hand; use sockname.Listen or sockname.Replace"},
+	"poll": {polls, mayPoll, "this function polls for a condition by hand; use testwait.Until"},
 }
 
 // mentions reports whether e contains an expression that is written like part.
@@ -114,7 +116,7 @@ func listensOnUnixSocket(n ast.Node) bool {
 // violations calls report for each place in a file that breaks a rule.
 func violations(path string, file *ast.File, report func(rule string, at token.Pos)) {
 	for name, rule := range styleRules {
-		if rule.exempt.MatchString(path) {
+		if rule.exempt(path) {
 			continue
 		}
 		for n := range ast.Preorder(file) {
