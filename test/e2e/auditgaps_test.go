@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
@@ -120,6 +121,7 @@ func TestFenceOptionFromFileIsSecret(t *testing.T) {
 // TestFenceOptionFromFileWithAnOldLeader checks that the command still works during an upgrade.
 func TestFenceOptionFromFileWithAnOldLeader(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // it runs an older release
 	old := release.Find(t, "0.2.0").Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 1, cluster.Profile("wan"))

@@ -180,6 +180,7 @@ func TestServiceSecretsSurvive(t *testing.T) {
 // TestUpgradeSealsServiceSecrets upgrades a node on which release 0.2.0 runs a service with a password.
 func TestUpgradeSealsServiceSecrets(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // it runs an older release
 	const password = "Tr0ub4dor"
 	old := release.Find(t, "0.2.0").Bin(t)
 	agent := installTalkativeAgent(t)

@@ -3,9 +3,6 @@ package lab
 import (
 	"fmt"
 	"strings"
-	"time"
-
-	"github.com/blockhouse-san/blockhouse/internal/testwait"
 )
 
 // StartInitiator sets the guest's initiator name and starts open-iscsi's daemon with an empty
@@ -99,10 +96,4 @@ func withPort(portal string) string {
 func (g *Guest) Logout(target, portal string) {
 	g.t.Helper()
 	g.MustRun(fmt.Sprintf("iscsiadm -m node -T %s -p %s -u", target, portal))
-}
-
-// Within calls testwait.Until for the test of the lab.
-func (l *Lab) Within(limit time.Duration, what string, cond func() bool) {
-	l.t.Helper()
-	testwait.Until(l.t, what, limit, cond)
 }

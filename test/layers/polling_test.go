@@ -13,9 +13,11 @@ import (
 
 var testCode = regexp.MustCompile(notProduct)
 
-// mayPoll reports whether the file may have a polling function of its own.
+// mayPoll reports whether the file may have a polling function of its own. The faults of
+// test/gray must begin and end on time, and have no limit after which a test fails.
 func mayPoll(path string) bool {
-	return !testCode.MatchString(path) || strings.HasPrefix(path, "internal/testwait/")
+	return !testCode.MatchString(path) || strings.HasPrefix(path, "internal/testwait/") ||
+		path == "test/gray/faults_test.go"
 }
 
 var conditionType = regexp.MustCompile(`^func\(.*\) .*\b(bool|error|string)\b`)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -205,6 +206,7 @@ func TestRestoreAfterAResizeAndAMove(t *testing.T) {
 // Older cluster formats have no revisions, but a volume keeps its size in them too.
 func TestVolumeGrewBeforeAForcedQuorumInAnOldFormat(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // it runs an older release
 	w := newCluster(t, setup{nodes: 3, oldFormat: true})
 	n1 := w.Nodes[0]
 	w.addLUN("n1")

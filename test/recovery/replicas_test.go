@@ -136,6 +136,7 @@ func divergedReplicas(w *world) error {
 // During a rolling upgrade, the first primary after the forced quorum may run release 0.2.0.
 func TestOldPrimaryAfterAForcedQuorum(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Soak) // it runs an older release
 	w := newCluster(t, setup{nodes: 3, oldFormat: true, oldNode: true})
 	w.threeReplicas()
 	w.loseN3()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/test/lab"
 )
 
@@ -92,7 +93,7 @@ until [ -S /run/blockhouse/clusterd.sock ]; do kill -0 $! || { cat /lab/clusterd
 clusteradm acl open %[1]s
 clusteradm lun create db --target %[1]s --lun 1 --size %[2]dM --replicas 2 --node primary,secondary
 clusteradm volume handover db --to primary --stay`, s.iqn, databaseMiB))
-	r.lab.Within(2*time.Minute, "the volume is in sync", func() bool { return redundant(r.volume()) })
+	testwait.Until(r.t, "the volume is in sync", 2*time.Minute, func() bool { return redundant(r.volume()) })
 	// No host has used the volume yet. As with DRBD, both replicas get the image directly.
 	r.onBoth(`dd if=/lab/database.img of="$(echo /tmp/disk/volumes/*.img)" bs=4M oflag=direct conv=nocreat,notrunc,fsync status=none`)
 }
