@@ -6,14 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestBuildFollowsTheSource checks that a cached executable is never used for other code.
 func TestBuildFollowsTheSource(t *testing.T) {
 	t.Parallel()
-	testproc.Tier(t, testproc.Integration)
+	Tier(t, Integration)
 	dir := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()

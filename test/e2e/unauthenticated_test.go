@@ -120,12 +120,12 @@ func discover(ctx context.Context, addr string, i int) {
 
 // TestUnauthenticatedClientsUseBoundedResources checks that clients without a certificate and with an invalid token cost
 // the cluster no significant memory, no Raft log entry and no lease, and only a few log lines. A
-// node with a valid token must be able to join meanwhile. With BLOCKHOUSE_PROVE the test sends
+// node with a valid token must be able to join meanwhile. In the soak tier, the test sends
 // 10000 requests within a minute.
 func TestUnauthenticatedClientsUseBoundedResources(t *testing.T) {
 	// This test is not parallel, because its flood starves the clients of other tests in this process.
 	joins, halves, within := 600, 90, 4*time.Second
-	if testproc.Count(t, 0) > 0 {
+	if testproc.Selected(t, testproc.Soak) {
 		joins, halves, within = 10000, 1000, time.Minute
 	}
 	c := cluster.New(t, 3).Up()

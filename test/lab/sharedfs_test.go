@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testwait"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -116,7 +117,7 @@ func (f *sharedFS) awaitWrites() {
 			continue
 		}
 		n := f.acked(i)
-		f.l.Within(90*time.Second, f.hosts[i].cfg.Name+" writes", func() bool {
+		testwait.Until(f.t, f.hosts[i].cfg.Name+" writes", 90*time.Second, func() bool {
 			select {
 			case <-w.Done():
 				f.t.Fatalf("%s writes no more: %s\n%s", f.hosts[i].cfg.Name, tail(w.Output()), tail(f.hosts[i].Console()))

@@ -13,9 +13,9 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // confidential is in every sector that the tests write to an encrypted volume.
