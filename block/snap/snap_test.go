@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -31,6 +32,7 @@ func onDisk(f *file.File, err error) *Device {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	const size = 256 << 10
 	content := bytes.Repeat([]byte{7}, size)
 	for name, wrap := range map[string]func(block.Device) block.Device{

@@ -309,6 +309,7 @@ func (b *broken) WriteAt(p []byte, off int64) (int, error) {
 // More than half of the devices must accept the message, and Fence then waits for msgwait.
 func TestFence(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration)
 	for _, c := range []struct {
 		devices, bad int
 		forget       bool
