@@ -116,17 +116,20 @@ test-integration test-system: test-%: testsum
 # SOAK_RESULTS is outside the clone, so that the results survive a new checkout.
 SOAK_RESULTS ?= /var/lib/blockhouse-soak
 
+# The user's GOFLAGS are left out, because a flag such as -skip would narrow a part.
+soak = GOFLAGS='$(BUILDFLAGS)' bin/tools/soak $(1) $(SEED:%=-seed %) -parts '$(value PARTS)' -results '$(SOAK_RESULTS)' -- $(GOTEST)
+
 .PHONY: soak soak-list
 soak: ## the qualification of a release, without the parts that have passed; as root: make soak [PARTS=regexp] [SEED=n]
 soak-list: ## list the parts of make soak with their times and results: make soak-list [PARTS=regexp]
 soak soak-list: testsum
-	@[ '$(origin PKG) $(origin RUN) $(origin N)' = 'file file file' ] || \
-	  { echo 'make $@: PKG, RUN and N do not apply; run: make $@ PARTS=regexp' >&2; exit 2; }
+	@[ '$(origin PKG) $(origin RUN) $(origin N) $(origin SUITES)' = 'file file file undefined' ] || \
+	  { echo 'make $@: PKG, RUN, N and SUITES do not apply; run: make $@ PARTS=regexp' >&2; exit 2; }
 	@[ $@ != soak ] || [ $$(id -u) = 0 ] || { echo 'make soak: the soak tier needs root; run: sudo make soak' >&2; exit 2; }
-	@[ $@ != soak ] || tools/deps --soak
 	@CGO_ENABLED=0 $(GO) build -o bin/tools/ ./internal/cmd/soak
-	@$(SLACK) bin/tools/soak $(if $(filter soak-list,$@),-list) $(SEED:%=-seed %) -parts '$(value PARTS)' \
-	  -results '$(SOAK_RESULTS)' -- $(GOTEST)
+	@$(call soak,-list)
+	@[ $@ != soak ] || tools/deps --soak
+	@[ $@ != soak ] || { $(SLACK) $(call soak); }
 
 # TIER is the tier of `make stress`. By default it is the highest that the user can run.
 TIER ?= $(if $(filter 0,$(shell id -u)),system,integration)
@@ -175,7 +178,8 @@ MINUTES ?= 10
 
 .PHONY: torture
 torture: testsum ## inject random pairs of faults under a verifying writer: make torture [MINUTES=10] [BLOCKHOUSE_SEED=n]
-	BLOCKHOUSE_TIER=soak BLOCKHOUSE_DURATION=$(MINUTES)m $(TESTSUM) -v -- $(GOTEST) -race -timeout 24h -run 'TestTorture$$' ./test/failover
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_SEED=$${BLOCKHOUSE_SEED:-$$(date +%s)} BLOCKHOUSE_DURATION=$(MINUTES)m \
+	  $(TESTSUM) -v -- $(GOTEST) -race -timeout 24h -run 'TestTorture$$' ./test/failover
 
 .PHONY: gray
 gray: testsum ## run the matrix of single faults, and report the pauses; as root: make gray [GRAY_CELLS=regexp] [GRAY_CLUSTERS=3]
@@ -185,7 +189,7 @@ gray: testsum ## run the matrix of single faults, and report the pauses; as root
 test-s3: export PATH := $(PATH):/usr/local/lib/blockhouse-lab/seaweedfs/bin
 test-s3: testsum ## back up and restore through an S3 server that fails in many ways; needs SeaweedFS
 	@command -v weed >/dev/null || { echo 'make test-s3: weed not found; run: sudo tools/deps --soak' >&2; exit 2; }
-	BLOCKHOUSE_TIER=integration BLOCKHOUSE_PROVE=10 $(TESTSUM) -v -- $(GOTEST) -tags $(TAGS),s3 -timeout 30m -run 'S3$$' ./test/e2e/snapshots
+	BLOCKHOUSE_TIER=soak $(TESTSUM) -v -- $(GOTEST) -tags $(TAGS),s3 -timeout 30m -run 'S3$$' ./test/e2e/snapshots
 
 .PHONY: recovery
 recovery: testsum ## run every pair and 100 triples of restore, force-quorum and other changes: make recovery [RECOVERY_SEED=n]

@@ -11,6 +11,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -33,7 +34,7 @@ import (
 type qualification struct {
 	root    string   // the root of the repository
 	goTest  []string // "go test" and the flags that all tests share
-	seed    int
+	seed    int      // the seed that the user has chosen, or 0
 	results results
 	out     io.Writer
 }
@@ -41,10 +42,10 @@ type qualification struct {
 func main() {
 	list := flag.Bool("list", false, "list the parts and their results instead of running them")
 	pattern := flag.String("parts", "", "select the parts whose names match `REGEXP`")
-	seed := flag.Int("seed", 1+rand.IntN(1e9), "the positive seed of the generated tests")
+	seed := flag.Int("seed", 0, "the seed of the generated tests; the default is that of a part's last failure, or random")
 	dir := flag.String("results", "", "keep the results and the logs in `DIR`")
 	flag.Parse()
-	if flag.NArg() < 2 || *seed < 1 || *dir == "" {
+	if flag.NArg() < 2 || *seed < 0 || *dir == "" {
 		exitOn(errors.New("SEED must be positive, and SOAK_RESULTS must name a directory; run: make soak"), 2)
 	}
 	root, err := os.Getwd()
@@ -98,10 +99,11 @@ func (q *qualification) list(parts []*testplan.Part) error {
 		if err != nil {
 			return err
 		}
-		last, err := q.results.find(k)
+		h, err := q.results.history(p.Name)
 		if err != nil {
 			return err
 		}
+		last := h.decisive(k)
 		took, kind := p.Time, "estimated"
 		if p.Measured {
 			kind = "measured"
@@ -150,35 +152,59 @@ func (q *qualification) run(ctx context.Context, parts []*testplan.Part) error {
 		if err != nil {
 			return err
 		}
-		last, err := q.results.find(k)
+		h, err := q.results.history(p.Name)
 		if err != nil {
 			return err
 		}
-		if last.counts(k) {
+		if seed, needed := q.nextSeed(h, k); needed {
+			fmt.Fprintf(q.out, "== part %d of %d: %s, about %s\n", i+1, len(parts), p.Name, minutes(p.Time))
+			r, err := q.runAndRecord(ctx, p, k, seed)
+			if err != nil {
+				return err
+			}
+			h = append(h, r)
+		} else {
 			earlier++
-			continue
 		}
-		fmt.Fprintf(q.out, "== part %d of %d: %s, about %s\n", i+1, len(parts), p.Name, minutes(p.Time))
-		start := time.Now()
-		failure := q.runPart(ctx, p, q.results.logPath(k))
-		if ctx.Err() != nil { // an interrupted fuzz target exits with 0, so the result does not count
-			return errors.New("interrupted; repeat the command to resume")
-		}
-		if failure != nil {
-			failed = append(failed, fmt.Sprintf("%s: %v; see %s", p.Name, failure, q.results.logPath(k)))
-		} else if err := q.checkUnchanged(p, k); err != nil {
-			return err
-		}
-		if err := q.results.add(result{k, failure == nil, time.Since(start), q.seed}); err != nil {
-			return err
+		if r := h.decisive(k); !r.counts(k) {
+			failed = append(failed, p.Name+": "+q.results.describe(r, k))
 		}
 	}
-	fmt.Fprintf(q.out, "== %d of %d parts have passed for the product with the hash %s, %d of them in earlier runs\n",
+	fmt.Fprintf(q.out, "== %d of %d parts have passed for the product with the hash %s, and %d were not repeated\n",
 		len(parts)-len(failed), len(parts), src.product(), earlier)
 	if len(failed) > 0 {
-		return fmt.Errorf("these parts failed with SEED=%d:\n  %s", q.seed, strings.Join(failed, "\n  "))
+		return fmt.Errorf("these parts have not passed:\n  %s", strings.Join(failed, "\n  "))
 	}
 	return nil
+}
+
+// nextSeed returns the seed for the next run of a part with the key k, and whether that run is needed.
+// The seed of a failure is used again, even after a change to the source, which may be its fix.
+func (q *qualification) nextSeed(h history, k key) (seed int, needed bool) {
+	if q.seed > 0 {
+		return q.seed, !h.withSeed(k, q.seed).passed
+	}
+	r := h.decisive(k)
+	if !r.passed {
+		seed = r.seed
+	}
+	return cmp.Or(seed, 1+rand.IntN(1e9)), !r.counts(k)
+}
+
+// runAndRecord runs a part and stores its result. It returns an error if the run does not count.
+func (q *qualification) runAndRecord(ctx context.Context, p *testplan.Part, k key, seed int) (result, error) {
+	start := time.Now()
+	failure := q.runPart(ctx, p, seed, q.results.logPath(k))
+	r := result{k, failure == nil, time.Since(start), seed}
+	if ctx.Err() != nil { // an interrupted fuzz target exits with 0, so the result does not count
+		return r, errors.New("interrupted; repeat the command to resume")
+	}
+	if failure != nil {
+		fmt.Fprintf(q.out, "== part %s has failed: %v\n", p.Name, failure)
+	} else if err := q.checkUnchanged(p, k); err != nil {
+		return r, err
+	}
+	return r, q.results.add(r)
 }
 
 // checkUnchanged returns an error if a part no longer has the key k, because it may then have tested

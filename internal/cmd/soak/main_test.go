@@ -47,10 +47,13 @@ func TestResume(t *testing.T) {
 	for _, step := range []struct {
 		what, before, wantListed, wantRan, wantErr string
 		interrupted                                bool
+		seed                                       int
 	}{
-		{what: "a part fails", before: project + "echo false >../a",
-			wantListed: "1 h 10 min, of which 1 h 10 min remain", wantRan: "ab", wantErr: "a: step 1"},
-		{what: "only the failed part is repeated", before: "rm ../a", wantListed: "failed with seed 7", wantRan: "a"},
+		{what: "a part fails", seed: 7, before: project + "echo false >../a",
+			wantListed: "1 h 10 min, of which 1 h 10 min remain", wantRan: "ab", wantErr: "a: failed with seed 7"},
+		{what: "another seed does not hide the failure", seed: 8, before: "rm ../a", wantRan: "ab", wantErr: "with seed 7"},
+		{what: "only the failed part is repeated, with its seed", wantListed: "failed with seed 7", wantRan: "a"},
+		{what: "a chosen seed has passed already", seed: 7},
 		{what: "a commit changes nothing", before: commit, wantListed: "of which 0 min remain"},
 		{what: "a new checkout", before: "cd .. && mv clone old && git clone -q old clone", wantListed: "passed with seed 7"},
 		{what: "a document changes", before: "echo text >README.md && touch docs/new.svg"},
@@ -78,7 +81,7 @@ func TestResume(t *testing.T) {
 			t.Fatal(err)
 		}
 		var listed strings.Builder
-		q := &qualification{root, []string{"go", "test"}, 7, results{root, filepath.Join(dir, "results")}, &listed}
+		q := &qualification{root, []string{"go", "test"}, step.seed, results{root, filepath.Join(dir, "results")}, &listed}
 		if err := q.list(plan.Parts); err != nil || !strings.Contains(listed.String(), step.wantListed) {
 			t.Errorf("%s: the list lacks %q (%v):\n%s", step.what, step.wantListed, err, &listed)
 		}
@@ -95,6 +98,22 @@ func TestResume(t *testing.T) {
 		if ran, err := os.ReadFile(filepath.Join(dir, "ran")); err != nil || string(ran) != step.wantRan {
 			t.Errorf("%s: parts %q ran (%v), want %q", step.what, ran, err, step.wantRan)
 		}
+	}
+}
+
+func TestEveryRealPartHasAKey(t *testing.T) {
+	testproc.Tier(t, testproc.Integration) // needs git, and the modules of the CSI driver
+	root, err := testproc.ModuleRoot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	plan, err := testplan.Load(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	q := &qualification{root: root, results: results{root, t.TempDir()}, out: io.Discard}
+	if err := q.list(plan.Parts); err != nil {
+		t.Error(err)
 	}
 }
 

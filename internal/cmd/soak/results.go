@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -41,25 +43,50 @@ func (s results) logPath(k key) string {
 	return filepath.Join(s.dir, k.product, k.part+"-"+k.tests+".log")
 }
 
-// find returns the last result for the key. Without one, it returns the last run of the same part that
-// has passed for other source, or the zero result.
-func (s results) find(k key) (found result, err error) {
+// history holds the results of one part, oldest first.
+type history []result
+
+func (s results) history(part string) (h history, err error) {
 	for _, path := range []string{filepath.Join(s.root, committedResults), filepath.Join(s.dir, resultsFile)} {
 		text, err := os.ReadFile(path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return result{}, err
+			return nil, err
 		}
 		for line := range strings.Lines(string(text)) {
 			r, ok := parseResult(line)
 			if !ok {
-				return result{}, fmt.Errorf("read %s: invalid line %q; remove that line", path, line)
+				return nil, fmt.Errorf("read %s: invalid line %q; remove that line", path, line)
 			}
-			if r.key == k || found.key != k && r.part == k.part && r.passed {
-				found = r
+			if r.part == part {
+				h = append(h, r)
 			}
 		}
 	}
-	return found, nil
+	return h, nil
+}
+
+// last returns the newest result that matches, or the zero result.
+func (h history) last(matches func(result) bool) result {
+	for _, r := range slices.Backward(h) {
+		if matches(r) {
+			return r
+		}
+	}
+	return result{}
+}
+
+// withSeed returns the newest result for a key and a seed, or the zero result.
+func (h history) withSeed(k key, seed int) result {
+	return h.last(func(r result) bool { return r.key == k && r.seed == seed })
+}
+
+// decisive returns the result that decides whether the source with the key k is qualified. A failure
+// holds until the same seed has passed. Without a result for k, it returns the last result for other source.
+func (h history) decisive(k key) result {
+	return cmp.Or(
+		h.last(func(r result) bool { return r.key == k && !h.withSeed(k, r.seed).passed }),
+		h.last(func(r result) bool { return r.key == k }),
+		h.last(func(result) bool { return true }))
 }
 
 func parseResult(line string) (r result, ok bool) {
@@ -86,14 +113,14 @@ func (s results) add(r result) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// describe returns what the result of find means for the source with the key k.
+// describe returns what the decisive result means for the source with the key k.
 func (s results) describe(r result, k key) string {
 	switch {
 	case r.counts(k):
 		return fmt.Sprintf("passed with seed %d", r.seed)
 	case r.key == k:
 		return fmt.Sprintf("failed with seed %d; see %s", r.seed, s.logPath(k))
-	case !r.passed:
+	case r.part == "":
 		return "not run"
 	case r.product != k.product:
 		return "not run since the product changed from " + r.product

@@ -12,6 +12,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -110,7 +111,7 @@ func (s *source) key(p *testplan.Part) (key, error) {
 	for _, step := range p.Steps { // the shared flags are in the Makefile
 		commands = append(commands, stepCommand(step, []string{"go", "test"}, 1))
 	}
-	tests := s.hash(fmt.Sprintf("%q", commands), func(name string) bool {
+	tests := s.hash(fmt.Sprintf("%s %q", runtime.Version(), commands), func(name string) bool {
 		if m := ownTest.FindStringSubmatch(name); m != nil {
 			return slices.Contains(dirs, m[1])
 		}
