@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testreaper"
 )
@@ -28,8 +29,8 @@ const NoDiskWarning = "BLOCKHOUSE_NO_DISK_WARNING=1"
 var artifacts sync.Map // testing.TB → string
 
 // ArtifactDir returns the test's directory for logs and captures, which is removed when the test ends.
-// If the test has failed, the logs in the directory are copied first, and the path of the copy is
-// logged. Every call with the same t returns the same directory.
+// If the test fails or is about to time out, the logs in the directory are copied, and the path of the
+// copy is logged. Every call with the same t returns the same directory.
 func ArtifactDir(t testing.TB) string {
 	t.Helper()
 	if d, ok := artifacts.Load(t); ok {
@@ -47,21 +48,47 @@ func ArtifactDir(t testing.TB) string {
 		_ = os.Remove(dir)
 		return prev.(string)
 	}
+	keep := func() {
+		standard := filepath.Join(testreaper.SharedTempDir(), fmt.Sprintf("blockhouse-artefacts-%d", os.Getuid()))
+		kept := filepath.Join(cmp.Or(os.Getenv(ArtifactEnv), standard), filepath.Base(dir))
+		if err := copyLogs(kept, dir); err != nil {
+			t.Errorf("keep the logs: %v; set %s to a writable directory", err, ArtifactEnv)
+		}
+		t.Logf("the logs of %s are kept in %s", dir, kept)
+	}
+	cancel := beforeTimeout(t, keep)
 	t.Cleanup(func() {
 		artifacts.Delete(t)
+		cancel()
 		if t.Failed() {
-			standard := filepath.Join(testreaper.SharedTempDir(), fmt.Sprintf("blockhouse-artefacts-%d", os.Getuid()))
-			kept := filepath.Join(cmp.Or(os.Getenv(ArtifactEnv), standard), filepath.Base(dir))
-			if err := copyLogs(kept, dir); err != nil {
-				t.Errorf("keep the logs: %v; set %s to a writable directory", err, ArtifactEnv)
-			}
-			t.Logf("the logs of %s are kept in %s", dir, kept)
+			keep()
 		}
 		if err := os.RemoveAll(dir); err != nil {
 			t.Errorf("remove artifacts: %v", err)
 		}
 	})
 	return dir
+}
+
+// beforeTimeout calls f shortly before the timeout of the test binary, which runs no cleanups. The
+// returned function prevents that call, or waits for it.
+func beforeTimeout(t testing.TB, f func()) (cancel func()) {
+	const lead = 5 * time.Second
+	test, ok := t.(interface{ Deadline() (time.Time, bool) })
+	if !ok {
+		return func() {}
+	}
+	deadline, ok := test.Deadline()
+	if !ok {
+		return func() {}
+	}
+	done := make(chan struct{})
+	timer := time.AfterFunc(time.Until(deadline)-lead, func() { defer close(done); f() })
+	return func() {
+		if !timer.Stop() {
+			<-done
+		}
+	}
 }
 
 // copyLogs copies the logs below a directory, with their relative paths.

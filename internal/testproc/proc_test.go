@@ -206,6 +206,25 @@ func TestOnlyTheLogsOfAFailedTestAreKept(t *testing.T) {
 	}
 }
 
+// timingOut is a test whose binary reaches its timeout after ten seconds.
+type timingOut struct{ testing.TB }
+
+func (timingOut) Deadline() (time.Time, bool) { return time.Now().Add(10 * time.Second), true }
+
+func TestLogsAreKeptBeforeATimeout(t *testing.T) {
+	Tier(t, Integration)
+	root := t.TempDir()
+	t.Setenv(ArtifactEnv, root)
+	dir := ArtifactDir(timingOut{t})
+	if err := os.WriteFile(filepath.Join(dir, "n1.log"), []byte("last words"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	testwait.Until(t, "the log is copied", long, func() bool {
+		text, _ := os.ReadFile(filepath.Join(root, filepath.Base(dir), "n1.log"))
+		return string(text) == "last words"
+	})
+}
+
 func TestFindAndFreePort(t *testing.T) {
 	t.Parallel()
 	if _, err := Find("no-such-program-here"); err == nil || !strings.Contains(err.Error(), "make deps") {
