@@ -12,12 +12,13 @@ import (
 
 // These names show in a test's source what the qualification can add to `make check`.
 var (
-	// A test with one of soakNames runs only in the soak tier, or does more there.
-	soakNames = []string{"testproc.Soak", "testproc.Mutated", "gfstest.Cuts", "release.All", "release.Each", "release.EachSince"}
+	// A test with one of soakNames runs only in the soak tier, or tries other cases there.
+	soakNames = []string{"testproc.Soak", "testproc.Mutated", "testproc.Seed",
+		"gfstest.Cuts", "release.All", "release.Each", "release.EachSince"}
 	// A test with one of timedNames generates cases until its time is used.
 	timedNames    = []string{"testproc.Duration", "testproc.Rounds", "testproc.Seeds"}
 	countedNames  = []string{"testproc.Count"}
-	propertyNames = []string{"rapid.Check"}
+	propertyNames = []string{"rapid.Check", "blocktest.Run"}
 )
 
 // Part is a piece of the qualification that has one result.

@@ -13,7 +13,7 @@ import (
 const (
 	// SeedEnv replaces the fixed seed of a generated test.
 	SeedEnv = "BLOCKHOUSE_SEED"
-	// DurationEnv gives a generated test a time, such as 10m, instead of a number of cases.
+	// DurationEnv gives a generated test a time, such as 10m, in which it tries further cases.
 	DurationEnv = "BLOCKHOUSE_DURATION"
 )
 
@@ -40,16 +40,16 @@ func Duration(t testing.TB) time.Duration {
 	return d
 }
 
-// Rounds yields the numbers from 0 to n-1. If DurationEnv is set, it ignores n and counts until that
-// time has passed since the start of the loop, so a caller with a list of cases must wrap around.
-// It stops early when the test has failed.
+// Rounds yields the numbers from 0 to n-1. If DurationEnv is set, it continues until that time has
+// passed since the start of the loop, so a caller with a list of cases must wrap around. A slow machine
+// therefore omits none of the first n rounds. Rounds stops early when the test has failed.
 func Rounds(t testing.TB, n int) iter.Seq[int] {
 	t.Helper()
 	limit := Duration(t)
 	return func(yield func(int) bool) {
 		start := time.Now()
 		for i := 0; !t.Failed(); i++ {
-			if limit == 0 && i >= n || limit > 0 && time.Since(start) >= limit || !yield(i) {
+			if i >= n && time.Since(start) >= limit || !yield(i) {
 				return
 			}
 		}
@@ -60,8 +60,11 @@ func Rounds(t testing.TB, n int) iter.Seq[int] {
 // SIM_FROM or SeedEnv sets the first seed, and SIM_SEEDS or DurationEnv sets their number.
 func Seeds(t testing.TB, few int) iter.Seq[uint64] {
 	t.Helper()
-	first, rounds := Seed(t, 0), Rounds(t, Number(t, "SIM_SEEDS", few))
-	first = Number(t, "SIM_FROM", first)
+	first, n := Number(t, "SIM_FROM", Seed(t, 0)), Number(t, "SIM_SEEDS", few)
+	if n == 0 {
+		t.Fatal("invalid SIM_SEEDS 0: must be a positive integer")
+	}
+	rounds := Rounds(t, n)
 	return func(yield func(uint64) bool) {
 		for i := range rounds {
 			if !yield(uint64(first + i)) {

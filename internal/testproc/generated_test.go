@@ -23,7 +23,7 @@ func TestSeeds(t *testing.T) {
 		{map[string]string{SeedEnv: "70"}, []uint64{70, 71}},
 		{map[string]string{SeedEnv: "70", "SIM_FROM": "5", "SIM_SEEDS": "1"}, []uint64{5}},
 		{map[string]string{SeedEnv: "70", DurationEnv: "4m"}, []uint64{70, 71, 72, 73}},
-		{map[string]string{DurationEnv: "1s"}, []uint64{0}},
+		{map[string]string{DurationEnv: "1s"}, []uint64{0, 1}},
 	} {
 		setGenerated(t, c.env)
 		synctest.Test(t, func(t *testing.T) {

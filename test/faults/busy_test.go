@@ -38,8 +38,7 @@ func init() {
 // storage worker, and pauses processes for up to 0.8 s. No node may be evicted. In a busy process,
 // memberlist declared 188 healthy nodes dead.
 //
-// The test starves everything else on the machine, so the Makefile runs it alone. The Makefile
-// selects it by name, so no other package may have a test of this name.
+// The test starves everything else on the machine, so it has a suite of its own in test/suites.toml.
 func TestBusyNodesAreNotEvicted(t *testing.T) {
 	long := 10 * time.Second
 	if testproc.Selected(t, testproc.Soak) {

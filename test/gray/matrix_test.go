@@ -77,11 +77,12 @@ func TestMatrix(t *testing.T) {
 type queue struct {
 	mu      sync.Mutex
 	waiting []cell
-	// In a timed queue, refill returns the next pass when no cell is waiting, and no cell starts later
-	// than limit after the first cell.
-	refill func() []cell
-	limit  time.Duration
-	began  time.Time
+	// In a timed queue, refill returns the next pass when no cell is waiting, and no cell is repeated
+	// later than limit after the first cell.
+	refill    func() []cell
+	limit     time.Duration
+	began     time.Time
+	repeating bool // the first pass has ended
 
 	ran    int
 	pauses map[cell]time.Duration // the longest of each cell
@@ -105,13 +106,13 @@ func (q *queue) take(s shape) (c cell, ok bool) {
 	defer q.mu.Unlock()
 	if q.refill != nil {
 		if q.began.IsZero() {
-			q.began = time.Now()
-		}
-		if time.Since(q.began) >= q.limit {
-			return c, false
+			q.began, q.waiting = time.Now(), q.refill()
 		}
 		if len(q.waiting) == 0 {
-			q.waiting = q.refill()
+			q.waiting, q.repeating = q.refill(), true
+		}
+		if q.repeating && time.Since(q.began) >= q.limit {
+			return c, false
 		}
 	}
 	i := slices.IndexFunc(q.waiting, func(c cell) bool { return s == "" || c.shape == s })
@@ -136,8 +137,9 @@ func (q *queue) record(c cell, pause time.Duration, passed bool) {
 func TestTimedQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cells := validCells()[:20]
+		limit := 50 * time.Second
 		order := func(seed int) (taken []cell) {
-			q := timedQueue(cells, seed, 50*time.Second)
+			q := timedQueue(cells, seed, limit)
 			for c, ok := q.take(""); ok; c, ok = q.take("") {
 				taken = append(taken, c)
 				time.Sleep(time.Second)
@@ -152,6 +154,10 @@ func TestTimedQueue(t *testing.T) {
 			if !slices.Contains(first[:len(cells)], c) {
 				t.Errorf("the first pass omits %v", c)
 			}
+		}
+		limit = time.Second
+		if n := len(order(1)); n != len(cells) {
+			t.Errorf("%d cells ran although the first pass has %d", n, len(cells))
 		}
 	})
 }

@@ -60,8 +60,12 @@ mariadb -S /run/mysqld/db.sock -e "CREATE USER app@'%' IDENTIFIED BY 'secret'; G
 
 	// Each chore is drawn once before any is drawn again.
 	random, round := rand.New(rand.NewPCG(uint64(seed), 0)), 0
+	rounds := testproc.Count(t, 2)
+	if testproc.Duration(t) > 0 {
+		rounds = len(chores)
+	}
 	var deck []string
-	for range testproc.Rounds(t, testproc.Count(t, 2)) {
+	for range testproc.Rounds(t, rounds) {
 		round++
 		if len(deck) == 0 {
 			deck = slices.Sorted(maps.Keys(chores))

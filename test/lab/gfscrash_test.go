@@ -51,8 +51,9 @@ func TestRepairAfterACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := l.Boot(Config{Name: "crash", Timeout: 3 * time.Minute, Modules: []string{"gfs2"}, Disks: []string{image}})[0]
+	random := rand.New(rand.NewPCG(uint64(testproc.Seed(t, 1)), 0))
 	for round := range testproc.Count(t, 1) {
-		workload, files := g.Start(mountCrashed+crashWorkload), 3+rand.IntN(20)
+		workload, files := g.Start(mountCrashed+crashWorkload), 3+random.IntN(20)
 		testwait.Until(t, "the workload has synced its files", 3*time.Minute, func() bool {
 			return strings.Count(workload.Output(), " .\n") >= files
 		})

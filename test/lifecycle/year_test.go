@@ -114,18 +114,20 @@ func TestYear(t *testing.T) {
 		first, count = testproc.Number(t, "YEAR_SEED", 0), testproc.Number(t, "YEAR_SEEDS", 1)
 	}
 	n := cmp.Or(testproc.Count(t, 0), fullYear)
-	timed := testproc.Duration(t) > 0
-	if timed {
-		n = 0
+	least := 0 // how often each kind must succeed
+	if n >= fullYear && os.Getenv("YEAR_ONLY") == "" && os.Getenv("YEAR_RELEASE") == "" {
+		least = leastPerKind
 	}
-	complete := n >= fullYear && os.Getenv("YEAR_ONLY") == "" && os.Getenv("YEAR_RELEASE") == ""
+	if testproc.Duration(t) > 0 { // the time replaces the number of operations
+		n, least = 0, min(least, count)
+	}
 
 	var mu sync.Mutex
 	sum := newTally()
 	t.Cleanup(func() { // runs when all seeds have ended
 		t.Log(sum)
-		if complete && !t.Failed() {
-			sum.requireCoverage(t)
+		if least > 0 && !t.Failed() {
+			sum.requireCoverage(t, least)
 		}
 	})
 	for seed := first; seed < first+count; seed++ {
@@ -137,10 +139,8 @@ func TestYear(t *testing.T) {
 				defer mu.Unlock()
 				sum.add(w.tally)
 			}()
-			if complete || timed {
-				for range testproc.Rounds(t, (leastPerKind+count-1)/count) {
-					w.round(math.MaxInt)
-				}
+			for range testproc.Rounds(t, (least+count-1)/count) {
+				w.round(math.MaxInt)
 			}
 			for share := (n + count - 1) / count; w.total() < share; {
 				w.round(share)
@@ -217,10 +217,10 @@ func (y *tally) String() string {
 
 // requireCoverage fails the test unless each kind has succeeded often enough, and each route that a
 // kind lists was really used.
-func (y *tally) requireCoverage(t *testing.T) {
+func (y *tally) requireCoverage(t *testing.T, least int) {
 	for _, k := range kinds() {
-		if y.done[k.name] < leastPerKind {
-			t.Errorf("%q has succeeded %d times, and must succeed %d times", k.name, y.done[k.name], leastPerKind)
+		if y.done[k.name] < least {
+			t.Errorf("%q has succeeded %d times, and must succeed %d times", k.name, y.done[k.name], least)
 		}
 		for _, route := range k.routes {
 			if y.requests[route] == 0 {

@@ -243,7 +243,11 @@ func TestAllCombinations(t *testing.T) {
 			}
 		})
 	}
-	for i := range testproc.Rounds(t, len(order)) {
+	least := len(order)
+	if testproc.Duration(t) > 0 {
+		least = 1
+	}
+	for i := range testproc.Rounds(t, least) {
 		next <- order[i%len(order)]
 	}
 	close(next)

@@ -113,9 +113,10 @@ func (s *backupSite) writeChain(server backupServer) (contents [][]byte) {
 		s.t.Fatalf("the backup did not resume: %+v", j)
 	}
 	contents = append(contents, bytes.Clone(data))
+	random := rand.New(rand.NewPCG(uint64(testproc.Seed(s.t, 1)), 0))
 	for round := range int64(10) {
 		for range 5 {
-			off := 512 * rand.Int64N(int64(len(data))/512-8)
+			off := 512 * random.Int64N(int64(len(data))/512-8)
 			s.scribble(disk, data[off:off+4096], off)
 		}
 		s.must(disk.WriteZeroes(s.t.Context(), round<<20, 64<<10, block.MayUnmap))
