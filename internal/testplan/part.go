@@ -26,7 +26,7 @@ type Part struct {
 	Name     string
 	Time     time.Duration
 	Measured bool     // Measured is false if Time is an estimate.
-	Reads    []string // Reads names the documents whose commands the tests run.
+	Reads    []string // Reads names the documents whose change repeats the part.
 	Steps    []*Step  `toml:"step"`
 }
 

@@ -57,7 +57,8 @@ func Rounds(t testing.TB, n int) iter.Seq[int] {
 }
 
 // Seeds yields the consecutive seeds of a simulation. By default these are few seeds from 0.
-// SIM_FROM or SeedEnv sets the first seed, and SIM_SEEDS or DurationEnv sets their number.
+// SIM_FROM or SeedEnv sets the first seed, SIM_SEEDS sets their number, and DurationEnv adds
+// seeds until its time has passed.
 func Seeds(t testing.TB, few int) iter.Seq[uint64] {
 	t.Helper()
 	first, n := Number(t, "SIM_FROM", Seed(t, 0)), Number(t, "SIM_SEEDS", few)

@@ -346,7 +346,11 @@ func TestTorture(t *testing.T) {
 	r := newRigOnBadDisks(t)
 	faults := slices.Concat(faults, diskFaults, diskFaults) // a quarter are disk faults
 	pairs, began := 0, time.Now()
-	for range testproc.Rounds(t, testproc.Count(t, 10)) {
+	least := testproc.Count(t, 10)
+	if testproc.Duration(t) > 0 {
+		least = 1
+	}
+	for range testproc.Rounds(t, least) {
 		a, b := faults[r.rnd.IntN(len(faults))], faults[r.rnd.IntN(len(faults))]
 		wait := time.Duration(r.rnd.IntN(2000)) * time.Millisecond
 		both := fault{name: fmt.Sprintf("%s, %v later %s", a.name, wait, b.name), do: func(r *rig, p *cluster.Node, i int) {

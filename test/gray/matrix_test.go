@@ -51,7 +51,7 @@ func TestSample(t *testing.T) {
 
 // TestMatrix runs the cells of the matrix whose names match GRAY_CELLS on GRAY_CLUSTERS clusters at a
 // time. With GRAY_ALL=1, it selects from all valid cells. With a testproc.Duration, it repeats the
-// cells in orders that the seed selects, and starts no cell after that time.
+// cells in orders that the seed selects, and repeats no cell after that time.
 func TestMatrix(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	selected, err := regexp.Compile(os.Getenv("GRAY_CELLS"))

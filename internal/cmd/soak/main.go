@@ -42,11 +42,11 @@ type qualification struct {
 func main() {
 	list := flag.Bool("list", false, "list the parts and their results instead of running them")
 	pattern := flag.String("parts", "", "select the parts whose names match `REGEXP`")
-	seed := flag.Int("seed", 0, "the seed of the generated tests; the default is that of a part's last failure, or random")
+	seed := flag.Int("seed", 0, "the seed of the generated tests; 0 selects that of a part's failure, or a random one")
 	dir := flag.String("results", "", "keep the results and the logs in `DIR`")
 	flag.Parse()
 	if flag.NArg() < 2 || *seed < 0 || *dir == "" {
-		exitOn(errors.New("SEED must be positive, and SOAK_RESULTS must name a directory; run: make soak"), 2)
+		exitOn(errors.New("SEED must not be negative, and SOAK_RESULTS must name a directory; run: make soak"), 2)
 	}
 	root, err := os.Getwd()
 	exitOn(err, 1)

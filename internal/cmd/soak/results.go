@@ -81,10 +81,12 @@ func (h history) withSeed(k key, seed int) result {
 }
 
 // decisive returns the result that decides whether the source with the key k is qualified. A failure
-// holds until the same seed has passed. Without a result for k, it returns the last result for other source.
+// holds until its seed has passed, even if the source has changed since.
+// Without a result for k, it returns the last result for other source.
 func (h history) decisive(k key) result {
 	return cmp.Or(
 		h.last(func(r result) bool { return r.key == k && !h.withSeed(k, r.seed).passed }),
+		h.last(func(r result) bool { return !h.last(func(later result) bool { return later.seed == r.seed }).passed }),
 		h.last(func(r result) bool { return r.key == k }),
 		h.last(func(result) bool { return true }))
 }
@@ -118,10 +120,10 @@ func (s results) describe(r result, k key) string {
 	switch {
 	case r.counts(k):
 		return fmt.Sprintf("passed with seed %d", r.seed)
-	case r.key == k:
-		return fmt.Sprintf("failed with seed %d; see %s", r.seed, s.logPath(k))
 	case r.part == "":
 		return "not run"
+	case !r.passed:
+		return fmt.Sprintf("failed with seed %d; see %s", r.seed, s.logPath(r.key))
 	case r.product != k.product:
 		return "not run since the product changed from " + r.product
 	}
