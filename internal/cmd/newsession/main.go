@@ -8,6 +8,7 @@
 // another package. Unlike setsid(1), this command forwards signals, so Ctrl-C stops the tests.
 //
 // It also removes what the program leaves behind, even if the program does not use internal/testreaper.
+// As root, it gives the program a mount namespace of its own.
 //
 // Its last line of output is the CPU time of the program and of all descendants that have exited,
 // which internal/cmd/testsum adds up for each package.
@@ -19,6 +20,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"syscall"
 	"time"
 
@@ -32,7 +34,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: newsession PROGRAM [ARGUMENT...]")
 		os.Exit(2)
 	}
-	if err := testreaper.Start(); err != nil {
+	if err := errors.Join(isolateMounts(), testreaper.Start()); err != nil {
 		fmt.Fprintln(os.Stderr, "newsession:", err)
 		os.Exit(2)
 	}
@@ -47,6 +49,24 @@ func main() {
 		fmt.Fprintln(os.Stderr, "newsession: CPU time", time.Duration(used.Utime.Nano()+used.Stime.Nano()))
 	}
 	os.Exit(status)
+}
+
+// isolateMounts moves the calling goroutine, and the processes that it starts, to a new mount namespace.
+// Otherwise a namespace that a test of another package creates would copy the program's mounts, and
+// would keep their FUSE connections and loop devices busy after the program has unmounted them. It does
+// nothing without the privilege, because no test can then create such a namespace either.
+func isolateMounts() error {
+	runtime.LockOSThread()
+	if err := unix.Unshare(unix.CLONE_NEWNS); errors.Is(err, unix.EPERM) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("create a mount namespace: %w", err)
+	}
+	// EINVAL means that the root is not a mount point, as in a chroot.
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil && !errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("make the mounts private: %w", err)
+	}
+	return nil
 }
 
 // leader is the shell script that leads the session. The program must not be the leader, because
