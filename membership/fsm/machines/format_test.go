@@ -121,7 +121,7 @@ func TestFirstFormatIsFrozen(t *testing.T) {
 	kinds := c.Kinds()
 	for _, id := range slices.Sorted(maps.Keys(kinds)) {
 		for _, k := range kinds[id] {
-			if k.Since > 1 {
+			if _, migrates := k.New().(*settings.Migrate); k.Since > 1 || migrates { // no older node receives Migrate
 				continue
 			}
 			name := fmt.Sprintf("%d/%d %s", id, k.Number, k.Name)

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
@@ -24,9 +25,9 @@ import (
 //
 // The features of a format are used only once the format is active. A feature can be a new command
 // (fsm.Kind.Since), a new field of an existing command (fsm.Kind.Later), a snapshot section
-// (fsm.Sectioned) or a rule in Apply (members.Machine.Format). Formats 1 to 3 are released and
+// (fsm.Sectioned) or a rule in Apply (members.Machine.Format). Formats 1 to 4 are released and
 // must never change.
-const Format uint32 = 4
+const Format uint32 = clusterformat.Newest
 
 // Cluster is the cluster's state: the FSM and its typed sub-machines.
 type Cluster struct {
@@ -83,7 +84,6 @@ func (c *Cluster) Read(fn func(View)) {
 }
 
 // Formats returns the active cluster format and the lowest format that any of the voters reported.
-// fsm.FSM.Check needs both.
 func (c *Cluster) Formats(voters []string) (active, lowest uint32) {
 	c.Read(func(v View) { active, lowest = v.Settings.Format(), v.Members.Formats(voters) })
 	return active, lowest

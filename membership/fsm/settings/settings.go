@@ -36,6 +36,7 @@ const (
 	kindSet uint16 = iota + 1
 	kindDelete
 	kindActivate
+	kindMigrate
 )
 
 // Set stores Value under Key if the key's current version is Version. Version 0 means that the key
@@ -99,6 +100,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		{Number: kindSet, Name: "set", Since: 1, MaxVersion: 1, New: func() any { return new(Set) }},
 		{Number: kindDelete, Name: "delete", Since: 1, MaxVersion: 1, New: func() any { return new(Delete) }},
 		{Number: kindActivate, Name: "activate", Since: 1, MaxVersion: 1, New: func() any { return new(Activate) }},
+		{Number: kindMigrate, Name: "migrate", Since: 1, MaxVersion: 1, New: func() any { return new(Migrate) }},
 	}
 }
 
@@ -197,6 +199,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		m.s.Format = c.Format
 		m.s.Version++
 		return c.Format, nil
+	case *Migrate:
+		return m.migrate(index), nil
 	}
 	return nil, fmt.Errorf("settings: command %T has no handler", cmd)
 }

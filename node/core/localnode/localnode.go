@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
@@ -87,6 +88,22 @@ func (b *Base) Storage() (s *storage.State) {
 func (b *Base) Format() (format uint32) {
 	b.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
 	return format
+}
+
+// RequiredFormat returns the cluster format that a node must support to take part in the cluster.
+func (b *Base) RequiredFormat() (format uint32) {
+	b.Cluster().Read(func(v machines.View) { format = v.Settings.RequiredFormat() })
+	return format
+}
+
+// AwaitsUpgrade reports whether the cluster was migrated from an older format, and no operator has run
+// "upgrade run" since. Until then, nothing may convert a share or add saves to a repository by itself.
+// It also returns true while the local state is too old to show that.
+func (b *Base) AwaitsUpgrade() (awaits bool) {
+	b.Cluster().Read(func(v machines.View) {
+		awaits = max(v.Settings.RequiredFormat(), clusterformat.Oldest) > v.Settings.Format()
+	})
+	return awaits
 }
 
 // RequireFormat returns an error if the active cluster format is older than the one that is needed
@@ -177,7 +194,7 @@ type Peer struct {
 	Name string `json:"name"`
 	API  string `json:"api"`
 	Raft string `json:"raft"`
-	// Alt is the node's second address, without a port. Only cluster format 4 has it.
+	// Alt is the node's second address, without a port.
 	Alt string `json:"alt,omitempty"`
 }
 

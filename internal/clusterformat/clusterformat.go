@@ -1,0 +1,22 @@
+// Package clusterformat lists the cluster formats in which this version runs, and what each one adds.
+//
+// The active format determines what nodes may write to the Raft log and send to each other. A feature of
+// the newest format waits until an operator has run "clusteradm upgrade run". It gets a constant in this
+// file, which its commands (fsm.Kind) and its routes (api.Declaration) declare. The leader then refuses
+// both in an older format, so a handler needs no check of its own.
+package clusterformat
+
+const (
+	// Oldest is the format of the previous release. A cluster with an older format is migrated to it
+	// before it runs, so no code needs to check for Oldest or a lower format.
+	Oldest = 4
+	// Newest is the format in which a new cluster starts.
+	Newest = 5
+)
+
+// These constants list what format 5 adds.
+const (
+	// Migration is the format that a node must support to be a member of a migrated cluster. The command
+	// settings.Migrate is the only addition that is used before its format is active.
+	Migration = 5
+)
