@@ -5,11 +5,11 @@
 //	hello   "BHHS" | u16 version=1 | u16 body | SELF
 //	answer  "BHHA" | u16 version=1 | u16 body | u8 code | text | (code 0:) SELF, (else:) u64 cluster incarnation
 //	SELF    cluster | node | boot id | u64 incarnation | u64 applied index | u64 cluster incarnation |
-//	        u64 index of the last entry in the log + 1 | u64 its term
+//	        u64 index of the last entry in the log + 1 | u64 its term | u32 cluster format
 //
 // New fields may be appended to a body, because readers skip whatever follows the known fields.
-// Older versions do not send the cluster incarnation or the position of the last entry. These
-// fields are 0 if they are missing.
+// Older versions do not send the cluster incarnation, the position of the last entry or the format.
+// These fields are 0 if they are missing.
 
 package raftlog
 
@@ -43,6 +43,8 @@ type Hello struct {
 	// Log is the position of the node's last log entry. It is valid only if Logged is set.
 	Log    Position
 	Logged bool
+
+	format uint32 // newest cluster format that the node supports; 0 if that is below 5
 }
 
 // Reason is the reason why a stream was refused. The strings are metric label values and must not
@@ -58,13 +60,15 @@ const (
 	RemovedNode    Reason = "removed-node"
 	NotServed      Reason = "not-served" // no handler for the protocol (yet)
 	OtherLife      Reason = "other-life" // the logs belong to different cluster incarnations
+
+	oldVersion Reason = "old-version" // the node does not support the format that the cluster requires
 )
 
 // codes maps wire codes to reasons. New entries may only be appended.
 var codes = []Reason{
 	1: Reason(pki.NoCertificate), 2: Reason(pki.OtherCluster), 3: Reason(pki.Untrusted), 4: Reason(pki.Expired),
 	5: Reason(pki.NotYetValid), 6: Reason(pki.WrongName), 7: Reason(pki.WrongRole), 8: BadFrame, 9: BadVersion,
-	10: OldIncarnation, 11: UnknownNode, 12: RemovedNode, 13: NotServed, 14: OtherLife,
+	10: OldIncarnation, 11: UnknownNode, 12: RemovedNode, 13: NotServed, 14: OtherLife, 15: oldVersion,
 }
 
 func (r Reason) code() byte {
@@ -113,11 +117,13 @@ func (h Hello) appendBody(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, h.Incarnation)
 	b = binary.BigEndian.AppendUint64(b, h.Index)
 	b = binary.BigEndian.AppendUint64(b, h.Life)
-	if !h.Logged {
-		return append(b, make([]byte, 16)...)
+	var next, term uint64
+	if h.Logged {
+		next, term = h.Log.Index+1, h.Log.Term
 	}
-	b = binary.BigEndian.AppendUint64(b, h.Log.Index+1)
-	return binary.BigEndian.AppendUint64(b, h.Log.Term)
+	b = binary.BigEndian.AppendUint64(b, next)
+	b = binary.BigEndian.AppendUint64(b, term)
+	return binary.BigEndian.AppendUint32(b, h.format)
 }
 
 func frame(magic string, body []byte) []byte {
@@ -166,6 +172,9 @@ func (c *cursor) hello() Hello {
 		if next, term := c.u64(), c.u64(); next > 0 {
 			h.Log, h.Logged = Position{Term: term, Index: next - 1}, true
 		}
+	}
+	if c.err == nil && len(c.b) >= 4 {
+		h.format = binary.BigEndian.Uint32(c.take(4))
 	}
 	return h
 }

@@ -51,6 +51,9 @@ type MuxConfig struct {
 	Incarnation func() uint64
 	// Life is the cluster incarnation that the local Raft log belongs to (see Hello.Life).
 	Life uint64
+	// RequiredFormat is the cluster format that a Raft peer must support, if that is more than Cluster
+	// requires. At startup, Cluster lacks the entries after the last snapshot.
+	RequiredFormat uint32
 	// Newer is called when node, a member of this cluster, has a log of a later cluster
 	// incarnation, which means that the local log is obsolete. It must not block. It may be nil.
 	Newer func(node string, life uint64)
@@ -184,7 +187,7 @@ func (m *Mux) Hello() Hello {
 	return Hello{Log: p, Logged: known,
 
 		Cluster: m.cfg.Files.ID.Cluster, Node: m.cfg.Files.ID.Name, BootID: m.cfg.BootID,
-		Incarnation: m.cfg.Incarnation(), Index: m.cfg.Cluster.Index(), Life: m.cfg.Life,
+		Incarnation: m.cfg.Incarnation(), Index: m.cfg.Cluster.Index(), Life: m.cfg.Life, format: machines.Format,
 	}
 }
 
@@ -397,6 +400,9 @@ func (m *Mux) checkPeer(id pki.Identity, certErr error, p Peer, frame *RefusedEr
 	if err := Admission(m.cfg.Cluster, m.trustedHello(p.Hello, id)); err != nil {
 		return err
 	}
+	if err := m.checkFormat(p.Hello, p.ALPN); err != nil {
+		return err
+	}
 	if m.handler(p.ALPN) == nil {
 		return &RefusedError{Reason: NotServed,
 			Text: fmt.Sprintf("this node does not serve protocol %q, or is still starting", p.ALPN)}
@@ -460,6 +466,19 @@ func (m *Mux) checkClusterIncarnation(h Hello) *RefusedError {
 				m.cfg.Life, h.Node, h.Life)}
 	}
 	return nil
+}
+
+// checkFormat keeps a node that is too old for the cluster out of Raft, so that it can neither vote nor
+// lead (SAFETY §2). It may still request a lease, because the denial tells it why it is excluded.
+func (m *Mux) checkFormat(h Hello, alpn string) *RefusedError {
+	required := m.cfg.RequiredFormat
+	m.cfg.Cluster.Read(func(v machines.View) { required = max(required, v.Settings.RequiredFormat()) })
+	const withoutField = 4 // the newest format that a node which sends none can support
+	if alpn != ALPNRaft || max(h.format, withoutField) >= required {
+		return nil
+	}
+	return &RefusedError{Reason: oldVersion,
+		Text: fmt.Sprintf("node %s does not support cluster format %d; install the newer version there", h.Node, required)}
 }
 
 func certRefused(err error) *RefusedError {
@@ -612,6 +631,9 @@ func (m *Mux) dial(ctx context.Context, addr, alpn, node string) (_ Peer, _ net.
 		return Peer{}, nil, rerr
 	}
 	if rerr := m.checkClusterIncarnation(got); rerr != nil {
+		return Peer{}, nil, rerr
+	}
+	if rerr := m.checkFormat(got, alpn); rerr != nil {
 		return Peer{}, nil, rerr
 	}
 	return Peer{Hello: got, Addr: raw.RemoteAddr(), ALPN: alpn}, c, nil

@@ -484,8 +484,10 @@ func (n *Node) ApplyEntry(ctx context.Context, entry []byte) (fsm.Result, error)
 	if !n.IsLeader() {
 		return fsm.Result{}, fmt.Errorf("%s: %w", op, n.notLeader())
 	}
-	active, lowest := n.cfg.Cluster.Formats(n.Configuration().Voters())
-	if err := n.cfg.Cluster.Check(entry, active, lowest); err != nil {
+	// Every member supported the active format when it was activated, or was named as stopped. A voter
+	// that reports a lower format is excluded from the cluster, and must not block the others.
+	active, _ := n.cfg.Cluster.Formats(nil)
+	if err := n.cfg.Cluster.Check(entry, active, active); err != nil {
 		return fsm.Result{}, err
 	}
 	f := n.raft.Apply(entry, enqueueTimeout(ctx))

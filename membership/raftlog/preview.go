@@ -2,8 +2,10 @@ package raftlog
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"os"
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
@@ -26,22 +28,61 @@ func (n *Node) Preview() (*machines.Cluster, error) {
 	if err := state.Restore(io.NopCloser(bytes.NewReader(applied))); err != nil {
 		return nil, fmt.Errorf("copy the cluster state: %w", err)
 	}
-	first, err := n.store.FirstIndex()
-	if err != nil {
-		return nil, fmt.Errorf("read Raft log: %w", err)
+	if err := replay(n.store, state); err != nil {
+		return nil, err
 	}
-	last, err := n.store.LastIndex()
+	return state, nil
+}
+
+// PreviewOf is like Node.Preview for the closed log in cfg.Dir, which it does not change. The state is
+// empty if there is no log. cfg.Mux and cfg.Cluster are not used.
+func PreviewOf(cfg Config) (_ *machines.Cluster, err error) {
+	state, err := machines.New(zap.NewNop())
+	if _, missing := os.Stat(LogPath(cfg.Dir)); err != nil || errors.Is(missing, os.ErrNotExist) {
+		return state, err
+	}
+	store, snaps, err := openStores(&cfg)
 	if err != nil {
-		return nil, fmt.Errorf("read Raft log: %w", err)
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	newestFirst, err := snaps.List()
+	for _, s := range newestFirst { // like Raft, fall back to an older snapshot
+		var r io.ReadCloser
+		if _, r, err = snaps.Open(s.ID); err == nil {
+			err = errors.Join(state.Restore(io.NopCloser(r)), r.Close())
+		}
+		if err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read Raft snapshot: %w", err)
+	}
+	if err := replay(store, state); err != nil {
+		return nil, err
+	}
+	return state, nil
+}
+
+// replay applies the commands of log that follow the applied index of state.
+func replay(log raft.LogStore, state *machines.Cluster) error {
+	first, err := log.FirstIndex()
+	if err != nil {
+		return fmt.Errorf("read Raft log: %w", err)
+	}
+	last, err := log.LastIndex()
+	if err != nil {
+		return fmt.Errorf("read Raft log: %w", err)
 	}
 	for i := max(first, state.Index()+1); i <= last && state.Err() == nil; i++ {
 		var l raft.Log
-		if err := n.store.GetLog(i, &l); err != nil {
-			return nil, fmt.Errorf("read Raft log at index %d: %w", i, err)
+		if err := log.GetLog(i, &l); err != nil {
+			return fmt.Errorf("read Raft log at index %d: %w", i, err)
 		}
 		if l.Type == raft.LogCommand {
 			state.Apply(&l)
 		}
 	}
-	return state, nil
+	return nil
 }
