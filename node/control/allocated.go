@@ -9,9 +9,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// formatWithAllocated is the first cluster format in which nodes report ipc.VolumeReport.Allocated.
-const formatWithAllocated = 4
-
 // allocations adds the disk space of the local replicas to the reports of the storage worker.
 type allocations struct {
 	mu    sync.Mutex
@@ -50,7 +47,5 @@ func (a *allocations) addTo(reports []ipc.VolumeReport) []ipc.VolumeReport {
 // measureReplicas measures the disk space of the local replicas. The workers report that of the snapshots.
 func (m *member) measureReplicas() {
 	volumes := m.base.Storage().Volumes
-	if m.base.Format() >= formatWithAllocated {
-		m.allocated.set(allocatedIn(m.d.cfg.VolumeDir(), func(id string) bool { return volumes[id] != nil }))
-	}
+	m.allocated.set(allocatedIn(m.d.cfg.VolumeDir(), func(id string) bool { return volumes[id] != nil }))
 }

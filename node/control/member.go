@@ -648,7 +648,7 @@ func (m *member) renewal() lease.Renewal {
 	r.Unreached, r.Keys = m.netChecks.Unreached(), m.keys.Report()
 	r.FailedLinks = m.netChecks.FailedLinks()
 	r.Mounts, r.Addresses = kernelstate.Mounts("/"), m.advertised()
-	r.Addresses.Alt = m.d.cfg.Listen.AdvertiseAlt // the leader records it when the cluster format allows
+	r.Addresses.Alt = m.d.cfg.Listen.AdvertiseAlt
 	for _, k := range m.workers.Kinds {
 		if _, began := m.workers.Report(k.Name); k.Needed != nil && !began {
 			continue
@@ -669,6 +669,9 @@ func (m *member) renewal() lease.Renewal {
 // acceptRenewal processes a renewal that the leader is about to grant. It returns false if the
 // lease must not be granted.
 func (m *member) acceptRenewal(r lease.Renewal) bool {
+	if r.Format < m.base.RequiredFormat() { // a new leader may have screened the renewal against an older state
+		return false
+	}
 	l, _ := m.raft.Leadership()
 	before, ok := m.table.RecordRenewal(r, l.Term, m.raft.Configuration().Voters())
 	if ok {

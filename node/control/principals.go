@@ -9,7 +9,6 @@ import (
 	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
@@ -56,10 +55,7 @@ func forwardedCertificate(r *http.Request) (c httpapi.Certificate, no *refusal) 
 // onBehalfOf returns the client with which this node forwards the request r to another node.
 func (m *member) onBehalfOf(r *http.Request, p peer) (*api.Client, error) {
 	c := httpapi.CallerOf(r.Context()).Certificate
-	// Before this format only administrators and hosts exist, and an old leader would not check
-	// the header. A node that has just started may not know the format, so other roles always get
-	// it.
-	if c.Key == "" || m.base.Format() < records.Format && m.isCaughtUp() && (c.Role == pki.Admin || c.Role == pki.Host) {
+	if c.Key == "" {
 		return m.client(p), nil
 	}
 	text, err := json.Marshal(c)

@@ -108,7 +108,7 @@ func (m *member) view(ctx context.Context) status.View {
 // readState sets the fields of p that come from the cluster state.
 func readState(p *status.View, state *machines.Cluster) {
 	state.Read(func(v machines.View) {
-		p.Index, p.Format = v.Index, v.Settings.Format()
+		p.Index, p.Format, p.RequiredFormat = v.Index, v.Settings.Format(), v.Settings.RequiredFormat()
 		p.Members, p.Storage, p.Reserved, p.Locks = v.Members.State(), v.Storage.Shared(), v.PR.State(), v.Locks.State()
 		p.NodeLabels, p.Differences = policy.LabelsIn(v), policy.DifferencesIn(v)
 		p.Unverified, p.Replacements = policy.UnverifiedIn(v), policy.ReplacementsIn(v)

@@ -123,8 +123,7 @@ const (
 	NotLeader Code = "not-leader" // send the renewal to the leader
 	Admit     Code = "admit"      // evicted, rebooted or never admitted; request admission
 	Unknown   Code = "unknown"    // no member has this name
-	// Clone means that another machine has the same boot ID. The node must not request admission
-	// (cluster format 3).
+	// Clone means that another machine has the same boot ID. The node must not request admission.
 	Clone Code = "clone"
 )
 

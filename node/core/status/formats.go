@@ -17,14 +17,15 @@ func Format(p View) api.Format {
 	return f
 }
 
-// versionProblems reports a member that was downgraded to a binary that does not support the active
-// cluster format. Such a node stops at the first log entry that it does not know.
+// versionProblems reports a member that last ran a version which does not support the required cluster
+// format. The node was downgraded, or was stopped during a migration.
 func versionProblems(n *api.Node, format uint32) (out problems) {
 	if n.Format < format {
 		out.add(api.ProblemNodeVersionTooOld, n.Name, api.Problem{Severity: api.HealthDegraded,
-			What:    "the clusterd version on node " + n.Name + " is too old for this cluster",
-			Cause:   fmt.Sprintf("that version supports cluster formats up to %d, but the active format is %d", n.Format, format),
-			Action:  "install the newer version on " + n.Name + " again and restart clusterd",
+			What: "the clusterd version on node " + n.Name + " is too old for this cluster",
+			Cause: fmt.Sprintf("that version supports cluster formats up to %d, but the cluster requires format %d",
+				n.Format, format),
+			Action:  "install the newer version on " + n.Name + " and start clusterd",
 			Command: "clusteradm upgrade status"})
 	}
 	return out

@@ -194,7 +194,7 @@ func newAddressAdvice(n *api.Node) string {
 func nodeProblems(p View, s *api.Status) (out problems) {
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
-		out = append(out, versionProblems(n, p.Format)...)
+		out = append(out, versionProblems(n, max(p.Format, p.RequiredFormat))...)
 		if n.SelfFence != nil && n.SelfFence.Error != "" {
 			out.add(api.ProblemNodeSelfFencingFailed, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What:   "self-fencing on node " + n.Name + " does not work as configured",

@@ -43,6 +43,8 @@ type View struct {
 	Wanted   int    // desired number of voters
 	Arbiter  *api.Arbiter
 	Race     string
+	// RequiredFormat is the cluster format that a node must support to take part in the cluster.
+	RequiredFormat uint32
 	// Tried describes the addresses at which this node tries to reach the other nodes.
 	Tried string
 	// Admission describes which nodes are refused admission, and why.

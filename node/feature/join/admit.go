@@ -103,6 +103,9 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is still being recorded", q.Node)
 	}
 	if rec.Active() && rec.BootID == q.BootID && q.Incarnation <= rec.Incarnation {
+		if err := jo.refuseOldMember(ctx, &rec, q.Format); err != nil {
+			return admitted{}, err
+		}
 		return admitted{rec.Incarnation, jo.Cluster().Index()}, nil // the node only needs its incarnation
 	}
 	why := q.clean(&rec)
@@ -139,7 +142,10 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, jo.refuseUnclean(&q)
 	}
 
-	//  3. A node that may return still has to wait if it flaps or is being held out.
+	//  3. A node that may return still has to wait if it is too old, flaps or is being held out.
+	if err := jo.refuseOldMember(ctx, &rec, q.Format); err != nil {
+		return admitted{}, err
+	}
 	if err := jo.refuseFlapping(&rec, why); err != nil {
 		return admitted{}, err
 	}

@@ -89,6 +89,9 @@ func (jo *Joins) clusterJoin(ctx context.Context, _ api.Principal, q Request) (R
 			zap.String("from", httpapi.CallerOf(ctx).Address), httpapi.Text("error", err.Error()))
 		return Reply{}, err
 	}
+	if err := jo.refuseVersion(q.Node.Name, q.Node.Format); err != nil {
+		return Reply{}, err
+	}
 	ca, err := jo.Keys.Authority()
 	if err != nil {
 		return Reply{}, err
@@ -97,9 +100,7 @@ func (jo *Joins) clusterJoin(ctx context.Context, _ api.Principal, q Request) (R
 	if err != nil {
 		return Reply{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
-	if jo.Keys.KeysInLog() {
-		add.Key = key
-	}
+	add.Key = key
 
 	jo.admitting.Lock()
 	defer jo.admitting.Unlock()
@@ -111,11 +112,7 @@ func (jo *Joins) clusterJoin(ctx context.Context, _ api.Principal, q Request) (R
 	if err != nil {
 		return Reply{}, err
 	}
-	who := pki.Identity{Cluster: jo.Identity.Get().UUID, Role: pki.Node, Name: rec.Name}
-	// The node is now in the Raft log, so a certificate without a number is from an earlier join.
-	if jo.Keys.KeysInLog() {
-		who.Number = rec.Index
-	}
+	who := pki.Identity{Cluster: jo.Identity.Get().UUID, Role: pki.Node, Name: rec.Name, Number: rec.Index}
 	cert, err := ca.SignCSR([]byte(q.CSR), who, jo.Clock.Wall())
 	if err != nil {
 		return Reply{}, err

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
@@ -57,8 +57,12 @@ func (a *admissions) forgetClones(node string) {
 }
 
 // Screen implements lease.Granter.Screen. It holds back a renewal from a new address until the
-// recorded address has been silent for half a lease, and refuses the renewals of a clone.
+// recorded address has been silent for half a lease, and refuses the renewals of a clone. It also
+// refuses a node whose version is too old.
 func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
+	if err := jo.refuseVersion(r.Node, r.Format); err != nil {
+		return false, &lease.Denial{Seq: r.Seq, Code: lease.Admit, Why: api.AsError(err).Message}
+	}
 	rec, known := jo.Record(r.Node)
 	id := cloneID(&rec, &r)
 	if !known || id == "" || !rec.Active() && rec.Status != members.Evicted || mutation.Off(mutation.CloneGetsNoLease) {
@@ -68,9 +72,6 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 	original, isClone := jo.adm.runsConcurrently(r.Node, rec.BootID, id, silence)
 	if !isClone && jo.knownClone(&rec) != id {
 		return original.restarts || min(jo.Clock.Now().Sub(original.last), jo.Table.TimeAsLeader()) >= silence, nil
-	}
-	if jo.Format() < fsm.FormatWithRollbacks {
-		return false, nil
 	}
 	return false, &lease.Denial{Seq: r.Seq, Code: lease.Clone, Why: fmt.Sprintf(
 		"another machine is running as node %s at %s with the same boot ID; this machine is a clone of that running "+

@@ -135,7 +135,7 @@ func (jo *Joins) removeLostNode(ctx context.Context, node string, q api.NodeRepl
 	if !member {
 		return api.NodeReplaced{APIVersion: api.Version, Message: "node " + node + " was already removed"}, nil
 	}
-	out = describeReplacement(rec, steps, methods, jo.Format())
+	out = describeReplacement(rec, steps, methods)
 	jo.Event("node.replaced", out.Message, map[string]any{"node": node})
 	return out, nil
 }
@@ -167,7 +167,7 @@ func (jo *Joins) detachVolumes(ctx context.Context, node string, q api.NodeRepla
 }
 
 // describeReplacement returns the response to the replacement of the node rec.
-func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool, format uint32) api.NodeReplaced {
+func describeReplacement(rec members.Record, steps []placement.Detachment, hadMethods bool) api.NodeReplaced {
 	out := api.NodeReplaced{APIVersion: api.Version}
 	note := func(text string) { out.Notes = append(out.Notes, text) }
 	var deleted, pinned []string
@@ -189,10 +189,6 @@ func describeReplacement(rec members.Record, steps []placement.Detachment, hadMe
 	if hadMethods {
 		note("the node's fence methods were deleted, because they refer to the old machine; " +
 			"after the join, run " + advice.Run("fence method set %s", rec.Name))
-	}
-	if format < policy.FormatWithReplacements {
-		note("the cluster format is too old to record the replacement; after the join, set the node's labels again, " +
-			"and add the replicas that clusteradm status lists or wait for self-healing")
 	}
 	note(keyring.RemovedNodeWarning(rec))
 	return out

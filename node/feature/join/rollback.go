@@ -6,7 +6,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
@@ -15,8 +14,7 @@ import (
 
 // reconcile adapts the admission of a node to what that node did in a discarded history.
 //
-// A node that had a higher incarnation there continues above it. In an older cluster format it is
-// evicted and admitted until its record has caught up instead.
+// A node that had a higher incarnation there continues above it.
 //
 // A certificate with another node number belongs to a machine that replaced the recorded one there.
 // That machine does not inherit the fence methods, except those that were set after the fence.
@@ -26,9 +24,6 @@ func (jo *Joins) reconcile(ctx context.Context, rec *members.Record, q *admissio
 		if _, err := jo.fences.ForgetMethods(ctx, rec.Name, rec.Changed); err != nil {
 			return err
 		}
-	}
-	if jo.Format() < fsm.FormatWithRollbacks {
-		return nil
 	}
 	if q.Incarnation > rec.Incarnation {
 		admit.Above = q.Incarnation

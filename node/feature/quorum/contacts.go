@@ -23,7 +23,7 @@ import (
 // nodes are probed in addition to the members, and whose answers are trusted
 // (docs/design/rollback.md).
 
-// HeaderAddress carries the API address of a node that requests PathLog (cluster format 3).
+// HeaderAddress carries the API address of a node that requests PathLog.
 const HeaderAddress = "X-Blockhouse-Address"
 
 const (

@@ -13,7 +13,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
@@ -88,7 +87,7 @@ func (pa *Partitions) Feature() feature.Feature {
 // probeAddress returns the API address at which this node wants to be probed in return, or "".
 func (pa *Partitions) probeAddress() (address string) {
 	pa.Cluster().Read(func(v machines.View) {
-		if rec, known := v.Members.Get(pa.Keys.Files.ID.Name); known && v.Settings.Format() >= fsm.FormatWithRollbacks {
+		if rec, known := v.Members.Get(pa.Keys.Files.ID.Name); known {
 			address = rec.Addresses.API
 		}
 	})

@@ -77,10 +77,6 @@ func (vo *voting) arbiterSet(ctx context.Context, _ api.Principal, q api.Arbiter
 	if err != nil {
 		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
 	}
-	if len(spec.Addresses()) > 1 && vo.Format() < members.FormatWithAlt {
-		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"a second address of the arbiter needs cluster format %d", members.FormatWithAlt)
-	}
 	if n := vo.Raft.Configuration().Voters(); len(n) > 2 {
 		return api.Done{}, api.Errorf(api.CodeRefused, "clusteradm quorum show",
 			"the cluster has %d voters (%s) and decides by majority; an arbiter is only useful with two voters", len(n),
