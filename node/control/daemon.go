@@ -30,6 +30,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
@@ -76,6 +77,9 @@ type Daemon struct {
 // stops the workers. If the cause of the cancellation is ErrRestart or ErrAbort, they keep running
 // for the next process.
 func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger, o Options) error {
+	if err := supervisor.CheckRunning(ctx, cfg.RunDir); err != nil {
+		return err
+	}
 	//  1. Take the node's lock first, so that a second control process fails early.
 	for _, dir := range []string{cfg.DataDir, cfg.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

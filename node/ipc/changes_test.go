@@ -2,7 +2,6 @@ package ipc
 
 import (
 	"encoding/json"
-	"net"
 	"reflect"
 	"testing"
 	"time"
@@ -107,9 +106,8 @@ func (r *reporter) Report(rep *Report) {
 	rep.Volumes, rep.Sessions = r.vols, []api.Session{{TSIH: 3, Target: "t"}}
 }
 
-// TestReportsOfBothReleases checks that a control process of either release receives the volumes
-// and sessions, and that a status query does too.
-func TestReportsOfBothReleases(t *testing.T) {
+// TestReportsTravelAsDeltas checks that the control process receives the volumes and sessions.
+func TestReportsTravelAsDeltas(t *testing.T) {
 	r := &reporter{vols: []VolumeReport{{UUID: "a", State: "serving"}}}
 	s, path := startWith(t, r)
 	detail := func(raw json.RawMessage) (d StorageDetail) {
@@ -142,38 +140,5 @@ func TestReportsOfBothReleases(t *testing.T) {
 	if len(got.Volumes) != 2 || len(got.VolumeChanges.Other) != 1 || len(got.SessionChanges.Other) != 0 ||
 		len(got.Sessions) != 1 {
 		t.Errorf("%+v", got)
-	}
-
-	asked, err := Status(t.Context(), path)
-	if d := detail(asked.Detail); err != nil || len(d.Volumes) != 2 || len(d.Sessions) != 1 || d.Applied != 7 {
-		t.Errorf("%s, %v", asked.Detail, err)
-	}
-
-	c, err := net.Dial("unix", path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	old := NewConn(c)
-	defer old.Close()
-	if err := old.Send(THello, ControlHello{Incarnation: 2}); err != nil {
-		t.Fatal(err)
-	}
-	for {
-		kind, body, err := old.Recv()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if kind != TReport { // the reply to the hello
-			s.Changed()
-			continue
-		}
-		var got Report
-		if err := body(&got); err != nil {
-			t.Fatal(err)
-		}
-		if d := detail(got.Detail); len(d.Volumes) != 2 || len(d.Sessions) != 1 || got.VolumeChanges != nil {
-			t.Errorf("%s", got.Detail)
-		}
-		return
 	}
 }

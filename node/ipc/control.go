@@ -25,6 +25,9 @@ const helloTimeout = 3 * time.Second
 // state.
 var ErrRefused = errors.New("refused by the worker")
 
+// ErrTooOld means that the worker has a protocol version below OldestProtocol.
+var ErrTooOld = errors.New("the worker is older than release 0.4.0")
+
 // Connect dials a worker and performs the hello exchange.
 func Connect(ctx context.Context, path string, h ControlHello) (*Control, error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
@@ -58,6 +61,9 @@ func (c *Control) hello(h ControlHello) error {
 			if err := body(&c.Hello); err != nil {
 				return err
 			}
+			if c.Hello.Protocol < OldestProtocol {
+				return ErrTooOld
+			}
 			return c.conn.SetReadDeadline(time.Time{})
 		case TRefused:
 			var r Refused
@@ -89,12 +95,6 @@ func (c *Control) report(body func(any) error, r *Report) error {
 // State sends a snapshot of the FSM. Calls must not overlap.
 func (c *Control) State(s State) error {
 	s.Number = c.sent.Number + 1
-	if c.Hello.Protocol < 1 {
-		var err error
-		if s, err = s.toProtocol0(); err != nil {
-			return err
-		}
-	}
 	if err := c.conn.Send(TState, s.without(&c.sent)); err != nil {
 		return err
 	}
@@ -153,7 +153,8 @@ func (c *Control) Run(report func(Report), request func(Request)) error {
 	}
 }
 
-// Status fetches one report from a worker without becoming its control process.
+// Status fetches one report from a worker without becoming its control process. The workers of
+// every release support this query.
 func Status(ctx context.Context, path string) (Report, error) {
 	var r Report
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
@@ -181,7 +182,7 @@ func Status(ctx context.Context, path string) (Report, error) {
 }
 
 // Query queries a worker for statistics or events (TStats, TEvents) over a separate connection,
-// without becoming its control process. A worker that is too old to know the query closes the
+// without becoming its control process. A worker that does not support the query closes the
 // connection.
 func Query(ctx context.Context, path string, t Type, in, out any) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)

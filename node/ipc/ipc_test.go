@@ -425,30 +425,42 @@ func TestAMissingStateIsNoticed(t *testing.T) {
 	}
 }
 
-// TestWorkersOfTheFirstRelease checks that such workers find the targets in State.Storage.
-func TestWorkersOfTheFirstRelease(t *testing.T) {
-	s, r, path := start(t)
-	s.hello.Protocol = 0
-	ctl, err := Connect(t.Context(), path, ControlHello{Incarnation: 1})
-	if err != nil {
-		t.Fatal(err)
+func TestControlRefusesAWorkerThatIsTooOld(t *testing.T) {
+	s, _, path := start(t)
+	s.mu.Lock()
+	s.hello.Protocol = OldestProtocol - 1
+	s.mu.Unlock()
+	if _, err := Connect(t.Context(), path, ControlHello{Incarnation: 1}); !errors.Is(err, ErrTooOld) {
+		t.Errorf("got %v, want %v", err, ErrTooOld)
 	}
-	run(t, ctl, nil)
-	for i, targets := range [][]string{{"a"}, {"a", "b"}, {"b"}, {}} {
-		if err := ctl.State(stateOf(uint64(i+1), targets...)); err != nil {
+}
+
+// TestWorkerRefusesAControlProcessThatIsTooOld also checks that only a worker without a state exits.
+func TestWorkerRefusesAControlProcessThatIsTooOld(t *testing.T) {
+	for _, hasState := range []bool{false, true} {
+		_, r, path := start(t)
+		if hasState {
+			ctl, err := Connect(t.Context(), path, ControlHello{Incarnation: 1})
+			if err != nil {
+				t.Fatal(err)
+			}
+			run(t, ctl, nil)
+			if err := ctl.State(stateOf(1)); err != nil {
+				t.Fatal(err)
+			}
+			testwait.Until(t, "the state", patience, func() bool { r.mu.Lock(); defer r.mu.Unlock(); return len(r.states) == 1 })
+		}
+		c, err := net.Dial("unix", path)
+		if err != nil {
 			t.Fatal(err)
 		}
-		var got struct{ Targets map[string]json.RawMessage }
-		testwait.Until(t, "the state", patience, func() bool {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			return len(r.states) == i+1
-		})
+		old := &Control{conn: NewConn(c)}
+		err = old.hello(ControlHello{Incarnation: 2, Protocol: OldestProtocol - 1})
+		_ = old.Close()
 		r.mu.Lock()
-		err := json.Unmarshal(r.last.Storage, &got)
-		r.mu.Unlock()
-		if err != nil || got.Targets == nil || len(got.Targets) != len(targets) || len(r.last.Targets) != 0 {
-			t.Errorf("state %d: %s, %v", i+1, r.last.Storage, err)
+		if !errors.Is(err, ErrRefused) || r.down == hasState {
+			t.Errorf("with a state %v: got %v and the shutdown %v", hasState, err, r.down)
 		}
+		r.mu.Unlock()
 	}
 }

@@ -23,15 +23,12 @@ const (
 	Services Kind = "services"
 )
 
-// Protocol is the protocol version of this binary. Each end announces its version in its hello, and
-// the other end falls back to the older encoding where necessary:
-//
-//	0  the first release
-//	1  states are numbered, and targets are sent individually; a node's volume and session
-//	   reports are sent as deltas
-//	2  a storage worker supports cluster format 3
-//	3  a storage worker supports cluster format 4
+// Protocol is the protocol version of this binary, which each end announces in its hello. Release 0.4.0
+// introduced version 3.
 const Protocol = 3
+
+// OldestProtocol is the lowest protocol version that either end accepts from the other.
+const OldestProtocol = 3
 
 // FormatOf returns the highest cluster format that a storage worker with the given protocol version
 // is certain to support.
@@ -66,8 +63,7 @@ type Refused struct {
 type State struct {
 	Stamp
 	// Number counts the states on a connection, starting at 1. A worker that detects a gap closes
-	// the connection, and receives the full state on the next one. Zero means that the control
-	// process does not number its states.
+	// the connection, and receives the full state on the next one.
 	Number      uint64          `json:"number,omitempty"`
 	Node        string          `json:"node"`
 	Index       int             `json:"node_index"` // from 1; also the target port group tag
@@ -87,8 +83,7 @@ type State struct {
 	// State.
 	Volumes map[string]json.RawMessage `json:"volumes,omitempty"`
 	Deleted []string                   `json:"deleted,omitempty"`
-	// Targets holds the targets of sub-machine 3, by IQN, and is sent like Volumes. A control
-	// process with protocol 0 leaves it empty and includes the targets in Storage.
+	// Targets holds the targets of sub-machine 3, by IQN, and is sent like Volumes.
 	Targets        map[string]json.RawMessage `json:"targets,omitempty"`
 	DeletedTargets []string                   `json:"deleted_targets,omitempty"`
 	// Lockspaces is the state of sub-machine 5. It is sent only when it changes.
@@ -210,18 +205,6 @@ func applyRecords(old, other map[string]json.RawMessage, gone []string) map[stri
 	return all
 }
 
-// toProtocol0 converts s to protocol 0, in which the targets are part of Storage.
-func (s State) toProtocol0() (State, error) {
-	s.Number = 0
-	if len(s.Storage) == 0 {
-		return s, nil
-	}
-	var err error
-	s.Storage, err = withKeys(s.Storage, map[string]any{"targets": s.Targets})
-	s.Targets = nil
-	return s, err
-}
-
 // Kill requests that the storage worker close sessions. The initiators may log in again.
 type Kill struct {
 	TSIH uint16 `json:"tsih"`
@@ -236,11 +219,9 @@ type Scrub struct {
 	// comparing one replica with its checksums.
 	Copies bool `json:"copies,omitempty"`
 	// From also compares the replicas, and names the node whose replica is authoritative wherever
-	// they differ. Copies is not set together with From, because a worker that does not know From
-	// could overwrite exactly that replica.
+	// they differ. Copies is not set together with From.
 	From string `json:"from,omitempty"`
-	// Accept starts no verification, but clears the replica's list of unverified blocks. It is sent only
-	// to a worker that reports such blocks, because an earlier release would start a scrub.
+	// Accept starts no verification, but clears the replica's list of unverified blocks.
 	Accept string `json:"accept,omitempty"`
 }
 
@@ -271,7 +252,7 @@ type Report struct {
 	Detail    json.RawMessage `json:"detail,omitempty"`
 
 	// Volumes and Sessions are set by the storage worker, and are sorted by UUID and by TSIH. They
-	// are sent as deltas, or inside Detail to a control process with protocol 0.
+	// are sent as deltas, and only to a control process.
 	Volumes        []VolumeReport  `json:"-"`
 	Sessions       []api.Session   `json:"-"`
 	VolumeChanges  *VolumeChanges  `json:"volume_changes,omitempty"`
@@ -301,32 +282,6 @@ func (l *Lists) Decode(v *VolumeChanges, s *SessionChanges) (vols []VolumeReport
 		return nil, nil, fmt.Errorf("sessions: %w", err)
 	}
 	return vols, sessions, nil
-}
-
-// toProtocol0 converts r to protocol 0, in which the volumes and sessions are part of Detail.
-func (r Report) toProtocol0() (Report, error) {
-	if r.Volumes == nil {
-		return r, nil
-	}
-	var err error
-	r.Detail, err = withKeys(r.Detail, map[string]any{"volumes": r.Volumes, "sessions": r.Sessions})
-	return r, err
-}
-
-// withKeys returns the JSON object with the given keys set.
-func withKeys(object json.RawMessage, keys map[string]any) (json.RawMessage, error) {
-	all := map[string]json.RawMessage{}
-	if err := json.Unmarshal(object, &all); err != nil {
-		return nil, fmt.Errorf("encode message for an older release: %w", err)
-	}
-	for k, v := range keys {
-		b, err := json.Marshal(v)
-		if err != nil {
-			return nil, fmt.Errorf("encode message for an older release: %w", err)
-		}
-		all[k] = b
-	}
-	return json.Marshal(all)
 }
 
 // Request is a worker's request for a change to the FSM. It is resent until it is answered, so it

@@ -54,18 +54,11 @@ type Server struct {
 		sync.Mutex
 		guard    Guard
 		refusals uint64
-		conns    map[*Conn]controlPeer
+		conns    map[*Conn]uint64 // the incarnation of the control process, or 0 before its hello
 		pending  map[uint64]*pending
 		seq      uint64
 		closed   bool
 	}
-}
-
-// controlPeer describes the control process at the other end of a connection. It is zero before the
-// hello.
-type controlPeer struct {
-	incarnation uint64
-	protocol    int
 }
 
 type pending struct {
@@ -100,7 +93,7 @@ func Listen(path string, hello WorkerHello, h Handler, log *zap.Logger) (*Server
 	}
 	hello.Protocol = Protocol
 	s := &Server{hello: hello, h: h, log: log, ln: ln, kick: make(chan struct{}, 1)}
-	s.mu.conns = map[*Conn]controlPeer{}
+	s.mu.conns = map[*Conn]uint64{}
 	s.mu.pending = map[uint64]*pending{}
 	return s, nil
 }
@@ -118,13 +111,13 @@ func (s *Server) Serve(ctx context.Context) {
 		}
 		conn := NewConn(c)
 		s.mu.Lock()
-		s.mu.conns[conn] = controlPeer{}
+		s.mu.conns[conn] = 0
 		s.mu.Unlock()
 		s.wg.Go(func() {
 			err := s.serve(conn)
 			_ = conn.Close()
 			s.mu.Lock()
-			control := s.mu.conns[conn].incarnation
+			control := s.mu.conns[conn]
 			delete(s.mu.conns, conn)
 			s.mu.Unlock()
 			switch {
@@ -157,11 +150,7 @@ func (s *Server) serve(c *Conn) error {
 		}
 		switch t {
 		case TStatus:
-			r, err := s.report().toProtocol0()
-			if err != nil {
-				return err
-			}
-			if err := c.Send(TReport, r); err != nil {
+			if err := c.Send(TReport, s.report()); err != nil {
 				return err
 			}
 			continue
@@ -184,12 +173,12 @@ func (s *Server) serve(c *Conn) error {
 				return err
 			}
 			s.mu.Lock()
-			err := s.mu.guard.Hello(h.Incarnation)
+			err := s.acceptHello(h)
 			if err == nil {
 				me = h.Incarnation
-				s.mu.conns[c] = controlPeer{me, h.Protocol}
+				s.mu.conns[c] = me
 				for o, x := range s.mu.conns {
-					if o != c && x.incarnation != 0 && x.incarnation <= me {
+					if o != c && x != 0 && x <= me {
 						_ = o.Close() // an older control process, or this one's earlier connection
 					}
 				}
@@ -233,6 +222,19 @@ func (s *Server) serve(c *Conn) error {
 	}
 }
 
+// acceptHello returns an error if the worker must not follow a control process. The caller holds s.mu.
+func (s *Server) acceptHello(h ControlHello) error {
+	if h.Protocol >= OldestProtocol {
+		return s.mu.guard.Hello(h.Incarnation)
+	}
+	// An operator has returned to the older release. A worker that has never had a state serves
+	// nothing, so it exits, and that control process then starts its own worker.
+	if s.mu.guard.Highest() == (Stamp{}) {
+		s.h.OnShutdown()
+	}
+	return fmt.Errorf("the control process has protocol version %d, but this worker needs %d", h.Protocol, OldestProtocol)
+}
+
 func (s *Server) handleFrame(me uint64, t Type, body func(any) error, last *State) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -246,7 +248,7 @@ func (s *Server) handleFrame(me uint64, t Type, body func(any) error, last *Stat
 		if err := body(&st); err != nil {
 			return err
 		}
-		if st.Number != 0 && st.Number != last.Number+1 {
+		if st.Number != last.Number+1 {
 			return fmt.Errorf("received state update %d after update %d: the updates in between are missing", st.Number,
 				last.Number)
 		}
@@ -315,7 +317,7 @@ func (s *Server) Request(ctx context.Context, kind string, body any) (Reply, err
 	s.mu.pending[p.req.Seq] = p
 	var to []*Conn
 	for c, x := range s.mu.conns {
-		if x.incarnation != 0 && s.mu.guard.Accepts(x.incarnation) {
+		if x != 0 && s.mu.guard.Accepts(x) {
 			to = append(to, c)
 			p.sent = true
 		}
@@ -374,15 +376,15 @@ func (s *Server) reports(ctx context.Context) {
 		s.mu.Lock()
 		to := maps.Clone(s.mu.conns)
 		s.mu.Unlock()
-		maps.DeleteFunc(told, func(c *Conn, _ *Lists) bool { return to[c].incarnation == 0 })
+		maps.DeleteFunc(told, func(c *Conn, _ *Lists) bool { return to[c] == 0 })
 		for c, x := range to {
-			if x.incarnation == 0 {
+			if x == 0 {
 				continue
 			}
 			if told[c] == nil {
 				told[c] = NewLists()
 			}
-			if err := c.sendReport(r, x.protocol, told[c]); err != nil {
+			if err := c.sendReport(r, told[c]); err != nil {
 				s.log.Debug("cannot send a report to the control process", zap.Error(err))
 				_ = c.Close()
 			}
@@ -390,15 +392,8 @@ func (s *Server) reports(ctx context.Context) {
 	}
 }
 
-// sendReport sends a report in the protocol version of the control process at the other end.
-func (c *Conn) sendReport(r Report, protocol int, told *Lists) error {
-	if protocol < 1 {
-		old, err := r.toProtocol0()
-		if err != nil {
-			return err
-		}
-		return c.Send(TReport, old)
-	}
+// sendReport sends a report, with its lists as deltas against told.
+func (c *Conn) sendReport(r Report, told *Lists) error {
 	if r.Volumes != nil {
 		r.VolumeChanges, r.SessionChanges = told.Encode(r.Volumes, r.Sessions)
 	}

@@ -2,14 +2,12 @@ package supervisor
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -17,7 +15,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
@@ -186,6 +183,9 @@ func (w *Workers) connect(ctx context.Context, k ipc.Kind, log *zap.Logger) (*ip
 	late := time.After(5 * time.Second)
 	for {
 		c, err := ipc.Connect(ctx, ipc.Socket(w.RunDir, k), w.Hello)
+		if errors.Is(err, ipc.ErrTooOld) { // the worker did not respond to CheckRunning
+			return nil, tooOld([]string{string(k)})
+		}
 		if err == nil || errors.Is(err, ipc.ErrRefused) {
 			return c, err
 		}
@@ -330,11 +330,10 @@ func (w *Workers) serveConn(ctx context.Context, kind Kind, c *ipc.Control) erro
 
 func (w *Workers) push(ctx context.Context, sections ipc.Section, c *ipc.Control) {
 	var sentState, sentLease uint64
-	safe := safeLineages{}
 	for {
 		st, sg, sn := w.state.get()
 		if sg != 0 && sg != sentState {
-			if w.stopIfOutdated(ctx, c, st, safe) || c.State(st.Only(sections)) != nil {
+			if c.State(st.Only(sections)) != nil {
 				return
 			}
 			sentState = sg
@@ -378,17 +377,9 @@ func (w *Workers) Storage() (d ipc.StorageDetail, ok bool) {
 	if !r.Connected || len(r.Detail) == 0 || r.detail == nil {
 		return d, false
 	}
-	r.detail.once.Do(func() {
-		d := &r.detail.storage
-		r.detail.err = json.Unmarshal(r.Detail, d)
-		// Only a worker with protocol 0 sends volumes and sessions in Detail.
-		ipc.LeasesLeft(d.Volumes, r.At)
-		slices.SortFunc(d.Sessions, func(a, b api.Session) int { return cmp.Compare(a.TSIH, b.TSIH) })
-	})
+	r.detail.once.Do(func() { r.detail.err = json.Unmarshal(r.Detail, &r.detail.storage) })
 	d = r.detail.storage
-	if r.VolumeChanges != nil {
-		d.Volumes, d.Sessions = r.Volumes, r.Sessions
-	}
+	d.Volumes, d.Sessions = r.Volumes, r.Sessions
 	return d, r.detail.err == nil
 }
 

@@ -144,11 +144,10 @@ func (m *maintenance) movePrimaries(ctx context.Context) {
 		return
 	}
 	t := newTopology(p)
-	fixed, lostPortals := t.keepPortalsInDrain(t.drained)
 	for _, v := range t.volumes {
 		c := &v.Config
 		var to []string
-		if t.drained(c.Primary) && t.serving(c.Primary) && len(lostPortals) == 0 {
+		if t.drained(c.Primary) && t.serving(c.Primary) {
 			to, _ = t.destinations(v)
 		}
 		switch f := before[v.Name]; {
@@ -156,9 +155,6 @@ func (m *maintenance) movePrimaries(ctx context.Context) {
 		case len(to) > 0 && m.Clock.Now() < f.retry:
 			failed[v.Name] = f
 		case len(to) > 0:
-			if node := fixed[c.UUID]; node != "" {
-				to = []string{node}
-			}
 			node, err := m.volumes.StartHandover(ctx, v, to)
 			if err != nil {
 				m.Log.Warn("cannot move a volume from a drained node", zap.String("volume", v.Name), zap.Error(err))

@@ -12,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -43,9 +42,6 @@ func (m *maintenance) locksOn(ctx context.Context, p *status.View, node string) 
 	}
 	if node == p.Node {
 		return m.localLocks(ctx)
-	}
-	if p.Format < setting.Format {
-		return unknownLocks(node, fmt.Errorf("cluster format %d is required", setting.Format))
 	}
 	peer, err := m.Peer(node)
 	if err != nil {

@@ -82,9 +82,6 @@ func quorumObstacles(p *status.View, nodes []api.Node, node string) (out []api.O
 
 // volumeObstacles returns the volumes that depend on a node.
 func volumeObstacles(t *topology, node string) (out []api.Obstacle) {
-	if t.primaries[node] > 0 {
-		_, out = t.keepPortalsInDrain(func(n string) bool { return n == node || t.drained(n) })
-	}
 	for _, v := range t.volumes {
 		if b := t.minimumObstacle(v, node); b != nil {
 			out = append(out, *b)

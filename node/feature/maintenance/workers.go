@@ -32,11 +32,6 @@ func (m *maintenance) restartView(ctx context.Context) (*status.View, []api.Obst
 	if err != nil {
 		return nil, nil, err
 	}
-	if p.Format < status.FormatWithOldWorkers {
-		return nil, nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"the cluster uses format %d, but format %d is required for restarting workers", p.Format,
-			status.FormatWithOldWorkers)
-	}
 	found := unsettled(p)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -231,29 +226,21 @@ func planRestart(t *topology, node string, old []string, allowPause bool) (moves
 			moves = append(moves, v)
 		case !t.paths.InUse(v):
 		case len(t.peers(v, node)) > 0: // the volume would fail over, and not return
-			if b.Kind == api.ObstacleLastPath && v.Disk == nil && t.portalUsers()[node] != "" {
-				b.Next += "; or log it out until all workers are restarted"
-			}
 			found = append(found, b)
 		case !allowPause:
 			b.Why, b.Next = b.Why+", so its I/O would pause", restartCommand+" --allow-pause"
 			found = append(found, b)
 		}
 	}
-	_, lostPortals := t.keepPortals(moves)
-	return moves, append(found, lostPortals...)
+	return moves, found
 }
 
 // handOver moves the primaries of volumes to other nodes, and waits until those nodes serve them.
 func (m *maintenance) handOver(ctx context.Context, t *topology, moves []*storage.Volume) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTime)
 	defer cancel()
-	fixed, _ := t.keepPortals(moves)
 	for _, v := range moves {
 		nodes, _ := t.destinations(v)
-		if node := fixed[v.Config.UUID]; node != "" {
-			nodes = []string{node}
-		}
 		to, err := m.volumes.StartHandover(ctx, v, nodes)
 		if err != nil {
 			return fmt.Errorf("hand over volume %s: %w", v.Name, err)
