@@ -5,7 +5,7 @@ package ipc
 const CloneFilled = "clone.filled"
 
 // CloneReport is the progress of a replica that copies the snapshot from which its volume was
-// created. It is reported since cluster format 3.
+// created.
 type CloneReport struct {
 	Done int64 `json:"done,omitempty"` // bytes, including holes
 	// Error is why the last attempt failed. The worker keeps trying.

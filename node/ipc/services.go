@@ -12,8 +12,7 @@ type ServiceReportBody struct {
 }
 
 // ServiceDatabase is the request with which the services worker records a database before its
-// server starts. The body is a service.RecordDatabase, whose node the leader fills in. It is sent
-// since service.FormatWithDatabases.
+// server starts. The body is a service.RecordDatabase, whose node the leader fills in.
 const ServiceDatabase = "service.database"
 
 // ServiceSpace is the part of the services worker's report from which control exports metrics.
@@ -30,7 +29,7 @@ type FilesystemSpace struct {
 	Free      int64  `json:"free"`
 }
 
-// ServiceAttempts is a part of the services worker's report that the leader gets since cluster format 4.
+// ServiceAttempts is a part of the services worker's report that the leader gets.
 type ServiceAttempts struct {
 	// FailedAttempts counts, by service, the checks and stops that have failed since the service was started.
 	FailedAttempts map[string]int `json:"failed_attempts,omitempty"`

@@ -15,7 +15,7 @@ const (
 	RollbackEnd    = "snapshot.rollback-end"
 )
 
-// SnapshotReport describes the snapshots of one replica. It is reported since cluster format 3.
+// SnapshotReport describes the snapshots of one replica.
 type SnapshotReport struct {
 	// Used is the disk space of all snapshots, in bytes.
 	Used int64 `json:"used"`
@@ -23,7 +23,7 @@ type SnapshotReport struct {
 	Reclaiming bool           `json:"reclaiming,omitempty"`
 	List       []SnapshotCopy `json:"list,omitempty"`
 	// Layout shows what an eviction would free. It is set only while Used exceeds the quota, and may be
-	// older than List. Older workers never set it, and older leaders ignore it.
+	// older than List.
 	Layout snap.Layout `json:"layout,omitzero"`
 	// Copy is the progress of copying a snapshot from another replica.
 	Copy SnapshotProgress `json:"copy,omitzero"`
@@ -31,7 +31,6 @@ type SnapshotReport struct {
 	Rollback SnapshotProgress `json:"rollback,omitzero"`
 	// ScrubRequests counts the requests for a scrub or verification since the replica was opened.
 	// Scrubbing is set until the last one ends, and ScrubComplete if it then covered every snapshot.
-	// All three are reported since cluster format 4.
 	ScrubRequests uint64 `json:"scrub_requests,omitempty"`
 	Scrubbing     bool   `json:"scrubbing,omitempty"`
 	ScrubComplete bool   `json:"scrub_complete,omitempty"`
@@ -53,7 +52,7 @@ type SnapshotCopy struct {
 	// Differs is set if a verification has found other contents on another replica, and no majority.
 	Differs bool `json:"differs,omitempty"`
 	// Repaired is set if this replica was repaired after the snapshot was taken, so that an earlier
-	// backup of the snapshot may be wrong. Older workers never set it, and older leaders ignore it.
+	// backup of the snapshot may be wrong.
 	Repaired bool `json:"repaired,omitempty"`
 }
 

@@ -35,8 +35,7 @@ type VolumeReport struct {
 	Error string `json:"error,omitempty"`
 	// Lost is true if this node cannot reach the disks of a volume that another node could serve.
 	Lost bool `json:"lost,omitempty"`
-	// NoSpace is the Unix time at which a host's write last failed because the disk was full, or 0. It
-	// is reported since cluster format 4.
+	// NoSpace is the Unix time at which a host's write last failed because the disk was full, or 0.
 	NoSpace int64 `json:"no_space,omitempty"`
 	// Checks holds the replica's checksum statistics, or nil if it has no checksums. The numbers
 	// are coarse, so that they do not change with every command.
@@ -45,28 +44,25 @@ type VolumeReport struct {
 	// which needs no thread per command, or "threads".
 	Engine string `json:"engine,omitempty"`
 	// PageCache is the reason why the backing store uses the page cache although direct I/O is
-	// configured. It is reported since cluster format 3.
+	// configured.
 	PageCache string `json:"page_cache,omitempty"`
-	// Reserve is the result of the last adjustment of the replica's reserved disk space. It is
-	// reported since cluster format 4.
+	// Reserve is the result of the last adjustment of the replica's reserved disk space.
 	Reserve ReserveReport `json:"reserve,omitzero"`
 	// Draining is set while commands of a session that has lost its access may still be in the
-	// backend. It is reported since cluster format 3.
+	// backend.
 	Draining bool `json:"draining,omitempty"`
-	// Unfilled is set if the replica was created for a resync that has not finished yet. It is
-	// reported since cluster format 4.
+	// Unfilled is set if the replica was created for a resync that has not finished yet.
 	Unfilled bool `json:"unfilled,omitempty"`
 	// Replica is set for volumes with several replicas.
 	Replica *replica.State `json:"replica,omitempty"`
-	// Failover describes how this node last replaced another primary. It is reported since cluster
-	// format 3.
+	// Failover describes how this node last replaced another primary.
 	Failover Failover `json:"failover,omitzero"`
 	// Snapshots is nil if the replica has no snapshots and is not working on any.
 	Snapshots *SnapshotReport `json:"snapshots,omitempty"`
 	// Clone is set while the replica copies the snapshot from which its volume was created.
 	Clone *CloneReport `json:"clone,omitempty"`
 	// Allocated is the disk space of the replica without its snapshots, in bytes and rounded up, or 0 if
-	// it is unknown. The control process sets it, since cluster format 4.
+	// it is unknown. The control process sets it.
 	Allocated int64 `json:"allocated,omitempty"`
 	// LeaseLeft is the time that remained of the volume's lease when the control process received
 	// the report. The worker does not set it.
@@ -99,8 +95,7 @@ func LeasesLeft(vols []VolumeReport, now env.Boot) {
 // StatsQuery is the body of a TStats request to the storage worker.
 type StatsQuery struct {
 	// ByVolume requests only the counters of the volumes that have had reads or writes. Each entry
-	// of api.NodeStats.LUNs then has only a UUID and the sum of that volume's LUNs. A worker of an
-	// earlier release ignores the field.
+	// of api.NodeStats.LUNs then has only a UUID and the sum of that volume's LUNs.
 	ByVolume bool `json:"by_volume,omitempty"`
 }
 
@@ -114,7 +109,7 @@ type CutAcked struct {
 	Victim  string   `json:"victim"`
 	Epoch   uint64   `json:"epoch"`   // of the eviction
 	Volumes []string `json:"volumes"` // uuids
-	// Initiators lists the revoked names. Older workers omit it, and revoke only the node's own name.
+	// Initiators lists the revoked names.
 	Initiators []string `json:"initiators,omitempty"`
 }
 

@@ -23,11 +23,11 @@ const (
 	VolumeGiven = "volume.given"
 	// {uuid, epoch, size}: the backing store of a volume served here has grown
 	VolumeGrown        = "volume.grown"
-	VolumeWriteThrough = "volume.write-through" // {uuid, epoch}: the primary has storage.cache = "sync"; since cluster format 3
-	// {uuid, epoch, size, label}: an in-sync replica is newer than its record; since cluster format 4
+	VolumeWriteThrough = "volume.write-through" // {uuid, epoch}: the primary has storage.cache = "sync"
+	// {uuid, epoch, size, label}: an in-sync replica is newer than its record
 	VolumeNewer = "volume.newer"
 	// {uuid, epoch, settled, end}: these hosts need no report of the write loss of that epoch, which
-	// ends if end is set; since cluster format 4
+	// ends if end is set
 	VolumeSettled = "volume.settled"
 )
 
@@ -38,7 +38,7 @@ type AgesRequest struct {
 }
 
 // VolumeRequest is the body of the requests above. For a volume with several replicas, the worker
-// reports its replica.State separately, as "replica" in the volume's entry in Report.Detail.
+// reports its replica.State separately, in its VolumeReport.
 type VolumeRequest struct {
 	UUID    string          `json:"uuid"`
 	Epoch   uint64          `json:"epoch,omitempty"` // epoch of the record that the worker has seen
@@ -48,9 +48,9 @@ type VolumeRequest struct {
 	// Label is the state in the label file of the replica.
 	Label *storage.LabelState `json:"label,omitempty"`
 	// Isolated means that the replica seems to be cut off from the replication network, so the leader
-	// may refuse the change for the sake of the other replicas. Since FormatWithIsolation.
+	// may refuse the change for the sake of the other replicas.
 	Isolated bool `json:"isolated,omitempty"`
-	// LostWrites, Settled and End concern the volume's storage.WriteLoss. Since storage.FormatWithWriteLoss.
+	// LostWrites, Settled and End concern the volume's storage.WriteLoss.
 	LostWrites bool     `json:"lost_writes,omitempty"`
 	Settled    []string `json:"settled,omitempty"`
 	End        bool     `json:"end,omitempty"`

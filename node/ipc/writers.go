@@ -4,5 +4,5 @@ package ipc
 const WritersFeature = "writers"
 
 // WritersReport maps the UUID of each volume to which several logged-in initiators have written to their
-// sorted names. Workers send it from cluster format 4.
+// sorted names.
 type WritersReport map[string][]string

@@ -18,7 +18,7 @@ type Source interface {
 	block.Device
 	// Changed returns, in order, ranges within [off, off+n) that include every block in which this
 	// snapshot differs from the snapshot since, which may be older or newer. A snapshot counts as
-	// zeroes beyond its size. Extent.Mapped has no meaning in the result. From cluster format 4 on,
+	// zeroes beyond its size. Extent.Mapped has no meaning in the result. The argument
 	// since may be snap.Current.
 	Changed(ctx context.Context, since uint64, off, n int64) ([]block.Extent, error)
 }
