@@ -2,9 +2,9 @@ package verbs
 
 import (
 	"context"
-	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,9 +32,11 @@ NODE. For each node, the command hands the node's volumes over to other nodes,
 restarts the workers, and waits until every replica is in sync again. Services
 keep running.
 
-The command stops at the first problem, and you can repeat it. It does not
-restart the workers of a node that holds cluster locks or has a GFS2 filesystem
-mounted, or that is an initiator's only path to a replicated volume.`
+Each worker restarts on its own. Cluster locks and GFS2 mounts keep only the
+locks worker of a node. The storage worker is kept if it is an initiator's only
+path to a replicated volume. The command continues with the other workers and
+nodes, and finally lists the remaining old workers with their remedies. You can
+repeat it at any time.`
 	c.Example = "  clusteradm upgrade restart-workers\n  clusteradm upgrade restart-workers n2 --allow-pause"
 	c.Flags().BoolVar(&q.AllowPause, "allow-pause", false, "accept a short pause in the I/O of volumes that have one replica")
 	c.Flags().DurationVar(&wait, "wait", 30*time.Minute, "maximum time to wait for the replicas after each node")
@@ -42,45 +44,87 @@ mounted, or that is an initiator's only path to a replicated volume.`
 	return c
 }
 
-// restartWorkers restarts the old workers of the given nodes, or of all nodes if none is given.
+// restartWorkers restarts the old workers of the given nodes, or of all nodes if none is given. It
+// continues after a node on which a worker must be kept, and stops if the cluster is not healthy.
 func (a *app) restartWorkers(ctx context.Context, nodes []string, q api.WorkerRestart, wait time.Duration) error {
-	nodes = slices.Clone(nodes)
-	all, done := len(nodes) == 0, []string{}
+	all := len(nodes) == 0
+	var tried, done []string
+	var refusals []*api.Error
 	for {
-		st, err := awaitObstacles(ctx, a, api.PathOldWorkers, wait, restartObstacles)
+		st, err := a.awaitRestart(ctx, wait, done)
 		if err != nil {
-			return err
-		}
-		if found := restartObstacles(st); len(found) > 0 {
-			code := api.CodeRefused
-			if found[0].Temporary {
-				code = api.CodeTimeout
-			}
-			return api.Errorf(code, found[0].Next, "the restart of the workers cannot continue: %s", found[0].Why)
-		}
-		if i := slices.IndexFunc(st.Nodes, func(n string) bool { return slices.Contains(done, n) }); i >= 0 {
-			return api.Errorf(api.CodeConflict, "clusteradm upgrade status", "%s still runs old workers after their restart",
-				st.Nodes[i])
+			return withRefusals(err, refusals)
 		}
 		if all {
 			nodes = st.Nodes
 		}
-		if len(nodes) == 0 {
-			text := "no node runs old workers"
-			if len(st.Nodes) > 0 {
-				text = fmt.Sprintf("old workers remain on %s", join(st.Nodes))
-			}
-			return a.printDone(api.Done{Message: clean(text)}, "")
+		i := slices.IndexFunc(nodes, func(n string) bool { return !slices.Contains(tried, n) })
+		switch {
+		case i >= 0:
+		case len(refusals) > 0:
+			return remainingWorkers(refusals)
+		case len(st.Nodes) > 0:
+			return a.printDone(api.Done{Message: clean("old workers remain on " + join(st.Nodes))}, "")
+		default:
+			return a.printDone(api.Done{Message: "no node runs old workers"}, "")
 		}
 		rctx, cancel := context.WithTimeout(ctx, max(a.timeout, workerRestartTime))
-		d, err := post[api.Done](rctx, a, api.PathOldWorkers+"/"+url.PathEscape(nodes[0]), q)
+		d, err := post[api.Done](rctx, a, api.PathOldWorkers+"/"+url.PathEscape(nodes[i]), q)
 		cancel()
-		if err != nil {
-			return err
+		tried = append(tried, nodes[i])
+		switch {
+		case err == nil:
+			a.progressNote(d.Message)
+			done = append(done, nodes[i])
+		case api.AsError(err).Code == api.CodeRefused:
+			a.progressNote("old workers remain on " + nodes[i])
+			refusals = append(refusals, api.AsError(err))
+		default:
+			return withRefusals(err, refusals)
 		}
-		a.progressNote(d.Message)
-		done, nodes = append(done, nodes[0]), nodes[1:]
 	}
+}
+
+// awaitRestart waits until the workers of the next node may restart. It returns an error if one of the
+// nodes in done still runs old workers.
+func (a *app) awaitRestart(ctx context.Context, wait time.Duration, done []string) (api.OldWorkers, error) {
+	st, err := awaitObstacles(ctx, a, api.PathOldWorkers, wait, restartObstacles)
+	if err != nil {
+		return st, err
+	}
+	if found := restartObstacles(st); len(found) > 0 {
+		code := api.CodeRefused
+		if found[0].Temporary {
+			code = api.CodeTimeout
+		}
+		return st, api.Errorf(code, found[0].Next, "the restart of the workers cannot continue: %s", found[0].Why)
+	}
+	if i := slices.IndexFunc(st.Nodes, func(n string) bool { return slices.Contains(done, n) }); i >= 0 {
+		return st, api.Errorf(api.CodeConflict, "clusteradm upgrade status", "%s still runs old workers after their restart",
+			st.Nodes[i])
+	}
+	return st, nil
+}
+
+// remainingWorkers returns the error of a run that has reached every node.
+func remainingWorkers(refusals []*api.Error) error {
+	if len(refusals) == 1 {
+		return refusals[0]
+	}
+	return withRefusals(api.Errorf(api.CodeRefused, "clusteradm upgrade restart-workers, after you have removed the obstacles",
+		"old workers remain on %d nodes", len(refusals)), refusals)
+}
+
+// withRefusals appends the refusals of nodes and their remedies to the message of err.
+func withRefusals(err error, refusals []*api.Error) error {
+	if len(refusals) == 0 {
+		return err
+	}
+	e := *api.AsError(err)
+	for _, r := range refusals {
+		e.Message += "\n" + strings.TrimSuffix(r.Message+"\n  next: "+r.Next, "\n  next: ")
+	}
+	return &e
 }
 
 // restartObstacles returns the obstacles that need an operator if there are any, because waiting

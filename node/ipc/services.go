@@ -29,7 +29,7 @@ type FilesystemSpace struct {
 	Free      int64  `json:"free"`
 }
 
-// ServiceAttempts is a part of the services worker's report that the leader gets.
+// ServiceAttempts is a part of the services worker's report that control passes on to the leader.
 type ServiceAttempts struct {
 	// FailedAttempts counts, by service, the checks and stops that have failed since the service was started.
 	FailedAttempts map[string]int `json:"failed_attempts,omitempty"`

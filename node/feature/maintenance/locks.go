@@ -102,7 +102,7 @@ func (m *maintenance) leaveLockspaces(ctx context.Context) error {
 		}
 		if m.Clock.Now() > end {
 			return api.Errorf(api.CodeRefused, "clusteradm lock spaces",
-				"cannot restart the locks worker on %s: lockspace %s is in use there", m.Self().Node, spaces[0])
+				"lockspace %s is in use on %s", spaces[0], m.Self().Node)
 		}
 		if err := m.Clock.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return err

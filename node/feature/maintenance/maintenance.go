@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // These paths are used between nodes. The receiving node handles the request itself.
@@ -50,6 +51,10 @@ func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 
 var routeHeldLocks = httpapi.NodeRoute[api.None, api.List[api.Obstacle]]("GET", pathHeldLocks, api.ForMembers)
 
+// routeRestartWorker restarts one old worker of the receiving node.
+var routeRestartWorker = httpapi.NodeRoute[api.ByName, api.Done]("POST", pathRestartWorkers+"/{name}", api.ForMembers)
+
+// routeRestartWorkers restarts all of them. It is the only such route that release 0.4.0 sends and serves.
 var routeRestartWorkers = httpapi.NodeRoute[api.None, api.Done]("POST", pathRestartWorkers, api.ForMembers)
 
 func (m *maintenance) routes(mux *httpapi.Router) {
@@ -61,7 +66,10 @@ func (m *maintenance) routes(mux *httpapi.Router) {
 		return api.List[api.Obstacle]{Items: m.localLocks(ctx)}, nil
 	})
 	httpapi.Direct(mux, routeRestartWorkers, func(ctx context.Context, _ api.Principal, _ api.None) (api.Done, error) {
-		return api.Done{APIVersion: api.Version}, m.restartLocalWorkers(ctx)
+		return api.Done{APIVersion: api.Version}, m.restartLocalWorkers(ctx, restartOrder...)
+	})
+	httpapi.Direct(mux, routeRestartWorker, func(ctx context.Context, _ api.Principal, q api.ByName) (api.Done, error) {
+		return api.Done{APIVersion: api.Version}, m.restartLocalWorkers(ctx, ipc.Kind(q.Name))
 	})
 }
 

@@ -3,6 +3,7 @@ package maintenance
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -128,9 +130,49 @@ func TestObstaclesToRestartingWorkers(t *testing.T) {
 	} {
 		p := threeNodes()
 		c.change(p)
-		moves, found := planRestart(withLUN(p), "n1", []string{"storage", "locks"}, c.allowPause)
-		if found = append(unsettled(p), found...); len(moves) != c.moves || !slices.Equal(kinds(found), c.want) {
+		r := restartOfN1(c.allowPause, "storage", "locks")
+		moves := r.plan(withLUN(p))
+		if found := append(unsettled(p), r.kept...); len(moves) != c.moves || !slices.Equal(kinds(found), c.want) {
 			t.Errorf("%s: got %d moves and %+v, want %d and %v", name, len(moves), found, c.moves, c.want)
+		}
+	}
+}
+
+func restartOfN1(allowPause bool, old ...string) *restart {
+	return newRestart(&api.Node{Name: "n1", Format: machines.Format, OldWorkers: old}, allowPause)
+}
+
+func TestAnObstacleKeepsOnlyItsWorker(t *testing.T) {
+	t.Parallel()
+	shared := func(p *status.View) {
+		p.Storage.Volumes["u"].LV = "lv"
+		p.Members.Members["n2"].Roles.Storage, p.Members.Members["n2"].Roles.Host = true, true
+	}
+	for name, c := range map[string]struct {
+		change    func(*status.View)
+		old, free string
+		moves     int
+		together  bool
+	}{
+		"a mount":                          {n1Mounts, "storage locks", "storage", 1, false},
+		"a mount on an older node":         {n1Mounts, "storage locks", "", 0, true},
+		"no obstacle on an older node":     {unchanged, "storage locks", "storage locks", 1, true},
+		"the only path":                    {singlePath, "storage locks", "locks", 0, false},
+		"a mount and the only path":        {func(p *status.View) { n1Mounts(p); singlePath(p) }, "storage locks", "", 0, false},
+		"an old services worker":           {unchanged, "services storage locks", "storage locks", 1, false},
+		"only the locks worker is old":     {unchanged, "locks", "locks", 0, false},
+		"a shared volume holds a lock":     {shared, "locks", "locks", 1, false},
+		"a mount next to a shared volume":  {func(p *status.View) { n1Mounts(p); shared(p) }, "locks", "", 0, false},
+		"a mount, with a new locks worker": {n1Mounts, "storage", "storage", 1, true},
+	} {
+		p := threeNodes()
+		c.change(p)
+		old := strings.Fields(c.old)
+		r := restartOfN1(false, old...)
+		r.together = c.together
+		moves := r.plan(withLUN(p))
+		if strings.Join(r.free, " ") != c.free || len(r.free)+len(r.kept) != len(old) || len(moves) != c.moves {
+			t.Errorf("%s: got %+v and %d moves, want %q and %d", name, r, len(moves), c.free, c.moves)
 		}
 	}
 }
@@ -160,7 +202,7 @@ func TestRestartIsRefusedIfAVolumeReturns(t *testing.T) {
 		config.Primary, config.Preferred = c.primary, c.preferred
 		var m maintenance
 		m.View = func(context.Context) status.View { return *p }
-		if err := m.recheck(t.Context(), "n1", []string{"storage"}, false); (err != nil) != c.refused {
+		if err := m.recheck(t.Context(), restartOfN1(false, "storage")); (err != nil) != c.refused {
 			t.Errorf("%+v: got %v", c, err)
 		}
 	}

@@ -95,10 +95,9 @@ func (m *maintenance) showOldWorkers(ctx context.Context, _ api.Principal, _ api
 	return out, nil
 }
 
-// restartWorkers restarts the old workers of one node. It changes nothing until all checks have
-// passed.
+// restartWorkers restarts each old worker of one node that has no obstacle. It returns an error with
+// CodeRefused if an old worker remains, even if it has restarted the others.
 func (m *maintenance) restartWorkers(ctx context.Context, _ api.Principal, req api.Named[api.WorkerRestart]) (api.Done, error) {
-	q := req.Body
 	node := req.Name
 	if !m.restarting.TryLock() {
 		return api.Done{}, api.Errorf(api.CodeConflict, restartCommand, "another restart of workers is in progress")
@@ -114,47 +113,56 @@ func (m *maintenance) restartWorkers(ctx context.Context, _ api.Principal, req a
 		return api.Done{}, nodeNotFound(node)
 	}
 	if len(found) > 0 {
-		return api.Done{}, refusal(api.CodeConflict, node, found[0])
+		return api.Done{}, api.Errorf(api.CodeConflict, found[0].Next, "cannot restart the workers on %s: %s", node, found[0].Why)
 	}
-	old := nodes[i].OldWorkers
-	if len(old) == 0 {
+	if len(nodes[i].OldWorkers) == 0 {
 		return api.Done{APIVersion: api.Version, Message: node + " runs no old workers"}, nil
 	}
-	t := newTopology(p)
-	moves, found := planRestart(t, node, old, q.AllowPause)
-	if len(found) == 0 && slices.Contains(old, string(ipc.Locks)) && !slices.ContainsFunc(moves, (*storage.Volume).Reaches) {
-		found = m.locksOn(ctx, p, node) // a shared volume holds a lock until it has moved
+	var rebalance policy.Rebalance
+	m.Cluster().Read(func(v machines.View) { rebalance, err = policy.RebalanceIn(v) })
+	if err != nil {
+		return api.Done{}, err
 	}
-	if slices.Contains(old, string(ipc.Storage)) {
-		var rebalance policy.Rebalance
-		m.Cluster().Read(func(v machines.View) { rebalance, err = policy.RebalanceIn(v) })
-		if err != nil {
-			return api.Done{}, err
-		}
-		found = append(found, rebalanceObstacles(rebalance.Moves, node)...)
+	r, t := newRestart(&nodes[i], req.Body.AllowPause), newTopology(p)
+	r.keep(ipc.Storage, rebalanceObstacles(rebalance.Moves, node))
+	moves := r.plan(t)
+	// A shared volume holds a lock until it has moved. After such a move, the node checks its own locks.
+	if r.restarts(ipc.Locks) && !slices.ContainsFunc(moves, (*storage.Volume).Reaches) {
+		r.keep(ipc.Locks, m.locksOn(ctx, p, node))
 	}
-	if len(found) > 0 {
-		return api.Done{}, refusal(api.CodeRefused, node, found[0])
+	if len(r.free) == 0 {
+		return api.Done{}, r.refusal("")
 	}
+	return m.runRestart(ctx, t, r, moves)
+}
 
+// runRestart hands over the volumes in moves, and then restarts the workers that are still free.
+func (m *maintenance) runRestart(ctx context.Context, t *topology, r *restart, moves []*storage.Volume) (api.Done, error) {
 	defer func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.lastRestart = m.Clock.Now()
 	}()
-	if err = m.handOver(ctx, t, moves); err == nil {
-		err = m.recheck(ctx, node, old, q.AllowPause)
+	err := m.handOver(ctx, t, moves)
+	if err == nil {
+		err = m.recheck(ctx, r)
 	}
 	if err == nil {
-		err = m.restartOn(ctx, node)
+		err = m.restartFree(ctx, r)
 	}
-	notes := m.restorePins(context.WithoutCancel(ctx), moves, node)
+	notes := m.restorePins(context.WithoutCancel(ctx), moves, r.node)
 	if err != nil {
 		e := api.AsError(err)
 		return api.Done{}, api.Errorf(e.Code, e.Next, "%s%s", e.Message, notes)
 	}
-	text := "restarted the old workers on " + node + ": " + strings.Join(old, ", ") + notes
-	m.Event("upgrade", text, map[string]any{"node": node})
+	text := strings.TrimPrefix(notes, "; ")
+	if len(r.free) > 0 {
+		text = "restarted the old workers on " + r.node + ": " + strings.Join(r.free, ", ") + notes
+		m.Event("upgrade", text, map[string]any{"node": r.node})
+	}
+	if len(r.kept) > 0 {
+		return api.Done{}, r.refusal(text)
+	}
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
 }
 
@@ -171,68 +179,25 @@ func rebalanceObstacles(moves []api.Move, node string) []api.Obstacle {
 	return nil
 }
 
-// recheck returns an error if the restart on a node has become unsafe during the handovers, because
-// a volume has moved to the node or is about to.
-func (m *maintenance) recheck(ctx context.Context, node string, old []string, allowPause bool) error {
+// recheck keeps the workers for which an obstacle has appeared during the handovers. It returns an
+// error if a volume has moved to the node or is about to.
+func (m *maintenance) recheck(ctx context.Context, r *restart) error {
 	p, err := m.leaderView(ctx)
 	if err != nil {
 		return err
 	}
 	t := newTopology(p)
-	moves, found := planRestart(t, node, old, allowPause)
-	if len(found) > 0 {
-		return refusal(api.CodeRefused, node, found[0])
-	}
+	moves := r.plan(t)
 	for _, v := range t.volumes {
-		if c := &v.Config; c.Preferred == node && c.Primary != node && slices.Contains(old, string(ipc.Storage)) {
+		if c := &v.Config; c.Preferred == r.node && c.Primary != r.node && r.restarts(ipc.Storage) {
 			moves = append(moves, v)
 		}
 	}
 	if len(moves) > 0 {
 		return api.Errorf(api.CodeConflict, restartCommand,
-			"cannot restart the workers on %s: volume %s was handed over to the node in the meantime", node, moves[0].Name)
+			"cannot restart the workers on %s: volume %s was handed over to the node in the meantime", r.node, moves[0].Name)
 	}
 	return nil
-}
-
-func refusal(code api.Code, node string, b api.Obstacle) error {
-	return api.Errorf(code, b.Next, "cannot restart the workers on %s: %s", node, b.Why)
-}
-
-// planRestart returns the volumes to hand over before the old workers of a node restart, and the
-// obstacles to that restart.
-func planRestart(t *topology, node string, old []string, allowPause bool) (moves []*storage.Volume, found []api.Obstacle) {
-	if slices.Contains(old, string(ipc.Services)) { // only the longer lease of a restart covers the gap
-		found = append(found, api.Obstacle{Kind: api.ObstacleService, Name: node,
-			Why:  "its services worker can be replaced only together with the control process",
-			Next: "systemctl restart clusterd, on " + node + ", when no service is starting there"})
-	}
-	if slices.Contains(old, string(ipc.Locks)) {
-		found = append(found, kernelLockObstacles(t.View, node)...)
-	}
-	if !slices.Contains(old, string(ipc.Storage)) {
-		return nil, found
-	}
-	for _, v := range t.volumes {
-		if b := t.minimumObstacle(v, node); b != nil && !allowPause && t.paths.InUse(v) {
-			b.Next = restartCommand + " --allow-pause"
-			found = append(found, *b)
-		}
-		if v.Config.Primary != node {
-			continue
-		}
-		switch to, b := t.destinations(v); {
-		case len(to) > 0:
-			moves = append(moves, v)
-		case !t.paths.InUse(v):
-		case len(t.peers(v, node)) > 0: // the volume would fail over, and not return
-			found = append(found, b)
-		case !allowPause:
-			b.Why, b.Next = b.Why+", so its I/O would pause", restartCommand+" --allow-pause"
-			found = append(found, b)
-		}
-	}
-	return moves, found
 }
 
 // handOver moves the primaries of volumes to other nodes, and waits until those nodes serve them.
@@ -282,25 +247,54 @@ func (m *maintenance) restorePins(ctx context.Context, moves []*storage.Volume, 
 	return notes
 }
 
-func (m *maintenance) restartOn(ctx context.Context, node string) error {
-	if node == m.Self().Node {
-		return m.restartLocalWorkers(ctx)
+// restartFree restarts the free workers, and keeps those that their node refuses to restart.
+func (m *maintenance) restartFree(ctx context.Context, r *restart) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTime+time.Second) // the node's own error names the cause
+	defer cancel()
+	for _, kind := range restartOrder {
+		if !r.restarts(kind) {
+			continue
+		}
+		err := m.restartOn(ctx, r, kind)
+		if err == nil {
+			continue
+		}
+		e := api.AsError(err)
+		if e.Code != api.CodeRefused {
+			return err
+		}
+		r.keep(kind, []api.Obstacle{{Why: e.Message, Next: e.Next}})
 	}
-	peer, err := m.Peer(node)
+	return nil
+}
+
+// restartOn restarts one worker of a node, or all of its old workers if r.together is set.
+func (m *maintenance) restartOn(ctx context.Context, r *restart, kind ipc.Kind) error {
+	if r.node == m.Self().Node {
+		return m.restartLocalWorkers(ctx, kind)
+	}
+	peer, err := m.Peer(r.node)
 	if err != nil {
 		return err
 	}
-	_, err = api.Post[api.Done](ctx, m.Client(peer), pathRestartWorkers, struct{}{})
+	path := pathRestartWorkers
+	if !r.together {
+		path += "/" + string(kind)
+	}
+	_, err = api.Post[api.Done](ctx, m.Client(peer), path, struct{}{})
 	return err
 }
 
-// restartLocalWorkers restarts the old locks worker and the old storage worker of this node. The
-// locks worker comes first, because its restart may still be refused.
-func (m *maintenance) restartLocalWorkers(ctx context.Context) error {
+// restartOrder lists the workers that can restart without the control process. The locks worker comes
+// first, because its restart may still be refused.
+var restartOrder = []ipc.Kind{ipc.Locks, ipc.Storage}
+
+// restartLocalWorkers restarts those of the given workers of this node that are old.
+func (m *maintenance) restartLocalWorkers(ctx context.Context, kinds ...ipc.Kind) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTime)
 	defer cancel()
-	for _, kind := range []ipc.Kind{ipc.Locks, ipc.Storage} {
-		if !slices.Contains(m.Workers.Old(), string(kind)) {
+	for _, kind := range restartOrder {
+		if !slices.Contains(kinds, kind) || !slices.Contains(m.Workers.Old(), string(kind)) {
 			continue
 		}
 		if kind == ipc.Locks {
