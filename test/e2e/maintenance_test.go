@@ -16,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
-	"github.com/blockhouse-san/blockhouse/test/internal/release"
 	blockledger "github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
@@ -81,7 +80,7 @@ func holdLock(t *testing.T, n *cluster.Node) *dlm.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := space.Lock(t.Context(), "backup", dlm.EX); err != nil {
+	if _, err := space.Lock(t.Context(), "backup-"+n.Name, dlm.EX); err != nil {
 		t.Fatal(err)
 	}
 	return client
@@ -146,57 +145,4 @@ func TestDrain(t *testing.T) {
 	expectExit(t, by, 0, "node undrain "+name)
 	await("only the standby remains", func(_ api.Status, n api.Node) bool { return !n.Drained && n.Standby })
 	verify()
-}
-
-// TestRestartWorkers replaces the workers of each release under a verifying writer.
-func TestRestartWorkers(t *testing.T) {
-	t.Parallel()
-	release.Each(t, func(t *testing.T, from release.Release) {
-		old := from.Bin(t)
-		cluster.Bin(t)
-		c := cluster.New(t, 3)
-		n1 := c.Nodes[0]
-		for _, n := range c.Nodes {
-			n.Programs = old
-		}
-		c.Up()
-		iqn := n1.OpenTarget(t.Context(), "disks")
-		c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 3, LUN: 1})
-		verify := writeOnAllPaths(t, c, iqn)
-		for _, n := range c.Nodes {
-			n.Programs = ""
-			n.Replace()
-			n.Start()
-		}
-		c.Wait("the newest format is active", time.Minute, func() (bool, string) {
-			out, err := n1.Command(t.Context(), "clusteradm upgrade run")
-			return err == nil, out
-		})
-		oldOn := func(want ...string) {
-			t.Helper()
-			c.Wait(fmt.Sprint("the old workers are on ", want), time.Minute, func() (bool, string) {
-				st, err := api.Get[api.OldWorkers](t.Context(), n1.API(), api.PathOldWorkers)
-				return err == nil && slices.Equal(st.Nodes, want), fmt.Sprint(st, err)
-			})
-		}
-		oldOn("n1", "n2", "n3")
-
-		if from.Format >= 2 { // earlier releases have no lock manager of their own
-			lock := holdLock(t, c.Nodes[1])
-			expectExit(t, n1, 9, "upgrade restart-workers")
-			oldOn("n2", "n3")
-			select {
-			case <-lock.Lost():
-				t.Fatal("the lock on n2 was lost")
-			default:
-			}
-			if err := lock.Close(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		expectExit(t, n1, 0, "upgrade restart-workers")
-		oldOn()
-		expectExit(t, n1, 0, "upgrade restart-workers")
-		verify()
-	})
 }

@@ -18,11 +18,7 @@ import (
 func TestBackupsDuringAnUpgrade(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
-	release.EachSince(t, 3, backupsDuringAnUpgrade)
-}
-
-func backupsDuringAnUpgrade(t *testing.T, from release.Release) {
-	old := from.Bin(t)
+	old := release.Previous(t).Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 3)
 	for _, n := range c.Nodes {

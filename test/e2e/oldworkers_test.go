@@ -1,88 +1,83 @@
 package e2e
 
 import (
+	"context"
+	"crypto/sha256"
 	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// TestOldWorkers upgrades as a package does, which leaves the old storage workers running. Status
-// must list them, and operations that they would handle incorrectly must be refused until they are
-// restarted. Workers that know cluster format 4 handle all of these operations.
-func TestOldWorkers(t *testing.T) {
+// TestTooOldWorkersAreNotAdopted starts the daemon next to the workers of release 0.3.0. It must exit
+// without a trace, and the step that it names must remove the cause.
+func TestTooOldWorkersAreNotAdopted(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
-	release.Each(t, func(t *testing.T, from release.Release) {
-		old := from.Bin(t)
-		cluster.Bin(t)
-		c, ctx := cluster.New(t, 3, cluster.Profile("fast")), t.Context()
-		n1 := c.Nodes[0]
-		for _, n := range c.Nodes {
-			n.Programs = old
+	tooOld, step, bin := release.Find(t, "0.3.0").Bin(t), release.Find(t, "0.4.0").Bin(t), cluster.Bin(t)
+	c := cluster.New(t, 1)
+	n := c.Nodes[0]
+	n.Programs = tooOld
+	n.UseRealBootID()
+	c.Up()
+	awaitOldWorkers(c, n, "")
+	n.Replace()
+	trace := func() map[string]string {
+		t.Helper()
+		out := fileHashes(t, filepath.Join(n.Dir, "data"))
+		for _, kind := range []ipc.Kind{ipc.Storage, ipc.Locks} {
+			r, err := n.Report(kind)
+			if err != nil {
+				t.Fatal(err)
+			}
+			out[string(kind)] = fmt.Sprint(r.PID, r.Control, r.Refusals)
 		}
-		c.Up()
-		c.CreateLUN(api.LUNCreate{Target: n1.OpenTarget(ctx, "disks"), Volume: "v1", Size: 8 << 20, Replicas: 3,
-			Integrity: true, LUN: 1})
-		says := func(command, want string) {
-			t.Helper()
-			c.Wait(command+" says "+want, time.Minute, func() (bool, string) {
-				out, _ := n1.Command(ctx, "clusteradm "+command)
-				return strings.Contains(out, want), out
-			})
-		}
-		for _, n := range c.Nodes {
-			n.Programs = ""
-			n.Replace()
-			n.Start()
-		}
-		const grow, refused = "volume resize v1 --size 200G", "still runs an old version"
-		if from.Format < 3 {
-			says(grow, "needs cluster format 3")
-		}
-		if from.Format < machines.Format {
-			says("upgrade run", fmt.Sprintf("cluster format %d is now active", machines.Format))
-		}
-		says("status", "these workers still run the old version: storage")
-		if from.Format < 3 {
-			says(grow, refused)
-			says("volume cache v1 --mode write-through", refused)
-		} else {
-			expectExit(t, n1, 0, "volume cache v1 --mode write-through")
-		}
-		if from.Format < 2 {
-			says("volume verify v1", refused)
-			says("volume limit v1 --iops 500", refused)
-		} else {
-			says("volume verify v1", "has started")
-		}
-		if from.Format >= 3 {
-			says("volume resize v1 --size 130G", "130 GiB")
-		}
-		const minimum = "volume min-in-sync v1 --replicas 2"
-		if from.Format < 4 {
-			says(minimum, refused)
-		} else {
-			expectExit(t, n1, 0, minimum)
-		}
+		return out
+	}
+	before := trace()
 
-		for _, n := range c.Nodes {
-			n.Stop()
-			n.Start()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, filepath.Join(bin, "clusterd"), "--config", n.ConfigPath).CombinedOutput()
+	if text := string(out); err == nil || !strings.Contains(text, "storage, locks") || !strings.Contains(text, "install release 0.4.0") {
+		t.Fatalf("clusterd did not refuse the workers: %v\n%s", err, out)
+	}
+	if after := trace(); !maps.Equal(before, after) {
+		t.Errorf("the refused start changed the node from\n%v\nto\n%v", before, after)
+	}
+
+	n.Programs = step
+	n.Start()
+	awaitOldWorkers(c, n, "n1: storage locks")
+	restartWorkersWithRelease(t, n)
+	installPackage(t, c, n, "")
+	awaitOldWorkers(c, n, "n1: storage locks")
+}
+
+// fileHashes returns the hash of each regular file below dir, by path.
+func fileHashes(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	out := map[string]string{}
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || !d.Type().IsRegular() {
+			return err
 		}
-		if from.Format < 2 {
-			c.Wait("the upgrade has verified the volume", time.Minute, func() (bool, string) {
-				v, err := api.Get[api.Volume](ctx, n1.API(), api.PathVolumes+"/v1")
-				return err == nil && v.Compared != nil && v.Compared.State == "done", fmt.Sprint(err, cluster.JSON(v))
-			})
-		}
-		says(grow, "200 GiB")
-		if _, status := n1.Told(ctx); strings.Contains(status, "old version") {
-			t.Errorf("status still lists old workers:\n%s", status)
-		}
+		b, err := os.ReadFile(path)
+		out[path] = fmt.Sprintf("%x", sha256.Sum256(b))
+		return err
 	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
 }

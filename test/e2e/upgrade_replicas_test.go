@@ -15,16 +15,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// TestCopiesDuringAnUpgrade replicates a volume between nodes that run a release and nodes that
-// run the current version. Replicas of each version miss writes and resynchronize from a primary
-// of the other version. In the end, every replica must contain every write.
+// TestCopiesDuringAnUpgrade replicates a volume between nodes that run the previous release and
+// nodes that run the current version. Replicas of each version miss writes and resynchronize from a
+// primary of the other version. In the end, every replica must contain every write.
 func TestCopiesDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
-	release.Each(t, replicasDuringAnUpgrade)
-}
-
-func replicasDuringAnUpgrade(t *testing.T, from release.Release) {
-	old := from.Bin(t)
+	old := release.Previous(t).Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 3)
 	for _, n := range c.Nodes {

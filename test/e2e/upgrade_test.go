@@ -17,15 +17,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// TestRollingUpgrade upgrades a cluster from each release to the current version, one node at a
-// time, and checks that the two versions work together. If the release has an older cluster
+// TestRollingUpgrade upgrades a cluster from the previous release, one node at a time,
+// and checks that the two versions work together. If the release has an older cluster
 // format, the new format must wait for the last node, and must then lock the release out.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	release.Each(t, rollingUpgrade)
-}
-
-func rollingUpgrade(t *testing.T, from release.Release) {
+	from := release.Previous(t)
 	old := from.Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 3)
@@ -86,10 +83,8 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 		if i == 2 {
 			break
 		}
-		if from.Format >= 2 { // releases with format 1 have no lock manager of their own
-			locksExclude(ctx, t, c, n, c.Nodes[0])
-			locksExclude(ctx, t, c, c.Nodes[0], n)
-		}
+		locksExclude(ctx, t, c, n, c.Nodes[0])
+		locksExclude(ctx, t, c, c.Nodes[0], n)
 		err := run(n)
 		if newFormat && (err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "n1 (")) ||
 			!newFormat && err != nil {
@@ -180,10 +175,7 @@ const lockBusy = 124
 // version while the cluster format of the release is in force.
 func TestJoinsDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
-	release.Each(t, joinsDuringAnUpgrade)
-}
-
-func joinsDuringAnUpgrade(t *testing.T, from release.Release) {
+	from := release.Previous(t)
 	old := from.Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 1)

@@ -15,7 +15,7 @@
 //	make year YEAR_RELEASE=0.3.0               the binaries of a release instead of those of this tree
 //
 // A seed decides the operations, but not the timing or the cluster's choice of nodes, so a failure
-// may need several runs. Most seeds begin with the upgrade from a release.
+// may need several runs. Even seeds begin with the upgrade from the previous release.
 package lifecycle
 
 import (
@@ -77,13 +77,11 @@ func TestEachEvent(t *testing.T) {
 	}
 }
 
-// TestUpgrade starts a cluster with the binaries of each release and lets the operator upgrade it.
+// TestUpgrade starts a cluster with the binaries of the previous release and lets the operator upgrade it.
 func TestUpgrade(t *testing.T) {
 	testproc.Tier(t, testproc.System)
 	t.Parallel()
-	release.Each(t, func(t *testing.T, from release.Release) {
-		newWorld(t, setup{programs: from.Bin(t), profile: "fast"}).play(upgrade)
-	})
+	newWorld(t, setup{programs: release.Previous(t).Bin(t), profile: "fast"}).play(upgrade)
 }
 
 // TestShortYear runs every command of the generator once, with a power cut, a clock step, a restore
@@ -151,17 +149,18 @@ func TestYear(t *testing.T) {
 	}
 }
 
-// beginYear starts the world of one seed. The seed selects the release from which the cluster is
-// upgraded, or a new cluster, and whether the disks can fail.
+// beginYear starts the world of one seed. The seed selects whether the cluster is new or is
+// upgraded from the previous release, and whether the disks can fail.
 func beginYear(t *testing.T, seed int) *world {
-	s, releases := setup{seed: uint64(seed), profile: "normal", failingDisks: seed%3 == 0}, release.All(t)
+	s := setup{seed: uint64(seed), profile: "normal", failingDisks: seed%3 == 0}
 	var tested *release.Release
 	if version := os.Getenv("YEAR_RELEASE"); version != "" {
 		r := release.Find(t, version)
 		tested, s.programs = &r, r.Bin(t)
-	} else if i := seed % (len(releases) + 1); i < len(releases) {
-		t.Logf("the year begins with release %s", releases[i].Version)
-		s.programs = releases[i].Bin(t)
+	} else if seed%2 == 0 {
+		r := release.Previous(t)
+		t.Logf("the year begins with release %s", r.Version)
+		s.programs = r.Bin(t)
 	}
 	w := newWorld(t, s)
 	w.patience, w.pause = 6*time.Second, 30*time.Millisecond

@@ -89,8 +89,16 @@ func Find(t testing.TB, version string) Release {
 	return Release{}
 }
 
+// Previous returns the newest release, which is the only one from which a running cluster can be
+// upgraded.
+func Previous(t testing.TB) Release {
+	t.Helper()
+	all := All(t)
+	return all[len(all)-1]
+}
+
 // Each assigns the test to the integration tier and runs f in a parallel subtest for every
-// release. A subtest that calls Bin for an older release moves to the soak tier.
+// release, for the tests of stored data.
 func Each(t *testing.T, f func(*testing.T, Release)) {
 	t.Helper()
 	EachSince(t, 1, f)
@@ -133,20 +141,16 @@ func (r Release) Source(t testing.TB) string {
 // starts any process.
 func (r Release) Bin(t testing.TB) string {
 	t.Helper()
-	testproc.Tier(t, r.tier(All(t)))
+	if r == Previous(t) {
+		testproc.Tier(t, testproc.Integration)
+	} else {
+		testproc.Tier(t, testproc.Soak)
+	}
 	dir, err := r.build(Root(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return dir
-}
-
-// tier returns the tier of the tests that run the binaries of r, which is one of all.
-func (r Release) tier(all []Release) testproc.Level {
-	if r == all[len(all)-1] {
-		return testproc.Integration
-	}
-	return testproc.Soak
 }
 
 func (r Release) build(root string) (string, error) {

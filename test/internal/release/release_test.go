@@ -25,15 +25,6 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestOnlyTheNewestReleaseRunsBelowTheSoakTier(t *testing.T) {
-	all := []Release{{Version: "0.1.0"}, {Version: "0.2.0"}, {Version: "0.3.0"}}
-	for i, want := range []testproc.Level{testproc.Soak, testproc.Soak, testproc.Integration} {
-		if got := all[i].tier(all); got != want {
-			t.Errorf("release %s is in the %s tier, want %s", all[i].Version, got, want)
-		}
-	}
-}
-
 // run runs a command in dir, without the git configuration of the user, and returns its output.
 func run(t *testing.T, dir string, args ...string) string {
 	t.Helper()
