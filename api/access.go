@@ -16,32 +16,28 @@ var (
 		"returns the caller's identity and how to reach the cluster")
 
 	RouteListUsers  = declare[None, List[User]]("GET", PathUsers, ForReaders, watched, "")
-	RouteCreateUser = declare[UserCreate, Certificate]("POST", PathUsers, ForAdmins, shellOnly.since(3, "users"),
+	RouteCreateUser = declare[UserCreate, Certificate]("POST", PathUsers, ForAdmins, shellOnly,
 		"creates the user and its first certificate")
-	RouteSetUser = declare[Named[UserSet], User]("POST", PathUsers+"/{name}", ForAdmins,
-		privileged.since(3, "users"), "")
-	RouteRemoveUser = declare[UserRemove, Done]("DELETE", PathUsers+"/{name}", ForAdmins,
-		critical.since(3, "users"),
+	RouteSetUser    = declare[Named[UserSet], User]("POST", PathUsers+"/{name}", ForAdmins, privileged, "")
+	RouteRemoveUser = declare[UserRemove, Done]("DELETE", PathUsers+"/{name}", ForAdmins, critical,
 		"revokes all of the user's certificates; ?unrecorded=1 accepts a name that the cluster has no record of")
 	RouteCreateUserCertificate = declare[Named[CredentialCreate], Certificate]("POST", PathUsers+"/{name}/certificates", ForAdmins,
-		shellOnly.since(3, "users"), "")
+		shellOnly, "")
 
 	RouteListTenants  = declare[None, List[Tenant]]("GET", PathTenants, ForReadersAndTenants, watched, "")
-	RouteCreateTenant = declare[TenantCreate, TenantToken]("POST", PathTenants, ForAdmins, privileged.since(3, "tenants"),
+	RouteCreateTenant = declare[TenantCreate, TenantToken]("POST", PathTenants, ForAdmins, privileged,
 		"creates the tenant and its first token")
-	RouteSetTenant = declare[Named[TenantSet], Tenant]("POST", PathTenants+"/{name}", ForAdmins,
-		routine.since(3, "tenants"), "")
-	RouteRemoveTenant = declare[ByName, Done]("DELETE", PathTenants+"/{name}", ForAdmins, destructive.since(3, "tenants"),
+	RouteSetTenant    = declare[Named[TenantSet], Tenant]("POST", PathTenants+"/{name}", ForAdmins, routine, "")
+	RouteRemoveTenant = declare[ByName, Done]("DELETE", PathTenants+"/{name}", ForAdmins, destructive,
 		"the tenant must own nothing")
 	RouteCreateTenantToken = declare[Named[CredentialCreate], TenantToken]("POST", PathTenants+"/{name}/tokens", ForAdmins,
-		privileged.since(3, "tenants"), "the tenant's other tokens stay valid")
+		privileged, "the tenant's other tokens stay valid")
 	RouteSetManagedHost = declare[Named[ManagedHost], Host]("POST", PathTenants+"/{name}/hosts", ForAdminsAndTenants,
-		privileged.since(3, "tenants"), "registers a managed host, or replaces its key")
+		privileged, "registers a managed host, or replaces its key")
 
 	RouteListCredentials = declare[None, List[Credential]]("GET", PathCredentials, ForReaders, watched, "omits the secrets")
 	RouteRenewCredential = declare[Identified[CredentialRenew], Credential]("POST", PathCredentials+"/{id}/renew", ForAdmins,
-		privileged.since(3, "renewing a credential"),
-		"extends the validity; the existing credential file keeps working")
+		privileged, "extends the validity; the existing credential file keeps working")
 	RouteRevokeCredential = declare[ByID, Done]("DELETE", PathCredentials+"/{id}", ForAdmins, destructive,
 		"revokes the credential; for a host, it also detaches the host's disks")
 )

@@ -7,7 +7,7 @@ const PathDefaults = "/v1/defaults"
 var (
 	RouteGetDefaults = declare[None, Defaults]("GET", PathDefaults, ForReaders, watched, "")
 	RouteSetDefaults = declare[DefaultsSet, Defaults]("POST", PathDefaults, ForAdmins,
-		routine.since(4, "defaults for new volumes"), "fields that are left out are kept; existing volumes do not change")
+		routine, "fields that are left out are kept; existing volumes do not change")
 )
 
 // Defaults holds the values that a new volume gets if its request omits them.

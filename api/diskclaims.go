@@ -6,7 +6,8 @@ const (
 	PathFilesystemResume = "/v1/filesystem-resume"
 )
 
-// FormatWithDiskClaims is the cluster format that these paths need.
+// FormatWithDiskClaims is the cluster format that these paths need. Only a cluster of an earlier
+// release can have a lower format.
 const FormatWithDiskClaims = 4
 
 // These are the routes for the claims of GFS2 disks.

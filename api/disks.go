@@ -60,7 +60,7 @@ type DiskAccess struct {
 	WWID    string       `json:"wwid" yaml:"wwid"`
 	Portals []DiskPortal `json:"portals" yaml:"portals"`
 	// SafeToTrim is set if the host can discard any number of blocks without causing the eviction of
-	// a snapshot. It is never set below cluster format 4.
+	// a snapshot. Release 0.3.0 and older omit it.
 	SafeToTrim bool `json:"safe_to_trim,omitempty" yaml:"safe_to_trim,omitempty"`
 }
 

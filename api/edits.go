@@ -7,11 +7,10 @@ import "time"
 var (
 	// RouteEditSchedule has the rules of both a removal and a creation, because it can expire snapshots.
 	RouteEditSchedule = declare[Named[ScheduleEdit], Schedule]("POST", PathSchedules+"/{name}", ForOperators,
-		critical.since(4, "editing a schedule"), "fields that are left out are kept; "+textSaves)
+		critical, "fields that are left out are kept; "+textSaves)
 	RouteEditReceiver = declare[Named[ReceiverEdit], Receiver]("POST", PathReceivers+"/{name}", ForAdmins,
-		privileged.since(4, "editing a receiver"), "fields that are left out are kept")
-	RouteEditRepository = declare[Named[RepositoryEdit], Repository]("POST", pathRepository, ForAdmins,
-		privileged.since(4, "editing a backup repository"),
+		privileged, "fields that are left out are kept")
+	RouteEditRepository = declare[Named[RepositoryEdit], Repository]("POST", pathRepository, ForAdmins, privileged,
 		"fields that are left out are kept; the location must hold the same repository")
 )
 

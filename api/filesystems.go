@@ -12,7 +12,7 @@ var (
 	RouteCreateFilesystem       = declare[FilesystemCreate, ManagedFilesystem]("POST", PathManagedFilesystems, ForAdmins,
 		privileged, "returns when the volume exists; GET reports the progress of formatting and mounting")
 	RouteAdoptFilesystem = declare[Named[FilesystemAdopt], ManagedFilesystem]("POST", pathFilesystem+"/adopt", ForAdmins,
-		privileged.since(4, "fs adopt"),
+		privileged,
 		"name is that of an existing volume; returns when the change is recorded, and GET reports the progress")
 	RouteGrowFilesystem = declare[Named[FilesystemGrow], ManagedFilesystem]("POST", pathFilesystem+"/grow", ForOperators,
 		routine, "returns when the volume has grown; GET reports when the filesystem has grown")

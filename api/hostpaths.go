@@ -8,7 +8,7 @@ var (
 	RouteListHostPaths = declare[None, List[HostPaths]]("GET", PathHostPaths, ForReaders, view,
 		"lists the nodes and LUNs that each initiator has used, even if it is not logged in now")
 	RouteForgetHostPaths = declare[HostPathsForget, Done]("POST", PathHostPaths+"/forget", ForOperators,
-		routine.since(4, "the record of paths"), "an initiator that is still logged in is recorded again")
+		routine, "an initiator that is still logged in is recorded again")
 )
 
 // HostPaths describes how an initiator has used a target. The initiator chooses its name, so

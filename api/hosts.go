@@ -11,7 +11,7 @@ var (
 	RouteCreateHost = declare[HostCreate, HostToken]("POST", PathHosts, ForAdmins, privileged,
 		"replaces the host's previous token")
 	RouteSetHost = declare[Named[HostSet], Host]("POST", PathHosts+"/{name}", ForAdmins,
-		privileged.since(3, "restricted tokens"), "the host keeps its token")
+		privileged, "the host keeps its token")
 	RouteRemoveHost = declare[ByName, Done]("DELETE", PathHosts+"/{name}", ForAdminsAndTenants, destructive,
 		"the host must have no disks")
 )
@@ -26,8 +26,8 @@ type Host struct {
 	Volumes    Words `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 	// Tenant is the tenant that manages the host, if any.
 	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
-	// ReportsRemoval is set for a managed host from cluster format 4. Every node then sets
-	// Error.NoDisks in its responses to the host after the host's record was removed.
+	// ReportsRemoval is set for a managed host. Every node then sets Error.NoDisks in its responses
+	// to the host after the host's record was removed. Release 0.3.0 omits it.
 	ReportsRemoval bool `json:"reports_removal,omitempty" yaml:"reports_removal,omitempty"`
 	// Credential is the host's token.
 	Credential Credential `json:"credential,omitzero" yaml:"credential,omitempty"`

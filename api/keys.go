@@ -51,7 +51,7 @@ type Certificate struct {
 	Ends       time.Time `json:"ends"`
 	Cert       string    `json:"cert"`
 	CAs        string    `json:"cas"`
-	// Role and Credential, the ID for a renewal or a revocation, are set from cluster format 3 on.
+	// Role is the role of the user, and Credential is the ID for a renewal or a revocation.
 	Role       Role   `json:"role,omitempty" yaml:"role,omitempty"`
 	Credential string `json:"credential,omitempty" yaml:"credential,omitempty"`
 }

@@ -15,8 +15,8 @@ type NodeCapacity struct {
 	Replicas    int   `json:"replicas" yaml:"replicas"`
 	Provisioned int64 `json:"provisioned" yaml:"provisioned"`
 	// Volumes is the filesystem of the volume directory, and Data is that of data_dir. Both are
-	// missing unless the node is online and cluster format 3 is active. Volumes is also missing on
-	// a node without the storage role, and Data if both directories are on the same filesystem.
+	// missing unless the node is online. Volumes is also missing on a node without the storage
+	// role, and Data if both directories are on the same filesystem.
 	Volumes *DiskUsage `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 	Data    *DiskUsage `json:"data,omitempty" yaml:"data,omitempty"`
 }

@@ -10,7 +10,7 @@ var (
 	RouteListReceivers = declare[None, List[Receiver]]("GET", PathReceivers, ForReaders, watched,
 		"lists the receivers of notifications; omits the secrets")
 	RouteGetReceiver = declare[ByName, Receiver]("GET", PathReceivers+"/{name}", ForReaders, view, "omits the secrets")
-	RouteAddReceiver = declare[ReceiverAdd, Receiver]("POST", PathReceivers, ForAdmins, privileged.since(3, "notifications"),
+	RouteAddReceiver = declare[ReceiverAdd, Receiver]("POST", PathReceivers, ForAdmins, privileged,
 		"does not contact the receiver")
 	RouteRemoveReceiver = declare[ByName, Done]("DELETE", PathReceivers+"/{name}", ForAdmins, destructive,
 		"discards the queued notifications")
@@ -24,7 +24,7 @@ const (
 	ReceiverEmail   = "email"
 )
 
-// The formats in which a webhook receives notifications. All but WebhookJSON need cluster format 4.
+// The formats in which a webhook receives notifications.
 const (
 	WebhookJSON    = "json"    // the document Notification
 	WebhookSlack   = "slack"   // a message for Slack, Mattermost or Google Chat

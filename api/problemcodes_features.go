@@ -38,7 +38,8 @@ const (
 	// token, so the host must attach the disk again.
 	ProblemDiskSecretOutdated ProblemCode = "disk.secret-outdated"
 	// ProblemDiskSecretNeedsUpgrade means that the CHAP secret of a disk is older than its host's
-	// token, and cannot be replaced until the cluster upgrade is finished.
+	// token, and cannot be replaced until the cluster upgrade is finished. Only release 0.4.0 and
+	// older report it.
 	ProblemDiskSecretNeedsUpgrade ProblemCode = "disk.secret-needs-upgrade"
 	// ProblemDiskTenantSecretOutdated means that the CHAP secret of a disk is older than the key
 	// of a tenant's host, so the tenant must stage or unpublish the volume.

@@ -2,7 +2,7 @@ package api
 
 // RouteRestoreInPlace restores a backup under the identity of its volume.
 var RouteRestoreInPlace = declare[OfBackup[BackupRestoreInPlace], BackupJob]("POST", pathBackup+"/restore-in-place", ForAdmins,
-	destructive.confirm(ConfirmID).since(4, "restores in place"), textStartsJob)
+	destructive.confirm(ConfirmID), textStartsJob)
 
 // BackupRestoreInPlace restores a backup into a new volume, which then takes the name, the WWID, the tenant
 // and the users of Volume. The previous volume is kept under another name and WWID. If Volume does not

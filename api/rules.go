@@ -54,7 +54,8 @@ type Rules struct {
 	AcceptUnknown bool
 	// MaxBody raises the limit on the size of the body, in bytes. The audit log omits such a body.
 	MaxBody int64
-	// Format is the cluster format that the route requires for Feature, such as "tenants".
+	// Format is the cluster format that the route requires for Feature, such as "tenants". It is 0 if
+	// the route works in every format that a running cluster can have.
 	Format  uint32
 	Feature string
 	// Raised has stricter rules that a query parameter selects, or is nil.
@@ -168,6 +169,7 @@ func (r Rules) kind(k RouteKind) Rules      { r.Kind = k; return r }
 func (r Rules) topic() Rules                { r.Topic = true; return r }
 func (r Rules) strictQuery() Rules          { r.AcceptUnknown = false; return r }
 
+// since declares that a route needs a cluster format, which is a constant of internal/clusterformat.
 func (r Rules) since(format uint32, feature string) Rules {
 	r.Format, r.Feature = format, feature
 	return r

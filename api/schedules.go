@@ -10,8 +10,7 @@ const textSaves = "a schedule of saves or backups requires an administrator"
 // These are the routes for schedules.
 var (
 	RouteListSchedules  = declare[None, List[Schedule]]("GET", PathSchedules, ForReaders, watched, "")
-	RouteCreateSchedule = declare[ScheduleCreate, Schedule]("POST", PathSchedules, ForOperators,
-		privileged.since(3, "schedules"), textSaves)
+	RouteCreateSchedule = declare[ScheduleCreate, Schedule]("POST", PathSchedules, ForOperators, privileged, textSaves)
 	RouteGetSchedule    = declare[ByName, Schedule]("GET", PathSchedules+"/{name}", ForReaders, watched, "")
 	RouteRemoveSchedule = declare[ByName, Done]("DELETE", PathSchedules+"/{name}", ForOperators, destructive, textSaves)
 	RouteRunSchedule    = declare[ByName, Schedule]("POST", PathSchedules+"/{name}/run", ForOperators, routine,

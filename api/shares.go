@@ -17,7 +17,7 @@ var (
 		"returns when the share is recorded; GET reports when it is online")
 	RouteEditShare = declare[Named[ShareSettings], Share]("POST", pathShare, ForAdmins, privileged,
 		"returns when the change is recorded; GET reports when it is in effect")
-	RouteAdoptShare = declare[ByName, Share]("POST", pathShare+"/adopt", ForAdmins, privileged.since(4, "share adopt"),
+	RouteAdoptShare = declare[ByName, Share]("POST", pathShare+"/adopt", ForAdmins, privileged,
 		"returns when the request is recorded; GET reports it as pending until all files are adopted")
 	RouteRemoveShare = declare[ByName, Done]("DELETE", pathShare, ForAdmins, destructive,
 		"the files of the share remain on its volume")

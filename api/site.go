@@ -5,20 +5,18 @@ import "time"
 // PathSiteRecovery is the path of the recovery of a lost cluster from its backup repository.
 const PathSiteRecovery = "/v1/site-recovery"
 
-const featureSiteRecovery = "the recovery of a site"
-
 // These are the routes for the recovery of a site. Browsers cannot change a recovery, because a new
 // cluster has no console yet.
 var (
 	RouteGetSiteRecovery  = declare[None, SiteRecovery]("GET", PathSiteRecovery, ForAdmins, view, "")
 	RoutePlanSiteRecovery = declare[SiteRecover, SiteRecovery]("POST", PathSiteRecovery+"/plan", ForAdmins,
-		shellOnly.since(4, featureSiteRecovery), "changes nothing")
+		shellOnly, "changes nothing")
 	RouteRecoverSite = declare[SiteRecover, SiteRecovery]("POST", PathSiteRecovery, ForAdmins,
-		shellOnly.since(4, featureSiteRecovery), "starts or resumes the recovery, and does not wait for it")
+		shellOnly, "starts or resumes the recovery, and does not wait for it")
 	RouteConfirmSiteRecovery = declare[None, SiteRecovery]("POST", PathSiteRecovery+"/confirm", ForAdmins,
-		shellOnly.since(4, featureSiteRecovery), "starts the items that could harm the original site, and does not wait for them")
+		shellOnly, "starts the items that could harm the original site, and does not wait for them")
 	RouteForgetSiteRecovery = declare[None, Done]("DELETE", PathSiteRecovery, ForAdmins,
-		shellOnly.since(4, featureSiteRecovery), "the recovered objects stay")
+		shellOnly, "the recovered objects stay")
 )
 
 // SiteRecover recreates the objects of a cluster from its saved configuration and its backups.

@@ -27,11 +27,10 @@ var (
 	RouteRemoveSnapshot = declare[OfSnapshot[None], Done]("DELETE", pathSnapshot, ForAdminsAndTenants,
 		destructive.confirm(ConfirmSnapshot),
 		"a clone that still reads the snapshot keeps its data; a tenant may remove only manual and rollback snapshots")
-	RouteHoldSnapshot = declare[OfSnapshot[None], Done]("POST", pathSnapshot+"/hold", ForAdmins,
-		routine.since(4, "holds on snapshots"),
+	RouteHoldSnapshot = declare[OfSnapshot[None], Done]("POST", pathSnapshot+"/hold", ForAdmins, routine,
 		"forbids the eviction and the removal of the snapshot; on a full disk, writes to its volume fail instead")
 	RouteReleaseSnapshot = declare[OfSnapshot[None], Done]("DELETE", pathSnapshot+"/hold", ForAdmins,
-		destructive.since(4, "holds on snapshots"), "releases the hold")
+		destructive, "releases the hold")
 	RoutePlanRollback = declare[RollbackQuery, SnapshotRollbackPlan]("GET", pathSnapshot+"/rollback", ForReadersAndTenants,
 		view, "previews a rollback; with ?together=1, that of all volumes that the snapshot covers")
 	RouteStartRollback = declare[OfSnapshot[SnapshotRollback], VolumeRollback]("POST", pathSnapshot+"/rollback", ForAdminsAndTenants,
@@ -41,7 +40,7 @@ var (
 	RouteGetSnapshotQuota = declare[ByName, SnapshotUsage]("GET", PathVolumes+"/{name}/snapshot-quota", ForReadersAndTenants,
 		watched, "")
 	RouteSetSnapshotQuota = declare[Named[SnapshotQuota], SnapshotUsage]("POST", PathVolumes+"/{name}/snapshot-quota", ForOperators,
-		routine.since(3, "snapshots"), "")
+		routine, "")
 )
 
 // SnapshotQuery selects snapshots.
@@ -217,8 +216,8 @@ type SnapshotJob struct {
 	// each run. If both are empty, each run covers all volumes that can have snapshots.
 	Volumes  []string `json:"volumes,omitempty" audit:"show"`
 	Selector string   `json:"selector,omitempty" audit:"show"`
-	// Tenant limits a schedule that names no volumes to the volumes of that tenant. From cluster format
-	// 4, its default for a new schedule with a selector is NoTenant. Empty means every owner.
+	// Tenant limits a schedule that names no volumes to the volumes of that tenant. Its default for a
+	// new schedule with a selector is NoTenant. Empty means every owner.
 	Tenant string `json:"tenant,omitempty" audit:"show"`
 	// Together takes the snapshots of all named volumes at the same point. If the schedule names no
 	// volumes, it does so separately for each owner.
@@ -231,7 +230,7 @@ type SnapshotJob struct {
 	KeepDaily   int `json:"keep_daily,omitempty"`
 	KeepWeekly  int `json:"keep_weekly,omitempty"`
 	KeepMonthly int `json:"keep_monthly,omitempty"`
-	// KeepHourly and KeepYearly do the same for hours and years. They need cluster format 4.
+	// KeepHourly and KeepYearly do the same for hours and years.
 	KeepHourly int `json:"keep_hourly,omitempty"`
 	KeepYearly int `json:"keep_yearly,omitempty"`
 }

@@ -51,8 +51,7 @@ type Summary struct {
 	Unreplicated int `json:"unreplicated"`
 	// Provisioned is the total size of all volumes in bytes, without their additional replicas.
 	Provisioned int64 `json:"provisioned"`
-	// Space is missing if no storage node has reported its disk, before cluster format 3, and if
-	// Stale is set.
+	// Space is missing if no storage node has reported its disk, and if Stale is set.
 	Space *TotalSpace `json:"space,omitempty"`
 }
 

@@ -119,7 +119,6 @@ type Node struct {
 	// filesystem of data_dir, which holds the Raft log
 	DataSpace *Space `json:"data_space,omitempty" yaml:"data_space,omitempty"`
 	// OldWorkers lists the workers that still run the binary from before the node's last upgrade.
-	// It is reported from cluster format 3 on.
 	OldWorkers []string `json:"old_workers,omitempty" yaml:"old_workers,omitempty"`
 	// Drained is set while the node is drained for maintenance, which began at DrainedSince.
 	Drained      bool      `json:"drained,omitempty" yaml:"drained,omitempty"`
@@ -580,9 +579,9 @@ type Session struct {
 	// NeverFlushed is set if the session wrote to a write cache over ten minutes ago, and has never
 	// sent a flush to that LUN.
 	NeverFlushed bool `json:"never_flushed,omitempty" yaml:"never_flushed,omitempty"`
-	// LUNs lists the LUNs to which the session has sent a command, sorted. It is set from cluster format 4.
+	// LUNs lists the LUNs to which the session has sent a command, sorted.
 	LUNs []int `json:"luns,omitempty" yaml:"luns,omitempty"`
-	// Local is the portal's address. Before cluster format 4, it is set like the following fields.
+	// Local is the portal's address.
 	Local string `json:"local,omitempty" yaml:"local,omitempty"`
 
 	// The following fields are set only if the session's node could be queried.

@@ -17,8 +17,7 @@ const (
 // These are the routes for the backups of volumes.
 var (
 	RouteListRepositories = declare[None, List[Repository]]("GET", PathRepositories, ForReaders, watched, "")
-	RouteAddRepository    = declare[RepositoryAdd, Repository]("POST", PathRepositories, ForAdmins,
-		privileged.since(3, "backups of volumes"),
+	RouteAddRepository    = declare[RepositoryAdd, Repository]("POST", PathRepositories, ForAdmins, privileged,
 		"opens the repository at the location, or creates one if there is none")
 	RouteGetRepository    = declare[ByName, Repository]("GET", pathRepository, ForReaders, view, "")
 	RouteRemoveRepository = declare[ByName, Done]("DELETE", pathRepository, ForAdmins, destructive,
@@ -55,7 +54,7 @@ type RepositoryAdd struct {
 	Region string `json:"region,omitempty" audit:"show"`
 	// CA has the PEM certificates that are trusted instead of the system's certificates.
 	CA string `json:"ca,omitempty" maxlen:"65536"`
-	// SessionToken is the token of temporary keys. It needs cluster format 4, like Proxy and VirtualHosted.
+	// SessionToken is the token of temporary keys.
 	SessionToken string `json:"session_token,omitempty" maxlen:"16384"`
 	// Proxy is the HTTP proxy for all requests to S3, as http[s]://HOST[:PORT].
 	Proxy string `json:"proxy,omitempty" audit:"address"`
@@ -228,7 +227,7 @@ type BackupSchedule struct {
 	// with the backups that they depend on. 0 selects the default.
 	Keep int `json:"keep,omitempty"`
 	// KeepDaily, KeepWeekly and KeepMonthly also keep the last backup of that many days, weeks and
-	// months. Periods without a backup do not count. They need cluster format 4.
+	// months. Periods without a backup do not count.
 	KeepDaily   int `json:"keep_daily,omitempty"`
 	KeepWeekly  int `json:"keep_weekly,omitempty"`
 	KeepMonthly int `json:"keep_monthly,omitempty"`

@@ -19,10 +19,9 @@ const (
 var (
 	RouteGetWebStatus = declare[None, WebStatus]("GET", PathWebStatus, ForReaders, view,
 		"returns the address and state of each node's web console")
-	RouteCreateWebLink = declare[WebLinkCreate, WebLink]("POST", PathWebLinks, ForAdmins,
-		privileged.since(3, "the web console"),
+	RouteCreateWebLink = declare[WebLinkCreate, WebLink]("POST", PathWebLinks, ForAdmins, privileged,
 		"creates a one-time link that sets a password; the first link enables the web console")
-	RouteDisableWeb = declare[Empty, Done]("POST", PathWebDisable, ForAdmins, routine.since(3, "the web console"),
+	RouteDisableWeb = declare[Empty, Done]("POST", PathWebDisable, ForAdmins, routine,
 		"stops the web console on all nodes and closes all sessions; the next link enables it again")
 	RouteGetWebSession = declare[None, WebSession]("GET", PathWebSession, ForReaders, view,
 		"returns the caller's session; only for browsers")

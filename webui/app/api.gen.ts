@@ -350,7 +350,7 @@ export interface BackupSchedule {
   keep?: number;
   /**
    * KeepDaily, KeepWeekly and KeepMonthly also keep the last backup of that many days, weeks and
-   * months. Periods without a backup do not count. They need cluster format 4.
+   * months. Periods without a backup do not count.
    */
   keep_daily?: number;
   keep_weekly?: number;
@@ -387,7 +387,7 @@ export interface BackupScheduleInput {
   keep?: number;
   /**
    * KeepDaily, KeepWeekly and KeepMonthly also keep the last backup of that many days, weeks and
-   * months. Periods without a backup do not count. They need cluster format 4.
+   * months. Periods without a backup do not count.
    */
   keep_daily?: number;
   keep_weekly?: number;
@@ -466,7 +466,7 @@ export interface Certificate {
   ends: string;
   cert: string;
   cas: string;
-  /** Role and Credential, the ID for a renewal or a revocation, are set from cluster format 3 on. */
+  /** Role is the role of the user, and Credential is the ID for a renewal or a revocation. */
   role?: Role;
   credential?: string;
 }
@@ -742,7 +742,7 @@ export interface DiskAccess {
   portals: DiskPortal[] | null;
   /**
    * SafeToTrim is set if the host can discard any number of blocks without causing the eviction of
-   * a snapshot. It is never set below cluster format 4.
+   * a snapshot. Release 0.3.0 and older omit it.
    */
   safe_to_trim?: boolean;
 }
@@ -1489,8 +1489,8 @@ export interface Host {
   /** Tenant is the tenant that manages the host, if any. */
   tenant?: string;
   /**
-   * ReportsRemoval is set for a managed host from cluster format 4. Every node then sets
-   * Error.NoDisks in its responses to the host after the host's record was removed.
+   * ReportsRemoval is set for a managed host. Every node then sets Error.NoDisks in its responses
+   * to the host after the host's record was removed. Release 0.3.0 omits it.
    */
   reports_removal?: boolean;
   /** Credential is the host's token. */
@@ -2072,10 +2072,7 @@ export interface Node {
   space?: Space;
   /** filesystem of data_dir, which holds the Raft log */
   data_space?: Space;
-  /**
-   * OldWorkers lists the workers that still run the binary from before the node's last upgrade.
-   * It is reported from cluster format 3 on.
-   */
+  /** OldWorkers lists the workers that still run the binary from before the node's last upgrade. */
   old_workers?: string[];
   /** Drained is set while the node is drained for maintenance, which began at DrainedSince. */
   drained?: boolean;
@@ -2109,8 +2106,8 @@ export interface NodeCapacity {
   provisioned: number;
   /**
    * Volumes is the filesystem of the volume directory, and Data is that of data_dir. Both are
-   * missing unless the node is online and cluster format 3 is active. Volumes is also missing on
-   * a node without the storage role, and Data if both directories are on the same filesystem.
+   * missing unless the node is online. Volumes is also missing on a node without the storage
+   * role, and Data if both directories are on the same filesystem.
    */
   volumes?: DiskUsage;
   data?: DiskUsage;
@@ -2918,7 +2915,7 @@ export interface RepositoryAdd {
   region?: string;
   /** CA has the PEM certificates that are trusted instead of the system's certificates. */
   ca?: string;
-  /** SessionToken is the token of temporary keys. It needs cluster format 4, like Proxy and VirtualHosted. */
+  /** SessionToken is the token of temporary keys. */
   session_token?: string;
   /** Proxy is the HTTP proxy for all requests to S3, as http[s]://HOST[:PORT]. */
   proxy?: string;
@@ -3646,9 +3643,9 @@ export interface Session {
    * sent a flush to that LUN.
    */
   never_flushed?: boolean;
-  /** LUNs lists the LUNs to which the session has sent a command, sorted. It is set from cluster format 4. */
+  /** LUNs lists the LUNs to which the session has sent a command, sorted. */
   luns?: number[];
-  /** Local is the portal's address. Before cluster format 4, it is set like the following fields. */
+  /** Local is the portal's address. */
   local?: string;
   /** The following fields are set only if the session's node could be queried. */
   alias?: string;
@@ -4034,8 +4031,8 @@ export interface SnapshotJob {
   volumes?: string[];
   selector?: string;
   /**
-   * Tenant limits a schedule that names no volumes to the volumes of that tenant. From cluster format
-   * 4, its default for a new schedule with a selector is NoTenant. Empty means every owner.
+   * Tenant limits a schedule that names no volumes to the volumes of that tenant. Its default for a
+   * new schedule with a selector is NoTenant. Empty means every owner.
    */
   tenant?: string;
   /**
@@ -4056,7 +4053,7 @@ export interface SnapshotJob {
   keep_daily?: number;
   keep_weekly?: number;
   keep_monthly?: number;
-  /** KeepHourly and KeepYearly do the same for hours and years. They need cluster format 4. */
+  /** KeepHourly and KeepYearly do the same for hours and years. */
   keep_hourly?: number;
   keep_yearly?: number;
 }
@@ -4070,8 +4067,8 @@ export interface SnapshotJobInput {
   volumes?: string[];
   selector?: string;
   /**
-   * Tenant limits a schedule that names no volumes to the volumes of that tenant. From cluster format
-   * 4, its default for a new schedule with a selector is NoTenant. Empty means every owner.
+   * Tenant limits a schedule that names no volumes to the volumes of that tenant. Its default for a
+   * new schedule with a selector is NoTenant. Empty means every owner.
    */
   tenant?: string;
   /**
@@ -4092,7 +4089,7 @@ export interface SnapshotJobInput {
   keep_daily?: number;
   keep_weekly?: number;
   keep_monthly?: number;
-  /** KeepHourly and KeepYearly do the same for hours and years. They need cluster format 4. */
+  /** KeepHourly and KeepYearly do the same for hours and years. */
   keep_hourly?: number;
   keep_yearly?: number;
 }
@@ -4267,10 +4264,7 @@ export interface Summary {
   unreplicated: number;
   /** Provisioned is the total size of all volumes in bytes, without their additional replicas. */
   provisioned: number;
-  /**
-   * Space is missing if no storage node has reported its disk, before cluster format 3, and if
-   * Stale is set.
-   */
+  /** Space is missing if no storage node has reported its disk, and if Stale is set. */
   space?: TotalSpace;
 }
 
