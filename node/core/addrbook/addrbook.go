@@ -159,7 +159,7 @@ func (wh *Book) UpdateRecords(ctx context.Context) {
 			if a.Alt == "" {
 				a.Alt = imported.Value
 			}
-			if v.Settings.Format() < members.FormatWithAlt || a.Alt == a.Host(false) {
+			if a.Alt == a.Host(false) {
 				a.Alt = ""
 			}
 			if a.Alt == "" && needsAlt(leases[r.Name].FailedLinks) {

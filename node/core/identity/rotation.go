@@ -48,10 +48,10 @@ type Change struct {
 	// number and is not excluded.
 	Without map[string]int `json:"without,omitempty"`
 	// Succession links the earlier CAs to the new one (pki.CA.Succeed). It is PEM, and it is empty
-	// before cluster format 3.
+	// for a rotation that began before cluster format 3.
 	Succession string `json:"succession,omitempty"`
-	// HostsEnded keeps the result of HostsEndedAt for the rotations before this one. It is 0 before
-	// cluster format 3.
+	// HostsEnded keeps the result of HostsEndedAt for the rotations before this one. It is 0 for a
+	// rotation that began before cluster format 3.
 	HostsEnded uint64 `json:"hosts_ended,omitempty"`
 }
 

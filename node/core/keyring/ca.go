@@ -107,9 +107,6 @@ func (kr *Ring) KeysInLog() (yes bool) {
 // RecordMemberKeys runs on the leader and records the keys of members that joined before the cluster state
 // stored keys.
 func (kr *Ring) RecordMemberKeys(ctx context.Context) error {
-	if !kr.KeysInLog() {
-		return nil
-	}
 	var list []members.Record
 	kr.Cluster().Read(func(v machines.View) { list = v.Members.State().List() })
 	for _, r := range list {

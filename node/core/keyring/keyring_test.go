@@ -65,7 +65,7 @@ func TestRotationWaitsForNodes(t *testing.T) {
 		{"it has done the part before", lease.Keys{Change: 2, Phase: "spread"}, true, true, true, false},
 		{"it did so in a change that began again", lease.Keys{Change: 1, Phase: "use"}, true, true, false, false},
 		{"it is away; what it said may be long ago", lease.Keys{Change: 2, Phase: "use"}, false, true, false, true},
-		{"an older program says nothing", lease.Keys{}, true, true, false, false},
+		{"it has reported no rotation", lease.Keys{}, true, true, false, false},
 	} {
 		w, waits := awaits(c, &r, x.k, x.there)
 		if waits != x.waits || w.has != x.has || w.Away != x.away {

@@ -85,10 +85,6 @@ func (kr *Ring) MasterKeys(v machines.View) []seal.Key {
 // CommitMasterKeys runs on the leader. It makes sure that the cluster state has the cluster's own
 // master key and the imported ones, and returns how many of the imported keys were new.
 func (kr *Ring) CommitMasterKeys(ctx context.Context, imported ...seal.Key) (added int, err error) {
-	if format := kr.Format(); format < storage.FormatWithEncryption {
-		return 0, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"encrypted volumes need cluster format %d, but the active format is %d", storage.FormatWithEncryption, format)
-	}
 	for range 3 { // another request or a key rotation may change the setting concurrently
 		added, err = kr.commitMasterKeys(ctx, imported)
 		if !errors.Is(err, fsm.ErrConflict) && !errors.Is(err, seal.ErrOpen) {
@@ -139,9 +135,6 @@ func (kr *Ring) commitMasterKeys(ctx context.Context, imported []seal.Key) (adde
 // keepMasterKey commits the master key before a rotation retires the key from which it is derived.
 // A backup from before the rotation then also opens the volumes that are encrypted later.
 func (kr *Ring) keepMasterKey(ctx context.Context) error {
-	if kr.Format() < storage.FormatWithEncryption {
-		return nil
-	}
 	_, err := kr.CommitMasterKeys(ctx)
 	return err
 }

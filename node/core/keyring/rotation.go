@@ -32,9 +32,6 @@ import (
 // users.
 const pathNewKeys = "/v1/cluster/new-keys"
 
-// keysFormat is the first cluster format that supports resealing all secrets.
-const keysFormat = 2
-
 // Change returns the latest key rotation according to the local state, and the setting that stores
 // it.
 func (kr *Ring) Change() (identity.Change, settings.Value) {
@@ -201,11 +198,6 @@ func (kr *Ring) accept(_ context.Context, _ api.Principal, s identity.Set) (api.
 
 // rotate starts a key rotation, or excludes nodes from the one in progress.
 func (kr *Ring) rotate(ctx context.Context, _ api.Principal, q api.RotateKeys) (api.KeyChange, error) {
-	format := kr.Format()
-	if format < keysFormat {
-		return api.KeyChange{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"rotate keys: requires cluster format %d, but the active format is %d", keysFormat, format)
-	}
 	kr.Admitting.Lock() // no node may join with the old keys meanwhile
 	defer kr.Admitting.Unlock()
 
@@ -230,11 +222,6 @@ func (kr *Ring) rotate(ctx context.Context, _ api.Principal, q api.RotateKeys) (
 	if err := kr.refuseStranding(without, &q); err != nil {
 		return api.KeyChange{}, err
 	}
-	if format < fsm.FormatWithRollbacks && !c.Open() && kr.Life() != 0 && (len(without) > 0 || kr.hasRemovedSigner()) {
-		return api.KeyChange{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"rotate keys: this cluster has continued without some of its nodes; in cluster format %d, "+
-				"those nodes would not recognize the cluster after a key rotation and would form a second cluster", format)
-	}
 	ended := kr.Ended()
 	var err error
 	switch {
@@ -250,15 +237,6 @@ func (kr *Ring) rotate(ctx context.Context, _ api.Principal, q api.RotateKeys) (
 	out := kr.rotationStatus()
 	out.Ends = ended
 	return out, nil
-}
-
-// hasRemovedSigner reports whether a machine that was removed may still hold the present keys.
-func (kr *Ring) hasRemovedSigner() bool {
-	id := kr.ID.Get()
-	return slices.ContainsFunc(id.Signers, func(s identity.Signer) bool {
-		_, gone := id.Superseded(s.Name, s.Key)
-		return gone
-	})
 }
 
 // refuseStranding refuses to exclude nodes that together have every in-sync replica of a volume

@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -155,9 +154,7 @@ func (kr *Ring) begin(ctx context.Context, last identity.Change, x settings.Valu
 	if c.Succession, err = kr.succession(last, c); err != nil {
 		return err
 	}
-	if c.Succession != "" {
-		c.HostsEnded = last.HostsEndedAt(x.Changed)
-	}
+	c.HostsEnded = last.HostsEndedAt(x.Changed)
 	c.Without = maps.Clone(without)
 	delete(c.Without, rec.Name)
 	if err := kr.ID.Amend(func(id *identity.Identity) bool { id.Next = &s; return true }); err != nil {
@@ -180,9 +177,6 @@ func (kr *Ring) begin(ctx context.Context, last identity.Change, x settings.Valu
 
 // succession returns identity.Change.Succession for the change next, which follows last.
 func (kr *Ring) succession(last, next identity.Change) (string, error) {
-	if kr.Format() < fsm.FormatWithRollbacks {
-		return "", nil
-	}
 	ca, err := kr.Authority()
 	if err != nil {
 		return "", err

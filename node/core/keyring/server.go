@@ -30,8 +30,6 @@ import (
 const (
 	// pathServerCertificate is the route on which a node requests its server certificate.
 	pathServerCertificate = "/v1/cluster/server-certificate"
-	// serverCertificateFormat is the first cluster format that has the route.
-	serverCertificateFormat = 3
 	// maxServerHosts limits the hosts in a request, because the signer may have to resolve each.
 	maxServerHosts = 8
 )
@@ -124,7 +122,7 @@ func (kr *Ring) KeepServerCertificate(ctx context.Context) {
 		switch {
 		case identity.HasAuthority(kr.Config.DataDir):
 			err = kr.signOwnServerCertificate(hosts)
-		case kr.Format() >= serverCertificateFormat && kr.LeaseLeft() > 0:
+		case kr.LeaseLeft() > 0:
 			err = kr.requestServerCertificate(ctx, hosts)
 		}
 		if err == nil || ctx.Err() != nil {

@@ -19,10 +19,10 @@ func (kr *Ring) OpenService(ctx context.Context, spec *service.Spec) (service.Sp
 	return secret.Open(spec, key)
 }
 
-// SealService converts a plaintext configuration to the form that the active cluster format stores.
+// SealService converts a plaintext configuration to the form that the cluster state stores.
 // The argument old is the current configuration in plaintext, or nil.
 func (kr *Ring) SealService(ctx context.Context, spec, old *service.Spec) (service.Spec, error) {
-	if kr.Format() < service.FormatWithSecrets || !secret.InClear(spec) {
+	if !secret.InClear(spec) {
 		out := *spec
 		out.Sealed = nil
 		return out, nil

@@ -65,9 +65,9 @@ func portsOf(st *storage.State, r *members.Record) []lease.Port {
 }
 
 // gossipPort returns the TCP port for gossip of the node r, if it can be probed. Memberlist does not notice that this
-// port is blocked as long as the node's own connections work. Earlier releases log a probe as an invalid stream.
-func gossipPort(v machines.View, r *members.Record) []lease.Port {
-	if r.Addresses.Gossip == "" || v.Settings.Format() < formatWithBursts {
+// port is blocked as long as the node's own connections work.
+func gossipPort(r *members.Record) []lease.Port {
+	if r.Addresses.Gossip == "" {
 		return nil
 	}
 	return []lease.Port{{Node: r.Name, What: "gossip", Address: r.Addresses.Gossip}}
@@ -82,7 +82,7 @@ func (re *Checker) ProbePorts(ctx context.Context) {
 		re.Cluster().Read(func(v machines.View) {
 			for _, r := range v.Members.State().List() {
 				if r.Active() && r.Name != re.Self().Node && (us || r.Name == lead.Name || lead.Name == "" && r.Roles.Voter) {
-					ports = slices.Concat(ports, portsOf(v.Storage.Shared(), &r), gossipPort(v, &r))
+					ports = slices.Concat(ports, portsOf(v.Storage.Shared(), &r), gossipPort(&r))
 				}
 			}
 			ports = append(ports, lockPorts(v, re.Self().Node)...)

@@ -20,8 +20,6 @@ import (
 // loses packets. Each node therefore sends bursts to a few neighbors, and reports the faults that persist.
 
 const (
-	// formatWithBursts is the first cluster format in which no node logs a burst as a failed login.
-	formatWithBursts = 4
 	// neighbors is the number of nodes that each node probes. Several are needed to tell which end of a
 	// path is faulty.
 	neighbors = 3
@@ -124,7 +122,7 @@ func neighborPorts(v machines.View, me string) (out []lease.Port) {
 	own := slices.IndexFunc(all, func(r members.Record) bool { return r.Name == me })
 	for i := 1; own >= 0 && i <= min(neighbors, len(all)-1); i++ {
 		r := &all[(own+i)%len(all)]
-		out = slices.Concat(out, portsOf(v.Storage.Shared(), r), gossipPort(v, r))
+		out = slices.Concat(out, portsOf(v.Storage.Shared(), r), gossipPort(r))
 	}
 	out = append(out, slices.DeleteFunc(lockPorts(v, me), func(p lease.Port) bool { return p.What == status.KernelLocks })...)
 	return append(out, altPorts(v, me, out)...)
@@ -134,9 +132,6 @@ func neighborPorts(v machines.View, me string) (out []lease.Port) {
 func (re *Checker) ProbeQuality(ctx context.Context) {
 	limits, links := limitsOf(re.Config.Profile), map[lease.Port]*linkHistory{}
 	for re.Clock.Sleep(ctx, suspectInterval) == nil {
-		if re.Format() < formatWithBursts {
-			continue
-		}
 		var ports []lease.Port
 		re.Cluster().Read(func(v machines.View) { ports = neighborPorts(v, re.Self().Node) })
 		maps.DeleteFunc(links, func(p lease.Port, _ *linkHistory) bool { return !slices.Contains(ports, p) })

@@ -64,14 +64,7 @@ func (k *Key[T]) Update(ctx context.Context, h localnode.Host, change func(*T) e
 	var zero T
 	for {
 		var stored settings.Value
-		var format uint32
-		h.Cluster().Read(func(v machines.View) {
-			stored, _ = v.Settings.Get(k.Name)
-			format = v.Settings.Format()
-		})
-		if err := localnode.RequireFormat(format, Format, k.Purpose); err != nil {
-			return zero, err
-		}
+		h.Cluster().Read(func(v machines.View) { stored, _ = v.Settings.Get(k.Name) })
 		value, err := k.decode(stored.Value)
 		if err != nil {
 			return zero, err

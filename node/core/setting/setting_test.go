@@ -5,23 +5,19 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 )
 
-var counter = Key[int]{Name: "test.counter", Purpose: "counting"}
+var counter = Key[int]{Name: "test.counter"}
 
 func increment(n *int) error { *n++; return nil }
 
-func leaderInFormat(t *testing.T, format uint32) *localnodetest.Host {
+func newLeader(t *testing.T) *localnodetest.Host {
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 	localnodetest.Populate(t, h.Raft)
-	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: format})
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: format})
 	return h
 }
 
@@ -31,7 +27,7 @@ func appliedIndex(h *localnodetest.Host) (index uint64) {
 }
 
 func TestConcurrentUpdatesAreAllApplied(t *testing.T) {
-	h := leaderInFormat(t, Format)
+	h := newLeader(t)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -47,7 +43,7 @@ func TestConcurrentUpdatesAreAllApplied(t *testing.T) {
 }
 
 func TestUpdateCommitsOnlyChanges(t *testing.T) {
-	h := leaderInFormat(t, Format)
+	h := newLeader(t)
 	before, refused := appliedIndex(h), errors.New("refused")
 	if _, err := counter.Update(t.Context(), h, func(*int) error { return nil }); err != nil {
 		t.Error(err)
@@ -60,15 +56,8 @@ func TestUpdateCommitsOnlyChanges(t *testing.T) {
 	}
 }
 
-func TestUpdateNeedsTheClusterFormat(t *testing.T) {
-	h := leaderInFormat(t, Format-1)
-	if _, err := counter.Update(t.Context(), h, increment); err == nil || api.AsError(err).Code != api.CodeRefused {
-		t.Errorf("Update returned %v, want a refusal", err)
-	}
-}
-
 func TestMalformedValueIsNeitherUsedNorOverwritten(t *testing.T) {
-	h := leaderInFormat(t, Format)
+	h := newLeader(t)
 	localnodetest.Must(t, h.Raft, settings.Set{Key: counter.Name, Value: "{"})
 	if _, err := counter.Get(h); err == nil {
 		t.Error("Get accepted a malformed value")

@@ -67,15 +67,8 @@ func (g goal) after(rec race.Record) (race.Record, bool) {
 	return rec.Change(g.Record)
 }
 
-// formatWithNamedPair is the first cluster format in which every node understands race.Record.ForPair
-// and the node numbers of race.Voter.
-const formatWithNamedPair = 4
-
 // recordName returns the form in which the leader names a member in the arbiter's record.
 func (vo *Votes) recordName(node string) string {
-	if vo.Format() < formatWithNamedPair {
-		return node
-	}
 	rec, _ := vo.Record(node)
 	return race.Voter(node, rec.Index)
 }
@@ -90,7 +83,7 @@ func (vo *Votes) desiredRecord(ctx context.Context, st QuorumState) goal {
 	settled := pair && !unknown && vo.configReplicated(ctx, changes)
 	want := goal{Record: race.Standing(id.Cluster, me, st.Incarnation, len(voters), settled)}
 	switch {
-	case settled && vo.Format() >= formatWithNamedPair:
+	case settled:
 		want.Record = want.ForPair(vo.recordName(voters[0]), vo.recordName(voters[1]))
 	case pair && !settled:
 		want.keepFor = me

@@ -11,11 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 
-// formatWithSealedArbiter is the first cluster format in which the arbiter's secret is sealed in
-// standing.json. Before that format, the node may be downgraded to a release that can read the
-// secret only in plaintext.
-const formatWithSealedArbiter = 3
-
 // storedQuorumState is the content of standing.json.
 type storedQuorumState struct {
 	QuorumState

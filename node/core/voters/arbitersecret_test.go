@@ -34,7 +34,7 @@ func TestTheArbitersSecretIsSealed(t *testing.T) {
 		[]byte(`{"arbiter":{"address":"third:7423","secret":"TOKEN"},"arbiter_version":7}`), 0o600))
 
 	must(reload("as release 0.2.0 wrote it", true).Update(func(s *QuorumState) { s.Incarnation++ }))
-	must(reload("before the new cluster format", true).sealSecret())
+	must(reload("before sealing", true).sealSecret())
 	must(reload("after sealing", false).Update(func(s *QuorumState) { s.Incarnation++ }))
 	must(os.Remove(reload("after an update", false).keyPath()))
 	spec.Secret = ""

@@ -126,10 +126,8 @@ func (vo *Votes) Follow(ctx context.Context) {
 // saveArbiter copies the arbiter from the cluster state to the disk if the disk has an older one,
 // or has lost its secret.
 func (vo *Votes) saveArbiter(ctx context.Context) error {
-	if vo.Format() >= formatWithSealedArbiter {
-		if err := vo.Standing.sealSecret(); err != nil {
-			return err
-		}
+	if err := vo.Standing.sealSecret(); err != nil {
+		return err
 	}
 	x, st := vo.Setting(ArbiterSetting), vo.Standing.Get()
 	if x.Version < st.Version || x.Version == st.Version && (st.Arbiter.Address == "" || st.Arbiter.Secret != "") {
@@ -207,15 +205,11 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	return vo.step(ctx, c)
 }
 
-// formatWithoutEvictedClaims is the first cluster format in which no evicted voter starts a tiebreak.
-const formatWithoutEvictedClaims = 4
-
 // needsNoReport reports whether a pair may change without a report of the other voter, which may be
 // evicted. A record is opened only after both voters have reported its arbiter. The barrier tells the
 // voter of its eviction. Otherwise it could miss the change too, and claim the record before that is updated.
 func (vo *Votes) needsNoReport(ctx context.Context, st QuorumState) bool {
-	return vo.Format() >= formatWithoutEvictedClaims && vo.cache.status(st.Arbiter.Address).State == api.ArbiterReady &&
-		vo.Raft.Barrier(ctx) == nil
+	return vo.cache.status(st.Arbiter.Address).State == api.ArbiterReady && vo.Raft.Barrier(ctx) == nil
 }
 
 // Ready reports whether both voters have saved the current arbiter setting, and its record is open.
