@@ -12,9 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
-	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
@@ -57,14 +55,6 @@ func (a *Access) routes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteListAudit, a.auditList)
 	httpapi.Change(mux, routeAuditAppend, a.auditAppend)
 	httpapi.Change(mux, routeFirstUse, a.firstUse)
-}
-
-// enabled reports whether the cluster format has the records of this feature.
-func (a *Access) enabled() bool { return a.Format() >= records.Format }
-
-// require returns an error if the cluster format is too old for what, such as "tenants".
-func (a *Access) require(what string) error {
-	return localnode.RequireFormat(a.Format(), records.Format, what)
 }
 
 // apply replicates a command and returns its value.

@@ -146,7 +146,7 @@ func (a *Access) replicateAudit(ctx context.Context) {
 
 func (a *Access) sendAudit(ctx context.Context, batch []queued) error {
 	if !a.CaughtUp() {
-		return api.Errorf(api.CodeNoQuorum, "", "the cluster format is not known yet")
+		return api.Errorf(api.CodeNoQuorum, "", "this node has not caught up with the leader yet")
 	}
 	var cmd records.AuditAppend
 	for _, e := range batch {
@@ -154,7 +154,7 @@ func (a *Access) sendAudit(ctx context.Context, batch []queued) error {
 			cmd.Entries = append(cmd.Entries, e.AuditEntry)
 		}
 	}
-	if len(cmd.Entries) == 0 || !a.enabled() {
+	if len(cmd.Entries) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.Config.Times().TTL)
@@ -187,9 +187,6 @@ func (a *Access) auditList(ctx context.Context, _ api.Principal, req api.AuditQu
 		limit = math.MaxInt
 	}
 	p := a.View(ctx)
-	if err := a.require("the cluster's audit log; until then, the entries are in the journal of each node"); err != nil && !p.Stale {
-		return api.List[api.AuditEntry]{}, err
-	}
 	var entries []records.AuditEntry
 	a.Cluster().Read(func(v machines.View) {
 		entries = v.Access.Audit(limit, func(e *records.AuditEntry) bool { return auditMatches(&req, e) })

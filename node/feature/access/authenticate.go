@@ -191,7 +191,7 @@ func (a *Access) Authenticate(ctx context.Context, c httpapi.Certificate) (api.P
 			return api.Principal{}, v.denial
 		}
 	}
-	if v.unrecorded && a.CaughtUp() && a.enabled() {
+	if v.unrecorded && a.CaughtUp() {
 		a.reportFirstUse(ctx, c)
 	}
 	return v.principal, nil

@@ -100,11 +100,6 @@ func (a *Access) revoke(ctx context.Context, _ api.Principal, req api.ByID) (api
 }
 
 func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) (api.Done, error) {
-	if !a.enabled() {
-		return api.Done{}, api.Errorf(api.CodeRefused,
-			advice.Run("disk detach VOLUME --host %s", name)+" for each of its disks, then "+advice.Run("host remove %s", name),
-			"the cluster uses format %d, but format %d is required for revoking a token", a.Format(), records.Format)
-	}
 	var disks []string
 	for _, v := range s.DisksOfHost(name) {
 		disks = append(disks, v.Name)

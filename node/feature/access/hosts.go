@@ -13,9 +13,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
-// formatWithNoDisks is the first cluster format in which every node sets api.Error.NoDisks.
-const formatWithNoDisks = 4
-
 func (a *Access) hostRoutes(mux *httpapi.Router) {
 	httpapi.Read(mux, api.RouteListHosts, a.hostList)
 	httpapi.Change(mux, api.RouteCreateHost, a.hostCreate)
@@ -33,7 +30,7 @@ func (in *inventory) host(h *storage.Host) api.Host {
 	}
 	slices.Sort(names)
 	return api.Host{Name: h.Name, Created: h.Created, Restricted: h.Volumes != "", Volumes: api.WordsOf(names...),
-		Tenant: h.Tenant, ReportsRemoval: h.Tenant != "" && in.format >= formatWithNoDisks, Credential: in.hostCredential(h)}
+		Tenant: h.Tenant, ReportsRemoval: h.Tenant != "", Credential: in.hostCredential(h)}
 }
 
 func (a *Access) hostList(ctx context.Context, who api.Principal, _ api.None) (api.List[api.Host], error) {
@@ -86,19 +83,10 @@ func (a *Access) refuseNode(name string) error {
 }
 
 func (a *Access) hostCreate(ctx context.Context, _ api.Principal, q api.HostCreate) (api.HostToken, error) {
-	if a.Format() < storage.FormatWithDisks {
-		return api.HostToken{}, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"attaching disks requires cluster format %d, which is not active yet", storage.FormatWithDisks)
-	}
 	var volumes api.Words
 	if q.Volumes != nil {
 		if volumes = *q.Volumes; volumes == "" {
 			return api.HostToken{}, api.Errorf(api.CodeUsage, "", "the list of volumes is empty; omit it to allow any free volume")
-		}
-	}
-	if volumes != "" || q.ValidFor != 0 {
-		if err := a.require("tokens with a restriction or a lifetime"); err != nil {
-			return api.HostToken{}, err
 		}
 	}
 	set := storage.HostSet{Name: q.Name, Key: strings.Repeat("0", 64)}
@@ -116,10 +104,7 @@ func (a *Access) hostCreate(ctx context.Context, _ api.Principal, q api.HostCrea
 	if err != nil {
 		return api.HostToken{}, err
 	}
-	set.Key = x.Key
-	if a.enabled() {
-		set.Issued, set.Expires, set.Volumes = x.Issued, x.Expires, strings.Join(ids, ",")
-	}
+	set.Key, set.Issued, set.Expires, set.Volumes = x.Key, x.Issued, x.Expires, strings.Join(ids, ",")
 	if _, err := apply[storage.Host](ctx, a, set); err != nil {
 		return api.HostToken{}, err
 	}

@@ -18,7 +18,6 @@ type inventory struct {
 	records.State
 	storage *storage.State
 	joins   []members.Token
-	format  uint32
 	now     time.Time
 	// authorities has the KeyIDs of the authorities that this node trusts.
 	authorities []string
@@ -30,7 +29,7 @@ type inventory struct {
 func (a *Access) inventory() *inventory {
 	in := &inventory{now: a.Clock.Wall(), authorities: a.authorityIDs()}
 	a.Cluster().Read(func(v machines.View) {
-		in.State, in.storage, in.format = v.Access.State(), v.Storage.Shared(), v.Settings.Format()
+		in.State, in.storage = v.Access.State(), v.Storage.Shared()
 		in.joins = v.Members.State().ListTokens()
 	})
 	rotation, setting := a.Keys.Change()
@@ -91,7 +90,6 @@ func (in *inventory) hostCredential(h *storage.Host) api.Credential {
 	case h.Created < in.hostsEnded:
 		c.State = api.CredentialRotated
 	}
-	c.EndsWithRotation = in.format < records.Format && renewable(c)
 	return c
 }
 

@@ -67,7 +67,7 @@ func (a *Access) issue(ctx context.Context, role pki.Role, name string, q api.Cr
 		return issued{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	x, err := a.sign(role, name, q)
-	if err != nil || role == pki.Admin && !a.enabled() { // cluster format 2 has no record of administrators
+	if err != nil {
 		return x, err
 	}
 	add.Credential = x.Credential

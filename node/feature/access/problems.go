@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -69,9 +68,6 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 // unrestrictedHosts advises restricting the tokens that may attach any free volume. One entry
 // covers all of them, with the command for the first one.
 func (in *inventory) unrestrictedHosts() []api.Problem {
-	if in.format < records.Format {
-		return nil
-	}
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(in.storage.Hosts)) {
 		if h := in.storage.Hosts[name]; h.Volumes == "" && h.Tenant == "" && renewable(in.hostCredential(h)) {

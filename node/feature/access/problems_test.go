@@ -53,7 +53,7 @@ func TestCredentialProblems(t *testing.T) {
 			in.storage.Hosts["h"], in.hostsEnded = &storage.Host{Name: "h", Key: "k", Created: 5}, 6
 		}, api.HealthDegraded, "host token create h", api.ProblemHostTokenRotated},
 	} {
-		in := &inventory{State: records.State{Credentials: map[string]records.Credential{}}, now: now, format: records.Format,
+		in := &inventory{State: records.State{Credentials: map[string]records.Credential{}}, now: now,
 			storage: &storage.State{Hosts: map[string]*storage.Host{}}, authorities: []string{"ca"}}
 		tc.prepare(in)
 		got := in.credentialProblems()
@@ -69,7 +69,7 @@ func TestCredentialProblems(t *testing.T) {
 
 func TestUnrestrictedHostsShareOneProblem(t *testing.T) {
 	t.Parallel()
-	in := &inventory{format: records.Format, storage: &storage.State{Hosts: map[string]*storage.Host{}}}
+	in := &inventory{storage: &storage.State{Hosts: map[string]*storage.Host{}}}
 	for _, c := range []struct{ add, wantName string }{{"h1", "h1"}, {"h2", ""}} {
 		in.storage.Hosts[c.add] = &storage.Host{Name: c.add, Key: "k"}
 		got := in.unrestrictedHosts()

@@ -121,8 +121,7 @@ func (a *Access) RevokeLink(ctx context.Context, name string, notFound error) (a
 	if !slices.ContainsFunc(links, func(l records.Link) bool { return l.User == name && now.Before(l.Expires) }) {
 		return api.Done{}, notFound
 	}
-	// In every cluster format, a link replaces the user's previous link. This one has expired, and its
-	// secret is discarded.
+	// A link replaces the user's previous link. This one has expired, and its secret is discarded.
 	add := records.LinkAdd{ID: fmt.Sprintf("%x", sha256.Sum256([]byte(rand.Text()))),
 		Link: records.Link{User: name, Expires: now}, Now: now.Add(-time.Second)}
 	if _, exists := a.user(name); !exists {

@@ -138,9 +138,6 @@ func (cl *Claims) claimForWorker(ctx context.Context, from string, q ipc.Request
 
 // send has the leader commit a change of this node.
 func (cl *Claims) send(ctx context.Context, c change) error {
-	if err := localnode.RequireFormat(cl.Format(), lockspace.FormatWithClaims, "claims of disks"); err != nil {
-		return err
-	}
 	p, us := cl.Leader()
 	if us {
 		return cl.commit(ctx, cl.Self().Node, c)

@@ -183,9 +183,6 @@ func (cl *Claims) rebootAfterPanic() error {
 
 // sendConsole directs the console to the gossip ports of other members, and prefers the voters.
 func (cl *Claims) sendConsole(ctx context.Context, console *netconsole.Sender) error {
-	if cl.Format() < lockspace.FormatWithClaims {
-		return nil
-	}
 	all, voters := cl.activeMembers(), cl.Raft.Configuration().Voters()
 	slices.SortStableFunc(all, func(a, b members.Record) int {
 		return cmp.Compare(slices.Index(voters, b.Name), slices.Index(voters, a.Name))

@@ -104,7 +104,7 @@ func (k *keeper) reconcile(ctx context.Context, claims []lockspace.Claim) error 
 	if err := k.removeDrained(ctx, holders); err != nil {
 		return err
 	}
-	if k.LeaseLeft() <= 0 || k.Format() < lockspace.FormatWithClaims {
+	if k.LeaseLeft() <= 0 {
 		return nil
 	}
 	// The keeper must not wait long for a leader that has just crashed.
@@ -129,7 +129,7 @@ func covers(c *lockspace.Claim, m *kernelstate.GFS2) bool {
 }
 
 // unclaimed returns the claims of the holders that write without one: tools that an operator started
-// without quorum, and mounts that bypassed the helper or are older than the cluster format.
+// without quorum, and mounts that bypassed the helper.
 // It also returns the claims that can now be given their UUID.
 func (k *keeper) unclaimed(claims []lockspace.Claim, holders map[string]diskclaim.Entry[api.DiskClaim],
 	mounts []kernelstate.GFS2) (out []api.DiskClaim) {

@@ -18,9 +18,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// formatWithFindings is the first cluster format in which nodes probe and send findings.
-const formatWithFindings = 4
-
 // Diagnosis runs the probes of one node.
 type Diagnosis struct {
 	feature.Deps
@@ -53,9 +50,6 @@ func (d *Diagnosis) Feature() feature.Feature {
 func (d *Diagnosis) loop(name string, c check) func(context.Context) {
 	return func(ctx context.Context) {
 		for d.Clock.Sleep(ctx, 250*time.Millisecond+rand.N(time.Second)) == nil {
-			if d.Format() < formatWithFindings {
-				continue
-			}
 			found := c(ctx)
 			d.mu.Lock()
 			d.findings[name] = found

@@ -1,7 +1,6 @@
 package fencing
 
 import (
-	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -22,7 +21,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/feature"
-	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // A node cannot be removed while its writes may still be in flight to a target's disk.
@@ -130,30 +128,5 @@ func TestManualConfirmationReleasesInitiators(t *testing.T) {
 	}
 	if err := confirm(); !errors.Is(err, fsm.ErrNoOpenFence) {
 		t.Errorf("a second confirmation: %v", err)
-	}
-}
-
-// A storage worker from before the upgrade revokes only the victim's own initiator name.
-func TestAcknowledgmentOfAnOldWorkerIsRefused(t *testing.T) {
-	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
-	localnodetest.Populate(t, h.Raft, "n2")
-	volume := localnodetest.Volume(t, h.Raft, "n1")
-	for _, c := range []fsm.Command{
-		members.ReportFormat{Node: "n1", Format: 4}, members.ReportFormat{Node: "n2", Format: 4}, settings.Activate{Format: 4},
-		members.ReportInitiators{Node: "n2", Incarnation: 1, Names: []string{"iqn.debian"}},
-		members.Evict{Now: time.Unix(1e9, 0), Node: "n2", Incarnation: 1, BootID: "b", Reason: "silent"},
-	} {
-		localnodetest.Must(t, h.Raft, c)
-	}
-	fe := New(feature.Deps{Base: h.Base(), Raft: h.Raft}, nil)
-	rec, _ := fe.Record("n2")
-	for _, names := range [][]string{nil, rec.Revoked()} {
-		body, err := json.Marshal(ipc.CutAcked{Victim: "n2", Epoch: rec.EvictEpoch, Volumes: []string{volume}, Initiators: names})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := fe.ApplyTargetAck(t.Context(), "n1", ipc.Request{Body: body}); (err == nil) != (names != nil) {
-			t.Errorf("an acknowledgment for %q: %v", names, err)
-		}
 	}
 }

@@ -49,11 +49,6 @@ func (fe *Fences) ApplyTargetAck(ctx context.Context, from string, r ipc.Request
 	if err := json.Unmarshal(r.Body, &q); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode the cut.ack request: %v", err)
 	}
-	// An old worker's acknowledgment is accepted only after another method has completed the fence.
-	if rec, _ := fe.Record(q.Victim); rec.Status == members.Evicted && len(rec.RevokedInitiators) > 0 && len(q.Initiators) == 0 {
-		return 0, api.Errorf(api.CodeRefused, "reset "+q.Victim+", then run "+advice.Run("fence_manual %s", q.Victim),
-			"the storage worker of %s is too old to revoke all initiator names of %s", from, q.Victim)
-	}
 	c := fencing.CutAck{Victim: q.Victim, Epoch: q.Epoch, By: from}
 	if !fe.awaitsTargetAck(&c, q.Volumes) || len(c.Volumes) < len(q.Volumes) {
 		// The target sends its acknowledgment only once. Catch up before skipping any of it, so

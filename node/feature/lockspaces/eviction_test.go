@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -46,13 +47,13 @@ func newStrandedScene(t *testing.T) *strandedScene {
 	deps.Lead = leader.New(t.Context(), leader.Deps{Base: deps.Base, Raft: h.Raft, Table: deps.Table})
 	s := &strandedScene{lockspaces: &lockspaces{Deps: deps}, t: t, clock: clock, volume: id.String()}
 	for _, m := range s.Active() {
-		s.must(members.ReportFormat{Node: m.Node, Format: formatWithMounts})
+		s.must(members.ReportFormat{Node: m.Node, Format: machines.Format})
 	}
 	names, err := storage.NewIdentity(id, rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.must(settings.Activate{Format: formatWithMounts},
+	s.must(settings.Activate{Format: machines.Format},
 		storage.VolumeCreate{Request: "fs", Volume: storage.NewVolume{Name: "fs", Identity: names, Config: replica.Config{
 			UUID: s.volume, Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1", ISR: []string{"n1"}}}},
 		storage.VolumeReady{UUID: s.volume, Epoch: 1})

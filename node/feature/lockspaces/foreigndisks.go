@@ -24,24 +24,15 @@ func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc
 	}
 	key := fencing.BeyondKey(node)
 	var was settings.Value
-	var format uint32
 	look := func() (enough bool) {
 		lo.Cluster().Read(func(v machines.View) {
 			was, _ = v.Settings.Get(key)
-			format = v.Settings.Format()
 			enough = fencing.Beyond(was.Value, b.Incarnation) != "" || serves(v.Storage.Shared(), b.LUNs)
 		})
 		return enough
 	}
 	if look() {
 		return lo.Cluster().Index(), nil
-	}
-	// An older leader would accept target-level fencing. Other initiator names were always allowed,
-	// so they are recorded for the leaders that do honor the record.
-	if format < fencing.FormatWithBeyond && b.Initiators == nil {
-		return 0, api.Errorf(api.CodeRefused, "",
-			"%s is on disks that this cluster does not serve, which requires a newer cluster format: "+
-				"upgrade all nodes, then run clusteradm upgrade run", b.Why)
 	}
 	value := fencing.BeyondValue(b.Incarnation, b.Why)
 	res, err := lo.Apply(ctx, settings.Set{Key: key, Value: value, Version: was.Version})

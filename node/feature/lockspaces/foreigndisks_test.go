@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -36,6 +35,7 @@ func TestForeignDisksAreRecorded(t *testing.T) {
 	t.Parallel()
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 	localnodetest.Populate(t, h.Raft, "n2")
+	activateFormat(t, h)
 	lo := &lockspaces{Deps: feature.Deps{Base: h.Base(), Raft: h.Raft}}
 	says := func(incarnation uint64, group string, luns ...string) error {
 		body, err := json.Marshal(ipc.LockspaceRequest{Incarnation: incarnation, Why: group, LUNs: luns})
@@ -65,10 +65,6 @@ func TestForeignDisksAreRecorded(t *testing.T) {
 	if err := says(1, "vg0", names.NAA); err != nil || known(1) != "" || h.Cluster().Index() != before {
 		t.Errorf("a group on a LUN of the cluster costs an entry in the log: %v, %q", err, known(1))
 	}
-	if err := says(1, "vg0"); err == nil || !strings.Contains(err.Error(), "clusteradm upgrade run") {
-		t.Errorf("where an older node can lead: %v", err)
-	}
-	format2(t, h)
 
 	// Of concurrent requests, whichever comes first is enough.
 	errs := make([]error, 8)
@@ -97,13 +93,13 @@ func TestForeignDisksAreRecorded(t *testing.T) {
 	}
 }
 
-// format2 activates cluster format 2.
-func format2(t *testing.T, h *localnodetest.Host) {
+// activateFormat activates the newest cluster format.
+func activateFormat(t *testing.T, h *localnodetest.Host) {
 	t.Helper()
 	for _, n := range []string{"n1", "n2"} {
-		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: 2})
+		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: machines.Format})
 	}
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: 2})
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 }
 
 // Node n2 served a volume of a group and was the only member of its lockspace. After target-level
@@ -117,7 +113,7 @@ func TestJoinWaitsForALostWriter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	format2(t, h)
+	activateFormat(t, h)
 	id := uuid.NewString()
 	localnodetest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
 		Store: "lvm:vg0/data", LV: "lv-1", Config: replica.Config{UUID: id, Size: 1 << 20, BlockSize: 512,

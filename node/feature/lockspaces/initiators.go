@@ -2,7 +2,6 @@ package lockspaces
 
 import (
 	"context"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -10,41 +9,26 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/iscsi"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // recordInitiators records the initiator names under which a node reaches this cluster's targets,
-// so that its fence revokes them. In an older cluster format, it records that target-level fencing
-// is not sufficient for the node instead.
+// so that its fence revokes them.
 func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.LockspaceRequest) (uint64, error) {
 	if err := lo.checkActive(node, b.Incarnation); err != nil {
 		return 0, err
 	}
 	var all *members.State
 	var st *storage.State
-	var format uint32
-	lo.Cluster().Read(func(v machines.View) {
-		all, st, format = v.Members.State(), v.Storage.Shared(), v.Settings.Format()
-	})
+	lo.Cluster().Read(func(v machines.View) { all, st = v.Members.State(), v.Storage.Shared() })
 	rec := all.Members[node]
 	if rec == nil {
 		return 0, lo.checkActive(node, b.Incarnation)
 	}
 	report := members.ReportInitiators{Node: node, Incarnation: b.Incarnation}
-	if format < members.FormatWithInitiators {
-		// Configured names do not count here, because an unused name would cost a manual fence.
-		names := namesInUse(all, st, rec, &ipc.Initiators{Logins: b.Initiators.Logins})
-		if len(names) == 0 {
-			return lo.Cluster().Index(), nil
-		}
-		return lo.recordUnrevoked(ctx, node, b.Incarnation, names)
-	}
-
 	var sessions []api.Session
 	for _, l := range lo.Table.Leases() {
 		if l.Left > 0 {
@@ -63,48 +47,6 @@ func (lo *lockspaces) recordInitiators(ctx context.Context, node string, b ipc.L
 	lo.Log.Info("initiator names of a node recorded", zap.String("peer", node), zap.Strings("names", report.Names),
 		zap.Strings("used_elsewhere", report.Elsewhere))
 	return res.Index, res.Err
-}
-
-// recordUnrevoked records that target-level fencing is not sufficient for a node with these names.
-func (lo *lockspaces) recordUnrevoked(ctx context.Context, node string, incarnation uint64, names []string) (uint64, error) {
-	return lo.recordForeignDisks(ctx, node,
-		ipc.LockspaceRequest{Incarnation: incarnation, Why: fencing.UnrevokedInitiators(names), Initiators: &ipc.Initiators{}})
-}
-
-// observeInitiators records the names that the targets see from the addresses of nodes whose locks
-// worker may be too old to report them. Such a worker keeps running after an upgrade for as long as
-// a filesystem is mounted.
-func (lo *lockspaces) observeInitiators(ctx context.Context) {
-	var old []members.Record
-	lo.Cluster().Read(func(v machines.View) { old = v.Members.State().List() })
-	leases := lo.Table.Leases()
-	old = slices.DeleteFunc(old, func(r members.Record) bool {
-		return !r.Active() || !r.Roles.Host ||
-			r.Format >= members.FormatWithInitiators && !status.RunsOldWorker(leases[r.Name], string(ipc.Locks))
-	})
-	if len(old) == 0 {
-		return
-	}
-	p := lo.View(ctx)
-	unknown := status.UnknownInitiators(status.Nodes(p), p.Members, p.Leases)
-	for _, r := range old {
-		var names []string
-		for _, name := range slices.Sorted(maps.Keys(unknown[r.Name])) {
-			names = append(names, iscsi.NormalizeName(name))
-		}
-		var err error
-		switch {
-		case len(names) == 0:
-		case p.Format < members.FormatWithInitiators:
-			_, err = lo.recordUnrevoked(ctx, r.Name, r.Incarnation, names)
-		default:
-			_, err = lo.Apply(ctx, members.ReportInitiators{Node: r.Name, Incarnation: r.Incarnation,
-				Names: append(names, r.OtherInitiators...), Elsewhere: r.InitiatorsElsewhere})
-		}
-		if err != nil && ctx.Err() == nil {
-			lo.Log.Warn("cannot record the initiator names of a node", zap.String("peer", r.Name), zap.Error(err))
-		}
-	}
 }
 
 // namesInUse returns the sorted names other than its own under which a node's kernel is logged in to

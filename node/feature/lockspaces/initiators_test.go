@@ -1,7 +1,6 @@
 package lockspaces
 
 import (
-	"context"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -15,11 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -29,27 +26,20 @@ func TestTargetFenceCoversEveryInitiator(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		what       string
-		format     uint32
 		ofN1       string // the initiator name that n1 uses
 		otherSAN   bool   // n2 is logged in to the target of another cluster only
 		wantClosed bool
 	}{
-		{"a unique name", 4, "iqn.n1", false, true},
-		{"a clone", 4, "iqn.n2", false, false},
-		{"a clone that uses another cluster", 4, "iqn.n2", true, true},
-		{"format 3", 3, "iqn.n1", false, false},
-		{"format 3 and another cluster", 3, "iqn.n1", true, true},
-		{"format 1", 1, "iqn.n1", false, false},
+		{"a unique name", "iqn.n1", false, true},
+		{"a clone", "iqn.n2", false, false},
+		{"a clone that uses another cluster", "iqn.n2", true, true},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			t.Parallel()
 			h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 			localnodetest.Populate(t, h.Raft, "n2")
 			volume := localnodetest.Volume(t, h.Raft, "n1")
-			for _, n := range []string{"n1", "n2"} {
-				localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: c.format})
-			}
-			localnodetest.Must(t, h.Raft, settings.Activate{Format: c.format})
+			activateFormat(t, h)
 			lo := &lockspaces{Deps: feature.Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Config{}, env.Real{})}}
 			var target string
 			h.Cluster().Read(func(v machines.View) { target = v.Storage.Shared().AllLUNs()[volume][0].Target })
@@ -86,27 +76,6 @@ func TestTargetFenceCoversEveryInitiator(t *testing.T) {
 			}
 		})
 	}
-}
-
-// The leader takes the names of a node that runs an older version from the sessions at the targets.
-func TestInitiatorsOfOldNodesAreObserved(t *testing.T) {
-	t.Parallel()
-	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
-	localnodetest.Populate(t, h.Raft, "n2")
-	localnodetest.Must(t, h.Raft, members.SetAddresses{Node: "n2", Addresses: members.Addresses{Raft: "192.0.2.2:7421"}})
-	lo := &lockspaces{Deps: feature.Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Config{}, env.Real{})}}
-	lo.View = func(context.Context) (p status.View) {
-		h.Cluster().Read(func(v machines.View) { p.Members, p.Storage = v.Members.State(), v.Storage.Shared() })
-		p.Leases = map[string]lease.Seen{"n2": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Incarnation: 1,
-			Sessions: []api.Session{{Address: "192.0.2.2:1", Initiator: "iqn.debian"}}}}}
-		return p
-	}
-	lo.observeInitiators(t.Context())
-	h.Cluster().Read(func(v machines.View) {
-		if x, _ := v.Settings.Get(fencing.BeyondKey("n2")); fencing.Beyond(x.Value, 1) != "LUNs as iqn.debian" {
-			t.Errorf("the record is %q", x.Value)
-		}
-	})
 }
 
 // The configured names count only if a target could admit them.

@@ -41,7 +41,6 @@ func New(n feature.Deps) feature.Feature {
 	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.handleRequest, kinds()...),
 		Name: reportKey, NodeReport: lo.mounts.report, Loops: feature.Loops(lo.watchMounts), Problems: mountProblems,
 		LeaderTasks: []leader.Task{
-			n.InfrequentTask("record the initiator names of nodes with old workers", lo.observeInitiators),
 			n.InfrequentTask("evict hosts that have lost the disk of a shared filesystem", lo.evictStranded),
 		}}
 }

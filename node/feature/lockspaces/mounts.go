@@ -22,10 +22,6 @@ import (
 // reportKey is the key of a nodeReport in a lease renewal.
 const reportKey = "mounts"
 
-// formatWithMounts is the first cluster format in which nodes send a nodeReport, and in which the
-// leader evicts a stranded host.
-const formatWithMounts = 4
-
 // blockedAfter is how long a blockage must last before it is reported. It exceeds a failover and the
 // freeze for a snapshot.
 const blockedAfter = 40 * time.Second
@@ -47,12 +43,10 @@ type mountWatch struct {
 	latest  atomic.Pointer[nodeReport]
 }
 
-// watchMounts updates this node's report once the cluster format allows the node to send it.
+// watchMounts updates this node's report every second.
 func (lo *lockspaces) watchMounts(ctx context.Context) {
 	for lo.Clock.Sleep(ctx, time.Second) == nil {
-		if lo.Format() >= formatWithMounts {
-			lo.mounts.update(lo.Clock.Now())
-		}
+		lo.mounts.update(lo.Clock.Now())
 	}
 }
 

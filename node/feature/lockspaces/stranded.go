@@ -144,7 +144,7 @@ func (lo *lockspaces) evictStranded(ctx context.Context) {
 		Raft: status.Raft{Voters: lo.Raft.Configuration().Voters()}}
 	var stranded map[string]*storage.Volume
 	lo.Cluster().Read(func(v machines.View) {
-		if p.Locks = v.Locks.State(); len(p.Locks.Claims) > 1 && v.Settings.Format() >= formatWithMounts {
+		if p.Locks = v.Locks.State(); len(p.Locks.Claims) > 1 {
 			p.Members, p.Storage, p.Fences = v.Members.State(), v.Storage.Shared(), v.Fencing.OpenFences()
 			stranded = strandedHosts(p)
 			maps.DeleteFunc(stranded, func(n string, _ *storage.Volume) bool {
