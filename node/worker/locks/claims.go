@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
@@ -35,7 +34,7 @@ func (c *mountClaims) opened(space string) { c.taken.Delete(space) }
 // take returns once the filesystem that uses a lockspace, if there is one, has its claim.
 func (c *mountClaims) take(ctx context.Context, space string) error {
 	s, _ := c.w.latest()
-	if _, done := c.taken.Load(space); done || s.Format < lockspace.FormatWithClaims {
+	if _, done := c.taken.Load(space); done {
 		return nil
 	}
 	mounts, err := kernelstate.ListGFS2("/")

@@ -16,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/dlm/plock"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -137,10 +136,10 @@ func (d *driver) drive(ctx context.Context) error {
 }
 
 // reportForeignDisks reports the disks of the existing lockspaces, once per incarnation. This node
-// may have joined those lockspaces under an older clusterd or an older cluster format.
+// may have joined those lockspaces under an earlier worker or in an earlier incarnation.
 func (d *driver) reportForeignDisks(ctx context.Context) {
 	s, _ := d.w.latest()
-	if s.Incarnation == d.heard || s.Format < fencing.FormatWithBeyond {
+	if s.Incarnation == d.heard {
 		return
 	}
 	d.heard = s.Incarnation

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
@@ -85,9 +84,6 @@ var byUUID = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12
 // reportLockspace reports the disks of the object that hosts share through a kernel lockspace: a
 // gfs2, a volume group, an md array or an ocfs2.
 func (b *foreignDisks) reportLockspace(ctx context.Context, name string) error {
-	if s, _ := b.w.latest(); s.Format < fencing.FormatWithBeyond {
-		return b.names.report(ctx) // an older leader does not know about foreign disks, and mounts never needed it
-	}
 	if group, ok := strings.CutPrefix(name, lvmlockd); ok && group != "global" {
 		on, _ := disksOf(group)
 		return b.report(ctx, "volume group "+group, on)

@@ -18,8 +18,9 @@ type told struct {
 }
 
 func (c *told) Request(_ context.Context, kind string, body any) (ipc.Reply, error) {
-	q := body.(ipc.LockspaceRequest)
-	c.heard = append(c.heard, strings.Join(append([]string{kind, q.Why}, q.LUNs...), " "))
+	if q := body.(ipc.LockspaceRequest); q.Initiators == nil { // initiators_test.go tests the other reports
+		c.heard = append(c.heard, strings.Join(append([]string{kind, q.Why}, q.LUNs...), " "))
+	}
 	return ipc.Reply{}, c.err
 }
 
@@ -73,23 +74,20 @@ func TestForeignDisksAreReportedOnce(t *testing.T) {
 	}
 }
 
-// A lockspace of lvmlockd is reported as a volume group. No request is sent in an older cluster
-// format.
+// A lockspace of lvmlockd is reported as a volume group.
 func TestGroupsOfLvmlockd(t *testing.T) {
 	t.Parallel()
 	w := newWorker(env.NewManual(0), func() {})
 	c := &told{}
 	b := newForeignDisks(t, w, c)
-	for _, format := range []uint32{1, 2} {
-		w.OnState(ipc.State{Incarnation: 1, Format: format})
-		for _, space := range []string{"lvm_global", "lvm_no-such-group", "no-such-filesystem"} {
-			if err := b.reportLockspace(t.Context(), space); err != nil {
-				t.Errorf("%s: %v", space, err)
-			}
+	w.OnState(ipc.State{Incarnation: 1})
+	for _, space := range []string{"lvm_global", "lvm_no-such-group", "no-such-filesystem"} {
+		if err := b.reportLockspace(t.Context(), space); err != nil {
+			t.Errorf("%s: %v", space, err)
 		}
-		if want := format == 2; (strings.Join(c.heard, ", ") == ipc.LocksBeyond+" volume group no-such-group") != want {
-			t.Errorf("in format %d the cluster hears %q", format, c.heard)
-		}
+	}
+	if strings.Join(c.heard, ", ") != ipc.LocksBeyond+" volume group no-such-group" {
+		t.Errorf("the cluster has received %q", c.heard)
 	}
 }
 
@@ -99,7 +97,7 @@ func TestArraysAndOCFS2(t *testing.T) {
 	t.Parallel()
 	for _, space := range []string{"5f0c2f0a-6c3e-4b5e-9f55-0a4f5f5c2b11", "5F0C2F0A6C3E4B5E9F550A4F5F5C2B11"} {
 		w := newWorker(env.NewManual(0), func() {})
-		w.OnState(ipc.State{Incarnation: 1, Format: 2})
+		w.OnState(ipc.State{Incarnation: 1})
 		b := newForeignDisks(t, w, &told{})
 		if err := b.reportLockspace(t.Context(), space); err != nil || !b.reported(1, machine.Disks{Others: true}) {
 			t.Errorf("the cluster has not heard of the disks of %s: %v", space, err)

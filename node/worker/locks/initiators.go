@@ -2,19 +2,14 @@ package locks
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
 	"reflect"
-	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/iscsi"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
@@ -42,7 +37,6 @@ type initiators struct {
 	// sessions only once they lock data on a LUN.
 	watching bool
 	last     ipc.LockspaceRequest // last is the last report that the cluster has accepted.
-	format   uint32               // format is the cluster format at the time of last.
 }
 
 // run reports changes until ctx is done.
@@ -87,22 +81,13 @@ func (n *initiators) reportLocked(ctx context.Context, repeat bool) error {
 		return err
 	}
 	q := ipc.LockspaceRequest{Incarnation: s.Incarnation, Initiators: found}
-	if s.Format < members.FormatWithInitiators {
-		// An older leader ignores Initiators, and records Why as a use of foreign disks.
-		others, err := otherNames(s, found.Logins)
-		if err != nil || len(others) == 0 {
-			return err
-		}
-		q.Why = fencing.UnrevokedInitiators(others)
-	}
-	if !repeat && s.Format == n.format && reflect.DeepEqual(q, n.last) {
+	if !repeat && reflect.DeepEqual(q, n.last) {
 		return nil
 	}
-	// In the first format, an older leader refuses the request, and mounts never needed it.
-	if _, err := n.srv.Request(ctx, ipc.LocksBeyond, q); err != nil && s.Format >= fencing.FormatWithBeyond {
+	if _, err := n.srv.Request(ctx, ipc.LocksBeyond, q); err != nil {
 		return fmt.Errorf("report the initiator names of this node to the cluster: %w", err)
 	}
-	n.last, n.format = q, s.Format
+	n.last = q
 	return nil
 }
 
@@ -126,22 +111,4 @@ func (n *initiators) scan() (*ipc.Initiators, error) {
 		}
 	}
 	return found, nil
-}
-
-// otherNames returns the initiator names of the logins, except for the node's own name.
-func otherNames(s ipc.State, logins []ipc.Login) (out []string, err error) {
-	if len(logins) == 0 {
-		return nil, nil
-	}
-	var all members.State
-	if err := json.Unmarshal(s.Members, &all); err != nil {
-		return nil, fmt.Errorf("decode the list of members: %w", err)
-	}
-	for _, l := range logins {
-		if r := all.Members[s.Node]; r == nil || l.Initiator != iscsi.NormalizeName(r.InitiatorName) {
-			out = append(out, l.Initiator)
-		}
-	}
-	slices.Sort(out)
-	return slices.Compact(out), nil
 }

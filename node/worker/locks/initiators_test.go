@@ -44,7 +44,7 @@ func TestInitiatorsAreReportedBeforeLocks(t *testing.T) {
 	n := &initiators{w: w, srv: c, root: t.TempDir()}
 	b := &foreignDisks{w: w, srv: c, names: n}
 	lock := func() error { return b.report(t.Context(), "vg0", machine.Disks{LUNs: []string{"a"}}) }
-	w.OnState(ipc.State{Incarnation: 1, Format: 4})
+	w.OnState(ipc.State{Incarnation: 1})
 	addSession(t, n.root, "session1", "iqn.first")
 	if err := n.reportLocked(t.Context(), true); err != nil || len(c.got) > 0 {
 		t.Errorf("one of several nodes on a machine claims its sessions: %v, %+v", err, c.got)
@@ -61,25 +61,5 @@ func TestInitiatorsAreReportedBeforeLocks(t *testing.T) {
 	addSession(t, n.root, "session2", "iqn.second")
 	if err := n.reportLocked(t.Context(), false); err != nil || len(c.got) != 2 || len(c.got[1].Initiators.Logins) != 2 {
 		t.Errorf("a login after the lock: %v, %+v", err, c.got)
-	}
-}
-
-// An older leader takes the report for one about foreign disks, so it is sent only if it is needed.
-func TestInitiatorsInOlderFormats(t *testing.T) {
-	t.Parallel()
-	for _, format := range []uint32{1, 3} {
-		w, c := newWorker(env.NewManual(0), func() {}), &nameReports{err: errors.New("refused")}
-		n := &initiators{w: w, srv: c, root: t.TempDir()}
-		w.OnState(ipc.State{Node: "n1", Incarnation: 1, Format: format,
-			Members: []byte(`{"members":{"n1":{"initiator_name":"iqn.Own"}}}`)})
-		addSession(t, n.root, "session1", "iqn.own")
-		if err := n.report(t.Context()); err != nil || len(c.got) > 0 {
-			t.Errorf("format %d, the node's own name: %v, %+v", format, err, c.got)
-		}
-		addSession(t, n.root, "session2", "iqn.debian")
-		err := n.report(t.Context())
-		if (err == nil) != (format == 1) || len(c.got) != 1 || c.got[0].Why != "LUNs as iqn.debian" || c.got[0].LUNs != nil {
-			t.Errorf("format %d, another name: %v, %+v", format, err, c.got)
-		}
 	}
 }

@@ -271,10 +271,8 @@ func view(where *addrCache, s ipc.State, leased bool) (control.View, error) {
 		v.Members[r.Name] = control.Member{ID: r.Index, Incarnation: r.Incarnation, Addr: a}
 	}
 	var ls lockspace.State
-	if len(s.Lockspaces) > 0 { // an older control process sends none
-		if err := json.Unmarshal(s.Lockspaces, &ls); err != nil {
-			return v, fmt.Errorf("decode the lockspaces: %w", err)
-		}
+	if err := json.Unmarshal(s.Lockspaces, &ls); err != nil {
+		return v, fmt.Errorf("decode the lockspaces: %w", err)
 	}
 	v.Spaces = ls.Spaces
 	return v, nil

@@ -101,7 +101,7 @@ func TestLocksStopWithoutNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.OnState(ipc.State{Node: "n1", Incarnation: 1, Members: ms})
+	w.OnState(ipc.State{Node: "n1", Incarnation: 1, Members: ms, Lockspaces: json.RawMessage("{}")})
 	ctx, cancel := context.WithCancel(context.Background())
 	where := newAddrCache(ctx, func() {})
 	where.look = func(ctx context.Context, _, _ string) ([]netip.Addr, error) {

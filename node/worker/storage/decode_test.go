@@ -9,10 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// TestStatesOfBothReleases checks that targets decode the same whether they are sent separately or,
-// by a control process of the first release, inside the storage state. Unchanged records are not
-// decoded again.
-func TestStatesOfBothReleases(t *testing.T) {
+// A target that has not changed since the previous state is not decoded again.
+func TestUnchangedTargetsAreReused(t *testing.T) {
 	js := func(v any) json.RawMessage {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -22,13 +20,6 @@ func TestStatesOfBothReleases(t *testing.T) {
 	}
 	a, b := &fsmstorage.Target{IQN: "a", TID: 1, LUNs: map[int]*fsmstorage.LUN{}},
 		&fsmstorage.Target{IQN: "b", TID: 2, LUNs: map[int]*fsmstorage.LUN{}}
-	old := func(ts ...*fsmstorage.Target) ipc.State {
-		all := map[string]*fsmstorage.Target{}
-		for _, x := range ts {
-			all[x.IQN] = x
-		}
-		return ipc.State{Members: js(struct{}{}), Storage: js(fsmstorage.State{Generation: 3, Targets: all})}
-	}
 	now := func(ts ...*fsmstorage.Target) ipc.State {
 		s := ipc.State{Members: js(struct{}{}), Storage: js(fsmstorage.State{Generation: 3}),
 			Targets: map[string]json.RawMessage{}}
@@ -44,14 +35,9 @@ func TestStatesOfBothReleases(t *testing.T) {
 		want []*fsmstorage.Target
 		same bool // the previous record of a is reused
 	}{
-		{old(a), []*fsmstorage.Target{a}, false},
-		{old(a), []*fsmstorage.Target{a}, true},
-		{old(a, b), []*fsmstorage.Target{a, b}, false},
-		{now(a, b), []*fsmstorage.Target{a, b}, false}, // control was upgraded
+		{now(a, b), []*fsmstorage.Target{a, b}, false},
 		{now(a), []*fsmstorage.Target{a}, true},
 		{now(a, b), []*fsmstorage.Target{a, b}, true},
-		{old(a, b), []*fsmstorage.Target{a, b}, false}, // and downgraded
-		{old(), nil, false},
 		{now(), nil, false},
 	} {
 		d, err := decode(&step.s, prev)

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -119,8 +118,8 @@ func (w *worker) recordApplied(c *target.Config, err error, draining []string) {
 }
 
 // reportsDraining returns VolumeReport.Draining. A detach from a shared disk waits until it is false.
-func (w *worker) reportsDraining(want *desired, v *volume) bool {
-	return want.format >= fsmstorage.FormatWithTenants && slices.Contains(w.draining, v.uuid)
+func (w *worker) reportsDraining(v *volume) bool {
+	return slices.Contains(w.draining, v.uuid)
 }
 
 // effectiveAccess returns the access that may currently be in effect at the target. It is computed lazily,

@@ -28,7 +28,7 @@ type forwarded struct {
 // forwardedRequest is a reservation request or a consultation (primary.go).
 type forwardedRequest struct {
 	ipc.ReserveRequest
-	Consult *consultation `json:"consult,omitempty"` // since formatWithConsult
+	Consult *consultation `json:"consult,omitempty"`
 }
 
 // forward sends a request to the primary, which decides and applies it.

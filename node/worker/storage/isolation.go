@@ -11,7 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
-	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // linkCheck shares the result of one check of this node's replication link among all volumes.
@@ -24,7 +23,7 @@ type linkCheck struct {
 // isIsolated reports whether this node seems to be on the faulty side of the contest in a CAS. The leader
 // then lets the other side go first (SAFETY §1.55).
 func (w *worker) isIsolated(ctx context.Context, c *core.CAS) bool {
-	if c.Contest == core.Uncontested || w.reps.format.Load() < ipc.FormatWithIsolation {
+	if c.Contest == core.Uncontested {
 		return false
 	}
 	if c.Contest == core.Outnumbered {

@@ -98,13 +98,8 @@ func (w *worker) checkRecord(want *desired, rec *fsmstorage.Volume) (size int64,
 	}
 	id := rec.Config.UUID
 	known, _ := meta.Peek(w.files().replicaPath(id), id) // opening the replica reports an error
-	facts := fsmstorage.ReplicaFacts{Size: known.Size}
-	if want.format >= fsmstorage.FormatWithRevisions {
-		file, _ := os.ReadFile(w.files().labelPath(id)) // a replica may have no label
-		facts.Label = labelState(file)
-	} else if rec.Unproven() {
-		return facts.Size, nil // the leader reads the size when it promotes a replica
-	}
+	file, _ := os.ReadFile(w.files().labelPath(id))      // a replica may have no label
+	facts := fsmstorage.ReplicaFacts{Size: known.Size, Label: labelState(file)}
 	if rec.Unproven() {
 		facts = facts.WithoutRollback()
 	}
@@ -115,16 +110,13 @@ func (w *worker) checkRecord(want *desired, rec *fsmstorage.Volume) (size int64,
 }
 
 // reportOldRecord sends the leader the facts for which a replica stays closed, if there are any.
-func (w *worker) reportOldRecord(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
+func (w *worker) reportOldRecord(ctx context.Context, v *volume, rec *fsmstorage.Volume) {
 	old, ok := errors.AsType[*oldRecordError](v.err)
 	if !ok || !rec.OlderThan(old.facts) {
 		return
 	}
-	kind := ipc.VolumeNewer
-	if want.format < fsmstorage.FormatWithRevisions {
-		kind = ipc.VolumeGrown
-	}
-	w.request(ctx, v, kind, ipc.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch, Size: old.facts.Size, Label: old.facts.Label})
+	w.request(ctx, v, ipc.VolumeNewer,
+		ipc.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch, Size: old.facts.Size, Label: old.facts.Label})
 }
 
 // regainsSize reports whether the volume is still growing to the size that its replica had when it was

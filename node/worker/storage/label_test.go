@@ -10,7 +10,7 @@ import (
 
 func TestANewerLabelOutranksTheRecord(t *testing.T) {
 	t.Parallel()
-	w, want := testWorker(t), &desired{node: "n1", format: fsmstorage.FormatWithRevisions}
+	w, want := testWorker(t), &desired{node: "n1"}
 	old := record(theID, fsmstorage.Ready, 1<<20)
 	newer := old.Clone()
 	newer.Revision, newer.WriteThrough = 7, true

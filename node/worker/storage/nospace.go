@@ -1,8 +1,5 @@
 package storage
 
-// formatWithNoSpace is the first cluster format that has ipc.VolumeReport.NoSpace.
-const formatWithNoSpace = 4
-
 // refusedWrites describes the writes to a volume that have failed because its disk was full.
 type refusedWrites struct {
 	count uint64

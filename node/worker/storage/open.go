@@ -79,7 +79,7 @@ func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage
 		return nil, err
 	}
 	stack := w.stack()
-	stack.pins, stack.indexes = w.snapshots.pinsIn(want), want.format >= formatWithDamageRecords
+	stack.pins = w.snapshots.pinsIn(want)
 	store, err := stack.open(ctx, want.node, layers, marker)
 	if err == nil {
 		store, err = w.withClone(ctx, want.node, layers, store)

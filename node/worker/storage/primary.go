@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
@@ -18,9 +17,6 @@ import (
 // PERSISTENT RESERVE IN.
 
 var _ target.Replicated = (*reservations)(nil)
-
-// formatWithConsult is the cluster format from which a node sends a consultation.
-const formatWithConsult = 4
 
 const (
 	// refreshWait and clearWait limit the wait for the primary. They allow for a failover, and are
@@ -61,11 +57,11 @@ func (r *reservations) ClearPrimary(ctx context.Context, code scsi.ASC) error {
 }
 
 // consult repeats a consultation until the node that serves the volume has confirmed it. It returns 0
-// if that is this node, or if the primary may be too old to be consulted.
+// if that is this node.
 func (r *reservations) consult(ctx context.Context, c consultation) (seq uint64, err error) {
-	for r.format.Load() >= formatWithConsult && !r.gate.serves() {
+	for !r.gate.serves() {
 		seq, err = r.consultOnce(ctx, c)
-		if err == nil || isOldWorker(err) {
+		if err == nil {
 			return seq, nil
 		}
 		select {
@@ -85,13 +81,6 @@ func (r *reservations) consultOnce(ctx context.Context, c consultation) (seq uin
 	}
 	a, err := r.askPrimary(ctx, forwardedRequest{Consult: &c})
 	return a.Seq, err
-}
-
-// isOldWorker reports whether the primary's worker is from release 0.3.0 or older, which reads a
-// consultation as an empty reservation request.
-func isOldWorker(err error) bool {
-	return strings.HasSuffix(err.Error(), ": the reservation request is empty") ||
-		strings.HasSuffix(err.Error(), ": no request")
 }
 
 // confirm handles a consultation on the primary.

@@ -1,11 +1,9 @@
 package storage
 
 import (
-	"context"
 	"errors"
 	"net/netip"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,10 +21,7 @@ import (
 // newPair returns the reservations of a volume on its primary and on a standby.
 func newPair(t *testing.T) (primary, standby *copyOf) {
 	primary, standby = newCopy(t), newCopy(t)
-	format := new(atomic.Uint32)
-	format.Store(formatWithConsult)
-	primary.format, standby.format, standby.primary = format, format, primary.answer
-	primary.modes, standby.modes = new(atomic.Bool), new(atomic.Bool)
+	standby.primary = primary.answer
 	standby.reservations.gate.SetRole(Role{Access: Standby, Epoch: 1})
 	return primary, standby
 }
@@ -125,20 +120,4 @@ func TestOnlyTheServingNodeConfirms(t *testing.T) {
 			t.Errorf("after a failover to this node: %v", err)
 		}
 	})
-}
-
-func TestPrimaryOfAnOldRelease(t *testing.T) {
-	t.Parallel()
-	_, standby := newPair(t)
-	standby.primary = func(context.Context, []byte) ([]byte, error) {
-		return nil, errors.New("send request to node n1: the reservation request is empty")
-	}
-	if err := standby.Refresh(t.Context()); err != nil {
-		t.Errorf("with a worker of release 0.3.0: %v", err)
-	}
-	standby.format.Store(formatWithConsult - 1)
-	standby.primary = nil // nothing may be sent
-	if err := standby.ClearPrimary(t.Context(), scsi.ASCDeviceReset); err != nil {
-		t.Errorf("with the previous cluster format: %v", err)
-	}
 }

@@ -388,8 +388,7 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 // cas forwards a compare-and-set of a volume's record to the control process.
 func (w *worker) cas(ctx context.Context, c core.CAS) error {
 	_, err := w.link.Request(ctx, ipc.VolumeCAS, ipc.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch,
-		Request: c.Request, Config: &c.Config, Isolated: w.isIsolated(ctx, &c),
-		LostWrites: c.LostWrites && w.reps.format.Load() >= fsmstorage.FormatWithWriteLoss})
+		Request: c.Request, Config: &c.Config, Isolated: w.isIsolated(ctx, &c), LostWrites: c.LostWrites})
 	var refused *ipc.RefusedError
 	if errors.As(err, &refused) && final(api.Code(refused.Code)) {
 		return fmt.Errorf("%w: %w", replica.ErrConflict, err)

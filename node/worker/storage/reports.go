@@ -8,7 +8,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -22,7 +21,7 @@ func (w *worker) reports(want *desired, r *round) []ipc.VolumeReport {
 			continue
 		}
 		n++
-		if !r.in(v) && v.lastCheck.report.Draining == w.reportsDraining(want, v) {
+		if !r.in(v) && v.lastCheck.report.Draining == w.reportsDraining(v) {
 			continue
 		}
 		was, now := v.lastCheck.report, w.reportOf(want, v, v.lastCheck.rec)
@@ -48,7 +47,7 @@ func (w *worker) reports(want *desired, r *round) []ipc.VolumeReport {
 }
 
 func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.VolumeReport {
-	r := ipc.VolumeReport{UUID: v.uuid, State: "standby", Draining: w.reportsDraining(want, v)}
+	r := ipc.VolumeReport{UUID: v.uuid, State: "standby", Draining: w.reportsDraining(v)}
 	switch {
 	case v.err != nil:
 		r.State, r.Error = "error", v.err.Error()
@@ -70,18 +69,9 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 		if st := r.Replica; st != nil && st.Failed && !rec.Config.InSync(want.node) {
 			r.State, r.Error = "failed", st.Why // it stays out of sync until an operator acts
 		}
-		r.Engine = engineOf(v.dev())
-		if want.format >= fsmstorage.FormatWithCacheMode {
-			r.PageCache = whyCached(v.dev())
-		}
+		r.Engine, r.PageCache = engineOf(v.dev()), whyCached(v.dev())
 	}
-	if want.format >= fsmstorage.FormatWithCacheMode {
-		r.Failover = v.failovers.last
-	}
-	if want.format >= formatWithNoSpace {
-		r.NoSpace = w.refused[v.uuid].last
-	}
-	r.Unfilled = v.fill.marked.Load() && want.format >= core.FormatWithSetAside
+	r.Failover, r.NoSpace, r.Unfilled = v.failovers.last, w.refused[v.uuid].last, v.fill.marked.Load()
 	if err := v.unreachableDisks(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
 		r.Lost = true
 		if r.Error == "" {

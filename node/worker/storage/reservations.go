@@ -41,9 +41,7 @@ type reservations struct {
 	clear   func(ctx context.Context, volume string, code scsi.ASC) error // target.Server.ClearTasks
 	// forget schedules a reset of the volume's sessions. It does not block.
 	forget func()
-	modes  *atomic.Bool   // the Raft log stores mode pages
-	format *atomic.Uint32 // the cluster format
-	wake   func()         // wakes the enforcer
+	wake   func() // wakes the enforcer
 	over   <-chan struct{}
 
 	cur  atomic.Pointer[fsmpr.Volume] // never nil; the value is immutable
@@ -70,9 +68,8 @@ func (r *reservations) Conflicts(n pr.Nexus, c scsi.Conflict) bool {
 // Snapshot implements target.Reservations.
 func (r *reservations) Snapshot() *pr.State { return &r.cur.Load().State }
 
-// KeepsModes reports whether the Raft log stores the mode page values that hosts select
-// (pr.KindModes).
-func (r *reservations) KeepsModes() bool { return r.modes.Load() }
+// KeepsModes reports that the Raft log stores the mode page values that hosts select (pr.KindModes).
+func (r *reservations) KeepsModes() bool { return true }
 
 // Persistent returns true, because registrations survive a power loss whether or not that was
 // requested.
@@ -365,7 +362,6 @@ type reservationTable struct {
 	state fsmpr.State              // the last one from control
 	index uint64
 	kick  chan struct{}
-	modes atomic.Bool // the Raft log also stores mode pages
 }
 
 // install applies a newer state without blocking. Commands are checked against the new state from
@@ -391,7 +387,7 @@ func (w *worker) reservationsOf(id string, gate *VolumeGate) *reservations {
 		return r
 	}
 	r := &reservations{volume: id, gate: gate, clock: w.clock, log: w.log, act: w.srv.Enforce, ask: w.link.Request,
-		worker: w.link.Incarnation, over: w.stopping, modes: &w.res.modes, format: &w.reps.format, clear: w.srv.ClearTasks}
+		worker: w.link.Incarnation, over: w.stopping, clear: w.srv.ClearTasks}
 	r.forget = func() { w.resetVolume(id) }
 	r.primary = func(ctx context.Context, ask []byte) ([]byte, error) { return w.forwardToPrimary(ctx, id, ask) }
 	r.wake = func() {

@@ -85,7 +85,7 @@ func (w *worker) begin(want *desired, gate string) *round {
 // sameSharedState reports whether two states are equal in everything that affects all volumes or
 // targets.
 func sameSharedState(a, b *desired) bool {
-	return a == b || a.node == b.node && a.index == b.index && a.inc == b.inc && a.cluster == b.cluster && a.format == b.format &&
+	return a == b || a.node == b.node && a.index == b.index && a.inc == b.inc && a.cluster == b.cluster &&
 		bytes.Equal(a.key, b.key) && a.rawMembers != nil && bytes.Equal(a.rawMembers, b.rawMembers)
 }
 

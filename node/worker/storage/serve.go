@@ -219,19 +219,11 @@ func portals(listen []string) ([]netip.AddrPort, error) {
 	return out, nil
 }
 
-// A session that has sent no flush for neverFlushedAfter is reported, from the cluster format
-// formatWithNeverFlushed.
-const (
-	neverFlushedAfter      = 10 * time.Minute
-	formatWithNeverFlushed = 4
-)
+// A session that has sent no flush for neverFlushedAfter is reported.
+const neverFlushedAfter = 10 * time.Minute
 
-func (w *worker) sessionOf(node string, s target.SessionInfo) api.Session {
-	out := api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
+func sessionOf(node string, s target.SessionInfo) api.Session {
+	return api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
 		TSIH: s.TSIH, Since: s.Since, Commands: s.Commands, ReadBytes: s.ReadBytes, WriteBytes: s.WriteBytes,
-		NeverFlushed: s.Unflushed > neverFlushedAfter && w.reps.format.Load() >= formatWithNeverFlushed}
-	if w.reps.format.Load() >= fsmstorage.FormatWithPaths {
-		out.LUNs, out.Local = s.LUNs, s.Local.String()
-	}
-	return out
+		NeverFlushed: s.Unflushed > neverFlushedAfter, LUNs: s.LUNs, Local: s.Local.String()}
 }

@@ -50,7 +50,7 @@ func (k *snapshotKeeper) compareSnapshot(ctx context.Context, l snap.Snapshot, n
 	pace func(int) error) error {
 	s := k.w.stateOf(k.m.uuid)
 	own, err := s.localSnapshot(l.ID)
-	if err != nil || s.want.format < formatWithDamageRecords {
+	if err != nil {
 		return err
 	}
 	if from != "" && !s.rec.Config.InSync(from) { // a majority of the others could contradict it

@@ -19,7 +19,7 @@ func TestComparisonNeedsTheChosenReplica(t *testing.T) {
 	defer rep.Close()
 	k.m.rep = rep
 	k.w.reps.list = map[string]*localReplica{theID: k.m}
-	k.w.reps.want = &desired{node: "n1", format: formatWithDamageRecords,
+	k.w.reps.want = &desired{node: "n1",
 		storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{theID: rec}}}
 	local, _ := layer.Status()
 	for from, want := range map[string]bool{"": true, "n1": true, "n2": false} { // only n1 is in sync

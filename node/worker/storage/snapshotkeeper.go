@@ -78,7 +78,7 @@ func (k *snapshotKeeper) run(ctx context.Context) {
 
 func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 	// Without a lease, the state may be outdated.
-	if s.want.format < fsmstorage.FormatWithSnapshots || k.w.gate.State() != "serving" {
+	if k.w.gate.State() != "serving" {
 		return nil
 	}
 	k.runPrimaryJobs(ctx, s)
@@ -102,10 +102,8 @@ func (k *snapshotKeeper) step(ctx context.Context, s volumeState) error {
 	k.runScrubJob(ctx)
 	k.runMeasureJob(ctx, s.rec.SnapshotLimit(), local)
 	report := k.report(local)
-	if s.want.format >= formatWithDamageRecords {
-		report.ScrubRequests, report.Scrubbing = requests, scrub != nil && !scrub.Stop
-		report.ScrubComplete = scrub == nil && k.m.scrubComplete.Load()
-	}
+	report.ScrubRequests, report.Scrubbing = requests, scrub != nil && !scrub.Stop
+	report.ScrubComplete = scrub == nil && k.m.scrubComplete.Load()
 	k.publish(report)
 
 	news, err := k.reconcile(s.want.node, s.rec, pins, local.Snapshots)

@@ -37,7 +37,6 @@ type deviceStack struct {
 
 	snapshots *snapshotState
 	pins      fsmstorage.Pins // pins lists the snapshots that other volumes or rollbacks use.
-	indexes   bool            // indexes is set if the cluster format allows indexes of snapshot maps.
 	keys      *replicaKeys
 
 	// onBadBlock is called with a volume's UUID when a block does not match its checksum.

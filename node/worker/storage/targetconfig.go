@@ -89,7 +89,7 @@ func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, o
 		x.conf.LUNs = append(x.conf.LUNs, target.LUN{Number: scsi.LUN(n), Volume: l.Volume, Generation: l.Generation,
 			Device: dev, Placeholder: v.dev() == nil, Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.servingNotice(rec),
 			Reservations: w.reservationsOf(l.Volume, v.gate), Identity: id, Limits: target.Limits(rec.Limits), Loss: &v.loss.hosts,
-			ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache || rec.WriteThrough || w.syncsWrites(want, rec)})
+			ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache || rec.WriteThrough || w.syncsWrites(rec)})
 		x.sizes = append(x.sizes, dev.Info().Size)
 	}
 

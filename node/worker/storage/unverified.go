@@ -15,18 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// formatWithDamageRecords is the cluster format from which a replica marks its checksums as exact,
-// indexes its snapshot maps and compares its snapshots.
-const formatWithDamageRecords = 4
-
-// guardAgainstDamage tells the layers of a replica what the record and the cluster format require.
+// guardAgainstDamage marks the checksums of an in-sync replica as exact if the volume has other replicas.
 func (m *localReplica) guardAgainstDamage(want *desired, rec *fsmstorage.Volume) {
-	if want.format < formatWithDamageRecords {
-		return
-	}
-	if m.snapshots != nil {
-		m.snapshots.EnableIndexes()
-	}
 	if sums := checksumsOf(m.rep.Device()); sums != nil {
 		sums.SetExact(rec.Config.InSync(want.node) && len(rec.Config.Others) > 0)
 	}

@@ -101,7 +101,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		}
 		w.updateFillMark(want.node, v, rec)
 		w.updateLabel(want.node, v, rec)
-		w.reportOldRecord(ctx, want, v, rec)
+		w.reportOldRecord(ctx, v, rec)
 		w.handOver(ctx, want, v, rec)
 		w.requestChanges(ctx, want, v, rec)
 		w.updateReserve(ctx, v.member, rec)
@@ -205,7 +205,7 @@ func (w *worker) requestChanges(ctx context.Context, want *desired, v *volume, r
 		if rec.Config.Primary == want.node && v.gate.in.Load() == 0 && !w.closing(v) && w.releaseShared(ctx, want, v, rec) {
 			w.request(ctx, v, ipc.VolumeRemoved, at)
 		}
-	case v.member != nil && w.syncsWrites(want, rec) && !rec.WriteThrough && rec.Config.Primary == want.node:
+	case v.member != nil && w.syncsWrites(rec) && !rec.WriteThrough && rec.Config.Primary == want.node:
 		w.request(ctx, v, ipc.VolumeWriteThrough, at)
 	case v.member != nil && !rec.Made(want.node):
 		w.request(ctx, v, ipc.VolumeReady, at)
@@ -218,8 +218,8 @@ func (w *worker) requestChanges(ctx context.Context, want *desired, v *volume, r
 
 // syncsWrites reports whether this node would make a volume write-through, because its storage.cache
 // tells hosts that they need not flush. The cache mode of a store that a user named is in its URL.
-func (w *worker) syncsWrites(want *desired, rec *fsmstorage.Volume) bool {
-	return w.cfg.Storage.Cache == "sync" && rec.Store == "" && want.format >= fsmstorage.FormatWithCacheMode
+func (w *worker) syncsWrites(rec *fsmstorage.Volume) bool {
+	return w.cfg.Storage.Cache == "sync" && rec.Store == ""
 }
 
 // request sends a request for a volume in the background, unless the same request was already sent in

@@ -107,7 +107,6 @@ type desired struct {
 	index    int
 	inc      uint64
 	cluster  string // uuid
-	format   uint32 // the cluster's active format
 	members  members.State
 	storage  fsmstorage.State
 	key      seal.Key                   // decrypts the accounts' secrets
@@ -116,7 +115,6 @@ type desired struct {
 	// The raw fields hold the JSON that members and storage were decoded from.
 	rawMembers, rawStorage json.RawMessage
 	rawVolumes, rawTargets map[string]json.RawMessage
-	inRest                 bool // the targets are in rawStorage
 }
 
 // volume is the state of a local replica.
@@ -291,9 +289,6 @@ func (w *worker) OnState(s ipc.State) {
 	// Install the reservations before the roles, so that a node that becomes primary in this state
 	// enforces this state's reservations.
 	w.res.install(res, s.Stamp.Index)
-	if s.Format >= fsmpr.FormatWithModes {
-		w.res.modes.Store(true)
-	}
 	w.reps.format.Store(s.Format)
 	w.reps.update(d)
 	w.mu.Lock()
@@ -311,7 +306,7 @@ func decode(s *ipc.State, prev *desired) (*desired, error) {
 	if prev == nil {
 		prev = &desired{}
 	}
-	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, format: s.Format,
+	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID,
 		key: s.SealingKey, features: s.Nouns, rawMembers: s.Members, rawStorage: s.Storage, rawVolumes: s.Volumes,
 		rawTargets: s.Targets}
 	var e1, e2, e3, e4 error
@@ -325,14 +320,9 @@ func decode(s *ipc.State, prev *desired) (*desired, error) {
 	if !bytes.Equal(prev.rawStorage, s.Storage) || prev.rawStorage == nil {
 		d.storage = fsmstorage.State{}
 		e2 = json.Unmarshal(s.Storage, &d.storage)
-		d.inRest = d.storage.Targets != nil // the control process is from the first release
-	} else {
-		d.inRest = prev.inRest
 	}
 	d.storage.Volumes, e3 = decodeRecords(s.Volumes, prev.rawVolumes, prev.storage.Volumes)
-	if !d.inRest {
-		d.storage.Targets, e4 = decodeRecords(s.Targets, prev.rawTargets, prev.storage.Targets)
-	}
+	d.storage.Targets, e4 = decodeRecords(s.Targets, prev.rawTargets, prev.storage.Targets)
 	return d, errors.Join(e1, e2, e3, e4)
 }
 
@@ -399,11 +389,11 @@ func (w *worker) Report(r *ipc.Report) {
 		r.Gate = "waiting"
 	}
 	sessions := w.srv.Sessions()
-	if writers := multipleWriters(sessions); len(writers) > 0 && w.reps.format.Load() >= formatWithWriters {
+	if writers := multipleWriters(sessions); len(writers) > 0 {
 		d.Said.Add(ipc.WritersFeature, writers)
 	}
 	for _, s := range sessions {
-		r.Sessions = append(r.Sessions, w.sessionOf(node, s))
+		r.Sessions = append(r.Sessions, sessionOf(node, s))
 	}
 	slices.SortFunc(r.Sessions, func(a, b api.Session) int { return cmp.Compare(a.TSIH, b.TSIH) })
 	if r.Volumes == nil {

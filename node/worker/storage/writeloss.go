@@ -66,7 +66,7 @@ func (w *worker) trackWriteLoss(ctx context.Context, v *volume, rec *fsmstorage.
 }
 
 // beginTerm takes the loss from the record. local is the replica's own knowledge, which is all that
-// exists for a sole replica and before fsmstorage.FormatWithWriteLoss.
+// exists for a sole replica.
 func (l *writeLoss) beginTerm(recorded *fsmstorage.WriteLoss, local bool) {
 	l.unreported = recorded != nil && len(recorded.Settled) == 0
 	switch {

@@ -8,9 +8,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// formatWithWriters is the first cluster format in which workers send an ipc.WritersReport.
-const formatWithWriters = 4
-
 // multipleWriters returns the volumes to which the sessions of several initiators have written.
 func multipleWriters(sessions []target.SessionInfo) ipc.WritersReport {
 	out := ipc.WritersReport{}
