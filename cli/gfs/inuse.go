@@ -40,7 +40,7 @@ var ErrUndecided = errors.New("cannot check whether a node uses the disk")
 
 // mountedBy returns an error if, according to the result of a status request, any node has or may
 // have a filesystem with this lock table mounted. A node that is lost but not yet fenced may still
-// write, so its last known mounts count. This is the only check before cluster format 4.
+// write, so its last known mounts count. A cluster below format 4 offers no other check.
 func mountedBy(st api.Status, failed error, table string) error {
 	const confirm = "or use --" + evenMounted + " if you are sure that no node has the filesystem mounted"
 	if failed != nil {

@@ -38,8 +38,7 @@ command again to watch its progress.
 
 Open iSCSI sessions, CHAP secrets, volumes, and the tokens of hosts and tenants
 stay valid. The rotation invalidates all join tokens and the certificates of all
-users, and the command lists them first. Before cluster format 3, it also
-invalidates the tokens of hosts.`
+users, and the command lists them first.`
 	c.Example = "  clusteradm cluster rotate-keys\n  clusteradm cluster rotate-keys --without n3"
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if a.addr != "" {

@@ -22,8 +22,7 @@ func (a *app) nodeCapacityCmd() *cobra.Command {
 		}
 		for _, n := range l.Items {
 			if n.State == api.NodeOnline && n.Volumes == nil && n.Data == nil {
-				a.warn("node " + clean(n.Node) + " has not reported its disks; nodes report them from cluster format 3 on " +
-					"(see clusteradm upgrade status)")
+				a.warn("node " + clean(n.Node) + " has not reported its disks")
 				break
 			}
 		}

@@ -262,8 +262,8 @@ Without a majority, nothing is changed, and "volume status" shows how much data
 differs. Use --from NODE to choose the correct replica. If a verification has
 reported a difference, the other replicas are set aside (see "volume adopt") and
 rebuilt from it. Otherwise the command looks for differences, and you repeat it
-if it finds one. Before cluster format 4, it overwrites the blocks that differ.
-The snapshots are compared too, but --wait waits for them only with --from.
+if it finds one. The snapshots are compared too, but --wait waits for them only
+with --from.
 
 With --accept, nothing is compared. It resolves the blocks that "status" reports
 as unverified after a crash. "current" leaves them as hosts read them now.
@@ -363,8 +363,8 @@ you name that node with --give-up.
 
 An out-of-sync replica is refused while a service runs on the volume, or a host
 has it attached or is logged in, because their cached data would corrupt the
-older contents. If they cannot stop, reset their hosts and add --force. With
-cluster format 4, the disk is then detached from its hosts.
+older contents. If they cannot stop, reset their hosts and add --force. The
+disk is then detached from its hosts.
 
 Afterward, the other replicas are resynchronized from this one. A replica that
 may have newer data is set aside first (see "volume adopt"). As an exception, if

@@ -76,7 +76,7 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 	}
 	risks = append(risks,
 		"if the lost nodes continued without this one, "+which+" may lose acknowledged writes: it continues with "+
-			"an older replica, and the newer replicas are set aside when their nodes return with a release after 0.3.0. "+
+			"an older replica, and the newer replicas are set aside when their nodes return. "+
 			"To keep those writes in the volume, force quorum on a node with a newer replica instead")
 	risks = append(risks,
 		"changes that only the lost nodes had are discarded. If such a change added a node, power that node off too. "+
@@ -99,7 +99,7 @@ func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 	case p.OwnKeys:
 		risks = append(risks,
 			"the keys were rotated after the save. This node keeps its new keys, so the certificates of users "+
-				"must be created again. Before cluster format 3, hosts also need new tokens")
+				"must be created again. After a rotation in cluster format 2, hosts also need new tokens")
 	case p.Blank:
 		risks = append(risks, "if the keys were rotated after the save, the old keys and certificates become valid again: "+
 			"run clusteradm cluster rotate-keys when all nodes are back. "+

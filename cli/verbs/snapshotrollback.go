@@ -52,8 +52,8 @@ the current contents, so that you can undo the rollback. Newer snapshots are kep
 
 Hosts cannot access the volume during the rollback. The command is refused while
 a service or a host uses the volume, because their cached data would corrupt it.
-From cluster format 4, --force detaches the disk from its hosts. It does not
-lock out the initiators of a LUN.
+With --force, it detaches the disk from its hosts. That does not lock out the
+initiators of a LUN.
 
 A managed filesystem is unmounted on all hosts, and mounted again afterward. If
 it is in use on any host, the command changes nothing, even with --force.

@@ -154,9 +154,8 @@ func (a *app) certificateCmd() *cobra.Command {
 directory DIR. Keep node.key secret, because it grants full access to the
 cluster.
 
-This command also works before cluster format 3, and earlier versions of
-clusteradm can use its certificate. Otherwise prefer "user create", which offers
-roles and lifetimes.`
+Use this command for a client with clusteradm 0.2.0. Otherwise prefer
+"user create", which offers roles and lifetimes.`
 	c.Example = "  clusteradm cluster certificate alice ./alice\n  clusteradm --addr n1:7420 --certs ./alice status"
 	return c
 }

@@ -67,7 +67,7 @@ export function combine<T extends unknown[]>(...results: { [K in keyof T]: Resul
 
 /**
  * useDefaultReplicas returns the number of replicas that a form preselects, or undefined while it is
- * loading. A leader of release 0.3.0 has no default, so a failed read selects the usual number.
+ * loading. A failed read selects the usual number.
  */
 export function useDefaultReplicas(): number | undefined {
   const nodes = useList<Node>("/v1/nodes", { fields: "name,roles,state" });
