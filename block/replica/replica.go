@@ -80,7 +80,8 @@ type Options struct {
 	// Shown means that nodes without a replica also have target ports for the volume, and may query
 	// its state (Mesh.Ask).
 	Shown bool
-	// ClusterFormat returns the active cluster format, and must not block. nil = the newest.
+	// ClusterFormat returns the active cluster format, and must not block. If it is nil, the
+	// format is core.FormatWithHoles.
 	ClusterFormat func() uint32
 	// Marker is the sync marker of the store, or nil. If the previous process has left it set, the
 	// replica counts as having failed a flush. Volume closes it after the store.
