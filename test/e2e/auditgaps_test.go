@@ -118,7 +118,7 @@ func TestFenceOptionFromFileIsSecret(t *testing.T) {
 	}
 }
 
-// TestFenceOptionFromFileWithAnOldLeader checks that the command still works during an upgrade.
+// TestFenceOptionFromFileWithAnOldLeader checks that a new clusteradm still works with an old cluster.
 func TestFenceOptionFromFileWithAnOldLeader(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Soak) // it runs an older release

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
@@ -220,10 +221,9 @@ func TestReadAPI(t *testing.T) {
 }
 
 // TestReadAPIUnderAnOldLeader reads from an upgraded node while the leader still runs a release.
-// Before cluster format 3, such a leader ignores list queries and has no summary.
 func TestReadAPIUnderAnOldLeader(t *testing.T) {
 	t.Parallel()
-	release.Each(t, func(t *testing.T, r release.Release) {
+	release.EachSince(t, clusterformat.Oldest, func(t *testing.T, r release.Release) {
 		programs := r.Bin(t)
 		c := cluster.New(t, 2)
 		old, upgraded := c.Nodes[0], c.Nodes[1]
@@ -248,15 +248,6 @@ func TestReadAPIUnderAnOldLeader(t *testing.T) {
 
 		w := watchTopics(t, upgraded.API(), topic, api.PathSummary)
 		w.await(c, topic, func(e api.WatchEvent) bool { return e.Total == 2 && !e.Stale })
-		if r.Format >= 3 {
-			w.await(c, api.PathSummary, func(e api.WatchEvent) bool { return e.Type != api.WatchFailure && !e.Stale })
-			return
-		}
-		w.await(c, api.PathSummary, func(e api.WatchEvent) bool {
-			if e.Error != nil && !strings.Contains(e.Error.Next, "upgrade") {
-				t.Errorf("the error does not advise an upgrade: %s", cluster.JSON(e.Error))
-			}
-			return e.Type == api.WatchFailure
-		})
+		w.await(c, api.PathSummary, func(e api.WatchEvent) bool { return e.Type != api.WatchFailure && !e.Stale })
 	})
 }
