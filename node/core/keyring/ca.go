@@ -98,12 +98,6 @@ func needsAuthority(s *members.State, node string) bool {
 	return !others
 }
 
-// KeysInLog reports whether the cluster format records the keys of members in the cluster state.
-func (kr *Ring) KeysInLog() (yes bool) {
-	kr.Cluster().Read(func(v machines.View) { yes = v.Settings.Format() >= members.FormatWithKeys })
-	return yes
-}
-
 // RecordMemberKeys runs on the leader and records the keys of members that joined before the cluster state
 // stored keys.
 func (kr *Ring) RecordMemberKeys(ctx context.Context) error {
