@@ -86,13 +86,6 @@ func (l *lab) advice(code api.ProblemCode, disk string) (n int) {
 	return n
 }
 
-func inEachFormat(t *testing.T, f func(t *testing.T, l *lab)) {
-	t.Parallel()
-	for _, format := range []uint32{storage.FormatWithDisks, storage.FormatWithTenants} {
-		t.Run(fmt.Sprint("format ", format), func(t *testing.T) { f(t, newLabIn(t, format)) })
-	}
-}
-
 const payroll = "iqn.2026-11.x:payroll"
 
 func (l *lab) exportAsLUN(volume string) {
@@ -106,41 +99,41 @@ func (l *lab) addService(volume string) {
 }
 
 func TestTokenGetsNoProtectedVolume(t *testing.T) {
-	inEachFormat(t, func(t *testing.T, l *lab) {
-		l.exportAsLUN("db")
-		l.addService("logs")
-		for _, volume := range []string{"db", "logs", idOf("logs")} {
-			for _, q := range []api.DiskAttach{{}, {Shared: true}, {GFS2: true}, {Shared: true, Process: "a1"}} {
-				q.Volume = volume
-				if e := l.refused(web1, q, api.CodeRefused, api.ReasonAttached); strings.Contains(e.Message+e.Next, "payroll") {
-					t.Errorf("the refusal names another owner's object: %+v", e)
-				}
+	t.Parallel()
+	l := newLab(t)
+	l.exportAsLUN("db")
+	l.addService("logs")
+	for _, volume := range []string{"db", "logs", idOf("logs")} {
+		for _, q := range []api.DiskAttach{{}, {Shared: true}, {GFS2: true}, {Shared: true, Process: "a1"}} {
+			q.Volume = volume
+			if e := l.refused(web1, q, api.CodeRefused, api.ReasonAttached); strings.Contains(e.Message+e.Next, "payroll") {
+				t.Errorf("the refusal names another owner's object: %+v", e)
 			}
 		}
+	}
 
-		// An operator shares the volume deliberately, and the token then fetches that grant.
-		given := l.attach(root, api.DiskAttach{Volume: "logs", Host: "web1", Shared: true})
-		if g := l.attach(web1, api.DiskAttach{Volume: "logs", GFS2: true}); g.Secret != given.Secret {
-			t.Errorf("got %+v, want %+v", g, given)
-		}
-		l.refused(web2, api.DiskAttach{Volume: "logs"}, api.CodeRefused, api.ReasonAttached)
-	})
+	// An operator shares the volume deliberately, and the token then fetches that grant.
+	given := l.attach(root, api.DiskAttach{Volume: "logs", Host: "web1", Shared: true})
+	if g := l.attach(web1, api.DiskAttach{Volume: "logs", GFS2: true}); g.Secret != given.Secret {
+		t.Errorf("got %+v, want %+v", g, given)
+	}
+	l.refused(web2, api.DiskAttach{Volume: "logs"}, api.CodeRefused, api.ReasonAttached)
 }
 
 func TestTokenGetsNoExclusiveDiskOfAnotherHost(t *testing.T) {
-	inEachFormat(t, func(t *testing.T, l *lab) {
-		l.attach(web2, api.DiskAttach{Volume: "db"})
-		for _, q := range []api.DiskAttach{{Volume: "db"}, {Volume: "db", Shared: true}, {Volume: "db", GFS2: true}} {
-			if e := l.refused(web1, q, api.CodeRefused, api.ReasonAttached); strings.Contains(e.Message+e.Next, "web2") {
-				t.Errorf("the refusal names another host: %+v", e)
-			}
+	t.Parallel()
+	l := newLab(t)
+	l.attach(web2, api.DiskAttach{Volume: "db"})
+	for _, q := range []api.DiskAttach{{Volume: "db"}, {Volume: "db", Shared: true}, {Volume: "db", GFS2: true}} {
+		if e := l.refused(web1, q, api.CodeRefused, api.ReasonAttached); strings.Contains(e.Message+e.Next, "web2") {
+			t.Errorf("the refusal names another host: %+v", e)
 		}
-		l.refused(web1, api.DiskAttach{Volume: "db", Join: "web2"}, api.CodeDenied, api.ReasonRole)
-		l.refused(web1, api.DiskAttach{Volume: "db", Held: true}, api.CodeConflict, api.ReasonNotHeld)
-		if got := l.list(web1); len(got) != 0 {
-			t.Errorf("web1 sees %+v", got)
-		}
-	})
+	}
+	l.refused(web1, api.DiskAttach{Volume: "db", Join: "web2"}, api.CodeDenied, api.ReasonRole)
+	l.refused(web1, api.DiskAttach{Volume: "db", Held: true}, api.CodeConflict, api.ReasonNotHeld)
+	if got := l.list(web1); len(got) != 0 {
+		t.Errorf("web1 sees %+v", got)
+	}
 }
 
 // attachInFormat2 applies the command with which an earlier release attached a shared disk.
@@ -283,65 +276,50 @@ func TestTenantAndManagedHost(t *testing.T) {
 }
 
 func TestNodeAndHostOfOneName(t *testing.T) {
-	inEachFormat(t, func(t *testing.T, l *lab) {
-		l.must(storage.HostSet{Name: "n1", Key: keyOf("n1")})
-		token := hostCaller("n1", "n1", "")
-		l.attach(root, api.DiskAttach{Volume: "db"})
-		l.attach(token, api.DiskAttach{Volume: "logs"})
-		l.refused(token, "db/-", api.CodeNotFound, api.ReasonNotHeld)
-		l.refused(token, "db/n1", api.CodeNotFound, api.ReasonNotHeld)
-		l.refused(root, "logs/-", api.CodeNotFound, api.ReasonNotHeld)
-		if got := l.list(token); len(got) != 1 || got[0].Volume != "logs" {
-			t.Errorf("the token sees %+v", got)
-		}
-		l.detach(root, "logs/n1")
-	})
+	t.Parallel()
+	l := newLab(t)
+	l.must(storage.HostSet{Name: "n1", Key: keyOf("n1")})
+	token := hostCaller("n1", "n1", "")
+	l.attach(root, api.DiskAttach{Volume: "db"})
+	l.attach(token, api.DiskAttach{Volume: "logs"})
+	l.refused(token, "db/-", api.CodeNotFound, api.ReasonNotHeld)
+	l.refused(token, "db/n1", api.CodeNotFound, api.ReasonNotHeld)
+	l.refused(root, "logs/-", api.CodeNotFound, api.ReasonNotHeld)
+	if got := l.list(token); len(got) != 1 || got[0].Volume != "logs" {
+		t.Errorf("the token sees %+v", got)
+	}
+	l.detach(root, "logs/n1")
 }
 
 func TestUserIsNotTheFollower(t *testing.T) {
-	inEachFormat(t, func(t *testing.T, l *lab) {
-		ann := httpapi.Caller{Principal: api.Principal{Kind: api.KindUser, Name: "ann", Role: api.RoleAdmin}}
-		l.refused(ann, api.DiskAttach{Volume: "db"}, api.CodeUsage, "")
-		l.refused(ann, "db/-", api.CodeUsage, "")
-		l.attach(ann, api.DiskAttach{Volume: "db", Host: "web9"})
-	})
+	t.Parallel()
+	l := newLab(t)
+	ann := httpapi.Caller{Principal: api.Principal{Kind: api.KindUser, Name: "ann", Role: api.RoleAdmin}}
+	l.refused(ann, api.DiskAttach{Volume: "db"}, api.CodeUsage, "")
+	l.refused(ann, "db/-", api.CodeUsage, "")
+	l.attach(ann, api.DiskAttach{Volume: "db", Host: "web9"})
 }
 
 func TestRequestsThatStayOutOfTheLog(t *testing.T) {
-	inEachFormat(t, func(t *testing.T, l *lab) {
-		long := strings.Repeat("a", 3_000_000)
-		for _, q := range []any{api.DiskAttach{}, api.DiskAttach{Volume: long}, api.DiskAttach{Volume: "db", After: long},
-			api.DiskAttach{Volume: "db", Process: long[:65]}, api.DiskAttach{Volume: "db", Process: "a.b"},
-			api.DiskAttach{Volume: "db", MaxHosts: 2}, api.DiskAttach{Volume: "db", Shared: true, MaxHosts: -1},
-			long[:128] + "/-", "db/-?process=" + long[:65]} {
-			if e := l.refused(web1, q, api.CodeUsage, ""); len(e.Message) > 300 {
-				t.Errorf("the error has %d bytes", len(e.Message))
-			}
-		}
-		l.refused(web1, "db/-", api.CodeNotFound, api.ReasonNotHeld)
-
-		l.attach(web1, api.DiskAttach{Volume: "db"})
-		before := l.cluster.Index()
-		l.attach(web1, api.DiskAttach{Volume: "db"})
-		l.attach(web1, api.DiskAttach{Volume: "db", Held: true})
-		if l.cluster.Index() != before {
-			t.Error("a request that changes nothing was proposed")
-		}
-	})
-}
-
-func TestNewOptionsNeedFormat3(t *testing.T) {
 	t.Parallel()
-	l := newLabIn(t, storage.FormatWithDisks)
-	for _, q := range []api.DiskAttach{{Volume: "db", ReadOnly: true}, {Volume: "db", Shared: true, MaxHosts: 2},
-		{Volume: "db", Join: "web1"}} {
-		l.refused(root, q, api.CodeRefused, "")
+	l := newLab(t)
+	long := strings.Repeat("a", 3_000_000)
+	for _, q := range []any{api.DiskAttach{}, api.DiskAttach{Volume: long}, api.DiskAttach{Volume: "db", After: long},
+		api.DiskAttach{Volume: "db", Process: long[:65]}, api.DiskAttach{Volume: "db", Process: "a.b"},
+		api.DiskAttach{Volume: "db", MaxHosts: 2}, api.DiskAttach{Volume: "db", Shared: true, MaxHosts: -1},
+		long[:128] + "/-", "db/-?process=" + long[:65]} {
+		if e := l.refused(web1, q, api.CodeUsage, ""); len(e.Message) > 300 {
+			t.Errorf("the error has %d bytes", len(e.Message))
+		}
 	}
-	g := l.attach(web1, api.DiskAttach{Volume: "db"})
-	l.must(storage.HostSet{Name: "web1", Key: keyOf("new")})
-	if got := l.attach(hostCaller("web1", "new", ""), api.DiskAttach{Volume: "db"}); got.Secret != g.Secret ||
-		l.advice(api.ProblemDiskSecretNeedsUpgrade, "db") != 1 {
-		t.Errorf("format 2 must keep the secret and report it: %+v", got)
+	l.refused(web1, "db/-", api.CodeNotFound, api.ReasonNotHeld)
+
+	l.attach(web1, api.DiskAttach{Volume: "db"})
+	before := l.cluster.Index()
+	l.attach(web1, api.DiskAttach{Volume: "db"})
+	l.attach(web1, api.DiskAttach{Volume: "db", Held: true})
+	if l.cluster.Index() != before {
+		t.Error("a request that changes nothing was proposed")
 	}
 }
 
@@ -377,21 +355,21 @@ func TestNewTokenReplacesTheSecret(t *testing.T) {
 }
 
 func TestHeldChecksTheHostsOwnGrant(t *testing.T) {
-	inEachFormat(t, func(t *testing.T, l *lab) {
-		for volume, shared := range map[string]bool{"db": false, "logs": true} {
-			q := api.DiskAttach{Volume: volume, Shared: shared}
-			held := api.DiskAttach{Volume: volume, Held: true, InUse: true, Grant: l.attach(web1, q).Grant}
-			if shared {
-				l.attach(web2, q)
-			}
-			if g := l.attach(web1, held); g.Grant != held.Grant {
-				t.Errorf("%s: the grant changed from %d to %d", volume, held.Grant, g.Grant)
-			}
-			l.detach(root, volume+"/web1")
-			l.attach(root, api.DiskAttach{Volume: volume, Shared: shared, Host: "web1"})
-			l.refused(web1, held, api.CodeRefused, api.ReasonStaleGrant)
+	t.Parallel()
+	l := newLab(t)
+	for volume, shared := range map[string]bool{"db": false, "logs": true} {
+		q := api.DiskAttach{Volume: volume, Shared: shared}
+		held := api.DiskAttach{Volume: volume, Held: true, InUse: true, Grant: l.attach(web1, q).Grant}
+		if shared {
+			l.attach(web2, q)
 		}
-	})
+		if g := l.attach(web1, held); g.Grant != held.Grant {
+			t.Errorf("%s: the grant changed from %d to %d", volume, held.Grant, g.Grant)
+		}
+		l.detach(root, volume+"/web1")
+		l.attach(root, api.DiskAttach{Volume: volume, Shared: shared, Host: "web1"})
+		l.refused(web1, held, api.CodeRefused, api.ReasonStaleGrant)
+	}
 }
 
 func TestMaxHosts(t *testing.T) {

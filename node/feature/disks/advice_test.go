@@ -11,13 +11,13 @@ import (
 
 // disk attach --print gives a disk to the host's kernel, so it does not help disk serve.
 func TestAdviceForServingAProtectedVolume(t *testing.T) {
-	inEachFormat(t, func(t *testing.T, l *lab) {
-		l.exportAsLUN("db")
-		e := l.refused(web1, api.DiskAttach{Volume: "db", Process: "a1"}, api.CodeRefused, api.ReasonAttached)
-		if strings.Contains(e.Next, "--print") || !strings.Contains(e.Next, "disk serve iscsi://") {
-			t.Errorf("the advice is %q", e.Next)
-		}
-	})
+	t.Parallel()
+	l := newLab(t)
+	l.exportAsLUN("db")
+	e := l.refused(web1, api.DiskAttach{Volume: "db", Process: "a1"}, api.CodeRefused, api.ReasonAttached)
+	if strings.Contains(e.Next, "--print") || !strings.Contains(e.Next, "disk serve iscsi://") {
+		t.Errorf("the advice is %q", e.Next)
+	}
 }
 
 func TestAdviceForTheOldSecretOfAServedDisk(t *testing.T) {

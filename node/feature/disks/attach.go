@@ -4,22 +4,18 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // maxAccountName is the longest CHAP name (RFC 7143 6.1).
@@ -28,11 +24,6 @@ const maxAccountName = 255
 // attach attaches a volume to a host and returns its grant. It proposes a command only if the
 // command is valid in the current state and would change that state.
 func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, q *api.DiskAttach) (api.DiskGrant, error) {
-	legacy := d.Format() < storage.FormatWithTenants
-	if legacy && (q.ReadOnly || q.MaxHosts != 0 || q.Join != "") {
-		return api.DiskGrant{}, api.Errorf(api.CodeRefused, upgradeAdvice,
-			"read-only disks, max_hosts and join require cluster format %d, which is not active yet", storage.FormatWithTenants)
-	}
 	c, err := d.command(ctx, by, host, q)
 	if err != nil {
 		return api.DiskGrant{}, err
@@ -41,32 +32,17 @@ func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, 
 	if err != nil {
 		return api.DiskGrant{}, err
 	}
-	if effect == storage.AttachNew && c.ReadOnly {
-		if err := d.refuseOldWorkers(ctx, c.Volume); err != nil {
+	if effect != storage.AttachNothing {
+		res, err := d.Apply(ctx, c)
+		if _, err = httpapi.Value[storage.Volume](res, err); err != nil {
 			return api.DiskGrant{}, err
 		}
-	}
-	if effect != storage.AttachNothing && (!legacy || effect != storage.AttachUpdate) {
-		if index, err = d.proposeAttach(ctx, c, legacy); err != nil {
-			return api.DiskGrant{}, err
-		}
+		index = res.Index
 	} else if c.Held {
 		return d.grant(ctx, &c) // hosts poll with Held set, so do not wait for the targets
 	}
 	d.Settle(ctx, index)
 	return d.grant(ctx, &c)
-}
-
-// refuseOldWorkers refuses a read-only attachment while a node that may serve the volume runs a
-// storage worker from before the upgrade. That worker would accept the host's writes.
-func (d *disks) refuseOldWorkers(ctx context.Context, volume string) error {
-	p := d.View(ctx)
-	v := p.Storage.Volumes[volume]
-	if v == nil {
-		return nil // the command reports the missing volume
-	}
-	return status.RequireWorkers(&p, v.Paths(p.Members.Storage()), storage.FormatWithTenants,
-		"attach volume "+v.Name+" read-only")
 }
 
 // checkAttach returns the effect of c on the current state, and the index of the volume's last
@@ -78,38 +54,6 @@ func (d *disks) checkAttach(c *storage.DiskAttach) (effect storage.AttachEffect,
 		}
 	})
 	return effect, changed, err
-}
-
-// proposeAttach proposes c, without its caller if legacy is set, and returns its index.
-func (d *disks) proposeAttach(ctx context.Context, c storage.DiskAttach, legacy bool) (uint64, error) {
-	proposal := c
-	if legacy {
-		proposal.By = storage.DiskCaller{}
-	}
-	res, err := d.Apply(ctx, proposal)
-	if _, err = httpapi.Value[storage.Volume](res, err); err == nil {
-		return res.Index, nil
-	}
-	if legacy && errors.Is(err, fsm.ErrRefused) {
-		// The state has changed since the check, and a refusal of version 1 may name other hosts.
-		if _, _, refusal := d.checkAttach(&c); refusal != nil {
-			return 0, refusal
-		}
-	}
-	return 0, needsFormat(err)
-}
-
-const upgradeAdvice = "upgrade clusterd on every node, then run clusteradm upgrade run"
-
-// needsFormat rewords the error that results if the cluster format is too old for disks. It matches
-// the text, because fsm.Error has no reason for this refusal.
-func needsFormat(err error) error {
-	var e *fsm.Error
-	if errors.As(err, &e) && strings.Contains(e.Why, "needs cluster format") {
-		return api.Errorf(api.CodeRefused, upgradeAdvice,
-			"attaching disks requires cluster format %d, which is not active yet", storage.FormatWithDisks)
-	}
-	return err
 }
 
 // command returns the command for a request, with a new account in case the host needs one.
@@ -271,10 +215,4 @@ func serviceOf(s *service.State, v *storage.Volume, host string) string {
 		maps.DeleteFunc(s.Services, func(_ string, x *service.Service) bool { return x.Owner == nil || x.Owner.Node != host })
 	}
 	return s.UserOf(v.Name, v.Config.UUID)
-}
-
-// hostRecord returns the record of a host outside the cluster, or nil.
-func (d *disks) hostRecord(name string) (h *storage.Host) {
-	d.Cluster().Read(func(v machines.View) { h = v.Storage.Host(name) })
-	return h
 }

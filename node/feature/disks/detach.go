@@ -42,13 +42,10 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 		return api.Done{}, err
 	}
 
-	if d.Format() < storage.FormatWithTenants {
-		c.By = storage.DiskCaller{}
-	}
 	res, err := d.Apply(ctx, c)
 	after, err := httpapi.Value[storage.Volume](res, err)
 	if err != nil {
-		return api.Done{}, needsFormat(err)
+		return api.Done{}, err
 	}
 	if len(after.Disk.Hosts) > 0 {
 		if err := d.awaitDrain(ctx, v, c.Host, res.Index); err != nil {

@@ -20,14 +20,9 @@ func New(n feature.Deps) feature.Feature {
 	return feature.Feature{Routes: d.routes, Problems: d.problems}
 }
 
-// pathForHost is where a follower forwards the request of a host before cluster format 3, because
-// the leader of such a cluster may ignore the principal of a forwarded request.
-const pathForHost = "/v1/cluster/host-disk"
-
-// request is a request to attach or detach a disk, and the body of pathForHost.
+// request is a request to attach or detach a disk, and the body of routeForHost.
 type request struct {
-	// Host is the host whose disk is detached, or "-" for the caller. In the body of pathForHost it
-	// is the calling host.
+	// Host is the host whose disk is detached, or "-" for the caller.
 	Host   string         `json:"host"`
 	Attach api.DiskAttach `json:"attach"`
 	// Detach is the volume to detach, or empty in a request to attach.
@@ -36,51 +31,22 @@ type request struct {
 	Process string `json:"process,omitempty"`
 }
 
-// routeForHost responds with an api.DiskGrant or an api.Done.
-var routeForHost = httpapi.NodeRoute[request, any]("POST", pathForHost, api.ForMembers)
+// routeForHost is where a follower of release 0.4.0 forwards the request of a host while its own state
+// is below cluster format 3. The route must exist, because hosts treat not_found as a successful detach.
+var routeForHost = httpapi.NodeRoute[request, any]("POST", "/v1/cluster/host-disk", api.ForMembers)
 
 func (d *disks) routes(mux *httpapi.Router) {
-	httpapi.Dispatch(mux, api.RouteListDisks, d.placeList, d.list)
+	httpapi.Dispatch(mux, api.RouteListDisks, placeList, d.list)
 	httpapi.Dispatch(mux, api.RouteAttachDisk, func(_ context.Context, who api.Principal, q api.DiskAttach) (httpapi.Placement, error) {
-		return d.placeChange(who, request{Attach: q}, httpapi.AsChange.Posting(api.PathDisks, q))
+		return httpapi.AsChange.Posting(api.PathDisks, q), (&request{Attach: q}).validate(who)
 	}, d.attachDisk)
 	httpapi.Dispatch(mux, api.RouteDetachDisk, func(_ context.Context, who api.Principal, q api.DiskDetach) (httpapi.Placement, error) {
-		return d.placeChange(who, request{Host: q.Host, Detach: q.Volume, Process: q.Process}, httpapi.AsChange)
+		return httpapi.AsChange, (&request{Host: q.Host, Detach: q.Volume, Process: q.Process}).validate(who)
 	}, d.detachDisk)
-	httpapi.Change(mux, routeForHost, d.forwardedForHost)
-}
-
-// placeChange validates a request on the node that receives it, because a leader that runs an older
-// release cannot identify the caller. It returns usual, unless the request must go to pathForHost.
-func (d *disks) placeChange(who api.Principal, q request, usual httpapi.Placement) (httpapi.Placement, error) {
-	if err := q.validate(who); err != nil {
-		return usual, err
-	}
-	if who.Kind == api.KindHost && d.Format() < storage.FormatWithTenants {
-		q.Host = who.Name
-		return httpapi.AsChange.Posting(pathForHost, q), nil
-	}
-	return usual, nil
-}
-
-// forwardedForHost serves pathForHost. The follower has checked the host's key but does not forward
-// it, so the route is closed once a command must carry that key.
-func (d *disks) forwardedForHost(ctx context.Context, _ api.Principal, q request) (any, error) {
-	if d.Format() >= storage.FormatWithTenants {
+	httpapi.Change(mux, routeForHost, func(context.Context, api.Principal, request) (any, error) {
 		return nil, api.Errorf(api.CodeNoQuorum, "repeat the command",
 			"the node that received the request has not applied the new cluster format yet")
-	}
-	p := api.Principal{Kind: api.KindHost, Name: q.Host}
-	if h := d.hostRecord(q.Host); h != nil {
-		p.Key = h.Key
-	}
-	if err := q.validate(p); err != nil {
-		return nil, err
-	}
-	if q.Detach != "" {
-		return d.detachDisk(ctx, p, api.DiskDetach{Volume: q.Detach, Host: q.Host, Process: q.Process})
-	}
-	return d.attachDisk(ctx, p, q.Attach)
+	})
 }
 
 // attachDisk runs a validated request on the leader. It first waits until the local state is current,

@@ -47,7 +47,6 @@ type leader struct {
 	localnode.Host
 	t       *testing.T
 	cluster *machines.Cluster
-	format  uint32
 	// beforeApply runs once, between the proposer's checks and the next command.
 	beforeApply func()
 }
@@ -64,7 +63,7 @@ func (l *leader) Apply(_ context.Context, c fsm.Command) (fsm.Result, error) {
 	}
 	b, err := fsm.Encode(c)
 	if err == nil {
-		err = l.cluster.Check(b, l.format, l.format)
+		err = l.cluster.Check(b, machines.Format, machines.Format)
 	}
 	if err != nil {
 		return fsm.Result{}, err
@@ -95,12 +94,10 @@ func keyOf(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(t
 // idOf returns the UUID of a volume of the lab.
 func idOf(volume string) string { return uuid.NewSHA1(uuid.Nil, []byte(volume)).String() }
 
-func newLab(t *testing.T) *lab { return newLabIn(t, machines.Format) }
-
-// newLabIn returns a cluster with the volumes db, logs, k8s.a and pve.a, and with the tenants k8s
-// and pve, which own the last two. From format 2 on, web1 and web2 have tokens. From format 3 on,
-// the tenants manage the hosts k8s.1, k8s.2 and pve.1.
-func newLabIn(t *testing.T, format uint32) *lab {
+// newLab returns a cluster with the volumes db, logs, k8s.a and pve.a, and with the tenants k8s
+// and pve, which own the last two. web1 and web2 have tokens, and the tenants manage the hosts k8s.1,
+// k8s.2 and pve.1.
+func newLab(t *testing.T) *lab {
 	cluster, err := machines.New(zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
@@ -129,7 +126,7 @@ func newLabIn(t *testing.T, format uint32) *lab {
 		for _, m := range []struct {
 			fsm.Machine
 			state any
-		}{{v.Members, s}, {v.Storage, vol}, {v.Settings, settings.State{Format: format, Values: map[string]*settings.Value{}}}} {
+		}{{v.Members, s}, {v.Storage, vol}, {v.Settings, settings.State{Format: machines.Format, Values: map[string]*settings.Value{}}}} {
 			b, err := json.Marshal(m.state)
 			if err != nil {
 				t.Fatal(err)
@@ -142,7 +139,7 @@ func newLabIn(t *testing.T, format uint32) *lab {
 		}
 	})
 
-	l := &lab{leader: &leader{t: t, cluster: cluster, format: format}}
+	l := &lab{leader: &leader{t: t, cluster: cluster}}
 	base := localnode.Base{Host: l.leader, Config: config.Default(), Clock: env.Real{}, Log: zap.NewNop()}
 	key, err := seal.New(strings.NewReader(strings.Repeat("k", 64)))
 	if err != nil {
@@ -150,7 +147,7 @@ func newLabIn(t *testing.T, format uint32) *lab {
 	}
 	keys := &keyring.Ring{Base: base, ID: identity.Keep(identity.Identity{Node: "n1", ClusterKey: key}, t.TempDir())}
 	l.picture = func(context.Context) (p status.View) {
-		cluster.Read(func(v machines.View) { p.Members, p.Storage, p.Format = v.Members.State(), v.Storage.State(), format })
+		cluster.Read(func(v machines.View) { p.Members, p.Storage = v.Members.State(), v.Storage.State() })
 		p.Leases = l.leases.Leases()
 		return p
 	}
@@ -167,20 +164,16 @@ func newLabIn(t *testing.T, format uint32) *lab {
 	l.there = router(func(bool, http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // as node n2
 			c := httpapi.Caller{ID: pki.Identity{Role: pki.Node, Name: "n2"}, Principal: httpapi.CallerOf(r.Context()).Principal}
-			if c.Principal.Kind == api.KindRoot || format < storage.FormatWithTenants {
+			if c.Principal.Kind == api.KindRoot {
 				c.Principal = api.Principal{Kind: api.KindRoot, Name: "n2", Role: api.RoleAdmin}
 			}
 			l.here.ServeHTTP(w, by(httptest.NewRequest(r.Method, r.URL.RequestURI(), r.Body), c))
 		})
 	})
-	if format >= storage.FormatWithDisks {
-		l.must(storage.HostSet{Name: "web1", Key: keyOf("web1")})
-		l.must(storage.HostSet{Name: "web2", Key: keyOf("web2")})
-	}
-	if format >= storage.FormatWithTenants {
-		for _, name := range []string{"k8s.1", "k8s.2", "pve.1"} {
-			l.must(storage.HostSet{Name: name, Key: keyOf(name), Tenant: name[:3]})
-		}
+	l.must(storage.HostSet{Name: "web1", Key: keyOf("web1")})
+	l.must(storage.HostSet{Name: "web2", Key: keyOf("web2")})
+	for _, name := range []string{"k8s.1", "k8s.2", "pve.1"} {
+		l.must(storage.HostSet{Name: name, Key: keyOf(name), Tenant: name[:3]})
 	}
 	l.report(math.MaxUint64, false)
 	return l
@@ -339,19 +332,5 @@ func TestServedGrants(t *testing.T) {
 		if _, code, text := ask[api.Done](t, at, c, "DELETE", api.PathDisks+"/db/-?process=b2", nil); code != "" {
 			t.Errorf("it cannot be given back: %s %s", code, text)
 		}
-	}
-}
-
-// A cluster that still has older nodes returns an error that explains what to do first.
-func TestOlderClusters(t *testing.T) {
-	t.Parallel()
-	l := newLabIn(t, 1)
-	_, code, text := ask[api.DiskGrant](t, l.here, root, "POST", api.PathDisks, api.DiskAttach{Volume: "db"})
-	if code != api.CodeRefused || !strings.Contains(text, "requires cluster format 2") {
-		t.Errorf("%s %s", code, text)
-	}
-	if _, code, _ = ask[api.DiskGrant](t, l.here, root, "POST", api.PathDisks,
-		api.DiskAttach{Volume: "dc"}); code != api.CodeNotFound {
-		t.Errorf("no such volume: %s", code)
 	}
 }

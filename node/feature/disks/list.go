@@ -15,17 +15,12 @@ import (
 
 const listKind = "DiskList"
 
-// placeList selects the node that lists the disks. Before FormatWithTenants, a request with a token
-// is served by the node that receives it, because a leader that runs an older release would return
-// the disks of all hosts.
-func (d *disks) placeList(_ context.Context, who api.Principal, _ api.None) (httpapi.Placement, error) {
-	switch by, _ := callerOf(who, ""); {
-	case !by.HasToken():
-		return httpapi.AsRead, nil
-	case d.Format() < storage.FormatWithTenants:
-		return httpapi.Placement{}, nil
+// placeList selects the node that lists the disks. Only the leader serves a request with a token.
+func placeList(_ context.Context, who api.Principal, _ api.None) (httpapi.Placement, error) {
+	if by, _ := callerOf(who, ""); by.HasToken() {
+		return httpapi.AsChange, nil
 	}
-	return httpapi.AsChange, nil
+	return httpapi.AsRead, nil
 }
 
 func (d *disks) list(ctx context.Context, who api.Principal, _ api.None) (api.List[api.Disk], error) {
@@ -52,7 +47,7 @@ func (d *disks) listFor(ctx context.Context, by storage.DiskCaller) (api.List[ap
 	}
 	var items []api.Disk
 	var index uint64
-	format, leases := d.Format(), d.Table.Leases()
+	leases := d.Table.Leases()
 	d.Cluster().Read(func(view machines.View) {
 		if err = view.Storage.CheckCaller(by); err != nil {
 			return
@@ -69,7 +64,7 @@ func (d *disks) listFor(ctx context.Context, by storage.DiskCaller) (api.List[ap
 			switch {
 			case by.Kind == storage.ByHost:
 				x.Access = accessOf(view, v, h)
-				x.Access.SafeToTrim = safeToTrim(v, format, leases)
+				x.Access.SafeToTrim = safeToTrim(v, leases)
 			case own:
 				x.HostKey = view.Storage.Host(h.Name).Key
 			default: // an operator has attached the tenant's volume elsewhere

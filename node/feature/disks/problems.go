@@ -42,10 +42,6 @@ func outdatedSecretAdvice(p status.View) (out []api.Problem) {
 			Action:  "attach the disk again on " + x.Host + " with the new token",
 			Command: advice.Run("disk attach %s --token FILE", x.Volume)}
 		switch tenant := p.Storage.Hosts[x.Host].Tenant; {
-		case p.Format < storage.FormatWithTenants:
-			problem.Cause = "the holder of an earlier token can log in, and this cluster format cannot replace the secret"
-			problem.Code = api.ProblemDiskSecretNeedsUpgrade
-			problem.Action = "finish the upgrade, then " + problem.Action
 		case tenant != "":
 			problem.Code = api.ProblemDiskTenantSecretOutdated
 			problem.Action = "have tenant " + tenant + " stage or unpublish the volume, or detach the disk if it is unused"
@@ -77,7 +73,7 @@ func protectedVolumeAdvice(p status.View, services *service.State) (out []api.Pr
 			Cause:   "an earlier release allowed the host's token to attach such a volume, and the attachment was kept",
 			Action:  "detach the disk if the host should not have it",
 			Command: advice.Run("disk detach %s --host %s", v.Name, h.Name)}
-		if v.Disk.Shared && h.Process == "" && p.Format >= storage.FormatWithTenants {
+		if v.Disk.Shared && h.Process == "" {
 			problem.Action += ", or approve it with " + advice.Run("disk attach %s --shared --print %s", v.Name, h.Name)
 			if h.ReadOnly {
 				problem.Action += " --read-only"

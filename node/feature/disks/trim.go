@@ -10,10 +10,9 @@ import (
 
 // safeToTrim reports whether a trim of the whole volume evicts no snapshot (SAFETY §9.28). A discard
 // copies the old blocks into the undo log, as a write does, and frees nothing on a reserved volume.
-func safeToTrim(v *storage.Volume, format uint32, leases map[string]lease.Seen) bool {
-	// A node of release 0.3.0 applies a default quota. A quota counts even without snapshots, because a
-	// snapshot can be taken during the trim.
-	if format < storage.FormatWithHolds || v.SnapshotLimit() != storage.NoSnapshotQuota {
+func safeToTrim(v *storage.Volume, leases map[string]lease.Seen) bool {
+	// A quota counts even without snapshots, because a snapshot can be taken during the trim.
+	if v.SnapshotLimit() != storage.NoSnapshotQuota {
 		return false
 	}
 	return len(v.Snapshots) == 0 || !slices.ContainsFunc(v.Config.ISR, func(node string) bool {

@@ -30,19 +30,17 @@ func TestTrimEvictsNoSnapshot(t *testing.T) {
 	} {
 		v := &storage.Volume{Snapshots: make([]storage.Snapshot, c.snapshots), SnapshotQuota: c.quota,
 			Config: replica.Config{Size: 100 << 30, ISR: []string{"empty", c.node}}}
-		if got := safeToTrim(v, storage.FormatWithHolds, leases); got != c.want {
+		if got := safeToTrim(v, leases); got != c.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
 }
 
-func TestTrimWaitsForTheUpgrade(t *testing.T) {
+func TestListReportsThatATrimIsSafe(t *testing.T) {
 	t.Parallel()
-	for format, want := range map[uint32]bool{storage.FormatWithTenants: false, storage.FormatWithHolds: true} {
-		l := newLabIn(t, format)
-		l.attach(web1, api.DiskAttach{Volume: "db"})
-		if got := l.list(web1); len(got) != 1 || got[0].Access.SafeToTrim != want {
-			t.Errorf("format %d: got %+v, want SafeToTrim %v", format, got, want)
-		}
+	l := newLab(t)
+	l.attach(web1, api.DiskAttach{Volume: "db"})
+	if got := l.list(web1); len(got) != 1 || !got[0].Access.SafeToTrim {
+		t.Errorf("got %+v, want SafeToTrim", got)
 	}
 }
