@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -201,23 +200,4 @@ func TestRestoreAfterAResizeAndAMove(t *testing.T) {
 		return err
 	})
 	w.checkHeld(n1, "moved")
-}
-
-// Older cluster formats have no revisions, but a volume keeps its size in them too.
-func TestVolumeGrewBeforeAForcedQuorumInAnOldFormat(t *testing.T) {
-	t.Parallel()
-	testproc.Tier(t, testproc.Soak) // it runs an older release
-	w := newCluster(t, setup{nodes: 3, oldFormat: true})
-	n1 := w.Nodes[0]
-	w.addLUN("n1")
-	w.loseN3()
-	w.must(n1, "fence_manual n3 --yes-i-reset-it n3")
-	w.must(n1, "volume resize v --size 64M")
-	w.eventually("the host writes to the new part", func() error { _, err := w.sectorAt(n1, "v", 60<<20, "tail"); return err })
-	w.forceOnN3()
-
-	w.rewrite("v")
-	if got, err := w.sectorAt(n1, "v", 60<<20, ""); got != "tail" {
-		t.Errorf("the end of the volume reads %q: %v", got, err)
-	}
 }

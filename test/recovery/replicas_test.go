@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -131,22 +130,6 @@ func divergedReplicas(w *world) error {
 	w.writeWithoutN3()
 	w.forceOnN3()
 	return w.servedReplicasDiffer()
-}
-
-// During a rolling upgrade, the first primary after the forced quorum may run release 0.2.0.
-func TestOldPrimaryAfterAForcedQuorum(t *testing.T) {
-	t.Parallel()
-	testproc.Tier(t, testproc.Soak) // it runs an older release
-	w := newCluster(t, setup{nodes: 3, oldFormat: true, oldNode: true})
-	w.threeReplicas()
-	w.loseN3()
-	w.writeWithoutN3()
-	w.Nodes[1].Signal(syscall.SIGSTOP)
-	w.Nodes[0].Kill() // it keeps its page cache, so its replica is preferred to those that lost power
-	w.forceOnN3()
-	if err := w.servedReplicasDiffer(); err != nil {
-		t.Error(err)
-	}
 }
 
 // The log of n3 has a volume as deleted that the discarded history undeleted and wrote to.
@@ -272,17 +255,16 @@ func activeExtents(n *cluster.Node) error {
 // from.
 func TestDiscardedReplicaLosesARestore(t *testing.T) {
 	t.Parallel()
-	t.Run("saved before the forced quorum", func(t *testing.T) { discardedReplica(t, setup{nodes: 3}, true) })
-	t.Run("saved in cluster format 2", func(t *testing.T) { discardedReplica(t, setup{nodes: 3, oldFormat: true}, true) })
+	t.Run("saved before the forced quorum", func(t *testing.T) { discardedReplica(t, true) })
 	t.Run("saved after it", func(t *testing.T) {
 		testproc.Tier(t, testproc.Soak)
-		discardedReplica(t, setup{nodes: 3}, false)
+		discardedReplica(t, false)
 	})
 }
 
-func discardedReplica(t *testing.T, s setup, savedBefore bool) {
+func discardedReplica(t *testing.T, savedBefore bool) {
 	t.Parallel()
-	w := newCluster(t, s)
+	w := newCluster(t, setup{nodes: 3})
 	n1, n2 := w.Nodes[0], w.Nodes[1]
 	w.addLUN("n3")
 	w.must(n1, "volume replica add v n1")
@@ -329,9 +311,5 @@ func discardedReplica(t *testing.T, s setup, savedBefore bool) {
 		})
 	}
 	w.powerOn(w.Nodes...)
-	if s.oldFormat {
-		w.awaitSuggestion(n2, "upgrade run")
-		w.confirmed(n2, "upgrade run")
-	}
 	w.rewrite("v")
 }

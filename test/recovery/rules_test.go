@@ -24,7 +24,7 @@ var rules = map[mutation.Rule]struct {
 }{
 	mutation.HistoriesAnswerAll:     {setup{nodes: 3}, removedMajorityReturns},
 	mutation.HistoriesCrossKeys:     {setup{nodes: 3}, majorityWithOldKeysReturns},
-	mutation.RefusalIsAnswer:        {setup{nodes: 3, oldFormat: true}, forceNextToARefusal},
+	mutation.RefusalIsAnswer:        {setup{nodes: 3}, forceNextToARefusal},
 	mutation.RollbackRaisesCounters: {setup{nodes: 1}, restoreTwice},
 	mutation.RollbackRevokes:        {setup{nodes: 1}, restoreAfterAPreempt},
 	mutation.PowerBeforeTargets:     {setup{nodes: 3}, pausedOwner},
@@ -111,12 +111,13 @@ func majorityWithOldKeysReturns(w *world) error {
 	return w.returnAndSuggest("leave --force")
 }
 
-// forceNextToARefusal rotates the keys in cluster format 2, which has no succession of authorities.
-// The node that was left out cannot verify the others.
+// forceNextToARefusal leaves a node out of a key rotation. The node ignores the succession of authorities,
+// so it cannot verify the others, as after a rotation by release 0.2.0.
 func forceNextToARefusal(w *world) error {
 	n1, n3 := w.Nodes[0], w.Nodes[2]
 	w.powerOff(n3)
 	w.must(n1, "cluster rotate-keys --yes --without n3")
+	n3.Env[0] += "," + string(mutation.HistoriesCrossKeys)
 	n3.Start()
 	_, err := api.Get[api.ForcePlan](w.t.Context(), n3.API(), api.PathForce)
 	if err == nil {

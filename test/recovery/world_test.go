@@ -59,11 +59,9 @@ type world struct {
 // setup describes a world.
 type setup struct {
 	nodes int
-	// oldFormat makes release 0.2.0 create the cluster, so that it has cluster format 2. The test
+	// oldFormat makes release 0.4.0 create the cluster, so that it has cluster format 4. The test
 	// then belongs to the soak tier.
 	oldFormat bool
-	// oldNode leaves n1 on that release.
-	oldNode bool
 	// off is a safety rule that is switched off in every node.
 	off string
 }
@@ -73,7 +71,7 @@ func newCluster(t *testing.T, s setup) *world {
 	t.Helper()
 	var programs string // of the first node
 	if s.oldFormat {
-		programs = release.Find(t, "0.2.0").Bin(t)
+		programs = release.Find(t, "0.4.0").Bin(t)
 	}
 	cluster.Bin(t)
 	w := &world{t: t, dir: t.TempDir(), written: map[string]string{}}
@@ -91,7 +89,7 @@ func newCluster(t *testing.T, s setup) *world {
 	first.Programs = programs
 	w.Start()
 	w.Found()
-	if s.oldFormat && !s.oldNode {
+	if s.oldFormat {
 		first.Programs = ""
 		first.Replace()
 		first.Start()
@@ -349,7 +347,7 @@ func (w *world) restoreCommand() string {
 }
 
 // confirmed repeats a command until it succeeds, and returns its output. If a refusal suggests the
-// same command with a confirmation, it types that. If it suggests an upgrade, it types that first.
+// same command with a confirmation, it types that.
 func (w *world) confirmed(n *cluster.Node, command string) (out string) {
 	w.t.Helper()
 	w.eventually("a command succeeds", func() (err error) {
@@ -358,11 +356,8 @@ func (w *world) confirmed(n *cluster.Node, command string) (out string) {
 		}
 		_, next, _ := strings.Cut(out, "next: clusteradm ")
 		next = strings.TrimSpace(next)
-		switch {
-		case strings.Contains(next, "--yes-i-reset-them"):
+		if strings.Contains(next, "--yes-i-reset-them") {
 			out, err = w.run(n, "%s", next)
-		case next == "upgrade run":
-			w.must(n, "%s", next)
 		}
 		return err
 	})
