@@ -89,10 +89,11 @@ func Replica(basis Basis, v *storage.Volume, node, request, reason string) Order
 }
 
 // IfUnchanged returns an order of Replica that fails if the volume's replicas have changed since the
-// decision (SAFETY §1.42). format is the active cluster format.
-func (o Order) IfUnchanged(format uint32) Order {
+// decision (SAFETY §1.42).
+func (o Order) IfUnchanged() Order {
 	if c, ok := o.command.(storage.ReplicaRemove); ok {
-		o.command = c.IfUnchanged(o.volume, format)
+		c.Epoch = o.volume.Config.Epoch
+		o.command = c
 	}
 	return o
 }
@@ -128,7 +129,7 @@ func Volume(basis Basis, v *storage.Volume, keep *storage.Keep, reason string) O
 }
 
 // TenantVolume returns the order for a tenant's deletion of v, which erases no data. The volume is only
-// hidden if it has manual snapshots. The order needs storage.FormatWithHidden.
+// hidden if it has manual snapshots.
 func TenantVolume(v *storage.Volume, keep storage.Keep) Order {
 	return newOrder(Requested, api.EraseVolume, v, ByUser, storage.VolumeRemove{UUID: v.Config.UUID, Keep: &keep, Hide: true})
 }

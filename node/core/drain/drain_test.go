@@ -6,17 +6,17 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 )
 
 func TestRecordOfDrainedNodes(t *testing.T) {
 	h, ctx, began := localnodetest.Lead(t, t.TempDir(), env.Real{}), t.Context(), time.Unix(1e9, 0)
 	localnodetest.Populate(t, h.Raft)
-	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: setting.Format})
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: setting.Format})
+	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 	localnodetest.Must(t, h.Raft, settings.Set{Key: drained.Name, Value: `{"removed":"2001-01-01T00:00:00Z"}`})
 
 	if _, err := Start(ctx, h, "n9", began); err == nil || api.AsError(err).Code != api.CodeNotFound {

@@ -21,9 +21,7 @@ import (
 // nil if deleted volumes are not retained.
 func (ld *Leader) Retention() *storage.Keep {
 	d := ld.Config.Storage.KeepDeleted.D()
-	known := false
-	ld.Cluster().Read(func(v machines.View) { known = v.Settings.Format() >= storage.FormatWithDeleted })
-	if !known || d <= 0 {
+	if d <= 0 {
 		return nil
 	}
 

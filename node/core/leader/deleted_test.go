@@ -9,8 +9,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
@@ -142,21 +140,14 @@ func TestPurgeForFreeSpace(t *testing.T) {
 	}
 }
 
-// TestKeepByFormat checks that no volume is retained while the cluster may contain older versions,
-// which do not understand retained volumes.
-func TestKeepByFormat(t *testing.T) {
+func TestRetention(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft)
 	ld := New(t.Context(), Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)})
-	if k := ld.Retention(); k != nil {
-		t.Errorf("format 1: %+v", k)
-	}
-	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: storage.FormatWithDeleted})
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: storage.FormatWithDeleted})
 	if k := ld.Retention(); k == nil || k.Until.Sub(k.At) != 24*time.Hour {
-		t.Errorf("format 2: %+v", k)
+		t.Errorf("by default: %+v", k)
 	}
 	ld.Config.Storage.KeepDeleted = 0
 	if k := ld.Retention(); k != nil {

@@ -33,8 +33,6 @@ func (ld *Leader) ErasureGate() erasure.Gate {
 
 // ApproveMoves exempts the old replicas of moves that a user has just ordered from the pause of
 // automatic erasure. It does nothing if there is no pause.
-//
-// Every cluster format has the commands that change a setting, so the pause needs no upgrade.
 func ApproveMoves(ctx context.Context, h localnode.Host, moves ...api.Move) error {
 	for {
 		var stored settings.Value

@@ -52,9 +52,6 @@ func (ld *Leader) setCutOffHosts(hosts map[string][]string) {
 
 // recordPaths commits the paths of hosts that the cluster state does not have yet.
 func (ld *Leader) recordPaths(ctx context.Context, paths *placement.Paths) {
-	if ld.Format() < storage.FormatWithPaths {
-		return
-	}
 	if hosts := paths.Unrecorded(); len(hosts) > 0 {
 		_, err := ld.Apply(ctx, storage.PathsAdd{Hosts: hosts})
 		if err != nil && ctx.Err() == nil {
@@ -115,7 +112,7 @@ func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	}
 	t.records, t.online, t.again = records, online, now.Add(maintenanceInterval)
 
-	t.Format, t.Gate = ld.Format(), ld.ErasureGate()
+	t.Gate = ld.ErasureGate()
 	commands, removals := t.Next(now, placement.StorageNodes(nodes, view.Storage.Volumes))
 	for _, h := range t.Handovers {
 		ld.Event("volume.handover", h.Why+"; handing volume "+h.Volume+" over to "+h.Node,

@@ -154,12 +154,12 @@ func (p *Paths) reunite(g *group, ranked []Candidate) reunion {
 		c = candidateOn(ranked, node)
 	}
 	switch {
-	case pinned != nil && c.CutsOff:
+	case pinned != nil && len(c.Stranded) > 0:
 		return unpin(pinned, "", fmt.Sprintf("volume %s is pinned, and %s has no path to %s", pinned.Name, c.Stranded[0], c.Node))
 	case c.NoLink:
 		return reunion{conflict: c.Node + " has no working link for the floating address",
 			action: "connect " + c.Node + " to the network of the address", command: "clusteradm portal list"}
-	case c.CutsOff:
+	case len(c.Stranded) > 0:
 		return reunion{conflict: fmt.Sprintf("%s has no path to %s", c.Stranded[0], c.Node),
 			action:  "let that host use the floating address, or give it a path to " + c.Node,
 			command: "clusteradm session list"}

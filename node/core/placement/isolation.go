@@ -49,7 +49,7 @@ func (g *IsolationGuard) Check(now env.Boot, v *storage.Volume, from string, nex
 		if g.paths == nil || now.Sub(g.built) > pathsMaxAge {
 			g.paths, g.built = paths(), now
 		}
-		return !slices.ContainsFunc(q.Rivals, func(node string) bool { return !g.paths.Consider(v, node).CutsOff })
+		return !slices.ContainsFunc(q.Rivals, func(node string) bool { return len(g.paths.Consider(v, node).Stranded) == 0 })
 	}
 	if g.referee.Admit(now, q) {
 		return nil

@@ -70,10 +70,7 @@ func (p *Paths) BlockingHosts(v *storage.Volume, nodes []StorageNode, old string
 		return nil
 	}
 	if old == v.Config.Primary && p.successor(v, nodes) == nil {
-		if c := p.Consider(v, by); c.CutsOff {
-			return c.Stranded
-		}
-		return nil
+		return p.Consider(v, by).Stranded
 	}
 	return p.lastPathOf(v, old)
 }

@@ -14,7 +14,7 @@ import (
 // LinksFeature is the name under which nodes send a LinkReport.
 const LinksFeature = "links"
 
-// LinkReport describes a node's links for the floating addresses. Nodes send it from cluster format 4.
+// LinkReport describes a node's links for the floating addresses.
 type LinkReport struct {
 	// Down maps each address for which the node has no working link to the reason.
 	Down map[string]string `json:"down,omitempty"`
@@ -85,7 +85,7 @@ func (p *Paths) silentLinks(ip string, linked []string, reports map[string]LinkR
 	return holders
 }
 
-// ipOf returns the IP address of one end of a session, or "" if the node does not report it.
+// ipOf returns the IP address of one end of a session, or "" if the endpoint is invalid.
 func ipOf(endpoint string) string {
 	at, err := netip.ParseAddrPort(endpoint)
 	if err != nil {

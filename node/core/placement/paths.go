@@ -31,10 +31,8 @@ type Paths struct {
 type login struct {
 	node     string
 	from     string // the host's IP address if the session uses a floating address
-	luns     []int  // the LUNs that the session has addressed; empty if there are none or they are unknown
+	luns     []int  // the LUNs that the session has addressed; empty if there are none
 	floating bool   // the session uses a floating address
-	vague    bool   // the node reports neither the session's LUNs nor its portal
-	unsure   bool   // the session is vague, and the cluster has a floating address
 }
 
 // addressed reports whether the session is known to have sent a command to a LUN.
@@ -52,7 +50,7 @@ type host struct {
 	// using lists the nodes of live whose session may be for this volume. A hypervisor opens one
 	// session for each disk, and all of them have the same initiator name.
 	using []string
-	// seeks is set if one of the sessions has sent a command to the volume, or may have.
+	// seeks is set if one of the sessions has sent a command to the volume.
 	seeks bool
 	known []string // the nodes at which the host has logged in before
 	// uses is set if the host is known to use the volume, and not only other LUNs of the target.
@@ -61,8 +59,7 @@ type host struct {
 	attached bool
 	// floats is set if the host uses a floating address, so its path follows the volume.
 	floats bool
-	fixed  bool // one of the sessions, for any LUN, is not known to use a floating address
-	unsure bool // the host may be using a floating address
+	fixed  bool // one of the sessions, for any LUN, does not use a floating address
 	forced bool // an operator has taken the volume from the host with a forced handover
 	// address is set if this is not an initiator but a floating address. Then live lists the nodes
 	// with a link for the address, and using those that hosts are not suspected to have lost.
@@ -122,13 +119,9 @@ func (p *Paths) addSession(node string, s *api.Session) {
 	if p.view.Storage.Targets[s.Target] == nil { // a discovery session, or the target was just deleted
 		return
 	}
-	l := login{node: node, luns: s.LUNs}
-	if ip := ipOf(s.Local); ip != "" {
-		if l.floating = p.floating[ip]; l.floating {
-			l.from = ipOf(s.Address)
-		}
-	} else {
-		l.vague, l.unsure = true, len(p.floating) > 0
+	l := login{node: node, luns: s.LUNs, floating: p.floating[ipOf(s.Local)]}
+	if l.floating {
+		l.from = ipOf(s.Address)
 	}
 	if p.logins[s.Target] == nil {
 		p.logins[s.Target] = map[string][]login{}
@@ -195,8 +188,8 @@ func newHost(v *storage.Volume, initiator string) *host {
 func (h *host) addLogin(l *login, lun int, grouped bool) {
 	h.live, h.fixed = append(h.live, l.node), h.fixed || !l.floating
 	if len(l.luns) == 0 || l.addressed(lun) {
-		h.using, h.floats, h.unsure = append(h.using, l.node), h.floats || l.floating, h.unsure || l.unsure
-		h.seeks = h.seeks || l.vague || l.addressed(lun)
+		h.using, h.floats = append(h.using, l.node), h.floats || l.floating
+		h.seeks = h.seeks || l.addressed(lun)
 		h.uses = h.uses || grouped && l.floating && l.addressed(lun)
 	}
 }

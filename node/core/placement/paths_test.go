@@ -121,11 +121,9 @@ func TestHandoverIsRefusedIfItCutsOffAHost(t *testing.T) {
 		t.Errorf("a host with one path: refused: %v, problems: %s", refused(), text)
 	}
 	w.members.Members["n1"].Takeover = map[string]string{floating: members.TakeoverServe}
-	for _, local := range []string{floating + ":3260", ""} { // an old worker does not report the portal
-		w.sessions["n1"][0].Local = local
-		if refused() {
-			t.Errorf("refused for a host at the portal %q", local)
-		}
+	w.sessions["n1"][0].Local = floating + ":3260"
+	if refused() {
+		t.Error("refused for a host at the floating portal")
 	}
 	clear(w.sessions)
 	if codes, _ := w.problems(); refused() || len(codes) > 0 {

@@ -43,8 +43,6 @@ type Planner struct {
 	backoffs map[string]*backoff       // by volume, or by the oldest volume of a group
 	moves    map[string]*groupMove     // by the first address of the group
 
-	// Format is the active cluster format. The caller sets it before each call of Next.
-	Format uint32
 	// Gate withholds the removal of replicas. The caller sets it before each call of Next.
 	Gate erasure.Gate
 
@@ -91,7 +89,7 @@ func (t *Planner) Next(now env.Boot, spots []StorageNode) (out []fsm.Command, re
 		}
 		due := t.replacedReplicas(v)
 		if i := slices.IndexFunc(due, func(o erasure.Order) bool { return t.Gate.Check(o) == nil }); i >= 0 {
-			removals = append(removals, due[i].IfUnchanged(t.Format))
+			removals = append(removals, due[i].IfUnchanged())
 		} else if c := t.planVolume(now, v, spots); c != nil {
 			out = append(out, c)
 		}

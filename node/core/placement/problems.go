@@ -122,7 +122,7 @@ func (p *Paths) hostAdvice() (out []api.Problem) {
 // missingPathOf returns the code and the cause of the advice about one host of a volume, or empty strings.
 func (p *Paths) missingPathOf(v *storage.Volume, h *host) (api.ProblemCode, string) {
 	c := &v.Config
-	if h.address || h.floats || h.unsure || !p.served(v) {
+	if h.address || h.floats || !p.served(v) {
 		return "", ""
 	}
 	if h.misses(c.Primary) && !h.uses {

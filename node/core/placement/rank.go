@@ -23,9 +23,6 @@ type Candidate struct {
 	Unreadable []*storage.Volume
 	// Stranded lists the hosts that have a path to the current primary, but none to the node.
 	Stranded []string
-	// CutsOff is set if a host in Stranded is certain to lose its volume. Before cluster format 4, the
-	// leader cannot tell whether a host uses a floating address.
-	CutsOff bool
 	// NoLink is set if Stranded includes a floating address, for which the node has no working link.
 	NoLink bool
 	// LastResort is set if the node is drained.
@@ -72,7 +69,7 @@ func falseFirst(a, b bool) int {
 
 // harmless reports whether the leader may move a primary to the node although nothing forces it to.
 func (a *Candidate) harmless() bool {
-	return len(a.Absent) == 0 && !a.CutsOff && !a.LastResort
+	return len(a.Absent) == 0 && len(a.Stranded) == 0 && !a.LastResort
 }
 
 // improves reports whether the node is fit for a move that only improves performance.
@@ -148,7 +145,7 @@ func (a *Candidate) addHost(h *host, primary string) {
 		return
 	case h.dependsOn(primary) && !h.reaches(a.Node) && !mutation.Off(mutation.MoveStrandsNoHost):
 		add(&a.Stranded)
-		a.CutsOff, a.NoLink = a.CutsOff || !h.unsure, a.NoLink || h.address
+		a.NoLink = a.NoLink || h.address
 	case h.uses && !h.forced && h.misses(primary) && slices.Contains(h.using, a.Node):
 		add(&a.regained)
 	}
@@ -283,7 +280,7 @@ func (p *Paths) ExpectsLogin(v *storage.Volume, to string) bool {
 // RefuseStranding returns an error if a handover of v to a node would cut off a host (SAFETY §12.4).
 func (p *Paths) RefuseStranding(v *storage.Volume, to string) error {
 	c := p.Consider(v, to)
-	if !c.CutsOff || !p.canServe(v, to) {
+	if len(c.Stranded) == 0 || !p.canServe(v, to) {
 		return nil
 	}
 	remedy := "give each host a path to " + to

@@ -38,7 +38,7 @@ func (p *Paths) unrecorded(t *storage.Target, initiator string) storage.HostPath
 		if moved {
 			h.From = max(h.From, l.from)
 		}
-		if !l.floating && !l.unsure && !slices.Contains(old.Nodes, l.node) {
+		if !l.floating && !slices.Contains(old.Nodes, l.node) {
 			h.Nodes = append(h.Nodes, l.node)
 		}
 		for _, n := range l.luns {

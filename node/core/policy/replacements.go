@@ -55,11 +55,11 @@ func ReplacementsIn(v machines.View) (out status.Replacements) {
 }
 
 // StartReplacement records that a member is about to be removed and replaced. It works only on the
-// leader, and does nothing before FormatWithReplacements.
+// leader.
 func StartReplacement(ctx context.Context, h localnode.Host, node string) error {
 	var r replacement
 	h.Cluster().Read(func(v machines.View) {
-		if old, known := v.Members.Get(node); known && v.Settings.Format() >= FormatWithReplacements {
+		if old, known := v.Members.Get(node); known {
 			r = replacement{Index: old.Index, Labels: LabelsIn(v)[node], Rebuilding: true,
 				Nodes: len(v.Members.State().Storage()) + len(ReplacementsIn(v).Awaited)}
 		}

@@ -19,7 +19,7 @@ func TestStatusOfClocks(t *testing.T) {
 	skewed := func(node string) []wantProblem { return []wantProblem{degraded(api.ProblemNodeClockSkew, node, "")} }
 	differ := []wantProblem{degraded(api.ProblemClusterClocksDiffer, wholeCluster, "")}
 	for _, c := range []struct {
-		ahead []int64 // seconds, by node; no means an older binary that omits it
+		ahead []int64 // seconds, by node; no means that the node has not reported its clock
 		want  []wantProblem
 	}{
 		{[]int64{0, 1, -40}, nil},

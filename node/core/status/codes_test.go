@@ -132,8 +132,6 @@ func TestVolumeProblemCodes(t *testing.T) {
 		"restored, a node is down": {restored(waitsForA), faulted(api.ProblemVolumeRollbackPending, "v1", force)},
 		"restored, unrecorded replica": {restored(backup.Verdict{Best: "b", Unrecorded: true}),
 			faulted(api.ProblemVolumeRollbackPending, "v1", force)},
-		"restored, old format": {restored(backup.Verdict{Best: "b", NeedsUpgrade: true}),
-			faulted(api.ProblemVolumeRollbackPending, "v1", "clusteradm upgrade run")},
 	} {
 		p := viewWithReplicas(replica.Config{Primary: "a", ISR: []string{"a"}},
 			map[string]replica.State{"a": {Role: core.Serving}})

@@ -30,7 +30,7 @@ func TestADifferingSnapshotIsADispute(t *testing.T) {
 func TestANodeWithoutItsDataDiskTakesNoReplica(t *testing.T) {
 	t.Parallel()
 	n1 := &members.Record{Status: members.Member}
-	n1.Roles.Storage, n1.Format = true, storage.FormatWithHolds
+	n1.Roles.Storage = true
 	var l lease.Seen
 	l.Left = time.Second
 	p := View{Members: &members.State{Members: map[string]*members.Record{"n1": n1}}, Leases: map[string]lease.Seen{"n1": l}}

@@ -12,8 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-// LinkQualityFeature is the name under which a node reports a list of BadLink. Nodes send it from
-// cluster format 4.
+// LinkQualityFeature is the name under which a node reports a list of BadLink.
 const LinkQualityFeature = "link-quality"
 
 // LinkFault is a way in which a link fails although connections over it can be opened.

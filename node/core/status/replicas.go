@@ -306,6 +306,5 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 // stalled reports whether a replica has stepped down because its backing store hangs. The report
 // has no field for that, only a fixed phrase.
 func stalled(s *replica.State) bool {
-	const oldPhrase = "its store has not answered" // from a storage worker of release 0.2.0 or older
-	return strings.Contains(s.Why, core.Stalled) || strings.Contains(s.Why, oldPhrase)
+	return strings.Contains(s.Why, core.Stalled)
 }

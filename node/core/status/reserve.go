@@ -17,8 +17,6 @@ func reserveError(p *View, v *storage.Volume) string {
 	for _, node := range v.Config.Members() {
 		if r := p.reportOf(node, v.Config.UUID); r != nil && r.Reserve.Error != "" {
 			out = append(out, node+": "+r.Reserve.Error)
-		} else if TooOldWorker(p, []string{node}, storage.FormatWithReserve) != "" {
-			out = append(out, node+": its storage worker is too old to reserve space")
 		}
 	}
 	return strings.Join(out, "; ")

@@ -53,8 +53,8 @@ func (p *View) CanTake(v *storage.Volume, node string) bool {
 		!p.RunsStorage(node) || !p.Drained[node].IsZero() || StorageUnmounted(p.Leases[node]) {
 		return false
 	}
-	largest, format := p.Leases[node].Room.Largest, FormatToServe(v)
-	return (largest == 0 || largest >= v.Config.Size) && (format == 0 || TooOldWorker(p, []string{node}, format) == "")
+	largest := p.Leases[node].Room.Largest
+	return largest == 0 || largest >= v.Config.Size
 }
 
 // hasSpareNode reports whether any node can take a new replica of a volume.

@@ -370,8 +370,6 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 	case waits.Discarded && len(away) > 0:
 		return "bring " + strings.Join(away, " and ") + " back online, because the newest replica may be there; " +
 			"only if that is permanently impossible, force-promote the replica on " + waits.Best, "clusteradm node list"
-	case waits.NeedsUpgrade:
-		return "raise the cluster format, so that the cluster can record that replica", "clusteradm upgrade run"
 	case waits.Unrecorded, waits.Discarded:
 		return "if the other replicas are permanently lost, force-promote the replica on " + waits.Best,
 			advice.Run("volume force-promote %s --node %s", v.Name, waits.Best)
@@ -402,7 +400,7 @@ func restoredCause(waits backup.Verdict) string {
 		return "only the replica on " + waits.Best +
 			" was found, and it is missing all writes since an earlier forced quorum or restore"
 	}
-	if waits.Unrecorded || waits.NeedsUpgrade {
+	if waits.Unrecorded {
 		return waits.Best + " has a replica that is not recorded in the cluster state, because the state was rolled back"
 	}
 	return "the newest replica may be on a node that could not be checked: " + waits.String()

@@ -36,9 +36,8 @@ func (a account) left(retained int64) int64 {
 
 // Available returns how many more bytes a tenant may provision under a quota that is not 0.
 func Available(p *status.View, tenant string, quota int64) int64 {
-	used := p.Storage.UsageOf(tenant)
-	a := account{quota: quota, provisioned: used.Bytes}
-	return min(a.left(p.Retained()[tenant].Bytes), used.AvailableIn(p.Format, quota))
+	a := account{quota: quota, provisioned: p.Storage.UsageOf(tenant).Bytes}
+	return a.left(p.Retained()[tenant].Bytes)
 }
 
 // AdmitGrowth returns an error if the excess over the allowance leaves too little of the tenant's quota for

@@ -62,8 +62,7 @@ func quotaOf(deps *feature.Deps, tenant string) (quota int64) {
 
 // record updates storage.State.OverAllowance. A new leader first waits for the reports of the nodes.
 func record(ctx context.Context, deps *feature.Deps) {
-	if deps.Format() < storage.FormatWithAllowance || deps.Table.TimeAsLeader() < deps.Config.Times().TTL ||
-		!hasWork(deps.Storage()) {
+	if deps.Table.TimeAsLeader() < deps.Config.Times().TTL || !hasWork(deps.Storage()) {
 		return
 	}
 	p := deps.View(ctx)

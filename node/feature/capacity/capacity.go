@@ -14,23 +14,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-const (
-	// reportName is the key of a Report in a lease renewal.
-	reportName = "capacity"
-	// reportFormat is the first cluster format in which nodes send a Report.
-	reportFormat = 3
-)
+// reportName is the key of a Report in a lease renewal.
+const reportName = "capacity"
 
 // New returns the feature. The control process keeps meter up to date.
 func New(deps feature.Deps, meter *Meter) feature.Feature {
 	return feature.Feature{
-		Name: reportName,
-		NodeReport: func() any {
-			if deps.Format() < reportFormat {
-				return nil
-			}
-			return meter.Report()
-		},
+		Name:       reportName,
+		NodeReport: func() any { return meter.Report() },
 		Routes: func(mux *httpapi.Router) {
 			feature.ReadList(deps.View, mux, api.RouteListNodeCapacity, "NodeCapacityList", nodes)
 		},

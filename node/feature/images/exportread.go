@@ -21,19 +21,13 @@ type exportRead struct {
 }
 
 // relayRead is relay for a read of an export. It checks the caller on the node that has received the
-// request, and has the request audited unless an earlier audit entry is certain.
+// request.
 func (m *images) relayRead(contentType string, h relayed[api.ExportRange]) httpapi.RawFunc[api.ExportRange] {
 	serve := relay(m, contentType, h)
 	return func(w http.ResponseWriter, r *http.Request, q api.ExportRange) {
-		who := httpapi.CallerOf(r.Context()).Principal
-		id, audited, err := m.exportOf(who, q.ID)
-		if err != nil {
+		if _, err := m.exportOf(httpapi.CallerOf(r.Context()).Principal, q.ID); err != nil {
 			httpapi.WriteError(w, err)
 			return
-		}
-		if !audited {
-			httpapi.RequestAudit(r.Context())
-			m.admitted.add(id, who)
 		}
 		serve(w, r, q)
 	}

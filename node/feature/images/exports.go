@@ -41,10 +41,6 @@ func (m *images) prepareExport(ctx context.Context, q api.ExportCreate) (id expo
 	if v == nil {
 		return id, status.VolumeNotFound(q.Volume)
 	}
-	// Any storage node may have to relay the data.
-	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, "export volume "+v.Name); err != nil {
-		return id, err
-	}
 	id = exportID{volume: v.Config.UUID, nonce: xxhash.Sum64String(cmp.Or(q.RequestID, uuid.NewString())) >> 16}
 	if q.Since != "" {
 		if id.since, err = usableSnapshot(v, q.Since); err != nil {
@@ -80,7 +76,7 @@ func (m *images) report(id exportID, done int64) error {
 func (m *images) exportProgress(ctx context.Context, who api.Principal,
 	req api.Identified[api.ExportProgress]) (api.Done, error) {
 	q := req.Body
-	id, _, err := m.exportOf(who, req.ID)
+	id, err := m.exportOf(who, req.ID)
 	if err != nil {
 		return api.Done{}, err
 	}
@@ -95,7 +91,7 @@ func (m *images) exportProgress(ctx context.Context, who api.Principal,
 }
 
 func (m *images) endExport(ctx context.Context, who api.Principal, req api.ByID) (api.Done, error) {
-	id, _, err := m.exportOf(who, req.ID)
+	id, err := m.exportOf(who, req.ID)
 	if err != nil {
 		return api.Done{}, err
 	}

@@ -13,18 +13,12 @@ import (
 // The audit log records the request that begins an export, but not the reads. The ID therefore has a
 // signature, which shows every node that the caller has made that request (SAFETY §9.25).
 
-// formatWithSignatures is the first cluster format in which the IDs of exports are signed.
-const formatWithSignatures = 4
-
 // signatureSeparator precedes the signature in the ID that a client gets.
 const signatureSeparator = "_"
 
 // publish returns the ID with which who continues an export that it has just begun.
 func (m *images) publish(id exportID, who api.Principal) string {
 	m.admitted.add(id, who)
-	if m.Format() < formatWithSignatures {
-		return id.String()
-	}
 	return id.String() + signatureSeparator + sign(m.keys()[0], id, who)
 }
 
@@ -34,21 +28,18 @@ func (m *images) keys() [][]byte {
 	return identity.Ring()
 }
 
-// exportOf returns the export with the given ID if who has begun it. Before formatWithSignatures, it
-// accepts any ID. It also reports whether the audit log has an entry for who and the export.
-func (m *images) exportOf(who api.Principal, text string) (id exportID, audited bool, err error) {
+// exportOf returns the export with the given ID if who has begun it.
+func (m *images) exportOf(who api.Principal, text string) (exportID, error) {
 	id, signature, err := parseExportID(text)
-	switch {
-	case err != nil:
-		return id, false, err
-	case m.admitted.has(id, who), verify(m.keys(), id, signature, who):
-		m.admitted.add(id, who)
-		return id, true, nil
-	case m.Format() < formatWithSignatures:
-		return id, false, nil
+	if err != nil {
+		return id, err
 	}
-	return id, false, api.Errorf(api.CodeNotFound, "begin the export again",
-		"export %.150q not found: %v has not begun it, or the keys or the cluster format have changed since", text, who)
+	if !m.admitted.has(id, who) && !verify(m.keys(), id, signature, who) {
+		return id, api.Errorf(api.CodeNotFound, "begin the export again",
+			"export %.150q not found: %v has not begun it, or the keys have changed since", text, who)
+	}
+	m.admitted.add(id, who)
+	return id, nil
 }
 
 // macLength is the number of characters in each half of a signature.
@@ -86,7 +77,7 @@ func verify(keys [][]byte, id exportID, signature string, who api.Principal) boo
 }
 
 // admissions holds the exports that this node has admitted callers to. Such an export continues after a
-// key rotation or an upgrade of the cluster format. The zero value is empty.
+// key rotation. The zero value is empty.
 type admissions struct {
 	mu sync.Mutex
 	// When recent is full, it replaces older. That forgets only the exports that are not in use.

@@ -16,7 +16,6 @@ package isns
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -159,7 +158,7 @@ func (s *server) answer(ctx context.Context, m *wire.Message, from, to netip.Add
 		return busy
 	}
 	if a.Status != wire.OK {
-		s.logRefusal(from, m, cmp.Or(cause, a.Status.Error())) // A leader of an older release sends no cause.
+		s.logRefusal(from, m, cause)
 	}
 	return a
 }

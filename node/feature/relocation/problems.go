@@ -10,13 +10,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 func (r *relocator) problems(p status.View) []api.Problem {
 	s, err := r.settings()
-	if err != nil || p.Stale || p.Format < setting.Format {
+	if err != nil || p.Stale {
 		return nil // the leader task logs the error
 	}
 	out := adviceOf(&p, s)

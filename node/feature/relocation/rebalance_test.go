@@ -13,7 +13,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -25,9 +24,9 @@ func TestFinishedMoveIsNotRepeated(t *testing.T) {
 	h, ctx := localnodetest.Lead(t, t.TempDir(), env.Real{}), t.Context()
 	localnodetest.Populate(t, h.Raft, "n2", "n3")
 	for _, n := range []string{"n1", "n2", "n3"} {
-		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: setting.Format})
+		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: machines.Format})
 	}
-	localnodetest.Must(t, h.Raft, fsmsettings.Activate{Format: setting.Format})
+	localnodetest.Must(t, h.Raft, fsmsettings.Activate{Format: machines.Format})
 	id := localnodetest.Volume(t, h.Raft, "n1")
 	if _, err := policy.Rebalancing.Update(ctx, h, func(s *policy.Rebalance) error {
 		*s = policy.Rebalance{State: api.RelocationRunning, Plan: "p", Moves: []api.Move{

@@ -230,7 +230,7 @@ func (b *batch) start(ctx context.Context, moves []api.Move, running int, cause 
 // cancellation returns the order that removes the new replica of a replacement that cannot finish.
 // After a forced quorum, that replica may be complete although its record says otherwise.
 func cancellation(p *status.View, m api.Move, cause string) erasure.Order {
-	return erasure.Replica(erasure.Automatic, p.Storage.Volumes[m.UUID], m.To, uuid.NewString(), m.Reason).IfUnchanged(p.Format).
+	return erasure.Replica(erasure.Automatic, p.Storage.Volumes[m.UUID], m.To, uuid.NewString(), m.Reason).IfUnchanged().
 		WithEvent(fmt.Sprintf("%s: the new replica of volume %s on %s was removed, because %s", cause, m.Volume, m.To, m.Reason),
 			map[string]any{"cause": cause})
 }

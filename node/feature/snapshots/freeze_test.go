@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -48,8 +49,8 @@ func TestSnapshotIsConsistentOnlyAfterAWholeFreeze(t *testing.T) {
 	t.Parallel()
 	h := localnodetest.Lead(t, t.TempDir(), env.NewManual(env.Boot(time.Hour)))
 	localnodetest.Populate(t, h.Raft)
-	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: storage.FormatWithSnapshots})
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: storage.FormatWithSnapshots})
+	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 	volume, w := localnodetest.Volume(t, h.Raft, "n1"), newWorld()
 	w.Storage.Volumes = map[string]*storage.Volume{volume: w.v}
 	w.v.Config.UUID, w.Leases["n1"].Volumes[0].UUID = volume, volume

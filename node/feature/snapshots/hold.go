@@ -5,7 +5,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // setHold places or releases the hold on a snapshot.
@@ -18,9 +17,6 @@ func (m manager) setHold(ctx context.Context, who api.Principal, req api.OfSnaps
 	kind, text := "snapshot.released", "is no longer held"
 	if held {
 		kind, text = "snapshot.held", "is held"
-		if err := status.RequireWorkers(&p, v.Config.Members(), storage.FormatWithHolds, "hold snapshot "+fullName(v, s)); err != nil {
-			return api.Done{}, err
-		}
 	}
 	res, err := m.Apply(ctx, storage.SnapshotHold{UUID: v.Config.UUID, ID: s.ID, Held: held})
 	if err != nil {

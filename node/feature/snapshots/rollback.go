@@ -15,7 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
@@ -49,9 +48,6 @@ func (m manager) startRollback(ctx context.Context, who api.Principal,
 	c := storage.RollbackStart{Request: "rollback/" + status.SnapshotID(s.ID) + "/" + cmp.Or(q.RequestID, uuid.NewString()),
 		UUID: v.Config.UUID, To: s.ID, Force: q.Force, Together: q.Together && s.Group != nil, Now: m.Clock.Wall()}
 	volumes, err := volumesOfRollback(m.Storage(), who, v, s, c.Together)
-	if err == nil && c.Together {
-		err = localnode.RequireFormat(m.Format(), storage.FormatWithGroupRollback, "rollbacks of several volumes together")
-	}
 	if err != nil {
 		return api.VolumeRollback{}, err
 	}
@@ -108,7 +104,7 @@ func uuidsOf(volumes []*storage.Volume) (out []string) {
 // recordRollback checks the obstacles of a rollback of the volumes with the given UUIDs, starts it,
 // and returns the ID of its undo snapshot.
 func (m manager) recordRollback(ctx context.Context, who api.Principal, c storage.RollbackStart, uuids []string) (uint64, error) {
-	if err := m.awaitWorkers(ctx, "roll back", uuids...); err != nil {
+	if err := m.awaitServed(ctx, "roll back", uuids...); err != nil {
 		return 0, err
 	}
 	if m.Filesystems != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -48,8 +49,8 @@ func TestRollbackChecksSessionsAgainAfterASnapshot(t *testing.T) {
 		clock := &localnodetest.SkippingClock{Manual: env.NewManual(env.Boot(time.Hour))}
 		h := localnodetest.Lead(t, t.TempDir(), clock)
 		localnodetest.Populate(t, h.Raft)
-		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: storage.FormatWithSnapshots})
-		localnodetest.Must(t, h.Raft, settings.Activate{Format: storage.FormatWithSnapshots})
+		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
+		localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 		id := localnodetest.Volume(t, h.Raft, "n1")
 		w, busy := newWorld(), &busyHost{Host: h}
 		m := manager{&feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(2*time.Second), clock),

@@ -12,7 +12,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 func (m manager) previewRollback(ctx context.Context, who api.Principal,
@@ -35,7 +34,7 @@ func (m manager) previewRollback(ctx context.Context, who api.Principal,
 		part := planRollback(&p, who, v, v.Snapshot(s.ID), m.usersOf(v))
 		if shares := m.sharesOn(v); len(shares) > 0 && who.Sees("") {
 			part.Warnings = append(part.Warnings, "the rollback reverts these shares: "+strings.Join(shares, ", ")+
-				"; "+smbClientsWarning(p.Format))
+				"; "+smbClientsWarning)
 		}
 		plan.Space, plan.Obstacles = plan.Space+part.Space, append(plan.Obstacles, part.Obstacles...)
 		for _, warning := range part.Warnings {
@@ -48,22 +47,14 @@ func (m manager) previewRollback(ctx context.Context, who api.Principal,
 	others := slices.DeleteFunc(slices.Clone(plan.Snapshot.Group), func(name string) bool { return name == v.Name })
 	if len(others) > 0 && !together {
 		hint := "to roll back all of its volumes, run " + advice.Run("snapshot rollback %s %s --together", v.Name, s.Name)
-		if p.Format < storage.FormatWithGroupRollback {
-			hint = "roll back each volume separately"
-		}
 		plan.Warnings = append(plan.Warnings, "the snapshot also covers "+strings.Join(others, ", ")+"; "+hint)
 	}
 	return plan, nil
 }
 
 // smbClientsWarning describes what a rollback means for the clients of shares.
-func smbClientsWarning(format uint32) string {
-	if format < ipc.FormatWithLastServers {
-		return "unmount them on all clients before you start their service, because SMB clients would corrupt their open files"
-	}
-	return "unmount them on all clients; SMB clients that were connected when the service stopped " +
-		"may only read until you follow the advice of clusteradm status"
-}
+const smbClientsWarning = "unmount them on all clients; SMB clients that were connected when the service stopped " +
+	"may only read until you follow the advice of clusteradm status"
 
 func usesVolume(s *service.Service, v *storage.Volume) bool {
 	return slices.ContainsFunc(s.Volumes(), func(name string) bool { return name == v.Name || name == v.Config.UUID })

@@ -14,7 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -56,7 +55,7 @@ func (m manager) prepare(ctx context.Context, c *storage.SnapshotCreate) error {
 	if err := cmp.Or(c.Validate(), checkName(c.Name), storage.CheckLabels(c.Labels)); err != nil {
 		return usageError(err, "create")
 	}
-	return m.awaitWorkers(ctx, "take a snapshot of", c.Volumes...)
+	return m.awaitServed(ctx, "take a snapshot of", c.Volumes...)
 }
 
 // take records a snapshot, and waits until it is ready. tenant is the tenant that requests the snapshot, or
@@ -131,16 +130,13 @@ func usageError(err error, verb string) error {
 	return api.Errorf(api.CodeUsage, cmp.Or(e.Next, advice.Run("snapshot %s --help", verb)), "%s", e.Message)
 }
 
-// awaitWorkers waits briefly until the volumes are served by workers that support snapshots.
-func (m manager) awaitWorkers(ctx context.Context, operation string, volumes ...string) error {
-	if err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, "snapshots"); err != nil {
-		return err
-	}
+// awaitServed waits briefly until the volumes are served.
+func (m manager) awaitServed(ctx context.Context, operation string, volumes ...string) error {
 	for end := m.Clock.Now().Add(servingLimit); ; {
 		p := m.View(ctx)
 		var err error
 		for _, id := range volumes {
-			err = cmp.Or(err, checkWorkers(&p, operation, id))
+			err = cmp.Or(err, checkServed(&p, operation, id))
 		}
 		if err == nil || api.AsError(err).Code != api.CodeConflict || m.Clock.Now() >= end ||
 			m.Clock.Sleep(ctx, pollInterval) != nil {
@@ -149,18 +145,14 @@ func (m manager) awaitWorkers(ctx context.Context, operation string, volumes ...
 	}
 }
 
-func checkWorkers(p *status.View, operation, id string) error {
+func checkServed(p *status.View, operation, id string) error {
 	v := p.Storage.Volumes[id]
 	if v == nil {
 		return status.VolumeNotFound(id)
 	}
-	operation += " volume " + v.Name
-	if err := status.RequireWorkers(p, v.Config.Members(), storage.FormatWithSnapshots, operation); err != nil {
-		return err
-	}
 	if !Served(p, v) {
-		return api.Errorf(api.CodeConflict, advice.Run("volume status %s", v.Name), "cannot %s: no node is serving it",
-			operation)
+		return api.Errorf(api.CodeConflict, advice.Run("volume status %s", v.Name), "cannot %s volume %s: no node is serving it",
+			operation, v.Name)
 	}
 	return nil
 }

@@ -106,8 +106,7 @@ func (u *upkeep) sync(out *work, p *status.View, v *storage.Volume, pins storage
 			out.removals = append(out.removals, erasure.Snapshot(erasure.Temporary, v, s, "no replica needs it any longer"))
 		}
 	}
-	if take && now >= pause.until && !v.Withheld() && v.CreatingSnapshot() == nil &&
-		checkWorkers(p, "take a snapshot of", v.Config.UUID) == nil {
+	if take && now >= pause.until && !v.Withheld() && v.CreatingSnapshot() == nil && Served(p, v) {
 		pause.until = now.Add(retry.Delay(firstSyncPause, lastSyncPause, pause.attempts))
 		pause.attempts++
 		out.commands = append(out.commands, storage.SnapshotCreate{Request: uuid.NewString(), Volumes: []string{v.Config.UUID},

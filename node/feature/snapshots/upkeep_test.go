@@ -105,7 +105,7 @@ func TestEviction(t *testing.T) {
 		"only both free space":     {func(w *world) { w.use(500, 0, 600, 0); w.inherit(1, 2) }, 2},
 		"a few blocks":             {func(w *world) { w.use(990, 10, 10, 0) }, 1},
 		"a held one would inherit": {func(w *world) { w.v.Snapshots[0].Held = true; w.inherit(0, 1) }, 0},
-		"old worker":               {func(w *world) { w.report.Layout = snap.Layout{} }, 0},
+		"no layout":                {func(w *world) { w.report.Layout = snap.Layout{} }, 0},
 		"too large alone":          {func(w *world) { w.use(1001, 0, 0, 0) }, 1},
 		"pinned":                   {func(w *world) { w.pin(2) }, 3},
 		"only pinned is too much":  {func(w *world) { w.pin(1); w.use(9000, 10) }, 0},

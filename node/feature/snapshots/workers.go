@@ -76,8 +76,7 @@ func (m manager) recordCopies(ctx context.Context, from string, c storage.Snapsh
 		return 0, err
 	}
 	c.Node = from
-	for i := range c.Found { // the cluster may have been restored to an older format
-		c.Found[i].Held = c.Found[i].Held && m.Format() >= storage.FormatWithHolds
+	for i := range c.Found {
 		if !slices.Contains(c.Found[i].Group, c.UUID) { // a set-aside replica was adopted under another UUID
 			c.Found[i].Group = nil
 		}

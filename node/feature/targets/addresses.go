@@ -77,16 +77,8 @@ func (ex *exports) prepareAddresses(ctx context.Context, iqn string, texts []str
 		return change, nil
 	}
 
-	const operation = "give a target a floating address"
-	if format := ex.Format(); format < storage.FormatWithAddresses {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"cannot %s: this needs cluster format %d, but format %d is active", operation, storage.FormatWithAddresses, format)
-	}
 	view := ex.View(ctx)
-	err := status.RequireWorkers(&view, view.Members.Storage(), storage.FormatWithAddresses, operation)
-	if err == nil {
-		err = placement.RefuseAddresses(&view, iqn, ips)
-	}
+	err := placement.RefuseAddresses(&view, iqn, ips)
 	if err == nil {
 		err = change.keepRegistrations(&view)
 	}

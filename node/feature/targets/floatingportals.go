@@ -23,21 +23,11 @@ import (
 func (ex *exports) recordPortals(ctx context.Context) {
 	var changes []fsm.Command
 	ex.Cluster().Read(func(v machines.View) {
-		if v.Settings.Format() >= storage.FormatWithAddresses {
-			changes = portalChanges(v.Storage.Shared(), floatingPortals(v.Members.State()), v.Storage.HasReservations)
-		}
+		changes = portalChanges(v.Storage.Shared(), floatingPortals(v.Members.State()), v.Storage.HasReservations)
 	})
 	changes = append(changes, sessionBindings(ex.Storage(), ex.Table.Leases())...)
-	if len(changes) == 0 {
-		return
-	}
-	// An old worker would choose another holder and another port (SAFETY §4.22).
-	view := ex.View(ctx)
-	if status.RequireWorkers(&view, view.Members.Storage(), storage.FormatWithAddresses, "record a floating portal") != nil {
-		return
-	}
 	for _, c := range changes {
-		if bind, ok := c.(storage.AddressBind); ok && !mayBind(ex.Storage(), view.Leases, &bind) {
+		if bind, ok := c.(storage.AddressBind); ok && !mayBind(ex.Storage(), ex.Table.Leases(), &bind) {
 			continue
 		}
 		_, err := ex.Apply(ctx, c)

@@ -187,7 +187,7 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 	settings := storage.Settings{}.Inherit(storage.OnAdopt, label.Settings())
 	nv := storage.NewVolume{
 		Name: cmp.Or(q.As, l.Name), Identity: label.Identity, Store: label.Store, Integrity: settings.Integrity,
-		Encrypted: settings.Encrypted, Reserved: settings.Reserved && m.Format() >= storage.FormatWithReserve,
+		Encrypted: settings.Encrypted, Reserved: settings.Reserved,
 		Config: replica.Config{UUID: l.UUID, Size: c.Size, BlockSize: c.BlockSize, Epoch: 1,
 			Primary: nodes[0], ISR: nodes, Lineage: c.Lineage},
 	}
@@ -198,11 +198,8 @@ func (m *Admin) volumeAdopt(ctx context.Context, who api.Principal, req api.Name
 	if m.tenantExists(settings.Owner) {
 		nv.Owner = settings.Owner
 	}
-	if m.Format() >= storage.FormatWithTenants && storage.CheckLabels(settings.Labels) == nil {
+	if storage.CheckLabels(settings.Labels) == nil {
 		nv.Labels = settings.Labels // no schedule with a selector may miss the volume
-	}
-	if err := m.requireIdentitySupport(ctx, &nv); err != nil {
-		return api.Volume{}, err
 	}
 	if err := m.prepareEncryption(ctx, &nv); err != nil {
 		return api.Volume{}, err

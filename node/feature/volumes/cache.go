@@ -12,15 +12,6 @@ func (m *Admin) volumeCache(ctx context.Context, who api.Principal, v *storage.V
 	return m.setSettings(ctx, who, v, api.VolumeSettings{WriteThrough: &q.WriteThrough}, "clusteradm volume cache --help")
 }
 
-// checkCacheMode returns an error if v cannot get a cache mode now.
-func (m *Admin) checkCacheMode(ctx context.Context, v *storage.Volume, writeThrough bool) error {
-	err := m.refuseOldWorkers(ctx, v, "set the cache mode of", storage.FormatWithCacheMode)
-	if err == nil && v.WriteThrough && !writeThrough {
-		return m.refuseLoggedIn(ctx, v)
-	}
-	return err
-}
-
 // refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
 // enabled for a host that has already read that there is no write cache.
 func (m *Admin) refuseLoggedIn(ctx context.Context, v *storage.Volume) error {

@@ -61,9 +61,6 @@ func (m *Admin) openSource(ctx context.Context, c *creation) (release func(), er
 		return nil, api.Errorf(api.CodeConflict, "repeat the request", "volume %s was deleted during the request", c.Name)
 	}
 	p := m.View(ctx)
-	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, "create a clone"); err != nil {
-		return nil, err
-	}
 	if s := c.source; s.SnapshotName == "" {
 		request := uuid.NewString()
 		s.Snapshot, err = snapshots.Take(ctx, &m.Deps, storage.SnapshotCreate{Request: request, Volumes: []string{s.Volume},

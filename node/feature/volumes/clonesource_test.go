@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -28,9 +29,9 @@ func partlyFilledClone(t *testing.T) (*Admin, string) {
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2", "n3")
 	for _, node := range []string{"n1", "n2", "n3"} {
-		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: node, Format: storage.FormatWithSnapshots})
+		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: node, Format: machines.Format})
 	}
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: storage.FormatWithSnapshots})
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 	m := &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
 	m.Lead = leader.New(t.Context(), leader.Deps{Base: m.Base, Table: m.Table})
 	m.Table.Lead()

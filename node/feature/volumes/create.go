@@ -20,7 +20,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/allowance"
@@ -112,7 +111,7 @@ func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (er
 	if err := m.applyDefaults(c); err != nil {
 		return err
 	}
-	if err := cmp.Or(checkEncryption(&c.VolumeCreate), m.checkReserve(c), c.parseIdentity(), c.checkMinInSync()); err != nil {
+	if err := cmp.Or(checkEncryption(&c.VolumeCreate), c.checkReserve(), c.parseIdentity(), c.checkMinInSync()); err != nil {
 		return err
 	}
 	if c.Source != nil && c.Store != "" {
@@ -131,8 +130,7 @@ func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (er
 		return api.Errorf(api.CodeUsage, "clusteradm volume create --help", "%v", err)
 	}
 	if c.Source != nil {
-		err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, "clones")
-		if err := cmp.Or(err, c.prepareSource(m.Storage())); err != nil {
+		if err := c.prepareSource(m.Storage()); err != nil {
 			return err
 		}
 	}
@@ -148,9 +146,6 @@ func (m *Admin) prepare(ctx context.Context, who api.Principal, c *creation) (er
 			c.MinReplicas, replicas)
 	case c.MinReplicas == replicas:
 		c.MinReplicas = 0
-	case c.MinReplicas > 0 && m.Format() < storage.FormatWithTenants:
-		return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"min_replicas needs cluster format %d", storage.FormatWithTenants)
 	}
 	if err := checkSize(c.Size); err != nil {
 		return err
@@ -284,21 +279,8 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	if err != nil {
 		return nil, err
 	}
-	if err := m.requireIdentitySupport(ctx, &nv); err != nil {
-		return nil, err
-	}
 	if err := m.prepareEncryption(ctx, &nv); err != nil {
 		return nil, err
-	}
-	if nv.Reserved {
-		if err := m.requireReserveWorkers(ctx, nv.Name, slices.Concat(nodes, absent)); err != nil {
-			return nil, err
-		}
-	}
-	if nv.Config.MinInSync > 0 {
-		if err := m.requireMinInSync(ctx, nv.Name, slices.Concat(nodes, absent)); err != nil {
-			return nil, err
-		}
 	}
 	err = m.applyNamed(ctx, command(nv), func(s *storage.Machine) error {
 		if v, err := c.repeats(s.Shared()); v != nil || err != nil {

@@ -103,12 +103,7 @@ func (m *Admin) volumeUndelete(ctx context.Context, who api.Principal, req api.N
 	}); err != nil {
 		return api.Volume{}, err
 	}
-	v, err := m.recoveredVolume(ctx, d.Config.UUID)
-	if m.Format() < storage.FormatWithKeptReservations {
-		v.Warning = warnings(v.Warning, "before cluster format 4, a deleted volume loses its SCSI reservations; "+
-			"if they had fenced a host, remove that host from the target's access list before you create a LUN")
-	}
-	return v, err
+	return m.recoveredVolume(ctx, d.Config.UUID)
 }
 
 // volumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if

@@ -10,7 +10,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -32,9 +31,6 @@ func (m *Admin) awaitReports(ctx context.Context, v *storage.Volume) *storage.Vo
 
 // recordDifferences commits the differences between replicas that the primaries report.
 func (m *Admin) recordDifferences(ctx context.Context) {
-	if m.Format() < setting.Format {
-		return
-	}
 	_, err := policy.Differences.Update(ctx, m.Host, func(all *map[string]status.Difference) error {
 		p := status.View{Leases: m.Table.Leases(), Differences: *all}
 		m.Cluster().Read(func(v machines.View) { p.Storage = v.Storage.Shared() })

@@ -2,11 +2,9 @@ package volumes
 
 import (
 	"context"
-	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // checkEncryption refuses to encrypt a backing store that the user specified.
@@ -18,16 +16,11 @@ func checkEncryption(q *api.VolumeCreate) error {
 	return nil
 }
 
-// prepareEncryption makes sure that the nodes of a new or adopted volume can encrypt it, if it is
-// encrypted. An old storage worker would store the plaintext.
+// prepareEncryption commits the master keys if a new or adopted volume is encrypted.
 func (m *Admin) prepareEncryption(ctx context.Context, v *storage.NewVolume) error {
 	if !v.Encrypted {
 		return nil
 	}
-	if _, err := m.Keys.CommitMasterKeys(ctx); err != nil {
-		return err
-	}
-	p := m.View(ctx)
-	return status.RequireWorkers(&p, slices.Concat(v.Config.ISR, v.Absent), storage.FormatWithEncryption,
-		"encrypt volume "+v.Name)
+	_, err := m.Keys.CommitMasterKeys(ctx)
+	return err
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -92,8 +91,8 @@ func (m *Admin) volumeForce(ctx context.Context, _ api.Principal, v *storage.Vol
 		map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": res.Index})
 	return httpapi.Done(res, nil,
 		fmt.Sprintf("the replica on %s is now the authoritative replica of volume %s; "+
-			"any writes that it was missing are lost, except in replicas that are set aside when they return%s%s%s",
-			q.Node, v.Name, m.oldReleaseAdvice(), detachAdvice(v, &c), m.partialRollbackAdvice(c.UUID)))
+			"any writes that it was missing are lost, except in replicas that are set aside when they return%s%s",
+			q.Node, v.Name, detachAdvice(v, &c), m.partialRollbackAdvice(c.UUID)))
 }
 
 // promotionTries limits the attempts to commit one forced promotion.
@@ -140,14 +139,6 @@ func (m *Admin) commitPromotion(ctx context.Context, c *storage.VolumeForce, ign
 		return res, explainPromotion(err, c.Node)
 	}
 	return res, nil
-}
-
-// oldReleaseAdvice returns a warning if the cluster may have nodes that cannot set a replica aside.
-func (m *Admin) oldReleaseAdvice() string {
-	if m.Format() >= core.FormatWithSetAside {
-		return ""
-	}
-	return "; a node with release 0.3.0 or older overwrites its replica instead, so upgrade it before you start it"
 }
 
 // replicaView returns a view that has only the leases and the storage state.

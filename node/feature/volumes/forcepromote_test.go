@@ -17,6 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -39,6 +41,10 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 		t.Fatal(err)
 	}
 	all := []string{"n1", "n2", "n3"}
+	for _, n := range all {
+		localnodetest.Must(t, h.Raft, members.ReportFormat{Node: n, Format: machines.Format})
+	}
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 	localnodetest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
 		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1",
 			ISR: all}}})

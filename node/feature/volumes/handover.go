@@ -46,7 +46,7 @@ func (m *Admin) volumeHandover(ctx context.Context, _ api.Principal, v *storage.
 		return x.Config.UUID != v.Config.UUID && (slices.Contains(absent, x) || x.Stay && x.Config.Preferred != to)
 	})
 	done, err := m.handOver(ctx, v, q, moving)
-	if hosts := paths.Abandoned(v, to); err == nil && len(hosts) > 0 && m.Format() >= storage.FormatWithPaths {
+	if hosts := paths.Abandoned(v, to); err == nil && len(hosts) > 0 {
 		_, err = m.Apply(ctx, storage.PathsAdd{Hosts: hosts})
 	}
 	return done, err

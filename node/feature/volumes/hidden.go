@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -28,19 +27,12 @@ func (m *Admin) hiddenFeature() feature.Feature {
 }
 
 // deletionOrder returns the order for a principal's deletion of v. A tenant's volume is only hidden while
-// it has manual snapshots, which clients such as a CSI driver treat as independent objects. An earlier
-// cluster format cannot hide it, so the deletion is refused there.
-func (m *Admin) deletionOrder(who api.Principal, v *storage.Volume, keep *storage.Keep) (erasure.Order, error) {
-	if who.Tenant != "" && m.Format() >= storage.FormatWithHidden {
-		return erasure.TenantVolume(v, *keep), nil
+// it has manual snapshots, which clients such as a CSI driver treat as independent objects.
+func deletionOrder(who api.Principal, v *storage.Volume, keep *storage.Keep) erasure.Order {
+	if who.Tenant != "" {
+		return erasure.TenantVolume(v, *keep)
 	}
-	manual := status.SnapshotsWhere(v, (*storage.Snapshot).KeepsVolume)
-	if who.Tenant == "" || len(manual) == 0 || v.State == storage.Removing {
-		return erasure.Volume(erasure.Requested, v, keep, erasure.ByUser), nil
-	}
-	return erasure.Order{}, api.Errorf(api.CodeRefused, advice.Run("snapshot remove %s %s", v.Name, manual[0].Name),
-		"remove volume %s: it still has %s, and only cluster format %d keeps the snapshots of a deleted volume",
-		v.Name, status.SnapshotNames(manual), storage.FormatWithHidden).WithReason(api.ReasonHasSnapshots)
+	return erasure.Volume(erasure.Requested, v, keep, erasure.ByUser)
 }
 
 // unneededHidden returns the orders for the hidden volumes that no snapshot or user needs any longer.

@@ -1,12 +1,8 @@
 package volumes
 
 import (
-	"context"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // parseIdentity validates the WWID and the serial number of a request, and normalizes them.
@@ -25,18 +21,4 @@ func (c *creation) parseIdentity() (err error) {
 		return api.Errorf(api.CodeUsage, "clusteradm lun create --help", "%v", err)
 	}
 	return nil
-}
-
-// requireIdentitySupport returns an error if a node cannot export the identity of a new volume. It
-// checks every storage node, because replicas move.
-func (m *Admin) requireIdentitySupport(ctx context.Context, v *storage.NewVolume) error {
-	if !v.Identity.Imported && v.Identity.UUID == "" {
-		return nil
-	}
-	if err := localnode.RequireFormat(m.Format(), storage.FormatWithImportedIdentity, "imported WWIDs and serial numbers"); err != nil {
-		return err
-	}
-	p := m.View(ctx)
-	return status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithImportedIdentity,
-		"set the identity of volume "+v.Name)
 }

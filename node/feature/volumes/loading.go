@@ -14,7 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature"
@@ -41,10 +40,7 @@ type RestoreSource struct {
 
 // BeginRestore is BeginLoad for the restore of a backup.
 func (m *Admin) BeginRestore(ctx context.Context, who api.Principal, q api.VolumeCreate, from RestoreSource) (api.Volume, error) {
-	c := creation{VolumeCreate: q, noMinReplicas: true, sourceOwner: from.Owner}
-	if m.Format() >= storage.FormatWithReplace {
-		c.restoredFrom = from.Identity
-	}
+	c := creation{VolumeCreate: q, noMinReplicas: true, sourceOwner: from.Owner, restoredFrom: from.Identity}
 	return m.beginLoad(ctx, who, c, storage.LoadRestore, from.Text)
 }
 
@@ -54,18 +50,11 @@ func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, ki
 		return api.Volume{}, api.Errorf(api.CodeUsage, "",
 			"%s volume %s: the volume must be new, so store and if_not_exists are not allowed", kind, c.Name)
 	}
-	if err := localnode.RequireFormat(m.Format(), storage.FormatWithSnapshots, string(kind)+"s"); err != nil {
-		return api.Volume{}, err
-	}
-	p := m.View(ctx)
-	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithSnapshots, string(kind)+" a volume"); err != nil {
-		return api.Volume{}, err
-	}
 	now := m.Clock.Wall().UTC()
 	c.loaded = true
 	v, err := m.create(ctx, who, &c, func(nv storage.NewVolume) fsm.Command {
 		nv.Loading = &storage.Loading{Kind: kind, State: storage.LoadFilling, Source: source, Began: now, Active: now}
-		if kind == storage.LoadImport && m.Format() >= storage.FormatWithImportOwners {
+		if kind == storage.LoadImport {
 			nv.Loading.By = who.String()
 		}
 		nv.RestoredFrom = c.restoredFrom
@@ -74,7 +63,7 @@ func (m *Admin) beginLoad(ctx context.Context, who api.Principal, c creation, ki
 	if err != nil {
 		return api.Volume{}, err
 	}
-	p = m.View(ctx)
+	p := m.View(ctx)
 	shown, err := showVolume(p, c.who, v.Config.UUID)
 	shown.Warning = warnings(m.creationWarning(p, &shown), c.ownerWarning())
 	return shown, err

@@ -16,7 +16,7 @@ import (
 func (m *Admin) DetachFromLostNode(ctx context.Context, d placement.Detachment, node string) error {
 	v, reason := d.Volume, "a user has replaced node "+node
 	if !d.Delete {
-		_, err := m.Erase(ctx, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), reason).IfUnchanged(m.Format()))
+		_, err := m.Erase(ctx, erasure.Replica(erasure.Requested, v, node, uuid.NewString(), reason).IfUnchanged())
 		return err
 	}
 	for _, l := range m.Storage().LUNsOf(v.Config.UUID) {

@@ -52,9 +52,6 @@ func (m *Admin) CreateLUN(ctx context.Context, who api.Principal, q api.LUNCreat
 	if q.RequestID, err = requestID("", q.RequestID); err != nil {
 		return api.LUN{}, err
 	}
-	if err := m.precheck(storage.OpExport, &v); err != nil {
-		return api.LUN{}, err
-	}
 	m.awaitSources(ctx, &v)
 	// The lock keeps two concurrent requests with if_not_exists from creating two LUNs.
 	unlock, err := m.naming.lock(ctx)
@@ -135,11 +132,7 @@ func existingLUN(s *storage.State, iqn string, v *storage.Volume, q api.LUNCreat
 // finishLUN marks a LUN as shared if the request asks for that, and returns the LUN's document with
 // the warnings about it.
 func (m *Admin) finishLUN(ctx context.Context, l storage.LUN, q api.LUNCreate, warning string) (api.LUN, error) {
-	switch {
-	case !q.Shared || l.Shared:
-	case m.Format() < storage.FormatWithUses:
-		warning = warnings(warning, "the LUN is not marked as shared, because that needs cluster format 4 (clusteradm upgrade run)")
-	default:
+	if q.Shared && !l.Shared {
 		if _, err := m.Apply(ctx, storage.LunSet{Target: l.Target, Number: l.Number, Shared: &q.Shared}); err != nil {
 			return api.LUN{}, err
 		}

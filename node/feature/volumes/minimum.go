@@ -6,8 +6,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 func (m *Admin) volumeMinInSync(ctx context.Context, who api.Principal, v *storage.Volume,
@@ -17,17 +15,6 @@ func (m *Admin) volumeMinInSync(ctx context.Context, who api.Principal, v *stora
 			"invalid number of replicas %d: must be 1 to %d", q.Replicas, maxReplicas)
 	}
 	return m.setSettings(ctx, who, v, api.VolumeSettings{MinInSync: &q.Replicas}, "clusteradm volume min-in-sync --help")
-}
-
-// requireMinInSync returns an error unless the cluster and the storage workers of the nodes can enforce
-// a minimum.
-func (m *Admin) requireMinInSync(ctx context.Context, name string, nodes []string) error {
-	err := localnode.RequireFormat(m.Format(), storage.FormatWithMinInSync, "a minimum of in-sync replicas")
-	if err != nil {
-		return err
-	}
-	p := m.View(ctx)
-	return status.RequireWorkers(&p, nodes, storage.FormatWithMinInSync, "require in-sync replicas for volume "+name)
 }
 
 // checkMinInSync returns an error if a new volume could not meet its minimum from the start.

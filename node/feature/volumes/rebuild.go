@@ -6,11 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"go.uber.org/zap"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -23,9 +20,6 @@ func (m *Admin) RebuildRecord(ctx context.Context, v *storage.Volume, d storage.
 	facts storage.ReplicaFacts) (*storage.Volume, error) {
 	if facts.Label != nil {
 		facts.Label = resolveSettings(v, d, *facts.Label)
-	}
-	if m.Format() < storage.FormatWithRevisions {
-		return m.rebuildInOldFormat(ctx, v, facts)
 	}
 	if !v.OlderThan(facts) {
 		return v, nil
@@ -71,20 +65,6 @@ func detachedHosts(was, now *storage.Volume) (text string) {
 	return text
 }
 
-// rebuildInOldFormat is RebuildRecord for a cluster format that can record only the size and settings.
-func (m *Admin) rebuildInOldFormat(ctx context.Context, v *storage.Volume, facts storage.ReplicaFacts) (*storage.Volume, error) {
-	if facts.Label != nil {
-		if warning := m.ApplySettings(ctx, v.Config.UUID, facts.Label.Settings); warning != "" {
-			m.Log.Warn("cannot recover all settings of a volume", zap.String("volume", v.Name), zap.String("cause", warning))
-		}
-	}
-	if !v.OlderThan(storage.ReplicaFacts{Size: facts.Size}) {
-		return v, nil
-	}
-	now, err := httpapi.Value[storage.Volume](m.Apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: facts.Size}))
-	return &now, err
-}
-
 // ApplySettings gives the volume with the UUID id those of the settings that can change, with one
 // command for each. It neither enables the write cache nor lowers the minimum of in-sync replicas. It
 // returns a warning about the settings that it could not apply.
@@ -92,13 +72,6 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 	v := m.Storage().Volumes[id]
 	if v == nil {
 		return ""
-	}
-	apply := func(format uint32, c fsm.Command) error {
-		err := m.refuseOldWorkers(ctx, v, "change the settings of", format)
-		if err == nil {
-			_, err = m.Apply(ctx, c)
-		}
-		return err
 	}
 	note := func(setting, verb string, err error) {
 		if err != nil {
@@ -117,11 +90,12 @@ func (m *Admin) ApplySettings(ctx context.Context, id string, want storage.Setti
 			_, kept := want.Labels[key]
 			return kept
 		})
-		note("labels", "volume label", apply(storage.FormatWithTenants, c))
+		_, err := m.Apply(ctx, c)
+		note("labels", "volume label", err)
 	}
 	if want.SnapshotQuota != v.SnapshotQuota {
-		note("snapshot quota", "snapshot quota",
-			apply(storage.FormatWithSnapshots, storage.SnapshotQuotaSet{UUID: id, Bytes: want.SnapshotQuota}))
+		_, err := m.Apply(ctx, storage.SnapshotQuotaSet{UUID: id, Bytes: want.SnapshotQuota})
+		note("snapshot quota", "snapshot quota", err)
 	}
 	if want.Reserved && !v.IsReserved() {
 		note("reserved space", "volume reserve", m.reserve(ctx, id, v.Config.Size))
@@ -151,9 +125,7 @@ func (m *Admin) rebuildForPromotion(ctx context.Context, c *storage.VolumeForce)
 	if !possible || v.Reaches() {
 		return nil // Apply reports the obstacle
 	}
-	if m.Format() >= storage.FormatWithUses {
-		c.Lossless, c.Detach = m.hasFlushedWrites(&v, c.Node), m.isOutdated(&v, c.Node)
-	}
+	c.Lossless, c.Detach = m.hasFlushedWrites(&v, c.Node), m.isOutdated(&v, c.Node)
 	query, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	seen, _ := m.replicasOn(query, c.Node, map[string]bool{c.UUID: v.Store == ""})

@@ -51,7 +51,7 @@ func (m *Admin) removeUnfinished(ctx context.Context, v *storage.Volume, node st
 		return err
 	}
 	order := erasure.Replica(erasure.Requested, v, node, uuid.NewString(), "it was unfinished, and a user has moved it")
-	_, err := m.eraseDispensable(ctx, v, node, order.IfUnchanged(m.Format()))
+	_, err := m.eraseDispensable(ctx, v, node, order.IfUnchanged())
 	return err
 }
 

@@ -3,15 +3,10 @@ package volumes
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 func (m *Admin) volumeRename(ctx context.Context, who api.Principal, v *storage.Volume,
@@ -20,22 +15,6 @@ func (m *Admin) volumeRename(ctx context.Context, who api.Principal, v *storage.
 	p := m.View(ctx)
 	if c.To == c.From {
 		return showVolume(p, who, c.UUID)
-	}
-	if err := localnode.RequireFormat(p.Format, storage.FormatWithRename, "renaming a volume"); err != nil {
-		return api.Volume{}, err
-	}
-	var refusal error
-	m.Cluster().Read(func(view machines.View) { refusal = view.Storage.PrecheckRename(v, c.To) })
-	if refusal != nil {
-		return api.Volume{}, refusal
-	}
-	// An old storage worker would report the new name to hosts as part of the SCSI product ID.
-	nodes := v.Config.Members()
-	if v.Reaches() {
-		nodes = slices.Sorted(maps.Keys(p.Members.Members))
-	}
-	if err := status.RequireWorkers(&p, nodes, storage.FormatWithRename, "rename volume "+v.Name); err != nil {
-		return api.Volume{}, err
 	}
 	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
 		return checkNameOf(s, who, c.UUID, c.To, v.Owner, advice.Run("volume rename %s NAME", v.Name))

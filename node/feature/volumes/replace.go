@@ -16,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -38,13 +37,6 @@ func UnusedIdentity(name string) (storage.Identity, error) {
 // CheckReplace returns an error if a volume of the given size and block size could not replace the
 // original of c now.
 func (m *Admin) CheckReplace(ctx context.Context, c *storage.VolumeReplace, size int64, blockSize int) (err error) {
-	if err := localnode.RequireFormat(m.Format(), storage.FormatWithReplace, "restores in place"); err != nil {
-		return err
-	}
-	p := m.View(ctx)
-	if err := status.RequireWorkers(&p, p.Members.Storage(), storage.FormatWithReplace, "restore in place"); err != nil {
-		return corejob.Temporary(err)
-	}
 	m.Cluster().Read(func(v machines.View) {
 		err = cmp.Or(v.Storage.CheckReplace(c, size, blockSize), checkRestoredName(v.Storage, c))
 	})

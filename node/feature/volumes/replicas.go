@@ -129,7 +129,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		return m.recreateReplica(ctx, who, v, spots, q.Node, discard)
 	}
 	if q.Node == "" {
-		node, err := placement.ChooseAnother(m.withoutOldWorkers(ctx, v, m.Lead.Paths().ForReplica(v, spots)), v, q.Replaces)
+		node, err := placement.ChooseAnother(m.Lead.Paths().ForReplica(v, spots), v, q.Replaces)
 		switch {
 		case err != nil && q.Replaces != "" && m.replicaIsBroken(v, q.Replaces):
 			return m.recreateReplica(ctx, who, v, spots, q.Replaces, discard)
@@ -145,8 +145,7 @@ func (m *Admin) replicaAdd(ctx context.Context, who api.Principal, v *storage.Vo
 		q.Node = node
 	}
 	if err := cmp.Or(placement.TooLarge(spots, []string{q.Node}, v.Config.Size), placement.RefuseEvacuating(spots, q.Node),
-		checkReplicaAdd(v, q), m.refuseOldReplica(ctx, v, q.Node),
-		placement.RefuseUnreservable(spots, v, q.Node)); err != nil {
+		checkReplicaAdd(v, q), placement.RefuseUnreservable(spots, v, q.Node)); err != nil {
 		return api.Done{}, err
 	}
 	if old := unfinishedReplacement(v, q.Replaces); old != "" {

@@ -8,8 +8,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -43,7 +41,7 @@ func (m *Admin) ReserveByDefault(ctx context.Context, requestID string) (warning
 }
 
 // checkReserve returns an error if a new volume cannot reserve its space as requested.
-func (m *Admin) checkReserve(c *creation) error {
+func (c *creation) checkReserve() error {
 	switch {
 	case !c.Reserved:
 		return nil
@@ -54,25 +52,12 @@ func (m *Admin) checkReserve(c *creation) error {
 		return api.Errorf(api.CodeDenied, "omit --reserve",
 			"%v may not reserve disk space: the operator role is required", c.who).WithReason(api.ReasonRole)
 	}
-	return m.requireReserveFormat()
-}
-
-func (m *Admin) requireReserveFormat() error {
-	return localnode.RequireFormat(m.Format(), storage.FormatWithReserve, "reserved volumes")
-}
-
-// requireReserveWorkers returns an error unless the storage workers of the nodes can reserve space.
-func (m *Admin) requireReserveWorkers(ctx context.Context, name string, nodes []string) error {
-	p := m.View(ctx)
-	return status.RequireWorkers(&p, nodes, storage.FormatWithReserve, "reserve space for volume "+name)
+	return nil
 }
 
 // reserve makes the replicas of a volume reserve space for size bytes, or none if size is 0. If a
 // running replica cannot, it restores the previous reservation and returns an error.
 func (m *Admin) reserve(ctx context.Context, id string, size int64) error {
-	if err := m.requireReserveFormat(); err != nil {
-		return err
-	}
 	unlock, err := m.reserving.lock(ctx)
 	if err != nil {
 		return err
@@ -81,11 +66,6 @@ func (m *Admin) reserve(ctx context.Context, id string, size int64) error {
 	was := m.Storage().Volumes[id]
 	if was == nil {
 		return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted in the meantime")
-	}
-	if size > 0 {
-		if err := m.requireReserveWorkers(ctx, was.Name, was.Config.Members()); err != nil {
-			return err
-		}
 	}
 	err = m.applyReserve(ctx, id, size)
 	if err != nil && size > 0 && size != was.Reserve.Bytes && api.AsError(err).Code == api.CodeRefused {
@@ -109,7 +89,10 @@ func (m *Admin) awaitReserve(ctx context.Context, v *storage.Volume) (err error)
 		leases, all := m.Table.Leases(), true
 		for _, node := range now.Config.Members() {
 			l := leases[node]
+			record, _ := m.Record(node)
 			switch r := l.Report(v.Config.UUID); {
+			case record.Active() && l.Incarnation != record.Incarnation: // it has not reported to this leader yet
+				all = false
 			case l.Left <= 0 || l.Workers[string(ipc.Storage)].State == "down" || r != nil && r.State == "error":
 				// The replica adjusts its space when it is opened.
 			case r == nil || r.Reserve.Request != v.Reserve.Index:

@@ -8,7 +8,6 @@ import (
 	"os"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/nbd"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
@@ -91,16 +90,10 @@ func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64)
 		case *size == v.Config.Size:
 			return nil
 		}
-		if err := m.refuseSegments(ctx, v, *size); err != nil {
-			return err
-		}
 		spots, _ := m.Lead.StorageNodes()
 		return placement.TooLarge(spots, v.Config.Members(), *size)
 	}
 
-	if active, _ := m.Cluster().Formats(nil); active < 2 {
-		return nil // the state machine refuses the resize
-	}
 	got, err := m.probeOn(ctx, v.Config.Primary,
 		StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
 	if err != nil {
@@ -116,21 +109,7 @@ func (m *Admin) checkResize(ctx context.Context, v *storage.Volume, size *int64)
 			status.Bytes(has), has, status.Bytes(*size), v.Name).
 			WithReason(api.ReasonTooLarge)
 	}
-	return m.refuseSegments(ctx, v, *size)
-}
-
-// refuseSegments refuses to extend a checksum file by segments while an older version may have to
-// open it.
-func (m *Admin) refuseSegments(ctx context.Context, v *storage.Volume, size int64) error {
-	if !v.Integrity || !integrity.AddsSegment(v.Config.Size, size) {
-		return nil
-	}
-	if active, _ := m.Cluster().Formats(nil); active < formatWithSegments {
-		return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"volume %s has checksums, and needs cluster format %d to grow to %s", v.Name, formatWithSegments,
-			status.Bytes(size))
-	}
-	return m.refuseOldWorkers(ctx, v, "grow the checksums of", formatWithSegments)
+	return nil
 }
 
 // storeSize returns the size of a backing store that may be in use. It takes no lock and writes

@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -77,8 +76,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		}
 	}
 	var before map[string]uint64
-	followsSnapshots := q.From != "" && m.Format() >= core.FormatWithSetAside
-	if followsSnapshots {
+	if q.From != "" {
 		var err error
 		if before, err = m.snapshotCheckCounts(ctx, v, losers); err != nil {
 			return api.Done{}, err
@@ -86,7 +84,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 	}
 	// After the losers have left, the comparison only ends the recorded difference.
 	done, err := m.controlScrub(ctx, v, s, "replica comparison", show)
-	if err == nil && followsSnapshots {
+	if err == nil && q.From != "" {
 		err = m.awaitSnapshotChecks(ctx, v, before, losers)
 	}
 	switch {
@@ -95,7 +93,7 @@ func (m *Admin) volumeVerify(ctx context.Context, who api.Principal, v *storage.
 		done.Message += fmt.Sprintf("; the replica on %s was set aside and is being rebuilt from %s; "+
 			"to list it, run clusteradm volume adopt",
 			strings.Join(losers, " and on "), q.From)
-	case followsSnapshots:
+	case q.From != "":
 		done.Message += "; if it reports a difference, repeat this command to set the other replicas aside"
 	}
 	return done, err
@@ -151,11 +149,6 @@ func (m *Admin) runScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, wh
 		return api.Errorf(api.CodeConflict, show, "a %s of volume %s is already running", what, v.Name)
 	default:
 		if _, err := m.sendScrubAndWait(ctx, v, ipc.Scrub{UUID: s.UUID, Copies: true, Stop: true}, was, show); err != nil {
-			return err
-		}
-	}
-	if s.Compares() && !s.Stop {
-		if err := m.refuseOldWorkers(ctx, v, "compare the replicas of", formatWithSafeVerify); err != nil {
 			return err
 		}
 	}
@@ -218,10 +211,6 @@ func (m *Admin) scrub(q ipc.Scrub) error {
 	c := m.Workers.Conn(ipc.Storage)
 	if c == nil {
 		return api.Errorf(api.CodeUnreachable, "clusteradm status", "the storage worker of %s is down", m.Self().Node)
-	}
-	// Before cluster format 3, only this node knows the version of its worker.
-	if q.Compares() && !q.Stop && ipc.FormatOf(c.Hello.Protocol) < formatWithSafeVerify {
-		return status.OldWorkerError("compare replicas", m.Self().Node)
 	}
 	return c.Scrub(q)
 }

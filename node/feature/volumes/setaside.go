@@ -170,12 +170,6 @@ const loserTimeout = 20 * time.Second
 func (m *Admin) setLosersAside(ctx context.Context, who api.Principal, v *storage.Volume,
 	winner string) (*storage.Volume, []string, error) {
 	id, show := v.Config.UUID, advice.Run("volume status %s", v.Name)
-	if m.Format() < core.FormatWithSetAside {
-		return v, nil, nil
-	}
-	if err := m.refuseOldWorkers(ctx, v, "choose between the replicas of", core.FormatWithSetAside); err != nil {
-		return nil, nil, err
-	}
 	if !m.Lead.ErasureGate().Differ(v) {
 		return v, nil, nil
 	}

@@ -7,9 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 // requestedSettings returns the values in a request, and the names of the settings that it contains.
@@ -92,60 +90,12 @@ func limitCeiling(who api.Principal, v *storage.Volume, limits storage.Limits) *
 func (m *Admin) changeSettings(ctx context.Context, v *storage.Volume, want storage.Settings, ceiling *storage.Limits,
 	names ...string) (index uint64, err error) {
 	want.MinInSync = storage.StoredMinInSync(want.MinInSync)
-	for _, name := range names {
-		if err := m.checkSetting(ctx, v, want, name); err != nil {
+	if slices.Contains(names, "WriteThrough") && v.WriteThrough && !want.WriteThrough {
+		if err := m.refuseLoggedIn(ctx, v); err != nil {
 			return 0, err
 		}
 	}
-	for _, c := range settingCommands(m.Format(), v.Config.UUID, want, ceiling, names) {
-		res, err := m.Apply(ctx, c)
-		if err != nil {
-			return 0, err
-		}
-		index = res.Index
-	}
-	return index, nil
-}
-
-// checkSetting returns an error if v cannot get the named setting of want now. Only a setting that can harm
-// the users of a volume needs a case of its own.
-func (m *Admin) checkSetting(ctx context.Context, v *storage.Volume, want storage.Settings, name string) error {
-	format := storage.Settings{}.With(want, name).Format()
-	switch {
-	case name == "WriteThrough":
-		return m.checkCacheMode(ctx, v, want.WriteThrough)
-	case format == 0: // every node can enforce the default
-		return nil
-	case name == "Limits":
-		return m.refuseOldWorkers(ctx, v, "limit", format)
-	case name == "MinInSync" && want.MinInSync <= v.Config.MinInSync: // lowering must work while nodes are down
-		return nil
-	case name == "MinInSync":
-		return m.requireMinInSync(ctx, v.Name, v.Config.Members())
-	}
-	if err := localnode.RequireFormat(m.Format(), format, "this volume setting"); err != nil {
-		return err
-	}
-	return m.refuseOldWorkers(ctx, v, "change the settings of", format)
-}
-
-// settingCommands returns the commands that store the named settings in a cluster format. A setting that
-// the format does not have keeps its default, which checkSetting has ensured.
-func settingCommands(format uint32, id string, want storage.Settings, ceiling *storage.Limits,
-	names []string) (out []fsm.Command) {
-	if format >= storage.FormatWithVolumeSet {
-		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return storage.FormatOfSettings(name) > format })
-		if len(names) == 0 {
-			return nil
-		}
-		return []fsm.Command{storage.VolumeSet{UUID: id, Names: names, Settings: storage.Settings{}.With(want, names...),
-			LimitCeiling: ceiling}}
-	}
-	if slices.Contains(names, "WriteThrough") {
-		out = append(out, storage.VolumeCache{UUID: id, WriteThrough: want.WriteThrough})
-	}
-	if slices.Contains(names, "Limits") {
-		out = append(out, storage.VolumeLimit{UUID: id, Limits: want.Limits})
-	}
-	return out
+	res, err := m.Apply(ctx, storage.VolumeSet{UUID: v.Config.UUID, Names: names,
+		Settings: storage.Settings{}.With(want, names...), LimitCeiling: ceiling})
+	return res.Index, err
 }

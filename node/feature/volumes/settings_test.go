@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -24,15 +23,5 @@ func TestAPIHasExactlyTheChangeableSettings(t *testing.T) {
 	slices.Sort(names)
 	if !slices.Equal(names, storage.ChangeableSettings()) || describeSettings(defaults) != nil {
 		t.Errorf("the API has %v, and the state machine %v", names, storage.ChangeableSettings())
-	}
-}
-
-func TestOldFormatsGetTheirOwnCommands(t *testing.T) {
-	t.Parallel()
-	want := storage.Settings{WriteThrough: true, Limits: storage.Limits{IOPS: 500}}
-	got := settingCommands(3, "u", want, &want.Limits, storage.ChangeableSettings())
-	if !reflect.DeepEqual(got, []fsm.Command{storage.VolumeCache{UUID: "u", WriteThrough: true},
-		storage.VolumeLimit{UUID: "u", Limits: want.Limits}}) {
-		t.Errorf("got %+v", got)
 	}
 }

@@ -28,7 +28,7 @@ import (
 type StoreProbe struct {
 	Store     string `json:"store"`
 	BlockSize int    `json:"block_size"`
-	// Look requests only the size, and works even if the store is in use. Since cluster format 2.
+	// Look requests only the size, and works even if the store is in use.
 	Look bool `json:"look,omitempty"`
 }
 

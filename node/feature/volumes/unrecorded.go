@@ -9,7 +9,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
@@ -105,11 +104,6 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	}
 	if len(p.Silent) > 0 {
 		return nil, mayStillServeError(v, p.Silent[0])
-	}
-	if m.Format() < fsm.FormatWithRollbacks {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"the replica of %s on %s is not in the cluster state, and recording it needs cluster format %d", v.Name,
-			node, fsm.FormatWithRollbacks)
 	}
 	// A recorded replica that is not in the metadata of the found replica was removed in the
 	// discarded history. If it is running, it stays a member, so that it is set aside or resynchronized.

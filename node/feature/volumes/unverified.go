@@ -76,9 +76,6 @@ func (m *Admin) reports() *status.View {
 // recordUnverified commits the unverified blocks that the nodes report. It queues a verification of a
 // volume whose blocks were accepted without a comparison of its replicas.
 func (m *Admin) recordUnverified(ctx context.Context) {
-	if m.Format() < formatWithVerifyQueue {
-		return
-	}
 	_, err := unverifiedBlocks.Update(ctx, m.Host, func(all *map[string]unverifiedByNode) error {
 		p, next := m.reports(), map[string]unverifiedByNode{}
 		var uncompared []string
@@ -237,9 +234,6 @@ func (m *Admin) clearUnverified(ctx context.Context, v *storage.Volume, node str
 }
 
 func (m *Admin) forgetUnverified(ctx context.Context, id string, nodes []string) error {
-	if m.Format() < formatWithVerifyQueue {
-		return nil
-	}
 	_, err := unverifiedBlocks.Update(ctx, m.Host, func(all *map[string]unverifiedByNode) error {
 		for _, node := range nodes {
 			delete((*all)[id], node)

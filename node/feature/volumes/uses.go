@@ -13,12 +13,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// precheck enforces the rules for op that the active cluster format keeps out of Apply.
-func (m *Admin) precheck(op storage.Operation, v *storage.Volume) (err error) {
-	m.Cluster().Read(func(view machines.View) { err = view.Storage.Precheck(op, v) })
-	return err
-}
-
 // SecondWriterWarning returns a warning if a LUN lets other hosts write to a volume that is in use.
 func (m *Admin) SecondWriterWarning(l storage.LUN) string {
 	if l.ReadOnly || l.Shared {
@@ -42,8 +36,8 @@ func reusedNumberWarning(s *storage.State, l storage.LUN) string {
 		"to this volume; without --lun, the cluster selects an unused number", l.Number)
 }
 
-// guardPromotion returns an error if c would put older data under a user of the volume. From
-// FormatWithUses, it also makes Apply repeat the check.
+// guardPromotion returns an error if c would put older data under a user of the volume. It also
+// makes Apply repeat the check.
 func (m *Admin) guardPromotion(ctx context.Context, c *storage.VolumeForce) error {
 	var v storage.Volume
 	var possible bool
@@ -51,7 +45,7 @@ func (m *Admin) guardPromotion(ctx context.Context, c *storage.VolumeForce) erro
 		v, _ = view.Storage.Volume(c.UUID)
 		possible = view.Storage.CheckForce(c) == nil
 	})
-	c.IfUnused = m.Format() >= storage.FormatWithUses
+	c.IfUnused = true
 	if !possible || v.Config.InSync(c.Node) { // Apply reports a more basic obstacle first
 		return nil
 	}

@@ -10,15 +10,10 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
-
-// formatWithVerifyQueue is the cluster format from which the leader records unverified blocks and
-// queues verifications.
-const formatWithVerifyQueue = 4
 
 // dueVerification is a comparison of a volume's replicas that the cluster owes. It is part of the
 // stored format.
@@ -50,9 +45,6 @@ func (m *Admin) VerifyAll(ctx context.Context, reason string) (int, error) {
 func (m *Admin) queueVerifications(ctx context.Context, ids []string, reason string) error {
 	if len(ids) == 0 {
 		return nil
-	}
-	if err := localnode.RequireFormat(m.Format(), formatWithVerifyQueue, dueVerifications.Purpose); err != nil {
-		return err
 	}
 	_, err := dueVerifications.Update(ctx, m.Host, func(all *map[string]dueVerification) error {
 		if *all == nil {
@@ -115,7 +107,7 @@ func (m *Admin) runDueVerifications(ctx context.Context) {
 		if !readyToVerify(p, v) {
 			continue
 		}
-		// A refusal is expected while an old worker or another comparison is running.
+		// A refusal is expected while another comparison is running.
 		if m.runScrub(ctx, v, ipc.Scrub{Copies: true}, "replica comparison", "", true) == nil {
 			m.Log.Info("automatic volume verification started", zap.String("volume", v.Name), zap.String("reason", due[id].Reason))
 			return

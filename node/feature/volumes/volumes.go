@@ -92,9 +92,6 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 		if b.Size <= v.Config.Size {
 			return m.Cluster().Index(), nil // the volume has already grown
 		}
-		if err := m.refuseSegments(ctx, &v, b.Size); err != nil {
-			return 0, err
-		}
 		c = storage.VolumeResize{UUID: b.UUID, Size: b.Size}
 		m.Event("volume.resized",
 			fmt.Sprintf("volume %s is being resized to %d bytes, because its backing store %s has grown from %d bytes",
@@ -234,14 +231,7 @@ func (m *Admin) volumeDelete(ctx context.Context, who api.Principal, req api.Vol
 	if !req.Now {
 		keep = m.keepFor(who)
 	}
-	order, err := m.deletionOrder(who, &v, keep)
-	if err != nil {
-		return api.Done{}, err
-	}
-	if err = m.precheck(storage.OpDelete, &v); err == nil {
-		_, err = m.Erase(ctx, order)
-	}
-	if err != nil {
+	if _, err := m.Erase(ctx, deletionOrder(who, &v, keep)); err != nil {
 		return api.Done{}, m.explainInUse(who, &v, err)
 	}
 	// Wait until the primary confirms that it has drained the I/O. The record is then removed, and
