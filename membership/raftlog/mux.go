@@ -469,7 +469,7 @@ func (m *Mux) checkClusterIncarnation(h Hello) *RefusedError {
 }
 
 // checkFormat keeps a node that is too old for the cluster out of Raft, so that it can neither vote nor
-// lead (SAFETY §2). It may still request a lease, because the denial tells it why it is excluded.
+// lead (SAFETY §2.19). It may still request a lease, because the denial tells it why it is excluded.
 func (m *Mux) checkFormat(h Hello, alpn string) *RefusedError {
 	required := m.cfg.RequiredFormat
 	m.cfg.Cluster.Read(func(v machines.View) { required = max(required, v.Settings.RequiredFormat()) })

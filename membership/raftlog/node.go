@@ -64,6 +64,8 @@ type Config struct {
 	SnapshotThreshold uint64
 	SnapshotInterval  time.Duration
 	TrailingLogs      uint64
+
+	readOnly bool // opening the store for writing already changes its file
 }
 
 // Port is the part of the cluster port that Raft uses. Mux implements it, and the simulator has an
@@ -262,7 +264,7 @@ func openStores(c *Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 		BoltOptions: &bbolt.Options{
 			// Only one process can lock the file. A second control process must not wait long for
 			// it.
-			Timeout: time.Second,
+			Timeout: time.Second, ReadOnly: c.readOnly,
 			// A freelist stored in the file would be rewritten on every append, so it is rebuilt
 			// when the file is opened instead.
 			NoFreelistSync: true,

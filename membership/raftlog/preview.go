@@ -28,7 +28,7 @@ func (n *Node) Preview() (*machines.Cluster, error) {
 	if err := state.Restore(io.NopCloser(bytes.NewReader(applied))); err != nil {
 		return nil, fmt.Errorf("copy the cluster state: %w", err)
 	}
-	if err := replay(n.store, state); err != nil {
+	if err := replay(n.store, state, state.Index()); err != nil {
 		return nil, err
 	}
 	return state, nil
@@ -41,11 +41,13 @@ func PreviewOf(cfg Config) (_ *machines.Cluster, err error) {
 	if _, missing := os.Stat(LogPath(cfg.Dir)); err != nil || errors.Is(missing, os.ErrNotExist) {
 		return state, err
 	}
+	cfg.readOnly = true
 	store, snaps, err := openStores(&cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+	var end uint64 // the log may have a gap before the end of the snapshot
 	newestFirst, err := snaps.List()
 	for _, s := range newestFirst { // like Raft, fall back to an older snapshot
 		var r io.ReadCloser
@@ -53,20 +55,21 @@ func PreviewOf(cfg Config) (_ *machines.Cluster, err error) {
 			err = errors.Join(state.Restore(io.NopCloser(r)), r.Close())
 		}
 		if err == nil {
+			end = s.Index
 			break
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read Raft snapshot: %w", err)
 	}
-	if err := replay(store, state); err != nil {
+	if err := replay(store, state, end); err != nil {
 		return nil, err
 	}
 	return state, nil
 }
 
-// replay applies the commands of log that follow the applied index of state.
-func replay(log raft.LogStore, state *machines.Cluster) error {
+// replay applies the commands of log to state, except those up to the index after.
+func replay(log raft.LogStore, state *machines.Cluster, after uint64) error {
 	first, err := log.FirstIndex()
 	if err != nil {
 		return fmt.Errorf("read Raft log: %w", err)
@@ -75,7 +78,7 @@ func replay(log raft.LogStore, state *machines.Cluster) error {
 	if err != nil {
 		return fmt.Errorf("read Raft log: %w", err)
 	}
-	for i := max(first, state.Index()+1); i <= last && state.Err() == nil; i++ {
+	for i := max(first, after+1); i <= last && state.Err() == nil; i++ {
 		var l raft.Log
 		if err := log.GetLog(i, &l); err != nil {
 			return fmt.Errorf("read Raft log at index %d: %w", i, err)
