@@ -4,6 +4,12 @@ package api
 const (
 	// ProblemClusterNoQuorum means that the responding node cannot reach a Raft leader.
 	ProblemClusterNoQuorum ProblemCode = "cluster.no-quorum"
+	// ProblemClusterMigrationWaiting means that the responding node has the state of an older release,
+	// and waits until the other members run this version or are named as stopped.
+	ProblemClusterMigrationWaiting ProblemCode = "cluster.migration-waiting"
+	// ProblemClusterMigrationStep means that the migration from an older release has left a step to
+	// the operator.
+	ProblemClusterMigrationStep ProblemCode = "cluster.migration-step"
 	// ProblemClusterSplitBrain means that two partitions of the cluster kept running, usually
 	// after a forced quorum, and I/O is suspended until an operator chooses one.
 	ProblemClusterSplitBrain ProblemCode = "cluster.split-brain"

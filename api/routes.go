@@ -43,6 +43,8 @@ var (
 	RouteGetUpgrade = declare[None, Upgrade]("GET", PathUpgrade, ForReaders, watched, "")
 	RouteRunUpgrade = declare[None, Done]("POST", PathUpgrade, ForAdmins, destructive,
 		"activates the newest cluster format that all members support")
+	RouteMigrate = declare[Migrate, Done]("POST", PathMigration, ForRoot, shellOnly,
+		"migrates a stopped cluster of an older release without the named members; the node must be waiting for them")
 
 	RouteGetKeyRotation = declare[None, KeyChange]("GET", PathKeys, ForReaders, watched,
 		"returns the progress of the latest key rotation")

@@ -3,6 +3,15 @@ package api
 // PathUpgrade is the path for reading and raising the cluster format.
 const PathUpgrade = "/v1/upgrade"
 
+// PathMigration is the path for migrating a stopped cluster of an older release without all of its members.
+const PathMigration = PathUpgrade + "/migration"
+
+// Migrate is the request to migrate a cluster without some of its members.
+type Migrate struct {
+	// Stopped lists the members that do not respond. The caller confirms that they are stopped.
+	Stopped []string `json:"stopped" audit:"show"`
+}
+
 // Format is the cluster format, which determines what members may write to the shared Raft log.
 type Format struct {
 	InForce  uint32 `json:"in_force" yaml:"in_force"`

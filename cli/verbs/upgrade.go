@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 )
 
 func (a *app) upgradeCmd() *cobra.Command {
@@ -48,9 +49,14 @@ func (a *app) upgradeCmd() *cobra.Command {
 			}
 			return nil
 		})
+	var stopped []string
 	run := a.verb("run", "Complete a rolling upgrade by activating the newest cluster format",
 		func(ctx context.Context, _ []string) error {
-			d, err := post[api.Done](ctx, a, api.PathUpgrade, struct{}{})
+			path, body := api.PathUpgrade, any(struct{}{})
+			if len(stopped) > 0 {
+				path, body = api.PathMigration, api.Migrate{Stopped: stopped}
+			}
+			d, err := post[api.Done](ctx, a, path, body)
 			if err != nil {
 				return err
 			}
@@ -64,8 +70,14 @@ This step cannot be undone. Afterward, the cluster no longer admits a node that
 runs an older version.
 
 The command is refused while any member is not upgraded, even a member that is
-down. The error names these members.`
-	run.Example = "  clusteradm upgrade status\n  clusteradm upgrade run"
+down. The error names these members.
+
+A cluster of release 0.3.0 or older is stopped and then migrated. That happens
+automatically once every member runs this version. With --stopped, the command
+starts the migration without the members that do not respond. It does not
+activate the newest format.`
+	run.Flags().StringSliceVar(&stopped, "stopped", nil, "migrate without these `nodes`, which you have confirmed to be stopped")
+	run.Example = "  clusteradm upgrade status\n  clusteradm upgrade run\n  clusteradm upgrade run --stopped n3"
 	return a.group(&cobra.Command{Use: "upgrade", Short: "Manage rolling upgrades"},
 		status, run)
 }
@@ -90,6 +102,8 @@ func oldWorkers(nodes []api.Node) (out []string) {
 func upgradeText(u api.Upgrade) string {
 	s := fmt.Sprintf("cluster format %d is active", u.Format.InForce)
 	switch {
+	case u.Format.Known >= clusterformat.Migration && u.Format.InForce < clusterformat.Oldest && len(u.Missing) > 0:
+		s += "; the migration waits until this version runs on " + clean(join(u.Missing))
 	case u.Format.Possible > u.Format.InForce:
 		s += fmt.Sprintf("; to activate format %d, run: clusteradm upgrade run", u.Format.Possible)
 	case len(u.Missing) > 0:

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/users"
 )
@@ -104,7 +105,12 @@ func (m *member) authorizeRequest(r *http.Request, who api.Who) (*http.Request, 
 // asksForHistory reports whether a node asks for the history of this one. Every node that ever
 // belonged to the cluster may ask, or it could never learn that it must stop (SAFETY §6.13).
 func asksForHistory(r *http.Request, id pki.Identity) bool {
-	return r.URL.Path == quorum.PathLog && id.Role == pki.Node && !mutation.Off(mutation.HistoriesAnswerAll)
+	return isProbe(r) && id.Role == pki.Node && !mutation.Off(mutation.HistoriesAnswerAll)
+}
+
+// isProbe reports whether r asks for the history or the migration of this node.
+func isProbe(r *http.Request) bool {
+	return r.URL.Path == quorum.PathLog || r.URL.Path == migration.PathReport
 }
 
 // identify determines the caller from the connection and from the headers that only the calling
@@ -119,7 +125,7 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 	}
 	// A node that was down for a long time has an expired certificate and an old Raft log.
 	again := r.URL.Path == keyring.PathCertificate
-	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || r.URL.Path == quorum.PathLog})
+	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || isProbe(r)})
 	if cert, ok := m.clientCertificate(chain, id, err); ok {
 		return httpapi.Caller{ID: id, Certificate: cert}, nil
 	}
@@ -141,7 +147,7 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 
 	c := httpapi.Caller{ID: id}
 	life, _ := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
-	if life != m.mux.Life() && r.URL.Path != quorum.PathLog && !again {
+	if life != m.mux.Life() && !isProbe(r) && !again {
 		return c, refuse("other-life", "",
 			"node %s has the Raft log of cluster incarnation %d, but this node is in cluster incarnation %d", id.Name,
 			life, m.mux.Life())

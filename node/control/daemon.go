@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -33,6 +34,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
+	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -62,6 +64,13 @@ type Daemon struct {
 	// arbiterConfirmed is set once the arbiter has confirmed that this node may continue alone. It
 	// is guarded by mu.
 	arbiterConfirmed bool
+
+	gate atomic.Pointer[migration.Gate] // set while the node waits to migrate
+	// start and mayMigrate are set before a member is opened. mayMigrate is set if the node has passed
+	// its gate or restored a saved cluster.
+	start      migration.Report
+	mayMigrate bool
+	fatal      chan error // ends the process
 
 	known chan struct{} // closed once the on-disk state has shown whether this node is a member
 
@@ -102,11 +111,8 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	}
 	defer suspended.release()
 	d := &Daemon{cfg: cfg, cfgPath: cfgPath, log: log, events: newEvents(), suspended: suspended,
-		reg: prometheus.NewRegistry(), known: make(chan struct{}), changed: make(chan struct{}, 1)}
-	d.keepReserve(spaceOf(cfg.DataDir))
-	if d.incarnation, err = nextIncarnation(cfg.DataDir, began); err != nil {
-		return err
-	}
+		reg: prometheus.NewRegistry(), known: make(chan struct{}), changed: make(chan struct{}, 1),
+		fatal: make(chan error, 1)}
 	if d.standing, err = voters.Load(cfg.DataDir); err != nil {
 		return err
 	}
@@ -124,20 +130,35 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if err := d.metrics(); err != nil {
 		return err
 	}
+	id, known, err := identity.Load(cfg.DataDir)
+	if err == nil && known {
+		err = d.inspectLog(id)
+	}
+	if err != nil {
+		return err
+	}
 	//  3. The local API is available from here on.
 	stopLocal, err := d.serveLocal()
 	if err != nil {
 		return err
 	}
 	defer stopLocal()
+	//  4. A node with the state of an older release waits here. Nothing in data_dir has changed yet.
+	o.Ready = sync.OnceFunc(o.ready)
+	if err := d.passGate(ctx, o); err != nil {
+		if ctx.Err() != nil {
+			return nil
+		}
+		return err
+	}
+	d.keepReserve(spaceOf(cfg.DataDir))
+	if d.incarnation, err = nextIncarnation(cfg.DataDir, began); err != nil {
+		return err
+	}
 	if err := identity.DestroyLeft(cfg.DataDir); err != nil {
 		log.Warn("cannot delete the keys of a former cluster", zap.Error(err))
 	}
-	//  4. An existing member opens its state. Creating or joining a cluster goes through the API.
-	id, known, err := identity.Load(cfg.DataDir)
-	if err != nil {
-		return err
-	}
+	//  5. An existing member opens its state. Creating or joining a cluster goes through the API.
 	if known {
 		if d.wasStopped, err = takeStopped(cfg.DataDir, id.UUID); err != nil {
 			return err
@@ -156,11 +177,9 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	close(d.known)
 	log.Info("clusterd is up", zap.String("version", version.String()), zap.Uint64("control", d.incarnation),
 		zap.String("socket", cfg.Socket()))
-	if o.Ready != nil {
-		o.Ready()
-	}
+	o.Ready()
 	err = d.watch(ctx, o.Alive)
-	if errors.Is(context.Cause(ctx), ErrAbort) {
+	if errors.Is(context.Cause(ctx), ErrAbort) || errors.Is(err, errOldFormat) {
 		return errors.Join(err, d.abort())
 	}
 	restart := errors.Is(context.Cause(ctx), ErrRestart)
@@ -286,6 +305,8 @@ func (d *Daemon) watch(ctx context.Context, alive func()) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case err := <-d.fatal:
+			return err
 		case <-d.changed:
 		case <-tick.C:
 			if alive != nil {
@@ -354,6 +375,7 @@ func (d *Daemon) discardMembership() error {
 	// The node no longer belongs to the cluster, so it must not keep keys that grant access to it.
 	err = errors.Join(err, identity.Destroy(aside))
 	d.standing.Forget()
+	d.start, d.mayMigrate = migration.Report{}, false
 	return err
 }
 
@@ -515,6 +537,10 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		return
 	case "/readyz":
 		d.readyz(w)
+		return
+	}
+	if gate := d.gate.Load(); gate != nil {
+		d.gateSocket(gate).ServeHTTP(w, r)
 		return
 	}
 	m, err := d.memberForRequest(r.Context())

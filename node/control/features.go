@@ -33,6 +33,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
 	"github.com/blockhouse-san/blockhouse/node/feature/maintenance"
+	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/notify"
 	"github.com/blockhouse-san/blockhouse/node/feature/overview"
 	"github.com/blockhouse-san/blockhouse/node/feature/paths"
@@ -137,7 +138,8 @@ func (m *member) makeFeatures() {
 		watch.New(deps, m.mayCall),
 	}, m.admin.Features(), []feature.Feature{
 		targets.New(deps, m.admin),
-		upgrade.New(deps, m.admin.VerifyAll),
+		upgrade.New(deps),
+		migration.New(deps, m.d.start, m.admin.VerifyAll),
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
 		paths.New(deps),

@@ -8,11 +8,13 @@ import (
 	"path/filepath"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 )
 
 // restoreNode adapts a Daemon to the backup.Node interface.
@@ -51,11 +53,28 @@ func (d *Daemon) install(in backup.Installation) error {
 		return err
 	}
 	if in.State != nil {
+		if err := d.allowMigration(in); err != nil {
+			return err
+		}
 		if err := raftlog.Seed(d.logConfig(in.Identity), in.State, in.Index); err != nil {
 			return err
 		}
 	}
 	return d.open(in.Identity)
+}
+
+// allowMigration lets this node migrate a saved cluster of an older release, also after a restart. The
+// restore has established that no other member runs with a Raft log, and the file is the copy of the state.
+func (d *Daemon) allowMigration(in backup.Installation) error {
+	d.start, d.mayMigrate = migration.Report{}, in.Format < clusterformat.Oldest
+	if !d.mayMigrate {
+		return nil
+	}
+	d.start.Required = clusterformat.Migration
+	for _, p := range in.Identity.Peers {
+		d.start.Stopped = append(d.start.Stopped, p.Name)
+	}
+	return migration.SaveStopped(d.cfg.DataDir, d.start.Stopped)
 }
 
 // clearForRestore closes the member, if there is one, and removes its state from data_dir. If

@@ -22,6 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/notify"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
@@ -106,7 +107,8 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (api.Don
 // clusterFiles lists the entries of data_dir, other than the identity, that belong to the node's
 // current cluster and are invalid in any other. Volumes and their data are not included, so they
 // are kept.
-var clusterFiles = []string{"raft", "pki", "standing.json", "cuts.json", "stopped", "leased", notify.File}
+var clusterFiles = []string{"raft", "pki", "standing.json", "cuts.json", "stopped", "leased", notify.File,
+	migration.StoppedFile}
 
 // clearLeftovers removes the files of an unfinished init or join. Without an identity they
 // cannot have been used, so that is safe. It returns an error if the node has an identity.
@@ -163,6 +165,13 @@ func (d *Daemon) join(ctx context.Context, _ api.Principal, q api.Join) (api.Don
 		return api.Done{}, err
 	}
 	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw})
+	files, err := pki.NewFiles([]byte(rep.Cert), key, caPEM)
+	if err == nil {
+		err = join.RefuseOldCluster(ctx, q.Address, &rep, files, d.clock.Wall)
+	}
+	if err != nil {
+		return api.Done{}, err
+	}
 	if rep.CAKey != "" {
 		full, err := pki.ParseCA(caPEM, []byte(rep.CAKey))
 		if err != nil {

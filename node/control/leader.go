@@ -21,12 +21,12 @@ func (m *member) recordNewCluster(ctx context.Context) error {
 	if !id.Founding {
 		return nil
 	}
-	_, err := m.apply(ctx, members.Bootstrap{Cluster: id.Cluster, UUID: id.UUID, Node: m.d.newNode()})
+	_, err := m.raft.Apply(ctx, members.Bootstrap{Cluster: id.Cluster, UUID: id.UUID, Node: m.d.newNode()})
 	if err != nil && !errors.Is(err, fsm.ErrExists) {
 		return err
 	}
 	// A new cluster starts with the newest format.
-	if _, err := m.apply(ctx, settings.Activate{Format: machines.Format}); err != nil {
+	if _, err := m.raft.Apply(ctx, settings.Activate{Format: machines.Format}); err != nil {
 		return err
 	}
 	if err := policy.InitNewCluster(ctx, m.base); err != nil {

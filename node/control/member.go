@@ -23,6 +23,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
@@ -293,6 +294,9 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 
 // apply replicates a command through Raft. It fails on a follower, so handlers run on the leader.
 func (m *member) apply(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+	if err := m.awaitFormat(ctx); err != nil {
+		return fsm.Result{}, localnode.NoLeader(err)
+	}
 	res, err := m.raft.Apply(ctx, c)
 	return res, localnode.NoLeader(err)
 }
@@ -312,6 +316,10 @@ func (m *member) catchUp(ctx context.Context) {
 		_ = m.d.clock.Sleep(ctx, 50*time.Millisecond)
 	}
 	if ctx.Err() != nil {
+		return
+	}
+	if m.base.Format() < clusterformat.Oldest { // only a leader of an older release lets a node catch up with that
+		m.refuseOldFormat()
 		return
 	}
 	m.mu.Lock()
@@ -342,7 +350,7 @@ type readIndexReply struct {
 func (m *member) readIndex(ctx context.Context) (uint64, error) {
 	p, us := m.leaderPeer()
 	if us {
-		return m.raft.ReadIndex(ctx)
+		return m.leaderReadIndex(ctx)
 	}
 	if p.API == "" {
 		return 0, errors.New("no leader is known")
@@ -351,10 +359,18 @@ func (m *member) readIndex(ctx context.Context) (uint64, error) {
 	return r.Index, err
 }
 
+// leaderReadIndex is readIndex on the leader. The index includes the migration, if there was one.
+func (m *member) leaderReadIndex(ctx context.Context) (uint64, error) {
+	if err := m.awaitFormat(ctx); err != nil {
+		return 0, err
+	}
+	return m.raft.ReadIndex(ctx)
+}
+
 var routeReadIndex = httpapi.NodeRoute[api.None, readIndexReply]("GET", pathReadIndex, api.ForItself)
 
 func (m *member) readIndexHandler(ctx context.Context, _ api.Principal, _ api.None) (readIndexReply, error) {
-	i, err := m.raft.ReadIndex(ctx)
+	i, err := m.leaderReadIndex(ctx)
 	return readIndexReply{i}, err
 }
 

@@ -132,7 +132,8 @@ func (m *member) openKeys() (err error) {
 func (m *member) openMux() (err error) {
 	m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: m.files, Cluster: m.cluster, BootID: m.d.bootID,
 		Incarnation: m.incarnation, Life: m.d.standing.Get().Incarnation, Newer: m.laterIncarnations.Report,
-		Now: m.d.clock.Wall, Log: m.log.Named("stream"), Registerer: m.d.reg, Network: m.network})
+		RequiredFormat: m.d.start.Required,
+		Now:            m.d.clock.Wall, Log: m.log.Named("stream"), Registerer: m.d.reg, Network: m.network})
 	return err
 }
 
@@ -181,7 +182,7 @@ func (m *member) makeCore(agents *agent.Runner) {
 	m.leader = leader.New(m.ctx, leader.Deps{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Votes: m.votes,
 		Sight: m.disk.NodeState, CanFence: m.fencer.Ready,
 		Rebooted: func(node, bootID string) bool { return m.joins.Rebooted(node, bootID) },
-		Begin:    []func(context.Context){m.onBecomeLeader}, Beside: []func(context.Context){m.votes.MaintainArbiter}})
+		Begin:    []func(context.Context){m.migrate, m.onBecomeLeader}, Beside: []func(context.Context){m.votes.MaintainArbiter}})
 }
 
 // listen starts accepting connections on the cluster port and the API port.

@@ -107,3 +107,15 @@ func raisePriority(c config.Priority, log *zap.Logger) {
 	}
 	log.Info("control process runs with raised priority", zap.Int("nice", c.Nice))
 }
+
+func (o Options) ready() {
+	if o.Ready != nil {
+		o.Ready()
+	}
+}
+
+func (o Options) alive() {
+	if o.Alive != nil {
+		o.Alive()
+	}
+}

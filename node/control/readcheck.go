@@ -14,7 +14,7 @@ func (m *member) awaitCurrentState(ctx context.Context) error {
 	return localnode.NoLeader(m.readChecks.wait(ctx, &m.wg, func() error {
 		pctx, cancel := context.WithTimeout(m.ctx, m.d.cfg.Times().TTL)
 		defer cancel()
-		i, err := m.raft.ReadIndex(pctx)
+		i, err := m.leaderReadIndex(pctx)
 		if err == nil {
 			err = m.raft.WaitApplied(pctx, i)
 		}

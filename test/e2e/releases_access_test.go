@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/cookiejar"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -107,46 +105,6 @@ func checkAccess(t *testing.T, c *cluster.Cluster, want storedFeatures) {
 	if out, status, _ := post("login", login); status != http.StatusOK {
 		t.Errorf("the login with the password and the second factor has status %d: %v", status, out)
 	}
-}
-
-// checkRightsAcrossUpgrade upgrades from cluster format 3. Before that, the handlers alone keep an operator
-// from reading without an audit entry and from taking over snapshots.
-func checkRightsAcrossUpgrade(t *testing.T, c *cluster.Cluster, want storedFeatures) {
-	t.Helper()
-	n1, dir := c.Nodes[0], filepath.Join(t.TempDir(), "otto")
-	admOn(t, n1, "user", "create", "otto", dir, "--role", "operator")
-	keys, err := pki.LoadFiles(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	client := api.DialTLS(n1.IP+":7420", keys.ClientTLS(want.now, pki.Want{Role: pki.Node}))
-	defer client.Close()
-	root, operator := cluster.NewCaller(t, n1.API()), cluster.NewCaller(t, client)
-	c.Wait("n1 knows the operator", time.Minute, func() (bool, string) {
-		err := operator.Try("GET", api.PathSelf, nil, nil)
-		return err == nil, fmt.Sprint(err)
-	})
-
-	schedule := api.ScheduleCreate{Name: "snapshots", When: "every 36500d",
-		ScheduleJob: api.ScheduleJob{Snapshot: &api.SnapshotJob{Selector: "app=shop"}}}
-	operator.OK("DELETE", api.PathSchedules+"/snapshots", nil, nil)
-	operator.Fails("denied role", "POST", api.PathSchedules, schedule)
-	root.OK("POST", api.PathSchedules, schedule, nil)
-
-	var export api.Export
-	root.OK("POST", api.PathExports, api.ExportCreate{Volume: "db"}, &export)
-	read := api.PathExports + "/" + export.ID + "/data?offset=0&length=4096"
-	operator.OK("GET", read, nil, nil)
-	operator.OK("GET", read, nil, nil)
-	c.Wait("the first read is audited", time.Minute, func() (bool, string) {
-		l, err := api.Get[api.List[api.AuditEntry]](t.Context(), n1.API(), api.PathAudit+"?principal=otto")
-		reads := slices.DeleteFunc(l.Items, func(e api.AuditEntry) bool { return e.Path != read })
-		return len(reads) == 1, fmt.Sprint(err, cluster.JSON(reads))
-	})
-
-	admOn(t, n1, "upgrade", "run")
-	operator.OK("GET", read, nil, nil)
-	root.OK("POST", api.PathSchedules, schedule, nil) // a repetition does not limit the selector
 }
 
 func oneTimeCode(t *testing.T, secret string, now time.Time) string {

@@ -88,9 +88,7 @@ func TestReleasedFeatures(t *testing.T) {
 			unpackSparse(t, name+".tar.gz", c.Dir)
 			setClocks(time.Until(want.now()).Round(time.Second), c.Nodes...)
 		}
-		intact := func(restored bool) {
-			allOnline(c, n1)
-			checkLists(t, n1, want.Lists)
+		contents := func() {
 			for volume, sum := range want.Contents {
 				if lun, mapped := want.LUNs[volume]; mapped {
 					checkLUNContents(t, c, want.Target, lun, sum)
@@ -98,6 +96,11 @@ func TestReleasedFeatures(t *testing.T) {
 					checkContents(t, c, volume, sum)
 				}
 			}
+		}
+		intact := func(restored bool) {
+			allOnline(c, n1)
+			checkLists(t, n1, want.Lists)
+			contents()
 			checkSettings(t, c, want)
 			checkAccess(t, c, want)
 			admOn(t, n1, "notify", "test", "chat")
@@ -116,12 +119,8 @@ func TestReleasedFeatures(t *testing.T) {
 			"volume verify db --wait", "schedule run snapshots --wait", "schedule run offsite --wait"} {
 			admOn(t, n1, strings.Fields(command)...)
 		}
-		if want.Format < 4 {
-			checkRightsAcrossUpgrade(t, c, want)
-		} else {
-			admOn(t, n1, "upgrade", "run")
-		}
-		checkContents(t, c, "unfinished", want.Contents["unfinished"])
+		upgradeToNewest(t, n1)
+		contents()
 		checkGrownVolume(t, c, want)
 		rotateKeys(t, c, n1, api.RotateKeys{}) // a rotation decrypts every stored secret
 		waitKeys(t, c, n1, "the rotation is done", done)

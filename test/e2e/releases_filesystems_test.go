@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
@@ -43,6 +44,9 @@ func TestReleasedFilesystems(t *testing.T) {
 		unpackSparse(t, name+".tar.gz", c.Dir)
 		adjustableClocks(t, n1)(time.Until(want.now()).Round(time.Second), n1)
 		n1.Start()
+		if want.Format < clusterformat.Oldest {
+			admOn(t, n1, "upgrade", "run", "--stopped", "n2")
+		}
 		c.Leader()
 		for volume, sum := range want.Contents {
 			checkContents(t, c, volume, sum)

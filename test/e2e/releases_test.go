@@ -24,6 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
@@ -96,8 +97,8 @@ func releaseNodes(t *testing.T, s stored) *cluster.Cluster {
 }
 
 // TestReleases starts the current binaries on the data directories that each release wrote. The
-// configuration, the secrets and the data must be intact after the start, after the upgrade to
-// the newest cluster format, and after a restore from the release's saved cluster.
+// configuration, the secrets and the data must be intact after the start, which migrates an
+// older format, after the upgrade to the newest cluster format, and after a restore from the release's saved cluster.
 func TestReleases(t *testing.T) {
 	testproc.Tier(t, testproc.Integration)
 	t.Parallel()
@@ -128,14 +129,8 @@ func openStoredCluster(t *testing.T, name string) {
 	intact := func(when string) {
 		t.Helper()
 		t.Log("checking the cluster", when)
-		allOnline(c, n1)
-		c.Wait("the cluster is healthy "+when, 2*time.Minute, func() (bool, string) {
-			s, err := n1.Status()
-			return err == nil && s.Health == api.HealthOK, fmt.Sprint(err, cluster.JSON(s.Problems))
-		})
-		if got := readDisks(t, c, want.Target); !reflect.DeepEqual(got, want.Volumes) {
-			t.Errorf("the volumes are\n%s\nand they were\n%s", cluster.JSON(got), cluster.JSON(want.Volumes))
-		}
+		awaitHealthy(c, n1)
+		checkStoredDisks(t, c, want)
 		checkLists(t, n1, want.Lists)
 		if want.Grant != nil {
 			checkHostTokens(t, c, want)
@@ -159,9 +154,7 @@ func openStoredCluster(t *testing.T, name string) {
 			t.Errorf("the quorum disk has\n%s\nand it had\n%s", cluster.JSON(got), cluster.JSON(want.QuorumDisk))
 		}
 	}
-	if out, err := n1.Type(t.Context(), "clusteradm upgrade run"); err != nil {
-		t.Fatal(out)
-	}
+	upgradeToNewest(t, n1)
 	stop()
 	c.Start()
 	intact("after the upgrade")
@@ -190,10 +183,18 @@ func openStoredCluster(t *testing.T, name string) {
 	c.Nodes[1].Start()
 	c.Nodes[2].Start()
 	intact("after the restore")
-	if want.Format < 3 {
-		checkRotationInFormat2(t, c)
-	}
+	upgradeToNewest(t, n1)
+	intact("after the restore and the upgrade")
 	stop()
+}
+
+// upgradeToNewest activates the newest cluster format.
+func upgradeToNewest(t *testing.T, n *cluster.Node) {
+	t.Helper()
+	admOn(t, n, "upgrade", "run")
+	if s, err := n.Status(); err != nil || s.Format.InForce != clusterformat.Newest {
+		t.Fatalf("the formats after the upgrade are %+v (%v)", s.Format, err)
+	}
 }
 
 // storedFile returns the path of a file that is archived together with the data directories.
@@ -340,31 +341,6 @@ func checkHostTokens(t *testing.T, c *cluster.Cluster, want stored) {
 	if _, err := grant("revoked.token"); err == nil || api.AsError(err).Code != api.CodeDenied {
 		t.Errorf("the revoked token is not denied: %v", err)
 	}
-}
-
-// checkRotationInFormat2 checks that a rotation in cluster format 2 names the host token that it
-// invalidates, and that status keeps reporting the token after an upgrade and another rotation.
-func checkRotationInFormat2(t *testing.T, c *cluster.Cluster) {
-	t.Helper()
-	n1 := c.Nodes[0]
-	ends := rotateKeys(t, c, n1, api.RotateKeys{}).Ends
-	if len(ends) != 1 || ends[0].Kind != api.KindHost {
-		t.Fatalf("the rotation ends %+v", ends)
-	}
-	reported := func() {
-		t.Helper()
-		waitKeys(t, c, n1, "the rotation is done", done)
-		c.Wait("status reports the token", time.Minute, func() (bool, string) {
-			s, err := n1.Status()
-			return strings.Contains(cluster.JSON(s.Problems), "host token create "+ends[0].Name), fmt.Sprint(err, s.Problems)
-		})
-	}
-	reported()
-	if out, err := n1.Type(t.Context(), "clusteradm upgrade run"); err != nil {
-		t.Fatal(out)
-	}
-	rotateKeys(t, c, n1, api.RotateKeys{})
-	reported()
 }
 
 // checkTokenAfterRotation checks that the cluster has recorded the expiry of the release's host

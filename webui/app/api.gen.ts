@@ -1990,6 +1990,12 @@ export interface ManagedHost {
   key?: string;
 }
 
+/** Migrate is the request to migrate a cluster without some of its members. */
+export interface Migrate {
+  /** Stopped lists the members that do not respond. The caller confirms that they are stopped. */
+  stopped?: string[] | null;
+}
+
 /** MountState is the state of a managed filesystem on one host. */
 export type MountState =
   | "mounted"
@@ -2393,6 +2399,8 @@ export interface ProblemAck {
  */
 export type ProblemCode =
   | "cluster.no-quorum"
+  | "cluster.migration-waiting"
+  | "cluster.migration-step"
   | "cluster.split-brain"
   | "cluster.superseded"
   | "cluster.single-voter"
@@ -5627,6 +5635,8 @@ export interface Routes {
   /** activates the newest cluster format that all members support */
   "POST /v1/upgrade": { request: undefined; response: Done };
   "GET /v1/upgrade": { request: undefined; response: Upgrade };
+  /** migrates a stopped cluster of an older release without the named members; the node must be waiting for them */
+  "POST /v1/upgrade/migration": { request: Migrate; response: Done };
   /** lists the nodes with old workers, and what prevents the next restart */
   "GET /v1/upgrade/workers": { request: undefined; response: OldWorkers };
   /** restarts the old workers of one node; fails with `conflict` while the cluster is not in sync */
@@ -5995,6 +6005,7 @@ export const callers: Record<keyof Routes, Who> = {
   "DELETE /v1/tokens/{id}": "admins",
   "POST /v1/upgrade": "admins",
   "GET /v1/upgrade": "readers",
+  "POST /v1/upgrade/migration": "root",
   "GET /v1/upgrade/workers": "readers",
   "POST /v1/upgrade/workers/{name}": "admins",
   "POST /v1/users": "admins",
@@ -6544,6 +6555,9 @@ export const LockspaceStarting = "starting";
 
 /** PathUpgrade is the path for reading and raising the cluster format. */
 export const PathUpgrade = "/v1/upgrade";
+
+/** PathMigration is the path for migrating a stopped cluster of an older release without all of its members. */
+export const PathMigration = "/v1/upgrade/migration";
 
 /** Paths for backups of volumes. The backups in a repository are below the repository's path. */
 export const PathRepositories = "/v1/backup-repositories";

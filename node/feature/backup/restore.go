@@ -57,6 +57,8 @@ type Installation struct {
 	State []byte
 	// Index is the Raft log index of State.
 	Index uint64
+	// Format is the cluster format of State.
+	Format uint32
 }
 
 // Restorer restores a cluster from a backup file. It also works on a node that is not a member.
@@ -308,6 +310,7 @@ func (re *Restorer) install(s *backupFile, k *keySet, st voters.QuorumState, sta
 		id.Incarnation, id.Signers, id.Host = max(id.Incarnation, s.own.Incarnation), s.own.Signers, s.own.Host
 	}
 	in := Installation{Identity: id, Standing: st, State: state, Index: s.state.Index()}
+	in.Format, _ = s.state.Formats(nil)
 	if k.cert != nil {
 		in.SaveKeys = k.save
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // refuseVersion returns an error if the newest cluster format that a node supports is too old for the
-// cluster. Such a node gets no lease, so it is evicted and its services fail over.
+// cluster. Such a node gets no lease, so it is evicted and its services fail over (SAFETY §2.19).
 func (jo *Joins) refuseVersion(node string, format uint32) error {
 	required := jo.RequiredFormat()
 	if format >= required {

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -92,8 +93,21 @@ func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Ans
 
 // AskOne probes one peer. It returns an error if no node of this cluster answers at its address.
 func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error) {
+	var log logResponse
+	a, err := p.get(ctx, peer, PathLog, &log)
+	switch {
+	case a.Refusal == nil:
+		a.LogReport, a.Findings = log.LogReport, log.Findings
+	case mutation.Off(mutation.RefusalIsAnswer):
+		return Answer{}, a.Refusal
+	}
+	return a, err
+}
+
+// get reads path from a peer into out, and returns an Answer without a history.
+func (p *Prober) get(ctx context.Context, peer localnode.Peer, path string, out any) (Answer, error) {
 	c := p.client(peer)
-	log, err := api.Get[logResponse](ctx, c.Client, PathLog)
+	err := c.Do(ctx, http.MethodGet, path, nil, out)
 	chain := c.chain.Load()
 	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
 		return Answer{}, errors.Join(fmt.Errorf("no response from %s", peer.API), err)
@@ -104,20 +118,32 @@ func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error
 	if id.Cluster != p.Files.ID.Cluster || id.Role != pki.Node {
 		return Answer{}, fmt.Errorf("%s is not a node of this cluster", peer.API)
 	}
-	a := Answer{ID: id, At: localnode.Peer{Name: id.Name, API: peer.API, Alt: peer.Alt}, NewKeys: newKeys}
-	switch {
-	case untrusted != nil:
+	a := Answer{ID: id, At: localnode.Peer{Name: id.Name, API: peer.API, Alt: peer.Alt}, NewKeys: newKeys, Refusal: err}
+	if untrusted != nil {
 		c.Close()
 		a.Refusal = untrusted
-	case err != nil:
-		a.Refusal = err
-	default:
-		a.LogReport, a.Findings = log.LogReport, log.Findings
-	}
-	if a.Refusal != nil && mutation.Off(mutation.RefusalIsAnswer) {
-		return Answer{}, a.Refusal
 	}
 	return a, nil
+}
+
+// Get reads path from a peer into out. It returns an error if that node does not answer at its address, and
+// a refusal if the node answers with an error.
+func (p *Prober) Get(ctx context.Context, peer localnode.Peer, path string, out any) (refusal, err error) {
+	a, err := p.get(ctx, peer, path, out)
+	if err == nil && a.ID.Name != peer.Name {
+		err = fmt.Errorf("%s is node %s, not %s", peer.API, a.ID.Name, peer.Name)
+	}
+	return a.Refusal, err
+}
+
+// Knows reports whether a certificate chain belongs to a node of this cluster, with any generation of its keys.
+func (p *Prober) Knows(chain []*x509.Certificate) bool {
+	if len(chain) == 0 {
+		return false
+	}
+	_, retired := p.Files.Retired(chain[0])
+	_, _, err := p.verify(chain)
+	return retired || err == nil
 }
 
 // verify verifies a certificate chain. It returns the identity in the chain even if the chain is
@@ -159,8 +185,7 @@ func (p *Prober) client(peer localnode.Peer) *probeClient {
 	c.Client = api.DialTLSWith(peer.API, cfg, peer.ConnectAPI)
 	c.SetHeader(httpapi.Forwarded, p.Files.ID.Name)
 	c.SetHeader(httpapi.Life, fmt.Sprint(p.Life))
-	// Releases before cluster format 3 reject an incarnation that is lower than the one in their
-	// Raft log.
+	// A route other than PathLog rejects an incarnation that is lower than the one in the peer's Raft log.
 	c.SetHeader(httpapi.Incarnation, fmt.Sprint(uint64(1)<<62))
 	if own != "" {
 		c.SetHeader(HeaderAddress, own)

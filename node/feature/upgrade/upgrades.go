@@ -28,14 +28,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-type upgrades struct {
-	feature.Deps
-	verify Verifier
-}
+type upgrades struct{ feature.Deps }
 
 // New returns the feature that reports and activates cluster formats.
-func New(n feature.Deps, verify Verifier) feature.Feature {
-	up := &upgrades{n, verify}
+func New(n feature.Deps) feature.Feature {
+	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
 	return feature.Feature{Routes: up.routes, Name: status.OldWorkersFeature, NodeReport: up.oldWorkersReport,
 		LeaderTasks: []leader.Task{
@@ -44,20 +41,11 @@ func New(n feature.Deps, verify Verifier) feature.Feature {
 
 // oldWorkersReport reports this node's old workers to the leader.
 func (up *upgrades) oldWorkersReport() any {
-	if active, _ := up.Cluster().Formats(nil); active < status.FormatWithOldWorkers {
+	old := up.Workers.Old()
+	if len(old) == 0 {
 		return nil
 	}
-	p := status.OldWorkersReport{OldWorkers: up.Workers.Old()}
-	if len(p.OldWorkers) == 0 {
-		return nil
-	}
-	if slices.Contains(p.OldWorkers, string(ipc.Storage)) {
-		p.StorageFormat = settings.BaseFormat // until the worker has reported its format
-		if c := up.Workers.Conn(ipc.Storage); c != nil {
-			p.StorageFormat = ipc.FormatOf(c.Hello.Protocol)
-		}
-	}
-	return p
+	return status.OldWorkersReport{OldWorkers: old}
 }
 
 // keepFormats records which cluster format each member supports, because a restart may have changed
@@ -73,13 +61,10 @@ func (up *upgrades) keepFormats(ctx context.Context) {
 
 func (up *upgrades) reportFormats(ctx context.Context) error {
 	var list []members.Record
-	var once bool // the first report closes the window for retrying a join
-	up.Cluster().Read(func(v machines.View) {
-		list, once = v.Members.State().List(), v.Settings.Format() > settings.BaseFormat
-	})
+	up.Cluster().Read(func(v machines.View) { list = v.Members.State().List() })
 	for _, r := range list {
 		f := up.Table.Format(&r)
-		if f == 0 || f == r.Format && (!once || r.Request == "") {
+		if f == 0 || f == r.Format && r.Request == "" { // the first report closes the window for retrying a join
 			continue
 		}
 		if _, err := up.Apply(ctx, members.ReportFormat{Node: r.Name, Format: f}); err != nil {
@@ -155,32 +140,12 @@ func (up *upgrades) run(ctx context.Context, _ api.Principal, _ api.None) (api.D
 	if err == nil && res.Err == nil {
 		up.Log.Info(text, zap.Uint32("was", u.Format.InForce))
 		up.Event("upgrade", text, map[string]any{"format": u.Format.Possible})
-		up.Settle(ctx, res.Index) // so that the next command sees the old workers
-		text += up.verifyVolumes(ctx, u.Format.InForce)
+		up.Settle(ctx, res.Index) // so that the next command finds the format active on the workers
 	}
 	if len(u.Missing) > 0 {
 		text += "; to activate a newer format, upgrade clusterd on " + strings.Join(u.Missing, ", ")
 	}
 	return httpapi.Done(res, err, text)
-}
-
-// Verifier queues a comparison of the replicas of every replicated volume, and returns their number.
-type Verifier func(ctx context.Context, reason string) (int, error)
-
-// verifyVolumes queues the verifications that an upgrade from the format was needs. It returns a suffix
-// for the message to the operator.
-func (up *upgrades) verifyVolumes(ctx context.Context, was uint32) string {
-	if was > 1 {
-		return ""
-	}
-	switch n, err := up.verify(context.WithoutCancel(ctx), "cluster format 1 compared blocks with a weak checksum"); {
-	case err != nil:
-		return fmt.Sprintf("; the replicated volumes could not be queued for verification (%v), "+
-			"so run clusteradm volume verify NAME for each of them", err)
-	case n > 0:
-		return "; each replicated volume is verified once its nodes run new workers"
-	}
-	return ""
 }
 
 // tooOld returns the error that refuses an upgrade and names the nodes that prevent it.
@@ -198,21 +163,10 @@ func tooOld(u api.Upgrade) error {
 		u.Format.InForce, strings.Join(who, ", "))
 }
 
-// routes registers the handlers for the cluster format. A leader with an older version does not
-// have these routes, so the node that receives the request reports that itself.
+// routes registers the handlers for the cluster format.
 func (up *upgrades) routes(mux *httpapi.Router) {
 	httpapi.Direct(mux, api.RouteGetUpgrade, up.show)
-	httpapi.Dispatch(mux, api.RouteRunUpgrade, up.refuseOldLeader, up.run)
-}
-
-// refuseOldLeader refuses an upgrade on a follower if the leader is too old to know the request.
-func (up *upgrades) refuseOldLeader(ctx context.Context, _ api.Principal, _ api.None) (httpapi.Placement, error) {
-	if p, us := up.Leader(); !us && p.Name != "" {
-		if rec, known := up.Record(p.Name); known && rec.Format < 2 {
-			return httpapi.AsChange, tooOld(up.progress(ctx))
-		}
-	}
-	return httpapi.AsChange, nil
+	httpapi.Change(mux, api.RouteRunUpgrade, up.run)
 }
 
 // oldServicesWorker refuses a new format while a node runs its services with an older worker, which
