@@ -13,7 +13,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
@@ -220,34 +219,32 @@ func TestReadAPI(t *testing.T) {
 	}
 }
 
-// TestReadAPIUnderAnOldLeader reads from an upgraded node while the leader still runs a release.
+// TestReadAPIUnderAnOldLeader reads from an upgraded node while the leader still runs the previous release.
 func TestReadAPIUnderAnOldLeader(t *testing.T) {
 	t.Parallel()
-	release.EachSince(t, clusterformat.Oldest, func(t *testing.T, r release.Release) {
-		programs := r.Bin(t)
-		c := cluster.New(t, 2)
-		old, upgraded := c.Nodes[0], c.Nodes[1]
-		old.Programs = programs
-		c.Start()
-		old.Init()
-		upgraded.Join(old) // the second node gets no vote, so the first stays the leader
-		for _, name := range []string{"keep", "tmp1", "tmp2"} {
-			old.OpenTarget(t.Context(), name)
-		}
+	programs := release.Previous(t).Bin(t)
+	c := cluster.New(t, 2)
+	old, upgraded := c.Nodes[0], c.Nodes[1]
+	old.Programs = programs
+	c.Start()
+	old.Init()
+	upgraded.Join(old) // the second node gets no vote, so the first stays the leader
+	for _, name := range []string{"keep", "tmp1", "tmp2"} {
+		old.OpenTarget(t.Context(), name)
+	}
 
-		const topic = api.PathTargets + "?q=iqn:tmp&sort=-iqn&limit=1"
-		var page api.List[api.Target]
-		c.Wait("the leader responds", time.Minute, func() (bool, string) {
-			var err error
-			page, err = api.Get[api.List[api.Target]](t.Context(), upgraded.API(), topic)
-			return err == nil && !page.Stale, fmt.Sprint(err)
-		})
-		if len(page.Items) != 1 || !strings.HasSuffix(page.Items[0].IQN, "tmp2") || page.Total != 2 || page.Next == "" {
-			t.Errorf("the page is %s", cluster.JSON(page))
-		}
-
-		w := watchTopics(t, upgraded.API(), topic, api.PathSummary)
-		w.await(c, topic, func(e api.WatchEvent) bool { return e.Total == 2 && !e.Stale })
-		w.await(c, api.PathSummary, func(e api.WatchEvent) bool { return e.Type != api.WatchFailure && !e.Stale })
+	const topic = api.PathTargets + "?q=iqn:tmp&sort=-iqn&limit=1"
+	var page api.List[api.Target]
+	c.Wait("the leader responds", time.Minute, func() (bool, string) {
+		var err error
+		page, err = api.Get[api.List[api.Target]](t.Context(), upgraded.API(), topic)
+		return err == nil && !page.Stale, fmt.Sprint(err)
 	})
+	if len(page.Items) != 1 || !strings.HasSuffix(page.Items[0].IQN, "tmp2") || page.Total != 2 || page.Next == "" {
+		t.Errorf("the page is %s", cluster.JSON(page))
+	}
+
+	w := watchTopics(t, upgraded.API(), topic, api.PathSummary)
+	w.await(c, topic, func(e api.WatchEvent) bool { return e.Total == 2 && !e.Stale })
+	w.await(c, api.PathSummary, func(e api.WatchEvent) bool { return e.Type != api.WatchFailure && !e.Stale })
 }
