@@ -14,7 +14,7 @@ import (
 )
 
 // Family identifies a distribution and its derivatives. Nodes send it to each other. Any value that
-// this package does not know, including the empty one from an older node, behaves like Debian.
+// this package does not know, including the empty one, behaves like Debian.
 type Family string
 
 // The supported families.
@@ -22,18 +22,6 @@ const (
 	Debian Family = "debian"
 	RHEL   Family = "rhel"
 )
-
-// formatWithFamily is the first cluster format in which nodes send their family to each other.
-const formatWithFamily = 4
-
-// InFormat returns the value that a node sends for its family in a cluster format. That value is
-// empty in the formats that have no such field.
-func (f Family) InFormat(format uint32) Family {
-	if format < formatWithFamily {
-		return ""
-	}
-	return f
-}
 
 // Local returns the family of this machine. It returns Debian if os-release(5) names no other family.
 func Local() Family { return detect(os.DirFS("/")) }

@@ -28,13 +28,6 @@ func TestDetect(t *testing.T) {
 	}
 }
 
-func TestFamilyWaitsForItsFormat(t *testing.T) {
-	t.Parallel()
-	if before, after := RHEL.InFormat(3), RHEL.InFormat(4); before != "" || after != RHEL {
-		t.Errorf("got %q in format 3 and %q in format 4, want nothing and %q", before, after, RHEL)
-	}
-}
-
 func TestInstall(t *testing.T) {
 	t.Parallel()
 	for got, want := range map[string]string{

@@ -27,6 +27,8 @@ type NAS struct {
 	// ClientGroups makes the NFS server use the groups that clients send.
 	ClientGroups bool
 	// NewParam names a parameter that is set and that release 0.3.0 does not know, or is empty.
+	//
+	// Deprecated: Every supported cluster format has these parameters.
 	NewParam string
 }
 

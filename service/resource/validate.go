@@ -171,6 +171,8 @@ func (doc *metadata) check(r placed) error {
 }
 
 // NeedsEditFormat reports whether a service has a parameter that release 0.2.0 cannot apply.
+//
+// Deprecated: Every supported cluster format has these parameters.
 func NeedsEditFormat(s *service.Spec) bool {
 	for _, r := range ordered(s.Resources, "") {
 		if r.Type == "ip" && r.Params["interface"] != "" {

@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -160,14 +159,10 @@ func (b *Backups) updateRestoredVolume(ctx context.Context, v *storage.Volume, v
 	}
 	found = slices.Compact(slices.Sorted(slices.Values(found)))
 
-	switch {
-	case verdict.Unrecorded, v.Store != "", slices.Equal(found, slices.Sorted(slices.Values(recorded))):
-	case b.Format() >= fsm.FormatWithRollbacks:
+	if !verdict.Unrecorded && v.Store == "" && !slices.Equal(found, slices.Sorted(slices.Values(recorded))) {
 		if v, err = b.volumes.RecordReplicas(ctx, v, found, verdict.Epoch); err != nil {
 			return err
 		}
-	case verdict.Best != "" && !slices.Contains(recorded, verdict.Best):
-		verdict.Node, verdict.NeedsUpgrade = "", true
 	}
 	if verdict.Node == "" {
 		return nil

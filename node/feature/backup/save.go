@@ -8,7 +8,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
@@ -59,11 +58,6 @@ func (b *Backups) Encode(passphrase string) (api.Saved, error) {
 		return api.Saved{}, err
 	}
 
-	if format := b.Format(); format < storage.FormatWithAges {
-		return api.Saved{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"saving the cluster needs cluster format %d, but the active format is %d",
-			storage.FormatWithAges, format)
-	}
 	id := b.Identity.Get()
 	h, state, sealing, err := b.encodeState()
 	if err != nil {

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 
 	"go.uber.org/zap"
@@ -15,9 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
-
-// formatWithSavedKeys is the cluster format in which every leader records its saves in savedKeys.
-const formatWithSavedKeys = 4
 
 // savedKeys has the sorted IDs of the master keys that a saved cluster contains.
 var savedKeys = setting.Key[[]string]{Name: "saved.master-keys", Purpose: "recording a save"}
@@ -45,11 +41,8 @@ func (b *Backups) Saving(ctx context.Context, save func() bool) {
 }
 
 // unsavedKeyIDs returns the IDs of the master keys that a save would contain now, and that savedKeys is
-// missing. It returns none before formatWithSavedKeys.
+// missing.
 func (b *Backups) unsavedKeyIDs() (ids []string) {
-	if b.Format() < formatWithSavedKeys {
-		return nil
-	}
 	id := b.Identity.Get()
 	b.Cluster().Read(func(v machines.View) {
 		key := id.ClusterKey
@@ -79,7 +72,7 @@ func (b *Backups) recordSaved(ctx context.Context, stored []string) error {
 // recorded that save.
 func (s *backupFile) recordOwnKeys() (err error) {
 	s.state.Read(func(v machines.View) {
-		if ids := masterKeyIDs(v, s.fileKeys.sealing); len(ids) > 0 && v.Settings.Format() >= formatWithSavedKeys {
+		if ids := masterKeyIDs(v, s.fileKeys.sealing); len(ids) > 0 {
 			var value []byte
 			value, err = json.Marshal(ids)
 			v.Settings.Overwrite(savedKeys.Name, string(value))
@@ -96,7 +89,7 @@ func (b *Backups) unsavedKeys(p status.View) []api.Problem {
 			encrypted++
 		}
 	}
-	if encrypted == 0 || p.Stale || p.Format < formatWithSavedKeys {
+	if encrypted == 0 || p.Stale {
 		return nil
 	}
 	unsaved := false
@@ -108,9 +101,8 @@ func (b *Backups) unsavedKeys(p status.View) []api.Problem {
 		return nil
 	}
 	return []api.Problem{{Severity: api.HealthOK, Code: api.ProblemClusterKeyNotSaved, Kind: "cluster",
-		What: "no saved cluster is known to contain every master key of the encrypted volumes",
-		Cause: fmt.Sprintf("the cluster has recorded no save with these keys, and it records saves only since cluster format %d",
-			formatWithSavedKeys),
+		What:    "no saved cluster is known to contain every master key of the encrypted volumes",
+		Cause:   "the cluster has recorded no save with these keys; the saves of release 0.3.0 and older were not recorded",
 		Action:  "save the cluster and keep the file elsewhere; without a save, the loss of data_dir on all nodes makes these volumes unreadable",
 		Command: "clusteradm cluster save FILE"}}
 }

@@ -74,10 +74,6 @@ func (c *confImport) altAddress(n *clusterconf.Node, r *members.Record) (string,
 		c.note(n.Line, clusterconf.Ignored, "altname "+n.AltNames[0]+" of "+n.Name, format, v...)
 		return "", false
 	}
-	if c.format < members.FormatWithAlt {
-		return ignore("a second address needs cluster format %d: run clusteradm upgrade run, and repeat the import",
-			members.FormatWithAlt)
-	}
 	ip, err := c.resolve(n.AltNames[0])
 	switch parsed := net.ParseIP(ip); {
 	case err != nil:

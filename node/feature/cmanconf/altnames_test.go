@@ -13,20 +13,18 @@ import (
 func TestAltNamesAreImported(t *testing.T) {
 	for _, c := range []struct {
 		name, altname, recorded, imported string
-		format                            uint32
 		sets, note                        string
 	}{
-		{"a new address", "10.0.2.1", "", "", 4, `["10.0.2.1"]`, ""},
-		{"the same import again", "10.0.2.1", "10.0.2.1", "10.0.2.1", 4, "[]", ""},
-		{"an export of a configured address", "10.0.2.1", "10.0.2.1", "", 4, "[]", ""},
-		{"another address", "10.0.2.9", "10.0.2.1", "10.0.2.1", 4, `["10.0.2.9"]`, ""},
-		{"no address any longer", "", "10.0.2.1", "10.0.2.1", 4, `[""]`, ""},
-		{"a configured address stays", "", "10.0.2.1", "", 4, "[]", ""},
-		{"the first address", "10.0.1.1", "", "", 4, "[]", "not an address"},
-		{"an old cluster", "10.0.2.1", "", "", 3, "[]", "cluster format 4"},
+		{"a new address", "10.0.2.1", "", "", `["10.0.2.1"]`, ""},
+		{"the same import again", "10.0.2.1", "10.0.2.1", "10.0.2.1", "[]", ""},
+		{"an export of a configured address", "10.0.2.1", "10.0.2.1", "", "[]", ""},
+		{"another address", "10.0.2.9", "10.0.2.1", "10.0.2.1", `["10.0.2.9"]`, ""},
+		{"no address any longer", "", "10.0.2.1", "10.0.2.1", `[""]`, ""},
+		{"a configured address stays", "", "10.0.2.1", "", "[]", ""},
+		{"the first address", "10.0.1.1", "", "", "[]", "not an address"},
 	} {
 		node := clusterconf.Node{Name: "n1", AltNames: strings.Fields(c.altname)}
-		imp := &confImport{conf: &clusterconf.Config{Nodes: []clusterconf.Node{node}}, format: c.format,
+		imp := &confImport{conf: &clusterconf.Config{Nodes: []clusterconf.Node{node}},
 			resolve:  resolver(t.Context()),
 			nodes:    []members.Record{{Name: "n1", Addresses: members.Addresses{Raft: "10.0.1.1:7421", Alt: c.recorded}}},
 			imported: map[string]settings.Value{"n1": {Value: c.imported}}}

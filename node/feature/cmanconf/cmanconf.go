@@ -73,7 +73,7 @@ func (cc *Conf) load(ctx context.Context, _ api.Principal, q api.ClusterConfImpo
 		for _, w := range v.Fencing.AllWays() {
 			c.ways[w.Node] = w
 		}
-		c.format, c.have = v.Settings.Format(), v.Services.State().Services
+		c.have = v.Services.State().Services
 	})
 	if c.secrets, err = cc.fences.Fencer.Secrets(ctx, c.devices); err != nil {
 		return api.ClusterConfImported{}, err

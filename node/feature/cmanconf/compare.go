@@ -34,8 +34,7 @@ type confImport struct {
 	// metadata returns the metadata of a fence agent.
 	metadata func(agent string) (*agent.Metadata, error)
 
-	format uint32                      // the cluster format
-	have   map[string]*service.Service // the existing services
+	have map[string]*service.Service // the existing services
 
 	imported map[string]settings.Value // the second addresses of earlier imports, by node
 	resolve  func(name string) (ip string, err error)

@@ -20,17 +20,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// servicesFormat is the cluster format that introduced services.
-const servicesFormat = 2
-
 // services compares rgmanager's services with those of the cluster.
 func (c *confImport) services() {
 	list, notes := rgmanager.Read(c.conf, c.lenient)
-	if len(list)+len(notes) > 0 && c.format < servicesFormat {
-		c.note(c.conf.RM.Line, clusterconf.Ignored, "<rm>",
-			"services cannot be imported in the active cluster format: run clusteradm upgrade run, then import again")
-		return
-	}
 	for _, n := range notes {
 		c.note(n.Line, n.Weight, n.What, "%s", n.Text)
 	}
@@ -61,11 +53,6 @@ func (c *confImport) services() {
 // conflict is not nil if another service has one of its addresses or volumes.
 func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 	spec, what := x.Spec, "service "+x.Spec.Name
-	if c.format < service.FormatWithEdits && dropTimes(&spec) {
-		c.note(x.Line, clusterconf.Ignored, what,
-			"timeouts and intervals cannot be imported in the active cluster format: run clusteradm upgrade run, "+
-				"then import again")
-	}
 	spec.Resources = resource.Nested(spec.Resources)
 	if spec.Domain.Nodes != nil {
 		nodes := map[string]int{}
@@ -89,14 +76,11 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 		c.note(x.Line, clusterconf.Refused, what, "%v, or export the file with clusteradm config export --secrets", err)
 		return false
 	}
-	set.Spec, set.RecordsDatabases = spec, c.format >= service.FormatWithDatabases && len(spec.DatabaseNames()) > 0
+	set.Spec, set.RecordsDatabases = spec, len(spec.DatabaseNames()) > 0
 	unchanged := have != nil && sameService(&spec, &have.Spec, c.nodes)
 	err = cmp.Or(set.ValidateOpen(), resource.CheckSecrets(&spec))
 	if err == nil && !unchanged {
 		err = cmp.Or(resource.CheckNew(&spec), conflict)
-	}
-	if err == nil && c.format < service.FormatWithEdits && (spec.NeedsEditFormat() || resource.NeedsEditFormat(&spec)) {
-		err = fmt.Errorf("needs cluster format %d: run clusteradm upgrade run first", service.FormatWithEdits)
 	}
 	if err != nil {
 		c.note(x.Line, clusterconf.Refused, what, "%s", strings.TrimPrefix(err.Error(), what+": "))
@@ -121,17 +105,6 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 	}
 	c.setServices = append(c.setServices, set)
 	return true
-}
-
-// dropTimes removes the timeouts and the interval from a flat service, and reports whether it had
-// any.
-func dropTimes(s *service.Spec) (had bool) {
-	had, s.Interval = s.Interval != 0, 0
-	for i := range s.Resources {
-		r := &s.Resources[i]
-		had, r.Timeouts = had || r.Timeouts != service.Timeouts{}, service.Timeouts{}
-	}
-	return had
 }
 
 // sameService reports whether two configurations start the same resources in the same order, with

@@ -28,13 +28,9 @@ func servicesOf(c *confImport) (out []api.ClusterConfChange) {
 // started by the import.
 func TestServicesAreImported(t *testing.T) {
 	t.Parallel()
-	c := compared(t, oneService, nil, nil, nil)
-	if len(servicesOf(c)) > 0 {
-		t.Fatalf("the first format has services: %+v", c.out.Changes)
-	}
 	take := func(have map[string]*service.Service) *confImport {
 		c := compared(t, oneService, nil, nil, nil)
-		c.out, c.format, c.have = api.ClusterConfImported{}, 2, have
+		c.out, c.setServices, c.have = api.ClusterConfImported{}, nil, have
 		c.services()
 		for _, n := range c.out.Notes {
 			if c.out.Refused && strings.Contains(n.Text, "clusteradm service start") {
@@ -43,7 +39,7 @@ func TestServicesAreImported(t *testing.T) {
 		}
 		return c
 	}
-	c = take(nil)
+	c := take(nil)
 	ch := servicesOf(c)
 	if len(ch) != 1 || ch[0].Action != api.ActionAdd ||
 		ch[0].Becomes != "ip:192.0.2.1, script:x, fs:data; on n1, n2, or on other nodes when these are down" {
@@ -90,7 +86,7 @@ func TestServicesAreExported(t *testing.T) {
 	text := strings.Replace(string(root.Export()), "</cluster>", services, 1) + "</cluster>"
 	text = strings.ReplaceAll(text, `<?xml version="1.0"?>`, "")
 	c := compared(t, text, nil, nil, nil)
-	c.out, c.format, c.have = api.ClusterConfImported{}, 2, have
+	c.out, c.setServices, c.have = api.ClusterConfImported{}, nil, have
 	c.services()
 	for _, n := range c.out.Notes {
 		if strings.Contains(n.Text, "clusteradm service start") {
@@ -109,7 +105,7 @@ func TestMaskedSecretsAreImported(t *testing.T) {
 	file += `<rm><service name="db"><ocf name="b" type="ocf:a:b" license="***" user="new" secret-params="license"/></service></rm></cluster>`
 	take := func(have map[string]*service.Service) *confImport {
 		c := compared(t, file, nil, nil, nil)
-		c.out, c.format, c.have = api.ClusterConfImported{}, service.FormatWithSecrets, have
+		c.out, c.setServices, c.have = api.ClusterConfImported{}, nil, have
 		c.services()
 		return c
 	}

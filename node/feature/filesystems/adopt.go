@@ -11,10 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// formatWithAdoption is the cluster format that adoptions, freezes and unmounts for a rollback need.
-// An earlier agent would try to format a filesystem whose size is not known.
-const formatWithAdoption = 4
-
 // adopt records a filesystem on an existing volume. One of its hosts then reads and prepares it.
 func (f *filesystems) adopt(ctx context.Context, _ api.Principal, req api.Named[api.FilesystemAdopt],
 	all records) (api.ManagedFilesystem, error) {

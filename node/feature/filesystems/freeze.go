@@ -69,9 +69,6 @@ func (f *filesystems) Freeze(ctx context.Context, v *storage.Volume) (thaw func(
 	if len(nodes) == 0 {
 		return nil, nil
 	}
-	if err := localnode.RequireFormat(f.Format(), formatWithAdoption, "freezing a filesystem"); err != nil {
-		return nil, err
-	}
 	if i := slices.IndexFunc(nodes, func(node string) bool { return !c.active(node) }); i >= 0 {
 		return nil, api.Errorf(api.CodeConflict, "clusteradm fence list", "%s is lost and not fenced yet", nodes[i])
 	}

@@ -30,7 +30,7 @@ func (f *filesystems) recordOf(v *storage.Volume) (name string, r *record) {
 
 // rollbackRecord is like recordOf, but omits a filesystem that a rollback cannot unmount.
 func (f *filesystems) rollbackRecord(v *storage.Volume) (name string, r *record) {
-	if name, r = f.recordOf(v); r == nil || r.Size == 0 && !r.Existing || f.Format() < formatWithAdoption {
+	if name, r = f.recordOf(v); r == nil || r.Size == 0 && !r.Existing {
 		return "", nil
 	}
 	return name, r

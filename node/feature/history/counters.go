@@ -90,7 +90,7 @@ func (h *history) localCounters(ctx context.Context) (nodeCounters, error) {
 		return nodeCounters{}, api.Errorf(api.CodeUnreachable, "clusteradm status", "query the storage worker of %s: %v",
 			h.Self().Node, err)
 	}
-	c := nodeCounters{Worker: stats.Worker, At: h.Clock.Now(), Volumes: sumByVolume(stats.LUNs), Disk: h.meter.Report().Volumes}
+	c := nodeCounters{Worker: stats.Worker, At: h.Clock.Now(), Volumes: countersOf(stats.LUNs), Disk: h.meter.Report().Volumes}
 	report, _ := h.Workers.Storage()
 	used := h.used.Load()
 	for i := range report.Volumes {
@@ -111,21 +111,12 @@ func (h *history) localCounters(ctx context.Context) (nodeCounters, error) {
 	return c, nil
 }
 
-// sumByVolume adds up the counters of each volume. A worker of an earlier release ignores
-// ipc.StatsQuery and returns one entry for each LUN.
-func sumByVolume(luns []api.LUNStats) map[string]volumeCounters {
+// countersOf converts the response to ipc.StatsQuery.ByVolume, which has one entry for each volume.
+func countersOf(volumes []api.LUNStats) map[string]volumeCounters {
 	out := map[string]volumeCounters{}
-	for i := range luns {
-		l := &luns[i]
-		if l.Reads+l.Writes == 0 {
-			continue
-		}
-		v := out[l.UUID]
-		v.Read.Bytes += l.ReadBytes
-		v.Read.Latency.Add(l.Latency["read"])
-		v.Write.Bytes += l.WriteBytes
-		v.Write.Latency.Add(l.Latency["write"])
-		out[l.UUID] = v
+	for i := range volumes {
+		v := &volumes[i]
+		out[v.UUID] = volumeCounters{Read: ioCounters{v.ReadBytes, v.Latency["read"]}, Write: ioCounters{v.WriteBytes, v.Latency["write"]}}
 	}
 	return out
 }

@@ -27,9 +27,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 )
 
-// firstFormat is the first cluster format in which nodes serve the routes of this package.
-const firstFormat = 3
-
 // The routes between nodes.
 const (
 	pathCounters = "/v1/cluster/performance/counters"
@@ -87,7 +84,6 @@ func New(deps feature.Deps, meter *capacity.Meter) feature.Feature {
 // clusterState is the part of the local cluster state that the feature reads.
 type clusterState struct {
 	uuid    string
-	format  uint32
 	nodes   []members.Record // the oldest member first
 	storage *storage.State
 }
@@ -95,7 +91,7 @@ type clusterState struct {
 func (h *history) state() (s clusterState) {
 	h.Cluster().Read(func(v machines.View) {
 		_, s.uuid, _, _ = v.Members.Cluster()
-		s.format, s.nodes, s.storage = v.Settings.Format(), v.Members.State().List(), v.Storage.Shared()
+		s.nodes, s.storage = v.Members.State().List(), v.Storage.Shared()
 	})
 	return s
 }

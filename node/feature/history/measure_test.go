@@ -8,7 +8,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/latency"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
@@ -98,15 +97,6 @@ func TestClusterPercentilesCoverAllNodes(t *testing.T) {
 	}
 	if space := got["c/volume/a"].space; space.Used != 5 || space.Size != 1000 {
 		t.Errorf("the capacity of the volume is %+v", space)
-	}
-}
-
-func TestLUNsOfAnOldWorkerAreSummed(t *testing.T) {
-	lun := api.LUNStats{UUID: "a", IOStats: api.IOStats{Reads: 2, ReadBytes: 1024,
-		Latency: map[string]latency.Histogram{"read": commands(2, time.Millisecond), "other": commands(9, time.Second)}}}
-	got := sumByVolume([]api.LUNStats{lun, lun, {UUID: "unused"}})
-	if a := got["a"]; len(got) != 1 || a.Read.Bytes != 2048 || a.Read.Latency.Count() != 4 || a.Write.Latency.Count() != 0 {
-		t.Errorf("got %+v", got)
 	}
 }
 

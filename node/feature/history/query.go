@@ -31,10 +31,8 @@ const (
 
 // A node that records no history passes requests on to these routes of a storage node.
 var (
-	// routeHistory refuses unknown parameters, because a node of release 0.3.0 passes a query on unchecked.
-	routeHistory = api.NewEndpoint[api.HistoryQuery, api.History]("GET", pathHistory, api.ForMembers,
-		api.Rules{Audit: api.AuditNever})
-	routeRates = httpapi.NodeRoute[api.RatesQuery, api.List[api.VolumeRates]]("GET", pathRates, api.ForMembers)
+	routeHistory = httpapi.NodeRoute[api.HistoryQuery, api.History]("GET", pathHistory, api.ForMembers)
+	routeRates   = httpapi.NodeRoute[api.RatesQuery, api.List[api.VolumeRates]]("GET", pathRates, api.ForMembers)
 )
 
 func (h *history) getHistory(ctx context.Context, who api.Principal, q api.HistoryQuery) (api.History, error) {
@@ -71,14 +69,14 @@ func passOn[T any](ctx context.Context, h *history, path string) (none T, _ erro
 		"read the performance history: only storage nodes record it, and no storage node responds")
 }
 
-// queryState returns the local cluster state, or an error if the cluster has no history.
+// queryState returns the local cluster state, or an error if the node has not received that state yet.
 func (h *history) queryState() (clusterState, error) {
 	state := h.state()
 	if state.uuid == "" {
 		return state, api.Errorf(api.CodeNoQuorum, "clusteradm status",
 			"read the performance history: this node has had no quorum since it started")
 	}
-	return state, localnode.RequireFormat(state.format, firstFormat, "the performance history")
+	return state, nil
 }
 
 // lookUp calls find with the cluster state. If find reports a missing object, lookUp waits for the

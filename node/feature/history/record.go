@@ -30,14 +30,14 @@ func (h *history) record(ctx context.Context) {
 	w, failing := writer{store: h.store}, false
 	for {
 		// Without a lease, this node cannot know which nodes serve the volumes.
-		state := h.state()
-		if state.format < firstFormat || !h.CaughtUp() || h.LeaseLeft() <= 0 {
+		if !h.CaughtUp() || h.LeaseLeft() <= 0 {
 			s.previous = nil
 			if h.Clock.Sleep(ctx, time.Second) != nil {
 				return
 			}
 			continue
 		}
+		state := h.state()
 		err := h.recordStep(ctx, &state, &s, &w)
 		if err != nil && !failing && ctx.Err() == nil {
 			h.Log.Warn("cannot write the performance history; the other storage nodes still record it", zap.Error(err))

@@ -11,9 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 )
 
-// formatWithChats is the cluster format in which every node knows receiver.Format.
-const formatWithChats = 4
-
 // The size limits of the formats.
 const (
 	maxSlack   = 3900     // bytes of text; Slack splits a message after 4,000 characters

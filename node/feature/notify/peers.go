@@ -10,8 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// pathPeer is the route between nodes. It is used only if there is a receiver, and thus only in
-// cluster format 3.
+// pathPeer is the route between nodes. It is used only if there is a receiver.
 const pathPeer = "/v1/cluster/notifications"
 
 const peerTimeout = 2 * time.Second

@@ -14,8 +14,6 @@ import (
 const (
 	// pathRelay is the route on which the leader has another node deliver a notification.
 	pathRelay = pathPeer + "/relay"
-	// formatWithRelay is the first cluster format in which every node has pathRelay.
-	formatWithRelay = 4
 	// maxRelays limits the peers that try after one failure of the leader, so that a receiver that is
 	// down is reported soon even in a large cluster. The next failure continues with other peers.
 	maxRelays = 2
@@ -39,7 +37,7 @@ func relayOrder(peers map[string]peerState, failures int) (out []string) {
 // relay has other nodes deliver a notification that the leader could not deliver, one node at a time.
 // It reports whether one has succeeded, and then sets the warning in d.
 func (n *notifier) relay(ctx context.Context, d *delivery, nodes []string) bool {
-	if len(nodes) == 0 || n.Format() < formatWithRelay || !n.isLeader(ctx) {
+	if len(nodes) == 0 || !n.isLeader(ctx) {
 		return false
 	}
 	for _, name := range nodes {

@@ -9,7 +9,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
@@ -58,11 +57,6 @@ func (n *notifier) add(ctx context.Context, _ api.Principal, q api.ReceiverAdd) 
 	r, s, err := newReceiver(&q)
 	if err != nil {
 		return api.Receiver{}, api.Errorf(api.CodeUsage, "clusteradm notify add --help", "add receiver: %v", err)
-	}
-	if r.Format != "" {
-		if err := localnode.RequireFormat(n.Format(), formatWithChats, "the webhook format "+r.Format); err != nil {
-			return api.Receiver{}, err
-		}
 	}
 	n.configuring.Lock()
 	defer n.configuring.Unlock()

@@ -11,16 +11,10 @@ import (
 	"unicode"
 
 	cron "github.com/netresearch/go-cron"
-
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 // Release 0.3.0 has misread some expressions. A new schedule gets the meaning that such an expression has in
 // cron, or is refused. A stored schedule keeps its times, because it is translated before it is parsed.
-
-// formatWithCron is the cluster format in which every leader knows record.AsCron, midnight, yearly, */24
-// and intervals such as 2w.
-const formatWithCron = 4
 
 var (
 	upperCaseM  = regexp.MustCompile(`\d\s*M`)
@@ -144,19 +138,5 @@ func (s *scheduler) setWhen(rec *record, when string, old *record) (warning stri
 	case rec.AsCron && !repeated:
 		warning = "as in cron, a day must match both day fields, because one of them begins with *"
 	}
-	if rec.AsCron || usesLaterForm(rec.When) {
-		err = localnode.RequireFormat(s.Format(), formatWithCron, fmt.Sprintf("the schedule %q", rec.When))
-	}
-	return warning, err
-}
-
-// usesLaterForm reports whether a valid expression has a form that release 0.3.0 cannot parse.
-func usesLaterForm(when string) bool {
-	words := wordsOf(when)
-	if words[0] == "every" {
-		_, released := parseReleasedInterval(strings.Join(words[1:], ""))
-		return !released
-	}
-	return slices.Contains([]string{"midnight", "yearly", "annually"}, words[0]) ||
-		isCron(words) && !slices.Equal(words, withoutFullSteps(words))
+	return warning, nil
 }

@@ -43,17 +43,12 @@ func TestStoredCronExpressionsKeepTheirTimes(t *testing.T) {
 	}
 }
 
-func TestAmbiguousTimesDuringAnUpgrade(t *testing.T) {
-	r, ctx := newRig(t), t.Context() // the cluster has format 3
-	for code, list := range map[api.Code][]string{
-		api.CodeUsage: {"every 1M", "every 1h 30 M", "every 1 2h", "daily 1 2:30", "*-5 3 * * *", "0 3 1,* * mon", "0 3 * * fri-tue/2",
-			"*/100 * * * *", strings.Repeat("1,", 200) + "1 * * * *"},
-		api.CodeRefused: {"0 3 1-7 * */7", "@midnight", "yearly", "0 */24 * * *", "every 2w", "every 1.5d"},
-	} {
-		for _, when := range list {
-			if _, err := r.add(ctx, admin, api.ScheduleCreate{Name: "new", When: when}); err == nil || api.AsError(err).Code != code {
-				t.Errorf("%q: got %v, want the code %s", when, err, code)
-			}
+func TestOnlyAStoredScheduleMayBeAmbiguous(t *testing.T) {
+	r, ctx := newRig(t), t.Context()
+	for _, when := range []string{"every 1M", "every 1h 30 M", "every 1 2h", "daily 1 2:30", "*-5 3 * * *", "0 3 1,* * mon",
+		"0 3 * * fri-tue/2", "*/100 * * * *", strings.Repeat("1,", 200) + "1 * * * *"} {
+		if _, err := r.add(ctx, admin, api.ScheduleCreate{Name: "new", When: when}); err == nil || api.AsError(err).Code != api.CodeUsage {
+			t.Errorf("%q: got %v, want the code %s", when, err, api.CodeUsage)
 		}
 	}
 	_, err := r.add(ctx, admin, api.ScheduleCreate{Name: "new", When: "0 0 3 * * *"})

@@ -35,10 +35,6 @@ const (
 	maxOpenBackups = 8
 	// parallelBackups is the number of them that transfer data, unless the schedule limits the rate.
 	parallelBackups = 2
-	// formatWithOpenBackups is the cluster format in which every leader knows backupProgress.Open.
-	formatWithOpenBackups = 4
-	// formatWithTogether is the cluster format in which every leader knows api.BackupSchedule.Together.
-	formatWithTogether = 4
 	// groupRetry is the time between two attempts to take the snapshot of a group.
 	groupRetry = 2 * time.Second
 )
@@ -114,7 +110,7 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 	if p.Together {
 		var err error
 		warning, err = checkGroups(s, api.SnapshotJob{Together: true, Volumes: p.Volumes}, backedUp(s, p))
-		if err := cmp.Or(err, localnode.RequireFormat(j.Format(), formatWithTogether, "backups with --together")); err != nil {
+		if err != nil {
 			return nil, "", err
 		}
 	}
@@ -130,7 +126,7 @@ func (j *backupJob) prepare(_ context.Context, q api.ScheduleJob) (any, string, 
 			}
 		}
 	}
-	return p, warning, cmp.Or(volumebackup.CheckRate(p.Rate), j.checkPeriods(p), j.backups.Accepts(p.Repository, sources...))
+	return p, warning, cmp.Or(volumebackup.CheckRate(p.Rate), checkPeriods(p), j.backups.Accepts(p.Repository, sources...))
 }
 
 // backedUp returns the sorted UUIDs of the volumes that a run covers.
@@ -181,7 +177,7 @@ func (j *backupJob) run(ctx context.Context, r *run) error {
 		}
 		return j.backUp(ctx, r, p, id, "", yield)
 	}
-	pass := backupPass{backUp: backUp, parallel: parallelBackups, sequential: j.Format() < formatWithOpenBackups,
+	pass := backupPass{backUp: backUp, parallel: parallelBackups,
 		checkpoint: func(ctx context.Context, change func(*backupProgress, *api.ScheduleRun)) error {
 			return checkpoint(ctx, r, change)
 		}}
@@ -203,8 +199,6 @@ type backupPass struct {
 	checkpoint func(context.Context, func(*backupProgress, *api.ScheduleRun)) error
 	// parallel is the number of volumes that may be open without having yielded.
 	parallel int
-	// sequential makes each volume wait for the result of the previous one, and leaves Open empty.
-	sequential bool
 }
 
 // run backs up those of the sorted volumes that have no result yet.
@@ -224,9 +218,6 @@ func (b backupPass) run(ctx context.Context, ids []string) error {
 	defer cancel(nil)
 	var group errgroup.Group
 	group.SetLimit(maxOpenBackups)
-	if b.sequential {
-		group.SetLimit(1)
-	}
 	transferring := semaphore.NewWeighted(int64(b.parallel))
 	for _, id := range rest {
 		yield := sync.OnceFunc(func() { transferring.Release(1) })
@@ -251,7 +242,7 @@ func (b backupPass) run(ctx context.Context, ids []string) error {
 
 // open waits for the turn of a volume, and records that the volume starts.
 func (b backupPass) open(ctx context.Context, transferring *semaphore.Weighted, id string) error {
-	if err := transferring.Acquire(ctx, 1); err != nil || b.sequential {
+	if err := transferring.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	return b.checkpoint(ctx, func(progress *backupProgress, _ *api.ScheduleRun) {
@@ -271,7 +262,6 @@ func (b backupPass) complete(ctx context.Context, id string, yield func()) error
 		return err
 	}
 	return b.checkpoint(ctx, func(progress *backupProgress, result *api.ScheduleRun) {
-		progress.After = max(progress.After, id)
 		progress.Open = slices.DeleteFunc(progress.Open, func(open string) bool { return open == id })
 		addItem(result, item)
 	})

@@ -79,27 +79,6 @@ func TestWaitingVolumeDelaysNoOtherAndNoneIsRepeated(t *testing.T) {
 	})
 }
 
-// A leader of release 0.3.0 continues with the volume after After, and knows nothing else.
-func TestOldFormatRunsOneVolumeAtATime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var saved savedRun
-		var last string
-		pass := backupPass{checkpoint: saved.checkpoint, parallel: 2, sequential: true}
-		pass.backUp = func(_ context.Context, id string, yield func()) (api.RunItem, error) {
-			yield()
-			time.Sleep(time.Minute)
-			if saved.progress.After != last || len(saved.progress.Open) > 0 {
-				t.Errorf("the checkpoint during %s is %+v", id, saved.progress)
-			}
-			last = id
-			return api.RunItem{Name: id}, nil
-		}
-		if err := pass.run(t.Context(), volumeIDs(5)); err != nil || saved.result.Done != 5 {
-			t.Errorf("the result is %+v: %v", saved.result, err)
-		}
-	})
-}
-
 func TestStoppedRunStartsNoFurtherBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())

@@ -5,21 +5,17 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/erasure"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup"
 )
 
 // checkPeriods validates the hourly to yearly rules of a schedule of backups.
-func (j *backupJob) checkPeriods(p api.BackupSchedule) error {
-	switch counts := periodsOf(p); {
-	case slices.Min(counts) < 0 || slices.Max(counts) > maxKeptBackups:
+func checkPeriods(p api.BackupSchedule) error {
+	if counts := periodsOf(p); slices.Min(counts) < 0 || slices.Max(counts) > maxKeptBackups {
 		return usage("invalid number of hours, days, weeks, months or years: must be 0 to %d", maxKeptBackups)
-	case !hasPeriods(p):
-		return nil
 	}
-	return localnode.RequireFormat(j.Format(), volumebackup.FormatWithRetention, "the retention of backups by period")
+	return nil
 }
 
 func periodsOf(p api.BackupSchedule) []int {

@@ -25,9 +25,6 @@ const (
 	extraTag = "#extra"
 )
 
-// formatWithOwners is the first cluster format with record.Series and api.SnapshotJob.Tenant.
-const formatWithOwners = 4
-
 // newSeries returns a new value for record.Series.
 func newSeries() string { return seriesTag + rand.Text() }
 
@@ -73,7 +70,7 @@ func (s *scheduler) takeOver(who api.Principal, name string, rec *record) (warni
 	if len(earlier) == 0 {
 		return "", nil
 	}
-	if s.Format() < formatWithOwners || !fitsNewSeries(state, name, rec) {
+	if !fitsNewSeries(state, name, rec) {
 		return "", who.Require(api.RoleAdmin, "reuse the name of a schedule that has left snapshots ("+abridge(earlier)+")")
 	}
 	rec.Series = newSeries()
@@ -144,7 +141,7 @@ func abridge(names []string) string {
 // volumes without a tenant. Tenants choose the labels of their volumes, so they could otherwise add
 // those volumes to the schedule. A request that repeats an unlimited schedule stays as it is.
 func (s *scheduler) confine(q api.ScheduleCreate) api.ScheduleJob {
-	if q.Snapshot == nil || q.Snapshot.Selector == "" || q.Snapshot.Tenant != "" || s.Format() < formatWithOwners {
+	if q.Snapshot == nil || q.Snapshot.Selector == "" || q.Snapshot.Tenant != "" {
 		return q.ScheduleJob
 	}
 	all, _ := stored.Get(s.Host) // the caller's update reports the error

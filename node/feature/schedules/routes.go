@@ -131,7 +131,7 @@ func (s *scheduler) add(ctx context.Context, who api.Principal, q api.ScheduleCr
 			return nil
 		default:
 			next := advice.Run("schedule remove %s", q.Name) + ", then repeat the command"
-			if old.Job == rec.Job && s.Format() >= api.RouteEditSchedule.Format {
+			if old.Job == rec.Job {
 				next = editHelp
 			}
 			return api.Errorf(api.CodeExists, next,

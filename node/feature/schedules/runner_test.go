@@ -11,10 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testwait"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
-	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -65,8 +65,8 @@ func newRig(t *testing.T) *rig {
 	t.Parallel()
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 	localnodetest.Populate(t, h.Raft)
-	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: setting.Format})
-	localnodetest.Must(t, h.Raft, settings.Activate{Format: setting.Format})
+	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
+	localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 	r := &rig{t: t, clock: env.NewManual(env.Boot(12 * time.Hour)), job: &gatedJob{results: make(chan api.RunState, 1)}}
 	base := h.Base()
 	base.Clock = r.clock

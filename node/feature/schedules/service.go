@@ -8,15 +8,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 )
 
 const (
-	// formatWithServices is the first cluster format whose schedules can name a service. An older
-	// leader would cover all volumes instead.
-	formatWithServices = 4
 	// serviceAttempts limits the attempts of one run, because each of them may pause the service.
 	serviceAttempts = 3
 	// serviceRetry is the time for which the service writes between two attempts.
@@ -52,7 +48,7 @@ func (s serviceSnapshots) check(p api.ScheduledService, selects bool) error {
 	case s.find(p.Service) == nil:
 		return api.Errorf(api.CodeNotFound, "clusteradm service list", "service %.80q not found", p.Service)
 	}
-	return localnode.RequireFormat(s.Format(), formatWithServices, "schedules for services")
+	return nil
 }
 
 // forRun returns the run's snapshot of a service, and takes it unless it exists. If there is no

@@ -15,7 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
@@ -27,8 +26,6 @@ const (
 	// maxKeptSnapshots leaves room below storage.MaxSnapshots for a new snapshot and for rollbacks.
 	maxKeptSnapshots  = storage.MaxSnapshots - 6
 	parallelSnapshots = 4
-	// formatWithHourly is the cluster format in which every leader knows KeepHourly and KeepYearly.
-	formatWithHourly = 4
 )
 
 // snapshotJob takes snapshots and removes those that have expired. Its parameters are an
@@ -62,11 +59,6 @@ func (j snapshotJob) prepare(_ context.Context, q api.ScheduleJob) (any, string,
 	p.Keep = cmp.Or(p.Keep, defaultKeptSnapshots)
 	if err := cmp.Or(checkSnapshotJob(p), j.services.check(p.ScheduledService, len(p.Volumes) > 0 || p.Selector != "")); err != nil {
 		return nil, "", err
-	}
-	if p.KeepHourly+p.KeepYearly > 0 {
-		if err := localnode.RequireFormat(j.Format(), formatWithHourly, "hourly and yearly retention"); err != nil {
-			return nil, "", err
-		}
 	}
 	if p.Service != "" {
 		p.Together = false // the snapshot of a service always covers all of its volumes
@@ -134,7 +126,7 @@ func (j snapshotJob) checkTenant(tenant string) error {
 	if !exists {
 		return api.Errorf(api.CodeNotFound, "clusteradm tenant list", "tenant %.80q not found", tenant)
 	}
-	return localnode.RequireFormat(j.Format(), formatWithOwners, "schedules for tenants")
+	return nil
 }
 
 func neverHasSnapshots(v *storage.Volume) bool {

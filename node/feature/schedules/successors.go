@@ -54,7 +54,7 @@ func originalOf(s *storage.State, v *storage.Volume) *storage.Volume {
 		return s.VolumeByIdentity(v.RestoredFrom)
 	case v.Source != nil && !v.IsView():
 		return s.Volumes[v.Source.Volume]
-	case strings.HasPrefix(v.Request, storage.RestoreRequestPrefix): // restored before storage.FormatWithReplace
+	case strings.HasPrefix(v.Request, storage.RestoreRequestPrefix): // restored by release 0.3.0
 		for _, id := range slices.Sorted(maps.Keys(s.Volumes)) {
 			if s.Volumes[id].Identity.Name == v.Name {
 				return s.Volumes[id]

@@ -28,15 +28,11 @@ func (s *services) commitDatabase(ctx context.Context, from string, q ipc.Reques
 }
 
 // setDatabases fills in the fields of a command that concern its databases.
-func (s *services) setDatabases(c *service.Define, wanted []api.ServiceSeries) error {
+func setDatabases(c *service.Define, wanted []api.ServiceSeries) error {
 	names := c.Spec.DatabaseNames()
-	c.RecordsDatabases = len(names) > 0 && s.Format() >= service.FormatWithDatabases
+	c.RecordsDatabases = len(names) > 0
 	if len(wanted) == 0 {
 		return nil
-	}
-	if s.Format() < service.FormatWithDatabases {
-		return api.Errorf(api.CodeRefused, "upgrade every node, then run clusteradm upgrade run",
-			"service %s: --series needs cluster format %d", c.Spec.Name, service.FormatWithDatabases)
 	}
 	c.Series = map[string]string{}
 	for _, w := range wanted {

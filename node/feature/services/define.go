@@ -12,7 +12,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/existing"
@@ -105,8 +104,7 @@ func (s *services) check(ctx context.Context, _ api.Principal, q api.ServiceAdd)
 	if err != nil {
 		return api.Done{}, invalidService(name, "clusteradm service add --help", err)
 	}
-	if err := cmp.Or(s.checkReferences(settings), s.checkFormat(&c), s.checkUnique(&c.Spec),
-		s.checkNodeConflicts(&c.Spec, nil)); err != nil {
+	if err := cmp.Or(s.checkReferences(settings), s.checkUnique(&c.Spec), s.checkNodeConflicts(&c.Spec, nil)); err != nil {
 		return api.Done{}, err
 	}
 	if err := s.inspect(ctx, &c, false); err != nil {
@@ -138,7 +136,7 @@ func (s *services) edit(ctx context.Context, _ api.Principal, req api.Named[api.
 		return api.Service{}, err
 	}
 	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: old.Spec, Version: old.Version,
-		Live: old.Owner != nil, Revertible: old.Owner != nil && s.Format() >= service.FormatWithRevert}
+		Live: old.Owner != nil, Revertible: old.Owner != nil}
 	return s.define(ctx, c, &q, old)
 }
 
@@ -159,7 +157,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 	if err != nil {
 		return api.Service{}, invalidService(c.Spec.Name, help, err)
 	}
-	if err := s.setDatabases(&c, q.Series); err != nil {
+	if err := setDatabases(&c, q.Series); err != nil {
 		return api.Service{}, err
 	}
 	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) && len(c.Series) == 0 {
@@ -180,7 +178,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 	if err != nil {
 		return api.Service{}, api.Errorf(api.CodeUsage, help, "%v", err)
 	}
-	if err := cmp.Or(s.checkFormat(&c), s.checkClientGroups(&c.Spec), s.checkNodeConflicts(&c.Spec, before)); err != nil {
+	if err := cmp.Or(s.checkClientGroups(&c.Spec), s.checkNodeConflicts(&c.Spec, before)); err != nil {
 		return api.Service{}, err
 	}
 	if changed {
@@ -225,9 +223,6 @@ func (s *services) checkReferences(q *api.ServiceEdit) error {
 	return nil
 }
 
-// formatWithNewNASParams is the cluster format in which every node knows resource.NAS.NewParam.
-const formatWithNewNASParams = 4
-
 // checkClientGroups returns an error if the NFS clients of a service could choose groups that a share allows.
 func (s *services) checkClientGroups(spec *service.Spec) error {
 	if nas, _ := resource.NASOf(spec); !nas.ClientGroups {
@@ -235,27 +230,6 @@ func (s *services) checkClientGroups(spec *service.Spec) error {
 	}
 	if err := s.state().Sharing.CheckClientGroups(spec.Name); err != nil {
 		return api.Errorf(api.CodeRefused, "clusteradm share edit --help", "%v", err)
-	}
-	return nil
-}
-
-// checkFormat returns an error if the command needs a newer cluster format.
-func (s *services) checkFormat(c *service.Define) error {
-	const upgrade = "upgrade every node, then run clusteradm upgrade run"
-	switch nas, _ := resource.NASOf(&c.Spec); {
-	case nas.NewParam != "" && s.Format() < formatWithNewNASParams:
-		return api.Errorf(api.CodeRefused, upgrade, "service %s: %s needs cluster format %d", c.Spec.Name, nas.NewParam,
-			formatWithNewNASParams)
-	case s.Format() >= service.FormatWithEdits:
-	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):
-		return api.Errorf(api.CodeRefused, upgrade,
-			"service %s: timeouts, intervals, colocation, IPv6, --interface, repeated options, "+
-				"--secret-file and --no-probe need cluster format %d",
-			c.Spec.Name, service.FormatWithEdits)
-	case c.Live:
-		return api.Errorf(api.CodeRefused, advice.Run("service stop %s", c.Spec.Name)+"; or "+upgrade,
-			"service %s is running, and editing a running service requires cluster format %d", c.Spec.Name,
-			service.FormatWithEdits)
 	}
 	return nil
 }

@@ -37,12 +37,6 @@ func (loneLeader) Apply(context.Context, fsm.Command) (fsm.Result, error) {
 // newLoneLeader returns the feature on a loneLeader whose cluster has one service.
 func newLoneLeader(t *testing.T, existing *service.Service) *services {
 	t.Helper()
-	return newLoneLeaderAt(t, machines.Format, existing)
-}
-
-// newLoneLeaderAt is like newLoneLeader for a given cluster format.
-func newLoneLeaderAt(t *testing.T, format uint32, existing *service.Service) *services {
-	t.Helper()
 	cluster, err := machines.New(zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +46,7 @@ func newLoneLeaderAt(t *testing.T, format uint32, existing *service.Service) *se
 	cluster.Read(func(v machines.View) {
 		for m, state := range map[fsm.Machine]any{
 			v.Members:  members.State{Name: "demo", Members: map[string]*members.Record{"n2": n2}},
-			v.Settings: settings.State{Format: format},
+			v.Settings: settings.State{Format: machines.Format},
 			v.Services: service.State{Services: map[string]*service.Service{existing.Name: existing}},
 		} {
 			b, err := json.Marshal(state)
@@ -83,20 +77,6 @@ func TestAnEditOfTheNodesIsRefusedIfTheyLackAScript(t *testing.T) {
 	_, err := s.define(t.Context(), c, &api.ServiceEdit{Nodes: &[]string{"n2"}}, old)
 	if err == nil || !strings.Contains(err.Error(), "script:init is missing") {
 		t.Errorf("service edit web --nodes n2: %v", err)
-	}
-}
-
-// A node of release 0.3.0 would reject the stored service.
-func TestNewNASParametersWaitForTheClusterFormat(t *testing.T) {
-	t.Parallel()
-	for _, param := range []string{"accept_owners", "accept_restore", "client_groups"} {
-		c := service.Define{Spec: service.Spec{Name: "files", Resources: []service.Resource{{Type: service.TypeNAS, Name: "nas",
-			Params: map[string]string{"directory": "/srv", "address": "192.0.2.60/24", param: "false"}}}}}
-		for format, refused := range map[uint32]bool{3: true, 4: false} {
-			if err := newLoneLeaderAt(t, format, &service.Service{Spec: c.Spec}).checkFormat(&c); (err != nil) != refused {
-				t.Errorf("%s in format %d: %v", param, format, err)
-			}
-		}
 	}
 }
 

@@ -41,7 +41,7 @@ func edited(spec service.Spec, q *api.ServiceEdit) (service.Spec, error) {
 	set(&spec.With, p.With)
 	set(&spec.NoProbe, p.NoProbe)
 	set(&spec.Apart, p.ApartFrom)
-	if p.After != nil { // the first one goes into the field that every cluster format has
+	if p.After != nil { // Depend stores the first service, and After stores the others
 		spec.Depend, spec.After = "", nil
 		if after := *p.After; len(after) > 0 {
 			spec.Depend, spec.After = after[0], after[1:]

@@ -45,16 +45,10 @@ func (s *services) evacuate(ctx context.Context) {
 }
 
 // toEvacuate returns the services of this node that are worth waiting for, and how long their stop
-// may take. Without a lease they are killed anyway. A leader of release 0.2.0 does not stop them,
-// so the worker does that when it is shut down.
+// may take. Without a lease they are killed anyway.
 func (s *services) toEvacuate() (names []string, limit time.Duration) {
 	if s.LeaseLeft() <= 0 {
 		return nil, 0
-	}
-	if leader, _ := s.Leader(); leader.Name != "" {
-		if rec, known := s.Record(leader.Name); known && rec.Format < service.FormatWithEdits {
-			return nil, 0
-		}
 	}
 	self, limit := s.Self(), time.Minute
 	for _, x := range s.state().Services {

@@ -11,9 +11,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
-// formatWithPausable is the first cluster format in which nodes report that they can be paused.
-const formatWithPausable = 4
-
 // isVirtual caches env.Virtual, because every lease renewal reports the result.
 var isVirtual = sync.OnceValue(env.Virtual)
 

@@ -22,7 +22,7 @@ import (
 // The routes at which a node reports on a service that is being added or edited.
 const (
 	pathNeeds = "/v1/cluster/service-needs"
-	pathProbe = "/v1/cluster/service-probe" // since service.FormatWithEdits
+	pathProbe = "/v1/cluster/service-probe"
 )
 
 // preflightReport is what one node reports about a service. Only a probe fills in more than
@@ -30,7 +30,7 @@ const (
 type preflightReport struct {
 	// Packages are the missing packages, with the names that they have in Family.
 	Packages []string `json:"packages"`
-	// Family is the node's distribution. Nodes send it since cluster format 4.
+	// Family is the node's distribution.
 	Family distro.Family `json:"family,omitempty"`
 	// Invalid explains why a resource would not start on the node with its parameters.
 	Invalid string `json:"invalid,omitempty"`
@@ -39,7 +39,6 @@ type preflightReport struct {
 	// Disks has, by service, the disks of all services that may run on the node.
 	Disks map[string][]resource.DiskUse `json:"disks,omitempty"`
 	// Series has the installed release series of each database that the edit would restart on the node.
-	// Nodes send it since service.FormatWithDatabases.
 	Series map[string]string `json:"series,omitempty"`
 }
 
@@ -47,7 +46,7 @@ var routeNeeds = httpapi.NodeRoute[service.Spec, preflightReport]("POST", pathNe
 
 // listNeeds lists the packages that a service needs and that are not installed on this node.
 func (s *services) listNeeds(ctx context.Context, _ api.Principal, q service.Spec) (preflightReport, error) {
-	return s.preflightForPeer(ctx, &q, false), nil
+	return s.localPreflight(ctx, &q, false), nil
 }
 
 var routeProbe = httpapi.NodeRoute[service.Spec, preflightReport]("POST", pathProbe, api.ForMembers)
@@ -60,14 +59,7 @@ func (s *services) probeHere(ctx context.Context, _ api.Principal, q service.Spe
 	if err := httpapi.AsItself(ctx, leader.Name); err != nil {
 		return preflightReport{}, err
 	}
-	return s.preflightForPeer(ctx, &q, true), nil
-}
-
-// preflightForPeer returns this node's report with only the fields that the cluster format has.
-func (s *services) preflightForPeer(ctx context.Context, spec *service.Spec, probe bool) preflightReport {
-	n := s.localPreflight(ctx, spec, probe)
-	n.Family = n.Family.InFormat(s.Format())
-	return n
+	return s.localPreflight(ctx, &q, true), nil
 }
 
 func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe bool) (n preflightReport) {
@@ -110,7 +102,7 @@ func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe
 			part = spec
 		}
 		err = m.Startable(ctx, spec, part)
-		if old.Owner.Node == node && old.Owner.Phase == service.Started && s.Format() >= service.FormatWithDatabases {
+		if old.Owner.Node == node && old.Owner.Phase == service.Started {
 			n.Series = m.InstalledSeries(ctx, part)
 		}
 	}
@@ -143,7 +135,7 @@ func (s *services) inspect(ctx context.Context, c *service.Define, probe bool) e
 	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
 	path := pathNeeds
-	if probe = probe && s.Format() >= service.FormatWithEdits; probe {
+	if probe {
 		path = pathProbe
 	}
 	self := s.Self().Node

@@ -3,7 +3,6 @@ package services
 import (
 	"context"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -11,13 +10,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/quiesce"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
 
-// pathQuiesce is the route of a quiesceRequest. It exists since storage.FormatWithSnapshots.
+// pathQuiesce is the route of a quiesceRequest.
 const pathQuiesce = "/v1/cluster/service-quiesce"
 
 // The steps of a service snapshot on the node that runs the service.
@@ -110,13 +108,9 @@ func (s *services) endHold(q quiesceRequest) error {
 // planSnapshot returns the plan for a service that runs on this node.
 func (s *services) planSnapshot(name string) (plan resource.SnapshotPlan, err error) {
 	x, node := s.state().Services[name], s.Self().Node
-	switch {
-	case x == nil || !runsSteadily(x) || x.Owner.Node != node:
+	if x == nil || !runsSteadily(x) || x.Owner.Node != node {
 		return plan, api.Errorf(api.CodeConflict, advice.Run("service show %s", name), "service %s is not running on %s",
 			name, node)
-	case slices.Contains(s.Workers.Old(), string(ipc.Services)): // its health checks would not pause
-		return plan, api.Errorf(api.CodeRefused, "clusteradm upgrade restart-workers",
-			"cannot take a snapshot of service %s: the services worker on %s still runs an old version", name, node)
 	}
 	plan, err = resource.PlanSnapshot(&x.Spec, s.volumeFinder(), s.Config.DataDir, s.Config.RunDir, s.Config.VolumeDir())
 	switch {

@@ -107,7 +107,7 @@ func (s *services) checkReadiness(ctx context.Context) {
 	m.DiskLacks, m.DiskSetup = hostdisk.Lacks, hostdisk.CheckSetup
 	for pause := time.Second; s.Config.Roles.Host && s.Clock.Sleep(ctx, pause) == nil; {
 		pause = time.Second
-		if !s.CaughtUp() || s.Format() < formatWithReadiness {
+		if !s.CaughtUp() {
 			continue
 		}
 		x := s.readiness.nextDue(s.state(), s.Self().Node, s.Clock.Now())

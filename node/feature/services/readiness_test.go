@@ -104,7 +104,7 @@ func TestOnlyANewFailureCountsAfterAVolumeHasReturned(t *testing.T) {
 		"slow attempts":     {{recheckTime, 5}, {time.Minute, 5}, {time.Second, 6}, {time.Minute, 6}, {time.Second, 7}},
 		"a new worker":      {{recheckTime, 5}, {time.Second, 0}, {time.Second, 1}, {time.Second, 3}},
 		"no further result": {{recheckTime, 5}, {confirmTime, 5}},
-		"an old worker":     {{time.Second, 0}, {recheckTime, 0}},
+		"no attempts":       {{time.Second, 0}, {recheckTime, 0}},
 	} {
 		for _, phase := range []service.Phase{service.Failed, service.Stuck} {
 			c, db := runningOnN1()

@@ -72,9 +72,6 @@ type nodeReport struct {
 	ipc.ServiceAttempts
 }
 
-// formatWithReadiness is the first cluster format in which a nodeReport has Unready, Volumes and FailedAttempts.
-const formatWithReadiness = 4
-
 // planInterval is the interval at which the leader plans. It adds to the recovery time of a failed
 // service.
 const planInterval = 100 * time.Millisecond
@@ -157,10 +154,8 @@ func (s *services) advance(ctx context.Context) {
 		switch x.Do {
 		case plan.Start:
 			i := slices.IndexFunc(c.Nodes, func(n plan.Node) bool { return n.Name == x.Node })
-			p := service.Place{Name: x.Service, Seq: x.Seq, Node: x.Node, Incarnation: c.Nodes[i].Incarnation, Now: c.Now}
-			if s.Format() >= service.FormatWithPlacementCheck {
-				p.NextSeq = c.Services.Last + 1
-			}
+			p := service.Place{Name: x.Service, Seq: x.Seq, Node: x.Node, Incarnation: c.Nodes[i].Incarnation, Now: c.Now,
+				NextSeq: c.Services.Last + 1}
 			starts.Go(func() { s.place(ctx, x.String(), p) })
 		case plan.Stop:
 			s.apply(ctx, x.String(),

@@ -14,7 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/snapshots"
 )
@@ -116,7 +115,7 @@ func (s *services) nodeToQuiesce(q quiesceRequest) (string, error) {
 		return "", api.Errorf(api.CodeConflict, advice.Run("service show %s", q.Service),
 			"service %s has failed, or is being started, stopped or edited", q.Service)
 	default:
-		return x.Owner.Node, localnode.RequireFormat(s.Format(), storage.FormatWithSnapshots, "snapshots")
+		return x.Owner.Node, nil
 	}
 }
 

@@ -130,27 +130,21 @@ func warningProblems(st *service.State, warnings map[string][]warning) (out []ap
 func (s *services) report() any {
 	w := nodeReport{Leaves: s.Workers.Leaving() || s.evacuating.Load()}
 	if r, _ := s.Workers.Report(ipc.Services); r.Connected {
-		_ = json.Unmarshal(r.Detail, &w.ServiceWarnings) // a worker that has reported nothing has no warnings
-		if s.Format() >= formatWithReadiness {
-			_ = json.Unmarshal(r.Detail, &w.ServiceAttempts) // an older worker counts nothing
-		}
+		// A worker that has reported nothing has no warnings and no attempts.
+		_ = json.Unmarshal(r.Detail, &w.ServiceWarnings)
+		_ = json.Unmarshal(r.Detail, &w.ServiceAttempts)
 	}
 	if strays := s.strays.Load(); strays != nil {
 		w.Strays = *strays
 	}
-	w.Pausable = s.Config.Roles.Host && !s.Config.Fence.AssumeNoPause && isVirtual() && s.Format() >= formatWithPausable
-	if s.Format() >= formatWithReadiness {
-		w.Unready = s.readiness.report(s.Clock.Now())
-		if volumes := s.volumesBelow.Load(); volumes != nil {
-			w.Volumes = *volumes
-		}
+	w.Pausable = s.Config.Roles.Host && !s.Config.Fence.AssumeNoPause && isVirtual()
+	w.Unready = s.readiness.report(s.Clock.Now())
+	if volumes := s.volumesBelow.Load(); volumes != nil {
+		w.Volumes = *volumes
 	}
 	entries := len(w.Warnings) + len(w.Strays) + len(w.Unready) + len(w.Volumes) + len(w.FailedAttempts)
-	if (w.Pausable || entries > 0) && s.Format() >= service.FormatWithEdits {
+	if w.Leaves || w.Pausable || entries > 0 {
 		return w
-	}
-	if w.Leaves {
-		return nodeReport{Leaves: true}
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func (f *shares) create(ctx context.Context, who api.Principal, q api.ShareCreat
 	var warning string
 	var err error
 	if !exists && !adopting && !q.Settings.ReuseFiles {
-		if share.FreshID, err = freshID(st, share, f.queryServers(st), f.Format() >= service.FormatWithShareAccess); err != nil {
+		if share.FreshID, err = freshID(st, share, f.queryServers(st)); err != nil {
 			return api.Share{}, err
 		}
 	}

@@ -13,10 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/internal/nasconf"
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // checkTime is how long a node may take for its checks. The start of a service repeats them, so a
@@ -32,7 +30,7 @@ type checkRequest struct {
 
 type checkResult struct {
 	Packages []string `json:"packages,omitempty"`
-	// Family is the node's distribution, whose names Packages has. Nodes send it since cluster format 4.
+	// Family is the node's distribution, whose names Packages has.
 	Family distro.Family `json:"family,omitempty"`
 	// Network explains why the node could not take the address.
 	Network string `json:"network,omitempty"`
@@ -45,10 +43,8 @@ func needsOf(s nasconf.Share, nfs3 bool) nashost.Needs {
 // routeCheck lists what keeps the node from serving a share.
 var routeCheck = httpapi.NodeRoute[checkRequest, checkResult]("POST", pathCheck, api.ForMembers)
 
-func (f *shares) checkHandler(ctx context.Context, _ api.Principal, q checkRequest) (checkResult, error) {
-	out := q.run(ctx)
-	out.Family = out.Family.InFormat(f.Format())
-	return out, nil
+func checkHandler(ctx context.Context, _ api.Principal, q checkRequest) (checkResult, error) {
+	return q.run(ctx), nil
 }
 
 func (q checkRequest) run(ctx context.Context) checkResult {
@@ -74,12 +70,7 @@ func (f *shares) hosts(wanted func(node string) bool) []localnode.Peer {
 func (f *shares) checkNodes(ctx context.Context, allowed func(node string) bool, q checkRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTime)
 	defer cancel()
-	nodes, view := f.hosts(allowed), f.View(ctx)
-	names := convert(nodes, func(p localnode.Peer) string { return p.Name })
-	if err := status.RequireWorkers(&view, names, service.FormatWithShares, "serve a share"); err != nil {
-		return err
-	}
-	return refusal(localnode.AskAll(nodes, func(p localnode.Peer) (checkResult, error) {
+	return refusal(localnode.AskAll(f.hosts(allowed), func(p localnode.Peer) (checkResult, error) {
 		if p.Name == f.Self().Node {
 			return q.run(ctx), nil
 		}

@@ -33,7 +33,7 @@ func statusOn(st *service.State, node string) statuses {
 		var s nashost.Status
 		if in := nashost.At(n.Address.Addr()); in.Read(nashost.StatusFile, &s) == nil {
 			_ = in.Read(nashost.ProblemFile, &s.Problem)             // the file is missing until the first check
-			_ = in.Read(nashost.UndecryptableFile, &s.Undecryptable) // a worker of release 0.3.0 writes none
+			_ = in.Read(nashost.UndecryptableFile, &s.Undecryptable) // the file may be missing too
 			out[name] = s
 		}
 	}

@@ -13,14 +13,14 @@ import (
 )
 
 // freshID returns nasconf.Share.FreshID for a new share that must not serve old files. It returns an
-// error if the share's server already knows of such files. storable reports whether the cluster format has the ID.
-func freshID(st *service.State, share nasconf.Share, servers statuses, storable bool) (string, error) {
+// error if the share's server already knows of such files.
+func freshID(st *service.State, share nasconf.Share, servers statuses) (string, error) {
 	server, reported := servers[share.Service]
 	switch x := st.Services[share.Service]; {
 	case server.Files != nil && slices.Contains(server.Files.Unserved, share.Name):
 		return "", api.Errorf(api.CodeExists, "check --allow and add --reuse-files to serve those files, or choose another name",
 			"the volume of service %s has the files of an earlier share %s", share.Service, share.Name)
-	case !storable, reported && server.Files == nil:
+	case reported && server.Files == nil:
 		return "", nil // a file server of release 0.3.0 would not record the ID, so its successor would refuse the share
 	case !reported && x != nil && x.IsNAS() && runs(x): // the server may be of either release
 		return "", api.Errorf(api.CodeTimeout, "repeat the command",
@@ -56,10 +56,10 @@ func describeFiles(out *api.Share, st *service.State, s nasconf.Share, server na
 	case !st.Sharing.WholeTree && restricted:
 		out.Notices = []string{topOnly + " until you have upgraded every node and run " + advice.Run("upgrade run")}
 	case !st.Sharing.WholeTree, server.Version < st.Sharing.Version:
-	case server.Files != nil && server.Files.WholeTree:
+	case server.Files != nil:
 		out.Pending, out.Notices = server.Files.Pending[s.Name], server.Files.Notices[s.Name]
 	case restricted || s.HasFormat4Settings():
-		out.Notices = []string{"a process from before the upgrade serves the share, so the newer settings are ignored and " + topOnly +
+		out.Notices = []string{"a file server from before the upgrade serves the share, so the newer settings are ignored and " + topOnly +
 			"; run " + advice.Run("service restart %s", s.Service)}
 	}
 }

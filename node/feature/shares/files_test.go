@@ -20,7 +20,7 @@ func TestAFreshIDNeedsAServerThatRecordsIt(t *testing.T) {
 		"a silent server":   {running, nil, false, true},
 		"a removed share's": {running, statuses{"office": {Files: &nasconf.FileStatus{Unserved: []string{"scans"}}}}, false, true},
 	} {
-		id, err := freshID(&service.State{Services: c.services}, nasconf.Share{Name: "scans", Service: "office"}, c.servers, true)
+		id, err := freshID(&service.State{Services: c.services}, nasconf.Share{Name: "scans", Service: "office"}, c.servers)
 		if (id != "") != c.id || (err != nil) != c.refused {
 			t.Errorf("%s: the ID is %q: %v", name, id, err)
 		}

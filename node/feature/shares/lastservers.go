@@ -10,7 +10,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/nashost"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/resource"
@@ -39,9 +38,6 @@ func (f *shares) recordLastServer(ctx context.Context, from string, q ipc.Reques
 	var body ipc.LastServerBody
 	if err := json.Unmarshal(q.Body, &body); err != nil || len(body.Server.Clients) > nashost.MaxLastClients {
 		return 0, api.Errorf(api.CodeUsage, "", "worker request %s is invalid or has too many clients", q.Kind)
-	}
-	if err := localnode.RequireFormat(f.Format(), ipc.FormatWithLastServers, lastServers.Purpose); err != nil {
-		return 0, err
 	}
 	_, err := lastServers.Update(ctx, f.Host, func(all *map[string]nashost.LastServer) error {
 		return putLastServer(all, f.state().List(), from, body)

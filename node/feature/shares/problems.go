@@ -22,9 +22,7 @@ import (
 )
 
 const (
-	reportName = "shares"
-	// reportFormat is the first cluster format in which nodes send a nodeReport.
-	reportFormat   = 4
+	reportName     = "shares"
 	reportInterval = 2 * time.Second
 	// namedItems limits the names in one message.
 	namedItems = 10
@@ -40,7 +38,7 @@ type findings struct {
 	// Unconverted and Unenforced are the fields of nasconf.FileStatus.
 	Unconverted []string `json:"unconverted,omitempty"`
 	Unenforced  []string `json:"unenforced,omitempty"`
-	// Outdated is set if the file server, or the worker that configures it, is from release 0.3.0.
+	// Outdated is set if the file server is from release 0.3.0.
 	Outdated bool `json:"outdated,omitempty"`
 	// Unhealthy names the shares whose checks fail, and Failure describes the first failure.
 	Unhealthy string `json:"unhealthy,omitempty"`
@@ -65,9 +63,7 @@ func (f *shares) withHealth(out feature.Feature) feature.Feature {
 	}
 	out.Loops = append(out.Loops, func(ctx context.Context) {
 		for f.Clock.Sleep(ctx, reportInterval) == nil {
-			if f.Format() >= reportFormat {
-				current.Store(new(reportOf(f.localStatus())))
-			}
+			current.Store(new(reportOf(f.localStatus())))
 		}
 	})
 	return out
@@ -80,8 +76,7 @@ func reportOf(servers statuses) nodeReport {
 		if failing := slices.Sorted(maps.Keys(s.Failures)); len(failing) > 0 {
 			found.Unhealthy, found.Failure = nameSome(failing), service.Short(s.Failures[failing[0]])
 		}
-		// The catalog of a server without shares may not have WholeTree yet.
-		if found.Outdated = s.Files == nil || len(s.Shares) > 0 && !s.Files.WholeTree; !found.Outdated {
+		if found.Outdated = s.Files == nil; !found.Outdated {
 			found.Unconverted, found.Unenforced = s.Files.Unconverted, s.Files.Unenforced
 		}
 		if s.ReadOnly != nil {
@@ -176,7 +171,7 @@ func allowProblem(s nasconf.Share, found findings) (p api.Problem, ok bool) {
 	switch {
 	case len(s.Allow) == 0 || len(s.NFS) == 0:
 	case found.Outdated:
-		p.Cause, p.Action = "a process from before the upgrade serves the share", "restart the service, which pauses its clients"
+		p.Cause, p.Action = "a file server from before the upgrade serves the share", "restart the service, which pauses its clients"
 		p.Command = advice.Run("service restart %s", s.Service)
 	case slices.Contains(found.Unconverted, s.Name) && !s.Convert:
 		p.Cause = "the share is from release 0.3.0, and its conversion would cut off NFS users who get in only through their primary group"

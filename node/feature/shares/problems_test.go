@@ -58,7 +58,6 @@ func TestAnAllowListThatDoesNotHoldIsAProblem(t *testing.T) {
 	}
 	for files, want := range map[*nasconf.FileStatus]string{
 		nil:               "clusteradm service restart office",
-		{}:                "clusteradm service restart office",
 		{WholeTree: true}: "",
 		{WholeTree: true, Unconverted: []string{"hr"}}: "clusteradm share edit hr --convert",
 		{WholeTree: true, Unenforced: []string{"hr"}}:  "clusteradm share show hr",

@@ -68,7 +68,7 @@ func (f *shares) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteRemoveShareUser, exclusively(f, f.removeUser))
 	httpapi.Change(mux, api.RouteCreateShareGroup, exclusively(f, f.createGroup))
 	httpapi.Change(mux, api.RouteRemoveShareGroup, exclusively(f, f.removeGroup))
-	httpapi.Direct(mux, routeCheck, f.checkHandler)
+	httpapi.Direct(mux, routeCheck, checkHandler)
 	httpapi.Direct(mux, routeStatus, func(context.Context, api.Principal, api.None) (map[string]nashost.Status, error) {
 		return f.localStatus(), nil
 	})
@@ -90,10 +90,6 @@ func exclusively[Q, R any](f *shares, h func(context.Context, api.Principal, Q, 
 		}
 		if err := f.Current(ctx); err != nil {
 			return none, err
-		}
-		if f.Format() < service.FormatWithShares {
-			return none, api.Errorf(api.CodeRefused, "upgrade every node, then run clusteradm upgrade run",
-				"shares need cluster format %d", service.FormatWithShares)
 		}
 		return h(ctx, who, q, f.state())
 	}

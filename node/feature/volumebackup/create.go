@@ -131,7 +131,6 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	format := r.Format()
 	return r.commit(ctx, func(s *state, j *job) {
 		j.Backup, j.Snapshot = repo.NewID(snapshot.Created, j.Subject), id
 		x := s.seriesOf(j)
@@ -139,9 +138,7 @@ func (r *runner) beginBackup(ctx context.Context) (err error) {
 		if !j.Full && r.whyFull == "" && x.Base != (base{}) {
 			j.Base, sources = x.Base, x.Tracking.Sources
 		}
-		if format >= formatWithTracking {
-			j.Tracking = tracking{Lineage: v.Config.Lineage, Sources: sourcesOf(v, snapshot, sources)}
-		}
+		j.Tracking = tracking{Lineage: v.Config.Lineage, Sources: sourcesOf(v, snapshot, sources)}
 	})
 }
 
@@ -185,22 +182,14 @@ func (r *runner) checkBase(ctx context.Context, v *storage.Volume, snapshot *sto
 	return "", err
 }
 
-// formatWithDescription is the cluster format that the settings, the identity and the group in a manifest
-// require. A node of release 0.3.0 rejects a step with a field that it does not know.
-const formatWithDescription = 4
-
 // writeStep returns the step that writes the job's backup.
 func (r *runner) writeStep(v *storage.Volume, snapshot *storage.Snapshot, useBase bool) step {
-	j, format := r.current, r.Format()
+	j := r.current
 	replicas := min(v.IntendedReplicas(), status.MaxReplicas)
 	m := repo.Manifest{ID: j.Backup, Time: snapshot.Created, Cluster: r.Self().Cluster, Schedule: j.Policy.Schedule,
 		Volume: repo.Volume{Name: v.Name, UUID: v.Config.UUID, Replicas: replicas, Integrity: v.Integrity, Encrypted: v.Encrypted}}
-	if format >= formatWithDescription {
-		m.Group, m.Volume.Settings, m.Volume.Identity = groupOf(snapshot), new(v.Settings()), v.PortableIdentity()
-	}
-	if format >= FormatWithRetention {
-		m.Sequence = 1 // the step continues the sequence in the repository
-	}
+	m.Group, m.Volume.Settings, m.Volume.Identity = groupOf(snapshot), new(v.Settings()), v.PortableIdentity()
+	m.Sequence = 1 // the step continues the sequence in the repository
 	s := step{Kind: stepWrite, Volume: j.Subject, Snapshot: j.Snapshot, MaxChain: j.Policy.FullEvery, Manifest: m}
 	if useBase {
 		s.Base = j.Base

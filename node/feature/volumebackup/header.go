@@ -14,9 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
-// formatWithHeaders is the cluster format that state.DamagedHeaders requires.
-const formatWithHeaders = 4
-
 // checkHeader records in the result of a step what the step knows about the repository's header. The
 // argument err is the error of repo.Open, and r is nil unless that has succeeded.
 func (x *execution) checkHeader(ctx context.Context, r *repo.Repository, err error) {
@@ -42,7 +39,7 @@ func (r *runner) recordHeader(ctx context.Context, check *repo.HeaderCheck) {
 	if check.Problem != "" {
 		r.Log.Warn("backup repository header damaged", zap.String("repository", name), zap.String("problem", check.Problem))
 	}
-	if s, _ := r.state(); r.Format() < formatWithHeaders || (s.DamagedHeaders[name] == "") == (check.Problem == "") {
+	if s, _ := r.state(); (s.DamagedHeaders[name] == "") == (check.Problem == "") {
 		return
 	}
 	_ = r.commit(ctx, func(s *state, _ *job) {

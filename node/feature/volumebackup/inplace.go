@@ -392,7 +392,7 @@ func (r *runner) finishRestore(ctx context.Context, cause error) (recorded, err 
 func adviseRestores(p status.View, s *state) (out []api.Problem) {
 	for _, x := range s.Series {
 		v := p.Storage.Volumes[x.Volume]
-		if v == nil || v.Replaced != nil || v.IsHidden() || p.Format < storage.FormatWithReplace {
+		if v == nil || v.Replaced != nil || v.IsHidden() {
 			continue
 		}
 		if shown, err := status.Volume(p, x.Volume); err != nil || shown.Health != api.HealthFaulted {

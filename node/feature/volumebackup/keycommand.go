@@ -20,8 +20,6 @@ const (
 	keyReportName = "backup-keys"
 	// pathWrap is the route of a wrapRequest.
 	pathWrap = "/v1/cluster/backup-secrets"
-	// formatWithWrapping is the cluster format in which every leader can unwrap a repository's secrets.
-	formatWithWrapping = 4
 )
 
 // keyReport describes the last run of a node's key command. It is the zero value if there is no command.
@@ -68,12 +66,7 @@ func (k *keyCommand) run(ctx context.Context) ([]seal.Key, error) {
 	return keys, err
 }
 
-func (b *Backups) reportKeyCommand() any {
-	if b.Format() < formatWithWrapping {
-		return nil
-	}
-	return b.keyCommand.report()
-}
+func (b *Backups) reportKeyCommand() any { return b.keyCommand.report() }
 
 // wrapRequest makes a node wrap Plain with its current secret, or else unwrap one value of Wrapped.
 type wrapRequest struct {

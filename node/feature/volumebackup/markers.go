@@ -8,9 +8,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
-// formatWithMarkers is the cluster format that the markers in a step require.
-const formatWithMarkers = 4
-
 // markers holds what a step needs to coordinate with the other clusters of its repository.
 type markers struct {
 	// Reader identifies the job of a verification or a restore. Without it, the step leaves no marker.
@@ -21,11 +18,10 @@ type markers struct {
 }
 
 func (r *runner) markersFor(kind stepKind) (m markers) {
-	switch {
-	case r.Format() < formatWithMarkers:
-	case kind == stepVerify, kind == stepRestore:
+	switch kind {
+	case stepVerify, stepRestore:
 		m.Reader = repo.Reader{Cluster: r.Self().Cluster, Job: r.id}
-	case kind == stepRemove:
+	case stepRemove:
 		s, _ := r.state() // problems reports the error
 		for _, j := range s.Jobs {
 			if j.State.Finished() {

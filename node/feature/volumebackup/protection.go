@@ -20,8 +20,6 @@ import (
 // not count until the leader has read the catalog again (SAFETY §10.17).
 
 const (
-	// formatWithProtection is the cluster format that series.Protection requires.
-	formatWithProtection = 4
 	// reviewPause is the time between two attempts to read the catalog of an unavailable repository.
 	reviewPause = 30 * time.Second
 	// maxEarlier bounds series.Earlier, apart from the volume whose backup was restored last.
@@ -59,7 +57,7 @@ func (s *state) protectionOf(x *series) (good, verified string) {
 			verified = p.Verified
 		}
 	case !slices.ContainsFunc(s.Damaged, func(d knownDamage) bool { return x.mayHave(d.Repository, d.Backup) }):
-		good = x.Base.Backup // an older cluster format knows no more than that
+		good = x.Base.Backup // release 0.3.0 has recorded no more than that
 	}
 	for _, j := range s.Jobs {
 		if j.Repository == x.Repository && slices.Contains(j.Remove, good) {
@@ -180,12 +178,9 @@ func (s *state) endRemoval(j *job, complete bool) {
 // protectionChange returns the change that records what the job has shown about the backups of its volume,
 // except for a new backup and for damage. The change precedes state.finish.
 func (r *runner) protectionChange(cause error) func(*state, *job) {
-	format, incarnation, exists := r.Format(), r.Life(), r.Storage().Volumes[r.current.Subject] != nil
+	incarnation, exists := r.Life(), r.Storage().Volumes[r.current.Subject] != nil
 	target := r.Storage().Volumes[r.current.Target]
 	return func(s *state, j *job) {
-		if format < formatWithProtection {
-			return
-		}
 		if j.Replace != nil && target != nil && target.Identity.UUID == j.Replace.Identity.UUID {
 			s.inherit(j, incarnation)
 		}
@@ -209,7 +204,7 @@ func (r *runner) protectionChange(cause error) func(*state, *job) {
 }
 
 // protect prepares the series of a job for recordGood and recordVerified. The older backups of a series
-// from an older cluster format are unknown, so that series needs a review.
+// from release 0.3.0 are unknown, so that series needs a review.
 func (s *state) protect(j *job, incarnation uint64) {
 	if x := s.seriesOf(j); x.Protection == nil {
 		x.Protection = &protection{ReviewGood: true, Incarnation: incarnation}
@@ -254,7 +249,7 @@ func (p *protection) review(now time.Time, catalogs ...repo.Catalog) (good repo.
 	return good
 }
 
-// outdated reports whether the protection of the series is from an older cluster format or incarnation.
+// outdated reports whether the protection of the series is from release 0.3.0 or an older incarnation.
 func (x *series) outdated(incarnation uint64) bool {
 	if x.Protection == nil {
 		return !x.Time.IsZero()
@@ -269,9 +264,6 @@ type reviewer struct {
 }
 
 func (r reviewer) run(ctx context.Context) {
-	if r.Format() < formatWithProtection {
-		return
-	}
 	if err := r.suspectOutdated(ctx); err != nil {
 		return // the next round repeats it
 	}

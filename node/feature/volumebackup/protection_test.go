@@ -53,9 +53,9 @@ func TestOnlyRestorableBackupsCount(t *testing.T) {
 	expect("if that removal has deleted nothing", fourth, first)
 
 	x.Protection = nil
-	expect("with damage in an older cluster format", "", "")
+	expect("with damage in a series of release 0.3.0", "", "")
 	s.clearDamage("r", second)
-	expect("in an older cluster format", fourth, "")
+	expect("in a series of release 0.3.0", fourth, "")
 }
 
 func TestReviewFindsTheNewestData(t *testing.T) {

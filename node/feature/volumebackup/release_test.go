@@ -11,13 +11,12 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// These types are the messages of pathStep in release 0.3.0 (commit e02b1ab4), and must never change. That
-// release rejects unknown fields in a request, and ignores them in a response.
+// These types are the messages of pathStep in release 0.4.0, without the fields that
+// TestNewFieldsOfAStepAreKnown lists. They must never change.
 type (
 	releasedPoll struct {
 		Job     string        `json:"job,omitempty"`
@@ -168,7 +167,8 @@ func TestStepKeepsTheFieldsOfTheRelease(t *testing.T) {
 	checkRoundTrip[releasedStatus, stepStatus](t)
 }
 
-// Before you add a field to this list, make sure that the leader leaves it empty before cluster format 4.
+// Before you add a field to this list, make sure that the leader leaves it empty while a node may run
+// release 0.4.0.
 func TestNewFieldsOfAStepAreKnown(t *testing.T) {
 	want := []string{
 		"/start/ended_jobs", "/start/manifest/group", "/start/manifest/sequence", "/start/manifest/volume/identity",
@@ -181,7 +181,7 @@ func TestNewFieldsOfAStepAreKnown(t *testing.T) {
 		return released[path] || !released[path[:strings.LastIndex(path, "/")]]
 	})
 	if !slices.Equal(got, want) {
-		t.Errorf("the fields that release 0.3.0 rejects are %v, want %v", got, want)
+		t.Errorf("the further fields are %v, want %v", got, want)
 	}
 }
 
@@ -190,39 +190,21 @@ type namedLeader struct{ localnode.Host }
 
 func (namedLeader) Self() localnode.Self { return localnode.Self{Node: "n1", Cluster: "c"} }
 
-func setFormat(t *testing.T, cluster *machines.Cluster, format uint32) {
-	t.Helper()
-	cluster.Read(func(v machines.View) {
-		s := v.Settings.State()
-		s.Format = format
-		text, err := json.Marshal(s)
-		must(t, err)
-		install, err := v.Settings.Restore(v.Settings.Version(), bytes.NewReader(text))
-		must(t, err)
-		install()
-	})
-}
-
-func TestReleaseAcceptsTheStepsOfItsFormat(t *testing.T) {
+func TestStepsDescribeTheVolumeAndCarryMarkers(t *testing.T) {
 	v := &storage.Volume{Name: "db", Owner: "tenant", WriteThrough: true}
 	v.Config.UUID = "v"
 	snapshot := &storage.Snapshot{ID: 1, Group: []string{"v", "w"}}
 	ended := jobOf(api.TaskBackupRestore, "r", "v")
 	ended.State = api.TaskStopped
-	for format, accepted := range map[uint32]bool{3: true, 4: false} {
-		r := &runner{Backups: backupsWith(t, map[string]*storage.Volume{}, ended), id: "job", current: *jobOf(api.TaskBackup, "r", "v")}
-		r.Host = namedLeader{r.Host}
-		setFormat(t, r.Cluster(), format)
-		write := r.writeStep(v, snapshot, true)
-		for _, s := range []step{write, {Kind: stepVerify}, {Kind: stepRestore}, {Kind: stepRemove}} {
-			s.markers = r.markersFor(s.Kind)
-			if _, err := convert[releasedPoll](stepPoll{Start: &s}); (err == nil) != accepted {
-				t.Errorf("format %d, step %s: got %v", format, s.Kind, err)
-			}
-		}
-		if m := write.Manifest; !accepted && (m.Group == nil || m.Sequence == 0 || m.Volume.Identity.UUID != "v" ||
-			m.Volume.AllSettings().Owner != "tenant") {
-			t.Errorf("format %d: the manifest is only %+v", format, m)
+	r := &runner{Backups: backupsWith(t, map[string]*storage.Volume{}, ended), id: "job", current: *jobOf(api.TaskBackup, "r", "v")}
+	r.Host = namedLeader{r.Host}
+	if m := r.writeStep(v, snapshot, true).Manifest; m.Group == nil || m.Sequence == 0 || m.Volume.Identity.UUID != "v" ||
+		m.Volume.AllSettings().Owner != "tenant" {
+		t.Errorf("the manifest is only %+v", m)
+	}
+	for _, kind := range []stepKind{stepVerify, stepRestore, stepRemove} {
+		if reflect.ValueOf(r.markersFor(kind)).IsZero() {
+			t.Errorf("the step %s has no markers", kind)
 		}
 	}
 }

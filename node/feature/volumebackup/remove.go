@@ -44,9 +44,7 @@ func (b *Backups) remove(ctx context.Context, _ api.Principal, req api.OfBackup[
 	if q.Dependents {
 		j.Scope = scopeDependents
 	}
-	if b.Format() >= formatWithAbandoned {
-		j.Incarnation = new(b.Life())
-	}
+	j.Incarnation = new(b.Life())
 	warning, err := b.checkOwner(ctx, j.Repository, e, q)
 	if err != nil {
 		return api.BackupJob{}, err
@@ -110,7 +108,7 @@ func (r *runner) runRemove(ctx context.Context) (out outcome, err error) {
 	if err == nil || ctx.Err() != nil || corejob.IsRefusal(err) || errors.Is(err, corejob.ErrEnded) {
 		return out, err
 	}
-	repeatedLater := scope == scopeExpired || scope == scopeAbandoned && r.Format() >= formatWithAbandoned
+	repeatedLater := scope == scopeExpired || scope == scopeAbandoned
 	if repeatedLater && keepsFailing(r.run.Status(), r.Clock.Wall()) {
 		e := httpapi.Error(err)
 		return out, failure(e.Next, "%s", e.Message)

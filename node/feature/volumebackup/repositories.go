@@ -150,9 +150,6 @@ func (b *Backups) addRepository(ctx context.Context, _ api.Principal, q api.Repo
 	if err != nil {
 		return api.Repository{}, api.Errorf(api.CodeUsage, addHelp, "add a backup repository: %v", err)
 	}
-	if err := b.checkS3Settings(q); err != nil {
-		return api.Repository{}, err
-	}
 	old, _ := b.repository(r.Name) // takeOver reports the error
 	if q.Replace {
 		if err := b.takeOver(ctx, r, q.Passphrase); err != nil {

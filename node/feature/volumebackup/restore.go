@@ -37,7 +37,7 @@ func (b *Backups) restore(ctx context.Context, who api.Principal, req api.OfBack
 	}
 	doc, err := b.startRestore(ctx, who, j, q, e.Volume)
 	if v := b.Storage().VolumeByName(q.Volume); err != nil && httpapi.Error(err).Code == api.CodeExists && v != nil &&
-		isBackupOf(b.Storage(), e.Volume, v) && b.Format() >= storage.FormatWithReplace {
+		isBackupOf(b.Storage(), e.Volume, v) {
 		return doc, api.Errorf(api.CodeExists, "choose another name, or run "+
 			advice.Run("backup restore %s %s %s --in-place", j.Repository, j.Backup, v.Name), "%s", httpapi.Error(err).Message)
 	}
@@ -61,7 +61,7 @@ func (b *Backups) refuseTenantName(j *job, owners ...string) error {
 
 // admitRestore returns an error if the job j cannot restore the backup e.
 func (b *Backups) admitRestore(j *job, e *repo.Entry, skipDamaged bool) error {
-	if err := b.admitDamage(j, e, skipDamaged); err != nil {
+	if err := admitDamage(j, e, skipDamaged); err != nil {
 		return err
 	}
 	s, err := b.state()

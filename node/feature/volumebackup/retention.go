@@ -15,10 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
 
-// FormatWithRetention is the cluster format that sequence numbers, the daily, weekly and monthly rules of
-// a Policy and series.Waiting require. Before it, a node may write a backup without a sequence number.
-const FormatWithRetention = 4
-
 // expiry summarizes the backups of a volume that a policy no longer keeps.
 type expiry struct {
 	Policy Policy `json:"policy"`
@@ -194,12 +190,10 @@ func (r *runner) atGate(ids []string) (out outcome, wait bool, err error) {
 
 // recordWaiting returns the change that replaces what the job's schedule has waiting at the gate.
 func (r *runner) recordWaiting(due ...expiry) func(*state) {
-	j, format := r.current, r.Format()
+	j := r.current
 	return func(s *state) {
-		if format >= FormatWithRetention {
-			x := s.seriesOf(&j)
-			x.Waiting = slices.DeleteFunc(x.Waiting, func(e expiry) bool { return e.Policy.Schedule == j.Policy.Schedule })
-			x.Waiting = append(x.Waiting, due...)
-		}
+		x := s.seriesOf(&j)
+		x.Waiting = slices.DeleteFunc(x.Waiting, func(e expiry) bool { return e.Policy.Schedule == j.Policy.Schedule })
+		x.Waiting = append(x.Waiting, due...)
 	}
 }

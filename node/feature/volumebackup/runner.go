@@ -190,19 +190,17 @@ func (r *runner) Finish(ctx context.Context, cause error) error {
 		}
 		cause = recorded
 	}
-	last, format := r.run.Status().Progress, r.Format()
+	last := r.run.Status().Progress
 	protect := r.protectionChange(cause)
 	err := r.commit(ctx, func(s *state, j *job) {
 		fillProgress(&j.BackupJob, last)
 		protect(s, j)
-		if format >= formatWithAbandoned && !r.removal.complete {
+		if !r.removal.complete {
 			s.trackSelected(j)
 		}
 		s.finish(j, r.Clock.Wall().UTC(), r.result, cause)
-		if format >= formatWithAbandoned {
-			s.trackAbandoned(j)
-			s.trackInterrupted(j, r.removal.interrupted)
-		}
+		s.trackAbandoned(j)
+		s.trackInterrupted(j, r.removal.interrupted)
 	})
 	if err == nil {
 		j := r.current.BackupJob

@@ -10,7 +10,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
@@ -25,15 +24,14 @@ const (
 
 // admitDamage refuses a backup whose own manifest is unreadable. Other known damage is no reason to
 // refuse, because the restore may not need the damaged object.
-func (b *Backups) admitDamage(j *job, e *repo.Entry, skipDamaged bool) error {
+func admitDamage(j *job, e *repo.Entry, skipDamaged bool) error {
 	if e.Damage != nil && e.Volume.Size == 0 {
 		return damaged(j.Repository, e.Damage)
 	}
-	if !skipDamaged {
-		return nil
+	if skipDamaged {
+		j.Pass = passSkip
 	}
-	j.Pass = passSkip
-	return localnode.RequireFormat(b.Format(), storage.FormatWithReplace, "restores that skip damage")
+	return nil
 }
 
 // fillTarget writes the job's backup to its volume. Afterward, r.current.Loss lists what could not be read.

@@ -53,10 +53,6 @@ func (x *execution) useSaves(ctx context.Context, r *repo.Repository) (err error
 
 // saveStep runs a step for saved clusters on one of the repository's nodes after another, until it succeeds.
 func (b *Backups) saveStep(ctx context.Context, r *repository, kind stepKind, in saveData) (saveData, error) {
-	if format := b.Format(); format < formatWithSaves {
-		return saveData{}, failure("clusteradm upgrade run",
-			"saved clusters in a repository need cluster format %d, but the active format is %d", formatWithSaves, format)
-	}
 	nodes, firstErr := b.onlineNodes(ctx, r)
 	for _, node := range nodes {
 		result, err := b.runStep(ctx, node, "", r, step{Kind: kind, SaveData: in}, nil)

@@ -25,8 +25,6 @@ const (
 	maxAbandoned = 4
 	// maxSelected bounds series.Selected.
 	maxSelected = 256
-	// formatWithAbandoned is the cluster format that series.Abandoned and series.Selected require.
-	formatWithAbandoned = 4
 	// commitTime limits one change of the cluster state.
 	commitTime = 30 * time.Second
 )
@@ -64,7 +62,7 @@ type job struct {
 	// Target is the UUID of the volume that a restore fills. Filled is set once all data is written.
 	Target string `json:"target,omitempty"`
 	Filled bool   `json:"filled,omitempty"`
-	// Replace is the command that ends a restore in place, or nil. Since storage.FormatWithReplace.
+	// Replace is the command that ends a restore in place, or nil.
 	Replace *storage.VolumeReplace `json:"replace,omitempty"`
 	// Pass is set for a restore that continues past damage.
 	Pass salvagePass `json:"pass,omitempty"`
@@ -72,7 +70,8 @@ type job struct {
 	// Scope selects the backups to remove, and Remove lists them once the removal has begun.
 	Scope  removalScope `json:"scope,omitempty"`
 	Remove []string     `json:"remove,omitempty"`
-	// Incarnation is that of the cluster in which a user has requested a removal. Since formatWithAbandoned.
+	// Incarnation is that of the cluster in which a user has requested a removal. It is nil in a job
+	// of release 0.3.0.
 	Incarnation *uint64 `json:"incarnation,omitempty"`
 }
 
@@ -104,10 +103,10 @@ type series struct {
 	Base base `json:"base,omitzero"`
 	// Tracking shows whether the next backup may still build on Base.
 	Tracking tracking `json:"tracking,omitzero"`
-	// Protection is nil before formatWithProtection.
+	// Protection is nil in a series of release 0.3.0, until its first review.
 	Protection *protection `json:"protection,omitempty"`
 	// Earlier lists the UUIDs of the volumes that had the identity of Volume before a restore in place, oldest
-	// first. Their backups count for Protection, but no retention removes them. Since formatWithProtection.
+	// first. Their backups count for Protection, but no retention removes them.
 	Earlier []string `json:"earlier,omitempty"`
 	// Time and Stored describe the newest successful backup.
 	Time   time.Time `json:"time,omitzero"`

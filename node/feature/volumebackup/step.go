@@ -56,7 +56,7 @@ type step struct {
 	MaxChain int           `json:"max_chain,omitempty"`
 
 	markers
-	// Salvage lets a restore continue past damage. It needs cluster format 4.
+	// Salvage lets a restore continue past damage.
 	Salvage *repo.Salvage `json:"salvage,omitempty"`
 
 	SaveData saveData `json:"save_data,omitzero"`

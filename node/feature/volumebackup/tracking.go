@@ -19,8 +19,6 @@ import (
 // replicas have tracked every change since. This file decides when that is in doubt (SAFETY §10.16).
 
 const (
-	// formatWithTracking is the cluster format that job.Tracking and series.Tracking require.
-	formatWithTracking = 4
 	// reportTime limits the wait for the reports of the replicas. It outlasts the eviction of a node.
 	reportTime = time.Minute
 	// reportPoll is how often those reports are checked.
@@ -164,7 +162,7 @@ func (s *state) noteDoubts(p *status.View, store bool) (found bool) {
 // recordDoubts is the leader task that commits new doubts.
 func (b *Backups) recordDoubts(ctx context.Context) {
 	s, _ := b.state() // problems reports the error
-	if len(s.Series) == 0 || b.Format() < formatWithTracking {
+	if len(s.Series) == 0 {
 		return
 	}
 	p := b.View(ctx)

@@ -169,7 +169,7 @@ func (b *Backups) wrap(ctx context.Context, r *repository, nodes keyNodes, names
 // wrapNew wraps the secrets of a repository that is being added or replaced, so that the Raft log
 // never has them without the wrapping.
 func (b *Backups) wrapNew(ctx context.Context, r *repository) error {
-	if !r.hasSecrets() || b.Format() < formatWithWrapping {
+	if !r.hasSecrets() {
 		return nil
 	}
 	nodes := b.keyNodes()
@@ -217,7 +217,7 @@ func (b *Backups) followKeyCommands(ctx context.Context) {
 	var lastFailure string
 	for settled := false; b.Clock.Sleep(ctx, time.Second) == nil; {
 		all := slices.DeleteFunc(b.repositories(), func(r *repository) bool { return !r.hasSecrets() })
-		if len(all) == 0 || b.Format() < formatWithWrapping {
+		if len(all) == 0 || !b.CaughtUp() {
 			continue
 		}
 		settled = b.checkOwnSecret(ctx, all, settled)

@@ -42,11 +42,8 @@ func awaitOlderData(ctx context.Context, in nashost.Instance, generation string)
 			continue
 		}
 		seen = now
-		switch {
-		case !strings.HasPrefix(c.Generation, volume+"."): // an edit has named the volume of the next start
-		case !c.WholeTree: // before cluster format 4, even a promotion that loses nothing begins a generation
-			generation = c.Generation
-		case c.Generation != generation:
+		// With another volume, an edit has named the volume of the next start.
+		if strings.HasPrefix(c.Generation, volume+".") && c.Generation != generation {
 			return true
 		}
 	}

@@ -12,20 +12,17 @@ import (
 func TestOnlyOlderDataStopsTheServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in, stopped := nashost.Instance(t.TempDir()), make(chan bool, 1)
-		go func() { stopped <- awaitOlderData(t.Context(), in, "a.0.0") }()
+		go func() { stopped <- awaitOlderData(t.Context(), in, "a.0.3") }()
 		for _, step := range []struct {
 			what, generation string
-			format4, stops   bool
+			stops            bool
 		}{
-			{"a promotion in an earlier format", "a.0.3", false, false},
-			{"the upgrade", "a.0.3", true, false},
-			{"an edit of the volume", "b.0.0", true, false},
-			{"the reversal of that edit", "a.0.3", true, false},
-			{"a promotion that has lost writes", "a.0.7", true, true},
+			{"a change of the shares", "a.0.3", false},
+			{"an edit of the volume", "b.0.0", false},
+			{"the reversal of that edit", "a.0.3", false},
+			{"a promotion that has lost writes", "a.0.7", true},
 		} {
-			c := nasconf.Config{Generation: step.generation}
-			c.WholeTree = step.format4
-			must(t, in.Write(nashost.ConfigFile, c))
+			must(t, in.Write(nashost.ConfigFile, nasconf.Config{Generation: step.generation}))
 			time.Sleep(2 * pollInterval)
 			synctest.Wait()
 			if got := len(stopped) > 0 && <-stopped; got != step.stops {

@@ -71,20 +71,19 @@ func TestWhoIsReadOnlyAfterARestore(t *testing.T) {
 	type last = nashost.LastServer
 	for name, c := range map[string]struct {
 		volume served
-		last   *last
+		last   last
 		want   string
 	}{
-		"failover":                    {same, &last{Generation: "new"}, "nobody"},
-		"failover with a restriction": {restricted, &last{Generation: "new"}, "[192.0.2.2]"},
-		"rollback without clients":    {old, &last{Generation: "old", Complete: true}, "nobody"},
-		"rollback with a client":      {old, &last{Generation: "old", Complete: true, Clients: one}, "[192.0.2.1]"},
-		"snapshot of release 0.3.0":   {served{}, &last{Generation: "old", Complete: true, Clients: one}, "[192.0.2.1]"},
-		"promotion after a crash":     {old, &last{Generation: "old"}, "all"},
-		"return to the first volume":  {restricted, &last{Generation: "clone", Complete: true, Clients: one}, "[192.0.2.1 192.0.2.2]"},
-		"recovered site":              {old, &last{}, "all"},
-		"backup at a new address":     {served{Address: other, Generation: "old", SMB: true}, &last{}, "nobody"},
-		"upgrade":                     {served{}, &last{}, "nobody"},
-		"old cluster format":          {old, nil, "nobody"},
+		"failover":                    {same, last{Generation: "new"}, "nobody"},
+		"failover with a restriction": {restricted, last{Generation: "new"}, "[192.0.2.2]"},
+		"rollback without clients":    {old, last{Generation: "old", Complete: true}, "nobody"},
+		"rollback with a client":      {old, last{Generation: "old", Complete: true, Clients: one}, "[192.0.2.1]"},
+		"snapshot of release 0.3.0":   {served{}, last{Generation: "old", Complete: true, Clients: one}, "[192.0.2.1]"},
+		"promotion after a crash":     {old, last{Generation: "old"}, "all"},
+		"return to the first volume":  {restricted, last{Generation: "clone", Complete: true, Clients: one}, "[192.0.2.1 192.0.2.2]"},
+		"recovered site":              {old, last{}, "all"},
+		"backup at a new address":     {served{Address: other, Generation: "old", SMB: true}, last{}, "nobody"},
+		"upgrade":                     {served{}, last{}, "nobody"},
 	} {
 		got := "nobody"
 		if r := c.volume.next(own, "new", c.last).ReadOnly; r != nil && r.All {

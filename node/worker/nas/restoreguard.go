@@ -35,15 +35,14 @@ type served struct {
 }
 
 // next returns the record of a server that starts on a volume with the record v. last describes the
-// previous server at the address, and is nil before the cluster format that records it.
-func (v served) next(address netip.Addr, generation string, last *nashost.LastServer) served {
+// previous server at the address.
+func (v served) next(address netip.Addr, generation string, last nashost.LastServer) served {
 	out := served{Address: address, Generation: generation}
 	if v.Address == address && v.Generation == generation {
 		out = v
 	}
 	token := strings.ToLower(rand.Text()[:12])
 	switch {
-	case last == nil: // without that format, nobody could lift a restriction
 	case last.Generation == generation:
 		out.Clients = union(out.Clients, last.Clients)
 	case last.Generation == "": // the cluster is new, but the volume and the address may be those of a lost one
@@ -85,7 +84,7 @@ type restoreGuard struct {
 
 // start restricts the clients that may have files of other data open.
 func (g *restoreGuard) start(s *server) error {
-	var last *nashost.LastServer
+	var last nashost.LastServer
 	if err := nashost.Inside.Read(nashost.LastServerFile, &last); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("read the clients of the previous server: %w", err)
 	}

@@ -25,12 +25,6 @@ func (d databases) Get(name, resource string) service.Database {
 
 // Record implements resource.Databases.
 func (d databases) Record(ctx context.Context, name, resource string, facts service.DatabaseFacts) error {
-	d.w.mu.Lock()
-	format := d.w.state.Format
-	d.w.mu.Unlock()
-	if format < service.FormatWithDatabases {
-		return nil
-	}
 	_, err := d.srv.Request(ctx, ipc.ServiceDatabase, service.RecordDatabase{Name: name, Resource: resource, Facts: facts})
 	return err
 }

@@ -24,11 +24,7 @@ const (
 
 // passLastServer tells a file server that is about to start what the cluster has recorded about its address.
 func (f *fileServers) passLastServer(in nashost.Instance) error {
-	state := f.w.latest()
-	if state.Format < ipc.FormatWithLastServers {
-		return nil
-	}
-	return in.Write(nashost.LastServerFile, state.LastServers[in.Name()])
+	return in.Write(nashost.LastServerFile, f.w.latest().LastServers[in.Name()])
 }
 
 // recordServers keeps the cluster's records of this node's file servers up to date, until ctx is done.
@@ -56,8 +52,7 @@ func (f *fileServers) recordServer(ctx context.Context, in nashost.Instance) boo
 	if _, known := state.LastServers[body.Address]; !known && errors.Is(err, os.ErrNotExist) {
 		body.Server, err = describeOldServer(in)
 	}
-	if errors.Is(err, os.ErrNotExist) || state.Format < ipc.FormatWithLastServers ||
-		reflect.DeepEqual(body.Server, state.LastServers[body.Address]) {
+	if errors.Is(err, os.ErrNotExist) || reflect.DeepEqual(body.Server, state.LastServers[body.Address]) {
 		return true
 	}
 	if err == nil {
