@@ -11,4 +11,7 @@ const (
 	// ProblemBackupKeyExposed means that nodes use storage.key_command, but the disk of a node may
 	// still reveal the keys of a repository without that secret.
 	ProblemBackupKeyExposed ProblemCode = "backup.key-exposed"
+	// ProblemBackupSavesOff means that scheduled backups do not store the cluster's configuration in an
+	// encrypted repository, because the cluster was migrated and the upgrade is not completed. It is advice.
+	ProblemBackupSavesOff ProblemCode = "backup.saves-off"
 )

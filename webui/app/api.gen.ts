@@ -2543,6 +2543,7 @@ export type ProblemCode =
   | "cluster.key-not-saved"
   | "backup.locked"
   | "backup.key-exposed"
+  | "backup.saves-off"
   | "node.drained"
   | "node.no-cluster"
   | "node.refused"

@@ -54,7 +54,7 @@ func describeFiles(out *api.Share, st *service.State, s nasconf.Share, server na
 	restricted := len(s.Allow) > 0 && len(s.NFS) > 0
 	switch {
 	case !st.Sharing.WholeTree && restricted:
-		out.Notices = []string{topOnly + " until you have upgraded every node and run " + advice.Run("upgrade run")}
+		out.Notices = []string{topOnly + " until you run " + advice.Run("upgrade run")}
 	case !st.Sharing.WholeTree, server.Version < st.Sharing.Version:
 	case server.Files != nil:
 		out.Pending, out.Notices = server.Files.Pending[s.Name], server.Files.Notices[s.Name]

@@ -115,6 +115,9 @@ func (f *shares) problems(p status.View) (out []api.Problem) {
 		return nil // there is no quorum, which is reported separately
 	}
 	st := f.state()
+	if f.conversionWaits(st) {
+		out = adviseConversion(st)
+	}
 	for _, x := range st.List() {
 		if x.IsNAS() && runs(x) {
 			r, _ := lease.FeatureReport[nodeReport](p.Leases[x.Owner.Node], reportName) // a node without findings sends none

@@ -95,7 +95,7 @@ func exclusively[Q, R any](f *shares, h func(context.Context, api.Principal, Q, 
 	}
 }
 
-// validate returns an error unless a change is valid, and all nodes and file servers would apply it.
+// validate returns an error unless a change is valid, and all file servers would apply it.
 func (f *shares) validate(st *service.State, c service.ShareChange) error {
 	if _, err := st.Sharing.With(&c); err != nil {
 		noun := "share"
@@ -106,7 +106,7 @@ func (f *shares) validate(st *service.State, c service.ShareChange) error {
 		}
 		return api.Errorf(api.CodeUsage, advice.Run("%s create --help", noun), "%v", err)
 	}
-	return f.checkFormat(st, c)
+	return f.checkSupported(st, c)
 }
 
 // commit validates and commits a change that was derived from st.
@@ -114,7 +114,7 @@ func (f *shares) commit(ctx context.Context, st *service.State, c service.ShareC
 	if err := f.validate(st, c); err != nil {
 		return err
 	}
-	c.Version, c.WholeTree = st.Sharing.Version, f.Format() >= service.FormatWithShareAccess
+	c.Version, c.WholeTree = st.Sharing.Version, !f.conversionWaits(st)
 	res, err := f.Apply(ctx, c)
 	if err != nil {
 		return err

@@ -9,15 +9,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	corejob "github.com/blockhouse-san/blockhouse/node/core/job"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumebackup/repo"
 )
-
-// formatWithSaves is the cluster format in which every node knows the steps for saved clusters.
-const formatWithSaves = 4
 
 const (
 	stepWriteSave   stepKind = "write-save"   // store a saved cluster
@@ -94,10 +92,18 @@ func (b *Backups) WhyNoSaves(repository string) string {
 	if r, err := b.repository(repository); err == nil && !r.Encrypted {
 		return "repository " + repository + " is not encrypted"
 	}
-	if b.Format() < formatWithSaves {
-		return fmt.Sprintf("the cluster format is below %d", formatWithSaves)
+	if b.AwaitsUpgrade() {
+		return "the cluster was migrated, and waits for " + advice.Run("upgrade run")
 	}
 	return ""
+}
+
+// adviseSaves returns the advice about an encrypted repository while the cluster waits for "upgrade run".
+func (r *repository) adviseSaves() api.Problem {
+	return api.Problem{Severity: api.HealthOK, Code: api.ProblemBackupSavesOff, Kind: "backup", Name: r.Name,
+		What:   "scheduled backups do not store the cluster's configuration in repository " + r.Name,
+		Cause:  "a save reveals the cluster's secrets to everyone who can open the repository, so the migration has not turned saves on",
+		Action: "check who has the repository's passphrase, and then complete the upgrade", Command: advice.Run("upgrade run")}
 }
 
 // StoreSave stores the saved cluster of a schedule's run in a repository, and then removes the saves that

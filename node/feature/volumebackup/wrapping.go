@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -211,13 +212,23 @@ func (b *Backups) rewrap(ctx context.Context, r *repository, nodes keyNodes) err
 	return nil
 }
 
+// repositoriesToWrap returns the repositories whose secrets follow the nodes' key commands. After a migration,
+// secrets that are not wrapped stay so until "upgrade run", because wrapping makes them depend on a key command.
+func (b *Backups) repositoriesToWrap() []*repository {
+	if !b.CaughtUp() { // the local state may be from before the migration
+		return nil
+	}
+	waits := b.AwaitsUpgrade()
+	return slices.DeleteFunc(b.repositories(), func(r *repository) bool { return !r.hasSecrets() || waits && len(r.SecretIDs) == 0 })
+}
+
 // followKeyCommands runs on every node. It keeps the node's report current, and on the leader it wraps the
 // secrets of the repositories accordingly. It is not a leader task, because a key server may be slow.
 func (b *Backups) followKeyCommands(ctx context.Context) {
 	var lastFailure string
 	for settled := false; b.Clock.Sleep(ctx, time.Second) == nil; {
-		all := slices.DeleteFunc(b.repositories(), func(r *repository) bool { return !r.hasSecrets() })
-		if len(all) == 0 || !b.CaughtUp() {
+		all := b.repositoriesToWrap()
+		if len(all) == 0 {
 			continue
 		}
 		settled = b.checkOwnSecret(ctx, all, settled)
@@ -275,19 +286,29 @@ func (b *Backups) keyProblems(p status.View) (out []api.Problem) {
 	if p.Stale || p.Leases == nil {
 		return nil
 	}
-	nodes := keyNodesIn(p.Members, p.Leases)
+	nodes, waits := keyNodesIn(p.Members, p.Leases), b.AwaitsUpgrade()
 	for _, r := range b.repositories() {
-		out = append(out, r.keyProblems(nodes)...)
+		out = append(out, r.keyProblems(nodes, waits)...)
+		if waits && r.Encrypted {
+			out = append(out, r.adviseSaves())
+		}
 	}
 	return out
 }
 
-func (r *repository) keyProblems(nodes keyNodes) (out []api.Problem) {
+// keyProblems returns the problems of the repository's secrets. waits is the result of AwaitsUpgrade.
+func (r *repository) keyProblems(nodes keyNodes, waits bool) (out []api.Problem) {
 	exposed := api.Problem{Severity: api.HealthOK, Code: api.ProblemBackupKeyExposed, Kind: "backup", Name: r.Name,
 		What: "the disk of a node may reveal the keys of repository " + r.Name + " without the secret of storage.key_command"}
 	if len(r.SecretIDs) == 0 {
 		for _, name := range nodes.candidates() {
-			if n := nodes[name]; n.Error != "" && r.hasSecrets() {
+			switch n := nodes[name]; {
+			case !r.hasSecrets():
+			case waits && n.Command:
+				exposed.Cause = "the migration has not made the keys depend on the key command of " + name
+				exposed.Action, exposed.Command = "complete the upgrade", advice.Run("upgrade run")
+				return []api.Problem{exposed}
+			case n.Error != "":
 				exposed.Cause, exposed.Action = name+": "+n.Error, checkKeyCommand(name)
 				exposed.Command = "clusteradm node list"
 				return []api.Problem{exposed}

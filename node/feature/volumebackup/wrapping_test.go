@@ -12,7 +12,7 @@ func TestMigrationNamesTheOnlyNodeThatCanUnlock(t *testing.T) {
 	var r repository
 	for only, ids := range map[bool]map[string]string{true: {"n1": "a"}, false: {"n1": "a", "n2": "a"}} {
 		r.SecretIDs = ids
-		if got := r.keyProblems(nodes); len(got) != 1 || strings.Contains(got[0].Action, "only n1") != only {
+		if got := r.keyProblems(nodes, false); len(got) != 1 || strings.Contains(got[0].Action, "only n1") != only {
 			t.Errorf("%v: got %+v", ids, got)
 		}
 	}

@@ -13,10 +13,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// This file keeps the settings of cluster format 4 from the nodes and file servers of release 0.3.0.
+// This file keeps the newer settings from the file servers of release 0.3.0, and converts the shares of that release.
 
-// checkFormat returns an error if a node or a running file server would ignore or refuse a change.
-func (f *shares) checkFormat(st *service.State, c service.ShareChange) error {
+// conversionWaits reports whether the shares keep the permissions of release 0.3.0 until "upgrade run".
+func (f *shares) conversionWaits(st *service.State) bool {
+	return !st.Sharing.WholeTree && len(st.Sharing.Shares) > 0 && f.AwaitsUpgrade()
+}
+
+// checkSupported returns an error if a file server would ignore or refuse a change.
+func (f *shares) checkSupported(st *service.State, c service.ShareChange) error {
 	// A change that adds nothing new must not depend on the reply of a node, because it may revoke access.
 	c.Users, c.Groups = maps.Clone(c.Users), maps.Clone(c.Groups)
 	maps.DeleteFunc(c.Users, func(name string, u *nasconf.User) bool { return u != nil && u.UID == st.Sharing.Users[name].UID })
@@ -32,12 +37,12 @@ func (f *shares) checkFormat(st *service.State, c service.ShareChange) error {
 	return nil
 }
 
-// requireCurrentServers returns an error below cluster format 4, or if the file server of a service
-// was started by release 0.3.0. If name is empty, it checks all services.
+// requireCurrentServers returns an error while the conversion waits, or if the file server of a
+// service was started by release 0.3.0. If name is empty, it checks all services.
 func (f *shares) requireCurrentServers(st *service.State, name, feature string) error {
-	if f.Format() < service.FormatWithShareAccess {
-		return api.Errorf(api.CodeRefused, "upgrade every node, then run clusteradm upgrade run",
-			"%s needs cluster format %d", feature, service.FormatWithShareAccess)
+	if f.conversionWaits(st) {
+		return api.Errorf(api.CodeRefused, advice.Run("upgrade run"),
+			"%s needs the conversion of the shares from release 0.3.0, which waits until the upgrade is completed", feature)
 	}
 	return checkCurrentServers(st, f.queryServers(st), name, feature)
 }
@@ -60,10 +65,28 @@ func checkCurrentServers(st *service.State, servers statuses, name, feature stri
 // startConversion is the leader task that sets Catalog.WholeTree after an upgrade.
 func (f *shares) startConversion(ctx context.Context) {
 	st := f.state()
-	if st.Sharing.WholeTree || len(st.Sharing.Shares) == 0 || f.Format() < service.FormatWithShareAccess {
+	if st.Sharing.WholeTree || len(st.Sharing.Shares) == 0 || f.conversionWaits(st) {
 		return
 	}
 	if err := f.commitUnlessBusy(ctx, st, service.ShareChange{}); err != nil {
 		f.Log.Debug("cannot start the conversion of the shares", zap.Error(err))
 	}
+}
+
+// adviseConversion reports each share whose files the conversion will change. The entries are advice,
+// because the shares work as they did in their release.
+func adviseConversion(st *service.State) (out []api.Problem) {
+	for _, s := range nasconf.Sorted(st.Sharing.Shares) {
+		if len(s.Allow) == 0 {
+			continue
+		}
+		what := "share " + s.Name + " still has the permissions of release 0.3.0"
+		if len(s.NFS) > 0 {
+			what += ", so over NFS its allow list guards only the top directory"
+		}
+		out = append(out, api.Problem{Severity: api.HealthOK, Code: api.ProblemShareAllowNotEnforced, Kind: "share", Name: s.Name,
+			What: what, Cause: "the conversion changes the permissions of the share's files, so the migration has not started it",
+			Action: "complete the upgrade, which starts the conversion", Command: advice.Run("upgrade run")})
+	}
+	return out
 }
