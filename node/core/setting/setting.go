@@ -16,15 +16,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// Format is the cluster format that Update requires. A leader from an earlier release would not act
-// on these settings.
-const Format = 3
-
 // Key names one setting whose value is a T in JSON. Declare one Key variable for each setting.
 type Key[T any] struct {
 	// Name is the key in the cluster state. It is part of the stored format.
 	Name string
-	// Purpose names the feature in errors, for example "draining a node".
+	// Purpose names the feature that uses the setting, for example "draining a node".
 	Purpose string
 
 	// updating serializes Update. The state machine takes a second change from the same version to
