@@ -2,7 +2,7 @@
 # The maintainer scripts of the Debian package and the scriptlets of the RPM. packaging/build-package
 # makes one copy for each of them, and fills in the next two lines.
 format=@FORMAT@ # deb or rpm
-script=@SCRIPT@ # postinstall, preremove or postremove
+script=@SCRIPT@ # preinstall, postinstall, preremove or postremove
 set -e
 
 # The configuration file belongs to neither package. dpkg would otherwise stop an upgrade with a
@@ -75,15 +75,104 @@ restart_control() {
 	clusteradm disk update-units || true
 }
 
+# is_clusterd reports whether the process $1 runs the package's clusterd. An upgrade deletes the old
+# binary. A process with another root directory belongs to a container or to another installation.
+is_clusterd() {
+	case $(readlink "/proc/$1/exe") in
+	/usr/sbin/clusterd | "/usr/sbin/clusterd (deleted)") [ "/proc/$1/root" -ef / ] ;;
+	*) false ;;
+	esac
+}
+
+# live_pid prints the PID in the file $1. It fails if that process has exited or its PID was reused.
+live_pid() {
+	# There may be no file, and a worker that is exiting may remove its own at any time.
+	pid=$(sed -n 's/.*"pid": *\([0-9][0-9]*\).*/\1/p' "$1" 2>/dev/null) && is_clusterd "$pid" && echo "$pid"
+}
+
+# run_dirs prints the run_dir of each node that has a control process or a worker. In every release,
+# each of these processes keeps a lock file open in that directory. An arbiter has no such file.
+run_dirs() {
+	for pid in $(grep -lsx clusterd /proc/[0-9]*/comm | sed 's/[^0-9]//g'); do
+		if is_clusterd "$pid"; then
+			QUOTING_STYLE=literal ls -l "/proc/$pid/fd" 2>/dev/null || true
+		fi
+	done | sed -En 's,.* -> (/.*)/(clusterd|storage|locks|services)\.lock$,\1,p' | sort -u
+}
+
+# version_of prints the version of the clusterd binary $1, or nothing if the binary does not run.
+version_of() { timeout -s KILL 15 "$1" --version 2>/dev/null | sed -n 's/^clusterd version \([^ ]*\).*/\1/p'; }
+
+is_too_old() {
+	case $1 in
+	0.[0-3].*) true ;;
+	*) false ;;
+	esac
+}
+
+# query prints the response of the node in $run_dir to a clusteradm command, or nothing after an error.
+query() { timeout -s KILL 15 /usr/sbin/clusteradm --socket "$run_dir/clusterd.sock" -o json "$@" </dev/null 2>/dev/null || true; }
+
+# refuse fails the installation. $1 is the reason, and $2 is the step that keeps the cluster running.
+refuse() {
+	echo "blockhouse: cannot upgrade the running node in $run_dir: $1" >&2
+	echo "next: $2, and install this package again" >&2
+	echo "or: stop clusterd on all nodes of the cluster, and then install this package on each node" >&2
+	exit 1
+}
+
+# check_node refuses the upgrade unless the new control process can take over the node in $run_dir.
+# That needs cluster format 4 and workers of release 0.4.0 or later. If the format is unknown, the
+# upgrade is refused too, because a refusal changes nothing and a wrong guess takes the node down.
+check_node() {
+	binary=/usr/sbin/clusterd progress=
+	if control_pid=$(live_pid "$run_dir/clusterd.pid"); then
+		binary=/proc/$control_pid/exe
+		progress=$(query upgrade status) # unlike status, this command never returns the leader's response
+		if [ -z "$progress" ] && query status | grep -q '^  "health": "uninitialised"'; then
+			return 0
+		fi
+	fi
+	version=$(version_of "$binary")
+	active=$(echo "$progress" | sed -n 's/^    "in_force": \([0-9]*\).*/\1/p')
+	known=$(echo "$progress" | sed -n 's/^    "known": \([0-9]*\).*/\1/p')
+	workers= old_workers=
+	for kind in storage locks services; do
+		pid=$(live_pid "$run_dir/$kind.pid") || continue
+		workers="$workers $pid"
+		if is_too_old "$(version_of "/proc/$pid/exe")"; then
+			old_workers="${old_workers:+$old_workers, }$kind"
+		fi
+	done
+
+	if [ "${known:-0}" -ge 5 ] || [ -z "$control_pid$workers" ]; then
+		return 0 # the daemon is already new and may be waiting for its migration, or the node has just stopped
+	elif [ -z "$active" ] && ! is_too_old "$version" && [ "${version:-0.4.0}" != 0.4.0 ]; then
+		return 0 # a later version must remain replaceable when it hangs or does not start
+	elif [ -z "$control_pid" ]; then
+		refuse "its workers run without a control process, so the cluster format is unknown" \
+			"start clusterd or stop the workers (kill$workers)"
+	elif is_too_old "$version"; then
+		refuse "the node runs release $version, and a running cluster can be upgraded only from release 0.4.0" \
+			"install release 0.4.0 on all nodes, run clusteradm upgrade run and clusteradm upgrade restart-workers"
+	elif [ -z "$active" ]; then
+		refuse "clusterd does not respond, so the cluster format is unknown" "restart or stop clusterd on this node"
+	elif [ "$active" -lt 4 ] && echo "$progress" | grep -q '^  "stale": true'; then
+		# A format never decreases, so only an outdated format below 4 is in doubt.
+		refuse "the node has no quorum, so the cluster format is unknown" "restore the quorum or stop clusterd on this node"
+	elif [ "$active" -lt 4 ]; then
+		refuse "the cluster uses format $active, and a running cluster needs format 4" \
+			"with release 0.4.0 on all nodes, run clusteradm upgrade run and clusteradm upgrade restart-workers"
+	elif [ -n "$old_workers" ]; then
+		refuse "the node has workers that are older than release 0.4.0 ($old_workers)" \
+			"run clusteradm upgrade restart-workers or drain and reboot this node"
+	fi
+}
+
 # stop_workers stops the workers that have outlived the service (KillMode=process). SIGTERM drains them.
 stop_workers() {
 	for file in /run/blockhouse/*.pid; do
-		# There may be no file, and a worker that is exiting may remove its own at any time.
-		pid=$(sed -n 's/.*"pid": *\([0-9][0-9]*\).*/\1/p' "$file" 2>/dev/null) || continue
-		case "$pid/$(readlink "/proc/$pid/exe" || true)" in
-		[0-9]*//usr/sbin/clusterd | [0-9]*"//usr/sbin/clusterd (deleted)") ;; # an upgrade deletes the old binary
-		*) continue ;;                                                         # the process has exited, or its PID was reused
-		esac
+		pid=$(live_pid "$file") || continue
 		kill -TERM "$pid" || true
 		n=0
 		while [ -e "/proc/$pid/exe" ] && [ $n -lt 30 ]; do
@@ -105,7 +194,13 @@ keep_firewalld_service() {
 # dpkg passes an action and the version that was last configured. rpm passes the number of versions
 # that will remain installed. During an upgrade, both also run the old version's removal scripts,
 # which must not stop anything. rpm runs those after the new version's postinstall.
+# If preinstall fails, rpm runs nothing else. dpkg runs the new postremove and the old postinstall with
+# the action abort-upgrade, for which no release starts or stops anything.
 case $format:$script:$1:${2:-} in
+rpm:preinstall:1:) ;;
+deb:preinstall:upgrade:* | rpm:preinstall:*)
+	run_dirs | while IFS= read -r run_dir; do check_node; done
+	;;
 deb:postinstall:configure: | rpm:postinstall:1:)
 	create_account
 	create_config

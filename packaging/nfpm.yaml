@@ -66,6 +66,7 @@ contents:
   - {dst: /usr/share/doc/blockhouse, type: dir, packager: rpm}
   - {dst: /usr/lib/ocf/resource.d/blockhouse, type: dir, packager: rpm}
 scripts:
+  preinstall: scripts/preinstall
   postinstall: scripts/postinstall
   preremove: scripts/preremove
   postremove: scripts/postremove

@@ -79,20 +79,28 @@ touch calls dev/null var/lib/dpkg/status
 echo root:x:0:0::/:/bin/sh >etc/passwd
 echo root:x:0: >etc/group
 cp "$(command -v busybox)" usr/bin
-for name in sh chmod cp grep mkdir mv readlink rm sed sleep; do ln -s busybox usr/bin/$name; done
+for name in sh chmod cp grep ls mkdir mv readlink rm sed sleep sort timeout; do ln -s busybox usr/bin/$name; done
 for name in systemctl deb-systemd-{helper,invoke} getent groupadd useradd; do ln "$2/clusterd" usr/bin/$name; done`,
 		r.dir, recorder)
 	return r
 }
 
 // mountProc gives the root a /proc, in which the scripts find the workers.
-func (r *root) mountProc() {
+func (r *root) mountProc() { r.mount("proc", "/proc", "proc", syscall.MS_RDONLY) }
+
+// share makes a directory of the machine available under the same path in the root.
+func (r *root) share(dir string) { r.mount(dir, dir, "", syscall.MS_BIND) }
+
+func (r *root) mount(source, dir, kind string, flags uintptr) {
 	r.t.Helper()
-	if err := syscall.Mount("proc", r.dir+"/proc", "proc", syscall.MS_RDONLY, ""); err != nil {
+	if err := os.MkdirAll(r.dir+dir, 0o755); err != nil {
+		r.t.Fatal(err)
+	}
+	if err := syscall.Mount(source, r.dir+dir, kind, flags, ""); err != nil {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() {
-		if err := syscall.Unmount(r.dir+"/proc", syscall.MNT_DETACH); err != nil {
+		if err := syscall.Unmount(r.dir+dir, syscall.MNT_DETACH); err != nil {
 			r.t.Error(err)
 		}
 	})

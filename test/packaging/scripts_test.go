@@ -3,6 +3,7 @@ package packaging
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -24,14 +25,17 @@ func (r result) expectChanges(t *testing.T, want string) {
 }
 
 // manager has the command lines of a package manager, and the changes that each must make to units.
-type manager struct{ format, install, remove, installed, upgraded, removed string }
+// The command line state prints the package's status and version, and any file that was changed.
+type manager struct{ format, install, remove, state, installed, upgraded, removed string }
 
 var managers = []manager{
 	{format: "deb", install: dpkg + `-i "$2"`, remove: dpkg + "-r blockhouse",
+		state:     dpkg + `-s blockhouse | grep -E '^(Status|Version):'; ` + dpkg + "--verify blockhouse",
 		installed: "deb-systemd-invoke start clusterd.service\n",
 		upgraded:  "deb-systemd-invoke restart clusterd.service\n",
 		removed:   "deb-systemd-invoke stop clusterd-services.service clusterd.service\n"},
 	{format: "rpm", install: rpm + `-U "$2"`, remove: rpm + "-e blockhouse",
+		state:     `rpm --root "$1" --dbpath /var/lib/rpm -q blockhouse; ` + rpm + "--verify blockhouse",
 		installed: "systemctl --no-reload enable clusterd.service\nsystemctl start clusterd.service\n",
 		upgraded:  "systemctl try-restart clusterd.service\n",
 		removed: "systemctl stop clusterd-services.service clusterd.service\n" +
@@ -59,16 +63,23 @@ func TestScripts(t *testing.T) {
 				t.Errorf("the upgrade does not report the missing file:\n%s", upgrade.output)
 			}
 		})
-		t.Run(m.format+"/from the newest release", func(t *testing.T) { // an upgrade also runs the old package's scripts
+		released := buildPackageOf(t, source, m.format, newest.Version, recorder) // an upgrade also runs the old package's scripts
+		t.Run(m.format+"/from the newest release", func(t *testing.T) {
 			const edited = "name = \"san1\"\n"
 			r := newRoot(t, recorder)
-			r.run(m.install, buildPackageOf(t, source, m.format, newest.Version, recorder))
+			r.run(m.install, released)
 			r.write(configFile, edited)
 			r.run(m.install, newer).expectChanges(t, m.upgraded)
 			r.expect(configFile, edited)
 		})
+		t.Run(m.format+"/preinstall", func(t *testing.T) { m.testPreinstall(t, recorder, released, newer) })
 		if m.format == "deb" {
 			t.Run("deb/from releases", func(t *testing.T) { testUpgradeOfConffile(t, recorder, newer) })
+			for _, from := range releases {
+				if from.Format < 4 {
+					t.Run("deb/cluster of "+from.Version, func(t *testing.T) { m.testSkippedRelease(t, from, recorder, newer) })
+				}
+			}
 		}
 	}
 }
@@ -86,8 +97,8 @@ func (m manager) testRunningNode(t *testing.T, r *root, older, newer string) {
 	r.write(configFile, edited)
 	r.write(volume, "data")
 	r.write("etc/firewalld/zones/internal.xml", `<zone><service name="blockhouse"/></zone>`)
-	worker := r.startWorker("storage", "chroot", r.dir, "/usr/sbin/clusterd", "worker")
-	bystander := r.startWorker("locks", "chroot", r.dir, "/usr/bin/sleep", "3600") // it has reused a worker's PID
+	worker := r.startProcess("run/blockhouse/storage.pid", "/usr/sbin/clusterd", "worker")
+	bystander := r.startProcess("run/blockhouse/locks.pid", "/usr/bin/sleep", "3600") // it has reused a worker's PID
 
 	upgrade := r.run(m.install, newer)
 	upgrade.expectChanges(t, m.upgraded)
@@ -115,11 +126,11 @@ func (m manager) testRunningNode(t *testing.T, r *root, older, newer string) {
 	r.expect(volume, "data")
 }
 
-// startWorker starts a process through chroot, and records it as a worker of the given kind.
-func (r *root) startWorker(kind string, args ...string) *testproc.Proc {
+// startProcess starts a process in the root, and records it in a PID file.
+func (r *root) startProcess(pidFile string, args ...string) *testproc.Proc {
 	r.t.Helper()
-	p := testproc.Start(r.t, testproc.Spec{Name: kind, Args: args})
-	r.write("run/blockhouse/"+kind+".pid", fmt.Sprintf(`{"pid":%d,"start":1}`, p.PID()))
+	p := testproc.Start(r.t, testproc.Spec{Name: filepath.Base(pidFile), Args: append([]string{"chroot", r.dir}, args...)})
+	r.write(pidFile, fmt.Sprintf(`{"pid":%d,"start":1}`, p.PID()))
 	testwait.Until(r.t, fmt.Sprintf("%q has started", args), time.Minute, func() (bool, string) {
 		program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.PID()))
 		return strings.HasPrefix(program, r.dir), p.Output()

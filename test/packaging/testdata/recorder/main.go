@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -21,9 +22,27 @@ func main() {
 	case strings.HasPrefix(line, "systemctl show --property=ExecStart "):
 		unit, _ := os.ReadFile("/lib/systemd/system/clusterd.service")
 		_, _ = os.Stdout.Write(unit)
-	case line == "clusterd worker":
+	case strings.HasPrefix(line, "clusterd worker"): // the optional argument is a file to keep open
+		_, _ = syscall.Open(os.Args[len(os.Args)-1], syscall.O_RDONLY, 0)
 		time.Sleep(time.Hour)
+	case strings.HasSuffix(line, " --version"):
+		respond("/versions" + os.Args[0])
+	case strings.HasPrefix(line, "clusteradm --socket "): // SOCKET -o json COMMAND...
+		respond(os.Args[2] + "." + os.Args[5])
 	case strings.HasPrefix(line, "getent "):
 		os.Exit(2)
 	}
+}
+
+// respond prints a file that the test has written. It fails if there is no such file, and hangs if
+// the file contains the word "hang".
+func respond(file string) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		os.Exit(1)
+	}
+	if string(text) == "hang" {
+		time.Sleep(time.Hour)
+	}
+	_, _ = os.Stdout.Write(text)
 }
