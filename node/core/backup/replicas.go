@@ -110,9 +110,6 @@ type Verdict struct {
 	// Members and Epoch are those of the newest configuration that any replica has stored.
 	Members []string
 	Epoch   uint64
-	// NeedsUpgrade reports that Best is missing from the volume's record and cannot be added in the
-	// active cluster format.
-	NeedsUpgrade bool
 	// Unrecorded reports that the recorded replicas are missing, and that Best has one of a
 	// discarded history.
 	Unrecorded bool

@@ -14,9 +14,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// FormatWithReplacements is the first cluster format that records the replacements of nodes.
-const FormatWithReplacements = 4
-
 // replacements holds the unfinished replacements, by the name of the lost node.
 var replacements = setting.Key[map[string]replacement]{Name: "nodes.replacing", Purpose: "replacing a node"}
 

@@ -13,33 +13,6 @@ import (
 // while a replica is being replaced.
 const MaxReplicas = 3
 
-// FormatToServe returns the cluster format that a storage worker must support to enforce the
-// settings of a volume, or 0 if every worker enforces them.
-func FormatToServe(v *storage.Volume) uint32 { return max(v.Settings().Format(), formatOfState(v)) }
-
-// formatOfState is FormatToServe without the changeable settings.
-func formatOfState(v *storage.Volume) uint32 {
-	switch {
-	case v.Identity.UUID != "":
-		return storage.FormatWithReplace
-	case v.Identity.Imported:
-		return storage.FormatWithImportedIdentity
-	case v.IsReserved():
-		return storage.FormatWithReserve
-	case v.HeldSnapshot() != nil:
-		return storage.FormatWithHolds
-	case len(v.Snapshots) > 0, v.IsView(), v.Withheld():
-		return storage.FormatWithSnapshots
-	case v.Disk.HasReadOnlyHost():
-		return storage.FormatWithTenants
-	case v.Identity.Name != "":
-		return storage.FormatWithRename
-	case v.Encrypted:
-		return storage.FormatWithEncryption
-	}
-	return 0
-}
-
 // RunsStorage reports whether a node is a member with a lease and a running storage worker.
 func (p *View) RunsStorage(node string) bool {
 	r, l := p.Members.Members[node], p.Leases[node]

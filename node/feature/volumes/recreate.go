@@ -77,8 +77,7 @@ func (m *Admin) recreateReplica(ctx context.Context, who api.Principal, v *stora
 			"run %s", v.Name, node, advice.Run("volume status %s", v.Name)))
 }
 
-// probeDisk makes a node perform a test write in its volume directory. A node whose version does
-// not support the test is assumed to be healthy.
+// probeDisk makes a node perform a test write in its volume directory.
 func (m *Admin) probeDisk(ctx context.Context, node string) error {
 	if node == m.Self().Node {
 		return m.testVolumeDir()
@@ -88,9 +87,6 @@ func (m *Admin) probeDisk(ctx context.Context, node string) error {
 		return err
 	}
 	_, err = api.Post[api.Done](ctx, m.Client(p), PathDiskProbe, struct{}{})
-	if err != nil && api.AsError(err).Code == api.CodeNotFound {
-		return nil
-	}
 	return err
 }
 
