@@ -73,7 +73,9 @@ func TestRaisedRulesAreNotBypassedThroughAnOldFollower(t *testing.T) {
 // The node that runs a handler checks the body and the format. A follower may be older than its leader.
 func TestBodyAndFormatAreCheckedByTheLeader(t *testing.T) {
 	f := newFollower()
-	Change(f.Router, api.RouteSetTenant, succeed)
+	newer := *api.RouteSetTenant.Declaration
+	newer.Format = 5
+	Change(f.Router, api.Endpoint[api.Named[api.TenantSet], api.Tenant]{Declaration: &newer}, succeed)
 	Change(f.Router, api.RouteRunUpgrade, succeed)
 	if f.send("POST", api.PathTenants+"/red", `{"newer":1}`); len(f.forwarded) != 1 {
 		t.Error("the follower has not forwarded a body with an unknown field")
