@@ -48,7 +48,7 @@ type Config struct {
 // Listen holds the addresses of a node.
 type Listen struct {
 	Advertise    string   `toml:"advertise" comment:"Address that other nodes use to reach this node: an IP address, or a name that is resolved at startup, without a port. Empty: the host part of api, or the first global address."`
-	AdvertiseAlt string   `toml:"advertise_alt" comment:"Second address of this node, on another network: an IP address, or a name that is resolved at startup, without a port. Nodes that both have one survive the loss of either network. It needs cluster format 4. Empty: one network."`
+	AdvertiseAlt string   `toml:"advertise_alt" comment:"Second address of this node, on another network: an IP address, or a name that is resolved at startup, without a port. Nodes that both have one survive the loss of either network. Empty: one network."`
 	API          string   `toml:"api" comment:"Admin API (HTTP/JSON over mTLS). New nodes also join through this address."`
 	Raft         string   `toml:"raft" comment:"Raft and lease streams (mTLS)."`
 	Gossip       string   `toml:"gossip" comment:"Gossip (memberlist) over TCP and UDP. It provides hints only; membership is decided through Raft."`
@@ -77,7 +77,7 @@ type Storage struct {
 	// ActivityLogGiB is at least core.MinLogSize.
 	ActivityLogGiB int `toml:"activity_log_gib" comment:"Most data, from 16 to 16384 GiB, that a replica compares after a crash. Random writes are fastest if this size covers the whole volume. Use the same value on every node."`
 	// KeyCommand is run by the storage worker, and for backup repositories by the control process (internal/volumekey).
-	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. With cluster format 4, it also protects the keys of backup repositories. Empty: the keys in data_dir are sufficient."`
+	KeyCommand string `toml:"key_command" comment:"Shell command that prints a secret of 64 hexadecimal digits, without which this node's encrypted replicas cannot be opened. It also protects the keys of backup repositories. Empty: the keys in data_dir are sufficient."`
 }
 
 // ISCSI holds the defaults for iSCSI sessions.

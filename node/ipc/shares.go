@@ -2,9 +2,6 @@ package ipc
 
 import "github.com/blockhouse-san/blockhouse/internal/nashost"
 
-// FormatWithLastServers is the first cluster format with ShareLastServer and State.LastServers.
-const FormatWithLastServers = 4
-
 // ShareLastServer is the request with which the services worker records the generation and the last SMB
 // clients of a file server. The body is a LastServerBody.
 const ShareLastServer = "share.last-server"

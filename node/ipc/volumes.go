@@ -55,6 +55,3 @@ type VolumeRequest struct {
 	Settled    []string `json:"settled,omitempty"`
 	End        bool     `json:"end,omitempty"`
 }
-
-// FormatWithIsolation is the first cluster format that has VolumeRequest.Isolated.
-const FormatWithIsolation = 4

@@ -20,8 +20,7 @@ import (
 type Databases interface {
 	// Get returns a record, which is the zero value if the cluster has none.
 	Get(name, resource string) service.Database
-	// Record returns when the cluster has stored the facts. It does nothing before
-	// service.FormatWithDatabases.
+	// Record returns when the cluster has stored the facts.
 	Record(ctx context.Context, name, resource string, facts service.DatabaseFacts) error
 }
 

@@ -11,6 +11,8 @@ import (
 // incarnation of the node.
 
 // FormatWithBeyond is the first cluster format in which every leader honors that declaration.
+//
+// Deprecated: Every running cluster has this format.
 const FormatWithBeyond = 2
 
 // BeyondKey returns the key of the node's setting.

@@ -55,6 +55,8 @@ type Loading struct {
 }
 
 // FormatWithImportOwners is the first cluster format that records who began an import.
+//
+// Deprecated: Every running cluster has this format.
 const FormatWithImportOwners = 4
 
 // LoadStep is the change that a LoadChange makes.

@@ -15,7 +15,7 @@ import (
 )
 
 // drained maps the name of each drained node to the start of its drain.
-var drained = setting.Key[map[string]time.Time]{Name: "nodes.drained", Purpose: "draining a node"}
+var drained = setting.Key[map[string]time.Time]{Name: "nodes.drained"}
 
 // In returns the start of the drain of each drained member, by node name.
 func In(v machines.View) map[string]time.Time {

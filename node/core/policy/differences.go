@@ -8,8 +8,7 @@ import (
 
 // Differences holds what comparisons have found about the replicas of each volume, by UUID. No replica
 // of a volume moves while its replicas differ.
-var Differences = setting.Key[map[string]status.Difference]{Name: "volumes.differences",
-	Purpose: "recording differences between replicas"}
+var Differences = setting.Key[map[string]status.Difference]{Name: "volumes.differences"}
 
 // DifferencesIn returns the value for status.View.Differences.
 func DifferencesIn(v machines.View) map[string]status.Difference {

@@ -18,18 +18,18 @@ import (
 // The settings of this package. Their names and JSON forms are part of the cluster format.
 var (
 	// Labels holds the labels of each node, by node name.
-	Labels = setting.Key[map[string]api.Labels]{Name: "nodes.labels", Purpose: "node labels"}
+	Labels = setting.Key[map[string]api.Labels]{Name: "nodes.labels"}
 	// Healing holds the configuration of self-healing.
-	Healing = setting.Key[SelfHealing]{Name: "placement.self-healing", Purpose: "self-healing"}
+	Healing = setting.Key[SelfHealing]{Name: "placement.self-healing"}
 	// Defaults holds the defaults for new volumes.
-	Defaults = setting.Key[VolumeDefaults]{Name: "volumes.defaults", Purpose: "defaults for new volumes"}
+	Defaults = setting.Key[VolumeDefaults]{Name: "volumes.defaults"}
 	// Evacuations holds the evacuations, by node name.
-	Evacuations = setting.Key[map[string]Evacuation]{Name: "nodes.evacuating", Purpose: "evacuating a node"}
+	Evacuations = setting.Key[map[string]Evacuation]{Name: "nodes.evacuating"}
 	// Rebalancing holds the latest rebalance.
-	Rebalancing = setting.Key[Rebalance]{Name: "placement.rebalance", Purpose: "rebalancing"}
+	Rebalancing = setting.Key[Rebalance]{Name: "placement.rebalance"}
 	// FinishedMoves holds the finished moves of the latest rebalance. It is separate from the plan,
 	// because it changes often and is much smaller.
-	FinishedMoves = setting.Key[Finished]{Name: "placement.rebalance-finished", Purpose: "rebalancing"}
+	FinishedMoves = setting.Key[Finished]{Name: "placement.rebalance-finished"}
 )
 
 // VolumeDefaults is the stored form of api.Defaults.

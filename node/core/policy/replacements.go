@@ -15,7 +15,7 @@ import (
 )
 
 // replacements holds the unfinished replacements, by the name of the lost node.
-var replacements = setting.Key[map[string]replacement]{Name: "nodes.replacing", Purpose: "replacing a node"}
+var replacements = setting.Key[map[string]replacement]{Name: "nodes.replacing"}
 
 // replacement is what the cluster remembers of a lost node. It is part of the cluster format.
 type replacement struct {

@@ -20,8 +20,6 @@ import (
 type Key[T any] struct {
 	// Name is the key in the cluster state. It is part of the stored format.
 	Name string
-	// Purpose names the feature that uses the setting, for example "draining a node".
-	Purpose string
 
 	// updating serializes Update. The state machine takes a second change from the same version to
 	// the same value for a retry, so both callers would believe that they had made the change.

@@ -16,7 +16,7 @@ import (
 )
 
 // savedKeys has the sorted IDs of the master keys that a saved cluster contains.
-var savedKeys = setting.Key[[]string]{Name: "saved.master-keys", Purpose: "recording a save"}
+var savedKeys = setting.Key[[]string]{Name: "saved.master-keys"}
 
 // masterKeyIDs returns the IDs of the master keys that a save of v with the given cluster key contains.
 func masterKeyIDs(v machines.View, key seal.Key) (ids []string) {

@@ -18,7 +18,7 @@ import (
 // records holds the filesystems by name.
 type records map[string]*record
 
-var stored = setting.Key[records]{Name: "filesystems", Purpose: "managed filesystems"}
+var stored = setting.Key[records]{Name: "filesystems"}
 
 // record is the desired state of a filesystem and the progress toward that state.
 type record struct {

@@ -38,7 +38,7 @@ type resolved struct {
 }
 
 func recordOf(receiverID string) *setting.Key[record] {
-	return &setting.Key[record]{Name: recordPrefix + receiverID, Purpose: "notifications"}
+	return &setting.Key[record]{Name: recordPrefix + receiverID}
 }
 
 // Limits of a queue. While it is full, no notification is added, and the next one reports the net

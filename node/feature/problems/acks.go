@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-var stored = setting.Key[[]ack]{Name: "problems.acknowledged", Purpose: "acknowledging a problem"}
+var stored = setting.Key[[]ack]{Name: "problems.acknowledged"}
 
 // Acks manages the acknowledgments of problems.
 type Acks struct {

@@ -26,7 +26,7 @@ const (
 // records holds the schedules by name.
 type records map[string]*record
 
-var stored = setting.Key[records]{Name: "schedules", Purpose: "schedules"}
+var stored = setting.Key[records]{Name: "schedules"}
 
 // record is a schedule in the cluster state.
 type record struct {

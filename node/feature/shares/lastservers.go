@@ -17,7 +17,7 @@ import (
 
 // lastServers has the last file server of each address. Clients know only the address, so a record
 // outlasts its service.
-var lastServers = setting.Key[map[string]nashost.LastServer]{Name: "shares.last-servers", Purpose: "recording SMB clients"}
+var lastServers = setting.Key[map[string]nashost.LastServer]{Name: "shares.last-servers"}
 
 // LastServers returns the last file server of each address.
 func LastServers(view machines.View) map[string]nashost.LastServer {

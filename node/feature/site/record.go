@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/setting"
 )
 
-var stored = setting.Key[record]{Name: "site.recovery", Purpose: "the recovery of a site"}
+var stored = setting.Key[record]{Name: "site.recovery"}
 
 // actionsSetting holds the actions of the record's items, by the key of the item. It is sealed, because
 // the actions contain the secrets of the lost cluster.

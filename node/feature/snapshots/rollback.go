@@ -183,7 +183,7 @@ func (m manager) admitUndo(ctx context.Context, who api.Principal, v *storage.Vo
 
 // aborted holds the undo snapshot of the last aborted rollback, by volume UUID. Without it, a client
 // that waits for a rollback could not distinguish an abort from success.
-var aborted = setting.Key[map[string]uint64]{Name: "aborted-rollbacks", Purpose: "snapshots"}
+var aborted = setting.Key[map[string]uint64]{Name: "aborted-rollbacks"}
 
 func (m manager) recordAbort(ctx context.Context, v *storage.Volume) error {
 	volumes := m.Storage().Volumes

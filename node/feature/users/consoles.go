@@ -42,9 +42,9 @@ type report struct {
 }
 
 var (
-	recordedConsoles = setting.Key[map[string]report]{Name: "web.consoles", Purpose: "the web console"}
+	recordedConsoles = setting.Key[map[string]report]{Name: "web.consoles"}
 	// hostNames maps each added name to the node whose URL uses it, or to "".
-	hostNames = setting.Key[map[string]string]{Name: "web.names", Purpose: "the web console"}
+	hostNames = setting.Key[map[string]string]{Name: "web.names"}
 )
 
 // maxNames limits the added host names, all of which are in the self-signed certificates.

@@ -29,7 +29,7 @@ const (
 	commitTime = 30 * time.Second
 )
 
-var stored = setting.Key[state]{Name: "backup.state", Purpose: "backups of volumes"}
+var stored = setting.Key[state]{Name: "backup.state"}
 
 // state is all that the cluster knows about backups. A restore needs none of it.
 type state struct {

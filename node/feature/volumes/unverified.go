@@ -27,8 +27,7 @@ type unverifiedByNode map[string]integrity.Unverified
 
 // unverifiedBlocks holds what the nodes have reported, by the UUID of the volume. A resync copies the
 // blocks to the other replicas, so the problem must outlast the replica that has accepted them.
-var unverifiedBlocks = setting.Key[map[string]unverifiedByNode]{Name: policy.UnverifiedSetting,
-	Purpose: "recording unverified blocks"}
+var unverifiedBlocks = setting.Key[map[string]unverifiedByNode]{Name: policy.UnverifiedSetting}
 
 // reportedUnverified returns what the nodes with a lease currently report for a volume.
 func reportedUnverified(p *status.View, v *storage.Volume) unverifiedByNode {

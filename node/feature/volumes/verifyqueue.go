@@ -28,8 +28,7 @@ type dueVerification struct {
 }
 
 // dueVerifications holds the queue, by the UUID of the volume.
-var dueVerifications = setting.Key[map[string]dueVerification]{Name: "volumes.verifications",
-	Purpose: "queuing the verification of volumes"}
+var dueVerifications = setting.Key[map[string]dueVerification]{Name: "volumes.verifications"}
 
 // VerifyAll queues a comparison of the replicas of every replicated volume, and returns their number.
 func (m *Admin) VerifyAll(ctx context.Context, reason string) (int, error) {
