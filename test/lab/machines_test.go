@@ -47,8 +47,13 @@ make -C "$0" deb && mv "$0"/dist/blockhouse_*.deb "$1"`
 // newMachines boots the machines n1, n2 and so on, installs the package, and forms the cluster demo.
 func newMachines(t *testing.T, count int) *machines {
 	t.Helper()
+	return New(t).bootMachines(t, count, installPackage)
+}
+
+// bootMachines is like newMachines, with a command that installs another package.
+func (l *Lab) bootMachines(t *testing.T, count int, install string) *machines {
+	t.Helper()
 	testproc.Need(t, "systemctl", "dpkg", "make", "iscsid", "multipathd", "udevadm", "mkfs.ext4")
-	l := New(t)
 	l.buildPackage(t)
 	br := l.Bridge("192.0.2.254/24")
 	var cfgs []Config
@@ -62,7 +67,7 @@ func newMachines(t *testing.T, count int) *machines {
 	m.onEach(`for i in 1 2 3; do echo "192.0.2.$i n$i" >>/etc/hosts; done
 printf 'defaults {\n\tuser_friendly_names yes\n}\n' >/etc/multipath.conf
 systemctl reload-or-restart multipathd
-` + smallMariaDB + "\n" + installPackage + `
+` + smallMariaDB + "\n" + install + `
 printf 'profile = "wan"\n[lease]\nttl = "20s"\n' >>/etc/blockhouse/clusterd.toml
 systemctl restart clusterd; sync`)
 	m.all[0].MustRun("clusteradm init demo; umask 077; clusteradm token create --uses 2 -q >/lab/token")

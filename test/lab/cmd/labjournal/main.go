@@ -12,6 +12,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -33,6 +34,7 @@ func run() error {
 	id := flag.Uint64("run", 1, "number of the run")
 	notes := flag.String("notes", "", "file for the numbers of what was acknowledged")
 	stop := flag.String("stop", "", "file whose being there ends it")
+	pause := flag.Duration("pause", 0, "time to wait before each record")
 	check := flag.Bool("check", false, "check what is there")
 	flag.Parse()
 	if *check {
@@ -65,6 +67,7 @@ func run() error {
 	defer n.Close()
 	w := &journal.Writer{To: f, Slots: *slots, Run: *id, Notes: n, Buf: block.Alloc(journal.Size)}
 	last, err := w.Write(func() bool {
+		time.Sleep(*pause)
 		_, err := os.Stat(*stop)
 		return err == nil
 	})

@@ -2,23 +2,27 @@
 // record under flock(2), calls fsync(2), and prints the record's number once it is durable. A
 // record is "NAME NUMBER\n".
 //
-//	labwriter FILE NAME FIRST-NUMBER
+//	labwriter [-pause DURATION] FILE NAME FIRST-NUMBER
 package main
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"strconv"
 	"syscall"
+	"time"
 )
 
 func main() {
-	fmt.Fprintln(os.Stderr, "labwriter:", write(os.Args[1], os.Args[2], os.Args[3]))
+	pause := flag.Duration("pause", 0, "time to wait after each record")
+	flag.Parse()
+	fmt.Fprintln(os.Stderr, "labwriter:", write(flag.Arg(0), flag.Arg(1), flag.Arg(2), *pause))
 	os.Exit(1)
 }
 
 // write appends records until an error occurs.
-func write(path, name, first string) error {
+func write(path, name, first string, pause time.Duration) error {
 	n, err := strconv.Atoi(first)
 	if err != nil {
 		return err
@@ -41,5 +45,6 @@ func write(path, name, first string) error {
 			return fmt.Errorf("unlock: %w", err)
 		}
 		fmt.Println(n)
+		time.Sleep(pause)
 	}
 }
