@@ -30,10 +30,6 @@ const Protocol = 3
 // OldestProtocol is the lowest protocol version that either end accepts from the other.
 const OldestProtocol = 3
 
-// FormatOf returns the highest cluster format that a storage worker with the given protocol version
-// is certain to support.
-func FormatOf(protocol int) uint32 { return uint32(min(protocol, Protocol)) + 1 }
-
 // ControlHello is the control process's first frame.
 type ControlHello struct {
 	Protocol    int    `json:"protocol,omitempty"` // set by Connect
