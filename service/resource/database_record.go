@@ -28,8 +28,7 @@ type Databases interface {
 const recordTime = time.Minute
 
 // seriesFile is the file in a data directory that has the latest release series that was started on
-// the data. Unlike the cluster's record, it follows the data through snapshots and restores, and it
-// exists in every cluster format.
+// the data. Unlike the cluster's record, it follows the data through snapshots and restores.
 const seriesFile = "blockhouse-series"
 
 func (m *Machine) databaseRecord(j job) service.Database {
