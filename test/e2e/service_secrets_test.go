@@ -177,8 +177,8 @@ func TestServiceSecretsSurvive(t *testing.T) {
 	}
 }
 
-// TestUpgradeSealsServiceSecrets upgrades a node on which release 0.2.0 runs a service with a password.
-func TestUpgradeSealsServiceSecrets(t *testing.T) {
+// TestMigrationSealsServiceSecrets migrates a stopped node on which release 0.2.0 has run a service with a password.
+func TestMigrationSealsServiceSecrets(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Soak) // it runs an older release
 	const password = "Tr0ub4dor"
@@ -202,10 +202,9 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 		return strings.Contains(fmt.Sprint(s.Failures), password), fmt.Sprint(err, cluster.JSON(s))
 	})
 
-	n.Replace()
+	n.Stop()
 	n.Programs = ""
 	n.Start()
-	admOn(t, n, "service", "add", "other", "--no-start", "--ocf", agent.name+",passwd="+password)
 	// Until the node has a lease, status names that as the cause instead of the failure.
 	c.Wait("status reports the failed service", time.Minute, func() (bool, string) {
 		s, err := n.Status()
@@ -215,16 +214,14 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 		}
 		return err == nil && strings.Contains(text, "***"), fmt.Sprint(err, text)
 	})
+	allOnline(c, n)
+	admOn(t, n, "service", "add", "other", "--no-start", "--ocf", agent.name+",passwd="+password)
 	for _, command := range []string{"service list -o json", "config export", "status -o json"} {
 		if out := string(admOn(t, n, strings.Fields(command)...)); strings.Contains(out, password) ||
 			!strings.Contains(out, "***") {
-			t.Errorf("before the new format, %s prints\n%s", command, out)
+			t.Errorf("after the migration, %s prints\n%s", command, out)
 		}
 	}
-	c.Wait("the new format is active", time.Minute, func() (bool, string) {
-		out, err := n.Command(t.Context(), "clusteradm upgrade run") // it is refused until the old worker is gone
-		return err == nil, out
-	})
 	passphrase, saved := writeTemp(t, "a long passphrase"), filepath.Join(t.TempDir(), "saved")
 	c.Wait("the password is in neither the cluster state nor the state file", time.Minute, func() (bool, string) {
 		admOn(t, n, "cluster", "save", saved, "--passphrase-file", passphrase)
@@ -232,8 +229,10 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 		all := string(local) + string(savedState(t, saved, "a long passphrase"))
 		return err == nil && !strings.Contains(all, password), fmt.Sprint(err, string(local))
 	})
+	admOn(t, n, "service", "start", "db")
 	admOn(t, n, "service", "edit", "db", "--stop-timeout", "2m")
-	agent.wantCalls(t, "after the upgrade", "start "+password)
+	calls := []string{"start " + password, "stop " + password, "start " + password}
+	agent.wantCalls(t, "after the migration", calls...)
 	admOn(t, n, "service", "restart", "db")
-	agent.wantCalls(t, "after a restart", "start "+password, "stop "+password, "start "+password)
+	agent.wantCalls(t, "after a restart", append(calls, "stop "+password, "start "+password)...)
 }
