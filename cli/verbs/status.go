@@ -283,6 +283,9 @@ func nodesWithoutCgroups(nodes []api.Node) (out []string) {
 
 func (a *app) quorumLine(st api.Status) string {
 	q := st.Quorum
+	if q.Needed == 0 {
+		return "none, because this node does not take part in Raft yet"
+	}
 	s := fmt.Sprintf("%d of %d votes, %d needed", len(q.Online), len(q.Voters), q.Needed)
 	if !q.Quorate {
 		s += ": no quorum, so the cluster cannot make changes"

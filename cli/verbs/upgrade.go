@@ -102,8 +102,8 @@ func oldWorkers(nodes []api.Node) (out []string) {
 func upgradeText(u api.Upgrade) string {
 	s := fmt.Sprintf("cluster format %d is active", u.Format.InForce)
 	switch {
-	case u.Format.Known >= clusterformat.Migration && u.Format.InForce < clusterformat.Oldest && len(u.Missing) > 0:
-		s += "; the migration waits until this version runs on " + clean(join(u.Missing))
+	case u.Format.Known >= clusterformat.Migration && u.Format.InForce < clusterformat.Oldest:
+		s += "; to see what the migration waits for, run: clusteradm status"
 	case u.Format.Possible > u.Format.InForce:
 		s += fmt.Sprintf("; to activate format %d, run: clusteradm upgrade run", u.Format.Possible)
 	case len(u.Missing) > 0:

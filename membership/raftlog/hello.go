@@ -58,17 +58,16 @@ const (
 	OldIncarnation Reason = "old-incarnation"
 	UnknownNode    Reason = "unknown-node"
 	RemovedNode    Reason = "removed-node"
-	NotServed      Reason = "not-served" // no handler for the protocol (yet)
-	OtherLife      Reason = "other-life" // the logs belong to different cluster incarnations
-
-	oldVersion Reason = "old-version" // the node does not support the format that the cluster requires
+	NotServed      Reason = "not-served"  // no handler for the protocol (yet)
+	OtherLife      Reason = "other-life"  // the logs belong to different cluster incarnations
+	OldVersion     Reason = "old-version" // the node does not support the format that the cluster requires
 )
 
 // codes maps wire codes to reasons. New entries may only be appended.
 var codes = []Reason{
 	1: Reason(pki.NoCertificate), 2: Reason(pki.OtherCluster), 3: Reason(pki.Untrusted), 4: Reason(pki.Expired),
 	5: Reason(pki.NotYetValid), 6: Reason(pki.WrongName), 7: Reason(pki.WrongRole), 8: BadFrame, 9: BadVersion,
-	10: OldIncarnation, 11: UnknownNode, 12: RemovedNode, 13: NotServed, 14: OtherLife, 15: oldVersion,
+	10: OldIncarnation, 11: UnknownNode, 12: RemovedNode, 13: NotServed, 14: OtherLife, 15: OldVersion,
 }
 
 func (r Reason) code() byte {

@@ -400,7 +400,8 @@ func (m *Mux) checkPeer(id pki.Identity, certErr error, p Peer, frame *RefusedEr
 	if err := Admission(m.cfg.Cluster, m.trustedHello(p.Hello, id)); err != nil {
 		return err
 	}
-	if err := m.checkFormat(p.Hello, p.ALPN); err != nil {
+	// An old node may still request a lease, because the denial tells it why it is excluded.
+	if err := m.checkFormat(p.Hello); err != nil && p.ALPN == ALPNRaft {
 		return err
 	}
 	if m.handler(p.ALPN) == nil {
@@ -468,16 +469,15 @@ func (m *Mux) checkClusterIncarnation(h Hello) *RefusedError {
 	return nil
 }
 
-// checkFormat keeps a node that is too old for the cluster out of Raft, so that it can neither vote nor
-// lead (SAFETY §2.19). It may still request a lease, because the denial tells it why it is excluded.
-func (m *Mux) checkFormat(h Hello, alpn string) *RefusedError {
+// checkFormat refuses a peer that is too old for the cluster (SAFETY §2.19).
+func (m *Mux) checkFormat(h Hello) *RefusedError {
 	required := m.cfg.RequiredFormat
 	m.cfg.Cluster.Read(func(v machines.View) { required = max(required, v.Settings.RequiredFormat()) })
 	const withoutField = 4 // the newest format that a node which sends none can support
-	if alpn != ALPNRaft || max(h.format, withoutField) >= required {
+	if max(h.format, withoutField) >= required {
 		return nil
 	}
-	return &RefusedError{Reason: oldVersion,
+	return &RefusedError{Reason: OldVersion,
 		Text: fmt.Sprintf("node %s does not support cluster format %d; install the newer version there", h.Node, required)}
 }
 
@@ -633,7 +633,8 @@ func (m *Mux) dial(ctx context.Context, addr, alpn, node string) (_ Peer, _ net.
 	if rerr := m.checkClusterIncarnation(got); rerr != nil {
 		return Peer{}, nil, rerr
 	}
-	if rerr := m.checkFormat(got, alpn); rerr != nil {
+	// A lease from an old leader would keep this node a member that cannot serve its volumes.
+	if rerr := m.checkFormat(got); rerr != nil && (alpn == ALPNRaft || alpn == ALPNLease) {
 		return Peer{}, nil, rerr
 	}
 	return Peer{Hello: got, Addr: raw.RemoteAddr(), ALPN: alpn}, c, nil

@@ -132,7 +132,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	}
 	id, known, err := identity.Load(cfg.DataDir)
 	if err == nil && known {
-		err = d.inspectLog(id)
+		err = d.inspectLog(id, inc)
 	}
 	if err != nil {
 		return err

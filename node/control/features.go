@@ -140,6 +140,7 @@ func (m *member) makeFeatures() {
 		targets.New(deps, m.admin),
 		upgrade.New(deps),
 		migration.New(deps, m.d.start, m.admin.VerifyAll),
+		{Problems: m.oldPeers.Problems},
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
 		paths.New(deps),

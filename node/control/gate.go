@@ -25,8 +25,9 @@ import (
 // A node with the state of an older release waits at a migration.Gate before it opens its member. This
 // file serves the local socket and the API port meanwhile.
 
-// inspectLog reads the cluster format at the end of the Raft log, and sets d.gate if it is too old.
-func (d *Daemon) inspectLog(id identity.Identity) error {
+// inspectLog reads the cluster format at the end of the Raft log, and sets d.gate if it is too old. This
+// process will allocate the given incarnation.
+func (d *Daemon) inspectLog(id identity.Identity, incarnation uint64) error {
 	state, err := raftlog.PreviewOf(d.logConfig(id))
 	if err != nil { // opening the member may set this log aside, and otherwise fails with the details
 		d.log.Warn("cannot read the cluster format from the Raft log", zap.Error(err))
@@ -40,7 +41,12 @@ func (d *Daemon) inspectLog(id identity.Identity) error {
 	if err != nil {
 		return fmt.Errorf("load keys: %w", err)
 	}
+	last, err := lastIncarnation(d.cfg.DataDir)
+	if err != nil {
+		return err
+	}
 	gate, err := migration.NewGate(migration.GateConfig{DataDir: d.cfg.DataDir, Identity: id, Clock: d.clock, Log: d.log,
+		LastControl: last, Control: incarnation,
 		Probe: &quorum.Prober{Files: files, Now: d.clock.Wall, Life: d.standing.Get().Incarnation}}, state)
 	d.gate.Store(gate)
 	return err

@@ -36,6 +36,12 @@ func nextIncarnation(dataDir string, now time.Time) (uint64, error) {
 
 // peekIncarnation returns the number that nextIncarnation would allocate.
 func peekIncarnation(dataDir string, now time.Time) (uint64, error) {
+	last, err := lastIncarnation(dataDir)
+	return max(last+1, uint64(max(now.Unix(), 0))), err
+}
+
+// lastIncarnation returns the number that was allocated last, or 0.
+func lastIncarnation(dataDir string) (uint64, error) {
 	path := filepath.Join(dataDir, "control.incarnation")
 	last := uint64(0)
 	b, err := os.ReadFile(path)
@@ -47,5 +53,5 @@ func peekIncarnation(dataDir string, now time.Time) (uint64, error) {
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return 0, fmt.Errorf("allocate the incarnation number of the control process: %w", err)
 	}
-	return max(last+1, uint64(max(now.Unix(), 0))), nil
+	return last, nil
 }

@@ -74,7 +74,7 @@ func (d *Daemon) allowMigration(in backup.Installation) error {
 	for _, p := range in.Identity.Peers {
 		d.start.Stopped = append(d.start.Stopped, p.Name)
 	}
-	return migration.SaveStopped(d.cfg.DataDir, d.start.Stopped)
+	return migration.SaveStopped(d.cfg.DataDir, d.start.Stopped, d.incarnation)
 }
 
 // clearForRestore closes the member, if there is one, and removes its state from data_dir. If

@@ -47,6 +47,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
+	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/shares"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -72,6 +73,7 @@ type member struct {
 	space      atomic.Pointer[lease.DiskSpace]
 	allocated  allocations
 	preview    logPreview
+	oldPeers   migration.OldPeers
 	meter      capacity.Meter
 	granter    *lease.Granter
 	fencer     *fencing.Fencer
@@ -187,6 +189,7 @@ func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
 	_, c, err := m.mux.Dial(ctx, p.Raft, raftlog.ALPNLease, p.Name)
 	var re *raftlog.RefusedError
 	m.keys.RecordDial(p.Name, err)
+	m.oldPeers.RecordDial(p.Name, err)
 	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.OldIncarnation {
 		m.joins.Denied(lease.Denial{Code: lease.Admit, Why: re.Text})
 	}

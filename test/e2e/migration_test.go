@@ -149,7 +149,7 @@ func TestMigrationWaitsForRunningNodes(t *testing.T) {
 	previous := release.Find(t, "0.4.0").Bin(t)
 	t.Parallel()
 	c, want := storedCluster(t, "0.3.0-degraded")
-	n1, n3 := c.Nodes[0], c.Nodes[2]
+	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	for _, n := range c.Nodes {
 		n.Programs = previous
 		n.UseRealBootID()
@@ -166,6 +166,24 @@ func TestMigrationWaitsForRunningNodes(t *testing.T) {
 	if !reflect.DeepEqual(fileSums(t, dataDirOf(n3)), before) {
 		t.Error("the waiting node has changed its files")
 	}
+
+	t.Log("n3 is allowed to migrate, but the old cluster starts again")
+	n1.Stop()
+	n2.Stop()
+	if out, err := n3.Command(t.Context(), "clusteradm --timeout 3s upgrade run --stopped n1,n2"); err == nil {
+		t.Fatalf("the cluster is migrated without a quorum:\n%s", out)
+	}
+	awaitReported(c, n3, api.ProblemClusterNoQuorum, "")
+	n1.Start()
+	n2.Start()
+	awaitReported(c, n3, api.ProblemNodeVersionTooOld, "node n1 runs an older version")
+	checkStoredDisks(t, c, want)
+	if s, err := n1.Status(); err != nil || s.Nodes[2].State == api.NodeOnline {
+		t.Errorf("n3 has taken a lease from the old leader: %v, %s", err, cluster.JSON(s.Nodes))
+	}
+	n3.Stop()
+	n3.Start()
+	awaitReported(c, n3, api.ProblemClusterMigrationWaiting, "still running")
 
 	t.Log("a new node cannot join")
 	fresh := cluster.New(t, 1).Nodes[0]

@@ -81,7 +81,7 @@ func TestUpgradeInvalidatesFormat1Tokens(t *testing.T) {
 	l.reports("n1", 2)
 	must[uint32](l, settings.Activate{Format: 2})
 	res := l.apply(joining(2, "id", sum("secret"), "n2"))
-	if res.Err == nil || !strings.Contains(res.Err.Error(), "created before clusteradm upgrade run") {
+	if res.Err == nil || !strings.Contains(res.Err.Error(), "created in cluster format 1") {
 		t.Errorf("%v", res.Err)
 	}
 }

@@ -142,7 +142,7 @@ func (m *Machine) checkJoin(c *AddNode) (*Record, error) {
 		return refuse(fsm.KindDenied, again, "token %s expired at %s", c.Token, t.Expires.Format(time.RFC3339))
 	case sha256Hex(t.SHA256) == c.Proof: // the token was stored in the old, unhashed form
 		return refuse(fsm.KindDenied, again,
-			"token %s is no longer valid, because it was created before clusteradm upgrade run", c.Token)
+			"token %s is no longer valid, because it was created in cluster format 1", c.Token)
 	case subtle.ConstantTimeCompare([]byte(t.SHA256), []byte(c.Proof)) != 1:
 		return refuse(fsm.KindDenied, again, "invalid secret for token %s", c.Token)
 	}

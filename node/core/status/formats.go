@@ -22,10 +22,10 @@ func Format(p View) api.Format {
 func versionProblems(n *api.Node, format uint32) (out problems) {
 	if n.Format < format {
 		out.add(api.ProblemNodeVersionTooOld, n.Name, api.Problem{Severity: api.HealthDegraded,
-			What: "the clusterd version on node " + n.Name + " is too old for this cluster",
+			What: "node " + n.Name + " last reported a version of clusterd that is too old for this cluster",
 			Cause: fmt.Sprintf("that version supports cluster formats up to %d, but the cluster requires format %d",
 				n.Format, format),
-			Action:  "install the newer version on " + n.Name + " and start clusterd",
+			Action:  "install the newer version on " + n.Name + " and start clusterd; if that is done, run clusteradm status there",
 			Command: "clusteradm upgrade status"})
 	}
 	return out

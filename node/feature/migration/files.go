@@ -1,20 +1,20 @@
 package migration
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
 const (
-	// StoppedFile is the file in data_dir that lists the members which were named as stopped, one on each
-	// line. It lets the next start complete an interrupted migration.
+	// StoppedFile is the file in data_dir that lists the members which were named as stopped.
+	// It lets the next start complete an interrupted migration.
 	StoppedFile = "migration.stopped"
 	// CopyDir is the directory in data_dir with a copy of the node's state from before the migration.
 	CopyDir = "before-migration"
@@ -24,20 +24,42 @@ const (
 // copy of them would outlast a rotation.
 var copied = []string{"raft", "standing.json"}
 
-// SaveStopped records the members that an operator has confirmed to be stopped.
-func SaveStopped(dataDir string, nodes []string) error {
-	if err := durable.WriteFile(filepath.Join(dataDir, StoppedFile), []byte(strings.Join(nodes, "\n")+"\n"), 0o600); err != nil {
+// stoppedRecord is the content of StoppedFile.
+type stoppedRecord struct {
+	Nodes []string `json:"nodes"`
+	// Control is the incarnation of the last control process that knew this file. If a later one has run, the
+	// node has returned to its old release, and the names are outdated.
+	Control uint64 `json:"control"`
+}
+
+// SaveStopped records the members that an operator has confirmed to be stopped. control is the incarnation
+// of this control process.
+func SaveStopped(dataDir string, nodes []string, control uint64) error {
+	b, err := json.Marshal(stoppedRecord{Nodes: nodes, Control: control})
+	if err == nil {
+		err = durable.WriteFile(filepath.Join(dataDir, StoppedFile), append(b, '\n'), 0o600)
+	}
+	if err != nil {
 		return fmt.Errorf("record the stopped members: %w", err)
 	}
 	return nil
 }
 
-func loadStopped(dataDir string) ([]string, error) {
-	b, err := os.ReadFile(filepath.Join(dataDir, StoppedFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read the stopped members: %w", err)
+// loadStopped returns the names that still hold after the control process with the incarnation last.
+func loadStopped(dataDir string, last uint64) ([]string, error) {
+	path := filepath.Join(dataDir, StoppedFile)
+	var r stoppedRecord
+	b, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(b, &r)
 	}
-	return strings.Fields(string(b)), nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read the stopped members: %w\nnext: delete %s, and name them again", err, path)
+	}
+	if r.Control < last {
+		return nil, nil
+	}
+	return r.Nodes, nil
 }
 
 // keepCopy copies the state in dataDir to CopyDir, which appears only when it is complete and durable.

@@ -47,6 +47,8 @@ type GateConfig struct {
 	Probe    *quorum.Prober
 	Clock    env.Clock
 	Log      *zap.Logger
+	// LastControl is the incarnation of the previous control process, and Control is that of this one.
+	LastControl, Control uint64
 }
 
 // Needed reports whether a cluster state has to be migrated.
@@ -57,7 +59,7 @@ func Needed(state *machines.Cluster) bool {
 // NewGate returns the Gate of a node whose Raft log ends with state.
 func NewGate(c GateConfig, state *machines.Cluster) (g *Gate, err error) {
 	g = &Gate{GateConfig: c, report: ReportOf(state)}
-	if g.report.Stopped, err = loadStopped(c.DataDir); err != nil {
+	if g.report.Stopped, err = loadStopped(c.DataDir, c.LastControl); err != nil {
 		return nil, err
 	}
 	state.Read(func(v machines.View) { g.members = v.Members.State().List() })
@@ -111,6 +113,9 @@ func (g *Gate) copyState() bool {
 	err := keepCopy(g.DataDir)
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if err == nil && len(g.report.Stopped) > 0 { // the names must outlast this process too
+		err = SaveStopped(g.DataDir, g.report.Stopped, g.Control)
+	}
 	g.copyErr = err
 	return err == nil
 }
@@ -140,7 +145,7 @@ func (g *Gate) NameStopped(ctx context.Context, nodes []string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	stopped := slices.Concat(g.report.Stopped, v.absent)
-	if err := SaveStopped(g.DataDir, stopped); err != nil {
+	if err := SaveStopped(g.DataDir, stopped, g.Control); err != nil {
 		return err
 	}
 	g.report.Stopped = stopped
@@ -166,7 +171,7 @@ func (g *Gate) Problem() api.Problem {
 		p.Command = "clusteradm upgrade status"
 	case len(v.absent) > 0:
 		p.Cause = "these members do not respond: " + strings.Join(v.absent, ", ")
-		p.Action = "start this version on them; or make sure that they are stopped, and name them"
+		p.Action = "start this version on them, at their old addresses; or make sure that they are stopped, and name them"
 		p.Command = stoppedCommand(v.absent)
 	case g.copyErr != nil:
 		p.Cause, p.Action = g.copyErr.Error(), "make room in "+g.DataDir+", or repair its disk"

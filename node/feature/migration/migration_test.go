@@ -23,7 +23,9 @@ func TestJudge(t *testing.T) {
 		"one is old":           {nil, map[string]response{"n2": waits, "n3": old}, verdict{running: []string{"n3"}, required: 5}},
 		"named here":           {[]string{"n3"}, map[string]response{"n2": waits}, verdict{required: 5}},
 		"named, and started":   {[]string{"n3"}, map[string]response{"n2": waits, "n3": old}, verdict{required: 5}},
-		"another is named":     {[]string{"n2"}, nil, verdict{absent: []string{"n3"}, required: 5}},
+		"named, and leading": {[]string{"n2", "n3"}, map[string]response{"n2": old, "n3": {old: true, leads: true}},
+			verdict{running: []string{"n3"}, required: 5}},
+		"another is named": {[]string{"n2"}, nil, verdict{absent: []string{"n3"}, required: 5}},
 		"named on a peer": {nil, map[string]response{"n2": {Report: Report{Format: 2, Stopped: []string{"n3"}}}},
 			verdict{required: 5}},
 		"a peer is migrated": {nil, map[string]response{"n2": {Report: Report{Format: 4, Required: 5}}, "n3": old},
@@ -33,6 +35,18 @@ func TestJudge(t *testing.T) {
 	} {
 		if got := judge([]localnode.Peer{{Name: "n2"}, {Name: "n3"}}, c.stopped, c.responses); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+func TestNamesEndWhenAnotherVersionHasRun(t *testing.T) {
+	dir := t.TempDir()
+	if err := SaveStopped(dir, []string{"n3"}, 7); err != nil {
+		t.Fatal(err)
+	}
+	for last, want := range map[uint64][]string{6: {"n3"}, 7: {"n3"}, 8: nil} {
+		if got, err := loadStopped(dir, last); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("after process %d: got %v, %v; want %v", last, got, err, want)
 		}
 	}
 }

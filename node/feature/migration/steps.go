@@ -32,7 +32,8 @@ func (m *migration) stepsLeft(p status.View) []api.Problem {
 func stepsAfter(from uint32, nodes []members.Record, services []*service.Service) (out []api.Problem) {
 	add := func(name, what, action, command string) {
 		out = append(out, api.Problem{Severity: api.HealthOK, Code: api.ProblemClusterMigrationStep, Kind: "cluster", Name: name,
-			What: what, Cause: fmt.Sprintf("the cluster was migrated from cluster format %d", from), Action: action, Command: command})
+			What: what, Action: action, Command: command,
+			Cause: fmt.Sprintf("the cluster was migrated from cluster format %d, and lists this step until upgrade run", from)})
 	}
 	if from == 1 && slices.ContainsFunc(nodes, func(r members.Record) bool { return r.Roles.Witness }) {
 		add("keys", "a witness has had the key of the certificate authority", "rotate the keys once",
@@ -44,7 +45,7 @@ func stepsAfter(from uint32, nodes []members.Record, services []*service.Service
 	}
 	if from <= 2 {
 		add("save", "the saved clusters of the old release are readable without their passphrase",
-			"save the cluster again, and delete the old files", "clusteradm cluster save FILE")
+			"save the cluster once more, and delete the old files", "clusteradm cluster save FILE")
 	}
 	for _, s := range services {
 		if len(s.Databases) < len(s.Spec.DatabaseNames()) {

@@ -2,6 +2,7 @@ package migration
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -20,6 +21,8 @@ type response struct {
 	Report
 	// old is set if the node does not know PathReport, which every version with a Gate serves.
 	old bool
+	// leads is set for the leader of an old cluster, which is therefore running.
+	leads bool
 }
 
 // survey queries the peers, and returns the responses by node name.
@@ -32,12 +35,17 @@ func survey(ctx context.Context, probe *quorum.Prober, peers []localnode.Peer) m
 		if err != nil || refusal == nil {
 			return r, err
 		}
+		if _, byPeer := errors.AsType[*api.Error](refusal); !byPeer {
+			return r, refusal // the peer has missed a key rotation, so it cannot take part with any version
+		}
 		var s struct {
 			Version string
 			Format  api.Format
+			Quorum  struct{ Leader string }
 		}
 		_, err = probe.Get(ctx, p, api.PathStatus, &s)
-		return response{Report: Report{Version: s.Version, Known: s.Format.Known, Format: s.Format.InForce}, old: true}, err
+		return response{Report: Report{Version: s.Version, Known: s.Format.Known, Format: s.Format.InForce},
+			old: true, leads: s.Quorum.Leader != ""}, err
 	})
 }
 
@@ -71,6 +79,8 @@ func judge(peers []localnode.Peer, stopped []string, responses map[string]respon
 	v.required = clusterformat.Migration
 	for _, p := range peers {
 		switch r, responds := responses[p.Name]; {
+		case r.leads:
+			v.running = append(v.running, p.Name)
 		case slices.Contains(stopped, p.Name): // Raft refuses the node if it has started since
 		case !responds:
 			v.absent = append(v.absent, p.Name)
