@@ -498,7 +498,7 @@ func TestFormerHolders(t *testing.T) {
 			}
 
 			_, rerr := rawClient(t, m.Addr().String(), tc.files, ALPNRaft, encodeHello(Hello{Cluster: uuidA,
-				Node: tc.files.ID.Name, BootID: "b", Incarnation: 9, Index: 1 << 40, Life: tc.life}))
+				Node: tc.files.ID.Name, BootID: "b", Incarnation: 9, Index: 1 << 40, Life: tc.life, format: machines.Format}))
 			if rerr == nil && tc.why != "" || rerr != nil && rerr.Reason != tc.why {
 				t.Errorf("answer %v, want %q", rerr, tc.why)
 			}

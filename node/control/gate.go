@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/migration"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
@@ -28,7 +29,7 @@ import (
 // inspectLog reads the cluster format at the end of the Raft log, and sets d.gate if it is too old. This
 // process will allocate the given incarnation.
 func (d *Daemon) inspectLog(id identity.Identity, incarnation uint64) error {
-	state, err := raftlog.PreviewOf(d.logConfig(id))
+	state, end, err := raftlog.PreviewOf(d.logConfig(id))
 	if err != nil { // opening the member may set this log aside, and otherwise fails with the details
 		d.log.Warn("cannot read the cluster format from the Raft log", zap.Error(err))
 		return nil
@@ -45,9 +46,12 @@ func (d *Daemon) inspectLog(id identity.Identity, incarnation uint64) error {
 	if err != nil {
 		return err
 	}
+	st := d.standing.Get()
 	gate, err := migration.NewGate(migration.GateConfig{DataDir: d.cfg.DataDir, Identity: id, Clock: d.clock, Log: d.log,
 		LastControl: last, Control: incarnation,
-		Probe: &quorum.Prober{Files: files, Now: d.clock.Wall, Life: d.standing.Get().Incarnation}}, state)
+		Probe: &quorum.Prober{Files: files, Now: d.clock.Wall, Life: st.Incarnation},
+		History: voters.LogReport{Term: end.Term, Index: end.Index, Life: st.Incarnation, Racing: true,
+			Members: []string{id.Node}, Other: st.Other, Since: st.Since}}, state)
 	d.gate.Store(gate)
 	return err
 }
@@ -87,10 +91,14 @@ func (d *Daemon) passGate(ctx context.Context, o Options) error {
 	return nil
 }
 
-// gatePort returns the handler of the API port of a waiting node, which serves only its report.
+// gatePort returns the handler of the API port of a waiting node, which answers only probes. It must
+// tell its history, or the nodes that a forced quorum has left behind would form a second cluster (SAFETY §6.13).
 func gatePort(gate *migration.Gate) http.Handler {
 	return httpapi.Handler(func(r *http.Request) (any, error) {
-		if r.URL.Path == migration.PathReport && gate.Probe.Knows(r.TLS.PeerCertificates) {
+		if isProbe(r) && gate.Probe.Knows(r.TLS.PeerCertificates) {
+			if r.URL.Path == quorum.PathLog {
+				return gate.History, nil
+			}
 			return gate.Report(), nil
 		}
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status, on that node", "the node waits to migrate from an older release")

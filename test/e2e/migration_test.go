@@ -279,3 +279,37 @@ func TestMigrationOfTheLastNode(t *testing.T) {
 	allOnline(c, n1)
 	checkStoredDisks(t, c, want)
 }
+
+// TestMigrationAfterAForcedQuorum starts the nodes that a forced quorum has left behind while the node with
+// the current history still waits. They must not continue their own history.
+func TestMigrationAfterAForcedQuorum(t *testing.T) {
+	previous := release.Find(t, "0.4.0").Bin(t)
+	t.Parallel()
+	c, want := storedCluster(t, "0.1.0")
+	n1, lost := c.Nodes[0], c.Nodes[1:]
+	for _, n := range c.Nodes {
+		n.Programs = previous
+		n.UseRealBootID()
+	}
+	n1.Start()
+	admOn(t, n1, "cluster", "force-quorum", "--yes-i-reset-them", "n2,n3")
+	n1.Stop()
+	n1.Programs = ""
+	n1.Start()
+	for _, n := range lost {
+		n.Start()
+	}
+	for _, n := range lost {
+		c.Wait(n.Name+" has set its log aside", time.Minute, func() (bool, string) {
+			_, err := os.Stat(dataDirOf(n, "raft-aside"))
+			return err == nil, fmt.Sprint(err)
+		})
+	}
+	for _, n := range lost {
+		n.Stop()
+		n.Programs = ""
+		n.Start()
+	}
+	allOnline(c, n1)
+	checkStoredDisks(t, c, want)
+}

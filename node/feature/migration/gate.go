@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 )
 
@@ -47,6 +48,8 @@ type GateConfig struct {
 	Probe    *quorum.Prober
 	Clock    env.Clock
 	Log      *zap.Logger
+	// History is what the node tells a probe about its Raft log.
+	History voters.LogReport
 	// LastControl is the incarnation of the previous control process, and Control is that of this one.
 	LastControl, Control uint64
 }
