@@ -106,6 +106,8 @@ func SideSize(size int64) int64 { return geometryOf(size).total }
 
 // AddsSegment reports whether growing a volume between two sizes gives its checksum file version 2,
 // which older releases cannot open.
+//
+// Deprecated: Every running cluster has format 4 or later.
 func AddsSegment(from, to int64) bool { return geometryOf(to).entries > geometryOf(from).entries }
 
 func header(g *geometry, id uuid.UUID) []byte {

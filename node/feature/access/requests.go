@@ -124,8 +124,6 @@ func (q *AuditQueue) Around(route *api.Declaration, h http.Handler, at Origin) h
 // serve checks the lengths in a request, runs its handler, and queues its audit entry. The result
 // is closed when the entry is replicated. It is nil if there is nothing to wait for.
 func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route *api.Declaration, h http.Handler, at Origin) <-chan struct{} {
-	ctx, requested := httpapi.WithAuditRequest(r.Context())
-	r = r.WithContext(ctx)
 	doc, err := readDocument(w, r, route)
 	out := &outcome{ResponseWriter: w}
 	switch {
@@ -137,7 +135,7 @@ func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route *api.De
 		h.ServeHTTP(out, r)
 	}
 	failure := out.failure()
-	if !audited(r, route, doc, failure) && !requested() {
+	if !audited(r, route, doc, failure) {
 		return nil
 	}
 	stored := q.add(r, at, doc, failure)
