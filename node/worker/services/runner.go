@@ -317,8 +317,10 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if v.Node == "" && !v.Leaves {
-		return false, nil // no state yet; the supervisors watch the lease themselves
+	// Without a state, the services keep running under the lease of the previous worker. After that lease, they
+	// must be cleaned up, because an evicted node is admitted and gets a state only when no service is left.
+	if v.Node == "" && !v.Leaves && (r.anyLeased() || !r.anyActive()) {
+		return false, nil
 	}
 	r.openSecrets(v, key)
 	steps := reconcile.Next(v, r.local)
@@ -378,6 +380,16 @@ func (r *runner) waitsForDependents(v reconcile.View, name string) bool {
 func (r *runner) anyActive() bool {
 	for _, l := range r.local {
 		if l.Lives() {
+			return true
+		}
+	}
+	return false
+}
+
+// anyLeased reports whether the lease file still covers a service that may be active on this node.
+func (r *runner) anyLeased() bool {
+	for _, l := range r.local {
+		if l.Lives() && r.w.clock.Now() < r.w.lease.End(l.Incarnation) {
 			return true
 		}
 	}
