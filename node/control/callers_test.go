@@ -23,6 +23,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -105,8 +106,13 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 // alwaysCurrent stands in for Raft, which a member of these tests does not have.
 type alwaysCurrent struct{ localnode.Host }
 
-func (alwaysCurrent) Current(context.Context) error { return nil }
-func (alwaysCurrent) CaughtUp() bool                { return true }
+func (alwaysCurrent) Current(context.Context) error  { return nil }
+func (alwaysCurrent) CaughtUp() bool                 { return true }
+func (alwaysCurrent) Leader() (localnode.Peer, bool) { return localnode.Peer{}, true }
+
+func (alwaysCurrent) Apply(context.Context, fsm.Command) (fsm.Result, error) {
+	return fsm.Result{}, nil
+}
 
 func callersCA(t *testing.T) *pki.CA {
 	t.Helper()

@@ -209,15 +209,11 @@ func (m *Machine) enforce(op Operation, v *Volume) error {
 
 // Precheck enforces the rules for op that Apply cannot enforce yet, because nodes of the active
 // cluster format do not know them. The leader calls it inside fsm.FSM.View before it proposes op.
-//
-// Deprecated: Every running cluster has format 4 or later.
 func (m *Machine) Precheck(op Operation, v *Volume) error {
 	return m.permit(leaderRules, op, v, m.Uses(v.Config.UUID))
 }
 
 // PrecheckRename is Precheck for a rename, which also concerns the users that claim the new name.
-//
-// Deprecated: Every running cluster has format 4 or later.
 func (m *Machine) PrecheckRename(v *Volume, to string) error {
 	return m.permitRename(leaderRules, v, to)
 }

@@ -2,7 +2,6 @@ package lease
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"reflect"
 	"sync"
@@ -18,53 +17,49 @@ import (
 )
 
 // TestRenewalsLeaveOutWhatTheLeaderKnows checks that renewals contain only changes once the leader
-// has announced support for that. A leader of the first release receives the full lists each time.
+// has granted a lease.
 func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 	vols := []ipc.VolumeReport{{UUID: "a", State: "serving"}, {UUID: "b", State: "standby"}}
 	sessions := []api.Session{{TSIH: 1, Target: "t"}}
-	for _, protocol := range []int{0, ipc.Protocol} {
-		t.Run(fmt.Sprint("protocol ", protocol), func(t *testing.T) {
-			ctx, cancel := context.WithCancel(t.Context())
-			var wg sync.WaitGroup
-			defer wg.Wait()
-			defer cancel()
-			leader, member := net.Pipe()
-			r := &Renewer{Interval: time.Millisecond, TTL: time.Hour, Clock: env.Real{}, Log: zaptest.NewLogger(t),
-				Leader:  func() (localnode.Peer, bool) { return localnode.Peer{Name: "n9", Raft: "n9:1"}, true },
-				Dial:    func(context.Context, localnode.Peer) (net.Conn, error) { return member, nil },
-				Fill:    func() Renewal { return Renewal{Node: "n1", Volumes: vols, Sessions: sessions} },
-				Granted: func(env.Boot, Grant) {},
-			}
-			wg.Go(func() { _ = r.newSession(ctx, localnode.Peer{Name: "n9"}).run() })
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	leader, member := net.Pipe()
+	r := &Renewer{Interval: time.Millisecond, TTL: time.Hour, Clock: env.Real{}, Log: zaptest.NewLogger(t),
+		Leader:  func() (localnode.Peer, bool) { return localnode.Peer{Name: "n9", Raft: "n9:1"}, true },
+		Dial:    func(context.Context, localnode.Peer) (net.Conn, error) { return member, nil },
+		Fill:    func() Renewal { return Renewal{Node: "n1", Volumes: vols, Sessions: sessions} },
+		Granted: func(env.Boot, Grant) {},
+	}
+	wg.Go(func() { _ = r.newSession(ctx, localnode.Peer{Name: "n9"}).run() })
 
-			c, heard, left := ipc.NewConn(leader), ipc.NewLists(), 0
-			defer c.Close()
-			for range 20 {
-				_, body, err := c.Recv()
-				if err != nil {
-					t.Fatal(err)
-				}
-				var got Renewal
-				if err := body(&got); err != nil {
-					t.Fatal(err)
-				}
-				if got.Volumes == nil && len(got.VolumeChanges.Other) == 0 {
-					left++
-				}
-				if err := got.fromDelta(heard); err != nil {
-					t.Fatal(err)
-				}
-				if !reflect.DeepEqual(got.Volumes, vols) || !reflect.DeepEqual(got.Sessions, sessions) {
-					t.Fatalf("the leader has %+v, %+v", got.Volumes, got.Sessions)
-				}
-				if err := c.Send(tGrant, Grant{Seq: got.Seq, TTL: time.Second, Protocol: protocol}); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if (left > 0) != (protocol > 0) {
-				t.Errorf("%d of 20 renewals leave out what is known", left)
-			}
-		})
+	c, heard, left := ipc.NewConn(leader), ipc.NewLists(), 0
+	defer c.Close()
+	for range 20 {
+		_, body, err := c.Recv()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got Renewal
+		if err := body(&got); err != nil {
+			t.Fatal(err)
+		}
+		if got.Volumes == nil && len(got.VolumeChanges.Other) == 0 {
+			left++
+		}
+		if err := got.fromDelta(heard); err != nil {
+			t.Fatal(err)
+		}
+		if !reflect.DeepEqual(got.Volumes, vols) || !reflect.DeepEqual(got.Sessions, sessions) {
+			t.Fatalf("the leader has %+v, %+v", got.Volumes, got.Sessions)
+		}
+		if err := c.Send(tGrant, Grant{Seq: got.Seq, TTL: time.Second, Protocol: ipc.Protocol}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if left == 0 {
+		t.Errorf("%d of 20 renewals leave out what is known", left)
 	}
 }
 

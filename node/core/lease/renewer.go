@@ -143,7 +143,6 @@ type session struct {
 	lastGrant env.Boot // time of the newest grant; initially the start of the session
 	grants    int
 	sent      map[uint64]env.Boot
-	protocol  int // the leader's protocol version; 0 until the first grant
 }
 
 func (r *Renewer) newSession(ctx context.Context, p localnode.Peer) *session {
@@ -212,7 +211,7 @@ func (s *session) run() error {
 			m := s.Fill()
 			m.Seq, m.Sent = seq, now
 			s.mu.Lock()
-			if s.protocol >= 1 {
+			if s.grants > 0 {
 				m.toDelta(told)
 			}
 			s.sent[seq] = now
@@ -254,7 +253,7 @@ func (s *session) read(conn *ipc.Conn) error {
 			s.mu.Lock()
 			at, ok := s.sent[g.Seq]
 			delete(s.sent, g.Seq)
-			s.protocol, s.lastGrant = g.Protocol, s.Clock.Now()
+			s.lastGrant = s.Clock.Now()
 			s.grants++
 			s.mu.Unlock()
 			if mutation.Off(mutation.LeaseCountsFromSend) {

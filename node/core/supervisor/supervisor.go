@@ -33,8 +33,6 @@ type Config struct {
 	Changed func() // called when a worker's report changes; must not block
 	Clock   env.Clock
 	Log     *zap.Logger
-	// VolumeDir is the directory with the node's replicas.
-	VolumeDir string
 }
 
 // Workers keeps one worker process of each kind running and connected. It adopts workers that
