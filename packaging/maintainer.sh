@@ -113,6 +113,11 @@ is_too_old() {
 # query prints the response of the node in $run_dir to a clusteradm command, or nothing after an error.
 query() { timeout -s KILL 15 /usr/sbin/clusteradm --socket "$run_dir/clusterd.sock" -o json "$@" </dev/null 2>/dev/null || true; }
 
+# nodes_with_old_workers prints the nodes with format 4 and old workers in the output of upgrade status.
+nodes_with_old_workers() {
+	tr -d ' \n' | tr '{' '\n' | sed -n 's/^"name":"\([^"]*\)".*"format":4,"old_workers".*/\1/p' | paste -s -d ' ' -
+}
+
 # refuse fails the installation. $1 is the reason, and $2 is the step that keeps the cluster running.
 refuse() {
 	echo "blockhouse: cannot upgrade the running node in $run_dir: $1" >&2
@@ -136,12 +141,14 @@ check_node() {
 	version=$(version_of "$binary")
 	active=$(echo "$progress" | sed -n 's/^    "in_force": \([0-9]*\).*/\1/p')
 	known=$(echo "$progress" | sed -n 's/^    "known": \([0-9]*\).*/\1/p')
-	workers= old_workers=
+	workers= old_workers= reinstalled=
 	for kind in storage locks services; do
 		pid=$(live_pid "$run_dir/$kind.pid") || continue
 		workers="$workers $pid"
 		if is_too_old "$(version_of "/proc/$pid/exe")"; then
 			old_workers="${old_workers:+$old_workers, }$kind"
+		elif ! [ "/proc/$pid/exe" -ef "$binary" ]; then
+			reinstalled=yes
 		fi
 	done
 
@@ -166,6 +173,11 @@ check_node() {
 	elif [ -n "$old_workers" ]; then
 		refuse "the node has workers that are older than release 0.4.0 ($old_workers)" \
 			"run clusteradm upgrade restart-workers or drain and reboot this node"
+	elif peers=$(echo "$progress" | nodes_with_old_workers) && [ -n "$peers" ] && [ -z "$reinstalled" ]; then
+		# This node may become the leader of those workers. Their version is unknown here, but after a
+		# downgrade, which also leaves workers on this node, it is not older than 0.4.0.
+		refuse "other nodes still have workers from before their upgrade to 0.4.0 ($peers)" \
+			"run clusteradm upgrade restart-workers or drain and reboot those nodes"
 	fi
 }
 

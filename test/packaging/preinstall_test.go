@@ -87,6 +87,10 @@ func (m manager) testPreinstall(t *testing.T, recorder, released, current string
 	progress := func(active, known uint32, stale bool) string {
 		return document(api.Upgrade{Stale: stale, Format: api.Format{InForce: active, Known: known}})
 	}
+	withPeer := func(format uint32) string {
+		return document(api.Upgrade{Format: api.Format{InForce: 4, Known: 4}, Nodes: []api.UpgradeNode{
+			{Name: "n1", Format: 4}, {Name: "n2", Version: "0.4.0", Format: format, OldWorkers: []string{"storage"}}}})
+	}
 	const old, previous, later = "0.3.0", "0.4.0", "0.4.0+17.g1a2b3c4d"
 	for _, c := range []struct {
 		name string
@@ -97,6 +101,8 @@ func (m manager) testPreinstall(t *testing.T, recorder, released, current string
 		{"0.3.0", fakeNode{control: old, storage: old, progress: progress(3, 3, false)}, stepInstall},
 		{"format 3", fakeNode{control: previous, storage: old, progress: progress(3, 4, false)}, stepFormat},
 		{"old worker", fakeNode{control: previous, storage: previous, locks: old, progress: progress(4, 4, false)}, stepWorkers},
+		{"old worker of a peer", fakeNode{control: previous, storage: previous, progress: withPeer(4)}, stepWorkers},
+		{"upgraded peer", fakeNode{control: previous, storage: previous, progress: withPeer(5)}, ""},
 		{"stale format 1", fakeNode{control: previous, progress: progress(1, 4, true)}, stepQuorum},
 		{"no response", fakeNode{control: previous + " (90f2de2addc2)"}, stepRestart},
 		{"hanging", fakeNode{control: previous, progress: "hang", status: "hang"}, stepRestart},

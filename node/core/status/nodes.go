@@ -195,6 +195,7 @@ func nodeProblems(p View, s *api.Status) (out problems) {
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
 		out = append(out, versionProblems(n, max(p.Format, p.RequiredFormat))...)
+		out = append(out, oldWorkerProblems(n.Name, p.Leases[n.Name])...)
 		if n.SelfFence != nil && n.SelfFence.Error != "" {
 			out.add(api.ProblemNodeSelfFencingFailed, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What:   "self-fencing on node " + n.Name + " does not work as configured",
