@@ -80,11 +80,17 @@ func SplitBrainProblem(other, own *Partition) api.Problem {
 		x.Command = "clusteradm leave --force"
 		return x
 	}
-	x.What = "split brain: two partitions kept running after a forced quorum; I/O is suspended in both"
+	const splitBrain = "split brain: two partitions kept running after a forced quorum; "
+	x.What = splitBrain + "I/O is suspended in both"
 	x.Cause += "Each partition is missing the writes and configuration changes that the other has made since the split"
 	x.Action = "choose the partition whose data and configuration you want to keep, and force quorum on one of its " +
 		"nodes; changes that exist only in the other partition are discarded"
 	x.Command = "clusteradm cluster force-quorum"
+	if other.Index > 0 && len(other.Members) == 0 { // a release without split-brain detection reports no members
+		x.What = splitBrain + "I/O is suspended in this partition"
+		x.Action = other.Node + " runs an older version that does not stop after a split brain, so power off its " +
+			"partition and upgrade it before it starts again; then " + x.Action
+	}
 	return x
 }
 
@@ -96,7 +102,7 @@ type LogReport struct {
 	Life    uint64 `json:"life"`
 	Racing  bool   `json:"racing"` // the node has left Raft until a tiebreak is decided
 	Quorate bool   `json:"quorate"`
-
+	// Nodes of the first release do not report the following fields.
 	Changed time.Time  `json:"changed,omitzero"`  // when the last entry was written
 	Members []string   `json:"members,omitempty"` // the active members
 	Other   *Partition `json:"other,omitempty"`   // set if a split brain has stopped both partitions

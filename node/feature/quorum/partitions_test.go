@@ -32,23 +32,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// Status shows the other partition, the log position of each partition, and the command to run.
+// Status shows the other partition, the log position of each partition, and the command to run. It
+// also reports if the other partition does not stop automatically.
 func TestStatusOfSplitBrain(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	own := voters.LogReport{Term: 2, Index: 30, Life: 7, Changed: at, Members: []string{"n3"}}.Partition("n3", at)
-	other := voters.LogReport{Term: 3, Index: 40, Members: []string{"n1", "n2"}}.Partition("n1", at)
-	apart := voters.SplitBrainProblem(&other, &own)
-	st := status.Of(status.View{Node: "n3", Stale: true, Members: &members.State{}, Storage: &storage.State{}, Apart: &apart})
-	if st.Health != api.HealthNoQuorum || len(st.Problems) == 0 {
-		t.Fatalf("%+v", st.Problems)
-	}
-	p := st.Problems[0]
-	ours := "this partition is (n3: cluster incarnation 7, Raft term 2, index 30, " +
-		"configuration last changed 2026-01-02 03:04:05Z"
-	if p.Code != api.ProblemClusterSplitBrain || !strings.Contains(p.What, "suspended in both") ||
-		p.Command != "clusteradm cluster force-quorum" || !strings.Contains(p.Cause, "n1") || !strings.Contains(p.Cause, ours) {
-		t.Errorf("%+v", p)
+	for older, want := range map[bool]string{false: "suspended in both", true: "suspended in this partition"} {
+		s := voters.LogReport{Term: 3, Index: 40, Members: []string{"n1", "n2"}}
+		if older {
+			s.Members = nil
+		}
+		other := s.Partition("n1", at)
+		apart := voters.SplitBrainProblem(&other, &own)
+		st := status.Of(status.View{Node: "n3", Stale: true, Members: &members.State{}, Storage: &storage.State{}, Apart: &apart})
+		if st.Health != api.HealthNoQuorum || len(st.Problems) == 0 {
+			t.Fatalf("older %v: %+v", older, st.Problems)
+		}
+		p := st.Problems[0]
+		ours := "this partition is (n3: cluster incarnation 7, Raft term 2, index 30, " +
+			"configuration last changed 2026-01-02 03:04:05Z"
+		if p.Code != api.ProblemClusterSplitBrain || !strings.Contains(p.What, want) ||
+			p.Command != "clusteradm cluster force-quorum" ||
+			strings.Contains(p.Action, "n1 runs an older version") != older ||
+			!strings.Contains(p.Cause, "n1") || !strings.Contains(p.Cause, ours) {
+			t.Errorf("older %v: %+v", older, p)
+		}
 	}
 }
 

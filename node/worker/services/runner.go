@@ -32,6 +32,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/reconcile"
 	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
@@ -319,7 +320,7 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 	}
 	// Without a state, the services keep running under the lease of the previous worker. After that lease, they
 	// must be cleaned up, because an evicted node is admitted and gets a state only when no service is left.
-	if v.Node == "" && !v.Leaves && (r.anyLeased() || !r.anyActive()) {
+	if v.Node == "" && !v.Leaves && !r.mayCleanUp() {
 		return false, nil
 	}
 	r.openSecrets(v, key)
@@ -386,14 +387,15 @@ func (r *runner) anyActive() bool {
 	return false
 }
 
-// anyLeased reports whether the lease file still covers a service that may be active on this node.
-func (r *runner) anyLeased() bool {
+// mayCleanUp reports whether a worker without a state has services to clean up, and is able to. None of them
+// may have a lease, or need the secrets that only a state can open.
+func (r *runner) mayCleanUp() bool {
 	for _, l := range r.local {
-		if l.Lives() && r.w.clock.Now() < r.w.lease.End(l.Incarnation) {
-			return true
+		if l.Lives() && (r.w.clock.Now() < r.w.lease.End(l.Incarnation) || secret.Locked(&l.Spec) && !resource.Contained(&l.Spec)) {
+			return false
 		}
 	}
-	return false
+	return r.anyActive()
 }
 
 // report reports the phase of a service to the Raft log in the background.
