@@ -176,7 +176,7 @@ check_node() {
 	elif peers=$(echo "$progress" | nodes_with_old_workers) && [ -n "$peers" ] && [ -z "$reinstalled" ]; then
 		# This node may become the leader of those workers. Their version is unknown here, but after a
 		# downgrade, which also leaves workers on this node, it is not older than 0.4.0.
-		refuse "other nodes still have workers from before their upgrade to 0.4.0 ($peers)" \
+		refuse "other nodes have old workers ($peers), which may be older than release 0.4.0" \
 			"run clusteradm upgrade restart-workers or drain and reboot those nodes"
 	fi
 }

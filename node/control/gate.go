@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
@@ -86,13 +87,16 @@ func (d *Daemon) passGate(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
+	if st := d.standing.Get(); st.Phase == race.Voting && st.Other == nil { // as in quorum.CheckPeers
+		d.standing.SetLater(gate.LaterHistory())
+	}
 	d.mayMigrate = true
 	d.gate.Store(nil)
 	return nil
 }
 
-// gatePort returns the handler of the API port of a waiting node, which answers only probes. It must
-// tell its history, or the nodes that a forced quorum has left behind would form a second cluster (SAFETY §6.13).
+// gatePort returns the handler of the API port of a waiting node, which serves only probes. It must
+// report its history, or the nodes that a forced quorum has left behind would form a second cluster (SAFETY §6.13).
 func gatePort(gate *migration.Gate) http.Handler {
 	return httpapi.Handler(func(r *http.Request) (any, error) {
 		if isProbe(r) && gate.Probe.Knows(r.TLS.PeerCertificates) {

@@ -281,10 +281,17 @@ func TestMigrationOfTheLastNode(t *testing.T) {
 }
 
 // TestMigrationAfterAForcedQuorum starts the nodes that a forced quorum has left behind while the node with
-// the current history still waits. They must not continue their own history.
+// the current history still waits. With either version, they must not continue their own history.
 func TestMigrationAfterAForcedQuorum(t *testing.T) {
 	previous := release.Find(t, "0.4.0").Bin(t)
 	t.Parallel()
+	t.Run("0.4.0", func(t *testing.T) { migrateAfterAForcedQuorum(t, previous, previous) })
+	t.Run("this version", func(t *testing.T) { migrateAfterAForcedQuorum(t, previous, "") })
+}
+
+// migrateAfterAForcedQuorum forces the quorum with the programs previous, and starts the lost nodes with the
+// programs returning.
+func migrateAfterAForcedQuorum(t *testing.T, previous, returning string) {
 	c, want := storedCluster(t, "0.1.0")
 	n1, lost := c.Nodes[0], c.Nodes[1:]
 	for _, n := range c.Nodes {
@@ -297,6 +304,7 @@ func TestMigrationAfterAForcedQuorum(t *testing.T) {
 	n1.Programs = ""
 	n1.Start()
 	for _, n := range lost {
+		n.Programs = returning
 		n.Start()
 	}
 	for _, n := range lost {

@@ -23,8 +23,8 @@ func oldWorkersOf(l lease.Seen) OldWorkersReport {
 	return said
 }
 
-// oldWorkerProblems reports a storage worker that is older than this leader supports. The package prevents
-// that state, so it follows only from another kind of installation.
+// oldWorkerProblems reports a storage worker that is older than this leader supports. The package refuses to
+// create that state, but cannot detect it on a stopped node or after a reinstallation.
 func oldWorkerProblems(node string, l lease.Seen) (out problems) {
 	if format := oldWorkersOf(l).StorageFormat; format != 0 && format < clusterformat.Oldest {
 		out.add(api.ProblemNodeVersionTooOld, node, api.Problem{Severity: api.HealthDegraded,

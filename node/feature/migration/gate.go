@@ -48,7 +48,7 @@ type GateConfig struct {
 	Probe    *quorum.Prober
 	Clock    env.Clock
 	Log      *zap.Logger
-	// History is what the node tells a probe about its Raft log.
+	// History is what the node reports to a probe about its Raft log.
 	History voters.LogReport
 	// LastControl is the incarnation of the previous control process, and Control is that of this one.
 	LastControl, Control uint64
@@ -62,6 +62,7 @@ func Needed(state *machines.Cluster) bool {
 // NewGate returns the Gate of a node whose Raft log ends with state.
 func NewGate(c GateConfig, state *machines.Cluster) (g *Gate, err error) {
 	g = &Gate{GateConfig: c, report: ReportOf(state)}
+	g.report.Life = c.History.Life
 	if g.report.Stopped, err = loadStopped(c.DataDir, c.LastControl); err != nil {
 		return nil, err
 	}
@@ -123,11 +124,19 @@ func (g *Gate) copyState() bool {
 	return err == nil
 }
 
-// Report returns what the waiting node tells the other nodes.
+// Report returns what the waiting node reports to the other nodes.
 func (g *Gate) Report() Report {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.report
+}
+
+// LaterHistory returns the cluster incarnation that has superseded this node's Raft log, or nil if the last
+// survey has found none. The peer that reported it may be opening its own log now, and respond to no probe.
+func (g *Gate) LaterHistory() *voters.LaterIncarnation {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return laterHistory(g.History.Life, g.responses)
 }
 
 // NameStopped records that the given members are stopped, which lets the node pass. They must be exactly

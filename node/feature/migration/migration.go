@@ -21,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// PathReport is the route on which a node tells any node of its cluster how far it has migrated.
+// PathReport is the route on which a node reports to any node of its cluster how far it has migrated.
 const PathReport = "/v1/cluster/migration"
 
 // RouteReport is served by members and by nodes that wait at their Gate.
@@ -36,6 +36,8 @@ type Report struct {
 	Format uint32 `json:"format"`
 	// Required is the cluster format that the node requires of its Raft peers.
 	Required uint32 `json:"required"`
+	// Life is the cluster incarnation of the node's Raft log.
+	Life uint64 `json:"life"`
 	// Stopped lists the members that an operator has named as stopped on this node.
 	Stopped []string `json:"stopped,omitempty"`
 }
@@ -87,6 +89,7 @@ func (m *migration) routes(mux *httpapi.Router) {
 func (m *migration) report(context.Context, api.Principal, api.None) (Report, error) {
 	r := ReportOf(m.Cluster())
 	r.Format, r.Required, r.Stopped = max(r.Format, m.start.Format), max(r.Required, m.start.Required), m.start.Stopped
+	r.Life = m.Life()
 	return r, nil
 }
 

@@ -23,7 +23,7 @@ func TestJudge(t *testing.T) {
 		"one is old":           {nil, map[string]response{"n2": waits, "n3": old}, verdict{running: []string{"n3"}, required: 5}},
 		"named here":           {[]string{"n3"}, map[string]response{"n2": waits}, verdict{required: 5}},
 		"named, and started":   {[]string{"n3"}, map[string]response{"n2": waits, "n3": old}, verdict{required: 5}},
-		"named, and leading": {[]string{"n2", "n3"}, map[string]response{"n2": old, "n3": {old: true, leads: true}},
+		"named, and quorate": {[]string{"n2", "n3"}, map[string]response{"n2": old, "n3": {old: true, quorate: true}},
 			verdict{running: []string{"n3"}, required: 5}},
 		"another is named": {[]string{"n2"}, nil, verdict{absent: []string{"n3"}, required: 5}},
 		"named on a peer": {nil, map[string]response{"n2": {Report: Report{Format: 2, Stopped: []string{"n3"}}}},
@@ -36,6 +36,17 @@ func TestJudge(t *testing.T) {
 		if got := judge([]localnode.Peer{{Name: "n2"}, {Name: "n3"}}, c.stopped, c.responses); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
+	}
+}
+
+func TestLaterHistory(t *testing.T) {
+	responses := map[string]response{"n2": {Report: Report{Life: 3}}, "n3": {Report: Report{Life: 2}},
+		"n4": {Report: Report{Life: 9}, newKeys: true}}
+	if got := laterHistory(1, responses); got == nil || got.Node != "n2" || got.Life != 3 {
+		t.Errorf("the later history is %+v", got)
+	}
+	if got := laterHistory(3, responses); got != nil {
+		t.Errorf("the current history is superseded by %+v", got)
 	}
 }
 
@@ -87,7 +98,7 @@ func TestStepsDependOnTheRelease(t *testing.T) {
 	nodes := []members.Record{{Roles: members.Roles{Witness: true}}}
 	services := []*service.Service{{Spec: service.Spec{Name: "db", Resources: []service.Resource{{Type: "mysql", Name: "db"}}}}}
 	for from, want := range map[uint32][]string{
-		1: {"keys", "passwords", "save", "series/db", "upgrade"},
+		1: {"keys", "passwords", "series/db", "upgrade"},
 		2: {"passwords", "save", "series/db", "upgrade"},
 		3: {"series/db", "upgrade"},
 	} {

@@ -43,7 +43,7 @@ func stepsAfter(from uint32, nodes []members.Record, services []*service.Service
 		add("passwords", "old Raft entries, logs and saved clusters contain the passwords of services unencrypted",
 			"change the passwords of the services once", "clusteradm service list")
 	}
-	if from <= 2 {
+	if from == 2 {
 		add("save", "the saved clusters of the old release are readable without their passphrase",
 			"save the cluster once more, and delete the old files", "clusteradm cluster save FILE")
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 )
 
@@ -21,8 +22,10 @@ type response struct {
 	Report
 	// old is set if the node does not know PathReport, which every version with a Gate serves.
 	old bool
-	// leads is set for the leader of an old cluster, which is therefore running.
-	leads bool
+	// quorate is set if an old node has a leader, so that its cluster is running.
+	quorate bool
+	// newKeys is set if the node has keys that replaced those of this node.
+	newKeys bool
 }
 
 // survey queries the peers, and returns the responses by node name.
@@ -31,12 +34,18 @@ func survey(ctx context.Context, probe *quorum.Prober, peers []localnode.Peer) m
 	defer cancel()
 	defer probe.Close() // a peer may be another process by the next survey
 	return localnode.AskAll(peers, func(p localnode.Peer) (r response, err error) {
-		refusal, err := probe.Get(ctx, p, PathReport, &r.Report)
-		if err != nil || refusal == nil {
+		a, err := probe.Get(ctx, p, PathReport, &r.Report)
+		r.newKeys = a.NewKeys
+		if err != nil {
 			return r, err
 		}
-		if _, byPeer := errors.AsType[*api.Error](refusal); !byPeer {
-			return r, refusal // the peer has missed a key rotation, so it cannot take part with any version
+		if a.Refusal == nil {
+			return r, nil
+		}
+		// A peer that has missed a key rotation cannot take part with any version. Neither can a waiting
+		// node that rejects the certificate of this one, for example because its clock is wrong.
+		if e, byPeer := errors.AsType[*api.Error](a.Refusal); !byPeer || e.Code == api.CodeNoQuorum {
+			return r, a.Refusal
 		}
 		var s struct {
 			Version string
@@ -45,7 +54,7 @@ func survey(ctx context.Context, probe *quorum.Prober, peers []localnode.Peer) m
 		}
 		_, err = probe.Get(ctx, p, api.PathStatus, &s)
 		return response{Report: Report{Version: s.Version, Known: s.Format.Known, Format: s.Format.InForce},
-			old: true, leads: s.Quorum.Leader != ""}, err
+			old: true, quorate: s.Quorum.Leader != ""}, err
 	})
 }
 
@@ -79,7 +88,7 @@ func judge(peers []localnode.Peer, stopped []string, responses map[string]respon
 	v.required = clusterformat.Migration
 	for _, p := range peers {
 		switch r, responds := responses[p.Name]; {
-		case r.leads:
+		case r.quorate:
 			v.running = append(v.running, p.Name)
 		case slices.Contains(stopped, p.Name): // Raft refuses the node if it has started since
 		case !responds:
@@ -89,4 +98,15 @@ func judge(peers []localnode.Peer, stopped []string, responses map[string]respon
 		}
 	}
 	return v
+}
+
+// laterHistory returns the latest cluster incarnation above life that a peer with the same keys has
+// reported, or nil.
+func laterHistory(life uint64, responses map[string]response) (later *voters.LaterIncarnation) {
+	for node, r := range responses {
+		if r.Life > life && !r.newKeys {
+			life, later = r.Life, &voters.LaterIncarnation{Node: node, Life: r.Life, Believed: true}
+		}
+	}
+	return later
 }

@@ -126,14 +126,14 @@ func (p *Prober) get(ctx context.Context, peer localnode.Peer, path string, out 
 	return a, nil
 }
 
-// Get reads path from a peer into out. It returns an error if that node does not answer at its address, and
-// a refusal if the node answers with an error.
-func (p *Prober) Get(ctx context.Context, peer localnode.Peer, path string, out any) (refusal, err error) {
+// Get reads path from a peer into out. It returns an error if that node does not respond at its address.
+// The Answer has no history.
+func (p *Prober) Get(ctx context.Context, peer localnode.Peer, path string, out any) (Answer, error) {
 	a, err := p.get(ctx, peer, path, out)
 	if err == nil && a.ID.Name != peer.Name {
 		err = fmt.Errorf("%s is node %s, not %s", peer.API, a.ID.Name, peer.Name)
 	}
-	return a.Refusal, err
+	return a, err
 }
 
 // Knows reports whether a certificate chain belongs to a node of this cluster, with any generation of its keys.
