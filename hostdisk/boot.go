@@ -253,10 +253,11 @@ func startHostUnits(ctx context.Context) error {
 
 // UpdateUnits rewrites the systemd units of the disks that are attached at boot, and restarts
 // followUnit. A package upgrade calls it. It neither attaches nor mounts a disk, but it adds
-// errors=panic to a mounted GFS2 filesystem.
+// errors=panic to a mounted GFS2 filesystem, and hides the iface record from discovery.
 func (h *Host) UpdateUnits(ctx context.Context) error {
-	wishes, err := h.Wishes()
-	if err != nil || len(wishes) == 0 || !hasSystemd() {
+	wishes, unread := h.Wishes()
+	err := errors.Join(unread, hideIface(ctx))
+	if len(wishes) == 0 || !hasSystemd() {
 		return err
 	}
 	for _, w := range wishes {

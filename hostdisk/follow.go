@@ -83,6 +83,10 @@ func repeat(ctx context.Context, interval time.Duration, f func() error, report 
 // service has the disk mounted, it also grows ext4 or XFS. For a detached disk it repeats a logout
 // that has failed. It never attaches or mounts a disk, and takes no lock if nothing has changed.
 func (h *Host) Follow(ctx context.Context, c Cluster, volume string) error {
+	// A worker of release 0.4.0 exposes the iface record again whenever it attaches a disk.
+	if err := hideIface(ctx); err != nil {
+		h.warn("%v", err)
+	}
 	if todo, err := h.outdated(ctx, c, volume); err != nil || todo == nil {
 		return err
 	}

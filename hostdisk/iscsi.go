@@ -22,11 +22,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// iface is the name of the open-iscsi iface record that holds the initiator name with which this
-// host logs in to the cluster. The host's own initiator name and its sessions with other targets
-// are not affected.
-const iface = openiscsi.OwnIface
-
 // Exit codes of iscsiadm.
 const (
 	sessionExists = 15
@@ -192,33 +187,6 @@ func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
 		}
 	}
 	return nil
-}
-
-// setInitiatorName creates or updates the open-iscsi iface record with the given initiator name.
-func setInitiatorName(ctx context.Context, initiator string) error {
-	path := ifaceFile()
-	if path == "" {
-		if _, err := runTool(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "new"); err != nil {
-			return fmt.Errorf("set the initiator name %s in open-iscsi: %w", initiator, err)
-		}
-		if path = ifaceFile(); path == "" {
-			return fmt.Errorf("open-iscsi has no record of the interface %s in %s or %s", iface, openiscsi.Dir,
-				openiscsi.RecordDir)
-		}
-	}
-	_, err := updateRecord(ctx, path, [][2]string{{"iface.iscsi_ifacename", iface}, {"iface.transport_name", "tcp"},
-		{"iface.initiatorname", initiator}})
-	return err
-}
-
-// ifaceFile returns the path of the open-iscsi iface record, or "" if it does not exist.
-func ifaceFile() string {
-	for _, dir := range []string{openiscsi.RecordDir, openiscsi.Dir} {
-		if path := filepath.Join(dir, "ifaces", iface); exists(path) {
-			return path
-		}
-	}
-	return ""
 }
 
 // updateRecord applies settings to an open-iscsi record and reports whether the record changed. It

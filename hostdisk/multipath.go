@@ -310,16 +310,3 @@ func holdersOf(sys, dm string) (out []string) {
 	}
 	return out
 }
-
-// dropSetup removes the setup that all disks share.
-func (h *Host) dropSetup(ctx context.Context) error {
-	if ifaceFile() != "" {
-		if _, err := runTool(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "delete"); err != nil {
-			return fmt.Errorf("remove the Blockhouse interface from open-iscsi: %w", err)
-		}
-	}
-	if err := unconfigure(ctx); err != nil {
-		return err
-	}
-	return removeHostUnits(ctx)
-}

@@ -68,9 +68,16 @@ cat >%[9]s <<'END'
 %[10]sEND
 udevadm control --reload || true
 iscsiadm -m iface -I %[5]s -o new >/dev/null 2>&1 || true
-iscsiadm -m iface -I %[5]s -o update -n iface.initiatorname -v %[6]s
+# The record names no transport, so that the discovery of other targets does not use it.
+for record in %[12]s/ifaces/%[5]s %[13]s/ifaces/%[5]s; do
+	[ ! -f "$record" ] || cat >"$record" <<'END'
+iface.iscsi_ifacename = %[5]s
+iface.initiatorname = %[6]s
+END
+done
 `, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Initiator,
-		multipathFileOf(g.WWID), multipathDisk(g.WWID), flushRuleFile, flushRule, setupCheck)
+		multipathFileOf(g.WWID), multipathDisk(g.WWID), flushRuleFile, flushRule, setupCheck,
+		openiscsi.Dir, openiscsi.RecordDir)
 	loop := "for portal in"
 	for _, p := range g.Portals {
 		loop += fmt.Sprintf(" %s,%d", p.Address, p.Group)

@@ -16,7 +16,7 @@ import (
 // "-o new", and prints the record for "-l". The real one needs iSCSI in the kernel.
 const fakeISCSIAdm = `#!/bin/sh
 echo "$*" >>arguments
-[ "$2" = node ] || exit 0
+[ "$2" = node ] || { mkdir -p "$RECORDS/ifaces"; echo "iface.transport_name = tcp" >"$RECORDS/ifaces/$4"; exit; }
 dir="$RECORDS/nodes/$4/$6"
 case "$*" in
 *" -o new") mkdir -p "$dir"; printf '%s\n' "node.session.auth.password = default" "# END RECORD" >"$dir/$8";;
@@ -46,7 +46,8 @@ for f in *.text; do install "$f" "${f%.text}"; done
 for d in /etc /var/lib /run /dev; do mount -t tmpfs tmpfs $d; done
 mkdir -p /dev/disk/by-path
 touch /dev/disk/by-path/iqn.2026-11.x:c.disk.db-lun-1
-PATH=$PWD:$PATH RECORDS=`+records+` ./attach`)
+PATH=$PWD:$PATH RECORDS=`+records+` ./attach
+! grep transport `+records+`/ifaces/blockhouse`)
 		sh.Dir = dir
 		record := "mode 600\n" + secretSetting + " = " + secret + "\n# END RECORD\n"
 		if out, err := sh.CombinedOutput(); err != nil || string(out) != record+record+byID("3602")+"\n" {
