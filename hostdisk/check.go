@@ -55,6 +55,10 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	if err != nil {
 		return d, nil, err
 	}
+	if replaced(&g, &w, &was) {
+		return d, []Fault{{"the device belongs to an earlier volume of this name",
+			advice.Run("disk detach %s --force", volume) + ", then " + again}}, nil
+	}
 	if len(replacedPortals(&g)) > 0 {
 		if err := h.Follow(ctx, c, volume); err != nil {
 			faults = append(faults, Fault{err.Error(), again})

@@ -259,7 +259,8 @@ func (h *Host) Wishes() ([]Wish, error) {
 // configures open-iscsi and multipath-tools, logs in to every node that has a replica, and waits
 // for the device. It then creates and mounts the filesystem as specified by w. One working path is
 // enough, because the others come up automatically when they can. If the host did not have the disk
-// before, a failed Attach undoes its changes.
+// before, a failed Attach undoes its changes. A volume inherits no settings from an earlier volume
+// of the same name.
 func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	unlock, err := lockVolume(ctx, w.Volume)
 	if err != nil {
@@ -269,7 +270,16 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	if err := h.check(&w); err != nil {
 		return Disk{}, err
 	}
+	d, err := h.attachWithRecords(ctx, c, w)
+	if errors.Is(err, errReplaced) {
+		return h.attachWithRecords(ctx, c, w)
+	}
+	return d, err
+}
 
+// attachWithRecords completes w with the settings in this host's records, and attaches the disk. If
+// the records belong to another volume, it removes them and returns errReplaced.
+func (h *Host) attachWithRecords(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	var before Wish
 	var was runtimeRecord
 	if err := errors.Join(readRecord(wishDir, w.Volume, &before), readRecord(runDir, w.Volume, &was)); err != nil {
@@ -293,10 +303,13 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 		return Disk{}, err
 	}
 	first, undo := was.Grant == 0 && before.Volume == "", c
-	if first {
+	if first || was.Grant == 0 && w.WWID == "" {
 		undo = clusterForUndo(ctx, c, &w)
 	}
-	d, g, err := h.attach(ctx, c, &w, &was)
+	d, g, err := h.attach(ctx, c, &w, &before, &was)
+	if errors.Is(err, errReplaced) {
+		return d, cmp.Or(h.forgetReplaced(ctx, undo, w.Volume, &was), err)
+	}
 	if err != nil && first && g.Volume != "" {
 		h.log("undoing the attachment of %s", w.Volume)
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
@@ -425,13 +438,17 @@ func requestGrant(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has 
 		ask.Volume)
 }
 
-func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecord) (d Disk, g api.DiskGrant, err error) {
+func (h *Host) attach(ctx context.Context, c Cluster, w, before *Wish, was *runtimeRecord) (d Disk, g api.DiskGrant,
+	err error) {
 	ask := api.DiskAttach{Volume: w.Volume, Shared: w.Shared, ReadOnly: w.ReadOnly}
 	if was.WWID != "" && inUse(ctx, was.WWID) {
 		ask.InUse, ask.Grant = true, was.Grant
 	}
 	if g, err = requestGrant(ctx, c, ask, w.WWID, was.WWID); err != nil {
 		return d, g, err
+	}
+	if replaced(&g, before, was) {
+		return d, g, errReplaced
 	}
 	now := *was
 	now.Grant, now.WWID, now.Target, now.Detached = g.Grant, g.WWID, g.Target, ""
@@ -479,11 +496,11 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecor
 		d.Filesystem, d.Made = w.Mkfs, true
 	}
 	if w.Mount != "" && now.Mount != w.Mount {
-		var before bootRecord
-		if err := readRecord(wishDir, w.Volume, &before); err != nil {
+		var boot bootRecord
+		if err := readRecord(wishDir, w.Volume, &boot); err != nil {
 			return d, g, err
 		}
-		now.Mount, now.MadeIt = w.Mount, !exists(w.Mount) || before.MadeIt && before.Mount == w.Mount
+		now.Mount, now.MadeIt = w.Mount, !exists(w.Mount) || boot.MadeIt && boot.Mount == w.Mount
 		now.Options = w.Options
 		if err := writeRecord(runDir, w.Volume, now); err != nil {
 			return d, g, err

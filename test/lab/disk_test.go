@@ -123,6 +123,18 @@ func TestDiskAttach(t *testing.T) {
 	one.awaitNoTraces(before)
 	step("detached while frozen")
 
+	// An earlier cluster has left the record of a shared filesystem with the same name.
+	one.MustRun(`mkdir -p /etc/blockhouse/disks; cat >/etc/blockhouse/disks/db.json <<'END'
+{"volume":"db","shared":true,"mount":"/srv/old","boot":true,"wwid":"3602424b8829b407f824002cc9b211118",
+"target":"iqn.2026-11.io.blockhouse:first.disk.db"}
+END`)
+	if out := one.MustRun("clusteradm disk attach db; cat /etc/blockhouse/disks/db.json"); strings.Contains(out, "/srv/old") ||
+		strings.Contains(out, "shared") {
+		t.Errorf("the volume inherits the settings of another volume:\n%s", out)
+	}
+	one.MustRun("clusteradm disk detach db")
+	step("replaced the record of another volume")
+
 	races := testproc.Count(t, 1)
 	for n := range races {
 		if n%10 == 9 {
