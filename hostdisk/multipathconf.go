@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -78,8 +79,8 @@ func multipathShared() string {
 
 // multipathDisk returns the drop-in for one disk. Storage vendors ship files that blacklist every
 // WWID but their own, or that have an overrides section. Only a multipaths section takes precedence
-// over overrides.
-func multipathDisk(wwid string) string {
+// over overrides. flush is the value of flush_on_last_del.
+func multipathDisk(wwid, flush string) string {
 	return fmt.Sprintf(`blacklist_exceptions {
 	wwid "^%[1]s$"
 }
@@ -90,10 +91,24 @@ multipaths {
 		prio alua
 		failback immediate
 		no_path_retry queue
-		flush_on_last_del no
+		flush_on_last_del %[2]s
 	}
 }
-`, wwid)
+`, wwid, flush)
+}
+
+// newFlushValues matches the output of "multipath -t" if multipath-tools has the values of
+// flush_on_last_del that release 0.9.9 introduced. The version number does not show that, because
+// distributions have backported them. The script uses the pattern with grep -E.
+const newFlushValues = `flush_on_last_del "?(unused|never|always)`
+
+// flushValue returns the value of flush_on_last_del that keeps the I/O of an open device queued.
+// Newer multipath-tools warn about "no", and older ones reject "unused".
+func flushValue(config string) string {
+	if regexp.MustCompile(newFlushValues).MatchString(config) {
+		return "unused"
+	}
+	return "no"
 }
 
 // expendable reports whether the I/O of a disk must fail after a while without a path. Reads of a
@@ -103,7 +118,8 @@ func expendable(g *api.DiskGrant) bool { return g.ReadOnly && nasconf.IsSnapshot
 // configure writes the drop-ins that a disk needs, and makes udev and multipathd read them if they
 // have changed.
 func (h *Host) configure(ctx context.Context, g *api.DiskGrant) error {
-	disk := multipathDisk(g.WWID)
+	config, _ := runTool(ctx, "multipath", "-t") // after a failure, "no" works with every version
+	disk := multipathDisk(g.WWID, flushValue(config))
 	if expendable(g) {
 		disk = strings.Replace(disk, "no_path_retry queue", "no_path_retry 4", 1) // multipathd checks every 5 s
 	}

@@ -64,6 +64,9 @@ cat >%[3]s <<'END'
 %[4]sEND
 cat >%[7]s <<'END'
 %[8]sEND
+if multipath -t 2>/dev/null | grep -qE '%[14]s'; then
+	sed -i 's/flush_on_last_del no/flush_on_last_del unused/' %[7]s
+fi
 cat >%[9]s <<'END'
 %[10]sEND
 udevadm control --reload || true
@@ -76,8 +79,8 @@ iface.initiatorname = %[6]s
 END
 done
 `, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Initiator,
-		multipathFileOf(g.WWID), multipathDisk(g.WWID), flushRuleFile, flushRule, setupCheck,
-		openiscsi.Dir, openiscsi.RecordDir)
+		multipathFileOf(g.WWID), multipathDisk(g.WWID, "no"), flushRuleFile, flushRule, setupCheck,
+		openiscsi.Dir, openiscsi.RecordDir, newFlushValues)
 	loop := "for portal in"
 	for _, p := range g.Portals {
 		loop += fmt.Sprintf(" %s,%d", p.Address, p.Group)

@@ -24,6 +24,21 @@ case "$*" in
 esac
 `
 
+// fakeMultipath prints the default of multipath-tools 0.11.
+const fakeMultipath = `#!/bin/sh
+[ "$1" != -t ] || echo '	flush_on_last_del "unused"'
+`
+
+func TestFlushValue(t *testing.T) {
+	t.Parallel()
+	for printed, want := range map[string]string{`"no"`: "no", `"yes"`: "no", "": "no", `"unused"`: "unused",
+		`"always"`: "unused", "never": "unused"} {
+		if got := flushValue("defaults {\n\tflush_on_last_del " + printed + "\n}\n"); got != want {
+			t.Errorf("multipath -t prints %s: got %s, want %s", printed, got, want)
+		}
+	}
+}
+
 func TestScriptKeepsTheSecretOutOfArguments(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "unshare")
@@ -35,7 +50,7 @@ func TestScriptKeepsTheSecretOutOfArguments(t *testing.T) {
 	for _, records := range []string{openiscsi.Dir, openiscsi.RecordDir} {
 		dir := t.TempDir()
 		for name, text := range map[string]string{"attach": script, "iscsiadm": fakeISCSIAdm,
-			"multipath": "#!/bin/sh\n", "multipathd": "#!/bin/sh\n", "udevadm": "#!/bin/sh\n"} {
+			"multipath": fakeMultipath, "multipathd": "#!/bin/sh\n", "udevadm": "#!/bin/sh\n"} {
 			if err := os.WriteFile(filepath.Join(dir, name+".text"), []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -47,6 +62,7 @@ for d in /etc /var/lib /run /dev; do mount -t tmpfs tmpfs $d; done
 mkdir -p /dev/disk/by-path
 touch /dev/disk/by-path/iqn.2026-11.x:c.disk.db-lun-1
 PATH=$PWD:$PATH RECORDS=`+records+` ./attach
+grep -q 'flush_on_last_del unused' `+multipathFileOf("3602")+`
 ! grep transport `+records+`/ifaces/blockhouse`)
 		sh.Dir = dir
 		record := "mode 600\n" + secretSetting + " = " + secret + "\n# END RECORD\n"
