@@ -127,15 +127,20 @@ func (a *app) lunCmd() *cobra.Command {
 				return err
 			}
 			req.Volume, req.Size, req.RequestID = args[0], int64(sz), uuid.NewString()
+			target := a.targetForHostSteps(ctx, req.Target)
 			l, err := post[api.LUN](ctx, a, api.PathLUNs, req)
 			if err != nil {
 				return err
 			}
 			a.warn(l.Warning)
-			return printOne(a, l, lunView())
+			if a.format != "table" {
+				return printOne(a, l, lunView())
+			}
+			printHostSteps(a.Out, l, target)
+			return nil
 		})
 	create.Long = `Export a volume as a LUN of a target. With --size or --store, the command also
-creates the volume.
+creates the volume. It prints the commands with which a Linux host logs in.
 
 Without --lun, a volume gets the number that it had in the target before, or
 else a number that no other volume has had. The command warns if another target
