@@ -106,7 +106,7 @@ await check("the wizard leaves a volume to the host whose token names it", () =>
   const context = { hosts: [{ name: "pve1", restricted: true, volumes: ["db"] }], replicas: 2 } as never;
   for (const method of ["token", "script", "target"] as const) {
     assert.deepEqual(invalid(a.giveDisk(method, context), existing), ["volume"], method);
-    assert.deepEqual(invalid(a.giveDisk(method, context), { ...existing, host: "pve1" }), [], method);
+    assert.deepEqual(invalid(a.giveDisk(method, context), { ...existing, host: "pve1" }), method === "target" ? ["volume"] : [], method);
   }
 });
 
@@ -118,5 +118,30 @@ await check("a service does not get a volume that is in use", async () => {
     assert.deepEqual(changes(), []);
     await submit(action, { ...common, name: "free", volume: "free" });
     assert.deepEqual(changes(), ["POST /v1/services"]);
+  }
+});
+await check("the wizard gives several initiators one disk only on purpose", () => {
+  const action = a.giveDisk("target", { hosts: [], replicas: 2 });
+  const two = { ...existing, initiator: "iqn.x\niqn.y" };
+  assert.deepEqual(invalid(action, two), ["initiator"]);
+  assert.deepEqual(invalid(action, { ...two, shared: "on" }), []);
+  assert.deepEqual(invalid(action, { ...two, shared: "on", address: "vms" }), ["address"]);
+});
+
+await check("a new LUN comes with the floating address, or with the portals that can serve it", async () => {
+  const iqn = "iqn.x:demo.db";
+  const urls = ["192.0.2.60", "192.0.2.1"].map((address) => `iscsi://${address}:3260/${iqn}/1`);
+  for (const [addresses, portals, device] of [
+    [["192.0.2.60/24"], "192.0.2.60:3260", "scsi-36"],
+    [[], "192.0.2.1:3260", "dm-uuid-mpath-36"],
+  ] as const) {
+    const lun = { target: iqn, lun: 1, volume: "db", wwid: "36", urls: urls.slice(1 - addresses.length) };
+    const target = { iqn, addresses, luns: [lun], portals: ["192.0.2.1:3260,1", "192.0.2.3:3260,3"] };
+    for (const action of [a.giveDisk("target", { hosts: [], replicas: 2 }), a.createLUN({ target: iqn })]) {
+      const { outputs = [] } = await a.perform(action, filled(action, { ...existing, share: "on" }), async ({ path }) =>
+        (path === "/v1/luns" ? lun : target) as never);
+      assert.equal(outputs[0].text, portals);
+      assert.ok(outputs[2].text.includes(`sendtargets -p ${portals}`) && outputs[2].text.endsWith(device));
+    }
   }
 });

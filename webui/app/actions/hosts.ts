@@ -5,7 +5,8 @@ import { type Action, type Field, type Output, quote, type Values } from "./acti
 import { newKeyRequest } from "./csr";
 import { args, type Definition, define, del, post, route, type Step } from "./define";
 import { choices, encryptField, type Named, namesOf, optionalReplicasField, sizeField, volumesExcept } from "./fields";
-import { checkLongDuration, checkPath, isInitiatorName, parseDuration, words } from "./parse";
+import { hostSteps } from "./hoststeps";
+import { checkLongDuration, checkPath, isInitiatorName, parseDuration, parseNetwork, words } from "./parse";
 import { allowStep, createLUNStep, createTargetStep } from "./targets";
 import { volumesWithUse } from "./usage";
 import { createVolumeStep, integrityField } from "./volumes";
@@ -74,7 +75,7 @@ export interface DiskContext {
 
 /** diskVolume returns the name of the volume in the values of giveDisk. */
 export function diskVolume(v: Values): string {
-  return (v.existing ? v.volume : v.name || `${v.host}-data`).trim();
+  return (v.existing ? v.volume : v.name || `${v.host ?? "HOST"}-data`).trim();
 }
 
 /** ownTarget returns the short name of the target that the method "target" creates. */
@@ -101,7 +102,7 @@ function checkUnused(
   const other = disks.find((d) => d.host !== v.host || method === "target");
   if (other) return `The volume is attached to host ${other.host}. Detach it there first.`;
   const allowed = context.hosts.filter((h) => h.volumes?.includes(v.volume)).map((h) => h.name);
-  if (allowed.length > 0 && !allowed.includes(v.host) && disks.length === 0)
+  if (allowed.length > 0 && (method === "target" || !allowed.includes(v.host)) && disks.length === 0)
     return `Host ${allowed[0]} may attach the volume. Change the allowed volumes of that host first, or remove the host.`;
   const own = (iqn: string) => disks.some((d) => d.target === iqn) || iqn === created?.get(ownTarget(v));
   const target = volume?.luns?.map((lun) => lun.slice(0, lun.lastIndexOf("/"))).find((iqn) => !own(iqn));
@@ -237,21 +238,46 @@ function diskByScript(context: DiskContext): Action {
 
 function diskByTarget(context: DiskContext): Action {
   const created = new Map<string, string>();
-  const [host, ...volume] = diskFields(context, "target", created);
+  // The cluster knows these hosts only by their initiator names, so the form asks for no host name.
+  const volume = diskFields(context, "target", created)
+    .filter((f) => f.name !== "host")
+    .map((f) => (f.name === "name" ? { ...f, required: true, placeholder: "datastore1" } : f));
+  const several = (v: Values) => words(v.initiator).length > 1;
   const action = define<api.Target>({
     ...diskTexts,
-    description: "The disk gets a target of its own, to which only this initiator may log in.",
+    description: "The disk gets a target of its own, to which only these initiators may log in.",
     role: "operator",
     fields: [
-      host,
       {
         name: "initiator",
-        label: "Initiator name",
-        kind: "text",
+        label: "Initiator names",
+        kind: "lines",
         required: true,
         initial: context.initiator,
         placeholder: "iqn.1991-05.com.microsoft:web1",
-        check: (text) => (isInitiatorName(text) ? undefined : "An initiator name begins with iqn., eui. or naa."),
+        help: "Enter one name on each line. Linux has the name in /etc/iscsi/initiatorname.iscsi.",
+        check(text, v) {
+          if (words(text).length === 0 || !words(text).every(isInitiatorName))
+            return "An initiator name begins with iqn., eui. or naa.";
+          return several(v) && !v.shared
+            ? "Enter one name, or confirm that the hosts coordinate their writes."
+            : undefined;
+        },
+      },
+      {
+        name: "shared",
+        label: "The hosts coordinate their writes",
+        kind: "checkbox",
+        help: "A hypervisor cluster or a cluster filesystem does that. Other hosts corrupt a disk that they share.",
+        when: several,
+      },
+      {
+        name: "address",
+        label: "Floating address",
+        kind: "text",
+        placeholder: "192.0.2.60/24",
+        help: "Enter an unused address on the nodes' network. Without one, each host needs multipath to survive a failover.",
+        check: (text) => (parseNetwork(text.trim()) ? undefined : "Enter an IP address, such as 192.0.2.60/24."),
       },
       ...volume,
     ],
@@ -259,20 +285,14 @@ function diskByTarget(context: DiskContext): Action {
       const target = ownTarget(v);
       return [
         ...volumeSteps(v),
-        createTargetStep(target),
-        createLUNStep(diskVolume(v), target),
-        allowStep(target, [v.initiator]),
+        createTargetStep(target, "", v.address),
+        createLUNStep(diskVolume(v), target, "", false, !!v.shared),
+        allowStep(target, words(v.initiator)),
       ];
     },
     outcome: (v, target) => ({
-      message: `Host ${v.host} may log in to the new target.`,
-      outputs: [
-        {
-          label: "Add these portals to the initiator, and enable multipath",
-          text: (target.portals ?? []).map((p) => p.split(",")[0]).join("\n"),
-        },
-        { label: "Log in to this target through each portal", text: target.iqn },
-      ],
+      message: `${several(v) ? "The initiators" : "The initiator"} may log in to ${target.iqn}.`,
+      outputs: hostSteps(target.luns?.[0], target),
     }),
   });
   // The short name is ambiguous if the IQN of another target ends with it, so the later steps use the IQN.

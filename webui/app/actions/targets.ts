@@ -4,6 +4,7 @@ import type * as api from "../api.gen";
 import type { Action, Field } from "./action";
 import { args, define, del, post, route, type Step } from "./define";
 import { type Named, nameField, namesOf, targetNames } from "./fields";
+import { hostSteps } from "./hoststeps";
 import { between, isInitiatorName, parseNetwork, words } from "./parse";
 import { exclusive, volumesWithUse } from "./usage";
 
@@ -127,6 +128,7 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
     required: true,
     source: volumesWithUse,
   };
+  let created: api.LUN;
   const action = define<api.LUN>({
     title: given.volume ? `Export volume ${given.volume} as a LUN` : "Add a LUN",
     label: given.volume ? "Export as LUN" : "Add LUN",
@@ -147,12 +149,26 @@ export function createLUN(given: { volume?: string; target?: string } = {}): Act
       },
     ],
     steps: (v) => createLUNStep(given.volume ?? v.volume, given.target ?? v.target, v.lun, !!v.read_only, !!v.share),
-    outcome: (_, lun) => `Volume ${lun.volume} is LUN ${lun.lun} of ${lun.target}.`,
+    outcome(_, lun) {
+      created = lun;
+      return `Volume ${lun.volume} is LUN ${lun.lun} of ${lun.target}.`;
+    },
   });
+  const withHostSteps: Action = {
+    ...action,
+    async run(values, send) {
+      const outcome = await action.run(values, send);
+      // The LUN exists even if its target cannot be read.
+      const target = await send<api.Target>({ method: "GET", path: route`/v1/targets/${created.target}` }).catch(
+        () => undefined,
+      );
+      return { ...outcome, outputs: target && hostSteps(created, target) };
+    },
+  };
   return exclusive(
     (v) => ({ volume: !v.share && !v.read_only && (given.volume ?? v.volume), target: given.target ?? v.target }),
     `choose another volume, or select "${shareField.label}"`,
-    action,
+    withHostSteps,
   );
 }
 

@@ -2,6 +2,7 @@
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { type DiskContext, type DiskMethod, diskVolume, giveDisk, type Outcome, type Values } from "../../actions";
+import { words } from "../../actions/parse";
 import type { Disk, Host, Node, RefusedLogin, Service, Session, Volume } from "../../api.gen";
 import { ActionForm } from "../../components/action";
 import { Command } from "../../components/command";
@@ -21,7 +22,7 @@ import { refusalCause } from "./sessions";
 const methods: [DiskMethod, string, string][] = [
   ["token", "Linux with clusteradm", "One command attaches, formats and mounts the disk."],
   ["script", "Linux without clusteradm", "A shell script sets up open-iscsi and multipath."],
-  ["target", "Another initiator", "For Windows, ESXi and any other iSCSI initiator."],
+  ["target", "Another initiator", "For Windows, a hypervisor cluster and any other iSCSI initiator."],
 ];
 
 function Choose({ context, onDone }: { context: DiskContext; onDone(outcome: Outcome, values: Values): void }) {
@@ -52,11 +53,12 @@ function Choose({ context, onDone }: { context: DiskContext; onDone(outcome: Out
   );
 }
 
-function Progress({ values }: { values: Values }) {
-  const [host, name] = [values.host.trim(), diskVolume(values)];
+/** Progress shows the logins of a host, which is given by its name or by its initiator name. */
+function Progress({ host, values }: { host: string; values: Values }) {
+  const name = diskVolume(values);
   const volume = useLive<Volume>(`/v1${href("volumes", name)}`).data;
   const disk = useList<Disk>("/v1/disks", { q: `volume=${literal(name)} host=${literal(host)}` }).data?.items[0];
-  const initiator = disk?.initiator ?? values.initiator?.trim().toLowerCase();
+  const initiator = values.initiator ? host.toLowerCase() : disk?.initiator;
   const q = initiator && `initiator=${literal(initiator)}`;
   const targets = volume?.luns?.map(targetOf) ?? [];
   const sessions = useList<Session>(q && "/v1/sessions", { q, fields: "node,target" }).data?.items ?? [];
@@ -65,7 +67,8 @@ function Progress({ values }: { values: Values }) {
   );
   const connected = [...new Set(sessions.filter((s) => targets.includes(s.target)).map((s) => s.node))];
   const nodes = useList<Node>("/v1/nodes", { fields: "name,roles" }).data?.items ?? [];
-  const paths = { expected: volume ? pathNodes(volume, nodes) : [], connected };
+  // A host needs only one session at a floating address.
+  const paths = { expected: values.address ? connected : volume ? pathNodes(volume, nodes) : [], connected };
   const missing = missingPaths(paths);
   return (
     <div role="status" class="stack">
@@ -89,14 +92,6 @@ function Progress({ values }: { values: Values }) {
           {refusalCause(refused)}
         </Notice>
       )}
-      <div class="row">
-        <a class="button" href={href("volumes", name)}>
-          Open the volume
-        </a>
-        <a class="button" href="/hosts">
-          All hosts
-        </a>
-      </div>
     </div>
   );
 }
@@ -123,7 +118,7 @@ export function DiskWizard() {
       <div class="stack narrow">
         {done ? (
           <>
-            <Card title={`2. Set up ${done.values.host}`}>
+            <Card title={`2. Set up ${done.values.host ?? "the hosts"}`}>
               <p>
                 {done.outcome.message} Keep this page open until you have finished, because it cannot be shown again.
               </p>
@@ -133,7 +128,21 @@ export function DiskWizard() {
               ))}
             </Card>
             <Card title="3. Check the connection">
-              <Progress values={done.values} />
+              <div class="stack">
+                {(done.values.initiator ? [...new Set(words(done.values.initiator))] : [done.values.host.trim()]).map(
+                  (host) => (
+                    <Progress key={host} host={host} values={done.values} />
+                  ),
+                )}
+                <div class="row">
+                  <a class="button" href={href("volumes", diskVolume(done.values))}>
+                    Open the volume
+                  </a>
+                  <a class="button" href="/hosts">
+                    All hosts
+                  </a>
+                </div>
+              </div>
             </Card>
           </>
         ) : (
