@@ -158,17 +158,20 @@ func TestAFlagMeansTheSameEverywhere(t *testing.T) {
 
 func TestEveryFlagUsesTheSharedParsers(t *testing.T) {
 	t.Parallel()
-	commands := nativeVerbs()
-	commands[""] = commandTree()
-	for name, c := range commands {
-		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			forms := map[string][2]string{"duration": {"1W 1.5d", "204h0m0s"}, "int": {"09", "9"}}
-			if form, numeric := forms[flagKind(f)]; numeric {
-				if err := f.Value.Set(form[0]); err != nil || f.Value.String() != form[1] {
-					t.Errorf("%s --%s %s is %s, %v", name, f.Name, form[0], f.Value, err)
+	for _, form := range []struct{ kind, text, want string }{{"duration", "1W 1.5d", "204h0m0s"},
+		{"int", "09", "9"}, {"int", "010", "10"}, {"int", "0_10", "10"}, {"int", "0x10", "16"}} {
+		commands := nativeVerbs() // some flags can be set only once
+		commands[""] = commandTree()
+		for name, c := range commands {
+			c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+				if flagKind(f) != form.kind {
+					return
 				}
-			}
-		})
+				if err := f.Value.Set(form.text); err != nil || f.Value.String() != form.want {
+					t.Errorf("%s --%s %s is %s, %v", name, f.Name, form.text, f.Value, err)
+				}
+			})
+		}
 	}
 	ownParser := regexp.MustCompile(`time\.ParseDuration|strconv\.(Atoi|ParseInt|ParseUint)`)
 	for name, text := range sources(t, "*.go") {
@@ -205,7 +208,9 @@ func TestSpellingsOfFlags(t *testing.T) {
 	}{
 		{"token create --valid 1d", "ttl_ns", 86400e9, ""},
 		{"token create --ttl 3M", "ttl_ns", 180e9, "M means minutes"},
-		{"token create --uses 010", "uses", 8.0, "octal number 8; for 10"},
+		{"token create --uses 010", "uses", 10.0, "is read as 10, but"},
+		{"token create --uses 07", "uses", 7.0, ""},
+		{"token create --uses 0x10", "uses", 16.0, ""},
 		{"volume create v1 --size 1M --replicas 2 --nodes n1,n2", "node", "n1,n2", ""},
 		{"volume create v1 --size 1M --replicas 1 --node n1 --node n2", "node", "n2", "only its last value"},
 	} {

@@ -66,11 +66,13 @@ func rewriteDuration(text string) (canonical, warning string, err error) {
 	return d.String(), warning, err
 }
 
-// rewriteInteger keeps the octal meaning that releases gave to a flag's number with a leading zero.
+// rewriteInteger reads a number with a leading zero as decimal, where pflag would read it as octal.
+// It warns if that changes the value, because a script may have relied on the old reading.
 func rewriteInteger(text string) (canonical, warning string, err error) {
 	n, err := quantity.Integer(text, math.MinInt, math.MaxInt)
 	if octal, refused := strconv.ParseInt(text, 0, 64); err == nil && refused == nil && octal != n {
-		n, warning = octal, fmt.Sprintf("%s is read as the octal number %d; for %d, omit the leading zero", text, octal, n)
+		warning = fmt.Sprintf("%s is read as %d, but release 0.4.0 and older read it as %d; omit the leading zero",
+			text, n, octal)
 	}
 	return strconv.FormatInt(n, 10), warning, err
 }

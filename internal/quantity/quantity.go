@@ -79,14 +79,14 @@ func parseTerm(number, unit string) (time.Duration, error) {
 // hours or seconds that confirm this reading.
 func MayMeanMonths(text string) bool { return monthOrMin.MatchString(text) }
 
-var decimal = regexp.MustCompile(`^[+-]?\d+$`)
+var decimal = regexp.MustCompile(`^[+-]?\d+(_\d+)*$`)
 
 // Integer parses a whole number between least and most. The number is decimal, even with leading
 // zeros, unless it has the prefix 0x, 0o or 0b. Underscores may separate its digits.
 func Integer(text string, least, most int64) (int64, error) {
 	base := 0
 	if text = strings.TrimSpace(text); decimal.MatchString(text) {
-		base = 10
+		text, base = strings.ReplaceAll(text, "_", ""), 10
 	}
 	n, err := strconv.ParseInt(text, base, 64)
 	if err != nil || n < least || n > most {

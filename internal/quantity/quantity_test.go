@@ -51,7 +51,8 @@ func TestMayMeanMonths(t *testing.T) {
 }
 
 func TestInteger(t *testing.T) {
-	for text, want := range map[string]int64{"0": 0, "-1": -1, "+7": 7, "010": 10, "08": 8, "0x10": 16, "1_000": 1000, " 3 ": 3} {
+	for text, want := range map[string]int64{"0": 0, "-1": -1, "+7": 7, "010": 10, "08": 8, "0x10": 16, "1_000": 1000, " 3 ": 3,
+		"0_10": 10, "01_0": 10, "0o10": 8} {
 		if got, err := Integer(text, -1, 1000); err != nil || got != want {
 			t.Errorf("%q is %d, %v; want %d", text, got, err, want)
 		}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"os/signal"
@@ -20,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/csi/internal/node"
 	"github.com/blockhouse-san/blockhouse/csi/internal/plugin"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
+	"github.com/blockhouse-san/blockhouse/internal/quantity"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -83,7 +85,11 @@ func nodeCommand(o *options) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&config.Name, "name", "", "identify the node by this `name`, which is its name in Kubernetes")
 	f.StringVar(&config.StateDir, "state-dir", "/var/lib/blockhouse-csi", "keep the node's key in this `directory` of the host")
-	f.Int64Var(&config.MaxVolumes, "max-volumes", 0, "let the scheduler assign at most this many volumes (default no limit)")
+	f.Func("max-volumes", "let the scheduler assign at most this `number` of volumes (default no limit)",
+		func(text string) (err error) {
+			config.MaxVolumes, err = quantity.Integer(text, math.MinInt64, math.MaxInt64)
+			return err
+		})
 	f.DurationVar(&config.TrimInterval, "trim-interval", 24*time.Hour, "trim each filesystem this often; 0 turns trimming off")
 	root := f.String("host-root", "/host", "find the host's root filesystem in this `directory`")
 	c.RunE = func(c *cobra.Command, _ []string) error {

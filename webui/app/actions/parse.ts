@@ -69,7 +69,7 @@ export function durationText(ns: number | undefined): string {
 
 /** between returns a check for a whole number from min to max. */
 export function between(min: number, max: number): (text: string) => string | undefined {
-  // clusteradm reads a number with a leading zero as octal.
+  // Older releases of clusteradm read a number with a leading zero as octal.
   return (text) =>
     /^(0|[1-9]\d*)$/.test(text) && Number(text) >= min && Number(text) <= max
       ? undefined
