@@ -127,6 +127,20 @@ export const large: Suite = {
     await ui.checkAccessible(page, "the overview with busy services");
   }),
 
+  "the overview shows the free space after replication, and no gossip": withProfile(async (page) => {
+    const capacity = { replicas: 3, nodes: 3, free: 66 * 2 ** 30 };
+    const time = new Date().toISOString();
+    const hints = ["n1", "n2", "n3", "n4", "n5"].map((n) => ({ time, kind: "hint", text: `gossip: ${n} joined` }));
+    const events = [{ time, kind: "leader", text: "n2 is the leader" }, ...hints];
+    await page.route(/\/v1\/capacity$/, (route) => route.fulfill({ json: capacity }));
+    await page.route(/\/v1\/event-history/, (route) => route.fulfill({ json: { events } }));
+    await load(page, "/");
+    await page.getByText("66 GiB").waitFor();
+    await page.getByText("with 3 replicas").waitFor();
+    await page.getByText("n2 is the leader").waitFor();
+    assert.equal(await page.getByText("gossip").count(), 0);
+  }),
+
   "a reload asks before it drops a token that was not saved": withProfile(async (page) => {
     await page.route(/\/v1\/(volumes|hosts)$/, (route) => route.fulfill({ json: {} }));
     await load(page, "/hosts/new-disk");

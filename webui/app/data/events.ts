@@ -39,3 +39,13 @@ export function distinctEvents(events: Event[]): Event[] {
     Math.abs(Date.parse(a.time) - Date.parse(b.time)) <= sameEventWithin;
   return events.filter((e, i) => !events.slice(0, i).some((earlier) => same(earlier, e)));
 }
+
+/**
+ * notableEvents returns at most limit distinct events, the newest first. It omits the hints of gossip,
+ * because the cluster records its own event when it acts on a failure.
+ */
+export function notableEvents(events: Event[], limit: number): Event[] {
+  return distinctEvents(events.filter((e) => e.kind !== "hint"))
+    .slice(-limit)
+    .reverse();
+}

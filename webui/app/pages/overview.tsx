@@ -1,6 +1,6 @@
 // The first page: what is wrong and what to do, what would fail next, and how fast and full the cluster is.
 
-import type { Count, History, List, Summary, VolumeRates } from "../api.gen";
+import type { Capacity, Count, History, List, Summary, VolumeRates } from "../api.gen";
 import { Forecast, Performance, pauseText, RateStats, useHistory } from "../charts/performance";
 import { Icon } from "../components/icon";
 import { Card, Facts, Notice, Page, Stat } from "../components/layout";
@@ -84,7 +84,24 @@ function exceptions(objects: Count, good: string, bad: string): { note: string; 
   return { note, tone: objects.by_state?.[bad] ? "bad" : "warn" };
 }
 
-function Inventory({ summary: { nodes, volumes, space } }: { summary: Summary }) {
+/** FreeSpace shows how much more data new volumes can store, as `clusteradm capacity` does. */
+function FreeSpace() {
+  const result = useGet<Capacity>("/v1/capacity", 10);
+  const capacity = useMeasured(result);
+  if (!capacity) {
+    const reason = result.error?.message ?? (result.data ? "The cluster has no quorum." : "The value is loading.");
+    return <Stat label="Free space" value={<Unknown reason={reason} />} note="not reported" />;
+  }
+  const { free, nodes, replicas } = capacity;
+  const note = `with ${plural(replicas, "replica")}`;
+  if (nodes < replicas) {
+    const reason = `New volumes need ${plural(replicas, "storage node")}, but ${plural(nodes, "is", "are")} online.`;
+    return <Stat label="Free space" value={<Unknown reason={reason} />} note={note} />;
+  }
+  return <Stat label="Free space" value={bytes(free)} note={note} />;
+}
+
+function Inventory({ summary: { nodes, volumes } }: { summary: Summary }) {
   return (
     <>
       <Stat label="Nodes" value={<a href="/nodes">{count(nodes.total)}</a>} {...exceptions(nodes, "online", "lost")} />
@@ -93,11 +110,7 @@ function Inventory({ summary: { nodes, volumes, space } }: { summary: Summary })
         value={<a href="/volumes">{count(volumes.total)}</a>}
         {...exceptions(volumes, "ok", "faulted")}
       />
-      <Stat
-        label="Free space"
-        value={space ? bytes(space.free) : <Unknown reason="No storage node has reported its disk to the leader." />}
-        note={space ? `on ${plural(space.nodes, "node")}` : "not reported"}
-      />
+      <FreeSpace />
     </>
   );
 }

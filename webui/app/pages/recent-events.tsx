@@ -1,14 +1,31 @@
 // The newest events of the cluster.
 
-import type { EventHistory } from "../api.gen";
+import type { Event, EventHistory } from "../api.gen";
 import { Card } from "../components/layout";
 import { Loaded } from "../components/result";
 import { Time } from "../components/status";
-import { distinctEvents, eventKey } from "../data/events";
+import { eventKey, notableEvents } from "../data/events";
 import { useGet } from "../data/hooks";
 import { sentence } from "../format";
 
 const shown = 4;
+
+/** fetched is the number of events to read from each node, so that enough remain without the hints of gossip. */
+const fetched = 40;
+
+function EventList({ events }: { events: Event[] }) {
+  if (events.length === 0) return <p class="card-note">There are no recent events.</p>;
+  return (
+    <ul class="items">
+      {events.map((event) => (
+        <li key={eventKey(event)} class="event">
+          <Time value={event.time} />
+          <span title={event.text}>{sentence(event.text)}</span>
+        </li>
+      ))}
+    </ul>
+  );
+}
 
 /** RecentEvents is a card with the newest events. */
 export function RecentEvents() {
@@ -19,24 +36,10 @@ export function RecentEvents() {
   );
   return (
     <Card title="Recent events" actions={all} flush>
-      <Loaded result={useGet<EventHistory>(`/v1/event-history?last=${shown}`, 5)}>
+      <Loaded result={useGet<EventHistory>(`/v1/event-history?last=${fetched}`, 5)}>
         {({ events, missing }) => (
           <>
-            {events?.length ? (
-              <ul class="items">
-                {distinctEvents(events)
-                  .slice(-shown)
-                  .reverse()
-                  .map((event) => (
-                    <li key={eventKey(event)} class="event">
-                      <Time value={event.time} />
-                      <span title={event.text}>{sentence(event.text)}</span>
-                    </li>
-                  ))}
-              </ul>
-            ) : (
-              <p class="card-note">The nodes have recorded no events since they started.</p>
-            )}
+            <EventList events={notableEvents(events ?? [], shown)} />
             {missing && <p class="card-note">The events of {Object.keys(missing).join(", ")} are missing.</p>}
           </>
         )}
