@@ -117,6 +117,9 @@ func (a *app) aclCmd() *cobra.Command {
 			return printOne(a, t, targetView())
 		}
 		fmt.Fprintf(a.Err, "the ACL of target %s is now: %s\n", t.IQN, clean(aclText(t.ACL)))
+		if len(c.Add.Initiators)+len(c.Add.Addresses) > 0 {
+			writeLines(a.Err, "next: "+nextForTarget(t))
+		}
 		return nil
 	}
 	several := func(c *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {

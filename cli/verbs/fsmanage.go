@@ -189,7 +189,11 @@ func (a *app) fsCreateCmd() *cobra.Command {
 		if c.Flags().Changed("reserve") {
 			q.Reserved = &reserve
 		}
-		return a.changeAndShowFS(ctx, api.PathManagedFilesystems, q, fsGoal{pending: notMountedYet, ready: true})
+		f, err := a.changeFS(ctx, api.PathManagedFilesystems, q, fsGoal{pending: notMountedYet, ready: true})
+		if err != nil {
+			return err
+		}
+		return printCreated(a, f, managedFSView(), briefFilesystem)
 	})
 	c.Long = `Create a volume, format it as GFS2 with a journal for each host and up to four
 spare journals, and mount it on the hosts, now and after every boot. The mounts

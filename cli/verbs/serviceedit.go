@@ -39,8 +39,11 @@ func (a *app) serviceAddCmd() *cobra.Command {
 		if _, err := post[api.Service](ctx, a, api.PathServices, q); err != nil {
 			return err
 		}
-		err = a.serviceWait(ctx, q.Name, func(s api.Service) bool { return disabled || isRunning(s) })
-		return alsoSuggest(err, advice.Run("service remove %s", q.Name)+", or "+advice.Run("service edit %s", q.Name))
+		s, err := a.serviceUntil(ctx, q.Name, func(s api.Service) bool { return disabled || isRunning(s) })
+		if err != nil {
+			return alsoSuggest(err, advice.Run("service remove %s", q.Name)+", or "+advice.Run("service edit %s", q.Name))
+		}
+		return printCreated(a, s, serviceView(), briefService)
 	})
 	c.Long = `Add a service and start it. A service runs on one node at a time, and fails over
 to another node if that node is lost. Its resources start in this order:

@@ -59,7 +59,8 @@ func (a *app) targetCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printTarget(t)
+		a.warnAboutTarget(t)
+		return printCreated(a, t, targetView(), briefTarget)
 	})
 	create.Long = `Create an iSCSI target. NAME is an IQN, or a short name from which an IQN is
 generated.

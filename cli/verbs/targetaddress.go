@@ -22,7 +22,8 @@ func (a *app) targetAddressCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printTarget(t)
+			a.warnAboutTarget(t)
+			return printOne(a, t, targetView())
 		})
 	c.Long = `Give a target a highly available address for hosts that use a single path. The
 volumes of the target then share one primary, which holds the address. The
@@ -39,10 +40,9 @@ Hosts that are logged in at a removed address lose their disks.`
 	return c
 }
 
-// printTarget prints a target that was just changed, and the warning about that change.
-func (a *app) printTarget(t api.Target) error {
+// warnAboutTarget prints the warning of a change to a target, in every output format.
+func (a *app) warnAboutTarget(t api.Target) {
 	if t.Warning != "" {
 		fmt.Fprintf(a.Err, "warning: %s\n", clean(t.Warning))
 	}
-	return printOne(a, t, targetView())
 }

@@ -263,7 +263,7 @@ func (a *app) volumeCmd() *cobra.Command {
 			return err
 		}
 		a.warn(v.Warning)
-		return printOne(a, v, volumeView(v))
+		return printCreated(a, v, volumeView(v), briefVolume)
 	})
 	create.Long = `Create a volume. The volume is not exported over iSCSI until you create a LUN
 for it or attach it to a host. "clusteradm lun create" can create a volume and

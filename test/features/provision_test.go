@@ -103,7 +103,7 @@ func TestProvisioningAPI(t *testing.T) {
 	p.Fails("refused attached", "DELETE", api.PathVolumes+"/b", nil)
 
 	for _, step := range [][2]string{
-		{"volume create d --size 1M --label app=db --label tier=gold", "app=db,tier=gold"},
+		{"volume create d --size 1M --label app=db --label tier=gold -o wide", "app=db,tier=gold"},
 		{"volume label d zone=1 app=web --remove tier", " app=web,zone=1\n"},
 		{"volume list -l app -l !zone -o name", "a\n"},
 		{"volume list", " app=web,zone=1 "},
