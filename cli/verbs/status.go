@@ -141,9 +141,6 @@ func (a *app) statusText(w io.Writer, st api.Status, console string) {
 	var head, tail bytes.Buffer
 	a.statusHead(&head, st, console, oneScreen)
 	a.statusTail(&tail, st)
-	if len(st.Nodes) > 0 {
-		head.WriteString("\nconfig:\n")
-	}
 	fmt.Fprint(w, &head)
 	sections := a.statusSections(st)
 	if oneScreen {
@@ -224,7 +221,7 @@ func actionText(p api.Problem) string {
 	return strings.Trim(clean(p.Action)+label+"\n  "+clean(p.Command), "\n ")
 }
 
-// statusTail prints the notes about nodes, the open fences and the number of problems.
+// statusTail prints the notes about nodes, the open fences and the number of any problems.
 func (a *app) statusTail(w io.Writer, st api.Status) {
 	note := func(what string, nodes []string, remedy string) {
 		if len(nodes) == 0 {
@@ -237,7 +234,9 @@ func (a *app) statusTail(w io.Writer, st api.Status) {
 		}
 		fmt.Fprintf(w, "\n%s\n", text)
 	}
-	note("log in to targets without CHAP", nodesWithoutCHAP(st.Nodes), "to enable it: clusteradm node chap on --all")
+	if a.format == "wide" { // this is the default, and not a fault
+		note("log in to targets without CHAP", nodesWithoutCHAP(st.Nodes), "to enable it: clusteradm node chap on --all")
+	}
 	note("run services without cgroups", nodesWithoutCgroups(st.Nodes), "set Delegate=yes in clusterd.service")
 	if len(st.Fences) > 0 {
 		fmt.Fprintln(w)
@@ -250,11 +249,13 @@ func (a *app) statusTail(w io.Writer, st api.Status) {
 		}
 		t.write(w, "  ")
 	}
+	if len(st.AllProblems()) == 0 {
+		return
+	}
 	problems := mergeProblems(st.Problems)
 	count := problemCount(problems)
 	if n := len(st.AllProblems()) - len(st.Problems); n > 0 {
-		count = fmt.Sprintf("%s, apart from %d acknowledged %s", either(len(problems) == 0, "none", count), n,
-			plural(n, "problem"))
+		count = fmt.Sprintf("%s, apart from %d acknowledged %s", count, n, plural(n, "problem"))
 	}
 	fmt.Fprintf(w, "\nerrors: %s\n", count)
 }
@@ -328,7 +329,7 @@ func statusLUNs(st api.Status) []api.LUN {
 
 func problemCount(ps []api.Problem) string {
 	if len(ps) == 0 {
-		return "no known problems"
+		return "none"
 	}
 	n := map[api.Health]int{}
 	for _, p := range ps {

@@ -211,14 +211,15 @@ func TestDemo(t *testing.T) {
 			t.Errorf("up did not print %s", want)
 		}
 	}
-	if !strings.Contains(up.out, "cluster: demo") || !strings.Contains(up.out, "errors: ") {
+	if !strings.Contains(up.out, "cluster: demo") || !strings.Contains(up.out, "quorum: ") {
 		t.Error("up did not print the status")
 	}
 	if !regexp.MustCompile(`\nhttps://127\.\S+/enter#\w+\n$`).MatchString(up.out) {
 		t.Error("up did not end with a link to the web console")
 	}
 	// On a busy machine a lease renewal may be late at that moment, which status reports.
-	for begin, out := time.Now(), up.out; !strings.Contains(out, "errors: no known problems"); out = d.adm("status").out {
+	healthy := func(out string) bool { return strings.Contains(out, "state: ok") && !strings.Contains(out, "errors: ") }
+	for begin, out := time.Now(), up.out; !healthy(out); out = d.adm("status").out {
 		if time.Since(begin) > time.Minute {
 			t.Fatal("the new demo has a problem that does not go away")
 		}
