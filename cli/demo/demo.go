@@ -170,9 +170,7 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 		}
 	}
 
-	adm := func(node string, args ...string) (string, error) {
-		return d.run(ctx, d.Clusteradm, append([]string{"--socket", d.socket(node)}, args...)...)
-	}
+	adm := func(node string, args ...string) (string, error) { return d.adm(ctx, node, args...) }
 	if _, err := adm("n1", "init", cluster); err != nil {
 		return err
 	}
@@ -229,7 +227,9 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 			return err
 		}
 	}
-	if _, err = d.run(ctx, d.Mkfs, "-p", "lock_dlm", "-t", cluster+":fs", "-j", "3", "-O", st.URL); err != nil {
+	mkfs := []string{"-p", "lock_dlm", "-t", cluster + ":fs", "-j", "3", "-O", st.URL}
+	d.printCommand("", d.Mkfs, mkfs...)
+	if _, err = d.run(ctx, d.Mkfs, mkfs...); err != nil {
 		return err
 	}
 	return d.addService(ctx)
@@ -386,7 +386,6 @@ func (d *Demo) start(n string) error {
 		k, _, _ := strings.Cut(s, "=")
 		return k == envNode || k == "NOTIFY_SOCKET" || strings.HasPrefix(k, "WATCHDOG_") || strings.HasPrefix(k, "LISTEN_")
 	}), envNode+"="+dir)
-	d.printCommand(d.Clusterd, args...)
 	cmd, err := p.Start()
 	if err != nil {
 		return fmt.Errorf("start %s: %w", n, err)
@@ -430,17 +429,20 @@ func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Statu
 	return api.Errorf(api.CodeTimeout, "", "wait for %s on %s: %s (%v)", what, n, why, ctx.Err())
 }
 
-// run prints a command and runs it. Its standard output is returned without the
-// last newline.
+// adm prints a command of clusteradm and runs it on a node.
+func (d *Demo) adm(ctx context.Context, node string, args ...string) (string, error) {
+	d.printCommand(node, d.Clusteradm, args...)
+	return d.run(ctx, d.Clusteradm, append([]string{"--socket", d.socket(node)}, args...)...)
+}
+
+// run runs a command, and returns its standard output without the last newline. It prints the
+// output only if the command fails.
 func (d *Demo) run(ctx context.Context, prog string, args ...string) (string, error) {
-	d.printCommand(prog, args...)
 	r, err := run.Program{Args: append([]string{prog}, args...), Terminate: 5 * time.Second, KeepLocale: true}.Run(ctx)
-	for _, text := range []string{r.Stdout, r.Stderr} {
-		for l := range strings.Lines(text) {
-			fmt.Fprint(d.Err, "    "+strings.TrimRight(l, "\n")+"\n")
-		}
-	}
 	if err != nil {
+		for l := range strings.Lines(r.Stdout + r.Stderr) {
+			d.printf("    %s", strings.TrimRight(l, "\n"))
+		}
 		return "", fmt.Errorf("%s: %w", strings.Join(append([]string{filepath.Base(prog)}, args...), " "), err)
 	}
 	return strings.TrimSpace(r.Stdout), nil
@@ -448,13 +450,13 @@ func (d *Demo) run(ctx context.Context, prog string, args ...string) (string, er
 
 func (d *Demo) printf(format string, a ...any) { fmt.Fprintf(d.Err, format+"\n", a...) }
 
-// printCommand shows a command as the user would type it.
-func (d *Demo) printCommand(prog string, args ...string) {
-	s := commandPath(prog)
+// printCommand shows a command as the user would type it on a real node. The node may be "".
+func (d *Demo) printCommand(node, prog string, args ...string) {
+	s := filepath.Base(prog)
 	for _, a := range args {
 		s += " " + advice.Quote(a)
 	}
-	fmt.Fprintln(d.Err, "$ "+s)
+	fmt.Fprintln(d.Err, node+"$ "+s)
 }
 
 // commandPath returns the shortest way to invoke a binary from the current directory.
@@ -592,7 +594,6 @@ func (d *Demo) show(ctx context.Context, st *state) error {
 		return err
 	}
 	d.printf("")
-	d.printCommand(d.Clusteradm, "--socket", socket, "status")
 	p := run.Program{Args: []string{d.Clusteradm, "--socket", socket, "status"}, Stdout: d.Out, Stderr: d.Err, KeepLocale: true}
 	if _, err := p.Run(ctx); err != nil {
 		return fmt.Errorf("show the demo's status: %w", err)
@@ -610,9 +611,9 @@ func (d *Demo) printNextSteps(st *state, said api.Status) {
 		}
 	}
 	adm, at := d.invocation()
-	d.printf("\nThe filesystem demo:fs is on %s\nEach node has a replica of this volume.", st.URL)
-	d.printf("A sample service logs the node that it runs on, and moves when you kill that node: "+
-		"%s\n\nWhat to try next:", advice.Shell("tail -f %s", filepath.Join(d.Dir, serviceLog)))
+	d.printf("\nThe filesystem demo:fs is on %s", st.URL)
+	d.printf("A sample service logs the node that it runs on: %s\n\nWhat to try next:",
+		advice.Shell("tail -f %s", filepath.Join(d.Dir, serviceLog)))
 	for _, l := range [][2]string{
 		{"demo write", "write to a disk continuously (run this in another terminal)"},
 		{"demo kill " + serving, "kill the node that serves the disk; another node takes over in seconds"},

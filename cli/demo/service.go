@@ -41,7 +41,7 @@ func (d *Demo) addService(ctx context.Context) error {
 	if err := os.WriteFile(file, []byte(service), 0o700); err != nil {
 		return fmt.Errorf("demo up: %w", err)
 	}
-	_, err := d.run(ctx, d.Clusteradm, "--socket", d.socket("n1"), "service", "add", clock, "--script", file)
+	_, err := d.adm(ctx, "n1", "service", "add", clock, "--script", file)
 	return err
 }
 
@@ -65,6 +65,7 @@ func (d *Demo) stopUserServices(ctx context.Context) {
 		if s.Name == clock || s.Node == "" {
 			continue
 		}
+		d.printCommand("", d.Clusteradm, "service", "stop", s.Name)
 		if _, err := d.run(ctx, d.Clusteradm, "--socket", socket, "service", "stop", s.Name); err != nil {
 			d.printf("cannot stop service %s, so its addresses, mounts and processes may remain on this machine", s.Name)
 		}

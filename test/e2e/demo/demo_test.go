@@ -196,20 +196,22 @@ func TestDemo(t *testing.T) {
 	d := newDemo(t)
 	up := d.must("up")
 	for _, want := range []string{
-		`(?m)^\$ clusterd --config \S+/n1/clusterd.toml$`,
-		`(?m)^\$ clusteradm --socket \S+/n1/run/clusterd.sock init demo$`,
-		`(?m)^\$ clusteradm --socket \S+/n1/run/clusterd.sock token create `,
-		`(?m)^\$ clusteradm --socket \S+/n2/run/clusterd.sock join 127\.\S+:\d+ --token-file \S+$`,
-		`(?m)^\$ clusteradm --socket \S+/n3/run/clusterd.sock join 127\.\S+:\d+ --token-file \S+$`,
-		`(?m)^\$ clusteradm --socket \S+ target create `,
-		`(?m)^\$ clusteradm --socket \S+ lun create disk1 .* --replicas 3 --node n3`,
-		`(?m)^\$ clusteradm --socket \S+ acl open iqn\.`,
+		`(?m)^n1\$ clusteradm init demo$`,
+		`(?m)^n1\$ clusteradm token create `,
+		`(?m)^n2\$ clusteradm join 127\.\S+:\d+ --token-file \S+$`,
+		`(?m)^n3\$ clusteradm join 127\.\S+:\d+ --token-file \S+$`,
+		`(?m)^n1\$ clusteradm target create `,
+		`(?m)^n1\$ clusteradm lun create disk1 .* --replicas 3 --node n3`,
+		`(?m)^n1\$ clusteradm acl open iqn\.`,
 		`(?m)^\$ mkfs-gfs -p lock_dlm -t demo:fs -j 3 -O iscsi://127\.\S+/iqn\.\S+/\d+$`,
 		`What to try next`, `demo write`, `demo kill n3`, `demo down`, `export BLOCKHOUSE_SOCKET=.*/clusterd.sock`,
 	} {
 		if !regexp.MustCompile(want).MatchString(up.err) {
 			t.Errorf("up did not print %s", want)
 		}
+	}
+	if n := strings.Count(up.err, "\n"); n > 30 || strings.Contains(up.err, "--socket") {
+		t.Errorf("up printed %d lines besides the status, or the paths of sockets", n)
 	}
 	if !strings.Contains(up.out, "cluster: demo") || !strings.Contains(up.out, "quorum: ") {
 		t.Error("up did not print the status")
