@@ -94,7 +94,7 @@ func allCompatCommands() []verbs.CompatCommand {
 	}
 	for _, f := range lvm.CompatCommands() {
 		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm",
-			Short: verbs.Capitalize(f.Short) + " (from lvm2)", SkipLinkIfInstalled: true,
+			Short: verbs.Capitalize(f.Short) + " (from lvm2)", PreferInstalled: true,
 			Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 				ctx, stop := signals()
 				defer stop()

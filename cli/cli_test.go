@@ -2,8 +2,12 @@ package cli
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/cli/lvm"
+	"github.com/blockhouse-san/blockhouse/cli/verbs"
 )
 
 // The base name of argv[0] selects the command. An unknown name runs clusteradm.
@@ -45,6 +49,15 @@ func TestCompatCommands(t *testing.T) {
 		"gfs2_mkfs"} {
 		if !seen[n] {
 			t.Errorf("no face %s", n)
+		}
+	}
+}
+
+// A link that was created before lvm2 was installed must not hide its command.
+func TestLinksYieldToLVM2(t *testing.T) {
+	for _, c := range lvm.CompatCommands() {
+		if !slices.ContainsFunc(compatCommands, func(f verbs.CompatCommand) bool { return f.Name == c.Name && f.PreferInstalled }) {
+			t.Errorf("a link named %s does not run an installed command", c.Name)
 		}
 	}
 }

@@ -41,11 +41,8 @@ type CompatCommand struct {
 	Binary string                                                                           `json:"binary"`
 	Main   func(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int `json:"-"`
 	// PreferInstalled means that if another package has installed a command with this name, that
-	// command runs instead.
+	// command runs instead, and "compat install" creates no link.
 	PreferInstalled bool `json:"-"`
-	// SkipLinkIfInstalled means that "compat install" creates no link if another package has
-	// installed a command with this name.
-	SkipLinkIfInstalled bool `json:"-"`
 }
 
 // IO holds a command's streams and its access to the environment. A nil function selects the real

@@ -27,7 +27,8 @@ files are never overwritten, so choose a dedicated directory such as
 /usr/lib/clusterd/compat.
 
 The commands of open-iscsi and lvm2 are linked only if they are not installed on
-this host. "clusteradm compat NAME" always runs the Blockhouse version.`
+this host. If you install those packages later, the links run their commands.
+"clusteradm compat NAME" always runs the Blockhouse version.`
 	install.ValidArgsFunction = nil
 	list := a.verb("list", "List the compatibility commands", func(context.Context, []string) error {
 		return printList(a, api.List[CompatCommand]{Items: a.CompatCommands}, view[CompatCommand]{
@@ -77,7 +78,7 @@ func (a *app) installLinks(dir string) error {
 	var left []string
 	there := 0
 	for _, f := range a.CompatCommands {
-		if (f.PreferInstalled || f.SkipLinkIfInstalled) && Installed(f.Name) != "" {
+		if f.PreferInstalled && Installed(f.Name) != "" {
 			left = append(left, f.Name)
 			continue
 		}

@@ -20,7 +20,7 @@ func TestCompatInstallSkipsInstalledCommands(t *testing.T) {
 		{Name: "sh", Binary: "clusteradm", Main: main, PreferInstalled: true},
 		{Name: "no-such-program", Binary: "clusteradm", Main: main, PreferInstalled: true},
 		{Name: "ls", Binary: "clusteradm", Main: main},
-		{Name: "cat", Binary: "clusteradm", Main: main, SkipLinkIfInstalled: true},
+		{Name: "cat", Binary: "clusteradm", Main: main, PreferInstalled: true},
 	}
 	dir := t.TempDir()
 	var said strings.Builder

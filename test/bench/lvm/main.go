@@ -128,7 +128,7 @@ func (b *bench) turns(args func(i int) []string) (theirs, ours sample, err error
 			return theirs, ours, err
 		}
 		a = args(2*i + 1)
-		u, err := b.time(filepath.Join(b.dir, a[0]), a[1:]...)
+		u, err := b.time(b.bin, append([]string{"compat"}, a...)...)
 		if err != nil {
 			return theirs, ours, err
 		}
@@ -186,14 +186,7 @@ backup { backup_dir="%[2]s/backup" archive_dir="%[2]s/archive" }
 	if err := os.WriteFile(filepath.Join(b.dir, "lvm.conf"), []byte(conf), 0o600); err != nil {
 		return err
 	}
-	for _, name := range []string{"vgs", "lvs", "lvcreate",
-		"vgcreate"} { // clusteradm selects the command by its name
-		if err := os.Symlink(b.bin, filepath.Join(b.dir, name)); err != nil {
-			return err
-		}
-	}
-	if _, err := b.time(filepath.Join(b.dir, "vgcreate"),
-		append([]string{"-s", "1m", "vg0"}, b.devices...)...); err != nil {
+	if _, err := b.time(b.bin, append([]string{"compat", "vgcreate", "-s", "1m", "vg0"}, b.devices...)...); err != nil {
 		return err
 	}
 	h, _, err := groups.Local{SystemDir: b.dir, Devices: b.devices}.Host()
