@@ -14,6 +14,9 @@ const (
 	// ProblemNodeOverprovisioned means that the replicas on the node are larger in total than their
 	// filesystem, so hosts can fill it. It is advice.
 	ProblemNodeOverprovisioned ProblemCode = "node.overprovisioned"
+	// ProblemClusterReplicasOnSystemDisk means that a storage node keeps its replicas on the filesystem
+	// of the operating system, usually because its data disk was never mounted. It is advice.
+	ProblemClusterReplicasOnSystemDisk ProblemCode = "cluster.replicas-on-system-disk"
 	// ProblemTenantOverAllowance means that the snapshots and deleted volumes of a tenant exceed their
 	// allowance. The excess counts against the quota, and a full disk takes from this tenant first.
 	ProblemTenantOverAllowance ProblemCode = "tenant.over-allowance"

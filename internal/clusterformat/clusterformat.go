@@ -19,4 +19,6 @@ const (
 	// Migration is the format that a node must support to be a member of a migrated cluster. The command
 	// settings.Migrate is the only addition that is used before its format is active.
 	Migration = 5
+	// SystemDisk lets a node report that its replicas are on the filesystem of the operating system.
+	SystemDisk = 5
 )

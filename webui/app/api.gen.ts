@@ -2484,6 +2484,7 @@ export type ProblemCode =
   | "node.data-dir-filling"
   | "volume.not-reserved"
   | "node.overprovisioned"
+  | "cluster.replicas-on-system-disk"
   | "tenant.over-allowance"
   | "clone.stalled"
   | "clone.source-unavailable"

@@ -21,7 +21,7 @@ const reportName = "capacity"
 func New(deps feature.Deps, meter *Meter) feature.Feature {
 	return feature.Feature{
 		Name:       reportName,
-		NodeReport: func() any { return meter.Report() },
+		NodeReport: func() any { return meter.Report().in(deps.Format()) },
 		Routes: func(mux *httpapi.Router) {
 			feature.ReadList(deps.View, mux, api.RouteListNodeCapacity, "NodeCapacityList", nodes)
 		},
@@ -77,8 +77,8 @@ func summarize(p status.View, s *api.Summary) {
 	}
 }
 
-// problems reports the disks that are filling, and gives advice about overprovisioned nodes. A disk
-// that is already full has a problem of its own in package status.
+// problems reports the disks that are filling, and gives advice about overprovisioned nodes and
+// missing data disks. A disk that is already full has a problem of its own in package status.
 func problems(p status.View) (out []api.Problem) {
 	for _, n := range nodes(p) {
 		add := func(severity api.Health, code api.ProblemCode, what, cause, action string) {
@@ -109,7 +109,7 @@ func problems(p status.View) (out []api.Problem) {
 				"watch the free space, and grow the filesystem before the hosts fill it")
 		}
 	}
-	return out
+	return append(out, systemDiskAdvice(p)...)
 }
 
 func fillLevel(u *api.DiskUsage) string {

@@ -20,6 +20,9 @@ const NoWarningEnv = "BLOCKHOUSE_NO_DISK_WARNING"
 type Report struct {
 	Volumes *api.DiskUsage `json:"volumes,omitempty"`
 	Data    *api.DiskUsage `json:"data,omitempty"`
+	// SystemDisk is set if the volume directory is on the filesystem of the operating system, unless
+	// the node's warnings about space are disabled.
+	SystemDisk bool `json:"system_disk,omitempty"`
 }
 
 // Meter measures the filesystems of this node. The zero value is ready to use.
@@ -46,6 +49,7 @@ func (m *Meter) Measure(cfg *config.Config, deleted int64) {
 	var now Report
 	if cfg.Roles.Storage {
 		now.Volumes = measure(cfg.VolumeDir(), deleted, warn, before.Volumes)
+		now.SystemDisk = warn > 0 && onSystemDisk(cfg.VolumeDir())
 	}
 	if now.Volumes == nil || !sameFilesystem(cfg.VolumeDir(), cfg.DataDir) {
 		now.Data = measure(cfg.DataDir, 0, warn, before.Data)
