@@ -20,7 +20,7 @@ const (
 	EventLogout      EventKind = "session.logout"    // the initiator logged out
 	EventDrop        EventKind = "session.dropped"   // it ended without a logout; see Cause
 	EventAuthFailure EventKind = "login.auth-failed" // CHAP; Cause has the CHAP name
-	EventRefused     EventKind = "login.refused"     // any other login that failed
+	EventRefused     EventKind = "login.refused"     // any other failed login, or with a TSIH an empty discovery
 	EventStoreError  EventKind = "lun.store-error"   // the store under a LUN failed a command
 )
 
@@ -161,6 +161,11 @@ func (s *Server) emitEvent(e Event) bool {
 	case EventRefused:
 		t.refused.Add(1)
 	}
+	return s.publishEvent(e)
+}
+
+// publishEvent is like emitEvent, but does not count the event.
+func (s *Server) publishEvent(e Event) bool {
 	e.Time = time.Now()
 	if !s.limit.take(&e) {
 		return false

@@ -183,3 +183,29 @@ func TestRedirectIsNoLoop(t *testing.T) {
 	b.apply()
 	b.login(loginOpt{})
 }
+
+func TestEmptyDiscoveryIsReported(t *testing.T) {
+	t.Parallel()
+	const allowed, mistyped = "iqn.2026-01.net.host:a", "iqn.2026-01.net.host:b"
+	var log eventLog
+	b := newBench(t, Options{OnEvent: log.add}, lunOf(t, 0))
+	b.conf.Targets[0].ACL = ACL{Names: []string{allowed}}
+	b.apply()
+	host := b.login(loginOpt{discovery: true, name: allowed})
+	host.sendTargets("All")
+	host.sendTargets(testIQN + "-none")
+	if e := log.of(EventRefused); len(e) != 0 {
+		t.Errorf("an allowed host is reported: %+v", e)
+	}
+	other := b.login(loginOpt{discovery: true, name: mistyped})
+	for range 3 * failuresPerSource {
+		other.sendTargets("All")
+	}
+	e := log.of(EventRefused)
+	if len(e) != failuresPerSource || e[0].Initiator != mistyped || !e[0].Discovery || e[0].TSIH == 0 || !e[0].Remote.IsValid() {
+		t.Errorf("%+v", e)
+	}
+	if n := b.srv.Stats().Refused; n != 0 {
+		t.Errorf("%d logins count as failed", n)
+	}
+}

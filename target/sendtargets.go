@@ -2,6 +2,7 @@ package target
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -9,11 +10,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
+var errNoTargets = errors.New("discovery found no target at this address that allows the initiator")
+
 // sendTargets answers SendTargets (RFC 7143 annex C).
 func (s *Server) sendTargets(c *conn, what string) (out []iscsi.Pair) {
 	names, here, ok := s.shownTo(c, what)
 	if !ok {
 		return []iscsi.Pair{{Key: iscsi.KeySendTargets, Value: iscsi.Rejected}}
+	}
+	if what == "All" && len(names) == 0 {
+		// The initiator will not try to log in, so this event is the only trace of its mistake.
+		s.publishEvent(c.s.event(EventRefused, errNoTargets))
 	}
 	if s.opt.Elsewhere != nil {
 		for i, more := range s.opt.Elsewhere(c.local.Addr(), names) {

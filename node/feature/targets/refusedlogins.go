@@ -3,6 +3,7 @@ package targets
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -31,7 +32,33 @@ type RefusedLogins struct {
 	feature.Deps
 
 	mu      sync.Mutex
-	entries []api.RefusedLogin // oldest first
+	entries []refusal // oldest first
+}
+
+// refusal is an entry of one node.
+type refusal struct {
+	api.RefusedLogin
+	// emptyDiscovery is set if the login of a discovery session succeeded, but found no target.
+	emptyDiscovery bool
+	// allowedBy is the number of targets that allowed the initiator at the time of an empty discovery.
+	// It is not 0 if those targets are served at other addresses.
+	allowedBy int
+}
+
+// allowCounter returns the number of targets whose ACL allows the initiator of an entry.
+type allowCounter func(*api.RefusedLogin) int
+
+// countAllowing is the allowCounter for this node's cluster state.
+func (rl *RefusedLogins) countAllowing(r *api.RefusedLogin) (n int) {
+	from, _ := netip.ParseAddr(r.Address) // an invalid address matches no network
+	rl.Cluster().Read(func(v machines.View) {
+		for _, t := range v.Storage.Shared().Targets {
+			if t.ACL.Allows(r.Initiator, from) {
+				n++
+			}
+		}
+	})
+	return n
 }
 
 var routeNodeRefusals = httpapi.NodeRoute[api.None, []api.RefusedLogin]("GET", pathNodeRefusals, api.ForMembers)
@@ -42,7 +69,7 @@ func (rl *RefusedLogins) Feature() feature.Feature {
 		Routes: func(mux *httpapi.Router) {
 			httpapi.Read(mux, api.RouteListRefusedLogins, rl.list)
 			httpapi.Direct(mux, routeNodeRefusals, func(context.Context, api.Principal, api.None) ([]api.RefusedLogin, error) {
-				return rl.local(), nil
+				return rl.local(rl.countAllowing), nil
 			})
 		},
 	}
@@ -54,7 +81,9 @@ type login struct{ initiator, address, target string }
 func loginOf(r *api.RefusedLogin) login { return login{r.Initiator, r.Address, r.Target} }
 
 // Record takes note of an event of this node's storage worker, if the event is about a login.
-func (rl *RefusedLogins) Record(e api.Event) {
+func (rl *RefusedLogins) Record(e api.Event) { rl.record(e, rl.countAllowing) }
+
+func (rl *RefusedLogins) record(e api.Event, allowing allowCounter) {
 	kind := target.EventKind(e.Kind)
 	if kind != target.EventRefused && kind != target.EventAuthFailure && kind != target.EventLogin {
 		return
@@ -63,31 +92,54 @@ func (rl *RefusedLogins) Record(e api.Event) {
 		s, _ := e.Data[key].(string)
 		return strings.ToValidUTF8(s[:min(len(s), maxRefusalText)], "")
 	}
-	entry := api.RefusedLogin{Initiator: text("initiator"), Address: localnode.WithoutPort(text("address")),
-		Target: text("target"), Cause: text("cause"), AuthFailed: kind == target.EventAuthFailure, Count: 1,
-		First: e.Time, Last: e.Time}
+	entry := refusal{RefusedLogin: api.RefusedLogin{Initiator: text("initiator"), Target: text("target"),
+		Address: localnode.WithoutPort(text("address")), Cause: text("cause"), AuthFailed: kind == target.EventAuthFailure,
+		Count: 1, First: e.Time, Last: e.Time}}
 	if entry.Initiator == "" { // a summary of suppressed events, or a client that does not speak iSCSI
 		return
 	}
+	if entry.emptyDiscovery, _ = e.Data["empty_discovery"].(bool); entry.emptyDiscovery {
+		entry.allowedBy = allowing(&entry.RefusedLogin)
+	}
 	rl.mu.Lock()
 	defer rl.mu.Unlock()
-	if i := slices.IndexFunc(rl.entries, func(r api.RefusedLogin) bool { return loginOf(&r) == loginOf(&entry) }); i >= 0 {
+	if kind == target.EventLogin {
+		rl.entries = slices.DeleteFunc(rl.entries, func(r refusal) bool { return r.resolvedBy(loginOf(&entry.RefusedLogin)) })
+		return
+	}
+	same := func(r refusal) bool { return loginOf(&r.RefusedLogin) == loginOf(&entry.RefusedLogin) }
+	if i := slices.IndexFunc(rl.entries, same); i >= 0 {
 		entry.Count, entry.First = rl.entries[i].Count+1, rl.entries[i].First
 		rl.entries = slices.Delete(rl.entries, i, i+1)
 	}
-	if kind != target.EventLogin {
-		rl.entries = append(rl.entries, entry)
-		rl.entries = slices.Delete(rl.entries, 0, max(0, len(rl.entries)-maxRefusals))
-	}
+	rl.entries = append(rl.entries, entry)
+	rl.entries = slices.Delete(rl.entries, 0, max(0, len(rl.entries)-maxRefusals))
 }
 
-// local returns the entries of this node.
-func (rl *RefusedLogins) local() []api.RefusedLogin {
+// resolvedBy reports whether a successful login makes the entry obsolete. Every empty discovery begins
+// with a successful login, so only a login to a target resolves it.
+func (r *refusal) resolvedBy(l login) bool {
+	if r.emptyDiscovery {
+		return l.target != "" && l.initiator == r.Initiator && l.address == r.Address
+	}
+	return l == loginOf(&r.RefusedLogin)
+}
+
+// local returns the entries of this node. It omits the empty discoveries of initiators that another
+// target has allowed since, because such a host may never contact this node again.
+func (rl *RefusedLogins) local(allowing allowCounter) []api.RefusedLogin {
 	now := rl.Clock.Wall()
 	rl.mu.Lock()
-	defer rl.mu.Unlock()
-	rl.entries = slices.DeleteFunc(rl.entries, func(r api.RefusedLogin) bool { return now.Sub(r.Last) > maxRefusalAge })
-	return append([]api.RefusedLogin{}, rl.entries...)
+	rl.entries = slices.DeleteFunc(rl.entries, func(r refusal) bool { return now.Sub(r.Last) > maxRefusalAge })
+	entries := slices.Clone(rl.entries)
+	rl.mu.Unlock()
+	out := []api.RefusedLogin{}
+	for _, r := range entries {
+		if !r.emptyDiscovery || allowing(&r.RefusedLogin) <= r.allowedBy {
+			out = append(out, r.RefusedLogin)
+		}
+	}
+	return out
 }
 
 func (rl *RefusedLogins) list(ctx context.Context, _ api.Principal, _ api.None) (api.List[api.RefusedLogin], error) {
@@ -106,7 +158,7 @@ func (rl *RefusedLogins) list(ctx context.Context, _ api.Principal, _ api.None) 
 	byNode := localnode.AskAll(peers, func(peer localnode.Peer) ([]api.RefusedLogin, error) {
 		return api.Get[[]api.RefusedLogin](ctx, rl.Client(peer), pathNodeRefusals)
 	})
-	byNode[self] = rl.local()
+	byNode[self] = rl.local(rl.countAllowing)
 	return httpapi.List("RefusedLoginList", api.Status{Stale: p.Stale, Index: p.Index}, mergeRefusals(byNode)), nil
 }
 

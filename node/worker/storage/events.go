@@ -92,12 +92,18 @@ func (w *worker) onEvent(e target.Event) {
 	if e.TSIH != 0 {
 		data["tsih"], data["isid"] = e.TSIH, e.ISID.String()
 	}
+	if isEmptyDiscovery(e) {
+		data["empty_discovery"] = true
+	}
 	if e.Suppressed > 0 {
 		data["suppressed"] = e.Suppressed
 	}
 	w.events.add(api.Event{Time: e.Time, Kind: string(e.Kind), Text: eventText(e, vol, addr), Data: data})
 	w.link.Changed()
 }
+
+// isEmptyDiscovery reports whether an event is about a discovery session that has found no target.
+func isEmptyDiscovery(e target.Event) bool { return e.Kind == target.EventRefused && e.TSIH != 0 }
 
 func eventText(e target.Event, vol, addr string) string {
 	who, what := e.Initiator, e.Target
@@ -125,6 +131,8 @@ func eventText(e target.Event, vol, addr string) string {
 		s = fmt.Sprintf("the session of %s with %s was dropped: %s", who, what, e.Cause)
 	case e.Kind == target.EventAuthFailure:
 		s = fmt.Sprintf("%s at %s failed to authenticate for %s: %s", who, addr, what, e.Cause)
+	case isEmptyDiscovery(e):
+		s = fmt.Sprintf("%s at %s was refused: %s", who, addr, e.Cause)
 	case e.Kind == target.EventRefused:
 		s = fmt.Sprintf("the login of %s from %s to %s failed: %s", who, addr, what, e.Cause)
 	case e.Kind == target.EventStoreError:

@@ -66,6 +66,8 @@ func TestEventTexts(t *testing.T) {
 		{target.Event{Kind: target.EventAuthFailure, Initiator: "iqn.i", Target: "iqn.t", Cause: "no such account",
 			Remote: r, Suppressed: 7},
 			"iqn.i at 192.0.2.1:4000 failed to authenticate for iqn.t: no such account (7 earlier events were suppressed)"},
+		{target.Event{Kind: target.EventRefused, Initiator: "iqn.i", TSIH: 1, Cause: "no target", Remote: r},
+			"iqn.i at 192.0.2.1:4000 was refused: no target"},
 		{target.Event{Kind: target.EventRefused, Cause: "garbage", Remote: r},
 			"the login of an initiator without a name from 192.0.2.1:4000 to a discovery session failed: garbage"},
 		{target.Event{Kind: target.EventAuthFailure, Cause: "suppressed", Suppressed: 9},
