@@ -204,6 +204,9 @@ const (
 	// ProblemTargetUnflushed means that a host writes to a write cache and never sends a flush. It is
 	// advice.
 	ProblemTargetUnflushed ProblemCode = "target.unflushed"
+	// ProblemTargetDuplicateInitiator means that several hosts use one initiator name, and keep replacing
+	// each other's session. It is advice.
+	ProblemTargetDuplicateInitiator ProblemCode = "target.duplicate-initiator"
 	// ProblemVolumeSecondWriter means that several initiators have written to a LUN that is not
 	// marked as shared. It is advice.
 	ProblemVolumeSecondWriter ProblemCode = "volume.second-writer"

@@ -11,6 +11,7 @@ var RouteListRefusedLogins = declare[None, List[RefusedLogin]]("GET", PathRefuse
 
 // RefusedLogin summarizes the failed logins of one initiator from one address to one target. Each
 // node keeps its 256 newest entries in memory, and drops an entry when the same login succeeds.
+// A discovery that found no target is also an entry, until a target allows the initiator.
 // The initiator chooses Initiator and Target, so both are untrusted text.
 type RefusedLogin struct {
 	Initiator string `json:"initiator"`

@@ -579,6 +579,9 @@ type Session struct {
 	// NeverFlushed is set if the session wrote to a write cache over ten minutes ago, and has never
 	// sent a flush to that LUN.
 	NeverFlushed bool `json:"never_flushed,omitempty" yaml:"never_flushed,omitempty"`
+	// Rivals lists the IP addresses that have repeatedly replaced each other's session under this
+	// initiator name, most recently within five minutes.
+	Rivals []string `json:"rivals,omitempty" yaml:"rivals,omitempty"`
 	// LUNs lists the LUNs to which the session has sent a command, sorted.
 	LUNs []int `json:"luns,omitempty" yaml:"luns,omitempty"`
 	// Local is the portal's address.

@@ -250,6 +250,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 				olds = append(olds, o)
 			}
 		}
+		x.inheritRivalry(olds)
 		for _, u := range n.units() {
 			x.in[u], attentions[u] = u.gate.Incarnation(), u.loginAttention(x.nexus, again || s.lost[x.nexus])
 		}

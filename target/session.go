@@ -41,6 +41,7 @@ type session struct {
 	readOnly bool           // ACL.ReadOnly named the initiator at its login
 	remote   netip.AddrPort // of the first connection
 	local    netip.Addr     // of the first connection
+	rivalry  rivalry        // set at login
 	// addressPort is the target port of the session's floating address, or 0 for the target's own port.
 	addressPort uint16
 	// loggedOut is set when the initiator has logged out.
@@ -142,6 +143,9 @@ type SessionInfo struct {
 	// Unflushed is the time since the session first wrote to the write cache of a LUN to which it has
 	// never sent a flush or a FUA write, or 0.
 	Unflushed time.Duration
+	// Rivals lists the addresses that have repeatedly replaced each other's session under this initiator
+	// name and ISID, most recently within five minutes. It is sorted.
+	Rivals []netip.Addr
 	// DigestErrors, Retransmits (answers to SNACK) and Rejects count PDUs.
 	DigestErrors, Retransmits, Rejects uint64
 }
@@ -149,7 +153,7 @@ type SessionInfo struct {
 func (s *session) info() SessionInfo {
 	i := SessionInfo{
 		Initiator: s.name, InitiatorAlias: s.alias, ISID: s.isid, TSIH: s.tsih, User: s.user, Discovery: s.tgt == nil,
-		Since: s.since, Params: s.params,
+		Since: s.since, Params: s.params, Rivals: s.rivalry.rivals(s.srv.now()),
 		DigestErrors: s.stats.digests.Load(), Retransmits: s.stats.retransmits.Load(), Rejects: s.stats.rejects.Load(),
 	}
 	if s.tgt != nil {

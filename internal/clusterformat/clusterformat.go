@@ -21,4 +21,6 @@ const (
 	Migration = 5
 	// SystemDisk lets a node report that its replicas are on the filesystem of the operating system.
 	SystemDisk = 5
+	// HostMistakes lets a node report the mistakes of hosts in its sessions.
+	HostMistakes = 5
 )

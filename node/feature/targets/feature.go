@@ -30,7 +30,7 @@ func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
 		LeaderTasks:    []leader.Task{deps.InfrequentTask("record floating portals", ex.recordPortals)},
 		WorkerRequests: feature.All(ex.applyReserve, ipc.ReserveChange, ipc.ReserveBarrier),
 		Problems: func(p status.View) []api.Problem {
-			return slices.Concat(portalProblems(p), secondWriterAdvice(p), unflushedAdvice(p))
+			return slices.Concat(portalProblems(p), secondWriterAdvice(p), duplicateInitiatorAdvice(p), unflushedAdvice(p))
 		},
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -222,8 +223,14 @@ func portals(listen []string) ([]netip.AddrPort, error) {
 // A session that has sent no flush for neverFlushedAfter is reported.
 const neverFlushedAfter = 10 * time.Minute
 
-func sessionOf(node string, s target.SessionInfo) api.Session {
-	return api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
+func (w *worker) sessionOf(node string, s target.SessionInfo) api.Session {
+	out := api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
 		TSIH: s.TSIH, Since: s.Since, Commands: s.Commands, ReadBytes: s.ReadBytes, WriteBytes: s.WriteBytes,
 		NeverFlushed: s.Unflushed > neverFlushedAfter, LUNs: s.LUNs, Local: s.Local.String()}
+	if w.reps.format.Load() >= clusterformat.HostMistakes {
+		for _, a := range s.Rivals {
+			out.Rivals = append(out.Rivals, a.String())
+		}
+	}
+	return out
 }

@@ -66,7 +66,7 @@ func (w *worker) stats() api.NodeStats {
 	}
 	for i := range s.Sessions {
 		x := &s.Sessions[i]
-		a := sessionOf(node, *x)
+		a := w.sessionOf(node, *x)
 		io := ioOf(&x.IOStats)
 		a.IO = &io
 		a.Local, a.Alias, a.User, a.Discovery, a.Connections = x.Local.String(), x.InitiatorAlias, x.User, x.Discovery,

@@ -393,7 +393,7 @@ func (w *worker) Report(r *ipc.Report) {
 		d.Said.Add(ipc.WritersFeature, writers)
 	}
 	for _, s := range sessions {
-		r.Sessions = append(r.Sessions, sessionOf(node, s))
+		r.Sessions = append(r.Sessions, w.sessionOf(node, s))
 	}
 	slices.SortFunc(r.Sessions, func(a, b api.Session) int { return cmp.Compare(a.TSIH, b.TSIH) })
 	if r.Volumes == nil {
