@@ -195,6 +195,9 @@ const (
 	// ProblemTargetNoStandbyPath means that a host would lose a replicated volume in a failover. It is
 	// advice.
 	ProblemTargetNoStandbyPath ProblemCode = "target.no-standby-path"
+	// ProblemTargetNoMultipath means that a host sends I/O to a standby path, and does not fail over to
+	// its other paths. It is advice.
+	ProblemTargetNoMultipath ProblemCode = "target.no-multipath"
 	// ProblemTargetGroupSplit means that the volumes behind a floating address have different
 	// primaries. It is advice while the leader is moving them together.
 	ProblemTargetGroupSplit ProblemCode = "target.group-split"

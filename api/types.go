@@ -582,6 +582,12 @@ type Session struct {
 	// Rivals lists the IP addresses that have repeatedly replaced each other's session under this
 	// initiator name, most recently within five minutes.
 	Rivals []string `json:"rivals,omitempty" yaml:"rivals,omitempty"`
+	// StandbyRepeated is set if the session keeps sending reads or writes to a standby path, and does not
+	// check the path as multipath does.
+	StandbyRepeated bool `json:"standby_repeated,omitempty" yaml:"standby_repeated,omitempty"`
+	// StandbyFailed is set if a standby path refused I/O other than a scan for labels over 30 seconds ago,
+	// and the session has not checked the path since.
+	StandbyFailed bool `json:"standby_failed,omitempty" yaml:"standby_failed,omitempty"`
 	// LUNs lists the LUNs to which the session has sent a command, sorted.
 	LUNs []int `json:"luns,omitempty" yaml:"luns,omitempty"`
 	// Local is the portal's address.

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
 // This file detects the mistakes of hosts that show in a session. All of its state is part of a
@@ -70,4 +72,71 @@ func (s *session) inheritRivalry(olds []*session) {
 	if old.remote.Addr() != s.remote.Addr() && !old.hungUp() {
 		s.rivalry = s.rivalry.replaced(old.remote.Addr(), s.remote.Addr(), s.srv.now())
 	}
+}
+
+// Thresholds for I/O on a standby path.
+const (
+	// standbyPatience is longer than the interval at which multipathd checks a path, and than a failover.
+	standbyPatience = 30 * time.Second
+	// minStandbyBursts exceeds the scans of a new disk by the kernel, udev and LVM.
+	minStandbyBursts = 5
+	// scanArea is the number of bytes at each end of a disk in which scans look for labels.
+	scanArea = 8 << 20
+)
+
+// standbyIO tracks the reads and writes of one session that one LUN has refused as a standby. A host with
+// multipath also sends some, when it scans a new disk and during a failover. But it then uses another
+// path, and polls this one. Times are those of Server.now.
+type standbyIO struct {
+	first, last int64 // of the bursts
+	bursts      int   // refusals that were at least a second apart
+	failed      int64 // time of the first refused command that was not a scan, or 0
+}
+
+// refused records a refused command.
+func (s *standbyIO) refused(scan bool, now int64) {
+	if s.bursts == 0 || time.Duration(now-s.last) > mistakeMemory {
+		s.first, s.last, s.bursts = now, now, 1
+	} else if time.Duration(now-s.last) >= time.Second {
+		s.last, s.bursts = now, s.bursts+1
+	}
+	if !scan && s.failed == 0 {
+		s.failed = now
+	}
+}
+
+// repeated reports whether the host keeps sending I/O.
+func (s *standbyIO) repeated(now int64) bool {
+	return s.bursts >= minStandbyBursts && time.Duration(s.last-s.first) >= standbyPatience &&
+		time.Duration(now-s.last) <= mistakeMemory
+}
+
+// abandoned reports whether an application's I/O has failed, and the host has not checked the path since.
+func (s *standbyIO) abandoned(now int64) bool {
+	return s.failed != 0 && time.Duration(now-s.failed) >= standbyPatience
+}
+
+// trackStandbyIO records a command that ends with a status. The caller holds session.mu.
+func (t *task) trackStandbyIO(class IOClass, o *outcome, now int64) {
+	s := &t.st.standby
+	switch {
+	case class == IOOther:
+		if t.cdb.Cmd != nil && t.cdb.Cmd.Op == scsi.OpTestUnitReady { // a path checker
+			*s = standbyIO{}
+		}
+	case o.sense == nil:
+		*s = standbyIO{}
+	case o.sense.Code == scsi.ASCStandby && t.lu != nil:
+		edge, lba := scanArea/uint64(t.lu.blockSize()), t.cdb.LBA()
+		s.refused(class == IORead && (lba < edge || lba+edge >= t.lu.blocks()), now)
+	}
+}
+
+// standbyIO reports whether standbyIO.repeated and standbyIO.abandoned hold for any LUN. The caller holds
+// session.mu.
+func (s *sessionStats) standbyIO(now int64) (repeated, abandoned bool) {
+	for _, c := range s.io {
+		repeated, abandoned = repeated || c.standby.repeated(now), abandoned || c.standby.abandoned(now)
+	}
+	return repeated, abandoned
 }

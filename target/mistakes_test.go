@@ -3,9 +3,13 @@ package target
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
+	"time"
 
+	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/iscsi"
+	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
 func TestRivals(t *testing.T) {
@@ -56,5 +60,65 @@ func TestRivalryIsBoundedAndExpires(t *testing.T) {
 	}
 	if got := rare.rivals(rare.last); got != nil {
 		t.Errorf("rare moves: %v", got)
+	}
+}
+
+// ageStandbyIO moves the recorded I/O of every session into the past.
+func (b *bench) ageStandbyIO(d time.Duration) {
+	for _, s := range b.srv.list() {
+		s.mu.Lock()
+		for _, c := range s.stats.io {
+			c.standby.first -= int64(d)
+			c.standby.last -= int64(d)
+			if c.standby.failed != 0 {
+				c.standby.failed -= int64(d)
+			}
+		}
+		s.mu.Unlock()
+	}
+}
+
+func TestStandbyIO(t *testing.T) {
+	t.Parallel()
+	const blocks = 4 * scanArea / 512
+	label, backupLabel, data := scsi.Read(0, 1), scsi.Read(blocks-1, 1), scsi.Read(blocks/2, 1)
+	check := scsi.TestUnitReady()
+	disk, err := mem.New(blocks*512, 512)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		burst            []scsi.CDB
+		times            int
+		pause            time.Duration // after each burst
+		repeated, failed bool
+	}{
+		"partition scan":           {burst: slices.Repeat([]scsi.CDB{label, backupLabel}, 10), times: 3, pause: time.Minute},
+		"hourly scans":             {burst: []scsi.CDB{label}, times: 10, pause: time.Hour},
+		"scans with multipath":     {burst: []scsi.CDB{check, label}, times: 10, pause: 10 * time.Second},
+		"failover with multipath":  {burst: []scsi.CDB{data, data, check}, times: 1, pause: time.Minute},
+		"failover in progress":     {burst: []scsi.CDB{data}, times: 1},
+		"reads without multipath":  {burst: []scsi.CDB{label}, times: 10, pause: 10 * time.Second, repeated: true},
+		"failed without multipath": {burst: []scsi.CDB{data}, times: 1, pause: time.Minute, failed: true},
+	} {
+		gate, l := &countGate{}, lunOn(0, disk)
+		l.Gate = gate
+		b := newBench(t, Options{}, l)
+		host := b.ready(loginOpt{})
+		gate.set(ErrStandby, nil)
+		for range c.times {
+			for _, cdb := range c.burst {
+				host.do(0, cdb, nil, 512).want(t, name, scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCStandby)
+			}
+			b.ageStandbyIO(c.pause)
+		}
+		if s := b.srv.Sessions()[0]; s.StandbyRepeated != c.repeated || s.StandbyFailed != c.failed {
+			t.Errorf("%s: repeated is %v, and failed is %v", name, s.StandbyRepeated, s.StandbyFailed)
+		}
+		gate.set(nil, nil)
+		host.do(0, data, nil, 512).want(t, name, scsi.StatusGood, 0, 0)
+		if s := b.srv.Sessions()[0]; s.StandbyRepeated || s.StandbyFailed {
+			t.Errorf("%s: the path is still reported after it has become active", name)
+		}
 	}
 }

@@ -146,6 +146,10 @@ type SessionInfo struct {
 	// Rivals lists the addresses that have repeatedly replaced each other's session under this initiator
 	// name and ISID, most recently within five minutes. It is sorted.
 	Rivals []netip.Addr
+	// StandbyRepeated is set if the initiator keeps sending reads or writes to a standby port.
+	// StandbyFailed is set if a standby port refused I/O other than a scan for labels over 30 seconds ago.
+	// A path check with TEST UNIT READY or successful I/O clears both.
+	StandbyRepeated, StandbyFailed bool
 	// DigestErrors, Retransmits (answers to SNACK) and Rejects count PDUs.
 	DigestErrors, Retransmits, Rejects uint64
 }
@@ -162,6 +166,7 @@ func (s *session) info() SessionInfo {
 	s.mu.Lock()
 	i.Tasks, i.LUNs, i.Written = s.running, s.stats.luns(), s.stats.written()
 	i.IOStats, i.Unflushed = s.stats.sum(), s.stats.unflushed(s.srv.now())
+	i.StandbyRepeated, i.StandbyFailed = s.stats.standbyIO(s.srv.now())
 	conns := s.conns
 	s.mu.Unlock()
 	for _, c := range conns {

@@ -165,6 +165,8 @@ type ioStats struct {
 	flushed     bool
 	// wrote is set by the first successful write. session.mu guards it.
 	wrote bool
+	// standby is guarded by session.mu.
+	standby standbyIO
 }
 
 // snapshot reads the counters. It reads Commands last, so that no command appears to have ended
@@ -353,6 +355,7 @@ func (t *task) account(o *outcome, now int64) {
 	} else if class == IOWrite {
 		c.wrote = true
 	}
+	t.trackStandbyIO(class, o, now)
 	switch {
 	case class == IORead && t.read:
 		if n := min(uint64(len(o.data)), uint64(t.edtl)); n > 0 {

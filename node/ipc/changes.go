@@ -45,7 +45,7 @@ func ListSessions() DeltaList[uint16, api.Session] {
 	return DeltaList[uint16, api.Session]{key: func(s *api.Session) uint16 { return s.TSIH }, same: func(a, b *api.Session) bool {
 		return a.Node == b.Node && a.Target == b.Target && a.Initiator == b.Initiator && a.Address == b.Address &&
 			a.ISID == b.ISID && a.NeverFlushed == b.NeverFlushed && a.Local == b.Local && slices.Equal(a.LUNs, b.LUNs) &&
-			slices.Equal(a.Rivals, b.Rivals) &&
+			slices.Equal(a.Rivals, b.Rivals) && a.StandbyRepeated == b.StandbyRepeated && a.StandbyFailed == b.StandbyFailed &&
 			a.Since.Equal(b.Since) && a.Commands == b.Commands && a.ReadBytes == b.ReadBytes && a.WriteBytes == b.WriteBytes
 	}}
 }

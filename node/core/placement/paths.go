@@ -33,6 +33,9 @@ type login struct {
 	from     string // the host's IP address if the session uses a floating address
 	luns     []int  // the LUNs that the session has addressed; empty if there are none
 	floating bool   // the session uses a floating address
+
+	transferred                    bool // the session has read or written data
+	standbyRepeated, standbyFailed bool // see api.Session
 }
 
 // addressed reports whether the session is known to have sent a command to a LUN.
@@ -119,7 +122,8 @@ func (p *Paths) addSession(node string, s *api.Session) {
 	if p.view.Storage.Targets[s.Target] == nil { // a discovery session, or the target was just deleted
 		return
 	}
-	l := login{node: node, luns: s.LUNs, floating: p.floating[ipOf(s.Local)]}
+	l := login{node: node, luns: s.LUNs, floating: p.floating[ipOf(s.Local)],
+		transferred: s.ReadBytes+s.WriteBytes > 0, standbyRepeated: s.StandbyRepeated, standbyFailed: s.StandbyFailed}
 	if l.floating {
 		l.from = ipOf(s.Address)
 	}

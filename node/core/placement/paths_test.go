@@ -401,3 +401,26 @@ func TestNewReplicaPrefersNodesThatHostsReach(t *testing.T) {
 		t.Errorf("got %q, %v", node, err)
 	}
 }
+
+func TestHostWithoutMultipath(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		primary, standby api.Session
+		want             bool
+	}{
+		"healthy":                    {primary: api.Session{ReadBytes: 512}},
+		"keeps reading the standby":  {api.Session{ReadBytes: 512}, api.Session{StandbyRepeated: true}, true},
+		"did not follow a handover":  {api.Session{}, api.Session{StandbyFailed: true, WriteBytes: 512}, true},
+		"retried at the new primary": {primary: api.Session{WriteBytes: 512}, standby: api.Session{StandbyFailed: true}},
+	} {
+		w := newPlannerWorld()
+		export(w.state, "iqn.t", w.add("db", "n1", "n2"))
+		for node, s := range map[string]api.Session{"n1": c.primary, "n2": c.standby} {
+			s.Target, s.Initiator, s.LUNs = "iqn.t", "a", []int{1}
+			w.sessions[node] = []api.Session{s}
+		}
+		if codes, text := w.problems(); slices.Contains(codes, api.ProblemTargetNoMultipath) != c.want {
+			t.Errorf("%s: %v, %s", name, codes, text)
+		}
+	}
+}

@@ -22,7 +22,7 @@ func (p *Paths) Problems(nodes []StorageNode) (out []api.Problem) {
 			out = append(out, x)
 		}
 	}
-	return slices.Concat(out, p.replacementAdvice(nodes), p.hostAdvice())
+	return slices.Concat(out, p.replacementAdvice(nodes), p.hostAdvice(), p.multipathAdvice())
 }
 
 func (p *Paths) splitProblem(g *group, nodes []StorageNode) api.Problem {
@@ -136,6 +136,45 @@ func (p *Paths) missingPathOf(v *storage.Volume, h *host) (api.ProblemCode, stri
 			h.name, strings.Join(standbys, " or "), v.Name)
 	}
 	return "", ""
+}
+
+// multipathAdvice names, for each target, the hosts that have several paths, but use a standby path as a
+// disk. hostAdvice covers the hosts with one path.
+func (p *Paths) multipathAdvice() (out []api.Problem) {
+	for _, target := range slices.Sorted(maps.Keys(p.logins)) {
+		causes := map[string]string{}
+		for name, logins := range p.logins[target] {
+			if cause := standbyMistake(logins); cause != "" {
+				causes[name] = name + " " + cause
+			}
+		}
+		if len(causes) > 0 {
+			out = append(out, api.Problem{Severity: api.HealthOK, Code: api.ProblemTargetNoMultipath, Kind: "target", Name: target,
+				What:  "a host of target " + target + " uses a standby path without multipath, so its I/O fails",
+				Cause: listCauses(causes),
+				Action: "set up multipath on the host with the settings that this command prints, and use the device in " +
+					"/dev/mapper; or give the target a floating address",
+				Command: "clusteradm multipath conf"})
+		}
+	}
+	return out
+}
+
+// standbyMistake describes how the sessions of one initiator show that it has no multipath, or returns "".
+func standbyMistake(logins []login) string {
+	for _, l := range logins {
+		elsewhere := func(o login) bool { return o.node != l.node }
+		// Some multipath drivers do not poll a standby path, but every one retries on another path.
+		retried := func(o login) bool { return elsewhere(o) && o.transferred }
+		switch {
+		case l.floating || !l.standbyRepeated && !l.standbyFailed || !slices.ContainsFunc(logins, elsewhere):
+		case l.standbyRepeated:
+			return "keeps sending I/O to its standby path to " + l.node
+		case !slices.ContainsFunc(logins, retried):
+			return "got an I/O error on its standby path to " + l.node + ", and has not tried another path"
+		}
+	}
+	return ""
 }
 
 // maxNamedHosts limits the hosts that one problem names.

@@ -228,6 +228,7 @@ func (w *worker) sessionOf(node string, s target.SessionInfo) api.Session {
 		TSIH: s.TSIH, Since: s.Since, Commands: s.Commands, ReadBytes: s.ReadBytes, WriteBytes: s.WriteBytes,
 		NeverFlushed: s.Unflushed > neverFlushedAfter, LUNs: s.LUNs, Local: s.Local.String()}
 	if w.reps.format.Load() >= clusterformat.HostMistakes {
+		out.StandbyRepeated, out.StandbyFailed = s.StandbyRepeated, s.StandbyFailed
 		for _, a := range s.Rivals {
 			out.Rivals = append(out.Rivals, a.String())
 		}
