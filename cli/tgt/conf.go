@@ -396,6 +396,9 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 				if err := iscsi.CheckInitiator(n); err != nil {
 					c.fault(e, "%v", err)
 				}
+				if isWildcardName(n) {
+					c.note(e, "%s; to allow every host, replace the line with initiator-address ALL", wildcardNameNote(n))
+				}
 			}
 			addWords(&t.names, e.value)
 		case "controller_tid":

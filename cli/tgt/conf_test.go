@@ -290,6 +290,8 @@ func TestConfForms(t *testing.T) {
 		{name: "the key alone goes on", text: in("backing-store\\\n   /a"), want: a + " 1=/a"},
 		{name: "a lun for all", text: in("backing-store /a\nbacking-store /b\nlun 10"), want: a + " 1=/a 2=/b",
 			note: "lun: ignored, because the target has 2 backing stores"},
+		{name: "ALL as a name", text: in("initiator-name ALL"), want: a, note: `initiator-name: "ALL" is not a wildcard`},
+		{name: "a pattern as a name", text: in("initiator-name iqn.*"), want: a, note: `"iqn.*" is not a wildcard`},
 		{name: "a lun for one", text: in("backing-store /a\nlun 10"), want: a + " 10=/a"},
 		{name: "signs of equality", text: in("backing-store=/a\nlun = 3\nMaxBurstLength\t=\t4096"),
 			want: a + " 3=/a MaxBurstLength=4096"},

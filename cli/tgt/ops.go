@@ -102,6 +102,16 @@ func addressRule(a string) ([]string, error) {
 	return []string{p.Masked().String()}, nil
 }
 
+// isWildcardName reports whether an initiator name in a rule was probably meant to match several hosts.
+// As in tgtd, names are compared literally.
+func isWildcardName(name string) bool {
+	return strings.EqualFold(name, "ALL") || strings.Contains(name, "*")
+}
+
+func wildcardNameNote(name string) string {
+	return fmt.Sprintf("%q is not a wildcard, and allows only an initiator with exactly that name", name)
+}
+
 func (s *session) targetBind(r *request) error {
 	t, err := s.target(r.tid)
 	if err != nil {
@@ -114,6 +124,9 @@ func (s *session) targetBind(r *request) error {
 	if n := r.s('Q'); n != "" {
 		if err := iscsi.CheckInitiator(n); err != nil {
 			return invalid("%v", err)
+		}
+		if r.op == "bind" && isWildcardName(n) {
+			s.warn("%s; to allow every host, unbind the name and bind --initiator-address ALL", wildcardNameNote(n))
 		}
 		l.Initiators = []string{strings.ToLower(n)}
 	}
