@@ -2463,9 +2463,11 @@ export type ProblemCode =
   | "volume.replacement-waits"
   | "target.no-primary-path"
   | "target.no-standby-path"
+  | "target.no-multipath"
   | "target.group-split"
   | "target.group-no-standby"
   | "target.unflushed"
+  | "target.duplicate-initiator"
   | "volume.second-writer"
   | "volume.below-minimum"
   | "volume.single-replica"
@@ -2775,6 +2777,7 @@ export interface ReceiverEdit {
 /**
  * RefusedLogin summarizes the failed logins of one initiator from one address to one target. Each
  * node keeps its 256 newest entries in memory, and drops an entry when the same login succeeds.
+ * A discovery that found no target is also an entry, until a target allows the initiator.
  * The initiator chooses Initiator and Target, so both are untrusted text.
  */
 export interface RefusedLogin {
@@ -3653,6 +3656,21 @@ export interface Session {
    * sent a flush to that LUN.
    */
   never_flushed?: boolean;
+  /**
+   * Rivals lists the IP addresses that have repeatedly replaced each other's session under this
+   * initiator name, most recently within five minutes.
+   */
+  rivals?: string[];
+  /**
+   * StandbyRepeated is set if the session keeps sending reads or writes to a standby path, and does not
+   * check the path as multipath does.
+   */
+  standby_repeated?: boolean;
+  /**
+   * StandbyFailed is set if a standby path refused I/O other than a scan for labels over 30 seconds ago,
+   * and the session has not checked the path since.
+   */
+  standby_failed?: boolean;
   /** LUNs lists the LUNs to which the session has sent a command, sorted. */
   luns?: number[];
   /** Local is the portal's address. */
