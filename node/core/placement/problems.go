@@ -150,8 +150,9 @@ func (p *Paths) multipathAdvice() (out []api.Problem) {
 		}
 		if len(causes) > 0 {
 			out = append(out, api.Problem{Severity: api.HealthOK, Code: api.ProblemTargetNoMultipath, Kind: "target", Name: target,
-				What:  "a host of target " + target + " uses a standby path without multipath, so its I/O fails",
-				Cause: listCauses(causes),
+				// The summary of status omits the cause of advice, so What names the hosts.
+				What:  "a host uses target " + target + " without multipath: " + listCauses(causes),
+				Cause: "only the primary of a volume serves I/O, and the host treats each path as a separate disk",
 				Action: "set up multipath on the host with the settings that this command prints, and use the device in " +
 					"/dev/mapper; or give the target a floating address",
 				Command: "clusteradm multipath conf"})

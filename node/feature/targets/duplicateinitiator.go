@@ -31,15 +31,16 @@ func duplicateInitiatorAdvice(p status.View) (out []api.Problem) {
 		names := slices.Sorted(maps.Keys(rivals[target]))
 		for _, name := range names[:min(len(names), maxDuplicateNames)] {
 			addresses := slices.Compact(slices.Sorted(slices.Values(rivals[target][name])))
-			causes = append(causes, fmt.Sprintf("within the last five minutes, %s have replaced each other's session as %s",
-				strings.Join(addresses, " and "), name))
+			causes = append(causes, fmt.Sprintf("%s from %s", name, strings.Join(addresses, " and ")))
 		}
 		if more := len(names) - len(causes); more > 0 {
 			causes = append(causes, fmt.Sprintf("and %d more", more))
 		}
 		out = append(out, api.Problem{Severity: api.HealthOK, Code: api.ProblemTargetDuplicateInitiator, Kind: "target", Name: target,
-			What:  "several hosts use one initiator name at target " + target + ", which interrupts their I/O and can corrupt data",
-			Cause: strings.Join(causes, "; "),
+			// The summary of status omits the cause of advice, so What names the hosts.
+			What: "several hosts use one initiator name at target " + target + ", which can corrupt data: " +
+				strings.Join(causes, "; "),
+			Cause: "the hosts have repeatedly replaced each other's session, most recently within five minutes",
 			Action: "log out all of these hosts but one, and give each its own name; on Linux, the name is in " +
 				"/etc/iscsi/initiatorname.iscsi",
 			Command: "clusteradm session list"})

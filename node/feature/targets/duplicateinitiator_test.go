@@ -22,7 +22,7 @@ func TestDuplicateInitiatorAdvice(t *testing.T) {
 	}
 	got := duplicateInitiatorAdvice(status.View{Leases: map[string]lease.Seen{"n1": l, "n2": l}})
 	if len(got) != 1 || got[0].Code != api.ProblemTargetDuplicateInitiator || got[0].Name != "t" ||
-		strings.Count(got[0].Cause, "clone") != maxDuplicateNames || strings.Count(got[0].Cause, "a2") != maxDuplicateNames {
+		strings.Count(got[0].What, "clone") != maxDuplicateNames || strings.Count(got[0].What, "a2") != maxDuplicateNames {
 		t.Errorf("got %+v", got)
 	}
 }
