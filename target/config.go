@@ -153,7 +153,8 @@ type Config struct {
 	// were fenced.
 	Cut map[string]uint64
 	// Optional lists target portals that Apply skips if they cannot be opened. Server.Unopened
-	// returns the reasons. A failure of any other portal fails the whole Apply.
+	// returns the reasons. A failure of any other portal fails the whole Apply. An optional portal is
+	// opened even before its address is present.
 	Optional []netip.AddrPort
 	// Floating lists the portals on floating addresses. They are opened even before the address is
 	// present. Discovery lists such a portal only to initiators that connected through it, and

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/freebind"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 )
 
@@ -54,7 +54,7 @@ func (s *Server) listen(c *Config) (map[netip.AddrPort]*listener, map[netip.Addr
 		if have {
 			continue
 		}
-		l, err := listenAt(p, slices.Contains(c.Floating, p))
+		l, err := listenAt(p, slices.Contains(c.Floating, p) || slices.Contains(c.Optional, p))
 		if err != nil {
 			if errors.Is(err, syscall.EADDRINUSE) {
 				err = fmt.Errorf("open portal %s: %w%s; stop that process or choose another port", p, ErrPortBusy,
@@ -80,13 +80,7 @@ func (s *Server) listen(c *Config) (map[netip.AddrPort]*listener, map[netip.Addr
 func listenAt(p netip.AddrPort, free bool) (net.Listener, error) {
 	var lc net.ListenConfig
 	if free {
-		lc.Control = func(_, _ string, c syscall.RawConn) error {
-			var err error
-			cerr := c.Control(func(fd uintptr) {
-				err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1)
-			})
-			return errors.Join(cerr, err)
-		}
+		lc.Control = freebind.Control
 	}
 	return lc.Listen(context.Background(), "tcp", p.String())
 }

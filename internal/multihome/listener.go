@@ -6,13 +6,13 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+	"github.com/blockhouse-san/blockhouse/internal/freebind"
 )
 
 // listener accepts connections on one port of all cluster addresses of this node. It handles probes
@@ -36,14 +36,14 @@ type accepted struct {
 	err  error
 }
 
-// Listen opens the port addr. If this node has two addresses and addr is not a wildcard, the port
-// is also open on those addresses, even while their interfaces are down.
+// Listen opens the port addr, even if the machine does not have that address yet. If this node has two
+// addresses and addr is not a wildcard, the port is also open on those addresses.
 func (n *Network) Listen(addr string) (net.Listener, error) {
 	if n == nil {
-		return net.Listen("tcp", addr)
+		return freebind.Listen(context.Background(), addr)
 	}
 	own := n.hosts().Own
-	first, err := listen(addr, len(own) > 1)
+	first, err := listen(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -59,15 +59,10 @@ func (n *Network) Listen(addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// listen opens a port. If free is set, the machine need not have the address yet.
-func listen(addr string, free bool) (net.Listener, error) {
-	var lc net.ListenConfig
+// listen opens a port. The machine need not have the address yet.
+func listen(addr string) (net.Listener, error) {
+	lc := net.ListenConfig{Control: freebind.Control}
 	lc.SetMultipathTCP(false) // a move needs the send queue of a single TCP connection
-	if free {
-		lc.Control = func(_, _ string, c syscall.RawConn) error {
-			return c.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
-		}
-	}
 	return lc.Listen(context.Background(), "tcp", addr)
 }
 
@@ -87,7 +82,7 @@ func (l *listener) setHosts(own []string) {
 		if l.others[addr] != nil {
 			continue
 		}
-		ln, err := listen(addr, true)
+		ln, err := listen(addr)
 		if err != nil {
 			l.events.Warn("cannot listen on another cluster address; retrying", zap.Error(err))
 			continue

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
+	"github.com/blockhouse-san/blockhouse/internal/freebind"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
@@ -63,7 +63,7 @@ func (d *Daemon) passGate(ctx context.Context, o Options) error {
 	if gate == nil {
 		return nil
 	}
-	ln, err := net.Listen("tcp", d.cfg.Listen.API)
+	ln, err := freebind.Listen(ctx, d.cfg.Listen.API)
 	if err != nil {
 		return fmt.Errorf("listen for the API: %w", err)
 	}

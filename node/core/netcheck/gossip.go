@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/freebind"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
 	"github.com/blockhouse-san/blockhouse/internal/netconsole"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -21,25 +23,47 @@ import (
 // process. A failed start is retried indefinitely, since membership does not depend on
 // gossip.
 func (re *Checker) Gossip(ctx context.Context) {
-	id, a := re.ID.Get(), re.Advertised()
-	var g *gossip.Gossip
-	for alt := cmp.Or(re.Config.Listen.AdvertiseAlt, id.Alt); ; alt = "" {
-		var err error
-		g, err = gossip.Start(gossip.Config{Name: id.Node, Cluster: id.UUID, Bind: bindAddr(re.Config.Listen.Gossip),
+	for ctx.Err() == nil {
+		id, a := re.ID.Get(), re.Advertised()
+		bind, alt, missing := gossipBinds(bindAddr(re.Config.Listen.Gossip), cmp.Or(re.Config.Listen.AdvertiseAlt, id.Alt),
+			func(addr string) bool { return freebind.Missing(ctx, addr) })
+		cfg := gossip.Config{Name: id.Node, Cluster: id.UUID, Bind: bind,
 			Advertise: a.Gossip, Keys: id.Ring(), Log: re.Log.Named("gossip"), Divert: re.divertConsole,
 			Alt: alt, Addresses: re.gossipAddresses,
-			Meta: gossip.Meta{Incarnation: id.Incarnation, Raft: a.Raft, API: a.API, ISCSI: a.ISCSI}})
-		if err == nil {
-			break
+			Meta: gossip.Meta{Incarnation: id.Incarnation, Raft: a.Raft, API: a.API, ISCSI: a.ISCSI}}
+		g, err := gossip.Start(cfg)
+		if err != nil && alt != "" { // another process may have the port on the second address
+			cfg.Alt = ""
+			g, err = gossip.Start(cfg)
 		}
-		if alt != "" {
-			continue // the machine may not have the second address at the moment
+		if err != nil {
+			re.Log.Warn("cannot start gossip; failure detection by leases is not affected", zap.Error(err))
+			_ = re.Clock.Sleep(ctx, 5*time.Second) // the loop checks ctx
+			continue
 		}
-		re.Log.Warn("cannot start gossip; failure detection by leases is not affected", zap.Error(err))
-		if re.Clock.Sleep(ctx, 5*time.Second) != nil {
-			return
-		}
+		re.runGossip(ctx, g, missing)
 	}
+}
+
+// gossipBinds returns the address and the second host on which gossip can listen now, because memberlist cannot
+// bind an address that the machine does not have. If it leaves one of the two out, it returns that as missing.
+func gossipBinds(first, altHost string, isMissing func(addr string) bool) (bind, alt, missing string) {
+	host, port, _ := net.SplitHostPort(first)
+	second := net.JoinHostPort(altHost, port)
+	switch {
+	case altHost == "" || net.ParseIP(host).IsUnspecified():
+		return first, altHost, ""
+	case isMissing(second):
+		return first, "", second
+	case isMissing(first):
+		return second, "", first
+	}
+	return first, altHost, ""
+}
+
+// runGossip uses g until ctx is done or the address missing appears, and then closes g.
+func (re *Checker) runGossip(ctx context.Context, g *gossip.Gossip, missing string) {
+	id := re.ID.Get()
 	defer func() {
 		if err := g.Close(100 * time.Millisecond); err != nil {
 			re.Log.Debug("cannot stop gossip", zap.Error(err))
@@ -71,6 +95,9 @@ func (re *Checker) Gossip(ctx context.Context) {
 				re.Log.Warn("cannot update the gossip keys; failure detection by leases is not affected", zap.Error(err))
 			}
 		case <-join.C:
+			if missing != "" && !freebind.Missing(ctx, missing) {
+				return
+			}
 			meet()
 		case <-ctx.Done():
 			return
