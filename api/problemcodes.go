@@ -91,6 +91,12 @@ const (
 	// ProblemNodeLeaderTaskStuck means that a periodic task of the node, which is the leader, makes
 	// no progress.
 	ProblemNodeLeaderTaskStuck ProblemCode = "node.leader-task-stuck"
+	// ProblemNodeAddressMissing means that no interface of the node has an address on which it should
+	// listen for other nodes.
+	ProblemNodeAddressMissing ProblemCode = "node.address-missing"
+	// ProblemNodeListenOutdated means that a worker or the kernel's lock manager listens on another
+	// address than the node's configuration gives.
+	ProblemNodeListenOutdated ProblemCode = "node.listen-outdated"
 	// ProblemNodePortUnreachable means that another node cannot connect to a port on which clusterd
 	// listens on this node.
 	ProblemNodePortUnreachable ProblemCode = "node.port-unreachable"

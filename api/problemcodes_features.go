@@ -2,8 +2,7 @@ package api
 
 // These codes identify problems with portals.
 const (
-	// ProblemPortalListenFailed means that a node cannot listen on a portal that was added with
-	// `clusteradm portal add`.
+	// ProblemPortalListenFailed means that a node cannot listen on a portal, or does not have its address.
 	ProblemPortalListenFailed ProblemCode = "portal.listen-failed"
 	// ProblemPortalTakeoverFailed means that a floating address is not active on any node, because
 	// the responsible node cannot take it over.

@@ -30,7 +30,8 @@ func (a *app) restartWorkersCmd() *cobra.Command {
 	c.Long = `Restart the workers that a package upgrade left running, on all nodes or only on
 NODE. For each node, the command hands the node's volumes over to other nodes,
 restarts the workers, and waits until every replica is in sync again. Services
-keep running.
+keep running. The command also restarts the workers that have not applied a
+change of [listen] in clusterd.toml.
 
 Each worker restarts on its own. Cluster locks and GFS2 mounts keep only the
 locks worker of a node. The storage worker is kept if it is an initiator's only

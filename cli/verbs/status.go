@@ -191,7 +191,7 @@ func (a *app) statusHead(w io.Writer, st api.Status, console string, narrow bool
 			"to switch, run: clusteradm upgrade run", f.Possible, f.InForce))
 	}
 	if old := oldWorkers(st.Nodes); len(old) > 0 {
-		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+
+		line("upgrade", "these workers still run the old version or configuration: "+clean(strings.Join(old, "; "))+
 			"\n  clusteradm upgrade restart-workers")
 	}
 	for _, p := range mergeProblems(st.Problems) {

@@ -84,8 +84,8 @@ activate the newest format.`
 
 // oldWorkersText explains how to restart the workers that an upgrade left running.
 const oldWorkersText = `
-The old workers run the previous version until their node is rebooted. To restart them now,
-one node at a time, run:
+The old workers run the previous version or configuration until their node is rebooted.
+To restart them now, one node at a time, run:
   clusteradm upgrade restart-workers
 `
 

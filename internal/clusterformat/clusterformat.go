@@ -23,4 +23,7 @@ const (
 	SystemDisk = 5
 	// HostMistakes lets a node report the mistakes of hosts in its sessions.
 	HostMistakes = 5
+	// Listeners is the format in which nodes report their listeners, and the leader records the networks
+	// of their portals.
+	Listeners = 5
 )

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -456,6 +457,11 @@ func (d *Daemon) startedAt(ticks uint64) time.Time {
 // addresses that they already know, if any. The result has no second address, which only lease
 // renewals report.
 func (d *Daemon) advertised(id identity.Identity) members.Addresses {
+	return d.advertisedFor(id, d.cfg.Listen)
+}
+
+// advertisedFor is like advertised, for workers that listen on the addresses in workers.
+func (d *Daemon) advertisedFor(id identity.Identity, workers config.Listen) members.Addresses {
 	own := d.cfg.Listen.Advertise
 	if own == "" {
 		own = localnode.WithoutPort(d.cfg.Listen.API)
@@ -479,11 +485,11 @@ func (d *Daemon) advertised(id identity.Identity) members.Addresses {
 	}
 	a := members.Addresses{Raft: at(d.cfg.Listen.Raft), API: at(d.cfg.Listen.API), Gossip: at(d.cfg.Listen.Gossip)}
 	if d.cfg.Roles.Host {
-		a.Locks = at(d.cfg.LocksAddr())
+		a.Locks = at(cmp.Or(workers.Locks, d.cfg.LocksAddr()))
 	}
 	if d.cfg.Roles.Storage {
-		a.Replica = at(d.cfg.ReplicaAddr())
-		for _, p := range d.cfg.Listen.ISCSI {
+		a.Replica = at(cmp.Or(workers.Replica, d.cfg.ReplicaAddr()))
+		for _, p := range workers.ISCSI {
 			a.ISCSI = append(a.ISCSI, at(p))
 		}
 	}
@@ -556,8 +562,8 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	audited := func(route *api.Declaration, h http.Handler) {
 		mux.Handle(route.Pattern(), d.audit.Around(route, h, access.Origin{Node: d.cfg.Name, Clock: d.clock, Log: d.log}))
 	}
-	audited(api.RouteInit.Declaration, httpapi.DirectHandler(api.RouteInit, d.init))
-	audited(api.RouteJoin.Declaration, httpapi.DirectHandler(api.RouteJoin, d.join))
+	audited(api.RouteInit.Declaration, httpapi.DirectHandler(api.RouteInit, withListenAddresses(d, d.init)))
+	audited(api.RouteJoin.Declaration, httpapi.DirectHandler(api.RouteJoin, withListenAddresses(d, d.join)))
 	audited(api.RoutePlanRestore.Declaration, httpapi.DirectHandler(api.RoutePlanRestore, d.restorer().Plan))
 	audited(api.RouteRestoreCluster.Declaration, httpapi.DirectHandler(api.RouteRestoreCluster, d.restorer().Restore))
 	mux.Handle(api.RouteEvents.Pattern(), httpapi.RawHandler(api.RouteEvents, d.events.serve))

@@ -31,6 +31,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/images"
 	"github.com/blockhouse-san/blockhouse/node/feature/isns"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/listeners"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
 	"github.com/blockhouse-san/blockhouse/node/feature/maintenance"
 	"github.com/blockhouse-san/blockhouse/node/feature/migration"
@@ -144,6 +145,7 @@ func (m *member) makeFeatures() {
 		maintenance.New(deps, m.admin),
 		relocation.New(deps),
 		paths.New(deps),
+		listeners.New(deps),
 		m.diagnosis.Feature(),
 		disks.New(deps),
 		images.New(deps, m.admin),

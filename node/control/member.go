@@ -666,7 +666,7 @@ func (m *member) renewal() lease.Renewal {
 	r.Clock = m.d.clock.Wall().Unix()
 	r.Unreached, r.Keys = m.netChecks.Unreached(), m.keys.Report()
 	r.FailedLinks = m.netChecks.FailedLinks()
-	r.Mounts, r.Addresses = kernelstate.Mounts("/"), m.advertised()
+	r.Mounts, r.Addresses = kernelstate.Mounts("/"), m.listening()
 	r.Addresses.Alt = m.d.cfg.Listen.AdvertiseAlt
 	for _, k := range m.workers.Kinds {
 		if _, began := m.workers.Report(k.Name); k.Needed != nil && !began {

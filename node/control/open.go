@@ -174,7 +174,7 @@ func (m *member) makeCore(agents *agent.Runner) {
 	m.workers = supervisor.New(supervisor.Config{Hello: ipc.ControlHello{Incarnation: d.incarnation, Node: id.Node,
 		Cluster: id.UUID, PID: os.Getpid()},
 		Kinds: supervisor.Of(d.cfg.Roles), RunDir: d.cfg.RunDir, Binary: d.binary, Command: d.workerCommand,
-		Request: m.workerRequest, Changed: m.workersChanged, Clock: d.clock, Log: m.log})
+		Request: m.workerRequest, Changed: m.workersChanged, Clock: d.clock, Log: m.log, Configured: &d.cfg})
 	m.fencer = &fencing.Fencer{Base: m.base, Agents: agents, SealingKey: m.keys.SealingKey}
 	m.disk = voters.NewDisk(m.base, d.bootID)
 	m.votes = &voters.Votes{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Standing: d.standing,

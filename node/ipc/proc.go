@@ -75,6 +75,11 @@ func ReadPID(path string) (Proc, error) {
 // pid file next to it. The lock is held until the returned file is closed. If another process holds
 // the lock, the error names that process.
 func LockProcess(runDir, name, incarnation string) (*os.File, error) {
+	return lockProcess(runDir, name, incarnation, nil)
+}
+
+// lockProcess is LockProcess for a process that may have listeners.
+func lockProcess(runDir, name, incarnation string, listen *WorkerListen) (*os.File, error) {
 	if err := os.MkdirAll(runDir, 0o700); err != nil {
 		return nil, fmt.Errorf("lock process %s: %w", name, err)
 	}
@@ -90,7 +95,7 @@ func LockProcess(runDir, name, incarnation string) (*os.File, error) {
 	p, err := Self(incarnation)
 	if err == nil {
 		var b []byte
-		if b, err = json.Marshal(p); err == nil {
+		if b, err = json.Marshal(pidRecord{p, listen}); err == nil {
 			err = durable.Replace(PIDFile(runDir, name), b, 0o600)
 		}
 	}

@@ -10,11 +10,12 @@ import (
 
 // Run is the common main function of a worker process. It acquires the node's lock file for this
 // kind of worker, listens, and serves control processes until ctx is done or work returns. The
-// function work is the worker's own loop, and uses the Server to send requests.
-func Run(ctx context.Context, runDir string, k Kind, h Handler,
+// function work is the worker's own loop, and uses the Server to send requests. The argument listen
+// has the addresses on which work listens (RunningListen).
+func Run(ctx context.Context, runDir string, k Kind, listen WorkerListen, h Handler,
 	work func(context.Context, *Server) error, log *zap.Logger) error {
 	inc := uuid.NewString()
-	lock, err := LockProcess(runDir, string(k), inc)
+	lock, err := lockProcess(runDir, string(k), inc, &listen)
 	if err != nil {
 		return err
 	}

@@ -2428,6 +2428,8 @@ export type ProblemCode =
   | "node.raft-lagging"
   | "node.no-heartbeats"
   | "node.leader-task-stuck"
+  | "node.address-missing"
+  | "node.listen-outdated"
   | "node.port-unreachable"
   | "node.link-failed"
   | "node.link-mtu"

@@ -28,7 +28,8 @@ func failedProbes(p View, nodes []api.Node) (out []failedProbe) {
 	for _, from := range slices.Sorted(maps.Keys(p.Leases)) {
 		for _, u := range p.Leases[from].Unreached {
 			i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == u.Node })
-			if i >= 0 && nodes[i].State == api.NodeOnline && isListening(nodes[i], u.Port) && !p.onFailedLink(from, u.Port) {
+			if i >= 0 && nodes[i].State == api.NodeOnline && isListening(nodes[i], u.Port) && !p.onFailedLink(from, u.Port) &&
+				(u.What != "iscsi" || !hasFailedPortal(p.Leases[from])) {
 				out = append(out, failedProbe{u, from})
 			}
 		}
@@ -37,6 +38,14 @@ func failedProbes(p View, nodes []api.Node) (out []failedProbe) {
 		out = append(out, blockedRaftPorts(&p)...)
 	}
 	return out
+}
+
+// hasFailedPortal reports whether one of a node's own portals has failed. The node may then be missing its address
+// on that network, so its probes of other portals prove nothing.
+func hasFailedPortal(l lease.Seen) bool {
+	return slices.ContainsFunc(l.Workers["storage"].Portals, func(x api.Portal) bool {
+		return x.State == "failed" && x.From != "takeover"
+	})
 }
 
 // blockedRaftPorts returns the Raft ports that the responding node cannot reach although the API port at the same

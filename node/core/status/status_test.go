@@ -56,6 +56,13 @@ func TestStatusOfUnhealthyNodes(t *testing.T) {
 				p.Leases[from] = l
 			}
 		}, degraded(api.ProblemNodePortUnreachable, "n1", ""), 3},
+		{"a node without its portal's address blames no other node", func(p *View) {
+			p.Leases["n2"].Workers["storage"].Portals[0] = api.Portal{Address: "0.0.0.0:3260", State: "open"}
+			l := p.Leases["n1"]
+			l.Workers["storage"].Portals[0] = api.Portal{Address: "10.0.0.1:3260", From: "file", State: "failed"}
+			l.Unreached = []lease.Unreached{{Port: lease.Port{Node: "n2", What: "iscsi", Address: "10.0.0.2:3260"}}}
+			p.Leases["n1"] = l
+		}, wantProblem{}, 3},
 		{"a voter gets no heartbeats", func(p *View) { p.Hears = []string{"n1", "n3"} },
 			degraded(api.ProblemNodeNoHeartbeats, "n2", ""), 2},
 		{"heartbeats are not known yet", func(p *View) { p.Hears = nil }, wantProblem{}, 3},

@@ -11,11 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// RestartOld stops a worker that runs a different binary than this process, and waits until the
+// RestartOld stops a worker that Old lists, and waits until the
 // worker that Run starts in its place is connected. It does nothing if the worker is not old.
 func (w *Workers) RestartOld(ctx context.Context, k ipc.Kind) error {
 	old := w.process(k)
-	if !w.runsOtherBinary(old) {
+	if !w.isOld(k) {
 		return nil
 	}
 	w.Log.Info("restarting an old worker", zap.String("worker", string(k)), zap.Int("pid", old.PID))

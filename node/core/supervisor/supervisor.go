@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/retry"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
@@ -33,6 +34,8 @@ type Config struct {
 	Changed func() // called when a worker's report changes; must not block
 	Clock   env.Clock
 	Log     *zap.Logger
+	// Configured is the configuration of the control process, with which the workers are compared.
+	Configured *config.Config
 }
 
 // Workers keeps one worker process of each kind running and connected. It adopts workers that
@@ -42,6 +45,7 @@ type Workers struct {
 	Config
 	exits   *exitWatcher
 	leaving atomic.Bool // Shutdown has begun
+	started sync.Map    // by kind, the pid of the last worker that this process has started
 
 	state *cell[ipc.State] // set only after the control process has caught up
 	lease *cell[ipc.Lease]
@@ -217,11 +221,11 @@ func (w *Workers) process(k ipc.Kind) ipc.Proc {
 	return p
 }
 
-// Old returns the workers that run a different binary than this process. An upgrade leaves them
-// running, so that I/O and locks are not interrupted.
+// Old returns the workers that run a different binary than this process, or listen on previous addresses.
+// A restart of the control process leaves them running, so that I/O and locks are not interrupted.
 func (w *Workers) Old() (out []string) {
 	for _, kind := range w.Kinds {
-		if w.runsOtherBinary(w.process(kind.Name)) {
+		if w.isOld(kind.Name) {
 			out = append(out, string(kind.Name))
 		}
 	}
@@ -268,6 +272,7 @@ func (w *Workers) start(k ipc.Kind, log *zap.Logger) (*os.Process, chan error, e
 	if err := sched.Start(cmd); err != nil {
 		return nil, nil, fmt.Errorf("start worker %s: %w", k, err)
 	}
+	w.started.Store(k, cmd.Process.Pid)
 	log.Info("started worker", zap.Int("pid", cmd.Process.Pid))
 	dead := make(chan error, 1)
 	// A worker outlives the control process, so nothing can wait for this goroutine before the

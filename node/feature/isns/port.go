@@ -2,19 +2,17 @@ package isns
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
 	"slices"
 	"strconv"
 	"sync"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/freebind"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -37,10 +35,7 @@ func (s *server) serve(ctx context.Context) {
 			}
 			continue
 		}
-		if err := s.open(ctx); err != nil && ctx.Err() == nil {
-			s.setPortState(nodeReport{Error: err.Error()})
-			_ = s.Clock.Sleep(ctx, time.Second)
-		}
+		s.open(ctx)
 	}
 }
 
@@ -50,65 +45,66 @@ func (s *server) setPortState(w nodeReport) {
 	s.mu.port = w
 }
 
-// open serves iSNS until it is disabled or the listen addresses change.
-func (s *server) open(ctx context.Context) error {
+// open serves iSNS until it is disabled or the listen addresses change. An address that cannot be
+// opened is tried again every second, and does not close the others.
+func (s *server) open(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var all []net.Listener
-	defer func() {
-		for _, l := range all {
-			_ = l.Close()
-		}
-	}()
 	at := s.listenAddresses()
-	for _, a := range at {
-		l, err := (&net.ListenConfig{Control: freeBind}).Listen(ctx, "tcp", a)
-		if err != nil {
-			return fmt.Errorf("listen on iSNS port %d: %w", wire.Port, err)
-		}
-		all = append(all, l)
-	}
-	s.setPortState(nodeReport{Open: true})
-	s.Log.Info("iSNS server listening", zap.Int("port", wire.Port))
-
-	var wg sync.WaitGroup
+	closed := at
 	srv := &isns.Server{Answer: s.answer, Undecodable: s.logUndecodable}
-	for _, l := range all {
-		wg.Go(func() {
-			defer cancel()
-			if err := srv.Serve(ctx, l); err != nil {
-				s.Log.Warn("iSNS listener failed", zap.Error(err))
-			}
-		})
-	}
 	for ctx.Err() == nil {
 		_, _, next := s.Cluster().Changed()
 		if !s.settings().On || !slices.Equal(s.listenAddresses(), at) {
-			break
+			return
+		}
+		var opened []net.Listener
+		var report nodeReport
+		opened, closed, report = listenOn(ctx, closed)
+		s.setPortState(report)
+		for _, l := range opened {
+			s.Log.Info("iSNS server listening", zap.Stringer("address", l.Addr()))
+			wg.Go(func() {
+				defer cancel()
+				defer l.Close()
+				if err := srv.Serve(ctx, l); err != nil {
+					s.Log.Warn("iSNS listener failed", zap.Error(err))
+				}
+			})
+		}
+		var again <-chan time.Time
+		if len(closed) > 0 {
+			again = time.After(time.Second)
 		}
 		select {
 		case <-next:
+		case <-again:
 		case <-ctx.Done():
 		}
 	}
-	cancel()
-	wg.Wait()
-	return nil
 }
 
-// freeBind allows a socket to bind to an address that the node does not have yet. The address may
-// move here from another node, or belong to a network that starts later.
-func freeBind(_, _ string, c syscall.RawConn) error {
-	var err error
-	return errors.Join(c.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1)
-	}), err)
+// listenOn opens as many of the addresses as it can, and returns the others in closed. The node need not have an
+// address yet, because it may move here from another node, or belong to a network that starts later.
+func listenOn(ctx context.Context, at []string) (opened []net.Listener, closed []string, state nodeReport) {
+	for _, a := range at {
+		l, err := freebind.Listen(ctx, a)
+		if err != nil {
+			closed, state.Error = append(closed, a), fmt.Sprintf("listen on iSNS port %d: %v", wire.Port, err)
+			continue
+		}
+		opened = append(opened, l)
+	}
+	state.Open = len(closed) == 0
+	return opened, closed, state
 }
 
 // listenAddresses returns the addresses on which this node serves iSNS. They are the addresses of
 // its iSCSI portals and the takeover addresses that follow volumes from node to node.
 func (s *server) listenAddresses() []string {
-	at := slices.Clone(s.Config.Listen.ISCSI)
+	at := slices.Clone(s.Workers.Listen(s.Config.Listen).ISCSI)
 	s.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			if r.Name == s.Self().Node {

@@ -103,7 +103,7 @@ func (s *server) problems(p status.View) (out []api.Problem) {
 		if w.Error != "" {
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
 				Code: api.ProblemNodeISNSListenFailed, Kind: "node", Name: r.Name,
-				What: "the iSNS server on " + r.Name + " is not listening", Cause: w.Error,
+				What: "the iSNS server on " + r.Name + " cannot listen on one of its addresses", Cause: w.Error,
 				Action: "stop the process that uses the iSNS port on " + r.Name +
 					" (the node retries every second), or disable iSNS",
 				Command: "clusteradm isns disable"})

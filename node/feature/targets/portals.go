@@ -134,7 +134,8 @@ func portalProblems(p status.View) (out []api.Problem) {
 				Cause:   x.Holder + " cannot take over the address: " + x.Error,
 				Action:  "fix the error on " + x.Holder + ", which retries every second, or turn off takeover for the address",
 				Command: advice.Run("portal takeover %s %s none", x.Node, host)})
-		// a portal from the config file is reported as a worker error
+		case x.From == "file" && p.Leases[x.Node].Left > 0 && p.Leases[x.Node].Workers["storage"].Error == "":
+			out = append(out, filePortalProblem(&x, p.Leases[x.Node].Workers["storage"].Portals))
 		case x.From == "cluster" && p.Leases[x.Node].Left > 0:
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
 				Code: api.ProblemPortalListenFailed, Kind: "portal", Name: x.Address,
@@ -143,6 +144,20 @@ func portalProblems(p status.View) (out []api.Problem) {
 				Action:  "fix the error on " + x.Node + ", which retries every second, or remove the portal",
 				Command: advice.Run("portal rm %s %s", x.Node, x.Address)})
 		}
+	}
+	return out
+}
+
+// filePortalProblem returns the problem for a failed portal of a configuration file. all has the portals that
+// its node reports.
+func filePortalProblem(x *api.Portal, all []api.Portal) api.Problem {
+	out := api.Problem{Severity: api.HealthDegraded,
+		Code: api.ProblemPortalListenFailed, Kind: "portal", Name: x.Address,
+		What:   "node " + x.Node + " cannot listen on portal " + x.Address,
+		Cause:  x.Error,
+		Action: "fix the error on " + x.Node + ", which then opens the portal, or correct listen.iscsi in its clusterd.toml"}
+	if !slices.ContainsFunc(all, func(o api.Portal) bool { return o.State != "failed" }) {
+		out.Severity, out.What = api.HealthFaulted, out.What+", and has no working portal"
 	}
 	return out
 }

@@ -48,7 +48,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w := newWorker(env.Real{}, cancel)
-	return ipc.Run(ctx, cfg.RunDir, ipc.Locks, w, func(ctx context.Context, srv *ipc.Server) error {
+	return ipc.Run(ctx, cfg.RunDir, ipc.Locks, ipc.ListenOf(&cfg, ipc.Locks), w, func(ctx context.Context, srv *ipc.Server) error {
 		w.port = newPort(ctx, w, cfg, log)
 		defer w.port.close()
 		var ours sync.WaitGroup

@@ -96,7 +96,7 @@ func runWith(ctx context.Context, runDir string, m *resource.Machine, holder fun
 	w := &worker{clock: env.Real{}, kick: make(chan struct{}, 1), lease: lease}
 	w.detail.Filesystems = map[string][]ipc.FilesystemSpace{}
 	w.detail.FailedAttempts = map[string]int{}
-	return ipc.Run(ctx, runDir, ipc.Services, w, func(ctx context.Context, srv *ipc.Server) error {
+	return ipc.Run(ctx, runDir, ipc.Services, ipc.WorkerListen{}, w, func(ctx context.Context, srv *ipc.Server) error {
 		m.Databases = databases{w, srv}
 		r := &runner{w: w, srv: srv, dir: dir, boot: boot, local: mem, m: m, supervisorCommand: holder, log: log,
 			busy: map[string]*work{}, reporting: map[string]bool{}, lastCheck: map[string]env.Boot{},

@@ -79,11 +79,11 @@ func TestApplyParams(t *testing.T) {
 		}
 		for _, v := range values {
 			c := target.Config{Targets: []target.Target{{IQN: "iqn.2026-01.x:a", TPGT: 1, RelPort: 1}}}
-			ports, err := portals([]string{"127.0.0.1:0"})
+			port, err := resolvePortal("127.0.0.1:0")
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.Targets[0].Portals = ports
+			c.Targets[0].Portals = append(c.Targets[0].Portals, port)
 			if err := applyParams(&c.Targets[0], map[string]string{p.Name: v}); err != nil {
 				t.Error(err)
 			}

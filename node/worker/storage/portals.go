@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/freebind"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/target"
 )
@@ -81,7 +82,7 @@ func addFloatingPortal(p netip.AddrPort, file []netip.AddrPort, c *target.Config
 
 func (w *portalFeature) act(ctx context.Context, want *desired, gate string, failure error) bool {
 	w.takeOver(ctx, want, gate)
-	now := append(w.reports(want, failure), w.takeovers.reports(want.node)...)
+	now := append(w.reports(ctx, want, failure), w.takeovers.reports(want.node)...)
 	if was := w.last.Swap(&now); was == nil || !slices.Equal(*was, now) {
 		w.link.Changed()
 	}
@@ -140,7 +141,7 @@ func (p addedPortal) by(file []netip.AddrPort) (netip.AddrPort, bool) {
 	return file[i], true
 }
 
-// unopened returns the errors of the record's portals that are not open, or nil if all are open.
+// unopened returns the errors of the portals that are not open, or nil if all are open.
 func unopened(s *target.Server) error {
 	bad := s.Unopened()
 	var all error
@@ -152,10 +153,13 @@ func unopened(s *target.Server) error {
 
 // reports returns the state of the portals: first those of the configuration file, in order, then
 // those of the record. failure is the error from configuring the target as a whole.
-func (w *portalFeature) reports(want *desired, failure error) []api.Portal {
+func (w *portalFeature) reports(ctx context.Context, want *desired, failure error) []api.Portal {
 	bad := w.srv.Unopened()
 	state := func(p netip.AddrPort) (string, string) {
 		if _, ok := w.srv.Addr(p); ok {
+			if !want.floats(p.Addr()) && freebind.Missing(ctx, p.String()) {
+				return "failed", "no interface has the address " + p.Addr().String()
+			}
 			return "open", ""
 		}
 		switch {
@@ -167,13 +171,14 @@ func (w *portalFeature) reports(want *desired, failure error) []api.Portal {
 		return "closed", ""
 	}
 	var out []api.Portal
-	file, err := portals(w.cfg.Listen.ISCSI)
-	for i, s := range w.cfg.Listen.ISCSI {
-		x := api.Portal{Node: want.node, Address: s, From: "file", State: "failed"}
-		if err != nil {
-			x.Error = err.Error()
+	var file []netip.AddrPort
+	for i, p := range w.filePortals {
+		x := api.Portal{Node: want.node, Address: w.cfg.Listen.ISCSI[i], From: "file", State: "failed"}
+		if p.err != nil {
+			x.Error = p.err.Error()
 		} else {
-			x.State, x.Error = state(file[i])
+			x.State, x.Error = state(p.at)
+			file = append(file, p.at)
 		}
 		out = append(out, x)
 	}

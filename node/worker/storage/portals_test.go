@@ -28,3 +28,12 @@ func TestCoveredPortal(t *testing.T) {
 		}
 	}
 }
+
+func TestUnresolvedPortalDoesNotCloseTheOthers(t *testing.T) {
+	t.Parallel()
+	w := &worker{}
+	w.cfg.Listen.ISCSI = []string{"no port", "127.0.0.1:3260"}
+	if got, err := w.resolvePortals(); err != nil || len(got) != 1 || w.filePortals[0].err == nil {
+		t.Errorf("%v, %v, %+v", got, err, w.filePortals)
+	}
+}

@@ -7,10 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
-	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -63,6 +60,9 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 			w.applied, w.failed = name, err != nil || busy != nil
 			w.retryAt = w.clock.Now().Add(retryPortal)
 			w.emitTargetEvent(want, errors.Join(err, busy))
+			if err == nil && len(w.srv.Unopened()) == len(w.ports) { // no host can log in
+				err = busy
+			}
 		} else if w.failed {
 			err = w.lastErr
 		}
@@ -111,7 +111,7 @@ func (w *worker) config(want *desired, r *round) (c target.Config, all []*builtT
 			w.built = nil // the cache is missing changes to the other targets
 		}
 	}()
-	ports, err := portals(w.cfg.Listen.ISCSI)
+	ports, err := w.resolvePortals()
 	if err != nil {
 		return c, nil, false, err
 	}
@@ -119,6 +119,7 @@ func (w *worker) config(want *desired, r *round) (c target.Config, all []*builtT
 		n.configure(want, ports, &c)
 	}
 	ports = slices.Concat(ports, c.Optional)
+	c.Optional = ports // a portal that cannot be opened must not close the others
 	if c.Discovery, err = w.auth(want, "discovery", want.storage.Discovery); err != nil {
 		c.Discovery = nobody
 	}
@@ -192,32 +193,6 @@ func identity(v *fsmstorage.Volume) (target.Identity, error) {
 				v.Identity.NAA, derived)
 	}
 	return target.Identity{Product: v.ProductID(), Revision: "0001", Serial: v.Identity.Serial, UUID: id, NAA: string(naa)}, nil
-}
-
-func portals(listen []string) ([]netip.AddrPort, error) {
-	var out []netip.AddrPort
-	for _, l := range listen {
-		if strings.HasPrefix(l, ":") {
-			l = "0.0.0.0" + l
-		}
-		p, err := netip.ParseAddrPort(l)
-		if err != nil {
-			// The portal has a host name. Resolve it now.
-			host, port, serr := net.SplitHostPort(l)
-			if serr != nil {
-				return nil, fmt.Errorf("portal %q: %w", l, serr)
-			}
-			ips, lerr := net.LookupHost(host)
-			if lerr != nil || len(ips) == 0 {
-				return nil, errors.Join(fmt.Errorf("invalid portal %q: the address is missing", l), lerr)
-			}
-			if p, err = netip.ParseAddrPort(net.JoinHostPort(ips[0], port)); err != nil {
-				return nil, fmt.Errorf("portal %q: %w", l, err)
-			}
-		}
-		out = append(out, p)
-	}
-	return out, nil
 }
 
 // A session that has sent no flush for neverFlushedAfter is reported.

@@ -90,7 +90,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err := volumedir.CreateLink(cfg.RunDir, cfg.VolumeDir()); err != nil {
 		log.Warn("cannot link the volume directory; the LVM commands will not recognize a renamed logical volume", zap.Error(err))
 	}
-	return ipc.Run(ctx, cfg.RunDir, ipc.Storage, w, w.work, log)
+	return ipc.Run(ctx, cfg.RunDir, ipc.Storage, ipc.ListenOf(&cfg, ipc.Storage), w, w.work, log)
 }
 
 // stallLimit is the longest tolerated pause. A worker that was paused for longer resets every
@@ -205,6 +205,7 @@ type worker struct {
 	order           []*builtTarget          // the same, by tid
 	targets         []target.Target         // configurations of order
 	ports           []netip.AddrPort
+	filePortals     []filePortal // of listen.iscsi, in its order
 	lastReports     []ipc.VolumeReport
 	erased          map[string]bool // removed volumes whose store is gone
 	names           configNames     // of configurations
