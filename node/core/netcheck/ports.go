@@ -48,8 +48,9 @@ func portsOf(st *storage.State, r *members.Record) []lease.Port {
 	// look like a firewall as soon as they open.
 	if r.Roles.Storage && len(st.Targets) > 0 {
 		for _, at := range r.LoginAddresses() {
-			if a, err := netip.ParseAddrPort(at); err == nil && r.Takeover[a.Addr().String()] == members.TakeoverServe {
-				continue // this address moves to any node that can serve
+			if a, err := netip.ParseAddrPort(at); err == nil &&
+				(a.Addr().IsUnspecified() || r.Takeover[a.Addr().String()] == members.TakeoverServe) {
+				continue // a wildcard leads to the prober itself, and a floating address to any node that can serve
 			}
 			out = append(out, lease.Port{Node: r.Name, What: "iscsi", Address: at})
 		}
