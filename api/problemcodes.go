@@ -92,7 +92,7 @@ const (
 	// no progress.
 	ProblemNodeLeaderTaskStuck ProblemCode = "node.leader-task-stuck"
 	// ProblemNodeAddressMissing means that no interface of the node has an address on which it should
-	// listen for other nodes.
+	// listen for other nodes. The node waits for the address, and does not use another network.
 	ProblemNodeAddressMissing ProblemCode = "node.address-missing"
 	// ProblemNodeListenOutdated means that a worker or the kernel's lock manager listens on another
 	// address than the node's configuration gives.

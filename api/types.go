@@ -610,6 +610,11 @@ type Session struct {
 // Init creates a new cluster on this node.
 type Init struct {
 	Cluster string `json:"cluster" audit:"show"` // 1..32 of [A-Za-z0-9_-], the cluster part of a lock table
+	// Address selects this node's cluster address: an IP address of the machine, or a network such as
+	// 192.0.2.0/24 in which it has one. The default is the configured address, or else the machine's first one.
+	Address string `json:"address,omitempty" audit:"show"`
+	// Replicas is the default number of replicas for new volumes: 1 to 3, or 0 for no default.
+	Replicas int `json:"replicas,omitempty"`
 }
 
 // Join adds this node to a cluster. Token is the output of token create. Address is the HOST:PORT
@@ -709,7 +714,8 @@ type Done struct {
 	APIVersion string `json:"apiVersion" yaml:"apiVersion"`
 	Index      uint64 `json:"index" yaml:"index"`
 	Message    string `json:"message,omitempty" yaml:"message,omitempty"`
-	// Warning lists the risks of a forced quorum or a restore. clusteradm fills it in.
+	// Warning reports that init or join had to choose among several addresses. clusteradm also fills it in with
+	// the risks of a forced quorum or a restore.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 }
 

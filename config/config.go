@@ -47,7 +47,7 @@ type Config struct {
 
 // Listen holds the addresses of a node.
 type Listen struct {
-	Advertise    string   `toml:"advertise" comment:"Address that other nodes use to reach this node: an IP address, or a name that is resolved at startup, without a port. Empty: the host part of api, or the first global address."`
+	Advertise    string   `toml:"advertise" comment:"Address that other nodes use to reach this node: an IP address, or a name that is resolved at startup, without a port. Empty: the host part of api, or the address that clusteradm init or join has chosen."`
 	AdvertiseAlt string   `toml:"advertise_alt" comment:"Second address of this node, on another network: an IP address, or a name that is resolved at startup, without a port. Nodes that both have one survive the loss of either network. Empty: one network."`
 	API          string   `toml:"api" comment:"Admin API (HTTP/JSON over mTLS). New nodes also join through this address."`
 	Raft         string   `toml:"raft" comment:"Raft and lease streams (mTLS)."`

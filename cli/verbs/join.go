@@ -2,6 +2,7 @@ package verbs
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -21,7 +22,14 @@ func (a *app) joinCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "this host has joined the cluster; see clusteradm status")
+		if err := a.printDone(d, "this host has joined the cluster"); err != nil {
+			return err
+		}
+		a.warn(d.Warning)
+		if a.format != "json" && a.format != "yaml" {
+			fmt.Fprintln(a.Err, "to check the cluster, run: clusteradm status")
+		}
+		return nil
 	})
 	// Read the token before the verb runs, so that typing does not count against the timeout.
 	send := c.RunE
@@ -33,6 +41,10 @@ func (a *app) joinCmd() *cobra.Command {
 	}
 	c.Long = `Join this host to an existing cluster. HOST:PORT is the API address of any
 member, and the default port is 7420.
+
+The host uses its address on the network of the cluster, unless listen.advertise
+sets one. If the host and the cluster cannot reach each other there, nothing
+changes, and the token stays valid.
 
 To get a token, run "clusteradm token create" on a member. The command prompts
 for the token on a terminal, or reads it from --token-file.

@@ -1,14 +1,18 @@
 package verbs
 
 import (
+	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/api/token"
@@ -35,7 +39,27 @@ func findOwnCluster(q query) (found, error) {
 	case st.Cluster != q.args[0]:
 		return found{}, mismatch("clusteradm status", "this node is already a member of cluster %s, not of %s", st.Cluster, q.args[0])
 	}
-	return found{exists: true}, nil
+	return found{exists: true, warning: ignoredInitFlags(q, &st)}, nil
+}
+
+// ignoredInitFlags returns a warning if --address or --replicas differs from the existing cluster.
+func ignoredInitFlags(q query, st *api.Status) string {
+	var differences []string
+	if wanted := q.text("address"); wanted != "" && !slices.ContainsFunc(st.Nodes, func(n api.Node) bool {
+		has, _ := netip.ParseAddrPort(n.Raft)
+		address, _ := netip.ParseAddr(strings.Trim(wanted, "[]"))
+		network, _ := netip.ParsePrefix(wanted)
+		return has.IsValid() && has.Addr() == address || network.Contains(has.Addr())
+	}) {
+		differences = append(differences, "--address applies only to a new cluster, and no node is at "+wanted)
+	}
+	if wanted := q.text("replicas"); wanted != "" {
+		if d, err := get[api.Defaults](q.ctx, q.app, api.PathDefaults); err == nil && fmt.Sprint(d.Replicas) != wanted {
+			differences = append(differences, "--replicas applies only to a new cluster; to change the default, run "+
+				advice.Run("cluster defaults --replicas %s", wanted))
+		}
+	}
+	return strings.Join(differences, "; ")
 }
 
 // findJoinedCluster finds the membership of this node in a cluster that has a node at the given address.
@@ -57,8 +81,26 @@ func findJoinedCluster(q query) (found, error) {
 			return found{exists: true}, nil
 		}
 	}
+	if st.UUID != "" && clusterAt(q, address) == st.UUID { // a member also responds on its other networks
+		return found{exists: true}, nil
+	}
 	return found{}, mismatch("clusteradm node list -o wide",
 		"this node is already a member of cluster %s, but no node of that cluster has the API address %s", st.Cluster, address)
+}
+
+// clusterAt returns the UUID of the cluster whose certificate the server at address presents, or "".
+func clusterAt(q query, address string) string {
+	ctx, cancel := context.WithTimeout(q.ctx, 5*time.Second)
+	defer cancel()
+	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS13,
+		InsecureSkipVerify: true}} //nolint:gosec // nothing is sent, and the result grants nothing
+	c, err := dialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return ""
+	}
+	defer c.Close()
+	id, _ := pki.IdentityOf(c.(*tls.Conn).ConnectionState().PeerCertificates[0]) // another service has no identity
+	return id.Cluster
 }
 
 // resolve returns HOST:PORT, followed by the same with each IP address of HOST.

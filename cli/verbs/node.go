@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/url"
 	"slices"
 	"strconv"
@@ -29,6 +30,7 @@ func (a *app) nodeView() view[api.Node] {
 			{head: "WORKERS", cell: workers},
 			{head: "LEASE", right: true, cell: lease},
 			{head: "SINCE", cell: func(n api.Node) string { return a.ago(n.Since) }},
+			{head: "ADDRESS", cell: nodeAddress},
 			{head: "LABELS", wide: true, cell: func(n api.Node) string { return formatLabels(n.Labels) }},
 			{head: "INDEX", wide: true, right: true, cell: func(n api.Node) string { return strconv.Itoa(n.Index) }},
 			{head: "INCARNATION", wide: true, right: true, cell: func(n api.Node) string {
@@ -189,4 +191,10 @@ func quorumDisk(n api.Node) string {
 		s += fmt.Sprintf(", score %d (needs %d)", d.Score, d.MinScore)
 	}
 	return s
+}
+
+// nodeAddress returns the node's cluster address without a port, followed by its second address.
+func nodeAddress(n api.Node) string {
+	host, _, _ := net.SplitHostPort(n.Raft)
+	return dash(strings.Trim(host+","+n.AltAddress, ","))
 }

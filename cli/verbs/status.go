@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -310,7 +311,7 @@ func (a *app) quorumLine(st api.Status) string {
 func (a *app) statusNodes(nodes []api.Node) *table {
 	v := a.nodeView()
 	if a.format != "wide" {
-		v.cols = v.cols[:7]
+		v.cols = slices.DeleteFunc(v.cols, func(c col[api.Node]) bool { return c.wide || c.head == "SINCE" })
 	}
 	return tableOf(a, nodes, v)
 }

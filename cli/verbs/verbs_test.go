@@ -192,6 +192,8 @@ func TestChanges(t *testing.T) {
 		body       map[string]any
 	}{
 		{"init demo", "POST /v1/init", map[string]any{"cluster": "demo"}},
+		{"init demo --address 10.0.0.0/24 --replicas 3", "POST /v1/init",
+			map[string]any{"cluster": "demo", "address": "10.0.0.0/24", "replicas": 3.0}},
 		{"join bh1-x@127.0.0.11:7420", "POST /v1/join", map[string]any{"token": "bh1-x", "address": "127.0.0.11:7420"}},
 		{"join bh1-x@n1", "POST /v1/join", map[string]any{"token": "bh1-x", "address": "n1:7420"}},
 		{"join bh1-x@[::1]:7420", "POST /v1/join", map[string]any{"token": "bh1-x", "address": "[::1]:7420"}},
@@ -383,6 +385,8 @@ func TestUsage(t *testing.T) {
 		"acl add t nonsense":                                 "must be an initiator name",
 		"acl add t fe80::1%eth0":                             "must be an initiator name",
 		"acl add t ALL":                                      "clusteradm acl open TARGET",
+		"init demo --replicas 0":                             "must be 1 to 3",
+		"init --restore f --address 10.0.0.1":                "cannot be used with --restore",
 		"join a:b:c":                                         "must be HOST or HOST:PORT",
 		"join nonsense":                                      "no token",
 		"join bh1-a-b-c":                                     "specify HOST:PORT of any member",

@@ -26,4 +26,6 @@ const (
 	// Listeners is the format in which nodes report their listeners, and the leader records the networks
 	// of their portals.
 	Listeners = 5
+	// JoinCheck lets a new node ask the leader to test its address before it joins.
+	JoinCheck = 5
 )

@@ -23,6 +23,12 @@ func (n *Network) Dial(ctx context.Context, node, addr string) (net.Conn, error)
 	if n == nil {
 		return Connect(ctx, addr)
 	}
+	if n.cfg.MayDial != nil {
+		if err := n.cfg.MayDial(); err != nil {
+			// Callers treat the result like any other network failure, whatever the type of err is.
+			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New(err.Error())}
+		}
+	}
 	h := n.hosts()
 	n.mu.Lock()
 	r := n.route(h, node, addr)

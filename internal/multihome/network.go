@@ -81,6 +81,8 @@ func (h *Hosts) addresses(node, addr string) []string {
 type Config struct {
 	// Hosts returns the current addresses. It is called for each Dial and Listen, and once a second.
 	Hosts func() Hosts
+	// MayDial, if it is set, is called for each Dial, which fails with its error.
+	MayDial func() error
 	// Heartbeat is the shortest timeout that a move must not exceed. A link is probed five times in
 	// that time.
 	Heartbeat time.Duration

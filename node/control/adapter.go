@@ -61,7 +61,7 @@ func (h memberAdapter) Reopen()                       { h.m.requestReopen() }
 func (h memberAdapter) Signers() []identity.Signer { return h.m.identity().Signers }
 func (h memberAdapter) LeaseRequestedAt() env.Boot { return h.m.leaseRequestedAt() }
 func (h memberAdapter) HasHeldLease() bool         { return h.m.hasHeldLease() }
-func (h memberAdapter) MayBeClone() bool           { return h.m.joins.MayBeClone() }
+func (h memberAdapter) MayBeClone() bool           { return h.m.joins.MayBeClone() || h.m.checkAddress() != nil }
 func (h memberAdapter) Suspended() bool            { return h.m.isSuspended() }
 func (h memberAdapter) Suspend() bool              { return h.m.suspendIO() }
 

@@ -17,7 +17,7 @@ import (
 
 // advertiseIP resolves listen.advertise to an IP address. It runs once at startup, because the
 // kernel's lock manager and gossip do not accept host names, and names cannot be resolved during a
-// network outage. A result of "" leaves the choice to addrbook.OwnHost. That is correct on a
+// network outage. A result of "" leaves the choice to addrbook.Locals. That is correct on a
 // host whose own name resolves to 127.0.1.1, as on Debian.
 func (d *Daemon) advertiseIP(ctx context.Context, look lookupFunc) string {
 	ip, err := resolveHost(ctx, d.cfg.Listen.Advertise, look)

@@ -28,7 +28,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -462,17 +461,7 @@ func (d *Daemon) advertised(id identity.Identity) members.Addresses {
 
 // advertisedFor is like advertised, for workers that listen on the addresses in workers.
 func (d *Daemon) advertisedFor(id identity.Identity, workers config.Listen) members.Addresses {
-	own := d.cfg.Listen.Advertise
-	if own == "" {
-		own = localnode.WithoutPort(d.cfg.Listen.API)
-	}
-	if own == "" || net.ParseIP(own).IsUnspecified() {
-		has, err := net.InterfaceAddrs()
-		if err != nil {
-			has = nil
-		}
-		own = addrbook.OwnHost(has, addrbook.InterfaceAddrs(id.Interface), id.Host, d.alt(id))
-	}
+	own, _ := d.ownHost(id)
 	at := func(addr string) string {
 		h, p, err := net.SplitHostPort(addr)
 		if err != nil {
@@ -496,9 +485,10 @@ func (d *Daemon) advertisedFor(id identity.Identity, workers config.Listen) memb
 	return a
 }
 
-func (d *Daemon) newNode() members.NewNode {
+// newNode returns the record of this node for a cluster that it creates or joins.
+func (d *Daemon) newNode(id identity.Identity) members.NewNode {
 	r := d.cfg.Roles
-	n := members.NewNode{Name: d.cfg.Name, BootID: d.bootID, Addresses: d.advertised(identity.Identity{}), Format: machines.Format,
+	n := members.NewNode{Name: d.cfg.Name, BootID: d.bootID, Addresses: d.advertised(id), Format: machines.Format,
 		Roles:         members.Roles{Storage: r.Storage, Host: r.Host, Witness: r.Witness, Voter: r.Voter},
 		InitiatorName: d.cfg.ISCSI.InitiatorName}
 	if n.InitiatorName == "" && r.Host {

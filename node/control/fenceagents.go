@@ -19,7 +19,7 @@ func newAgents(d *Daemon, id identity.Identity) (*agent.Runner, error) {
 // builtinAgents returns the fence agents that are built into clusterd, keyed by the names in
 // fencing.Builtin.
 func builtinAgents(d *Daemon, id identity.Identity) (map[string]agent.Builtin, error) {
-	scsi, err := reservation.New(reservation.Config{Cluster: id.Cluster, Node: id.Node, Initiator: d.newNode().InitiatorName})
+	scsi, err := reservation.New(reservation.Config{Cluster: id.Cluster, Node: id.Node, Initiator: d.newNode(id).InitiatorName})
 	if err != nil {
 		return nil, err
 	}

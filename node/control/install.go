@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
@@ -20,7 +21,12 @@ import (
 // restoreNode adapts a Daemon to the backup.Node interface.
 type restoreNode struct{ d *Daemon }
 
-func (n restoreNode) Advertised() members.Addresses        { return n.d.advertised(identity.Identity{}) }
+func (n restoreNode) Advertised(was string) (members.Addresses, string) {
+	locals, _ := addrbook.ReadLocals() // without the list, the node keeps the address was
+	host, warning := n.d.restoredHost(locals, was)
+	return n.d.advertised(identity.Identity{Host: host}), warning
+}
+
 func (n restoreNode) Install(in backup.Installation) error { return n.d.install(in) }
 
 func (n restoreNode) AwaitLease(ctx context.Context, msg string) (api.Done, error) {

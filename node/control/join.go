@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"crypto/rand"
-	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -20,6 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/migration"
@@ -43,11 +44,20 @@ func (d *Daemon) init(ctx context.Context, _ api.Principal, q api.Init) (api.Don
 		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm join HOST:PORT",
 			"a witness cannot create a cluster; it can only join an existing one")
 	}
+	if q.Replicas < 0 || q.Replicas > status.MaxReplicas {
+		return api.Done{}, api.Errorf(api.CodeUsage, "clusteradm init --help",
+			"invalid number of replicas %d: must be 1 to %d", q.Replicas, status.MaxReplicas)
+	}
+	host, warning, err := d.firstHost(q.Cluster, q.Address)
+	if err != nil {
+		return api.Done{}, err
+	}
 	if err := d.clearLeftovers(); err != nil {
 		return api.Done{}, err
 	}
 	id := identity.Identity{Cluster: q.Cluster, UUID: uuid.NewString(), Node: d.cfg.Name, Incarnation: 1,
-		Founding: true, GossipKey: make([]byte, 32)}
+		Host: host, Founding: true, FoundingReplicas: q.Replicas, GossipKey: make([]byte, 32)}
+	d.recordAddress(&id)
 	if _, err := rand.Read(id.GossipKey); err != nil {
 		return api.Done{}, fmt.Errorf("generate the gossip key: %w", err)
 	}
@@ -83,7 +93,14 @@ func (d *Daemon) init(ctx context.Context, _ api.Principal, q api.Init) (api.Don
 	if err := m.raft.Bootstrap(); err != nil {
 		return api.Done{}, err
 	}
-	return d.firstLease(ctx, m, "cluster "+q.Cluster+" created; this node is its first member")
+	return d.becomeMember(ctx, m, "cluster "+q.Cluster+" created; this node is its first member", warning)
+}
+
+// becomeMember waits for the first lease, and returns the response to init or join.
+func (d *Daemon) becomeMember(ctx context.Context, m *member, msg, warning string) (api.Done, error) {
+	done, err := d.firstLease(ctx, m, msg+", with the address "+localnode.WithoutPort(m.raftAddress))
+	done.Warning = warning
+	return done, err
 }
 
 // firstLease waits until this node holds a lease, which shows that its membership is established.
@@ -139,32 +156,24 @@ func (d *Daemon) join(ctx context.Context, _ api.Principal, q api.Join) (api.Don
 	}
 	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
-	var ca *x509.Certificate
 	req := join.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr),
-		Node: d.newNode()}
+		Node: d.newNode(identity.Identity{})}
 	// The cluster's targets are not known yet, so they are recognized by their disks.
 	if req.Clean, err = kernelstate.VerifyNodeClean(d.cfg, d.bootID, nil); err != nil {
 		d.log.Info("cannot verify that no mounts, lockspaces or sessions of an earlier membership remain", zap.Error(err))
 		req.Clean = kernelstate.Proof{}
 	}
-	c := api.DialTLS(q.Address, tok.JoinTLS(d.clock.Wall, func(c *x509.Certificate) { ca = c }))
-	defer c.Close()
-	rep, err := api.Post[join.Reply](ctx, c, join.PathJoin, req)
-	for broken := 0; err != nil; {
-		again := join.Retryable(err)
-		if ca != nil && api.AsError(err).Code == api.CodeUnreachable { // a member was reached, but is overloaded
-			broken++
-			again = broken < 5
-		}
-		if !again || d.clock.Sleep(ctx, 300*time.Millisecond) != nil {
-			break
-		}
-		rep, err = api.Post[join.Reply](ctx, c, join.PathJoin, req) // the same request ID makes it the same join
-	}
+	j := d.newJoiner(tok, q.Address)
+	defer j.client.Close()
+	host, warning, err := j.chooseAddress(ctx, &req)
 	if err != nil {
 		return api.Done{}, err
 	}
-	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw})
+	var rep join.Reply
+	if err := j.post(ctx, join.PathJoin, req, &rep); err != nil { // a repeated request has the same ID, so it is the same join
+		return api.Done{}, err
+	}
+	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: j.ca.Load().Raw})
 	files, err := pki.NewFiles([]byte(rep.Cert), key, caPEM)
 	if err == nil {
 		err = join.RefuseOldCluster(ctx, q.Address, &rep, files, d.clock.Wall)
@@ -188,12 +197,13 @@ func (d *Daemon) join(ctx context.Context, _ api.Principal, q api.Join) (api.Don
 		return api.Done{}, err
 	}
 	id := identity.Identity{Cluster: rep.Cluster, UUID: rep.UUID, Node: d.cfg.Name, Incarnation: rep.Incarnation,
-		GossipKey: rep.GossipKey, ClusterKey: rep.ClusterKey, Peers: rep.Peers}
+		GossipKey: rep.GossipKey, ClusterKey: rep.ClusterKey, Peers: rep.Peers, Host: host}
+	d.recordAddress(&id)
 	if err := id.Save(d.cfg.DataDir); err != nil {
 		return api.Done{}, err
 	}
 	if err := d.open(id); err != nil {
 		return api.Done{}, err
 	}
-	return d.firstLease(ctx, d.member(), "this node is a member of cluster "+rep.Cluster)
+	return d.becomeMember(ctx, d.member(), "this node is a member of cluster "+rep.Cluster, warning)
 }

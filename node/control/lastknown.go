@@ -68,5 +68,8 @@ func (m *member) lastKnownStatus(ctx context.Context) api.Status {
 			s.Nodes, s.Volumes, s.Targets, s.LUNs = known.Nodes, known.Volumes, known.Targets, known.LUNs
 		}
 	}
+	if s.Stale { // the missing address is the cause of the other problems
+		s.Problems = append(m.addressProblems(), s.Problems...)
+	}
 	return s
 }

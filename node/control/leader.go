@@ -21,7 +21,7 @@ func (m *member) recordNewCluster(ctx context.Context) error {
 	if !id.Founding {
 		return nil
 	}
-	_, err := m.raft.Apply(ctx, members.Bootstrap{Cluster: id.Cluster, UUID: id.UUID, Node: m.d.newNode()})
+	_, err := m.raft.Apply(ctx, members.Bootstrap{Cluster: id.Cluster, UUID: id.UUID, Node: m.d.newNode(id)})
 	if err != nil && !errors.Is(err, fsm.ErrExists) {
 		return err
 	}
@@ -29,11 +29,11 @@ func (m *member) recordNewCluster(ctx context.Context) error {
 	if _, err := m.raft.Apply(ctx, settings.Activate{Format: machines.Format}); err != nil {
 		return err
 	}
-	if err := policy.InitNewCluster(ctx, m.base); err != nil {
+	if err := policy.InitNewCluster(ctx, m.base, id.FoundingReplicas); err != nil {
 		return err
 	}
 	return m.id.Amend(func(id *identity.Identity) bool {
-		id.Founding = false
+		id.Founding, id.FoundingReplicas = false, 0
 		return true
 	})
 }

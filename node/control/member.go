@@ -101,7 +101,8 @@ type member struct {
 	caughtUp          chan struct{} // closed when mu.caughtUp is set
 	reopenRequested   chan struct{} // closed to reopen the member on another Raft log
 	laterIncarnations quorum.LaterIncarnations
-	readOnly          bool // Raft is opened read-only
+	raftAddress       string // the address with which Raft was opened
+	readOnly          bool   // Raft is opened read-only
 	votes             *voters.Votes
 	admitMu           sync.Mutex
 	sealingKeyChanged chan struct{} // the sealing key arrived; the workers need it
@@ -568,7 +569,7 @@ func (m *member) followMembership(ctx context.Context) {
 					return false
 				}
 				moved := id.Learn(rec, peers)
-				moved = addrbook.LearnInterface(id) || moved
+				moved = m.d.recordAddress(id) || moved
 				return id.LearnSigners(ms, keyring.Signs) || moved
 			})
 			if err != nil {

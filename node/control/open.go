@@ -58,7 +58,8 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	if m.readOnly, err = d.mustOpenReadOnly(id); err != nil {
 		return nil, err
 	}
-	m.network = multihome.New(multihome.Config{Hosts: m.hosts, Heartbeat: d.cfg.Times().Heartbeat, Log: m.log})
+	m.network = multihome.New(multihome.Config{Hosts: m.hosts, MayDial: m.checkAddress, Heartbeat: d.cfg.Times().Heartbeat,
+		Log: m.log})
 	undo = append(undo, m.network.Close)
 	if err := m.openMux(); err != nil {
 		return nil, err
@@ -108,7 +109,7 @@ func newMember(d *Daemon, id identity.Identity) *member {
 
 func newAddressBook(m *member) *addrbook.Book {
 	return &addrbook.Book{Base: m.base, ID: m.id, Table: m.table, ConfigPath: m.d.cfgPath, Advertised: m.advertised,
-		Doubled: func(n string) bool { return m.joins.HasClone(n) }, Renew: func() { m.kick() }}
+		CheckOwn: m.checkAddress, Doubled: func(n string) bool { return m.joins.HasClone(n) }, Renew: func() { m.kick() }}
 }
 
 // openKeys loads the node's certificate. If the node holds the CA key, openKeys also renews the
@@ -138,7 +139,8 @@ func (m *member) openMux() (err error) {
 }
 
 func (m *member) openLog() (err error) {
-	m.raft, err = raftlog.Open(raftlog.Config{Dir: raftDir(m.d.cfg), Name: m.identity().Node, Address: m.advertised().Raft,
+	m.raftAddress = m.advertised().Raft
+	m.raft, err = raftlog.Open(raftlog.Config{Dir: raftDir(m.d.cfg), Name: m.identity().Node, Address: m.raftAddress,
 		Profile: raftlog.Profile(m.d.cfg.Profile), Mux: m.mux, Cluster: m.cluster, Log: m.log.Named("raft"), Shut: m.readOnly,
 		Locate: raftlog.LocatorFunc(m.addresses.Locate)})
 	return err
@@ -204,7 +206,7 @@ func (m *member) listen() error {
 // start launches the goroutines that run until close.
 func (m *member) start(renew *lease.Renewer) {
 	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.reportWorkerState,
-		m.measureSpace, m.leader.Run,
+		m.measureSpace, m.leader.Run, m.followAddress,
 		m.followMembership, m.fetchEvents, func(ctx context.Context) { m.disk.Run(ctx, m.identity().UUID) }}
 	for _, p := range m.features.all {
 		run = append(run, p.Loops...)

@@ -909,7 +909,10 @@ export interface Done {
   apiVersion: string;
   index: number;
   message?: string;
-  /** Warning lists the risks of a forced quorum or a restore. clusteradm fills it in. */
+  /**
+   * Warning reports that init or join had to choose among several addresses. clusteradm also fills it in with
+   * the risks of a forced quorum or a restore.
+   */
   warning?: string;
 }
 
@@ -1675,6 +1678,13 @@ export interface ImportCreate {
 export interface Init {
   /** 1..32 of [A-Za-z0-9_-], the cluster part of a lock table */
   cluster?: string;
+  /**
+   * Address selects this node's cluster address: an IP address of the machine, or a network such as
+   * 192.0.2.0/24 in which it has one. The default is the configured address, or else the machine's first one.
+   */
+  address?: string;
+  /** Replicas is the default number of replicas for new volumes: 1 to 3, or 0 for no default. */
+  replicas?: number;
 }
 
 /**

@@ -3,7 +3,6 @@
 package addrbook
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -45,6 +44,7 @@ type Book struct {
 
 	ConfigPath string
 	Advertised func() members.Addresses // this node's advertised addresses
+	CheckOwn   func() error             // fails while this machine does not have its address
 	Doubled    func(node string) bool   // whether several machines run under that name
 	Renew      func()                   // renews the lease immediately
 }
@@ -258,6 +258,9 @@ var routeWhere = httpapi.NodeRoute[[]localnode.Peer, []localnode.Peer]("POST", P
 // exchangeAddresses handles the request of a node that is searching for the members. Both sides
 // exchange the addresses that they know.
 func (wh *Book) exchangeAddresses(_ context.Context, _ api.Principal, q []localnode.Peer) ([]localnode.Peer, error) {
+	if err := wh.CheckOwn(); err != nil {
+		return nil, err
+	}
 	if wh.LeaseLeft() <= 0 {
 		for _, p := range q {
 			wh.saveHint(p)
@@ -300,6 +303,9 @@ func (wh *Book) nodeAddress(ctx context.Context, _ api.Principal, req api.Named[
 		if e.Code == api.CodeUnreachable || e.Code == api.CodeTimeout || e.Code == api.CodeDenied {
 			return api.Done{}, api.Errorf(e.Code, "start clusterd on "+name+", and check that its port "+portOf(at.API)+" is open",
 				"%s is not responding at %s: %s", name, at.API, e.Message)
+		}
+		if e.Code == api.CodeRefused {
+			return api.Done{}, err
 		}
 		// The peer runs an earlier release. Assume that its ports are unchanged.
 		wh.Log.Info("peer did not return its list of node addresses", zap.String("peer", name), zap.Error(err))
@@ -344,71 +350,6 @@ func DescribeAttempts(ps []localnode.Peer) string {
 		out = append(out, "trying "+p.Name+" at "+localnode.WithoutPort(p.Raft))
 	}
 	return strings.Join(out, ", ")
-}
-
-// OwnHost chooses the address to advertise if the configuration does not set one. It prefers known,
-// the address that the other nodes already have, as long as the machine still has it. The first
-// address is not stable, because it changes with every bridge and floating IP address.
-//
-// The second address alt is never chosen. A machine that has alt keeps known while the link of known is
-// down, because either recorded address identifies the member (SAFETY §3.23). It does not if another address
-// has replaced known, as on a clone: one in the subnet of known, or one of link, which lists the addresses of
-// the interface that last had known.
-func OwnHost(has, link []net.Addr, known, alt string) string {
-	knownIP, altIP := net.ParseIP(known), net.ParseIP(alt)
-	var first, replacement string
-	hasAlt := false
-	for _, a := range has {
-		n, ok := a.(*net.IPNet)
-		switch {
-		case !ok || !n.IP.IsGlobalUnicast():
-		case n.IP.Equal(altIP):
-			hasAlt = true
-		case n.IP.Equal(knownIP):
-			return known
-		default:
-			first = cmp.Or(first, n.IP.String())
-			ones, bits := n.Mask.Size() // a floating address has a host prefix
-			if n.Contains(knownIP) || ones < bits && includes(link, n.IP) && (n.IP.To4() == nil) == (knownIP.To4() == nil) {
-				replacement = cmp.Or(replacement, n.IP.String())
-			}
-		}
-	}
-	if hasAlt && known != "" {
-		return cmp.Or(replacement, known)
-	}
-	return cmp.Or(first, known, "127.0.0.1") // no network at the moment; assume that it returns
-}
-
-func includes(addrs []net.Addr, ip net.IP) bool {
-	return slices.ContainsFunc(addrs, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && n.IP.Equal(ip) })
-}
-
-// InterfaceAddrs returns the addresses of a network interface, or nil if it has none or does not exist.
-func InterfaceAddrs(name string) []net.Addr {
-	i, err := net.InterfaceByName(name)
-	if err != nil {
-		return nil
-	}
-	addrs, _ := i.Addrs()
-	return addrs
-}
-
-// LearnInterface records which interface has the first address of a node with two addresses, for OwnHost. It
-// reports whether that was a change.
-func LearnInterface(id *identity.Identity) bool {
-	ip := net.ParseIP(id.Host)
-	if id.Alt == "" || includes(InterfaceAddrs(id.Interface), ip) {
-		return false
-	}
-	all, _ := net.Interfaces() // the next change of the cluster state repeats the search
-	for _, i := range all {
-		if addrs, _ := i.Addrs(); includes(addrs, ip) {
-			id.Interface = i.Name
-			return true
-		}
-	}
-	return false
 }
 
 // Dial checks that another node's control process is reachable by opening a connection and closing

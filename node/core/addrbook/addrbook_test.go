@@ -3,7 +3,6 @@ package addrbook
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"testing"
 	"time"
@@ -18,59 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 )
-
-// If the configuration sets no address, the node keeps the one that the others know. It does not
-// move to a bridge or floating address that is listed first.
-func TestTheKnownAddressStays(t *testing.T) {
-	has := func(as ...string) (out []net.Addr) {
-		for _, a := range as {
-			out = append(out, &net.IPNet{IP: net.ParseIP(a), Mask: net.CIDRMask(24, 32)})
-		}
-		return out
-	}
-	for _, c := range []struct {
-		name, known, want string
-		has               []net.Addr
-	}{
-		{"the first time", "", "10.0.0.1", has("127.0.0.1", "10.0.0.1", "10.0.0.9")},
-		{"another one came before it", "10.0.0.1", "10.0.0.1", has("127.0.0.1", "172.17.0.1", "10.0.0.1")},
-		{"it moved", "10.0.0.1", "10.1.0.1", has("127.0.0.1", "10.1.0.1")},
-		{"the cable is out", "10.0.0.1", "10.0.0.1", has("127.0.0.1")},
-		{"there never was a network", "", "127.0.0.1", nil},
-	} {
-		if got := OwnHost(c.has, nil, c.known, ""); got != c.want {
-			t.Errorf("%s: %s, want %s", c.name, got, c.want)
-		}
-	}
-	// A machine with the second address is the member (SAFETY §3.23). A clone has another first address.
-	for _, c := range []struct {
-		name, known, want string
-		has               []net.Addr
-	}{
-		{"the second address is listed first", "", "10.0.0.1", has("10.0.2.1", "10.0.0.1")},
-		{"the first network is down", "10.0.0.1", "10.0.0.1", has("10.0.3.1", "10.0.2.1", "2001:db8::1")},
-		{"a clone with the same second address", "10.0.0.1", "10.0.0.7", has("10.0.3.1", "10.0.2.1", "10.0.0.7")},
-		{"the interface is in another subnet", "10.0.0.1", "10.1.0.1", has("10.0.3.1", "10.0.2.1", "10.1.0.1")},
-		{"only a floating address remains", "10.0.0.1", "10.0.0.1",
-			append(has("10.0.2.1"), &net.IPNet{IP: net.ParseIP("10.1.0.1"), Mask: net.CIDRMask(32, 32)})},
-		{"a clone", "10.0.0.1", "10.0.0.7", has("10.0.0.7", "10.0.2.7")},
-	} {
-		if got := OwnHost(c.has, has("10.1.0.1", "2001:db8::1"), c.known, "10.0.2.1"); got != c.want {
-			t.Errorf("%s: %s, want %s", c.name, got, c.want)
-		}
-	}
-}
-
-func TestTheInterfaceIsRemembered(t *testing.T) {
-	id := identity.Identity{Host: "127.0.0.1", Alt: "10.0.2.1"}
-	if !LearnInterface(&id) || LearnInterface(&id) || id.Interface != "lo" {
-		t.Errorf("the interface is %q", id.Interface)
-	}
-	id.Host = "198.51.100.77"
-	if LearnInterface(&id) || id.Interface != "lo" {
-		t.Errorf("while the address is missing, the interface is %q", id.Interface)
-	}
-}
 
 func TestWhereANodeMovedTo(t *testing.T) {
 	p := localnode.Peer{Name: "n2", API: "10.0.0.2:7420", Raft: "10.0.0.2:7421"}

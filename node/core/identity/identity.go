@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,17 +35,20 @@ type Identity struct {
 	Peers []localnode.Peer `json:"peers"` // nodes to contact while the local state is stale
 	// Signers are the other nodes that hold or held the key of the current CA.
 	Signers []Signer `json:"signers,omitempty"`
-	// Host is the address that the other nodes have for this node, without a port.
+	// Host is the address that this node last advertised, without a port.
 	Host string `json:"host,omitempty"`
 	// Alt is the second address that the cluster has recorded for this node.
 	Alt string `json:"alt,omitempty"`
-	// Interface is the network interface that last had Host. It is recorded only while Alt is set.
+	// Interface is the network interface that last had Host, and Network is the subnet that Host had there.
 	Interface string `json:"interface,omitempty"`
+	Network   string `json:"network,omitempty"`
 	// Moved holds, by node name, the addresses to try instead of those in the cluster state.
 	Moved map[string]Hint `json:"moved,omitempty"`
 	// Founding is set if the cluster was created on this node and its first record may not be
 	// written yet.
 	Founding bool `json:"founding,omitempty"`
+	// FoundingReplicas is the default number of replicas that the new cluster gets. It is cleared with Founding.
+	FoundingReplicas int `json:"founding_replicas,omitempty"`
 }
 
 // Hint is an address at which a node is tried instead of the one in the cluster state.
@@ -82,11 +86,11 @@ func (id *Identity) Save(dataDir string) error {
 	return durable.WriteFile(filepath.Join(dataDir, File), append(b, '\n'), 0o600)
 }
 
-// Learn updates the peers and this node's own address from the cluster state. It reports whether
-// anything changed.
+// Learn updates the peers and this node's second address from the cluster state. It reports whether
+// anything changed. It keeps Host, because a restored cluster state may have an older address.
 func (id *Identity) Learn(own members.Record, others []localnode.Peer) bool {
 	was := *id
-	id.Host, id.Alt = localnode.WithoutPort(own.Addresses.API), own.Addresses.Alt
+	id.Host, id.Alt = cmp.Or(id.Host, localnode.WithoutPort(own.Addresses.API)), own.Addresses.Alt
 	id.Peers, id.Moved = others, Valid(id.Moved, others)
 	return id.Host != was.Host || id.Alt != was.Alt ||
 		!slices.Equal(id.Peers, was.Peers) || !maps.Equal(id.Moved, was.Moved)

@@ -61,7 +61,13 @@ func (s SelfHealing) WithDefaults() SelfHealing {
 }
 
 // InitNewCluster turns self-healing on, unless an administrator has already turned it off.
-func InitNewCluster(ctx context.Context, h localnode.Host) error {
+// replicas is the default number of replicas, or 0 for none.
+func InitNewCluster(ctx context.Context, h localnode.Host, replicas int) error {
+	if replicas != 0 {
+		if _, err := Defaults.Update(ctx, h, func(d *VolumeDefaults) error { d.Replicas = replicas; return nil }); err != nil {
+			return err
+		}
+	}
 	_, err := Healing.Update(ctx, h, func(s *SelfHealing) error {
 		s.Enabled = cmp.Or(s.Enabled, new(true))
 		return nil

@@ -36,8 +36,9 @@ const surveyTime = 3 * time.Second
 
 // Node is the view that a Restorer has of the control process in which it runs.
 type Node interface {
-	// Advertised returns the addresses at which other nodes reach this node.
-	Advertised() members.Addresses
+	// Advertised returns the addresses that this node will have. It stays on the network of its former address
+	// was, if it can. Otherwise it also returns a warning.
+	Advertised(was string) (_ members.Addresses, warning string)
 	// Install replaces this node's cluster state on disk and opens the member.
 	Install(in Installation) error
 	// AwaitLease waits until this node holds a lease, and returns a response with the message msg.
@@ -79,6 +80,19 @@ type restorePlan struct {
 	keys *keySet
 }
 
+// addresses returns the addresses that this node has after the restore, and a note for the response.
+func (re *Restorer) addresses(s *backupFile) (_ members.Addresses, note string) {
+	was := localnode.WithoutPort(s.me.Addresses.API)
+	if s.own != nil {
+		was = cmp.Or(s.own.Host, was)
+	}
+	own, warning := re.Node.Advertised(was)
+	if warning != "" {
+		note = "; " + warning
+	}
+	return own, note
+}
+
 // survey queries the other nodes for their history, using one generation of the keys.
 func (re *Restorer) survey(ctx context.Context, s *backupFile, k *keySet) map[string]quorum.Answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
@@ -86,7 +100,8 @@ func (re *Restorer) survey(ctx context.Context, s *backupFile, k *keySet) map[st
 	probe := &quorum.Prober{Files: k.files, Now: re.Clock.Wall}
 	defer probe.Close()
 	ask := slices.Clone(s.others)
-	if old := s.me.Addresses.API; s.own == nil && old != re.Node.Advertised().API {
+	own, _ := re.addresses(s)
+	if old := s.me.Addresses.API; s.own == nil && old != own.API {
 		ask = append(ask, localnode.Peer{Name: s.me.Name, API: old}) // the machine that this one replaces
 	}
 	return probe.Ask(ctx, ask)
@@ -227,13 +242,14 @@ func (re *Restorer) Restore(ctx context.Context, _ api.Principal, q api.Restore)
 	if err != nil {
 		return api.Done{}, err
 	}
+	_, note := re.addresses(s)
 	if p.Lives != "" {
 		if err := re.install(s, p.keys, voters.QuorumState{State: race.State{Incarnation: p.life}}, nil); err != nil {
 			return api.Done{}, err
 		}
 		return re.Node.AwaitLease(ctx,
 			"cluster "+s.Cluster+" is already running on "+p.Lives+
-				"; this node has rejoined it, so the backup was not needed"+checkMethods(s))
+				"; this node has rejoined it, so the backup was not needed"+checkMethods(s)+note)
 	}
 	if err := confirmRestore(&q, &p.RestorePlan); err != nil {
 		return api.Done{}, err
@@ -263,7 +279,7 @@ func (re *Restorer) Restore(ctx context.Context, _ api.Principal, q api.Restore)
 		done.Message += "; the other nodes rejoin when clusterd starts on them; " +
 			"on a node that has also lost its data_dir, run the same command"
 	}
-	done.Message += checkMethods(s)
+	done.Message += checkMethods(s) + note
 	return done, nil
 }
 
@@ -304,10 +320,11 @@ func checkMethods(s *backupFile) (reminder string) {
 
 // install makes this node a member of the saved cluster. See Installation for st and state.
 func (re *Restorer) install(s *backupFile, k *keySet, st voters.QuorumState, state []byte) error {
+	own, _ := re.addresses(s)
 	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
-		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others}
+		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others, Host: localnode.WithoutPort(own.API)}
 	if s.own != nil {
-		id.Incarnation, id.Signers, id.Host = max(id.Incarnation, s.own.Incarnation), s.own.Signers, s.own.Host
+		id.Incarnation, id.Signers = max(id.Incarnation, s.own.Incarnation), s.own.Signers
 	}
 	in := Installation{Identity: id, Standing: st, State: state, Index: s.state.Index()}
 	in.Format, _ = s.state.Formats(nil)

@@ -35,7 +35,7 @@ type fakeNode struct {
 	installed []Installation
 }
 
-func (*fakeNode) Advertised() members.Addresses { return members.Addresses{} }
+func (*fakeNode) Advertised(string) (members.Addresses, string) { return members.Addresses{}, "" }
 
 func (n *fakeNode) Install(in Installation) error {
 	n.installed = append(n.installed, in)

@@ -104,6 +104,9 @@ func (jo *Joins) clusterJoin(ctx context.Context, _ api.Principal, q Request) (R
 
 	jo.admitting.Lock()
 	defer jo.admitting.Unlock()
+	if err := jo.refuseTakenAddress(&add.Node); err != nil {
+		return Reply{}, err
+	}
 	if _, err := jo.forgetRemoved(ctx, add.Node.Name); err != nil {
 		return Reply{}, err
 	}

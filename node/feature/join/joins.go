@@ -86,6 +86,7 @@ func (jo *Joins) Feature() feature.Feature {
 // These paths are used between nodes, not by users.
 const (
 	PathJoin    = "/v1/cluster/join"
+	PathCheck   = "/v1/cluster/join-check"
 	PathAdmit   = "/v1/cluster/admit"
 	PathLeaving = "/v1/cluster/leaving"
 )
@@ -102,6 +103,7 @@ func (jo *Joins) routes(mux *httpapi.Router) {
 	httpapi.Change(mux, api.RouteCreateToken, jo.tokenCreate)
 	httpapi.Change(mux, api.RouteRevokeToken, jo.tokenRevoke)
 
+	httpapi.Dispatch(mux, routeCheck, jo.placeCheck, jo.check)
 	httpapi.Dispatch(mux, routeJoin, jo.exemptValidTokens, jo.clusterJoin)
 	httpapi.Change(mux, routeAdmit, jo.handleAdmit)
 	httpapi.Change(mux, routeLeaving, jo.Leaving)
