@@ -27,7 +27,7 @@ the remaining nodes would lose their quorum.
 
 After the node has left, it erases its copy of the cluster's keys, and the keys
 of any cluster that it left earlier. The replica files and the Raft log remain
-in the data directory.`
+in the data directory until you run "clusterd reset".`
 	c.Flags().BoolVar(&force, "force", false, "leave even if volumes would lose redundancy")
 	return c
 }

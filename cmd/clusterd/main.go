@@ -14,6 +14,7 @@
 //	clusterd worker force-unmount MAJOR:MINOR  unmounts a filesystem that is out of service
 //	clusterd worker backup-step RUN_DIR        writes, reads or removes backups of volumes
 //	clusterd --arbiter --config FILE           not a node: breaks the tie between two nodes
+//	clusterd reset [CLUSTER]                   removes the cluster from this machine
 //
 // The control process starts the workers and adopts running ones, so they need not be started
 // separately. SIGTERM stops the node. SIGHUP stops only the control process, for a restart or an
@@ -212,7 +213,7 @@ func root() *cobra.Command {
 			},
 		},
 	)
-	cmd.AddCommand(worker)
+	cmd.AddCommand(worker, resetCommand(&file))
 	return cmd
 }
 

@@ -78,6 +78,26 @@ func (d Dir) Claim() error {
 	return nil
 }
 
+// Previous returns the path of the volume directory that the node last used on a disk of its own, or "" if
+// that path is d.Path or none is recorded.
+func (d Dir) Previous() string {
+	if was, _, _ := d.inspect(); was.Path != d.Path { // Check reports the error
+		return was.Path
+	}
+	return ""
+}
+
+// Forget removes the identity of the directory and its record, so that the node accepts any directory.
+func (d Dir) Forget() error {
+	return errors.Join(os.RemoveAll(filepath.Join(d.DataDir, recordFile)), os.RemoveAll(filepath.Join(d.Path, identityFile)),
+		os.RemoveAll(filepath.Join(d.Path, acceptFile)))
+}
+
+// IsOwnFile reports whether this package uses a file of that name, in the volume directory or the data directory.
+func IsOwnFile(name string) bool {
+	return name == identityFile || name == acceptFile || name == recordFile
+}
+
 func (d Dir) accepted() bool {
 	_, err := os.Lstat(filepath.Join(d.Path, acceptFile))
 	return err == nil

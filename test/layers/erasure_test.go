@@ -42,7 +42,10 @@ var erasureRules = []erasureRule{
 	{pkg: storageMachine, names: "RollbackStart",
 		allowed: map[string]string{"node/feature/snapshots": "a user requests it, and the undo snapshot keeps the data"}},
 	{pkg: module + "node/core/identity", names: "Destroy",
-		allowed: map[string]string{"node/control/daemon.go": "a node that a user has made leave erases its cluster keys"}},
+		allowed: map[string]string{
+			"node/control/daemon.go": "a node that a user has made leave erases its cluster keys",
+			"node/reset/state.go":    "a user resets the machine, and no replica is left on it",
+		}},
 	{names: "erase", scope: storageWorker, allowed: map[string]string{storageWorker + "/erasure.go": "the worker's side of the gate"}},
 	{names: "destroy Destroy", scope: storageWorker, allowed: map[string]string{
 		storageWorker + "/stack.go":       "erase destroys the key with its replica",

@@ -62,6 +62,7 @@ var mayImport = map[string]string{
 	"node/core":        nodeBase,
 	"node/feature":     nodeCore,
 	"node/control":     nodeCore + "node/feature",
+	"node/reset":       nodeCore,
 	// Workers are separate processes and share only the protocol with the control process.
 	"node/worker": nodeBase + "webui",
 

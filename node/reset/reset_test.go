@@ -1,0 +1,193 @@
+package reset
+
+import (
+	"encoding/json"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/filelock"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+const (
+	first  = "11111111-1111-4111-8111-111111111111"
+	second = "22222222-2222-4222-8222-222222222222"
+	third  = "33333333-3333-4333-8333-333333333333"
+)
+
+// machine is the files of a stopped member of the cluster demo, with replicas of db and web.
+type machine struct {
+	t   *testing.T
+	cfg config.Config
+}
+
+func newMachine(t *testing.T) *machine {
+	m := &machine{t: t, cfg: config.Default()}
+	m.cfg.DataDir, m.cfg.RunDir = t.TempDir(), t.TempDir()
+	m.write("node.json", `{"cluster": "demo", "node": "n1", "cluster_key": null, "gossip_key": "c2VjcmV0"}`)
+	m.write("pki/node.key", "key")
+	m.write("raft/raft.db", "log")
+	m.replica("volumes/"+first, storage.Label{Name: "db"})
+	m.replica("volumes/"+second, storage.Label{Name: "web"})
+	return m
+}
+
+func (m *machine) write(name, content string) {
+	m.t.Helper()
+	path := filepath.Join(m.cfg.DataDir, name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		m.t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+func (m *machine) replica(stem string, label storage.Label) {
+	m.t.Helper()
+	b, err := json.Marshal(label)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	m.write(stem+storage.LabelSuffix, string(b))
+	for _, suffix := range []string{".img", ".rep", ".key", ".snap/1"} {
+		m.write(stem+suffix, "data")
+	}
+}
+
+// files returns the content of each file in data_dir. A directory of state that was moved aside is named ASIDE.
+func (m *machine) files() map[string]string {
+	m.t.Helper()
+	all, tree := map[string]string{}, os.DirFS(m.cfg.DataDir)
+	err := fs.WalkDir(tree, ".", func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		b, err := fs.ReadFile(tree, path)
+		if _, rest, nested := strings.Cut(path, "/"); nested && strings.HasPrefix(path, resetPrefix) {
+			path = "ASIDE/" + rest
+		}
+		all[path] = string(b)
+		return err
+	})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return all
+}
+
+func (m *machine) run(q Request) (string, error) {
+	var out strings.Builder
+	q.Config = m.cfg
+	err := Run(m.t.Context(), q, &out)
+	return out.String(), err
+}
+
+func (m *machine) mustRun(q Request) string {
+	m.t.Helper()
+	out, err := m.run(q)
+	if err != nil {
+		m.t.Fatalf("reset: %v\n%s", err, out)
+	}
+	return out
+}
+
+func TestRefusalsChangeNothing(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		prepare func(*machine)
+		request Request
+		want    string
+	}{
+		"no name":       {nil, Request{Yes: true, Erase: []string{"db"}}, "member of cluster demo, so you must type that name"},
+		"a wrong name":  {nil, Request{Cluster: "Demo", Yes: true}, `not of "Demo"`},
+		"not confirmed": {func(m *machine) { m.write("node.json", "{") }, Request{Cluster: "demo"}, "requires --yes"},
+		"two replicas of one name": {func(m *machine) { m.replica("volumes/set-aside/"+third+"/"+first, storage.Label{Name: "db"}) },
+			Request{Cluster: "demo", Erase: []string{"web", "db"}}, "db (" + first + "), db (" + third + ")"},
+		"the source of a clone": {func(m *machine) {
+			m.replica("volumes/"+third, storage.Label{Name: "copy", Source: &storage.Source{Origin: storage.Origin{Volume: first}}})
+		}, Request{Cluster: "demo", Erase: []string{"db"}}, "its clone copy"},
+		"a running arbiter": {func(m *machine) {
+			m.write("arbiter/lock", "")
+			lock, err := filelock.Open(filepath.Join(m.cfg.DataDir, "arbiter/lock"), filelock.Exclusive)
+			if err != nil {
+				m.t.Fatal(err)
+			}
+			m.t.Cleanup(func() { _ = lock.Close() })
+		}, Request{Cluster: "demo"}, "running as an arbiter"},
+	} {
+		m := newMachine(t)
+		if c.prepare != nil {
+			c.prepare(m)
+		}
+		before := m.files()
+		if _, err := m.run(c.request); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v, want an error with %q", name, err, c.want)
+		}
+		if after := m.files(); !maps.Equal(before, after) {
+			t.Errorf("%s: the files changed from %v to %v", name, before, after)
+		}
+	}
+}
+
+func TestStateStaysUntilTheLastReplicaIsErased(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t)
+	m.replica("volumes/set-aside/"+third+"/"+second, storage.Label{Name: "web"})
+	m.write("notes.txt", "mine")
+	want := map[string]string{}
+	for name, content := range m.files() {
+		switch {
+		case strings.HasPrefix(name, "volumes/"+first):
+		case strings.HasPrefix(name, "volumes/"), name == "notes.txt":
+			want[name] = content
+		default:
+			want["ASIDE/"+name] = content
+		}
+	}
+	out := m.mustRun(Request{Cluster: "demo", Erase: []string{"db", "typo"}})
+	if got := m.files(); !maps.Equal(got, want) {
+		t.Errorf("the reset has left %v, want %v", got, want)
+	}
+	for _, line := range []string{`no replica of "typo"`, "erased the replicas of db\n", "kept the replicas of web (", "notes.txt"} {
+		if !strings.Contains(out, line) {
+			t.Errorf("the output lacks %q:\n%s", line, out)
+		}
+	}
+
+	m.mustRun(Request{Cluster: "demo", Erase: []string{second}})
+	if got := m.files(); got["ASIDE/pki/node.key"] != "key" {
+		t.Errorf("a set-aside replica stays, but the keys do not: %v", got)
+	}
+	m.mustRun(Request{Cluster: "demo", Erase: []string{"web"}})
+	if got := slices.Collect(maps.Keys(m.files())); !slices.Equal(got, []string{"notes.txt"}) {
+		t.Errorf("after the last replica was erased, these files are left: %v", got)
+	}
+}
+
+func TestStateStaysIfAReplicaMayExist(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(*machine){
+		"the data disk is not mounted": func(m *machine) {
+			dir, _ := filepath.EvalSymlinks(m.cfg.VolumeDir())
+			m.write("storage-dir.json", `{"path": "`+m.cfg.VolumeDir()+`", "mount": "`+dir+`", "identity": "disk"}`)
+		},
+		"storage.dir has changed": func(m *machine) { m.write("storage-dir.json", `{"path": "/old", "mount": "/old"}`) },
+		"a renamed replica":       func(m *machine) { m.write("volumes/copy.img", "data") },
+		"a replica without label": func(m *machine) { m.write("volumes/"+third+".img", "data") },
+		"a damaged identity":      func(m *machine) { m.write("node.json", "{") },
+	} {
+		m := newMachine(t)
+		prepare(m)
+		out := m.mustRun(Request{Cluster: "demo", Yes: true, Erase: []string{"db", "web"}})
+		if got := m.files(); got["ASIDE/pki/node.key"] != "key" || got["ASIDE/raft/raft.db"] != "log" || got["node.json"] != "" {
+			t.Errorf("%s: the state was not moved aside: %v\n%s", name, got, out)
+		}
+	}
+}
