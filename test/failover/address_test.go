@@ -164,7 +164,7 @@ func TestTargetAddress(t *testing.T) {
 	r.adm("target show other", "not found")
 	r.adm("lun create second --target disks --lun 2 --size 8M --replicas 3", "")
 	r.adm("target address disks "+floatingIP+"/24", floatingIP+":3260,20001")
-	r.adm("lun create third --target disks --lun 3 --size 8M --replicas 3", "iscsi://"+floatingIP+":3260/"+r.iqn+"/3")
+	r.adm("lun create third --target disks --lun 3 --size 8M --replicas 3 -o wide", "iscsi://"+floatingIP+":3260/"+r.iqn+"/3")
 	r.adm("portal takeover n1 "+floatingIP+" serve", "it is the floating address of target")
 	r.adm("portal list "+r.primary().Name, floatingIP+":3260")
 	guests := []*guest{r.startGuest(1), r.startGuest(2), r.startGuest(3)}
