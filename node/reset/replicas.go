@@ -201,8 +201,7 @@ func (found *inventory) selectNamed(names []string) (named replicaList, unknown 
 func (found *inventory) whyStateStays() string {
 	switch {
 	case len(found.replicas) > 0:
-		return fmt.Sprintf("kept the replicas of %s in %s; a new cluster imports them with: clusteradm volume adopt",
-			found.replicas, found.path)
+		return fmt.Sprintf("kept the replicas of %s in %s", found.replicas, found.path)
 	case found.hidden != nil:
 		return fmt.Sprintf("this machine may have replicas that are not visible now: %v", found.hidden)
 	case len(found.others) > 0:

@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -76,7 +77,7 @@ func Run(ctx context.Context, q Request, out io.Writer) (err error) {
 	defer func() {
 		started, startErr := resume()
 		if err = errors.Join(err, startErr); err == nil {
-			printNextSteps(out, id, started)
+			printNextSteps(out, id, started, len(doomed) == 0 && len(asideDirs(q.Config.DataDir)) > 0)
 		}
 	}()
 	// A service or a filesystem may have arrived between the first check and the stop.
@@ -88,7 +89,13 @@ func Run(ctx context.Context, q Request, out io.Writer) (err error) {
 			return err
 		}
 	}
-	return resetFiles(&q.Config, doomed, damaged != nil, out)
+	keep := ""
+	if damaged != nil {
+		keep = "the node's identity file was damaged"
+	} else if member {
+		keep = unseenReplicas(&q.Config, id.Node)
+	}
+	return resetFiles(&q.Config, doomed, keep, out)
 }
 
 // refusal returns an error with the next step on a line of its own.
@@ -143,10 +150,10 @@ func resetHost(ctx context.Context, out io.Writer) error {
 }
 
 // resetFiles moves the state aside, erases the doomed replicas, and deletes all state unless a replica
-// stays or keepState is set. The state goes first, so that an interrupted reset never leaves a member
+// stays or keep gives a reason. The state goes first, so that an interrupted reset never leaves a member
 // without its replicas.
-func resetFiles(cfg *config.Config, doomed replicaList, keepState bool, out io.Writer) error {
-	if err := errors.Join(moveStateAside(cfg.DataDir), clearRunDir(cfg.RunDir)); err != nil {
+func resetFiles(cfg *config.Config, doomed replicaList, keep string, out io.Writer) error {
+	if err := errors.Join(moveStateAside(cfg.DataDir, keep), clearRunDir(cfg.RunDir)); err != nil {
 		return fmt.Errorf("reset: %w", err)
 	}
 	dir := volumeDirOf(cfg)
@@ -166,18 +173,12 @@ func resetFiles(cfg *config.Config, doomed replicaList, keepState bool, out io.W
 	if err != nil {
 		return err
 	}
-	reason := left.whyStateStays()
-	if reason == "" && keepState {
-		reason = "the node's identity file was damaged"
-	}
-	if reason != "" {
+	if reason := left.whyStateStays(); reason != "" {
 		fmt.Fprintln(out, reason)
-		if kept := asideDirs(cfg.DataDir); len(kept) > 0 {
-			fmt.Fprintf(out, "kept the cluster state and the keys in %s\n", strings.Join(kept, ", "))
-		}
 	} else if err := errors.Join(deleteAside(cfg.DataDir), dir.Forget()); err != nil {
 		return fmt.Errorf("reset: %w", err)
 	}
+	printKeptState(out, cfg.DataDir, left.replicas)
 	if others := foreignFiles(cfg); len(others) > 0 {
 		fmt.Fprintf(out, "kept these files in %s, which are not Blockhouse's: %s\n", cfg.DataDir,
 			printable.Text(strings.Join(others, ", ")))
@@ -185,8 +186,28 @@ func resetFiles(cfg *config.Config, doomed replicaList, keepState bool, out io.W
 	return nil
 }
 
+// printKeptState reports the state that was moved aside, and how a new cluster imports the replicas that are left.
+func printKeptState(out io.Writer, dataDir string, left replicaList) {
+	encrypted := slices.ContainsFunc(left, func(r *replica) bool { return r.label.Encrypted })
+	for _, dir := range asideDirs(dataDir) {
+		if reason := whyKept(dir); reason != "" {
+			fmt.Fprintf(out, "kept the cluster state and the keys in %s until you delete that directory, because %s\n", dir,
+				printable.Text(reason))
+		} else {
+			fmt.Fprintf(out, "kept the cluster state and the keys in %s\n", dir)
+		}
+		if id, _, _ := identity.Load(dir); encrypted && len(id.ClusterKey) > 0 { // a damaged file has no key
+			fmt.Fprintf(out, "a new cluster gets the key of the encrypted replicas with: %s\n",
+				advice.Run("volume key import %s", filepath.Join(dir, identity.File)))
+		}
+	}
+	if len(left) > 0 {
+		fmt.Fprintln(out, "a new cluster imports the replicas with: clusteradm volume adopt")
+	}
+}
+
 // printNextSteps ends the report. id is the identity that the node had, if it had one.
-func printNextSteps(out io.Writer, id identity.Identity, started bool) {
+func printNextSteps(out io.Writer, id identity.Identity, started, reversible bool) {
 	start := ""
 	if !started {
 		start = "start clusterd, and "
@@ -195,5 +216,8 @@ func printNextSteps(out io.Writer, id identity.Identity, started bool) {
 	if len(id.Peers) > 0 {
 		fmt.Fprintf(out, "if cluster %s continues on its other nodes, run on one of them: %s\n", id.Cluster,
 			advice.Run("node replace %s", id.Node))
+	}
+	if id.Node != "" && reversible {
+		fmt.Fprintln(out, "to undo the reset instead, stop clusterd, move the kept state back into data_dir, and start clusterd")
 	}
 }

@@ -11,8 +11,11 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/filelock"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 )
 
 const (
@@ -32,10 +35,20 @@ func newMachine(t *testing.T) *machine {
 	m.cfg.DataDir, m.cfg.RunDir = t.TempDir(), t.TempDir()
 	m.write("node.json", `{"cluster": "demo", "node": "n1", "cluster_key": null, "gossip_key": "c2VjcmV0"}`)
 	m.write("pki/node.key", "key")
-	m.write("raft/raft.db", "log")
+	m.changeLog(func(log *raftlog.Node) { localnodetest.Populate(t, log) })
 	m.replica("volumes/"+first, storage.Label{Name: "db"})
 	m.replica("volumes/"+second, storage.Label{Name: "web"})
 	return m
+}
+
+// changeLog opens the node's Raft log for change.
+func (m *machine) changeLog(change func(*raftlog.Node)) {
+	m.t.Helper()
+	log := localnodetest.Lead(m.t, filepath.Join(m.cfg.DataDir, "raft"), env.NewManual(0)).Raft
+	change(log)
+	if err := log.Close(); err != nil {
+		m.t.Fatal(err)
+	}
 }
 
 func (m *machine) write(name, content string) {
@@ -131,7 +144,7 @@ func TestRefusalsChangeNothing(t *testing.T) {
 			t.Errorf("%s: %v, want an error with %q", name, err, c.want)
 		}
 		if after := m.files(); !maps.Equal(before, after) {
-			t.Errorf("%s: the files changed from %v to %v", name, before, after)
+			t.Errorf("%s: the files have changed: %v", name, slices.Sorted(maps.Keys(after)))
 		}
 	}
 }
@@ -153,7 +166,7 @@ func TestStateStaysUntilTheLastReplicaIsErased(t *testing.T) {
 	}
 	out := m.mustRun(Request{Cluster: "demo", Erase: []string{"db", "typo"}})
 	if got := m.files(); !maps.Equal(got, want) {
-		t.Errorf("the reset has left %v, want %v", got, want)
+		t.Errorf("the reset has left %v, want %v", slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)))
 	}
 	for _, line := range []string{`no replica of "typo"`, "erased the replicas of db\n", "kept the replicas of web (", "notes.txt"} {
 		if !strings.Contains(out, line) {
@@ -163,7 +176,7 @@ func TestStateStaysUntilTheLastReplicaIsErased(t *testing.T) {
 
 	m.mustRun(Request{Cluster: "demo", Erase: []string{second}})
 	if got := m.files(); got["ASIDE/pki/node.key"] != "key" {
-		t.Errorf("a set-aside replica stays, but the keys do not: %v", got)
+		t.Errorf("a set-aside replica stays, but the keys do not: %v", slices.Sorted(maps.Keys(got)))
 	}
 	m.mustRun(Request{Cluster: "demo", Erase: []string{"web"}})
 	if got := slices.Collect(maps.Keys(m.files())); !slices.Equal(got, []string{"notes.txt"}) {
@@ -182,12 +195,17 @@ func TestStateStaysIfAReplicaMayExist(t *testing.T) {
 		"a renamed replica":       func(m *machine) { m.write("volumes/copy.img", "data") },
 		"a replica without label": func(m *machine) { m.write("volumes/"+third+".img", "data") },
 		"a damaged identity":      func(m *machine) { m.write("node.json", "{") },
+		"a damaged Raft log":      func(m *machine) { m.write("raft/raft.db", "damage") },
+		"a recorded replica is in another directory": func(m *machine) {
+			m.changeLog(func(log *raftlog.Node) { localnodetest.Volume(t, log, "n1") })
+		},
 	} {
 		m := newMachine(t)
 		prepare(m)
 		out := m.mustRun(Request{Cluster: "demo", Yes: true, Erase: []string{"db", "web"}})
-		if got := m.files(); got["ASIDE/pki/node.key"] != "key" || got["ASIDE/raft/raft.db"] != "log" || got["node.json"] != "" {
-			t.Errorf("%s: the state was not moved aside: %v\n%s", name, got, out)
+		out += m.mustRun(Request{Yes: true})
+		if got := m.files(); got["ASIDE/pki/node.key"] != "key" || got["ASIDE/raft/raft.db"] == "" || got["node.json"] != "" {
+			t.Errorf("%s: the state was not kept: %v\n%s", name, slices.Sorted(maps.Keys(got)), out)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package reset
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -37,6 +38,9 @@ const (
 	leftPrefix  = "left-"
 )
 
+// keepFile marks a directory of state that no reset deletes. It contains the reason.
+const keepFile = "keep"
+
 // isState reports whether a name in data_dir belongs to the state, perhaps as a temporary file.
 func isState(name string) bool {
 	base, rest, _ := strings.Cut(name, ".new")
@@ -49,7 +53,9 @@ func isAside(dataDir, name string) bool {
 		return false
 	}
 	entries, err := os.ReadDir(filepath.Join(dataDir, name))
-	return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !isState(e.Name()) })
+	return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		return !isState(e.Name()) && e.Name() != keepFile
+	})
 }
 
 // entriesOf returns the names in a directory for which match is true.
@@ -103,14 +109,18 @@ func checkMovable(dataDir string) error {
 }
 
 // moveStateAside moves the state into a new directory in dataDir. A machine that has never been a member
-// has only files that the daemon recreates, and gets no directory.
-func moveStateAside(dataDir string) error {
+// has only files that the daemon recreates, and gets no directory. If keep is not empty, it is the
+// reason why no later reset may delete the directory.
+func moveStateAside(dataDir, keep string) error {
 	names := entriesOf(dataDir, isState)
 	if !slices.ContainsFunc(names, func(name string) bool { return name != "reserve" && name != "control.incarnation" }) {
 		return removeAll(dataDir, names)
 	}
 	slices.SortStableFunc(names, func(a, b string) int { return slices.Index(stateFiles, a) - slices.Index(stateFiles, b) })
 	aside, err := os.MkdirTemp(dataDir, resetPrefix+time.Now().UTC().Format("20060102-150405-"))
+	if err == nil && keep != "" {
+		err = durable.WriteFile(filepath.Join(aside, keepFile), []byte(keep+"\n"), 0o600)
+	}
 	if err != nil {
 		return err
 	}
@@ -122,9 +132,18 @@ func moveStateAside(dataDir string) error {
 	return removeAll(aside, []string{"reserve"})
 }
 
-// deleteAside overwrites the keys in all state that was moved aside, and deletes that state.
+// whyKept returns the content of the keepFile in dir, or "" if there is none.
+func whyKept(dir string) string {
+	b, err := os.ReadFile(filepath.Join(dir, keepFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err.Error()
+	}
+	return strings.TrimSpace(string(b))
+}
+
+// deleteAside overwrites the keys in the state that was moved aside without a keepFile, and deletes that state.
 func deleteAside(dataDir string) error {
-	dirs := asideDirs(dataDir)
+	dirs := slices.DeleteFunc(asideDirs(dataDir), func(dir string) bool { return whyKept(dir) != "" })
 	for _, dir := range dirs {
 		if err := identity.Destroy(dir); err != nil {
 			return err

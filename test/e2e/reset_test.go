@@ -53,6 +53,20 @@ func TestStartOver(t *testing.T) {
 	_ = session.Close()
 	adm(n1, "volume show secret")
 
+	t.Log("a reset that has erased nothing can be undone")
+	if out, err := reset(n1, c.Name); err != nil || !strings.Contains(out, "volume key import") {
+		t.Fatalf("reset of n1: %v\n%s", err, out)
+	}
+	n1.Gone()
+	undo := exec.CommandContext(t.Context(), "sh", "-ec", "mv -f reset-*/* .")
+	undo.Dir = filepath.Join(n1.Dir, "data")
+	if out, err := undo.CombinedOutput(); err != nil {
+		t.Fatalf("move the state back: %v\n%s", err, out)
+	}
+	n1.Start()
+	c.WaitForVoters()
+	n1.WaitInSync("secret", 3)
+
 	out, err := reset(n1, c.Name, "--erase", "secret")
 	if err != nil {
 		t.Fatalf("reset of n1: %v\n%s", err, out)
