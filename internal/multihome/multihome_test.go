@@ -396,3 +396,37 @@ func TestInvalidProbesAndMovesAreRejected(t *testing.T) {
 	}
 	s.flows()
 }
+
+func TestConnectionsToAFormerAddressAreClosed(t *testing.T) {
+	t.Parallel()
+	p := newPair(t, false)
+	var moved atomic.Bool
+	var calls atomic.Int64
+	p.client = New(Config{Log: zap.NewNop(), Hosts: func() Hosts { return Hosts{} }, First: func() map[string]string {
+		defer calls.Add(1)
+		if moved.Load() {
+			return map[string]string{"server": p.hosts[1] + ":1"}
+		}
+		return map[string]string{"server": p.hosts[0] + ":1"}
+	}})
+	t.Cleanup(p.client.Close)
+	works := func(c net.Conn) bool {
+		_, err := c.Write(make([]byte, 100))
+		return err == nil
+	}
+	twoRefreshes := func() {
+		target := calls.Load() + 2
+		p.wait("two refreshes", func() bool { return calls.Load() >= target })
+	}
+	before := p.dial()
+	if twoRefreshes(); !works(before) {
+		t.Fatal("a connection was closed although no address has changed")
+	}
+	moved.Store(true)
+	p.wait("the connection is closed", func() bool { return !works(before) })
+
+	after := p.dial() // a worker may still listen only on the former address
+	if twoRefreshes(); !works(after) {
+		t.Error("a connection that was dialed after the change was closed")
+	}
+}

@@ -21,6 +21,7 @@ package multihome
 
 import (
 	"context"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -81,6 +82,9 @@ func (h *Hosts) addresses(node, addr string) []string {
 type Config struct {
 	// Hosts returns the current addresses. It is called for each Dial and Listen, and once a second.
 	Hosts func() Hosts
+	// First, if it is set, returns the first cluster address of each node, with a port. It is called once a second.
+	// When that address changes, the connections to the previous one are closed, so that callers dial the new one.
+	First func() map[string]string
 	// MayDial, if it is set, is called for each Dial, which fails with its error.
 	MayDial func() error
 	// Heartbeat is the shortest timeout that a move must not exceed. A link is probed five times in
@@ -150,6 +154,7 @@ func (n *Network) isPeer(from net.Addr) bool {
 
 func (n *Network) run() {
 	var refreshed time.Time
+	var first map[string]string
 	timer := time.NewTimer(n.interval)
 	defer timer.Stop()
 	for {
@@ -162,6 +167,11 @@ func (n *Network) run() {
 		if now.Sub(refreshed) >= refreshInterval {
 			refreshed = now
 			n.refresh(now)
+			if n.cfg.First != nil {
+				was := first
+				first = n.cfg.First()
+				n.closeMoved(was, first)
+			}
 		}
 		if !n.redundant.Load() {
 			timer.Reset(refreshInterval)
@@ -194,6 +204,29 @@ func (n *Network) refresh(now time.Time) {
 	}
 	for l := range n.listeners {
 		l.setHosts(h.Own)
+	}
+}
+
+// closeMoved closes the dialed connections to an address that their node no longer has. The address may still
+// work, and would then keep the traffic on the network that the node has left. was and now are results of
+// Config.First.
+func (n *Network) closeMoved(was, now map[string]string) {
+	host := func(addr string) string {
+		h, _, _ := net.SplitHostPort(addr) // "" for an unknown node
+		return h
+	}
+	peers := n.known.Load().Peers
+	var outdated []*Conn
+	n.mu.Lock()
+	for key, r := range n.routes {
+		old, next := host(was[key.node]), host(now[key.node])
+		if next != "" && next != old && host(key.addr) == old && !slices.Contains(peers[key.node], old) {
+			outdated = slices.AppendSeq(outdated, maps.Keys(r.conns))
+		}
+	}
+	n.mu.Unlock()
+	for _, c := range outdated {
+		_ = c.Close() // its user receives an error
 	}
 }
 

@@ -78,6 +78,15 @@ func (m *member) hosts() (h multihome.Hosts) {
 	return h
 }
 
+// firstAddresses returns the Raft addresses of the other nodes, by name.
+func (m *member) firstAddresses() map[string]string {
+	all := map[string]string{}
+	for _, p := range m.identity().Peers {
+		all[p.Name] = p.Raft
+	}
+	return all
+}
+
 // apiHosts returns the names and the addresses under which clients reach this node's API port.
 func (m *member) apiHosts() []string {
 	return []string{m.identity().Node, localnode.WithoutPort(m.advertised().API), m.d.advertiseName, m.identity().Alt}

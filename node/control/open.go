@@ -58,8 +58,8 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	if m.readOnly, err = d.mustOpenReadOnly(id); err != nil {
 		return nil, err
 	}
-	m.network = multihome.New(multihome.Config{Hosts: m.hosts, MayDial: m.checkAddress, Heartbeat: d.cfg.Times().Heartbeat,
-		Log: m.log})
+	m.network = multihome.New(multihome.Config{Hosts: m.hosts, First: m.firstAddresses, MayDial: m.checkAddress,
+		Heartbeat: d.cfg.Times().Heartbeat, Log: m.log})
 	undo = append(undo, m.network.Close)
 	if err := m.openMux(); err != nil {
 		return nil, err

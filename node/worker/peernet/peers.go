@@ -70,7 +70,14 @@ func Name(cs tls.ConnectionState) (string, error) {
 // NewNetwork returns the dialer of a worker. The function told is that of NewTLS. The addresses come
 // from the cluster state, because a worker keeps running when the configuration file changes.
 func NewNetwork(cfg *config.Config, told func() *members.State, log *zap.Logger) *multihome.Network {
-	return multihome.New(multihome.Config{Heartbeat: cfg.Times().Heartbeat, Log: log, Hosts: func() (h multihome.Hosts) {
+	first := func() map[string]string {
+		all := map[string]string{}
+		for name, r := range told().Members {
+			all[name] = r.Addresses.Raft
+		}
+		return all
+	}
+	return multihome.New(multihome.Config{Heartbeat: cfg.Times().Heartbeat, Log: log, First: first, Hosts: func() (h multihome.Hosts) {
 		for name, r := range told().Members {
 			h.Add(name, r.Addresses.Raft, r.Addresses.Alt)
 		}
