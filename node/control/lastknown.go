@@ -68,8 +68,13 @@ func (m *member) lastKnownStatus(ctx context.Context) api.Status {
 			s.Nodes, s.Volumes, s.Targets, s.LUNs = known.Nodes, known.Volumes, known.Targets, known.LUNs
 		}
 	}
-	if s.Stale { // the missing address is the cause of the other problems
-		s.Problems = append(m.addressProblems(), s.Problems...)
+	// The missing address is the cause of the other problems. The only voter remains the leader without it.
+	if missing := m.addressProblems(); len(missing) > 0 {
+		if !s.Stale {
+			missing[0].Severity = api.HealthFaulted
+		}
+		s.Problems = append(missing, s.Problems...)
+		s.Health = status.HealthOf(s.Problems)
 	}
 	return s
 }

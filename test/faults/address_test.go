@@ -173,6 +173,21 @@ func TestTheChosenNetwork(t *testing.T) {
 	w.awaitAddress(n2, n2.IP)
 }
 
+// TestTheOnlyVoterReportsItsMissingAddress covers a node that remains the leader without its address.
+func TestTheOnlyVoterReportsItsMissingAddress(t *testing.T) {
+	t.Parallel()
+	w := newServers(t, 1)
+	n1 := w.Nodes[0]
+	w.Start()
+	w.run(n1, "init one --address 10.92.2.1", "")
+	w.run(n1, "status", n1.IP)
+	w.ip(n1, "addr del 10.92.2.1/24 dev eth2")
+	w.Wait("status reports the address", time.Minute, func() (bool, string) {
+		s, err := n1.Status()
+		return err == nil && !s.Stale && cluster.Problem(s, api.ProblemNodeAddressMissing, n1.Name) != nil, cluster.JSON(s.Problems)
+	})
+}
+
 // TestTheNetworkOfThePreviousRelease joins a cluster whose leader cannot test the new node's address.
 func TestTheNetworkOfThePreviousRelease(t *testing.T) {
 	t.Parallel()
