@@ -113,7 +113,7 @@ func parseNetwork(s string) (netip.Prefix, error) {
 }
 
 // nearHost returns the address of a node that joins a cluster whose members have the addresses
-// hosts. It returns a warning if it had to choose among several addresses on other networks.
+// hosts. It returns a warning if the machine has no address in their subnets.
 func (d *Daemon) nearHost(locals addrbook.Locals, hosts []string) (host, warning string) {
 	alt := d.cfg.Listen.AdvertiseAlt
 	if host := cmp.Or(d.configuredHost(), locals.Near(hosts, alt)); host != "" {
@@ -122,9 +122,9 @@ func (d *Daemon) nearHost(locals addrbook.Locals, hosts []string) (host, warning
 	if host = locals.Toward(hosts, alt); host == "" {
 		host, _ = locals.Own(&identity.Identity{}, alt)
 	}
-	if usable := locals.Usable(alt); len(usable) > 1 && d.configuredRaftHost() == "" {
+	if usable := locals.Usable(alt); len(usable) > 0 && d.configuredRaftHost() == "" {
 		warning = fmt.Sprintf("none of this machine's addresses (%s) is known to be on the cluster's network, so the node "+
-			"uses %s; to choose another address, %s", usable, host, d.changeAddressHint())
+			"uses %s and replicates through a router; to choose another address, %s", usable, host, d.changeAddressHint())
 	}
 	return host, warning
 }

@@ -54,3 +54,14 @@ func TestARestoredNodeStaysOnItsNetwork(t *testing.T) {
 		}
 	}
 }
+
+func TestAJoinFromAnotherNetworkWarns(t *testing.T) {
+	t.Parallel()
+	d, members := &Daemon{}, []string{"198.51.100.1"}
+	if got, warning := d.nearHost(localsOf("192.0.2.2/24"), members); got != "192.0.2.2" || warning == "" {
+		t.Errorf("only the management network: %s, warning %q", got, warning)
+	}
+	if got, warning := d.nearHost(localsOf("192.0.2.2/24", "198.51.100.2/24"), members); got != "198.51.100.2" || warning != "" {
+		t.Errorf("both networks: %s, warning %q", got, warning)
+	}
+}

@@ -140,7 +140,7 @@ func (ls Locals) Near(hosts []string, alt string) string {
 	for _, l := range ls.Usable(alt) {
 		n := 0
 		for _, h := range hosts {
-			if l.Prefix.Contains(parse(h)) && !l.Prefix.IsSingleIP() {
+			if l.Prefix.Contains(parse(h)) && !l.Prefix.IsSingleIP() && !second.Prefix.Contains(parse(h)) {
 				n++
 			}
 		}
