@@ -113,8 +113,14 @@ func (m *Admin) volumeOfRequest(request string) (id string) {
 	return id
 }
 
-// awaitServed waits until the primary serves a volume, but at most for four lease periods.
+// awaitServed waits until the primary serves a volume, but at most for four lease periods. It leaves the
+// caller half of the remaining time of ctx, because a view that is read after the deadline counts as stale.
 func (m *Admin) awaitServed(ctx context.Context, id string) {
+	if deadline, limited := ctx.Deadline(); limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
 	for end := m.Clock.Now().Add(4 * m.Config.Times().TTL); m.Clock.Now() < end; {
 		var now storage.Volume
 		m.Cluster().Read(func(w machines.View) { now, _ = w.Storage.Volume(id) })
