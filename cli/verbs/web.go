@@ -75,7 +75,7 @@ func (a *app) createWebLink(ctx context.Context, q api.WebLinkCreate) error {
 	if err != nil {
 		return err
 	}
-	console, err := a.awaitConsole(ctx)
+	console, isLocal, err := a.awaitConsole(ctx)
 	if err != nil {
 		return err
 	}
@@ -89,6 +89,9 @@ func (a *app) createWebLink(ctx context.Context, q api.WebLinkCreate) error {
 	}
 	fmt.Fprintln(a.Out, clean(link.URL))
 	fmt.Fprintf(a.Err, "This link %s. It works once, until %s.\n", clean(what), when(link.Expires))
+	if other := a.linkForManagement(ctx, link.URL); other != "" && isLocal {
+		fmt.Fprintf(a.Err, "If your browser does not reach that address, open %s\n", clean(other))
+	}
 	if console.Certificate.File == "" {
 		fmt.Fprintf(a.Err, "The browser will warn about the self-signed certificate of %s. Its SHA-256 fingerprint is\n%s\n",
 			clean(console.Node), clean(link.Fingerprint))
@@ -97,8 +100,8 @@ func (a *app) createWebLink(ctx context.Context, q api.WebLinkCreate) error {
 }
 
 // awaitConsole returns the console of the node that clusteradm is connected to, once it is serving.
-// If that node does not start one in time, awaitConsole returns the console of another node.
-func (a *app) awaitConsole(ctx context.Context) (console api.WebConsole, err error) {
+// If that node does not start one in time, awaitConsole returns the console of another node, and false.
+func (a *app) awaitConsole(ctx context.Context) (console api.WebConsole, isLocal bool, err error) {
 	const patience = 5 * time.Second
 	began := time.Now()
 	_, err = poll.Until(ctx, shortWait(), reader[api.WebStatus](a, api.PathWebStatus), func(s api.WebStatus) (bool, error) {
@@ -106,7 +109,7 @@ func (a *app) awaitConsole(ctx context.Context) (console api.WebConsole, err err
 		other := slices.IndexFunc(s.Consoles, func(c api.WebConsole) bool { return c.Online && c.Error == "" })
 		switch {
 		case own >= 0 && s.Consoles[own].Error == "":
-			console = s.Consoles[own]
+			console, isLocal = s.Consoles[own], true
 			return true, nil
 		case time.Since(began) <= patience:
 		case other >= 0:
@@ -119,7 +122,7 @@ func (a *app) awaitConsole(ctx context.Context) (console api.WebConsole, err err
 		}
 		return false, nil
 	})
-	return console, orTimeout(err, api.Errorf(api.CodeTimeout, "clusteradm web status",
+	return console, isLocal, orTimeout(err, api.Errorf(api.CodeTimeout, "clusteradm web status",
 		"no node has started the web console; check that listen.web is not off on every node"))
 }
 
