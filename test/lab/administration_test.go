@@ -17,7 +17,7 @@ import (
 
 // workday is a cluster that is administered while a verifying client writes to its MariaDB service.
 type workday struct {
-	*machines
+	*site
 	rows *rows.Rows
 	// owner runs the service at the start of a round, and other is another machine.
 	owner, other *Guest
@@ -48,9 +48,10 @@ func TestServiceAdministration(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mariadbd", "mariadb")
 	seed, begin := testproc.Number(t, "ADMINISTRATION_SEED", testproc.Seed(t, rand.IntN(1e6))), time.Now()
-	w := &workday{machines: newMachines(t, 3)}
+	w := &workday{site: newCluster(t, 3)}
 	t.Logf("ADMINISTRATION_SEED=%d; the cluster is up after %.0f s", seed, time.Since(begin).Seconds())
-	w.all[0].MustRun(`clusteradm volume create db --size 256M --replicas 2 --timeout 5m
+	w.onEach(`printf 'defaults {\n\tuser_friendly_names yes\n}\n' >/etc/multipath.conf; systemctl reload-or-restart multipathd; sync`)
+	w.nodes[0].MustRun(`clusteradm volume create db --size 256M --replicas 2 --timeout 5m
 clusteradm service add db --volume db --mkfs ext4 --fs /srv/db --ip 192.0.2.50/24 --mariadb --timeout 9m`)
 	w.settle()
 	w.owner.MustRun(`grep '^/dev/mapper/mpath[a-z]* /srv/db ' /proc/mounts
@@ -108,12 +109,7 @@ func (w *workday) round(chore string) {
 // settle waits until the cluster is healthy, and finds the service.
 func (w *workday) settle() {
 	w.awaitHealth()
-	service := await(w.machines, w.all[0], "service show db", func(s api.Service) string {
-		if s.State != api.ServiceStarted || s.Editing {
-			return fmt.Sprintf("%+v", s)
-		}
-		return ""
-	})
+	service := w.awaitService(w.nodes[0], "db")
 	if len(service.Failures) > 0 {
 		w.t.Errorf("the service has failed: %q", service.Failures)
 	}
@@ -181,7 +177,7 @@ func (w *workday) pullPlug() {
 // as an upgrade to another version does.
 func (w *workday) upgrade() {
 	w.undisturbed(func() {
-		for _, g := range w.all {
+		for _, g := range w.nodes {
 			g.MustRun(installPackage + "; [ /proc/$(systemctl show -P MainPID clusterd)/exe -ef /usr/sbin/clusterd ]")
 			w.awaitHealth()
 		}
@@ -216,10 +212,10 @@ func (w *workday) edit() {
 // replaceReplica moves the primary replica to the machine that has none.
 func (w *workday) replaceReplica() {
 	v := w.awaitHealth().Volumes[0]
-	spare := w.all[slices.IndexFunc(w.all, func(g *Guest) bool { return !slices.Contains(v.Replicas, g.Name()) })].Name()
+	spare := w.nodes[slices.IndexFunc(w.nodes, func(g *Guest) bool { return !slices.Contains(v.Replicas, g.Name()) })].Name()
 	w.undisturbed(func() {
 		w.other.MustRun("clusteradm volume replica replace db " + v.Primary + " " + spare)
-		await(w.machines, w.other, "volume show db", func(now api.Volume) string {
+		await(w.site, w.other, "volume show db", func(now api.Volume) string {
 			if slices.Contains(now.Replicas, v.Primary) || !slices.Contains(now.ISR, spare) {
 				return fmt.Sprintf("%+v", now)
 			}

@@ -19,8 +19,8 @@ func TestClassicSetup(t *testing.T) {
 	testproc.Need(t, "iscsi-iname", "vgcreate")
 	begin := time.Now()
 	passed := func(what string) { t.Logf("%4.0f s: %s", time.Since(begin).Seconds(), what) }
-	m := newMachines(t, 3)
-	n1, n2, n3 := m.all[0], m.all[1], m.all[2]
+	s := newCluster(t, 3)
+	n1, n2, n3 := s.nodes[0], s.nodes[1], s.nodes[2]
 	passed("the cluster is up")
 	const (
 		shell  = "compat=/usr/lib/clusterd/compat; export PATH=$compat:$PATH\n" + eventually
@@ -33,13 +33,13 @@ mount -o lockproto=lock_dlm,locktable=demo:gfslv,upgrade,acl -t gfs /dev/vg0/gfs
 			"test ${PIPESTATUS[2]} = 0"
 		intact = `test "$(dd if=/mnt/gfs/file bs=64k iflag=direct status=none | cut -c1-2 | grep .. | uniq)" = n2`
 	)
-	m.onEach(shell + `clusteradm compat install $compat
+	s.onEach(shell + `clusteradm compat install $compat
 ln -sf $compat/mount.gfs $compat/mount.gfs2 /sbin/; mkdir -p /mnt/gfs`)
 	n1.MustRun(shell + `truncate -s 400M /srv/sda5
 tgtadm --lld iscsi --op new --mode target --tid 1 -T ` + target + `
 tgtadm --lld iscsi --op new --mode logicalunit --tid 1 --lun 1 -b /srv/sda5
 tgtadm --lld iscsi --op bind --mode target --tid 1 -I 192.0.2.0/24`)
-	m.onEach(shell + `echo "InitiatorName=$(iscsi-iname -p iqn.2013-05.com.magedu)" >/etc/iscsi/initiatorname.iscsi
+	s.onEach(shell + `echo "InitiatorName=$(iscsi-iname -p iqn.2013-05.com.magedu)" >/etc/iscsi/initiatorname.iscsi
 systemctl restart iscsid
 iscsiadm -m discovery -t sendtargets -p 192.0.2.1
 iscsiadm -m node -T ` + target + ` -p 192.0.2.1:3260 -o update -n node.startup -v automatic
@@ -47,8 +47,8 @@ iscsiadm -m node -T ` + target + ` -p 192.0.2.1:3260 -l
 lvmconf --enable-cluster; eventually test -b /dev/sda; sync`)
 	n1.MustRun(shell + `vgcreate --shared vg0 /dev/sda; lvcreate -L 256M -n gfslv vg0
 echo y | gfs_mkfs -p lock_dlm -t demo:gfslv -j 3 -J 8 /dev/vg0/gfslv; lvchange -asy vg0/gfslv`)
-	m.onEach(mount)
-	m.awaitInitiatorProblems()
+	s.onEach(mount)
+	s.awaitInitiatorProblems()
 	passed("the filesystem is mounted on all machines")
 
 	// n3 holds the lock of the file when it pauses, and its next write goes straight to the disk.
@@ -72,19 +72,19 @@ eventually refused`)
 	n2.MustRun(intact)
 	passed("the resumed host cannot log in, and the file is intact")
 
-	m.pullPlug(n3)
+	s.pullPlug(n3)
 	n1.MustRun("clusteradm fence_manual n3 --yes-i-reset-it n3")
-	m.powerOn(n3)
-	n3 = m.all[2]
+	s.powerOn(n3)
+	n3 = s.nodes[2]
 	n3.MustRun(mount + intact)
-	m.awaitInitiatorProblems()
+	s.awaitInitiatorProblems()
 	passed("after a reset, the host logs in automatically and mounts again")
 
 	name := strings.TrimSpace(n2.MustRun("cut -d= -f2 /etc/iscsi/initiatorname.iscsi"))
 	n3.MustRun("echo InitiatorName=" + name + " >/etc/iscsi/initiatorname.iscsi")
-	m.awaitInitiatorProblems("n2", "n3")
-	m.pullPlug(n3)
-	await(m, n1, "fence list", func(l api.List[api.Fence]) string {
+	s.awaitInitiatorProblems("n2", "n3")
+	s.pullPlug(n3)
+	await(s, n1, "fence list", func(l api.List[api.Fence]) string {
 		if len(l.Items) != 1 || !strings.Contains(l.Items[0].Waiting, name) {
 			return fmt.Sprintf("no fence waits because of %s: %+v", name, l.Items)
 		}
@@ -95,27 +95,19 @@ eventually refused`)
 	passed("a duplicate name needs manual confirmation, and the other machine keeps its access")
 }
 
-// pullPlug stops a machine without a shutdown.
-func (m *machines) pullPlug(g *Guest) {
-	m.t.Helper()
-	if err := g.Kill(); err != nil {
-		m.t.Fatal(err)
-	}
-}
-
 // awaitInitiatorProblems waits until all machines are online, and status reports a problem with the
 // initiator names of exactly the given nodes.
-func (m *machines) awaitInitiatorProblems(nodes ...string) {
-	m.t.Helper()
-	await(m, m.all[0], "status", func(s api.Status) string {
+func (s *site) awaitInitiatorProblems(nodes ...string) {
+	s.t.Helper()
+	await(s, s.nodes[0], "status", func(st api.Status) string {
 		var reported []string
-		for _, p := range s.Problems {
+		for _, p := range st.Problems {
 			if p.Code == api.ProblemNodeUnknownInitiator {
 				reported = append(reported, p.Name)
 			}
 		}
-		if !slices.Equal(reported, nodes) || len(s.Quorum.Online) != len(m.all) {
-			return fmt.Sprintf("with %v online: %+v", s.Quorum.Online, s.Problems)
+		if !slices.Equal(reported, nodes) || len(st.Quorum.Online) != len(s.nodes) {
+			return fmt.Sprintf("with %v online: %+v", st.Quorum.Online, st.Problems)
 		}
 		return ""
 	})

@@ -12,7 +12,7 @@ func TestConsoleAsInstalled(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
 	testproc.Need(t, "python3", "useradd")
-	g := newMachines(t, 1).all[0]
+	g := newCluster(t, 1).nodes[0]
 	const helpers = eventually + `
 web() { python3 - "$@" <<'END'
 import http.client, pathlib, ssl, sys

@@ -42,9 +42,13 @@ type Config struct {
 	// other processes on the host.
 	Nice int
 	// Systemd makes the guest a complete machine: systemd is its first process, and its root
-	// filesystem survives a reboot. Disks[0] must hold an ext4 filesystem for that root, and the
-	// guest must have one link. Modules is not used.
+	// filesystem survives a reboot. Disks[0] must hold an ext4 filesystem for that root.
+	// systemd-networkd configures the links, and puts the address of the second link on a bridge
+	// over its interface. Modules is not used.
 	Systemd bool
+	// Gateway is the segment whose hub is the default gateway of a guest with Systemd. Nil means
+	// that the guest has no default route.
+	Gateway *testnet.Bridge
 }
 
 // Link connects a guest to a network segment with the address CIDR.
@@ -233,7 +237,10 @@ func (g *Guest) powerOn() error {
 		args = append(args, fmt.Sprint("lab.slack=", slack))
 	}
 	if c.Systemd {
-		args = append(args, "lab.machine="+c.Links[0].CIDR, "systemd.show_status=no")
+		if err := g.writeNetworkFiles(); err != nil {
+			return err
+		}
+		args = append(args, "lab.machine=1", "net.ifnames=0", "systemd.show_status=no")
 	}
 	if cpu.X86.HasAMXTile {
 		for _, variable := range noAVX {

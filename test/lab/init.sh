@@ -11,11 +11,11 @@ for word in $(cat /proc/cmdline); do
 	lab.share=*) share=${word#*=} ;;
 	lab.name=*) name=${word#*=} ;;
 	lab.slack=*) echo "${word#*=}" >/proc/self/timerslack_ns ;;
-	lab.machine=*) address=${word#*=} ;;
+	lab.machine=*) machine=yes ;;
 	esac
 done
 busybox insmod "/usr/lib/uml/modules/$(uname -r)/kernel/fs/overlayfs/overlay.ko" || die "no overlay module"
-if [ -n "$address" ]; then # Config.Systemd: the upper layer is on the guest's first disk
+if [ -n "$machine" ]; then # Config.Systemd: the upper layer is on the guest's first disk
 	mnt -t ext4 /dev/ubda /mnt
 else
 	mnt -t tmpfs -o size=70% tmpfs /mnt
@@ -40,12 +40,12 @@ for d in dlm-control dlm-monitor dlm_plock; do ln -s ../$d dev/misc/$d; done
 busybox hostname "$name"
 busybox ip link set lo up
 echo "lab init: $name up after $(cut -d' ' -f1 proc/uptime) s"
-if [ -n "$address" ]; then
+if [ -n "$machine" ]; then
 	for d in var/lib/blockhouse var/lib/dpkg; do # these start empty, and are not overlays
 		mkdir -p /mnt/$d $d
 		mnt -o bind /mnt/$d $d
 	done
-	[ -e etc/lab-machine ] || chroot . bash -eu /lab/machine.sh "$name" "$address" || die "machine.sh"
+	[ -e etc/lab-machine ] || chroot . bash -eu /lab/machine.sh "$name" || die "machine.sh"
 	busybox pivot_root . mnt && busybox umount -l /mnt || die "pivot_root"
 	exec /lib/systemd/systemd
 fi

@@ -37,7 +37,7 @@ var images = []string{"vault", "k8s.data"}
 
 // drill is a site that is lost and recovered, and a host that survives.
 type drill struct {
-	*site
+	*drillSite
 	client *Guest
 	iqn    string
 
@@ -59,7 +59,7 @@ func TestLostSitePage(t *testing.T) {
 	n := nasLab{t: t, l: New(t), began: time.Now()}
 	br := n.l.Bridge("10.99.0.254/24")
 	n.l.nodePrograms(t)
-	d := &drill{site: newSite(n, br, "n", 0)}
+	d := &drill{drillSite: newDrillSite(n, br, "n", 0)}
 	d.client = n.l.Boot(Config{Name: "client", Nice: -5, Lifetime: time.Hour, Links: []Link{{br, "10.99.0.101/24"}}})[0]
 	d.createObjects()
 	d.writeData()
@@ -69,7 +69,7 @@ func TestLostSitePage(t *testing.T) {
 	d.client.Logout(d.iqn, lunAddress)
 	d.step("the site is lost")
 
-	d.site = newSite(n, br, "new", 20)
+	d.drillSite = newDrillSite(n, br, "new", 20)
 	counted := 0
 	for _, block := range blocks[1:] {
 		for _, c := range block.Commands {

@@ -16,16 +16,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
 
-// site is three blank machines. PREFIX1 and PREFIX2 are storage nodes, which need no kernel of their
+// drillSite is three blank machines. PREFIX1 and PREFIX2 are storage nodes, which need no kernel of their
 // own. PREFIX3 is a guest that mounts the filesystem and runs the services.
-type site struct {
+type drillSite struct {
 	*nasLab
 	guest *host
 	token string // the last join token
 }
 
-// newSite starts clusterd on three machines whose addresses follow 10.99.0.base.
-func newSite(n nasLab, br *testnet.Bridge, prefix string, base int) *site {
+// newDrillSite starts clusterd on three machines whose addresses follow 10.99.0.base.
+func newDrillSite(n nasLab, br *testnet.Bridge, prefix string, base int) *drillSite {
 	t := n.t
 	t.Helper()
 	address := func(i int) string { return fmt.Sprint("10.99.0.", base+i) }
@@ -61,13 +61,13 @@ initiator_name = %q
 	h.start()
 	h.MustRun("until test -S /run/blockhouse/clusterd.sock; do sleep 0.2; done")
 	n.servers = []*host{h}
-	s := &site{nasLab: &n, guest: h}
+	s := &drillSite{nasLab: &n, guest: h}
 	t.Cleanup(s.logServers)
 	return s
 }
 
 // destroy kills all machines and deletes their data. The guest has its data in memory.
-func (s *site) destroy() {
+func (s *drillSite) destroy() {
 	s.t.Helper()
 	s.kill(s.guest)
 	s.servers = nil
@@ -80,7 +80,7 @@ func (s *site) destroy() {
 }
 
 // on runs a shell command on a machine, and returns its output and its exit status.
-func (s *site) on(machine, command string) (string, int) {
+func (s *drillSite) on(machine, command string) (string, int) {
 	s.t.Helper()
 	if machine == s.guest.Name() {
 		out, err := s.guest.Run(command)
@@ -104,7 +104,7 @@ func (s *site) on(machine, command string) (string, int) {
 }
 
 // mustRun runs commands of clusteradm on the first machine, in the directory that guests see as /lab.
-func (s *site) mustRun(commands ...string) (out string) {
+func (s *drillSite) mustRun(commands ...string) (out string) {
 	s.t.Helper()
 	for _, command := range commands {
 		var code int
@@ -123,7 +123,7 @@ var (
 
 // types runs a command of the page on the machines that its comment names. It replaces only the paths,
 // the address of a name and the answers to prompts, and extends the timeout.
-func (s *site) types(c docrun.Command) {
+func (s *drillSite) types(c docrun.Command) {
 	s.t.Helper()
 	text := strings.NewReplacer("/mnt/backup", s.l.Share+"/repository", "/root/passphrase", s.l.Share+"/passphrase").
 		Replace(where.ReplaceAllString(c.Text, ""))
@@ -156,7 +156,7 @@ func (s *site) types(c docrun.Command) {
 }
 
 // volume returns a volume of the site.
-func (s *site) volume(name string) api.Volume {
+func (s *drillSite) volume(name string) api.Volume {
 	s.t.Helper()
 	v, err := api.Get[api.Volume](s.t.Context(), s.c.Leader().API(), api.PathVolumes+"/"+name)
 	if err != nil {

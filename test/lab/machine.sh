@@ -1,40 +1,47 @@
 # Turns a guest's view of the host into a Debian machine of its own, before its first boot with systemd.
-# $1 is the machine's name, and $2 is its address with the prefix length.
+# $1 is the machine's name.
 
 # Remove the host's identity, the signs of a container, and the services that the host would start.
-rm -f /.dockerenv /usr/sbin/policy-rc.d /etc/rc?.d/S* /etc/multipath.conf /etc/fstab
-rm -rf /etc/systemd/system /etc/multipath /etc/iscsi/nodes /etc/blockhouse
+rm -f /.dockerenv /usr/sbin/policy-rc.d /etc/multipath.conf /etc/fstab
+find /etc/rc?.d -name 'S*' ! -name '*mariadb' -delete # systemctl disable needs these links, and they start nothing
+rm -rf /etc/systemd/system /etc/multipath /etc/iscsi/nodes /etc/blockhouse /etc/systemd/network
 tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
 echo "$1" >/etc/hostname
+cp -r "/lab/$1.network" /etc/systemd/network
 echo "InitiatorName=iqn.1993-08.org.debian:01:$1" >/etc/iscsi/initiatorname.iscsi
 # dpkg starts with an empty database, because it reads the host's very slowly.
 mkdir -p /var/lib/dpkg/{info,updates} /etc/systemd/system /etc/systemd/journald.conf.d
-touch /var/lib/dpkg/status
+# apt has no network here. The files of these packages come from the host, so they are recorded as installed.
+for package in open-iscsi multipath-tools mariadb-server; do
+	printf '%s\n' "Package: $package" 'Status: install ok installed' 'Version: 1' 'Architecture: all' 'Maintainer: lab' \
+		'Description: from the host' ''
+	: >/var/lib/dpkg/info/$package.list
+done >/var/lib/dpkg/status
+rm -rf /etc/apt/{apt.conf.d,sources.list.d}/* /etc/apt/sources.list /var/lib/apt/extended_states /var/cache/apt/*.bin
 
 # The console is kept on the host, so the journal survives a power cut there.
 printf '[Journal]\nStorage=volatile\nForwardToConsole=yes\n' >/etc/systemd/journald.conf.d/lab.conf
 # The watchdog of user-mode Linux would kill a slow shutdown after one minute.
 echo RebootWatchdogSec=off >>/etc/systemd/system.conf
 
-# Like ifupdown, this unit takes the network down at a shutdown.
-cat >/etc/systemd/system/lab-network.service <<END
+# systemd-networkd leaves the links up at a shutdown. ifupdown does not, and a node must stop in order with both.
+cat >/etc/systemd/system/lab-network.service <<'END'
 [Unit]
 DefaultDependencies=no
 Wants=network.target
-Before=network.target network-online.target shutdown.target
+Before=network.target systemd-networkd.service shutdown.target
 Conflicts=shutdown.target
 [Service]
 Type=oneshot
 RemainAfterExit=yes
-ExecStart=ip addr add $2 dev eth0
-ExecStart=ip link set eth0 up
-ExecStop=ip link set eth0 down
+ExecStop=sh -c 'cd /sys/class/net; for link in eth*; do ip link set $$link down; done'
 [Install]
-WantedBy=multi-user.target network-online.target
+WantedBy=multi-user.target
 END
 cat >/etc/systemd/system/lab-agent.service <<'END'
 [Unit]
-After=lab-network.service
+Wants=network-online.target
+After=network-online.target
 [Service]
 Environment=HOME=/root
 ExecStart=/lab/bin/labagent
@@ -44,7 +51,8 @@ END
 
 # The storage units are enabled as their packages enable them. The masked ones only cost time.
 export SYSTEMCTL_SKIP_SYSV=1
-systemctl -q enable lab-network lab-agent remote-fs.target iscsid.socket open-iscsi multipathd.socket multipathd blk-availability
+systemctl -q enable systemd-networkd lab-network lab-agent remote-fs.target iscsid.socket open-iscsi \
+	multipathd.socket multipathd blk-availability
 systemctl -q mask getty.target systemd-logind systemd-{binfmt,sysusers,hwdb-update,journal-catalog-update,update-utmp,update-utmp-runlevel} \
 	systemd-{firstboot,random-seed,tmpfiles-setup} systemd-tmpfiles-clean.timer ldconfig dev-{hugepages,mqueue}.mount \
 	proc-sys-fs-binfmt_misc.automount sys-fs-fuse-connections.mount sys-kernel-{debug,tracing}.mount

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
@@ -25,12 +24,13 @@ import (
 func TestPackageUpgrade(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mariadbd", "mariadb")
-	begin, l := time.Now(), New(t)
+	w := &workday{site: newSite(t, layout{nodes: 3, lease: longLease})}
+	l := w.lab
 	installRelease := l.buildPreviousRelease(t)
 	l.Build("./test/lab/cmd/labjournal")
 	l.Build("./test/lab/cmd/labwriter")
-	w := &workday{machines: l.bootMachines(t, 3, installRelease)}
-	n1 := w.all[0]
+	w.formCluster(installRelease, "")
+	n1 := w.nodes[0]
 	n1.MustRun(`clusteradm volume create db --size 256M --replicas 2 --timeout 5m
 clusteradm service add db --volume db --mkfs ext4 --fs /srv/db --ip 192.0.2.50/24 --mariadb --timeout 9m`)
 	n1.MustRun("clusteradm fs create shared --size 256M --mount /srv/shared --timeout 9m")
@@ -49,29 +49,30 @@ CREATE DATABASE app; CREATE TABLE app.t (n INT PRIMARY KEY)"`)
 		"db": w.other.Start(`for ((n = 1; ; n++)); do [ ! -e /lab/stop ] || break; echo "INSERT INTO t VALUES ($n); SELECT $n;"; sleep 0.5; done |
 ` + mariadb + " >>/lab/db.acked"),
 	}
-	for _, g := range w.all {
+	for _, g := range w.nodes {
 		writers[g.Name()] = g.Start(fmt.Sprintf("exec labwriter -pause 1s /srv/shared/log %s 1 >>/lab/%[1]s.acked", g.Name()))
 	}
 	passed := func(step string) {
 		t.Helper()
 		w.awaitHealth()
+		w.checkAddresses("198.51.100.") // release 0.4.0 takes the first address, and an upgrade must not change it
 		for name, writer := range writers {
 			l.awaitAcknowledgment(name, writer)
 		}
-		t.Logf("%4.0f s: %s", time.Since(begin).Seconds(), step)
+		w.step("%s", step)
 	}
 	passed("the writers run")
 
 	w.undisturbed(func() {
 		for _, install := range []string{installPackage, installRelease, installPackage} {
-			for _, g := range w.all {
+			for _, g := range w.nodes {
 				g.MustRun(install + "; [ /proc/$(systemctl show -P MainPID clusterd)/exe -ef /usr/sbin/clusterd ]")
 				passed(g.Name() + " runs " + strings.TrimSpace(g.MustRun("clusterd --version")))
 			}
 		}
-		await(w.machines, n1, "upgrade status", func(u api.Upgrade) string { return unless(u.Format.Possible == clusterformat.Newest, u) })
+		await(w.site, n1, "upgrade status", func(u api.Upgrade) string { return unless(u.Format.Possible == clusterformat.Newest, u) })
 		n1.MustRun("clusteradm upgrade run")
-		await(w.machines, n1, "upgrade status", func(u api.Upgrade) string { return unless(u.Format.InForce == clusterformat.Newest, u) })
+		await(w.site, n1, "upgrade status", func(u api.Upgrade) string { return unless(u.Format.InForce == clusterformat.Newest, u) })
 		passed(fmt.Sprintf("format %d is active", clusterformat.Newest))
 
 		// The command exits with 9, because old workers remain.
@@ -89,7 +90,7 @@ CREATE DATABASE app; CREATE TABLE app.t (n INT PRIMARY KEY)"`)
 			t.Fatalf("writer %s: %v\n%s", name, err, out)
 		}
 	}
-	for _, g := range w.all {
+	for _, g := range w.nodes {
 		writer := writers[g.Name()]
 		l.awaitAcknowledgment(g.Name(), writer)
 		if err := writer.Signal(syscall.SIGKILL); err != nil {
@@ -100,7 +101,7 @@ CREATE DATABASE app; CREATE TABLE app.t (n INT PRIMARY KEY)"`)
 
 	// The data is read on other machines or past the caches. A GFS2 writer may not have noted its last record.
 	n1.MustRun("clusteradm disk detach raw")
-	lun := w.all[1].MustRun(journal + "-check")
+	lun := w.nodes[1].MustRun(journal + "-check")
 	w.other.MustRun("clusteradm service move db " + w.other.Name() + " --timeout 9m")
 	w.other.MustRun(mariadb + " -e 'SELECT n FROM t ORDER BY n' | cmp - /lab/db.acked")
 	w.onEach(`echo 3 >/proc/sys/vm/drop_caches

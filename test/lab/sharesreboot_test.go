@@ -16,31 +16,31 @@ import (
 func TestSharesReboot(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mkfs.xfs", "rpc.nfsd", "smbd", "smbclient", "setfacl")
-	m := newMachines(t, 3)
-	n := &nasLab{t: t, l: m.lab, began: time.Now()}
+	s := newCluster(t, 3)
+	n := &nasLab{t: t, l: s.lab, began: time.Now()}
 	n.l.Build("./test/lab/cmd/labnfs")
 	client := n.l.Boot(Config{Name: "client", Modules: nasClientModules, Nice: -5, Lifetime: time.Hour,
-		Links: []Link{{m.all[0].cfg.Links[0].Bridge, "192.0.2.101/24"}}})[0]
-	t.Log(m.all[0].MustRun(`clusteradm share create office --size 512M --ip 192.0.2.60/24 --nfs 192.0.2.0/24:rw --smb
+		Links: []Link{{s.storage, "192.0.2.101/24"}}})[0]
+	t.Log(s.nodes[0].MustRun(`clusteradm share create office --size 512M --ip 192.0.2.60/24 --nfs 192.0.2.0/24:rw --smb
 echo correct-horse | clusteradm share user create alice --uid 1001`))
 	client.MustRun("mkdir -p /mnt/office; mount -t nfs 192.0.2.60:/office /mnt/office")
 	writer := n.hold(client, "/mnt/office/locked")
-	m.all[0].MustRun("clusteradm snapshot create office first")
+	s.nodes[0].MustRun("clusteradm snapshot create office first")
 	versions := 1
 	awaitShare := func(g *Guest, oldNode string) api.Share {
-		return await(m, g, "share show office", func(s api.Share) string {
-			if s.State != api.ShareOnline || s.Node == oldNode || len(s.Versions) != versions {
-				return cluster.JSON(s)
+		return await(s, g, "share show office", func(sh api.Share) string {
+			if sh.State != api.ShareOnline || sh.Node == oldNode || len(sh.Versions) != versions {
+				return cluster.JSON(sh)
 			}
 			return ""
 		})
 	}
-	server, other := m.named(awaitShare(m.all[0], "").Node)
+	server, other := s.named(awaitShare(s.nodes[0], "").Node)
 	t.Log(server.MustRun("systemctl restart clusterd; clusteradm share edit office --comment 'Büro [1]'; clusteradm share list"))
 	n.awaitLines(writer)
 
 	n.step("rebooting %s", server.Name())
-	m.reboot(server)
+	s.reboot(server)
 	awaitShare(other, server.Name())
 	n.awaitLines(writer)
 	n.step("the client still writes")
@@ -52,9 +52,9 @@ echo correct-horse | clusteradm share user create alice --uid 1001`))
 		t.Errorf("the files over SMB: %v\n%s", err, out)
 	}
 
-	m.awaitHealth()
-	volume := await(m, other, "volume show office", func(api.Volume) string { return "" })
-	server, other = m.named(volume.Primary)
+	s.awaitHealth()
+	volume := await(s, other, "volume show office", func(api.Volume) string { return "" })
+	server, other = s.named(volume.Primary)
 	other.MustRun("clusteradm service move office " + server.Name() + " --timeout 5m")
 	n.awaitLines(writer)
 	n.step("killing %s", server.Name())
@@ -64,12 +64,12 @@ echo correct-horse | clusteradm share user create alice --uid 1001`))
 	n.awaitLines(writer)
 	n.step("the client writes again")
 	lost := server
-	server, _ = m.named(awaitShare(other, lost.Name()).Node)
+	server, _ = s.named(awaitShare(other, lost.Name()).Node)
 	n.checkRecords(server, writer, "/srv/blockhouse-nas/office/shares/office/locked")
 
 	server.MustRun("clusteradm snapshot create office second --timeout 2m")
 	versions++
 	awaitShare(server, lost.Name())
-	m.powerOn(lost)
-	m.awaitHealth() // this includes the version that was created with one replica down
+	s.powerOn(lost)
+	s.awaitHealth() // this includes the version that was created with one replica down
 }
