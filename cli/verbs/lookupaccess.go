@@ -72,6 +72,11 @@ func findJoinedCluster(q query) (found, error) {
 	if err != nil || st.Health == api.HealthUninit {
 		return found{}, err
 	}
+	there := clusterAt(q, address)
+	if there != "" && st.UUID != "" && there != st.UUID { // that machine may have started over under the same name
+		return found{}, mismatch("to remove this machine from its cluster, see clusterd reset --help",
+			"this node is already a member of cluster %s, but the node at %s belongs to another cluster", st.Cluster, address)
+	}
 	if st.Stale {
 		return found{}, errStale()
 	}
@@ -81,7 +86,7 @@ func findJoinedCluster(q query) (found, error) {
 			return found{exists: true}, nil
 		}
 	}
-	if st.UUID != "" && clusterAt(q, address) == st.UUID { // a member also responds on its other networks
+	if there != "" && there == st.UUID { // a member also responds on its other networks
 		return found{exists: true}, nil
 	}
 	return found{}, mismatch("clusteradm node list -o wide",

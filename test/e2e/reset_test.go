@@ -94,6 +94,11 @@ func TestStartOver(t *testing.T) {
 
 	n2.Start()
 	n2.Init()
+	n3.Start()
+	join := "clusteradm join --if-not-exists " + n2.IP
+	if out, err := n3.Command(t.Context(), join); err == nil || !strings.Contains(out, "belongs to another cluster") {
+		t.Errorf("a join of n3, which was not reset: %v\n%s", err, out)
+	}
 	n1.Start()
 	n1.Join(n2)
 	adm(n2, "volume key import "+kept[0])
