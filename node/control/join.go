@@ -52,6 +52,9 @@ func (d *Daemon) init(ctx context.Context, _ api.Principal, q api.Init) (api.Don
 	if err != nil {
 		return api.Done{}, err
 	}
+	if err := d.refuseForeignAddress(ctx, host); err != nil {
+		return api.Done{}, err
+	}
 	if err := d.clearLeftovers(); err != nil {
 		return api.Done{}, err
 	}

@@ -13,9 +13,11 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/freebind"
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
 )
 
 // A node's address comes from its configuration, or else init, join or a restore chooses it. The identity
@@ -101,6 +103,22 @@ func (d *Daemon) selectHost(locals addrbook.Locals, cluster, wanted string) (hos
 	}
 	return "", "", api.Errorf(api.CodeUsage, again,
 		"cannot use address %s: must be one of the usable addresses of this machine, which are: %s", wanted, usable)
+}
+
+// refuseForeignAddress returns an error if the first node would advertise an address that neither belongs to the
+// machine nor leads to it through a router. Such a node would never receive a lease from itself.
+func (d *Daemon) refuseForeignAddress(ctx context.Context, host string) error {
+	raft := d.advertised(identity.Identity{Host: host}).Raft
+	if d.cfg.Listen.AdvertiseAlt != "" || !freebind.Missing(ctx, raft) {
+		return nil
+	}
+	listeners, err := d.openClusterPorts() // opening the member reports a port that is in use
+	if probeErr := join.ProbeSelf(ctx, raft, listeners); err == nil && probeErr != nil {
+		return api.Errorf(api.CodeRefused, "add the address, or correct "+d.cfgPath+" and run systemctl restart clusterd",
+			"cannot use address %s (listen.advertise): this machine does not have it, and it does not lead here: %v",
+			localnode.WithoutPort(raft), probeErr)
+	}
+	return nil
 }
 
 // parseNetwork parses a network, or an IP address as the network that contains only that address.

@@ -188,6 +188,22 @@ func TestTheOnlyVoterReportsItsMissingAddress(t *testing.T) {
 	})
 }
 
+// TestAWrongAdvertisedAddressIsReported covers a typing error in listen.advertise, before init and on a member.
+func TestAWrongAdvertisedAddressIsReported(t *testing.T) {
+	t.Parallel()
+	w := newServers(t, 1)
+	n1 := w.Nodes[0]
+	w.configure(n1, `advertise = "10.92.2.11"`)
+	w.Start()
+	if out, err := n1.Command(t.Context(), "clusteradm init one"); err == nil || !strings.Contains(out, "cannot use address 10.92.2.11") {
+		t.Fatalf("init: %v\n%s", err, out)
+	}
+	w.ip(n1, "addr add 10.92.2.11/24 dev eth2")
+	w.run(n1, "init one", "")
+	w.ip(n1, "addr del 10.92.2.11/24 dev eth2")
+	w.await(n1, "status", "(listen.advertise)")
+}
+
 // TestTheNetworkOfThePreviousRelease joins a cluster whose leader cannot test the new node's address.
 func TestTheNetworkOfThePreviousRelease(t *testing.T) {
 	t.Parallel()

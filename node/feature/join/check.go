@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -136,6 +137,13 @@ func AnswerProbes(q *Request, listeners []*net.TCPListener) (stop func()) {
 		}
 		wg.Wait()
 	}
+}
+
+// ProbeSelf returns an error unless a connection to addr arrives at one of the listeners, which it closes.
+func ProbeSelf(ctx context.Context, addr string, listeners []*net.TCPListener) error {
+	q := &Request{Request: rand.Text()}
+	defer AnswerProbes(q, listeners)()
+	return probe(ctx, ProbeAnswer(q), []string{addr})
 }
 
 // release closes ln and frees its port at once, even if a child process still has a copy of the socket

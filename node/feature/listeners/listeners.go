@@ -5,6 +5,7 @@ package listeners
 
 import (
 	"context"
+	"net"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/freebind"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
@@ -102,6 +104,9 @@ func (l *listeners) missing(ctx context.Context, own *members.Record) []listener
 	if cfg.Roles.Host {
 		all = append(all, listener{"listen.locks", cfg.LocksAddr()})
 	}
+	if _, port, _ := net.SplitHostPort(cfg.Listen.Raft); l.expectsLocally(ctx, cfg.Listen.Advertise) {
+		all = append(all, listener{"listen.advertise", net.JoinHostPort(cfg.Listen.Advertise, port)})
+	}
 	all = slices.DeleteFunc(all, func(x listener) bool {
 		host := localnode.WithoutPort(x.Address)
 		reportedAsLink := own.Addresses.Alt != "" && (host == own.Addresses.Alt || host == own.Addresses.Host(false))
@@ -111,6 +116,18 @@ func (l *listeners) missing(ctx context.Context, own *members.Record) []listener
 		return nil
 	}
 	return all
+}
+
+// expectsLocally reports whether the machine lacks the address host, although it has or had an interface in that
+// subnet. An advertised address in another subnet may belong to a router that translates it.
+func (l *listeners) expectsLocally(ctx context.Context, host string) bool {
+	ip, err := netip.ParseAddr(host)
+	if err != nil || !freebind.Missing(ctx, net.JoinHostPort(host, "0")) {
+		return false
+	}
+	former, _ := netip.ParsePrefix(l.Identity.Get().Network) // the zero value contains nothing
+	locals, _ := addrbook.ReadLocals()                       // the next check repeats the search
+	return former.Contains(ip) || slices.ContainsFunc(locals, func(x addrbook.Local) bool { return x.Prefix.Contains(ip) })
 }
 
 // dlmAddresses returns the addresses on which the kernel's lock manager listens. The kernel binds its port
