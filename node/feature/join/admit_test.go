@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -159,7 +160,7 @@ func TestCloneDoesNotConfirmAFence(t *testing.T) {
 		}
 	}
 	ask := func(boot string) error {
-		_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: boot, Format: 1})
+		_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: boot, Format: clusterformat.Oldest})
 		return err
 	}
 	pass(time.Second, true)
@@ -209,7 +210,7 @@ func TestCloneIsRememberedWhenTheMemberIsSilent(t *testing.T) {
 			t.Parallel()
 			m, clock := newJoins(t)
 			ask := func(boot string) error {
-				_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: boot, Format: 1})
+				_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: boot, Format: clusterformat.Oldest})
 				return err
 			}
 			pass := func(d time.Duration, boots ...string) {
@@ -265,7 +266,7 @@ func TestRebootIsNotAClone(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
 	ask := func() error {
-		_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: "next", Format: 1})
+		_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: "next", Format: clusterformat.Oldest})
 		return err
 	}
 	for range 20 {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -92,7 +93,7 @@ func TestStopNeedsACompleteProof(t *testing.T) {
 
 	// The node returns and is lost again. The proof for its earlier incarnation must not complete
 	// the new fence.
-	back := admission{Node: "n2", BootID: "b", Format: 1, Incarnation: 1, Proof: clean}
+	back := admission{Node: "n2", BootID: "b", Format: clusterformat.Oldest, Incarnation: 1, Proof: clean}
 	if _, err := m.admitNode(t.Context(), back); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
@@ -17,7 +18,7 @@ func TestStatusListsHeldResources(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
 	ask := func(found ...string) error {
-		_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: "b", Format: 1, Incarnation: 1,
+		_, err := m.admitNode(t.Context(), admission{Node: "n2", BootID: "b", Format: clusterformat.Oldest, Incarnation: 1,
 			Proof: kernelstate.Proof{Checked: []string{"services"}, Found: found}})
 		return err
 	}

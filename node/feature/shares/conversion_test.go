@@ -23,7 +23,7 @@ var hrShare = nasconf.Share{Name: "hr", Service: "office", NFS: []nasconf.Export
 func newMigratedCluster(t *testing.T) (*shares, *localnodetest.Host) {
 	t.Helper()
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
-	localnodetest.Populate(t, h.Raft)
+	localnodetest.PopulateIn(t, h.Raft, 1)
 	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
 	localnodetest.Must(t, h.Raft, settings.Migrate{})
 	localnodetest.Must(t, h.Raft, service.Define{Request: "office", Spec: runningOffice().Spec, Disabled: true})

@@ -25,7 +25,7 @@ func (laggingHost) CaughtUp() bool { return false }
 
 func TestSavesAndWrappingWaitForUpgradeRun(t *testing.T) {
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
-	localnodetest.Populate(t, h.Raft)
+	localnodetest.PopulateIn(t, h.Raft, 1)
 	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: machines.Format})
 	localnodetest.Must(t, h.Raft, settings.Migrate{})
 	for _, r := range []publicPart{

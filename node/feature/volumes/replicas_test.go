@@ -11,9 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
@@ -38,10 +36,6 @@ func TestReplaceAReplicaThatIsBeingReplaced(t *testing.T) {
 		clock := env.NewManual(env.Boot(time.Hour))
 		h := localnodetest.Lead(t, t.TempDir(), clock)
 		localnodetest.Populate(t, h.Raft, "n2", "n3")
-		for _, node := range []string{"n1", "n2", "n3"} {
-			localnodetest.Must(t, h.Raft, members.ReportFormat{Node: node, Format: machines.Format})
-		}
-		localnodetest.Must(t, h.Raft, settings.Activate{Format: machines.Format})
 		id := localnodetest.Volume(t, h.Raft, "n1")
 		localnodetest.Must(t, h.Raft, storage.ReplicaAdd{Request: "first", UUID: id, Node: "n2", Replaces: "n1"})
 		if c.n2IsLost {

@@ -18,10 +18,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
@@ -71,15 +73,24 @@ func Lead(t testing.TB, dir string, clock env.Clock) *Host {
 }
 
 // Populate makes n1 the first member of a cluster and adds others as members, which the test
-// simulates.
+// simulates. The cluster has the oldest format that a running cluster can have.
 func Populate(t testing.TB, r *raftlog.Node, others ...string) {
 	t.Helper()
+	PopulateIn(t, r, clusterformat.Oldest, others...)
+}
+
+// PopulateIn is like Populate for a cluster of the given format, such as one that awaits its migration.
+func PopulateIn(t testing.TB, r *raftlog.Node, format uint32, others ...string) {
+	t.Helper()
 	node := func(n string) members.NewNode {
-		return members.NewNode{Name: n, BootID: "b", Format: 1, Roles: members.Roles{Host: true, Storage: true},
-			Addresses: members.Addresses{Raft: n + ":1"}}
+		return members.NewNode{Name: n, BootID: "b", Format: format,
+			Roles: members.Roles{Host: true, Storage: true}, Addresses: members.Addresses{Raft: n + ":1"}}
 	}
 	now, sum := time.Unix(1e9, 0), strings.Repeat("ab", 32)
 	Must(t, r, members.Bootstrap{Cluster: "c", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: node("n1")})
+	if format > 1 {
+		Must(t, r, settings.Activate{Format: format})
+	}
 	Must(t, r, members.TokenCreate{Now: now, ID: "t", SHA256: sum, Expires: now.Add(time.Hour), Uses: -1,
 		Roles: members.Roles{Host: true, Storage: true}})
 	for _, n := range others {
