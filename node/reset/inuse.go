@@ -41,7 +41,7 @@ func checkUnused(ctx context.Context, cfg *config.Config) error {
 	}{
 		{func() ([]string, error) { return runningArbiter(cfg.DataDir) }, "systemctl stop clusterd"},
 		{func() ([]string, error) { return statefile.Left(cfg.RunDir, boot) }, "clusteradm service stop NAME" + rebootInstead},
-		{attachedDisks, "run these commands, and repeat the reset" + rebootInstead},
+		{func() ([]string, error) { return attachedDisks(cfg.Name) }, "run these commands, and repeat the reset" + rebootInstead},
 		{func() ([]string, error) {
 			proof, err := kernelstate.VerifyNodeClean(*cfg, boot, nil)
 			return proof.Found, err
@@ -73,7 +73,7 @@ func runningArbiter(dataDir string) ([]string, error) {
 	return nil, lock.Close()
 }
 
-func attachedDisks() (uses []string, err error) {
+func attachedDisks(node string) (uses []string, err error) {
 	var host hostdisk.Host
 	volumes, err := host.Volumes()
 	for _, volume := range volumes {
@@ -83,7 +83,7 @@ func attachedDisks() (uses []string, err error) {
 		}
 		if state.Map != "" {
 			uses = append(uses, fmt.Sprintf("disk %s is attached: run %s, or for a managed filesystem %s", volume,
-				advice.Run("disk detach %s", volume), advice.Run("fs remove %s --keep-volume", volume)))
+				advice.Run("disk detach %s", volume), advice.Run("fs host remove %s %s", volume, node)))
 		}
 	}
 	return uses, err
