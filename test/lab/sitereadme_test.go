@@ -267,8 +267,8 @@ func (r *reader) verify() {
 	}
 	r.verifyManagementTraffic()
 	if !r.t.Failed() {
-		r.step("PROOF the power losses of %v cost no write; LUN: %s; GFS2: %s records; MariaDB: %d rows; other array: %s",
-			r.lost, lun, records, inserted, array)
+		r.step("PROOF no write was lost (power losses: %d); LUN: %s; GFS2: %s records; MariaDB: %d rows; other array: %s",
+			len(r.lost), lun, records, inserted, array)
 	}
 }
 
