@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
-	"slices"
-	"strings"
+	"runtime/debug"
 
 	"go.uber.org/zap"
 
@@ -15,11 +13,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
 )
 
-// recordedReplicas returns the names of the volumes, by UUID, of which the stopped node's Raft log gives the
-// node a replica. That includes the volumes that can be undeleted.
-func recordedReplicas(dataDir, node string) (map[string]string, error) {
+// recordedReplicas returns the names of the volumes, by UUID, that have a replica on the stopped node according to its
+// Raft log. That includes the volumes that can be undeleted.
+func recordedReplicas(dataDir, node string) (_ map[string]string, err error) {
+	// The log's database panics on a damaged page, and faults beyond the end of a truncated file.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("the Raft log is damaged: %v", cause)
+		}
+	}()
 	state, end, err := raftlog.PreviewOf(raftlog.Config{Dir: filepath.Join(dataDir, "raft"), Name: node, Log: zap.NewNop()})
 	if err == nil {
 		err = state.Err()
@@ -28,7 +34,7 @@ func recordedReplicas(dataDir, node string) (map[string]string, error) {
 		return nil, err
 	}
 	if end.Index == 0 {
-		return nil, errors.New("it is empty")
+		return nil, errors.New("the Raft log is missing or empty")
 	}
 	names := map[string]string{}
 	state.Read(func(v machines.View) {
@@ -44,23 +50,19 @@ func recordedReplicas(dataDir, node string) (map[string]string, error) {
 	return names, nil
 }
 
-// unseenReplicas returns the reason why a stopped member may have replicas outside its volume directory, or "".
-// An empty directory proves nothing, because storage.dir may have been changed, for example by a purge of the package.
-func unseenReplicas(cfg *config.Config, node string) string {
-	recorded, err := recordedReplicas(cfg.DataDir, node)
-	if err != nil {
-		return fmt.Sprintf("the Raft log does not show which replicas this node had: %v", err)
+// possibleReplicas describes, by ID, the replicas that may need the state of a stopped node. The volume directory alone
+// proves nothing, because storage.dir may have been changed, for example by a purge of the package.
+func possibleReplicas(cfg *config.Config, found replicaList) map[string]string {
+	all := map[string]string{}
+	id, member, err := identity.Load(cfg.DataDir)
+	if member {
+		all, err = recordedReplicas(cfg.DataDir, id.Node)
 	}
-	found, _, err := replicasIn(cfg.VolumeDir())
 	if err != nil {
-		return err.Error()
+		all = map[string]string{"unknown": fmt.Sprintf("unknown volumes (%v)", err)}
 	}
 	for _, r := range found {
-		delete(recorded, r.id)
+		all[r.id] = r.String()
 	}
-	if len(recorded) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("this node had replicas of %s, which were not in %s",
-		strings.Join(slices.Sorted(maps.Values(recorded)), ", "), cfg.VolumeDir())
+	return all
 }

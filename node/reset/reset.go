@@ -13,13 +13,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
-	"github.com/blockhouse-san/blockhouse/internal/advice"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 )
@@ -45,9 +42,8 @@ const hostTokenFile = "/etc/blockhouse/host.json"
 
 // Run resets the machine, and reports to out what it has removed and kept. A refusal changes
 // nothing. After an interruption, a repeated call completes the reset.
-func Run(ctx context.Context, q Request, out io.Writer) (err error) {
-	dir := volumeDirOf(&q.Config)
-	found, err := dir.list()
+func Run(ctx context.Context, q Request, out io.Writer) error {
+	found, err := volumeDirOf(&q.Config).list()
 	if err != nil {
 		return err
 	}
@@ -55,6 +51,9 @@ func Run(ctx context.Context, q Request, out io.Writer) (err error) {
 	id, member, damaged := identity.Load(q.Config.DataDir)
 	if _, isIO := errors.AsType[*fs.PathError](damaged); isIO {
 		return damaged
+	}
+	if damaged != nil && !q.Yes {
+		return refusal("clusterd reset --yes", "reset: the name of this node's cluster cannot be checked: %v", damaged)
 	}
 	if err := confirm(&q, id, member, found); err != nil {
 		return err
@@ -74,28 +73,32 @@ func Run(ctx context.Context, q Request, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		started, startErr := resume()
-		if err = errors.Join(err, startErr); err == nil {
-			printNextSteps(out, id, started, len(doomed) == 0 && len(asideDirs(q.Config.DataDir)) > 0)
-		}
-	}()
+	aside, err := resetStopped(ctx, &q, doomed, out)
+	started, startErr := resume()
+	if err := errors.Join(err, startErr); err != nil {
+		return err
+	}
+	printNextSteps(out, id, started)
+	if _, err := os.Stat(aside); err == nil && member && len(doomed) == 0 {
+		fmt.Fprintf(out, "to undo the reset instead, stop clusterd, run the following command, and start clusterd:\n  %s\n",
+			undoCommand(aside))
+	}
+	return nil
+}
+
+// resetStopped resets a node whose processes are stopped. It returns the directory to which it has moved the state,
+// which may no longer exist.
+func resetStopped(ctx context.Context, q *Request, doomed replicaList, out io.Writer) (aside string, err error) {
 	// A service or a filesystem may have arrived between the first check and the stop.
 	if err := checkUnused(ctx, &q.Config); err != nil {
-		return err
+		return "", err
 	}
 	if q.OwnsHost {
 		if err := resetHost(ctx, out); err != nil {
-			return err
+			return "", err
 		}
 	}
-	keep := ""
-	if damaged != nil {
-		keep = "the node's identity file was damaged"
-	} else if member {
-		keep = unseenReplicas(&q.Config, id.Node)
-	}
-	return resetFiles(&q.Config, doomed, keep, out)
+	return resetFiles(&q.Config, doomed, out)
 }
 
 // refusal returns an error with the next step on a line of its own.
@@ -149,17 +152,24 @@ func resetHost(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// resetFiles moves the state aside, erases the doomed replicas, and deletes all state unless a replica
-// stays or keep gives a reason. The state goes first, so that an interrupted reset never leaves a member
-// without its replicas.
-func resetFiles(cfg *config.Config, doomed replicaList, keep string, out io.Writer) error {
-	if err := errors.Join(moveStateAside(cfg.DataDir, keep), clearRunDir(cfg.RunDir)); err != nil {
-		return fmt.Errorf("reset: %w", err)
-	}
+// resetFiles moves the state aside, erases the doomed replicas, and deletes the state that no replica may need.
+// The state goes first, so that an interrupted reset never leaves a member without its replicas.
+func resetFiles(cfg *config.Config, doomed replicaList, out io.Writer) (aside string, err error) {
 	dir := volumeDirOf(cfg)
+	found, err := dir.list()
+	if err != nil {
+		return "", err
+	}
+	aside, err = moveStateAside(cfg.DataDir, possibleReplicas(cfg, found.replicas))
+	if err = errors.Join(err, clearRunDir(cfg.RunDir)); err != nil {
+		return "", fmt.Errorf("reset: %w", err)
+	}
 	for _, r := range doomed {
-		if err := r.erase(); err != nil {
-			return fmt.Errorf("reset: erase the replica of %s: %w", r, err)
+		if err = r.erase(); err == nil {
+			err = releaseState(cfg.DataDir, r.id)
+		}
+		if err != nil {
+			return "", fmt.Errorf("reset: erase the replica of %s: %w", r, err)
 		}
 		if r.label.Store != "" {
 			fmt.Fprintf(out, "kept the backing store %s, because Blockhouse did not create it\n", printable.Text(r.label.Store))
@@ -169,55 +179,16 @@ func resetFiles(cfg *config.Config, doomed replicaList, keep string, out io.Writ
 		fmt.Fprintf(out, "erased the replicas of %s\n", doomed)
 	}
 
-	left, err := dir.list()
+	if found, err = dir.list(); err != nil {
+		return "", err
+	}
+	reason := found.whyStateStays()
+	if err = deleteAside(cfg.DataDir, reason == ""); err == nil && reason == "" {
+		err = dir.Forget()
+	}
 	if err != nil {
-		return err
+		return "", fmt.Errorf("reset: %w", err)
 	}
-	if reason := left.whyStateStays(); reason != "" {
-		fmt.Fprintln(out, reason)
-	} else if err := errors.Join(deleteAside(cfg.DataDir), dir.Forget()); err != nil {
-		return fmt.Errorf("reset: %w", err)
-	}
-	printKeptState(out, cfg.DataDir, left.replicas)
-	if others := foreignFiles(cfg); len(others) > 0 {
-		fmt.Fprintf(out, "kept these files in %s, which are not Blockhouse's: %s\n", cfg.DataDir,
-			printable.Text(strings.Join(others, ", ")))
-	}
-	return nil
-}
-
-// printKeptState reports the state that was moved aside, and how a new cluster imports the replicas that are left.
-func printKeptState(out io.Writer, dataDir string, left replicaList) {
-	encrypted := slices.ContainsFunc(left, func(r *replica) bool { return r.label.Encrypted })
-	for _, dir := range asideDirs(dataDir) {
-		if reason := whyKept(dir); reason != "" {
-			fmt.Fprintf(out, "kept the cluster state and the keys in %s until you delete that directory, because %s\n", dir,
-				printable.Text(reason))
-		} else {
-			fmt.Fprintf(out, "kept the cluster state and the keys in %s\n", dir)
-		}
-		if id, _, _ := identity.Load(dir); encrypted && len(id.ClusterKey) > 0 { // a damaged file has no key
-			fmt.Fprintf(out, "a new cluster gets the key of the encrypted replicas with: %s\n",
-				advice.Run("volume key import %s", filepath.Join(dir, identity.File)))
-		}
-	}
-	if len(left) > 0 {
-		fmt.Fprintln(out, "a new cluster imports the replicas with: clusteradm volume adopt")
-	}
-}
-
-// printNextSteps ends the report. id is the identity that the node had, if it had one.
-func printNextSteps(out io.Writer, id identity.Identity, started, reversible bool) {
-	start := ""
-	if !started {
-		start = "start clusterd, and "
-	}
-	fmt.Fprintf(out, "this machine is reset; to use it again, %srun: clusteradm init NAME, or clusteradm join HOST\n", start)
-	if len(id.Peers) > 0 {
-		fmt.Fprintf(out, "if cluster %s continues on its other nodes, run on one of them: %s\n", id.Cluster,
-			advice.Run("node replace %s", id.Node))
-	}
-	if id.Node != "" && reversible {
-		fmt.Fprintln(out, "to undo the reset instead, stop clusterd, move the kept state back into data_dir, and start clusterd")
-	}
+	printKept(out, cfg, &found)
+	return aside, nil
 }

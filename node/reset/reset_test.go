@@ -120,7 +120,8 @@ func TestRefusalsChangeNothing(t *testing.T) {
 	}{
 		"no name":       {nil, Request{Yes: true, Erase: []string{"db"}}, "member of cluster demo, so you must type that name"},
 		"a wrong name":  {nil, Request{Cluster: "Demo", Yes: true}, `not of "Demo"`},
-		"not confirmed": {func(m *machine) { m.write("node.json", "{") }, Request{Cluster: "demo"}, "requires --yes"},
+		"not confirmed": {func(m *machine) { m.write("node.json", "{") }, Request{Cluster: "demo"}, "cannot be checked"},
+		"not a member":  {func(m *machine) { m.mustRun(Request{Cluster: "demo"}) }, Request{Erase: []string{"db"}}, "requires --yes"},
 		"two replicas of one name": {func(m *machine) { m.replica("volumes/set-aside/"+third+"/"+first, storage.Label{Name: "db"}) },
 			Request{Cluster: "demo", Erase: []string{"web", "db"}}, "db (" + first + "), db (" + third + ")"},
 		"the source of a clone": {func(m *machine) {
@@ -154,7 +155,7 @@ func TestStateStaysUntilTheLastReplicaIsErased(t *testing.T) {
 	m := newMachine(t)
 	m.replica("volumes/set-aside/"+third+"/"+second, storage.Label{Name: "web"})
 	m.write("notes.txt", "mine")
-	want := map[string]string{}
+	want := map[string]string{"ASIDE/.needed-by/" + second: "web\n", "ASIDE/.needed-by/" + third: "web\n"}
 	for name, content := range m.files() {
 		switch {
 		case strings.HasPrefix(name, "volumes/"+first):
@@ -196,6 +197,15 @@ func TestStateStaysIfAReplicaMayExist(t *testing.T) {
 		"a replica without label": func(m *machine) { m.write("volumes/"+third+".img", "data") },
 		"a damaged identity":      func(m *machine) { m.write("node.json", "{") },
 		"a damaged Raft log":      func(m *machine) { m.write("raft/raft.db", "damage") },
+		"damaged pages in the Raft log": func(m *machine) {
+			log, kept := m.files()["raft/raft.db"], 2*os.Getpagesize()
+			m.write("raft/raft.db", log[:kept]+strings.Repeat("\xff", len(log)-kept))
+		},
+		"a truncated Raft log": func(m *machine) { m.write("raft/raft.db", m.files()["raft/raft.db"][:2*os.Getpagesize()]) },
+		"storage.dir has changed after a reset": func(m *machine) {
+			m.mustRun(Request{Cluster: "demo"})
+			m.cfg.Storage.Dir = t.TempDir()
+		},
 		"a recorded replica is in another directory": func(m *machine) {
 			m.changeLog(func(log *raftlog.Node) { localnodetest.Volume(t, log, "n1") })
 		},

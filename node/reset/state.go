@@ -1,8 +1,8 @@
 package reset
 
 import (
+	"cmp"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -38,8 +38,10 @@ const (
 	leftPrefix  = "left-"
 )
 
-// keepFile marks a directory of state that no reset deletes. It contains the reason.
-const keepFile = "keep"
+// neededBy is a subdirectory of the state that was moved aside. It has a file for each replica that may need the
+// keys, named after the replica's ID and with a description. Only the erasure of that replica removes the file, because
+// a replica that is not in the volume directory may be elsewhere. The shell's * omits the name when a user moves the state back.
+const neededBy = ".needed-by"
 
 // isState reports whether a name in data_dir belongs to the state, perhaps as a temporary file.
 func isState(name string) bool {
@@ -54,7 +56,7 @@ func isAside(dataDir, name string) bool {
 	}
 	entries, err := os.ReadDir(filepath.Join(dataDir, name))
 	return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
-		return !isState(e.Name()) && e.Name() != keepFile
+		return !isState(e.Name()) && e.Name() != neededBy
 	})
 }
 
@@ -108,54 +110,76 @@ func checkMovable(dataDir string) error {
 	return nil
 }
 
-// moveStateAside moves the state into a new directory in dataDir. A machine that has never been a member
-// has only files that the daemon recreates, and gets no directory. If keep is not empty, it is the
-// reason why no later reset may delete the directory.
-func moveStateAside(dataDir, keep string) error {
+// moveStateAside moves the state into a new directory in dataDir, and returns its path. needs has the content of
+// neededBy. A machine that has never been a member has only files that the daemon recreates, and gets no directory.
+func moveStateAside(dataDir string, needs map[string]string) (string, error) {
 	names := entriesOf(dataDir, isState)
 	if !slices.ContainsFunc(names, func(name string) bool { return name != "reserve" && name != "control.incarnation" }) {
-		return removeAll(dataDir, names)
+		return "", removeAll(dataDir, names)
 	}
 	slices.SortStableFunc(names, func(a, b string) int { return slices.Index(stateFiles, a) - slices.Index(stateFiles, b) })
 	aside, err := os.MkdirTemp(dataDir, resetPrefix+time.Now().UTC().Format("20060102-150405-"))
-	if err == nil && keep != "" {
-		err = durable.WriteFile(filepath.Join(aside, keepFile), []byte(keep+"\n"), 0o600)
+	if err == nil {
+		err = os.Mkdir(filepath.Join(aside, neededBy), 0o700)
 	}
 	if err != nil {
-		return err
+		return "", err
+	}
+	for id, description := range needs {
+		if err := durable.WriteFile(filepath.Join(aside, neededBy, id), []byte(description+"\n"), 0o600); err != nil {
+			return "", err
+		}
 	}
 	for _, name := range names {
 		if err := durable.Move(filepath.Join(dataDir, name), filepath.Join(aside, name)); err != nil {
-			return err
+			return "", err
 		}
 	}
-	return removeAll(aside, []string{"reserve"})
+	return aside, removeAll(aside, []string{"reserve"})
 }
 
-// whyKept returns the content of the keepFile in dir, or "" if there is none.
-func whyKept(dir string) string {
-	b, err := os.ReadFile(filepath.Join(dir, keepFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err.Error()
+// releaseState records in all state that was moved aside that the replica id has been erased.
+func releaseState(dataDir, id string) (err error) {
+	for _, dir := range asideDirs(dataDir) {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, neededBy, id)))
 	}
-	return strings.TrimSpace(string(b))
+	return err
 }
 
-// deleteAside overwrites the keys in the state that was moved aside without a keepFile, and deletes that state.
-func deleteAside(dataDir string) error {
-	dirs := slices.DeleteFunc(asideDirs(dataDir), func(dir string) bool { return whyKept(dir) != "" })
-	for _, dir := range dirs {
+// needsOf returns the sorted descriptions of the replicas that may need the state in dir.
+func needsOf(dir string) (all []string) {
+	entries, err := readDir(filepath.Join(dir, neededBy))
+	if err != nil {
+		return []string{err.Error()}
+	}
+	for _, e := range entries {
+		b, _ := os.ReadFile(filepath.Join(dir, neededBy, e.Name())) // the name alone keeps the state
+		all = append(all, cmp.Or(strings.TrimSpace(string(b)), e.Name()))
+	}
+	slices.Sort(all)
+	return all
+}
+
+// deleteAside deletes the directories whose state was moved back. If unneeded is set, it also overwrites the keys
+// in the directories that no replica needs, and deletes them.
+func deleteAside(dataDir string, unneeded bool) error {
+	for _, dir := range asideDirs(dataDir) {
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			return err
+		}
+		hasState := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() != neededBy })
+		if hasState && (!unneeded || len(needsOf(dir)) > 0) {
+			continue
+		}
 		if err := identity.Destroy(dir); err != nil {
 			return err
 		}
-		if err := os.RemoveAll(dir); err != nil {
+		if err := errors.Join(os.RemoveAll(dir), durable.SyncDir(dataDir)); err != nil {
 			return err
 		}
 	}
-	if len(dirs) == 0 {
-		return nil
-	}
-	return durable.SyncDir(dataDir)
+	return nil
 }
 
 func clearRunDir(runDir string) error { return removeAll(runDir, runtimeFiles) }

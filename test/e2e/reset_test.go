@@ -54,20 +54,20 @@ func TestStartOver(t *testing.T) {
 	adm(n1, "volume show secret")
 
 	t.Log("a reset that has erased nothing can be undone")
-	if out, err := reset(n1, c.Name); err != nil || !strings.Contains(out, "volume key import") {
+	out, err := reset(n1, c.Name)
+	if err != nil || !strings.Contains(out, "volume key import") {
 		t.Fatalf("reset of n1: %v\n%s", err, out)
 	}
 	n1.Gone()
-	undo := exec.CommandContext(t.Context(), "sh", "-ec", "mv -f reset-*/* .")
-	undo.Dir = filepath.Join(n1.Dir, "data")
-	if out, err := undo.CombinedOutput(); err != nil {
+	_, undo, _ := strings.Cut(out, "and start clusterd:\n")
+	if out, err := exec.CommandContext(t.Context(), "sh", "-c", undo).CombinedOutput(); err != nil || undo == "" {
 		t.Fatalf("move the state back: %v\n%s", err, out)
 	}
 	n1.Start()
 	c.WaitForVoters()
 	n1.WaitInSync("secret", 3)
 
-	out, err := reset(n1, c.Name, "--erase", "secret")
+	out, err = reset(n1, c.Name, "--erase", "secret")
 	if err != nil {
 		t.Fatalf("reset of n1: %v\n%s", err, out)
 	}
