@@ -423,9 +423,17 @@ func TestConnectionsToAFormerAddressAreClosed(t *testing.T) {
 		t.Fatal("a connection was closed although no address has changed")
 	}
 	moved.Store(true)
+	if twoRefreshes(); !works(before) {
+		t.Fatal("a connection was closed although the new address does not work")
+	}
+	ln, err := net.Listen("tcp", OnHosts(p.addr, p.hosts)[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
 	p.wait("the connection is closed", func() bool { return !works(before) })
 
-	after := p.dial() // a worker may still listen only on the former address
+	after := p.dial() // the caller may have a reason to use the former address
 	if twoRefreshes(); !works(after) {
 		t.Error("a connection that was dialed after the change was closed")
 	}

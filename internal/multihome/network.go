@@ -16,12 +16,12 @@
 //	probe.go     full-size probes
 //	conn.go      a connection whose socket can be replaced
 //	move.go      replacing the socket
+//	follow.go    leaving the former address of a node
 //	listener.go  the listener
 package multihome
 
 import (
 	"context"
-	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -83,7 +83,7 @@ type Config struct {
 	// Hosts returns the current addresses. It is called for each Dial and Listen, and once a second.
 	Hosts func() Hosts
 	// First, if it is set, returns the first cluster address of each node, with a port. It is called once a second.
-	// When that address changes, the connections to the previous one are closed, so that callers dial the new one.
+	// When a changed address accepts connections, those to the previous one are closed, so that callers dial again.
 	First func() map[string]string
 	// MayDial, if it is set, is called for each Dial, which fails with its error.
 	MayDial func() error
@@ -170,7 +170,7 @@ func (n *Network) run() {
 			if n.cfg.First != nil {
 				was := first
 				first = n.cfg.First()
-				n.closeMoved(was, first)
+				n.followPeers(was, first)
 			}
 		}
 		if !n.redundant.Load() {
@@ -204,29 +204,6 @@ func (n *Network) refresh(now time.Time) {
 	}
 	for l := range n.listeners {
 		l.setHosts(h.Own)
-	}
-}
-
-// closeMoved closes the dialed connections to an address that their node no longer has. The address may still
-// work, and would then keep the traffic on the network that the node has left. was and now are results of
-// Config.First.
-func (n *Network) closeMoved(was, now map[string]string) {
-	host := func(addr string) string {
-		h, _, _ := net.SplitHostPort(addr) // "" for an unknown node
-		return h
-	}
-	peers := n.known.Load().Peers
-	var outdated []*Conn
-	n.mu.Lock()
-	for key, r := range n.routes {
-		old, next := host(was[key.node]), host(now[key.node])
-		if next != "" && next != old && host(key.addr) == old && !slices.Contains(peers[key.node], old) {
-			outdated = slices.AppendSeq(outdated, maps.Keys(r.conns))
-		}
-	}
-	n.mu.Unlock()
-	for _, c := range outdated {
-		_ = c.Close() // its user receives an error
 	}
 }
 

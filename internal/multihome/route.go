@@ -41,6 +41,9 @@ type route struct {
 	used    time.Time
 	probed  time.Time // start of the last round of probes
 	current *link     // the link that was last logged as the best
+
+	successor string // the address to which the port has moved, or ""
+	testing   bool   // a connection to successor is being tried
 }
 
 // link is the path to one address of a route.

@@ -78,7 +78,7 @@ func (m *member) hosts() (h multihome.Hosts) {
 	return h
 }
 
-// firstAddresses returns the Raft addresses of the other nodes, by name.
+// firstAddresses returns the first cluster address of each other node, with its Raft port.
 func (m *member) firstAddresses() map[string]string {
 	all := map[string]string{}
 	for _, p := range m.identity().Peers {
