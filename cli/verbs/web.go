@@ -89,8 +89,8 @@ func (a *app) createWebLink(ctx context.Context, q api.WebLinkCreate) error {
 	}
 	fmt.Fprintln(a.Out, clean(link.URL))
 	fmt.Fprintf(a.Err, "This link %s. It works once, until %s.\n", clean(what), when(link.Expires))
-	if other := a.linkForManagement(ctx, link.URL); other != "" && isLocal {
-		fmt.Fprintf(a.Err, "If your browser does not reach that address, open %s\n", clean(other))
+	if other := a.managementOrigin(ctx, console.URL); other != "" && isLocal {
+		fmt.Fprintf(a.Err, "If your browser does not reach %s, replace that with %s in the link.\n", clean(console.URL), other)
 	}
 	if console.Certificate.File == "" {
 		fmt.Fprintf(a.Err, "The browser will warn about the self-signed certificate of %s. Its SHA-256 fingerprint is\n%s\n",

@@ -11,11 +11,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// linkForManagement returns link with this machine's management address, or "" if that makes no difference or
-// the console does not listen there. A link has the node's cluster address, which is often on a storage
+// managementOrigin returns the URL of a console with this machine's management address, or "" if that makes no
+// difference or the console does not listen there. origin has the node's cluster address, which is often on a storage
 // network that no browser reaches.
-func (a *app) linkForManagement(ctx context.Context, link string) string {
-	u, err := url.Parse(link)
+func (a *app) managementOrigin(ctx context.Context, origin string) string {
+	u, err := url.Parse(origin)
 	if err != nil || a.addr != "" {
 		return ""
 	}
@@ -40,7 +40,7 @@ func managementAddress(sshConnection string) netip.Addr {
 		ip, _ := netip.ParseAddr(fields[2])
 		return ip.Unmap()
 	}
-	routes, _ := netlink.RouteList(nil, netlink.FAMILY_V4) // the second link is only a convenience
+	routes, _ := netlink.RouteList(nil, netlink.FAMILY_V4) // the second address is only a convenience
 	for _, r := range routes {
 		if r.Dst != nil && !r.Dst.IP.IsUnspecified() {
 			continue
