@@ -114,11 +114,11 @@ func (m *Admin) volumeOfRequest(request string) (id string) {
 }
 
 // awaitServed waits until the primary serves a volume, but at most for four lease periods. It leaves the
-// caller half of the remaining time of ctx, because a view that is read after the deadline counts as stale.
+// caller the last two seconds of ctx, because a view that is read after the deadline counts as stale.
 func (m *Admin) awaitServed(ctx context.Context, id string) {
 	if deadline, limited := ctx.Deadline(); limited {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-2*time.Second))
 		defer cancel()
 	}
 	for end := m.Clock.Now().Add(4 * m.Config.Times().TTL); m.Clock.Now() < end; {
