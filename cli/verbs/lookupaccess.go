@@ -74,7 +74,7 @@ func findJoinedCluster(q query) (found, error) {
 	}
 	there := clusterAt(q, address)
 	if there != "" && st.UUID != "" && there != st.UUID { // that machine may have started over under the same name
-		return found{}, mismatch("to remove this machine from its cluster, see clusterd reset --help",
+		return found{}, mismatch("to start over on this machine, see clusterd reset --help",
 			"this node is already a member of cluster %s, but the node at %s belongs to another cluster", st.Cluster, address)
 	}
 	if st.Stale {

@@ -74,5 +74,5 @@ func notFoundIn(p status.View, err error) error {
 
 func (m *member) alreadyMember() (api.Done, error) {
 	return api.Done{}, api.Errorf(api.CodeExists, "clusteradm status",
-		"this node is already a member of cluster %s; clusterd reset removes it from that cluster", m.identity().Cluster)
+		"this node is already a member of cluster %s; to start over, see clusterd reset --help", m.identity().Cluster)
 }

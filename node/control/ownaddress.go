@@ -115,7 +115,7 @@ func (d *Daemon) refuseForeignAddress(ctx context.Context, host string) error {
 	listeners, err := d.openClusterPorts() // opening the member reports a port that is in use
 	if probeErr := join.ProbeSelf(ctx, raft, listeners); err == nil && probeErr != nil {
 		return api.Errorf(api.CodeRefused, "add the address, or correct "+d.cfgPath+" and run systemctl restart clusterd",
-			"cannot use address %s (listen.advertise): this machine does not have it, and it does not lead here: %v",
+			"cannot use address %s (listen.advertise): this machine does not have it, and connections to it do not reach this machine: %v",
 			localnode.WithoutPort(raft), probeErr)
 	}
 	return nil
@@ -140,9 +140,11 @@ func (d *Daemon) nearHost(locals addrbook.Locals, hosts []string) (host, warning
 	if host = locals.Toward(hosts, alt); host == "" {
 		host, _ = locals.Own(&identity.Identity{}, alt)
 	}
-	if usable := locals.Usable(alt); len(usable) > 0 && d.configuredRaftHost() == "" {
+	usable := locals.Usable(alt)
+	alwaysRouted := len(usable) == 1 && usable[0].Prefix.IsSingleIP() // as in some clouds
+	if len(usable) > 0 && !alwaysRouted && d.configuredRaftHost() == "" {
 		warning = fmt.Sprintf("none of this machine's addresses (%s) is known to be on the cluster's network, so the node "+
-			"uses %s and replicates through a router; to choose another address, %s", usable, host, d.changeAddressHint())
+			"uses %s and reaches the cluster through a router; to choose another address, %s", usable, host, d.changeAddressHint())
 	}
 	return host, warning
 }

@@ -161,7 +161,7 @@ func (f *File) SetLater(n *LaterIncarnation) {
 	f.later = n
 }
 
-// Later returns the report that Hear recorded last, or nil.
+// Later returns the report that SetLater recorded last, or nil.
 func (f *File) Later() *LaterIncarnation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
