@@ -40,7 +40,7 @@ func checkUnused(ctx context.Context, cfg *config.Config) error {
 		next string
 	}{
 		{func() ([]string, error) { return runningArbiter(cfg.DataDir) }, "systemctl stop clusterd"},
-		{func() ([]string, error) { return statefile.Left(cfg.RunDir, boot) }, "clusteradm service stop NAME" + rebootInstead},
+		{func() ([]string, error) { return statefile.Left(cfg.RunDir, boot) }, advice.Run("service stop NAME") + rebootInstead},
 		{func() ([]string, error) { return attachedDisks(cfg.Name) }, "run these commands, and repeat the reset" + rebootInstead},
 		{func() ([]string, error) {
 			proof, err := kernelstate.VerifyNodeClean(*cfg, boot, nil)

@@ -34,16 +34,17 @@ import (
 
 // Cluster is a set of nodes that can form a cluster.
 type Cluster struct {
-	t       testing.TB // receives failures; For replaces it
-	owner   testing.TB // its cleanup kills the processes
-	Name    string
-	Dir     string
-	ips     []string // node addresses; in 127.a.b.0/24 unless an option sets them
-	Profile string   // profile of every node
-	Extra   string   // extra lines for every node's configuration file
-	start   func(n *Node, s testproc.Spec) Process
-	Nodes   []*Node
-	spares  int // number of addresses that Spare has returned
+	t          testing.TB // receives failures; For replaces it
+	owner      testing.TB // its cleanup kills the processes
+	Name       string
+	Dir        string
+	ips        []string // node addresses; in 127.a.b.0/24 unless an option sets them
+	Profile    string   // profile of every node
+	Extra      string   // extra lines for every node's configuration file
+	start      func(n *Node, s testproc.Spec) Process
+	namespaces []*testnet.Node // the network namespace of each node, with Apart
+	Nodes      []*Node
+	spares     int // number of addresses that Spare has returned
 }
 
 // Option configures a Cluster in New.
@@ -70,7 +71,7 @@ func Apart(ports ...*testnet.Port) Option {
 	return func(c *Cluster) {
 		c.start = func(n *Node, s testproc.Spec) Process { return ports[n.Index-1].Node().Start(s) }
 		for _, p := range ports {
-			c.ips = append(c.ips, p.IP())
+			c.ips, c.namespaces = append(c.ips, p.IP()), append(c.namespaces, p.Node())
 		}
 	}
 }

@@ -50,7 +50,11 @@ func (n *Node) Type(ctx context.Context, command string) (string, error) {
 func (n *Node) Command(ctx context.Context, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(Bin(n.c.t), "clusteradm"), strings.Fields(command)[1:]...)
+	argv := append([]string{filepath.Join(Bin(n.c.t), "clusteradm")}, strings.Fields(command)[1:]...)
+	if n.Index <= len(n.c.namespaces) { // some commands connect to other machines themselves
+		argv = n.c.namespaces[n.Index-1].Command(argv...)
+	}
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Env = append(os.Environ(), "BLOCKHOUSE_SOCKET="+filepath.Join(n.Run, "clusterd.sock"), "NO_COLOR=1")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
