@@ -164,12 +164,14 @@ func TestTheChosenNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.await(n1, "cluster save "+saved+" --passphrase-file "+passphrase, "")
-	n2.Shutdown()
+	for _, n := range w.Nodes {
+		n.Shutdown()
+	}
 	if err := os.Remove(filepath.Join(n2.Dir, "data", "node.json")); err != nil {
 		t.Fatal(err)
 	}
 	n2.Start()
-	w.await(n2, "init --restore "+saved+" --passphrase-file "+passphrase, "")
+	w.await(n2, "init --restore "+saved+" --passphrase-file "+passphrase+" --yes-i-reset-them n1,n3", "")
 	w.awaitAddress(n2, n2.IP)
 }
 
