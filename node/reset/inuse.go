@@ -161,6 +161,7 @@ func socketsOf(pid int) (own procfs.NetTCP, err error) {
 	if err != nil {
 		return nil, err
 	}
+	//nolint:staticcheck // the advised netlink query sees only the caller's network namespace
 	for _, read := range []func() (procfs.NetTCP, error){namespace.NetTCP, namespace.NetTCP6} {
 		all, err := read()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // IPv6 may be disabled

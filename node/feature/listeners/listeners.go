@@ -141,8 +141,8 @@ func dlmAddresses() (out []netip.Addr) {
 	if err != nil {
 		return nil
 	}
-	v4, _ := proc.NetTCP()
-	v6, _ := proc.NetTCP6() // missing if IPv6 is disabled
+	v4, _ := proc.NetTCP()  //nolint:staticcheck // the advised netlink query needs the optional module tcp_diag
+	v6, _ := proc.NetTCP6() //nolint:staticcheck // as above; the file is missing if IPv6 is disabled
 	for _, s := range slices.Concat(v4, v6) {
 		if a, ok := netip.AddrFromSlice(s.LocalAddr); ok && s.LocalPort == dlmPort && s.St == listening {
 			out = append(out, a.Unmap())
