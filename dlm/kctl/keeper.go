@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/plockrelay"
 	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
@@ -29,8 +30,9 @@ type Owner struct {
 // Keep runs the keeper. The keeper holds /dev/dlm-monitor open, because the kernel permanently
 // stops every lockspace when that device is closed (fs/dlm/user.c). It also holds the uevent socket
 // on which the kernel reports requests to open and close lockspaces, so that no request is lost
-// while a worker is replaced. The keeper does nothing else, so it never needs an upgrade. Keep
-// returns when ctx is done, or when its owner calls Release.
+// while a worker is replaced, and it relays POSIX lock requests for the same reason. The keeper does
+// nothing else, so it never needs an upgrade. Keep returns when ctx is done, or when its owner calls
+// Release.
 func Keep(ctx context.Context, runDir string) error {
 	sockets, err := listenAsKeeper(keeperName)
 	if err != nil {
@@ -47,6 +49,15 @@ func Keep(ctx context.Context, runDir string) error {
 		return err
 	}
 	defer monitor.Close()
+	plocks, err := Device("dlm_plock")
+	if err != nil {
+		return err
+	}
+	defer plocks.Close()
+	if ln, err := sockname.Replace(plockrelay.SocketPath()); err == nil { // a worker reports a missing relay
+		defer ln.Close()
+		go plockrelay.New(plocks).Serve(ln)
+	}
 	hello, err := json.Marshal(Owner{os.Getpid(), runDir})
 	if err != nil {
 		return err

@@ -8,23 +8,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
-	"os"
-	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/multihome"
+	"github.com/blockhouse-san/blockhouse/internal/plockrelay"
 )
 
 // Options configures NewService.
 type Options struct {
-	Me     int32              // DLM nodeid
-	Device io.ReadWriteCloser // /dev/misc/dlm_plock; InfoLen bytes per call; Close interrupts Read
+	Me int32 // DLM nodeid
+	// Device is a connection to the DLM keeper's relay, or /dev/misc/dlm_plock itself. Each call transfers InfoLen
+	// bytes, and Close interrupts Read. Without the relay, a killed process can lose a request or an answer.
+	Device io.ReadWriteCloser
 	// Journal is the file from which a later process restores the locks. Neither the file nor the
 	// locks survive a reboot, so the file is never synced.
 	Journal string
@@ -43,14 +42,15 @@ type Options struct {
 // with the lower ID dials. Close stops the service.
 type Service struct {
 	o      Options
+	relay  *plockrelay.Conn // o.Device, or nil if that is the device itself
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex
 	core    *Core
-	journal *os.File
-	written int64
+	journal journal
+	closing bool // requests are only recorded, and the next process answers them
 	streams map[int32]*stream
 	dials   map[int32]context.CancelFunc
 	spaces  map[uint32][]int32 // member IDs, by lockspace ID
@@ -59,22 +59,9 @@ type Service struct {
 // NewService restores the state from the journal and starts the service.
 func NewService(o Options) (*Service, error) {
 	s := &Service{o: o, core: NewCore(o.Me), streams: map[int32]*stream{}, dials: map[int32]context.CancelFunc{},
-		spaces: map[uint32][]int32{}}
-	b, err := os.ReadFile(o.Journal)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("restore POSIX locks from the journal: %w", err)
-	}
-	for r := range slices.Chunk(b, 1+InfoLen) {
-		if len(r) < 1+InfoLen {
-			break // torn write by a killed process; nothing has acted on it
-		}
-		i, err := ParseInfo(r[1:])
-		if err != nil {
-			return nil, fmt.Errorf("restore POSIX locks from the journal %s: %w", o.Journal, err)
-		}
-		s.core.Restore(Record{RecordKind(r[0]), i})
-	}
-	if err := s.compact(); err != nil {
+		spaces: map[uint32][]int32{}, journal: journal{path: o.Journal, log: o.Log}}
+	s.relay, _ = o.Device.(*plockrelay.Conn)
+	if err := s.resume(); err != nil {
 		return nil, err
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -83,9 +70,27 @@ func NewService(o Options) (*Service, error) {
 	return s, nil
 }
 
+// resume continues where the previous process has stopped.
+func (s *Service) resume() error {
+	lastAnswer, err := s.journal.restore(s.core)
+	if err != nil {
+		return err
+	}
+	if s.relay == nil {
+		s.journal.at = plockrelay.Position{}
+	} else if s.journal.at, err = s.relay.Resume(s.journal.at, lastAnswer); err != nil {
+		return err
+	}
+	if err := s.journal.compact(s.core); err != nil || s.relay == nil {
+		return err
+	}
+	return s.relay.Acknowledge(s.journal.at.Requests)
+}
+
 // Close stops the service. The kernel keeps the locks that it was granted, and the journal keeps
 // the record of them.
 func (s *Service) Close() error {
+	s.do(func(*Core) { s.closing = true })
 	s.cancel()
 	err := errors.Join(s.o.Listen.Close(), s.o.Device.Close())
 	s.mu.Lock()
@@ -94,7 +99,7 @@ func (s *Service) Close() error {
 	}
 	s.mu.Unlock()
 	s.wg.Wait()
-	return errors.Join(err, s.journal.Close())
+	return errors.Join(err, s.journal.file.Close())
 }
 
 // Start resumes a lockspace in a new epoch.
@@ -128,7 +133,10 @@ func (s *Service) List(id uint32) (locks, waits []Info) {
 func (s *Service) do(f func(*Core)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f(s.core)
+	if f(s.core); s.closing {
+		return
+	}
+	defer s.journal.compactIfDue(s.core)
 	for out := s.core.Take(); len(out) > 0; out = s.core.Take() {
 		for _, o := range out {
 			switch {
@@ -143,56 +151,25 @@ func (s *Service) do(f func(*Core)) {
 	}
 }
 
-// answer writes an answer to the kernel. It journals the answer first, because a process that waits
-// indefinitely is less harmful than a repeated answer that the kernel matches to another request.
+// answer writes an answer to the kernel. It journals the answer first, so that the next process never repeats an
+// answer that the kernel would match to another request.
 func (s *Service) answer(i Info) {
-	s.record(Record{Answered, i})
+	s.journal.append(Record{Answered, i})
 	if _, err := s.o.Device.Write(i.Append(nil)); err != nil {
 		s.o.Log.Warn("cannot send a POSIX lock result to the kernel", zap.Uint64("inode", i.Inode),
 			zap.Uint32("pid", i.PID), zap.Error(err))
 	}
 }
 
-// maxJournal is the number of appended bytes after which the journal is compacted.
-const maxJournal = 4 << 20
+// acknowledgeEvery is the number of requests after which the relay may forget them.
+const acknowledgeEvery = 256
 
-func (s *Service) record(r Record) {
-	b := r.Append([]byte{byte(r.Kind)})
-	n, err := s.journal.Write(b)
-	if s.written += int64(n); s.written > maxJournal && err == nil {
-		err = s.compact()
-	}
-	if err != nil {
-		s.o.Log.Error("cannot write a POSIX lock to the journal; the lock is lost if this process exits", zap.Error(err))
-	}
-}
-
-// compact replaces the journal with one that contains only the current state.
-func (s *Service) compact() error {
-	var b []byte
-	for _, r := range s.core.Records() {
-		b = r.Append(append(b, byte(r.Kind)))
-	}
-	f, err := durable.CreateVia(s.o.Journal+".new", s.o.Journal, func(f *os.File) error {
-		_, err := f.Write(b)
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("rewrite the POSIX lock journal: %w", err)
-	}
-	if s.journal != nil {
-		_ = s.journal.Close()
-	}
-	s.journal, s.written = f, 0
-	return nil
-}
-
-// readKernel reads requests from the kernel.
+// readKernel reads requests from the kernel until the device is closed.
 func (s *Service) readKernel() {
 	b := make([]byte, InfoLen)
 	for {
 		n, err := s.o.Device.Read(b)
-		if s.ctx.Err() != nil {
+		if err != nil && (s.ctx.Err() != nil || s.relay != nil) { // the owner of a relay learns that it has ended
 			return
 		}
 		var i Info
@@ -207,10 +184,11 @@ func (s *Service) readKernel() {
 			continue
 		}
 		s.do(func(c *Core) {
-			// The order matters, because record may compact the journal, which keeps only what the
-			// core already knows.
 			c.Ask(i)
-			s.record(Record{Asked, i})
+			s.journal.append(Record{Asked, i})
+			if asked := s.journal.at.Requests; s.relay != nil && asked%acknowledgeEvery == 0 {
+				_ = s.relay.Acknowledge(asked) // the next process acknowledges them otherwise
+			}
 		})
 	}
 }

@@ -282,7 +282,7 @@ func TestJournalCompaction(t *testing.T) {
 			for i, r := range c.requests {
 				if i == len(c.requests)-1 {
 					s.mu.Lock()
-					s.written = maxJournal - InfoLen // less than one record below the limit
+					s.journal.written = maxJournal - InfoLen // less than one record below the limit
 					s.mu.Unlock()
 				}
 				if a := k.call(r); a.Result != 0 {

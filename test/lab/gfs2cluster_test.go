@@ -24,7 +24,7 @@ func TestScenario7KernelGFS2(t *testing.T) {
 		!strings.Contains(out, "members       2 3 4 \n") {
 		t.Errorf("dlm_tool ls:\n%s", out)
 	}
-	f.lock(60)
+	f.lockWhileWorkersDie(2)
 	f.replace(f.hosts[2])
 	f.awaitWrites()
 	f.unchanged(sp, "another clusterd")
@@ -62,6 +62,18 @@ func TestScenario7Locks(t *testing.T) {
 	f.launch(3, Config{Lifetime: time.Hour}, api.LUNCreate{Replicas: 1})
 	f.silence()
 	f.lock(testproc.Count(t, 300) / len(f.hosts))
+}
+
+// TestScenario7KilledLocksWorkers kills the locks workers 201 times while three kernels contend for POSIX locks.
+func TestScenario7KilledLocksWorkers(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	f := newSharedFS(t, "10.99.0.1/24")
+	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP()), slow("10s")).Up()
+	f.launch(3, Config{Lifetime: time.Hour}, api.LUNCreate{Replicas: 1})
+	f.silence()
+	sp := f.running()
+	f.lockWhileWorkersDie(67)
+	f.unchanged(sp, "the killed workers")
 }
 
 // TestScenario7Breaks injects the remaining faults, with three kernels that use a volume with two

@@ -50,6 +50,33 @@ func (f *sharedFS) lock(times int) {
 	f.step("%d POSIX locks, %.0f a second", j.had, float64(j.had)/took.Seconds())
 }
 
+// lockWhileWorkersDie takes POSIX locks until the locks worker of each host was killed the given number of times.
+func (f *sharedFS) lockWhileWorkersDie(kills int) {
+	f.t.Helper()
+	var killers []*Cmd
+	for _, h := range f.hosts {
+		killers = append(killers, h.Start(fmt.Sprintf(`worker() { sed 's/.*"pid":\([0-9]*\).*/\1/' /run/blockhouse/locks.pid; }
+			for i in $(seq %d); do
+				until dlm_tool ls 2>/dev/null | grep -q fs1; do sleep 0.3; done
+				sleep 1; pid=$(worker); kill -9 $pid || exit
+				while [ "$(worker)" = $pid ] || [ -z "$(worker)" ]; do sleep 0.3; done
+			done`, kills)))
+	}
+	for _, killer := range killers {
+		for done := false; !done; {
+			f.lock(60)
+			select {
+			case <-killer.Done():
+				done = true
+			default:
+			}
+		}
+		if out, err := killer.Wait(DefaultTimeout); err != nil {
+			f.t.Fatalf("kill a locks worker: %v\n%s", err, out)
+		}
+	}
+}
+
 // lockChecker tracks the POSIX locks that their holders report (cmd/lablocks), and records conflicts.
 type lockChecker struct {
 	sync.Mutex

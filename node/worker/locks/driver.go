@@ -42,6 +42,8 @@ type driver struct {
 	epochs    map[string]uint64 // change in which each lockspace's POSIX locks run; 0 if stopped
 	notes     logBuffer
 
+	keeperGone <-chan struct{} // closed when the keeper's relay has ended; nil without a relay
+
 	unmounts int
 	heard    uint64 // the incarnation for which reportForeignDisks has run
 }
@@ -55,18 +57,16 @@ func (d *driver) run(ctx context.Context) error {
 		return err
 	}
 	d.k = &kernel{w: d.w, srv: d.srv, cfg: d.cfg, log: d.log}
-	d.e, err = d.k.takeControl(ctx, first)
+	if d.e, err = d.k.takeControl(ctx, first); err == nil {
+		defer d.k.close()
+		d.plocks, err = d.openPlocks(ctx, first)
+	}
 	if errors.Is(err, kctl.ErrNone) {
 		d.log.Info("not managing the kernel DLM", zap.Error(err))
 		d.w.report(d.srv, Detail{Kernel: err.Error()})
 		return nil
 	}
 	if err != nil {
-		return err
-	}
-	defer d.k.close()
-
-	if d.plocks, err = d.openPlocks(first); err != nil {
 		return err
 	}
 	defer d.plocks.Close()
@@ -127,6 +127,8 @@ func (d *driver) drive(ctx context.Context) error {
 			}
 		case <-d.kick:
 		case <-time.After(wait):
+		case <-d.keeperGone: // the next worker starts a keeper, and finds the lockspaces that the kernel has stopped
+			return errors.New("the connection to the DLM keeper process has ended")
 		case err := <-failed:
 			return err
 		case <-ctx.Done():

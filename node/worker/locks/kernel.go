@@ -64,7 +64,8 @@ func (k *kernel) takeControl(ctx context.Context, s ipc.State) (*control.Engine,
 		return nil, err
 	}
 	if fresh && len(have) > 0 {
-		return nil, errors.Join(k.requestEviction(ctx, s, have), ev.Close())
+		why := fmt.Sprintf("the kernel DLM has lockspaces %v that no process was managing", have)
+		return nil, errors.Join(k.requestEviction(ctx, s, why), ev.Close())
 	}
 	if !fresh {
 		if have, err = kctl.Lockspaces(); err != nil {
@@ -111,10 +112,9 @@ func (k *kernel) save(m control.Memory) error {
 	return durable.WriteFile(k.memory(), b, 0o600)
 }
 
-// requestEviction requests this node's eviction because the kernel has uncontrolled lockspaces,
-// which it has stopped permanently.
-func (k *kernel) requestEviction(ctx context.Context, s ipc.State, have []string) error {
-	why := fmt.Sprintf("the kernel DLM has lockspaces %v that no process was managing", have)
+// requestEviction requests this node's eviction because its lockspaces are stopped and cannot continue.
+// It returns kctl.ErrNone if the cluster has accepted the request.
+func (k *kernel) requestEviction(ctx context.Context, s ipc.State, why string) error {
 	k.log.Error("requesting the eviction of this node; reboot it", zap.String("why", why))
 	if _, err := k.srv.Request(ctx, ipc.LocksLost, ipc.LockspaceRequest{Incarnation: s.Incarnation, Why: why}); err != nil {
 		return err

@@ -1,13 +1,22 @@
 package locks
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"path/filepath"
 	"slices"
+	"syscall"
+
+	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/dlm/control"
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/dlm/plock"
+	"github.com/blockhouse-san/blockhouse/internal/plockrelay"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -17,9 +26,26 @@ import (
 // plockALPN is the ALPN name of the protocol that package plock uses between nodes.
 const plockALPN = "blockhouse-plock/1"
 
-// openPlocks starts serving the POSIX locks of this node's mounts.
-func (d *driver) openPlocks(s ipc.State) (*plock.Service, error) {
-	dev, err := kctl.Device("dlm_plock")
+// openPlockDevice connects to the keeper's relay, or opens the device itself if the keeper has no relay.
+func (d *driver) openPlockDevice() (io.ReadWriteCloser, error) {
+	c, err := sockname.DialRoot(plockrelay.SocketPath())
+	if err == nil {
+		relay := plockrelay.NewConn(c)
+		d.keeperGone = relay.Ended()
+		return relay, nil
+	}
+	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, err
+	}
+	d.log.Warn("the DLM keeper does not relay POSIX locks, so a crash of the locks worker can lose a lock request; "+
+		"a keeper of release 0.4.0 is replaced at the next boot", zap.Error(err))
+	return kctl.Device("dlm_plock")
+}
+
+// openPlocks starts serving the POSIX locks of this node's mounts. It returns kctl.ErrNone after it has requested
+// this node's eviction because the granted locks are unknown.
+func (d *driver) openPlocks(ctx context.Context, s ipc.State) (*plock.Service, error) {
+	dev, err := d.openPlockDevice()
 	if err != nil {
 		return nil, fmt.Errorf("open the POSIX lock device: %w", err)
 	}
@@ -33,6 +59,12 @@ func (d *driver) openPlocks(s ipc.State) (*plock.Service, error) {
 	})
 	if err != nil {
 		_ = dev.Close()
+	}
+	if errors.Is(err, plockrelay.ErrInDoubt) {
+		if _, _, err := d.e.Step(control.View{}); err != nil {
+			return nil, err
+		}
+		return nil, d.k.requestEviction(ctx, s, err.Error())
 	}
 	return svc, err
 }
