@@ -133,9 +133,9 @@ type Log struct {
 	Format string `toml:"format" comment:"Log format: console or json."`
 }
 
-// Priority raises the scheduling priority of the control process.
+// Priority raises the scheduling priority of the control process and of the locks worker.
 type Priority struct {
-	Nice int  `toml:"nice" comment:"Nice value, from -20 to 0. If the system does not allow it, the failure is logged once."`
+	Nice int  `toml:"nice" comment:"Nice value, from -20 to 0. The locks worker gets two thirds of it. If the system does not allow it, the failure is logged once."`
 	RR   bool `toml:"rr" comment:"Use SCHED_RR with priority 10 if the system allows it."`
 }
 

@@ -86,9 +86,10 @@ func serve(c *net.UnixConn, hello []byte, events int) bool {
 // Hold obtains the kernel's event socket from the keeper, and calls start if no keeper is running.
 // The result fresh is true if the keeper was just started, which means that the kernel's lock
 // manager was unattended before. Hold returns ErrNone if the keeper belongs to another node on this
-// host.
+// host. It waits for a new keeper until the deadline of ctx, or for two seconds if ctx has none.
 func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, fresh bool, err error) {
-	for try := range 100 {
+	_, limited := ctx.Deadline()
+	for try := 0; limited || try < 100; try++ {
 		ev, err = requestEvents(runDir)
 		if err == nil || !errors.Is(err, unix.ECONNREFUSED) {
 			return ev, try > 0, err
@@ -100,7 +101,7 @@ func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, f
 		}
 		select {
 		case <-ctx.Done():
-			return nil, false, ctx.Err()
+			return nil, false, fmt.Errorf("wait for the DLM keeper process: %w", ctx.Err())
 		case <-time.After(20 * time.Millisecond):
 		}
 	}

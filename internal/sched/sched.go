@@ -1,5 +1,5 @@
 // Package sched sets the scheduling policy and priority of a whole process. The control process
-// runs above everything else, and workers run at a lower priority.
+// runs above everything else, the locks worker below it, and the other workers at normal priority.
 package sched
 
 import (

@@ -1,6 +1,10 @@
 package ipc
 
-import "github.com/blockhouse-san/blockhouse/api"
+import (
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
 
 // Lockspace is the prefix of all request kinds of the locks worker. A kind consists of this prefix
 // and a kind from dlm/control (join, stopped, ...), or is one of the constants below.
@@ -55,3 +59,13 @@ type Login struct {
 	Target    string `json:"target"`
 	Initiator string `json:"initiator"`
 }
+
+// LockRecoveries is a part of the Report.Detail of the locks worker.
+type LockRecoveries struct {
+	// Recovering lists the lockspaces whose latest start has not ended with a complete recovery.
+	Recovering []string `json:"recovering,omitempty"`
+}
+
+// LocksWorkerTime returns how long a locks worker may take for a step, in a cluster whose leases last ttl. All other
+// members of a lockspace are blocked while one of them has not stopped it (SAFETY §5.1).
+func LocksWorkerTime(ttl time.Duration) time.Duration { return max(10*time.Second, 2*ttl) }

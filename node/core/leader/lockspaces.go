@@ -5,27 +5,24 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
-
-// stopTime is how long a node may take to stop a lockspace for a membership change. All other
-// members of the lockspace are blocked in the meantime (SAFETY §5).
-const stopTime = 10 * time.Second
 
 // pendingLockspaceStops returns the nodes that must stop a lockspace and have not reported doing
 // so. It maps each node name to one key per pending stop. A lockspace is skipped while
 // UnexpiredLockHolder returns a node for it, because no node can report its stop during that time.
+// It is also skipped until one member has stopped it, because evictions would leave no member.
 func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
 		for _, sp := range v.Locks.State().Spaces {
-			if sp.Started != 0 || ld.UnexpiredLockHolder(v, sp) != "" {
+			if sp.Started != 0 || !anyStopped(sp) || ld.UnexpiredLockHolder(v, sp) != "" {
 				continue
 			}
 			_, own := lockspace.OwnName(sp.Name)
@@ -44,9 +41,20 @@ func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	return out
 }
 
+// anyStopped reports whether a member of a lockspace is ready for its latest change.
+func anyStopped(sp *lockspace.Space) bool {
+	for _, x := range sp.Nodes {
+		if x.Stopped >= sp.Seq {
+			return true
+		}
+	}
+	return false
+}
+
 // evictLockspaceBlockers evicts the nodes that do not stop a lockspace in time. It evicts only in
 // the term in which it waited for them.
 func (ld *Leader) evictLockspaceBlockers(ctx context.Context, term uint64) {
+	stopTime := ipc.LocksWorkerTime(ld.Config.Times().TTL)
 	late := ld.Table.Overdue(slices.Concat(slices.Collect(maps.Values(ld.pendingLockspaceStops()))...), stopTime)
 	if len(late) == 0 || ld.awaitsSurvivors() {
 		return

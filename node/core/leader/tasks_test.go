@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
@@ -92,6 +93,7 @@ func TestStalledLeaderDoesNotEvictForALockspace(t *testing.T) {
 	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n2")}) // n1 and n3 must stop
 	localnodetest.Must(t, h.Raft, lockspace.Stopped{Member: in("n1"), Seq: seq()})
 
+	const stopTime = 10 * time.Second
 	round(50 * time.Millisecond)
 	clock.Step(stopTime + time.Second)
 	m.evictLockspaceBlockers(t.Context(), h.Raft.Term()) // before the leader has noticed its stall
@@ -111,6 +113,37 @@ func TestStalledLeaderDoesNotEvictForALockspace(t *testing.T) {
 	if s := status("n1"); s != members.Member {
 		t.Errorf("n1 has stopped, and is %s", s)
 	}
+}
+
+// A slow member is evicted only if it blocks another member, and only after two leases.
+func TestASlowMemberOfALockspace(t *testing.T) {
+	clock := env.NewManual(env.Boot(time.Hour))
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft, "n2", "n3")
+	base := h.Base()
+	base.Config.Lease.TTL = config.Duration(20 * time.Second)
+	m := New(t.Context(), Deps{Base: base, Raft: h.Raft, Table: lease.NewTable(detect.Default(3*time.Second), clock)})
+	m.Table.Lead()
+	in := func(n string) lockspace.Member { return lockspace.Member{Node: n, Incarnation: 1, Space: "fs"} }
+	expectAfter := func(d time.Duration, want members.Status) {
+		t.Helper()
+		for range d / (50 * time.Millisecond) {
+			clock.Step(50 * time.Millisecond)
+			m.Table.Tick()
+			m.evictLockspaceBlockers(t.Context(), h.Raft.Term())
+		}
+		if rec, _ := m.Record("n3"); rec.Status != want {
+			t.Fatalf("n3 is %s after another %v, want %s", rec.Status, d, want)
+		}
+	}
+	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n3")})
+	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n2")})
+	localnodetest.Must(t, h.Raft, lockspace.Leave{Member: in("n2")})
+	expectAfter(2*time.Minute, members.Member)
+
+	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n1")})
+	expectAfter(39*time.Second, members.Member)
+	expectAfter(2*time.Second, members.Evicted)
 }
 
 // RunTasks returns only after a round that began after the call, and fails outside a term.

@@ -49,7 +49,9 @@ func (k *kernel) takeControl(ctx context.Context, s ipc.State) (*control.Engine,
 	// starting it. A lockspace that already exists then was uncontrolled, and a later one is
 	// reported by an event.
 	var have []string
-	ev, fresh, err := kctl.Hold(ctx, k.cfg.RunDir, func() (err error) {
+	keeperStart, cancel := context.WithTimeout(ctx, ipc.LocksWorkerTime(k.cfg.Times().TTL))
+	defer cancel()
+	ev, fresh, err := kctl.Hold(keeperStart, k.cfg.RunDir, func() (err error) {
 		if have, err = kctl.Lockspaces(); err != nil {
 			return err
 		}

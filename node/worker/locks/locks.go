@@ -42,6 +42,11 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err := sched.Normal(); err != nil {
 		log.Warn("cannot return to normal priority", zap.Error(err))
 	}
+	// A late worker gets its node evicted (SAFETY §5.1), so it runs above applications, but below the lease renewals.
+	// The control process has reported it if the system does not allow that.
+	if nice := cfg.Priority.Nice * 2 / 3; nice != 0 {
+		_ = sched.Nice(nice)
+	}
 	if os.Getenv("GOMAXPROCS") == "" { // an administrator's setting takes precedence
 		runtime.GOMAXPROCS(procs)
 	}
