@@ -190,10 +190,10 @@ func root() *cobra.Command {
 			},
 		},
 		&cobra.Command{
-			Use:   claims.UnmountWorker + " MAJOR:MINOR",
+			Use:   claims.UnmountWorker + " MAJOR:MINOR [CRASHED_NODE_ID...]",
 			Short: "Unmount a filesystem that is out of service, and kill the processes that use it",
-			Args:  cobra.ExactArgs(1),
-			RunE:  func(_ *cobra.Command, args []string) error { return claims.ForceUnmount(args[0], os.Stdout) },
+			Args:  cobra.MinimumNArgs(1),
+			RunE:  func(_ *cobra.Command, args []string) error { return claims.ForceUnmount(args[0], args[1:], os.Stdout) },
 		},
 		&cobra.Command{
 			Use:   volumebackup.StepWorker + " RUN_DIR",

@@ -22,8 +22,9 @@ import (
 
 // Run detaches every mount of the device MAJOR:MINOR in every mount namespace, and kills the
 // processes that use those mounts, except those for which spare returns true. It returns their
-// descriptions. The kernel then unmounts the filesystem, for which Run may wait a long time.
-func Run(device string, spare func(pid int, name string) bool) (killed []string, err error) {
+// descriptions. Run keeps the filesystem alive until hold returns. The kernel then unmounts it, for
+// which Run may wait a long time.
+func Run(device string, spare func(pid int, name string) bool, hold func()) (killed []string, err error) {
 	// An open descriptor keeps the ID of a mount from being reused, and keeps the detach from waiting
 	// for the final unmount.
 	pins := map[int]int{}
@@ -55,6 +56,9 @@ func Run(device string, spare func(pid int, name string) bool) (killed []string,
 				killed = append(killed, fmt.Sprintf("%s (pid %d)", name, pid))
 			}
 		}
+	}
+	if len(pins) > 0 {
+		hold()
 	}
 	return killed, err
 }

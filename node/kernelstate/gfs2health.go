@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
 	"github.com/blockhouse-san/blockhouse/internal/mountopt"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
@@ -29,10 +30,27 @@ func (g *GFS2) Blockage() Blockage {
 		return NoPath
 	case g.attribute("freeze") == "1":
 		return Frozen
-	case g.attribute("lock_module/block") == "1":
+	case g.Recovering():
 		return Recovering
 	}
 	return ""
+}
+
+// Recovering reports whether the filesystem's lockspace is stopped, or a journal has not been replayed.
+func (g *GFS2) Recovering() bool { return g.attribute("lock_module/block") == "1" }
+
+// HasMember reports whether the filesystem's lockspace in the kernel has the member with a DLM node ID.
+func (g *GFS2) HasMember(id string) bool {
+	_, space, _ := strings.Cut(g.Name, ":")
+	_, err := os.Stat(filepath.Join(g.root, "sys/kernel/config/dlm/cluster/spaces", space, "nodes", id))
+	return space != "" && err == nil
+}
+
+// Journals returns how many journals the kernel has read, or 0 if the mount helper has not recorded that in runDir.
+// It also returns how many journals another host must know to replay this host's.
+func (g *GFS2) Journals(runDir string) (known, used int) {
+	dir := filepath.Join(g.root, "sys/fs/gfs2", g.Name)
+	return diskclaim.KnownJournals(runDir, dir), diskclaim.UsedJournals(dir)
 }
 
 // DeviceSize returns the size of the filesystem's device in bytes, or 0 if it is unknown.

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,7 +17,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/diskclaim"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/forceunmount"
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/internal/run"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
@@ -36,18 +34,6 @@ const (
 	// unmountRetry is the pause after an attempt to unmount a filesystem that is out of service.
 	unmountRetry = 5 * time.Second
 )
-
-// UnmountWorker is the subcommand of "clusterd worker" that forcibly unmounts a device.
-const UnmountWorker = "force-unmount"
-
-// ForceUnmount implements UnmountWorker. It spares init and the cluster's own processes.
-func ForceUnmount(device string, out io.Writer) error {
-	killed, err := forceunmount.Run(device, func(pid int, name string) bool { return pid == 1 || name == "clusterd" })
-	if len(killed) > 0 {
-		fmt.Fprintf(out, "killed %s", strings.Join(killed, ", "))
-	}
-	return err
-}
 
 // keeper brings this node's claims into line with its processes and mounts. It leaves all disk
 // access to child processes, because a blocked thread would keep the control process from exiting.
@@ -128,9 +114,18 @@ func covers(c *lockspace.Claim, m *kernelstate.GFS2) bool {
 	return c.Kind != lockspace.Tool && c.Device == m.Device && (c.Disk.UUID == m.UUID || c.Disk.UUID == "" || m.UUID == "")
 }
 
+// isClaimed reports whether one of the claims describes a mount as it is now. lvm2 can move a mounted logical
+// volume to other disks, and the cluster would take those for a copy (SAFETY §5.22).
+func isClaimed(m *kernelstate.GFS2, claims []lockspace.Claim) bool {
+	now := m.Claim("", "")
+	return slices.ContainsFunc(claims, func(c lockspace.Claim) bool {
+		return covers(&c, m) && (c.Disk.UUID != "" || m.UUID == "") && slices.Equal(c.Disk.WWIDs, now.WWIDs)
+	})
+}
+
 // unclaimed returns the claims of the holders that write without one: tools that an operator started
 // without quorum, and mounts that bypassed the helper.
-// It also returns the claims that can now be given their UUID.
+// It also returns the claims that can now be given their UUID, or whose disks have changed.
 func (k *keeper) unclaimed(claims []lockspace.Claim, holders map[string]diskclaim.Entry[api.DiskClaim],
 	mounts []kernelstate.GFS2) (out []api.DiskClaim) {
 	for id, h := range holders {
@@ -140,8 +135,7 @@ func (k *keeper) unclaimed(claims []lockspace.Claim, holders map[string]diskclai
 		}
 	}
 	for _, m := range mounts {
-		complete := func(c lockspace.Claim) bool { return covers(&c, &m) && (c.Disk.UUID != "" || m.UUID == "") }
-		if slices.ContainsFunc(claims, complete) || !k.completed(&m) {
+		if isClaimed(&m, claims) || !k.completed(&m) {
 			continue
 		}
 		if kind := m.ClaimKind(); kind != "" {
@@ -238,8 +232,8 @@ func (k *keeper) unmountFailed(ctx context.Context, claims []lockspace.Claim, mo
 			exe, err := k.Binary.Installed()
 			var r run.Result
 			if err == nil {
-				r, err = run.Program{Args: []string{exe, "worker", UnmountWorker, c.Device}, Env: k.Binary.Environ(),
-					Combined: true, KeepLocale: true}.Run(context.WithoutCancel(ctx))
+				args := append([]string{exe, "worker", UnmountWorker, c.Device}, k.crashedHosts(&c.Disk)...)
+				r, err = run.Program{Args: args, Env: k.Binary.Environ(), Combined: true, KeepLocale: true}.Run(context.WithoutCancel(ctx))
 			}
 			if ctx.Err() == nil {
 				k.Log.Warn("forced unmount ended", zap.String("filesystem", c.Table), zap.String("output", r.Stdout), zap.Error(err))
