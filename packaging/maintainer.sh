@@ -28,6 +28,12 @@ control() {
 	esac >/dev/null || true
 }
 
+# policy_allows applies Debian's local policy to an action that deb-systemd-invoke cannot run.
+policy_allows() {
+	[ $format = deb ] && [ -x /usr/sbin/policy-rc.d ] || return 0
+	/usr/sbin/policy-rc.d clusterd.service "$1" || [ $? != 101 ]
+}
+
 # The web console runs under this account, which owns no files. A purge keeps it. The console also
 # works without the account, so a failure must not keep the daemon from being started or upgraded.
 create_account() {
@@ -68,6 +74,9 @@ restart_control() {
 	if [ ! -e $config ] && systemctl show --property=ExecStart clusterd.service | grep -qF " $config"; then
 		echo "blockhouse: clusterd was not restarted, because $config is missing" >&2
 		echo "next: restore that file or copy $template there, and run: systemctl restart clusterd" >&2
+	elif systemctl show --property=RequiredBy clusterd.service | grep -q '\.mount'; then
+		# systemd would pass the restart on to a mount with x-systemd.requires, and stop its applications.
+		policy_allows restart && systemctl --job-mode=ignore-requirements try-restart clusterd.service >/dev/null || true
 	else
 		control restart clusterd.service
 	fi

@@ -63,6 +63,12 @@ func TestScripts(t *testing.T) {
 				t.Errorf("the upgrade does not report the missing file:\n%s", upgrade.output)
 			}
 		})
+		t.Run(m.format+"/mount that requires clusterd", func(t *testing.T) {
+			r := newRoot(t, recorder)
+			r.run(m.install, older)
+			r.write("required-by", "RequiredBy=srv-data.mount\n")
+			r.run(m.install, newer).expectChanges(t, "systemctl --job-mode=ignore-requirements try-restart clusterd.service\n")
+		})
 		released := buildPackageOf(t, source, m.format, newest.Version, recorder) // an upgrade also runs the old package's scripts
 		t.Run(m.format+"/from the newest release", func(t *testing.T) {
 			const edited = "name = \"san1\"\n"

@@ -22,6 +22,8 @@ func main() {
 	case strings.HasPrefix(line, "systemctl show --property=ExecStart "):
 		unit, _ := os.ReadFile("/lib/systemd/system/clusterd.service")
 		_, _ = os.Stdout.Write(unit)
+	case strings.HasPrefix(line, "systemctl show --property=RequiredBy "):
+		respond("/required-by")
 	case strings.HasPrefix(line, "clusterd worker"): // the optional argument is a file to keep open
 		_, _ = syscall.Open(os.Args[len(os.Args)-1], syscall.O_RDONLY, 0)
 		time.Sleep(time.Hour)
