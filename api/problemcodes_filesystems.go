@@ -1,6 +1,6 @@
 package api
 
-// These codes identify problems with GFS2 filesystems.
+// These codes identify problems with GFS2 filesystems and lockspaces.
 const (
 	// ProblemFilesystemNotMounted means that a filesystem is not mounted on a host that is online
 	// and should have it mounted.
@@ -22,6 +22,15 @@ const (
 	// ProblemFilesystemUnsafeMount means that a host has mounted a shared GFS2 filesystem without
 	// errors=panic.
 	ProblemFilesystemUnsafeMount ProblemCode = "filesystem.unsafe-mount"
+	// ProblemFilesystemUnknownJournal means that a host uses a GFS2 journal that was added after another
+	// host had mounted the filesystem, so that host cannot replay it.
+	ProblemFilesystemUnknownJournal ProblemCode = "filesystem.unknown-journal"
+	// ProblemFilesystemFstab means that a host's fstab makes systemd unmount a GFS2 filesystem whenever
+	// clusterd restarts.
+	ProblemFilesystemFstab ProblemCode = "filesystem.fstab"
+	// ProblemLockspaceStalled means that a lockspace grants no locks, because a running member has not
+	// finished a membership change.
+	ProblemLockspaceStalled ProblemCode = "lockspace.stalled"
 	// ProblemNodeNoCrashReports means that the kernel of a GFS2 host cannot tell other nodes about a
 	// filesystem error that crashes it.
 	ProblemNodeNoCrashReports ProblemCode = "node.no-crash-reports"

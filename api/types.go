@@ -439,6 +439,9 @@ type Filesystem struct {
 	Replays []JournalReplay `json:"replays,omitempty" yaml:"replays,omitempty"` // the newest first
 	// DeviceSizes has the size of the filesystem's device in bytes, for each host that has reported it.
 	DeviceSizes map[string]int64 `json:"device_sizes,omitempty" yaml:"device_sizes,omitempty"`
+	// KnownJournals has the number of journals that the filesystem had when a host mounted it, for each host that has
+	// reported it. A host cannot replay a journal that was added later.
+	KnownJournals map[string]int `json:"known_journals,omitempty" yaml:"known_journals,omitempty"`
 }
 
 // JournalReplay records that a host replayed the journal of a failed host.

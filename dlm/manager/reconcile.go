@@ -72,6 +72,10 @@ func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err er
 	return wishes, more, err
 }
 
+// Spaces returns the local state of the lockspaces, by their names in the Raft log. Calls must not
+// overlap with Step.
+func (m *Manager) Spaces() map[string]control.Local { return m.follow.engine.Spaces() }
+
 // recordSharers records which nodes share each lockspace.
 func (m *Manager) recordSharers(v *control.View) {
 	all, names := map[string][]uint32{}, map[uint32]string{}

@@ -28,4 +28,8 @@ const (
 	Listeners = 5
 	// JoinCheck lets a new node ask the leader to test its address before it joins.
 	JoinCheck = 5
+	// LockspaceStalls lets a node report the lockspaces in which it has not finished a change.
+	LockspaceStalls = 5
+	// MountSetup lets a host report the journals and the fstab line of a GFS2 mount.
+	MountSetup = 5
 )

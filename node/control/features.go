@@ -155,6 +155,7 @@ func (m *member) makeFeatures() {
 		capacity.New(deps, &m.meter),
 		history.New(deps, &m.meter),
 		lockspaces.New(deps),
+		lockspaces.Stalls(deps),
 		diskClaims.Feature(),
 		m.volumeBackups.Feature(),
 		schedules.New(deps, m.admin, m.backups, m.volumeBackups, definer),

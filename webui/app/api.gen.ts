@@ -1238,6 +1238,11 @@ export interface Filesystem {
   replays?: JournalReplay[];
   /** DeviceSizes has the size of the filesystem's device in bytes, for each host that has reported it. */
   device_sizes?: Record<string, number>;
+  /**
+   * KnownJournals has the number of journals that the filesystem had when a host mounted it, for each host that has
+   * reported it. A host cannot replay a journal that was added later.
+   */
+  known_journals?: Record<string, number>;
 }
 
 /**
@@ -2553,6 +2558,9 @@ export type ProblemCode =
   | "filesystem.out-of-service"
   | "filesystem.blocked"
   | "filesystem.unsafe-mount"
+  | "filesystem.unknown-journal"
+  | "filesystem.fstab"
+  | "lockspace.stalled"
   | "node.no-crash-reports"
   | "volume.incomplete"
   | "cluster.key-not-saved"

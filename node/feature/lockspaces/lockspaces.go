@@ -37,7 +37,7 @@ type lockspaces struct {
 
 // New returns the lockspace feature for the control process.
 func New(n feature.Deps) feature.Feature {
-	lo := &lockspaces{Deps: n, mounts: mountWatch{root: "/"}}
+	lo := &lockspaces{Deps: n, mounts: mountWatch{root: "/", runDir: n.Config.RunDir}}
 	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.handleRequest, kinds()...),
 		Name: reportKey, NodeReport: lo.mounts.report, Loops: feature.Loops(lo.watchMounts), Problems: mountProblems,
 		LeaderTasks: []leader.Task{
@@ -142,7 +142,7 @@ func (lo *lockspaces) list(p status.View) []api.Lockspace {
 	out := status.Lockspaces(p)
 	for i := range out {
 		x := &out[i]
-		if x.Started != 0 || p.Stale || p.Leases == nil || len(p.Fences) > 0 {
+		if showRecovery(&p, x); x.Started != 0 || p.Stale || p.Leases == nil || len(p.Fences) > 0 {
 			continue
 		}
 		node := lo.blockingNode(x.Name)

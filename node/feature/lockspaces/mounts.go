@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/advice"
+	"github.com/blockhouse-san/blockhouse/internal/clusterformat"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
@@ -34,11 +35,22 @@ type mountReport struct {
 	DeviceSize int64                `json:"device_size,omitempty"`
 	Withdraws  bool                 `json:"withdraws,omitempty"` // Withdraws is set without errors=panic.
 	Blocked    kernelstate.Blockage `json:"blocked,omitempty"`
+	mountSetup
 }
 
-// mountWatch keeps the report of this node up to date. It reads only /sys and /proc below root.
+// mountSetup is the part of a mountReport that waits for clusterformat.MountSetup.
+type mountSetup struct {
+	// KnownJournals and UsedJournals are the results of kernelstate.GFS2.Journals.
+	KnownJournals int `json:"known_journals,omitempty"`
+	UsedJournals  int `json:"used_journals,omitempty"`
+	// RequiresDaemon is set if the mount's fstab line has the option requiresDaemon.
+	RequiresDaemon bool `json:"requires_daemon,omitempty"`
+}
+
+// mountWatch keeps the report of this node up to date. It reads no shared disk.
 type mountWatch struct {
-	root    string
+	root    string // root is "/" except in tests.
+	runDir  string
 	blocked status.FailureTracker
 	latest  atomic.Pointer[nodeReport]
 }
@@ -46,11 +58,11 @@ type mountWatch struct {
 // watchMounts updates this node's report every second.
 func (lo *lockspaces) watchMounts(ctx context.Context) {
 	for lo.Clock.Sleep(ctx, time.Second) == nil {
-		lo.mounts.update(lo.Clock.Now())
+		lo.mounts.update(lo.Clock.Now(), lo.Format() >= clusterformat.MountSetup)
 	}
 }
 
-func (w *mountWatch) update(now env.Boot) {
+func (w *mountWatch) update(now env.Boot, withSetup bool) {
 	mounts, _ := kernelstate.ListGFS2(w.root) // the keeper of the claims logs this error
 	report := nodeReport{}
 	var blocked []string
@@ -60,6 +72,10 @@ func (w *mountWatch) update(now env.Boot) {
 		}
 		r := mountReport{DeviceSize: m.DeviceSize()}
 		r.Dir, r.Withdraws = m.MountPoint()
+		if withSetup {
+			r.KnownJournals, r.UsedJournals = m.Journals(w.runDir)
+			r.RequiresDaemon = slices.Contains(mountsRequiringDaemon(w.root), r.Dir)
+		}
 		report[m.Name] = r
 		if why := m.Blockage(); why != "" {
 			w.blocked.Fail(m.Name, string(why), now)
@@ -126,10 +142,13 @@ func Filesystems(p status.View) []api.Filesystem {
 	out, mounts := status.Filesystems(p), reportedMounts(&p)
 	for i := range out {
 		f := &out[i]
-		f.DeviceSizes = map[string]int64{}
+		f.DeviceSizes, f.KnownJournals = map[string]int64{}, map[string]int{}
 		for node, r := range mounts[f.Table] {
 			if r.DeviceSize > 0 {
 				f.DeviceSizes[node] = r.DeviceSize
+			}
+			if r.KnownJournals > 0 {
+				f.KnownJournals[node] = r.KnownJournals
 			}
 		}
 		if why, nodes := blockageOf(mounts[f.Table]); nodes != nil && len(f.Waits) == 0 {
@@ -148,14 +167,37 @@ func mountProblems(p status.View) (out []api.Problem) {
 			out = append(out, blockedProblem(name, why, nodes, all[table]))
 		}
 		for _, node := range slices.Sorted(maps.Keys(all[table])) {
-			if r := all[table][node]; r.Withdraws {
-				out = append(out, api.Problem{Code: api.ProblemFilesystemUnsafeMount, Severity: api.HealthOK,
-					Kind: "filesystem", Name: name, What: node + " has mounted filesystem " + name + " without errors=panic",
-					Cause:   "after a filesystem error, the other hosts would replay the host's journal while it can still write",
-					Action:  "add errors=panic to the configured mount options, and run this command on " + node,
-					Command: advice.Shell("mount -i -o remount,errors=panic %s", r.Dir)})
-			}
+			out = append(out, setupProblems(name, node, all[table])...)
 		}
+	}
+	return out
+}
+
+// setupProblems returns what is wrong with the way in which a node has mounted a filesystem.
+func setupProblems(name, node string, mounts map[string]mountReport) (out []api.Problem) {
+	r := mounts[node]
+	if r.Withdraws {
+		out = append(out, api.Problem{Code: api.ProblemFilesystemUnsafeMount, Severity: api.HealthOK,
+			Kind: "filesystem", Name: name, What: node + " has mounted filesystem " + name + " without errors=panic",
+			Cause:   "after a filesystem error, the other hosts would replay the host's journal while it can still write",
+			Action:  "add errors=panic to the configured mount options, and run this command on " + node,
+			Command: advice.Shell("mount -i -o remount,errors=panic %s", r.Dir)})
+	}
+	if r.RequiresDaemon {
+		out = append(out, api.Problem{Code: api.ProblemFilesystemFstab, Severity: api.HealthOK, Kind: "filesystem", Name: name,
+			What:    node + " unmounts filesystem " + name + " and stops its applications whenever clusterd restarts",
+			Cause:   "its line in /etc/fstab has the option " + requiresDaemon,
+			Action:  "replace that option with x-systemd.after=clusterd.service, and run this command on " + node,
+			Command: "systemctl daemon-reload"})
+	}
+	later := slices.DeleteFunc(slices.Sorted(maps.Keys(mounts)), func(n string) bool { return mounts[n].UsedJournals <= r.KnownJournals })
+	if r.KnownJournals > 0 && len(later) > 0 {
+		out = append(out, api.Problem{Code: api.ProblemFilesystemUnknownJournal, Severity: api.HealthDegraded,
+			Kind: "filesystem", Name: name,
+			What:    "filesystem " + name + " can hang after a failure of " + strings.Join(later, " or "),
+			Cause:   node + " cannot replay the journals that were added after it had mounted the filesystem",
+			Action:  "run this command on " + node + ", and mount the filesystem there again",
+			Command: advice.Shell("umount %s", cmp.Or(r.Dir, "DIRECTORY"))})
 	}
 	return out
 }

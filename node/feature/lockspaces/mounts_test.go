@@ -44,6 +44,8 @@ func TestStatusFollowsTheKernel(t *testing.T) {
 		{files{fs + "freeze": "1"}, api.ProblemFilesystemBlocked, "freeze"},
 		{files{fs + "lock_module/block": "1"}, api.ProblemFilesystemBlocked, "recovery"},
 		{files{"proc/self/mountinfo": mount}, api.ProblemFilesystemUnsafeMount, "journal"},
+		{files{"etc/fstab": "/dev/vg/lv\t/srv/ gfs2 _netdev," + requiresDaemon + " 0 0"}, api.ProblemFilesystemFstab, "/etc/fstab"},
+		{files{"etc/fstab": "#/dev/vg/lv /srv gfs2 " + requiresDaemon + "\n/dev/sdc /mnt xfs " + requiresDaemon}, "", ""},
 	} {
 		w, p := &mountWatch{root: t.TempDir()}, viewOf("h1")
 		p.Locks.Spaces = map[string]*lockspace.Space{"fs": {Started: 1}}
@@ -59,7 +61,7 @@ func TestStatusFollowsTheKernel(t *testing.T) {
 			}
 		}
 		problemsAfter := func(d time.Duration) []api.Problem {
-			w.update(env.Boot(time.Hour + d))
+			w.update(env.Boot(time.Hour+d), true)
 			b, err := json.Marshal(w.report())
 			if err != nil {
 				t.Fatal(err)
@@ -79,6 +81,18 @@ func TestStatusFollowsTheKernel(t *testing.T) {
 		}
 		if f := Filesystems(*p)[0]; f.DeviceSizes["h1"] != 4096 || (len(f.Waits) > 0) != blocked {
 			t.Errorf("%v: the filesystem is listed as %+v", c.change, f)
+		}
+	}
+}
+
+func TestAJournalThatAnotherHostCannotReplay(t *testing.T) {
+	t.Parallel()
+	for known, want := range map[int]bool{0: false, 1: true, 2: false} {
+		mounts := map[string]mountReport{"h1": {mountSetup: mountSetup{KnownJournals: known, UsedJournals: 1}},
+			"h2": {mountSetup: mountSetup{KnownJournals: 2, UsedJournals: 2}}}
+		got := append(setupProblems("fs", "h1", mounts), setupProblems("fs", "h2", mounts)...)
+		if (len(got) > 0) != want || want && (len(got) != 1 || !strings.HasPrefix(got[0].Cause, "h1 cannot replay")) {
+			t.Errorf("h1 knows %d journals: %+v", known, got)
 		}
 	}
 }

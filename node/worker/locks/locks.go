@@ -12,9 +12,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -98,6 +100,7 @@ type worker struct {
 	end    env.Boot
 	open   uint64 // number of times that the gate has opened
 	detail Detail
+	native []string         // the lockspaces that the own lock manager is recovering
 	page   *leasefile.Lease // lease file for the next worker process
 }
 
@@ -110,6 +113,7 @@ type Detail struct {
 	// Unmounts counts unmounts. The change makes the control process report this node's mounts to
 	// the cluster immediately.
 	Unmounts int `json:"unmounts,omitempty"`
+	ipc.LockRecoveries
 }
 
 func newWorker(clock env.Clock, stop context.CancelFunc) *worker {
@@ -235,7 +239,9 @@ func (w *worker) Report(r *ipc.Report) {
 	if w.clock.Now() < w.end {
 		r.Gate = "serving"
 	}
-	r.Detail, _ = json.Marshal(w.detail)
+	d := w.detail
+	d.Recovering = slices.Concat(recovering(d.Spaces), w.native)
+	r.Detail, _ = json.Marshal(d)
 }
 
 // latest returns the latest state and the remaining duration of the node lease.
@@ -250,6 +256,24 @@ func (w *worker) report(srv *ipc.Server, d Detail) {
 	w.detail = d
 	w.mu.Unlock()
 	srv.Changed()
+}
+
+// reportNative reports the lockspaces that the own lock manager is recovering, if they have changed.
+func (w *worker) reportNative(srv *ipc.Server, names []string) {
+	w.mu.Lock()
+	changed := !slices.Equal(w.native, names)
+	w.native = names
+	w.mu.Unlock()
+	if changed {
+		srv.Changed()
+	}
+}
+
+// recovering returns the sorted names of the lockspaces whose latest start has not ended with a complete recovery.
+func recovering(spaces map[string]control.Local) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(spaces)), func(name string) bool {
+		return spaces[name].Seq == 0 || spaces[name].Over
+	})
 }
 
 // view converts a state to the View that dlm/control needs. The argument where may be nil if the

@@ -156,6 +156,7 @@ func (o *nativeManager) step(ctx context.Context, first *ipc.State) (wait time.D
 		o.listen()
 	}
 	o.proposals.request(ctx, s, list)
+	o.w.reportNative(o.srv, recovering(o.m.Spaces()))
 	switch {
 	case err != nil:
 		return 200 * time.Millisecond, nil
