@@ -37,9 +37,10 @@ type App struct {
 	Openers  map[string]Opener // by URL scheme, without "://"
 	Now      func() time.Time
 
-	// Status queries the local clusterd. Mount is mount(2).
-	Status func(ctx context.Context) (api.Status, error)
-	Mount  func(source, target, fstype string, flags uintptr, data string) error
+	// Status queries the local clusterd. Mount is mount(2), and Unmount is umount(2).
+	Status  func(ctx context.Context) (api.Status, error)
+	Mount   func(source, target, fstype string, flags uintptr, data string) error
+	Unmount func(target string, flags int) error
 	// RunDir is the directory that holds the arguments from gfs_tool margs until a mount uses them.
 	RunDir string
 	// Socket is the path of clusterd's socket, and NodeFile is a file that exists on every node. If
@@ -52,7 +53,7 @@ type App struct {
 
 // newApp returns an App for this machine, without streams.
 func newApp() *App {
-	a := &App{Openers: defaultOpeners(), Now: time.Now, Status: clusterStatus, Mount: unix.Mount,
+	a := &App{Openers: defaultOpeners(), Now: time.Now, Status: clusterStatus, Mount: unix.Mount, Unmount: unix.Unmount,
 		RunDir: filepath.Dir(socket()), Socket: socket()}
 	if os.Getenv("BLOCKHOUSE_SOCKET") == "" {
 		a.NodeFile = "/var/lib/blockhouse/node.json"

@@ -128,8 +128,9 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 	for _, n := range m.Notes {
 		say("%s", n)
 	}
+	var shared sharedMount
 	if m.Flags&unix.MS_REMOUNT == 0 {
-		c, err := a.mayMount(ctx, dev, &m, say)
+		c, err := a.mayMount(ctx, dev, &m, &shared, say)
 		if err != nil {
 			return err
 		}
@@ -152,8 +153,11 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 			return mountError(dev, dir, err)
 		}
 	}
-	mounted = true
-	return nil
+	if shared.table != "" {
+		err = a.checkAfter(ctx, &shared, dir, say)
+	}
+	mounted = err == nil
+	return err
 }
 
 // dlmNotReady reports whether err means that the kernel's lock manager is waiting for clusterd.
@@ -163,8 +167,9 @@ func dlmNotReady(err error) bool {
 }
 
 // mayMount validates the filesystem's superblock and claims the disk. For a cluster filesystem, it
-// also checks whether this node may mount it now.
-func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say func(format string, x ...any)) (*claim, error) {
+// also checks whether this node may mount it now, and fills in shared.
+func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, shared *sharedMount,
+	say func(format string, x ...any)) (*claim, error) {
 	fi, err := os.Stat(dev)
 	if err != nil {
 		return nil, errors.New(pathText(dev, err))
@@ -191,15 +196,20 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 		return ondisk.CString(field)
 	}
 	proto, table := pick("lockproto", sb.LockProto[:]), pick("locktable", sb.LockTable[:])
+	_, spectator := m.Opts["spectator"]
+	_, norecovery := m.Opts["norecovery"]
 	if proto != "lock_dlm" {
 		// Even a read-only mount replays the journals, unless it is a spectator or the device is read-only.
-		_, spectator := m.Opts["spectator"]
-		if _, norecovery := m.Opts["norecovery"]; spectator || norecovery || diskclaim.Identify(dev).ReadOnly {
+		if spectator || norecovery || diskclaim.Identify(dev).ReadOnly {
 			return &claim{}, nil
 		}
 		return a.takeClaim(ctx, q, use)
 	}
-	if err := a.mayJoin(ctx, dev, table); err != nil {
+	*shared = sharedMount{device: dev, table: table, spectator: spectator || norecovery}
+	if err := a.mayJoin(ctx, shared); err != nil {
+		return nil, err
+	}
+	if err := a.checkBefore(ctx, shared); err != nil {
 		return nil, err
 	}
 	// Default to errors=panic (SAFETY §5.8). The option debug also panics, and the kernel rejects it
@@ -216,8 +226,9 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 }
 
 // mayJoin checks with clusterd whether this node may mount a filesystem with this lock table.
-// Without this check, the filesystem could hang or two clusters could write to it.
-func (a *App) mayJoin(ctx context.Context, dev, table string) error {
+// Without this check, the filesystem could hang or two clusters could write to it. It sets m.node.
+func (a *App) mayJoin(ctx context.Context, m *sharedMount) error {
+	dev, table := m.device, m.table
 	cluster, _, ok := strings.Cut(table, ":")
 	if !ok {
 		return refuse(advice.Shell("tunegfs2 -o locktable=CLUSTER:NAME %s", dev),
@@ -253,6 +264,7 @@ func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 		return refuse(advice.Run("node show %s", st.Node), "this host (%s) is %s in cluster %s, but must be online",
 			st.Node, state, cluster)
 	}
+	m.node = st.Node
 	a.warnInitiators(&st)
 	if len(st.Fences) > 0 {
 		f := st.Fences[0]

@@ -142,9 +142,13 @@ func TestScenario7Breaks(t *testing.T) {
 
 	// A fourth host cannot mount, because there are only three journals.
 	fourth := f.l.hosts(t, f.c, f.br, 4, 4, like)[0]
-	if out, err := fourth.Run("mkdir -p /mnt/g; clusteradm compat mount.gfs2 " + f.attach(fourth) +
-		" /mnt/g"); err == nil || !strings.Contains(out, "gfs2_jadd") {
+	mount := "mkdir -p /mnt/g; clusteradm compat mount.gfs2 " + f.attach(fourth) + " /mnt/g"
+	if out, err := fourth.Run(mount); err == nil || !strings.Contains(out, "gfs2_jadd") {
 		t.Errorf("a fourth host mounts: %v\n%s", err, out)
+	}
+	f.hosts[0].MustRun("clusteradm compat gfs2_jadd -j 1 -J 8 /mnt/g")
+	if out, err := fourth.Run(mount + " || grep ' /mnt/g ' /proc/mounts"); err == nil || !strings.Contains(out, "mount it again on") {
+		t.Errorf("a fourth host mounts with a journal that no other host can replay: %v\n%s", err, out)
 	}
 	f.awaitWrites()
 	f.end()
