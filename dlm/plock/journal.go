@@ -50,7 +50,8 @@ func (j *journal) restore(c *Core) (lastAnswer []byte, _ error) {
 			j.at, lastAnswer = plockrelay.Position{Keeper: i.Owner, Requests: i.Start, Answers: i.End}, nil
 			continue
 		}
-		if j.count(kind); kind == Answered {
+		j.count(kind)
+		if kind == Answered {
 			lastAnswer = r[1:]
 		}
 		c.Restore(Record{kind, i})
@@ -69,7 +70,8 @@ func (j *journal) count(kind RecordKind) {
 }
 
 func (j *journal) append(r Record) {
-	if j.count(r.Kind); j.behind {
+	j.count(r.Kind)
+	if j.behind {
 		return
 	}
 	n, err := j.file.Write(r.Append([]byte{byte(r.Kind)}))

@@ -82,7 +82,8 @@ func (h *host) contend(t *testing.T) (progress func(), stop func()) {
 	var running atomic.Int32
 	call := func(i Info) int32 {
 		a := h.call(i)
-		if i.Node = 1; !a.same(i) {
+		i.Node = 1
+		if !a.same(i) {
 			t.Errorf("the request %+v got the answer %+v", i, a)
 		}
 		return a.Result
@@ -95,7 +96,8 @@ func (h *host) contend(t *testing.T) (progress func(), stop func()) {
 				if call(Info{Op: OpLock, Ex: true, Wait: owner%2 == 0, Space: 7, Inode: 1, End: 9, Owner: owner}) != 0 {
 					continue
 				}
-				if grants.Add(1); inside.Add(1) > 1 {
+				grants.Add(1)
+				if inside.Add(1) > 1 {
 					t.Error("two processes have the write lock")
 				}
 				call(Info{Op: OpUnlock, Space: 7, Inode: 2, End: 9, Owner: owner}) // holds the lock across a request
@@ -210,7 +212,8 @@ func TestIncompleteJournal(t *testing.T) {
 				t.Fatalf("the next worker starts with the error %v", err)
 			}
 			defer s.Close()
-			if lock.Owner = 2; h.call(lock).Result != -int32(unix.EAGAIN) {
+			lock.Owner = 2
+			if h.call(lock).Result != -int32(unix.EAGAIN) {
 				t.Error("the lock was granted twice")
 			}
 		})

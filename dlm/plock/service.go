@@ -133,7 +133,8 @@ func (s *Service) List(id uint32) (locks, waits []Info) {
 func (s *Service) do(f func(*Core)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f(s.core); s.closing {
+	f(s.core)
+	if s.closing {
 		return
 	}
 	defer s.journal.compactIfDue(s.core)

@@ -48,7 +48,8 @@ func (r *route) leaveFor(addr string) {
 	}
 	var outdated []*Conn
 	r.n.mu.Lock()
-	if r.testing = false; err == nil && r.successor == addr {
+	r.testing = false
+	if err == nil && r.successor == addr {
 		r.successor, outdated = "", slices.Collect(maps.Keys(r.conns))
 	}
 	r.n.mu.Unlock()

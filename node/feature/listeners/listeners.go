@@ -104,7 +104,8 @@ func (l *listeners) missing(ctx context.Context, own *members.Record) []listener
 	if cfg.Roles.Host {
 		all = append(all, listener{"listen.locks", cfg.LocksAddr()})
 	}
-	if _, port, _ := net.SplitHostPort(cfg.Listen.Raft); l.expectsLocally(ctx, cfg.Listen.Advertise) {
+	_, port, _ := net.SplitHostPort(cfg.Listen.Raft)
+	if l.expectsLocally(ctx, cfg.Listen.Advertise) {
 		all = append(all, listener{"listen.advertise", net.JoinHostPort(cfg.Listen.Advertise, port)})
 	}
 	all = slices.DeleteFunc(all, func(x listener) bool {

@@ -142,7 +142,8 @@ func (lo *lockspaces) list(p status.View) []api.Lockspace {
 	out := status.Lockspaces(p)
 	for i := range out {
 		x := &out[i]
-		if showRecovery(&p, x); x.Started != 0 || p.Stale || p.Leases == nil || len(p.Fences) > 0 {
+		showRecovery(&p, x)
+		if x.Started != 0 || p.Stale || p.Leases == nil || len(p.Fences) > 0 {
 			continue
 		}
 		node := lo.blockingNode(x.Name)
