@@ -17,12 +17,12 @@ import (
 // pendingLockspaceStops returns the nodes that must stop a lockspace and have not reported doing
 // so. It maps each node name to one key per pending stop. A lockspace is skipped while
 // UnexpiredLockHolder returns a node for it, because no node can report its stop during that time.
-// It is also skipped until one member has stopped it, because evictions would leave no member.
+// It is also skipped while no running node waits for it, because an eviction would help no node.
 func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
 		for _, sp := range v.Locks.State().Spaces {
-			if sp.Started != 0 || !anyStopped(sp) || ld.UnexpiredLockHolder(v, sp) != "" {
+			if sp.Started != 0 || !isAwaited(v, sp) || ld.UnexpiredLockHolder(v, sp) != "" {
 				continue
 			}
 			_, own := lockspace.OwnName(sp.Name)
@@ -41,14 +41,18 @@ func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	return out
 }
 
-// anyStopped reports whether a member of a lockspace is ready for its latest change.
-func anyStopped(sp *lockspace.Space) bool {
+// isAwaited reports whether a member has stopped a lockspace for its latest change, or a former member is
+// running. A former member can neither unmount nor rejoin until the change has started (SAFETY §5.4, §5.9).
+func isAwaited(v machines.View, sp *lockspace.Space) bool {
 	for _, x := range sp.Nodes {
 		if x.Stopped >= sp.Seq {
 			return true
 		}
 	}
-	return false
+	return slices.ContainsFunc(sp.Gone, func(g lockspace.Gone) bool {
+		rec, known := v.Members.Get(g.Node)
+		return known && rec.Active()
+	})
 }
 
 // evictLockspaceBlockers evicts the nodes that do not stop a lockspace in time. It evicts only in

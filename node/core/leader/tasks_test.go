@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -115,35 +116,49 @@ func TestStalledLeaderDoesNotEvictForALockspace(t *testing.T) {
 	}
 }
 
-// A slow member is evicted only if it blocks another member, and only after two leases.
+// A slow member is evicted only if a running node waits for it, and only after two lease periods.
 func TestASlowMemberOfALockspace(t *testing.T) {
-	clock := env.NewManual(env.Boot(time.Hour))
-	h := localnodetest.Lead(t, t.TempDir(), clock)
-	localnodetest.Populate(t, h.Raft, "n2", "n3")
-	base := h.Base()
-	base.Config.Lease.TTL = config.Duration(20 * time.Second)
-	m := New(t.Context(), Deps{Base: base, Raft: h.Raft, Table: lease.NewTable(detect.Default(3*time.Second), clock)})
-	m.Table.Lead()
 	in := func(n string) lockspace.Member { return lockspace.Member{Node: n, Incarnation: 1, Space: "fs"} }
-	expectAfter := func(d time.Duration, want members.Status) {
-		t.Helper()
-		for range d / (50 * time.Millisecond) {
-			clock.Step(50 * time.Millisecond)
-			m.Table.Tick()
-			m.evictLockspaceBlockers(t.Context(), h.Raft.Term())
-		}
-		if rec, _ := m.Record("n3"); rec.Status != want {
-			t.Fatalf("n3 is %s after another %v, want %s", rec.Status, d, want)
-		}
+	for name, c := range map[string]struct {
+		n2Fails bool
+		awaited fsm.Command // makes a running node wait for n3
+	}{
+		"a new member":     {true, lockspace.Join{Member: in("n1")}},
+		"a leaving member": {false, lockspace.Leave{Member: in("n2")}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clock := env.NewManual(env.Boot(time.Hour))
+			h := localnodetest.Lead(t, t.TempDir(), clock)
+			localnodetest.Populate(t, h.Raft, "n2", "n3")
+			base := h.Base()
+			base.Config.Lease.TTL = config.Duration(20 * time.Second)
+			m := New(t.Context(), Deps{Base: base, Raft: h.Raft, Table: lease.NewTable(detect.Default(3*time.Second), clock)})
+			m.Table.Lead()
+			expectAfter := func(d time.Duration, want members.Status) {
+				t.Helper()
+				for range d / (50 * time.Millisecond) {
+					clock.Step(50 * time.Millisecond)
+					m.Table.Tick()
+					m.evictLockspaceBlockers(t.Context(), h.Raft.Term())
+				}
+				if rec, _ := m.Record("n3"); rec.Status != want {
+					t.Fatalf("n3 is %s after another %v, want %s", rec.Status, d, want)
+				}
+			}
+			localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n3")})
+			localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n2")})
+			if c.n2Fails {
+				n2, _ := m.Record("n2")
+				if _, err := m.Evict(t.Context(), localnode.MemberOf(&n2), "its cable was pulled"); err != nil {
+					t.Fatal(err)
+				}
+				expectAfter(2*time.Minute, members.Member)
+			}
+			localnodetest.Must(t, h.Raft, c.awaited)
+			expectAfter(39*time.Second, members.Member)
+			expectAfter(2*time.Second, members.Evicted)
+		})
 	}
-	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n3")})
-	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n2")})
-	localnodetest.Must(t, h.Raft, lockspace.Leave{Member: in("n2")})
-	expectAfter(2*time.Minute, members.Member)
-
-	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n1")})
-	expectAfter(39*time.Second, members.Member)
-	expectAfter(2*time.Second, members.Evicted)
 }
 
 // RunTasks returns only after a round that began after the call, and fails outside a term.
