@@ -25,8 +25,8 @@ const UnmountWorker = "force-unmount"
 func ForceUnmount(device string, crashed []string, out io.Writer) error {
 	spare := func(pid int, name string) bool { return pid == 1 || name == "clusterd" }
 	killed, err := forceunmount.Run(device, spare, func() {
-		for awaitsReplay("/", device, crashed) {
-			time.Sleep(activeInterval)
+		if !awaitReplay("/", device, crashed, time.Sleep) {
+			fmt.Fprintf(out, "no host has replayed the journal within %v; ", replayTime)
 		}
 	})
 	if len(killed) > 0 {
@@ -49,11 +49,22 @@ func (cl *Claims) crashedHosts(d *lockspace.Disk) (ids []string) {
 	return ids
 }
 
-// awaitsReplay reports whether the filesystem on a device has not recovered from the loss of the crashed hosts. The
-// kernel blocks its locks before it removes a member, and until the replay has ended, so the order of the checks matters.
-func awaitsReplay(root, device string, crashed []string) bool {
+// replayTime limits the wait for a replay, which never happens if the journal is damaged or all mounts are read-only.
+const replayTime = 2 * time.Minute
+
+// awaitReplay waits until the crashed hosts have left the lockspace of the filesystem on a device, and reports whether
+// their journals were then replayed in time. The kernel blocks its locks from before the removal until after the replay.
+func awaitReplay(root, device string, crashed []string, sleep func(time.Duration)) bool {
 	mounts, _ := kernelstate.ListGFS2(root) // the unmount is tried if the kernel's state is unknown
-	return slices.ContainsFunc(mounts, func(m kernelstate.GFS2) bool {
-		return m.Device == device && (slices.ContainsFunc(crashed, m.HasMember) || m.Recovering())
-	})
+	i := slices.IndexFunc(mounts, func(m kernelstate.GFS2) bool { return m.Device == device })
+	if i < 0 {
+		return true
+	}
+	for slices.ContainsFunc(crashed, mounts[i].HasMember) {
+		sleep(activeInterval)
+	}
+	for left := replayTime; left > 0 && mounts[i].Recovering(); left -= activeInterval {
+		sleep(activeInterval)
+	}
+	return !mounts[i].Recovering()
 }

@@ -115,11 +115,13 @@ func covers(c *lockspace.Claim, m *kernelstate.GFS2) bool {
 }
 
 // isClaimed reports whether one of the claims describes a mount as it is now. lvm2 can move a mounted logical
-// volume to other disks, and the cluster would take those for a copy (SAFETY §5.22).
+// volume to other disks, and the cluster would take those for a copy (SAFETY §5.22). Disks that cannot be
+// identified, for example after the loss of a path, never replace those of a claim.
 func isClaimed(m *kernelstate.GFS2, claims []lockspace.Claim) bool {
 	now := m.Claim("", "")
 	return slices.ContainsFunc(claims, func(c lockspace.Claim) bool {
-		return covers(&c, m) && (c.Disk.UUID != "" || m.UUID == "") && slices.Equal(c.Disk.WWIDs, now.WWIDs)
+		return covers(&c, m) && (c.Disk.UUID != "" || m.UUID == "") &&
+			(len(now.WWIDs) == 0 || slices.Equal(c.Disk.WWIDs, now.WWIDs))
 	})
 }
 

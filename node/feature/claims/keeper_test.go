@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
@@ -18,10 +19,10 @@ func TestAClaimFollowsItsDisks(t *testing.T) {
 		disks   []string
 		current bool
 	}{
-		"unchanged":             {[]string{"naa.1"}, true},
-		"during a move":         {[]string{"naa.1", "naa.2"}, false},
-		"after a move":          {[]string{"naa.2"}, false},
-		"moved to a local disk": {[]string{"t10.ATA"}, false},
+		"unchanged":       {[]string{"naa.1"}, true},
+		"during a move":   {[]string{"naa.1", "naa.2"}, false},
+		"after a move":    {[]string{"naa.2"}, false},
+		"an unknown disk": {[]string{"unreadable"}, true},
 	} {
 		root := t.TempDir()
 		files := map[string]string{"sys/fs/gfs2/demo:fs/id": "253:0", "sys/fs/gfs2/demo:fs/uuid": "u",
@@ -48,13 +49,20 @@ func TestTheUnmountWaitsForTheReplay(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		member, block string
-		want          bool
-	}{{"2", "0", true}, {"1", "1", true}, {"1", "0", false}} {
+		want          time.Duration
+	}{{"2", "0", 3 * time.Minute}, {"1", "1", replayTime}, {"1", "0", 0}} {
 		root := t.TempDir()
 		writeFiles(t, root, map[string]string{"sys/fs/gfs2/demo:fs/id": "253:0", "sys/fs/gfs2/demo:fs/lock_module/block": c.block,
 			"sys/kernel/config/dlm/cluster/spaces/fs/nodes/" + c.member + "/nodeid": c.member})
-		if got := awaitsReplay(root, "253:0", []string{"2"}); got != c.want || awaitsReplay(root, "253:1", []string{"2"}) {
-			t.Errorf("%+v: the unmount waits: %v", c, got)
+		var waited time.Duration
+		replayed := awaitReplay(root, "253:0", []string{"2"}, func(d time.Duration) {
+			waited += d
+			if waited == 3*time.Minute { // the crashed host is fenced at last
+				_ = os.RemoveAll(filepath.Join(root, "sys/kernel"))
+			}
+		})
+		if waited != c.want || replayed != (c.block == "0") {
+			t.Errorf("%+v: the unmount has waited for %v; replayed: %v", c, waited, replayed)
 		}
 	}
 }
