@@ -88,9 +88,9 @@ func serve(c *net.UnixConn, hello []byte, events int) bool {
 // manager was unattended before. Hold returns ErrNone if the keeper belongs to another node on this
 // host. It waits for a new keeper until the deadline of ctx, or for two seconds if ctx has none.
 func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, fresh bool, err error) {
-	_, limited := ctx.Deadline()
+	deadline, limited := ctx.Deadline()
 	for try := 0; limited || try < 100; try++ {
-		ev, err = requestEvents(runDir)
+		ev, err = requestEvents(runDir, max(5*time.Second, time.Until(deadline)))
 		if err == nil || !errors.Is(err, unix.ECONNREFUSED) {
 			return ev, try > 0, err
 		}
@@ -108,13 +108,13 @@ func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, f
 	return nil, false, fmt.Errorf("the DLM keeper process does not respond: %w", err)
 }
 
-func requestEvents(runDir string) (*Events, error) {
+func requestEvents(runDir string, limit time.Duration) (*Events, error) {
 	c, err := dialKeeper(keeperName)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(5 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(limit))
 	b, oob := make([]byte, 4096), make([]byte, unix.CmsgSpace(4))
 	n, on, _, _, err := c.ReadMsgUnix(b, oob)
 	if err != nil {

@@ -16,19 +16,19 @@ import (
 // maxJournal is the number of appended bytes after which the journal is compacted.
 const maxJournal = 4 << 20
 
-// positioned ends the compacted part of a journal. Its Owner, Start and End are the fields of a plockrelay.Position,
+// positionRecord ends the compacted part of a journal. Its Owner, Start and End are the fields of a plockrelay.Position,
 // which each later record advances. Release 0.4.0 ignores this record, and drops it when it compacts the journal.
-const positioned RecordKind = 'p'
+const positionRecord RecordKind = 'p'
 
 // journal is the file of records from which the next process restores a Core.
 type journal struct {
 	path string
 	log  *zap.Logger
 
-	file    *os.File
-	written int64 // bytes appended since the last compaction
-	behind  bool  // a write has failed, so the file is incomplete until the next compaction
-	at      plockrelay.Position
+	file       *os.File
+	written    int64 // bytes appended since the last compaction
+	incomplete bool  // a write has failed, so records are missing until the next compaction
+	at         plockrelay.Position
 }
 
 // restore applies the records to c. It returns the last answer since the last compaction, or nil.
@@ -46,7 +46,7 @@ func (j *journal) restore(c *Core) (lastAnswer []byte, _ error) {
 			return nil, fmt.Errorf("restore POSIX locks from the journal %s: %w", j.path, err)
 		}
 		kind := RecordKind(r[0])
-		if kind == positioned {
+		if kind == positionRecord {
 			j.at, lastAnswer = plockrelay.Position{Keeper: i.Owner, Requests: i.Start, Answers: i.End}, nil
 			continue
 		}
@@ -71,7 +71,7 @@ func (j *journal) count(kind RecordKind) {
 
 func (j *journal) append(r Record) {
 	j.count(r.Kind)
-	if j.behind {
+	if j.incomplete {
 		return
 	}
 	n, err := j.file.Write(r.Append([]byte{byte(r.Kind)}))
@@ -81,8 +81,8 @@ func (j *journal) append(r Record) {
 
 // fail reports the first error of a series.
 func (j *journal) fail(err error) {
-	if err != nil && !j.behind {
-		j.behind = true
+	if err != nil && !j.incomplete {
+		j.incomplete = true
 		j.log.Error("cannot write the journal of POSIX locks; this node must be fenced if the locks worker exits",
 			zap.Error(err))
 	}
@@ -90,7 +90,7 @@ func (j *journal) fail(err error) {
 
 // compactIfDue compacts a journal that is long or incomplete. All output of c must have been delivered.
 func (j *journal) compactIfDue(c *Core) {
-	if j.behind || j.written > maxJournal {
+	if j.incomplete || j.written > maxJournal {
 		j.fail(j.compact(c))
 	}
 }
@@ -98,7 +98,7 @@ func (j *journal) compactIfDue(c *Core) {
 // compact replaces the journal with one that contains only the state of c.
 func (j *journal) compact(c *Core) error {
 	var b []byte
-	for _, r := range append(c.Records(), Record{positioned, Info{Owner: j.at.Keeper, Start: j.at.Requests, End: j.at.Answers}}) {
+	for _, r := range append(c.Records(), Record{positionRecord, Info{Owner: j.at.Keeper, Start: j.at.Requests, End: j.at.Answers}}) {
 		b = r.Append(append(b, byte(r.Kind)))
 	}
 	f, err := durable.CreateVia(j.path+".new", j.path, func(f *os.File) error {
@@ -111,6 +111,6 @@ func (j *journal) compact(c *Core) error {
 	if j.file != nil {
 		_ = j.file.Close()
 	}
-	j.file, j.written, j.behind = f, 0, false
+	j.file, j.written, j.incomplete = f, 0, false
 	return nil
 }

@@ -219,3 +219,16 @@ func TestIncompleteJournal(t *testing.T) {
 		})
 	}
 }
+
+// A keeper that has exited may have taken requests with it.
+func TestJournalOfAnotherKeeper(t *testing.T) {
+	t.Parallel()
+	old, next := newHost(t), newHost(t)
+	if err := errors.Join(old.mustStart(t, nil).Close(),
+		os.Rename(filepath.Join(old.dir, "plocks"), filepath.Join(next.dir, "plocks"))); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := startWorker(t, next.dir, nil); !errors.Is(err, plockrelay.ErrInDoubt) {
+		t.Errorf("the worker starts with the error %v", err)
+	}
+}

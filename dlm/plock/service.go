@@ -170,7 +170,7 @@ func (s *Service) readKernel() {
 	b := make([]byte, InfoLen)
 	for {
 		n, err := s.o.Device.Read(b)
-		if err != nil && (s.ctx.Err() != nil || s.relay != nil) { // the owner of a relay learns that it has ended
+		if err != nil && (s.ctx.Err() != nil || s.relay != nil) { // Conn.Ended reports the end of a relay
 			return
 		}
 		var i Info

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// ErrInDoubt means that the journal lacks requests or answers that have passed the keeper. The locks that the
+// ErrInDoubt means that the journal lacks requests or answers that the keeper has relayed. The locks that the
 // kernel has granted are then unknown.
 var ErrInDoubt = errors.New("the journal of POSIX locks is incomplete")
 
@@ -46,13 +46,15 @@ func (c *Conn) Resume(at Position, lastAnswer []byte) (Position, error) {
 	switch {
 	case err != nil:
 		return at, fmt.Errorf("request the POSIX lock device from the DLM keeper process: %w", err)
-	case keeper.Keeper != at.Keeper || keeper == at:
+	case at.Keeper == 0 || keeper == at:
 		return keeper, nil
+	case keeper.Keeper != at.Keeper:
+		return at, fmt.Errorf("%w: it was written under a DLM keeper process that has exited", ErrInDoubt)
 	case keeper.Requests == at.Requests && keeper.Answers+1 == at.Answers && len(lastAnswer) == MessageLen:
 		_, err := c.Write(lastAnswer)
 		return at, err
 	}
-	return at, fmt.Errorf("%w: it has %d requests and %d answers, but the DLM keeper process has passed %d and %d",
+	return at, fmt.Errorf("%w: it has %d requests and %d answers, but the DLM keeper process has relayed %d and %d",
 		ErrInDoubt, at.Requests, at.Answers, keeper.Requests, keeper.Answers)
 }
 

@@ -24,7 +24,7 @@ const (
 	frameAck    = 'k' // the first eight bytes are the number of requests that the journal has
 )
 
-// Position counts the messages that have passed one keeper. Its fields are sent in this order, in host byte order.
+// Position counts the messages that one keeper has relayed. Its fields are sent in this order, in host byte order.
 type Position struct {
 	// Keeper is a random number that identifies the keeper. It is 0 in a journal that was written without one.
 	Keeper uint64

@@ -46,10 +46,12 @@ func (r *Relay) serve(c net.Conn) {
 	if binary.Read(c, binary.NativeEndian, &worker) != nil {
 		return
 	}
-	if worker.Keeper != r.at.Keeper { // the journal was removed, or a worker without a relay has continued it
-		worker.Requests = r.at.Requests + uint64(len(r.pending)/MessageLen)
+	switch worker.Keeper {
+	case 0: // the journal was removed, or a worker without a relay has continued it
+		r.acknowledge(r.at.Requests + uint64(len(r.pending)/MessageLen))
+	case r.at.Keeper:
+		r.acknowledge(worker.Requests)
 	}
-	r.acknowledge(worker.Requests)
 	if binary.Write(c, binary.NativeEndian, r.at) != nil || r.device.SetReadDeadline(time.Time{}) != nil {
 		return
 	}

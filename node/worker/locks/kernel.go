@@ -59,6 +59,9 @@ func (k *kernel) takeControl(ctx context.Context, s ipc.State) (*control.Engine,
 			if _, err = kctl.Open(s.Cluster); err != nil {
 				return err
 			}
+			if err = os.RemoveAll(k.journal()); err != nil { // it belongs to the previous keeper
+				return err
+			}
 		}
 		return k.startKeeper()
 	})

@@ -100,7 +100,7 @@ type worker struct {
 	end    env.Boot
 	open   uint64 // number of times that the gate has opened
 	detail Detail
-	native []string         // the lockspaces that the own lock manager is recovering
+	native []string         // the lockspaces that Blockhouse's own lock manager is recovering
 	page   *leasefile.Lease // lease file for the next worker process
 }
 
@@ -258,7 +258,7 @@ func (w *worker) report(srv *ipc.Server, d Detail) {
 	srv.Changed()
 }
 
-// reportNative reports the lockspaces that the own lock manager is recovering, if they have changed.
+// reportNative reports the lockspaces that Blockhouse's own lock manager is recovering, if they have changed.
 func (w *worker) reportNative(srv *ipc.Server, names []string) {
 	w.mu.Lock()
 	changed := !slices.Equal(w.native, names)
