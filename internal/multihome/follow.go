@@ -19,13 +19,17 @@ func (n *Network) followPeers(was, now map[string]string) {
 		host, _, _ := net.SplitHostPort(addr) // "" for an unknown node
 		return host
 	}
+	owners := map[string]int{} // a mistyped address may be that of another node, which would accept the probe
+	for _, addr := range now {
+		owners[hostOf(addr)]++
+	}
 	peers := n.known.Load().Peers
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for key, r := range n.routes {
 		dialed, port, _ := net.SplitHostPort(key.addr)
 		switch next := hostOf(now[key.node]); {
-		case next == "" || next == dialed || slices.Contains(peers[key.node], dialed):
+		case next == "" || next == dialed || slices.Contains(peers[key.node], dialed) || owners[next] > 1:
 			r.successor = ""
 		case r.successor != "" || dialed == hostOf(was[key.node]):
 			r.successor = net.JoinHostPort(next, port)
