@@ -203,6 +203,11 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, share
 		if spectator || norecovery || diskclaim.Identify(dev).ReadOnly {
 			return &claim{}, nil
 		}
+		if m.Flags&unix.MS_RDONLY == 0 { // a read-only mount may rescue files from a truncated image
+			if _, err := a.checkSize(ctx, dev); err != nil {
+				return nil, err
+			}
+		}
 		return a.takeClaim(ctx, q, use)
 	}
 	*shared = sharedMount{device: dev, table: table, spectator: spectator || norecovery}

@@ -21,17 +21,17 @@ const reportWait = 5 * time.Second
 
 // sharedMount is a mount with cluster locks. Other hosts may have changed its size and its journals (SAFETY §5.18, §5.19).
 type sharedMount struct {
-	device, table string
-	node          string // node is the name of this host.
-	spectator     bool   // A spectator uses no journal.
-	again         bool   // again is set if the kernel has mounted the filesystem already, and only adds a mount point.
+	device, table  string
+	node           string // node is the name of this host.
+	spectator      bool   // A spectator uses no journal.
+	alreadyMounted bool   // alreadyMounted is set if the kernel only adds a mount point.
 }
 
 // checkBefore returns an error if the mount would crash this host, or could make the others hang.
 func (a *App) checkBefore(ctx context.Context, m *sharedMount) error {
-	journals, err := a.checkSize(ctx, m)
-	m.again = diskclaim.UsedJournals(filepath.Join(sysfsGFS2, m.table)) > 0
-	if err != nil || m.spectator || m.again {
+	journals, err := a.checkSize(ctx, m.device)
+	m.alreadyMounted = diskclaim.UsedJournals(filepath.Join(sysfsGFS2, m.table)) > 0
+	if err != nil || m.spectator || m.alreadyMounted {
 		return err
 	}
 	for end := time.Now().Add(reportWait); ; {
@@ -52,8 +52,8 @@ func (a *App) checkBefore(ctx context.Context, m *sharedMount) error {
 func (a *App) checkAfter(ctx context.Context, m *sharedMount, dir string, say func(format string, x ...any)) error {
 	ctx = context.WithoutCancel(ctx)
 	kernel := filepath.Join(sysfsGFS2, m.table)
-	journals, err := a.checkSize(ctx, m)
-	if used := diskclaim.UsedJournals(kernel); err == nil && used > 0 && !m.again {
+	journals, err := a.checkSize(ctx, m.device)
+	if used := diskclaim.UsedJournals(kernel); err == nil && used > 0 && !m.alreadyMounted {
 		others := a.otherHosts(ctx, m)
 		if err = checkJournals(&others, used); err == nil && journals > 0 {
 			if err := diskclaim.RecordJournals(a.RunDir, kernel, journals); err != nil {
@@ -72,13 +72,13 @@ func (a *App) checkAfter(ctx context.Context, m *sharedMount, dir string, say fu
 
 // checkSize returns an error if the device is smaller than its filesystem. It also returns the number of journals, or
 // 0 if it is unknown. The kernel decides about a filesystem that cannot be read, because a replay may repair it.
-func (a *App) checkSize(ctx context.Context, m *sharedMount) (journals int, _ error) {
-	d, err := a.open(ctx, m.device, false)
+func (a *App) checkSize(ctx context.Context, device string) (journals int, _ error) {
+	d, err := a.open(ctx, device, false)
 	if err != nil {
-		return 0, errors.New(pathText(m.device, err))
+		return 0, errors.New(pathText(device, err))
 	}
 	defer d.Close()
-	dropCache(api.DiskClaim{Path: m.device, Device: diskclaim.Identify(m.device).Number})
+	dropCache(api.DiskClaim{Path: device, Device: diskclaim.Identify(device).Number})
 	f, err := fs.Open(d)
 	if err != nil {
 		return 0, nil //nolint:nilerr // see above
@@ -86,7 +86,7 @@ func (a *App) checkSize(ctx context.Context, m *sharedMount) (journals int, _ er
 	groups, _ := f.RGs()
 	if need := int64(fs.End(groups)) << f.Geometry().Shift; need > d.Size() {
 		return 0, refuse("run lvchange --refresh on this host for a logical volume, or rescan the disk; then repeat the command",
-			"%s has %d bytes on this host, but its filesystem has %d, so this host would crash", m.device, d.Size(), need)
+			"%s has %d bytes on this host, but its filesystem needs %d bytes, so this host would crash", device, d.Size(), need)
 	}
 	journals, _ = f.Journals()
 	return journals, nil

@@ -76,6 +76,7 @@ func TestMountOfAShortDevice(t *testing.T) {
 	h.expect(t, "next: run lvchange --refresh")
 	h.onMount = func() { t.Error("the kernel was asked to mount a device that is known to be short") }
 	h.expect(t, "next: run lvchange --refresh")
+	h.expect(t, "next: run lvchange --refresh", "-o", "lockproto=lock_nolock")
 }
 
 func TestMountWithALaterJournal(t *testing.T) {

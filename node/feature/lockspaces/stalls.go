@@ -98,7 +98,8 @@ func (w *stallWatch) update(steps map[string]string, now env.Boot) {
 	w.latest.Store(&report)
 }
 
-// stalledNodes returns the running members of a lockspace that report the step, and whether one has done so for long.
+// stalledNodes returns the running members of a lockspace that report the step. long is set if one has reported
+// it for blockedAfter.
 func stalledNodes(p *status.View, space, step string) (nodes []string, long bool) {
 	for _, node := range p.Locks.Spaces[space].Members() {
 		report, _ := lease.FeatureReport[stallReport](p.Leases[node], stallsKey)
@@ -123,7 +124,7 @@ func showRecovery(p *status.View, x *api.Lockspace) {
 	}
 }
 
-// stallProblems reports the lockspaces that grant no locks, unless a fence or a filesystem has the problem already.
+// stallProblems reports the lockspaces that grant no locks. An open fence and a blocked filesystem have their own problems.
 // blockingNode returns a failed node for which a lockspace must wait, or "".
 func stallProblems(p *status.View, blockingNode func(space string) string) (out []api.Problem) {
 	if len(p.Fences) > 0 || len(p.Leases) == 0 {
@@ -134,16 +135,18 @@ func stallProblems(p *status.View, blockingNode func(space string) string) (out 
 		problem := api.Problem{Code: api.ProblemLockspaceStalled, Severity: api.HealthFaulted, Kind: "lockspace", Name: name,
 			What: "lockspace " + name + " grants no locks", Command: "clusteradm lock spaces"}
 		_, blocked := blockageOf(mounts[p.Members.Name+":"+name])
-		if nodes, long := stalledNodes(p, name, stepStop); long && blockingNode(name) == "" {
+		if nodes, long := stalledNodes(p, name, stepStop); long {
 			problem.Cause = "the locks worker has not stopped it for a membership change on " + strings.Join(nodes, ", ")
-			problem.Action = "reduce the load there, and read the log of clusterd"
+			problem.Action = "reduce the load on " + strings.Join(nodes, ", ") + ", and read the log of clusterd there"
 		} else if nodes, long := stalledNodes(p, name, stepRecovery); long && blocked == nil {
 			problem.Cause = "the recovery of locks has not finished on " + strings.Join(nodes, ", ")
 			problem.Action = "check that all members of the lockspace reach each other"
 		} else {
 			continue
 		}
-		out = append(out, problem)
+		if blockingNode(name) == "" {
+			out = append(out, problem)
+		}
 	}
 	return out
 }
