@@ -11,7 +11,7 @@ for word in $(cat /proc/cmdline); do
 	lab.share=*) share=${word#*=} ;;
 	lab.name=*) name=${word#*=} ;;
 	lab.slack=*) echo "${word#*=}" >/proc/self/timerslack_ns ;;
-	lab.machine=*) machine=yes ;;
+	lab.machine=*) machine=${word#*=} ;;
 	esac
 done
 busybox insmod "/usr/lib/uml/modules/$(uname -r)/kernel/fs/overlayfs/overlay.ko" || die "no overlay module"
@@ -45,7 +45,7 @@ if [ -n "$machine" ]; then
 		mkdir -p /mnt/$d $d
 		mnt -o bind /mnt/$d $d
 	done
-	[ -e etc/lab-machine ] || chroot . bash -eu /lab/machine.sh "$name" || die "machine.sh"
+	[ -e etc/lab-machine ] || chroot . bash -eu /lab/machine.sh "$name" "$machine" || die "machine.sh"
 	busybox pivot_root . mnt && busybox umount -l /mnt || die "pivot_root"
 	exec /lib/systemd/systemd
 fi

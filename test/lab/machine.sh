@@ -1,5 +1,6 @@
 # Turns a guest's view of the host into a Debian machine of its own, before its first boot with systemd.
-# $1 is the machine's name.
+# $1 is the machine's name. /lab/$1.network has its files for systemd-networkd. A machine that is booted by hand may
+# lack that directory, and then has only the address $2, with its prefix length, on eth0.
 
 # Remove the host's identity, the signs of a container, and the services that the host would start.
 rm -f /.dockerenv /usr/sbin/policy-rc.d /etc/multipath.conf /etc/fstab
@@ -7,7 +8,12 @@ find /etc/rc?.d -name 'S*' ! -name '*mariadb' -delete # systemctl disable needs 
 rm -rf /etc/systemd/system /etc/multipath /etc/iscsi/nodes /etc/blockhouse /etc/systemd/network
 tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
 echo "$1" >/etc/hostname
-cp -r "/lab/$1.network" /etc/systemd/network
+if [ -d "/lab/$1.network" ]; then
+	cp -r "/lab/$1.network" /etc/systemd/network
+else
+	mkdir /etc/systemd/network
+	printf '[Match]\nName=eth0\n[Network]\nAddress=%s\nLinkLocalAddressing=no\n' "$2" >/etc/systemd/network/eth0.network
+fi
 echo "InitiatorName=iqn.1993-08.org.debian:01:$1" >/etc/iscsi/initiatorname.iscsi
 # dpkg starts with an empty database, because it reads the host's very slowly.
 mkdir -p /var/lib/dpkg/{info,updates} /etc/systemd/system /etc/systemd/journald.conf.d
