@@ -29,12 +29,12 @@ func (n *Network) followPeers(was, now map[string]string) {
 	for key, r := range n.routes {
 		dialed, port, _ := net.SplitHostPort(key.addr)
 		switch next := hostOf(now[key.node]); {
-		case next == "" || next == dialed || slices.Contains(peers[key.node], dialed) || owners[next] > 1:
+		case next == "" || next == dialed || slices.Contains(peers[key.node], dialed):
 			r.successor = ""
 		case r.successor != "" || dialed == hostOf(was[key.node]):
 			r.successor = net.JoinHostPort(next, port)
 		}
-		if addr := r.successor; addr != "" && len(r.conns) > 0 && !r.testing && n.ctx.Err() == nil {
+		if addr := r.successor; addr != "" && owners[hostOf(addr)] == 1 && len(r.conns) > 0 && !r.testing && n.ctx.Err() == nil {
 			r.testing = true
 			n.wg.Go(func() { r.leaveFor(addr) })
 		}

@@ -400,10 +400,13 @@ func TestInvalidProbesAndMovesAreRejected(t *testing.T) {
 func TestConnectionsToAFormerAddressAreClosed(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, false)
-	var moved atomic.Bool
+	var moved, shared atomic.Bool
 	var calls atomic.Int64
 	p.client = New(Config{Log: zap.NewNop(), Hosts: func() Hosts { return Hosts{} }, First: func() map[string]string {
 		defer calls.Add(1)
+		if shared.Load() {
+			return map[string]string{"server": p.hosts[1] + ":1", "other": p.hosts[1] + ":1"}
+		}
 		if moved.Load() {
 			return map[string]string{"server": p.hosts[1] + ":1"}
 		}
@@ -426,11 +429,17 @@ func TestConnectionsToAFormerAddressAreClosed(t *testing.T) {
 	if twoRefreshes(); !works(before) {
 		t.Fatal("a connection was closed although the new address does not work")
 	}
+	shared.Store(true)
+	twoRefreshes()
 	ln, err := net.Listen("tcp", OnHosts(p.addr, p.hosts)[1])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
+	if twoRefreshes(); !works(before) {
+		t.Fatal("a connection was closed although the new address belongs to another node")
+	}
+	shared.Store(false)
 	p.wait("the connection is closed", func() bool { return !works(before) })
 
 	after := p.dial() // the caller may have a reason to use the former address
