@@ -74,7 +74,8 @@ restart_control() {
 	if [ ! -e $config ] && systemctl show --property=ExecStart clusterd.service | grep -qF " $config"; then
 		echo "blockhouse: clusterd was not restarted, because $config is missing" >&2
 		echo "next: restore that file or copy $template there, and run: systemctl restart clusterd" >&2
-	elif systemctl show --property=RequiredBy clusterd.service | grep -q '\.mount' && systemctl -q is-active clusterd.service; then
+	elif systemctl show --property=RequiredBy clusterd.service | grep -q '\.mount' &&
+		! systemctl show --property=ActiveState clusterd.service | grep -qE '=(inactive|failed)'; then
 		# systemd would pass the restart on to a mount with x-systemd.requires, and stop its applications.
 		policy_allows restart && systemctl --job-mode=ignore-requirements try-restart clusterd.service >/dev/null || true
 	else

@@ -39,6 +39,12 @@ func (g *GFS2) Blockage() Blockage {
 // Recovering reports whether the filesystem's lockspace is stopped, or a journal has not been replayed.
 func (g *GFS2) Recovering() bool { return g.attribute("lock_module/block") == "1" }
 
+// LockspaceStopped reports whether the filesystem's lockspace waits for the cluster, for example for a fence.
+func (g *GFS2) LockspaceStopped() bool {
+	_, space, _ := strings.Cut(g.Name, ":")
+	return deviceAttribute(filepath.Join(g.root, "sys/kernel/dlm", space), "recover_status") == "0"
+}
+
 // HasMember reports whether the filesystem's lockspace in the kernel has the member with a DLM node ID.
 func (g *GFS2) HasMember(id string) bool {
 	_, space, _ := strings.Cut(g.Name, ":")

@@ -17,7 +17,7 @@ import (
 // pendingLockspaceStops returns the nodes that must stop a lockspace and have not reported doing
 // so. It maps each node name to one key per pending stop. A lockspace is skipped while
 // UnexpiredLockHolder returns a node for it, because no node can report its stop during that time.
-// It is also skipped while no running node waits for it, because an eviction would help no node.
+// It is also skipped while no running node can be waiting for it, because an eviction would help no node.
 func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {

@@ -26,7 +26,7 @@ func ForceUnmount(device string, crashed []string, out io.Writer) error {
 	spare := func(pid int, name string) bool { return pid == 1 || name == "clusterd" }
 	killed, err := forceunmount.Run(device, spare, func() {
 		if !awaitReplay("/", device, crashed, time.Sleep) {
-			fmt.Fprintf(out, "no host has replayed the journal within %v; ", replayTime)
+			fmt.Fprintf(out, "the recovery of journals has not finished within %v\n", replayTime)
 		}
 	})
 	if len(killed) > 0 {
@@ -63,8 +63,10 @@ func awaitReplay(root, device string, crashed []string, sleep func(time.Duration
 	for slices.ContainsFunc(crashed, mounts[i].HasMember) {
 		sleep(activeInterval)
 	}
-	for left := replayTime; left > 0 && mounts[i].Recovering(); left -= activeInterval {
-		sleep(activeInterval)
+	for left := replayTime; left > 0 && mounts[i].Recovering(); sleep(activeInterval) {
+		if !mounts[i].LockspaceStopped() { // another host may have crashed, and its fence may take long
+			left -= activeInterval
+		}
 	}
 	return !mounts[i].Recovering()
 }

@@ -48,12 +48,12 @@ func TestAClaimFollowsItsDisks(t *testing.T) {
 func TestTheUnmountWaitsForTheReplay(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		member, block string
-		want          time.Duration
-	}{{"2", "0", 3 * time.Minute}, {"1", "1", replayTime}, {"1", "0", 0}} {
+		member, block, recovery string
+		want                    time.Duration
+	}{{"2", "0", "ff", 3 * time.Minute}, {"1", "1", "ff", replayTime}, {"1", "1", "0", 3*time.Minute + replayTime}, {"1", "0", "ff", 0}} {
 		root := t.TempDir()
 		writeFiles(t, root, map[string]string{"sys/fs/gfs2/demo:fs/id": "253:0", "sys/fs/gfs2/demo:fs/lock_module/block": c.block,
-			"sys/kernel/config/dlm/cluster/spaces/fs/nodes/" + c.member + "/nodeid": c.member})
+			"sys/kernel/config/dlm/cluster/spaces/fs/nodes/" + c.member + "/nodeid": c.member, "sys/kernel/dlm/fs/recover_status": c.recovery})
 		var waited time.Duration
 		replayed := awaitReplay(root, "253:0", []string{"2"}, func(d time.Duration) {
 			waited += d
