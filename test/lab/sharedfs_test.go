@@ -49,7 +49,12 @@ func newSharedFS(t *testing.T, hub string) *sharedFS {
 	f.l.Build("./test/lab/cmd/labwriter")
 	f.l.Build("./test/lab/cmd/lablocks")
 	f.boot = func(n int, like Config) []*host { return f.l.hosts(t, f.c, f.br, 1, n, like) }
-	f.join = func(h *host) { h.start(); h.online(f.c) }
+	f.join = func(h *host) {
+		h.start()
+		h.online(f.c)
+		// A readmitted node repeats the automatic logins once, which must not overlap with those of the test.
+		h.MustRun("until [ -s /run/blockhouse/boot-logins ]; do sleep 0.2; done")
+	}
 	f.settled = func() { f.running() }
 	f.how = "clusteradm compat mount.gfs2"
 	return f
