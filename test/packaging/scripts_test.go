@@ -108,7 +108,8 @@ func (m manager) testRunningNode(t *testing.T, r *root, older, newer string) {
 
 	upgrade := r.run(m.install, newer)
 	upgrade.expectChanges(t, m.upgraded)
-	if !strings.Contains(upgrade.calls, "daemon-reload\n"+m.upgraded+"clusteradm disk update-units\n") {
+	const findMounts = "systemctl show --property=RequiredBy clusterd.service\n"
+	if !strings.Contains(upgrade.calls, "daemon-reload\n"+findMounts+m.upgraded+"clusteradm disk update-units\n") {
 		t.Errorf("the upgrade ran:\n%s", upgrade.calls)
 	}
 	if !running(worker) {
