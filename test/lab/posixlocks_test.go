@@ -12,7 +12,7 @@ import (
 // lock and verifies that no two conflict.
 func (f *sharedFS) lock(times int) {
 	f.t.Helper()
-	ln, err := f.l.Net.Hub().Listen("tcp4", f.br.IP()+":9999")
+	ln, err := f.l.Net.Hub().Listen("tcp4", f.br.IP()+":0")
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -57,7 +57,8 @@ func (f *sharedFS) lockWhileWorkersDie(kills int) {
 	for _, h := range f.hosts {
 		killers = append(killers, h.Start(fmt.Sprintf(`worker() { sed 's/.*"pid":\([0-9]*\).*/\1/' /run/blockhouse/locks.pid; }
 			for i in $(seq %d); do
-				until dlm_tool ls 2>/dev/null | grep -q fs1; do sleep 0.3; done
+				end=$((SECONDS + 120))
+				until dlm_tool ls 2>/dev/null | grep -q fs1; do [ $SECONDS -lt $end ] || exit 1; sleep 0.3; done
 				sleep 1; pid=$(worker); kill -9 $pid || exit
 				while [ "$(worker)" = $pid ] || [ -z "$(worker)" ]; do sleep 0.3; done
 			done`, kills)))

@@ -105,6 +105,7 @@ func (d *driver) drive(ctx context.Context) error {
 		}
 		return d.foreign.reportLockspace(ctx, space)
 	}
+	d.w.report(d.srv, Detail{Spaces: d.e.Spaces()}) // the lockspaces of the previous worker may not change for long
 	d.log.Info("managing the kernel DLM")
 	for {
 		wait := d.step(ctx)
