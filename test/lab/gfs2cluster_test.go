@@ -61,7 +61,7 @@ func TestScenario7Locks(t *testing.T) {
 	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP()), slow("10s")).Up()
 	f.launch(3, Config{Lifetime: time.Hour}, api.LUNCreate{Replicas: 1})
 	f.silence()
-	f.lock(testproc.Count(t, 300) / len(f.hosts))
+	f.lock(testproc.Count(t, 300)/len(f.hosts), 0)
 }
 
 // TestScenario7KilledLocksWorkers kills the locks workers 201 times while three kernels contend for POSIX locks.

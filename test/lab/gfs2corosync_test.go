@@ -49,7 +49,7 @@ func TestScenario7Peers(t *testing.T) {
 	f.launch(3, Config{Lifetime: DefaultLifetime + time.Duration(losses)*2*time.Minute}, api.LUNCreate{Replicas: 1})
 	p50, most := f.losses(losses, f.without)
 	f.silence()
-	f.lock(100 * losses / len(f.hosts))
+	f.lock(100*losses/len(f.hosts), 0)
 	t.Logf("PROOF corosync and dlm_controld, %d hosts lost; p50: %v; at most: %v", losses, p50, most)
 }
 

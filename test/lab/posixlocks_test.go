@@ -9,8 +9,8 @@ import (
 )
 
 // lock makes each host take the given number of POSIX locks. A checker receives a report of each
-// lock and verifies that no two conflict.
-func (f *sharedFS) lock(times int) {
+// lock and verifies that no two conflict. pauses is how long the lock service may be down meanwhile.
+func (f *sharedFS) lock(times int, pauses time.Duration) {
 	f.t.Helper()
 	ln, err := f.l.Net.Hub().Listen("tcp4", f.br.IP()+":0")
 	if err != nil {
@@ -34,7 +34,7 @@ func (f *sharedFS) lock(times int) {
 		cmds = append(cmds, h.Start(fmt.Sprintf("exec lablocks /mnt/g/locks %d %d %s", times, i, ln.Addr())))
 	}
 	for i, x := range cmds {
-		if out, err := x.Wait(DefaultTimeout + time.Duration(times)*100*time.Millisecond); err != nil {
+		if out, err := x.Wait(DefaultTimeout + pauses + time.Duration(times)*100*time.Millisecond); err != nil {
 			f.t.Fatalf("%s locks: %v\n%s", f.hosts[i].cfg.Name, err, out)
 		}
 	}
@@ -65,7 +65,7 @@ func (f *sharedFS) lockWhileWorkersDie(kills int) {
 	}
 	for _, killer := range killers {
 		for done := false; !done; {
-			f.lock(60)
+			f.lock(60, time.Duration(kills)*10*time.Second) // the restart of a worker that keeps dying is delayed
 			select {
 			case <-killer.Done():
 				done = true
