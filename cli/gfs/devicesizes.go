@@ -19,15 +19,10 @@ const sizeWait = 15 * time.Second
 // device of less than size bytes. That host would panic when it reads a new resource group (SAFETY §5.18).
 // A cluster that cannot be queried does not prevent the growth, because corosync may control the filesystem.
 func (a *App) awaitDeviceSize(ctx context.Context, table string, size int64, limit time.Duration) error {
-	client := api.Dial(a.Socket)
-	defer client.Close()
 	var small []string
 	for end := time.Now().Add(limit); ; {
-		request, cancel := context.WithTimeout(ctx, claimTimeout)
-		all, err := api.Get[api.List[api.Filesystem]](request, client, api.PathFilesystems)
-		cancel()
-		if err == nil {
-			small = smallDevices(all.Items, table, size)
+		if f, err := a.sharedFilesystem(ctx, table); err == nil {
+			small = slices.DeleteFunc(slices.Sorted(maps.Keys(f.DeviceSizes)), func(n string) bool { return f.DeviceSizes[n] >= size })
 		}
 		if len(small) == 0 {
 			return ctx.Err()
@@ -40,12 +35,17 @@ func (a *App) awaitDeviceSize(ctx context.Context, table string, size int64, lim
 	}
 }
 
-// smallDevices returns the hosts of a filesystem whose device has less than size bytes.
-func smallDevices(all []api.Filesystem, table string, size int64) []string {
-	for _, f := range all {
+// sharedFilesystem returns the cluster's view of the filesystem with a lock table. It is empty if no host has mounted it.
+func (a *App) sharedFilesystem(ctx context.Context, table string) (api.Filesystem, error) {
+	client := api.Dial(a.Socket)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
+	defer cancel()
+	all, err := api.Get[api.List[api.Filesystem]](ctx, client, api.PathFilesystems)
+	for _, f := range all.Items {
 		if f.Table == table {
-			return slices.DeleteFunc(slices.Sorted(maps.Keys(f.DeviceSizes)), func(n string) bool { return f.DeviceSizes[n] >= size })
+			return f, err
 		}
 	}
-	return nil
+	return api.Filesystem{}, err
 }

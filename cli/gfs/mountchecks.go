@@ -94,19 +94,10 @@ func (a *App) checkSize(ctx context.Context, device string) (journals int, _ err
 
 // otherHosts returns the cluster's view of the filesystem without this host. It is empty if the cluster does not respond.
 func (a *App) otherHosts(ctx context.Context, m *sharedMount) api.Filesystem {
-	client := api.Dial(a.Socket)
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
-	defer cancel()
-	all, _ := api.Get[api.List[api.Filesystem]](ctx, client, api.PathFilesystems) // status reports a mount that was not checked
-	for _, f := range all.Items {
-		if f.Table == m.table {
-			f.Hosts = slices.DeleteFunc(f.Hosts, func(host string) bool { return host == m.node })
-			delete(f.KnownJournals, m.node)
-			return f
-		}
-	}
-	return api.Filesystem{}
+	f, _ := a.sharedFilesystem(ctx, m.table) // status reports a mount that was not checked
+	f.Hosts = slices.DeleteFunc(f.Hosts, func(host string) bool { return host == m.node })
+	delete(f.KnownJournals, m.node)
+	return f
 }
 
 // checkJournals returns an error if a host of f knows fewer journals than the given number.

@@ -3,9 +3,6 @@ package gfs
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,16 +34,8 @@ func newMountingHost(t *testing.T, others api.Filesystem) *mountingHost {
 		},
 		Mount:   func(_, _, _ string, _ uintptr, _ string) error { h.onMount(); h.mounted = true; return nil },
 		Unmount: func(string, int) error { h.mounted = false; return nil }}
-	l, err := net.Listen("unix", h.Socket)
-	if err != nil {
-		t.Fatal(err)
-	}
 	others.Table = "demo:fs"
-	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(api.List[api.Filesystem]{Items: []api.Filesystem{others}})
-	})}
-	go func() { _ = server.Serve(l) }()
-	t.Cleanup(func() { _ = server.Close() })
+	serveFilesystems(t, h.Socket, others)
 	return h
 }
 
