@@ -408,6 +408,16 @@ func (t *Table) Format(r *members.Record) uint32 {
 	return 0
 }
 
+// ForgetFormat makes Format return 0 until the node's next renewal is granted.
+func (t *Table) ForgetFormat(node string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if last, ok := t.last[node]; ok {
+		last.Format = 0
+		t.last[node] = last
+	}
+}
+
 // Key returns the ID of the certificate key that a member reports, or "" if it has not reported
 // yet.
 func (t *Table) Key(r *members.Record) string {

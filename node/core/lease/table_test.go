@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -67,5 +68,22 @@ func TestNewTermForgetsTheReportIndex(t *testing.T) {
 	tb.RecordRenewal(Renewal{Node: "n1", Incarnation: 2}, 2, nil)
 	if r := tb.Leases()["n1"].Report("v"); r != nil {
 		t.Errorf("a node without volumes has the report %+v", r)
+	}
+}
+
+// The format of a node's last granted renewal is outdated once the node was refused as too old.
+func TestForgetFormat(t *testing.T) {
+	tb := NewTable(detect.Default(time.Second), env.NewManual(env.Boot(time.Hour)))
+	tb.Lead()
+	member := &members.Record{Name: "n1", Incarnation: 1, Status: members.Member}
+	for range 2 {
+		tb.RecordRenewal(Renewal{Node: "n1", Incarnation: 1, Format: 5}, 1, nil)
+		if got := tb.Format(member); got != 5 {
+			t.Fatalf("the format after a renewal is %d, want 5", got)
+		}
+		tb.ForgetFormat("n1")
+		if got := tb.Format(member); got != 0 {
+			t.Fatalf("the forgotten format is %d, want 0", got)
+		}
 	}
 }

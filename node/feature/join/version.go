@@ -23,6 +23,7 @@ func (jo *Joins) refuseVersion(node string, format uint32) error {
 func (jo *Joins) refuseOldMember(ctx context.Context, rec *members.Record, format uint32) error {
 	refusal := jo.refuseVersion(rec.Name, format)
 	if refusal != nil && format != 0 && format != rec.Format {
+		jo.Table.ForgetFormat(rec.Name) // the leader would otherwise record the format of the last granted renewal again
 		if _, err := jo.Apply(ctx, members.ReportFormat{Node: rec.Name, Format: format}); err != nil {
 			return err
 		}
