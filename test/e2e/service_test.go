@@ -13,24 +13,34 @@ import (
 )
 
 // counter is an init script that appends to a file under a lock for as long as it runs. It records
-// a violation if another instance runs at the same time.
+// a violation if another instance runs at the same time. The action status tests a second lock, so that it never
+// looks like another instance.
 const counter = `#!/bin/sh
 case $1 in
-start) setsid sh -c 'flock -n -E 99 DIR/lock sh -c "while :; do echo >>DIR/count; sleep 0.02; done"; test $? != 99 || echo two >>DIR/two' & ;;
-status) ! flock -n DIR/lock true ;;
+start) setsid sh -c 'flock -n -E 99 DIR/lock flock DIR/running sh -c "while :; do echo >>DIR/count; sleep 0.02; done"; test $? != 99 || echo two >>DIR/two' & ;;
+status) ! flock -n DIR/running true ;;
 esac
 `
 
-// TestServiceMoves runs a service on one of three nodes. The service must move on request and when
-// its node is killed, even without power fencing. Two instances must never run at once.
-func TestServiceMoves(t *testing.T) {
-	t.Parallel()
-	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
+// installCounter writes the script counter to a new directory, and returns its path. A test calls it before it
+// creates the cluster, because the directory cannot be removed while the service still writes to it.
+func installCounter(t *testing.T) string {
+	t.Helper()
 	dir := t.TempDir()
 	script := filepath.Join(dir, "counter")
 	if err := os.WriteFile(script, []byte(strings.ReplaceAll(counter, "DIR", dir)), 0o755); err != nil {
 		t.Fatal(err)
 	}
+	return script
+}
+
+// TestServiceMoves runs a service on one of three nodes. The service must move on request and when
+// its node is killed, even without power fencing. Two instances must never run at once.
+func TestServiceMoves(t *testing.T) {
+	t.Parallel()
+	script := installCounter(t)
+	dir := filepath.Dir(script)
+	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	leader := func() *api.Client { return c.Leader().API() }
 	started := func(what string, on func(node string) bool) (node string) {
 		t.Helper()

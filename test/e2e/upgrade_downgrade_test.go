@@ -24,6 +24,7 @@ func TestUpgradeAndDowngrade(t *testing.T) {
 	from := release.Previous(t)
 	old := from.Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
+	script := installCounter(t)
 	c := cluster.New(t, 3)
 	for _, n := range c.Nodes {
 		n.Programs = old
@@ -38,7 +39,7 @@ func TestUpgradeAndDowngrade(t *testing.T) {
 	locksKeepOnlyTheLocksWorkers(t, c)
 	downgradeBeforeTheSwitch(t, c, old)
 	if from.Format < machines.Format { // otherwise there is no switch
-		downgradeAfterTheSwitch(t, c, old)
+		downgradeAfterTheSwitch(t, c, old, script)
 	}
 	verify()
 }
@@ -84,17 +85,12 @@ func downgradeBeforeTheSwitch(t *testing.T, c *cluster.Cluster, old string) {
 
 // downgradeAfterTheSwitch checks that a node below the active format is evicted, so that its service fails
 // over, and that the node returns with the new version.
-func downgradeAfterTheSwitch(t *testing.T, c *cluster.Cluster, old string) {
+func downgradeAfterTheSwitch(t *testing.T, c *cluster.Cluster, old, script string) {
 	n1, n3 := c.Nodes[0], c.Nodes[2]
 	for _, n := range c.Nodes {
 		installPackage(t, c, n, "")
 	}
 	expectExit(t, n1, 0, "upgrade run")
-	dir := t.TempDir()
-	script := filepath.Join(dir, "counter")
-	if err := os.WriteFile(script, []byte(strings.ReplaceAll(counter, "DIR", dir)), 0o755); err != nil {
-		t.Fatal(err)
-	}
 	expectExit(t, n1, 0, "service add count --no-probe --prefer n3 --script "+script)
 	awaitService := func(nodes ...string) {
 		t.Helper()
@@ -118,7 +114,7 @@ func downgradeAfterTheSwitch(t *testing.T, c *cluster.Cluster, old string) {
 
 	installPackage(t, c, n3, "")
 	n1.WaitInSync("v1", 3)
-	if _, err := os.Stat(filepath.Join(dir, "two")); err == nil {
+	if _, err := os.Stat(filepath.Join(filepath.Dir(script), "two")); err == nil {
 		t.Error("two instances of the service ran at the same time")
 	}
 }

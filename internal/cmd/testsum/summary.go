@@ -204,7 +204,8 @@ func (s *summary) fail(name string) {
 
 // lastWords returns the last lines that a test wrote. They are repeated in the list of failures
 // because the middle of a long log may be truncated. Lines without a source location, such as the
-// tail of a process's log, are used only if there are no other lines.
+// tail of a process's log, are used only if there are no other lines. Neither are the headings of
+// such logs, which follow the cause of a failure and would displace it.
 func lastWords(out []line, test string) string {
 	var told, rest []string
 	for _, l := range out {
@@ -213,7 +214,7 @@ func lastWords(out []line, test string) string {
 			continue
 		}
 		t = "\n      " + t[:min(len(t), 500)]
-		if location.MatchString(l.text) {
+		if location.MatchString(l.text) && !strings.HasSuffix(t, "last output:") {
 			told = append(told, t)
 		} else {
 			rest = append(rest, t)
