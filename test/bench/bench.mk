@@ -63,6 +63,9 @@ endef
 # previous versions, as root: -lease 1s, -rounds 9.
 BENCH_shares = BLOCKHOUSE_TIER=system $(GO) test -tags bench -count=1 -v -timeout 1h ./test/lab -run TestSharesBench $(BENCHARGS)
 
+# POSIX locks and mounts of GFS2, compared with corosync and dlm_controld in the same guests, as root: -boots 5, -time 1s.
+BENCH_gfs2 = BLOCKHOUSE_TIER=system $(GO) test -tags bench -count=1 -v -timeout 1h ./test/lab -run TestGFS2Bench $(BENCHARGS)
+
 # A service's downtime after the loss of its node, compared with corosync and Pacemaker: -reps 3, -many 50,
 # -out bin/bench-services.md.
 BENCH_services = $(call bench-test,services,-test.run TestBench -test.v)

@@ -70,6 +70,14 @@ func (f *sharedFS) startCorosyncAndDLM(hs ...*host) {
 	f.t.Helper()
 	for _, h := range hs {
 		h.StartInitiator(initiatorOf(h.cfg.Name))
+	}
+	f.startDLMControld("-D", hs...)
+}
+
+// startDLMControld starts corosync, and then dlm_controld with the given options.
+func (f *sharedFS) startDLMControld(options string, hs ...*host) {
+	f.t.Helper()
+	for _, h := range hs {
 		h.MustRun(`modprobe dlm
 mount -t configfs none /sys/kernel/config
 mkdir -p /var/lib/corosync /etc/dlm
@@ -78,7 +86,7 @@ echo enable_fencing=0 >/etc/dlm/dlm.conf`)
 	}
 	for _, h := range hs { // there is no quorum until a majority is running
 		h.MustRun("until corosync-quorumtool -s | grep 'Quorate: *Yes'; do sleep 0.5; done")
-		h.Start("exec dlm_controld -D")
+		h.Start("exec dlm_controld " + options)
 		h.MustRun("until dlm_tool status; do sleep 0.5; done")
 	}
 }
